@@ -15,6 +15,8 @@ use crate::error::Error;
 
 /// Name of the operator's user in the system account.
 pub const OPERATOR_USER: &str = "myelin-operator";
+/// The user name that goes with a generated route password.
+pub const ROUTE_USER: &str = "routes";
 /// The bcrypt cost of generated passwords. They have at least 190 random bits, so a higher cost adds no protection
 /// and slows every login.
 pub const GENERATED_COST: u32 = 4;
@@ -48,6 +50,12 @@ pub struct Seeds {
 }
 
 impl Seeds {
+    /// The generated password of routes.
+    #[must_use]
+    pub fn route_password(&self) -> String {
+        hex(&digest(&["routes", &self.password]))
+    }
+
     /// The key material of one set of credentials of a NatsUser. Deriving it means that the operator never trusts
     /// the content of a Secret in a tenant's namespace, and can restore that Secret.
     #[must_use]

@@ -10,6 +10,7 @@
 pub mod common;
 pub mod conditions;
 pub mod jetstream;
+pub mod limits;
 pub mod nats_account;
 pub mod nats_autoscaler;
 pub mod nats_cluster;

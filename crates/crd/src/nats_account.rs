@@ -8,8 +8,9 @@ use kube::{CustomResource, KubeSchema, ResourceExt};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::common::{Duration, Size};
+use crate::common::Duration;
 use crate::jetstream::account::AllowedNamespaces;
+use crate::limits::Limits;
 use crate::nats_cluster::auth::Permissions;
 use crate::nats_cluster::jetstream::AccountJetStream;
 
@@ -119,39 +120,6 @@ impl Reference {
         let namespace = self.namespace.clone().or_else(|| holder.namespace()).unwrap_or_default();
         Key { namespace, name: self.name.clone() }
     }
-}
-
-/// Connection and traffic limits of an account.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, KubeSchema)]
-#[serde(rename_all = "camelCase")]
-pub struct Limits {
-    /// Maximum number of connections. The operator's own connection counts as one.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    #[schemars(range(min = 1, max = 10_000_000))]
-    pub max_connections: Option<i64>,
-    /// Maximum number of subscriptions per connection.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    #[schemars(range(min = 1, max = 100_000_000))]
-    pub max_subscriptions: Option<i64>,
-    /// Maximum message size, in bytes or as a quantity.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub max_payload: Option<Size>,
-    /// Publish rate of the whole account, on each server.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub rate_limit: Option<RateLimit>,
-}
-
-/// A publish rate limit. Faster publishers are slowed down, not disconnected.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, KubeSchema)]
-#[serde(rename_all = "camelCase")]
-pub struct RateLimit {
-    /// Messages per second.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    #[schemars(range(min = 1, max = 1_000_000_000))]
-    pub messages: Option<i64>,
-    /// Bytes per second, as a number or a quantity.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub bytes: Option<Size>,
 }
 
 /// Whether messages flow one way or are requests.

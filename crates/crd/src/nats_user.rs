@@ -6,8 +6,9 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::common::Duration;
-use crate::nats_account::{Key, RateLimit, Reference};
-use crate::nats_cluster::auth::Permissions;
+use crate::limits::RateLimit;
+use crate::nats_account::{Key, Reference};
+use crate::nats_cluster::auth::{ConnectionType, Permissions};
 
 /// Label on a credentials Secret: the name of its NatsUser.
 pub const USER_LABEL: &str = "myelin.dev/user";
@@ -66,7 +67,7 @@ pub struct NatsUserSpec {
     /// account.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub permissions: Option<Permissions>,
-    /// Listeners that the user may connect to. All if omitted.
+    /// Listeners that the user may connect to. If omitted, all except Leafnode and LeafnodeWebSocket.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = 8))]
     pub connection_types: Vec<ConnectionType>,
@@ -88,23 +89,6 @@ pub enum AuthType {
     NKey,
     /// With a projected ServiceAccount token.
     ServiceAccount,
-}
-
-/// A kind of listener.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-pub enum ConnectionType {
-    /// The client port.
-    Standard,
-    /// The WebSocket port.
-    WebSocket,
-    /// The leafnode port.
-    Leafnode,
-    /// A leafnode on the WebSocket port.
-    LeafnodeWebSocket,
-    /// The MQTT port.
-    Mqtt,
-    /// An MQTT client on the WebSocket port.
-    MqttWebSocket,
 }
 
 /// When credentials are replaced.

@@ -3,6 +3,7 @@
 use crd::conditions::{ConditionType, Finding, Reason, Status, finding};
 use crd::nats_cluster::status as report;
 
+use super::defaults::Defaults;
 use super::observed::Observed;
 use super::outcome::Outcome;
 use super::{config, membership, pki, rollout, storage, workload};
@@ -32,7 +33,10 @@ pub fn findings(
     let jetstream = membership::conditions::jetstream_healthy(observed, &outcome.membership);
     let ready = ready(observed, outcome, (&available, &progressing, &applied, &stalled), jetstream.as_ref());
     let mut all = vec![ready, reconciled, stalled, available, progressing];
+    let is_applied = outcome.error.is_none() && applied.as_ref().is_some_and(|it| it.status == Status::True);
     all.extend(applied);
+    let spec = &observed.cluster.spec;
+    all.push(Defaults::of_cluster(observed.cluster).condition(spec, spec, is_applied));
     all.push(pki::conditions::certificates_valid(certificates, observed.now));
     all.extend(jetstream);
     all.extend(membership::conditions::fault_tolerant(observed));

@@ -6,6 +6,7 @@
 pub mod conditions;
 pub mod config;
 pub mod controller;
+pub mod defaults;
 pub mod deletion;
 pub mod links;
 pub mod membership;

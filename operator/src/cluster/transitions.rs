@@ -32,7 +32,10 @@ fn event(old: Option<&Condition>, finding: &Finding) -> Option<Event> {
         (ConditionType::Ready, Status::True) => normal("Ready"),
         (ConditionType::Stalled, Status::True)
         | (
-            ConditionType::CertificatesValid | ConditionType::JetStreamHealthy | ConditionType::FaultTolerant,
+            ConditionType::CertificatesValid
+            | ConditionType::JetStreamHealthy
+            | ConditionType::FaultTolerant
+            | ConditionType::SafeDefaults,
             Status::False,
         ) => warning,
         (ConditionType::JetStreamHealthy, Status::True) if old.is_some_and(|old| old.status == "False") => {

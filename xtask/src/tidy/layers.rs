@@ -46,7 +46,7 @@ const OPERATOR_LAYERS: &[&[&str]] = &[
 
 /// The layers of the NatsCluster controller, lowest first. No area can see the summary conditions or the status.
 const CLUSTER_LAYERS: &[&[&str]] = &[
-    &["observed"],
+    &["defaults", "observed"],
     &["links", "membership", "pki", "rollout", "storage"],
     &["config", "workload"],
     &["tenancy"],

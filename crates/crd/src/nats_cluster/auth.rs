@@ -6,6 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use super::jetstream::AccountJetStream;
 use crate::common::{Duration, SecretKeyRef};
+use crate::limits::Limits;
 
 /// How clients prove who they are.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
@@ -192,6 +193,9 @@ pub struct Account {
     /// JetStream limits of the account. Unlimited if omitted.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub jetstream: Option<AccountJetStream>,
+    /// Connection and traffic limits of the account. Unlimited if omitted.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub limits: Option<Limits>,
 }
 
 /// A user with a password.
@@ -206,6 +210,10 @@ pub struct User {
     /// Permissions of the user. Unrestricted within the account if omitted.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub permissions: Option<Permissions>,
+    /// Listeners that the user may connect to. All if omitted.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[schemars(length(max = 8))]
+    pub connection_types: Vec<ConnectionType>,
 }
 
 /// Permissions of a user.
@@ -223,14 +231,42 @@ pub struct Permissions {
     pub allow_responses: Option<AllowResponses>,
 }
 
+impl Permissions {
+    /// Removes the empty `allow` lists, so that they allow everything. Returns whether there was one.
+    pub fn remove_empty_allow_lists(&mut self) -> bool {
+        let mut had_one = false;
+        for rules in self.publish.iter_mut().chain(&mut self.subscribe) {
+            had_one |= rules.allow.take_if(|subjects| subjects.is_empty()).is_some();
+        }
+        had_one
+    }
+}
+
+/// A kind of listener.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub enum ConnectionType {
+    /// The client port.
+    Standard,
+    /// The WebSocket port.
+    WebSocket,
+    /// The leafnode port.
+    Leafnode,
+    /// A leafnode on the WebSocket port.
+    LeafnodeWebSocket,
+    /// The MQTT port.
+    Mqtt,
+    /// An MQTT client on the WebSocket port.
+    MqttWebSocket,
+}
+
 /// Subjects that are allowed and denied; a denied subject wins.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, KubeSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct SubjectRules {
-    /// Allowed subjects, with wildcards. All when unset.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    /// Allowed subjects, with wildcards. All if omitted, and none if the list is empty.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(max = 256), inner(length(min = 1, max = 512)))]
-    pub allow: Vec<String>,
+    pub allow: Option<Vec<String>>,
     /// Denied subjects, with wildcards.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = 256), inner(length(min = 1, max = 512)))]

@@ -272,6 +272,10 @@ pub struct Routes {
     /// User and password that servers use with each other.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub auth_secret_ref: Option<RouteAuthRef>,
+    /// Generates a route password if authSecretRef is omitted. Defaults to true unless routes use the built-in CA,
+    /// because another CA may sign certificates for others too.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub generate_password: Option<bool>,
     /// URLs of additional servers, as `nats-route://host:port`.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(
@@ -294,9 +298,27 @@ impl Default for Routes {
             accounts: Vec::new(),
             no_advertise: default_no_advertise(),
             auth_secret_ref: None,
+            generate_password: None,
             extra_routes: Vec::new(),
             use_fqdn: false,
         }
+    }
+}
+
+impl Routes {
+    /// Whether routes need a password that the spec does not decide about: a route certificate proves membership only
+    /// if the CA is the cluster's own.
+    #[must_use]
+    pub fn needs_default_password(&self) -> bool {
+        let has_own_ca = self.tls.as_ref().is_none_or(|tls| tls.builtin.is_some());
+        !has_own_ca && self.auth_secret_ref.is_none() && self.generate_password.is_none()
+    }
+
+    /// Whether the operator generates the route password.
+    #[must_use]
+    pub fn generates_password(&self) -> bool {
+        self.needs_default_password()
+            || (self.auth_secret_ref.is_none() && self.generate_password == Some(true))
     }
 }
 

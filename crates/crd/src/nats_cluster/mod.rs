@@ -377,6 +377,14 @@ impl NatsClusterSpec {
         self.leafnodes.as_ref()?.listener.as_ref()
     }
 
+    /// Whether leafnodes may be able to log in. With overrides, `additionalConfig` can open their port too.
+    #[must_use]
+    pub fn may_accept_leafnodes(&self) -> bool {
+        let mut options = self.additional_config.iter().flat_map(Map::keys);
+        self.leafnode_listener().is_some()
+            || (self.allow_overrides && options.any(|key| key.to_ascii_lowercase().starts_with("leaf")))
+    }
+
     /// The hubs that the servers connect to.
     #[must_use]
     pub fn leafnode_remotes(&self) -> &[LeafnodeRemote] {

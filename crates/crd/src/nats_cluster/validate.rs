@@ -53,6 +53,11 @@ pub enum SpecError {
         /// The name.
         account: String,
     },
+    /// Servers outside the cluster cannot know a generated password.
+    #[error(
+        "the servers in routes.extraRoutes cannot know a generated route password: share one with routes.authSecretRef, or set routes.generatePassword to false"
+    )]
+    UnsharedRoutePassword,
     /// A subject of a permission is not one.
     #[error("auth.accounts: `{subject}` in the permissions of `{user}` is not a valid subject")]
     Subject {
@@ -279,7 +284,7 @@ fn check_users(spec: &NatsClusterSpec) -> Result<(), SpecError> {
 #[must_use]
 pub fn invalid_subject(permissions: &Permissions) -> Option<&String> {
     fn all(rules: Option<&SubjectRules>) -> impl Iterator<Item = &String> {
-        rules.into_iter().flat_map(|rules| rules.allow.iter().chain(&rules.deny))
+        rules.into_iter().flat_map(|rules| rules.allow.iter().flatten().chain(&rules.deny))
     }
     // A queue group may follow the subject; the server decides whether its name is a pattern.
     let is_subscription = |entry: &str| {

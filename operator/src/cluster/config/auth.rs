@@ -143,6 +143,9 @@ fn account(cluster: &NatsCluster, account: &Account, inputs: &Inputs<'_>) -> Res
         users.push(manager(&account.name, inputs)?);
     }
     let mut block = Value::from([("users", users)]);
+    if let Some(limits) = &account.limits {
+        block.insert("limits", entries::account_limits(limits)?);
+    }
     if cluster.jetstream().is_some()
         && (is_managed || account.jetstream.is_some())
         && let Some(jetstream) = jetstream::account(account.jetstream.as_ref())?
@@ -179,6 +182,7 @@ fn user(user: &User, inputs: &Inputs<'_>) -> Result<Value, Error> {
     if let Some(granted) = &user.permissions {
         entry.insert("permissions", entries::permissions(granted)?);
     }
+    entries::limit_connection_types(&mut entry, &user.connection_types);
     Ok(entry)
 }
 

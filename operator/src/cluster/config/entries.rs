@@ -2,7 +2,9 @@
 
 use config::lang::Value;
 use crd::common::Duration;
-use crd::nats_cluster::auth::{Permissions, SubjectRules};
+use crd::limits::{Limits, RateLimit};
+use crd::nats_cluster::auth::{ConnectionType, Permissions, SubjectRules};
+use crd::nats_cluster::sizes::bytes;
 use crd::nats_cluster::validate::SpecError;
 
 use crate::credentials::manager_user;
@@ -73,13 +75,66 @@ pub fn permissions(granted: &Permissions) -> Result<Value, Error> {
 
 fn subject_rules(rules: &SubjectRules) -> Value {
     let mut block = Value::map();
-    if !rules.allow.is_empty() {
-        block.insert("allow", rules.allow.iter().collect::<Value>());
+    if let Some(subjects) = &rules.allow {
+        block.insert("allow", subjects.iter().collect::<Value>());
     }
     if !rules.deny.is_empty() {
         block.insert("deny", rules.deny.iter().collect::<Value>());
     }
     block
+}
+
+/// Limits a user to these listeners. An empty list leaves it unrestricted.
+pub fn limit_connection_types(user: &mut Value, types: &[ConnectionType]) {
+    let names = types.iter().map(|type_| match type_ {
+        ConnectionType::Standard => "STANDARD",
+        ConnectionType::WebSocket => "WEBSOCKET",
+        ConnectionType::Leafnode => "LEAFNODE",
+        ConnectionType::LeafnodeWebSocket => "LEAFNODE_WS",
+        ConnectionType::Mqtt => "MQTT",
+        ConnectionType::MqttWebSocket => "MQTT_WS",
+    });
+    if !types.is_empty() {
+        user.insert("allowed_connection_types", names.collect::<Value>());
+    }
+}
+
+/// The `limits` block of an account.
+///
+/// # Errors
+/// If a size is invalid.
+pub fn account_limits(settings: &Limits) -> Result<Value, Error> {
+    let mut limits = Value::map();
+    let payload = settings.max_payload.as_ref().map(|size| bytes("limits.maxPayload", size)).transpose()?;
+    for (name, number) in [
+        ("max_connections", settings.max_connections),
+        ("max_leafnodes", settings.max_leafnodes),
+        ("max_subscriptions", settings.max_subscriptions),
+        ("max_payload", payload),
+    ] {
+        if let Some(number) = number {
+            limits.insert(name, number);
+        }
+    }
+    if let Some(rate) = &settings.rate_limit {
+        limits.insert("rate_limit", rate_limit("limits.rateLimit.bytes", rate)?);
+    }
+    Ok(limits)
+}
+
+/// A `rate_limit` block.
+///
+/// # Errors
+/// If the size is invalid.
+pub fn rate_limit(field: &'static str, rate: &RateLimit) -> Result<Value, Error> {
+    let mut block = Value::map();
+    if let Some(messages) = rate.messages {
+        block.insert("messages", messages);
+    }
+    if let Some(size) = &rate.bytes {
+        block.insert("bytes", bytes(field, size)?);
+    }
+    Ok(block)
 }
 
 /// A duration in the units that the servers know: no days, no weeks.

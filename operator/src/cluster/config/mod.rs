@@ -17,11 +17,16 @@ pub mod zones;
 
 use std::collections::BTreeMap;
 
+use crd::NatsCluster;
+use crd::nats_cluster::listeners::Routes;
+use crd::nats_cluster::validate::SpecError;
 use k8s_openapi::api::core::v1::Secret;
 use material::Material;
 
+use super::defaults::Defaults;
 use super::observed::Observed;
 use crate::context::Context;
+use crate::credentials::{ROUTE_USER, Seeds};
 use crate::digest;
 use crate::error::Error;
 use crate::nats::trust;
@@ -100,6 +105,8 @@ pub fn plan(
     cluster_domain: &str,
 ) -> Result<Plan, Error> {
     let jetstream = jetstream_inputs(observed, material)?;
+    let spec = Defaults::of_cluster(observed.cluster).resolve(&observed.cluster.spec, &observed.cluster.spec);
+    let generated = generated_route_login(&spec.routes, &material.seeds)?;
     let inputs = render::Inputs {
         jetstream: jetstream.as_ref(),
         servers,
@@ -107,12 +114,13 @@ pub fn plan(
         operator: &material.operator,
         passwords: &material.passwords,
         auth: &material.auth,
-        routes: material.routes.as_ref(),
+        routes: material.routes.as_ref().or(generated.as_ref()),
         tls: &material.tls,
         certificates_hash: &material.certificates_hash,
         links: &material.links,
     };
-    let rendered = render::render(observed.identity, observed.cluster, &inputs)?;
+    let rendered =
+        render::render(observed.identity, &NatsCluster { spec, ..observed.cluster.clone() }, &inputs)?;
     let options = check::load(&rendered.text)?;
     let mut layout = files::layout(&material.tls);
     layout.extend(observed.cluster.zone_tag().map(|_| files::SERVER_CONFIG));
@@ -144,6 +152,16 @@ pub fn plan(
 pub async fn apply(context: &Context, observed: &Observed<'_>, plan: &Plan) -> Result<(), Error> {
     rollback::save(context, observed, plan).await?;
     context.writer.apply(&observed.identity.namespace, plan.secret.as_ref()).await.map(drop)
+}
+
+fn generated_route_login(routes: &Routes, seeds: &Seeds) -> Result<Option<render::RouteLogin>, Error> {
+    if !routes.generates_password() {
+        return Ok(None);
+    }
+    if !routes.extra_routes.is_empty() {
+        return Err(SpecError::UnsharedRoutePassword.into());
+    }
+    Ok(Some(render::RouteLogin { user: ROUTE_USER.to_owned(), password: seeds.route_password() }))
 }
 
 fn secret(

@@ -3,11 +3,10 @@
 use config::lang::{self, Value};
 use crd::NatsUser;
 use crd::conditions::Reason;
-use crd::nats_account::{Export, Import, NatsAccountSpec, RateLimit, ResponseType};
-use crd::nats_cluster::auth::Permissions;
-use crd::nats_cluster::sizes::bytes;
+use crd::nats_account::{Export, Import, NatsAccountSpec, ResponseType};
+use crd::nats_cluster::auth::{ConnectionType, Permissions};
 use crd::nats_cluster::validate::invalid_subject;
-use crd::nats_user::{AuthType, ConnectionType, NatsUserSpec};
+use crd::nats_user::{AuthType, NatsUserSpec};
 use kube::ResourceExt;
 use nkeys::{KeyPair, KeyPairType};
 
@@ -19,6 +18,13 @@ use crate::error::Error;
 
 /// The deepest indentation of an account or user in the configuration.
 const INDENT_BYTES: usize = 8;
+/// The listeners on which a user's permissions apply in full.
+const CLIENT_TYPES: [ConnectionType; 4] = [
+    ConnectionType::Standard,
+    ConnectionType::WebSocket,
+    ConnectionType::Mqtt,
+    ConnectionType::MqttWebSocket,
+];
 
 /// One set of generated credentials.
 pub enum Credential {
@@ -75,22 +81,9 @@ pub fn account(spec: &NatsAccountSpec, has_jetstream: bool) -> Result<Value, Fai
     if let Some(granted) = &spec.default_permissions {
         block.insert("default_permissions", permissions("defaultPermissions", granted)?);
     }
-    let Some(settings) = &spec.limits else { return Ok(block) };
-    let mut limits = Value::map();
-    let payload = settings.max_payload.as_ref().map(|size| bytes("limits.maxPayload", size)).transpose()?;
-    for (name, number) in [
-        ("max_connections", settings.max_connections),
-        ("max_subscriptions", settings.max_subscriptions),
-        ("max_payload", payload),
-    ] {
-        if let Some(number) = number {
-            limits.insert(name, number);
-        }
+    if let Some(limits) = &spec.limits {
+        block.insert("limits", entries::account_limits(limits)?);
     }
-    if let Some(rate) = &settings.rate_limit {
-        limits.insert("rate_limit", rate_limit("limits.rateLimit.bytes", rate)?);
-    }
-    block.insert("limits", limits);
     Ok(block)
 }
 
@@ -131,27 +124,22 @@ pub fn import(import: &Import, exporter: &str) -> Value {
     entry
 }
 
-/// Adds a user's permissions and limits to the entry that identifies it.
+/// Adds a user's permissions and limits to the entry that identifies it. `bars_leafnodes` applies to a spec that
+/// lists no connection types.
 ///
 /// # Errors
 /// If a value is invalid.
-pub fn user(mut entry: Value, spec: &NatsUserSpec) -> Result<Value, Failure> {
+pub fn user(mut entry: Value, spec: &NatsUserSpec, bars_leafnodes: bool) -> Result<Value, Failure> {
     if let Some(granted) = &spec.permissions {
         entry.insert("permissions", permissions("permissions", granted)?);
     }
-    if !spec.connection_types.is_empty() {
-        let names = spec.connection_types.iter().map(|type_| match type_ {
-            ConnectionType::Standard => "STANDARD",
-            ConnectionType::WebSocket => "WEBSOCKET",
-            ConnectionType::Leafnode => "LEAFNODE",
-            ConnectionType::LeafnodeWebSocket => "LEAFNODE_WS",
-            ConnectionType::Mqtt => "MQTT",
-            ConnectionType::MqttWebSocket => "MQTT_WS",
-        });
-        entry.insert("allowed_connection_types", names.collect::<Value>());
-    }
+    let is_client_only = spec.connection_types.is_empty() && bars_leafnodes;
+    entries::limit_connection_types(
+        &mut entry,
+        if is_client_only { &CLIENT_TYPES } else { &spec.connection_types },
+    );
     if let Some(rate) = &spec.rate_limit {
-        entry.insert("rate_limit", rate_limit("rateLimit.bytes", rate)?);
+        entry.insert("rate_limit", entries::rate_limit("rateLimit.bytes", rate)?);
     }
     Ok(entry)
 }
@@ -177,15 +165,4 @@ fn permissions(field: &str, granted: &Permissions) -> Result<Value, Failure> {
         return Err(Failure::new(Reason::InvalidSpec, message));
     }
     Ok(entries::permissions(granted)?)
-}
-
-fn rate_limit(field: &'static str, rate: &RateLimit) -> Result<Value, Failure> {
-    let mut block = Value::map();
-    if let Some(messages) = rate.messages {
-        block.insert("messages", messages);
-    }
-    if let Some(size) = &rate.bytes {
-        block.insert("bytes", bytes(field, size)?);
-    }
-    Ok(block)
 }

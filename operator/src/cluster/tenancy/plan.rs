@@ -25,6 +25,7 @@ use super::listing::Tenants;
 use super::rotation::{self, Schedule};
 use crate::cluster::config::auth::PLACEHOLDER_ACCOUNT;
 use crate::cluster::config::entries;
+use crate::cluster::defaults::Defaults;
 use crate::credentials::{GENERATED_COST, Hasher, Seeds, manager_password, manager_user};
 use crate::objects::identity::Labels;
 
@@ -52,6 +53,16 @@ pub struct Facts {
     pub hasher: Arc<Hasher>,
     /// The current time.
     pub now: Timestamp,
+}
+
+impl Facts {
+    fn account_spec(&self, account: &NatsAccount) -> NatsAccountSpec {
+        Defaults::of_account(account).resolve(&account.spec, &self.cluster.spec)
+    }
+
+    fn user_spec(&self, user: &NatsUser) -> NatsUserSpec {
+        Defaults::of_user(user).resolve(&user.spec, &self.cluster.spec)
+    }
 }
 
 /// The decision about one object. It has both a configuration and a failure if part of its spec is in effect.
@@ -145,7 +156,9 @@ pub fn build(facts: &Facts, Tenants { mut accounts, mut users }: Tenants) -> Pla
         free_bytes: ACCOUNTS_BYTES_MAX,
     };
     let is_guest = |account: &NatsAccount| account.namespace() != facts.cluster.namespace();
-    accounts.sort_by_cached_key(|it| (standing(&it.spec, accepted_account(it)), is_guest(it), age(it)));
+    accounts.sort_by_cached_key(|it| {
+        (standing(&facts.account_spec(it), accepted_account(it)), is_guest(it), age(it))
+    });
     let mut accounts: Vec<_> = accounts.into_iter().map(|account| planner.account(account)).collect();
     accounts.sort_by_cached_key(|account| age(&account.object));
     link(&mut accounts);
@@ -153,7 +166,7 @@ pub fn build(facts: &Facts, Tenants { mut accounts, mut users }: Tenants) -> Pla
     planner.free_bytes = USERS_BYTES_MAX;
     let by_key: BTreeMap<Key, _> =
         accounts.iter().map(|account| (Key::of(&account.object), account)).collect();
-    users.sort_by_cached_key(|user| (standing(&user.spec, accepted_user(user)), age(user)));
+    users.sort_by_cached_key(|user| (standing(&facts.user_spec(user), accepted_user(user)), age(user)));
     let decide = |user: NatsUser| {
         let account = by_key.get(&user.account()).copied();
         planner.user(user, account)
@@ -225,9 +238,9 @@ impl Planner<'_> {
     fn account(&mut self, object: NatsAccount) -> Decision<NatsAccount, Account> {
         let name = object.account_name();
         let (admitted, failure) = match self.check_account(&object, &name) {
-            Ok(()) => {
-                with_fallback(&object.spec, accepted_account(&object), |spec| self.admit_account(&name, spec))
-            }
+            Ok(()) => with_fallback(&self.facts.account_spec(&object), accepted_account(&object), |spec| {
+                self.admit_account(&name, spec)
+            }),
             Err(failure) => (None, Some(failure)),
         };
         Decision { object, admitted, failure }
@@ -291,7 +304,7 @@ impl Planner<'_> {
         account: Option<&Decision<NatsAccount, Account>>,
     ) -> Decision<NatsUser, User> {
         let (admitted, failure) = match self.check_user(&object, account) {
-            Ok(account) => with_fallback(&object.spec, accepted_user(&object), |spec| {
+            Ok(account) => with_fallback(&self.facts.user_spec(&object), accepted_user(&object), |spec| {
                 self.admit_user(&object, account, spec)
             }),
             Err(failure) => (None, Some(failure)),
@@ -328,8 +341,10 @@ impl Planner<'_> {
 
     fn admit_user(&mut self, object: &NatsUser, account: &str, spec: &NatsUserSpec) -> Result<User, Failure> {
         let schedule = Schedule::parse(spec.rotation.as_ref())?;
+        let bars_leafnodes =
+            self.facts.cluster.spec.may_accept_leafnodes() && Defaults::of_user(object) == Defaults::Current;
         // Any password user validates the same settings, and needs no issuer in the configuration.
-        let sample = blocks::user(entries::password_user("user", "password"), spec)?;
+        let sample = blocks::user(entries::password_user("user", "password"), spec, bars_leafnodes)?;
         let sample_bytes = blocks::size(&sample);
         blocks::check(Value::from([(account, Value::from([("users", vec![sample])]))]))?;
         let namespace = object.namespace().unwrap_or_default();
@@ -357,8 +372,10 @@ impl Planner<'_> {
                 format!("the cluster already has a user `{name}`: rename this NatsUser"),
             ));
         }
-        let entries: Vec<_> =
-            identities.into_iter().map(|entry| blocks::user(entry, spec)).collect::<Result<_, _>>()?;
+        let entries: Vec<_> = identities
+            .into_iter()
+            .map(|entry| blocks::user(entry, spec, bars_leafnodes))
+            .collect::<Result<_, _>>()?;
         // Space for a rotation is reserved up front. A callout repeats each name.
         let copies = if subject.is_some() { 1 } else { 2 };
         let name_bytes = blocks::user_name(object, "0123456789").len();

@@ -21,6 +21,7 @@ use super::failure::Failure;
 use super::plan::{self, Account, Decision, Plan, User};
 use super::{listing, rotation, status};
 use crate::cluster::config::Wanted;
+use crate::cluster::defaults::Defaults;
 use crate::cluster::observed::Observed;
 use crate::context::Context;
 use crate::digest::hash;
@@ -141,7 +142,10 @@ impl Reporter<'_> {
             applied_hash,
         };
         let generation = object.metadata.generation.unwrap_or_default();
-        let events = status::merge(&mut status.conditions, failure.as_ref(), generation, self.observed.now);
+        let (cluster, now) = (&self.observed.cluster.spec, self.observed.now);
+        let mut events = status::merge(&mut status.conditions, failure.as_ref(), generation, now);
+        let defaults = Defaults::of_account(object).condition(&object.spec, cluster, failure.is_none());
+        events.extend(status::merge_defaults(&mut status.conditions, defaults, generation, now));
         self.write(object, (&old, &status), &events).await
     }
 
@@ -189,6 +193,8 @@ impl Reporter<'_> {
         }
         let generation = object.metadata.generation.unwrap_or_default();
         events.extend(status::merge(&mut status.conditions, failure.as_ref(), generation, now));
+        let defaults = Defaults::of_user(object).condition(&object.spec, &cluster.spec, failure.is_none());
+        events.extend(status::merge_defaults(&mut status.conditions, defaults, generation, now));
         self.write(object, (&old, &status), &events).await?;
         Ok(wake_at)
     }

@@ -38,6 +38,22 @@ impl Client {
         Ok(client)
     }
 
+    /// Logs in on the leafnode port of the first server.
+    pub(super) async fn leafnode(world: &World, login: &Login) -> Result<Self, String> {
+        let mut leaf =
+            Self(BufReader::new(TcpStream::connect((server_ip(world).await, 7422)).await.unwrap()));
+        let mut options = login.members("unasked").unwrap();
+        options.insert("name".to_owned(), operator::credentials::generate().into());
+        leaf.write(&format!("CONNECT {}\r\nPING\r\n", Value::from(options))).await;
+        loop {
+            match leaf.line().await {
+                line if line == "PONG" => return Ok(leaf),
+                line if line.is_empty() || line.starts_with("-ERR") => return Err(line),
+                _ => {}
+            }
+        }
+    }
+
     /// Asserts that the server refuses a login.
     pub(super) async fn assert_refused(world: &World, login: &Login) {
         assert_eq!(Self::connect(world, login).await.unwrap_err(), "-ERR 'Authorization Violation'");

@@ -2,6 +2,7 @@
 
 pub(crate) mod cert_manager;
 mod client;
+mod defaults;
 pub(crate) mod jwts;
 mod modes;
 mod network;

@@ -134,6 +134,13 @@ impl World {
         self.operator = Some((stop, task));
     }
 
+    /// Lets the running reconciles finish, so that none of their writes arrives later.
+    pub(crate) async fn stop_operator(&mut self) {
+        let (stop, task) = self.operator.take().unwrap();
+        drop(stop);
+        task.await.unwrap();
+    }
+
     /// Ends the operator between two of its awaits, as a killed process would end.
     pub(crate) fn kill_operator(&mut self) {
         if let Some((_, task)) = self.operator.take() {
