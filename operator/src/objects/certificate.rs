@@ -1,6 +1,6 @@
 //! The cert-manager Certificate of a listener.
 
-use crd::nats_cluster::listeners::IssuerRef;
+use crd::nats_cluster::listeners::{CertManager, IssuerRef};
 use kube::CustomResource;
 use serde::{Deserialize, Serialize};
 
@@ -15,6 +15,9 @@ pub struct CertificateSpec {
     pub secret_name: String,
     /// The issuer.
     pub issuer_ref: IssuerRef,
+    /// The common name of the subject.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub common_name: Option<String>,
     /// The subject alternative names.
     #[serde(default)]
     pub dns_names: Vec<String>,
@@ -28,7 +31,7 @@ pub struct CertificateSpec {
 pub fn build(
     identity: &Identity,
     listener: &str,
-    issuer: &IssuerRef,
+    settings: &CertManager,
     dns_names: Vec<String>,
     is_mutual: bool,
 ) -> Certificate {
@@ -37,6 +40,12 @@ pub fn build(
     let usages = usages.into_iter().chain(is_mutual.then_some("client auth")).map(str::to_owned).collect();
     Certificate {
         metadata: identity.owned(name.clone()),
-        spec: CertificateSpec { secret_name: name, issuer_ref: issuer.clone(), dns_names, usages },
+        spec: CertificateSpec {
+            secret_name: name,
+            issuer_ref: settings.issuer_ref.clone(),
+            common_name: settings.common_name.clone(),
+            dns_names,
+            usages,
+        },
     }
 }

@@ -38,6 +38,7 @@ pub struct Identity {
     pub uid: String,
     owner: OwnerReference,
     retain: bool,
+    common_labels: Labels,
 }
 
 impl Identity {
@@ -53,6 +54,7 @@ impl Identity {
             uid: owner.uid.clone(),
             owner: OwnerReference { block_owner_deletion: Some(true), ..owner },
             retain: cluster.spec.deletion_policy == DeletionPolicy::Retain,
+            common_labels: cluster.spec.common_labels.clone(),
         })
     }
 
@@ -140,10 +142,12 @@ impl Identity {
         self.selector().iter().map(|(key, value)| format!("{key}={value}")).collect::<Vec<_>>().join(",")
     }
 
-    /// Labels of every child object.
+    /// The labels of a child object: the operator's, then its `own`, then the common ones.
     #[must_use]
-    pub fn labels(&self) -> Labels {
-        let mut labels = self.selector();
+    pub fn labels(&self, own: &Labels) -> Labels {
+        let mut labels = self.common_labels.clone();
+        labels.extend(own.clone());
+        labels.extend(self.selector());
         labels.insert("app.kubernetes.io/managed-by".to_owned(), "myelin-operator".to_owned());
         labels.insert(CLUSTER_LABEL.to_owned(), self.name.clone());
         labels
@@ -171,7 +175,7 @@ impl Identity {
         ObjectMeta {
             name: Some(name),
             namespace: Some(self.namespace.clone()),
-            labels: Some(self.labels()),
+            labels: Some(self.labels(&Labels::new())),
             ..ObjectMeta::default()
         }
     }

@@ -20,7 +20,7 @@ pub const WEBSOCKET_PORT: &str = "websocket";
 /// Label on the per-server Services of external access.
 pub const EXTERNAL_LABEL: &str = "myelin.dev/external";
 
-/// Label on the Service of a gateway, leafnode or MQTT listener: the listener's name.
+/// Label on the Service of a gateway, leafnode, MQTT or monitoring listener: the listener's name.
 pub const LISTENER_LABEL: &str = "myelin.dev/listener";
 
 /// A listener with a Service of its own, so that exposing the client port does not expose it too.
@@ -100,35 +100,44 @@ pub fn headless(identity: &Identity, cluster: &NatsCluster) -> Service {
 #[must_use]
 pub fn client(identity: &Identity, cluster: &NatsCluster) -> Service {
     let client = port(CLIENT_PORT, cluster.spec.clients.port, client_protocol(cluster));
-    let ports = [client].into_iter().chain(websocket_port(cluster)).collect();
+    let node_port = cluster.spec.websocket.as_ref().and_then(|websocket| websocket.node_port);
+    let websocket = websocket_port(cluster).map(|port| ServicePort { node_port, ..port });
+    let ports = [client].into_iter().chain(websocket).collect();
     balanced(identity, identity.name.clone(), &cluster.spec.service, ports)
 }
 
-/// The Service of each dedicated listener.
+/// The Service of each dedicated listener, and that of the monitoring port if the spec asks for one.
 #[must_use]
 pub fn listeners(identity: &Identity, cluster: &NatsCluster) -> Vec<Service> {
-    let service = |it: Dedicated<'_>| {
-        let name = listener_service(&identity.name, it.name);
-        let mut service = balanced(identity, name, it.service, vec![port(it.name, it.port, "tcp")]);
-        service.metadata.labels.get_or_insert_default().insert(LISTENER_LABEL.to_owned(), it.name.to_owned());
+    let service = |listener: &str, settings, port| {
+        let mut service =
+            balanced(identity, listener_service(&identity.name, listener), settings, vec![port]);
+        service
+            .metadata
+            .labels
+            .get_or_insert_default()
+            .insert(LISTENER_LABEL.to_owned(), listener.to_owned());
         service
     };
-    dedicated(cluster).map(service).collect()
+    let listeners::Monitoring { port: number, service: settings } = &cluster.spec.monitoring;
+    let monitoring =
+        settings.as_ref().map(|it| service("monitoring", it, port(MONITOR_PORT, *number, "http")));
+    dedicated(cluster)
+        .map(|it| service(it.name, it.service, port(it.name, it.port, "tcp")))
+        .chain(monitoring)
+        .collect()
 }
 
-/// A Service in front of all ready pods.
+/// A Service in front of all ready pods. The node port of `settings` is that of the first port.
 fn balanced(
     identity: &Identity,
     name: String,
     settings: &listeners::Service,
-    ports: Vec<ServicePort>,
+    mut ports: Vec<ServicePort>,
 ) -> Service {
     let mut metadata = identity.owned(name);
-    if let Some(labels) = &mut metadata.labels {
-        for (key, value) in &settings.labels {
-            labels.entry(key.clone()).or_insert_with(|| value.clone());
-        }
-    }
+    metadata.labels = Some(identity.labels(&settings.labels));
+    ports[0].node_port = settings.node_port;
     if !settings.annotations.is_empty() {
         metadata.annotations = Some(settings.annotations.clone());
     }
@@ -143,6 +152,7 @@ fn balanced(
             type_: Some(type_.to_owned()),
             selector: Some(identity.selector()),
             load_balancer_class: settings.load_balancer_class.clone(),
+            load_balancer_source_ranges: source_ranges(&settings.load_balancer_source_ranges),
             external_traffic_policy: settings.external_traffic_policy.map(traffic_policy),
             ports: Some(ports),
             ..ServiceSpec::default()
@@ -168,12 +178,17 @@ pub fn external(identity: &Identity, cluster: &NatsCluster, servers: i32) -> Vec
             selector: Some(selector),
             load_balancer_class: settings.load_balancer_class.clone(),
             external_traffic_policy: settings.external_traffic_policy.map(traffic_policy),
+            load_balancer_source_ranges: source_ranges(&settings.load_balancer_source_ranges),
             ports: Some(vec![port(CLIENT_PORT, cluster.spec.clients.port, client_protocol(cluster))]),
             ..ServiceSpec::default()
         };
         Service { metadata, spec: Some(spec), ..Service::default() }
     };
     (0..servers).map(|ordinal| service(identity.pod(ordinal))).collect()
+}
+
+fn source_ranges(ranges: &[String]) -> Option<Vec<String>> {
+    (!ranges.is_empty()).then(|| ranges.to_vec())
 }
 
 fn traffic_policy(policy: TrafficPolicy) -> String {

@@ -82,8 +82,6 @@ pub fn build(identity: &Identity, cluster: &NatsCluster, inputs: &Inputs<'_>) ->
 
 fn template(identity: &Identity, cluster: &NatsCluster, inputs: &Inputs<'_>) -> PodTemplateSpec {
     let extra = &cluster.spec.pod_template;
-    let mut labels = extra.labels.clone();
-    labels.extend(identity.labels());
     let mut annotations = extra.annotations.clone();
     annotations.insert(annotation::RESTART_HASH.to_owned(), inputs.restart_hash.to_owned());
     if let Some(at) = cluster.annotation(annotation::RESTART_AT) {
@@ -91,7 +89,7 @@ fn template(identity: &Identity, cluster: &NatsCluster, inputs: &Inputs<'_>) -> 
     }
     PodTemplateSpec {
         metadata: Some(ObjectMeta {
-            labels: Some(labels),
+            labels: Some(identity.labels(&extra.labels)),
             annotations: Some(annotations),
             ..ObjectMeta::default()
         }),

@@ -39,12 +39,10 @@ pub fn claim_templates(
 }
 
 fn claim_template(identity: &Identity, volume: &Wanted, size: String) -> PersistentVolumeClaim {
-    let mut labels = volume.labels.clone();
-    labels.extend(identity.labels());
     PersistentVolumeClaim {
         metadata: ObjectMeta {
             name: Some(VOLUME.to_owned()),
-            labels: Some(labels),
+            labels: Some(identity.labels(&volume.labels)),
             annotations: (!volume.annotations.is_empty()).then(|| volume.annotations.clone()),
             ..ObjectMeta::default()
         },

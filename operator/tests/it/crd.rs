@@ -19,6 +19,13 @@ async fn a_wrong_spec_is_refused_with_a_sentence_that_says_what_to_do() {
     let good = spec(3);
     for (changes, part) in [
         (json!({ "replicas": 36 }), "should be less than or equal to 35"),
+        (json!({ "replicas": 0 }), "set hibernate to true"),
+        (json!({ "service": { "nodePort": 30422 } }), "service.nodePort needs"),
+        (json!({ "websocket": { "noTls": true, "nodePort": 30422 } }), "websocket.nodePort needs"),
+        (
+            json!({ "service": { "type": "NodePort", "loadBalancerSourceRanges": ["10.0.0.0/8"] } }),
+            "SourceRanges needs",
+        ),
         (json!({ "auth": { "mode": "None" } }), "set auth.allowAnonymous to true"),
         (json!({ "auth": {} }), "add an account with a user to auth.accounts"),
         (

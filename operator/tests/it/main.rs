@@ -17,6 +17,7 @@ mod autoscaler_slow;
 mod autoscaler_targets;
 mod chart;
 mod crd;
+mod customization;
 mod data_loss;
 mod external_metrics;
 mod faults;

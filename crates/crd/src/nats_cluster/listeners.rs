@@ -122,6 +122,10 @@ pub struct CertManager {
     /// externalAccess, and is not allowed for routes.
     #[serde(default)]
     pub public_names_only: bool,
+    /// Common name of the certificate, which Vault and Venafi issuers require. None if omitted.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(length(min = 1, max = 64))]
+    pub common_name: Option<String>,
 }
 
 /// A cert-manager issuer.
@@ -342,11 +346,14 @@ pub struct Monitoring {
     #[serde(default = "default_monitoring_port")]
     #[schemars(range(min = 1, max = 65_535))]
     pub port: i32,
+    /// The Service `<name>-monitoring`. None if omitted. The port has no authentication.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub service: Option<Service>,
 }
 
 impl Default for Monitoring {
     fn default() -> Self {
-        Self { port: default_monitoring_port() }
+        Self { port: default_monitoring_port(), service: None }
     }
 }
 
@@ -381,6 +388,10 @@ pub enum TrafficPolicy {
 #[x_kube(
     validation = Rule::new("!has(self.loadBalancerClass) || self.type == 'LoadBalancer'")
         .message("service.loadBalancerClass needs service.type LoadBalancer"),
+    validation = Rule::new("!has(self.loadBalancerSourceRanges) || self.type == 'LoadBalancer'")
+        .message("service.loadBalancerSourceRanges needs service.type LoadBalancer"),
+    validation = Rule::new("!has(self.nodePort) || self.type != 'ClusterIP'")
+        .message("service.nodePort needs service.type NodePort or LoadBalancer"),
     validation = Rule::new("!has(self.externalTrafficPolicy) || self.type != 'ClusterIP'")
         .message("service.externalTrafficPolicy needs service.type NodePort or LoadBalancer")
 )]
@@ -400,6 +411,14 @@ pub struct Service {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 253))]
     pub load_balancer_class: Option<String>,
+    /// CIDRs that the load balancer admits. All if omitted. Requires type LoadBalancer.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[schemars(length(max = 256), inner(length(min = 1, max = 64)))]
+    pub load_balancer_source_ranges: Vec<String>,
+    /// Fixed node port. Kubernetes picks one if omitted. Requires type NodePort or LoadBalancer.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(range(min = 1, max = 65_535))]
+    pub node_port: Option<i32>,
     /// External traffic policy. Requires type NodePort or LoadBalancer.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub external_traffic_policy: Option<TrafficPolicy>,

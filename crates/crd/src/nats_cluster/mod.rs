@@ -86,6 +86,8 @@ pub const REPLICAS_MAX: i32 = 35;
         .message("no client could connect: add an account with a user to auth.accounts, set allowedNamespaces to use only NatsAccounts, or disable authentication with auth.mode None and auth.allowAnonymous true"),
     validation = Rule::new("!has(self.websocket) || !(self.websocket.port in [self.clients.port, self.routes.port, self.monitoring.port])")
         .message("give websocket.port a number that no other listener uses"),
+    validation = Rule::new("!has(self.websocket) || !has(self.websocket.nodePort) || self.service.type != 'ClusterIP'")
+        .message("websocket.nodePort needs service.type NodePort or LoadBalancer"),
     validation = Rule::new("!has(self.gateway) || !(self.gateway.port in [self.clients.port, self.routes.port, self.monitoring.port, has(self.websocket) ? self.websocket.port : 0])")
         .message("give gateway.port a number that no other listener uses"),
     validation = Rule::new("!has(self.mqtt) || !(self.mqtt.port in [self.clients.port, self.routes.port, self.monitoring.port, has(self.websocket) ? self.websocket.port : 0, has(self.gateway) ? self.gateway.port : 0])")
@@ -120,6 +122,7 @@ pub struct NatsClusterSpec {
     /// off the departing servers, and is blocked if they would not fit.
     #[serde(default = "default_replicas")]
     #[schemars(range(min = 1, max = 35))]
+    #[x_kube(validation = Rule::new("self != 0").message("to stop all servers and keep their data, set hibernate to true and leave replicas as it is"))]
     pub replicas: i32,
 
     /// NATS cluster name. Defaults to metadata.name. Immutable.
@@ -200,6 +203,12 @@ pub struct NatsClusterSpec {
     /// Restricts connections to the server pods. No NetworkPolicy is created if omitted.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub network_policy: Option<NetworkPolicy>,
+
+    /// Labels for the objects that the operator creates. An object's own labels take precedence. A change restarts
+    /// the servers.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    #[schemars(extend("maxProperties" = 64))]
+    pub common_labels: BTreeMap<String, String>,
 
     /// Labels and annotations for the pods.
     #[serde(default, skip_serializing_if = "Metadata::is_empty")]

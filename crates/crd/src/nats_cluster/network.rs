@@ -19,6 +19,10 @@ pub struct WebSocket {
     #[serde(default = "default_port")]
     #[schemars(range(min = 1, max = 65_535))]
     pub port: i32,
+    /// Fixed node port on the client Service. Requires service.type NodePort or LoadBalancer.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(range(min = 1, max = 65_535))]
+    pub node_port: Option<i32>,
     /// TLS for WebSocket connections.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub tls: Option<WebSocketTls>,
@@ -92,6 +96,10 @@ pub struct ExternalAccess {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 253))]
     pub load_balancer_class: Option<String>,
+    /// CIDRs that the load balancer admits. All if omitted.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[schemars(length(max = 256), inner(length(min = 1, max = 64)))]
+    pub load_balancer_source_ranges: Vec<String>,
     /// External traffic policy.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub external_traffic_policy: Option<TrafficPolicy>,

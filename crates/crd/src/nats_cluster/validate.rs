@@ -58,6 +58,12 @@ pub enum SpecError {
         "the servers in routes.extraRoutes cannot know a generated route password: share one with routes.authSecretRef, or set routes.generatePassword to false"
     )]
     UnsharedRoutePassword,
+    /// The operator finds its objects by these labels.
+    #[error("commonLabels: `{key}`: labels that begin with myelin.dev/ are reserved: choose another key")]
+    ReservedLabel {
+        /// The label.
+        key: String,
+    },
     /// A subject of a permission is not one.
     #[error("auth.accounts: `{subject}` in the permissions of `{user}` is not a valid subject")]
     Subject {
@@ -159,6 +165,9 @@ pub fn validate(spec: &NatsClusterSpec) -> Result<(), SpecError> {
     check_users(spec)?;
     check_certificates(spec)?;
     sizes::validate(spec)?;
+    if let Some(key) = spec.common_labels.keys().find(|key| key.starts_with("myelin.dev/")) {
+        return Err(SpecError::ReservedLabel { key: key.clone() });
+    }
     for remote in spec.leafnode_remotes() {
         if let Some(subject) =
             remote.deny_imports.iter().chain(&remote.deny_exports).find(|it| !is_subject(it))
@@ -360,6 +369,10 @@ mod tests {
             (
                 serde_json::json!({"allowedNamespaces": {}, "routes": {"tls": {"certManager": {"issuerRef": {"name": "i"}, "publicNamesOnly": true}}}}),
                 "routes cannot use it",
+            ),
+            (
+                serde_json::json!({"allowedNamespaces": {}, "commonLabels": {"myelin.dev/external": "x"}}),
+                "reserved",
             ),
             (serde_json::json!({"clients": {"maxPayload": "lots"}}), "write a whole number"),
             (

@@ -38,13 +38,7 @@ pub fn plan(observed: &Observed<'_>, domain: &str) -> Plan {
         if let Some(settings) = source.cert_manager {
             // The operator and routes present this certificate to a listener that verifies its peers.
             let is_client = files.ca_key.is_some();
-            plan.requests.push(certificate::build(
-                identity,
-                listener,
-                &settings.issuer_ref,
-                names,
-                is_client,
-            ));
+            plan.requests.push(certificate::build(identity, listener, settings, names, is_client));
             if secret.is_none() {
                 plan.pending.get_or_insert_with(|| files.secret.clone());
             }
