@@ -239,6 +239,11 @@ fn resource_list(_: &mut SchemaGenerator) -> Schema {
     })
 }
 
+/// Schema of an object whose fields are checked by the operator, not by Kubernetes.
+pub(crate) fn free_form(_: &mut SchemaGenerator) -> Schema {
+    json_schema!({ "type": "object", "nullable": true, "x-kubernetes-preserve-unknown-fields": true })
+}
+
 /// A choice that carries no settings of its own: `{}`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Empty {}

@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use api::monitor::MetaClusterInfo;
 use crd::annotation;
 use crd::common::quantity_bytes;
+use crd::nats_cluster::overlay::CONTAINER;
 use k8s_openapi::api::core::v1::{Container, ContainerStatus, Pod, PodSpec, ResourceRequirements};
 use k8s_openapi::jiff::Timestamp;
 
@@ -12,7 +13,6 @@ use crate::nats::links::Connections;
 use crate::nats::system::{JetStreamReport, Replica, Report};
 use crate::objects::files::{self, TlsFiles};
 use crate::objects::services::CLIENT_PORT;
-use crate::objects::stateful_set::CONTAINER;
 
 /// The waiting reasons of a container that indicate a failure.
 const FAILURES: [&str; 8] = [
@@ -170,7 +170,7 @@ impl Server {
                 .flatten()
                 .any(|owner| owner.controller == Some(true)),
             stopping: pod.metadata.deletion_timestamp.is_some(),
-            failure: container.and_then(failure),
+            failure: container.and_then(failure).or_else(|| added_container_failure(pod)),
             unschedulable: unschedulable(pod),
             oom_killed: container.and_then(oom_killed),
             own_config: annotation(annotation::SERVER_CONFIG),
@@ -239,6 +239,20 @@ fn failure(status: &ContainerStatus) -> Option<String> {
     Some(waiting.message.as_ref().map_or_else(|| reason.to_owned(), |message| format!("{reason}: {message}")))
 }
 
+/// The failure of an init container or a sidecar, either of which keeps the pod from becoming ready.
+fn added_container_failure(pod: &Pod) -> Option<String> {
+    let status = pod.status.as_ref()?;
+    status.init_container_statuses.iter().chain(&status.container_statuses).flatten().find_map(|container| {
+        let waiting = container.state.as_ref()?.waiting.as_ref()?;
+        let reason = waiting.reason.as_deref().filter(|reason| FAILURES.contains(reason))?;
+        Some(format!(
+            "{reason}: container {}: {}",
+            container.name,
+            waiting.message.as_deref().unwrap_or("it cannot start")
+        ))
+    })
+}
+
 #[cfg(test)]
 mod tests {
     use serde_json::json;
@@ -264,6 +278,15 @@ mod tests {
         assert_eq!(server.failure.as_deref(), Some("ImagePullBackOff: no such image"));
         assert!(!server.is_ready());
         assert!(Server::of(&pod, "other").is_none());
+    }
+
+    #[test]
+    fn a_failing_init_container_is_named() {
+        let pod = pod(json!({
+            "metadata": {"name": "demo-0"},
+            "status": {"initContainerStatuses": [{"name": "setup", "state": {"waiting": {"reason": "ErrImagePull", "message": "gone"}}}]},
+        }));
+        assert_eq!(Server::of(&pod, "demo").unwrap().failure.unwrap(), "ErrImagePull: container setup: gone");
     }
 
     #[test]

@@ -5,8 +5,10 @@
 
 use std::collections::BTreeMap;
 
+use crd::nats_cluster::overlay::{self, CONTAINER};
 use crd::nats_cluster::pod::PullPolicy;
 use crd::{NatsCluster, annotation, common};
+use k8s_openapi::DeepMerge;
 use k8s_openapi::api::apps::v1::{StatefulSet, StatefulSetSpec, StatefulSetUpdateStrategy};
 use k8s_openapi::api::core::v1::{
     Capabilities, Container, ContainerPort, DownwardAPIProjection, DownwardAPIVolumeFile,
@@ -26,8 +28,6 @@ use super::secrets::CONFIG_KEY;
 use super::services::{self, CLIENT_PORT, CLUSTER_PORT, MONITOR_PORT, WEBSOCKET_PORT, service_account_name};
 use super::storage;
 
-/// Name of the server's container.
-pub const CONTAINER: &str = "nats";
 /// User, group and group of files: a number that no image and no node uses for anything else.
 const USER: i64 = 65_532;
 /// Seconds between the end of lame duck and the kill.
@@ -87,13 +87,18 @@ fn template(identity: &Identity, cluster: &NatsCluster, inputs: &Inputs<'_>) -> 
     if let Some(at) = cluster.annotation(annotation::RESTART_AT) {
         annotations.insert(annotation::RESTART_AT.to_owned(), at.to_owned());
     }
+    let mut pod = pod(identity, cluster, inputs);
+    // Validation has ended the reconcile of a cluster with a faulty overlay.
+    if let Some(Ok(overlay)) = extra.spec.as_ref().map(overlay::parse) {
+        pod.merge_from(overlay);
+    }
     PodTemplateSpec {
         metadata: Some(ObjectMeta {
             labels: Some(identity.labels(&extra.labels)),
             annotations: Some(annotations),
             ..ObjectMeta::default()
         }),
-        spec: Some(pod(identity, cluster, inputs)),
+        spec: Some(pod),
     }
 }
 

@@ -1,5 +1,6 @@
 //! The settings that shape a cluster's Services and pods.
 
+use ::crd::nats_cluster::overlay;
 use k8s_openapi::api::apps::v1::StatefulSet;
 use k8s_openapi::api::core::v1::{PersistentVolumeClaim, Pod, Secret, Service};
 use operator::kubernetes::writer::Object;
@@ -7,7 +8,7 @@ use serde_json::{Value, json};
 
 use crate::support::objects::{spec, with};
 use crate::support::until;
-use crate::support::world::World;
+use crate::support::world::{World, message};
 
 async fn get<K: Object>(world: &World, name: &str) -> Value {
     json!(world.api::<K>().get(name).await.unwrap())
@@ -56,4 +57,47 @@ async fn services_get_node_ports_and_source_ranges_and_all_objects_the_common_la
         world.api::<Service>().get_opt("demo-monitoring").await.unwrap().is_none().then_some(())
     })
     .await;
+}
+
+#[tokio::test]
+async fn an_overlay_adds_to_the_pods_and_a_faulty_one_leaves_them_alone() {
+    let world = World::with_servers().await;
+    world.secret("users", &[("app", "x")]).await;
+    let with_overlay = |pod: Value| with(spec(1), json!({ "jetstream": {}, "podTemplate": { "spec": pod } }));
+    let restricted = json!({ "allowPrivilegeEscalation": false, "capabilities": { "drop": ["ALL"] } });
+    let added = |name: &str| json!({ "name": name, "image": "i", "securityContext": restricted, "resources": { "limits": { "cpu": 1 } } });
+    let server = json!({
+        "name": "nats", "env": [{ "name": "TZ", "value": "UTC" }], "volumeMounts": [{ "name": "extra", "mountPath": "/extra" }],
+    });
+    let pod = json!({
+        "containers": [added("sidecar"), server], "initContainers": [added("setup")],
+        "volumes": [{ "name": "extra", "emptyDir": {} }],
+    });
+    world.apply("demo", with_overlay(pod)).await.unwrap();
+    world.until_ready("demo").await;
+
+    let pod = get::<Pod>(&world, "demo-0").await;
+    let assert_names = |list: &Value, key: &str, generated: &[&str], added: &str| {
+        let mut names: Vec<_> = list.as_array().unwrap().iter().map(|it| it[key].as_str().unwrap()).collect();
+        let mut expected = [generated, &[added]].concat();
+        names.sort_unstable();
+        expected.sort_unstable();
+        assert_eq!(names, expected);
+    };
+    let server = &pod["spec"]["containers"][0];
+    assert_eq!(server["image"], "myelin/broker:test");
+    assert_names(&pod["spec"]["containers"], "name", &["nats"], "sidecar");
+    assert_names(&pod["spec"]["initContainers"], "name", &[], "setup");
+    assert_names(&pod["spec"]["volumes"], "name", &overlay::VOLUMES, "extra");
+    assert_names(&server["volumeMounts"], "mountPath", &overlay::MOUNT_PATHS, "/extra");
+    assert_names(&server["env"], "name", &overlay::VARIABLES, "TZ");
+
+    world.apply("demo", with_overlay(json!({ "volume": [{}] }))).await.unwrap();
+    let stalled = world.until_condition("demo", "Stalled", "True", "InvalidSpec").await;
+    assert!(message(&stalled, "Stalled").contains("podTemplate.spec.volume is not a field"));
+    assert_eq!(get::<Pod>(&world, "demo-0").await["metadata"]["uid"], pod["metadata"]["uid"]);
+
+    world.apply("demo", with_overlay(json!({}))).await.unwrap();
+    world.until_ready("demo").await;
+    assert_eq!(world.pods().await[0].spec.as_ref().unwrap().containers.len(), 1);
 }

@@ -9,6 +9,7 @@ pub mod links;
 pub mod listeners;
 pub mod mqtt;
 pub mod network;
+pub mod overlay;
 pub mod pod;
 pub mod sizes;
 pub mod status;
@@ -20,7 +21,7 @@ use k8s_openapi::api::core::v1::{
     Affinity, PodSecurityContext, SecurityContext, Toleration, TopologySpreadConstraint,
 };
 use kube::{CustomResource, KubeSchema, ResourceExt};
-use schemars::{JsonSchema, Schema, SchemaGenerator, json_schema};
+use schemars::{JsonSchema, Schema, SchemaGenerator};
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
@@ -32,7 +33,7 @@ use links::{Gateway, GatewayRemote, LeafnodeListener, LeafnodeRemote, Leafnodes,
 use listeners::{CaRotation, CertificateSource, Clients, Monitoring, Routes, Service};
 use mqtt::Mqtt;
 use network::{ExternalAccess, NetworkPolicy, WebSocket};
-use pod::{DeletionPolicy, Disruption, Image, LameDuck, Metadata, ServiceAccount, Update};
+use pod::{DeletionPolicy, Disruption, Image, LameDuck, PodTemplate, ServiceAccount, Update};
 pub use status::NatsClusterStatus;
 
 /// Most servers in one cluster.
@@ -210,9 +211,9 @@ pub struct NatsClusterSpec {
     #[schemars(extend("maxProperties" = 64))]
     pub common_labels: BTreeMap<String, String>,
 
-    /// Labels and annotations for the pods.
-    #[serde(default, skip_serializing_if = "Metadata::is_empty")]
-    pub pod_template: Metadata,
+    /// Labels, annotations and a PodSpec overlay for the pods. A change restarts the servers.
+    #[serde(default, skip_serializing_if = "PodTemplate::is_empty")]
+    pub pod_template: PodTemplate,
 
     /// CPU and memory of each server. If omitted, requests and limits are 1 CPU and 1Gi.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -283,7 +284,7 @@ pub struct NatsClusterSpec {
     /// Server options that have no field here, merged over the generated configuration. Sizes may be written
     /// as 64MB or 64Mi.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    #[schemars(schema_with = "free_form")]
+    #[schemars(schema_with = "crate::common::free_form")]
     pub additional_config: Option<Map<String, Value>>,
 
     /// Lets additionalConfig replace options that the operator sets.
@@ -298,11 +299,6 @@ pub struct NatsClusterSpec {
     /// deleted. For PVCs, see storage.retention.
     #[serde(default)]
     pub deletion_policy: DeletionPolicy,
-}
-
-/// Schema of an object whose fields the server judges, not Kubernetes.
-fn free_form(_: &mut SchemaGenerator) -> Schema {
-    json_schema!({ "type": "object", "nullable": true, "x-kubernetes-preserve-unknown-fields": true })
 }
 
 /// Schema of a type of Kubernetes with the bounds of its numbers: the API server lets any through where only a format is said, and one object
@@ -518,8 +514,8 @@ mod tests {
             spec.pointer("/properties/replicas/maximum").and_then(Value::as_f64),
             Some(f64::from(REPLICAS_MAX))
         );
-        // Only the free-form configuration and the amounts of requests and limits have no type.
-        assert_eq!(count(&crd, "x-kubernetes-preserve-unknown-fields"), 3);
+        // Only the free-form configuration, the pod overlay and the amounts of requests and limits have no type.
+        assert_eq!(count(&crd, "x-kubernetes-preserve-unknown-fields"), 4);
     }
 
     fn count(value: &Value, key: &str) -> usize {

@@ -6,6 +6,7 @@ use k8s_openapi::api::core::v1::LocalObjectReference;
 use kube::KubeSchema;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
+use serde_json::{Map, Value};
 
 use crate::common::Duration;
 
@@ -75,10 +76,10 @@ impl Image {
     }
 }
 
-/// Labels and annotations for pods.
+/// Additions to the pods.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, KubeSchema)]
 #[serde(rename_all = "camelCase")]
-pub struct Metadata {
+pub struct PodTemplate {
     /// Pod labels. The operator's own labels take precedence.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     #[schemars(extend("maxProperties" = 64))]
@@ -87,13 +88,18 @@ pub struct Metadata {
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     #[schemars(extend("maxProperties" = 64))]
     pub annotations: BTreeMap<String, String>,
+    /// A Kubernetes PodSpec that is merged over the generated one, for environment variables, sidecars, init
+    /// containers and volumes. Lists are merged by name, and the server's container is `nats`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(schema_with = "crate::common::free_form")]
+    pub spec: Option<Map<String, Value>>,
 }
 
-impl Metadata {
+impl PodTemplate {
     /// Whether nothing is set.
     #[must_use]
     pub fn is_empty(&self) -> bool {
-        self.labels.is_empty() && self.annotations.is_empty()
+        self.labels.is_empty() && self.annotations.is_empty() && self.spec.is_none()
     }
 }
 

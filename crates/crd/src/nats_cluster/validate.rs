@@ -5,7 +5,7 @@
 use std::collections::BTreeSet;
 
 use super::auth::{AuthMode, Permissions, SubjectRules};
-use super::{NatsClusterSpec, links, sizes};
+use super::{NatsClusterSpec, links, overlay, sizes};
 use crate::common::{Duration, DurationError, Size};
 
 /// Why a spec cannot be acted on. Each text says what to change.
@@ -64,6 +64,9 @@ pub enum SpecError {
         /// The label.
         key: String,
     },
+    /// `podTemplate.spec` cannot be used.
+    #[error(transparent)]
+    Overlay(#[from] overlay::OverlayError),
     /// A subject of a permission is not one.
     #[error("auth.accounts: `{subject}` in the permissions of `{user}` is not a valid subject")]
     Subject {
@@ -165,6 +168,7 @@ pub fn validate(spec: &NatsClusterSpec) -> Result<(), SpecError> {
     check_users(spec)?;
     check_certificates(spec)?;
     sizes::validate(spec)?;
+    spec.pod_template.spec.as_ref().map(overlay::parse).transpose()?;
     if let Some(key) = spec.common_labels.keys().find(|key| key.starts_with("myelin.dev/")) {
         return Err(SpecError::ReservedLabel { key: key.clone() });
     }
