@@ -43,6 +43,10 @@ pub const USER_LABEL: &str = "myelin.dev/user";
         .message("secretName cannot change: create another NatsUser"),
     validation = Rule::new("(self.auth == 'ServiceAccount') == has(self.serviceAccountName)")
         .message("auth: ServiceAccount and serviceAccountName go together: set both or neither"),
+    validation = Rule::new("!has(self.publicKey) || (self.auth == 'NKey' && !has(self.rotation))")
+        .message("publicKey needs auth: NKey, and cannot be rotated by the operator: set auth, and remove rotation"),
+    validation = Rule::new("has(self.publicKey) == has(oldSelf.publicKey) && (!has(self.publicKey) || self.publicKey == oldSelf.publicKey)")
+        .message("publicKey cannot change: create another NatsUser"),
     validation = Rule::new("self.auth != 'ServiceAccount' || !has(self.rotation)")
         .message("Kubernetes rotates ServiceAccount tokens itself: remove rotation")
 )]
@@ -54,12 +58,16 @@ pub struct NatsUserSpec {
     /// Immutable.
     #[serde(default)]
     pub auth: AuthType,
+    /// With auth NKey: an existing public NKey to admit instead of a generated one. Immutable.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(length(max = 56), regex(pattern = r"^U[A-Z2-7]{55}$"))]
+    pub public_key: Option<String>,
     /// The ServiceAccount in this namespace whose tokens log in as this user.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 253), regex(pattern = r"^[a-z0-9]([-.a-z0-9]*[a-z0-9])?$"))]
     pub service_account_name: Option<String>,
-    /// Name of the generated Secret. Defaults to `<name>-nats`. A ServiceAccount user gets one, with only the URL
-    /// and the CA, if this is set. Immutable.
+    /// Name of the generated Secret. Defaults to `<name>-nats`. A user with a ServiceAccount or a publicKey
+    /// gets one, with only the URL and the CA, if this is set. Immutable.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 253), regex(pattern = r"^[a-z0-9]([-.a-z0-9]*[a-z0-9])?$"))]
     pub secret_name: Option<String>,
@@ -157,6 +165,14 @@ pub struct Credentials {
     pub last_handled_rotate_at: Option<String>,
 }
 
+impl NatsUserSpec {
+    /// Whether the operator issues the user's credentials.
+    #[must_use]
+    pub fn has_generated_credentials(&self) -> bool {
+        self.auth != AuthType::ServiceAccount && self.public_key.is_none()
+    }
+}
+
 impl NatsUser {
     /// The account that the user belongs to.
     #[must_use]
@@ -167,8 +183,7 @@ impl NatsUser {
     /// The name of the generated Secret, if the user has one.
     #[must_use]
     pub fn secret_name(&self) -> Option<String> {
-        let default =
-            || (self.spec.auth != AuthType::ServiceAccount).then(|| format!("{}-nats", self.name_any()));
+        let default = || self.spec.has_generated_credentials().then(|| format!("{}-nats", self.name_any()));
         self.spec.secret_name.clone().or_else(default)
     }
 

@@ -152,7 +152,9 @@ fn mounts(cluster: &NatsCluster, secret: &str) -> bool {
 fn named_secrets(cluster: &NatsCluster) -> BTreeSet<&str> {
     let spec = &cluster.spec;
     let users = spec.auth.users().into_iter();
-    let mut names: BTreeSet<&str> = users.map(|user| user.password_secret_ref.name.as_str()).collect();
+    let mut names: BTreeSet<&str> =
+        users.filter_map(|user| Some(user.password_secret_ref.as_ref()?.name.as_str())).collect();
+    names.extend(spec.auth.token_secret_ref.as_ref().map(|reference| reference.name.as_str()));
     names.extend(spec.routes.auth_secret_ref.as_ref().map(|reference| reference.name.as_str()));
     if let Some(encryption) = spec.jetstream.as_ref().and_then(|jetstream| jetstream.encryption.as_ref()) {
         names.insert(&encryption.key_secret_ref.name);

@@ -477,7 +477,9 @@ impl<'a> Resolver<'a> {
         let identity = Identity::of(cluster).map_err(Problem::Operator)?;
         let operator = identity.operator();
         let jwts = cluster.spec.auth.jwt.as_ref().map(|jwt| jwt.secret_name.as_str());
-        let secrets = [Some(operator.as_str()), cluster.operator_certificate(), jwts].into_iter().flatten();
+        let token = cluster.spec.auth.token_secret_ref.as_ref().map(|reference| reference.name.as_str());
+        let secrets =
+            [Some(operator.as_str()), cluster.operator_certificate(), jwts, token].into_iter().flatten();
         self.depends.extend(secrets.map(|name| Dependency::secret(&identity.namespace, name)));
         let live =
             Box::pin(resources::read(self.client, &identity, cluster)).await.map_err(Problem::Operator)?;
@@ -651,7 +653,12 @@ fn login(
     account: Option<&str>,
     password: &str,
 ) -> Result<Login, Problem> {
-    let Some(account) = account else { return Ok(Login::Anonymous) };
+    let Some(account) = account else {
+        let token = live
+            .token(cluster)
+            .map_err(|error| Problem::stalled(Reason::SecretMissing, error.to_string()))?;
+        return Ok(token.map_or(Login::Anonymous, Login::Token));
+    };
     let Some(jwt) = &cluster.spec.auth.jwt else {
         return Ok(Login::Password {
             user: manager_user(account),
@@ -667,10 +674,10 @@ fn login(
     })
 }
 
-/// The account that a `clusterRef` selects; `None` for a cluster without authentication.
+/// The account that a `clusterRef` selects; `None` for the global account.
 fn account_of(cluster: &NatsCluster, named: &str) -> Result<Option<String>, Problem> {
     let auth = &cluster.spec.auth;
-    if auth.mode == AuthMode::None {
+    if auth.mode.uses_global_account() {
         return Ok(None);
     }
     if auth.mode == AuthMode::Jwt {

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use crd::nats_cluster::links::KeyRef;
 use crd::{NatsCluster, annotation};
 use k8s_openapi::api::apps::v1::StatefulSet;
 use k8s_openapi::api::core::v1::{PersistentVolumeClaim, Pod, Secret, Service};
@@ -10,6 +11,7 @@ use kube::{Api, Client};
 
 use super::pvc::Pvc;
 use super::server::Server;
+use crate::credentials::without_line_end;
 use crate::error::Error;
 use crate::objects::files::{self, TlsFiles};
 use crate::objects::identity::Identity;
@@ -58,6 +60,8 @@ pub struct Resources {
     pub operator_certificate: Option<Secret>,
     /// The Secret that `auth.jwt` names, if it exists.
     pub jwts: Option<Secret>,
+    /// The Secret that `auth.tokenSecretRef` names, if it exists.
+    pub token: Option<Secret>,
     /// The ServiceAccount token keys that were last written.
     pub token_keys: Option<String>,
 }
@@ -87,6 +91,22 @@ impl Resources {
     pub fn claims_in_use(&self, wanted: i32) -> Vec<Pvc> {
         let is_used = |claim: &&Pvc| claim.ordinal().is_some_and(|at| at < wanted.max(self.size()));
         self.claims.iter().filter(is_used).cloned().collect()
+    }
+
+    /// The token of mode Token; `None` in other modes.
+    ///
+    /// # Errors
+    /// If it is missing or empty. An empty token would disable authentication.
+    pub fn token(&self, cluster: &NatsCluster) -> Result<Option<String>, Error> {
+        let Some(KeyRef { name, key }) = &cluster.spec.auth.token_secret_ref else { return Ok(None) };
+        let token = self.token.as_ref().and_then(|secret| text(secret, key)).unwrap_or_default();
+        match without_line_end(&token) {
+            "" => Err(Error::Secret {
+                name: name.clone(),
+                problem: format!("has no token in the key `{key}`: add one"),
+            }),
+            token => Ok(Some(token.to_owned())),
+        }
     }
 
     /// The CA certificates that clients should trust, if the client listener's Secret has them.
@@ -153,6 +173,10 @@ pub async fn read(client: &Client, identity: &Identity, cluster: &NatsCluster) -
         Some(jwt) => secrets.get_opt(&jwt.secret_name).await?,
         None => None,
     };
+    let token = match &cluster.spec.auth.token_secret_ref {
+        Some(reference) => secrets.get_opt(&reference.name).await?,
+        None => None,
+    };
     let token_keys = config.as_ref().and_then(|secret| text(secret, files::TOKEN_KEYS));
     let config = config.as_ref().and_then(stored);
     let claims = claims_of(identity, &claims.items);
@@ -174,6 +198,7 @@ pub async fn read(client: &Client, identity: &Identity, cluster: &NatsCluster) -
         claims,
         operator_certificate,
         jwts,
+        token,
         token_keys,
     })
 }

@@ -10,7 +10,6 @@ use crd::NatsCluster;
 use crd::conditions::Reason;
 use crd::jetstream::options::{AssetOptions, ClusterRef};
 use crd::nats_autoscaler::source::{ServiceSource, Source, WorkqueueSource};
-use crd::nats_cluster::auth::AuthMode;
 use k8s_openapi::jiff::Timestamp;
 use kube::{Api, Client};
 use parking_lot::Mutex;
@@ -230,7 +229,7 @@ async fn system(
     }
     let auth = &cluster.spec.auth;
     let account = match (&auth.jwt, reference.account.as_str()) {
-        _ if auth.mode == AuthMode::None => GLOBAL_ACCOUNT.to_owned(),
+        _ if auth.mode.uses_global_account() => GLOBAL_ACCOUNT.to_owned(),
         (Some(jwt), named) => jwts::user(jwt, live.jwts.as_ref(), named)?.account,
         (None, "") => auth.managed_accounts().next().unwrap_or_default().to_owned(),
         (None, named) => named.to_owned(),

@@ -64,6 +64,7 @@ fn sources(name: &str, cluster: &NatsCluster) -> auth::Sources {
     auth::Sources {
         accounts: plan.blocks(),
         jwt: None,
+        token: None,
         issuer: Some("https://kubernetes.default.svc".to_owned()),
     }
 }

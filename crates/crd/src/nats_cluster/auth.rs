@@ -5,6 +5,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::jetstream::AccountJetStream;
+use super::links::KeyRef;
 use crate::common::{Duration, SecretKeyRef};
 use crate::limits::Limits;
 
@@ -13,6 +14,8 @@ use crate::limits::Limits;
 pub enum AuthMode {
     /// They do not: everybody may do everything.
     None,
+    /// By one shared token, which gives full access to the global account.
+    Token,
     /// By the users listed under `accounts`, and by NatsUsers.
     #[default]
     Config,
@@ -23,6 +26,12 @@ pub enum AuthMode {
 }
 
 impl AuthMode {
+    /// Whether all clients share the global account.
+    #[must_use]
+    pub const fn uses_global_account(self) -> bool {
+        matches!(self, Self::None | Self::Token)
+    }
+
     /// Whether accounts and users are written into the server configuration.
     #[must_use]
     pub const fn has_users(self) -> bool {
@@ -39,7 +48,11 @@ impl AuthMode {
     validation = Rule::new("self.mode != 'None' || !has(self.accounts)")
         .message("auth.accounts has no effect in auth.mode None: remove accounts, or use mode Config"),
     validation = Rule::new("self.mode != 'None' || !has(self.systemUsers)")
-        .message("auth.systemUsers requires auth.mode Config or Callout"),
+        .message("auth.systemUsers requires auth.mode Config, Callout or Token"),
+    validation = Rule::new("(self.mode == 'Token') == has(self.tokenSecretRef)")
+        .message("auth.mode Token and auth.tokenSecretRef go together: set both or neither"),
+    validation = Rule::new("self.mode != 'Token' || !has(self.accounts)")
+        .message("a token cannot be combined with accounts: remove auth.accounts, or use mode Config"),
     validation = Rule::new("(self.mode == 'Callout') == has(self.callout)")
         .message("auth.mode Callout and auth.callout go together: set both or neither"),
     validation = Rule::new("(self.mode == 'Jwt') == has(self.jwt)")
@@ -55,8 +68,8 @@ impl AuthMode {
 )]
 pub struct Auth {
     /// Config authenticates clients as the users in accounts and as NatsUsers. Callout passes all other clients to
-    /// an auth callout service. Jwt trusts a NATS operator JWT. None admits every client and requires
-    /// allowAnonymous.
+    /// an auth callout service. Jwt trusts a NATS operator JWT. Token admits clients with one shared token to the
+    /// global account. None admits every client to it and requires allowAnonymous.
     #[serde(default)]
     pub mode: AuthMode,
     /// Confirms that clients may connect without credentials. Required for mode None and clients.noAuthUser.
@@ -79,6 +92,9 @@ pub struct Auth {
     /// Lets NatsUsers log in with ServiceAccount tokens. Adding or removing it restarts the servers.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub service_accounts: Option<ServiceAccountLogin>,
+    /// The Secret that holds the token of mode Token, in plain text. A change is reloaded without a restart.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub token_secret_ref: Option<KeyRef>,
     /// Settings for mode Callout.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub callout: Option<Callout>,
@@ -168,6 +184,7 @@ impl Default for Auth {
             accounts: Vec::new(),
             system_users: Vec::new(),
             service_accounts: None,
+            token_secret_ref: None,
             callout: None,
             jwt: None,
         }
@@ -198,15 +215,22 @@ pub struct Account {
     pub limits: Option<Limits>,
 }
 
-/// A user with a password.
+/// A user with a password or an NKey.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, KubeSchema)]
 #[serde(rename_all = "camelCase")]
+#[x_kube(validation = Rule::new("has(self.passwordSecretRef) != has(self.publicKey)")
+    .message("set exactly one of passwordSecretRef and publicKey in a user"))]
 pub struct User {
     /// User name. Must be unique across all accounts.
     #[schemars(length(min = 1, max = 128), regex(pattern = r"^[^\s\x00-\x1f]+$"))]
     pub name: String,
     /// The Secret that holds the password, plain or as bcrypt (`$2a$`...). A change is reloaded without a restart.
-    pub password_secret_ref: SecretKeyRef,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub password_secret_ref: Option<SecretKeyRef>,
+    /// The public NKey of the user, which logs in with its seed instead of a name and password.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(length(max = 56), regex(pattern = r"^U[A-Z2-7]{55}$"))]
+    pub public_key: Option<String>,
     /// Permissions of the user. Unrestricted within the account if omitted.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub permissions: Option<Permissions>,

@@ -188,7 +188,7 @@ pub struct LeafnodeRemote {
     )]
     pub urls: Vec<String>,
     /// The local account to connect, by its name in NATS; in auth.mode Jwt, its public key. Required unless
-    /// auth.mode is None.
+    /// auth.mode is None or Token.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 128), regex(pattern = r"^[A-Za-z0-9_-]+$"))]
     pub account: Option<String>,

@@ -97,7 +97,7 @@ pub const REPLICAS_MAX: i32 = 35;
         .message("give leafnodes.listener.port a number that no other listener uses"),
     validation = Rule::new("!has(self.leafnodes) || !has(self.leafnodes.listener) || (self.auth.mode != 'None' && !has(self.clients.noAuthUser)) || self.leafnodes.listener.allowAnonymous || (has(self.leafnodes.listener.tls) && self.leafnodes.listener.tls.verify && !has(self.websocket))")
         .message("leafnodes could connect without credentials, as clients can: set leafnodes.listener.tls.verify and no websocket, or confirm with leafnodes.listener.allowAnonymous"),
-    validation = Rule::new("!has(self.leafnodes) || !has(self.leafnodes.remotes) || self.auth.mode == 'None' || self.leafnodes.remotes.all(r, has(r.account))")
+    validation = Rule::new("!has(self.leafnodes) || !has(self.leafnodes.remotes) || self.auth.mode in ['None', 'Token'] || self.leafnodes.remotes.all(r, has(r.account))")
         .message("set account in each of leafnodes.remotes to the local account that it connects"),
     validation = Rule::new("!has(self.mqtt) || (has(self.jetstream) && self.jetstream.enabled)")
         .message("MQTT stores its sessions in JetStream: set jetstream: {}, or remove mqtt"),

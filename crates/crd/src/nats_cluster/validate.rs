@@ -261,7 +261,7 @@ fn check_users(spec: &NatsClusterSpec) -> Result<(), SpecError> {
         AuthMode::Config if !has_users && spec.allowed_namespaces.is_none() => {
             return Err(SpecError::NoUsers);
         }
-        AuthMode::None | AuthMode::Config | AuthMode::Callout | AuthMode::Jwt => {}
+        AuthMode::None | AuthMode::Token | AuthMode::Config | AuthMode::Callout | AuthMode::Jwt => {}
     }
     if let Some(callout) = &spec.auth.callout
         && !spec

@@ -26,6 +26,8 @@ pub struct Sources {
     pub accounts: BTreeMap<String, Value>,
     /// The JWTs of mode Jwt.
     pub jwt: Option<Trust>,
+    /// The token of mode Token. It is not hashed, because bcrypt would cut off a long one.
+    pub token: Option<String>,
     /// The issuer of ServiceAccount tokens.
     pub issuer: Option<String>,
 }
@@ -82,6 +84,10 @@ pub fn render(root: &mut Value, cluster: &NatsCluster, inputs: &Inputs<'_>) -> R
     }
     if let Some(settings) = &auth.callout {
         root.insert("authorization", callout(settings, &accounts)?);
+    }
+    if auth.token_secret_ref.is_some() {
+        let token = inputs.sources.token.as_ref().ok_or(Error::Incomplete("token"))?;
+        root.insert("authorization", Value::from([("token", token)]));
     }
     root.insert("accounts", accounts);
     if let Some((issuer, audience)) = inputs.sources.issuer.as_ref().zip(cluster.token_audience()) {
@@ -178,7 +184,10 @@ fn system_account(others: &[User], inputs: &Inputs<'_>) -> Result<Value, Error> 
 }
 
 fn user(user: &User, inputs: &Inputs<'_>) -> Result<Value, Error> {
-    let mut entry = entries::password_user(&user.name, password_hash(&user.name, inputs)?);
+    let mut entry = match &user.public_key {
+        Some(key) => entries::nkey_user(key),
+        None => entries::password_user(&user.name, password_hash(&user.name, inputs)?),
+    };
     if let Some(granted) = &user.permissions {
         entry.insert("permissions", entries::permissions(granted)?);
     }

@@ -37,6 +37,12 @@ pub fn password_user(name: &str, hash: &str) -> Value {
     Value::from([("user", name), ("password", hash)])
 }
 
+/// A user with a public NKey.
+#[must_use]
+pub fn nkey_user(key: &str) -> Value {
+    Value::from([("nkey", key)])
+}
+
 /// The operator's user in an account. It may manage streams and consumers and ask services for statistics, but
 /// neither read nor write messages.
 #[must_use]

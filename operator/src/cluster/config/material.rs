@@ -97,6 +97,7 @@ pub async fn gather(context: &Context, observed: &Observed<'_>) -> Result<Materi
     let certificates_hash = files_hash(observed, keys.as_ref().map(|keys| keys.text.as_str()))?;
     let auth = auth::Sources {
         jwt: jwts::trust(cluster, observed.live.jwts.as_ref())?,
+        token: observed.live.token(cluster)?,
         issuer: keys.as_ref().map(|keys| keys.issuer.clone()),
         ..auth::Sources::default()
     };
@@ -175,13 +176,10 @@ async fn user_passwords(
     cluster: &NatsCluster,
 ) -> Result<BTreeMap<String, String>, Error> {
     let mut passwords = BTreeMap::new();
-    if !cluster.spec.auth.mode.has_users() {
-        return Ok(passwords);
-    }
     let api: Api<Secret> = Api::namespaced(context.client.clone(), &identity.namespace);
     let mut read: BTreeMap<&str, Secret> = BTreeMap::new();
     for user in cluster.spec.auth.users() {
-        let reference = &user.password_secret_ref;
+        let Some(reference) = &user.password_secret_ref else { continue };
         if !read.contains_key(reference.name.as_str()) {
             read.insert(&reference.name, named(&api, &reference.name).await?);
         }

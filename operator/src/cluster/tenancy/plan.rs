@@ -151,7 +151,11 @@ pub fn build(facts: &Facts, Tenants { mut accounts, mut users }: Tenants) -> Pla
             .chain(inline.accounts.iter().map(|it| it.name.as_str()))
             .map(str::to_owned)
             .collect(),
-        user_names: inline.users().iter().map(|user| user.name.clone()).collect(),
+        user_names: inline
+            .users()
+            .iter()
+            .map(|user| user.public_key.as_ref().unwrap_or(&user.name).clone())
+            .collect(),
         service_accounts: BTreeMap::new(),
         free_bytes: ACCOUNTS_BYTES_MAX,
     };
@@ -228,6 +232,7 @@ fn link(accounts: &mut [Decision<NatsAccount, Account>]) {
 struct Planner<'a> {
     facts: &'a Facts,
     account_names: BTreeSet<String>,
+    /// User names and public NKeys.
     user_names: BTreeSet<String>,
     /// The name of the NatsUser of each token subject.
     service_accounts: BTreeMap<String, String>,
@@ -344,7 +349,9 @@ impl Planner<'_> {
         let bars_leafnodes =
             self.facts.cluster.spec.may_accept_leafnodes() && Defaults::of_user(object) == Defaults::Current;
         // Any password user validates the same settings, and needs no issuer in the configuration.
-        let sample = blocks::user(entries::password_user("user", "password"), spec, bars_leafnodes)?;
+        let own_key = spec.public_key.as_deref().map(entries::nkey_user);
+        let sample = own_key.clone().unwrap_or_else(|| entries::password_user("user", "password"));
+        let sample = blocks::user(sample, spec, bars_leafnodes)?;
         let sample_bytes = blocks::size(&sample);
         blocks::check(Value::from([(account, Value::from([("users", vec![sample])]))]))?;
         let namespace = object.namespace().unwrap_or_default();
@@ -356,6 +363,8 @@ impl Planner<'_> {
             object.status.as_ref().map(|status| status.credentials.clone()).unwrap_or_default();
         let identities = if let Some(subject) = &subject {
             vec![self.token_user(object, subject)?]
+        } else if let Some(entry) = own_key {
+            vec![entry]
         } else {
             let stored = credentials.clone();
             credentials = schedule.stage(&stored, object.rotate_at(), self.facts.now);
@@ -365,11 +374,12 @@ impl Planner<'_> {
                 rotation::valid(&credentials).into_iter().filter(|id| rotation::valid(&stored).contains(id));
             ids.map(|id| self.generated_user(object, id)).collect::<Result<_, _>>()?
         };
-        let mut names = identities.iter().filter_map(|entry| entry.get("user")?.as_str());
-        if let Some(name) = names.find(|name| self.user_names.contains(*name)) {
+        let names = identities.iter().filter_map(|it| it.get("user").or_else(|| it.get("nkey"))?.as_str());
+        let names: Vec<String> = names.map(str::to_owned).collect();
+        if let Some(name) = names.iter().find(|name| self.user_names.contains(*name)) {
             return Err(Failure::new(
                 Reason::Conflict,
-                format!("the cluster already has a user `{name}`: rename this NatsUser"),
+                format!("the cluster already has a user `{name}`: rename this NatsUser, or use another key"),
             ));
         }
         let entries: Vec<_> = identities
@@ -381,6 +391,7 @@ impl Planner<'_> {
         let name_bytes = blocks::user_name(object, "0123456789").len();
         let login_bytes = LOGIN_BYTES + subject.as_ref().map_or(0, String::len);
         self.reserve("NatsUsers", copies * (sample_bytes + 2 * name_bytes + login_bytes))?;
+        self.user_names.extend(names);
         self.service_accounts.extend(subject.map(|subject| (subject, object.name_any())));
         let seeds = self.facts.seeds.clone();
         Ok(User { account: account.to_owned(), spec: spec.clone(), credentials, schedule, seeds, entries })
@@ -403,7 +414,7 @@ impl Planner<'_> {
             Credential::Password { user, password } => {
                 entries::password_user(&user, &self.hash(&user, &password)?)
             }
-            Credential::NKey { key, .. } => Value::from([("nkey", key)]),
+            Credential::NKey { key, .. } => entries::nkey_user(&key),
         })
     }
 

@@ -183,8 +183,7 @@ impl Reporter<'_> {
                     "the Secret has new credentials; the old ones stay valid for the overlap".to_owned();
                 events.push(events::event(EventType::Normal, "CredentialsRotated", "Rotate", note));
             }
-            let is_issued =
-                status.credentials.current.is_some() || user.spec.auth == AuthType::ServiceAccount;
+            let is_issued = status.credentials.current.is_some() || !user.spec.has_generated_credentials();
             failure = failure.or_else(|| (status.applied_hash.is_none() || !is_issued).then(progressing));
             wake_at = match status.credentials.pending {
                 Some(_) => (!is_stored).then_some(now),
@@ -226,7 +225,7 @@ impl Reporter<'_> {
                 data.extend(secrets::data([("username", &user), ("password", &password)]))
             }
             Some(Credential::NKey { seed, .. }) => data.extend(secrets::data([("user.nk", &seed)])),
-            None if user.spec.auth == AuthType::ServiceAccount => {}
+            None if !user.spec.has_generated_credentials() => {}
             None => return Ok(Ok(None)),
         }
         let key = Key { name: name.clone(), ..Key::of(object) };

@@ -1,7 +1,8 @@
-//! Streams and autoscalers in the auth modes Jwt and Callout.
+//! Streams and autoscalers in the auth modes Jwt, Callout and Token, and users with NKeys of their own.
 
 use std::time::Duration;
 
+use ::crd::NatsUser;
 use ::crd::jetstream::Stream;
 use jwt::{AuthorizationRequestClaims, AuthorizationResponseClaims, KeyPair, UserClaims};
 use k8s_openapi::jiff::Timestamp;
@@ -12,10 +13,10 @@ use serde_json::json;
 
 use super::client::Client;
 use super::resources::{account, connect, user};
-use super::{cluster, jwts, server_id};
+use super::{cluster, jwts, server_id, until_reason};
 use crate::jetstream::{apply, until_ready, until_says};
-use crate::support::objects;
 use crate::support::world::{World, context, message};
+use crate::support::{objects, until};
 
 /// Creates a stream in an account, and reads it and a queue group as an autoscaler does.
 async fn streams_and_autoscalers_work(world: &World, account: &str, client: &mut Client) {
@@ -101,4 +102,59 @@ async fn callout_mode_asks_the_service_only_about_unknown_clients() {
     let guest = Login::Token("guest".to_owned());
     let (guest, ()) = tokio::join!(Client::connect(&world, &guest), admit);
     assert_eq!(guest.unwrap().request("jobs", "two").await["seq"], 2);
+}
+
+#[tokio::test]
+async fn token_mode_serves_streams_and_autoscalers_and_reloads_its_token() {
+    let world = World::with_servers().await;
+    world.secret("login", &[("token", "\n")]).await;
+    let auth = json!({ "mode": "Token", "tokenSecretRef": { "name": "login", "key": "token" } });
+    world.apply("demo", cluster(json!({ "auth": auth }))).await.unwrap();
+    world.until_condition("demo", "Stalled", "True", "SecretMissing").await;
+
+    world.secret("login", &[("token", "first\n")]).await;
+    let (process, first) = (server_id(&world).await, Login::Token("first".to_owned()));
+    Client::assert_refused(&world, &Login::Anonymous).await;
+    let mut client = Client::connect(&world, &first).await.unwrap();
+    Box::pin(streams_and_autoscalers_work(&world, "", &mut client)).await;
+
+    let long = "$".to_owned() + &"long".repeat(30);
+    world.secret("login", &[("token", &long)]).await;
+    until("the new token", async || Client::connect(&world, &Login::Token(long.clone())).await.ok()).await;
+    Client::assert_refused(&world, &first).await;
+    apply::<Stream>(&world, "later", json!({ "name": "later", "clusterRef": { "name": "demo" } }))
+        .await
+        .unwrap();
+    until_ready::<Stream>(&world, "later").await;
+    assert_eq!(server_id(&world).await, process);
+}
+
+#[tokio::test]
+async fn users_log_in_with_existing_nkeys_which_no_other_user_can_claim() {
+    let world = World::with_servers().await;
+    let (inline, own) = (KeyPair::new_user(), KeyPair::new_user());
+    let auth = json!({ "accounts": [{ "name": "APP", "users": [{ "name": "app", "publicKey": inline.public_key() }] }] });
+    world.apply("demo", cluster(json!({ "auth": auth }))).await.unwrap();
+    account(&world, "shop", &world, json!({})).await;
+    user(&world, "web", "shop", json!({ "auth": "NKey", "publicKey": own.public_key() })).await;
+    assert_eq!(until_reason::<NatsUser>(&world, "web", "Ready").await["secretName"], json!(null));
+    user(&world, "generated", "shop", json!({ "auth": "NKey" })).await;
+    connect(&world, &world, "generated").await;
+    let Login::Nkey(seed) = super::client::login_of(&world, "generated-nats").await else {
+        panic!("no seed")
+    };
+
+    for (name, key, reason) in [
+        ("a", inline.public_key(), "Conflict"),
+        ("b", own.public_key(), "Conflict"),
+        ("c", KeyPair::from_seed(&seed).unwrap().public_key(), "Conflict"),
+        ("d", "U".repeat(56), "InvalidSpec"),
+    ] {
+        user(&world, name, "shop", json!({ "auth": "NKey", "publicKey": key })).await;
+        until_reason::<NatsUser>(&world, name, reason).await;
+    }
+    world.until_ready("demo").await;
+    for pair in [inline, own] {
+        Client::connect(&world, &Login::from_seed(&pair.seed().unwrap()).unwrap()).await.unwrap();
+    }
 }

@@ -42,6 +42,8 @@ async fn a_user_keeps_its_account_login_and_secret() {
     let cases = vec![
         (json!({ "accountRef": { "name": "other" } }), "accountRef and auth cannot change"),
         (json!({ "auth": "NKey" }), "accountRef and auth cannot change"),
+        (json!({ "publicKey": "U".repeat(56) }), "publicKey needs auth: NKey"),
+        (json!({ "publicKey": "U".repeat(56) }), "publicKey cannot change"),
         (json!({ "secretName": "other" }), "secretName cannot change"),
         (json!({ "serviceAccountName": "app" }), "set both or neither"),
         (json!({ "auth": "ServiceAccount", "serviceAccountName": "app", "rotation": {} }), "remove rotation"),
@@ -59,6 +61,11 @@ async fn a_cluster_needs_consistent_auth_and_listener_settings() {
         (
             json!({ "auth": { "mode": "None", "allowAnonymous": true, "serviceAccounts": {} } }),
             "Config or Callout",
+        ),
+        (json!({ "auth": { "mode": "Token" } }), "auth.tokenSecretRef go together"),
+        (
+            json!({ "auth": { "systemUsers": [{ "name": "a" }] } }),
+            "exactly one of passwordSecretRef and publicKey",
         ),
         (json!({ "websocket": {} }), "set websocket.noTls to true"),
         (json!({ "websocket": { "tls": {} } }), "name exactly one source"),
