@@ -40,6 +40,8 @@ pub fn findings(
     all.push(pki::conditions::certificates_valid(certificates, observed.now));
     all.extend(jetstream);
     all.extend(membership::conditions::fault_tolerant(observed));
+    all.extend(membership::faults::clocks(observed));
+    all.extend(membership::faults::disks(observed));
     all.extend(storage::conditions::expanded(observed, &outcome.storage, outcome.error.is_some()));
     all.extend(paused(observed));
     all
@@ -63,6 +65,7 @@ pub fn phase(observed: &Observed<'_>, findings: &[Finding]) -> String {
             .filter(|reason| matches!(*reason, Reason::ReloadRejected | Reason::ZoneUnknown)),
         reason(ConditionType::Progressing, Status::True),
         reason(ConditionType::JetStreamHealthy, Status::False),
+        reason(ConditionType::ClocksSynchronized, Status::False),
         reason(ConditionType::Progressing, Status::False),
     ];
     let first = |reasons: &[Option<Reason>]| reasons.iter().flatten().next().map(|reason| reason.as_str());
@@ -337,6 +340,31 @@ mod tests {
             done(),
             &[("JetStreamHealthy", "False StorageLow"), ("Ready", "False Degraded")],
         );
+    }
+
+    #[test]
+    fn quarantines_clock_skew_and_slow_disks_are_reported() {
+        use api::monitor::ServerFaults;
+        let servers = |faults: ServerFaults| {
+            let jetstream = Some(JetStreamReport { faults: Some(faults), ..Default::default() });
+            vec![
+                server(0, "new"),
+                Server { report: Some(Report { jetstream, ..Report::default() }), ..server(1, "new") },
+            ]
+        };
+        let quarantined = ServerFaults { quarantined: vec!["APP/orders".to_owned()], ..Default::default() };
+        let expected = [("JetStreamHealthy", "False StreamQuarantined"), ("Ready", "False Degraded")];
+        expect(None, servers(quarantined), done(), &expected);
+        let slow = ServerFaults { clock_skew_millis: -1001, slow_disk: true, ..Default::default() };
+        let expected = [
+            ("ClocksSynchronized", "False ClockSkew"),
+            ("DisksResponsive", "False SlowDisk"),
+            ("Ready", "True Ready"),
+        ];
+        expect(None, servers(slow), done(), &expected);
+        let found =
+            reasons(None, servers(ServerFaults { clock_skew_millis: 1000, ..Default::default() }), done());
+        assert!(found.iter().all(|(type_, _)| type_ != "ClocksSynchronized" && type_ != "DisksResponsive"));
     }
 
     #[test]

@@ -35,7 +35,9 @@ fn event(old: Option<&Condition>, finding: &Finding) -> Option<Event> {
             ConditionType::CertificatesValid
             | ConditionType::JetStreamHealthy
             | ConditionType::FaultTolerant
-            | ConditionType::SafeDefaults,
+            | ConditionType::SafeDefaults
+            | ConditionType::ClocksSynchronized
+            | ConditionType::DisksResponsive,
             Status::False,
         ) => warning,
         (ConditionType::JetStreamHealthy, Status::True) if old.is_some_and(|old| old.status == "False") => {
@@ -118,6 +120,10 @@ mod tests {
             (Progressing, None, true, Reason::Creating, Some("Created")),
             (Stalled, None, true, Reason::InvalidSpec, Some("InvalidSpec")),
             (Stalled, Some(Reason::InvalidSpec), false, Reason::Progressing, None),
+            (ConditionType::ClocksSynchronized, None, false, Reason::ClockSkew, Some("ClockSkew")),
+            (ConditionType::DisksResponsive, None, false, Reason::SlowDisk, Some("SlowDisk")),
+            (ConditionType::DisksResponsive, Some(Reason::SlowDisk), true, Reason::Healthy, None),
+            (JetStreamHealthy, None, false, Reason::StreamQuarantined, Some("StreamQuarantined")),
             (ConfigApplied, None, true, Reason::Applied, None),
             (ConfigApplied, Some(Reason::ReloadPending), true, Reason::Applied, Some("ConfigReloaded")),
         ] {

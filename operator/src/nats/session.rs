@@ -34,9 +34,10 @@ const ADDRESSES_PER_ATTEMPT: usize = 3;
 /// Addresses that a name may stand for.
 const RESOLVED_MAX: usize = 16;
 /// Advisories about streams and consumers that came, went or changed.
-const ADVISORIES: [&str; 8] = [
+const ADVISORIES: [&str; 9] = [
     "$JS.EVENT.ADVISORY.STREAM.LEADER_ELECTED.*",
     "$JS.EVENT.ADVISORY.STREAM.QUORUM_LOST.*",
+    "$JS.EVENT.ADVISORY.STREAM.QUARANTINED.*",
     "$JS.EVENT.ADVISORY.STREAM.CREATED.*",
     "$JS.EVENT.ADVISORY.STREAM.UPDATED.*",
     "$JS.EVENT.ADVISORY.STREAM.DELETED.*",

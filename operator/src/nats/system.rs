@@ -8,7 +8,7 @@ use api::jetstream::cluster::PeerInfo;
 use api::jetstream::stream::Storage;
 use api::monitor::{
     ConnInfo, ConnState, Connz, ConnzOptions, Demandz, DemandzOptions, Empty, HealthStatus, Jsz, JszOptions,
-    MetaClusterInfo, StreamDetail, SubjectDemand, Varz,
+    MetaClusterInfo, ServerFaults, StreamDetail, SubjectDemand, Varz,
 };
 use serde::de::DeserializeOwned;
 
@@ -67,6 +67,8 @@ pub struct JetStreamReport {
     pub is_volume_low: bool,
     /// Whether the volume is full, so that file streams refuse messages.
     pub is_volume_full: bool,
+    /// Quarantines, clock skew and a slow disk; `None` if its version does not report them.
+    pub faults: Option<ServerFaults>,
     /// Bytes reserved by the `max_bytes` of file streams.
     pub reserved_storage: i64,
     /// Bytes reserved by the `max_bytes` of memory streams.
@@ -219,7 +221,8 @@ pub async fn query(target: &Target) -> Result<Report, Error> {
 
 /// Asks a server about its JetStream; `None` when it has none.
 async fn jetstream(connection: &mut Connection) -> Result<Option<JetStreamReport>, Error> {
-    let answer = send::<Jsz>(connection, "JSZ").await?;
+    let request = serde_json::to_vec(&JszOptions { faults: true, ..JszOptions::default() })?;
+    let answer = send_with::<Jsz>(connection, "JSZ", &request).await?;
     let Some(jsz) = answer.data.document().filter(|jsz| !jsz.disabled) else {
         return Ok(None);
     };
@@ -242,6 +245,7 @@ async fn jetstream(connection: &mut Connection) -> Result<Option<JetStreamReport
         free_ha_assets: max_ha_assets.map(|max| max.saturating_sub(replicated)),
         groups,
         meta: jsz.meta,
+        faults: jsz.faults,
         is_volume_low: jsz.volume_low,
         is_volume_full: jsz.volume_full,
         reserved_storage: signed(jsz.stats.reserved_storage),

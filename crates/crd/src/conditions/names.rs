@@ -41,7 +41,8 @@ names! {
     ConditionType {
         Ready, Reconciled, Stalled, Paused, Available, Progressing, ConfigApplied, CertificatesValid,
         JetStreamHealthy, StorageExpanded, LinksConnected, Synced, Healthy, Connected, ScalingActive,
-        MetricsAvailable, Active, DataLost, FaultTolerant, SafeDefaults,
+        MetricsAvailable, Active, DataLost, FaultTolerant, SafeDefaults, ClocksSynchronized,
+        DisksResponsive,
     }
 }
 
@@ -65,7 +66,7 @@ names! {
         // NatsCluster JetStream
         AllCurrent, Disabled, NotEnabled, Unhealthy, StorageLow, GroupsLagging, QuorumAtRisk,
         MetaGroupDrift, MetaLeaderMissing, QuorumLost, DataLost, ScaleDownBlocked, ReplicationUnsupported,
-        TwoServers, EnoughServers,
+        TwoServers, EnoughServers, StreamQuarantined, ClockSkew, SlowDisk,
         // NatsCluster links
         Connected, PartiallyConnected, Disconnected, Incompatible, NoLinks,
         // Connections to NATS

@@ -4,6 +4,7 @@ use crd::conditions::{ConditionType, Finding, Reason, Status, finding};
 
 use super::Outcome;
 use super::changes::Change;
+use super::faults;
 use super::outage::{self, data_lost};
 use crate::cluster::observed::Observed;
 use crate::cluster::observed::health::{NAMES_MAX, State};
@@ -17,7 +18,12 @@ const VOLUME_REMEDY: &str = "enlarge it, remove messages, or free the disk that 
 /// `JetStreamHealthy`; `None` for a cluster that never had JetStream.
 #[must_use]
 pub fn jetstream_healthy(observed: &Observed<'_>, outcome: &Outcome) -> Option<Finding> {
-    degraded(observed, outcome).or_else(|| healthy(observed))
+    let degraded = degraded(observed, outcome);
+    // A quarantined replica also counts as lagging, which would pass for a normal state.
+    let is_outage = degraded
+        .as_ref()
+        .is_some_and(|it| !matches!(it.reason, Reason::GroupsLagging | Reason::QuorumAtRisk));
+    faults::quarantined(observed).filter(|_| !is_outage).or(degraded).or_else(|| healthy(observed))
 }
 
 /// `FaultTolerant`, for a cluster that has or had two JetStream servers. A single server makes no claim to be.

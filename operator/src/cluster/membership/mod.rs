@@ -3,6 +3,7 @@
 pub mod capacity;
 pub mod changes;
 pub mod conditions;
+pub mod faults;
 pub mod outage;
 mod requests;
 pub mod scale;
