@@ -129,15 +129,15 @@ async fn a_broken_connection_is_made_again_by_itself() {
 
 #[tokio::test]
 async fn a_server_that_is_away_is_asked_less_often_and_found_when_it_is_back() {
-    let reserved = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let reserved = tokio::net::TcpSocket::new_v4().unwrap();
+    reserved.bind(([127, 0, 0, 1], 0).into()).unwrap();
     let port = reserved.local_addr().unwrap().port();
-    drop(reserved);
     let (session, mut told) = session(port);
     assert!(session.request("a", b"", SOON).await.is_err());
     let started = Instant::now();
     let error = session.request("a", b"", SOON).await.unwrap_err();
     assert!(matches!(error, Error::Unreachable(_)) && started.elapsed() < SOON, "{error}");
-    let listener = TcpListener::bind(("127.0.0.1", port)).await.unwrap();
+    let listener = reserved.listen(8).unwrap();
     tokio::spawn(async move {
         let (socket, _) = listener.accept().await.unwrap();
         let mut stream = BufReader::new(socket);

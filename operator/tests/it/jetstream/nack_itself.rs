@@ -132,9 +132,16 @@ async fn run_nack(server: &Apiserver, folder: &Path, namespace: &str, url: &str,
     let kubeconfig = folder.join("kubeconfig");
     std::fs::write(&kubeconfig, server.kubeconfig()).unwrap();
     let log = std::fs::File::options().create(true).append(true).open(folder.join("nack.log")).unwrap();
-    let health = std::net::TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().to_string();
     Command::new(checkout().join("jetstream-controller"))
-        .args(["-s", url, "-namespace", namespace, "-health-probe-bind-address", &health, "-kubeconfig"])
+        .args([
+            "-s",
+            url,
+            "-namespace",
+            namespace,
+            "-health-probe-bind-address",
+            "127.0.0.1:0",
+            "-kubeconfig",
+        ])
         .arg(&kubeconfig)
         .args(more)
         .env("KUBECONFIG", &kubeconfig)

@@ -200,9 +200,12 @@ fn numbers() -> (usize, usize) {
     })
 }
 
-/// An operator in a process of its own, the folder that it reads how to reach the API server from, and where its metrics are.
-fn operator_apart(server: &Apiserver, world: &World) -> (Child, tempfile::TempDir, SocketAddr) {
-    let figures = std::net::TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap();
+/// The kubeconfig and the reserved port of an operator process.
+type Guards = (tempfile::TempDir, tokio::net::TcpSocket);
+
+/// An operator in a process of its own, its guards, and the address of its metrics.
+fn operator_apart(server: &Apiserver, world: &World) -> (Child, Guards, SocketAddr) {
+    let (reserved, figures) = crate::support::reserve_port("127.0.0.1");
     let folder = tempfile::TempDir::new().unwrap();
     let kubeconfig = folder.path().join("kubeconfig");
     std::fs::write(&kubeconfig, server.operator_kubeconfig()).unwrap();
@@ -216,7 +219,7 @@ fn operator_apart(server: &Apiserver, world: &World) -> (Child, tempfile::TempDi
         .kill_on_drop(true)
         .spawn()
         .unwrap();
-    (operator, folder, figures)
+    (operator, (folder, reserved), figures)
 }
 
 /// Streams and consumers that an operator has looked at and found ready.
@@ -239,7 +242,7 @@ async fn start_again(
     world: &World,
     mut operator: Child,
     objects: usize,
-) -> (Duration, Child, tempfile::TempDir) {
+) -> (Duration, Child, Guards) {
     operator.kill().await.unwrap();
     let (next, folder, figures) = operator_apart(server, world);
     let started = Instant::now();

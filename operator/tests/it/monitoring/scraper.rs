@@ -8,11 +8,12 @@ use tempfile::TempDir;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::process::{Child, Command};
 
-use crate::support::until;
+use crate::support::{reserve_port, until};
 
 /// A running Prometheus. Dropping it kills the process.
 pub(super) struct Prometheus {
     address: String,
+    _reserved: tokio::net::TcpSocket,
     _process: Child,
     _directory: TempDir,
 }
@@ -30,7 +31,8 @@ impl Prometheus {
             std::fs::write(directory.path().join(name), content.to_string()).unwrap();
         }
         promtool(["check", "config"], &directory.path().join("prometheus.yml"));
-        let address = std::net::TcpListener::bind((host, 0)).unwrap().local_addr().unwrap().to_string();
+        let (reserved, address) = reserve_port(host);
+        let address = address.to_string();
         let process = Command::new("prometheus")
             .current_dir(directory.path())
             .args(["--config.file=prometheus.yml", "--storage.tsdb.path=data", "--log.level=error"])
@@ -38,7 +40,7 @@ impl Prometheus {
             .kill_on_drop(true)
             .spawn()
             .expect("prometheus must be on PATH");
-        Self { address, _process: process, _directory: directory }
+        Self { address, _reserved: reserved, _process: process, _directory: directory }
     }
 
     /// Waits until a query returns a finite value.

@@ -16,11 +16,12 @@ use operator::nats::session::{Listener, Options, Session};
 use operator::nats::trust;
 use operator::x509;
 use tempfile::TempDir;
+use tokio::net::TcpSocket;
 use tokio::process::{Child, Command};
 
 use super::kubelet;
 use super::tools::reference;
-use super::until;
+use super::{reserve_port, until};
 
 /// A server in a process of its own.
 pub(crate) struct Broker {
@@ -28,6 +29,7 @@ pub(crate) struct Broker {
     folder: TempDir,
     key: KeyPair,
     process: Option<Child>,
+    _reserved: TcpSocket,
     pub(crate) port: u16,
     /// What clients show, where they need a certificate.
     pub(crate) identity: Option<Identity>,
@@ -146,9 +148,8 @@ impl Broker {
 
     /// Any server that takes the same configuration: accounts A and B, each with a user of the same name in lower case.
     async fn of(program: PathBuf, more: impl FnOnce(&Path, &KeyPair) -> More) -> Self {
-        let reserved = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
-        let port = reserved.local_addr().unwrap().port();
-        drop(reserved);
+        let (reserved, address) = reserve_port("127.0.0.1");
+        let port = address.port();
         let folder = TempDir::new().unwrap();
         let key = KeyPair::new_user();
         let more = more(folder.path(), &key);
@@ -167,7 +168,8 @@ impl Broker {
             more.top
         );
         std::fs::write(folder.path().join("nats.conf"), config).unwrap();
-        let mut broker = Self { program, folder, key, process: None, port, identity: more.identity };
+        let mut broker =
+            Self { program, folder, key, process: None, _reserved: reserved, port, identity: more.identity };
         broker.run().await;
         broker
     }

@@ -9,14 +9,26 @@ pub(crate) mod objects;
 pub(crate) mod tools;
 pub(crate) mod world;
 
+use std::net::SocketAddr;
 use std::time::Duration;
 
+use tokio::net::TcpSocket;
 use tokio::time::Instant;
 
 /// Longest wait for anything; generous because the machine may be busy.
 pub(crate) const PATIENCE: Duration = Duration::from_secs(180);
 /// Pause between looks.
 const POLL_EVERY: Duration = Duration::from_millis(100);
+
+/// An address on `host` that the kernel assigns to no other socket while the returned one lives. That socket does not
+/// listen, so a program that names the address and sets `SO_REUSEADDR` can.
+pub(crate) fn reserve_port(host: &str) -> (TcpSocket, SocketAddr) {
+    let socket = TcpSocket::new_v4().unwrap();
+    socket.set_reuseaddr(true).unwrap();
+    socket.bind(SocketAddr::new(host.parse().unwrap(), 0)).unwrap();
+    let address = socket.local_addr().unwrap();
+    (socket, address)
+}
 
 /// The timer of a polling loop. A slow poll does not cause a burst, which would slow the API server further.
 pub(crate) fn polls() -> tokio::time::Interval {
