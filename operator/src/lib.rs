@@ -7,6 +7,7 @@ pub mod autoscaler;
 pub mod cluster;
 pub mod connection;
 pub mod context;
+pub mod convert;
 pub mod credentials;
 pub mod digest;
 pub mod error;

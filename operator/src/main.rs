@@ -1,10 +1,13 @@
 //! `myelin-operator`: reads the command line, becomes leader, runs the controllers until it is told to stop.
 
+use std::io::Write;
+use std::path::Path;
 use std::process::ExitCode;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use anyhow::Context as _;
 use futures::FutureExt;
 use futures::future::Shared;
 use kube::Client;
@@ -13,7 +16,7 @@ use operator::context::Context;
 use operator::kubernetes::leader::Elector;
 use operator::metrics::Metrics;
 use operator::settings::{self, Command, Settings};
-use operator::{autoscaler, external_metrics, jetstream, telemetry, uninstall};
+use operator::{autoscaler, convert, external_metrics, jetstream, telemetry, uninstall};
 use tokio::signal::unix::{SignalKind, signal};
 
 /// Pause between attempts to reach the API server at the start.
@@ -44,10 +47,30 @@ async fn run() -> anyhow::Result<ExitCode> {
             uninstall::run(Client::try_default().await?, &settings, release_finalizers).await?;
             Ok(ExitCode::SUCCESS)
         }
+        Command::Convert { values, name } => convert_values(values.as_deref(), &name),
         Command::Run(settings) => {
             telemetry::start_logging(&settings.log_level)?;
             operate(settings).await
         }
+    }
+}
+
+/// Prints the manifest, and the notes to standard error. Fails if the manifest has to be edited.
+fn convert_values(file: Option<&Path>, name: &str) -> anyhow::Result<ExitCode> {
+    let text = match file {
+        Some(path) => {
+            std::fs::read_to_string(path).with_context(|| format!("cannot read {}", path.display()))?
+        }
+        None => std::io::read_to_string(std::io::stdin()).context("cannot read standard input")?,
+    };
+    let conversion = convert::convert(&text, name)?;
+    std::io::stdout().write_all(conversion.manifest()?.as_bytes())?;
+    for note in &conversion.notes {
+        writeln!(std::io::stderr(), "{note}")?;
+    }
+    match conversion.problem {
+        Some(problem) => anyhow::bail!("edit the NatsCluster before you apply it: {problem}"),
+        None => Ok(ExitCode::SUCCESS),
     }
 }
 

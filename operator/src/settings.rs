@@ -21,6 +21,12 @@ struct Arguments {
     #[arg(long, default_value_t = false)]
     #[arg(action = ArgAction::Set, num_args = 0..=1, default_missing_value = "true")]
     release_finalizers: bool,
+    /// With convert: the values file of the NATS Helm chart. Standard input if omitted.
+    #[arg(long, value_name = "FILE")]
+    values: Option<PathBuf>,
+    /// With convert: the name of the NatsCluster.
+    #[arg(long, default_value = "myelin")]
+    name: String,
     #[command(flatten)]
     settings: Settings,
 }
@@ -29,6 +35,8 @@ struct Arguments {
 enum Task {
     /// Fail if any resource still has the operator's finalizer.
     Uninstall,
+    /// Print the NatsCluster for the values of the NATS Helm chart, and list what it leaves out.
+    Convert,
 }
 
 /// The operator's settings.
@@ -113,6 +121,13 @@ pub struct Settings {
 pub enum Command {
     /// Run the controllers.
     Run(Settings),
+    /// Convert chart values.
+    Convert {
+        /// The values file; `None` for standard input.
+        values: Option<PathBuf>,
+        /// The name of the NatsCluster.
+        name: String,
+    },
     /// Check for resources with the operator's finalizers.
     Uninstall {
         /// The operator's settings.
@@ -157,7 +172,8 @@ pub fn parse(
     arguments: impl IntoIterator<Item = String>,
     environment: impl Fn(&str) -> Option<String>,
 ) -> Result<Command, clap::Error> {
-    let Arguments { task, release_finalizers, mut settings } = Arguments::try_parse_from(arguments)?;
+    let Arguments { task, release_finalizers, values, name, mut settings } =
+        Arguments::try_parse_from(arguments)?;
     let namespaces = settings.watch_namespaces.iter().map(|name| name.trim().to_owned());
     settings.watch_namespaces = namespaces.filter(|name| !name.is_empty()).collect();
     settings.credential_roots.retain(|path| !path.as_os_str().is_empty());
@@ -166,6 +182,7 @@ pub fn parse(
     settings.pod_uid = environment("POD_UID");
     Ok(match task {
         Some(Task::Uninstall) => Command::Uninstall { settings, release_finalizers },
+        Some(Task::Convert) => Command::Convert { values, name },
         None => Command::Run(settings),
     })
 }

@@ -16,6 +16,7 @@ mod autoscaler_lists;
 mod autoscaler_slow;
 mod autoscaler_targets;
 mod chart;
+mod convert;
 mod crd;
 mod customization;
 mod data_loss;

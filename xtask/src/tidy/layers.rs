@@ -42,6 +42,7 @@ const OPERATOR_LAYERS: &[&[&str]] = &[
     &["context"],
     &["events", "undecodable"],
     &["autoscaler", "cluster", "external_metrics", "jetstream", "uninstall"],
+    &["convert"],
 ];
 
 /// The layers of the NatsCluster controller, lowest first. No area can see the summary conditions or the status.
@@ -65,6 +66,7 @@ const ACYCLIC: &[&str] = &[
     "operator/src/cluster/config/",
     "operator/src/cluster/tenancy/",
     "operator/src/connection/",
+    "operator/src/convert/",
     "operator/src/external_metrics/",
     "operator/src/jetstream/",
     "operator/src/live/",
