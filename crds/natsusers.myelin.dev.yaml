@@ -72,7 +72,7 @@ spec:
                 - ServiceAccount
                 type: string
               connectionTypes:
-                description: Listeners that the user may connect to. All if omitted.
+                description: Listeners that the user may connect to. If omitted, all except Leafnode and LeafnodeWebSocket.
                 items:
                   description: A kind of listener.
                   enum:
@@ -114,12 +114,13 @@ spec:
                     nullable: true
                     properties:
                       allow:
-                        description: Allowed subjects, with wildcards. All when unset.
+                        description: Allowed subjects, with wildcards. All if omitted, and none if the list is empty.
                         items:
                           maxLength: 512
                           minLength: 1
                           type: string
                         maxItems: 256
+                        nullable: true
                         type: array
                       deny:
                         description: Denied subjects, with wildcards.
@@ -135,12 +136,13 @@ spec:
                     nullable: true
                     properties:
                       allow:
-                        description: Allowed subjects, with wildcards. All when unset.
+                        description: Allowed subjects, with wildcards. All if omitted, and none if the list is empty.
                         items:
                           maxLength: 512
                           minLength: 1
                           type: string
                         maxItems: 256
+                        nullable: true
                         type: array
                       deny:
                         description: Denied subjects, with wildcards.
@@ -152,6 +154,12 @@ spec:
                         type: array
                     type: object
                 type: object
+              publicKey:
+                description: 'With auth NKey: an existing public NKey to admit instead of a generated one. Immutable.'
+                maxLength: 56
+                nullable: true
+                pattern: ^U[A-Z2-7]{55}$
+                type: string
               rateLimit:
                 description: Publish rate of the user, on each server.
                 nullable: true
@@ -189,8 +197,8 @@ spec:
                 type: object
               secretName:
                 description: |-
-                  Name of the generated Secret. Defaults to `<name>-nats`. A ServiceAccount user gets one, with only the URL
-                  and the CA, if this is set. Immutable.
+                  Name of the generated Secret. Defaults to `<name>-nats`. A user with a ServiceAccount or a publicKey
+                  gets one, with only the URL and the CA, if this is set. Immutable.
                 maxLength: 253
                 minLength: 1
                 nullable: true
@@ -213,6 +221,10 @@ spec:
               rule: has(self.secretName) == has(oldSelf.secretName) && (!has(self.secretName) || self.secretName == oldSelf.secretName)
             - message: 'auth: ServiceAccount and serviceAccountName go together: set both or neither'
               rule: (self.auth == 'ServiceAccount') == has(self.serviceAccountName)
+            - message: 'publicKey needs auth: NKey, and cannot be rotated by the operator: set auth, and remove rotation'
+              rule: '!has(self.publicKey) || (self.auth == ''NKey'' && !has(self.rotation))'
+            - message: 'publicKey cannot change: create another NatsUser'
+              rule: has(self.publicKey) == has(oldSelf.publicKey) && (!has(self.publicKey) || self.publicKey == oldSelf.publicKey)
             - message: 'Kubernetes rotates ServiceAccount tokens itself: remove rotation'
               rule: self.auth != 'ServiceAccount' || !has(self.rotation)
           status:

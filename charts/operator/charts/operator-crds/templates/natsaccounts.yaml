@@ -150,12 +150,13 @@ spec:
                     nullable: true
                     properties:
                       allow:
-                        description: Allowed subjects, with wildcards. All when unset.
+                        description: Allowed subjects, with wildcards. All if omitted, and none if the list is empty.
                         items:
                           maxLength: 512
                           minLength: 1
                           type: string
                         maxItems: 256
+                        nullable: true
                         type: array
                       deny:
                         description: Denied subjects, with wildcards.
@@ -171,12 +172,13 @@ spec:
                     nullable: true
                     properties:
                       allow:
-                        description: Allowed subjects, with wildcards. All when unset.
+                        description: Allowed subjects, with wildcards. All if omitted, and none if the list is empty.
                         items:
                           maxLength: 512
                           minLength: 1
                           type: string
                         maxItems: 256
+                        nullable: true
                         type: array
                       deny:
                         description: Denied subjects, with wildcards.
@@ -374,6 +376,13 @@ spec:
                     format: int64
                     maximum: 10000000.0
                     minimum: 1.0
+                    nullable: true
+                    type: integer
+                  maxLeafnodes:
+                    description: Maximum number of leafnode connections, which maxConnections does not count. 0 admits none.
+                    format: int64
+                    maximum: 10000000.0
+                    minimum: 0.0
                     nullable: true
                     type: integer
                   maxPayload:

@@ -699,6 +699,52 @@ spec:
                               nullable: true
                               x-kubernetes-int-or-string: true
                           type: object
+                        limits:
+                          description: Connection and traffic limits of the account. Unlimited if omitted.
+                          nullable: true
+                          properties:
+                            maxConnections:
+                              description: Maximum number of connections. The operator's own connection counts as one.
+                              format: int64
+                              maximum: 10000000.0
+                              minimum: 1.0
+                              nullable: true
+                              type: integer
+                            maxLeafnodes:
+                              description: Maximum number of leafnode connections, which maxConnections does not count. 0 admits none.
+                              format: int64
+                              maximum: 10000000.0
+                              minimum: 0.0
+                              nullable: true
+                              type: integer
+                            maxPayload:
+                              description: Maximum message size, in bytes or as a quantity.
+                              nullable: true
+                              x-kubernetes-int-or-string: true
+                            maxSubscriptions:
+                              description: Maximum number of subscriptions per connection.
+                              format: int64
+                              maximum: 100000000.0
+                              minimum: 1.0
+                              nullable: true
+                              type: integer
+                            rateLimit:
+                              description: Publish rate of the whole account, on each server.
+                              nullable: true
+                              properties:
+                                bytes:
+                                  description: Bytes per second, as a number or a quantity.
+                                  nullable: true
+                                  x-kubernetes-int-or-string: true
+                                messages:
+                                  description: Messages per second.
+                                  format: int64
+                                  maximum: 1000000000.0
+                                  minimum: 1.0
+                                  nullable: true
+                                  type: integer
+                              type: object
+                          type: object
                         name:
                           description: Name of the account.
                           maxLength: 64
@@ -708,8 +754,22 @@ spec:
                         users:
                           description: Users of the account.
                           items:
-                            description: A user with a password.
+                            description: A user with a password or an NKey.
                             properties:
+                              connectionTypes:
+                                description: Listeners that the user may connect to. All if omitted.
+                                items:
+                                  description: A kind of listener.
+                                  enum:
+                                  - Standard
+                                  - WebSocket
+                                  - Leafnode
+                                  - LeafnodeWebSocket
+                                  - Mqtt
+                                  - MqttWebSocket
+                                  type: string
+                                maxItems: 8
+                                type: array
                               name:
                                 description: User name. Must be unique across all accounts.
                                 maxLength: 128
@@ -718,6 +778,7 @@ spec:
                                 type: string
                               passwordSecretRef:
                                 description: The Secret that holds the password, plain or as bcrypt (`$2a$`...). A change is reloaded without a restart.
+                                nullable: true
                                 properties:
                                   key:
                                     default: password
@@ -760,12 +821,13 @@ spec:
                                     nullable: true
                                     properties:
                                       allow:
-                                        description: Allowed subjects, with wildcards. All when unset.
+                                        description: Allowed subjects, with wildcards. All if omitted, and none if the list is empty.
                                         items:
                                           maxLength: 512
                                           minLength: 1
                                           type: string
                                         maxItems: 256
+                                        nullable: true
                                         type: array
                                       deny:
                                         description: Denied subjects, with wildcards.
@@ -781,12 +843,13 @@ spec:
                                     nullable: true
                                     properties:
                                       allow:
-                                        description: Allowed subjects, with wildcards. All when unset.
+                                        description: Allowed subjects, with wildcards. All if omitted, and none if the list is empty.
                                         items:
                                           maxLength: 512
                                           minLength: 1
                                           type: string
                                         maxItems: 256
+                                        nullable: true
                                         type: array
                                       deny:
                                         description: Denied subjects, with wildcards.
@@ -798,10 +861,18 @@ spec:
                                         type: array
                                     type: object
                                 type: object
+                              publicKey:
+                                description: The public NKey of the user, which logs in with its seed instead of a name and password.
+                                maxLength: 56
+                                nullable: true
+                                pattern: ^U[A-Z2-7]{55}$
+                                type: string
                             required:
                             - name
-                            - passwordSecretRef
                             type: object
+                            x-kubernetes-validations:
+                            - message: set exactly one of passwordSecretRef and publicKey in a user
+                              rule: has(self.passwordSecretRef) != has(self.publicKey)
                           maxItems: 256
                           type: array
                           x-kubernetes-list-map-keys:
@@ -879,10 +950,11 @@ spec:
                     default: Config
                     description: |-
                       Config authenticates clients as the users in accounts and as NatsUsers. Callout passes all other clients to
-                      an auth callout service. Jwt trusts a NATS operator JWT. None admits every client and requires
-                      allowAnonymous.
+                      an auth callout service. Jwt trusts a NATS operator JWT. Token admits clients with one shared token to the
+                      global account. None admits every client to it and requires allowAnonymous.
                     enum:
                     - None
+                    - Token
                     - Config
                     - Callout
                     - Jwt
@@ -910,8 +982,22 @@ spec:
                   systemUsers:
                     description: Users of the system account, for administration commands such as `nats server report jetstream`.
                     items:
-                      description: A user with a password.
+                      description: A user with a password or an NKey.
                       properties:
+                        connectionTypes:
+                          description: Listeners that the user may connect to. All if omitted.
+                          items:
+                            description: A kind of listener.
+                            enum:
+                            - Standard
+                            - WebSocket
+                            - Leafnode
+                            - LeafnodeWebSocket
+                            - Mqtt
+                            - MqttWebSocket
+                            type: string
+                          maxItems: 8
+                          type: array
                         name:
                           description: User name. Must be unique across all accounts.
                           maxLength: 128
@@ -920,6 +1006,7 @@ spec:
                           type: string
                         passwordSecretRef:
                           description: The Secret that holds the password, plain or as bcrypt (`$2a$`...). A change is reloaded without a restart.
+                          nullable: true
                           properties:
                             key:
                               default: password
@@ -962,12 +1049,13 @@ spec:
                               nullable: true
                               properties:
                                 allow:
-                                  description: Allowed subjects, with wildcards. All when unset.
+                                  description: Allowed subjects, with wildcards. All if omitted, and none if the list is empty.
                                   items:
                                     maxLength: 512
                                     minLength: 1
                                     type: string
                                   maxItems: 256
+                                  nullable: true
                                   type: array
                                 deny:
                                   description: Denied subjects, with wildcards.
@@ -983,12 +1071,13 @@ spec:
                               nullable: true
                               properties:
                                 allow:
-                                  description: Allowed subjects, with wildcards. All when unset.
+                                  description: Allowed subjects, with wildcards. All if omitted, and none if the list is empty.
                                   items:
                                     maxLength: 512
                                     minLength: 1
                                     type: string
                                   maxItems: 256
+                                  nullable: true
                                   type: array
                                 deny:
                                   description: Denied subjects, with wildcards.
@@ -1000,23 +1089,53 @@ spec:
                                   type: array
                               type: object
                           type: object
+                        publicKey:
+                          description: The public NKey of the user, which logs in with its seed instead of a name and password.
+                          maxLength: 56
+                          nullable: true
+                          pattern: ^U[A-Z2-7]{55}$
+                          type: string
                       required:
                       - name
-                      - passwordSecretRef
                       type: object
+                      x-kubernetes-validations:
+                      - message: set exactly one of passwordSecretRef and publicKey in a user
+                        rule: has(self.passwordSecretRef) != has(self.publicKey)
                     maxItems: 16
                     type: array
                     x-kubernetes-list-map-keys:
                     - name
                     x-kubernetes-list-type: map
+                  tokenSecretRef:
+                    description: The Secret that holds the token of mode Token, in plain text. A change is reloaded without a restart.
+                    nullable: true
+                    properties:
+                      key:
+                        description: Key inside the Secret.
+                        maxLength: 253
+                        minLength: 1
+                        type: string
+                      name:
+                        description: Name of the Secret.
+                        maxLength: 253
+                        minLength: 1
+                        type: string
+                    required:
+                    - key
+                    - name
+                    type: object
                 type: object
                 x-kubernetes-validations:
                 - message: 'auth.mode None disables authentication: set auth.allowAnonymous to true to confirm, or use mode Config with accounts'
                   rule: self.mode != 'None' || self.allowAnonymous
                 - message: 'auth.accounts has no effect in auth.mode None: remove accounts, or use mode Config'
                   rule: self.mode != 'None' || !has(self.accounts)
-                - message: auth.systemUsers requires auth.mode Config or Callout
+                - message: auth.systemUsers requires auth.mode Config, Callout or Token
                   rule: self.mode != 'None' || !has(self.systemUsers)
+                - message: 'auth.mode Token and auth.tokenSecretRef go together: set both or neither'
+                  rule: (self.mode == 'Token') == has(self.tokenSecretRef)
+                - message: 'a token cannot be combined with accounts: remove auth.accounts, or use mode Config'
+                  rule: self.mode != 'Token' || !has(self.accounts)
                 - message: 'auth.mode Callout and auth.callout go together: set both or neither'
                   rule: (self.mode == 'Callout') == has(self.callout)
                 - message: 'auth.mode Jwt and auth.jwt go together: set both or neither'
@@ -1119,6 +1238,12 @@ spec:
                         description: Requests a certificate from cert-manager.
                         nullable: true
                         properties:
+                          commonName:
+                            description: Common name of the certificate, which Vault and Venafi issuers require. None if omitted.
+                            maxLength: 64
+                            minLength: 1
+                            nullable: true
+                            type: string
                           issuerRef:
                             description: The issuer.
                             properties:
@@ -1230,6 +1355,14 @@ spec:
                 nullable: true
                 pattern: ^[A-Za-z0-9_-]+$
                 type: string
+              commonLabels:
+                additionalProperties:
+                  type: string
+                description: |-
+                  Labels for the objects that the operator creates. An object's own labels take precedence. A change restarts
+                  the servers.
+                maxProperties: 64
+                type: object
               containerSecurityContext:
                 description: Replaces the restricted security context of the container.
                 nullable: true
@@ -1399,6 +1532,14 @@ spec:
                     minLength: 1
                     nullable: true
                     type: string
+                  loadBalancerSourceRanges:
+                    description: CIDRs that the load balancer admits. All if omitted.
+                    items:
+                      maxLength: 64
+                      minLength: 1
+                      type: string
+                    maxItems: 256
+                    type: array
                 required:
                 - domain
                 type: object
@@ -1677,6 +1818,21 @@ spec:
                         minLength: 1
                         nullable: true
                         type: string
+                      loadBalancerSourceRanges:
+                        description: CIDRs that the load balancer admits. All if omitted. Requires type LoadBalancer.
+                        items:
+                          maxLength: 64
+                          minLength: 1
+                          type: string
+                        maxItems: 256
+                        type: array
+                      nodePort:
+                        description: Fixed node port. Kubernetes picks one if omitted. Requires type NodePort or LoadBalancer.
+                        format: int32
+                        maximum: 65535.0
+                        minimum: 1.0
+                        nullable: true
+                        type: integer
                       type:
                         default: ClusterIP
                         description: Service type.
@@ -1689,6 +1845,10 @@ spec:
                     x-kubernetes-validations:
                     - message: service.loadBalancerClass needs service.type LoadBalancer
                       rule: '!has(self.loadBalancerClass) || self.type == ''LoadBalancer'''
+                    - message: service.loadBalancerSourceRanges needs service.type LoadBalancer
+                      rule: '!has(self.loadBalancerSourceRanges) || self.type == ''LoadBalancer'''
+                    - message: service.nodePort needs service.type NodePort or LoadBalancer
+                      rule: '!has(self.nodePort) || self.type != ''ClusterIP'''
                     - message: service.externalTrafficPolicy needs service.type NodePort or LoadBalancer
                       rule: '!has(self.externalTrafficPolicy) || self.type != ''ClusterIP'''
                   tls:
@@ -1705,6 +1865,12 @@ spec:
                         description: Requests a certificate from cert-manager.
                         nullable: true
                         properties:
+                          commonName:
+                            description: Common name of the certificate, which Vault and Venafi issuers require. None if omitted.
+                            maxLength: 64
+                            minLength: 1
+                            nullable: true
+                            type: string
                           issuerRef:
                             description: The issuer.
                             properties:
@@ -2292,6 +2458,21 @@ spec:
                             minLength: 1
                             nullable: true
                             type: string
+                          loadBalancerSourceRanges:
+                            description: CIDRs that the load balancer admits. All if omitted. Requires type LoadBalancer.
+                            items:
+                              maxLength: 64
+                              minLength: 1
+                              type: string
+                            maxItems: 256
+                            type: array
+                          nodePort:
+                            description: Fixed node port. Kubernetes picks one if omitted. Requires type NodePort or LoadBalancer.
+                            format: int32
+                            maximum: 65535.0
+                            minimum: 1.0
+                            nullable: true
+                            type: integer
                           type:
                             default: ClusterIP
                             description: Service type.
@@ -2304,6 +2485,10 @@ spec:
                         x-kubernetes-validations:
                         - message: service.loadBalancerClass needs service.type LoadBalancer
                           rule: '!has(self.loadBalancerClass) || self.type == ''LoadBalancer'''
+                        - message: service.loadBalancerSourceRanges needs service.type LoadBalancer
+                          rule: '!has(self.loadBalancerSourceRanges) || self.type == ''LoadBalancer'''
+                        - message: service.nodePort needs service.type NodePort or LoadBalancer
+                          rule: '!has(self.nodePort) || self.type != ''ClusterIP'''
                         - message: service.externalTrafficPolicy needs service.type NodePort or LoadBalancer
                           rule: '!has(self.externalTrafficPolicy) || self.type != ''ClusterIP'''
                       tls:
@@ -2318,6 +2503,12 @@ spec:
                             description: Requests a certificate from cert-manager.
                             nullable: true
                             properties:
+                              commonName:
+                                description: Common name of the certificate, which Vault and Venafi issuers require. None if omitted.
+                                maxLength: 64
+                                minLength: 1
+                                nullable: true
+                                type: string
                               issuerRef:
                                 description: The issuer.
                                 properties:
@@ -2409,7 +2600,7 @@ spec:
                         account:
                           description: |-
                             The local account to connect, by its name in NATS; in auth.mode Jwt, its public key. Required unless
-                            auth.mode is None.
+                            auth.mode is None or Token.
                           maxLength: 128
                           minLength: 1
                           nullable: true
@@ -2582,6 +2773,68 @@ spec:
                     maximum: 65535.0
                     minimum: 1.0
                     type: integer
+                  service:
+                    description: The Service `<name>-monitoring`. None if omitted. The port has no authentication.
+                    nullable: true
+                    properties:
+                      annotations:
+                        additionalProperties:
+                          type: string
+                        description: Annotations for the Service.
+                        maxProperties: 64
+                        type: object
+                      externalTrafficPolicy:
+                        description: External traffic policy. Requires type NodePort or LoadBalancer.
+                        enum:
+                        - Cluster
+                        - Local
+                        nullable: true
+                        type: string
+                      labels:
+                        additionalProperties:
+                          type: string
+                        description: Labels for the Service.
+                        maxProperties: 64
+                        type: object
+                      loadBalancerClass:
+                        description: Load balancer class. Requires type LoadBalancer.
+                        maxLength: 253
+                        minLength: 1
+                        nullable: true
+                        type: string
+                      loadBalancerSourceRanges:
+                        description: CIDRs that the load balancer admits. All if omitted. Requires type LoadBalancer.
+                        items:
+                          maxLength: 64
+                          minLength: 1
+                          type: string
+                        maxItems: 256
+                        type: array
+                      nodePort:
+                        description: Fixed node port. Kubernetes picks one if omitted. Requires type NodePort or LoadBalancer.
+                        format: int32
+                        maximum: 65535.0
+                        minimum: 1.0
+                        nullable: true
+                        type: integer
+                      type:
+                        default: ClusterIP
+                        description: Service type.
+                        enum:
+                        - ClusterIP
+                        - NodePort
+                        - LoadBalancer
+                        type: string
+                    type: object
+                    x-kubernetes-validations:
+                    - message: service.loadBalancerClass needs service.type LoadBalancer
+                      rule: '!has(self.loadBalancerClass) || self.type == ''LoadBalancer'''
+                    - message: service.loadBalancerSourceRanges needs service.type LoadBalancer
+                      rule: '!has(self.loadBalancerSourceRanges) || self.type == ''LoadBalancer'''
+                    - message: service.nodePort needs service.type NodePort or LoadBalancer
+                      rule: '!has(self.nodePort) || self.type != ''ClusterIP'''
+                    - message: service.externalTrafficPolicy needs service.type NodePort or LoadBalancer
+                      rule: '!has(self.externalTrafficPolicy) || self.type != ''ClusterIP'''
                 type: object
               mqtt:
                 description: MQTT listener. Requires JetStream. Disabled if omitted.
@@ -2740,6 +2993,21 @@ spec:
                         minLength: 1
                         nullable: true
                         type: string
+                      loadBalancerSourceRanges:
+                        description: CIDRs that the load balancer admits. All if omitted. Requires type LoadBalancer.
+                        items:
+                          maxLength: 64
+                          minLength: 1
+                          type: string
+                        maxItems: 256
+                        type: array
+                      nodePort:
+                        description: Fixed node port. Kubernetes picks one if omitted. Requires type NodePort or LoadBalancer.
+                        format: int32
+                        maximum: 65535.0
+                        minimum: 1.0
+                        nullable: true
+                        type: integer
                       type:
                         default: ClusterIP
                         description: Service type.
@@ -2752,6 +3020,10 @@ spec:
                     x-kubernetes-validations:
                     - message: service.loadBalancerClass needs service.type LoadBalancer
                       rule: '!has(self.loadBalancerClass) || self.type == ''LoadBalancer'''
+                    - message: service.loadBalancerSourceRanges needs service.type LoadBalancer
+                      rule: '!has(self.loadBalancerSourceRanges) || self.type == ''LoadBalancer'''
+                    - message: service.nodePort needs service.type NodePort or LoadBalancer
+                      rule: '!has(self.nodePort) || self.type != ''ClusterIP'''
                     - message: service.externalTrafficPolicy needs service.type NodePort or LoadBalancer
                       rule: '!has(self.externalTrafficPolicy) || self.type != ''ClusterIP'''
                   streamReplicas:
@@ -2773,6 +3045,12 @@ spec:
                         description: Requests a certificate from cert-manager.
                         nullable: true
                         properties:
+                          commonName:
+                            description: Common name of the certificate, which Vault and Venafi issuers require. None if omitted.
+                            maxLength: 64
+                            minLength: 1
+                            nullable: true
+                            type: string
                           issuerRef:
                             description: The issuer.
                             properties:
@@ -3262,7 +3540,7 @@ spec:
                     type: object
                 type: object
               podTemplate:
-                description: Labels and annotations for the pods.
+                description: Labels, annotations and a PodSpec overlay for the pods. A change restarts the servers.
                 properties:
                   annotations:
                     additionalProperties:
@@ -3276,6 +3554,13 @@ spec:
                     description: Pod labels. The operator's own labels take precedence.
                     maxProperties: 64
                     type: object
+                  spec:
+                    description: |-
+                      A Kubernetes PodSpec that is merged over the generated one, for environment variables, sidecars, init
+                      containers and volumes. Lists are merged by name, and the server's container is `nats`.
+                    nullable: true
+                    type: object
+                    x-kubernetes-preserve-unknown-fields: true
                 type: object
               priorityClassName:
                 description: Priority class of the pods.
@@ -3292,6 +3577,9 @@ spec:
                 maximum: 35.0
                 minimum: 1.0
                 type: integer
+                x-kubernetes-validations:
+                - message: to stop all servers and keep their data, set hibernate to true and leave replicas as it is
+                  rule: self != 0
               resources:
                 description: CPU and memory of each server. If omitted, requests and limits are 1 CPU and 1Gi.
                 nullable: true
@@ -3380,6 +3668,12 @@ spec:
                     maxItems: 64
                     type: array
                     x-kubernetes-list-type: set
+                  generatePassword:
+                    description: |-
+                      Generates a route password if authSecretRef is omitted. Defaults to true unless routes use the built-in CA,
+                      because another CA may sign certificates for others too.
+                    nullable: true
+                    type: boolean
                   noAdvertise:
                     default: true
                     description: Does not advertise the other servers' addresses to clients. Ignored with externalAccess.
@@ -3413,6 +3707,12 @@ spec:
                         description: Requests a certificate from cert-manager. The issuer must fill ca.crt, as a CA issuer does.
                         nullable: true
                         properties:
+                          commonName:
+                            description: Common name of the certificate, which Vault and Venafi issuers require. None if omitted.
+                            maxLength: 64
+                            minLength: 1
+                            nullable: true
+                            type: string
                           issuerRef:
                             description: The issuer.
                             properties:
@@ -3529,6 +3829,21 @@ spec:
                     minLength: 1
                     nullable: true
                     type: string
+                  loadBalancerSourceRanges:
+                    description: CIDRs that the load balancer admits. All if omitted. Requires type LoadBalancer.
+                    items:
+                      maxLength: 64
+                      minLength: 1
+                      type: string
+                    maxItems: 256
+                    type: array
+                  nodePort:
+                    description: Fixed node port. Kubernetes picks one if omitted. Requires type NodePort or LoadBalancer.
+                    format: int32
+                    maximum: 65535.0
+                    minimum: 1.0
+                    nullable: true
+                    type: integer
                   type:
                     default: ClusterIP
                     description: Service type.
@@ -3541,6 +3856,10 @@ spec:
                 x-kubernetes-validations:
                 - message: service.loadBalancerClass needs service.type LoadBalancer
                   rule: '!has(self.loadBalancerClass) || self.type == ''LoadBalancer'''
+                - message: service.loadBalancerSourceRanges needs service.type LoadBalancer
+                  rule: '!has(self.loadBalancerSourceRanges) || self.type == ''LoadBalancer'''
+                - message: service.nodePort needs service.type NodePort or LoadBalancer
+                  rule: '!has(self.nodePort) || self.type != ''ClusterIP'''
                 - message: service.externalTrafficPolicy needs service.type NodePort or LoadBalancer
                   rule: '!has(self.externalTrafficPolicy) || self.type != ''ClusterIP'''
               serviceAccount:
@@ -3859,6 +4178,13 @@ spec:
                     default: false
                     description: Serves unencrypted WebSocket, for use behind a proxy that terminates TLS.
                     type: boolean
+                  nodePort:
+                    description: Fixed node port on the client Service. Requires service.type NodePort or LoadBalancer.
+                    format: int32
+                    maximum: 65535.0
+                    minimum: 1.0
+                    nullable: true
+                    type: integer
                   port:
                     default: 8080
                     description: WebSocket port.
@@ -3882,6 +4208,12 @@ spec:
                         description: Requests a certificate from cert-manager.
                         nullable: true
                         properties:
+                          commonName:
+                            description: Common name of the certificate, which Vault and Venafi issuers require. None if omitted.
+                            maxLength: 64
+                            minLength: 1
+                            nullable: true
+                            type: string
                           issuerRef:
                             description: The issuer.
                             properties:
@@ -3971,6 +4303,8 @@ spec:
               rule: self.auth.mode != 'Config' || has(self.allowedNamespaces) || (has(self.auth.accounts) && self.auth.accounts.exists(a, has(a.users) && size(a.users) > 0))
             - message: give websocket.port a number that no other listener uses
               rule: '!has(self.websocket) || !(self.websocket.port in [self.clients.port, self.routes.port, self.monitoring.port])'
+            - message: websocket.nodePort needs service.type NodePort or LoadBalancer
+              rule: '!has(self.websocket) || !has(self.websocket.nodePort) || self.service.type != ''ClusterIP'''
             - message: give gateway.port a number that no other listener uses
               rule: '!has(self.gateway) || !(self.gateway.port in [self.clients.port, self.routes.port, self.monitoring.port, has(self.websocket) ? self.websocket.port : 0])'
             - message: give mqtt.port a number that no other listener uses
@@ -3980,7 +4314,7 @@ spec:
             - message: 'leafnodes could connect without credentials, as clients can: set leafnodes.listener.tls.verify and no websocket, or confirm with leafnodes.listener.allowAnonymous'
               rule: '!has(self.leafnodes) || !has(self.leafnodes.listener) || (self.auth.mode != ''None'' && !has(self.clients.noAuthUser)) || self.leafnodes.listener.allowAnonymous || (has(self.leafnodes.listener.tls) && self.leafnodes.listener.tls.verify && !has(self.websocket))'
             - message: set account in each of leafnodes.remotes to the local account that it connects
-              rule: '!has(self.leafnodes) || !has(self.leafnodes.remotes) || self.auth.mode == ''None'' || self.leafnodes.remotes.all(r, has(r.account))'
+              rule: '!has(self.leafnodes) || !has(self.leafnodes.remotes) || self.auth.mode in [''None'', ''Token''] || self.leafnodes.remotes.all(r, has(r.account))'
             - message: 'MQTT stores its sessions in JetStream: set jetstream: {}, or remove mqtt'
               rule: '!has(self.mqtt) || (has(self.jetstream) && self.jetstream.enabled)'
             - message: 'MQTT clients could connect without credentials: set mqtt.tls.verify and no websocket, or confirm with mqtt.allowAnonymous'
