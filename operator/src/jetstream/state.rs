@@ -102,7 +102,8 @@ pub struct State {
     cluster_id: OnceCell<String>,
     numbers: Mutex<(Instant, f64)>,
     entered: Mutex<HashMap<Place, Places>>,
-    disturbed: Mutex<HashSet<ObjectKey>>,
+    /// By UID, the resources whose status another controller has written.
+    disturbed: Mutex<HashMap<String, ObjectKey>>,
 }
 
 /// A kind and a namespace.
@@ -401,13 +402,15 @@ impl State {
     /// names that controller.
     pub fn disturbed<K: Object>(&self, key: &ObjectKey, object: &K, by: Option<&str>) {
         let uid = object.uid().unwrap_or_default();
-        let Some(written) = self.memory(&uid).status::<Value>() else { return };
-        if serde_json::to_value(object).is_ok_and(|live| live["status"] == written) {
-            return;
+        // Without a record, our own write may be under way, and the other one may have followed it.
+        if let Some(written) = self.memory(&uid).status::<Value>() {
+            if serde_json::to_value(object).is_ok_and(|live| live["status"] == written) {
+                return;
+            }
+            let other = by.unwrap_or("somebody").to_owned();
+            self.remember(&uid, |memory| (memory.status, memory.other) = (None, Some(other)));
         }
-        let other = by.unwrap_or("somebody").to_owned();
-        self.remember(&uid, |memory| (memory.status, memory.other) = (None, Some(other)));
-        self.disturbed.lock().insert(key.clone());
+        self.disturbed.lock().insert(uid, key.clone());
     }
 
     /// The other controller that wrote the status, returned once.
@@ -418,7 +421,13 @@ impl State {
     /// Triggers reconciles of the resources whose status another controller wrote.
     pub fn wake_disturbed(&self) {
         let objects = std::mem::take(&mut *self.disturbed.lock());
-        self.wake(objects);
+        for uid in objects.keys() {
+            // A write that was recorded since may have been overwritten, so the live status counts.
+            if let Some(memory) = self.memories.lock().get_mut(uid) {
+                memory.status = None;
+            }
+        }
+        self.wake(objects.into_values());
     }
 
     /// Forgets a deleted resource that has a successor of the same name.
