@@ -259,31 +259,22 @@ impl Command<'_> {
                 out.put_slice(config);
             }
             Self::CreateConsumer { id, created, name, config } => {
-                out.put_u8(CREATE_CONSUMER);
-                out.put_u64_le(*id);
+                put_consumer(out, CREATE_CONSUMER, *id);
                 out.put_i64_le(created.0);
                 out.put_u32_le(name.len() as u32);
                 out.put_slice(name.as_bytes());
                 out.put_slice(config);
             }
             Self::UpdateConsumer { id, time, config } => {
-                out.put_u8(UPDATE_CONSUMER);
-                out.put_u64_le(*id);
+                put_consumer(out, UPDATE_CONSUMER, *id);
                 out.put_i64_le(time.0);
                 out.put_slice(config);
             }
             Self::RemoveUnneeded => out.put_u8(REMOVE_UNNEEDED),
-            Self::ForgetConsumer { id } => {
-                out.put_u8(FORGET_CONSUMER);
-                out.put_u64_le(*id);
-            }
-            Self::DeleteConsumer { id } => {
-                out.put_u8(DELETE_CONSUMER);
-                out.put_u64_le(*id);
-            }
+            Self::ForgetConsumer { id } => put_consumer(out, FORGET_CONSUMER, *id),
+            Self::DeleteConsumer { id } => put_consumer(out, DELETE_CONSUMER, *id),
             Self::ResetConsumer { id, sequence } => {
-                out.put_u8(RESET_CONSUMER);
-                out.put_u64_le(*id);
+                put_consumer(out, RESET_CONSUMER, *id);
                 out.put_u64_le(*sequence);
             }
             Self::Import { change } => {
@@ -291,12 +282,17 @@ impl Command<'_> {
                 out.put_slice(change);
             }
             Self::Consumer { id, bytes } => {
-                out.put_u8(CONSUMER);
-                out.put_u64_le(*id);
+                put_consumer(out, CONSUMER, *id);
                 out.put_slice(bytes);
             }
         }
     }
+}
+
+/// Writes the start of a command about one consumer.
+fn put_consumer(out: &mut BytesMut, kind: u8, id: u64) {
+    out.put_u8(kind);
+    out.put_u64_le(id);
 }
 
 /// Whether a stream can hold a message with this subject. Publishers may use wildcard tokens and control characters,
