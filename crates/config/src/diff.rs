@@ -299,6 +299,7 @@ impl Differ {
             &from.election_timeout,
             &to.election_timeout,
         );
+        self.compare_block("jetstream.rebalance", "JetStreamRebalance", &from.rebalance, &to.rebalance);
         self.jetstream_queues(from, to);
         self.compare_block("jetstream.limits", "JetStreamLimits", &from.limits, &to.limits);
     }

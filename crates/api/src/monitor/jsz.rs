@@ -5,6 +5,7 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 
 use super::page::Page;
+use super::rebalance::RebalanceInfo;
 use crate::duration::{Nanos, nanos};
 use crate::jetstream::account::ApiStats;
 use crate::jetstream::cluster::{ClusterInfo, PeerInfo};
@@ -225,6 +226,9 @@ pub struct MetaClusterInfo {
     pub pending_infos: i64,
     /// Snapshots of the catalogue.
     pub snapshot: Option<MetaSnapshotStats>,
+    /// Rebalancing of this server's cluster, if the server has it enabled. A Myelin extension.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub rebalance: Option<RebalanceInfo>,
 }
 
 /// Snapshots of the catalogue.

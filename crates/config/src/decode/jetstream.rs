@@ -9,7 +9,8 @@ use crate::diagnostic::Position;
 use crate::duration;
 use crate::lang::{Kind, Map, Value};
 use crate::options::{
-    BatchLimits, Cipher, ExtensionHint, JetStream, JetStreamAccountLimits, JetStreamLimits, SyncMode,
+    BatchLimits, Cipher, ExtensionHint, JetStream, JetStreamAccountLimits, JetStreamLimits, Rebalance,
+    SyncMode,
 };
 use crate::schema::Section;
 
@@ -162,6 +163,7 @@ fn placement(field: &Field<'_>, options: &mut JetStream, report: &mut Report) ->
         },
         "cluster_id" => options.cluster_id = cluster_id(field, report),
         "election_timeout" => options.election_timeout = election_timeout(field, report),
+        "rebalance" => options.rebalance = rebalance(field, report),
         "unique_tag" => {
             let tag = field.text(report).map(|text| text.trim().to_lowercase());
             set(&mut options.unique_tag, tag.map(|tag| (!tag.is_empty()).then_some(tag)));
@@ -199,6 +201,39 @@ fn election_timeout(field: &Field<'_>, report: &mut Report) -> Option<Duration> 
         report.error(&field.value.position, message);
     }
     is_valid.then_some(timeout)
+}
+
+fn rebalance(field: &Field<'_>, report: &mut Report) -> Option<Rebalance> {
+    let Some(map) = field.value.as_map() else { return field.boolean(report)?.then(Rebalance::default) };
+    let (mut is_enabled, mut options) = (true, Rebalance::default());
+    for inner in report.fields(Section::JetStreamRebalance, map) {
+        match inner.name() {
+            "enabled" => set(&mut is_enabled, inner.boolean(report)),
+            "paused" => set(&mut options.is_paused, inner.boolean(report)),
+            "interval" => set(&mut options.interval, rebalance_interval(&inner, report)),
+            _ => set(&mut options.rate_max, rebalance_rate(&inner, report)),
+        }
+    }
+    is_enabled.then_some(options)
+}
+
+fn rebalance_interval(field: &Field<'_>, report: &mut Report) -> Option<Duration> {
+    let interval = field.duration(report)?;
+    let is_valid = (Duration::from_millis(100)..=Duration::from_secs(3600)).contains(&interval);
+    if !is_valid {
+        let message = format!("invalid rebalance interval of {}s: use 100ms to 1h", interval.as_secs_f64());
+        report.error(&field.value.position, message);
+    }
+    is_valid.then_some(interval)
+}
+
+fn rebalance_rate(field: &Field<'_>, report: &mut Report) -> Option<u64> {
+    let rate = size(field, "max_rate", report)?;
+    if rate <= 0 {
+        let message = format!("invalid rebalance max_rate of {rate}: use a positive size, or set paused");
+        report.error(&field.value.position, message);
+    }
+    positive(rate)
 }
 
 fn limits(map: &Map, limits: &mut JetStreamLimits, report: &mut Report) {

@@ -61,6 +61,8 @@ pub struct JetStream {
     pub election_timeout: Option<Duration>,
     /// `unique_tag`, in lower case: no two replicas on servers that share a tag with this beginning.
     pub unique_tag: Option<String>,
+    /// `rebalance`, if it is enabled.
+    pub rebalance: Option<Rebalance>,
     /// `max_outstanding_catchup`, bytes.
     pub max_outstanding_catchup: Option<u64>,
     /// `max_buffered_size`, bytes of messages that wait for a stream.
@@ -93,6 +95,7 @@ impl Default for JetStream {
             cluster_id: None,
             election_timeout: None,
             unique_tag: None,
+            rebalance: None,
             max_outstanding_catchup: None,
             max_buffered_bytes: None,
             max_buffered_messages: BUFFERED_MESSAGES_MAX_DEFAULT,
@@ -101,6 +104,23 @@ impl Default for JetStream {
             info_queue_limit: REQUEST_QUEUE_DEFAULT,
             limits: JetStreamLimits::default(),
         }
+    }
+}
+
+/// `rebalance` of the block.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Rebalance {
+    /// `paused`.
+    pub is_paused: bool,
+    /// `interval` between two moves.
+    pub interval: Duration,
+    /// `max_rate`, in bytes per second. Never zero.
+    pub rate_max: u64,
+}
+
+impl Default for Rebalance {
+    fn default() -> Self {
+        Self { is_paused: false, interval: Duration::from_secs(1), rate_max: 32 << 20 }
     }
 }
 

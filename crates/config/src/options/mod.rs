@@ -37,7 +37,8 @@ pub use cluster::{
 pub(crate) use cluster::{PING_INTERVAL_MAX, POOL_SIZE_DEFAULT};
 pub use gateway::{Gateway, RemoteGateway};
 pub use jetstream::{
-    BatchLimits, Cipher, ExtensionHint, JetStream, JetStreamAccountLimits, JetStreamLimits, SyncMode,
+    BatchLimits, Cipher, ExtensionHint, JetStream, JetStreamAccountLimits, JetStreamLimits, Rebalance,
+    SyncMode,
 };
 pub use leafnodes::{
     HttpProxy, LEAFNODE_PORT_DEFAULT, LeafAuthorization, LeafCompression, LeafRemote, LeafUrl, LeafUser,

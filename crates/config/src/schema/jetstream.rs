@@ -26,6 +26,7 @@ pub(super) const KEYS: &[Key] = &[
     key(Section::JetStream, "cluster_id", &[], HOT, ["16 hex digits", "", "ID of the JetStream cluster that this server belongs to, as shown by `meta_cluster.cluster_id` in `/jsz`. When set, the server joins only that cluster and never founds a new one."]),
     key(Section::JetStream, "election_timeout", &[], HOT, ["duration, 1s to 1m", "1s", "Shortest time without a leader's heartbeat before a follower starts an election. A server is offline after 1.5 times this much silence, and an API request waits 2.5 times as long for a leader. These timeouts also grow by themselves on slow links. Set the same value on all servers."]),
     key(Section::JetStream, "unique_tag", &[], RESTART, ["string", "", "Tag prefix, such as `az:`, whose value must differ between replicas."]),
+    key(Section::JetStream, "rebalance", &[], HOT, ["boolean or map", "false", "Move replicas and leaders until the servers of the cluster are even. Takes effect once all of them have it."]),
     key(Section::JetStream, "max_outstanding_catchup", &[], RESTART, ["size", "1/32 of the memory, at most 64MB", "Maximum bytes in flight to replicas that are catching up."]),
     key(Section::JetStream, "max_buffered_size", &[], RESTART, ["size", "1/8 of the memory for all shards, at most 128MB each", "Maximum bytes of queued publishes per shard."]),
     key(Section::JetStream, "max_buffered_msgs", &[], RESTART, ["integer", "100000", "Maximum queued publishes per shard."]),
@@ -49,4 +50,8 @@ pub(super) const KEYS: &[Key] = &[
     key(Section::JetStreamBatch, "max_inflight_total", &[], BLOCK, ["integer", "1000", "Maximum open batches per server."]),
     key(Section::JetStreamBatch, "max_msgs", &[], BLOCK, ["integer", "1000", "Maximum messages per batch."]),
     key(Section::JetStreamBatch, "timeout", &[], BLOCK, ["duration", "10s", "Idle time after which a batch is abandoned."]),
+    key(Section::JetStreamRebalance, "enabled", &[], BLOCK, ["boolean", "true", "Enable rebalancing."]),
+    key(Section::JetStreamRebalance, "paused", &[], BLOCK, ["boolean", "false", "Report the pending moves, but start none. A move in progress finishes."]),
+    key(Section::JetStreamRebalance, "interval", &[], BLOCK, ["duration, 100ms to 1h", "1s", "Shortest pause between two moves."]),
+    key(Section::JetStreamRebalance, "max_rate", &[], BLOCK, ["size", "32MB", "Average bytes copied per second. The pause after a move is extended to stay below it."]),
 ];

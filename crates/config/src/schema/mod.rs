@@ -54,6 +54,8 @@ pub enum Section {
     JetStreamLimits,
     /// `batch` of those.
     JetStreamBatch,
+    /// `rebalance` of `jetstream`.
+    JetStreamRebalance,
     /// `cluster`.
     Cluster,
     /// `authorization` of `cluster` or `gateway`.

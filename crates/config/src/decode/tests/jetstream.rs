@@ -31,11 +31,19 @@ fn short_forms_switch_it_on_and_off() {
 }
 
 #[test]
+fn rebalancing_is_off_unless_it_is_named() {
+    let rebalance = |text: &str| options(&format!("jetstream {{ {text} }}")).jetstream.rebalance;
+    assert_eq!(["", "rebalance: false", "rebalance { enabled: false }"].map(rebalance), [None; 3]);
+    assert_eq!(["rebalance: true", "rebalance {}"].map(rebalance), [Some(Rebalance::default()); 2]);
+}
+
+#[test]
 fn every_key_of_the_block_is_decoded() {
     let options = options(
         "jetstream { store_dir: /d, strict: false, max_mem: '2G', max_file: 10k, sync_interval: always, domain: hub\n\
          key: k1, prev_key: k0, cipher: AES, unique_tag: ' AZ: ', max_outstanding_catchup: '32M', election_timeout: 5s\n\
          max_buffered_size: '1M', max_buffered_msgs: 7, cluster_id: '00000000000000aB', max_working_memory: 9M, request_queue_limit: 8\n\
+         rebalance { enabled: true, paused: true, interval: 3s, max_rate: 2MB }\n\
          limits { max_request_batch: 1, max_ack_pending: 2, max_ha_assets: 3, default_max_consumers: 4\n\
          duplicate_window: 5s, batch { max_inflight_per_stream: 6, max_inflight_total: 7, max_msgs: 8, timeout: 9s } } }",
     );
@@ -54,6 +62,7 @@ fn every_key_of_the_block_is_decoded() {
         cluster_id: Some(0xab),
         election_timeout: Some(Duration::from_secs(5)),
         unique_tag: Some("az:".into()),
+        rebalance: Some(Rebalance { is_paused: true, interval: Duration::from_secs(3), rate_max: 2 << 20 }),
         max_outstanding_catchup: Some(32 << 20),
         max_buffered_bytes: Some(1 << 20),
         max_buffered_messages: 7,
@@ -159,6 +168,14 @@ fn errors_have_the_texts_of_the_reference() {
         ("jetstream { max_outstanding_catchup: -1 }", ":1:38: jetstream max catchup cannot be negative"),
         ("jetstream { election_timeout: 500ms }", ":1:31: invalid election_timeout of 0.5s: use 1s to 1m"),
         ("jetstream { election_timeout: '2m' }", ":1:31: invalid election_timeout of 120s: use 1s to 1m"),
+        (
+            "jetstream { rebalance { interval: '2h' } }",
+            ":1:35: invalid rebalance interval of 7200s: use 100ms to 1h",
+        ),
+        (
+            "jetstream { rebalance { max_rate: 0 } }",
+            ":1:35: invalid rebalance max_rate of 0: use a positive size, or set paused",
+        ),
         ("jetstream { limits: 3 }", ":1:21: Expected a map to define JetStreamLimits, got integer"),
         ("jetstream { limits { batch: 3 } }", ":1:29: Expected a map to define batch limits, got integer"),
         ("jetstream { limits { foo: 3 } }", ":1:22: unknown field \"foo\""),
