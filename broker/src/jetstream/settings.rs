@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use api::jetstream::feature::Features;
 use config::options::Options;
-use engine::{AccountSettings, Engine, Settings};
+use engine::{AccountSettings, Engine, RebalanceSettings, Settings};
 use jetstream::limits::{BatchLimits, ServerLimits};
 
 use super::capacity::Capacity;
@@ -16,6 +16,7 @@ pub(super) fn without_effect(options: &Options) -> Vec<&'static str> {
     let (set, default) = (&options.jetstream, config::options::JetStream::default());
     let all = [
         ("unique_tag", set.unique_tag != default.unique_tag),
+        ("rebalance", set.rebalance.is_some()),
         ("max_outstanding_catchup", set.max_outstanding_catchup != default.max_outstanding_catchup),
         ("max_ha_assets", set.limits.max_ha_assets != default.limits.max_ha_assets),
         ("info_queue_limit", set.info_queue_limit != set.request_queue_limit),
@@ -39,6 +40,11 @@ pub(super) fn from_options(bus: &Bus, options: &Options, capacity: Capacity) -> 
         catchup_bytes_max: capacity.catchup_bytes(jetstream),
         cluster_id: jetstream.cluster_id,
         election_timeout: jetstream.election_timeout.unwrap_or(engine::ELECTION_TIMEOUT_DEFAULT),
+        rebalance: jetstream.rebalance.map(|own| RebalanceSettings {
+            is_paused: own.is_paused,
+            interval: own.interval,
+            rate_max: own.rate_max,
+        }),
     }
 }
 

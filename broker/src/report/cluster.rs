@@ -60,6 +60,7 @@ pub(super) fn meta(engine: &Engine) -> Option<MetaClusterInfo> {
             pending_size: view.meta.log_bytes,
             ..MetaSnapshotStats::default()
         }),
+        rebalance: view.rebalance.clone(),
         ..MetaClusterInfo::default()
     })
 }

@@ -10,6 +10,7 @@ use api::error::jetstream::ErrorCode;
 use api::jetstream::cluster::{ClusterInfo, PeerInfo};
 use api::jetstream::consumer::ConsumerConfig;
 use api::jetstream::stream::{Placement, Retention, StreamConfig};
+use api::monitor::RebalanceInfo;
 use multiraft::GroupId;
 use multiraft::{Membership, NodeId, Progress, Status};
 
@@ -17,6 +18,7 @@ use crate::catalogue::{Asset, Assignment, ReplicaId};
 use crate::disk_state::DiskState;
 use crate::frame::FLOW_CONTROL_VERSION;
 use crate::placement;
+use crate::rebalancing::Offer;
 
 /// How long a meta leader that has lost its quorum waits for it, and a server's removal with it.
 pub(crate) const META_QUORUM_WAIT: Duration = Duration::from_secs(10);
@@ -82,6 +84,8 @@ pub struct ServerView {
     pub(crate) memory_used: u64,
     pub(crate) storage_used: u64,
     pub(crate) disk: DiskState,
+    /// Present if it has rebalancing enabled.
+    pub(crate) rebalancing: Option<Offer>,
     pub(crate) meta_log: (u64, u64),
     /// Present once frames may be exchanged with it.
     pub(crate) contact: Option<Arc<Contact>>,
@@ -150,6 +154,8 @@ pub struct ClusterView {
     pub clock_skew_seconds: f64,
     /// Another reachable cluster takes precedence, so this server serves no streams.
     pub is_fenced: bool,
+    /// The progress of rebalancing in this server's cluster, if this server has it enabled.
+    pub rebalance: Option<RebalanceInfo>,
     /// The servers whose votes count in the meta group.
     pub(crate) meta_voters: Vec<NodeId>,
     /// This server led the meta group until it lost its quorum a moment ago, and no leader is known.
@@ -206,6 +212,11 @@ impl<'a> GroupView<'a> {
 
     pub(crate) fn is_voter(&self, id: ReplicaId) -> bool {
         self.membership.is_some_and(|membership| membership.voters.contains(&id.peer()))
+    }
+
+    /// Only a leader knows this, and only about its followers.
+    pub(crate) fn is_current_voter(&self, id: ReplicaId) -> bool {
+        self.is_voter(id) && self.progress.iter().any(|own| own.peer == id.peer() && self.is_current(own))
     }
 
     fn is_current(&self, progress: &Progress) -> bool {

@@ -20,7 +20,7 @@ use crate::cluster::GroupStatus;
 use crate::directory::quota::Permit;
 use crate::directory::{AccountEntry, StreamEntry};
 use crate::draft::Draft;
-use crate::frame::{Flow, Hello, MetaFrame, StreamFrame};
+use crate::frame::{Flow, Hello, MetaFrame, StreamFrame, Survey};
 use crate::host::{Now, Outgoing};
 use crate::link::Link;
 use crate::mailbox::Weighted;
@@ -180,6 +180,7 @@ pub(crate) enum ShardInput {
     /// Responds once earlier input is handled, and the account's commands in flight are applied.
     Settle(Option<Arc<AccountEntry>>, Respond<()>),
     Inspect(Inspect),
+    Survey(Survey),
     /// A task has new input.
     Wake,
     /// Transfer all leaderships.

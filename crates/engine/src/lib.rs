@@ -39,6 +39,7 @@ mod meta;
 mod placement;
 mod raft_log;
 mod raft_network;
+mod rebalancing;
 mod recovery;
 mod relayed_answer;
 mod request;
@@ -67,7 +68,9 @@ pub use input::ShardView;
 pub use memory::waiting_max;
 pub use message::{Message, Outbound};
 pub use recovery::StartError;
-pub use settings::{AccountSettings, Config, ELECTION_TIMEOUT_DEFAULT, Settings, SyncPolicy};
+pub use settings::{
+    AccountSettings, Config, ELECTION_TIMEOUT_DEFAULT, RebalanceSettings, Settings, SyncPolicy,
+};
 pub use shared::Counters;
 pub use slow::SlowWatch;
 pub use wal_batch::{Batch, SYNC_BUCKETS, WalStats};

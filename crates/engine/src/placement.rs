@@ -11,7 +11,7 @@ use multiraft::NodeId;
 use crate::catalogue::Load;
 
 /// A server with this tag gets no new replicas.
-const EXCLUDE_TAG: &str = "!jetstream";
+pub(crate) const EXCLUDE_TAG: &str = "!jetstream";
 
 /// A server that may take a replica.
 #[derive(Debug, Clone, Default)]
@@ -67,9 +67,9 @@ impl From<Unplaced> for ApiError {
     }
 }
 
-fn tag_mismatch(placement: Option<&Placement>, tags: &[String]) -> Option<Reason> {
+fn tag_mismatch(wanted: &[String], tags: &[String]) -> Option<Reason> {
     let has = |wanted: &str| tags.iter().any(|tag| tag.eq_ignore_ascii_case(wanted));
-    placement?.tags.iter().find_map(|tag| match tag.strip_prefix('!') {
+    wanted.iter().find_map(|tag| match tag.strip_prefix('!') {
         Some(excluded) => has(excluded).then(|| Reason::ExcludedTag(excluded.to_owned())),
         None => (!has(tag)).then(|| Reason::MissingTag(tag.clone())),
     })
@@ -77,7 +77,12 @@ fn tag_mismatch(placement: Option<&Placement>, tags: &[String]) -> Option<Reason
 
 /// Whether a server with these tags satisfies the placement's tags.
 pub(crate) fn matches_tags(placement: Option<&Placement>, tags: &[String]) -> bool {
-    tag_mismatch(placement, tags).is_none()
+    placement.is_none_or(|placement| has_tags(&placement.tags, tags))
+}
+
+/// Whether `tags` has all of `wanted`, and none of those that it excludes.
+pub(crate) fn has_tags(wanted: &[String], tags: &[String]) -> bool {
+    tag_mismatch(wanted, tags).is_none()
 }
 
 /// The first tag with this prefix.
@@ -123,7 +128,7 @@ pub(crate) fn select(
             Reason::Offline
         } else if server.tags.iter().any(|tag| tag == EXCLUDE_TAG) {
             Reason::ExcludeTag
-        } else if let Some(reason) = tag_mismatch(placement, server.tags) {
+        } else if let Some(reason) = placement.and_then(|own| tag_mismatch(&own.tags, server.tags)) {
             reason
         } else if u64::try_from(config.max_bytes).is_ok_and(|bytes| bytes > server.available) {
             Reason::Storage

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use jetstream::limits::{AccountLimits, ServerLimits};
+use serde::{Deserialize, Serialize};
 use store::disk::Disk;
 use store::disk::reserve::ReserveDisk;
 use store::wal;
@@ -127,6 +128,8 @@ pub struct Settings {
     pub cluster_id: Option<u64>,
     /// The shortest election timeout. The other timeouts between servers grow with it.
     pub election_timeout: Duration,
+    /// Automatic rebalancing, if it is enabled.
+    pub rebalance: Option<RebalanceSettings>,
 }
 
 impl Default for Settings {
@@ -144,8 +147,20 @@ impl Default for Settings {
             catchup_bytes_max: 64 << 20,
             cluster_id: None,
             election_timeout: ELECTION_TIMEOUT_DEFAULT,
+            rebalance: None,
         }
     }
+}
+
+/// The pace of automatic rebalancing. A cluster follows the slowest settings among its servers.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RebalanceSettings {
+    /// No move starts.
+    pub is_paused: bool,
+    /// The shortest pause between two moves.
+    pub interval: Duration,
+    /// Average bytes copied per second.
+    pub rate_max: u64,
 }
 
 /// JetStream settings of one account.

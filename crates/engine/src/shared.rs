@@ -62,6 +62,8 @@ pub struct Counters {
     pub shed_batches: AtomicU64,
     /// Streams whose waiting pull requests this server has yet to pass to the next leader.
     pub handovers: AtomicU64,
+    /// Replica moves and handovers that this server has completed as the meta leader, to even out the servers.
+    pub rebalance_moves: AtomicU64,
     pub(crate) stopped_leaders: AtomicU64,
 }
 

@@ -112,6 +112,8 @@ pub struct WalStats {
     pub(crate) is_overfull: AtomicBool,
     /// The value of `bytes` at which messages will have used up the volume. Zero while that is unknown.
     pub(crate) bytes_max: AtomicU64,
+    /// Free bytes on the store's volume at the last check.
+    pub(crate) volume_free: AtomicU64,
     /// The synced position, which peers remember to detect a rollback.
     pub(crate) position: AtomicU64,
     /// Incremented before and after each write, so it is odd during one.

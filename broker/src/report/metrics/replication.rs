@@ -2,6 +2,7 @@
 
 use std::sync::atomic::Ordering::Relaxed;
 
+use api::monitor::{RebalanceInfo, RebalanceState};
 use engine::Engine;
 
 use super::Exposition;
@@ -48,11 +49,17 @@ pub(super) fn show(text: &mut Exposition, engine: &Engine) {
             led().flat_map(|group| &group.cluster.replicas).filter(|replica| !replica.current).count(),
         );
     }
+    show_rebalancing(text, view.rebalance.as_ref());
     let counters = engine.counters();
     for (name, help, counter) in [
         ("elections", "Stream leader elections won by this server", &counters.elections),
         ("snapshots_installed", "Stream snapshots installed to catch up", &counters.snapshots),
         ("repairs", "Damaged replicas repaired from peers", &counters.repairs),
+        (
+            "rebalance_moves",
+            "Replicas and leaders that this server has moved as the meta leader, to even out the servers",
+            &counters.rebalance_moves,
+        ),
         (
             "digest_mismatches",
             "Times that a replica was found to differ from the other replicas of its stream",
@@ -61,4 +68,21 @@ pub(super) fn show(text: &mut Exposition, engine: &Engine) {
     ] {
         text.counter(&format!("myelin_jetstream_{name}_total"), help, counter.load(Relaxed) as f64);
     }
+}
+
+fn show_rebalancing(text: &mut Exposition, progress: Option<&RebalanceInfo>) {
+    let mut gauge = |name, help, value: fn(&RebalanceInfo) -> u64| {
+        text.gauge(&format!("myelin_jetstream_rebalance_{name}"), help, progress.map_or(0, value) as f64);
+    };
+    gauge("pending_bytes", "Estimate of the bytes that rebalancing has yet to copy in this cluster", |own| {
+        own.pending_bytes
+    });
+    gauge(
+        "pending_moves",
+        "Estimate of the replicas and leaders that rebalancing has yet to move in this cluster",
+        |own| own.pending_moves,
+    );
+    gauge("waiting", "1 if rebalancing is enabled and cannot proceed; /jsz has the reason", |own| {
+        (own.state == RebalanceState::Waiting).into()
+    });
 }

@@ -56,6 +56,9 @@ pub(crate) struct Origin {
     pub(crate) placement: Option<Placement>,
     /// When the change was requested, in Unix nanoseconds.
     pub(crate) since: i64,
+    /// Rebalancing has started the move, so any request may override it.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) is_automatic: bool,
 }
 
 /// The replicas of one stream.
@@ -83,6 +86,12 @@ pub(crate) struct Assignment {
     /// Evacuated servers for which the stream has no replacement yet. It does not return to them by itself.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(crate) evacuated: Vec<NodeId>,
+    /// Servers that requests have taken the stream off. Rebalancing does not move it there.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(crate) vacated: Vec<NodeId>,
+    /// The tags of the last move request that had any. Rebalancing treats them as part of the placement.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(crate) requested_tags: Vec<String>,
 }
 
 impl Default for Assignment {
@@ -107,6 +116,8 @@ impl Assignment {
             emptied: 0,
             is_forked: false,
             evacuated: Vec::new(),
+            vacated: Vec::new(),
+            requested_tags: Vec::new(),
         }
     }
 
@@ -116,6 +127,23 @@ impl Assignment {
 
     pub(crate) fn target_nodes(&self) -> Vec<NodeId> {
         self.target.iter().map(|id| id.node()).collect()
+    }
+
+    /// The origin of a move or scale that a request has started.
+    pub(crate) fn requested_origin(&self) -> Option<&Origin> {
+        self.origin.as_deref().filter(|origin| !origin.is_automatic)
+    }
+
+    /// The source and the destination of a move that rebalancing has started.
+    pub(crate) fn automatic_move(&self) -> Option<(NodeId, NodeId)> {
+        let (origin, target) = (self.origin.as_ref().filter(|own| own.is_automatic)?, self.target_nodes());
+        let from = origin.nodes.iter().find(|node| !target.contains(node))?;
+        Some((*from, *target.iter().find(|node| !origin.nodes.contains(node))?))
+    }
+
+    /// The servers that a request may take the stream off: the target, and the one that rebalancing takes it off.
+    pub(crate) fn removable_nodes(&self) -> Vec<NodeId> {
+        self.target_nodes().into_iter().chain(self.automatic_move().map(|(from, _)| from)).collect()
     }
 
     /// Whether the group has exactly one member and is not changing.
@@ -139,6 +167,11 @@ impl Assignment {
             }
         }
         next
+    }
+
+    /// Returns to the servers from before a move or scale, if one is in progress.
+    pub(crate) fn revert(&self) -> Option<Self> {
+        Some(Self { origin: None, ..self.retarget(&self.origin.as_ref()?.nodes) })
     }
 
     /// Retires the replica on `old` and starts one with a new id on `new`, which may be the same server.

@@ -93,6 +93,10 @@ pub(crate) enum Command {
     ReadmitServer {
         node: NodeId,
     },
+    /// Records an evacuation. Proposed only if all servers support protocol version 3.
+    MarkEvacuated {
+        node: NodeId,
+    },
     /// Makes a server one of the meta voters. Proposed only if all servers support super-clusters.
     PromoteServer {
         node: NodeId,

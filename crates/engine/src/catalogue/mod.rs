@@ -35,6 +35,8 @@ const RESCUE_GAP: u32 = 1 << 20;
 pub(crate) const RANKING_VERSION: u8 = 3;
 /// The protocol version that added [`Amnesia::is_forked`].
 pub(crate) const FORK_VERSION: u8 = 3;
+/// The protocol version that added rebalancing and [`Command::MarkEvacuated`].
+pub(crate) const REBALANCING_VERSION: u8 = 3;
 
 /// What is placed on one server.
 #[derive(Debug, Clone, Copy, Default, PartialEq)]
@@ -183,7 +185,13 @@ impl Catalogue {
                 None
             }
             Command::ReadmitServer { node } => {
-                self.change_server(node, |server, _| server.state = ServerState::Active);
+                self.change_server(node, |server, _| {
+                    (server.state, server.is_evacuated) = (ServerState::Active, false)
+                });
+                None
+            }
+            Command::MarkEvacuated { node } => {
+                self.servers.get_mut(node).into_iter().for_each(|server| server.is_evacuated = true);
                 None
             }
             Command::PromoteServer { node } => {
@@ -229,7 +237,14 @@ impl Catalogue {
         if old.is_none() {
             let (state, meta_replica) = (ServerState::Active, ReplicaId::STANDALONE);
             let (profile, lineage) = Default::default();
-            self.servers.list.push(Server { node, profile, state, meta_replica, lineage });
+            self.servers.list.push(Server {
+                node,
+                profile,
+                state,
+                meta_replica,
+                lineage,
+                is_evacuated: false,
+            });
             self.servers.last_node = self.servers.last_node.max(node);
         }
         if profile.versions.1 < RANKING_VERSION {
@@ -242,6 +257,7 @@ impl Catalogue {
         let started = profile.started;
         self.change_server(node, |server, fresh_id| {
             server.profile = profile;
+            server.is_evacuated &= !has_restarted;
             if has_restarted || has_forgotten {
                 server.lineage = lineage;
             }

@@ -97,6 +97,9 @@ pub(crate) struct Server {
     pub(crate) meta_replica: ReplicaId,
     #[serde(default, skip_serializing_if = "Lineage::is_empty")]
     pub(super) lineage: Lineage,
+    /// It was evacuated and has not restarted since, so rebalancing leaves it empty.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) is_evacuated: bool,
 }
 
 impl Server {

@@ -3,12 +3,14 @@
 use std::sync::Arc;
 
 use api::jetstream::consumer::ConsumerConfig;
+use api::monitor::RebalanceInfo;
 use multiraft::{GroupId, NodeId};
 use serde::{Deserialize, Serialize};
 
 use crate::catalogue::{Amnesia, Boot, Fork, Lineage, Profile, ReplicaId, Sighting};
 use crate::directory::ConsumersByTier;
 use crate::disk_state::DiskState;
+use crate::rebalancing::Offer;
 
 /// The periodic heartbeat between two servers. It also carries discovery and admission.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
@@ -58,6 +60,9 @@ pub(crate) struct Hello {
     /// Absent from releases that do not compare clocks.
     pub(crate) clock: Option<ClockReport>,
     pub(crate) disk: DiskState,
+    /// Present if it has rebalancing enabled.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) rebalancing: Option<Offer>,
     /// Present while the sender hears the receiver.
     pub(crate) echo: Option<Echo>,
 }
@@ -86,6 +91,9 @@ pub(crate) struct Echo {
     pub(crate) monotonic: Option<i64>,
     /// From the meta leader: the receiver's place in the cluster, or why it has none.
     pub(crate) admission: Option<Result<Admission, String>>,
+    /// From the meta leader: the progress of rebalancing in the receiver's cluster.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) rebalance: Option<RebalanceInfo>,
 }
 
 #[derive(Debug, Clone, Copy, Serialize, Deserialize)]
@@ -103,6 +111,40 @@ pub(crate) enum MetaFrame {
     Snapshot,
     Reports(Vec<ReplicaReport>),
     Usage(Vec<StreamUsage>),
+    /// Asks for samples of the streams that the receiver leads. Needs protocol version 3.
+    Survey(Survey),
+    /// A part of the answer, from the server `leader`.
+    Samples {
+        round: u64,
+        leader: NodeId,
+        samples: Vec<StreamSample>,
+    },
+}
+
+#[derive(Debug, Clone, Copy, Serialize, Deserialize)]
+pub(crate) struct Survey {
+    pub(crate) meta_leader: NodeId,
+    pub(crate) round: u64,
+}
+
+/// The facts about a stream that rebalancing needs and only its leader has.
+#[derive(Debug, Clone, Copy, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct StreamSample {
+    pub(crate) group: GroupId,
+    /// The assignment version that it refers to.
+    pub(crate) version: u32,
+    /// Bytes of one replica.
+    pub(crate) bytes: u64,
+    /// A replica is behind, or differs from the leader.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) is_lagging: bool,
+    /// A stepdown request has chosen the leader.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) is_leader_placed: bool,
+    /// The leader does not serve, as in an account without JetStream.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) is_unserved: bool,
 }
 
 /// A replica's message to the meta leader. Repeated until the catalogue reflects it.

@@ -1,5 +1,6 @@
 //! Frames that the replicas of one stream exchange outside Raft.
 
+use multiraft::NodeId;
 use serde::{Deserialize, Serialize};
 
 use crate::catalogue::ReplicaId;
@@ -22,6 +23,8 @@ pub(crate) enum StreamFrame {
     Handover(HandoverFrame),
     /// A stepdown request has chosen the receiver as the leader of `term`. Needs protocol version 3.
     Placed { term: u64 },
+    /// The meta leader asks for a handover, to even out leaders. Needs protocol version 3.
+    Rebalance { to: NodeId },
 }
 
 /// The frames that move waiting pull requests to the leader of `term`.

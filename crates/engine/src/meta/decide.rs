@@ -170,7 +170,7 @@ impl Planner<'_> {
             StreamChange::EvacuatePeer(peer) => self.evacuate_peer(existing?, &peer),
             StreamChange::RemovePeer(peer) => self.remove_peer(existing?, &peer),
             StreamChange::Move(wanted) => self.move_stream(existing?, wanted),
-            StreamChange::CancelMove => cancel_move(existing?),
+            StreamChange::CancelMove => cancel_move(&self.without_destination(existing?)),
             StreamChange::Rescue => self.rescue_stream(existing?),
         }
     }
@@ -250,15 +250,31 @@ impl Planner<'_> {
     /// A requested move, which can be cancelled until it has settled.
     pub(super) fn retarget(&self, asset: &Asset, nodes: &[NodeId]) -> Assignment {
         let mut next = asset.assignment.retarget(nodes);
-        next.origin.get_or_insert_with(|| {
+        let origin = next.origin.get_or_insert_with(|| {
             Box::new(Origin {
                 nodes: asset.assignment.target_nodes(),
                 num_replicas: asset.config.num_replicas,
                 placement: asset.config.placement.clone(),
                 since: self.now,
+                is_automatic: false,
             })
         });
+        origin.is_automatic = false;
         next
+    }
+
+    /// Keeps rebalancing from undoing a request that takes the stream off `node`.
+    pub(super) fn vacate(&self, mut assignment: Assignment, node: NodeId) -> Assignment {
+        assignment.vacated.retain(|own| *own != node && self.catalogue.servers.is_active(*own));
+        assignment.vacated.push(node);
+        assignment
+    }
+
+    /// Keeps rebalancing from repeating a move of its own that a request cancels.
+    fn without_destination(&self, asset: &Arc<Asset>) -> Arc<Asset> {
+        let Some((_, to)) = asset.assignment.automatic_move() else { return Arc::clone(asset) };
+        let assignment = self.vacate(Assignment::clone(&asset.assignment), to).into();
+        Arc::new(Asset { assignment, ..Asset::clone(asset) })
     }
 
     fn move_stream(&mut self, asset: &Arc<Asset>, wanted: StreamMove) -> Result<Decision, ApiError> {
@@ -269,8 +285,9 @@ impl Planner<'_> {
             return Err(ErrorCode::CLUSTER_SERVER_NOT_MEMBER.into());
         }
         let (mut config, has_new_tags) = (StreamConfig::clone(&asset.config), !wanted.tags.is_empty());
-        config.placement.get_or_insert_default().tags.extend(wanted.tags);
+        config.placement.get_or_insert_default().tags.extend_from_slice(&wanted.tags);
         let named = (!wanted.server.is_empty()).then(|| self.active_server(&wanted.server)).transpose()?;
+        let asset = &without_automatic_move(asset, named);
         // Without a server name, a replica that lacks the tags goes first.
         let has_tags = |node: &NodeId| {
             let server = self.catalogue.servers.get(*node);
@@ -282,7 +299,7 @@ impl Planner<'_> {
         if !asset.assignment.replicas.iter().any(|id| self.view.is_online(id.node())) {
             return Err(ErrorCode::STREAM_OFFLINE.into());
         }
-        if asset.assignment.origin.is_some() {
+        if asset.assignment.requested_origin().is_some() {
             return Err(ErrorCode::STREAM_MOVE_IN_PROGRESS.into());
         }
         self.avoided.push(node);
@@ -294,7 +311,11 @@ impl Planner<'_> {
                 .filter(|_| has_new_tags);
             nodes.map(|nodes| self.retarget(asset, &nodes)).ok_or(error)
         });
-        Ok(Decision::of(asset, assign(asset, next?)))
+        let mut next = self.vacate(next?, node);
+        if has_new_tags {
+            next.requested_tags = wanted.tags;
+        }
+        Ok(Decision::of(asset, assign(asset, next)))
     }
 
     /// Gives up the offline replicas, and lets the stream continue from the best of the others.
@@ -312,12 +333,26 @@ impl Planner<'_> {
     }
 }
 
+/// The stream as a request sees it that overrides rebalancing, unless the request names the new server.
+fn without_automatic_move(asset: &Arc<Asset>, named: Option<NodeId>) -> Arc<Asset> {
+    let is_overridden = asset.assignment.automatic_move().is_some_and(|(_, to)| named != Some(to));
+    match asset.assignment.revert().filter(|_| is_overridden) {
+        Some(assignment) => Arc::new(Asset { assignment: assignment.into(), ..Asset::clone(asset) }),
+        None => Arc::clone(asset),
+    }
+}
+
 pub(super) fn cancel_move(asset: &Arc<Asset>) -> Result<Decision, ApiError> {
     let origin = asset.assignment.origin.clone().ok_or(ErrorCode::STREAM_RECONFIGURE_NOT_IN_PROGRESS)?;
-    let Origin { nodes, num_replicas, placement, .. } = *origin;
+    let Origin { nodes, num_replicas, placement, is_automatic, .. } = *origin;
     let config = Arc::new(StreamConfig { num_replicas, placement, ..StreamConfig::clone(&asset.config) });
     let reverted = Arc::new(Asset { config: Arc::clone(&config), ..Asset::clone(asset) });
-    let assignment = Some(Arc::new(Assignment { origin: None, ..asset.assignment.retarget(&nodes) }));
+    let mut next = Assignment { origin: None, ..asset.assignment.retarget(&nodes) };
+    if !is_automatic {
+        next.vacated.retain(|node| !nodes.contains(node));
+        next.requested_tags.clear();
+    }
+    let assignment = Some(Arc::new(next));
     let command = Command::Update { account: Arc::clone(&asset.account), config, assignment };
     Ok(Decision::announced(&reverted, command, Action::Modify, None))
 }

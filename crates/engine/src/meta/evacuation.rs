@@ -25,7 +25,7 @@ impl Planner<'_> {
         // Each move counts towards the load that the next one sees.
         let mut scratch = self.catalogue.clone();
         let mut commands = Vec::new();
-        for asset in self.catalogue.all().filter(|asset| asset.assignment.target_nodes().contains(&node)) {
+        for asset in self.catalogue.all().filter(|asset| asset.assignment.removable_nodes().contains(&node)) {
             let planner = Planner {
                 catalogue: &scratch,
                 view: Arc::clone(&self.view),
@@ -80,7 +80,7 @@ impl Planner<'_> {
     pub(super) fn evacuate_peer(&mut self, asset: &Arc<Asset>, peer: &str) -> Result<Decision, ApiError> {
         let node = self.server(peer).map(|server| server.node);
         let node = node
-            .filter(|node| asset.assignment.target_nodes().contains(node))
+            .filter(|node| asset.assignment.removable_nodes().contains(node))
             .ok_or(ErrorCode::CLUSTER_PEER_NOT_MEMBER)?;
         Ok(Decision::of(asset, assign(asset, self.replace_peer(asset, node)?)))
     }
@@ -109,6 +109,7 @@ impl Planner<'_> {
     fn replace_peer(&mut self, asset: &Asset, node: NodeId) -> Result<Assignment, ErrorCode> {
         self.avoided.push(node);
         self.ha_assets_max = None;
-        self.move_off(asset, &asset.config, node).map_err(|_| ErrorCode::PEER_REMAP)
+        let next = self.move_off(asset, &asset.config, node).map_err(|_| ErrorCode::PEER_REMAP)?;
+        Ok(self.vacate(next, node))
     }
 }

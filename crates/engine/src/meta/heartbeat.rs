@@ -17,8 +17,32 @@ use crate::catalogue::{Amnesia, Lineage, Profile};
 use crate::frame::{Body, Echo, Hello, VERSIONS};
 use crate::host::Lane;
 use crate::placement;
+use crate::rebalancing::Offer;
+use crate::shared::Shared;
 
 pub(super) const HEARTBEAT_TICKS: u64 = 3;
+/// Rebalancing leaves one part in this many of a server's limits free, so that the streams can grow.
+const HEADROOM_PART: u64 = 5;
+
+/// The bytes that rebalancing may add to this server.
+fn rebalancing_room(shared: &Shared, storage: Storage) -> u64 {
+    let (settings, usage) = (shared.settings.load(), &shared.usage);
+    let (max, indexed_max) = match storage {
+        Storage::File => (settings.limits.storage_bytes_max, settings.limits.indexed_storage_bytes_max),
+        Storage::Memory => (settings.limits.memory_bytes_max, settings.limits.indexed_memory_bytes_max),
+    };
+    let room = |max: u64, used: u64| (max - max / HEADROOM_PART).saturating_sub(used);
+    let used = usage.used.get(storage);
+    let allowed = room(max, used).min(room(indexed_max, used + usage.overhead.get(storage)));
+    match storage {
+        Storage::File if usage.is_disk_low.load(Relaxed) => 0,
+        // The limit may exceed the volume.
+        Storage::File if shared.config.reserve.is_some() => {
+            allowed.min(room(shared.wal.volume_free.load(Relaxed).saturating_add(used), used))
+        }
+        Storage::File | Storage::Memory => allowed,
+    }
+}
 
 /// This server's heartbeat, without its number, its clocks and the part about its receiver.
 pub(super) fn own_hello(cx: &Context, member: &Member, peers: &Peers, watchdog: &Watchdog) -> Hello {
@@ -67,6 +91,11 @@ pub(super) fn own_hello(cx: &Context, member: &Member, peers: &Peers, watchdog: 
         storage_used: shared.usage.used.get(Storage::File),
         clock: None,
         disk: shared.disk_state(),
+        rebalancing: settings.rebalance.map(|settings| Offer {
+            settings,
+            file_room: rebalancing_room(shared, Storage::File),
+            memory_room: rebalancing_room(shared, Storage::Memory),
+        }),
         echo: None,
     }
 }
@@ -82,6 +111,8 @@ pub(super) fn send(
 ) {
     let (system, header) = (cx.shared.host.now(), cx.shared.header(&cx.shared.cluster.load()));
     let hello = Hello { clock: Some(time.report(system)), ..own };
+    let view = cx.shared.cluster.load_full();
+    let progress = |node| member.leader.as_ref()?.rebalancer.progress(view.cluster_of(node)).cloned();
     let admissions = member
         .leader
         .as_ref()
@@ -95,6 +126,7 @@ pub(super) fn send(
             is_verified: peer.is_self_verified,
             monotonic: cluster_time::monotonic_of(peer, system.monotonic),
             admission: admissions.as_ref().and_then(|own| own.answer(&member.group.catalogue.servers, peer)),
+            rebalance: progress(peer.hello.node),
         });
         let is_verified = peer.is_some_and(|peer| peer.is_self_verified);
         let sightings = if is_verified { Vec::new() } else { store_check::sightings(member, witnesses) };

@@ -17,13 +17,15 @@ use super::decide::{Decision, Planner};
 use super::presence::Presence;
 use super::queue::{StreamKey, stream_of};
 use super::raft::MetaGroup;
+use super::rebalancer::{Action as RebalanceAction, Facts, Rebalancer};
 use super::stranded::Stranded;
 use crate::advisory;
-use crate::catalogue::{Asset, Catalogue, Command, META_GROUP, Server};
+use crate::catalogue::{Asset, Catalogue, Command, META_GROUP, REBALANCING_VERSION, Server};
 use crate::cluster::peer_id;
 use crate::dead_letter_cycles::PendingGuard;
 use crate::disk_state::DiskTrouble;
 use crate::draft::Draft;
+use crate::host::Lane;
 use crate::input::{Change, Respond};
 
 /// Changes that wait for their commit together.
@@ -43,6 +45,7 @@ pub(super) struct Leader {
     pub(super) stranded: Stranded,
     pub(super) presence: Presence,
     pub(super) disk_trouble: DiskTrouble,
+    pub(super) rebalancer: Rebalancer,
     /// The tick until which each evacuated server is avoided.
     evacuated: BTreeMap<NodeId, u64>,
     /// A stepdown that waits for its successor to become a voter, and the tick at which it is given up.
@@ -133,7 +136,9 @@ impl Leader {
         respond: Respond<Option<Arc<Asset>>>,
     ) -> Option<Box<Draft>> {
         let result = decision.as_ref().map(|decision| decision.asset.clone()).map_err(Clone::clone);
-        let Decision { commands, advisories, guard, draft, evacuated, .. } = decision.unwrap_or_default();
+        let Decision { mut commands, advisories, guard, draft, evacuated, .. } = decision.unwrap_or_default();
+        let recorded = evacuated.filter(|_| self.server_below(cx, group, REBALANCING_VERSION).is_none());
+        commands.extend(recorded.map(|node| Command::MarkEvacuated { node }));
         let has_proposed = !commands.is_empty();
         if !commands.into_iter().all(|command| self.propose(group, command)) {
             respond(&mut *cx.outgoing, Err(ErrorCode::CLUSTER_NOT_LEADER.into()));
@@ -155,6 +160,28 @@ impl Leader {
             respond,
         });
         draft
+    }
+
+    /// Advances rebalancing by one tick.
+    pub(super) fn rebalance(&mut self, cx: &mut Context, group: &mut MetaGroup) {
+        let mut rebalancer = std::mem::take(&mut self.rebalancer);
+        let actions = rebalancer.tick(&Facts {
+            planner: self.planner(cx),
+            presence: &self.presence,
+            outdated: self.server_below(cx, group, REBALANCING_VERSION),
+            now: cx.now.monotonic,
+            tick: cx.ticks,
+        });
+        self.rebalancer = rebalancer;
+        // The rebalancer finds out by itself if an action had no effect.
+        for action in actions {
+            match action {
+                RebalanceAction::Propose(command) => self.propose(group, command),
+                RebalanceAction::Send(node, frame) => {
+                    cx.shared.send(&mut *cx.outgoing, node, Lane::Control, frame, b"")
+                }
+            };
+        }
     }
 
     /// Returns false if this server no longer leads, or is handing over.

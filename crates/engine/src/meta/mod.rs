@@ -31,6 +31,7 @@ mod presence;
 mod queue;
 mod quorum_loss;
 mod raft;
+mod rebalancer;
 mod reconcile;
 mod stepdown;
 mod store_check;
@@ -56,7 +57,7 @@ use crate::clock::TICK;
 use crate::cluster::Succession;
 use crate::frame::{ApiFrame, Body, Hello, MetaFrame};
 use crate::host::{Lane, Machine, Wait, Waker};
-use crate::input::{Change, MetaInput, PeerEvent, WalEvent};
+use crate::input::{Change, MetaInput, PeerEvent, ShardInput, WalEvent};
 use crate::raft_log::Persist;
 use crate::recovery::Recovered;
 use crate::shared::Shared;
@@ -177,6 +178,11 @@ impl Meta {
                     .for_each(|report| healing::handle_report(leader, &mut self.cx, group, report));
             }
             MetaFrame::Usage(usage) => self.member.streams.receive_usage(usage),
+            MetaFrame::Survey(survey) => self.cx.shared.post_to_shards(|| ShardInput::Survey(survey)),
+            MetaFrame::Samples { round, leader: sender, samples } => {
+                let Some(leader) = &mut self.member.leader else { return };
+                leader.rebalancer.receive(&self.cx.shared.cluster.load(), round, sender, samples);
+            }
         }
     }
 
@@ -235,6 +241,7 @@ impl Meta {
         self.report_api_counts();
         if let Member { leader: Some(leader), group, identity, .. } = &mut self.member {
             stepdown::advance_promotion(leader, &self.cx, group, identity.meta_replica);
+            leader.rebalance(&mut self.cx, group);
         }
         if self.cx.ticks.is_multiple_of(10) {
             self.member.group.mark_commit();

@@ -31,7 +31,7 @@ impl Planner<'_> {
         self.cluster_of(node.unwrap_or(self.view.node))
     }
 
-    fn lacks_disk(&self, config: &StreamConfig, node: NodeId) -> bool {
+    pub(super) fn lacks_disk(&self, config: &StreamConfig, node: NodeId) -> bool {
         config.storage == Storage::File
             && self.view.servers.get(&node).is_some_and(|server| server.disk.is_full)
     }
@@ -182,7 +182,7 @@ impl Planner<'_> {
         self.check_growth(asset, config)?;
         let is_scale = config.num_replicas != old.num_replicas;
         let is_move = config.placement.is_some() && config.placement != old.placement;
-        let is_moving = assignment.origin.as_ref().map(|origin| origin.placement != old.placement);
+        let is_moving = assignment.requested_origin().map(|origin| origin.placement != old.placement);
         match (is_move, is_scale, is_moving) {
             (false, false, _) => return Ok(None),
             (true, true, _) => return Err(ErrorCode::STREAM_MOVE_AND_SCALE.into()),
@@ -210,6 +210,11 @@ impl Planner<'_> {
             Err(unplaced) if is_move => self.select_elsewhere(config, home, unplaced)?,
             selected => selected?,
         };
-        Ok(Some(self.retarget(asset, &nodes)))
+        let mut next = self.retarget(asset, &nodes);
+        if is_move {
+            // The new placement supersedes earlier requests.
+            (next.vacated, next.requested_tags) = Default::default();
+        }
+        Ok(Some(next))
     }
 }

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::SeqCst;
 
+use api::monitor::RebalanceInfo;
 use multiraft::NodeId;
 
 use super::cluster_time::ClusterTime;
@@ -35,6 +36,7 @@ fn describe(hello: &Hello) -> ServerView {
         memory_used: hello.memory_used,
         storage_used: hello.storage_used,
         disk: hello.disk,
+        rebalancing: hello.rebalancing,
         ..ServerView::default()
     }
 }
@@ -95,6 +97,21 @@ impl ViewBuilder<'_> {
         servers
     }
 
+    /// The meta leader's report on rebalancing.
+    fn rebalance(&self, members: &BTreeMap<NodeId, &Peer>) -> RebalanceInfo {
+        let report = match &self.member.leader {
+            Some(leader) => leader.rebalancer.progress(&self.peers.routes.cluster_name),
+            None => {
+                let leader = members.values().find(|peer| peer.is_online() && peer.hello.leads_meta);
+                leader.and_then(|peer| peer.hello.echo.as_ref()?.rebalance.as_ref())
+            }
+        };
+        report.cloned().unwrap_or_else(|| RebalanceInfo {
+            reason: "no meta leader that supports rebalancing has reported yet".to_owned(),
+            ..RebalanceInfo::default()
+        })
+    }
+
     fn build_view(&self, members: &BTreeMap<NodeId, &Peer>) -> ClusterView {
         let servers = self.describe_servers(members);
         let group = self.member.group.view();
@@ -120,6 +137,7 @@ impl ViewBuilder<'_> {
             warnings: self.time.warning().into_iter().collect(),
             clock_skew_seconds: self.time.skew_seconds(),
             is_fenced: formation.is_outranked(&self.own),
+            rebalance: self.own.rebalancing.map(|_| self.rebalance(members)),
             meta_voters: group
                 .membership
                 .iter()

@@ -4,7 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
-use multiraft::GroupId;
+use api::jetstream::stream::Placement;
+use multiraft::{GroupId, NodeId};
 
 use super::context::Context;
 use super::replica::{Replica, Stage};
@@ -85,6 +86,20 @@ impl Balancer {
                 break;
             }
         }
+    }
+}
+
+/// Follows the meta leader's request, busy or not, unless the stream has changed since it was surveyed.
+pub(super) fn hand_over_to(replica: &mut Replica, cx: &mut Context, node: NodeId) {
+    let Some(sample) = replica.sample(cx).filter(|_| replica.asset.assignment.is_settled) else { return };
+    if sample.is_lagging || sample.is_leader_placed {
+        return;
+    }
+    let preferred = cx.shared.cluster.load().server_name(node).to_owned();
+    let wanted = Placement { preferred, ..Placement::default() };
+    match replica.successor(cx, Succession::Requested(Some(&wanted))) {
+        Ok(to) => replica.begin_handover(cx, to),
+        Err(error) => tracing::debug!("{replica} keeps its leader: {error}"),
     }
 }
 

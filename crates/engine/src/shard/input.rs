@@ -9,7 +9,7 @@ use super::replica::{EARLY_MAX, Replica};
 use super::replicas::Replicas;
 use super::sessions::Fetch;
 use super::tasks::Tasks;
-use super::{catch_up, lifecycle, snapshot_source};
+use super::{balance, catch_up, lifecycle, snapshot_source};
 use crate::directory::AccountEntry;
 use crate::frame::StreamFrame;
 use crate::input::{Join, Respond, StreamInput};
@@ -86,6 +86,9 @@ fn handle_frame(replicas: &mut Replicas, group: GroupId, from: NodeId, frame: St
         }
         StreamFrame::Placed { term } => {
             replicas.with(group, |replica, _| replica.placed_term = term);
+        }
+        StreamFrame::Rebalance { to } => {
+            replicas.with(group, |replica, cx| balance::hand_over_to(replica, cx, to));
         }
         StreamFrame::Check(frame) => {
             replicas.with(group, |replica, cx| replica.handle_digest_frame(cx, from, frame));

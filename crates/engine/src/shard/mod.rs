@@ -124,6 +124,7 @@ impl Shard {
                     tracing::error!("JetStream could not describe the streams of shard {}", self.number);
                 }
             }
+            ShardInput::Survey(survey) => reports::send_samples(replicas, survey),
             ShardInput::Wake => self.tasks.wake(),
             ShardInput::HandOver => balance::hand_over_all(replicas),
             ShardInput::TakeLeave(done) => {

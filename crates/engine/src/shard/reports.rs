@@ -6,8 +6,11 @@ use multiraft::NodeId;
 
 use super::replicas::Replicas;
 use crate::directory::{dead_letter_subject, tier_index};
-use crate::frame::{Body, MetaFrame, StreamUsage};
+use crate::frame::{Body, MetaFrame, StreamUsage, Survey};
 use crate::host::Lane;
+
+/// Keeps the answers to a survey from delaying the heartbeats on their connection.
+const SAMPLES_PER_FRAME: usize = 1024;
 
 pub(super) fn send_conditions(replicas: &mut Replicas) {
     if replicas.cx.agenda.reports.is_empty() {
@@ -25,6 +28,18 @@ pub(super) fn send_conditions(replicas: &mut Replicas) {
             Body::Meta(MetaFrame::Reports(reports)),
             b"",
         );
+    }
+}
+
+/// Describes the streams that this shard leads, for rebalancing.
+pub(super) fn send_samples(replicas: &mut Replicas, Survey { meta_leader, round }: Survey) {
+    let mut samples: Vec<_> = replicas.iter().filter_map(|replica| replica.sample(&replicas.cx)).collect();
+    samples.sort_unstable_by_key(|sample| sample.group);
+    let cx = &mut replicas.cx;
+    let leader = cx.shared.cluster.load().node;
+    for part in samples.chunks(SAMPLES_PER_FRAME) {
+        let frame = Body::Meta(MetaFrame::Samples { round, leader, samples: part.to_vec() });
+        cx.shared.send(&mut *cx.outgoing, meta_leader, Lane::Control, frame, b"");
     }
 }
 

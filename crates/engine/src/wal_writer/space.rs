@@ -59,6 +59,7 @@ impl SpaceWatch {
         // Each message is written to the WAL and to a block.
         let room = free.saturating_add(reserve.spendable_bytes()) / 2;
         shared.wal.bytes_max.store(written.saturating_add(room).max(1), Relaxed);
+        shared.wal.volume_free.store(free, Relaxed);
         self.is_tight = free < margin + margin / 2;
         shared.usage.is_disk_full.store(is_full, Relaxed);
         shared.usage.is_disk_low.store(is_low, Relaxed);

@@ -21,6 +21,7 @@ use crate::clock::api_time;
 use crate::cluster::{
     ClusterView, GroupStatus, GroupView, consumer_group_name, consumer_replicas, peer_id, stream_group_name,
 };
+use crate::frame::StreamSample;
 use crate::host::Outgoing;
 use crate::shard::context::Context;
 use crate::shared::Shared;
@@ -39,6 +40,22 @@ impl Replica {
             cluster: self.cluster_info(cx),
             problem: self.problem(cx),
         }
+    }
+
+    /// `None` unless the replica leads and is not handing over.
+    pub(in crate::shard) fn sample(&self, cx: &Context) -> Option<StreamSample> {
+        let group = (self.stage() == Stage::Leading).then(|| self.group_view(cx))?;
+        let mut followers = self.asset.assignment.target.iter().filter(|id| **id != self.descriptor.replica);
+        let is_placed = group.status.is_some_and(|status| status.term == self.placed_term);
+        Some(StreamSample {
+            group: self.group,
+            version: self.asset.assignment.version,
+            bytes: self.stream.state().bytes,
+            is_lagging: followers
+                .any(|id| !group.is_current_voter(*id) || self.differing_replicas().contains(id)),
+            is_leader_placed: self.is_replicated() && is_placed,
+            is_unserved: !self.is_serving() || self.failure().is_some(),
+        })
     }
 
     fn cluster_info(&self, cx: &Context) -> ClusterInfo {
