@@ -199,6 +199,8 @@ pub struct Link {
     unflushed: OnceLock<(Arc<Unflushed>, Weak<Self>)>,
     /// A route's import (`publish`) and export (`subscribe`) permissions.
     permissions: RwLock<Option<Arc<Permissions>>>,
+    /// Set while new permissions are applied. Interest that ends meanwhile may have been announced under the old ones.
+    pub(super) are_permissions_changing: AtomicBool,
     /// Subjects whose receivers on the peer are congested.
     paused: RwLock<Vec<Paused>>,
     has_paused: AtomicBool,
@@ -234,6 +236,7 @@ impl Link {
             frames_sent: Received::default(),
             interest: Mutex::default(),
             permissions: RwLock::default(),
+            are_permissions_changing: AtomicBool::new(false),
             paused: RwLock::default(),
             has_paused: AtomicBool::new(false),
             announced: AtomicBool::new(false),
@@ -290,9 +293,10 @@ impl Link {
         }
     }
 
-    /// Restricts what interest crosses the link.
-    pub fn set_permissions(&self, permissions: Option<Arc<Permissions>>) {
-        *self.permissions.write() = permissions;
+    /// Restricts what interest crosses a route, and returns the old rules. Once the route is attached, use
+    /// [`super::Bus::set_route_permissions`].
+    pub fn set_permissions(&self, permissions: Option<Arc<Permissions>>) -> Option<Arc<Permissions>> {
+        std::mem::replace(&mut self.permissions.write(), permissions)
     }
 
     /// Whether interest in this subject may be announced to the peer.
@@ -517,7 +521,11 @@ impl Announce for Link {
 
     fn leaf_interest(&self, account: &str, origin: &[u8], subject: &[u8], queue: Option<&[u8]>, count: u32) {
         let is_allowed = match &self.kind {
-            Kind::Route => self.carries(account) && self.may_import(subject),
+            Kind::Route => {
+                self.carries(account)
+                    && (self.may_import(subject)
+                        || (count == 0 && self.are_permissions_changing.load(Relaxed)))
+            }
             Kind::Leafnode(leaf) => leaf.permits(|permissions| permissions.may_announce(subject, queue)),
             Kind::Gateway(_) => true,
         };

@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use routing::interest::{Announce, Audience, LOOP_PREFIX, LeafOrigin, Line, NO_CLUSTER, Reach};
 use routing::leaf_permission::LeafPermissions;
+use routing::permission::Permissions;
 
 use super::link::InterestKey;
 use super::{Account, Bus, Direction, Kind, Leafnode, Link, Sink, Subscription};
@@ -57,6 +58,9 @@ impl Link {
         weight: u32,
     ) -> Result<(), Rejected> {
         let Remote { subject, queue, .. } = *remote;
+        let key = self.key(account, remote);
+        // Locked first, so that a change of permissions either refuses this subscription or finds it.
+        let mut interest = self.interest.lock();
         let (is_allowed, max) = match &self.kind {
             Kind::Route => (self.may_export(subject), usize::MAX),
             Kind::Leafnode(leaf) if self.closes_loop(leaf, subject) => return Err(Rejected::Loop),
@@ -69,8 +73,6 @@ impl Link {
         if !is_allowed {
             return Err(Rejected::Denied);
         }
-        let key = self.key(account, remote);
-        let mut interest = self.interest.lock();
         if self.is_detached.load(Relaxed) {
             return Ok(());
         }
@@ -199,6 +201,45 @@ impl Bus {
         }
         drop(interest);
         self.flush_interest();
+    }
+
+    /// Replaces the permissions of an attached route. It announces or withdraws the local interest that they affect,
+    /// and drops the peer's interest that they forbid.
+    pub fn set_route_permissions(&self, link: &Link, permissions: Option<Arc<Permissions>>) {
+        link.are_permissions_changing.store(true, Relaxed);
+        let old = link.set_permissions(permissions);
+        self.replay_route(link, |account, line| {
+            let was_allowed = old.as_ref().is_none_or(|old| old.can_publish(line.subject));
+            match (was_allowed, link.may_import(line.subject)) {
+                (false, true) => link.write_interest(account, line),
+                (true, false) => link.write_interest(account, Line { count: 0, ..line }),
+                _ => {}
+            }
+        });
+        link.are_permissions_changing.store(false, Relaxed);
+        link.interest.lock().retain(|key, (account, subscription)| {
+            let is_allowed = link.may_export(&key.subject);
+            if !is_allowed {
+                account.interest.remove(account.name(), subscription);
+            }
+            is_allowed
+        });
+        self.flush_interest();
+    }
+
+    /// Announces all interest on a route again.
+    pub fn repeat_interest(&self, link: &Link) {
+        self.replay_route(link, |account, Line { origin, subject, queue, count }| {
+            link.leaf_interest(account, origin, subject, queue, count);
+        });
+        self.flush_interest();
+    }
+
+    /// Visits the interest that a route carries, with the name of its account.
+    fn replay_route(&self, link: &Link, visit: impl Fn(&str, Line<'_>)) {
+        for account in self.accounts.everywhere().iter().filter(|account| link.carries(account.name())) {
+            account.interest.replay(link.id, |line| visit(account.name(), line), || {});
+        }
     }
 
     /// Replaces the permissions of an attached leafnode, and announces or withdraws the interest that they affect.

@@ -13,7 +13,7 @@ use protocol::peer::{Link as LinkKind, encode};
 use tokio::net::{TcpListener, TcpStream};
 
 use super::info::{REPLICATION_POOL_INDEX, connect, for_route, route_address};
-use super::{compression, session};
+use super::{compression, permissions, session};
 use crate::auth::QUEUE_TIME_MAX;
 use crate::base::descriptors::Listener;
 use crate::bus::{
@@ -182,7 +182,7 @@ impl Handshake {
         let mut route = Link::new(self.wire.id, self.wire.peer, Arc::clone(&self.wire.out), agreement);
         (route.solicited, route.configured) = (origin != Origin::Accepted, origin == Origin::Configured);
         *route.compression.get_mut() = self.compression;
-        session::set_permissions(&self.service, &route);
+        route.set_permissions(permissions::configured(&self.service));
         let route = Arc::new(route);
         let peer_id = info.server_id.clone();
         let is_predecessor = |link: &Arc<Link>| {
@@ -207,12 +207,15 @@ impl Handshake {
         // A reload during the handshake has missed this connection.
         if let Some(cluster) = &self.service.bus.options().cluster {
             compression::reload(&route, self.cluster.compression, cluster);
+            if self.cluster.permissions != cluster.permissions {
+                permissions::reload(&self.service, &route);
+            }
         }
         let mut input = self.wire.input;
         input.limits.payload_max = None;
         input.limits.account = route.account().is_none();
         input.limits.origin_unsub = route.agreement.origin_unsub;
-        session::start(&self.service, route, input, is_new.then_some(info));
+        session::start(&self.service, route, input, info, is_new);
         Ok(peer_id)
     }
 }

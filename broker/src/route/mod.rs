@@ -4,6 +4,7 @@ mod compression;
 mod dial;
 mod handshake;
 mod info;
+mod permissions;
 mod reload;
 mod session;
 

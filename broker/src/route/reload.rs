@@ -8,7 +8,7 @@ use config::options::{Cluster, Options, RouteUrl, Tls};
 use protocol::client::encode;
 use protocol::error::CloseReason;
 
-use super::{RouteTls, compression, dial, info};
+use super::{RouteTls, compression, dial, info, permissions};
 use crate::bus::ClusterName;
 use crate::route::RouteService;
 use crate::transport::tls::warn_if_insecure;
@@ -38,6 +38,9 @@ pub(super) async fn apply(service: &Arc<RouteService>, old: &Options, new: &Opti
     }
     for link in routes.all() {
         compression::reload(&link, from.compression, to);
+        if from.permissions != to.permissions {
+            permissions::reload(service, &link);
+        }
     }
     if let Some(name) = to.name.as_ref().filter(|name| from.name.as_ref() != Some(*name)) {
         service.adopt_name(ClusterName { name: name.clone(), dynamic: false });
@@ -56,8 +59,7 @@ fn without(urls: &[RouteUrl], others: &[RouteUrl]) -> Vec<RouteUrl> {
 fn needs_renegotiation(old: &Cluster, new: &Cluster) -> bool {
     let credentials =
         |cluster: &Cluster| (cluster.authorization.username.clone(), cluster.authorization.password.clone());
-    old.permissions != new.permissions
-        || old.pool != new.pool
+    old.pool != new.pool
         || old.pinned_accounts != new.pinned_accounts
         || credentials(old) != credentials(new)
         || old.tls.is_some() != new.tls.is_some()

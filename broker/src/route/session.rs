@@ -7,9 +7,8 @@ use bytes::Bytes;
 use config::options::Options;
 use protocol::client::encode as text;
 use protocol::error::CloseReason;
-use protocol::info::Info;
+use protocol::info::{Info, SubjectPermission};
 use protocol::peer::{Message, PeerOp as Op};
-use routing::permission::Permissions;
 
 use super::{compression, dial};
 use crate::bus::{Account, Link, Remote};
@@ -17,8 +16,8 @@ use crate::peer::{Context, Driver, Input, Session};
 use crate::route::RouteService;
 use crate::transport::Flow;
 
-/// Sends all local interest and starts the read loop. `news` is the INFO to gossip if the peer is new.
-pub(super) fn start(service: &Arc<RouteService>, route: Arc<Link>, input: Input, news: Option<Info>) {
+/// Sends all local interest and starts the read loop. A new peer's `info` is gossiped.
+pub(super) fn start(service: &Arc<RouteService>, route: Arc<Link>, input: Input, info: Info, is_new: bool) {
     tracing::info!(
         "{} - rid:{} - Route connection created to {:?}",
         route.peer,
@@ -27,24 +26,12 @@ pub(super) fn start(service: &Arc<RouteService>, route: Arc<Link>, input: Input,
     );
     service.bus.attach(&route);
     service.bus.links.notify_peer_changed(&route.agreement.peer_id);
-    if let Some(info) = news {
+    if is_new {
         gossip(service, &route, &info);
         service.bus.announce_peers();
     }
-    let driver = Route { service: Arc::clone(service) };
+    let driver = Route { service: Arc::clone(service), peer_export: info.export };
     Session::new(Arc::clone(&service.bus), route, driver).spawn(input);
-}
-
-/// Puts the configured restrictions of interest on a connection.
-pub(super) fn set_permissions(service: &RouteService, route: &Link) {
-    let options = service.bus.options();
-    let configured = options.cluster.as_ref().and_then(|cluster| cluster.permissions.as_ref());
-    let permissions = configured.map(|configured| Permissions {
-        publish: crate::auth::lower_rules(&configured.import),
-        subscribe: crate::auth::lower_rules(&configured.export),
-        responses: None,
-    });
-    route.set_permissions(permissions.map(Arc::new));
 }
 
 /// Gossips a new peer to the others.
@@ -64,11 +51,13 @@ fn gossip(service: &RouteService, route: &Link, info: &Info) {
 
 struct Route {
     service: Arc<RouteService>,
+    /// The export permissions in the peer's last INFO. It has ignored the interest outside them.
+    peer_export: Option<SubjectPermission>,
 }
 
 impl Route {
     /// INFO at any time: news of the peer itself, of a server that it has met, or of another cluster.
-    fn info(&self, link: &Link, json: &[u8]) {
+    fn info(&mut self, link: &Link, json: &[u8]) {
         let Ok(mut info) = serde_json::from_slice::<Info>(json) else { return };
         let bus = &self.service.bus;
         if !info.gateway.is_empty() {
@@ -76,6 +65,10 @@ impl Route {
         }
         if info.server_id != link.agreement.peer_id {
             return dial::start_gossiped(&self.service, &info);
+        }
+        let previous = std::mem::replace(&mut self.peer_export, info.export.clone());
+        if previous.is_some() && previous != self.peer_export {
+            bus.repeat_interest(link);
         }
         if info.ip.is_empty() {
             info.ip = super::info::route_address(&info, link.peer);

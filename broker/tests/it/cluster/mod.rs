@@ -20,7 +20,16 @@ mod stored_messages;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
-use testkit::{Client, eventually};
+use testkit::{Client, Target, eventually};
+
+use crate::{reference, target};
+
+/// Two servers under test, and each order of one with nats-server.
+pub(crate) fn pairs() -> Vec<[Target; 2]> {
+    let mixed = reference().filter(|_| target().is_myelin());
+    let mixed = mixed.into_iter().flat_map(|other| [[target(), other.clone()], [other, target()]]);
+    std::iter::once([target(), target()]).chain(mixed).collect()
+}
 
 /// Waits until all that `subscriber` has subscribed to so far is known where `publisher` is connected.
 ///

@@ -1,8 +1,12 @@
 //! Permissions of a cluster: which interest is told to peers, and which of theirs is heard.
 
-use testkit::Client;
+use std::time::Duration;
+
+use serde_json::json;
+use testkit::{Client, Cluster, Member, eventually};
 
 use super::peer::{Peer, alone};
+use super::{pairs, settle};
 
 const PERMISSIONS: &str =
     "permissions { import: {allow: [\"in.>\", \"both\"]}, export: {allow: [\"out.>\", \"both\"]} }";
@@ -41,4 +45,67 @@ async fn permissions_are_announced_to_the_peer() {
     let info = peer.wire.info();
     assert_eq!(info["import"]["allow"], serde_json::json!(["in.>", "both"]), "{info}");
     assert_eq!(info["export"]["allow"], serde_json::json!(["out.>", "both"]), "{info}");
+}
+
+/// The configuration of [`alone`], to reload.
+fn config(permissions: &str) -> String {
+    format!("server_name: one\ncluster {{ name: c1, listen: '127.0.0.1:-1'\n{permissions} }}")
+}
+
+#[tokio::test]
+async fn reloaded_imports_apply_to_an_open_route() {
+    let mut server = alone("", PERMISSIONS).await;
+    let mut client = Client::ready(&server).await;
+    let mut peer = Peer::connected(&server).await;
+    client.op("SUB in.a 1\r\nSUB other q 2\r\nSUB both 3").await;
+    peer.lines_of("$G").await;
+    server.reload(&config("permissions { import: [other, both] }")).await.unwrap();
+    let mut lines = peer.lines_of("$G").await;
+    lines.sort();
+    let verbs: Vec<_> = lines.iter().map(|line| &line[..3]).collect();
+    assert_eq!(verbs, ["RS+", "RS-"], "{lines:?}");
+    assert!(lines[0].ends_with("$G other q 1") && lines[1].ends_with("$G in.a"), "{lines:?}");
+}
+
+#[tokio::test]
+async fn reloaded_exports_drop_the_interest_that_they_forbid() {
+    let mut server = alone("", PERMISSIONS).await;
+    let mut client = Client::ready(&server).await;
+    let mut peer = Peer::connected(&server).await;
+    peer.send("RS+ $G out.a\r\nRS+ $G both\r\n").await;
+    server.reload(&config("permissions { export: both }")).await.unwrap();
+    client.publish("out.a", "y").await;
+    client.publish("both", "z").await;
+    assert_eq!(peer.data().await.text(), "RMSG $G both 1\r\nz\r\n");
+}
+
+#[tokio::test]
+async fn a_peer_repeats_its_interest_when_the_exports_widen() {
+    for [exporter, importer] in pairs() {
+        let restricted = Member::new(&exporter)
+            .cluster("include 'rules.conf'")
+            .file("rules.conf", "permissions { export { deny: secret } }");
+        let cluster = Cluster::start(vec![restricted, Member::new(&importer)]).await;
+        let mut publisher = Client::ready(&cluster[0]).await;
+        let mut subscriber = Client::ready(&cluster[1]).await;
+        subscriber.subscribe("secret", "1").await;
+        settle(&mut publisher, &mut subscriber).await;
+        cluster[0].write_file("rules.conf", "permissions { export { deny: other } }");
+        cluster[0].reload_as_is().await.unwrap();
+        eventually("the subscription is known", async || {
+            publisher.publish("secret", "").await;
+            subscriber.next_within(Duration::from_millis(20)).await
+        })
+        .await;
+    }
+}
+
+#[tokio::test]
+async fn the_route_of_an_older_release_reconnects_for_new_permissions() {
+    let mut server = alone("", PERMISSIONS).await;
+    let mut peer =
+        Peer::connected_with(&server, json!({}), json!({"myelin_frames": {"min": 1, "max": 2}})).await;
+    peer.lines_of("$G").await;
+    server.reload(&config("")).await.unwrap();
+    peer.wire.expect_closed().await;
 }

@@ -4,8 +4,8 @@ use serde_json::{Value, json};
 use testkit::jetstream::headers;
 use testkit::{Client, Cluster, Member, Server};
 
+use crate::cluster::pairs;
 use crate::cluster::settle;
-use crate::message_trace::pairs;
 use crate::{server, target};
 
 const CONFIG: &str = "accounts {

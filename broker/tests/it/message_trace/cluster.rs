@@ -7,18 +7,11 @@ use testkit::{Client, Cluster, Member, Target, tools};
 use super::{
     TRACE_ONLY, TRACED, TRACEPARENT, document, events, expect_no_trace, imports, login, send, subscriber,
 };
-use crate::cluster::settle;
-use crate::{reference, target};
+use crate::cluster::{pairs, settle};
+use crate::target;
 
 async fn cluster(targets: &[Target], top: &str) -> Cluster {
     Cluster::start(targets.iter().map(|target| Member::new(target).top(top)).collect()).await
-}
-
-/// Two servers under test, and each order of one with nats-server.
-pub(crate) fn pairs() -> Vec<[Target; 2]> {
-    let mixed = reference().filter(|_| target().is_myelin());
-    let mixed = mixed.into_iter().flat_map(|other| [[target(), other.clone()], [other, target()]]);
-    std::iter::once([target(), target()]).chain(mixed).collect()
 }
 
 /// A subscriber on server `at`, once server `known_at` has its interest.

@@ -7,7 +7,6 @@ mod older_peer;
 mod permissions;
 mod streams;
 
-pub(crate) use cluster::pairs;
 use serde_json::{Value, json};
 use testkit::jetstream::headers;
 use testkit::{Client, Server};

@@ -5,7 +5,7 @@ use testkit::jetstream::{header, headers};
 use testkit::{Client, Network, Site};
 
 use super::{accounts, await_interest, hub_and_edge, login};
-use crate::message_trace::pairs;
+use crate::cluster::pairs;
 
 const IMPORTS: &str = "imports: [
     {service: {account: B, subject: service}, to: ask, share: true}

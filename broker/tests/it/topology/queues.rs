@@ -3,7 +3,7 @@
 use testkit::{Client, Network, Site};
 
 use super::{HUB, accounts, await_interest, login};
-use crate::message_trace::pairs;
+use crate::cluster::pairs;
 
 /// Publishes messages to `work`, and returns how many each member got.
 async fn shares(publisher: &mut Client, members: &mut [Client], count: usize) -> Vec<usize> {

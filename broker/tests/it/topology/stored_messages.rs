@@ -4,7 +4,7 @@ use serde_json::json;
 use testkit::jetstream::JetStream;
 
 use super::{accounts, await_interest, chain, login};
-use crate::message_trace::pairs;
+use crate::cluster::pairs;
 
 #[tokio::test]
 async fn push_and_pull_deliveries_keep_their_subject_and_can_be_acknowledged() {

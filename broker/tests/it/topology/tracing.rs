@@ -6,7 +6,7 @@ use serde_json::Value;
 use testkit::jetstream::headers;
 
 use super::{accounts, await_interest, chain, hub_and_edge, login};
-use crate::message_trace::pairs;
+use crate::cluster::pairs;
 
 /// The type, connection kind and name of each event.
 fn events(document: &Value) -> String {
