@@ -220,8 +220,7 @@ impl Publisher {
                 Start::Traced(trace) if may_trace(from.0, &trace) => {
                     return self.deliver_traced(account, from, arrival, trace);
                 }
-                Start::Traced(trace) if trace.is_only() => return 0,
-                Start::Traced(_) => {}
+                Start::Traced(_) => return 0,
             }
         }
         self.deliver(account, from, arrival)
@@ -324,7 +323,18 @@ impl Publisher {
 /// A trace is published here on the peer's behalf, so a route must be allowed to import its destination.
 #[cold]
 fn may_trace(origin: Origin<'_>, trace: &Trace) -> bool {
-    !matches!(origin, Origin::Route(link) if !link.may_import(trace.destination()))
+    let Origin::Route(link) = origin else { return true };
+    let is_allowed = link.may_import(trace.destination());
+    if !is_allowed {
+        tracing::error!(
+            "{} - rid:{} - Publish Violation - Subject {:?}: dropping a traced message, because \
+             cluster.permissions does not import its Nats-Trace-Dest",
+            link.peer,
+            link.id,
+            String::from_utf8_lossy(trace.destination()),
+        );
+    }
+    is_allowed
 }
 
 /// Whether no leafnode may publish to a subject, whatever its permissions. The next server would take a further

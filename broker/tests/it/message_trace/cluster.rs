@@ -44,8 +44,8 @@ async fn a_route_cannot_have_a_trace_published_to_a_subject_that_is_not_imported
         send(&mut sender, "foo", fields).await;
     }
     sender.publish("foo", "last").await;
-    let received: Vec<_> = receiver.take(2).await.iter().map(|frame| frame.message().payload).collect();
-    assert_eq!(received, ["hello", "last"]);
+    assert_eq!(receiver.message().await.payload, "last");
+    cluster[1].await_log("Publish Violation - Subject \"traces\"").await;
 }
 
 #[tokio::test]
