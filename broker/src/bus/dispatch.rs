@@ -82,10 +82,16 @@ impl Dispatch<'_> {
     /// Publishes a message of the server's own. It is flushed together with this message.
     #[cold]
     pub(super) fn publish_in(&mut self, account: &Account, subject: &[u8], payload: &[u8]) {
-        let (_, plan) = account.interest.plan(subject);
+        self.send_in(account, Message { subject, reply: None, header_len: 0, payload });
+    }
+
+    /// Like [`Self::publish_in`], for any message. Returns whether it had a receiver.
+    #[cold]
+    pub(super) fn send_in(&mut self, account: &Account, message: Message<'_>) -> bool {
+        let (_, plan) = account.interest.plan(message.subject);
         let mut dispatch = Dispatch {
-            message: Message { subject, reply: None, header_len: 0, payload },
-            routed_by: subject,
+            message,
+            routed_by: message.subject,
             subject_prefix: None,
             reply_prefix: None,
             account,
@@ -93,7 +99,7 @@ impl Dispatch<'_> {
             skip: None,
             ..self.with_payload(b"", 0)
         };
-        deliver::from_client(&plan, &mut Random::new(rand::random()), &mut dispatch);
+        deliver::from_client(&plan, &mut Random::new(rand::random()), &mut dispatch) > 0
     }
 
     /// Records that `owner` must address its response to the requester's server, if the request asks for that.

@@ -15,7 +15,7 @@ use protocol::mqtt::topic::{self, Topic};
 use protocol::peer::ack_reply;
 
 use super::Message;
-use super::accounts::request_info;
+use super::accounts::{mqtt_copy, request_info};
 use super::mqtt_memory::{Memory, Share};
 use crate::base::clock;
 use crate::transport::outbound::{Appended, Outbound};
@@ -54,6 +54,8 @@ struct State {
 impl MqttClient {
     /// The header that marks a message from an MQTT client. Its value starts with the QoS.
     pub const QOS_HEADER: &str = "Nmqtt-Pub";
+    /// The subject prefix of the stored copies of QoS 1 and 2 messages.
+    pub const STORED_PREFIX: &str = "$MQTT.msgs.";
 
     /// The header block of a message that an MQTT client published.
     #[inline]
@@ -102,10 +104,10 @@ impl MqttClient {
         if is_from_consumer || topic::is_hidden(sid, message.subject) {
             return None;
         }
-        // A message that crossed a service import is stored only in the publisher's account.
+        // A message that crossed a service import may have no stored copy in this account.
         if Self::qos(message.headers()) != Qos::AtMostOnce
             && self.state.lock().with_consumer.contains(sid)
-            && !request_info::is_present(message)
+            && (!request_info::is_present(message) || mqtt_copy::is_stored(message))
         {
             return None;
         }

@@ -9,7 +9,7 @@ use protocol::mqtt::Qos;
 use crate::bus::{Message, MqttClient};
 
 /// The subject prefix of QoS 1 and 2 messages.
-pub(super) const MESSAGES: &str = "$MQTT.msgs.";
+pub(super) const MESSAGES: &str = MqttClient::STORED_PREFIX;
 /// The subject prefix of retained messages.
 pub(super) const RETAINED: &str = "$MQTT.rmsgs.";
 /// The subject prefix of QoS 2 messages that wait for PUBREL.

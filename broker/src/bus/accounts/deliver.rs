@@ -14,7 +14,7 @@ use routing::imports::{Import as RoutingImport, Response, Shadow};
 use routing::random::Random;
 use routing::trace::{DESTINATION, headers};
 
-use super::request_info;
+use super::{mqtt_copy, request_info};
 use crate::base::clock;
 use crate::bus::dead_letter_guard::{Verdict, may_create_consumer};
 use crate::bus::dispatch::Dispatch;
@@ -121,6 +121,12 @@ impl<'c, 'd> Crossing<'c, 'd> {
         if let Some(trace) = &mut self.trace {
             trace.record_service_import(&exporter, routed_by, &subject);
         }
+        let marked = mqtt_copy::store(self.dispatch, &exporter, &subject, &message);
+        let message = marked.as_ref().map_or(message, |(payload, header_len)| Message {
+            header_len: *header_len,
+            payload,
+            ..message
+        });
         let (_, plan) = exporter.interest.plan(&subject);
         let measurement = self.sample(service, (&importer, &exporter), &mut random);
         if (plan.is_empty() && measurement.is_none()) || (self.is_trace_only() && !service.allow_trace) {

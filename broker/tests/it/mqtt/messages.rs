@@ -3,7 +3,7 @@
 use testkit::Client;
 
 use super::client::{Connect, QOS_1, RETAIN, publish};
-use super::server;
+use super::{myelin, server};
 use crate::target;
 
 #[tokio::test]
@@ -90,9 +90,22 @@ async fn account_mappings_and_imports_apply() {
     a.consume(QOS_1, "new/x", "mapped").await;
     b.expect(0, "a/new/x", "mapped").await;
     b.publish(QOS_1, "ask", "imported").await;
-    if target().is_myelin() {
-        a.expect(0, "work", "imported").await;
-    }
+    a.consume(QOS_1, "work", "imported").await;
+}
+
+#[tokio::test]
+async fn a_message_through_a_service_import_waits_for_an_offline_session() {
+    let accounts = "accounts {
+        A { jetstream: true, users: [{user: a, password: a}], exports: [{service: work}] }
+        B { jetstream: true, users: [{user: b, password: b}], imports: [{service: {account: A, subject: work}}] } }";
+    let server = myelin("", accounts).await;
+    let worker = || Connect { id: "worker", is_persistent: true, ..Connect::user("a", "a") };
+    let mut first = worker().to(&server).await;
+    first.subscribe("work", 1).await;
+    first.disconnect().await;
+    let mut publisher = Connect::user("b", "b").to(&server).await;
+    publisher.publish(QOS_1, "work", "queued").await;
+    worker().eventually_to(&server).await.consume(QOS_1, "work", "queued").await;
 }
 
 #[tokio::test]

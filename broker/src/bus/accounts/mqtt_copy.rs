@@ -1,0 +1,42 @@
+//! Stores MQTT messages that cross a service import, for the QoS 1 and 2 subscriptions of the exporting account.
+//!
+//! The publisher's acknowledgement does not wait for that copy, so the exporter's stream cannot hold it up. If the
+//! stream takes no copy, the subscriptions get the live message with QoS 0.
+
+use protocol::header;
+use protocol::mqtt::Qos;
+use routing::trace::headers;
+
+use crate::bus::dispatch::Dispatch;
+use crate::bus::{Account, Message, MqttClient};
+
+/// Says whether the account has a stored copy of this live message. Each import sets it anew.
+const STORED: &[u8] = b"Nmqtt-Stored";
+
+/// Stores the message under `subject` in `exporter`, if a local MQTT client has published it. Returns the payload and
+/// header length of the live message, or `None` if it has QoS 0.
+#[inline]
+pub(super) fn store(
+    dispatch: &mut Dispatch<'_>,
+    exporter: &Account,
+    subject: &[u8],
+    message: &Message<'_>,
+) -> Option<(Vec<u8>, usize)> {
+    let qos = Some(MqttClient::qos(message.headers())).filter(|qos| *qos != Qos::AtMostOnce)?;
+    let is_from_mqtt = dispatch.origin.client().is_some_and(|client| client.mqtt.is_some());
+    if !is_from_mqtt && !is_stored(message) {
+        return None;
+    }
+    let has_copy = is_from_mqtt && {
+        let headers = MqttClient::headers(qos);
+        let subject = &[MqttClient::STORED_PREFIX.as_bytes(), subject].concat();
+        let payload = &[headers, &message.payload[message.header_len..]].concat();
+        dispatch.send_in(exporter, Message { subject, reply: None, header_len: headers.len(), payload })
+    };
+    Some(headers::set(message.payload, message.header_len, STORED, if has_copy { b"1" } else { b"0" }))
+}
+
+/// Whether the last service import that a message crossed has stored a copy.
+pub(in crate::bus) fn is_stored(message: &Message<'_>) -> bool {
+    header::find(message.headers(), STORED) == Some(b"1")
+}
