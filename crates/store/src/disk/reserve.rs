@@ -109,12 +109,17 @@ impl Reserve {
     }
 
     fn retry<T>(&self, floor: u64, operation: impl Fn() -> Result<T>) -> Result<T> {
-        loop {
-            match operation() {
-                Err(error) if error.is_full() && self.release(floor) => {}
-                result => return result,
-            }
-        }
+        retry_while_full(operation, || self.release(floor))
+    }
+
+    /// Opens a file for writing. Files that hold no messages may use a spare inode.
+    fn open(&self, path: &Path, how: Open) -> Result<Arc<dyn File>> {
+        let floor = self.floor(path);
+        let may_take_inode = floor < self.bytes_max / 4 || path.parent() == self.path.parent();
+        retry_while_full(
+            || self.disk.open(path, how),
+            || self.release(floor) || (may_take_inode && self.inodes.release(&*self.disk)),
+        )
     }
 
     fn release(&self, floor: u64) -> bool {
@@ -135,19 +140,22 @@ impl Reserve {
     }
 }
 
+/// Repeats an operation that lacks space, as long as `make_room` frees some.
+fn retry_while_full<T>(operation: impl Fn() -> Result<T>, make_room: impl Fn() -> bool) -> Result<T> {
+    loop {
+        match operation() {
+            Err(error) if error.is_full() && make_room() => {}
+            result => return result,
+        }
+    }
+}
+
 impl Disk for ReserveDisk {
     fn open(&self, path: &Path, how: Open) -> Result<Arc<dyn File>> {
         if how == Open::Read {
             return self.0.disk.open(path, how);
         }
-        let floor = self.0.floor(path);
-        let may_take_inode = floor < self.0.bytes_max / 4 || path.parent() == self.0.path.parent();
-        let file = loop {
-            match self.0.retry(floor, || self.0.disk.open(path, how)) {
-                Err(error) if error.is_full() && may_take_inode && self.0.inodes.release(&*self.0.disk) => {}
-                result => break result?,
-            }
-        };
+        let (file, floor) = (self.0.open(path, how)?, self.0.floor(path));
         Ok(Arc::new(ReserveFile { file, reserve: Arc::clone(&self.0), floor }))
     }
 
