@@ -6,15 +6,21 @@ use crate::message::{ACCOUNT, Message, text};
 use crate::testbed::{Answer, Testbed, Ticket};
 use crate::time::{MILLISECOND, SECOND};
 
-/// A pull request for one message, from a client of n0. Then n0 begins to hand the stream over to n1.
-fn begin_handover() -> (Testbed, Ticket) {
+/// A pull request for one message, from a client of n0.
+fn waiting_pull(leader: usize) -> (Testbed, Ticket) {
     let mut bed = Testbed::new(3);
     bed.create_stream("S", 3, json!({}));
-    bed.move_leader("S", 0);
+    bed.move_leader("S", leader);
     let consumer = json!({"stream_name": "S", "config": {"durable_name": "C", "ack_policy": "none"}});
     assert_eq!(bed.api(0, ACCOUNT, "CONSUMER.CREATE.S.C", consumer)["name"], "C");
     let pull = bed.send_api(0, ACCOUNT, "CONSUMER.MSG.NEXT.S.C", json!({"batch": 1}));
     bed.run_for(SECOND);
+    (bed, pull)
+}
+
+/// A [`waiting_pull`] at n0, which then begins to hand the stream over to n1.
+fn begin_handover() -> (Testbed, Ticket) {
+    let (mut bed, pull) = waiting_pull(0);
     bed.send_api(0, ACCOUNT, "STREAM.LEADER.STEPDOWN.S", json!({"placement": {"preferred": "n1"}}));
     (bed, pull)
 }
@@ -55,6 +61,16 @@ fn the_pull_ends_with_a_status_if_no_leader_is_left() {
     bed.kill(1);
     bed.kill(2);
     assert_eq!(outcome(&mut bed, pull), ["NATS/1.0 409 Leadership Change"]);
+}
+
+#[test]
+fn the_pull_ends_at_once_if_the_stopping_leader_leaves_no_quorum() {
+    let (mut bed, pull) = waiting_pull(1);
+    bed.kill(2);
+    bed.run_for(5 * SECOND);
+    bed.stop(1);
+    bed.run_for(300 * MILLISECOND);
+    assert_eq!(Vec::from_iter(bed.answers(pull).iter().map(describe)), ["NATS/1.0 409 Leadership Change"]);
 }
 
 #[test]

@@ -253,8 +253,11 @@ impl Replica {
         let has_held_output = self.role.leader().is_some_and(|leader| !leader.barriers.is_empty());
         let is_busy = self.stream.has_in_flight() || has_held_output || self.has_backlog() || self.is_touched;
         if cx.now.monotonic >= since + if is_busy { DRAIN_MAX } else { DRAIN_MIN } {
-            let clients = self.call(cx, Stream::export_handover);
-            self.courier().export(cx, clients);
+            // Clients should hear at once that nobody will serve them.
+            if !self.loses_quorum_with_this_server(cx) {
+                let clients = self.call(cx, Stream::export_handover);
+                self.courier().export(cx, clients);
+            }
             self.propose(cx);
             // Proposing may have failed the replica.
             if self.stage().is_leader() {
@@ -262,6 +265,17 @@ impl Replica {
                 cx.raft.transfer(self.group, Some(to.peer()));
             }
         }
+    }
+
+    /// Whether this server is about to stop, and the other voters that are online are no majority.
+    fn loses_quorum_with_this_server(&self, cx: &Context) -> bool {
+        let view = cx.shared.cluster.load();
+        let stays = |node: &NodeId| *node != view.node && view.is_online(*node);
+        cx.shared.is_leaving.load(Relaxed)
+            && cx.raft.membership(self.group).is_some_and(|members| {
+                let staying = members.voters.iter().map(|peer| peer.node()).filter(stays);
+                staying.count() * 2 <= members.voters.len()
+            })
     }
 
     /// Whether it takes pulls and acks although it is handing over. A successor of an older version would not
