@@ -145,18 +145,8 @@ impl<'c, 'd> Crossing<'c, 'd> {
             (Some(measurement), None) => self.dispatch.publish(&measurement.failed(bus, Failure::NoReply)),
             (None, _) => {}
         }
-        let share = self.via.map_or(service.share, |hop| hop.share);
-        let asks = request_info::Request {
-            importer: importer.name(),
-            reply: message.reply,
-            shared_first: share,
-            shared_here: service.share,
-            for_system: exporter.is_system(),
-        };
         let origin = self.dispatch.origin;
-        let is_local = matches!(origin, Origin::Client(_) | Origin::Leafnode(_));
-        let requester = is_local.then_some(request_info::Requester { origin, bus });
-        let info = request_info::describe(requester, self.via.and_then(|hop| hop.info), &asks);
+        let (share, info) = self.describe(service, (&importer, &exporter), message.reply);
         let (payload, header_len) = request_info::set(&message, &info);
         let forwarded =
             Message { reply: opened.as_deref().or(reply), header_len, payload: &payload, ..message };
@@ -177,6 +167,27 @@ impl<'c, 'd> Crossing<'c, 'd> {
             }
         }
         is_delivered
+    }
+
+    /// Whether the first import of the chain shares client details, and the client info for the service.
+    fn describe(
+        &self,
+        service: &ServiceImport,
+        (importer, exporter): (&Account, &Account),
+        reply: Option<&[u8]>,
+    ) -> (bool, ClientInfo) {
+        let share = self.via.map_or(service.share, |hop| hop.share);
+        let asks = request_info::Request {
+            importer: importer.name(),
+            reply,
+            shared_first: share,
+            shared_here: service.share,
+            for_system: exporter.is_system(),
+        };
+        let Dispatch { origin, bus, .. } = *self.dispatch;
+        let is_local = matches!(origin, Origin::Client(_) | Origin::Leafnode(_));
+        let requester = is_local.then_some(request_info::Requester { origin, bus });
+        (share, request_info::describe(requester, self.via.and_then(|hop| hop.info), &asks))
     }
 
     /// Starts a latency measurement if the export asks for one of this request.
