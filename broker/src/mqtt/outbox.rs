@@ -234,6 +234,11 @@ impl Outbox {
             self.queued_bytes -= outgoing.size();
             self.start(outgoing);
         }
+        if !self.has_room(window) {
+            // nats-server leaves these to a redelivery, so its clients get them with DUP.
+            let unmarked = self.queue.iter_mut().rev().take_while(|outgoing| !outgoing.is_duplicate);
+            unmarked.for_each(|outgoing| outgoing.is_duplicate = true);
+        }
     }
 
     /// Sends a message ahead of the queue. There must be [room](Self::has_room).

@@ -32,6 +32,23 @@ fn identifiers_wrap_around_those_in_flight() {
 }
 
 #[test]
+fn a_message_that_waited_for_the_window_is_marked_as_a_duplicate() {
+    let mut outbox = Outbox::default();
+    let mut marks = Vec::new();
+    (1..3).for_each(|sequence| outbox.offer(delivery(sequence, Qos::AtLeastOnce), true));
+    for id in 1..3 {
+        outbox.promote(1, usize::MAX);
+        for action in outbox.take_actions().0 {
+            if let Action::Publish(flags, _) = action {
+                marks.push(flags.is_duplicate);
+            }
+        }
+        outbox.acknowledge(Ack::Accepted, id);
+    }
+    assert_eq!(marks, [false, true]);
+}
+
+#[test]
 fn a_deleted_consumer_frees_the_window() {
     let mut outbox = Outbox::default();
     (1..4).for_each(|sequence| outbox.offer(delivery(sequence, Qos::AtLeastOnce), true));
