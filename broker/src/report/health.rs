@@ -160,7 +160,7 @@ fn missing<'a>(engine: &Engine, options: &'a HealthzOptions) -> Option<JetStream
     let Some(found) = entry.stream(stream.as_bytes()).filter(|stream| stream.is_local()) else {
         return Some(JetStreamFault::StreamMissing { account, stream });
     };
-    let is_there = consumer.is_empty() || found.consumers.read().contains_key(consumer.as_str());
+    let is_there = consumer.is_empty() || engine.hosts_consumer(&found, consumer);
     (!is_there).then_some(JetStreamFault::ConsumerMissing { account, stream, consumer })
 }
 

@@ -326,6 +326,20 @@ impl ClusterView {
         ClusterInfo { name: self.name.clone(), raft_group, leader, replicas, ..ClusterInfo::default() }
     }
 
+    /// The servers that a consumer's info names: its stream's leader, and then the other replicas by name.
+    pub(crate) fn consumer_servers(
+        &self,
+        asset: &Asset,
+        leader: NodeId,
+        config: &ConsumerConfig,
+    ) -> Vec<&str> {
+        let mut servers =
+            Vec::from_iter(asset.assignment.replicas.iter().map(|id| self.server_name(id.node())));
+        servers.sort_by_key(|server| (*server != self.server_name(leader), *server));
+        servers.truncate(consumer_replicas(config, &asset.config));
+        servers
+    }
+
     /// Adds this server to the other replicas of a group. Advisories list all members.
     pub fn with_self(&self, mut replicas: Vec<PeerInfo>) -> Vec<PeerInfo> {
         let name = self.server_name(self.node);

@@ -138,6 +138,16 @@ impl Engine {
             || !leads_meta && counters.leaders.load(Relaxed) == 0 && counters.handovers.load(Relaxed) == 0
     }
 
+    /// Whether the stream has this consumer, and its info names this server. Without a leader, any replica counts.
+    pub fn hosts_consumer(&self, stream: &StreamEntry, name: &str) -> bool {
+        let Some(consumer) = stream.consumers.read().get(name).cloned() else { return false };
+        let view = self.cluster();
+        stream.leader().filter(|leader| *leader != view.node).is_none_or(|leader| {
+            let servers = view.consumer_servers(&stream.asset.load(), leader, &consumer.config);
+            servers.contains(&view.server_name(view.node))
+        })
+    }
+
     /// Tells waiting clients that the server is shutting down. Each shard then calls `done`.
     pub fn take_leave(&self, done: impl FnOnce() + Clone + Send + 'static) {
         self.shared.post_to_shards(|| ShardInput::TakeLeave(Box::new(done.clone())));

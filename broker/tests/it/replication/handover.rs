@@ -195,3 +195,21 @@ async fn a_consumer_stepdown_ends_only_the_pulls_of_that_consumer() {
     })
     .await;
 }
+
+#[tokio::test]
+async fn the_health_of_an_r1_consumer_follows_its_leader() {
+    let cluster = JetStreamCluster::start(&myelin(), 3).await;
+    create(&cluster, "S").await;
+    cluster.move_leader("S", 1).await;
+    for (consumer, expected) in [("ordered", [404, 200, 404]), ("durable", [200; 3])] {
+        let path = format!("/healthz?account=$G&stream=S&consumer={consumer}");
+        recovers("every server knows the leader", async || {
+            let mut statuses = [0; 3];
+            for (at, status) in statuses.iter_mut().enumerate() {
+                *status = cluster[at].get(&path).await.status;
+            }
+            if statuses == expected { Ok(()) } else { Err(format!("{consumer}: {statuses:?}")) }
+        })
+        .await;
+    }
+}

@@ -94,10 +94,7 @@ fn remap_consumer<T>(ctx: &Ctx, name: &str, consumer: &str, peer: &str) -> Resul
     let (stream, view) = (ctx.stream(name)?, ctx.shared.cluster.load());
     let consumer = stream.consumers.read().get(consumer).cloned().ok_or(ErrorCode::CONSUMER_NOT_FOUND)?;
     let asset = stream.asset.load();
-    // The peers that its info shows: the leader, which is this server, and the first of the others by name.
-    let mut servers = Vec::from_iter(asset.assignment.replicas.iter().map(|id| view.server_name(id.node())));
-    servers.sort_by_key(|server| (*server != view.server_name(view.node), *server));
-    servers.truncate(consumer_replicas(&consumer.config, &asset.config));
+    let servers = view.consumer_servers(&asset, view.node, &consumer.config);
     let is_member = servers.into_iter().any(|server| server == peer || peer_id(server) == peer);
     Err(if is_member { ErrorCode::PEER_REMAP } else { ErrorCode::CLUSTER_PEER_NOT_MEMBER }.into())
 }
