@@ -58,6 +58,7 @@ async fn reloaded_imports_apply_to_an_open_route() {
     let mut client = Client::ready(&server).await;
     let mut peer = Peer::connected(&server).await;
     client.op("SUB in.a 1\r\nSUB other q 2\r\nSUB both 3").await;
+    client.flush().await;
     peer.lines_of("$G").await;
     server.reload(&config("permissions { import: [other, both] }")).await.unwrap();
     let mut lines = peer.lines_of("$G").await;
