@@ -2,6 +2,7 @@
 //!
 //! They add the host name, the OCSP staple and proof of possession of the key to the checks of [`Trust`].
 
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::sync::{Arc, OnceLock};
 
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
@@ -117,6 +118,8 @@ pub struct ServerVerifier {
     route_hosts: Vec<ServerName<'static>>,
     /// Set if servers must staple.
     observer: OnceLock<Arc<dyn StapleObserver>>,
+    /// Whether a staple that is not required may still prove a revocation.
+    refuses_revoked: AtomicBool,
 }
 
 impl ServerVerifier {
@@ -125,7 +128,12 @@ impl ServerVerifier {
     /// `route_hosts` are the host names of the configured routes. Gossip carries IP addresses, so a peer dialled by
     /// IP address may present one of these names instead.
     pub fn new(trust: Option<Trust>, route_hosts: Vec<ServerName<'static>>) -> Self {
-        Self { trust, route_hosts, observer: OnceLock::new() }
+        Self { trust, route_hosts, observer: OnceLock::new(), refuses_revoked: AtomicBool::new(false) }
+    }
+
+    /// From now on, a server that staples its own revocation is refused.
+    pub fn refuse_revoked(&self) {
+        self.refuses_revoked.store(true, Relaxed);
     }
 
     /// From now on, servers must staple a current OCSP response with the status good.
@@ -162,7 +170,8 @@ impl ServerCertVerifier for ServerVerifier {
         let refuse = |problem| CertificateError::Other(OtherError(Arc::new(std::io::Error::other(problem))));
         if let Some(observer) = self.observer.get() {
             observer.verified(leaf, check_staple(chain(), staple, now).map_err(refuse)?, staple);
-        } else if !staple.is_empty()
+        } else if self.refuses_revoked.load(Relaxed)
+            && !staple.is_empty()
             && verify_staple(chain(), staple, now).is_ok_and(|own| own.status == Status::Revoked)
         {
             // No staple is required, but this one proves the revocation.

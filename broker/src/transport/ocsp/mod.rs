@@ -102,6 +102,9 @@ impl Ocsp {
             if is_stapled {
                 tracing::info!("OCSP Stapling enabled for {} connections", listener.name);
             }
+            if let Some(connector) = listener.connector {
+                connector.refuse_revoked();
+            }
             match (listener.connector, &listener.options.ocsp_peer) {
                 (Some(connector), _) if is_stapled => {
                     let (cache, is_required) = (Arc::clone(&self.route_cache), options.ocsp.is_configured);

@@ -61,6 +61,11 @@ impl Connector {
         })
     }
 
+    /// From now on, a server that staples its own revocation is refused.
+    pub fn refuse_revoked(&self) {
+        self.verifier.refuse_revoked();
+    }
+
     /// From now on, servers must staple a current OCSP response with the status good.
     pub fn require_staple(&self, observer: Arc<dyn StapleObserver>) {
         self.verifier.require_staple(observer);

@@ -95,6 +95,17 @@ async fn without_an_ocsp_option_a_peer_that_staples_its_revocation_is_refused() 
     await_refusal(&start(&target(), config(&authority, "b", Some(&a), "")).await, "revoked").await;
 }
 
+#[tokio::test]
+async fn a_leafnode_ignores_the_staple_of_its_hub() {
+    let authority = authority().await;
+    authority.state().revoked.push("a");
+    let listener = format!("leafnodes {{ listen: \"127.0.0.1:-1\", tls {{ {} }} }}", authority.files("a"));
+    let hub = start(&target(), listener).await;
+    let remote = format!("url: \"tls://{}\", tls {{ {} }}", hub.leafnode_addr(), authority.files("b"));
+    let spoke = start(&target(), format!("leafnodes {{ remotes: [{{ {remote} }}] }}")).await;
+    spoke.await_json("/leafz", "a link", |leafz| leafz["leafnodes"] == 1).await;
+}
+
 /// The revoked peer does not staple, so only the server that it dials can notice.
 #[tokio::test]
 async fn without_an_ocsp_option_a_revoked_peer_that_dials_in_is_refused() {
