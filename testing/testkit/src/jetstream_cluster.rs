@@ -103,6 +103,11 @@ impl JetStreamCluster {
         self.servers.push(server);
     }
 
+    /// Takes in a further server that has routes of its own, and does not wait for it to join.
+    pub fn adopt(&mut self, server: Server) {
+        self.servers.push(server);
+    }
+
     /// Adds a server's name and `cluster` block to `config`, for example for a reload.
     pub fn config(&self, at: usize, config: &str) -> String {
         let links = self.links.iter().filter(|((from, _), _)| *from == at);

@@ -8,5 +8,6 @@ mod formation;
 mod handover;
 mod leftovers;
 mod offline_reads;
+mod rebalancing;
 mod slow_links;
 mod upgrade;

@@ -7,6 +7,8 @@ mod layout;
 mod leaders;
 mod replicas;
 mod spread;
+#[cfg(test)]
+mod tests;
 
 use multiraft::{GroupId, NodeId};
 use serde::{Deserialize, Serialize};

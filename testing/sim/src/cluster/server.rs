@@ -5,7 +5,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use engine::{AccountSettings, Config, Engine, Report, Settings, StartError, SyncPolicy};
+use engine::{AccountSettings, Config, Engine, RebalanceSettings, Report, Settings, StartError, SyncPolicy};
 use jetstream::limits::{AccountLimits, ServerLimits, TierLimits};
 use parking_lot::Mutex;
 use store::crypt::{Cipher, SeededEntropy};
@@ -26,6 +26,8 @@ use crate::time::DAY;
 
 /// Small, so that a short run recycles segments.
 const SEGMENT_BYTES: u64 = wal::SEGMENT_BYTES_MIN;
+/// A server with this tag gets no new replicas.
+const EXCLUDE_TAG: &str = "!jetstream";
 
 /// Changes the configuration of each start.
 pub(crate) type Configure = Arc<dyn Fn(&mut Config, &mut Settings)>;
@@ -43,6 +45,7 @@ pub(crate) struct Server {
     capacity: Option<u64>,
     pub(crate) configure: Option<Configure>,
     account_limits: TierLimits,
+    rebalance: Option<RebalanceSettings>,
     /// The reports of ended processes, for [`Self::take_reports`].
     reports: Vec<(Report, bool)>,
     syncs_lazily: bool,
@@ -75,6 +78,7 @@ impl Server {
             capacity: None,
             configure: None,
             account_limits: TierLimits::default(),
+            rebalance: None,
             reports: Vec::new(),
             syncs_lazily,
             world,
@@ -103,6 +107,23 @@ impl Server {
         if settings.accounts[0].limits != engine.settings().accounts[0].limits {
             engine.reload(settings);
         }
+    }
+
+    /// Like [`Self::set_account_limits`].
+    pub(crate) fn set_rebalance(&mut self, rebalance: Option<RebalanceSettings>) {
+        self.rebalance = rebalance;
+        if let Some(engine) = self.engine().filter(|engine| engine.settings().rebalance != rebalance) {
+            engine.reload(Settings { rebalance, ..Settings::clone(&engine.settings()) });
+        }
+    }
+
+    /// Keeps new replicas off a serving engine, until it restarts.
+    pub(crate) fn set_excluded(&self, is_excluded: bool) {
+        let Some(engine) = self.engine() else { return };
+        let mut settings = Settings::clone(&engine.settings());
+        settings.tags.retain(|tag| tag != EXCLUDE_TAG);
+        settings.tags.extend(is_excluded.then(|| EXCLUDE_TAG.to_owned()));
+        engine.reload(settings);
     }
 
     fn accounts(&self) -> Vec<AccountSettings> {
@@ -165,6 +186,7 @@ impl Server {
                 step_removals_max: [1, 3, 8192][self.index % 3],
                 ..ServerLimits::default()
             },
+            rebalance: self.rebalance,
             ..Settings::default()
         };
         self.configure.iter().for_each(|configure| configure(&mut config, &mut settings));

@@ -133,6 +133,7 @@ impl Run {
         loop {
             self.start_all()?;
             self.lift_resource_limits();
+            self.set_rebalancing(true);
             let problem = match self.meta_problem() {
                 Some(problem) => problem,
                 None => {
@@ -370,6 +371,7 @@ impl Run {
                 ("snapshots installed", &counters.snapshots),
                 ("repairs", &counters.repairs),
                 ("shed batches", &counters.shed_batches),
+                ("rebalancing moves", &counters.rebalance_moves),
             ] {
                 *self.counts.entry(what).or_default() += counter.swap(0, Relaxed);
             }

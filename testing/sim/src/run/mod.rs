@@ -4,6 +4,7 @@ mod audit;
 mod backup;
 mod data_loss;
 mod faults;
+mod rebalancing;
 mod rescue;
 mod resources;
 mod single_faults;
@@ -53,6 +54,9 @@ impl Scenario {
     #[must_use]
     pub fn run(self) -> Outcome {
         let mut run = Run::new(self.seed, self.plant);
+        if self.servers > 1 && self.seed % 5 == 3 {
+            run.enable_rebalancing();
+        }
         let result = catch_panic(|| run.execute(self.servers));
         run.counts
             .extend([("acknowledged publishes", run.clients.acknowledged), ("events", run.cluster.events)]);

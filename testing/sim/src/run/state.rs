@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::mpsc::{Receiver, Sender, channel};
+use std::time::Duration;
 
 use api::jetstream::stream::Storage;
 use jetstream::limits::TierLimits;
@@ -49,6 +50,8 @@ pub(super) struct Run {
     pub(super) evacuated: BTreeSet<usize>,
     /// The last operation that a single server may leave unanswered.
     pub(super) last_excused: u64,
+    /// Set if the servers have rebalancing enabled.
+    pub(super) rebalance_interval: Option<Duration>,
     samples: (Sender<Image>, Receiver<Image>),
 }
 
@@ -66,6 +69,7 @@ impl Run {
             is_catalogue_damaged: false,
             evacuated: BTreeSet::new(),
             last_excused: 0,
+            rebalance_interval: None,
             samples: channel(),
             random,
         }
@@ -83,6 +87,9 @@ impl Run {
         }
         self.grow_to(servers)?;
         for _ in 0..ROUNDS {
+            if self.rebalance_interval.is_some() {
+                self.begin_rebalancing()?;
+            }
             self.clients.create_streams();
             self.play_round()?;
             self.recover_and_audit()?;
@@ -93,6 +100,9 @@ impl Run {
                 4 if servers > 1 => self.serve_without_one_server()?,
                 _ => {}
             }
+        }
+        if self.rebalance_interval.is_some() {
+            self.finish_rebalancing()?;
         }
         self.end_with_power_loss()
     }

@@ -38,6 +38,8 @@ fn the_engine_keeps_its_promises() {
             "slow links",
             "slow disks",
             "restores",
+            "rebalancing moves",
+            "faults during a move",
         ],
     );
 }
