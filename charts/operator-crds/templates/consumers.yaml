@@ -245,7 +245,9 @@ spec:
                 nullable: true
                 type: integer
               maxAckPendingPerSubject:
-                description: Maximum number of unacknowledged messages per subject. Requires Myelin servers.
+                description: |-
+                  Maximum number of unacknowledged messages per subject, or per key with orderingKey, where it defaults
+                  to 1. Requires Myelin servers.
                 format: int64
                 minimum: 0.0
                 nullable: true
@@ -307,6 +309,12 @@ spec:
                 type: integer
               optStartTime:
                 description: Start time in RFC 3339 format, with deliverPolicy byStartTime.
+                type: string
+              orderingKey:
+                description: |-
+                  Messages with the same key are processed one at a time and in order: `subject`, subject tokens such as
+                  `tokens:2,3`, or a header such as `header:Order-Id`. Changing it needs updateStrategy Recreate. Requires
+                  Myelin servers and ackPolicy explicit.
                 type: string
               pauseUntil:
                 default: ''

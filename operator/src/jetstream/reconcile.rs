@@ -287,8 +287,9 @@ fn check_level(needed: i64, offered: i64) -> Result<(), Problem> {
 }
 
 /// Myelin's extensions, which nats-server silently drops.
-const OWN_OPTIONS: [(&str, &str); 2] = [
+const OWN_OPTIONS: [(&str, &str); 3] = [
     ("dead_letter_subject", "deadLetterSubject"),
+    ("ordering_key", "orderingKey"),
     ("max_ack_pending_per_subject", "maxAckPendingPerSubject"),
 ];
 

@@ -29,6 +29,7 @@ mod kubectl;
 mod lifecycle;
 mod links;
 mod monitoring;
+mod ordering;
 mod production;
 mod readable;
 mod rejected_reload;

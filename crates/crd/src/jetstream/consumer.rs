@@ -172,7 +172,13 @@ pub struct ConsumerSpec {
     /// explicit.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub dead_letter_subject: String,
-    /// Maximum number of unacknowledged messages per subject. Requires Myelin servers.
+    /// Messages with the same key are processed one at a time and in order: `subject`, subject tokens such as
+    /// `tokens:2,3`, or a header such as `header:Order-Id`. Changing it needs updateStrategy Recreate. Requires
+    /// Myelin servers and ackPolicy explicit.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub ordering_key: String,
+    /// Maximum number of unacknowledged messages per subject, or per key with orderingKey, where it defaults
+    /// to 1. Requires Myelin servers.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 0))]
     pub max_ack_pending_per_subject: Option<i64>,
@@ -290,6 +296,7 @@ impl Default for ConsumerSpec {
             replicas: None,
             mem_storage: false,
             dead_letter_subject: String::new(),
+            ordering_key: String::new(),
             max_ack_pending_per_subject: None,
             metadata: BTreeMap::new(),
             preserve_position: true,

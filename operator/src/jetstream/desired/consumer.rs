@@ -80,6 +80,7 @@ pub fn consumer(spec: &ConsumerSpec) -> Result<DesiredConsumer, SpecProblem> {
         num_replicas: spec.replicas.unwrap_or(0),
         mem_storage: spec.mem_storage,
         dead_letter_subject: spec.dead_letter_subject.clone(),
+        ordering_key: spec.ordering_key.clone(),
         max_ack_pending_per_subject: spec.max_ack_pending_per_subject.unwrap_or(0),
         metadata: metadata(&spec.metadata)?,
         priority_groups: spec.priority_groups.clone(),
@@ -235,6 +236,8 @@ mod tests {
             (json!({ "deliverSubject": "a.*" }), "wildcards"),
             (json!({ "deadLetterSubject": "dead.*", "ackPolicy": "explicit" }), "wildcards"),
             (json!({ "deadLetterSubject": "dead.a" }), "explicit"),
+            (json!({ "orderingKey": "subject" }), "explicit"),
+            (json!({ "orderingKey": "tokens:0", "ackPolicy": "explicit" }), "tokens:0"),
             (json!({ "ackPolicy": "explicit", "backoff": ["1s", "2s"], "maxDeliver": 1 }), "max deliver"),
         ] {
             let text = read(spec.clone()).unwrap_err();
