@@ -799,7 +799,9 @@ spec:
                       nullable: true
                       type: integer
                     usefulReplicas:
-                      description: Number of replicas beyond which the consumer's `max_ack_pending` leaves additional ones idle.
+                      description: |-
+                        Number of replicas beyond which the consumer's ordering keys or `max_ack_pending` leave additional ones
+                        idle. Only the limit from ordering keys caps `desired`.
                       format: int32
                       nullable: true
                       type: integer

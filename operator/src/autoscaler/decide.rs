@@ -34,6 +34,8 @@ pub enum Cause {
     BelowTarget,
     /// There is about as much work as is done.
     WithinTolerance,
+    /// More replicas would be needed, but the ordering keys cannot occupy them.
+    LimitedByOrdering,
     /// There is no work.
     Idle,
 }
@@ -54,7 +56,7 @@ pub struct Decision {
 /// Decides how many replicas there should be, with `current` of them asked for today.
 pub fn decide(plan: &Plan, now: Timestamp, current: i32, sources: &[Known], memory: &mut Memory) -> Decision {
     let limits = plan.limits(now);
-    let (asked, active, unknown) = combine(plan, current, sources);
+    let (asked, active, unknown) = combine(plan, current, sources, Need::capped);
     memory.failures = if unknown { memory.failures.saturating_add(1) } else { 0 };
     // While it is not known whether there is work there may be some.
     if active || unknown {
@@ -69,7 +71,8 @@ pub fn decide(plan: &Plan, now: Timestamp, current: i32, sources: &[Known], memo
         return hold(plan, limits, (now, current), asked, active, memory);
     }
     let idle = !active && now.duration_since(memory.last_active) >= plan.cooldown;
-    let wanted = wanted(limits, current, asked, active, idle);
+    let (unordered, ..) = combine(plan, current, sources, |need| need.replicas);
+    let [wanted, unordered] = [asked, unordered].map(|asked| wanted(limits, current, asked, active, idle));
     memory.needed(now, wanted);
     // The cooldown has been waited for; there is nobody left for whom steps would be easier.
     let desired = if idle && wanted <= current {
@@ -80,6 +83,7 @@ pub fn decide(plan: &Plan, now: Timestamp, current: i32, sources: &[Known], memo
     };
     let reason = match wanted.cmp(&current) {
         _ if idle => Cause::Idle,
+        _ if unordered > wanted => Cause::LimitedByOrdering,
         std::cmp::Ordering::Greater => Cause::AboveTarget,
         std::cmp::Ordering::Less => Cause::BelowTarget,
         std::cmp::Ordering::Equal => Cause::WithinTolerance,
@@ -88,7 +92,7 @@ pub fn decide(plan: &Plan, now: Timestamp, current: i32, sources: &[Known], memo
 }
 
 /// What all known sources together ask for, whether there is work, and whether a source is not known.
-fn combine(plan: &Plan, current: i32, sources: &[Known]) -> (i32, bool, bool) {
+fn combine(plan: &Plan, current: i32, sources: &[Known], demand: fn(&Need) -> f64) -> (i32, bool, bool) {
     let (mut asked, mut active, mut unknown) = (0_i32, false, false);
     for source in sources {
         match source {
@@ -98,7 +102,7 @@ fn combine(plan: &Plan, current: i32, sources: &[Known]) -> (i32, bool, bool) {
                 let replicas = match need.step {
                     _ if !need.active => 0,
                     Some(step) => current.saturating_add(step).max(0),
-                    None => round(need.replicas, current, plan),
+                    None => round(demand(need), current, plan),
                 };
                 asked = match plan.combine {
                     Combine::Max => asked.max(replicas),

@@ -9,7 +9,7 @@ use rand::{Rng, SeedableRng};
 use serde_json::{Value, json};
 
 use super::*;
-use crate::sources::need::{self, Reading, Sample, Track};
+use crate::sources::need::{self, Reading, Sample, Track, Useful};
 
 /// Seconds between looks.
 const POLL: i64 = 5;
@@ -76,6 +76,24 @@ impl Polls {
     fn repeat(&mut self, seconds: i64, source: &Known) -> Vec<i32> {
         (0..seconds / POLL).map(|_| self.poll(std::slice::from_ref(source)).desired).collect()
     }
+}
+
+#[test]
+fn ordering_is_the_reason_only_while_it_lowers_the_result() {
+    let ordered = |replicas, cap| match asks(replicas) {
+        Known::Need(need) => Known::Need(Need { useful: Some(Useful::Ordering(cap)), ..need }),
+        unknown @ Known::Unknown(_) => unknown,
+    };
+    let poll = |changes: Value, sources: &[Known]| {
+        let decision = Polls::new(plan(changes), 2).poll(sources);
+        (decision.wanted, decision.reason == Cause::LimitedByOrdering)
+    };
+    assert_eq!(poll(json!({}), &[ordered(100.0, 2)]), (2, true));
+    assert_eq!(poll(json!({}), &[ordered(3.0, 5)]), (3, false));
+    assert_eq!(poll(json!({}), &[ordered(100.0, 50)]), (20, false), "maxReplicas is the limit");
+    assert_eq!(poll(json!({}), &[ordered(5.0, 2), asks(9.0)]), (9, false));
+    assert_eq!(poll(json!({"combine": "Sum"}), &[ordered(5.0, 2), asks(9.0)]), (11, true));
+    assert_eq!(poll(json!({"minReplicas": 4}), &[ordered(100.0, 2)]), (4, true));
 }
 
 #[test]
@@ -287,6 +305,7 @@ impl Traffic {
             acknowledged: done,
             waiting: 0,
             ack_pending_max: 1000,
+            parallelism: None,
             paused: false,
         };
         Reading { at: at(second), sample }

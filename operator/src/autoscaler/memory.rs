@@ -169,6 +169,7 @@ mod tests {
             acknowledged: second * 100,
             waiting: 0,
             ack_pending_max: 0,
+            parallelism: None,
             paused: false,
         };
         Reading { at: at(second), sample }

@@ -11,7 +11,7 @@ use super::decide::{Cause, Decision, Known};
 use super::memory::Memory;
 use super::target::Unscalable;
 use crate::events;
-use crate::sources::need::Need;
+use crate::sources::need::{Need, Useful};
 
 /// How old a time in the status may become that moves with every look, before it is worth a write of its own.
 const TIMES_AGE_MAX: SignedDuration = SignedDuration::from_mins(10);
@@ -121,8 +121,8 @@ fn sources(
                 value: Some(need.value),
                 rate: whole(need.rate),
                 service_rate: whole(need.service_rate),
-                useful_replicas: need.useful,
-                desired: Some(need.replicas.ceil() as i32),
+                useful_replicas: need.useful.map(Useful::replicas),
+                desired: Some(need.capped().ceil() as i32),
                 last_read: Some(Time(now)),
                 error: None,
             },
@@ -227,6 +227,9 @@ fn scaling(object: &NatsAutoscaler, outcome: &Outcome) -> Finding {
         Cause::AboveTarget => (Reason::AboveTarget, "load is above the target"),
         Cause::BelowTarget => (Reason::BelowTarget, "load is below the target"),
         Cause::WithinTolerance => (Reason::WithinTolerance, "no scaling needed"),
+        Cause::LimitedByOrdering => {
+            (Reason::LimitedByOrdering, "the ordering keys cannot occupy more replicas")
+        }
         Cause::Idle if decision.desired == 0 => (Reason::ScaledToZero, "there is no work"),
         Cause::Idle => (Reason::Idle, "there is no work"),
     };
@@ -281,15 +284,21 @@ fn work(outcome: &Outcome) -> String {
         Known::Need(need) => Some(need),
         Known::Unknown(_) => None,
     });
-    let most = needs.max_by(|one, other| one.replicas.total_cmp(&other.replicas));
+    let most = needs.max_by(|one, other| one.capped().total_cmp(&other.capped()));
     most.map_or_else(String::new, describe)
 }
 
 fn describe(need: &Need) -> String {
     let rate = need.rate.map_or_else(String::new, |rate| format!(", {rate:.1} per second"));
-    let bound = need.useful.map_or_else(String::new, |useful| {
-        format!("; max_ack_pending is reached, so more than {useful} replicas get no more messages")
-    });
+    let bound = match need.useful {
+        Some(Useful::AckPending(useful)) => {
+            format!("; max_ack_pending is reached, so more than {useful} replicas get no more messages")
+        }
+        Some(Useful::Ordering(useful)) if need.capped() < need.replicas => {
+            format!("; ordering limits the useful replicas to {useful}")
+        }
+        _ => String::new(),
+    };
     let what = if need.step.is_some() { "slow consumers" } else { "waiting" };
     format!("{} {what}{rate}{bound}", need.value)
 }

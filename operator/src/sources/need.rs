@@ -47,6 +47,8 @@ pub enum Sample {
         waiting: i64,
         /// The consumer's `max_ack_pending`, if it has a limit.
         ack_pending_max: i64,
+        /// The most messages that could be in flight now, if the consumer is ordered by key.
+        parallelism: Option<i64>,
         /// Whether delivery is paused.
         paused: bool,
     },
@@ -85,6 +87,7 @@ impl Sample {
             acknowledged: signed(info.ack_floor.consumer_seq),
             waiting: info.num_waiting.max(0),
             ack_pending_max: info.config.as_ref().map_or(0, |config| config.max_ack_pending.max(0)),
+            parallelism: info.subjects_ack_pending.as_ref().and_then(|keys| keys.parallelism).map(signed),
             paused: info.paused,
         }
     }
@@ -122,7 +125,43 @@ pub struct Need {
     /// Messages that one replica processes per second.
     pub service_rate: Option<f64>,
     /// The most replicas that can receive work.
-    pub useful: Option<i32>,
+    pub useful: Option<Useful>,
+}
+
+impl Need {
+    /// The replicas, without those that ordering would leave idle.
+    #[must_use]
+    pub fn capped(&self) -> f64 {
+        match self.useful {
+            Some(Useful::Ordering(cap)) => self.replicas.min(f64::from(cap)),
+            _ => self.replicas,
+        }
+    }
+}
+
+/// The most replicas that can receive work, by what limits them.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Useful {
+    /// `max_ack_pending` is reached. This is only reported.
+    AckPending(i32),
+    /// One more than the keys can occupy. This caps the demand.
+    Ordering(i32),
+}
+
+impl Useful {
+    /// The spare worker's open pull makes the consumer examine new messages. Without it they would count as parallel
+    /// work, and the number of replicas would oscillate.
+    fn of_parallelism(parallelism: i64) -> Self {
+        Self::Ordering(i32::try_from(parallelism).unwrap_or(i32::MAX).saturating_add(1))
+    }
+
+    /// The number of replicas.
+    #[must_use]
+    pub const fn replicas(self) -> i32 {
+        match self {
+            Self::AckPending(replicas) | Self::Ordering(replicas) => replicas,
+        }
+    }
 }
 
 #[expect(clippy::cast_precision_loss, reason = "counts far below 2^52")]
@@ -161,8 +200,16 @@ fn consumer(
     replicas: i32,
 ) -> Option<Need> {
     let settings = source.consumer.as_ref()?;
-    let Sample::Consumer { created, pending, ack_pending, acknowledged, waiting, ack_pending_max, paused } =
-        reading.sample
+    let Sample::Consumer {
+        created,
+        pending,
+        ack_pending,
+        acknowledged,
+        waiting,
+        ack_pending_max,
+        parallelism,
+        paused,
+    } = reading.sample
     else {
         return None;
     };
@@ -176,17 +223,19 @@ fn consumer(
         rate: track.arrivals,
         service_rate: track.service_rate,
         // The backlog is shared by all members, so the total is compared with the target for one.
-        useful: (ack_pending_max > 0 && ack_pending >= ack_pending_max && replicas > 0).then_some(replicas),
+        useful: (ack_pending_max > 0 && ack_pending >= ack_pending_max && replicas > 0)
+            .then_some(Useful::AckPending(replicas)),
     };
     if paused {
         return Some(idle);
     }
     // Workers that keep up leave no backlog behind, and are needed all the same.
     let active = backlog > settings.activation_threshold || worked;
+    let useful = parallelism.map(Useful::of_parallelism).or(idle.useful);
     if let Some(target) = &settings.backlog_per_replica {
         let counted = if target.count == Count::Pending { pending } else { backlog };
         let replicas = float(counted) / float(target.target.max(1));
-        return Some(Need { replicas, active, value: counted, ..idle });
+        return Some(Need { replicas, active, value: counted, useful, ..idle });
     }
     if let Some(percent) = settings.pull_utilization_percent {
         let working = (i64::from(replicas) - waiting).max(0);
@@ -203,7 +252,7 @@ fn consumer(
         None if active => f64::from(replicas.max(1)),
         None => 0.0,
     };
-    Some(Need { replicas: wanted, active, ..idle })
+    Some(Need { replicas: wanted, active, useful, ..idle })
 }
 
 /// Updates the arrival and service rates from two polls, and returns whether any work was done between them. Another
@@ -370,6 +419,7 @@ mod tests {
             acknowledged,
             waiting,
             ack_pending_max,
+            parallelism: None,
             paused,
         };
         reading(second, sample)
@@ -395,6 +445,7 @@ mod tests {
                 acknowledged: 0,
                 waiting: 0,
                 ack_pending_max: 0,
+                parallelism: None,
                 paused: true,
             },
             ..of_consumer(0, 0, 0, 0)
@@ -407,7 +458,26 @@ mod tests {
         let useful = |ack_pending| {
             need(&backlog(), &mut Track::default(), &of_consumer(0, 9000, ack_pending, 0), 4).unwrap().useful
         };
-        assert_eq!((useful(999), useful(1000)), (None, Some(4)));
+        assert_eq!((useful(999), useful(1000)), (None, Some(Useful::AckPending(4))));
+    }
+
+    #[test]
+    fn ordering_caps_backlog_and_drain_time_but_not_pull_utilization() {
+        let ask = |measure: Value, keys: i64| {
+            let mut settings = measure;
+            (settings["stream"], settings["consumer"]) = (json!("S"), json!("c"));
+            let mut reading = of_consumer(0, 10_000, 0, 0);
+            if let Sample::Consumer { parallelism, .. } = &mut reading.sample {
+                *parallelism = Some(keys);
+            }
+            need(&source(json!({ "consumer": settings })), &mut Track::default(), &reading, 4)
+                .unwrap()
+                .capped()
+        };
+        let backlog = json!({"backlogPerReplica": {"target": 100}});
+        assert_eq!([1, 50, 1000].map(|keys| ask(backlog.clone(), keys)), [2.0, 51.0, 100.0]);
+        assert_eq!(ask(json!({"drainTime": {"target": "10s", "perReplicaRate": 10}}), 1), 2.0);
+        assert_eq!(ask(json!({"pullUtilizationPercent": 50}), 1), 8.0);
     }
 
     #[test]
@@ -422,6 +492,7 @@ mod tests {
                 acknowledged: 0,
                 waiting,
                 ack_pending_max: 0,
+                parallelism: None,
                 paused: false,
             };
             need(&source, &mut Track::default(), &reading(0, sample), replicas).unwrap().replicas

@@ -3,8 +3,10 @@
 use ::crd::jetstream::{Consumer, Stream};
 use serde_json::{Value, json};
 
-use crate::autoscaler::{Plain, address, ask, world};
+use crate::autoscaler::{self, Plain, address, ask, deploy, quick, until_condition, until_replicas, world};
 use crate::jetstream::{apply, message, until_ready, until_says};
+use crate::storage::connect_as;
+use crate::support::manual::{INSTALL_GUIDE, follow};
 use crate::support::objects::with;
 use crate::support::until;
 use crate::support::world::World;
@@ -73,4 +75,51 @@ async fn a_new_ordering_key_needs_recreation_which_skips_no_held_back_message() 
     })
     .await;
     assert_eq!(config["opt_start_seq"], 2);
+}
+
+#[tokio::test]
+async fn one_busy_key_gets_two_workers_and_more_keys_get_more() {
+    let (world, mut client) = start(json!({ "maxAckPendingPerSubject": 1 })).await;
+    client.write(&"PUB orders.a 0\r\n\r\n".repeat(500)).await;
+    fetch(&mut client).await;
+    // The pull of an idle worker.
+    client.write("PUB $JS.API.CONSUMER.MSG.NEXT.ORDERS.workers inbox 1\r\n1\r\n").await;
+    until("the backlog", async || {
+        (info(&world).await["subjects_ack_pending"]["held_back"] == 499).then_some(())
+    })
+    .await;
+    deploy(&world, 0).await;
+    autoscaler::apply(&world, "scaler", quick(autoscaler::consumer(), json!({}))).await.unwrap();
+    let scaler = until_condition(&world, "scaler", "Active", "True", "Work").await;
+    let source = &scaler.status.unwrap().sources[0];
+    assert_eq!((source.value, source.desired, source.useful_replicas), (Some(500), Some(2), Some(2)));
+    until_condition(&world, "scaler", "ScalingActive", "True", "LimitedByOrdering").await;
+    until_replicas(&world, 2).await;
+
+    for subject in ["orders.b", "orders.c"] {
+        ask(&world, subject, Value::Null).await;
+    }
+    until_replicas(&world, 4).await;
+    ask(&world, "$JS.API.STREAM.PURGE.ORDERS", Value::Null).await;
+    until_replicas(&world, 0).await;
+}
+
+#[tokio::test]
+#[ignore = "long"]
+async fn long_the_recipes_of_the_guide_partition_by_key() {
+    let world = World::with_servers().await;
+    follow(&world, INSTALL_GUIDE).await;
+    follow(&world, "docs/guides/ordered-work.md").await;
+    let second = json!({ "clusterRef": { "name": "demo" }, "name": "clicks-1", "subjects": ["clicks.1.*"] });
+    apply::<Stream>(&world, "clicks-1", second).await.unwrap();
+    until_ready::<Stream>(&world, "clicks-1").await;
+    let mut connection = connect_as(&world, "app", "change-me-please").await;
+    let mut request = async |subject: &str| crate::storage::ask(&mut connection, subject, Value::Null).await;
+    let mut in_first = 0;
+    for key in 0..20 {
+        request(&format!("carts.{key}")).await;
+        in_first += u32::from(request(&format!("clicks.{key}")).await["stream"] == "clicks-0");
+    }
+    assert!((1..20).contains(&in_first), "{in_first}");
+    assert_eq!(request("$JS.API.CONSUMER.INFO.carts.partition-0").await["num_pending"], in_first);
 }

@@ -71,7 +71,8 @@ pub struct SourceStatus {
     /// Number of replicas that this source recommends.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub desired: Option<i32>,
-    /// Number of replicas beyond which the consumer's `max_ack_pending` leaves additional ones idle.
+    /// Number of replicas beyond which the consumer's ordering keys or `max_ack_pending` leave additional ones
+    /// idle. Only the limit from ordering keys caps `desired`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub useful_replicas: Option<i32>,
     /// When the source was last read.
