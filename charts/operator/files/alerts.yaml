@@ -73,6 +73,12 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "{{ $labels.namespace }}/{{ $labels.pod }} disconnected a slow {{ $labels.kind }}."
+      - alert: MyelinConsumerBlocked
+        expr: jetstream_consumer_is_blocked > 0
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "Consumer {{ $labels.consumer_name }} of stream {{ $labels.stream_name }} in {{ $labels.namespace }} holds back so many messages that new ordering keys wait. See subjects_ack_pending.busiest in its info."
       - alert: MyelinGatewayDown
         expr: myelin_gateway_connected == 0
         for: 5m

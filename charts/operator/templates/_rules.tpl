@@ -250,6 +250,7 @@
   - external.metrics.k8s.io
   resources:
   - nats_consumer_ack_pending
+  - nats_consumer_parallelism
   - nats_consumer_pending
   - nats_queue_group_pending_bytes
   - nats_service_utilisation

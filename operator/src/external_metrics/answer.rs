@@ -239,6 +239,14 @@ fn quantity(query: &Query, track: &mut Track, reading: Reading) -> Option<String
     match (query.metric, &reading.sample) {
         (Metric::ConsumerPending, Sample::Consumer { pending, .. }) => Some(pending.to_string()),
         (Metric::ConsumerAckPending, Sample::Consumer { ack_pending, .. }) => Some(ack_pending.to_string()),
+        (
+            Metric::ConsumerParallelism,
+            Sample::Consumer { pending, ack_pending, ack_pending_max, parallelism, .. },
+        ) => {
+            // Without ordering, only `max_ack_pending` keeps messages from being in flight together.
+            let limit = if *ack_pending_max > 0 { *ack_pending_max } else { i64::MAX };
+            Some(parallelism.unwrap_or_else(|| pending.saturating_add(*ack_pending).min(limit)).to_string())
+        }
         (Metric::StreamMessages, Sample::Stream { messages }) => Some(messages.to_string()),
         (Metric::QueueGroupPendingBytes | Metric::ServiceUtilisation, _) => {
             let value = need::need(&query.source, track, &reading, 1)?.value;
@@ -288,6 +296,28 @@ mod tests {
             "/apis/external.metrics.k8s.io/v2/namespaces/team/a",
         ] {
             assert_eq!(asked(other), None, "{other}");
+        }
+    }
+
+    #[test]
+    fn parallelism_is_that_of_the_keys_or_else_the_backlog_up_to_max_ack_pending() {
+        let labels = "labelSelector=stream=S,consumer=c,account=a";
+        let query = Query::read("team", Metric::ConsumerParallelism, Some(labels)).unwrap();
+        for (parallelism, ack_pending_max, expected) in
+            [(Some(3), 50, "3"), (None, 50, "50"), (None, 0, "101")]
+        {
+            let sample = Sample::Consumer {
+                created: api::Time::ZERO,
+                pending: 100,
+                ack_pending: 1,
+                acknowledged: 0,
+                waiting: 0,
+                ack_pending_max,
+                parallelism,
+                paused: false,
+            };
+            let reading = Reading { at: Timestamp::UNIX_EPOCH, sample };
+            assert_eq!(quantity(&query, &mut Track::default(), reading).as_deref(), Some(expected));
         }
     }
 

@@ -23,6 +23,8 @@ pub enum Metric {
     ConsumerPending,
     /// Messages that a consumer has delivered and that are not acknowledged.
     ConsumerAckPending,
+    /// The most messages of a consumer that could be in flight now.
+    ConsumerParallelism,
     /// Messages of a stream.
     StreamMessages,
     /// Bytes on their way to all members of a queue group.
@@ -33,8 +35,9 @@ pub enum Metric {
 
 impl Metric {
     /// All of them, in the order of their names.
-    pub const ALL: [Self; 5] = [
+    pub const ALL: [Self; 6] = [
         Self::ConsumerAckPending,
+        Self::ConsumerParallelism,
         Self::ConsumerPending,
         Self::QueueGroupPendingBytes,
         Self::ServiceUtilisation,
@@ -47,6 +50,7 @@ impl Metric {
         match self {
             Self::ConsumerPending => "nats_consumer_pending",
             Self::ConsumerAckPending => "nats_consumer_ack_pending",
+            Self::ConsumerParallelism => "nats_consumer_parallelism",
             Self::StreamMessages => "nats_stream_messages",
             Self::QueueGroupPendingBytes => "nats_queue_group_pending_bytes",
             Self::ServiceUtilisation => "nats_service_utilisation",
@@ -62,7 +66,9 @@ impl Metric {
     /// Labels that a request has to give.
     const fn required(self) -> &'static [&'static str] {
         match self {
-            Self::ConsumerPending | Self::ConsumerAckPending => &["stream", "consumer"],
+            Self::ConsumerPending | Self::ConsumerAckPending | Self::ConsumerParallelism => {
+                &["stream", "consumer"]
+            }
             Self::StreamMessages => &["stream"],
             Self::QueueGroupPendingBytes => &["cluster", "subject", "queue"],
             Self::ServiceUtilisation => &["service"],
@@ -136,7 +142,7 @@ fn source(metric: Metric, labels: &BTreeMap<String, String>) -> Result<Source, S
         }
     }
     match metric {
-        Metric::ConsumerPending | Metric::ConsumerAckPending => {
+        Metric::ConsumerPending | Metric::ConsumerAckPending | Metric::ConsumerParallelism => {
             source.consumer = Some(ConsumerSource {
                 stream: token("stream")?,
                 consumer: token("consumer")?,

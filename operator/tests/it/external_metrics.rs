@@ -152,6 +152,7 @@ async fn a_horizontal_pod_autoscaler_follows_what_waits() {
     for (metric, labels, value) in [
         ("nats_consumer_pending", CONSUMER, "35"),
         ("nats_consumer_ack_pending", CONSUMER, "0"),
+        ("nats_consumer_parallelism", CONSUMER, "35"),
         ("nats_stream_messages", "cluster=demo,account=APP,stream=ORDERS", "35"),
     ] {
         assert_eq!(get(client, own, metric, labels).await.as_deref(), Ok(value), "{metric}");

@@ -77,7 +77,7 @@ const STREAM: [Series<StreamDetail>; 8] = [
     }),
 ];
 
-const CONSUMER: [Series<ConsumerInfo>; 10] = [
+const CONSUMER: [Series<ConsumerInfo>; 12] = [
     ("delivered_consumer_seq", "Latest sequence number of a stream consumer", |consumer| {
         Some(consumer.delivered.consumer_seq as f64)
     }),
@@ -108,6 +108,20 @@ const CONSUMER: [Series<ConsumerInfo>; 10] = [
     ("ack_floor_consumer_seq", "Number of ack floor consumer seq from a consumer", |consumer| {
         Some(consumer.ack_floor.consumer_seq as f64)
     }),
+    // The exporter lacks these two. Only the leader of an ordered consumer has them.
+    (
+        "parallelism",
+        "Most messages of an ordered consumer that could be in flight now; Myelin only",
+        |consumer| Some(consumer.subjects_ack_pending.as_ref()?.parallelism? as f64),
+    ),
+    (
+        "is_blocked",
+        "1 if an ordered consumer holds back so many messages that new keys wait; Myelin only",
+        |consumer| {
+            let keys = consumer.subjects_ack_pending.as_ref()?;
+            keys.parallelism.map(|_| f64::from(u8::from(keys.is_blocked)))
+        },
+    ),
 ];
 
 const SOURCE: [Series<StreamSourceInfo>; 2] = [

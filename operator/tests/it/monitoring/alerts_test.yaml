@@ -19,6 +19,7 @@ tests:
       - { series: 'myelin_jetstream_lagging_replicas{nats_cluster="demo"}', values: 0x30 1x90 }
       - { series: 'myelin_jetstream_digest_mismatches_total{nats_cluster="demo"}', values: 0x30 1+1x90 }
       - { series: 'myelin_jetstream_clock_skew_seconds{nats_cluster="demo"}', values: 0.5x30 -3x90 }
+      - { series: 'jetstream_consumer_is_blocked{nats_cluster="demo"}', values: 0x30 1x90 }
       - { series: 'myelin_gateway_connected{nats_cluster="demo"}', values: 1x30 0x90 }
       - { series: 'myelin_leafnode_remote_connected{nats_cluster="demo"}', values: 1x30 0x90 }
     promql_expr_test:
@@ -42,5 +43,6 @@ tests:
           - { labels: '{alertname="MyelinReplicasLagging"}', value: 1 }
           - { labels: '{alertname="MyelinReplicaDiverged"}', value: 1 }
           - { labels: '{alertname="MyelinClockSkew"}', value: 1 }
+          - { labels: '{alertname="MyelinConsumerBlocked"}', value: 1 }
           - { labels: '{alertname="MyelinGatewayDown"}', value: 1 }
           - { labels: '{alertname="MyelinLeafnodeDown"}', value: 1 }

@@ -122,13 +122,14 @@ async fn the_dashboard_alerts_and_reference_match_a_running_cluster() {
     for command in [
         "stream add mirrored --mirror orders --defaults",
         "stream add sourced --source orders --defaults",
-        "consumer add orders worker --pull --defaults",
+        "consumer add orders worker --pull --defaults --metadata myelin.dev/ordering-key=subject",
         "pub orders.new coffee --jetstream --count 3",
         "consumer next orders worker",
     ] {
         nats(&pods[0], command).await;
     }
     prometheus.until_data("jetstream_consumer_num_pending == 2").await;
+    prometheus.until_data("jetstream_consumer_parallelism > 0").await;
     prometheus.until_data("jetstream_consumer_last_ack_seconds").await;
     let leaders = r#"jetstream_stream_total_messages{stream_name="orders", is_stream_leader="true"}"#;
     prometheus.until_data(&format!("count({leaders}) == 1")).await;
