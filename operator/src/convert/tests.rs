@@ -86,6 +86,24 @@ fn each_value_is_carried_over_or_noted() {
 }
 
 #[test]
+fn the_image_version_and_the_reloader_are_noted() {
+    let (_, conversion) = run(&json!({
+        "container": { "image": { "tag": "2.11.4-alpine", "digest": "sha256:00" } }, "reloader": { "enabled": false },
+        "podTemplate": { "configChecksumAnnotation": true },
+    }));
+    assert_eq!(
+        noted(&conversion),
+        [
+            "config.merge",
+            "container.image.tag",
+            "container.image.digest",
+            "reloader",
+            "podTemplate.configChecksumAnnotation"
+        ]
+    );
+}
+
+#[test]
 fn jwts_move_to_a_secret() {
     let merge = json!({ "operator": "eyO", "system_account": "AS", "resolver_preload": { "AS": "eyS", "AB": "eyB" } });
     let (spec, conversion) = run(&json!({ "config": { "resolver": { "enabled": true }, "merge": merge } }));

@@ -35,11 +35,17 @@ pub(super) fn convert(draft: &mut Draft) {
     if !secrets.is_empty() {
         draft.set("image.pullSecrets", secrets.iter().map(|name| json!({ "name": name })).collect::<Value>());
     }
-    // The image is Myelin's whatever the version, and reloads need no restart.
-    for path in
-        ["container.image.tag", "container.image.digest", "reloader", "podTemplate.configChecksumAnnotation"]
-    {
-        draft.values.take(path);
+    let image = "not needed: the servers run the operator's default image unless you set spec.image";
+    let reload = "not needed: the operator reloads the servers, and restarts them if an option requires it";
+    for (path, text) in [
+        ("container.image.tag", image),
+        ("container.image.digest", image),
+        ("reloader", reload),
+        ("podTemplate.configChecksumAnnotation", reload),
+    ] {
+        if draft.values.take(path).is_some() {
+            draft.note(path, text);
+        }
     }
     pod(draft);
     container(draft);
