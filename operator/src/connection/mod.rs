@@ -5,3 +5,4 @@ pub mod files;
 pub mod jetstream;
 pub mod problem;
 pub mod resolver;
+mod service_name;

@@ -20,8 +20,8 @@ use rustls::ClientConfig;
 use sha2::{Digest, Sha256};
 
 use super::dependency::Dependency;
-use super::files;
 use super::problem::Problem;
+use super::{files, service_name};
 use crate::credentials::{manager_password, manager_user, without_line_end};
 use crate::kubernetes::is_object_name;
 use crate::live::access::Access;
@@ -120,6 +120,7 @@ impl<'a> Resolver<'a> {
     pub async fn resolve(&mut self, options: &AssetOptions) -> Result<Connection, Problem> {
         let source = self.source(options).await?;
         let source = self.with_inline(source, options).await?;
+        self.check_named_cluster(&source.addresses).await?;
         let timeouts = (&options.connect_timeout, &options.request_timeout);
         let limit = |span: &crd::jetstream::span::Span, default: Duration, field: &str| {
             let nanos = span
@@ -139,7 +140,20 @@ impl<'a> Resolver<'a> {
     /// If a referenced object is missing, invalid or not granted.
     pub async fn resolve_account(&mut self, account: &Account) -> Result<Connection, Problem> {
         let source = self.of_account(account).await?;
+        self.check_named_cluster(&source.addresses).await?;
         self.finish(source, TIMEOUTS.0, TIMEOUTS.1)
+    }
+
+    /// Treats server URLs that name a NatsCluster's Service like a reference, so that they too wait for a new cluster.
+    async fn check_named_cluster(&mut self, addresses: &[Address]) -> Result<(), Problem> {
+        let Some((namespace, name)) = service_name::cluster(addresses, self.settings) else { return Ok(()) };
+        let watched = &self.settings.watch_namespaces;
+        if !watched.is_empty() && !watched.iter().any(|it| it == namespace) {
+            return Ok(());
+        }
+        self.depends.push(Dependency::cluster(namespace, name));
+        let cluster = Api::<NatsCluster>::namespaced(self.client.clone(), namespace).get_opt(name).await?;
+        cluster.as_ref().map_or(Ok(()), check_formed)
     }
 
     /// Resolves the resource's reference to a NatsCluster or an account, if it has one.
@@ -468,12 +482,7 @@ impl<'a> Resolver<'a> {
 
     /// The ready servers of a cluster, and the operator's login to an account that the object may use.
     async fn connect_to(&mut self, cluster: &NatsCluster, account: Option<&str>) -> Result<Source, Problem> {
-        // The first server runs alone for a while, and would get every unreplicated stream.
-        if cluster.is_forming() {
-            let text =
-                format!("waiting for all servers of the new NatsCluster `{}` to join", cluster.name_any());
-            return Err(Problem::transient(Reason::ClusterNotReady, text));
-        }
+        check_formed(cluster)?;
         let identity = Identity::of(cluster).map_err(Problem::Operator)?;
         let operator = identity.operator();
         let jwts = cluster.spec.auth.jwt.as_ref().map(|jwt| jwt.secret_name.as_str());
@@ -596,6 +605,15 @@ fn check_name(kind: &str, namespace: &str, name: &str) -> Result<(), Problem> {
             Err(Problem::stalled(Reason::InvalidSpec, text))
         }
     }
+}
+
+/// The first server of a new cluster runs alone for a while, and would get every unreplicated stream.
+fn check_formed(cluster: &NatsCluster) -> Result<(), Problem> {
+    if !cluster.is_forming() {
+        return Ok(());
+    }
+    let text = format!("waiting for all servers of the new NatsCluster `{}` to join", cluster.name_any());
+    Err(Problem::transient(Reason::ClusterNotReady, text))
 }
 
 /// Reports a forbidden read in another namespace as a missing grant.

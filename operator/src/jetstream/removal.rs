@@ -63,7 +63,7 @@ pub async fn run<K: Asset>(reconciler: &Reconciler<'_, K>) -> Result<Action, Err
             "deletion is blocked by the paused or dry-run annotation",
         ))
     } else {
-        match end(reconciler).await {
+        match Box::pin(end(reconciler)).await {
             Ok(end) => end,
             Err(Problem::Operator(error)) => return Err(error),
             Err(problem) => give_up(reconciler, problem).await?,

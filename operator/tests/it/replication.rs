@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use ::crd::NatsCluster;
 use ::crd::annotation::{RESET_JETSTREAM, RESTART_AT, UNSAFE_META_RESCUE};
-use ::crd::jetstream::Stream;
+use ::crd::jetstream::{Account, Stream};
 use ::crd::nats_cluster::status::MetaGroup;
 use k8s_openapi::api::core::v1::PersistentVolumeClaim;
 use k8s_openapi::api::policy::v1::PodDisruptionBudget;
@@ -246,6 +246,21 @@ async fn streams_that_precede_their_cluster_are_spread_over_all_its_servers() {
         leaders.insert(stream.status.unwrap().cluster.unwrap().leader);
     }
     assert_eq!(leaders.len(), 3, "{leaders:?}");
+}
+
+#[tokio::test]
+async fn a_stream_that_names_the_service_of_a_new_cluster_waits_for_it_too() {
+    // Without a node, the cluster never forms.
+    let mut world = World::empty().await;
+    world.apply("demo", servers(3)).await.unwrap();
+    world.start_operator().await;
+    let url = format!("nats://demo.{}.svc:4222", world.namespace);
+    apply::<Stream>(&world, "a", json!({ "name": "a", "servers": [url] })).await.unwrap();
+    apply::<Account>(&world, "main", json!({ "name": "main", "servers": [url] })).await.unwrap();
+    apply::<Stream>(&world, "b", json!({ "name": "b", "account": "main" })).await.unwrap();
+    for name in ["a", "b"] {
+        until_says::<Stream>(&world, name, ("Reconciled", "False", "ClusterNotReady")).await;
+    }
 }
 
 #[tokio::test]
