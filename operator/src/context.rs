@@ -8,6 +8,7 @@ use kube::Client;
 use kube::runtime::events::{Recorder, Reporter};
 use parking_lot::Mutex;
 
+use crate::config_history::ConfigHistory;
 use crate::credentials::Hasher;
 use crate::kubernetes::writer::{Failpoint, Writer};
 use crate::metrics::Metrics;
@@ -31,6 +32,8 @@ pub struct Context {
     pub metrics: Metrics,
     /// Password hashes already computed.
     pub hasher: Arc<Hasher>,
+    /// By uid, the history of each NatsCluster whose servers lack its newest configuration.
+    pub config_histories: Mutex<HashMap<String, ConfigHistory>>,
     /// The connections of autoscaler sources.
     sessions: Sessions,
     failures: Mutex<HashMap<String, u32>>,
@@ -54,6 +57,7 @@ impl Context {
             settings,
             metrics,
             hasher: Arc::default(),
+            config_histories: Mutex::default(),
             sessions: Sessions::default(),
             failures: Mutex::default(),
         }

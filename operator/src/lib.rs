@@ -5,6 +5,7 @@
 
 pub mod autoscaler;
 pub mod cluster;
+pub mod config_history;
 pub mod connection;
 pub mod context;
 pub mod convert;

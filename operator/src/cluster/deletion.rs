@@ -33,6 +33,7 @@ pub async fn finalize(context: &Context, cluster: &NatsCluster, identity: &Ident
         }
         delete_children(context, observed).await?;
     }
+    context.config_histories.lock().remove(&observed.identity.uid);
     context.metrics.forget(&observed.identity.namespace, &observed.identity.name);
     context.writer.set_finalizer(observed.cluster, false).await?;
     Ok(true)

@@ -7,7 +7,7 @@ use crate::cluster::observed::Observed;
 use crate::context::Context;
 use crate::error::Error;
 use crate::live::server::Server;
-use crate::nats::system::{self, Reloaded, Report};
+use crate::nats::system::{self, Reloaded};
 
 /// The progress of a reload.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -41,10 +41,7 @@ pub fn next(servers: &[Server], hash: &str, restart_hash: &str) -> Progress {
     let names = |wanted: &dyn Fn(&&Server) -> bool| {
         staying().filter(wanted).map(|server| server.pod.clone()).collect::<Vec<_>>()
     };
-    let reloadable = |server: &&Server| {
-        server.report.is_some() && server.restart_hash == restart_hash && !server.runs(hash)
-    };
-    if let Some(server) = staying().find(reloadable) {
+    if let Some(server) = servers.iter().find(|server| needs_reload(server, hash, restart_hash)) {
         return Progress::Reload { pod: server.pod.clone() };
     }
     let outdated = names(&|server| server.restart_hash != restart_hash);
@@ -53,6 +50,10 @@ pub fn next(servers: &[Server], hash: &str, restart_hash: &str) -> Progress {
     }
     let silent = names(&|server| server.report.is_none());
     if silent.is_empty() { Progress::Applied } else { Progress::Silent { pods: silent } }
+}
+
+fn needs_reload(server: &Server, hash: &str, restart_hash: &str) -> bool {
+    !server.stopping && server.report.is_some() && server.restart_hash == restart_hash && !server.runs(hash)
 }
 
 /// Writes the hash on the pods, which makes their kubelets refresh the mounted files.
@@ -76,7 +77,9 @@ pub async fn annotate_pods(
     Ok(())
 }
 
-/// Reloads the outdated servers in order, and stops at the first that does not report the new hash.
+/// Reloads every outdated server in order, until one rejects the configuration.
+///
+/// A pod that lacks the newest file does not hold up the others, because during frequent changes it always might.
 ///
 /// # Errors
 /// If a certificate is invalid.
@@ -89,57 +92,54 @@ pub async fn apply(
     let Some(access) = observed.access()? else {
         return Ok(());
     };
-    loop {
-        let progress = next(&observed.live.servers, &wanted.hash, &wanted.restart_hash);
-        outcome.reload = Some(progress.clone());
-        let Progress::Reload { pod } = progress else {
-            return Ok(());
-        };
-        let Some(server) = observed.live.servers.iter_mut().find(|server| server.pod == pod) else {
-            return Ok(());
-        };
-        let Some(target) = access.target(server) else {
-            return Ok(());
-        };
-        let answer = system::reload(&target).await;
-        if let Ok(Reloaded::Done(report)) = &answer {
-            server.report = Some(Report::clone(report));
-        }
-        let proved = server.runs(&wanted.hash);
-        let word = match &answer {
-            Ok(Reloaded::Refused(_)) => "refused",
-            _ if proved => "applied",
-            _ => "failed",
-        };
-        let labels = [observed.identity.namespace.as_str(), observed.identity.name.as_str(), word];
-        context.metrics.reloads.with_label_values(&labels).inc();
-        match answer {
-            Ok(Reloaded::Done(_)) if proved => {
-                tracing::info!(
-                    cluster = observed.identity.name,
-                    pod,
-                    hash = wanted.hash,
-                    "server reloaded its configuration"
-                );
-                outcome.reloaded = true;
+    let identity = observed.identity;
+    let outdated = |server: &&mut Server| needs_reload(server, &wanted.hash, &wanted.restart_hash);
+    for server in observed.live.servers.iter_mut().filter(outdated) {
+        let Some(target) = access.target(server) else { continue };
+        let pod = server.pod.clone();
+        let result = match system::reload(&target).await {
+            Ok(Reloaded::Done(report)) => {
+                server.report = Some(*report);
+                // Otherwise the file has not reached the pod yet.
+                if server.runs(&wanted.hash) {
+                    tracing::info!(
+                        cluster = identity.name,
+                        pod,
+                        hash = wanted.hash,
+                        "server reloaded its configuration"
+                    );
+                    outcome.reloaded = true;
+                    "applied"
+                } else {
+                    "failed"
+                }
             }
-            // The file has not reached the pod yet.
-            Ok(Reloaded::Done(_)) => return Ok(()),
             Ok(Reloaded::Refused(text)) => {
                 outcome.refused = Some((pod, text));
-                return Ok(());
+                "refused"
             }
             Err(error) => {
                 tracing::debug!(pod, %error, "a server did not answer the reload");
-                return Ok(());
+                "failed"
             }
+        };
+        context
+            .metrics
+            .reloads
+            .with_label_values(&[identity.namespace.as_str(), identity.name.as_str(), result])
+            .inc();
+        if result == "refused" {
+            break;
         }
     }
+    outcome.reload = Some(next(&observed.live.servers, &wanted.hash, &wanted.restart_hash));
+    Ok(())
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::nats::system::Report;
 
     fn server(pod: &str, hash: Option<&str>, restart_hash: &str) -> Server {
         Server {

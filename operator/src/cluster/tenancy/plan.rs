@@ -7,7 +7,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use config::lang::Value;
+use config::lang::{self, Value};
 use crd::conditions::Reason;
 use crd::jetstream::account::{AllowedNamespaces, NamespaceFacts};
 use crd::nats_account::{Key, NatsAccountSpec};
@@ -27,6 +27,7 @@ use crate::cluster::config::auth::PLACEHOLDER_ACCOUNT;
 use crate::cluster::config::entries;
 use crate::cluster::defaults::Defaults;
 use crate::credentials::{GENERATED_COST, Hasher, Seeds, manager_password, manager_user};
+use crate::digest::hash;
 use crate::objects::identity::Labels;
 
 /// The configuration is a Secret of at most 1 MiB. These are the shares of all accounts, of all users, and of one
@@ -86,6 +87,14 @@ pub struct Account {
     manager: Value,
 }
 
+impl Account {
+    /// A hash of the account's part of the configuration, without its users.
+    #[must_use]
+    pub fn fingerprint(&self) -> String {
+        hash(&[&self.name, &lang::render(&self.block)])
+    }
+}
+
 /// A configured user.
 pub struct User {
     /// The NATS name of its account.
@@ -99,6 +108,15 @@ pub struct User {
     /// The secrets that its credentials are derived from.
     pub seeds: Seeds,
     entries: Vec<Value>,
+}
+
+impl User {
+    /// A hash of the user's part of the configuration, including its credentials.
+    #[must_use]
+    pub fn fingerprint(&self) -> String {
+        let entries = Value::from([("users", self.entries.iter().cloned().collect::<Value>())]);
+        hash(&[&self.account, &record(&self.spec), &lang::render(&entries)])
+    }
 }
 
 /// The decisions about all of a cluster's accounts and users.
@@ -122,6 +140,12 @@ impl Plan {
             (account.name.clone(), block)
         };
         self.accounts.iter().filter_map(|account| account.admitted.as_ref()).map(block).collect()
+    }
+
+    /// The fingerprints of all configured accounts and users.
+    pub fn fingerprints(&self) -> impl Iterator<Item = String> {
+        let accounts = self.accounts.iter().filter_map(|it| it.admitted.as_ref()).map(Account::fingerprint);
+        accounts.chain(self.users.iter().filter_map(|it| it.admitted.as_ref()).map(User::fingerprint))
     }
 
     /// The `<namespace>/<name>` of each configured account, by its name in NATS.

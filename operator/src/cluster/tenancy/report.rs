@@ -1,6 +1,6 @@
 //! Writes the finalizers, Secrets and statuses of a cluster's accounts and users once the servers were reloaded.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, HashSet};
 
 use config::lang;
 use crd::conditions::Reason;
@@ -49,12 +49,10 @@ pub async fn publish(
         let is_lasting = error.is_none_or(|error| error.stalled_reason().is_some());
         return status::contain(waiting(context, observed, is_lasting).await).map(|()| Outcome::default());
     };
-    // A server that is not ready takes no clients, and reads the new file when it starts.
-    let ready: Vec<_> = observed.live.servers.iter().filter(|server| server.is_ready()).collect();
     let reporter = Reporter {
         context,
         observed,
-        is_applied: !ready.is_empty() && ready.iter().all(|server| server.runs(&wanted.hash)),
+        running: running(context, observed, &plan, wanted),
         ca: observed.live.client_ca(observed.cluster),
         secrets: user_secrets(context, &plan).await,
     };
@@ -68,6 +66,21 @@ pub async fn publish(
         }
     }
     Ok(outcome)
+}
+
+/// The fingerprints of the accounts and users that all servers run as planned.
+fn running(context: &Context, observed: &Observed<'_>, plan: &Plan, wanted: &Wanted) -> HashSet<String> {
+    // A server that is not ready takes no clients, and reads the new file when it starts.
+    let ready: Vec<_> = observed.live.servers.iter().filter(|server| server.is_ready()).collect();
+    let (parts, uid) = (plan.fingerprints().collect(), &observed.identity.uid);
+    let mut histories = context.config_histories.lock();
+    if !ready.is_empty() && ready.iter().all(|server| server.runs(&wanted.hash)) {
+        histories.remove(uid);
+        return parts;
+    }
+    let history = histories.entry(uid.clone()).or_default();
+    history.record(&wanted.hash, parts);
+    history.common_parts(ready.iter().map(|server| server.config_hash()))
 }
 
 /// Tells new and changed tenants that their cluster is paused or failing. If that state lasts, it also replaces
@@ -113,8 +126,8 @@ async fn user_secrets(context: &Context, plan: &Plan) -> BTreeMap<Key, Secret> {
 struct Reporter<'a> {
     context: &'a Context,
     observed: &'a Observed<'a>,
-    /// Whether the servers run the planned configuration.
-    is_applied: bool,
+    /// The fingerprints of the accounts and users that the servers run.
+    running: HashSet<String>,
     ca: Option<String>,
     secrets: BTreeMap<Key, Secret>,
 }
@@ -131,8 +144,10 @@ impl Reporter<'_> {
             }
         }
         let old = object.status.clone().unwrap_or_default();
-        let applied_hash = admitted
-            .and_then(|account| self.confirm(&lang::render(&account.block), old.applied_hash.as_ref()));
+        let applied_hash = admitted.and_then(|account| {
+            let is_running = self.running.contains(&account.fingerprint());
+            self.confirm(&lang::render(&account.block), is_running, old.applied_hash.as_ref())
+        });
         let failure = failure.or_else(|| applied_hash.is_none().then(progressing));
         let mut status = NatsAccountStatus {
             observed_generation: object.metadata.generation,
@@ -161,9 +176,9 @@ impl Reporter<'_> {
         };
         let (mut failure, mut events, mut wake_at) = (decision.failure.clone(), Vec::new(), None);
         if let Some(user) = &decision.admitted {
-            let spec = plan::record(&user.spec);
+            let (spec, is_running) = (plan::record(&user.spec), self.running.contains(&user.fingerprint()));
             status.applied_hash =
-                self.confirm(&format!("{} {spec}", user.account), old.applied_hash.as_ref());
+                self.confirm(&format!("{} {spec}", user.account), is_running, old.applied_hash.as_ref());
             status.accepted_spec = Some(spec);
             status.url = Some(cluster.client_url());
             status.audience = cluster.token_audience().filter(|_| user.spec.auth == AuthType::ServiceAccount);
@@ -171,7 +186,7 @@ impl Reporter<'_> {
             // Pending credentials are configured only once their id is stored.
             let is_stored = user.credentials.pending == old.credentials.pending;
             let credentials = match user.credentials.pending {
-                Some(_) if self.is_applied && is_stored => rotation::promote(&user.credentials, now),
+                Some(_) if is_running && is_stored => rotation::promote(&user.credentials, now),
                 _ => user.credentials.clone(),
             };
             match self.secret(object, user, &credentials).await? {
@@ -200,9 +215,9 @@ impl Reporter<'_> {
 
     /// The hash of an object's configuration if the servers run it. An earlier confirmation still counts, so that
     /// one tenant's pending change does not make the others unready.
-    fn confirm(&self, text: &str, confirmed: Option<&String>) -> Option<String> {
+    fn confirm(&self, text: &str, is_running: bool, confirmed: Option<&String>) -> Option<String> {
         let hash = hash(&[&self.observed.identity.uid, text]);
-        (self.is_applied || confirmed == Some(&hash)).then_some(hash)
+        (is_running || confirmed == Some(&hash)).then_some(hash)
     }
 
     /// Writes the user's Secret and returns its name; `None` if it has none or nothing to put in it yet.

@@ -6,6 +6,7 @@ mod defaults;
 pub(crate) mod jwts;
 mod modes;
 mod network;
+mod reload;
 mod resources;
 mod schema;
 

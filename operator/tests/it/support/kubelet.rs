@@ -27,6 +27,9 @@ static ADDRESSES: AtomicU32 = AtomicU32::new(1);
 /// Images whose name starts with this cannot be pulled, and PVCs of this storage class never bind.
 pub(crate) const BROKEN: &str = "broken";
 
+/// While a pod has this annotation, its mounted files are not refreshed.
+pub(crate) const STALE_FILES: &str = "test.myelin.dev/stale-files";
+
 /// Where the server binary is.
 pub(crate) fn broker() -> PathBuf {
     if let Some(path) = std::env::var_os("MYELIN_BROKER") {
@@ -218,7 +221,9 @@ impl Kubelet {
             return Ok(());
         };
         let seen = pod.metadata.annotations.as_ref().map(|annotations| format!("{annotations:?}"));
-        if running.written_at.is_some() && running.written_at == seen {
+        if running.written_at.is_some()
+            && (running.written_at == seen || pod.annotations().contains_key(STALE_FILES))
+        {
             return Ok(());
         }
         let folder = running.folder.path();
