@@ -51,7 +51,8 @@ async fn certificates_services_and_the_network_policy_follow_the_spec() {
     let mut world = World::empty().await;
     cert_manager::install(&world).await;
     world.start_operator().await;
-    let issuer = json!({ "issuerRef": { "name": "acme", "kind": "ClusterIssuer" }, "publicNamesOnly": true });
+    let issuer = json!({ "issuerRef": { "name": "acme", "kind": "ClusterIssuer" }, "publicNamesOnly": true,
+        "commonName": "nats.example.com" });
     let exposed = json!({
         "replicas": 2, "clients": { "tls": { "certManager": issuer } },
         "externalAccess": { "domain": "nats.example.com" }, "networkPolicy": {},
@@ -60,6 +61,7 @@ async fn certificates_services_and_the_network_policy_follow_the_spec() {
     world.until_condition("demo", "Reconciled", "False", "CertificatePending").await;
     let spec = world.api::<Certificate>().get("demo-clients-cert").await.unwrap().spec;
     assert_eq!(spec.dns_names, ["nats.example.com", "*.nats.example.com"]);
+    assert_eq!(spec.common_name.as_deref(), Some("nats.example.com"));
     assert!(!spec.usages.contains(&"client auth".to_owned()));
 
     cert_manager::issue(&world).await;
