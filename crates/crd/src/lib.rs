@@ -68,7 +68,7 @@ pub mod annotation {
     pub const UNSAFE_META_RESCUE: &str = "myelin.dev/unsafe-meta-rescue";
     /// The pinned cluster id: start an empty JetStream cluster if no server has any data.
     pub const RESET_JETSTREAM: &str = "myelin.dev/reset-jetstream";
-    /// The value shown in a stream's `DataLost` condition: clear that condition.
+    /// The value shown in the `DataLost` condition of a stream or NatsCluster: clear that condition.
     pub const ACKNOWLEDGE_DATA_LOSS: &str = "myelin.dev/acknowledge-data-loss";
     /// On pods: configuration that applies to this server only.
     pub const SERVER_CONFIG: &str = "myelin.dev/server-config";

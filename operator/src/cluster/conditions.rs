@@ -9,7 +9,7 @@ use super::outcome::Outcome;
 use super::{config, membership, pki, rollout, storage, workload};
 use crate::live::server::{Server, count};
 
-/// All conditions after a reconcile, apart from that of the links.
+/// All conditions after a reconcile, apart from those of the links and of lost data.
 #[must_use]
 pub fn findings(
     observed: &Observed<'_>,
@@ -65,6 +65,7 @@ pub fn phase(observed: &Observed<'_>, findings: &[Finding]) -> String {
             .filter(|reason| matches!(*reason, Reason::ReloadRejected | Reason::ZoneUnknown)),
         reason(ConditionType::Progressing, Status::True),
         reason(ConditionType::JetStreamHealthy, Status::False),
+        reason(ConditionType::DataLost, Status::True).map(|_| Reason::DataLost),
         reason(ConditionType::ClocksSynchronized, Status::False),
         reason(ConditionType::Progressing, Status::False),
     ];

@@ -12,8 +12,8 @@ use super::membership::changes::Change;
 use super::observed::Observed;
 use super::outcome::Outcome;
 use super::rollout::plan::Step;
+use super::storage::losses;
 use super::{links, pki};
-use crate::live::pvc::Pvc;
 use crate::live::server::{Server, count};
 use crate::metrics::Metrics;
 use crate::nats::system::JetStreamReport;
@@ -40,6 +40,9 @@ pub fn build(observed: &Observed<'_>, outcome: &Outcome, image: &str) -> (NatsCl
     if !observed.remotes.is_empty() || conditions::find(&old.conditions, connected.type_).is_some() {
         findings.push(connected);
     }
+    let (mut volumes, data_lost) = losses::assess(observed);
+    volumes.truncate(SERVERS_MAX);
+    findings.extend(data_lost);
     let mut conditions = old.conditions.clone();
     let now = Time(observed.now);
     let transitions = conditions::merge(&mut conditions, &findings, generation, &now);
@@ -69,7 +72,7 @@ pub fn build(observed: &Observed<'_>, outcome: &Outcome, image: &str) -> (NatsCl
             None => old.meta_group.clone().filter(|_| observed.cluster.jetstream().is_none()),
         },
         jetstream: jetstream(observed, &observed.live.servers),
-        volumes: volumes(observed),
+        volumes,
         certificates,
         ca_rotation: pki::ca::step(observed).map(|step| step.as_str().to_owned()),
         accounts: outcome.tenancy.accounts.clone().unwrap_or_else(|| old.accounts.clone()),
@@ -332,19 +335,6 @@ fn jetstream(observed: &Observed<'_>, servers: &[Server]) -> Option<report::JetS
         }
     }
     Some(sum)
-}
-
-fn volumes(observed: &Observed<'_>) -> Vec<report::Volume> {
-    if observed.cluster.jetstream().is_none() {
-        return Vec::new();
-    }
-    let volume = |claim: &Pvc| report::Volume {
-        claim: claim.name.clone(),
-        requested: claim.requested.clone(),
-        capacity: claim.capacity.clone(),
-        state: claim.state().to_owned(),
-    };
-    observed.live.claims.iter().take(SERVERS_MAX).map(volume).collect()
 }
 
 #[cfg(test)]

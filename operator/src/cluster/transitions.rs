@@ -20,7 +20,15 @@ pub fn events(old: &NatsClusterStatus, new: &NatsClusterStatus, changed: &[Findi
     let changed = changed.iter().filter(|finding| !is_quiet(finding));
     let events =
         changed.filter_map(|finding| event(conditions::find(&old.conditions, finding.type_), finding));
-    events.chain(links::status::transitions(&old.links, &new.links)).collect()
+    events.chain(data_loss(old, new)).chain(links::status::transitions(&old.links, &new.links)).collect()
+}
+
+/// A second loss changes only the message of the condition.
+fn data_loss(old: &NatsClusterStatus, new: &NatsClusterStatus) -> Option<Event> {
+    let type_ = ConditionType::DataLost;
+    let lost = conditions::find(&new.conditions, type_).filter(|it| it.status == "True")?;
+    let is_new = conditions::find(&old.conditions, type_).is_none_or(|old| old.message != lost.message);
+    is_new.then(|| events::event(EventType::Warning, Reason::StreamReset, type_, lost.message.clone()))
 }
 
 /// The event for a condition that changed from `old` to `finding`, if it deserves one.

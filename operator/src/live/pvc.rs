@@ -6,6 +6,7 @@ use crd::annotation;
 use crd::common::quantity_bytes;
 use crd::nats_cluster::jetstream::Volume;
 use k8s_openapi::api::core::v1::PersistentVolumeClaim;
+use k8s_openapi::jiff::Timestamp;
 use kube::ResourceExt;
 
 /// A PVC.
@@ -27,6 +28,8 @@ pub struct Pvc {
     pub annotations: BTreeMap<String, String>,
     /// The resource version.
     pub version: String,
+    /// When the PVC was created.
+    pub created: Option<Timestamp>,
     /// Whether the PVC is terminating.
     pub deleting: bool,
     /// Whether a PersistentVolume or a data source is assigned to it.
@@ -61,6 +64,7 @@ impl Pvc {
             labels: claim.metadata.labels.clone().unwrap_or_default(),
             annotations: claim.metadata.annotations.clone().unwrap_or_default(),
             version: claim.metadata.resource_version.clone().unwrap_or_default(),
+            created: claim.metadata.creation_timestamp.as_ref().map(|time| time.0),
             deleting: claim.metadata.deletion_timestamp.is_some(),
             has_volume: claim.spec.as_ref().is_some_and(|spec| {
                 spec.volume_name.is_some() || spec.data_source.is_some() || spec.data_source_ref.is_some()

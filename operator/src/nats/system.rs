@@ -1,8 +1,9 @@
 //! Requests to one server through the system account: monitoring, reload and membership.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use api::Time;
 use api::event::ServerApiResponse;
 use api::jetstream::cluster::PeerInfo;
 use api::jetstream::stream::Storage;
@@ -79,6 +80,9 @@ pub struct JetStreamReport {
     pub meta: Option<MetaClusterInfo>,
     /// The stream groups that this server leads; `None` if the request failed.
     pub groups: Option<Vec<Group>>,
+    /// The non-empty streams that have no other replica, as `account/stream`, each with the time of its first
+    /// message; `None` if the request failed.
+    pub unreplicated: Option<BTreeMap<String, Time>>,
 }
 
 /// A Raft group as one server sees it.
@@ -231,10 +235,14 @@ async fn jetstream(connection: &mut Connection) -> Result<Option<JetStreamReport
         return Err(Error::Protocol("HEALTHZ without data".to_owned()));
     };
     let signed = |bytes: u64| i64::try_from(bytes).unwrap_or(i64::MAX);
-    let groups = if jsz.meta.as_ref().is_some_and(|meta| meta.cluster_size > 1) {
-        let options = JszOptions { stream_leader_only: true, ..JszOptions::default() };
-        let groups = streams(connection, options, Group::of).await;
-        groups.inspect_err(|error| tracing::warn!(%error, "failed to list a server's Raft groups")).ok()
+    let is_clustered = jsz.meta.as_ref().is_some_and(|meta| meta.cluster_size > 1);
+    let led = if is_clustered || jsz.streams > 0 { led_streams(connection).await } else { Some(Vec::new()) };
+    let unreplicated = led.as_ref().map(|led| {
+        let alone = led.iter().filter(|(group, _)| group.members.len() <= 1);
+        alone.filter_map(|(group, first)| Some((group.name.clone(), (*first)?))).collect()
+    });
+    let groups = if is_clustered {
+        led.map(|led| led.into_iter().map(|(group, _)| group).collect())
     } else {
         Some(Vec::new())
     };
@@ -244,6 +252,7 @@ async fn jetstream(connection: &mut Connection) -> Result<Option<JetStreamReport
     Ok(Some(JetStreamReport {
         free_ha_assets: max_ha_assets.map(|max| max.saturating_sub(replicated)),
         groups,
+        unreplicated,
         meta: jsz.meta,
         faults: jsz.faults,
         is_volume_low: jsz.volume_low,
@@ -257,6 +266,15 @@ async fn jetstream(connection: &mut Connection) -> Result<Option<JetStreamReport
         health_error: (health.status_code != 200)
             .then(|| if health.error.is_empty() { health.status.clone() } else { health.error.clone() }),
     }))
+}
+
+/// The streams that a server leads, each with the time of its first message; `None` if the request failed.
+async fn led_streams(connection: &mut Connection) -> Option<Vec<(Group, Option<Time>)>> {
+    let options = JszOptions { stream_leader_only: true, ..JszOptions::default() };
+    let led = streams(connection, options, |account, stream| {
+        (Group::of(account, stream), (stream.state.messages > 0).then_some(stream.state.first_ts))
+    });
+    led.await.inspect_err(|error| tracing::warn!(%error, "failed to list a server's streams")).ok()
 }
 
 /// Reloads a server and returns its new report.

@@ -8,10 +8,10 @@ use kube::api::{DeleteParams, ListParams};
 use serde_json::{Value, json};
 
 use crate::jetstream::{apply, apply_with, message, until_ready, until_says};
-use crate::storage::{ask, connect};
+use crate::storage::{ask, connect, keep_a_message_over};
 use crate::support::objects::{spec, with};
 use crate::support::until;
-use crate::support::world::World;
+use crate::support::world::{self, World};
 
 async fn start(replicas: i32) -> World {
     let world = World::with_servers().await;
@@ -89,4 +89,39 @@ async fn an_unreplicated_stream_that_comes_back_empty_with_a_new_volume_is_repor
     world.api::<Pod>().delete(&pod, &DeleteParams::default()).await.unwrap();
     until_says::<Stream>(&world, "orders", ("DataLost", "True", "StreamReset")).await;
     until_warning(&world, "demo", "StreamReset").await;
+}
+
+/// The stream has no resource, so only the NatsCluster can report the loss.
+async fn a_replaced_volume_is_reported(replicas: i32) {
+    let world = start(replicas).await;
+    keep_a_message_over(connect(&world).await).await;
+    let spec = with(spec(replicas), json!({ "jetstream": {} }));
+    world.apply_with("demo", spec.clone(), json!({ RECONCILE_AT: "now" })).await.unwrap();
+    let claim = until("the stream in the status", async || {
+        let volumes = world.cluster("demo").await.status?.volumes;
+        volumes.into_iter().find(|volume| volume.unreplicated.is_some()).map(|volume| volume.claim)
+    })
+    .await;
+    world.api::<PersistentVolumeClaim>().delete(&claim, &DeleteParams::default()).await.unwrap();
+    world.api::<Pod>().delete(claim.strip_prefix("js-").unwrap(), &DeleteParams::default()).await.unwrap();
+    let advice =
+        world::message(&world.until_condition("demo", "DataLost", "True", "StreamReset").await, "DataLost");
+    assert!(advice.contains(&claim) && advice.contains("APP/ORDERS"), "{advice}");
+    until_warning(&world, "demo", "StreamReset").await;
+    until("the phase", async || (world.cluster("demo").await.status?.phase == "DataLost").then_some(()))
+        .await;
+
+    let (key, value) = advice.rsplit(' ').next().unwrap().split_once('=').unwrap();
+    world.apply_with("demo", spec, json!({ key: value })).await.unwrap();
+    world.until_condition("demo", "DataLost", "False", "Acknowledged").await;
+}
+
+#[tokio::test]
+async fn a_single_server_reports_the_streams_of_its_replaced_volume() {
+    a_replaced_volume_is_reported(1).await;
+}
+
+#[tokio::test]
+async fn a_cluster_reports_the_unreplicated_streams_of_a_replaced_volume() {
+    a_replaced_volume_is_reported(3).await;
 }

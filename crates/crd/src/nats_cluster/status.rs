@@ -330,6 +330,22 @@ pub struct Volume {
     /// `Bound`, `Pending`, `Resizing`, `FileSystemPending` or `Lost`.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub state: String,
+    /// The streams whose messages are on this volume only. Absent if there are none.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub unreplicated: Option<Unreplicated>,
+}
+
+/// The non-empty streams with one replica on a volume.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, KubeSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct Unreplicated {
+    /// Number of these streams.
+    pub count: i64,
+    /// The first five, as account/stream.
+    #[schemars(length(max = 5))]
+    pub streams: Vec<String>,
+    /// When the PVC that held them was created.
+    pub claim_created: Time,
 }
 
 /// State of JetStream replication.

@@ -1,7 +1,8 @@
-//! The servers' PVCs: expansion and replacement.
+//! The servers' PVCs: expansion, replacement and lost data.
 
 pub mod conditions;
 pub mod expansion;
+pub mod losses;
 pub mod recovery;
 
 /// What a reconcile did about the PVCs.
