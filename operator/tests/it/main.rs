@@ -36,6 +36,7 @@ mod rejected_reload;
 mod replication;
 mod rights;
 mod security;
+mod server_faults;
 mod storage;
 mod support;
 mod upgrade;

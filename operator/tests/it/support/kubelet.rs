@@ -29,6 +29,8 @@ pub(crate) const BROKEN: &str = "broken";
 
 /// While a pod has this annotation, its mounted files are not refreshed.
 pub(crate) const STALE_FILES: &str = "test.myelin.dev/stale-files";
+/// Followed by a pod's name, an annotation with a JSON list: the program and arguments that start its server.
+pub(crate) const WRAPPER: &str = "test.myelin.dev/wrapper-";
 
 /// Where the server binary is.
 pub(crate) fn broker() -> PathBuf {
@@ -282,7 +284,12 @@ impl Kubelet {
                 argument.replace("/etc/nats", &folder.display().to_string()).replace("$(POD_NAME)", name)
             });
         let log = std::fs::File::create(folder.join("log")).unwrap();
-        let process = Command::new(&self.broker)
+        let wrapper = pod.annotations().get(&format!("{WRAPPER}{name}"));
+        let mut command: Vec<PathBuf> =
+            wrapper.map(|it| serde_json::from_str(it).unwrap()).unwrap_or_default();
+        command.push(self.broker.clone());
+        let process = Command::new(&command[0])
+            .args(&command[1..])
             .args(arguments)
             .stdin(Stdio::null())
             .stdout(Stdio::null())
