@@ -2175,6 +2175,31 @@ spec:
                         nullable: true
                         x-kubernetes-int-or-string: true
                     type: object
+                  rebalance:
+                    description: |-
+                      Moves replicas and leaders until the servers are evenly loaded. If omitted, this is enabled, except in
+                      a NatsCluster that an operator without this field created.
+                    nullable: true
+                    properties:
+                      enabled:
+                        default: true
+                        description: Enables rebalancing.
+                        type: boolean
+                      interval:
+                        description: Pause between two moves, from 100ms to 1h. Defaults to 1s.
+                        maxLength: 32
+                        nullable: true
+                        pattern: ^([0-9]+(\.[0-9]+)?(ns|us|ms|s|m|h|d|w))+$
+                        type: string
+                      maxRate:
+                        description: Average bytes that moves may copy per second. Defaults to 32Mi.
+                        nullable: true
+                        x-kubernetes-int-or-string: true
+                      paused:
+                        default: false
+                        description: Starts no further move. The status still shows how many are pending.
+                        type: boolean
+                    type: object
                   requestQueueLimit:
                     description: Maximum number of queued JetStream API requests.
                     format: int32
@@ -4626,6 +4651,27 @@ spec:
                 description: Number of ready pods.
                 format: int32
                 type: integer
+              rebalance:
+                description: Progress of rebalancing.
+                nullable: true
+                properties:
+                  enabledByDefault:
+                    default: false
+                    description: Whether rebalancing is enabled while jetstream.rebalance is omitted.
+                    type: boolean
+                  message:
+                    description: The move in progress, or why there is none.
+                    type: string
+                  pendingMoves:
+                    description: Estimate of the replica moves and leader handovers that remain.
+                    format: int64
+                    nullable: true
+                    type: integer
+                  state:
+                    default: ''
+                    description: Balanced, Moving, Waiting, Paused, Disabled, or Unsupported with a broker image that predates it.
+                    type: string
+                type: object
               replicas:
                 default: 0
                 description: Number of pods.
@@ -4796,6 +4842,29 @@ spec:
                     state:
                       description: '`Bound`, `Pending`, `Resizing`, `FileSystemPending` or `Lost`.'
                       type: string
+                    unreplicated:
+                      description: The streams whose messages are on this volume only. Absent if there are none.
+                      nullable: true
+                      properties:
+                        claimCreated:
+                          description: When the PVC that held them was created.
+                          format: date-time
+                          type: string
+                        count:
+                          description: Number of these streams.
+                          format: int64
+                          type: integer
+                        streams:
+                          description: The first five, as account/stream.
+                          items:
+                            type: string
+                          maxItems: 5
+                          type: array
+                      required:
+                      - claimCreated
+                      - count
+                      - streams
+                      type: object
                   required:
                   - claim
                   type: object

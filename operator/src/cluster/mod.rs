@@ -14,6 +14,7 @@ pub mod observe;
 pub mod observed;
 pub mod outcome;
 pub mod pki;
+pub mod rebalance;
 pub mod reconcile;
 pub mod rollout;
 pub mod status;

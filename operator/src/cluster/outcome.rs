@@ -1,7 +1,7 @@
 //! The results of one reconcile, by area, as far as it got.
 
 use super::rollout::plan::Step;
-use super::{config, membership, storage, tenancy, workload};
+use super::{config, membership, rebalance, storage, tenancy, workload};
 use crate::error::Error;
 
 /// The input of the status, next to what was observed.
@@ -13,6 +13,8 @@ pub struct Outcome {
     pub config: config::Outcome,
     /// The size and the meta group.
     pub membership: membership::Outcome,
+    /// Whether the servers rebalance.
+    pub rebalance: Option<rebalance::Plan>,
     /// The StatefulSet.
     pub workload: workload::Outcome,
     /// The rollout step.

@@ -23,7 +23,7 @@ use super::rollout::{self, budget, plan::Step};
 use super::storage::expansion;
 use super::storage::recovery::{self, Recovery};
 use super::workload::{self, network};
-use super::{deletion, status, tenancy, transitions};
+use super::{deletion, rebalance, status, tenancy, transitions};
 use crate::context::Context;
 use crate::error::{Error, with_deadline};
 use crate::events;
@@ -37,8 +37,8 @@ const BUSY: Duration = Duration::from_secs(2);
 const ROTATION_STEP: Duration = Duration::from_millis(500);
 /// Interval at which a blocked scale-down checks whether the streams fit now.
 const BLOCKED: Duration = Duration::from_secs(10);
-/// Interval at which a link that is down is checked. No watch reports that a server has connected.
-const LINK_DOWN: Duration = Duration::from_secs(5);
+/// Interval at which rebalancing and a link that is down are checked. No watch reports their progress.
+const UNWATCHED: Duration = Duration::from_secs(5);
 
 /// Reconciles one object.
 ///
@@ -131,12 +131,14 @@ async fn advance(
     material.auth.accounts = tenancy.blocks();
     material.check_remotes(observed)?;
     let members = membership::plan(observed);
-    let config =
-        config::plan(observed, &material, members.routed_servers(observed), &settings.cluster_domain)?;
+    let rebalancing = rebalance::plan(observed, &workload::image(observed.cluster, settings));
+    let servers = members.routed_servers(observed);
+    let config = config::plan(observed, &material, servers, rebalancing.paused(), &settings.cluster_domain)?;
     let wanted = &config.wanted;
     let members = members.once_pinned(observed, &wanted.hash);
     let (scale, is_shrinking) = (members.scale(observed), members.is_shrinking(observed));
     outcome.config = config.outcome();
+    outcome.rebalance = Some(rebalancing);
     outcome.membership.change = members.change;
 
     budget::apply(context, observed, budget::plan(observed, members.size, is_shrinking).as_ref()).await?;
@@ -221,7 +223,10 @@ fn next_action(
     status: &NatsClusterStatus,
 ) -> Result<Action, Error> {
     let links = conditions::find(&status.conditions, ConditionType::LinksConnected);
-    let longest = if links.is_some_and(|it| it.status == "False") { LINK_DOWN } else { IDLE };
+    let is_rebalancing =
+        !observed.live.servers.is_empty() && status.rebalance.as_ref().is_some_and(rebalance::is_in_progress);
+    let longest =
+        if is_rebalancing || links.is_some_and(|it| it.status == "False") { UNWATCHED } else { IDLE };
     let idle = outcome.tenancy.wake_at.map_or(longest, |at| {
         Duration::try_from(at.duration_since(observed.now)).unwrap_or_default().clamp(ROTATION_STEP, longest)
     });

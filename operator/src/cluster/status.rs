@@ -13,7 +13,7 @@ use super::observed::Observed;
 use super::outcome::Outcome;
 use super::rollout::plan::Step;
 use super::storage::losses;
-use super::{links, pki};
+use super::{links, pki, rebalance};
 use crate::live::server::{Server, count};
 use crate::metrics::Metrics;
 use crate::nats::system::JetStreamReport;
@@ -71,6 +71,7 @@ pub fn build(observed: &Observed<'_>, outcome: &Outcome, image: &str) -> (NatsCl
             // The volumes outlive a period without JetStream, so the record of their cluster does too.
             None => old.meta_group.clone().filter(|_| observed.cluster.jetstream().is_none()),
         },
+        rebalance: rebalance::status(observed, outcome.rebalance),
         jetstream: jetstream(observed, &observed.live.servers),
         volumes,
         certificates,

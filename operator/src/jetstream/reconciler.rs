@@ -334,7 +334,7 @@ impl<K: Asset> Reconciler<'_, K> {
 
 /// Whether a `Healthy` reason is expected to clear by itself, so that cached listings are too old for it.
 pub(super) fn is_converging(reason: Reason) -> bool {
-    matches!(reason, Reason::ReplicasLagging | Reason::NoLeader)
+    matches!(reason, Reason::ReplicasLagging | Reason::NoLeader | Reason::Moving)
 }
 
 /// Caps the backoff while waiting for servers or a stream, so that recovery is prompt after a long outage.

@@ -1,5 +1,6 @@
 //! The conditions and events of JetStream resources. Pure.
 
+use api::jetstream::cluster::ClusterInfo;
 use crd::conditions::{self, ConditionType, Finding, Reason, Status as ConditionStatus, finding};
 use crd::jetstream::options::Mode;
 use crd::jetstream::status::{Plan as Shown, Server};
@@ -339,7 +340,16 @@ fn healthy(result: &Result<Decision, Problem>, found: Option<&Found>) -> Finding
             info.cluster.as_ref()
         }
     };
-    if cluster.is_some_and(|cluster| cluster.desired.is_some()) {
+    replicas_healthy(cluster)
+}
+
+fn replicas_healthy(cluster: Option<&ClusterInfo>) -> Finding {
+    if let Some((cluster, desired)) = cluster.and_then(|it| Some((it, it.desired.as_ref()?))) {
+        let followers = cluster.replicas.iter().filter(|peer| peer.current && !peer.offline).count();
+        if !cluster.leader.is_empty() && followers + 1 >= desired.replicas.len() {
+            let message = "replicas are being moved or removed, and enough are current";
+            return finding(ConditionType::Healthy, true, Reason::Moving, message);
+        }
         return finding(
             ConditionType::Healthy,
             false,
@@ -446,7 +456,7 @@ pub fn merge(
 
 #[cfg(test)]
 mod tests {
-    use api::jetstream::cluster::{ClusterInfo, PeerInfo};
+    use api::jetstream::cluster::{DesiredClusterInfo, PeerInfo};
     use api::jetstream::stream::{StreamInfo, StreamSourceInfo};
 
     use super::*;
@@ -553,6 +563,13 @@ mod tests {
             reason(stream(|info| info.cluster = cluster("a", vec![peer(false, false)]))),
             Reason::ReplicasLagging
         );
+        let changing = |wanted: usize| {
+            let desired =
+                Some(DesiredClusterInfo { replicas: vec![Default::default(); wanted], ..Default::default() });
+            let cluster = cluster("a", vec![peer(false, false)]).map(|it| ClusterInfo { desired, ..it });
+            reason(stream(|info| info.cluster = cluster))
+        };
+        assert_eq!((changing(1), changing(2)), (Reason::Moving, Reason::ReplicasLagging));
         let late = StreamSourceInfo { lag: LAG_MAX + 1, ..StreamSourceInfo::default() };
         assert_eq!(reason(stream(|info| info.mirror = Some(late))), Reason::MirrorLagging);
     }

@@ -8,8 +8,8 @@ use api::event::ServerApiResponse;
 use api::jetstream::cluster::PeerInfo;
 use api::jetstream::stream::Storage;
 use api::monitor::{
-    ConnInfo, ConnState, Connz, ConnzOptions, Demandz, DemandzOptions, Empty, HealthStatus, Jsz, JszOptions,
-    MetaClusterInfo, ServerFaults, StreamDetail, SubjectDemand, Varz,
+    ConnInfo, ConnState, Connz, ConnzOptions, Demandz, DemandzOptions, Empty, HealthError, HealthStatus, Jsz,
+    JszOptions, MetaClusterInfo, ServerFaults, StreamDetail, SubjectDemand, Varz,
 };
 use serde::de::DeserializeOwned;
 
@@ -94,7 +94,9 @@ pub struct Group {
     pub members: BTreeSet<String>,
     /// The members that are offline, lagging or not yet voting.
     pub behind: BTreeSet<String>,
-    /// The members of a meta group that are not meant to vote.
+    /// The members that are joining or leaving.
+    pub pending: BTreeSet<String>,
+    /// The members that do not count towards the quorum.
     pub non_voters: BTreeSet<String>,
     /// The number of consumers of the stream.
     pub consumers: i64,
@@ -110,6 +112,7 @@ impl Group {
             name,
             members: names.map(str::to_owned).collect(),
             behind: behind.map(|peer| peer.name.clone()).collect(),
+            pending: peers.iter().filter(|peer| peer.pending).map(|peer| peer.name.clone()).collect(),
             non_voters: peers.iter().filter(|peer| peer.non_voter).map(|peer| peer.name.clone()).collect(),
             consumers: 0,
         }
@@ -249,7 +252,7 @@ async fn jetstream(connection: &mut Connection) -> Result<Option<JetStreamReport
     let max_ha_assets = jsz.limits.map(|limits| limits.max_ha_assets).filter(|max| *max > 0);
     // `ha_assets` includes the meta group, which does not count towards the limit.
     let replicated = jsz.stats.ha_assets.saturating_sub(1);
-    Ok(Some(JetStreamReport {
+    let mut report = JetStreamReport {
         free_ha_assets: max_ha_assets.map(|max| max.saturating_sub(replicated)),
         groups,
         unreplicated,
@@ -265,7 +268,39 @@ async fn jetstream(connection: &mut Connection) -> Result<Option<JetStreamReport
         memory: (signed(jsz.stats.memory), jsz.config.max_memory),
         health_error: (health.status_code != 200)
             .then(|| if health.error.is_empty() { health.status.clone() } else { health.error.clone() }),
-    }))
+    };
+    if report.meta.as_ref().is_some_and(|meta| meta.rebalance.is_some()) {
+        excuse_rebalancing(connection, &mut report).await?;
+    }
+    Ok(Some(report))
+}
+
+/// Removes from a report what only shows that a stream is being rebalanced. Its old replicas serve until the new one
+/// has caught up, so the move is no reason for a warning or for holding up a restart.
+async fn excuse_rebalancing(connection: &mut Connection, report: &mut JetStreamReport) -> Result<(), Error> {
+    if report.health_error.is_none() && report.groups.iter().flatten().all(|group| group.pending.is_empty()) {
+        return Ok(());
+    }
+    let mut details = None;
+    if report.health_error.is_some() {
+        details =
+            send_with::<HealthStatus>(connection, "HEALTHZ", br#"{"details":true}"#).await?.data.document();
+    }
+    // A move may have begun or ended between the requests.
+    let later = send::<Jsz>(connection, "JSZ").await?.data.document().and_then(|jsz| jsz.meta);
+    let moves = report.meta.iter().chain(&later).filter_map(|meta| meta.rebalance.as_ref()?.current.as_ref());
+    let moving: BTreeSet<_> = moves.map(|it| format!("{}/{}", it.account, it.stream)).collect();
+    let is_moving = |error: &HealthError| moving.contains(&format!("{}/{}", error.account, error.stream));
+    if details
+        .is_some_and(|it| it.status_code == 200 || (!it.errors.is_empty() && it.errors.iter().all(is_moving)))
+    {
+        report.health_error = None;
+    }
+    for group in report.groups.iter_mut().flatten().filter(|group| moving.contains(&group.name)) {
+        group.behind.retain(|server| !group.pending.contains(server));
+        group.non_voters.extend(group.pending.iter().cloned());
+    }
+    Ok(())
 }
 
 /// The streams that a server leads, each with the time of its first message; `None` if the request failed.

@@ -122,6 +122,7 @@ fn check(name: &str) {
         sizes: sizes(&cluster.spec, settings, None).unwrap(),
         key: Some("the \"key\"".to_owned()),
         cluster_id: (cluster.spec.replicas > 1).then(|| "00000000000000a1".to_owned()),
+        rebalance_paused: None,
         previous_key: Some("the key before".to_owned()),
     });
     let tls = files::tls(&identity, &cluster);

@@ -32,6 +32,7 @@ mod monitoring;
 mod ordering;
 mod production;
 mod readable;
+mod rebalance;
 mod rejected_reload;
 mod replication;
 mod rights;

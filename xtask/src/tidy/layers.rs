@@ -50,7 +50,7 @@ const CLUSTER_LAYERS: &[&[&str]] = &[
     &["defaults", "observed"],
     &["links", "membership", "pki", "rollout", "storage"],
     &["config", "workload"],
-    &["tenancy"],
+    &["rebalance", "tenancy"],
     &["outcome"],
     &["conditions"],
     &["deletion", "observe", "status", "transitions"],

@@ -51,6 +51,10 @@ pub struct JetStream {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 1, max = 1_000_000))]
     pub request_queue_limit: Option<i32>,
+    /// Moves replicas and leaders until the servers are evenly loaded. If omitted, this is enabled, except in
+    /// a NatsCluster that an operator without this field created.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub rebalance: Option<Rebalance>,
 }
 
 impl Default for JetStream {
@@ -66,6 +70,7 @@ impl Default for JetStream {
             limits: None,
             max_outstanding_catchup: None,
             request_queue_limit: None,
+            rebalance: None,
         }
     }
 }
@@ -81,6 +86,24 @@ impl JetStream {
         let zone = self.zone_tag.as_ref().filter(|zone| zone.unique);
         self.unique_tag.as_deref().or_else(|| zone.map(|zone| zone.prefix.as_str()))
     }
+}
+
+/// Rebalancing settings.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, KubeSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct Rebalance {
+    /// Enables rebalancing.
+    #[serde(default = "default_true")]
+    pub enabled: bool,
+    /// Starts no further move. The status still shows how many are pending.
+    #[serde(default)]
+    pub paused: bool,
+    /// Pause between two moves, from 100ms to 1h. Defaults to 1s.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub interval: Option<Duration>,
+    /// Average bytes that moves may copy per second. Defaults to 32Mi.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub max_rate: Option<Size>,
 }
 
 /// Zone tag settings.

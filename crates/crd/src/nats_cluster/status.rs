@@ -54,6 +54,9 @@ pub struct NatsClusterStatus {
     /// State of JetStream replication. Absent for a single server.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub meta_group: Option<MetaGroup>,
+    /// Progress of rebalancing.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub rebalance: Option<RebalanceStatus>,
     /// The gateways and leafnode remotes.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = 64))]
@@ -346,6 +349,24 @@ pub struct Unreplicated {
     pub streams: Vec<String>,
     /// When the PVC that held them was created.
     pub claim_created: Time,
+}
+
+/// Progress of rebalancing.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, KubeSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct RebalanceStatus {
+    /// Whether rebalancing is enabled while jetstream.rebalance is omitted.
+    #[serde(default)]
+    pub enabled_by_default: bool,
+    /// Balanced, Moving, Waiting, Paused, Disabled, or Unsupported with a broker image that predates it.
+    #[serde(default)]
+    pub state: String,
+    /// The move in progress, or why there is none.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub message: String,
+    /// Estimate of the replica moves and leader handovers that remain.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub pending_moves: Option<i64>,
 }
 
 /// State of JetStream replication.

@@ -124,6 +124,7 @@ const OWNED: &[&str] = &[
     "jetstream.unique_tag",
     "jetstream.max_outstanding_catchup",
     "jetstream.request_queue_limit",
+    "jetstream.rebalance",
     "jetstream.limits",
 ];
 

@@ -3,7 +3,7 @@
 use config::lang::Value;
 use crd::NatsCluster;
 use crd::common::Size;
-use crd::nats_cluster::jetstream::{AccountJetStream, Limits};
+use crd::nats_cluster::jetstream::{AccountJetStream, Limits, Rebalance};
 use crd::nats_cluster::sizes::{Sizes, bytes};
 
 use super::entries::duration;
@@ -21,6 +21,8 @@ pub struct Inputs {
     pub previous_key: Option<String>,
     /// The pinned JetStream cluster id.
     pub cluster_id: Option<String>,
+    /// Whether rebalancing is paused; `None` to omit its option.
+    pub rebalance_paused: Option<bool>,
 }
 
 /// The block of a server; `None` without JetStream.
@@ -72,7 +74,21 @@ pub fn block(cluster: &NatsCluster, inputs: Option<&Inputs>) -> Result<Option<Va
     if let Some(limits) = &settings.limits {
         block.insert("limits", self::limits(limits)?);
     }
+    if let Some(is_paused) = inputs.rebalance_paused {
+        block.insert("rebalance", rebalance(settings.rebalance.as_ref(), is_paused)?);
+    }
     Ok(Some(block))
+}
+
+fn rebalance(settings: Option<&Rebalance>, is_paused: bool) -> Result<Value, Error> {
+    let mut block = Value::from([("paused", is_paused)]);
+    if let Some(interval) = settings.and_then(|it| it.interval.as_ref()) {
+        block.insert("interval", duration("jetstream.rebalance.interval", interval)?);
+    }
+    if let Some(rate) = settings.and_then(|it| it.max_rate.as_ref()) {
+        block.insert("max_rate", bytes("jetstream.rebalance.maxRate", rate)?);
+    }
+    Ok(block)
 }
 
 fn limits(limits: &Limits) -> Result<Value, Error> {

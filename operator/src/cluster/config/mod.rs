@@ -102,9 +102,10 @@ pub fn plan(
     observed: &Observed<'_>,
     material: &Material,
     servers: i32,
+    rebalance_paused: Option<bool>,
     cluster_domain: &str,
 ) -> Result<Plan, Error> {
-    let jetstream = jetstream_inputs(observed, material)?;
+    let jetstream = jetstream_inputs(observed, material, rebalance_paused)?;
     let spec = Defaults::of_cluster(observed.cluster).resolve(&observed.cluster.spec, &observed.cluster.spec);
     let generated = generated_route_login(&spec.routes, &material.seeds)?;
     let inputs = render::Inputs {
@@ -192,6 +193,7 @@ fn secret(
 fn jetstream_inputs(
     observed: &Observed<'_>,
     material: &Material,
+    rebalance_paused: Option<bool>,
 ) -> Result<Option<jetstream::Inputs>, Error> {
     let Some(settings) = observed.cluster.jetstream() else {
         return Ok(None);
@@ -201,6 +203,7 @@ fn jetstream_inputs(
         sizes: limits::current(observed.cluster, settings, &observed.live)?,
         key,
         previous_key,
+        rebalance_paused,
         cluster_id: observed.raft.as_ref().and_then(|health| health.meta.cluster_id.clone()),
     }))
 }

@@ -1,0 +1,250 @@
+//! Decides whether the servers rebalance their streams, and reports their progress. Pure.
+//!
+//! An older broker does not start with the `rebalance` option, and all pods mount one configuration. The option is
+//! therefore added only once the servers show that they know it, and is removed for every rollout, which may bring
+//! another image. While there is no evidence either way, the configuration keeps what it has.
+
+use api::monitor::{RebalanceInfo, RebalanceState};
+use crd::NatsCluster;
+use crd::nats_cluster::status::RebalanceStatus;
+
+use super::config::check;
+use super::observed::Observed;
+use crate::live::resources::current_revision;
+use crate::live::server::{self, Server};
+
+const MOVING: &str = "Moving";
+const WAITING: &str = "Waiting";
+
+/// What the servers should do.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Plan {
+    /// The spec or its default disables rebalancing, or there is only one server.
+    Disabled,
+    /// A server does not know the option.
+    Unsupported,
+    /// No server has reported yet.
+    Starting,
+    /// Pods are being replaced.
+    Rollout,
+    /// A move might go to a server that is about to be removed.
+    ScaleDown,
+    /// The spec pauses it.
+    Paused,
+    /// The servers rebalance.
+    Enabled,
+}
+
+impl Plan {
+    /// The value of the option's `paused`; `None` to omit the option.
+    #[must_use]
+    pub const fn paused(self) -> Option<bool> {
+        match self {
+            Self::Disabled | Self::Unsupported | Self::Starting | Self::Rollout => None,
+            Self::ScaleDown | Self::Paused => Some(true),
+            Self::Enabled => Some(false),
+        }
+    }
+}
+
+/// Plans the option for servers that should run `image`.
+#[must_use]
+pub fn plan(observed: &Observed<'_>, image: &str) -> Plan {
+    let (cluster, live) = (observed.cluster, &observed.live);
+    let settings = cluster.jetstream().and_then(|jetstream| jetstream.rebalance.as_ref());
+    if observed.raft.is_none() || !settings.map_or_else(|| is_default(cluster), |it| it.enabled) {
+        return Plan::Disabled;
+    }
+    let stored = || check::load(&live.config.as_ref()?.text).ok()?.jetstream.rebalance;
+    // A new hash would end the rollback of a rejected configuration, and mount it again while pods may be starting.
+    if observed.accepted_config.is_some() {
+        return stored().map_or(Plan::Starting, |it| if it.is_paused { Plan::Paused } else { Plan::Enabled });
+    }
+    let set = live.stateful_set.as_ref();
+    let template = set.and_then(|set| server::server_container(set.spec.as_ref()?.template.spec.as_ref()?));
+    let has_other_image = match template {
+        Some(container) => container.image.as_deref() != Some(image),
+        None => live.servers.iter().any(|server| server.image != image),
+    };
+    let revision = set.and_then(current_revision);
+    if has_other_image
+        || revision.as_ref().is_some_and(|it| live.servers.iter().any(|server| server.revision != *it))
+    {
+        return Plan::Rollout;
+    }
+    // The report of faults came with the same release as the option.
+    let reports: Vec<_> = live.servers.iter().filter_map(Server::jetstream).collect();
+    if reports.iter().any(|report| report.faults.is_none()) {
+        return Plan::Unsupported;
+    }
+    if (reports.is_empty() || revision.is_none()) && stored().is_none() {
+        Plan::Starting
+    } else if settings.is_some_and(|it| it.paused) {
+        Plan::Paused
+    } else if live.size() > cluster.spec.replicas {
+        Plan::ScaleDown
+    } else {
+        Plan::Enabled
+    }
+}
+
+/// Whether rebalancing is on without a `rebalance` section. An earlier operator configured its clusters without
+/// recording that.
+fn is_default(cluster: &NatsCluster) -> bool {
+    let Some(status) = &cluster.status else { return true };
+    status.rebalance.as_ref().map_or_else(|| status.config.is_none(), |it| it.enabled_by_default)
+}
+
+/// The status for `plan`, which is `None` if the reconcile ended before it was made.
+#[must_use]
+pub fn status(observed: &Observed<'_>, plan: Option<Plan>) -> Option<RebalanceStatus> {
+    let cluster = observed.cluster;
+    let enabled_by_default = is_default(cluster);
+    if !enabled_by_default && cluster.jetstream().is_none_or(|jetstream| jetstream.rebalance.is_none()) {
+        return None;
+    }
+    let Some(plan) = plan else {
+        let old = cluster.status.as_ref().and_then(|status| status.rebalance.clone());
+        return Some(RebalanceStatus { enabled_by_default, ..old.unwrap_or_default() });
+    };
+    let reports = observed.live.servers.iter().filter_map(|server| {
+        let meta = server.meta()?;
+        Some((meta.leader == server.name, meta.rebalance.as_ref()?))
+    });
+    let progress = reports.max_by_key(|(is_leader, _)| *is_leader).map(|(_, progress)| progress);
+    let (state, message) = match (plan, progress) {
+        (Plan::Disabled, _) => ("Disabled", String::new()),
+        (Plan::Unsupported, _) => ("Unsupported", "upgrade the broker image".to_owned()),
+        (Plan::Rollout, _) => (WAITING, "a rollout is in progress".to_owned()),
+        (Plan::ScaleDown, _) => (WAITING, "a scale-down is in progress".to_owned()),
+        (_, None) => (WAITING, "no server reports on rebalancing yet".to_owned()),
+        (_, Some(progress)) => describe(progress),
+    };
+    let pending_moves = progress.and_then(|it| i64::try_from(it.pending_moves).ok());
+    Some(RebalanceStatus { enabled_by_default, state: state.to_owned(), message, pending_moves })
+}
+
+fn describe(progress: &RebalanceInfo) -> (&'static str, String) {
+    let current = progress.current.as_ref().map(|it| {
+        let what = if it.leader_only { "the leader" } else { "a replica" };
+        format!("moving {what} of {}/{} from {} to {}", it.account, it.stream, it.from, it.to)
+    });
+    match progress.state {
+        RebalanceState::Balanced => ("Balanced", String::new()),
+        RebalanceState::Moving => (MOVING, current.unwrap_or_default()),
+        RebalanceState::Paused => ("Paused", current.unwrap_or_default()),
+        RebalanceState::Waiting => (WAITING, progress.reason.clone()),
+    }
+}
+
+/// Whether the status is about to change. No watch reports that.
+#[must_use]
+pub fn is_in_progress(status: &RebalanceStatus) -> bool {
+    status.state == MOVING || status.state == WAITING
+}
+
+#[cfg(test)]
+mod tests {
+    use k8s_openapi::jiff::Timestamp;
+    use serde_json::{Value, json};
+
+    use super::*;
+    use crate::cluster::observed::health::{self, Health};
+    use crate::live::resources::{self, Resources};
+    use crate::nats::system::{JetStreamReport, Report};
+    use crate::objects::identity::Identity;
+    use crate::objects::secrets;
+
+    const IMAGE: &str = "broker:2";
+    const ON: &str = "jetstream { rebalance: true }";
+
+    fn server(is_new: bool) -> Server {
+        let jetstream = Some(JetStreamReport { faults: is_new.then(Default::default), ..Default::default() });
+        Server {
+            revision: "r".to_owned(),
+            report: Some(Report { jetstream, ..Report::default() }),
+            ..Server::default()
+        }
+    }
+
+    /// The plan for a new cluster of three current servers with this stored `config`, after a `change`.
+    fn planned(jetstream: &Value, status: &Value, config: &str, change: fn(&mut Observed<'_>)) -> Plan {
+        let cluster: NatsCluster = serde_json::from_value(json!({
+            "apiVersion": "myelin.dev/v1alpha1", "kind": "NatsCluster", "status": status,
+            "metadata": { "name": "demo", "namespace": "ns", "uid": "u" }, "spec": { "jetstream": jetstream },
+        }))
+        .unwrap();
+        let identity = Identity::of(&cluster).unwrap();
+        let set = json!({
+            "spec": { "replicas": 3, "template": { "spec": { "containers": [{ "name": "nats", "image": IMAGE }] } } },
+            "status": { "updateRevision": "r" },
+        });
+        let live = Resources {
+            stateful_set: Some(serde_json::from_value(set).unwrap()),
+            servers: vec![server(true); 3],
+            config: resources::stored(&secrets::config(&identity, config, "", ("h", "r"))),
+            ..Resources::default()
+        };
+        let now = Timestamp::UNIX_EPOCH;
+        let recorded = Default::default();
+        let input = health::Input {
+            prefix: "demo-",
+            replicas: 3,
+            servers: &[],
+            recorded: &recorded,
+            may_reset: false,
+            linked_as: None,
+            foreign_leader: None,
+            now,
+        };
+        let mut observed =
+            Observed { raft: Some(Health::assess(&input)), ..Observed::new(&cluster, &identity, live, now) };
+        change(&mut observed);
+        plan(&observed, IMAGE)
+    }
+
+    #[test]
+    fn only_new_clusters_rebalance_unless_the_spec_says_otherwise() {
+        let (new, old) = (json!(null), json!({ "config": { "hash": "h" } }));
+        let recorded = json!({ "config": { "hash": "h" }, "rebalance": { "enabledByDefault": true } });
+        for (jetstream, status, expected) in [
+            (json!({}), &new, Plan::Enabled),
+            (json!({}), &recorded, Plan::Enabled),
+            (json!({}), &old, Plan::Disabled),
+            (json!({ "rebalance": {} }), &old, Plan::Enabled),
+            (json!({ "rebalance": { "paused": true } }), &new, Plan::Paused),
+            (json!({ "rebalance": { "enabled": false } }), &new, Plan::Disabled),
+        ] {
+            assert_eq!(planned(&jetstream, status, "", |_| ()), expected, "{jetstream} {status}");
+        }
+    }
+
+    #[test]
+    fn a_server_that_might_not_know_the_option_never_gets_it() {
+        let plan = |config, change| planned(&json!({}), &json!(null), config, change);
+        assert_eq!(plan(ON, |it| it.live.servers[1] = server(false)), Plan::Unsupported);
+        assert_eq!(plan(ON, |it| it.live.servers[1].revision.clear()), Plan::Rollout);
+        let other_image = |it: &mut Observed<'_>| {
+            let spec = it.live.stateful_set.as_mut().unwrap().spec.as_mut().unwrap();
+            spec.template.spec.as_mut().unwrap().containers[0].image = Some("broker:1".to_owned());
+        };
+        assert_eq!(plan(ON, other_image), Plan::Rollout);
+        assert_eq!(plan("", |it| it.live.servers.clear()), Plan::Starting);
+        assert_eq!(plan("", |it| it.live.stateful_set.as_mut().unwrap().status = None), Plan::Starting);
+    }
+
+    #[test]
+    fn restarts_and_rollbacks_keep_the_option_and_a_scale_down_pauses_it() {
+        let plan = |change| planned(&json!({}), &json!(null), ON, change);
+        assert_eq!(plan(|it| it.live.servers.clear()), Plan::Enabled);
+        let rejected_during_a_rollout = |it: &mut Observed<'_>| {
+            it.accepted_config = it.live.config.clone();
+            it.live.servers[1].revision.clear();
+        };
+        assert_eq!(plan(rejected_during_a_rollout), Plan::Enabled);
+        let larger = |it: &mut Observed<'_>| {
+            it.live.stateful_set.as_mut().unwrap().spec.as_mut().unwrap().replicas = Some(5)
+        };
+        assert_eq!(plan(larger), Plan::ScaleDown);
+    }
+}

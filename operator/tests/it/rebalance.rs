@@ -1,0 +1,102 @@
+//! Rebalancing on real servers: its defaults, pausing, and how it gets on with rollouts and scale-downs.
+
+use ::crd::NatsCluster;
+use ::crd::annotation::RESTART_AT;
+use ::crd::nats_cluster::status::RebalanceStatus;
+use k8s_openapi::api::core::v1::Secret;
+use kube::api::{Patch, PatchParams};
+use operator::objects::secrets::text;
+use serde_json::{Value, json};
+
+use crate::lifecycle::event_reasons;
+use crate::storage::{ask, connect};
+use crate::support::objects::{spec, with};
+use crate::support::until;
+use crate::support::world::World;
+
+const STREAMS: usize = 6;
+
+fn servers(replicas: i32, jetstream: Value) -> Value {
+    with(spec(replicas), json!({ "jetstream": jetstream, "lameDuck": { "gracePeriod": "100ms" } }))
+}
+
+async fn until_status(world: &World, what: &str, is_met: impl Fn(&RebalanceStatus) -> bool) {
+    until(what, async || world.cluster("demo").await.status?.rebalance.filter(&is_met)).await;
+}
+
+/// The number of unreplicated streams with messages on each server.
+async fn until_spread(world: &World, expected: &[i64]) {
+    until(&format!("streams spread as {expected:?}"), async || {
+        let volumes = world.cluster("demo").await.status?.volumes;
+        let counts = volumes.iter().map(|volume| volume.unreplicated.as_ref().map_or(0, |it| it.count));
+        counts.take(expected.len()).eq(expected.iter().copied()).then_some(())
+    })
+    .await;
+}
+
+/// One server with all the streams, grown to three while rebalancing is paused.
+async fn uneven() -> World {
+    let world = World::with_servers().await;
+    world.secret("users", &[("app", "x")]).await;
+    world.apply("demo", servers(1, json!({}))).await.unwrap();
+    world.until_ready("demo").await;
+    let mut connection = connect(&world).await;
+    for name in (0..STREAMS).map(|number| format!("s{number}")) {
+        ask(&mut connection, &format!("$JS.API.STREAM.CREATE.{name}"), json!({ "name": name })).await;
+        assert_eq!(ask(&mut connection, &name, Value::Null).await["seq"], 1);
+    }
+    world.apply("demo", servers(3, json!({ "rebalance": { "paused": true } }))).await.unwrap();
+    world.until_ready("demo").await;
+    until_status(&world, "the pending moves", |it| it.state == "Paused" && it.pending_moves > Some(0)).await;
+    until_spread(&world, &[6, 0, 0]).await;
+    world
+}
+
+#[tokio::test]
+async fn a_grown_cluster_evens_out_once_it_is_not_paused() {
+    let world = uneven().await;
+    world.apply("demo", servers(3, json!({}))).await.unwrap();
+    until_spread(&world, &[2, 2, 2]).await;
+    until_status(&world, "the end", |it| it.state == "Balanced" && it.pending_moves == Some(0)).await;
+    world.until_ready("demo").await;
+}
+
+#[tokio::test]
+#[ignore = "long"]
+async fn long_unfinished_rebalancing_holds_up_neither_a_rollout_nor_a_scale_down() {
+    let world = uneven().await;
+    let slow = || json!({ "rebalance": { "interval": "20s", "maxRate": "1Mi" } });
+    world.apply("demo", servers(3, slow())).await.unwrap();
+    until_status(&world, "the first move", |it| it.state == "Moving").await;
+    world.apply_with("demo", servers(3, slow()), json!({ RESTART_AT: "now" })).await.unwrap();
+    until_status(&world, "the rollout", |it| it.message.contains("rollout")).await;
+    until("the end of the rollout", async || {
+        event_reasons(&world, "demo").await.into_iter().find(|it| it == "RolloutFinished")
+    })
+    .await;
+
+    world.apply_with("demo", servers(2, json!({})), json!({ RESTART_AT: "now" })).await.unwrap();
+    world.until_ready("demo").await;
+    until_spread(&world, &[3, 3]).await;
+}
+
+#[tokio::test]
+async fn the_cluster_of_an_earlier_operator_rebalances_only_on_request() {
+    let mut world = World::with_node().await;
+    world.secret("users", &[("app", "x")]).await;
+    world.apply("demo", servers(2, json!({}))).await.unwrap();
+    let creating = json!({
+        "type": "Progressing", "status": "True", "reason": "Creating", "message": "",
+        "lastTransitionTime": "2026-01-01T00:00:00Z",
+    });
+    let configured =
+        Patch::Merge(json!({ "status": { "config": { "hash": "earlier" }, "conditions": [creating] } }));
+    world.api::<NatsCluster>().patch_status("demo", &PatchParams::default(), &configured).await.unwrap();
+    world.start_operator().await;
+    assert_eq!(world.until_ready("demo").await.status.unwrap().rebalance, None);
+    let config = text(&world.api::<Secret>().get("demo-config").await.unwrap(), "nats.conf").unwrap();
+    assert!(!config.contains("rebalance"), "{config}");
+
+    world.apply("demo", servers(2, json!({ "rebalance": {} }))).await.unwrap();
+    until_status(&world, "a report", |it| it.state == "Balanced" && !it.enabled_by_default).await;
+}
