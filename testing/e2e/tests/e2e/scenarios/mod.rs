@@ -1,5 +1,6 @@
 //! The list of scenarios and the NatsClusters they use. Each scenario can also run alone.
 
+mod backup;
 mod ca;
 mod example;
 mod external_metrics;
@@ -124,6 +125,10 @@ pub(crate) const SERIAL: &[Scenario] = &[
     Scenario {
         name: "long_memory_loads_on_three_pods_of_256mi",
         run: |world| memory::survives(world, "e2e-memory-3x256", 3, "256Mi"),
+    },
+    Scenario {
+        name: "long_the_backup_cronjob_restores_a_deleted_stream",
+        run: backup::restores_a_deleted_stream,
     },
     Scenario { name: "a_controller_may_ask_for_external_metrics", run: external_metrics::are_served },
     Scenario { name: "uninstalling_stops_while_clusters_exist", run: remove::uninstall_is_refused },
