@@ -40,6 +40,8 @@ pub(crate) struct Client {
     skipped: VecDeque<Event>,
     /// Prefix of reply subjects, subscribed to by the first request.
     inbox: Option<String>,
+    /// The reply subject of the last message that had one.
+    reply: Option<String>,
 }
 
 impl Client {
@@ -47,7 +49,8 @@ impl Client {
     pub(crate) fn connect(address: &str, user: &str, password: &str) -> Result<Self> {
         let stream = TcpStream::connect(address)?;
         stream.set_nodelay(true)?;
-        let mut client = Self { stream, received: Vec::new(), skipped: VecDeque::new(), inbox: None };
+        let mut client =
+            Self { stream, received: Vec::new(), skipped: VecDeque::new(), inbox: None, reply: None };
         match client.next(CONNECT_LIMIT)? {
             Some(Event::Info(_)) => {}
             other => bail!("instead of information about the server came {other:?}"),
@@ -102,6 +105,18 @@ impl Client {
         let response: Value = serde_json::from_str(&text)?;
         ensure!(response["error"].is_null(), "{subject}: {text}");
         Ok(response)
+    }
+
+    /// Pulls one message, and returns its payload and ack subject; `None` if none arrives within two seconds.
+    pub(crate) fn fetch(&mut self, stream: &str, consumer: &str) -> Result<Option<(String, String)>> {
+        let subject = format!("$JS.API.CONSUMER.MSG.NEXT.{stream}.{consumer}");
+        self.reply = None;
+        self.send_request(&subject, r#"{"batch": 1, "expires": 2000000000}"#)?;
+        match self.next(REQUEST_LIMIT)? {
+            Some(Event::Message(_, payload)) => Ok(self.reply.take().map(|ack| (payload, ack))),
+            Some(Event::Closed) => bail!("the server closed the connection"),
+            _ => Ok(None),
+        }
     }
 
     /// Returns when the server has worked through everything that was sent. An error of the server is an error here.
@@ -188,6 +203,9 @@ impl Client {
                     }
                     let payload = String::from_utf8_lossy(payload).into_owned();
                     used += length + 2;
+                    if let [_, _, reply, _] = words[..] {
+                        self.reply = Some(reply.to_owned());
+                    }
                     Some(Event::Message(words[0].to_owned(), payload))
                 }
                 "INFO" => Some(Event::Info(serde_json::from_str(rest)?)),

@@ -132,6 +132,26 @@ impl Kubernetes {
         self.directory.join(name)
     }
 
+    /// Loads an image archive.
+    pub(crate) fn load_image(&self, archive: PathBuf) -> Result<()> {
+        self.kubenode("load-image", CALL_LIMIT, &[archive]).map(drop)
+    }
+
+    /// Loads an image whose entry point is this program.
+    pub(crate) fn load_own_image(&self, name: &str) -> Result<()> {
+        let (program, archive) = (env::current_exe()?, self.scratch_file("own-image.tar"));
+        let libraries = command::run(Command::new("ldd").arg(&program), "", CALL_LIMIT)?.success()?;
+        let libraries = libraries.split_whitespace().filter(|word| word.starts_with('/'));
+        let mut build = Command::new(&self.programs.kubenode);
+        build
+            .args(["image", "-name", name, "-output"])
+            .arg(&archive)
+            .arg(format!("{}=/e2e", program.display()));
+        build.args(libraries.map(|path| format!("{path}={path}")));
+        command::run(&mut build, "", CALL_LIMIT)?.success()?;
+        self.load_image(archive)
+    }
+
     /// Gives an image of the cluster another name.
     pub(crate) fn tag_image(&self, from: &str, to: &str) -> Result<()> {
         let mut command = self.inside(Path::new("ctr"));

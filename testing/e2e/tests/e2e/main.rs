@@ -10,8 +10,10 @@ mod document;
 mod kubernetes;
 mod load;
 mod scenarios;
+mod session;
 mod stream_load;
 mod wait;
+mod worker;
 
 use std::io::{Write, stdout};
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -39,6 +41,11 @@ fn main() -> ExitCode {
 /// Runs the chosen scenarios. False when one of them failed.
 fn run() -> Result<bool> {
     let arguments: Vec<String> = std::env::args().skip(1).collect();
+    if let [first, address, user, password] = &arguments[..]
+        && first == worker::ARGUMENT
+    {
+        worker::run(address, user, password);
+    }
     let parts: Vec<&String> = arguments.iter().filter(|argument| !argument.starts_with('-')).collect();
     let long = arguments.iter().any(|argument| argument == "--ignored");
     let is_chosen = |scenario: &&Scenario| {

@@ -132,23 +132,7 @@ impl<'a> StreamLoad<'a> {
         let info = stream_info(&mut client)?;
         ensure!(info["cluster"]["leader"] == server, "{}", info["cluster"]);
         let count: usize = serde_json::from_value(info["state"]["messages"].clone())?;
-        let config = json!({"ack_policy": "none", "inactive_threshold": 60_000_000_000_u64});
-        let request = json!({"stream_name": STREAM, "config": config}).to_string();
-        let consumer = client.request(&format!("$JS.API.CONSUMER.CREATE.{STREAM}"), &request)?;
-        let name = consumer["name"].as_str().context("the consumer has no name")?;
-        let mut stored = Vec::with_capacity(count);
-        while stored.len() < count {
-            let batch = BATCH.min(count - stored.len());
-            client.send_request(&format!("$JS.API.CONSUMER.MSG.NEXT.{STREAM}.{name}"), &batch.to_string())?;
-            for _ in 0..batch {
-                let is_stored =
-                    |event: &Event| matches!(event, Event::Message(subject, _) if subject == STREAM);
-                if let Event::Message(_, payload) = client.await_event(Duration::from_secs(10), is_stored)? {
-                    stored.push(payload);
-                }
-            }
-        }
-        Ok(stored)
+        read(&mut client, STREAM, count)
     }
 }
 
@@ -162,15 +146,44 @@ fn stream_info(client: &mut Client) -> Result<Value> {
     client.request(&format!("$JS.API.STREAM.INFO.{STREAM}"), "")
 }
 
-fn apply_stream(cluster: &NatsCluster<'_>, replicas: usize) -> Result<()> {
-    let stream = json!({
-        "apiVersion": "jetstream.nats.io/v1beta2", "kind": "Stream", "metadata": {"name": STREAM},
+/// The resource of a file stream.
+pub(crate) fn stream_resource(
+    cluster: &NatsCluster<'_>,
+    name: &str,
+    subject: &str,
+    replicas: usize,
+) -> Value {
+    json!({
+        "apiVersion": "jetstream.nats.io/v1beta2", "kind": "Stream", "metadata": {"name": name},
         "spec": {
             "clusterRef": {"name": cluster.name},
-            "name": STREAM, "subjects": [STREAM], "storage": "file", "replicas": replicas,
+            "name": name, "subjects": [subject], "storage": "file", "replicas": replicas,
         },
-    });
-    cluster.kubernetes.apply(cluster.namespace, &stream)?;
+    })
+}
+
+/// Reads the first `count` payloads of a stream whose subject is its name.
+pub(crate) fn read(client: &mut Client, stream: &str, count: usize) -> Result<Vec<String>> {
+    let config = json!({"ack_policy": "none", "inactive_threshold": 60_000_000_000_u64});
+    let request = json!({"stream_name": stream, "config": config}).to_string();
+    let consumer = client.request(&format!("$JS.API.CONSUMER.CREATE.{stream}"), &request)?;
+    let name = consumer["name"].as_str().context("the consumer has no name")?;
+    let mut stored = Vec::with_capacity(count);
+    while stored.len() < count {
+        let batch = BATCH.min(count - stored.len());
+        client.send_request(&format!("$JS.API.CONSUMER.MSG.NEXT.{stream}.{name}"), &batch.to_string())?;
+        for _ in 0..batch {
+            let is_stored = |event: &Event| matches!(event, Event::Message(subject, _) if subject == stream);
+            if let Event::Message(_, payload) = client.await_event(Duration::from_secs(10), is_stored)? {
+                stored.push(payload);
+            }
+        }
+    }
+    Ok(stored)
+}
+
+fn apply_stream(cluster: &NatsCluster<'_>, replicas: usize) -> Result<()> {
+    cluster.kubernetes.apply(cluster.namespace, &stream_resource(cluster, STREAM, STREAM, replicas))?;
     cluster.kubectl(&["wait", "stream", STREAM, "--for=condition=Ready", "--timeout=120s"])?;
     Ok(())
 }

@@ -8,6 +8,7 @@ mod image;
 mod install;
 mod links;
 mod memory;
+mod ordered;
 mod refuse;
 mod reload;
 mod remove;
@@ -130,6 +131,8 @@ pub(crate) const SERIAL: &[Scenario] = &[
         name: "long_the_backup_cronjob_restores_a_deleted_stream",
         run: backup::restores_a_deleted_stream,
     },
+    Scenario { name: "long_ordered_workers_scale_0_10_0_while_a_leader_is_deleted", run: ordered::many_keys },
+    Scenario { name: "long_ordered_workers_settle_at_two_for_one_key", run: ordered::one_key },
     Scenario { name: "a_controller_may_ask_for_external_metrics", run: external_metrics::are_served },
     Scenario { name: "uninstalling_stops_while_clusters_exist", run: remove::uninstall_is_refused },
     Scenario { name: "deleting_a_cluster_removes_its_objects", run: remove::delete },

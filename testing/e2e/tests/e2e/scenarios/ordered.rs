@@ -1,0 +1,164 @@
+//! Autoscaled workers on a consumer with an ordering key.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use anyhow::{Context, Result, ensure};
+use serde_json::{Value, json};
+
+use super::{World, with_jetstream_cluster};
+use crate::cluster::{NatsCluster, condition};
+use crate::session::Session;
+use crate::stream_load::stream_resource;
+use crate::wait;
+use crate::worker::{self, DONE, WORK};
+
+const IMAGE: &str = "myelin/e2e-worker:dev";
+const KEYS: usize = 1000;
+/// Messages per key.
+const ROUNDS: usize = 4;
+const LIMIT: Duration = Duration::from_secs(600);
+
+pub(super) fn many_keys(world: &World) -> Result<()> {
+    with_workers(world, "e2e-many-keys", |cluster, session| {
+        // A key's messages are adjacent, so that without ordering several workers would have them at once.
+        let publish = |session: &mut Session<'_>, keys: std::ops::Range<usize>| {
+            keys.flat_map(|key| (0..ROUNDS).map(move |round| (key, round))).try_for_each(|(key, round)| {
+                session.request(&format!("{WORK}.{key}.{round}"), &format!("{key} {round}")).map(drop)
+            })
+        };
+        publish(session, 0..KEYS * 3 / 4)?;
+        resume(cluster)?;
+        await_workers(cluster, 10)?;
+        let info = consumer(session)?;
+        ensure!(info["num_pending"] != 0, "the work was done before the leader could be deleted");
+        let leader = info["cluster"]["leader"].as_str().context("the consumer has no leader")?;
+        cluster.kubectl(&["delete", "pod", leader, "--now", "--wait=false"])?;
+        publish(session, KEYS * 3 / 4..KEYS)?;
+        await_workers(cluster, 0)?;
+
+        let mut processed = BTreeMap::<String, Vec<usize>>::new();
+        for payload in session.read(DONE)? {
+            let (key, round) = payload.split_once(' ').context("not a result")?;
+            processed.entry(key.to_owned()).or_default().push(round.parse()?);
+        }
+        ensure!(processed.len() == KEYS, "only {} keys were processed", processed.len());
+        for (key, mut rounds) in processed {
+            // Delivery is at least once, but a repetition must precede the key's next message.
+            rounds.dedup();
+            ensure!(rounds.iter().copied().eq(0..ROUNDS), "key {key} was processed as {rounds:?}");
+        }
+        Ok(())
+    })
+}
+
+pub(super) fn one_key(world: &World) -> Result<()> {
+    with_workers(world, "e2e-one-key", |cluster, session| {
+        for number in 0..10_000 {
+            session.request(&format!("{WORK}.busy.{number}"), "x")?;
+        }
+        resume(cluster)?;
+        await_workers(cluster, 2)?;
+        let acknowledged = |session: &mut Session<'_>| {
+            consumer(session)?["ack_floor"]["stream_seq"].as_u64().context("no ack floor")
+        };
+        let scaler =
+            || world.kubernetes.json(&["get", "natsautoscaler", WORK, "--namespace", cluster.namespace]);
+        let settled = wait::until("ordering limits the workers", LIMIT, || {
+            let scaler = scaler()?;
+            let (_, reason, message) = condition(&scaler, "ScalingActive")?;
+            ensure!(
+                reason == "LimitedByOrdering" && scaler["status"]["currentReplicas"] == 2,
+                "{reason}: {message}"
+            );
+            Ok(scaler)
+        })?;
+        let first = acknowledged(session)?;
+        wait::until("the workers make progress", LIMIT, || {
+            ensure!(acknowledged(session)? >= first + 150, "too few messages are acknowledged");
+            Ok(())
+        })?;
+        let (before, status) = (&settled["status"], &scaler()?["status"]);
+        ensure!(status["lastScaleTime"] == before["lastScaleTime"], "it scaled again: {status}");
+        ensure!(status["sources"][0]["usefulReplicas"] == 2, "{status}");
+        Ok(())
+    })
+}
+
+fn consumer(session: &mut Session<'_>) -> Result<Value> {
+    session.request(&format!("$JS.API.CONSUMER.INFO.{WORK}.{WORK}"), "")
+}
+
+fn resume(cluster: &NatsCluster<'_>) -> Result<()> {
+    let patch = json!({"spec": {"paused": false}}).to_string();
+    cluster.kubectl(&["patch", "natsautoscaler", WORK, "--type=merge", "--patch", &patch]).map(drop)
+}
+
+fn await_workers(cluster: &NatsCluster<'_>, count: u64) -> Result<()> {
+    wait::until(&format!("{count} workers run"), LIMIT, || {
+        let object =
+            cluster.kubernetes.json(&["get", "deployment", WORK, "--namespace", cluster.namespace])?;
+        let ready = object["status"]["readyReplicas"].as_u64().unwrap_or(0);
+        ensure!(object["spec"]["replicas"] == count && ready == count, "{}", object["status"]);
+        Ok(())
+    })
+}
+
+/// Runs a test on three servers with both streams, the consumer, no workers yet and a paused autoscaler.
+fn with_workers(
+    world: &World,
+    namespace: &'static str,
+    test: impl FnOnce(&NatsCluster<'_>, &mut Session<'_>) -> Result<()>,
+) -> Result<()> {
+    world.kubernetes.load_own_image(IMAGE)?;
+    with_jetstream_cluster(world, namespace, 3, "256Mi", |cluster| {
+        let reference = json!({"name": cluster.name});
+        let consumer = json!({
+            "apiVersion": "jetstream.nats.io/v1beta2", "kind": "Consumer", "metadata": {"name": WORK},
+            "spec": {
+                "clusterRef": reference, "streamName": WORK, "durableName": WORK,
+                "ackPolicy": "explicit", "ackWait": "20s", "orderingKey": "tokens:2",
+            },
+        });
+        let source = json!({"stream": WORK, "consumer": WORK, "backlogPerReplica": {"target": 50}});
+        let scaler = json!({
+            "apiVersion": "myelin.dev/v1alpha1", "kind": "NatsAutoscaler", "metadata": {"name": WORK},
+            "spec": {
+                "scaleTargetRef": {"kind": "Deployment", "name": WORK}, "minReplicas": 0, "maxReplicas": 10,
+                "sources": [{"clusterRef": reference, "consumer": source}], "paused": true,
+                "pollInterval": "2s", "cooldown": "10s", "behavior": {"scaleDown": {"stabilizationWindow": "10s"}},
+            },
+        });
+        let streams = [stream_resource(cluster, WORK, "work.>", 3), stream_resource(cluster, DONE, DONE, 3)];
+        for object in streams.into_iter().chain([consumer, deployment(cluster), scaler]) {
+            world.kubernetes.apply(namespace, &object)?;
+        }
+        cluster.kubectl(&[
+            "wait",
+            "streams,consumers",
+            "--all",
+            "--for=condition=Ready",
+            "--timeout=120s",
+        ])?;
+        test(cluster, &mut Session::new(cluster)?)?;
+        cluster.kubectl(&["delete", "deployment", WORK, "--cascade=foreground"]).map(drop)
+    })
+}
+
+/// The workers ignore SIGTERM, so a scale-down kills them in the middle of a message.
+fn deployment(cluster: &NatsCluster<'_>) -> Value {
+    let labels = json!({"app": WORK});
+    let container = json!({
+        "name": "worker", "image": IMAGE,
+        "args": [worker::ARGUMENT, format!("{}:4222", cluster.service()), cluster.user, cluster.password],
+        "securityContext": {"allowPrivilegeEscalation": false, "capabilities": {"drop": ["ALL"]}},
+    });
+    let pod = json!({
+        "containers": [container], "terminationGracePeriodSeconds": 1,
+        "securityContext": {"runAsNonRoot": true, "seccompProfile": {"type": "RuntimeDefault"}},
+    });
+    json!({
+        "apiVersion": "apps/v1", "kind": "Deployment", "metadata": {"name": WORK},
+        "spec": {"replicas": 0, "selector": {"matchLabels": labels}, "template": {"metadata": {"labels": labels}, "spec": pod}},
+    })
+}
