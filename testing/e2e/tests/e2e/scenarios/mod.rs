@@ -9,6 +9,7 @@ mod install;
 mod links;
 mod memory;
 mod ordered;
+mod rebalance;
 mod refuse;
 mod reload;
 mod remove;
@@ -133,6 +134,10 @@ pub(crate) const SERIAL: &[Scenario] = &[
     },
     Scenario { name: "long_ordered_workers_scale_0_10_0_while_a_leader_is_deleted", run: ordered::many_keys },
     Scenario { name: "long_ordered_workers_settle_at_two_for_one_key", run: ordered::one_key },
+    Scenario {
+        name: "long_rebalancing_evens_out_sixty_streams_on_five_servers",
+        run: rebalance::three_to_five,
+    },
     Scenario { name: "a_controller_may_ask_for_external_metrics", run: external_metrics::are_served },
     Scenario { name: "uninstalling_stops_while_clusters_exist", run: remove::uninstall_is_refused },
     Scenario { name: "deleting_a_cluster_removes_its_objects", run: remove::delete },
