@@ -114,6 +114,10 @@ stage_operator() {
 
 stage_e2e() {
   skipped "end-to-end scenarios" "$no_node" && return
+  if [ -n "$long" ] && [ -z "${MYELIN_PREVIOUS_RELEASE:-}" ]; then
+    MYELIN_PREVIOUS_RELEASE=$(testing/tools/previous.sh --kubernetes)
+    export MYELIN_PREVIOUS_RELEASE
+  fi
   testing/packaging/images.sh "$target/debug" "$target/test-images" dev &&
     testing/packaging/check-images.sh "$target/test-images" &&
     MYELIN_IMAGES=$target/test-images run_tests e2e

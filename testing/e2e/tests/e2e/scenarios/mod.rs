@@ -18,6 +18,7 @@ mod roll;
 mod scale;
 mod stored;
 mod tenants;
+mod upgrade;
 mod walkthrough;
 
 use std::collections::BTreeSet;
@@ -142,6 +143,7 @@ pub(crate) const SERIAL: &[Scenario] = &[
     Scenario { name: "uninstalling_stops_while_clusters_exist", run: remove::uninstall_is_refused },
     Scenario { name: "deleting_a_cluster_removes_its_objects", run: remove::delete },
     Scenario { name: "uninstalling_leaves_nothing", run: remove::uninstall },
+    Scenario { name: "long_helm_upgrades_the_last_release_under_load", run: upgrade::from_the_last_release },
 ];
 
 /// The cluster of the manifest that the documentation shows, in a namespace that admits restricted pods only.
