@@ -1,4 +1,4 @@
-//! Who else scales the same target. Two hands on one number would pull it to and fro for ever.
+//! Finds other autoscalers of the same target, which would undo each other's changes.
 
 use crd::NatsAutoscaler;
 use crd::nats_autoscaler::TargetRef;
@@ -10,15 +10,15 @@ use kube::{Api, ResourceExt};
 use crate::context::Context;
 use crate::error::Error;
 
-/// The other hand on the target, in words; `None` when there is none.
+/// Describes another autoscaler of the target, if there is one.
 ///
 /// # Errors
-/// When the API server does not answer: nothing is written without knowing.
+/// If the API server does not answer. The target is then not scaled.
 pub async fn find(context: &Context, own: &NatsAutoscaler) -> Result<Option<String>, Error> {
     let namespace = own.namespace().ok_or(Error::Incomplete("namespace"))?;
     let target = &own.spec.scale_target_ref;
     let everything = ListParams::default();
-    // Who made it says more than what was made: KEDA works through one of the others.
+    // KEDA comes first, because it also creates a HorizontalPodAutoscaler.
     for object in scaled_objects(context, &namespace).await? {
         if scales(&object, target) {
             return Ok(Some(format!("ScaledObject `{}`", object.name_any())));
@@ -28,7 +28,7 @@ pub async fn find(context: &Context, own: &NatsAutoscaler) -> Result<Option<Stri
     for other in others.list(&everything).await? {
         let reference = other.spec.as_ref().map(|spec| &spec.scale_target_ref);
         let same = reference.is_some_and(|reference| {
-            // Without a version it is not known which group is meant, and nobody should be scaled by two.
+            // Without an API version the group is unknown, so it counts as a match.
             let version = reference.api_version.as_deref().unwrap_or(&target.api_version);
             target.is(version, &reference.kind, &reference.name)
         });
@@ -69,7 +69,7 @@ async fn scaled_objects(context: &Context, namespace: &str) -> Result<Vec<Dynami
 
 fn scales(object: &DynamicObject, target: &TargetRef) -> bool {
     let reference = &object.data["spec"]["scaleTargetRef"];
-    // KEDA scales Deployments unless it is told otherwise.
+    // KEDA's default kind is Deployment.
     let text = |field: &str, default| reference[field].as_str().unwrap_or(default);
     target.is(text("apiVersion", "apps/v1"), text("kind", "Deployment"), text("name", ""))
 }
@@ -89,7 +89,7 @@ mod tests {
     }
 
     #[test]
-    fn an_object_of_keda_scales_what_it_names() {
+    fn a_keda_scaled_object_conflicts_only_on_the_same_target() {
         let target = |kind: &str| TargetRef {
             api_version: "apps/v1".to_owned(),
             kind: kind.to_owned(),

@@ -1,4 +1,4 @@
-//! What wakes looks: the autoscalers themselves, and the clock of each.
+//! The NatsAutoscaler controller, triggered by changes to autoscalers and by their poll intervals.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -15,12 +15,12 @@ use crate::context::Context;
 use crate::kubernetes::scope::{api, scopes};
 use crate::undecodable;
 
-/// Looks at a time.
+/// The most concurrent polls.
 const CONCURRENCY: u16 = 32;
-/// Changes within this time wake one look.
+/// Changes within this time trigger one poll.
 const DEBOUNCE: Duration = Duration::from_millis(100);
 
-/// Runs the controller until `stop` completes and the looks under way have ended.
+/// Runs the controller until `stop` completes and the running polls have finished.
 pub async fn run<F>(context: Arc<Context>, stop: Shared<F>)
 where
     F: Future<Output = ()> + Send + Sync + 'static,

@@ -1,7 +1,7 @@
-//! How many replicas there should be. Pure: what was read and what is remembered goes in, one number comes out with its reason.
+//! Computes the desired replicas and their reason from the sources and the history. Pure.
 //!
-//! Three things hold whatever is read: the number stays within the limits, it never falls within them while a source is not known, and it falls only to
-//! what was enough for the whole window of the past.
+//! The result stays within the limits, never falls while a source is unreadable, and falls only to a number that was
+//! enough for the whole stabilization window.
 
 use crd::nats_autoscaler::{Combine, PolicyType, Select};
 use k8s_openapi::jiff::{SignedDuration, Timestamp};
@@ -10,29 +10,29 @@ use super::memory::Memory;
 use super::plan::{Direction, Limits, Plan};
 use crate::sources::need::Need;
 
-/// What is known of a source.
+/// The result of polling a source.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Known {
-    /// What it asks for.
+    /// Its demand.
     Need(Need),
     /// It cannot be read, and why.
     Unknown(String),
 }
 
-/// Why the number is what it is.
+/// The reason for a decision.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Cause {
-    /// A person said so.
+    /// The spec pauses scaling.
     Paused,
     /// A source cannot be read.
     Hold,
-    /// A source could not be read for so long that the fallback counts.
+    /// A source has failed so often that the fallback applies.
     Fallback,
-    /// There is more work than is done.
+    /// The load is above the target.
     AboveTarget,
-    /// There is less work than could be done.
+    /// The load is below the target.
     BelowTarget,
-    /// There is about as much work as is done.
+    /// The load is within the tolerance of the target.
     WithinTolerance,
     /// More replicas would be needed, but the ordering keys cannot occupy them.
     LimitedByOrdering,
@@ -43,22 +43,22 @@ pub enum Cause {
 /// A decision.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Decision {
-    /// Replicas that there should be.
+    /// The replicas to set.
     pub desired: i32,
-    /// Replicas that the work asks for, within the limits; before windows and steps.
+    /// The recommendation within the limits, before stabilization and step policies.
     pub wanted: i32,
     /// Whether there is work.
     pub active: bool,
-    /// Why.
+    /// The reason.
     pub reason: Cause,
 }
 
-/// Decides how many replicas there should be, with `current` of them asked for today.
+/// Decides the replicas of a target that now has `current`.
 pub fn decide(plan: &Plan, now: Timestamp, current: i32, sources: &[Known], memory: &mut Memory) -> Decision {
     let limits = plan.limits(now);
     let (asked, active, unknown) = combine(plan, current, sources, Need::capped);
     memory.failures = if unknown { memory.failures.saturating_add(1) } else { 0 };
-    // While it is not known whether there is work there may be some.
+    // An unreadable source may have work.
     if active || unknown {
         memory.last_active = now;
     }
@@ -74,11 +74,11 @@ pub fn decide(plan: &Plan, now: Timestamp, current: i32, sources: &[Known], memo
     let (unordered, ..) = combine(plan, current, sources, |need| need.replicas);
     let [wanted, unordered] = [asked, unordered].map(|asked| wanted(limits, current, asked, active, idle));
     memory.needed(now, wanted);
-    // The cooldown has been waited for; there is nobody left for whom steps would be easier.
+    // The cooldown has passed without work, so neither stabilization nor step policies apply.
     let desired = if idle && wanted <= current {
         wanted
     } else {
-        let stable = stabilise(plan, now, current, wanted, memory);
+        let stable = stabilize(plan, now, current, wanted, memory);
         step(plan, limits, (now, current), stable, memory)
     };
     let reason = match wanted.cmp(&current) {
@@ -91,7 +91,7 @@ pub fn decide(plan: &Plan, now: Timestamp, current: i32, sources: &[Known], memo
     Decision { desired, wanted, active, reason }
 }
 
-/// What all known sources together ask for, whether there is work, and whether a source is not known.
+/// The combined demand of the readable sources, whether there is work, and whether any source is unreadable.
 fn combine(plan: &Plan, current: i32, sources: &[Known], demand: fn(&Need) -> f64) -> (i32, bool, bool) {
     let (mut asked, mut active, mut unknown) = (0_i32, false, false);
     for source in sources {
@@ -114,9 +114,9 @@ fn combine(plan: &Plan, current: i32, sources: &[Known], demand: fn(&Need) -> f6
     (asked, active, unknown)
 }
 
-/// A whole number of replicas. What there is will do when the need is near it.
+/// Rounds up, or keeps the current replicas if the demand is within the tolerance.
 fn round(replicas: f64, current: i32, plan: &Plan) -> i32 {
-    // Of several sources each has only its share, which is not compared with all replicas.
+    // In a sum, one source's share cannot be compared with all replicas.
     let alone = plan.combine == Combine::Max && current > 0;
     if alone && (replicas / f64::from(current) - 1.0).abs() <= plan.tolerance {
         return current;
@@ -126,21 +126,21 @@ fn round(replicas: f64, current: i32, plan: &Plan) -> i32 {
     whole
 }
 
-/// What the work asks for within the limits.
+/// Clamps the demand to the limits.
 fn wanted(limits: Limits, current: i32, asked: i32, active: bool, idle: bool) -> i32 {
-    // Somebody has to work as long as there may be work.
+    // At least one replica runs while there may be work.
     let floor = limits.min.max(1).min(limits.max);
     if idle {
         return limits.idle.min(limits.max);
     }
     if !active && current < floor {
-        // Nobody is woken up for nothing.
+        // Without work, an idle target stays idle.
         return current.max(limits.idle).min(limits.max);
     }
     asked.clamp(floor, limits.max.max(floor))
 }
 
-/// Nothing falls while a source is not known; what is known may still ask for more.
+/// Suspends scale-down while a source is unreadable. The other sources can still scale up.
 fn hold(
     plan: &Plan,
     limits: Limits,
@@ -149,21 +149,21 @@ fn hold(
     active: bool,
     memory: &mut Memory,
 ) -> Decision {
-    // What a person allows at most is known.
+    // A lowered maximum applies even now.
     let current = current.min(limits.max);
     let fallback = plan.fallback.filter(|_| memory.failures >= plan.failures_max);
     let least = if active { asked.max(limits.min) } else { 0 };
     let wanted = least.max(fallback.unwrap_or(0)).min(limits.max).max(current);
     memory.needed(now, wanted);
-    let stable = stabilise(plan, now, current, wanted, memory).max(current);
+    let stable = stabilize(plan, now, current, wanted, memory).max(current);
     let desired =
-        if stable > current { climb(plan, limits, (now, current), stable, memory) } else { current };
+        if stable > current { step_up(plan, limits, (now, current), stable, memory) } else { current };
     let reason = if fallback.is_some() { Cause::Fallback } else { Cause::Hold };
     Decision { desired, wanted, active, reason }
 }
 
-/// The most careful need of the window before now.
-fn stabilise(plan: &Plan, now: Timestamp, current: i32, wanted: i32, memory: &Memory) -> i32 {
+/// The most conservative recommendation of the stabilization windows.
+fn stabilize(plan: &Plan, now: Timestamp, current: i32, wanted: i32, memory: &Memory) -> i32 {
     let (least, _) = memory.needs(now, plan.up.window).unwrap_or((wanted, wanted));
     let (_, most) = memory.needs(now, plan.down.window).unwrap_or((wanted, wanted));
     if current < least {
@@ -175,14 +175,14 @@ fn stabilise(plan: &Plan, now: Timestamp, current: i32, wanted: i32, memory: &Me
     }
 }
 
-/// One step towards `stable`. Limits that changed count at once.
+/// One step towards `stable`. A lowered maximum applies at once.
 fn step(plan: &Plan, limits: Limits, (now, current): (Timestamp, i32), stable: i32, memory: &Memory) -> i32 {
     if current > limits.max {
         return limits.max;
     }
     match stable.cmp(&current) {
         std::cmp::Ordering::Equal => current,
-        std::cmp::Ordering::Greater => climb(plan, limits, (now, current), stable, memory),
+        std::cmp::Ordering::Greater => step_up(plan, limits, (now, current), stable, memory),
         std::cmp::Ordering::Less => {
             let end = end(
                 &plan.down,
@@ -202,7 +202,13 @@ fn step(plan: &Plan, limits: Limits, (now, current): (Timestamp, i32), stable: i
 }
 
 /// One step up to `stable`.
-fn climb(plan: &Plan, limits: Limits, (now, current): (Timestamp, i32), stable: i32, memory: &Memory) -> i32 {
+fn step_up(
+    plan: &Plan,
+    limits: Limits,
+    (now, current): (Timestamp, i32),
+    stable: i32,
+    memory: &Memory,
+) -> i32 {
     let end = end(
         &plan.up,
         |end| (end - current).max(0),
@@ -217,11 +223,11 @@ fn climb(plan: &Plan, limits: Limits, (now, current): (Timestamp, i32), stable: 
     if plan.up.select == Select::Disabled {
         return current;
     }
-    // From nothing a percentage leads nowhere, and below the minimum there is no step to take.
+    // A percentage of zero is zero, and the minimum is reached in one step.
     stable.min(end.unwrap_or(i32::MAX).max(limits.min).max(1)).max(current)
 }
 
-/// Where the policy that counts ends; `None` without any. `allowed` is the change up to an end.
+/// The replicas that the selected policy permits; `None` without policies. `allowed` is the size of such a change.
 fn end(
     direction: &Direction,
     allowed: impl Fn(i32) -> i32,

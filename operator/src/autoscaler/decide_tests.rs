@@ -11,7 +11,7 @@ use serde_json::{Value, json};
 use super::*;
 use crate::sources::need::{self, Reading, Sample, Track, Useful};
 
-/// Seconds between looks.
+/// Seconds between polls.
 const POLL: i64 = 5;
 
 fn spec(changes: Value) -> NatsAutoscalerSpec {
@@ -49,7 +49,7 @@ fn unknown() -> Known {
     Known::Unknown("no answer".to_owned())
 }
 
-/// Looks one after another, with each decision carried out at once.
+/// Consecutive polls, with each decision applied at once.
 struct Polls {
     plan: Plan,
     memory: Memory,
@@ -109,11 +109,11 @@ fn grows_at_once_by_the_larger_step_and_shrinks_after_the_window_by_half() {
     });
     assert_eq!(steps, [18, 9, 4, 2]);
     let first = shrinking.iter().position(|replicas| *replicas < 18).unwrap();
-    assert_eq!(i64::try_from(first).unwrap() * POLL, 300, "the last larger need was a look before these");
+    assert_eq!(i64::try_from(first).unwrap() * POLL, 300, "the last larger need was one poll before these");
 }
 
 #[test]
-fn from_nothing_to_some_and_back_after_the_cooldown() {
+fn scales_from_zero_and_back_after_the_cooldown() {
     let idle = json!({"minReplicas": 2, "idleReplicas": 0, "cooldown": "60s"});
     let mut polls = Polls::new(plan(idle), 0);
     assert_eq!(polls.repeat(300, &asks(0.0)), [0; 60], "nobody is woken up for nothing");
@@ -125,7 +125,7 @@ fn from_nothing_to_some_and_back_after_the_cooldown() {
 }
 
 #[test]
-fn percentages_lead_out_of_nothing_too() {
+fn a_percent_policy_scales_from_zero() {
     let percent = json!({"type": "Percent", "value": 100, "period": "15s"});
     let behavior = json!({"scaleUp": {"policies": [percent]}});
     let mut polls = Polls::new(plan(json!({"minReplicas": 0, "behavior": behavior})), 0);
@@ -133,7 +133,7 @@ fn percentages_lead_out_of_nothing_too() {
 }
 
 #[test]
-fn near_is_near_enough() {
+fn demand_within_the_tolerance_changes_nothing() {
     let mut polls = Polls::new(plan(json!({})), 10);
     assert_eq!(
         polls.poll(&[asks(10.9)]),
@@ -143,7 +143,7 @@ fn near_is_near_enough() {
 }
 
 #[test]
-fn a_step_counts_from_what_there_is_and_however_small_it_is() {
+fn steps_count_from_the_current_replicas_however_small() {
     let step = |step| {
         let Known::Need(need) = asks(1.0) else { unreachable!() };
         Known::Need(Need { step: Some(step), ..need })
@@ -162,7 +162,7 @@ fn several_sources_count_as_the_largest_or_as_their_sum() {
 }
 
 #[test]
-fn what_is_not_known_is_not_zero_and_not_everything() {
+fn an_unreadable_source_holds_the_replicas() {
     let mut polls = Polls::new(plan(json!({"minReplicas": 0, "cooldown": "10s"})), 7);
     for _ in 0..500 {
         let decision = polls.poll(&[unknown()]);
@@ -177,7 +177,7 @@ fn what_is_not_known_is_not_zero_and_not_everything() {
 }
 
 #[test]
-fn a_lowered_maximum_is_obeyed_while_nothing_is_known() {
+fn a_lowered_maximum_applies_while_sources_are_unreadable() {
     let mut polls = Polls::new(plan(json!({"maxReplicas": 5, "fallback": {"replicas": 9}})), 8);
     assert_eq!(polls.repeat(60, &unknown()), [5; 12]);
 }
@@ -204,7 +204,7 @@ fn a_pause_leaves_everything_or_sets_one_number() {
 }
 
 #[test]
-fn limits_of_the_hour_count_at_once() {
+fn scheduled_limits_apply_at_once() {
     // The tests begin on a Friday at 08:00 UTC.
     let schedule = json!([{"cron": "1 8 * * *", "duration": "2m", "minReplicas": 6, "maxReplicas": 8}]);
     let mut polls = Polls::new(plan(json!({"schedule": schedule, "minReplicas": 0})), 0);
@@ -219,7 +219,7 @@ fn limits_of_the_hour_count_at_once() {
 }
 
 #[test]
-fn a_new_operator_takes_nothing_away_before_its_window_is_full() {
+fn a_restarted_operator_waits_a_full_window_before_scaling_down() {
     let mut polls = Polls::new(plan(json!({})), 12);
     let first = polls.repeat(400, &asks(1.0));
     assert_eq!(first[..60], [12; 60]);
@@ -227,37 +227,37 @@ fn a_new_operator_takes_nothing_away_before_its_window_is_full() {
 }
 
 #[test]
-fn a_new_operator_takes_no_step_twice() {
+fn a_restarted_operator_counts_the_earlier_steps() {
     let policies = json!([{"type": "Pods", "value": 4, "period": "60s"}]);
     let mut polls = Polls::new(plan(json!({"behavior": {"scaleUp": {"policies": policies}}})), 1);
     assert_eq!(polls.poll(&[asks(20.0)]).desired, 5);
     let before: Vec<_> = polls.memory.recent(at(polls.second)).collect();
-    polls.memory = Memory::new(at(polls.second), 5, None).recalled(before);
+    polls.memory = Memory::new(at(polls.second), 5, None).with_changes(before);
     assert_eq!(polls.repeat(55, &asks(20.0)), [5; 11]);
     assert_eq!(polls.poll(&[asks(20.0)]).desired, 9);
     assert_eq!(polls.memory.recent(at(60 * 30)).count(), 1, "the first one is too old to count");
 }
 
 #[test]
-fn a_direction_can_be_closed() {
+fn a_direction_can_be_disabled() {
     let mut polls = Polls::new(plan(json!({"behavior": {"scaleDown": {"select": "Disabled"}}})), 9);
     assert_eq!(polls.repeat(900, &asks(1.0)), [9; 180]);
     let mut polls = Polls::new(plan(json!({"behavior": {"scaleUp": {"select": "Disabled"}}})), 1);
     assert_eq!(polls.repeat(60, &asks(9.0)), [1; 12]);
 }
 
-/// Work that comes and workers that do it.
+/// Simulated traffic and workers.
 struct Traffic {
     random: StdRng,
     backlog: f64,
     done: f64,
-    /// Messages in a second.
+    /// Messages per second.
     rate: f64,
     /// Seconds until the rate changes.
     until: i64,
-    /// What a worker does in a second.
+    /// Messages that a worker processes per second.
     speed: f64,
-    /// Workers that were asked for some looks ago and have just begun.
+    /// Workers that were requested some polls ago and have just started.
     starting: VecDeque<i32>,
 }
 
@@ -277,7 +277,7 @@ impl Traffic {
         }
     }
 
-    /// Lets time pass with so many replicas asked for; returns what the consumer says then.
+    /// Advances time with this many replicas, and returns the consumer's reading.
     fn pass(&mut self, replicas: i32, second: i64) -> Reading {
         if self.until <= 0 {
             self.until = self.random.random_range(10..1200);
@@ -287,7 +287,7 @@ impl Traffic {
         self.until -= POLL;
         self.starting.push_back(replicas);
         let asked = self.starting.pop_front().unwrap_or(replicas);
-        // Who is told to go goes at once; who is told to come takes a while.
+        // Workers stop at once, and take a while to start.
         let working = f64::from(asked.min(replicas));
         #[expect(clippy::cast_precision_loss, reason = "five")]
         let seconds = POLL as f64;
@@ -337,7 +337,7 @@ fn drawn(random: &mut StdRng) -> NatsAutoscalerSpec {
     }))
 }
 
-/// What happened at a look.
+/// The record of one poll.
 struct Seen {
     second: i64,
     before: i32,
@@ -373,10 +373,10 @@ fn simulate(seed: u64, polls: i64) -> (NatsAutoscalerSpec, Vec<(Seen, bool)>) {
         }
         seen.push((Seen { second, before: replicas, decision }, is_known));
         replicas = decision.desired;
-        // Now and then the operator is another one and knows only what the status says.
+        // The operator restarts occasionally, and keeps only the status.
         if random.random_bool(0.002) {
             let before: Vec<_> = memory.recent(at(second)).collect();
-            memory = Memory::new(at(second), replicas, Some(memory.last_active)).recalled(before);
+            memory = Memory::new(at(second), replicas, Some(memory.last_active)).with_changes(before);
             track = Track::default();
         }
     }
@@ -384,7 +384,7 @@ fn simulate(seed: u64, polls: i64) -> (NatsAutoscalerSpec, Vec<(Seen, bool)>) {
 }
 
 #[test]
-fn whatever_the_traffic_three_things_hold() {
+fn the_invariants_hold_under_random_traffic() {
     for seed in 0..80 {
         let (spec, seen) = simulate(seed, 1500);
         let plan = Plan::of(&spec).unwrap();
@@ -398,7 +398,7 @@ fn whatever_the_traffic_three_things_hold() {
             if !known {
                 assert!(decision.desired >= *before, "seed {seed} at {second}: fell while nothing was known");
             }
-            // What is taken away was not needed at any time within the window.
+            // A removed replica was not needed at any time within the window.
             if decision.desired < *before && decision.reason != Cause::Idle {
                 let window = plan.down.window.as_secs();
                 let needed = seen[..=at]

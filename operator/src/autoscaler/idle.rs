@@ -1,4 +1,4 @@
-//! Which pods go first when there are to be fewer: those with least on its way to them, by the cost that Kubernetes lets a ReplicaSet's pod have.
+//! Sets each pod's deletion cost to its pending bytes, so that a scale-down removes idle pods first.
 
 use std::net::IpAddr;
 
@@ -15,15 +15,15 @@ use crate::context::Context;
 use crate::sources::queue_groups::Pending;
 use crate::sources::read;
 
-/// What it costs to delete a pod, for its ReplicaSet: of those that are alike the cheapest goes.
+/// The annotation by which a ReplicaSet picks the cheapest of otherwise equal pods.
 pub const COST: &str = "controller.kubernetes.io/pod-deletion-cost";
-/// Pods that are told apart at most; of a larger target the rest costs what it did.
+/// The most pods that are annotated. The others keep their cost.
 const PODS_MAX: u32 = 500;
 
-/// Writes what each pod of a target costs, before some of them go.
+/// Writes the deletion costs of a target's pods before a scale-down.
 ///
 /// # Errors
-/// When it is not known what is on its way, or a pod cannot be written.
+/// If the pending bytes cannot be read, or a pod cannot be annotated.
 pub async fn rank(
     context: &Context,
     namespace: &str,
@@ -52,7 +52,7 @@ pub async fn rank(
     Ok(())
 }
 
-/// Pods that cost something else than they should, and what they should. One without the annotation costs nothing.
+/// The pods whose cost has changed, with the new one. A pod without the annotation has cost 0.
 fn changes(pods: &[Pod], pending: &Pending) -> Vec<(String, i32)> {
     let stays = pods.iter().filter(|pod| pod.metadata.deletion_timestamp.is_none());
     let costs = stays.map(|pod| {
@@ -89,7 +89,7 @@ mod tests {
     }
 
     #[test]
-    fn a_pod_costs_what_is_on_its_way_to_all_its_addresses() {
+    fn a_pod_costs_the_pending_bytes_of_all_its_addresses() {
         let pending = Pending::from([
             ("10.0.0.1".parse().unwrap(), 7),
             ("fd00::1".parse().unwrap(), 5),

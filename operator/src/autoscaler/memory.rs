@@ -1,4 +1,5 @@
-//! What is remembered between looks. A new operator begins with what the status says and is careful until its memory is full.
+//! The history of an autoscaler. After a restart it begins with the status, and is conservative until a window has
+//! passed.
 
 use std::collections::VecDeque;
 
@@ -7,42 +8,42 @@ use k8s_openapi::jiff::{SignedDuration, Timestamp};
 
 use crate::sources::need::Track;
 
-/// Looks remembered at most: those of the longest window at the shortest interval, and some.
+/// The most recommendations kept: enough for the longest window at the shortest interval.
 const NEEDS_MAX: usize = 4096;
-/// Changes remembered at most.
+/// The most changes kept.
 const CHANGES_MAX: usize = 2048;
-/// Changes that the status tells the next operator of at most.
+/// The most changes recorded in the status.
 const RECENT_MAX: usize = 32;
-/// The longest period of a step; what is older counts for none.
+/// The longest period of a step policy. Older changes do not count.
 const RECENT_AGE_MAX: SignedDuration = SignedDuration::from_mins(30);
 
 /// The memory of one autoscaler.
 #[derive(Clone, Debug)]
 pub struct Memory {
-    /// Needs, oldest first.
+    /// Recommendations, oldest first.
     needs: VecDeque<(Timestamp, i32)>,
     /// Changes that were made, oldest first.
     changes: VecDeque<(Timestamp, i32)>,
-    /// When there was work last.
+    /// When there was last any work.
     pub last_active: Timestamp,
-    /// Looks in a row without an answer.
+    /// Consecutive failed polls.
     pub failures: u32,
     followed: Vec<Followed>,
 }
 
-/// What is remembered of one source.
+/// The history of one source.
 #[derive(Clone, Debug)]
 pub struct Followed {
-    /// What the source reads.
+    /// The identity of the source.
     place: Source,
-    /// Since when it is read.
+    /// When it was added.
     since: Timestamp,
-    /// What was learnt.
+    /// Its last reading and its rates.
     pub track: Track,
 }
 
 impl Followed {
-    /// When the source was last read, or else when it was to be read first.
+    /// When the source was last read, or else when it was added.
     #[must_use]
     pub fn read_at(&self) -> Timestamp {
         self.track.read_at().unwrap_or(self.since)
@@ -50,11 +51,11 @@ impl Followed {
 }
 
 impl Memory {
-    /// A memory of nothing but `replicas` at `now`: for a whole window nothing less is needed, as far as anybody can tell.
+    /// A history with `replicas` as its only recommendation, which prevents a scale-down for a whole window.
     #[must_use]
     pub fn new(now: Timestamp, replicas: i32, last_active: Option<Timestamp>) -> Self {
         Self {
-            // Right before now, so that without a window it holds up nothing.
+            // Just before now, so that it has no effect with a window of zero.
             needs: VecDeque::from([(now - SignedDuration::from_millis(1), replicas)]),
             changes: VecDeque::new(),
             last_active: last_active.unwrap_or(now).min(now),
@@ -63,24 +64,24 @@ impl Memory {
         }
     }
 
-    /// The same with changes that an operator before this one made, oldest first.
+    /// Adds the changes from before a restart, oldest first.
     #[must_use]
-    pub fn recalled(mut self, changes: impl IntoIterator<Item = (Timestamp, i32)>) -> Self {
+    pub fn with_changes(mut self, changes: impl IntoIterator<Item = (Timestamp, i32)>) -> Self {
         for (at, by) in changes {
             self.changed(at, by);
         }
         self
     }
 
-    /// Changes that may still count for a step, oldest first.
+    /// The changes that a step policy may still count, oldest first.
     pub fn recent(&self, now: Timestamp) -> impl Iterator<Item = (Timestamp, i32)> {
         let first = self.changes.len().saturating_sub(RECENT_MAX);
         let counts = move |(at, _): &(Timestamp, i32)| now.duration_since(*at) < RECENT_AGE_MAX;
         self.changes.iter().skip(first).copied().filter(counts)
     }
 
-    /// What is remembered of each of `sources`, in their order. What a former source taught counts for none of them, while one that only has
-    /// another target or another position keeps what it learnt.
+    /// The history of each of `sources`, in order. A source keeps its history if only its target value or its position
+    /// changes.
     pub fn follow(&mut self, now: Timestamp, sources: &[Source]) -> &mut [Followed] {
         let mut former = std::mem::take(&mut self.followed);
         self.followed.extend(sources.iter().map(Source::place).map(|place| {
@@ -93,7 +94,7 @@ impl Memory {
         &mut self.followed
     }
 
-    /// Remembers a need.
+    /// Records a recommendation.
     pub fn needed(&mut self, now: Timestamp, replicas: i32) {
         if self.needs.len() >= NEEDS_MAX {
             self.needs.pop_front();
@@ -101,7 +102,7 @@ impl Memory {
         self.needs.push_back((now, replicas));
     }
 
-    /// Remembers a change that was made.
+    /// Records a change of the replicas.
     pub fn changed(&mut self, now: Timestamp, by: i32) {
         if self.changes.len() >= CHANGES_MAX {
             self.changes.pop_front();
@@ -109,7 +110,7 @@ impl Memory {
         self.changes.push_back((now, by));
     }
 
-    /// Smallest and largest need within a time.
+    /// The smallest and largest recommendation within a window.
     #[must_use]
     pub fn needs(&self, now: Timestamp, within: SignedDuration) -> Option<(i32, i32)> {
         let recent =
@@ -117,7 +118,7 @@ impl Memory {
         Some((recent().min()?, recent().max()?))
     }
 
-    /// Replicas that were added, or taken away, within a time.
+    /// The replicas added or removed within a period.
     #[must_use]
     pub fn change(&self, now: Timestamp, within: SignedDuration, added: bool) -> i32 {
         self.changes
@@ -150,7 +151,7 @@ mod tests {
             "consumer": { "stream": "S", "consumer": name, "drainTime": { "target": seconds } } })
     }
 
-    /// Two replicas did 100 in each of ten seconds, out of a backlog that stays.
+    /// Two replicas process 100 messages per second from a constant backlog.
     fn taught(sources: &[Source]) -> Memory {
         let mut memory = Memory::new(at(0), 2, None);
         for second in [0, 10] {
@@ -175,7 +176,7 @@ mod tests {
         Reading { at: at(second), sample }
     }
 
-    /// What a replica does in a second, as far as it is known after one more look at each source.
+    /// The service rate of each source after one more poll.
     fn rates(memory: &mut Memory, sources: &[Source]) -> Vec<Option<f64>> {
         let followed = memory.follow(at(20), sources);
         let poll = |(source, followed): (&Source, &mut Followed)| {
@@ -185,7 +186,7 @@ mod tests {
     }
 
     #[test]
-    fn what_one_source_taught_counts_for_no_other_in_its_place() {
+    fn a_replaced_source_starts_without_history() {
         let before = sources(&[consumer("nats", "c", "30s"), consumer("nats", "d", "30s")]);
         let asked = |after: &[Value]| rates(&mut taught(&before), &sources(after));
         let (known, unknown) = (Some(50.0), None);
@@ -199,7 +200,7 @@ mod tests {
     }
 
     #[test]
-    fn members_that_another_window_shows_were_not_cut_off_just_now() {
+    fn slow_consumers_in_a_changed_window_do_not_count_as_new() {
         let group = |measure: Value| {
             let mut group = json!({ "subject": "a", "queue": "q" });
             group.as_object_mut().unwrap().extend(measure.as_object().unwrap().clone());
@@ -223,7 +224,7 @@ mod tests {
     }
 
     #[test]
-    fn a_source_that_came_later_is_not_stale_at_its_first_look() {
+    fn an_added_source_is_not_stale_at_its_first_poll() {
         let mut memory = taught(&sources(&[consumer("nats", "c", "30s")]));
         let both = sources(&[consumer("nats", "c", "30s"), consumer("nats", "d", "30s")]);
         let read = |memory: &mut Memory, second| -> Vec<Timestamp> {

@@ -1,7 +1,7 @@
-//! The controller of `NatsAutoscaler`: reads what work there is, decides how many workers it takes, and asks their owner for so many.
+//! The NatsAutoscaler controller: polls the sources, computes the replicas and scales the target.
 //!
-//! What is not known is not zero: while a source cannot be read nothing shrinks. The decision is a pure function of what was read, and of a
-//! memory that a new operator makes again from the status.
+//! An unreadable source does not count as zero, so it suspends scale-down. The decision is a pure function of the
+//! readings and of a history that is restored from the status after a restart.
 
 pub mod conflict;
 pub mod controller;

@@ -1,4 +1,4 @@
-//! A spec with its durations read, and the limits at a time. Pure.
+//! A validated spec with parsed durations, and its limits at a given time. Pure.
 
 use crd::common::Duration;
 use crd::nats_autoscaler::schedule::Schedule;
@@ -6,52 +6,52 @@ use crd::nats_autoscaler::validate::{self, SpecError};
 use crd::nats_autoscaler::{Combine, NatsAutoscalerSpec, PolicyType, Rules, Select};
 use k8s_openapi::jiff::{SignedDuration, Timestamp};
 
-/// What a decision needs of a spec.
+/// The settings that a decision needs.
 #[derive(Clone, Debug)]
 pub struct Plan {
     min: i32,
     max: i32,
     idle: i32,
     schedule: Vec<Schedule>,
-    /// How several sources make one number.
+    /// How the demands of several sources are combined.
     pub combine: Combine,
-    /// Time between looks while somebody works.
+    /// The poll interval while replicas run.
     pub poll: SignedDuration,
-    /// Time between looks while nobody works.
+    /// The poll interval at zero replicas.
     pub activation: SignedDuration,
-    /// Time without work before it counts as none.
+    /// The time without work after which the target is idle.
     pub cooldown: SignedDuration,
-    /// Growing.
+    /// The scale-up behaviour.
     pub up: Direction,
-    /// Shrinking.
+    /// The scale-down behaviour.
     pub down: Direction,
-    /// How much the need may differ from what there is, as a share of it.
+    /// The fraction of the current replicas by which the demand may differ without scaling.
     pub tolerance: f64,
-    /// Looks without an answer before the fallback.
+    /// The failed polls after which the fallback applies.
     pub failures_max: u32,
-    /// Replicas at least then.
+    /// The minimum replicas during the fallback.
     pub fallback: Option<i32>,
-    /// Nothing is decided, and this many replicas are wanted if that was said.
+    /// Set while paused, with `pausedReplicas` if the spec has it.
     pub paused: Option<Option<i32>>,
 }
 
 /// How fast the number may change in one direction.
 #[derive(Clone, Debug)]
 pub struct Direction {
-    /// The most careful need within this time counts.
+    /// The stabilization window.
     pub window: SignedDuration,
-    /// Unit, amount and time of each step.
+    /// The type, value and period of each policy.
     pub policies: Vec<(PolicyType, i32, SignedDuration)>,
-    /// Which of them counts.
+    /// Which policy applies.
     pub select: Select,
 }
 
-/// Limits at a time.
+/// The replica limits at some time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Limits {
-    /// Least replicas while there is work.
+    /// The minimum while there is work.
     pub min: i32,
-    /// Most replicas.
+    /// The maximum.
     pub max: i32,
     /// Replicas without work.
     pub idle: i32,
@@ -61,7 +61,7 @@ impl Plan {
     /// Reads a spec.
     ///
     /// # Errors
-    /// The first rule that is broken.
+    /// If the spec is invalid.
     pub fn of(spec: &NatsAutoscalerSpec) -> Result<Self, SpecError> {
         validate::validate(spec)?;
         Ok(Self {
@@ -82,7 +82,7 @@ impl Plan {
         })
     }
 
-    /// The limits at a time: those of the first schedule in force, where it says.
+    /// The limits at `now`, as overridden by the first active schedule.
     #[must_use]
     pub fn limits(&self, now: Timestamp) -> Limits {
         let own = Limits { min: self.min, max: self.max, idle: self.idle };
@@ -91,13 +91,13 @@ impl Plan {
         };
         let max = entry.max_replicas.unwrap_or_else(|| own.max.max(entry.min_replicas.unwrap_or(0)));
         let min = entry.min_replicas.unwrap_or(own.min).min(max);
-        // Least replicas at a certain time are meant for when nobody has sent anything yet.
+        // A scheduled minimum applies even without work.
         let idle = if entry.min_replicas.is_some() { min } else { own.idle.min(min) };
         Limits { min, max, idle }
     }
 }
 
-/// The spec was checked, so every text is a duration.
+/// Validation has checked that the text is a duration.
 fn span(text: &Duration) -> SignedDuration {
     text.parse().ok().and_then(|span| SignedDuration::try_from(span).ok()).unwrap_or(SignedDuration::MAX)
 }

@@ -1,4 +1,4 @@
-//! One look at an autoscaler: read the target and the sources, decide, write, report.
+//! One poll of an autoscaler: read the target and the sources, decide, scale and report.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -26,14 +26,14 @@ use crate::error::{Error, with_deadline};
 use crate::sources::need;
 use crate::sources::read::{self, Link};
 
-/// How long it is believed that nobody else scales a target.
+/// How long the result of a check for other autoscalers is cached.
 const CONFLICT_AGE_MAX: Duration = Duration::from_secs(30);
-/// How often numbers alone are written into the status.
+/// The shortest interval between status writes that change only counters.
 pub const NUMBERS_INTERVAL: Duration = Duration::from_secs(30);
-/// Pause while nothing can be done until somebody changes something.
+/// The requeue delay of a stalled autoscaler.
 const STALLED_INTERVAL: Duration = Duration::from_secs(30);
 
-/// What all looks share.
+/// The state that all polls share.
 pub struct State {
     /// Clients and settings.
     pub context: Arc<Context>,
@@ -41,23 +41,23 @@ pub struct State {
     polls: Mutex<HashMap<String, Arc<tokio::sync::Mutex<PollState>>>>,
 }
 
-/// What is remembered of one autoscaler. It may be lost at any time: the next operator is careful instead.
+/// The in-memory state of one autoscaler. After a restart it is rebuilt conservatively.
 #[derive(Default)]
 struct PollState {
     memory: Option<Memory>,
     links: Vec<Option<Link>>,
-    /// Generation and annotation of the object at the last look.
+    /// The generation and `reconcile-at` annotation at the last poll.
     seen: Option<(Option<i64>, Option<String>)>,
-    /// When to look again.
+    /// When the next poll is due.
     next: Option<Instant>,
     conflict: Option<(Instant, Option<String>)>,
     reported: Option<Instant>,
     /// Namespace, name and sources, for the metrics.
-    figures: Option<(String, String, Vec<String>)>,
+    metric_labels: Option<(String, String, Vec<String>)>,
 }
 
 impl State {
-    /// A state with nothing remembered.
+    /// An empty state.
     #[must_use]
     pub fn new(context: Arc<Context>) -> Arc<Self> {
         Arc::new(Self { context, kinds: Kinds::default(), polls: Mutex::default() })
@@ -68,7 +68,7 @@ impl State {
     }
 
     fn forget(&self, poll: &PollState) {
-        let Some((namespace, name, sources)) = &poll.figures else { return };
+        let Some((namespace, name, sources)) = &poll.metric_labels else { return };
         let metrics = &self.context.metrics;
         metrics.autoscaling.forget(namespace, name, sources.iter().map(String::as_str));
         let _ = metrics.ready.remove_label_values(&["NatsAutoscaler", namespace, name]);
@@ -89,10 +89,10 @@ impl State {
     }
 }
 
-/// Entry from the controller.
+/// Reconciles one object.
 ///
 /// # Errors
-/// When retrying may help; the reason stands in the status as well.
+/// If a retry may help. The error is in the status too.
 pub async fn reconcile(object: Arc<NatsAutoscaler>, state: Arc<State>) -> Result<Action, Error> {
     let started = Instant::now();
     let result = with_deadline(Box::pin(run(&object, &state))).await;
@@ -106,7 +106,7 @@ pub async fn reconcile(object: Arc<NatsAutoscaler>, state: Arc<State>) -> Result
     result
 }
 
-/// What to do after a failed look.
+/// The controller's error policy: requeue with backoff.
 #[must_use]
 #[expect(clippy::needless_pass_by_value, reason = "the controller hands over its own reference")]
 pub fn after_error(object: Arc<NatsAutoscaler>, error: &Error, state: Arc<State>) -> Action {
@@ -130,7 +130,7 @@ async fn run(cached: &NatsAutoscaler, state: &State) -> Result<Action, Error> {
     let uid = cached.uid().ok_or(Error::Incomplete("uid"))?;
     let poll = state.poll(&uid);
     let mut poll = poll.lock().await;
-    // Its own status wakes a look too; sources are asked when it is time, unless a person changed something.
+    // A status write triggers a reconcile too. Sources are polled only when due, or after a change by the user.
     let seen =
         (cached.metadata.generation, cached.annotation(crd::annotation::RECONCILE_AT).map(str::to_owned));
     let left = poll.next.map(|next| next.saturating_duration_since(Instant::now()));
@@ -139,7 +139,7 @@ async fn run(cached: &NatsAutoscaler, state: &State) -> Result<Action, Error> {
     {
         return Ok(Action::requeue(left));
     }
-    // What the watch delivered can be older than the last status, and transitions are told from that.
+    // The cached object can be older than the last status write, and events are derived from that status.
     let api: Api<NatsAutoscaler> = Api::namespaced(context.client.clone(), &namespace);
     let Some(object) = api.get_opt(&cached.name_any()).await? else {
         return Ok(Action::await_change());
@@ -148,10 +148,10 @@ async fn run(cached: &NatsAutoscaler, state: &State) -> Result<Action, Error> {
         return Ok(Action::await_change());
     }
     if poll.seen.as_ref().is_none_or(|before| before.0 != seen.0) {
-        // Sources and rules may be others.
+        // The sources and the target's other autoscalers may have changed.
         state.forget(&poll);
         let sources = object.spec.sources.iter().map(|source| source.describe()).collect();
-        poll.figures = Some((namespace.clone(), object.name_any(), sources));
+        poll.metric_labels = Some((namespace.clone(), object.name_any(), sources));
         poll.links.clear();
         poll.conflict = None;
     }
@@ -166,9 +166,9 @@ async fn run(cached: &NatsAutoscaler, state: &State) -> Result<Action, Error> {
         }
         Ok(plan) => {
             let outcome = act(state, &object, plan, &mut poll, now).await?;
-            // Nobody works: the first message is to be noticed soon.
-            let asleep = outcome.decision.is_some_and(|decision| decision.desired == 0);
-            (outcome, span(if asleep { plan.activation } else { plan.poll }))
+            // At zero replicas, the first message should be noticed soon.
+            let is_at_zero = outcome.decision.is_some_and(|decision| decision.desired == 0);
+            (outcome, span(if is_at_zero { plan.activation } else { plan.poll }))
         }
     };
     poll.next = Some(Instant::now() + pause);
@@ -180,7 +180,7 @@ fn span(span: k8s_openapi::jiff::SignedDuration) -> Duration {
     Duration::try_from(span).unwrap_or(Duration::from_secs(1)).max(Duration::from_secs(1))
 }
 
-/// Reads, decides and writes. What goes wrong on the way stands in the outcome, so that it is reported.
+/// Reads, decides and scales. An error is recorded in the outcome, so that it is reported.
 async fn act(
     state: &State,
     object: &NatsAutoscaler,
@@ -221,7 +221,7 @@ async fn poll_and_write(
     }
     outcome.conflict = poll.conflict.as_ref().and_then(|(_, other)| other.clone());
 
-    let memory = poll.memory.get_or_insert_with(|| recall(object, now, found.wanted));
+    let memory = poll.memory.get_or_insert_with(|| restore_history(object, now, found.wanted));
     poll.links.resize_with(object.spec.sources.len(), || None);
     let interval = if found.wanted == 0 { plan.activation } else { plan.poll };
     let reader = context.sources();
@@ -253,7 +253,7 @@ async fn poll_and_write(
     if decision.desired == found.wanted || outcome.conflict.is_some() || object.paused() {
         return Ok(());
     }
-    // Somebody may have come since the last look for others, and a write would begin a fight with them.
+    // Another autoscaler may have appeared since the cached check.
     poll.conflict = Some((Instant::now(), conflict::find(context, object).await?));
     outcome.conflict = poll.conflict.as_ref().and_then(|(_, other)| other.clone());
     if outcome.conflict.is_some() {
@@ -266,7 +266,7 @@ async fn poll_and_write(
     Ok(())
 }
 
-/// Asks the target for so many replicas.
+/// Sets the target's replicas.
 async fn scale(
     context: &Context,
     object: &NatsAutoscaler,
@@ -276,7 +276,7 @@ async fn scale(
 ) -> Result<(), Error> {
     let namespace = object.namespace().ok_or(Error::Incomplete("namespace"))?;
     if object.spec.prefer_idle_pods && desired < found.wanted {
-        // That it is not known who is idle is told, and is no reason to keep all.
+        // A failure to rank the pods is reported, and does not prevent the scale-down.
         match idle::rank(context, &namespace, object, found).await {
             Err(Problem::Operator(error @ Error::Stopped(_))) => return Err(error),
             ranked => outcome.unranked = ranked.err().map(|problem| problem.to_string()),
@@ -287,17 +287,18 @@ async fn scale(
     Ok(())
 }
 
-/// What the status tells a new operator.
-fn recall(object: &NatsAutoscaler, now: Timestamp, replicas: i32) -> Memory {
+/// Restores the history from the status after a restart.
+fn restore_history(object: &NatsAutoscaler, now: Timestamp, replicas: i32) -> Memory {
     let status = object.status.as_ref();
     let last_active = status.and_then(|status| status.last_active_time.as_ref()).map(|time| time.0);
-    // While there was work the time is written now and then; the cooldown begins when it was seen to end.
+    // During work this time is written only occasionally, so it is exact only in an idle status.
     let last_active = last_active.filter(|_| report::was_idle(status));
     let before = status.map(|status| status.recent_scales.as_slice()).unwrap_or_default();
-    Memory::new(now, replicas, last_active).recalled(before.iter().map(|change| (change.time.0, change.by)))
+    Memory::new(now, replicas, last_active)
+        .with_changes(before.iter().map(|change| (change.time.0, change.by)))
 }
 
-/// Writes the status, the events of what changed, and the metrics.
+/// Writes the status, publishes the events for its changes, and updates the metrics.
 async fn publish(
     context: &Context,
     object: &NatsAutoscaler,
@@ -309,19 +310,19 @@ async fn publish(
     let due = poll.reported.is_none_or(|at| at.elapsed() >= NUMBERS_INTERVAL);
     let old = object.status.as_ref();
     let urgent = outcome.scaled || !transitions.is_empty() || differs(old, &status);
-    if urgent || due && !report::says_the_same(old, &status) {
+    if urgent || due && !report::is_equivalent(old, &status) {
         context.writer.status_of(object, crd::AUTOSCALER_MANAGER, &status).await?;
         poll.reported = Some(Instant::now());
     }
-    let mut told: Vec<Event> = Vec::new();
+    let mut events: Vec<Event> = Vec::new();
     let old = old.map(|status| status.conditions.as_slice()).unwrap_or_default();
     for finding in &transitions {
-        told.extend(report::of_transition(crd::conditions::find(old, finding.type_), finding));
+        events.extend(report::of_transition(crd::conditions::find(old, finding.type_), finding));
     }
     if outcome.scaled {
-        told.extend(report::scaled(object, outcome));
+        events.extend(report::scaled(object, outcome));
     }
-    for event in &told {
+    for event in &events {
         if let Err(error) = context.recorder.publish(event, &object.object_ref(&())).await {
             tracing::warn!(%error, reason = event.reason, "failed to publish an event");
         }
@@ -330,7 +331,7 @@ async fn publish(
     Ok(())
 }
 
-/// Whether a status says something else than the one before, numbers that move all the time aside.
+/// Whether the status has changed in more than its counters.
 fn differs(old: Option<&NatsAutoscalerStatus>, new: &NatsAutoscalerStatus) -> bool {
     let Some(old) = old else { return true };
     (old.observed_generation, old.current_replicas, old.desired_replicas, &old.last_handled_reconcile_at)

@@ -1,4 +1,4 @@
-//! What is reported about an autoscaler: conditions, numbers, events. Pure.
+//! Builds an autoscaler's status and events. Pure.
 
 use crd::NatsAutoscaler;
 use crd::conditions::{self, ConditionType, Finding, Reason, Status, finding};
@@ -13,35 +13,35 @@ use super::target::Unscalable;
 use crate::events;
 use crate::sources::need::{Need, Useful};
 
-/// How old a time in the status may become that moves with every look, before it is worth a write of its own.
+/// How old a timestamp that changes with every poll may get before it alone causes a status write.
 const TIMES_AGE_MAX: SignedDuration = SignedDuration::from_mins(10);
 
-/// What a look found out and did, as far as it came.
+/// The results of one poll, as far as it got.
 #[derive(Default)]
 pub struct Outcome {
-    /// Replicas that the target asks for; `None` when it is not there or was not looked at.
+    /// The target's `spec.replicas`; `None` if it is missing or was not read.
     pub current: Option<i32>,
     /// Why the target cannot be scaled: reason and message.
     pub unscalable: Option<Unscalable>,
-    /// Somebody else who scales the target.
+    /// Another autoscaler of the same target.
     pub conflict: Option<String>,
-    /// What the sources said.
+    /// The result of each source.
     pub sources: Vec<Known>,
     /// The reason why one of them cannot be read.
     pub source_reason: Option<Reason>,
     /// The decision.
     pub decision: Option<Decision>,
-    /// Why it is not known which pods are idle, when some had to go.
+    /// Why the pods could not be ranked for a scale-down.
     pub unranked: Option<String>,
     /// Whether the target was changed.
     pub scaled: bool,
-    /// Why nothing helps until somebody changes something: reason and message.
+    /// The reason and message of `Stalled`, if the user has to act.
     pub stalled: Option<(Reason, String)>,
-    /// Why the look ended early: reason and message.
+    /// The reason and message of an error that ended the poll.
     pub failed: Option<(Reason, String)>,
 }
 
-/// The status after a look, and the conditions that changed.
+/// The status after a poll, and the conditions that changed.
 #[must_use]
 pub fn build(
     object: &NatsAutoscaler,
@@ -73,14 +73,14 @@ pub fn build(
 }
 
 fn recent(memory: &Memory, now: Timestamp) -> Vec<RecentScale> {
-    // Kubernetes keeps whole seconds; more would look like a change each time.
+    // The API server stores whole seconds, so a fraction would differ at every comparison.
     let whole = |at: Timestamp| Timestamp::from_second(at.as_second()).unwrap_or(at);
     memory.recent(now).map(|(at, by)| RecentScale { time: Time(whole(at)), by }).collect()
 }
 
-/// Whether a status tells a reader nothing that the one before does not. Times that every look moves count when they have become old.
+/// Whether a status equals the old one, ignoring poll timestamps until the old ones are outdated.
 #[must_use]
-pub fn says_the_same(old: Option<&NatsAutoscalerStatus>, new: &NatsAutoscalerStatus) -> bool {
+pub fn is_equivalent(old: Option<&NatsAutoscalerStatus>, new: &NatsAutoscalerStatus) -> bool {
     let Some(old) = old else { return false };
     let settle = |old: Option<&Time>, new: &mut Option<Time>| {
         if let (Some(old), Some(fresh)) = (old, new.as_ref())
@@ -126,7 +126,7 @@ fn sources(
                 last_read: Some(Time(now)),
                 error: None,
             },
-            // What was read last stays, with the time of it.
+            // The last values stay, with their time.
             Some(Known::Unknown(problem)) => SourceStatus {
                 error: Some(problem.clone()),
                 ..old
@@ -142,7 +142,7 @@ fn sources(
     object.spec.sources.iter().enumerate().map(entry).collect()
 }
 
-/// All conditions after a look.
+/// All conditions after a poll.
 fn findings(object: &NatsAutoscaler, outcome: &Outcome) -> Vec<Finding> {
     let scaling = scaling(object, outcome);
     let metrics = metrics(outcome);
@@ -187,7 +187,7 @@ fn ready(
     }
 }
 
-/// Whether the target is scaled, and why it has the number that it has.
+/// `ScalingActive`, with the reason for the number of replicas.
 fn scaling(object: &NatsAutoscaler, outcome: &Outcome) -> Finding {
     let condition = |status: bool, reason, message: String| {
         finding(ConditionType::ScalingActive, status, reason, message)
@@ -240,7 +240,7 @@ fn scaling(object: &NatsAutoscaler, outcome: &Outcome) -> Finding {
     )
 }
 
-/// Whether the sources can be read; `None` before they were.
+/// `MetricsAvailable`; `None` before the first poll.
 fn metrics(outcome: &Outcome) -> Option<Finding> {
     if outcome.sources.is_empty() {
         return None;
@@ -254,14 +254,14 @@ fn metrics(outcome: &Outcome) -> Option<Finding> {
         (Some(problem), Some(reason)) => {
             finding(ConditionType::MetricsAvailable, false, reason, problem.clone())
         }
-        // A rate takes two looks, which is nobody's fault.
+        // A rate needs two polls, which is no failure.
         (Some(problem), None) => {
             finding(ConditionType::MetricsAvailable, Status::Unknown, Reason::Measuring, problem.clone())
         }
     })
 }
 
-/// Whether there is work; `None` when that was not found out.
+/// `Active`; `None` without a decision.
 fn active(outcome: &Outcome) -> Option<Finding> {
     let decision = outcome.decision?;
     if decision.active {
@@ -278,7 +278,7 @@ fn active(outcome: &Outcome) -> Option<Finding> {
     Some(finding(ConditionType::Active, false, Reason::NoWork, "there is no work"))
 }
 
-/// The source that asks for most, in words.
+/// Describes the source with the highest demand.
 fn work(outcome: &Outcome) -> String {
     let needs = outcome.sources.iter().filter_map(|source| match source {
         Known::Need(need) => Some(need),
@@ -303,7 +303,7 @@ fn describe(need: &Need) -> String {
     format!("{} {what}{rate}{bound}", need.value)
 }
 
-/// The event of a change of the number of replicas.
+/// The event for a change of the replicas.
 #[must_use]
 pub fn scaled(object: &NatsAutoscaler, outcome: &Outcome) -> Option<Event> {
     let (current, decision) = (outcome.current?, outcome.decision?);
@@ -323,7 +323,7 @@ pub fn scaled(object: &NatsAutoscaler, outcome: &Outcome) -> Option<Event> {
     Some(events::event(EventType::Normal, reason, "Scale", note))
 }
 
-/// What to tell people when a condition changed.
+/// The event for a changed condition, if it deserves one.
 #[must_use]
 pub fn of_transition(old: Option<&Condition>, finding: &Finding) -> Option<Event> {
     let (type_, reason) = match (finding.type_, finding.status) {
@@ -367,20 +367,21 @@ mod tests {
     }
 
     #[test]
-    fn a_look_that_found_the_same_says_so_until_its_time_is_old() {
+    fn poll_times_alone_change_the_status_only_when_outdated() {
         let old = status(7, 0);
-        assert!(!says_the_same(None, &old));
-        assert!(says_the_same(Some(&old), &status(7, 599)));
-        assert!(!says_the_same(Some(&old), &status(7, 600)), "a reader sees that it is still read");
-        assert!(!says_the_same(Some(&old), &status(8, 1)));
+        assert!(!is_equivalent(None, &old));
+        assert!(is_equivalent(Some(&old), &status(7, 599)));
+        assert!(!is_equivalent(Some(&old), &status(7, 600)), "a reader sees that it is still read");
+        assert!(!is_equivalent(Some(&old), &status(8, 1)));
         let unread = SourceStatus { error: Some("e".to_owned()), ..old.sources[0].clone() };
-        assert!(!says_the_same(Some(&old), &NatsAutoscalerStatus { sources: vec![unread], ..old.clone() }));
+        assert!(!is_equivalent(Some(&old), &NatsAutoscalerStatus { sources: vec![unread], ..old.clone() }));
     }
 
     #[test]
-    fn changes_of_the_past_are_told_in_whole_seconds() {
+    fn recent_scales_have_whole_seconds() {
         let now = Timestamp::from_millisecond(90_500).unwrap();
-        let memory = Memory::new(now, 1, None).recalled([(Timestamp::from_millisecond(80_999).unwrap(), 2)]);
+        let memory =
+            Memory::new(now, 1, None).with_changes([(Timestamp::from_millisecond(80_999).unwrap(), 2)]);
         assert_eq!(recent(&memory, now), [RecentScale { time: at(80).unwrap(), by: 2 }]);
     }
 }

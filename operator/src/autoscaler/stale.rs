@@ -1,4 +1,4 @@
-//! Since when nothing is known of a source. Pure.
+//! Decides when an unreadable source is stale. Pure.
 
 use crd::conditions::Reason;
 use k8s_openapi::jiff::{SignedDuration, Timestamp};
@@ -8,8 +8,8 @@ use crate::connection::problem::Problem;
 /// Intervals without a reading after which a source is stale.
 pub const INTERVALS: i32 = 3;
 
-/// Cause and text for a source that could not be read `now`, and was last read `before`. What somebody has to change is told as it is, and
-/// what merely does not answer becomes stale: nobody should take it for a moment that passes.
+/// The reason and message for a source that failed `now` and was last read `before`. A transient failure that lasts
+/// becomes `SourceStale`; one that needs the user keeps its reason.
 #[must_use]
 pub fn judge(
     problem: &Problem,
@@ -24,7 +24,7 @@ pub fn judge(
         Problem::Stalled { .. } | Problem::Outdated => false,
     };
     if passing && now.duration_since(before) > interval.saturating_mul(INTERVALS) {
-        // A time and not a duration, which would be another text at each look.
+        // A duration would change the message at every poll.
         return (Reason::SourceStale, format!("no successful poll since {before:.0}: {problem}"));
     }
     (problem.reason(), problem.to_string())
@@ -35,7 +35,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn who_does_not_answer_for_more_than_three_intervals_is_stale() {
+    fn a_source_is_stale_after_three_silent_intervals() {
         let judged = |problem: &Problem, second| {
             let at = |second| Timestamp::from_second(second).unwrap();
             judge(problem, (at(0), at(second)), SignedDuration::from_secs(5))
@@ -44,9 +44,9 @@ mod tests {
             let problem = Problem::transient(word, "away");
             assert_eq!((judged(&problem, 15).0, judged(&problem, 16).0), (word, Reason::SourceStale));
         }
-        let told = |second| judged(&Problem::transient(Reason::Timeout, "away"), second).1;
-        assert_eq!(told(20), "no successful poll since 1970-01-01T00:00:00Z: away");
-        assert_eq!(told(20), told(25), "each new text would be a write of the status");
+        let message = |second| judged(&Problem::transient(Reason::Timeout, "away"), second).1;
+        assert_eq!(message(20), "no successful poll since 1970-01-01T00:00:00Z: away");
+        assert_eq!(message(20), message(25), "each new text would be a write of the status");
         for problem in
             [Problem::transient(Reason::SourceMissing, "m"), Problem::stalled(Reason::PermissionDenied, "m")]
         {

@@ -1,4 +1,4 @@
-//! What is scaled: read and written by its `scale` subresource alone, whatever its kind.
+//! Reads and writes a target of any kind through its `scale` subresource.
 
 use std::collections::HashMap;
 use std::time::{Duration, Instant};
@@ -14,30 +14,30 @@ use parking_lot::Mutex;
 use crate::context::Context;
 use crate::error::Error;
 
-/// How long it is believed how a kind is called in the paths of the API, and whether it can be scaled.
+/// How long the API discovery of a kind is cached.
 const KIND_AGE_MAX: Duration = Duration::from_secs(300);
-/// Kinds that are remembered at most; who asks for more asks the API server.
+/// The most kinds in that cache.
 const KINDS_MAX: usize = 256;
 
-/// What a target asks for and has.
+/// The scale of a target.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Target {
-    /// How its kind is called in the paths of the API.
+    /// The API resource of its kind.
     pub resource: ApiResource,
-    /// Replicas that it asks for.
+    /// Its desired replicas.
     pub wanted: i32,
-    /// Replicas that there are.
+    /// Its existing replicas.
     pub present: i32,
-    /// Which pods are its own, as it says itself.
+    /// The label selector of its pods.
     pub selector: Option<String>,
-    /// Version that was looked at; a write on another one is refused.
+    /// The resource version, which is the precondition of a write.
     pub version: Option<String>,
 }
 
 /// Why a target cannot be scaled: the reason of `ScalingActive`, and what to do.
 pub type Unscalable = (Reason, String);
 
-/// Kinds that were looked up, so that not every look asks again.
+/// The cache of API discovery.
 #[derive(Default)]
 pub struct Kinds(Mutex<HashMap<KindKey, (Instant, ApiResource)>>);
 
@@ -71,7 +71,7 @@ impl Kinds {
         };
         let mut kinds = self.0.lock();
         kinds.retain(|_, (at, _)| at.elapsed() < KIND_AGE_MAX);
-        // One that is not there yet may come at any moment.
+        // A missing kind is not cached, because it may be installed at any moment.
         if let Some(found) = &found
             && kinds.len() < KINDS_MAX
         {
@@ -88,7 +88,7 @@ fn api(context: &Context, namespace: &str, resource: &ApiResource) -> Api<Dynami
 /// Reads a target, or says why it cannot be scaled.
 ///
 /// # Errors
-/// When the API server does not answer.
+/// If the API server does not answer.
 pub async fn read(
     context: &Context,
     kinds: &Kinds,
@@ -129,10 +129,10 @@ fn of(scale: &Scale, resource: ApiResource) -> Target {
     }
 }
 
-/// Asks a target for so many replicas. False when it changed since it was read; the next look sees how.
+/// Sets a target's replicas. Returns false if it has changed since it was read.
 ///
 /// # Errors
-/// When the API server does not answer, or refuses.
+/// If the request fails.
 pub async fn write(
     context: &Context,
     namespace: &str,

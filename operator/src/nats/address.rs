@@ -1,24 +1,24 @@
-//! Addresses of servers as people write them.
+//! Parses server URLs.
 
 use std::fmt;
 
-/// Port of servers when none is written.
+/// The default client port.
 const PORT_DEFAULT: u16 = 4222;
 
-/// Where a server is.
+/// The address of a server.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Address {
     /// Host name or IP address.
     pub host: String,
     /// Port.
     pub port: u16,
-    /// It must encrypt.
+    /// Whether TLS is required.
     pub tls: bool,
-    /// Name that its certificate must be for, when that is not the host.
+    /// The name to verify in the certificate, if it is not the host.
     pub certificate_name: Option<String>,
 }
 
-/// Why a text is no address.
+/// An invalid server URL.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("`{text}` is not a valid server URL: use nats://host:4222 or tls://host:4222, without credentials")]
 pub struct AddressError {
@@ -38,7 +38,7 @@ impl Address {
     /// Reads `nats://host:port`, `tls://host:port`, or the same without scheme or port.
     ///
     /// # Errors
-    /// When it is none of these. A user in an address is refused: it would be shown to everybody who may read the object.
+    /// If the text has another form. Credentials are rejected, because every reader of the resource would see them.
     pub fn parse(text: &str) -> Result<Self, AddressError> {
         let shown = || {
             let text = text.rsplit_once('@').map_or(text, |(_, host)| host);
@@ -99,7 +99,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_address_is_refused_without_its_password() {
+    fn an_invalid_url_is_rejected_without_showing_its_password() {
         for text in
             ["", "http://a", "nats://", "a:b", "a:99999", "::1", "a b", "a\r\nb", "nats://[x]:1", "ws://a"]
         {

@@ -12,21 +12,21 @@ pub use super::error::Error;
 use super::link::{Head, Link, Tls, read_line};
 use super::login::Login;
 
-/// Lines between a request and its answer: keep-alive and INFO, never many.
+/// The most PING and INFO lines before a reply.
 const LINES_MAX: usize = 64;
 /// The largest reply. A scale-down lists all streams of a server in one, at about 1.5 kB per stream.
 const REPLY_LENGTH_MAX: usize = 32 * 1024 * 1024;
 
-/// Where to connect and as whom.
+/// The address and login of a server.
 #[derive(Clone)]
 pub struct Target {
     /// Address of the server.
     pub address: SocketAddr,
-    /// Encryption.
+    /// The TLS settings.
     pub tls: Option<Tls>,
-    /// Who this is.
+    /// The login.
     pub login: Login,
-    /// Longest time for each step.
+    /// The timeout of each step.
     pub timeout: Duration,
 }
 
@@ -49,16 +49,16 @@ impl Connection {
         Ok(Self { link, requests: 0, timeout: target.timeout })
     }
 
-    /// Identity of the process at the other end.
+    /// The server's id.
     #[must_use]
     pub fn server_id(&self) -> &str {
         &self.link.info.server_id
     }
 
-    /// Sends a request and returns the first answer.
+    /// Sends a request and returns the first reply.
     ///
     /// # Errors
-    /// When nothing comes in time or the server refuses.
+    /// On a timeout or a server error.
     pub async fn request(&mut self, subject: &str, payload: &[u8]) -> Result<Vec<u8>, Error> {
         let limit = self.timeout;
         timeout(limit, self.request_without_limit(subject, payload))
@@ -80,7 +80,7 @@ impl Connection {
                 continue;
             };
             let payload = head.payload(&mut self.link.stream).await?;
-            // An answer to an earlier request that came too late is of no use to anybody.
+            // Skips late replies to earlier requests.
             if head.subject == reply {
                 return payload.ok_or_else(|| Error::NoResponders(subject.to_owned()));
             }
@@ -96,7 +96,7 @@ mod tests {
 
     use super::*;
 
-    /// A server of one connection that answers each line it knows.
+    /// A mock server for one connection, with a reply for each known line.
     async fn serve(answers: &'static [(&'static str, &'static str)]) -> SocketAddr {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap();
@@ -144,13 +144,13 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn refusals_come_in_the_words_of_the_server() {
+    async fn server_errors_keep_their_text() {
         let answers = &[("PING", "-ERR 'Authorization Violation'\r\n")];
         assert!(matches!(ask(answers).await, Err(Error::Refused(text)) if text == "Authorization Violation"));
     }
 
     #[tokio::test]
-    async fn nobody_there_is_its_own_answer() {
+    async fn no_responders_is_a_distinct_error() {
         let answers = &[("PING", "PONG\r\n"), ("PUB", "HMSG REPLY 1 16 16\r\nNATS/1.0 503\r\n\r\n\r\n")];
         assert!(matches!(ask(answers).await, Err(Error::NoResponders(_))));
     }

@@ -1,14 +1,14 @@
-//! Documents of servers, whose nesting is bounded before anything is built from them.
+//! Parses JSON from servers, with a limit on nesting.
 
 use serde::de::{DeserializeOwned, Error as _};
 
-/// Deepest nesting taken from a server; what servers send has five or six levels.
+/// The deepest nesting accepted. Real responses have five or six levels.
 pub const DEPTH_MAX: usize = 64;
 
 /// Reads a document.
 ///
 /// # Errors
-/// When it is none, is nested deeper than [`DEPTH_MAX`], or is not what was asked for.
+/// If the JSON is invalid, is nested deeper than [`DEPTH_MAX`], or has another type.
 pub fn parse<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, serde_json::Error> {
     if is_deep(bytes) {
         return Err(serde_json::Error::custom("nested too deep"));
@@ -16,7 +16,7 @@ pub fn parse<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, serde_json::Error> 
     serde_json::from_slice(bytes)
 }
 
-/// Whether objects and lists are nested deeper than allowed. Fields that nobody asks for count as well.
+/// Whether objects and lists are nested too deeply, including those in unknown fields.
 fn is_deep(bytes: &[u8]) -> bool {
     let (mut depth, mut in_text, mut escaped) = (0_usize, false, false);
     for byte in bytes {
@@ -31,7 +31,7 @@ fn is_deep(bytes: &[u8]) -> bool {
                     return true;
                 }
             }
-            // What closes more than was opened is no document, as the parser will find.
+            // The parser rejects unbalanced brackets.
             b']' | b'}' => depth = depth.saturating_sub(1),
             _ => {}
         }
@@ -53,7 +53,7 @@ mod tests {
     fn nesting_is_taken_up_to_its_bound_and_not_one_deeper() {
         assert!(parse::<Value>(nested(DEPTH_MAX).as_bytes()).is_ok());
         assert!(parse::<Value>(nested(DEPTH_MAX + 1).as_bytes()).is_err());
-        // In a field that nobody asks for, too.
+        // In an unknown field too.
         #[derive(serde::Deserialize)]
         struct Empty {}
         let field = |depth| format!(r#"{{"unknown":{}}}"#, nested(depth));
@@ -62,7 +62,7 @@ mod tests {
     }
 
     #[test]
-    fn brackets_in_texts_and_beside_each_other_nest_nothing() {
+    fn brackets_in_strings_and_siblings_add_no_depth() {
         let text = format!(r#"{{"a\\":"{}","\"b":"\"["}}"#, "[".repeat(1_000));
         assert_eq!(parse::<Map<String, Value>>(text.as_bytes()).unwrap().len(), 2);
         let flat = format!("[{}0]", "[],{},".repeat(1_000));

@@ -5,7 +5,7 @@ use std::time::Duration;
 /// Why a request got no answer.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    /// The network.
+    /// An I/O error.
     #[error("connection: {0}")]
     Io(#[from] std::io::Error),
     /// The DNS lookup failed.
@@ -19,19 +19,19 @@ pub enum Error {
     /// The server closed the connection without an error message.
     #[error("the server closed the connection")]
     Closed,
-    /// Nothing came in time.
+    /// The request timed out.
     #[error("no answer within {0:?}")]
     Timeout(Duration),
-    /// The server refused something, in its own words.
+    /// The server returned this error.
     #[error("server: {0}")]
     Refused(String),
-    /// What came was not the protocol.
+    /// The server violated the protocol.
     #[error("unexpected answer `{0}`")]
     Protocol(String),
-    /// The server does not encrypt although it should.
+    /// TLS is required, and the server does not offer it.
     #[error("the server does not offer TLS")]
     Plain,
-    /// Nobody listens on the subject: the server is still starting, or is not ours.
+    /// The subject has no responders: the server is still starting, or lacks the feature.
     #[error("no responders for `{0}`")]
     NoResponders(String),
     /// The login cannot be used.
@@ -40,13 +40,13 @@ pub enum Error {
     /// There is no connection.
     #[error("not connected: {0}")]
     Unreachable(String),
-    /// The server does not let this user do that, in its own words.
+    /// The server reported this permissions violation.
     #[error("server: {0}")]
     Denied(String),
-    /// More requests are on their way than are allowed at a time.
+    /// Too many requests are in flight.
     #[error("too many concurrent requests")]
     Busy,
-    /// Something in the answer was not what it should be.
+    /// The reply is not the expected JSON.
     #[error("answer: {0}")]
     Decode(#[from] serde_json::Error),
 }
@@ -59,8 +59,8 @@ fn service_hint(host: &str) -> String {
 }
 
 impl Error {
-    /// The error for people who chose the address themselves: what came from it is not shown, or whoever may write an object could read
-    /// from any port that the operator reaches.
+    /// The error without any bytes from the peer. Users choose the address, and could otherwise read from any port that
+    /// the operator can reach.
     #[must_use]
     pub fn public(&self) -> String {
         match self {

@@ -1,7 +1,7 @@
-//! What every connection to a server begins with: TCP, encryption, the introduction and the login; and how its lines are read.
+//! The handshake of every connection (TCP, TLS, INFO and CONNECT), and the reading of protocol lines.
 //!
-//! It goes to the addresses it is given and never to those that a server advertises, says nothing secret before it knows who listens, and
-//! bounds everything it reads.
+//! It ignores the addresses that a server advertises, sends credentials only after the TLS handshake if there is one,
+//! and limits everything that it reads.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -20,25 +20,25 @@ use super::document;
 use super::error::Error;
 use super::login::Login;
 
-/// Longest protocol line taken from a server; an INFO with many addresses is the longest there is.
+/// The longest protocol line accepted, which allows for an INFO with many addresses.
 pub(super) const LINE_LENGTH_MAX: u64 = 256 * 1024;
-/// Largest message taken from a server.
+/// The largest message accepted.
 pub(super) const MESSAGE_LENGTH_MAX: usize = 8 * 1024 * 1024;
-/// How long a server that speaks plainly may take to say INFO before the handshake is tried first.
+/// How long to wait for a plain INFO before starting the TLS handshake first.
 const INFO_WAIT: Duration = Duration::from_millis(800);
-/// Lines between the login and its confirmation: keep-alive and INFO, never many.
+/// The most PING and INFO lines before the login is confirmed.
 const GREETING_LINES_MAX: usize = 64;
-/// Subscription of answers.
+/// The subscription id of the inbox.
 pub(super) const INBOX: &str = "1";
 
-/// How the connection is encrypted.
+/// The TLS settings of a connection.
 #[derive(Clone)]
 pub struct Tls {
-    /// Trust and the own certificate.
+    /// The trusted CAs and the client certificate.
     pub config: Arc<ClientConfig>,
-    /// Name that the server's certificate must be for; `None` when the host can be none.
+    /// The name to verify in the certificate; `None` if the host is not a valid one.
     pub server_name: Option<ServerName<'static>>,
-    /// When.
+    /// When to use TLS.
     pub when: When,
 }
 
@@ -47,15 +47,15 @@ pub struct Tls {
 pub enum When {
     /// If the server asks for it.
     Asked,
-    /// The same, or if it waits for that without a word.
+    /// The same, or if the server sends no INFO because it expects the handshake first.
     Expected,
-    /// In any case: a server that does not encrypt is refused.
+    /// Always. A server without TLS is rejected.
     Required,
-    /// Before the server has said anything.
+    /// Before the server sends INFO.
     First,
 }
 
-/// How a server introduces itself.
+/// The fields of INFO that the operator uses.
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(default)]
 pub(super) struct Info {
@@ -77,7 +77,7 @@ impl<T: AsyncRead + AsyncWrite + Unpin + Send> Stream for T {}
 pub(super) struct Link {
     pub(super) stream: BufReader<Box<dyn Stream>>,
     pub(super) info: Info,
-    /// Beginning of the subjects of answers.
+    /// The prefix of reply subjects.
     pub(super) inbox: String,
 }
 
@@ -124,7 +124,7 @@ impl Link {
         Ok(())
     }
 
-    /// Does what a line asks for that came by itself.
+    /// Handles a line that is not a reply.
     pub(super) async fn keep(&mut self, line: &str) -> Result<(), Error> {
         match reply_to(line)? {
             Some(reply) => self.write(reply).await,
@@ -133,7 +133,7 @@ impl Link {
     }
 }
 
-/// Waits for INFO and encrypts. A server that expects the handshake first says nothing, which is how it is recognised.
+/// Waits for INFO and starts TLS. A server that expects the handshake first is recognized by its silence.
 async fn greet(tcp: TcpStream, tls: Option<&Tls>) -> Result<(BufReader<Box<dyn Stream>>, Info), Error> {
     let when = tls.map_or(When::Asked, |tls| tls.when);
     let first = match when {
@@ -146,7 +146,7 @@ async fn greet(tcp: TcpStream, tls: Option<&Tls>) -> Result<(BufReader<Box<dyn S
         let info = parse_info(&read_line(&mut stream).await?)?;
         return Ok((stream, info));
     }
-    // With a buffer of one byte nothing behind the line is taken from the socket.
+    // A one-byte buffer reads nothing beyond the line.
     let mut plain = BufReader::with_capacity(1, tcp);
     let info = parse_info(&read_line(&mut plain).await?)?;
     let tcp = plain.into_inner();
@@ -176,7 +176,7 @@ fn parse_info(line: &str) -> Result<Info, Error> {
     }
 }
 
-/// What is to be said to a line that came by itself.
+/// The response to a line that is not a reply.
 pub(super) fn reply_to(line: &str) -> Result<Option<&'static [u8]>, Error> {
     match line {
         "PING" => Ok(Some(b"PONG\r\n")),
@@ -189,12 +189,12 @@ pub(super) fn reply_to(line: &str) -> Result<Option<&'static [u8]>, Error> {
     }
 }
 
-/// The error for a line that is not the protocol; its beginning is enough.
+/// The error for an invalid line, with only its beginning.
 fn unexpected(line: &str) -> Error {
     Error::Protocol(line.chars().take(80).collect())
 }
 
-/// One line without its end.
+/// Reads one line, without its terminator.
 pub(super) async fn read_line<S: AsyncRead + Unpin>(stream: &mut BufReader<S>) -> Result<String, Error> {
     let mut bytes = Vec::new();
     (&mut *stream).take(LINE_LENGTH_MAX).read_until(b'\n', &mut bytes).await?;
@@ -234,7 +234,7 @@ impl<'a> Head<'a> {
         Ok(Some(Self { subject, sid, headers, total }))
     }
 
-    /// Reads what follows: the payload, or `None` when it says that nobody is there to answer.
+    /// Reads the payload; `None` for a no-responders status.
     pub(super) async fn payload(
         &self,
         stream: &mut (impl AsyncRead + Unpin),
@@ -260,7 +260,7 @@ mod tests {
     use crate::nats::trust;
     use crate::x509;
 
-    /// What a server does before a client has said anything.
+    /// How a mock server begins a connection.
     #[derive(Clone, Copy, Debug)]
     enum Manner {
         Plain,
@@ -284,7 +284,7 @@ mod tests {
             if !matches!(manner, Manner::WaitsForTheHandshake) {
                 socket.write_all(info.as_bytes()).await.unwrap();
             }
-            // A handshake begins with this byte, and a login does not.
+            // The first byte of a TLS handshake.
             let mut first = [0];
             let handshake = matches!(socket.peek(&mut first).await, Ok(1)) && first[0] == 22;
             let mut stream: BufReader<Box<dyn Stream>> = if handshake {
@@ -312,7 +312,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_login_is_encrypted_when_it_is_to_be_and_the_server_can() {
+    async fn the_login_is_encrypted_according_to_the_tls_mode() {
         let now = Timestamp::now();
         let authority = x509::new_authority("link", now).unwrap();
         let issued = x509::issue(&authority, &["127.0.0.1".to_owned()], now).unwrap();

@@ -1,4 +1,4 @@
-//! Who a connection is: the part of CONNECT that proves it.
+//! The credentials in CONNECT.
 
 use std::fmt;
 
@@ -9,13 +9,13 @@ use serde_json::{Map, Value};
 
 use super::error::Error;
 
-/// Largest credentials that are read.
+/// The largest credentials file.
 pub const CREDENTIALS_LENGTH_MAX: usize = 64 * 1024;
 
 /// A login. Secrets are never printed.
 #[derive(Clone, PartialEq, Eq, Hash)]
 pub enum Login {
-    /// Nobody.
+    /// No credentials.
     Anonymous,
     /// A user name and password.
     Password {
@@ -53,7 +53,7 @@ impl Login {
     /// Reads a credentials file: a JWT and a seed between lines of dashes.
     ///
     /// # Errors
-    /// When one of the two is missing or the seed is none.
+    /// If either is missing, or the seed is invalid.
     pub fn from_credentials(text: &str) -> Result<Self, Error> {
         let mut sections = Vec::new();
         let mut inside = false;
@@ -83,10 +83,10 @@ impl Login {
         Ok(Self::Nkey(seed.to_owned()))
     }
 
-    /// The members of CONNECT that prove who this is. `nonce` is what the server wants signed.
+    /// The credential fields of CONNECT. `nonce` is from the server's INFO.
     ///
     /// # Errors
-    /// When the server gave nothing to sign.
+    /// If a signature is needed and the server sent no nonce.
     pub fn members(&self, nonce: &str) -> Result<Map<String, Value>, Error> {
         let mut members = Map::new();
         let mut set = |name: &str, value: &str| {
@@ -155,7 +155,7 @@ mod tests {
     }
 
     #[test]
-    fn a_seed_signs_what_the_server_gives() {
+    fn a_seed_signs_the_nonce() {
         let login = Login::from_seed(&format!("\n{}\n", seed())).unwrap();
         let members = login.members("nonce").unwrap();
         assert!(members["nkey"].as_str().unwrap().starts_with('U'));

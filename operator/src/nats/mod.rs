@@ -1,4 +1,4 @@
-//! Talking to servers: a small client, and the requests that the operator sends.
+//! A small NATS client, and the requests that the operator sends with it.
 
 pub mod address;
 pub mod client;

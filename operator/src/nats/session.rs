@@ -1,8 +1,7 @@
-//! A connection that lasts: many requests at a time, and what the server tells by itself.
+//! A long-lived connection for concurrent requests and advisories.
 //!
-//! It goes to the addresses that it was given and never to those that a server advertises, bounds everything it reads, and sends its
-//! login only to a server that encrypts when encryption was asked for. When the connection breaks it is made again, less and less
-//! often while that fails.
+//! It ignores the addresses that a server advertises, limits everything that it reads, and sends no credentials in
+//! clear text if TLS is required. It reconnects with exponential backoff.
 
 use std::collections::HashMap;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -21,19 +20,19 @@ use super::client::Error;
 use super::link::{self, Head, INBOX, Info, Stream, Tls, When, read_line, reply_to};
 use super::login::Login;
 
-/// Requests on their way at a time.
+/// The most requests in flight.
 const PENDING_MAX: usize = 256;
-/// Answers to one request at most.
+/// The most replies to one request.
 const ANSWERS_MAX: usize = 4096;
-/// Silence after which the server is asked whether it is there.
+/// The idle time after which a PING is sent.
 const SILENCE_MAX: Duration = Duration::from_secs(30);
-/// First and longest pause between attempts to connect. The longest is how late a server that is back may be noticed.
+/// The first and the longest reconnect delay.
 const BACKOFF: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(5));
-/// Addresses that share the time of one attempt; further ones come first in a later one.
+/// The most addresses tried in one attempt. Later attempts begin with the others.
 const ADDRESSES_PER_ATTEMPT: usize = 3;
-/// Addresses that a name may stand for.
+/// The most addresses used from one DNS lookup.
 const RESOLVED_MAX: usize = 16;
-/// Advisories about streams and consumers that came, went or changed.
+/// The advisories of created, deleted and updated streams and consumers.
 const ADVISORIES: [&str; 9] = [
     "$JS.EVENT.ADVISORY.STREAM.LEADER_ELECTED.*",
     "$JS.EVENT.ADVISORY.STREAM.QUORUM_LOST.*",
@@ -46,36 +45,36 @@ const ADVISORIES: [&str; 9] = [
     "$JS.EVENT.ADVISORY.CONSUMER.DELETED.*.*",
 ];
 
-/// Where to connect, and as whom.
+/// The addresses and login of a session.
 #[derive(Clone)]
 pub struct Options {
     /// Servers, tried in their order.
     pub addresses: Vec<Address>,
-    /// Trust and the own certificate.
+    /// The trusted CAs and the client certificate.
     pub tls: Arc<ClientConfig>,
-    /// Refuse a server that does not encrypt.
+    /// Whether to reject a server without TLS.
     pub tls_required: bool,
     /// Performs the TLS handshake before the server sends INFO.
     pub tls_first: bool,
-    /// Who this is.
+    /// The login.
     pub login: Login,
-    /// Beginning of the subjects that answers come on.
+    /// The prefix of reply subjects.
     pub inbox_prefix: String,
-    /// Longest time to connect.
+    /// The connect timeout.
     pub connect_timeout: Duration,
 }
 
-/// What a session tells its owner. It must not block.
+/// Receives a session's events. It must not block.
 pub trait Listener: Send + Sync {
-    /// The connection is there, again or for the first time.
+    /// The session has connected or reconnected.
     fn up(&self);
-    /// A stream, or a consumer of it, came, went or changed.
+    /// A stream or one of its consumers was created, deleted or updated.
     fn changed(&self, stream: &str, consumer: Option<&str>);
     /// A stream has more or fewer consumers.
     fn counted(&self, stream: &str);
 }
 
-/// The server at the other end.
+/// The connected server.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Server {
     /// Its name.
@@ -84,13 +83,13 @@ pub struct Server {
     pub version: String,
     /// Its cluster.
     pub cluster: String,
-    /// It has a JetStream of its own.
+    /// Whether it runs JetStream.
     pub jetstream: bool,
-    /// Domain of that.
+    /// Its JetStream domain.
     pub domain: String,
 }
 
-/// A connection that lasts. It ends when the last handle is dropped.
+/// A long-lived connection. It closes when the last handle is dropped.
 pub struct Session {
     inner: Arc<Inner>,
 }
@@ -102,7 +101,7 @@ struct Inner {
     broken: Arc<Notify>,
 }
 
-/// What became of attempts to connect.
+/// The state of the connection attempts.
 #[derive(Default)]
 struct Attempts {
     link: Option<Arc<Link>>,
@@ -113,7 +112,7 @@ struct Attempts {
 
 impl Drop for Session {
     fn drop(&mut self) {
-        // The keeper holds no strong reference; it wakes up and finds nobody.
+        // The reconnect task holds only a weak reference, so it ends when it wakes.
         self.inner.broken.notify_one();
     }
 }
@@ -132,19 +131,19 @@ impl Session {
         Self { inner }
     }
 
-    /// Sends a request and returns the first answer.
+    /// Sends a request and returns the first reply.
     ///
     /// # Errors
-    /// When there is no connection, nothing comes in time, or the server refuses.
+    /// If there is no connection, on a timeout, or on a server error.
     pub async fn request(&self, subject: &str, payload: &[u8], limit: Duration) -> Result<Vec<u8>, Error> {
         let link = self.inner.connected().await?;
         timeout(limit, link.request(subject, payload)).await.map_err(|_| Error::Timeout(limit))?
     }
 
-    /// Sends a request that many may answer, and returns what came within `window`.
+    /// Sends a request and returns all replies within `window`.
     ///
     /// # Errors
-    /// When there is no connection, the server refuses, or nobody is there to answer.
+    /// If there is no connection, on a server error, or without responders.
     pub async fn gather(
         &self,
         subject: &str,
@@ -155,7 +154,7 @@ impl Session {
         link.gather(subject, payload, window).await
     }
 
-    /// The server at the other end.
+    /// The connected server.
     ///
     /// # Errors
     /// When there is no connection.
@@ -171,7 +170,7 @@ impl Session {
     }
 }
 
-/// Connects again whenever the connection breaks.
+/// Reconnects whenever the connection breaks.
 async fn keep(inner: Weak<Inner>, broken: Arc<Notify>) {
     loop {
         broken.notified().await;
@@ -188,7 +187,7 @@ async fn keep(inner: Weak<Inner>, broken: Arc<Notify>) {
 }
 
 impl Inner {
-    /// The connection; made if there is none and the last failure is not too near.
+    /// The connection. Connects if there is none, unless a backoff is running.
     async fn connected(&self) -> Result<Arc<Link>, Error> {
         let mut attempts = self.link.lock().await;
         if let Some(link) = &attempts.link {
@@ -211,7 +210,7 @@ impl Inner {
                 let pause = pause_after(attempts.failures).mul_f64(rand::random_range(0.8..1.2));
                 attempts.not_before = Some(Instant::now() + pause);
                 attempts.last_error = error.public();
-                // The keeper goes on trying, so that what waits for this server is served soon after it is back.
+                // The reconnect task keeps trying, so that resources recover soon after the server does.
                 self.broken.notify_one();
                 Err(error)
             }
@@ -224,7 +223,7 @@ impl Inner {
         left.unwrap_or(BACKOFF.0).max(Duration::from_millis(50))
     }
 
-    /// Tries the addresses one after another, each time beginning with another one, for as long as one connection may take in all.
+    /// Tries the addresses in turn within one connect timeout. Each attempt begins with another address.
     async fn open(&self, attempt: usize) -> Result<Arc<Link>, Error> {
         let limit = self.options.connect_timeout;
         let end = Instant::now() + limit;
@@ -289,13 +288,13 @@ impl Inner {
     }
 }
 
-/// Pause before the next attempt to connect after so many failures in a row, chance aside: doubles each time up to its bound.
+/// The backoff after this many consecutive failures, without jitter.
 fn pause_after(failures: u32) -> Duration {
     let doubled = BACKOFF.0.saturating_mul(1 << failures.saturating_sub(1).min(8));
     doubled.min(BACKOFF.1)
 }
 
-/// One connection, as long as it holds.
+/// One TCP connection.
 struct Link {
     info: Info,
     inbox: String,
@@ -305,22 +304,22 @@ struct Link {
     alive: AtomicBool,
 }
 
-/// A request that waits for its answer.
+/// A request in flight.
 struct Waiting {
     subject: String,
     answer: Receiver,
 }
 
-/// Who takes the answer.
+/// The receiver of its replies.
 enum Receiver {
-    /// Somebody who waits for one.
+    /// A caller that waits for one reply.
     One(oneshot::Sender<Result<Vec<u8>, Error>>),
-    /// Somebody who takes as many as come.
+    /// A caller that collects all replies.
     Many(mpsc::Sender<Result<Vec<u8>, Error>>),
 }
 
 impl Receiver {
-    /// Hands over an answer; nobody may be there any more. More than a full queue of them are of no use.
+    /// Passes on a reply. It is dropped if the caller is gone or its queue is full.
     fn send(self, result: Result<Vec<u8>, Error>) {
         match self {
             Self::One(sender) => {
@@ -356,7 +355,7 @@ impl Link {
             writer.write_all(bytes).await?;
             writer.flush().await
         };
-        // A frame that was cut would make nonsense of the next one.
+        // A partial write would corrupt the next one.
         if let Err(error) = result.await {
             self.alive.store(false, Ordering::Release);
             return Err(error.into());
@@ -385,7 +384,7 @@ impl Link {
         Ok(all)
     }
 
-    /// Sends a request and has its answers handed over as long as the result lives.
+    /// Sends a request. Its replies are passed on until the result is dropped.
     async fn send(&self, subject: &str, payload: &[u8], answer: Receiver) -> Result<Forget<'_>, Error> {
         let number = self.next.fetch_add(1, Ordering::Relaxed);
         {
@@ -403,7 +402,7 @@ impl Link {
         Ok(forget)
     }
 
-    /// Gives an answer to whoever waits for it. One that came too late is of no use to anybody.
+    /// Passes a reply to its request, and drops a late one.
     fn answer(&self, subject: &str, result: Result<Vec<u8>, Error>) {
         let number = subject.strip_prefix(self.inbox.as_str()).and_then(|rest| rest.strip_prefix('.'));
         let Some(number) = number.and_then(|number| number.parse().ok()) else { return };
@@ -421,7 +420,7 @@ impl Link {
         }
     }
 
-    /// Tells those whose request was refused.
+    /// Fails the requests that the server denied.
     fn refuse(&self, text: &str) {
         let mut pending = self.pending.lock();
         let concerned: Vec<u64> = pending
@@ -436,7 +435,7 @@ impl Link {
         }
     }
 
-    /// Ends everything that waits.
+    /// Fails all requests in flight.
     fn close(&self, why: &str) {
         self.alive.store(false, Ordering::Release);
         for (_, waiting) in self.pending.lock().drain() {
@@ -445,7 +444,7 @@ impl Link {
     }
 }
 
-/// The task that reads.
+/// The read task.
 struct Reading {
     reader: BufReader<ReadHalf<BufReader<Box<dyn Stream>>>>,
     link: Weak<Link>,
@@ -466,7 +465,7 @@ impl Reading {
         self.broken.notify_one();
     }
 
-    /// Reads one line and does what it asks for.
+    /// Reads and handles one line.
     async fn turn(&mut self) -> Result<(), Error> {
         let line = self.next_line().await?;
         let link = self.link.upgrade().ok_or_else(|| Error::Unreachable("closed".to_owned()))?;
@@ -489,9 +488,9 @@ impl Reading {
         }
     }
 
-    /// The next line; a server that is silent for long is asked whether it is there.
+    /// The next line. Sends a PING after a long silence.
     async fn next_line(&mut self) -> Result<String, Error> {
-        // Waiting for the first byte may be cut off; a line that has begun is read to its end.
+        // Only the wait for the first byte is cancelled, so that no partial line is lost.
         for _ in 0..2 {
             let waited = timeout(SILENCE_MAX, tokio::io::AsyncBufReadExt::fill_buf(&mut self.reader)).await;
             if let Ok(result) = waited {

@@ -1,4 +1,4 @@
-//! A session against servers that behave and servers that do not.
+//! Sessions against correct and faulty mock servers.
 
 use tokio::io::AsyncWriteExt;
 use tokio::net::TcpListener;
@@ -11,10 +11,10 @@ use crate::nats::trust;
 const PATIENCE: Duration = Duration::from_secs(10);
 const SOON: Duration = Duration::from_millis(500);
 
-/// Collects what a session tells.
-struct Ears(mpsc::UnboundedSender<String>);
+/// Collects a session's events.
+struct Recorder(mpsc::UnboundedSender<String>);
 
-impl Listener for Ears {
+impl Listener for Recorder {
     fn up(&self) {
         let _ = self.0.send("up".to_owned());
     }
@@ -45,11 +45,11 @@ type Script = &'static [(&'static str, &'static str)];
 
 const LOGIN: (&str, &str) = ("PING", "PONG\r\n");
 
-/// Serves one connection after another, and tells which lines came.
+/// Serves one connection after another, and reports the lines that it receives.
 async fn serve(info: &'static str, script: Script) -> (u16, mpsc::UnboundedReceiver<String>) {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let port = listener.local_addr().unwrap().port();
-    let (tell, lines) = mpsc::unbounded_channel();
+    let (sender, lines) = mpsc::unbounded_channel();
     tokio::spawn(async move {
         loop {
             let (socket, _) = listener.accept().await.unwrap();
@@ -60,7 +60,7 @@ async fn serve(info: &'static str, script: Script) -> (u16, mpsc::UnboundedRecei
                 if line.starts_with("PUB ") {
                     inbox = line.split(' ').nth(2).unwrap_or_default().to_owned();
                 }
-                let _ = tell.send(line.clone());
+                let _ = sender.send(line.clone());
                 let answer =
                     script.iter().find(|(start, _)| line.starts_with(start)).map_or("", |(_, text)| text);
                 if answer == "CLOSE" {
@@ -76,12 +76,12 @@ async fn serve(info: &'static str, script: Script) -> (u16, mpsc::UnboundedRecei
 const INFO: &str = "INFO {\"server_id\":\"S\",\"server_name\":\"n1\",\"version\":\"2.12.0\",\"connect_urls\":[\"127.0.0.1:1\"]}\r\n";
 
 fn session(port: u16) -> (Session, mpsc::UnboundedReceiver<String>) {
-    let (tell, told) = mpsc::unbounded_channel();
-    (Session::new(options(port), Arc::new(Ears(tell))), told)
+    let (sender, events) = mpsc::unbounded_channel();
+    (Session::new(options(port), Arc::new(Recorder(sender))), events)
 }
 
-async fn next(told: &mut mpsc::UnboundedReceiver<String>) -> String {
-    timeout(PATIENCE, told.recv()).await.unwrap().unwrap()
+async fn next(events: &mut mpsc::UnboundedReceiver<String>) -> String {
+    timeout(PATIENCE, events.recv()).await.unwrap().unwrap()
 }
 
 #[tokio::test]
@@ -99,12 +99,12 @@ async fn answers_find_their_requests_and_advisories_their_listener() {
         ("PUB c", "-ERR 'Permissions Violation for Publish to \"c\"'\r\n"),
     ];
     let (port, _lines) = serve(INFO, script).await;
-    let (session, mut told) = session(port);
+    let (session, mut events) = session(port);
     assert_eq!(session.request("a", b"x", PATIENCE).await.unwrap(), b"ok");
     for expected in
         ["up", "changed S1 ", "changed S1 C1", "counted S1", "changed S2 C2", "changed S3 C3", "counted S3"]
     {
-        assert_eq!(next(&mut told).await, expected);
+        assert_eq!(next(&mut events).await, expected);
     }
     assert!(
         matches!(session.request("b", b"", PATIENCE).await, Err(Error::NoResponders(subject)) if subject == "b")
@@ -116,23 +116,23 @@ async fn answers_find_their_requests_and_advisories_their_listener() {
 }
 
 #[tokio::test]
-async fn a_broken_connection_is_made_again_by_itself() {
+async fn a_session_reconnects_by_itself() {
     let script: Script = &[LOGIN, ("PUB a", "CLOSE"), ("PUB b", "MSG REPLY 1 2\r\nok\r\n")];
     let (port, _lines) = serve(INFO, script).await;
-    let (session, mut told) = session(port);
+    let (session, mut events) = session(port);
     assert!(session.request("a", b"", PATIENCE).await.is_err());
-    assert_eq!(next(&mut told).await, "up");
-    // Nobody asked again.
-    assert_eq!(next(&mut told).await, "up");
+    assert_eq!(next(&mut events).await, "up");
+    // It reconnects without a request.
+    assert_eq!(next(&mut events).await, "up");
     assert_eq!(session.request("b", b"", PATIENCE).await.unwrap(), b"ok");
 }
 
 #[tokio::test]
-async fn a_server_that_is_away_is_asked_less_often_and_found_when_it_is_back() {
+async fn reconnects_back_off_and_succeed_when_the_server_returns() {
     let reserved = tokio::net::TcpSocket::new_v4().unwrap();
     reserved.bind(([127, 0, 0, 1], 0).into()).unwrap();
     let port = reserved.local_addr().unwrap().port();
-    let (session, mut told) = session(port);
+    let (session, mut events) = session(port);
     assert!(session.request("a", b"", SOON).await.is_err());
     let started = Instant::now();
     let error = session.request("a", b"", SOON).await.unwrap_err();
@@ -148,14 +148,14 @@ async fn a_server_that_is_away_is_asked_less_often_and_found_when_it_is_back() {
             }
         }
     });
-    assert_eq!(next(&mut told).await, "up");
+    assert_eq!(next(&mut events).await, "up");
 }
 
 #[tokio::test]
-async fn a_login_is_not_sent_in_the_open_when_encryption_was_asked_for() {
+async fn no_login_is_sent_in_clear_text_if_tls_is_required() {
     let (port, mut lines) = serve(INFO, &[LOGIN]).await;
-    let (tell, _told) = mpsc::unbounded_channel();
-    let session = Session::new(Options { tls_required: true, ..options(port) }, Arc::new(Ears(tell)));
+    let (sender, _told) = mpsc::unbounded_channel();
+    let session = Session::new(Options { tls_required: true, ..options(port) }, Arc::new(Recorder(sender)));
     let error = session.request("a", b"", PATIENCE).await.unwrap_err();
     assert!(matches!(error, Error::Plain), "{error}");
     tokio::time::sleep(Duration::from_millis(100)).await;
@@ -163,7 +163,7 @@ async fn a_login_is_not_sent_in_the_open_when_encryption_was_asked_for() {
 }
 
 #[tokio::test]
-async fn what_is_no_server_costs_one_attempt_and_tells_nothing() {
+async fn a_foreign_protocol_costs_one_attempt_and_is_not_quoted() {
     for greeting in ["HTTP/1.1 200 OK secret-banner\r\n", "INFO secret-banner\r\n", "\r\n"] {
         let (port, _lines) = serve(greeting, &[]).await;
         let (session, _told) = session(port);
@@ -227,7 +227,7 @@ async fn requests_have_a_bound() {
     };
     let (_, refused) = tokio::join!(all, one_more);
     assert!(matches!(refused, Err(Error::Busy)));
-    // What nobody waits for any more takes no place.
+    // Cancelled requests free their slots.
     assert!(matches!(session.request("a", b"", SOON).await, Err(Error::Timeout(_))));
 }
 

@@ -1,4 +1,4 @@
-//! Which certificates of servers are believed: those of the cluster's authority, and the very ones in its Secrets.
+//! Verifies server certificates against the cluster's CA, or against the exact certificates in its Secrets.
 
 use std::sync::{Arc, LazyLock};
 
@@ -20,11 +20,11 @@ fn failed(error: impl std::fmt::Display) -> Error {
     Error::Certificate(error.to_string())
 }
 
-/// Settings of a connection to a server whose certificate is, or is about to become, `chain`; it may also show one of
-/// the `known` ones. The pair of `chain` and `key` is shown to a server that asks.
+/// The TLS configuration for a server whose certificate is `chain`, is about to be, or is one of the `known` ones.
+/// `chain` and `key` also serve as the client certificate.
 ///
 /// # Errors
-/// When a text holds no certificate or no key.
+/// If a PEM text has no certificate or no key.
 pub fn client_config(
     authority: Option<&str>,
     known: &str,
@@ -36,11 +36,11 @@ pub fn client_config(
     build(Verifier::new(known, listed(authority.unwrap_or_default())?), Some((chain, key)))
 }
 
-/// Settings of a connection to servers with certificates of the authorities in `roots`, or of the system's when there is no such text.
-/// The pair of certificate and key is shown to a server that asks.
+/// The TLS configuration that trusts the CAs in `roots`, or else the system's. The certificate and key are the
+/// client's.
 ///
 /// # Errors
-/// When a text holds no certificate or no key.
+/// If a PEM text has no certificate or no key.
 pub fn with_roots(roots: Option<&str>, pair: Option<(&str, &str)>) -> Result<Arc<ClientConfig>, Error> {
     let trust = match roots {
         Some(pem) => listed(pem)?,
@@ -168,7 +168,7 @@ mod tests {
     }
 
     #[test]
-    fn the_known_certificate_and_those_of_the_authority_are_believed_and_no_others() {
+    fn only_known_certificates_and_those_of_the_ca_are_trusted() {
         let now = Timestamp::now();
         let (ours, theirs) = (x509::new_authority("a", now).unwrap(), x509::new_authority("b", now).unwrap());
         let names = ["x.svc".to_owned()];

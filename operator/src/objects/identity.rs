@@ -45,7 +45,7 @@ impl Identity {
     /// The identity of a cluster that the API server knows.
     ///
     /// # Errors
-    /// When the object never was at the API server.
+    /// If the object has no name, namespace or uid.
     pub fn of(cluster: &NatsCluster) -> Result<Self, Error> {
         let owner = cluster.controller_owner_ref(&()).ok_or(Error::Incomplete("name and uid"))?;
         Ok(Self {
@@ -70,13 +70,13 @@ impl Identity {
         format!("{}-config-accepted", self.name)
     }
 
-    /// Name of the Secret of the certificate authority.
+    /// Name of the CA's Secret.
     #[must_use]
     pub fn authority(&self) -> String {
         format!("{}-ca", self.name)
     }
 
-    /// Name of the ConfigMap with the authority's certificate, for clients.
+    /// Name of the ConfigMap with the CA certificate, for clients.
     #[must_use]
     pub fn authority_bundle(&self) -> String {
         format!("{}-ca-bundle", self.name)
@@ -100,7 +100,7 @@ impl Identity {
         format!("{}-operator", self.name)
     }
 
-    /// Name of the Service that names each pod.
+    /// Name of the headless Service.
     #[must_use]
     pub fn headless(&self) -> String {
         format!("{}-headless", self.name)
@@ -112,7 +112,7 @@ impl Identity {
         format!("{}-{ordinal}", self.name)
     }
 
-    /// Name under which a pod is found, without the cluster domain.
+    /// The DNS name of a pod, without the cluster domain.
     #[must_use]
     pub fn pod_host(&self, pod: &str) -> String {
         format!("{pod}.{}.{}.svc", self.headless(), self.namespace)
@@ -153,19 +153,19 @@ impl Identity {
         labels
     }
 
-    /// Metadata of an object that goes when the cluster goes.
+    /// Metadata of an object that is deleted with the cluster.
     #[must_use]
     pub fn owned(&self, name: String) -> ObjectMeta {
         ObjectMeta { owner_references: Some(vec![self.owner.clone()]), ..self.unowned(name) }
     }
 
-    /// Metadata of an object that stays when the cluster says so.
+    /// Metadata of an object that the cluster's deletion policy can retain.
     #[must_use]
     pub fn retainable(&self, name: String) -> ObjectMeta {
         if self.retain { self.unowned(name) } else { self.owned(name) }
     }
 
-    /// Whether retainable objects stay.
+    /// Whether those objects are retained.
     #[must_use]
     pub const fn retains(&self) -> bool {
         self.retain

@@ -1,4 +1,4 @@
-//! The disruption budget: how many servers a node drain may take away.
+//! The PodDisruptionBudget.
 
 use crd::NatsCluster;
 use crd::nats_cluster::pod::DisruptionMode;

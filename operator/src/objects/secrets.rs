@@ -11,7 +11,7 @@ use super::identity::Identity;
 /// Key of the configuration inside its Secret, and name of the file in the pod.
 pub const CONFIG_KEY: &str = "nats.conf";
 
-/// Key of the certificates that servers of the cluster may show to the operator.
+/// Key of the server certificates that the operator accepts.
 pub const KNOWN_KEY: &str = "known.crt";
 
 /// The configuration of the servers with the two hashes that drive reload and restart, and the certificates by which
@@ -36,7 +36,7 @@ pub fn config(
     }
 }
 
-/// The certificate authority of a cluster.
+/// The Secret of a cluster's built-in CA.
 #[must_use]
 pub fn authority(identity: &Identity, certificate: &str, key: &str) -> Secret {
     Secret {
@@ -47,7 +47,7 @@ pub fn authority(identity: &Identity, certificate: &str, key: &str) -> Secret {
     }
 }
 
-/// The authority's certificate for clients to trust.
+/// The ConfigMap with the CA certificate, for clients.
 #[must_use]
 pub fn authority_bundle(identity: &Identity, certificate: &str) -> ConfigMap {
     ConfigMap {

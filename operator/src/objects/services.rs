@@ -1,4 +1,4 @@
-//! The Services and the service account of a cluster.
+//! The Services and the ServiceAccount of a cluster.
 
 use crd::NatsCluster;
 use crd::nats_account::Key;
@@ -69,7 +69,7 @@ fn port(name: &str, number: i32, protocol: &str) -> ServicePort {
     }
 }
 
-/// Names every pod, ready or not: servers must find each other before they are ready.
+/// The headless Service. It includes unready pods, because servers must find each other to become ready.
 #[must_use]
 pub fn headless(identity: &Identity, cluster: &NatsCluster) -> Service {
     let spec = &cluster.spec;
@@ -96,7 +96,7 @@ pub fn headless(identity: &Identity, cluster: &NatsCluster) -> Service {
     }
 }
 
-/// What clients connect to: ready pods only.
+/// The client Service, which has ready pods only.
 #[must_use]
 pub fn client(identity: &Identity, cluster: &NatsCluster) -> Service {
     let client = port(CLIENT_PORT, cluster.spec.clients.port, client_protocol(cluster));
@@ -208,7 +208,7 @@ fn client_protocol(cluster: &NatsCluster) -> &'static str {
     if cluster.spec.clients.tls.as_ref().is_some_and(|tls| tls.handshake_first) { "tls" } else { "tcp" }
 }
 
-/// The account that the pods run as, unless the cluster names an existing one.
+/// The pods' ServiceAccount, unless the spec names an existing one.
 #[must_use]
 pub fn service_account(identity: &Identity, cluster: &NatsCluster) -> Option<ServiceAccount> {
     let settings = &cluster.spec.service_account;
@@ -226,7 +226,7 @@ pub fn service_account(identity: &Identity, cluster: &NatsCluster) -> Option<Ser
     })
 }
 
-/// Name of the account that the pods run as.
+/// Name of the pods' ServiceAccount.
 #[must_use]
 pub fn service_account_name(identity: &Identity, cluster: &NatsCluster) -> String {
     cluster.spec.service_account.name.clone().unwrap_or_else(|| identity.name.clone())

@@ -28,7 +28,7 @@ use super::secrets::CONFIG_KEY;
 use super::services::{self, CLIENT_PORT, CLUSTER_PORT, MONITOR_PORT, WEBSOCKET_PORT, service_account_name};
 use super::storage;
 
-/// User, group and group of files: a number that no image and no node uses for anything else.
+/// The user id, group id and `fsGroup`. No image or node uses this number for anything else.
 const USER: i64 = 65_532;
 /// Seconds between the end of lame duck and the kill.
 const GRACE_AFTER_LAME_DUCK: i64 = 30;
@@ -44,11 +44,11 @@ pub struct Inputs<'a> {
     pub replicas: i32,
     /// Image of the server.
     pub image: &'a str,
-    /// Changes when the configuration needs a new process.
+    /// Changes when the configuration needs a restart.
     pub restart_hash: &'a str,
     /// Where each listener's certificate comes from.
     pub tls: &'a [TlsFiles],
-    /// Size of the claims, when it is not that of the spec.
+    /// The size of the PVCs, if it differs from the spec's.
     pub claim_size: Option<&'a str>,
     /// Whether to leave the user and group ids to OpenShift.
     pub openshift: bool,
@@ -62,7 +62,7 @@ pub fn build(identity: &Identity, cluster: &NatsCluster, inputs: &Inputs<'_>) ->
         spec: Some(StatefulSetSpec {
             service_name: Some(identity.headless()),
             replicas: Some(inputs.replicas),
-            // Members need each other to become ready; ordered starts would wait for ever.
+            // Servers need each other to become ready, so an ordered start would deadlock.
             pod_management_policy: Some("Parallel".to_owned()),
             // The operator replaces pods itself, each when the others can spare it.
             update_strategy: Some(StatefulSetUpdateStrategy {
@@ -215,7 +215,7 @@ fn ports(cluster: &NatsCluster) -> Vec<ContainerPort> {
         .collect()
 }
 
-/// A probe of the monitoring port: seconds between, failures allowed, seconds to answer.
+/// A probe of the monitoring port, with its period, failure threshold and timeout.
 fn probe(path: &str, (period, failures, timeout): (i32, i32, i32)) -> Probe {
     Probe {
         http_get: Some(HTTPGetAction {
@@ -325,7 +325,7 @@ fn restricted_container() -> SecurityContext {
     }
 }
 
-/// Over nodes and zones where possible; never a reason not to run.
+/// Spreads the pods over nodes and zones if possible, without preventing scheduling.
 fn default_spread(identity: &Identity) -> Vec<TopologySpreadConstraint> {
     ["kubernetes.io/hostname", "topology.kubernetes.io/zone"]
         .map(|key| TopologySpreadConstraint {

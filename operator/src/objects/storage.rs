@@ -1,4 +1,4 @@
-//! Where a server keeps its streams: the claim template, or ephemeral space, and the mount of either.
+//! The volume of a server's streams: a PVC template or an `emptyDir`, and its mount.
 
 use std::collections::BTreeMap;
 
@@ -14,18 +14,18 @@ use kube::api::ObjectMeta;
 
 use super::identity::Identity;
 
-/// Name of the volume, and beginning of the names of claims.
+/// Name of the volume, and prefix of the PVCs' names.
 pub const VOLUME: &str = "js";
 /// Where it is mounted, and the servers' `store_dir`.
 pub const FOLDER: &str = "/data";
 
-/// Name of the claim of one server.
+/// Name of a server's PVC.
 #[must_use]
 pub fn claim_name(identity: &Identity, ordinal: i32) -> String {
     format!("{VOLUME}-{}", identity.pod(ordinal))
 }
 
-/// The claim templates of a cluster with `size` bytes each; none without JetStream or with ephemeral space.
+/// The PVC templates, of `size` bytes; none without JetStream or with ephemeral storage.
 #[must_use]
 pub fn claim_templates(
     identity: &Identity,
@@ -49,7 +49,7 @@ fn claim_template(identity: &Identity, volume: &Wanted, size: String) -> Persist
         spec: Some(PersistentVolumeClaimSpec {
             access_modes: Some(volume.access_modes.iter().map(|mode| mode.as_str().to_owned()).collect()),
             storage_class_name: volume.storage_class_name.clone(),
-            // As the API server fills it in, so that what is written is what is read back.
+            // The API server's default, so that the stored template equals this one.
             volume_mode: Some("Filesystem".to_owned()),
             resources: Some(VolumeResourceRequirements {
                 requests: Some(BTreeMap::from([("storage".to_owned(), Quantity(size))])),
@@ -61,7 +61,7 @@ fn claim_template(identity: &Identity, volume: &Wanted, size: String) -> Persist
     }
 }
 
-/// What becomes of claims. A sleeping cluster has no servers on purpose and keeps its volumes.
+/// The PVC retention policy. A hibernating cluster keeps its volumes although it is scaled to zero.
 #[must_use]
 pub fn retention(cluster: &NatsCluster) -> Option<RetentionPolicy> {
     cluster.jetstream()?;
@@ -74,7 +74,7 @@ pub fn retention(cluster: &NatsCluster) -> Option<RetentionPolicy> {
     })
 }
 
-/// The volume of the pod that no claim stands behind.
+/// The pod's ephemeral volume.
 #[must_use]
 pub fn ephemeral_volume(cluster: &NatsCluster) -> Option<Volume> {
     cluster.jetstream()?;
@@ -89,7 +89,7 @@ pub fn ephemeral_volume(cluster: &NatsCluster) -> Option<Volume> {
     })
 }
 
-/// The mount of either.
+/// The mount of either kind of volume.
 #[must_use]
 pub fn mount(cluster: &NatsCluster) -> Option<VolumeMount> {
     cluster.jetstream()?;

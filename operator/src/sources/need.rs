@@ -432,7 +432,7 @@ mod tests {
     }
 
     #[test]
-    fn a_backlog_is_what_is_pending_and_what_is_not_acknowledged() {
+    fn the_backlog_is_pending_plus_unacknowledged_messages() {
         let ask = |reading: &Reading| need(&backlog(), &mut Track::default(), reading, 1).unwrap();
         let need = ask(&of_consumer(0, 90, 15, 0));
         assert_eq!((need.replicas, need.active, need.value), (10.5, true, 105));
@@ -454,7 +454,7 @@ mod tests {
     }
 
     #[test]
-    fn a_consumer_that_gives_no_more_than_it_has_given_names_the_bound() {
+    fn a_consumer_at_max_ack_pending_reports_its_useful_replicas() {
         let useful = |ack_pending| {
             need(&backlog(), &mut Track::default(), &of_consumer(0, 9000, ack_pending, 0), 4).unwrap().useful
         };
@@ -481,7 +481,7 @@ mod tests {
     }
 
     #[test]
-    fn who_has_an_open_pull_waits_and_the_others_work() {
+    fn replicas_without_an_open_pull_count_as_busy() {
         let source =
             source(json!({"consumer": {"stream": "S", "consumer": "c", "pullUtilizationPercent": 50}}));
         let ask = |pending, waiting, replicas| {
@@ -504,7 +504,7 @@ mod tests {
     }
 
     #[test]
-    fn the_time_to_drain_follows_from_what_comes_and_what_a_replica_does() {
+    fn drain_time_uses_the_arrival_and_service_rates() {
         let source =
             source(json!({"consumer": {"stream": "S", "consumer": "c", "drainTime": {"target": "10s"}}}));
         let mut track = Track::default();
@@ -529,7 +529,7 @@ mod tests {
     }
 
     #[test]
-    fn workers_that_wait_say_nothing_about_their_speed() {
+    fn idle_workers_give_no_service_rate() {
         let source = source(json!({"consumer": {"stream": "S", "consumer": "c", "drainTime": {}}}));
         let mut track = Track::default();
         need(&source, &mut track, &of_consumer(0, 0, 0, 0), 5);
@@ -539,7 +539,7 @@ mod tests {
     }
 
     #[test]
-    fn a_group_is_judged_by_its_members_and_newcomers_count_from_their_first_look() {
+    fn new_queue_group_members_count_from_their_first_poll() {
         let members = |entries: &[(&str, i64, i64)]| Sample::Group {
             members: entries.iter().map(|(id, bytes, count)| ((*id).to_owned(), (*bytes, *count))).collect(),
             slow: BTreeMap::new(),
@@ -559,7 +559,7 @@ mod tests {
     }
 
     #[test]
-    fn each_member_that_is_cut_off_asks_for_one_more_and_a_quiet_time_for_one_fewer() {
+    fn each_slow_consumer_adds_a_replica_and_a_quiet_window_removes_one() {
         let source =
             source(json!({"queueGroup": {"subject": "a", "queue": "q", "slowConsumers": {"window": "60s"}}}));
         let mut track = Track::default();
@@ -577,7 +577,7 @@ mod tests {
     }
 
     #[test]
-    fn what_nobody_hears_wakes_a_group_and_quiet_members_may_go() {
+    fn publishes_without_subscribers_activate_a_queue_group() {
         let source = source(json!({"queueGroup":
             {"subject": "a", "queue": "q", "messageRatePerMember": 10, "activation": "NoResponders"}}));
         let mut track = Track::default();
@@ -616,7 +616,7 @@ mod tests {
     }
 
     #[test]
-    fn what_nobody_hears_wakes_a_service() {
+    fn requests_without_responders_activate_a_service() {
         let source = source(json!({"service":
             {"name": "s", "utilizationPercent": 50, "activation": "NoResponders", "subjects": ["a"]}}));
         let mut track = Track::default();
