@@ -1,4 +1,4 @@
-//! The chart's optional policies at a real API server: they refuse nothing that the operator would take, and stand in nobody's way.
+//! The chart's optional admission policies. They must reject nothing that the operator would accept.
 
 use ::crd::jetstream::{Account, Consumer, KeyValue, ObjectStore, Stream};
 use kube::api::{Patch, PatchParams, PostParams};
@@ -13,7 +13,7 @@ use crate::support::broker::Broker;
 use crate::support::until;
 use crate::support::world::{World, context_at};
 
-/// What the API server says against a spec; `None` when it would take it.
+/// The API server's error for a spec; `None` if it is accepted.
 async fn refusal<K: Asset>(world: &World, spec: &Value) -> Option<String> {
     let object = json!({
         "apiVersion": K::api_version(&()), "kind": K::KIND, "metadata": { "name": "x" }, "spec": spec,
@@ -107,7 +107,7 @@ async fn wrong_specs(world: &World) {
 }
 
 #[tokio::test]
-async fn what_no_server_takes_may_be_refused_at_once() {
+async fn admission_rejects_specs_that_no_server_would_accept() {
     let server = Apiserver::start().await;
     let broker = Broker::start().await;
     let mut world = World::on(server.admin().await).await;
@@ -126,11 +126,11 @@ async fn what_no_server_takes_may_be_refused_at_once() {
     })
     .await;
     wrong_specs(&world).await;
-    // Another namespace is not looked after.
+    // The policies do not cover other namespaces.
     let other = World::on(world.client.clone()).await;
     assert_eq!(refusal::<ObjectStore>(&other, &json!({ "bucket": "a b" })).await, None);
 
-    // What was there is reported on, can be labelled, and goes.
+    // An existing invalid resource can still get a status, be labelled and be deleted.
     world.run_operator(context_at(server.operator().await, &world.namespace));
     let object: Stream = until_says(&world, "old", ("Stalled", "True", "InvalidSpec")).await;
     assert!(message(&object, "Stalled").contains("requires discard new"));

@@ -1,4 +1,4 @@
-//! Autoscalers against a real API server and real servers: workloads grow with the work, shrink after it, and stay while nothing is known.
+//! Autoscalers with a real API server and real servers.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -24,10 +24,10 @@ use crate::support::objects::{spec, with};
 use crate::support::until;
 use crate::support::world::{World, context};
 
-/// Looks that an autoscaler has time for before a test believes that nothing happens.
+/// How long a test waits to conclude that nothing happens: several polls.
 const STILL: Duration = Duration::from_secs(6);
 
-/// A world with one server that keeps streams.
+/// A world with one JetStream server.
 pub(super) async fn world() -> World {
     world_with(json!({})).await
 }
@@ -71,7 +71,7 @@ pub(super) async fn until_replicas(world: &World, wanted: i32) {
     until(&format!("{wanted} replicas"), async || (replicas(world).await == wanted).then_some(())).await;
 }
 
-/// Looks for as long as several decisions take, and fails when it finds something.
+/// Fails if `look` returns a value within several polls.
 async fn never(what: &str, look: impl AsyncFnMut() -> Option<()>) {
     never_within(STILL, what, look).await;
 }
@@ -94,7 +94,7 @@ async fn stays(world: &World, wanted: i32) {
     never("replicas changed", async || (replicas(world).await != wanted).then_some(())).await;
 }
 
-/// An autoscaler that looks every second and does not wait before it shrinks.
+/// An autoscaler that polls every second and has no stabilization window.
 pub(super) fn quick(source: Value, changes: Value) -> Value {
     let base = json!({
         "scaleTargetRef": { "kind": "Deployment", "name": "workers" }, "minReplicas": 0, "maxReplicas": 6,
@@ -258,7 +258,7 @@ impl Plain {
         }
     }
 
-    /// Answers requests for metrics of a service, each time as if `busy` seconds and as many requests had passed since the last one.
+    /// Answers `$SRV.STATS` as an instance that is busy for this fraction of the time.
     pub(super) async fn serve(mut self, id: &str, busy: f64) {
         self.write("SUB $SRV.STATS.billing 1\r\n").await;
         let started = tokio::time::Instant::now();
@@ -293,7 +293,7 @@ async fn event_reasons(world: &World) -> Vec<String> {
 }
 
 #[tokio::test]
-async fn a_burst_wakes_workers_and_they_go_when_it_is_done() {
+async fn a_burst_scales_workers_from_zero_and_back() {
     let world = world().await;
     make_stream_and_consumer(&world).await;
     deploy(&world, 0).await;
@@ -323,7 +323,7 @@ async fn a_burst_wakes_workers_and_they_go_when_it_is_done() {
 }
 
 #[tokio::test]
-async fn what_is_not_known_takes_nobody_away() {
+async fn an_unreadable_source_prevents_scale_down() {
     let world = world().await;
     make_stream_and_consumer(&world).await;
     publish(&world, 25).await;
@@ -358,7 +358,7 @@ async fn what_is_not_known_takes_nobody_away() {
 }
 
 #[tokio::test]
-async fn a_status_is_written_when_it_says_something_new() {
+async fn an_unchanged_status_is_not_written() {
     let world = world().await;
     make_stream_and_consumer(&world).await;
     publish(&world, 25).await;
@@ -370,7 +370,7 @@ async fn a_status_is_written_when_it_says_something_new() {
     let api = world.api::<NatsAutoscaler>();
     let version = async || api.get("scaler").await.unwrap().resource_version();
     let before = version().await;
-    // The sources are read some thirty times, and each time say the same.
+    // The sources are polled about thirty times with the same result.
     never_within(NUMBERS_INTERVAL + STILL, "a status was written that says nothing new", async || {
         (version().await != before).then_some(())
     })
@@ -383,7 +383,7 @@ async fn a_status_is_written_when_it_says_something_new() {
 }
 
 #[tokio::test]
-async fn nobody_else_may_scale_the_target() {
+async fn another_autoscaler_of_the_target_is_a_conflict() {
     let world = world().await;
     make_stream_and_consumer(&world).await;
     publish(&world, 35).await;
@@ -400,12 +400,12 @@ async fn nobody_else_may_scale_the_target() {
     assert!(ready.message.contains("HorizontalPodAutoscaler `other`"), "{}", ready.message);
     stays(&world, 1).await;
 
-    // Without the other it goes on; a change of the spec lets it look at once.
+    // Scaling resumes without the other autoscaler. A spec change triggers the check at once.
     hpas.delete("other", &DeleteParams::default()).await.unwrap();
     apply(&world, "scaler", quick(consumer(), json!({ "maxReplicas": 3 }))).await.unwrap();
     until_replicas(&world, 3).await;
 
-    // Of two of ours the older one scales.
+    // Of two NatsAutoscalers the older one scales.
     apply(&world, "younger", quick(consumer(), json!({ "maxReplicas": 2 }))).await.unwrap();
     let object = until_condition(&world, "younger", "ScalingActive", "False", "Conflicted").await;
     let message = conditions::find(&object.status.unwrap().conditions, "Ready").unwrap().message.clone();
@@ -421,7 +421,7 @@ async fn nobody_else_may_scale_the_target() {
     assert_eq!(replicas(&world).await, 3);
 }
 
-/// KEDA's definition, as far as it matters, and an object of it.
+/// A minimal KEDA CRD and a ScaledObject.
 async fn keda_object(world: &World) {
     let definition = json!({
         "apiVersion": "apiextensions.k8s.io/v1", "kind": "CustomResourceDefinition",
@@ -441,7 +441,7 @@ async fn keda_object(world: &World) {
     make_of_kind(world, &definition, &object).await;
 }
 
-/// Makes a kind of which a definition has one version, waits until it is served, and makes an object of it.
+/// Creates a CRD with one version, waits until it is served, and creates an object of it.
 pub(crate) async fn make_of_kind(world: &World, definition: &Value, object: &Value) -> Api<DynamicObject> {
     let text = |value: &Value| value.as_str().unwrap().to_owned();
     let (spec, parameters) = (&definition["spec"], PatchParams::apply("person").force());
@@ -467,7 +467,7 @@ async fn members_of_a_queue_group_follow_its_traffic() {
                          "queueGroup": { "subject": "work.*", "queue": "crew", "messageRatePerMember": 10 } });
     deploy(&world, 1).await;
     apply(&world, "scaler", quick(source, json!({ "minReplicas": 1 }))).await.unwrap();
-    // Nobody is there: that is no number, so nothing changes.
+    // A group without members is unreadable, so nothing changes.
     let object = until_condition(&world, "scaler", "MetricsAvailable", "False", "SourceMissing").await;
     assert!(object.status.unwrap().sources[0].error.as_ref().unwrap().contains("has no members"));
 
@@ -556,7 +556,7 @@ async fn messages_of_a_stream_scale_a_statefulset() {
 }
 
 #[tokio::test]
-async fn a_target_that_is_missing_and_a_pause_are_told() {
+async fn a_missing_target_and_a_pause_are_reported() {
     let world = world().await;
     make_stream_and_consumer(&world).await;
     publish(&world, 35).await;
@@ -615,7 +615,7 @@ async fn an_operator_that_is_killed_between_any_two_writes_is_followed_by_one_th
     panic!("a look of more writes than there are");
 }
 
-/// Wants the API server to refuse each of these changes with a message that has these words.
+/// Expects the API server to reject each change with a message that contains its text.
 pub(super) async fn are_refused(world: &World, cases: &[(Value, &str)]) {
     for (changes, part) in cases {
         match apply(world, "scaler", quick(consumer(), changes.clone())).await {

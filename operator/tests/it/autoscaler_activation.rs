@@ -1,4 +1,4 @@
-//! Queue groups and services that go to zero, and come back when somebody asks for them.
+//! Queue groups and services that scale to zero, and start again on a request.
 
 use std::process::Output;
 use std::time::Duration;
@@ -18,7 +18,7 @@ use crate::support::tools::nats;
 use crate::support::until;
 use crate::support::world::World;
 
-/// Sends a request as people do it.
+/// Sends a request with the `nats` CLI.
 async fn request(address: &str, subject: &str) -> Output {
     let server = format!("nats://{address}");
     let login = ["--server", &server, "--user", "app", "--password", "x"];
@@ -30,7 +30,7 @@ async fn request(address: &str, subject: &str) -> Output {
         .unwrap()
 }
 
-/// Sends one and wants it to be lost.
+/// Sends a request and expects no responders.
 async fn lost(address: &str, subject: &str) {
     let output = request(address, subject).await;
     let text =
@@ -63,7 +63,7 @@ async fn a_request_wakes(source: Value, subject: &str) {
         "{output:?}"
     );
 
-    // Nobody asks any more.
+    // The requests stop.
     until_replicas(&world, 0).await;
     let object = until_condition(&world, "scaler", "ScalingActive", "True", "ScaledToZero").await;
     assert_eq!(object.status.unwrap().sources[0].error, None);
@@ -79,13 +79,13 @@ async fn a_request_wakes(source: Value, subject: &str) {
 }
 
 #[tokio::test]
-async fn a_request_that_nobody_hears_wakes_a_queue_group() {
+async fn a_request_without_responders_activates_a_queue_group() {
     let group = json!({ "subject": "work.*", "queue": "crew", "messageRatePerMember": 10, "activation": "NoResponders" });
     a_request_wakes(json!({ "clusterRef": { "name": "demo" }, "queueGroup": group }), "work.now").await;
 }
 
 #[tokio::test]
-async fn a_request_that_nobody_hears_wakes_a_service() {
+async fn a_request_without_responders_activates_a_service() {
     let service = json!({ "name": "billing", "requestsPerSecond": 10, "activation": "NoResponders",
                           "subjects": ["billing.*", "refund"] });
     a_request_wakes(json!({ "clusterRef": { "name": "demo" }, "service": service }), "refund").await;
@@ -121,7 +121,7 @@ async fn a_group_without_members_is_one_where_the_server_counts() {
 }
 
 #[tokio::test]
-async fn the_reference_server_counts_nothing_and_that_is_said() {
+async fn activation_on_nats_server_is_reported_as_unsupported() {
     let broker = Broker::reference().await;
     let account = Accounts::default().of("uid", "A");
     let source = source(Some(Activation::NoResponders));

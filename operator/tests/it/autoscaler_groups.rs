@@ -1,4 +1,4 @@
-//! Queue groups that several look at, at our server and at nats-server.
+//! Queue groups that several sources read, on Myelin and on nats-server.
 
 use std::time::Duration;
 
@@ -11,7 +11,7 @@ use operator::sources::queue_groups::Accounts;
 use crate::autoscaler::Plain;
 use crate::support::broker::Broker;
 
-/// Time between looks of those who take what others were told.
+/// The poll interval of sources that use the cached reply.
 const INTERVAL: Duration = Duration::from_secs(20);
 
 fn source(queue: &str) -> QueueGroupSource {
@@ -43,7 +43,7 @@ async fn all_who_look_are_told_by_one_answer(broker: Broker) {
     elsewhere.settle().await;
     members[0].write(&"PUB work.x 1\r\nx\r\n".repeat(30)).await;
     members[0].settle().await;
-    // Requests pass by everybody of the system account who wants to see them.
+    // A subscriber in the system account sees the operator's requests.
     let mut watcher = Plain::connect_as(&address, "sys", "secret-sys").await;
     watcher.write("SUB $SYS.REQ.SERVER.*.CONNZ 1\r\n").await;
     watcher.settle().await;
@@ -73,7 +73,7 @@ async fn all_who_look_are_told_by_one_answer(broker: Broker) {
     assert!(after.at > before.at, "it was too old");
     assert_eq!(requests().await, 1);
 
-    // Who was cut off is another question.
+    // Slow consumers need another request.
     let slow = QueueGroupSource { slow_consumers: Some(SlowConsumers::default()), ..source("crew") };
     for _ in 0..2 {
         let reading = account.read(&targets, &slow, INTERVAL).await.unwrap();
@@ -85,11 +85,11 @@ async fn all_who_look_are_told_by_one_answer(broker: Broker) {
 }
 
 #[tokio::test]
-async fn all_who_look_at_an_account_of_our_server_are_told_by_one_answer() {
+async fn sources_of_an_account_share_one_request_on_myelin() {
     all_who_look_are_told_by_one_answer(Broker::start().await).await;
 }
 
 #[tokio::test]
-async fn all_who_look_at_an_account_of_the_reference_server_are_told_by_one_answer() {
+async fn sources_of_an_account_share_one_request_on_nats_server() {
     all_who_look_are_told_by_one_answer(Broker::reference().await).await;
 }

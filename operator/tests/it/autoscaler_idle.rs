@@ -1,4 +1,4 @@
-//! Pods that go first when there are to be fewer.
+//! `preferIdlePods`: the pods that a scale-down removes first.
 
 use k8s_openapi::api::core::v1::{Pod, ServiceAccount};
 use k8s_openapi::api::events::v1::Event;
@@ -17,7 +17,7 @@ use crate::support::world::World;
 /// Messages of a flood and their length: more than all that a kernel keeps, and less than servers keep for a connection.
 const FLOOD: (usize, usize) = (40, 1_000_000);
 
-/// A pod of the target at an address, with a cost that somebody wrote once.
+/// A pod of the target with this address and an earlier deletion cost.
 async fn make_a_pod(world: &World, name: &str, ip: &str, cost: &str) {
     let pods = world.api::<Pod>();
     let pod = json!({
@@ -43,7 +43,7 @@ async fn cost(world: &World, name: &str) -> i32 {
     world.api::<Pod>().get(name).await.unwrap().annotations()[COST].parse().unwrap()
 }
 
-/// What the event about fewer pods says.
+/// The note of the `ScaledDown` event.
 async fn told_of_the_change(world: &World) -> String {
     until("the event", async || {
         let events = world.api::<Event>().list(&ListParams::default()).await.unwrap().items;
@@ -54,7 +54,7 @@ async fn told_of_the_change(world: &World) -> String {
 }
 
 #[tokio::test]
-async fn pods_with_nothing_on_its_way_to_them_are_the_cheapest() {
+async fn pods_without_pending_bytes_have_the_lowest_deletion_cost() {
     // The busy client never reads, and must stay connected however long the operator takes.
     let world = world_with(json!({ "clients": { "writeDeadline": "1h" } })).await;
     let server = address(&world).await;
@@ -85,7 +85,7 @@ async fn pods_with_nothing_on_its_way_to_them_are_the_cheapest() {
 }
 
 #[tokio::test]
-async fn that_nobody_knows_who_is_idle_holds_up_no_change() {
+async fn a_failure_to_rank_pods_does_not_block_scaling() {
     let mut world = World::empty().await;
     world.start_operator().await;
     deploy(&world, 5).await;

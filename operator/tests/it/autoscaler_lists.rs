@@ -1,4 +1,4 @@
-//! Consumers that are read by lists, at our server and at nats-server.
+//! Consumers that are read through lists, on Myelin and on nats-server.
 
 use std::time::Duration;
 
@@ -11,7 +11,7 @@ use serde_json::json;
 
 use crate::support::broker::Broker;
 
-/// Time between looks; a list is good for half of it.
+/// The poll interval. A list is cached for half of it.
 const INTERVAL: Duration = Duration::from_secs(20);
 
 async fn make_consumers(js: &Js<'_>, numbers: std::ops::Range<usize>) {
@@ -80,17 +80,17 @@ async fn lists_tell_what_each_would_be_asked_for(broker: Broker) {
 }
 
 #[tokio::test]
-async fn lists_of_our_server_tell_what_each_consumer_would_be_asked_for() {
+async fn consumer_lists_match_consumer_info_on_myelin() {
     lists_tell_what_each_would_be_asked_for(Broker::start().await).await;
 }
 
 #[tokio::test]
-async fn lists_of_the_reference_server_tell_what_each_consumer_would_be_asked_for() {
+async fn consumer_lists_match_consumer_info_on_nats_server() {
     lists_tell_what_each_would_be_asked_for(Broker::reference().await).await;
 }
 
 #[tokio::test]
-async fn a_list_that_does_not_come_leaves_each_to_be_asked_for() {
+async fn a_failed_list_falls_back_to_consumer_info() {
     let mut broker = Broker::start().await;
     let person = broker.person("a");
     let lists = Lists::default();

@@ -1,4 +1,4 @@
-//! Members of queue groups that take too slowly: our server and nats-server tell the same of them, and workloads follow.
+//! Scaling by slow consumers in a queue group, on Myelin and on nats-server.
 
 use std::time::Duration;
 
@@ -55,17 +55,17 @@ async fn who_was_cut_off_is_told(broker: Broker) {
 }
 
 #[tokio::test]
-async fn our_server_tells_who_was_cut_off() {
+async fn myelin_reports_slow_consumers() {
     who_was_cut_off_is_told(Broker::start().await).await;
 }
 
 #[tokio::test]
-async fn the_reference_server_tells_who_was_cut_off() {
+async fn nats_server_reports_slow_consumers() {
     who_was_cut_off_is_told(Broker::reference().await).await;
 }
 
 #[tokio::test]
-async fn a_member_that_is_cut_off_brings_another_and_a_quiet_time_takes_one_away() {
+async fn a_slow_consumer_adds_a_replica_and_a_quiet_window_removes_one() {
     let world = world().await;
     let address = address(&world).await;
     let mut member = Plain::connect_as(&address, "app", "x").await;
@@ -77,7 +77,7 @@ async fn a_member_that_is_cut_off_brings_another_and_a_quiet_time_takes_one_away
     let source = json!({ "clusterRef": { "name": "demo" }, "queueGroup": group });
     let still = json!({ "minReplicas": 2, "behavior": { "scaleDown": { "stabilizationWindow": "2s" } } });
     apply(&world, "scaler", quick(source, still)).await.unwrap();
-    // Nobody was cut off, and there are no fewer than the least.
+    // No member was disconnected, and the target is at its minimum.
     until_condition(&world, "scaler", "ScalingActive", "True", "WithinTolerance").await;
     cut_off_a_member(&address, ("app", "x")).await;
     let before = Timestamp::now();

@@ -80,7 +80,7 @@ async fn let_crews_be_scaled(world: &World) {
 }
 
 #[tokio::test]
-async fn a_kind_of_somebody_else_is_scaled_when_that_is_allowed() {
+async fn a_custom_kind_is_scaled_if_the_chart_allows_it() {
     let world = world().await;
     make_stream_and_consumer(&world).await;
     publish(&world, 35).await;

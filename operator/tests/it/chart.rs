@@ -1,4 +1,4 @@
-//! What the chart makes of its values, by the real Helm.
+//! The objects that Helm renders from the chart's values.
 
 use std::path::Path;
 use std::process::Command;

@@ -1,4 +1,4 @@
-//! The definition at a real API server: what is refused, and in which words.
+//! The NatsCluster CRD on a real API server: what it rejects, and with which message.
 
 use kube::api::{Patch, PatchParams};
 use serde_json::{Value, json};

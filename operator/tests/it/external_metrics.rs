@@ -1,4 +1,4 @@
-//! External metrics through the real API server, by the real HorizontalPodAutoscaler controller, and what comes past the API server.
+//! External metrics through a real API server and HorizontalPodAutoscaler controller, and requests that bypass them.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -33,10 +33,10 @@ use crate::support::{apiserver, tools, until};
 
 /// Service and Secret of the operator under test, as the chart names those of a release `operator`.
 const SERVICE: &str = "operator-external-metrics";
-/// What the questions are about.
+/// The labels of the consumer under test.
 const CONSUMER: &str = "cluster=demo,stream=ORDERS,consumer=workers";
 
-/// The APIService, which goes in any case: a broken one would hold up the deletion of namespaces by other tests.
+/// Deletes the APIService when dropped. A broken one would block the deletion of other tests' namespaces.
 struct Aggregated;
 
 impl Drop for Aggregated {
@@ -118,7 +118,7 @@ fn path(namespace: &str, metric: &str, labels: &str) -> String {
     format!("/apis/external.metrics.k8s.io/v1beta1/namespaces/{namespace}/{metric}?labelSelector={labels}")
 }
 
-/// Asks as `kubectl get --raw` does: the value, or the code and words of a refusal.
+/// Requests a metric as `kubectl get --raw` does. Returns its value, or the error's code and message.
 async fn get(client: &Client, namespace: &str, metric: &str, labels: &str) -> Result<String, (u16, String)> {
     let request = hyper::Request::get(path(namespace, metric, labels)).body(Vec::new()).unwrap();
     match client.request::<Value>(request).await {
@@ -142,7 +142,7 @@ async fn refused(
 }
 
 #[tokio::test]
-async fn a_horizontal_pod_autoscaler_follows_what_waits() {
+async fn a_horizontal_pod_autoscaler_follows_the_backlog() {
     let world = world().await;
     let other = World::empty().await;
     make_stream_and_consumer(&world).await;
@@ -180,7 +180,7 @@ async fn a_horizontal_pod_autoscaler_follows_what_waits() {
     hpas.patch("workers", &PatchParams::apply("person"), &Patch::Apply(&hpa)).await.unwrap();
     until_replicas(&world, 4).await;
 
-    // A consumer that is gone is no work that is done: the controller is told so, and takes nobody away.
+    // A missing consumer is an error, not an empty backlog, so the controller does not scale down.
     ask(&world, "$JS.API.CONSUMER.DELETE.ORDERS.workers", Value::Null).await;
     let message = until("the controller to hold", async || {
         let status = hpas.get("workers").await.unwrap().status?;
@@ -285,7 +285,7 @@ fn shown((certificate, key): &(String, String)) -> Shown {
     (chain, PrivateKeyDer::from_pem_slice(key.as_bytes()).unwrap())
 }
 
-/// A certificate with the API server's own name, of somebody else's authority.
+/// A certificate with the API server's name from another CA.
 fn forged() -> Shown {
     let authority = x509::new_authority("front", Timestamp::now()).unwrap();
     let key = rcgen::KeyPair::from_pem(&authority.key).unwrap();
@@ -298,7 +298,7 @@ fn forged() -> Shown {
     shown(&(certificate.pem(), key.serialize_pem()))
 }
 
-/// Asks past the API server; `None` when nothing was answered.
+/// Sends a request that bypasses the API server; `None` without a response.
 async fn past(world: &World, address: SocketAddr, who: Option<Shown>, headers: &str) -> Option<String> {
     let secret = world.api::<Secret>().get(SERVICE).await.unwrap();
     let mut roots = RootCertStore::empty();
@@ -313,7 +313,7 @@ async fn past(world: &World, address: SocketAddr, who: Option<Shown>, headers: &
     };
     let name = ServerName::try_from(format!("{SERVICE}.{}.svc", world.namespace)).unwrap();
     let socket = TcpStream::connect(address).await.unwrap();
-    // What is refused is refused here or at the first read, as the version of the protocol wants it.
+    // Depending on the TLS version, the rejection comes here or at the first read.
     let mut stream = TlsConnector::from(Arc::new(config)).connect(name, socket).await.ok()?;
     let path = path(&world.namespace, "nats_consumer_pending", CONSUMER);
     let request = format!("GET {path} HTTP/1.1\r\nhost: x\r\nconnection: close\r\n{headers}\r\n");
@@ -345,7 +345,7 @@ async fn only_the_api_server_is_answered(world: &World, address: SocketAddr) {
 }
 
 #[tokio::test]
-async fn replicas_share_a_certificate_that_is_made_again_in_time() {
+async fn replicas_share_a_certificate_that_is_renewed_in_time() {
     let world = World::empty().await;
     let (one, two) = (context(&[&world.namespace]).await, context(&[&world.namespace]).await);
     let now = Timestamp::now();
@@ -354,7 +354,7 @@ async fn replicas_share_a_certificate_that_is_made_again_in_time() {
     let (first, second) = (keys::ensure(&one, now).await.unwrap(), keys::ensure(&two, now).await.unwrap());
     assert_eq!(first.shown.certificate, second.shown.certificate);
 
-    // The authority lives on, so whoever believes it believes the next certificate.
+    // The CA is kept, so its clients trust the next certificate.
     let later = keys::ensure(&one, now + SignedDuration::from_hours(24 * 65)).await.unwrap();
     assert_ne!(later.shown.certificate, first.shown.certificate);
     assert_eq!(later.authority.certificate, first.authority.certificate);

@@ -21,7 +21,7 @@ use crate::support::world::{World, context};
 /// Writes of the longest reconcile; a bound for the loop, checked at its end.
 const WRITES_MAX: u64 = 40;
 
-/// One pass by an operator that has just started. True when it was stopped by its failpoint.
+/// One reconcile by a newly started operator. Returns whether its failpoint stopped it.
 async fn pass(world: &World, name: &str, failpoint: Option<Arc<Failpoint>>) -> bool {
     let context = context(&world.namespace, failpoint).await;
     let Some(cluster) = world.api::<NatsCluster>().get_opt(name).await.unwrap() else {
@@ -90,7 +90,7 @@ async fn prepared() -> World {
     world
 }
 
-/// Passes without a fault, until two in a row find the same objects.
+/// Reconciles without faults until the objects stop changing.
 async fn converge(world: &World) -> BTreeMap<String, Value> {
     let mut before = BTreeMap::new();
     for _ in 0..5 {
@@ -165,7 +165,7 @@ async fn killed_between_any_two_writes_of_deletion_everything_goes() {
 }
 
 #[tokio::test]
-async fn a_write_on_an_outdated_object_is_refused_and_a_pass_looks_again() {
+async fn a_write_on_an_outdated_object_conflicts_and_the_reconcile_reads_it_again() {
     let world = prepared().await;
     let outdated = world.cluster("demo").await;
     world.apply("demo", spec(3)).await.unwrap();
@@ -179,7 +179,7 @@ async fn a_write_on_an_outdated_object_is_refused_and_a_pass_looks_again() {
 }
 
 #[tokio::test]
-async fn a_pass_without_a_change_writes_nothing_new() {
+async fn a_reconcile_without_a_change_writes_nothing_new() {
     let world = prepared().await;
     converge(&world).await;
     let versions = async || {

@@ -81,7 +81,7 @@ async fn a_cluster_becomes_ready_reloads_a_user_rolls_and_goes() {
     }
 }
 
-/// A password changes in its Secret: every server takes it, and none is a new process.
+/// After a password changes in its Secret, every server reloads and none restarts.
 async fn reload_of_a_password(world: &World, before: BTreeMap<String, String>) {
     let old = world.cluster("demo").await.status.unwrap().config.unwrap().hash;
     world.secret("users", &[("app", "second")]).await;
@@ -97,7 +97,7 @@ async fn reload_of_a_password(world: &World, before: BTreeMap<String, String>) {
     assert_eq!(processes(&world.until_ready("demo").await), before);
 }
 
-/// An option that only a new process takes: pods are replaced one at a time, from the highest number down.
+/// An option that needs a restart replaces the pods one at a time, from the highest ordinal.
 async fn roll_of_a_restart_option(world: &World) {
     let before = processes(&world.cluster("demo").await);
     let changed = with(spec(3), json!({ "clients": { "maxPending": "128Mi" } }));
@@ -242,7 +242,7 @@ async fn a_refused_spec_leaves_the_running_cluster_alone() {
         config.metadata.resource_version
     );
 
-    // What was missing appears: nobody has to touch the cluster.
+    // Creating the missing object is enough; the NatsCluster needs no change.
     world.secret("users", &[("app", "x"), ("nobody", "y")]).await;
     world.until_ready("demo").await;
     log_in(&world, "demo-0", "nobody", "y").await.unwrap();
@@ -309,7 +309,7 @@ async fn a_paused_cluster_is_reported_and_not_written() {
 }
 
 #[tokio::test]
-async fn a_sleeping_cluster_keeps_its_objects_and_wakes() {
+async fn a_hibernating_cluster_keeps_its_objects_and_resumes() {
     let world = World::with_servers().await;
     world.secret("users", &[("app", "x")]).await;
     world.apply("demo", spec(2)).await.unwrap();

@@ -1,5 +1,4 @@
-//! Whatever the API server lets in, the operator can read: one object that it could not read would hide all others of its kind, for a watch is
-//! read as a whole.
+//! The operator must decode every object that the API server accepts.
 //!
 //! The schemas of the definitions say which fields there are. Each of them gets odd values, the real API server decides about each, and what it
 //! would have stored is read into the operator's types.
@@ -115,7 +114,7 @@ fn variants(schema: &Value, path: &str) -> Vec<(String, Value)> {
     all
 }
 
-/// What became of the odd things of a kind.
+/// The results for one kind.
 #[derive(Default)]
 struct Tally {
     kind: String,
@@ -167,7 +166,7 @@ async fn try_all<K: Object + CustomResourceExt>(world: &World, base: Value, stri
 }
 
 #[tokio::test]
-async fn a_sample_of_what_is_let_in_can_be_read() {
+async fn a_sample_of_accepted_objects_can_be_decoded() {
     check_every(7).await;
 }
 

@@ -1,4 +1,4 @@
-//! The rights that the chart gives, at a real API server: to an operator that may work in some namespaces only, and to people.
+//! The chart's RBAC rules on a real API server, for a namespaced operator and for users.
 
 use std::sync::Arc;
 
@@ -139,7 +139,7 @@ async fn a_role_from_before_accounts_and_network_policies_runs_clusters_and_unin
     assert!(listed.err().unwrap().to_string().contains("HTTP 403"));
 }
 
-/// Whether a person may do something in a namespace.
+/// Whether a user may do something in a namespace.
 async fn may(world: &World, user: &str, verb: &str, resource: &str) -> bool {
     let (resource, group) = resource.split_once('.').unwrap();
     let (resource, subresource) =
@@ -165,7 +165,7 @@ async fn may(world: &World, user: &str, verb: &str, resource: &str) -> bool {
 }
 
 #[tokio::test]
-async fn people_get_rights_by_the_roles_that_every_cluster_has() {
+async fn users_get_rights_through_the_aggregated_roles() {
     let world = World::empty().await;
     let binding = |role: &str| {
         json!({
@@ -202,7 +202,7 @@ async fn people_get_rights_by_the_roles_that_every_cluster_has() {
         ] {
             assert_eq!(may(&world, user, verb, resource).await, expected, "{user} {verb} {resource}");
         }
-        // Nobody but the operator says how things are.
+        // Only the operator may write a status.
         assert!(!may(&world, "adminer", "patch", &resource.replacen('.', "/status.", 1)).await, "{resource}");
     }
 }

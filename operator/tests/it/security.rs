@@ -1,4 +1,4 @@
-//! Encryption, ownership and who may be leader.
+//! TLS, ownership and leader election.
 
 use ::crd::NatsCluster;
 use k8s_openapi::api::coordination::v1::Lease;
@@ -84,7 +84,7 @@ async fn a_new_certificate_is_reloaded_without_a_restart() {
 }
 
 #[tokio::test]
-async fn an_expiring_certificate_is_made_again() {
+async fn an_expiring_certificate_is_renewed() {
     let mut world = World::empty().await;
     world.secret("users", &[("app", "x")]).await;
     world.start_operator().await;
@@ -118,7 +118,7 @@ async fn fields_of_other_managers_survive() {
     let note = json!({ "apiVersion": "v1", "kind": "Service", "metadata": { "name": "demo", "annotations": { "cloud": "yes" } } });
     let services: Api<Service> = world.api();
     services.patch("demo", &PatchParams::apply("cloud"), &Patch::Apply(&note)).await.unwrap();
-    // The operator's next passes neither drop the annotation nor bring about a conflict for a person's apply.
+    // The next reconciles neither drop the annotation nor conflict with a user's apply.
     world.apply("demo", with(spec(1), json!({ "service": { "labels": { "team": "blue" } } }))).await.unwrap();
     until("the label", async || {
         let service = services.get("demo").await.unwrap();

@@ -164,7 +164,7 @@ async fn a_volume_grows_under_a_running_server() {
 }
 
 #[tokio::test]
-async fn a_volume_that_cannot_grow_is_told_and_nothing_is_touched() {
+async fn a_volume_that_cannot_grow_is_reported_and_left_alone() {
     let world = World::with_servers().await;
     classes(&world).await;
     world.secret("users", &[("app", "x")]).await;
@@ -208,7 +208,7 @@ async fn streams_come_to_a_cluster_that_had_none() {
 }
 
 #[tokio::test]
-async fn space_that_ends_with_its_pod_needs_no_claim_and_no_password() {
+async fn ephemeral_storage_needs_no_pvc_and_no_password() {
     let world = World::with_servers().await;
     let open = json!({
         "replicas": 1, "auth": { "mode": "None", "allowAnonymous": true }, "jetstream": {},
@@ -274,7 +274,7 @@ async fn sizes_that_do_not_fit_stall_with_what_to_do() {
     assert!(message(&cluster, "Stalled").contains("nowhere"));
 }
 
-/// One pass by an operator that has just started. True when it was stopped by its failpoint.
+/// One reconcile by a newly started operator. Returns whether its failpoint stopped it.
 async fn pass(world: &World, failpoint: Option<Arc<Failpoint>>) -> bool {
     let context = context(&world.namespace, failpoint).await;
     let Some(cluster) = world.api::<NatsCluster>().get_opt("demo").await.unwrap() else {
@@ -287,7 +287,7 @@ async fn pass(world: &World, failpoint: Option<Arc<Failpoint>>) -> bool {
     }
 }
 
-/// A cluster whose claim is bound, without an operator.
+/// A cluster whose PVC is bound, without an operator.
 async fn prepared() -> World {
     let world = World::empty().await;
     classes(&world).await;
@@ -327,7 +327,7 @@ async fn killed_between_any_two_writes_of_growth_the_volume_grows_and_the_pod_st
 }
 
 #[tokio::test]
-async fn a_cluster_that_is_deleted_while_its_statefulset_is_made_anew_takes_its_pods_with_it() {
+async fn deleting_a_cluster_while_its_statefulset_is_recreated_deletes_its_pods() {
     let world = prepared().await;
     let before = world.api::<StatefulSet>().get("demo").await.unwrap().uid();
     world.apply("demo", store(GROWING, "2Gi", json!({}))).await.unwrap();

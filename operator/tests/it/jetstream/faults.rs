@@ -1,4 +1,4 @@
-//! What may go wrong on the way: nothing is lost, and nothing is stuck.
+//! Outages of the broker, the API server and the operator. Nothing may be lost or stuck.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -39,10 +39,9 @@ async fn a_broker_that_was_away_finds_everything_as_it_should_be() {
     assert!(object.status.as_ref().unwrap().created.is_some(), "what was seen last stays in the status");
     assert!(message(&object, "Ready").contains("connect"), "{}", message(&object, "Ready"));
     until_says::<Consumer>(&world, "c", ("Reconciled", "False", "Unreachable")).await;
-    // It does not get used to it: however long this goes on, the next try comes. How late at most is a matter of `pass::waiting`
-    // and `session::pause_after`, which have tests of their own.
+    // Retries never stop. The limits of their backoff have unit tests.
     until("further tries", async || (passes() >= before + 5).then_some(())).await;
-    // As many failures as ten minutes bring about and more: by themselves they would look again after up to a minute.
+    // The failures of more than ten minutes, after which the backoff alone would take up to a minute.
     for name in ["Stream", "Consumer"].into_iter().zip(["s", "c"]) {
         let label = format!("{} {}/{}", name.0, world.namespace, name.1);
         while failures.backoff(&label) < Duration::from_secs(60) {}
@@ -53,7 +52,7 @@ async fn a_broker_that_was_away_finds_everything_as_it_should_be() {
     let back = Instant::now();
     until_ready::<Stream>(&world, "s").await;
     until_ready::<Consumer>(&world, "c").await;
-    // The connection is tried again every five seconds at the slowest, and tells those who wait for it.
+    // The session reconnects within five seconds, and triggers the resources that wait for it.
     assert!(back.elapsed() < Duration::from_secs(20), "{:?}", back.elapsed());
     assert_eq!(broker.person("a").js().stream("s").await.unwrap().unwrap().config.max_msgs, 5);
 }
@@ -215,7 +214,7 @@ async fn an_operator_that_loses_its_lease_while_it_writes_is_followed_by_one_tha
     assert!(first_leads.is_finished(), "two leaders");
     (&mut first_leads).await.unwrap();
     assert!(made().await <= before + 1, "{} streams, {before} before", made().await);
-    // Who lost the lease ends; that it is slow to does no harm.
+    // An operator that lost the lease exits, and a late exit does no harm.
     beside.start_operator().await;
     gate.open();
     for number in 0..STREAMS {
@@ -229,7 +228,7 @@ async fn an_operator_that_loses_its_lease_while_it_writes_is_followed_by_one_tha
     assert_eq!(made().await, 0);
 }
 
-/// All orders of so many things.
+/// All permutations of this many items.
 fn orders(count: usize) -> Vec<Vec<usize>> {
     let Some(last) = count.checked_sub(1) else { return vec![Vec::new()] };
     let shorter = orders(last);
@@ -296,10 +295,10 @@ async fn a_namespace_that_is_deleted_goes_in_whatever_order() {
     assert_eq!(broker.person("a").js().account().await.unwrap().streams, 0);
 }
 
-/// Waits for the end of a namespace, and says what holds it up when it does not come.
+/// Waits until a namespace is deleted. On a timeout, reports what blocks it.
 async fn until_namespace_is_gone(world: &World) {
     let namespaces: Api<Namespace> = Api::all(world.client.clone());
-    // Its controller waits longer after each look that finds something left.
+    // The namespace controller backs off while objects remain.
     let (since, mut looks) = (Instant::now(), Backoff::new());
     while let Some(namespace) = namespaces.get_opt(&world.namespace).await.unwrap() {
         assert!(since.elapsed() < 2 * PATIENCE, "it is held up: {:?}", namespace.status);
@@ -307,7 +306,7 @@ async fn until_namespace_is_gone(world: &World) {
     }
 }
 
-/// A cluster of ours, an Account for it, a stream by that and one by the cluster itself, all of one name.
+/// A NatsCluster, an Account for it, and a Stream through each of the two, all with one name.
 async fn cluster_with_streams(world: &World, name: &str) {
     world.apply(name, with(spec(1), json!({ "jetstream": {} }))).await.unwrap();
     let cluster = json!({ "clusterRef": { "name": name } });
@@ -354,7 +353,7 @@ async fn delete_clusters_with_streams(orders: &[Vec<usize>]) {
         super::until_gone::<Stream>(&world, name).await;
         super::until_gone::<Account>(&world, name).await;
         world.until_gone(name).await;
-        // What nobody asked to go says that its cluster is gone, and may be deleted.
+        // The remaining resources report that their cluster is gone, and can be deleted.
         until_says::<KeyValue>(&world, name, ("Stalled", "True", "ClusterMissing")).await;
     }
     // The last one, and what is left of the others, go with the namespace; the operator dies meanwhile.
@@ -379,12 +378,12 @@ async fn a_namespace_whose_operator_comes_late_goes_too() {
     .await;
     world.start_operator().await;
     until_namespace_is_gone(&world).await;
-    // Nobody can log in any more: what is on the server stays.
+    // Without a login, the streams stay on the server.
     assert!(broker.person("a").js().stream("s").await.unwrap().is_some());
 }
 
 #[tokio::test]
-async fn a_wrong_spec_is_told_and_touches_nothing() {
+async fn an_invalid_spec_is_reported_and_changes_nothing() {
     let (world, broker) = world().await;
     apply::<Stream>(&world, "s", stream("s", json!({}))).await.unwrap();
     until_ready::<Stream>(&world, "s").await;
@@ -405,7 +404,7 @@ async fn a_wrong_spec_is_told_and_touches_nothing() {
     apply::<Stream>(&world, "s", stream("s", json!({}))).await.unwrap();
     let object: Stream = until_ready(&world, "s").await;
     assert_eq!(object.status.unwrap().report.last_error, "");
-    // An object that never had anything goes at once, whatever is wrong with it.
+    // A resource that never managed anything is deleted at once.
     let broken = json!({ "name": "x", "account": "none" });
     apply::<Stream>(&world, "broken", broken).await.unwrap();
     until_says::<Stream>(&world, "broken", ("Stalled", "True", "AccountMissing")).await;

@@ -1,5 +1,5 @@
-//! For each of the five kinds: the operator is killed before its first write, its second, and so on, in a life of creation, change
-//! and deletion. The one that follows finishes every time.
+//! For each kind, the operator is killed before each write in turn while a resource is created, changed and deleted.
+//! Its successor must finish every time.
 
 use std::sync::Arc;
 
@@ -13,18 +13,18 @@ use crate::support::broker::{Broker, Person};
 use crate::support::until;
 use crate::support::world::{World, context};
 
-/// Writes of the longest life; a bound for the loop, checked at its end.
+/// The most writes of a lifecycle, which bounds the loop.
 const WRITES_MAX: u64 = 30;
 /// Name of the object.
 const NAME: &str = "x";
 
-/// The life of an object.
+/// The lifecycle of a resource.
 struct Life {
     created: Value,
     changed: Value,
     /// The description of what it manages, as it is on the server; `None` when there is nothing there.
     description: Description,
-    /// Writes that it takes at least, so that a walk over fewer is noticed.
+    /// The fewest writes that it takes, so that a shorter run fails.
     writes: u64,
     /// What it manages stays when it goes.
     stays: bool,
@@ -50,7 +50,7 @@ impl Description {
     }
 }
 
-/// Whether the last reconcile saw the current spec and was content.
+/// Whether the current generation is Ready.
 fn is_ready<K: Object>(object: &K) -> bool {
     let object = serde_json::to_value(object).unwrap();
     let generation = &object["metadata"]["generation"];
@@ -63,7 +63,7 @@ fn is_ready<K: Object>(object: &K) -> bool {
     })
 }
 
-/// Whether a step of the life has come to its end: what there should be is there.
+/// Whether a step of the lifecycle has finished.
 async fn has_ended<K: Object>(world: &World, person: &Person, life: &Life, expected: Option<&str>) -> bool {
     let object = world.api::<K>().get_opt(NAME).await.unwrap();
     let Some(expected) = expected else { return object.is_none() };
@@ -79,7 +79,7 @@ async fn live<K: Object>(broker: &Broker, life: &Life, stop_before: u64) -> Opti
     let mut world = World::empty().await;
     account(&world, "main", broker).await;
     let failpoint = Failpoint::new(stop_before);
-    // The Account of the others has passes and writes of its own: those are made beforehand.
+    // The other kinds need an Account, whose writes must not count.
     if !matches!(life.description, Description::None) {
         world.start_operator().await;
         super::until_account(&world, "main").await;
@@ -122,7 +122,7 @@ async fn live<K: Object>(broker: &Broker, life: &Life, stop_before: u64) -> Opti
     alive.then(|| failpoint.writes())
 }
 
-/// Walks over all writes of a life.
+/// Kills the operator before each write of a lifecycle in turn.
 async fn walk<K: Object>(broker: &Broker, life: Life) {
     for stop_before in 1..WRITES_MAX {
         if let Some(writes) = live::<K>(broker, &life, stop_before).await {
@@ -171,7 +171,7 @@ async fn long_a_stream_that_is_retained_survives_every_death_of_its_operator() {
 }
 
 #[tokio::test]
-async fn a_consumer_that_is_made_anew_survives_every_death_of_its_operator() {
+async fn a_recreated_consumer_survives_every_death_of_its_operator() {
     let broker = Broker::start().await;
     let base = json!({ "name": "base", "subjects": ["base.>"] });
     broker.person("a").js().put_stream("CREATE", "base", &base).await.unwrap();

@@ -43,7 +43,7 @@ async fn life(broker: &Broker) {
     assert!(!info.config.metadata.contains_key("team"), "{:?}", info.config.metadata);
     assert!(object.status.unwrap().report.observed_generation >= Some(2));
 
-    // Somebody else's edit. Nobody looks by the clock here: the server tells of it.
+    // A change on the server. There is no periodic resync, so the advisory triggers the reconcile.
     let mut config = js.stream_fields("orders").await.unwrap();
     config.insert("max_msgs".to_owned(), json!(7));
     js.put_stream("UPDATE", "orders", &config).await.unwrap();
@@ -117,7 +117,7 @@ async fn a_consumer_waits_for_its_stream_and_says_so() {
     assert!(message(&object, "Ready").contains("waiting for stream `late`"));
     apply::<Stream>(&world, "late", stream("late", json!({}))).await.unwrap();
     until_ready::<Consumer>(&world, "early").await;
-    // Deleted together, the stream first: nobody waits for anybody.
+    // Deleted together, the stream first, without a deadlock.
     delete::<Stream>(&world, "late").await;
     delete::<Consumer>(&world, "early").await;
 }
@@ -236,7 +236,7 @@ async fn every_login_of_an_account_works_and_what_is_missing_is_waited_for() {
 
 #[tokio::test]
 async fn a_stream_counts_its_consumers_and_names_its_server_within_seconds() {
-    // Nobody looks by the clock here. With so many objects they are listed, and a list is believed for a while.
+    // There is no periodic resync. This many resources are read from a cached listing.
     const STREAMS: usize = 9;
     let (world, broker) = world().await;
     for number in 0..STREAMS {
@@ -272,7 +272,7 @@ async fn a_stream_counts_its_consumers_and_names_its_server_within_seconds() {
 }
 
 #[tokio::test]
-async fn a_status_that_somebody_else_writes_is_told_of_and_put_right() {
+async fn a_status_from_another_controller_is_reported_and_restored() {
     let (world, _broker) = world().await;
     apply::<Stream>(&world, "s", stream("s", json!({}))).await.unwrap();
     let object: Stream = until_ready(&world, "s").await;
@@ -290,7 +290,7 @@ async fn a_status_that_somebody_else_writes_is_told_of_and_put_right() {
     let events: kube::Api<k8s_openapi::api::events::v1::Event> = world.api();
     let mut number = 0;
     until("the operator to tell of the other one", async || {
-        // Times of writes are whole seconds, so a first lie may seem as old as the truth.
+        // Managed fields have whole seconds, so the first foreign write may seem no newer than the operator's.
         number += 1;
         let patch = kube::api::Patch::Merge(lie(number));
         world.api::<Stream>().patch_status("s", &other, &patch).await.unwrap();

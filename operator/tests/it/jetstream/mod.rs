@@ -22,7 +22,7 @@ use crate::support::broker::Broker;
 use crate::support::world::World;
 use crate::support::{Backoff, PATIENCE, until};
 
-/// Applies an object of one of the kinds as a person would.
+/// Applies a resource as a user.
 pub(crate) async fn apply<K: Object>(world: &World, name: &str, spec: Value) -> kube::Result<K> {
     apply_with(world, name, spec, json!({})).await
 }
@@ -76,7 +76,7 @@ fn merged(mut base: Value, changes: Value) -> Value {
     base
 }
 
-/// Whether a condition of the current generation says this.
+/// Whether a condition of the current generation has this status and reason.
 fn says<K: Asset>(object: &K, type_: &str, status: &str, reason: &str) -> bool {
     let Some(report) = object.status().map(Status::report) else { return false };
     conditions::find(&report.conditions, type_).is_some_and(|found| {
@@ -86,7 +86,7 @@ fn says<K: Asset>(object: &K, type_: &str, status: &str, reason: &str) -> bool {
     })
 }
 
-/// Waits until a condition of the current generation says this.
+/// Waits until a condition of the current generation has this status and reason.
 pub(crate) async fn until_says<K: Asset>(
     world: &World,
     name: &str,

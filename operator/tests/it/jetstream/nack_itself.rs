@@ -1,4 +1,4 @@
-//! NACK itself hands over and gets back: its own example manifests and others with many fields, on one reference server.
+//! Migration from NACK's own controller and back, with its example manifests and others, on nats-server.
 //!
 //! Run by name: `MYELIN_NACK=/path/to/nack cargo test -p operator --test it -- --ignored nack_itself`. The folder is a checkout of NACK's
 //! repository with its program `jetstream-controller` in it.
@@ -29,7 +29,7 @@ use crate::support::broker::{Broker, Person};
 use crate::support::until;
 use crate::support::world::{World, settings};
 
-/// The one example that names a server of somebody else.
+/// The only example that names an external server.
 const ELSEWHERE: &str = "stream_servers.yml";
 
 fn checkout() -> PathBuf {
@@ -240,7 +240,7 @@ fn is_known(difference: &str) -> bool {
     known.iter().any(|known| difference.contains(known))
 }
 
-/// Waits until NACK has made so many things, and says what it complains about when it does not.
+/// Waits until NACK has created this many streams and consumers. On a timeout, shows its errors.
 async fn until_made(person: &Person, folder: &Path, count: usize) {
     let since = Instant::now();
     let made = until("NACK to have made everything, or to say that it cannot", async || {
@@ -311,7 +311,7 @@ async fn there_and_back(more: &[&str]) {
     let by_nack = everything(&person).await;
     nack.kill().await.unwrap();
 
-    // Our definitions over those of NACK, as the page about it says.
+    // Myelin's CRDs replace NACK's, as in the migration guide.
     server.admin().await;
     run_ours(&mut world, &server, &broker, "a").await;
     everything_ready(&world).await;

@@ -1,4 +1,4 @@
-//! Whose a stream is when its object never had it, is gone, or comes from another Kubernetes cluster.
+//! Ownership of a stream whose resource never managed it, is gone, or is in another Kubernetes cluster.
 
 use std::sync::Arc;
 
@@ -15,7 +15,7 @@ use crate::support::apiserver;
 use crate::support::broker::{Broker, Person};
 use crate::support::world::{World, settings};
 
-/// Takes an object away without its controller, as who wants to get rid of it at any price does.
+/// Deletes a resource by removing its finalizer.
 pub(super) async fn tear_out<K: Object>(world: &World, name: &str) {
     let api = world.api::<K>();
     api.delete(name, &DeleteParams::default()).await.unwrap();
@@ -31,7 +31,7 @@ async fn messages(person: &Person, name: &str) -> Option<u64> {
     person.js().stream(name).await.unwrap().map(|info| info.state.messages)
 }
 
-/// A stream that somebody made by hand, with a message.
+/// An unmanaged stream with a message.
 async fn made_by_hand(person: &Person, name: &str) {
     let config = json!({ "name": name, "subjects": [format!("{name}.>")], "num_replicas": 1 });
     person.js().put_stream("CREATE", name, &config).await.unwrap();
@@ -39,7 +39,7 @@ async fn made_by_hand(person: &Person, name: &str) {
 }
 
 #[tokio::test]
-async fn an_object_that_never_had_a_stream_does_not_take_it_along() {
+async fn deleting_a_resource_that_never_managed_its_stream_keeps_it() {
     let (world, broker) = world().await;
     let person = broker.person("a");
     for (name, mistake, reason) in [
@@ -61,7 +61,7 @@ async fn an_object_that_never_had_a_stream_does_not_take_it_along() {
 }
 
 #[tokio::test]
-async fn what_a_gone_object_managed_is_free() {
+async fn the_stream_of_a_deleted_resource_can_be_adopted() {
     let (mut world, broker) = world().await;
     let person = broker.person("a");
     apply::<Stream>(&world, "first", stream("shared", json!({}))).await.unwrap();
@@ -93,7 +93,7 @@ async fn what_a_gone_object_managed_is_free() {
     assert_eq!(messages(&person, "KV_b").await, None);
 }
 
-/// An operator that takes its Kubernetes cluster for another one.
+/// An operator with another cluster id.
 async fn run_as(world: &mut World, cluster: &str) {
     let settings = Settings { cluster_id: Some(cluster.to_owned()), ..settings(&world.namespace) };
     let client = apiserver::operator().await;
@@ -137,7 +137,7 @@ async fn an_object_that_leaves_its_stream_does_not_wait_for_servers() {
     until_ready::<Stream>(&world, "deleted").await;
     broker.kill().await;
     delete::<Stream>(&world, "kept").await;
-    // One that was to be deleted waits, and says how it need not.
+    // A resource whose stream would be deleted waits, and its status gives the way out.
     world.api::<Stream>().delete("deleted", &DeleteParams::default()).await.unwrap();
     let object: Stream = until_says(&world, "deleted", ("Ready", "False", "Deleting")).await;
     assert!(message(&object, "Ready").contains("set deletionPolicy Retain"), "{}", message(&object, "Ready"));
@@ -147,7 +147,7 @@ async fn an_object_that_leaves_its_stream_does_not_wait_for_servers() {
     broker.run().await;
     let person = broker.person("a");
     assert_eq!((messages(&person, "kept").await, messages(&person, "deleted").await), (Some(0), Some(0)));
-    // Their marks are in nobody's way.
+    // Their owner marks block nothing.
     apply::<Stream>(&world, "next", stream("kept", json!({}))).await.unwrap();
     until_ready::<Stream>(&world, "next").await;
 }

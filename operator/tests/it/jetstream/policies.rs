@@ -152,7 +152,7 @@ async fn of_two_operators_that_make_one_stream_at_once_one_has_it_and_the_other_
 }
 
 #[tokio::test]
-async fn nothing_is_written_while_an_object_only_looks_pauses_or_asks_for_a_plan() {
+async fn observe_mode_pause_and_dry_run_write_nothing() {
     let (world, broker) = world().await;
     let person = broker.person("a");
     let js = person.js();
@@ -233,7 +233,7 @@ async fn what_must_not_be_changed_or_deleted_is_not() {
 }
 
 #[tokio::test]
-async fn changes_that_servers_do_not_make_are_refused_or_made_anew() {
+async fn immutable_changes_are_refused_or_recreate() {
     let (world, broker) = world().await;
     let person = broker.person("a");
     let js = person.js();
@@ -284,7 +284,7 @@ async fn a_stream_that_was_empty_in_a_cached_listing_is_not_recreated() {
 }
 
 #[tokio::test]
-async fn a_consumer_that_is_made_anew_goes_on_where_it_was() {
+async fn a_recreated_consumer_keeps_its_position() {
     let (world, broker) = world().await;
     let person = broker.person("a");
     let js = person.js();
@@ -349,7 +349,7 @@ async fn deliveries_are_paused_and_go_on() {
 }
 
 #[tokio::test]
-async fn an_option_that_a_server_drops_is_told() {
+async fn an_option_that_a_server_drops_is_reported() {
     let own = json!({ "deadLetterSubject": "dead.letters", "maxAckPendingPerSubject": 1 });
     let (world, broker) = world().await;
     apply::<Stream>(&world, "s", stream("s", json!({}))).await.unwrap();

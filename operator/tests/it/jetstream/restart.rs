@@ -1,4 +1,4 @@
-//! The API server and its etcd are killed and come back, and watches expire: nothing is lost, nothing is stuck, nothing is made twice.
+//! Restarts of the API server and etcd, and expired watches. Nothing may be lost, stuck or created twice.
 
 use std::sync::Arc;
 
@@ -110,7 +110,7 @@ async fn an_api_server_that_is_killed_while_objects_come_change_and_go_loses_and
     assert_eq!(person.js().account().await.unwrap().streams, i64::try_from(STREAMS / 2).unwrap() + 1);
 }
 
-/// Whether a watch from a version is refused because what came after it is forgotten.
+/// Whether a watch from this version has expired.
 async fn has_expired(world: &World, version: &str) -> bool {
     let api = world.api::<Stream>();
     let events = api.watch(&WatchParams::default().timeout(5), version).await;
@@ -129,7 +129,7 @@ async fn newest_version(world: &World) -> String {
     list.metadata.resource_version.unwrap()
 }
 
-/// Takes an object away without its controller.
+/// Deletes a resource by removing its finalizer.
 async fn tear_out(world: &World, name: &str) {
     let api = world.api::<Stream>();
     api.delete(name, &DeleteParams::default()).await.unwrap();
@@ -139,7 +139,7 @@ async fn tear_out(world: &World, name: &str) {
 }
 
 #[tokio::test]
-async fn a_watch_that_expired_begins_anew_and_what_went_meanwhile_is_seen_to_be_gone() {
+async fn an_expired_watch_relists_and_notices_deletions() {
     let broker = Broker::start().await;
     let mut server = Apiserver::start().await;
     let mut world = World::on(server.admin().await).await;
@@ -178,7 +178,7 @@ async fn a_watch_that_expired_begins_anew_and_what_went_meanwhile_is_seen_to_be_
     let messages = async |name: &str| person.js().stream(name).await.unwrap().unwrap().config.max_msgs;
     assert_eq!((messages("edited").await, messages("again").await), (5, 7));
     assert!(person.js().stream("deleted").await.unwrap().is_none());
-    // Of what nobody saw go nothing is left: no metrics, nobody who uses its Account, nobody who makes its stream again.
+    // A deletion that the watch missed leaves no metrics, no user of its Account, and no recreated stream.
     until("the figures to be gone", async || {
         let text = String::from_utf8(figures.text().unwrap()).unwrap();
         assert!(text.contains(r#"name="again""#), "{text}");
@@ -193,7 +193,7 @@ async fn a_watch_that_expired_begins_anew_and_what_went_meanwhile_is_seen_to_be_
 }
 
 #[tokio::test]
-async fn a_status_of_what_is_gone_is_not_written_to_its_successor() {
+async fn the_status_of_a_deleted_resource_is_not_written_to_its_successor() {
     let world = World::empty().await;
     let writer = context(&world.namespace, None).await.writer.clone();
     let status = json!({ "observedGeneration": 1, "conditions": [] });

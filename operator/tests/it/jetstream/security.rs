@@ -1,4 +1,4 @@
-//! Threats: what a person who may write objects in one namespace can not do with the operator's rights.
+//! What a user who may write resources in one namespace must not achieve with the operator's rights.
 
 use std::sync::Arc;
 
@@ -75,7 +75,7 @@ async fn the_login_of_another_namespace_is_used_only_where_it_is_granted() {
     until_ready::<Stream>(&red, "s").await;
     patch(json!([])).await;
     until_says::<Stream>(&red, "s", ("Stalled", "True", "GrantMissing")).await;
-    // Its end does not wait for a right that it has no more, and uses none.
+    // Its deletion neither waits for the revoked grant nor uses it.
     super::delete::<Stream>(&red, "s").await;
     assert!(broker.person("a").js().stream("s").await.unwrap().is_some());
 }
@@ -163,7 +163,7 @@ async fn names_of_objects_lead_to_no_other_namespace() {
     assert_eq!(broker.person("a").js().account().await.unwrap().streams, 0);
 }
 
-/// Listens as a server of the tenant's own and records what clients say.
+/// A tenant's own server, which records what clients send.
 async fn listener(
     answers: &'static [(&'static str, &'static str)],
 ) -> (String, mpsc::UnboundedReceiver<String>) {
@@ -205,7 +205,7 @@ async fn listener_that_names(
 }
 
 #[tokio::test]
-async fn a_login_never_meets_servers_that_somebody_else_named() {
+async fn credentials_are_never_sent_to_servers_from_another_resource() {
     let (blue, red, _broker) = two(Value::Null).await;
     let (url, mut said) = listener(&[("PING", "PONG\r\n")]).await;
     // Granted, but with servers of the tenant's own; and the own Account of a namespace in the same way.
@@ -281,7 +281,7 @@ async fn paths_lead_nowhere_but_below_the_folder_of_the_namespace() {
 }
 
 #[tokio::test]
-async fn answers_of_a_hostile_server_cost_a_pass_and_nothing_else() {
+async fn replies_of_a_hostile_server_fail_only_one_reconcile() {
     let broker = Broker::start().await;
     let mut world = World::empty().await;
     account(&world, "main", &broker).await;
@@ -316,7 +316,7 @@ async fn answers_of_a_hostile_server_cost_a_pass_and_nothing_else() {
     until_ready::<Stream>(&world, "fine").await;
 }
 
-/// Answers of a server of somebody's own, with one of so many bytes and levels to the first question.
+/// A tenant's own server, whose first reply has this size and nesting depth.
 fn answering(bytes: usize, levels: usize) -> &'static [(&'static str, &'static str)] {
     const FACTS: &str = r#"{"memory":0,"storage":0,"streams":0,"consumers":0,"api":{"level":4},"limits":{}"#;
     let nested = format!("{}{}", "[".repeat(levels - 1), "]".repeat(levels - 1));
@@ -400,7 +400,7 @@ async fn a_server_cannot_send_the_operator_elsewhere() {
     let mut world = World::empty().await;
     let decoy = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
     decoy.set_nonblocking(true).unwrap();
-    // It says where else to go, and never finishes the login.
+    // It advertises another address, and never completes the login.
     let elsewhere = decoy.local_addr().unwrap().to_string();
     let (url, mut said) = listener_that_names(&elsewhere, &[]).await;
     world.start_operator().await;

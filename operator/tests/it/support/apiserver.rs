@@ -1,4 +1,4 @@
-//! One API server for the whole test binary, and others of their own for tests that end or fill theirs.
+//! The API server that all tests share, and private ones for tests that stop or fill theirs.
 
 use std::io::{BufRead, BufReader};
 use std::path::Path;
@@ -21,7 +21,7 @@ use tokio::sync::OnceCell;
 use super::gate::Gate;
 use super::until;
 
-/// Who the operator is: it has the rights of its own rules and no others, so a missing rule fails a test.
+/// The operator's user. It has only the operator's RBAC rules, so a missing rule fails a test.
 const OPERATOR: &str = "system:serviceaccount:myelin-system:operator";
 /// Controllers that clusters need.
 const CONTROLLERS: &str = "statefulset,garbage-collector-controller,disruption,namespace-controller,horizontal-pod-autoscaler-controller,clusterrole-aggregation-controller,persistentvolumeclaim-protection-controller";
@@ -50,14 +50,14 @@ impl Apiserver {
         self.process.wait().unwrap();
     }
 
-    /// Starts the server again with all that it had: data, certificates, ports.
+    /// Restarts the server with its data, certificates and ports.
     pub(crate) async fn restart(&mut self) {
         let folder = self.folder.path().to_owned();
         let (process, _) = tokio::task::spawn_blocking(move || run(&folder, &["-keep"])).await.unwrap();
         self.process = process;
     }
 
-    /// Makes etcd forget all revisions but the newest, so that nobody can go on from an older one.
+    /// Compacts etcd, so that watches from older revisions expire.
     pub(crate) async fn compact(&self, revision: &str) {
         let ports = std::fs::read_to_string(self.folder.path().join("ports")).unwrap();
         let etcd: u16 = ports.split(' ').nth(1).unwrap().parse().unwrap();
@@ -78,17 +78,17 @@ impl Apiserver {
         Config::from_custom_kubeconfig(self.kubeconfig.clone(), &options).await.unwrap()
     }
 
-    /// A client that may do everything, and nothing prepared.
+    /// An admin client, without installing anything.
     pub(crate) async fn bare(&self) -> Client {
         Client::try_from(self.config().await).unwrap()
     }
 
-    /// How a program of its own reaches the server with all rights.
+    /// An admin kubeconfig for another process.
     pub(crate) fn kubeconfig(&self) -> String {
         serde_yaml::to_string(&self.kubeconfig).unwrap()
     }
 
-    /// A client that may do everything, with the definitions and the operator's rights in place.
+    /// An admin client, with the CRDs and the operator's role installed.
     pub(crate) async fn admin(&self) -> Client {
         let client = self.bare().await;
         self.prepared.get_or_init(|| prepare(&client)).await;
@@ -115,7 +115,7 @@ impl Apiserver {
         (Client::try_from(config).unwrap(), gate)
     }
 
-    /// How an operator in a process of its own reaches the API server, with its rights.
+    /// A kubeconfig with the operator's rights, for another process.
     pub(crate) fn operator_kubeconfig(&self) -> String {
         let mut kubeconfig = self.kubeconfig.clone();
         for user in &mut kubeconfig.auth_infos {
@@ -171,7 +171,7 @@ pub(crate) async fn admin() -> Client {
     shared().await.admin().await
 }
 
-/// Puts the definitions and the operator's rights in place.
+/// Installs the CRDs and the operator's role.
 async fn prepare(client: &Client) {
     let parameters = PatchParams::apply(FIELD_MANAGER).force();
     let definitions: Api<CustomResourceDefinition> = Api::all(client.clone());
@@ -226,7 +226,7 @@ pub(crate) async fn operator_behind_a_gate() -> (Client, Gate) {
     shared().await.operator_behind_a_gate().await
 }
 
-/// A client for the shared server with the rights of the operator, and how many requests it made, those that only wait for news aside.
+/// A client for the shared server with the operator's rights, and a count of its requests other than watches.
 pub(crate) async fn operator_that_counts() -> (Client, Arc<Requests>) {
     let requests = Arc::new(Requests::default());
     let counter = Arc::clone(&requests);
@@ -273,19 +273,19 @@ impl Requests {
     }
 }
 
-/// How somebody with a name of their own, or with all rights, reaches the API server.
+/// The client configuration of a named user, or else of the admin.
 pub(crate) async fn config_of(user: Option<&str>) -> Config {
     let mut config = shared().await.config().await;
     config.auth_info.impersonate = user.map(str::to_owned);
     config
 }
 
-/// How a program of its own reaches the shared server with all rights. There has to be a client already.
+/// An admin kubeconfig for the shared server. A client must have been created first.
 pub(crate) fn kubeconfig() -> String {
     SERVER.get().unwrap().kubeconfig()
 }
 
-/// Certificate and key by which a part of the API server proves who it is. There has to be a client already.
+/// The client certificate and key of an API server component. A client must have been created first.
 pub(crate) fn identity(name: &str) -> (String, String) {
     let folder = SERVER.get().unwrap().folder.path().join("pki");
     let read = |ending| std::fs::read_to_string(folder.join(format!("{name}.{ending}"))).unwrap();

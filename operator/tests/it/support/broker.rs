@@ -1,4 +1,4 @@
-//! A server with JetStream on loopback, and a person who manages it by hand.
+//! A JetStream server on loopback, and a client that changes it without the operator.
 
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
@@ -31,18 +31,18 @@ pub(crate) struct Broker {
     process: Option<Child>,
     _reserved: TcpSocket,
     pub(crate) port: u16,
-    /// What clients show, where they need a certificate.
+    /// The client certificate, if the server requires one.
     pub(crate) identity: Option<Identity>,
 }
 
-/// A certificate with its key, and the authority that all have.
+/// A certificate with its key, and the shared CA.
 pub(crate) struct Identity {
     pub(crate) authority: String,
     pub(crate) certificate: String,
     pub(crate) key: String,
 }
 
-/// What a server is told besides.
+/// Additional server configuration.
 #[derive(Default)]
 struct More {
     users_of_a: String,
@@ -59,7 +59,7 @@ impl Listener for IgnoreAdvisories {
     fn counted(&self, _: &str) {}
 }
 
-/// Somebody with a connection.
+/// A connected client.
 pub(crate) struct Person {
     session: Session,
     metrics: Metrics,
@@ -80,8 +80,8 @@ impl Person {
         self.session.request(subject, b"hello", Duration::from_secs(10)).await.unwrap();
     }
 
-    /// Takes the next message of a pull consumer. It comes under its own subject, so nobody waits for it here; that it was delivered
-    /// is seen at the consumer.
+    /// Pulls the next message of a consumer. It arrives under its own subject, so the delivery is observed in consumer
+    /// info.
     pub(crate) async fn take(&self, stream: &str, consumer: &str) {
         let delivered = async || {
             let info = self.js().consumer(stream, consumer).await.unwrap().unwrap();
@@ -96,12 +96,12 @@ impl Person {
 }
 
 impl Broker {
-    /// Our server.
+    /// Myelin.
     pub(crate) async fn start() -> Self {
         Self::of(kubelet::broker(), |_, _| More::default()).await
     }
 
-    /// The reference server, with a tag for placements. There B has a user with an nkey as well, which our server does not take yet.
+    /// nats-server, with a placement tag and an nkey user in account B.
     pub(crate) async fn reference() -> Self {
         Self::of(reference(), |_, key| More {
             users_of_b: format!(", {{ nkey: {} }}", key.public_key()),
@@ -111,7 +111,7 @@ impl Broker {
         .await
     }
 
-    /// The reference server where clients are who their certificates say, and that of `nack-a` stands for account A.
+    /// nats-server with `verify_and_map`, where the certificate of `nack-a` maps to account A.
     pub(crate) async fn with_certificates() -> Self {
         let now = Timestamp::now();
         let authority = x509::new_authority("nats-ca", now).unwrap();
@@ -205,7 +205,7 @@ impl Broker {
         format!("nats://127.0.0.1:{}", self.port)
     }
 
-    /// The server as the system account reaches it.
+    /// The address and login for the system account.
     pub(crate) fn system_target(&self) -> Target {
         Target {
             address: ([127, 0, 0, 1], self.port).into(),
@@ -220,12 +220,12 @@ impl Broker {
         self.key.seed().unwrap()
     }
 
-    /// A person in one of the accounts: that of the certificate where one has to be shown, else that of the user.
+    /// A client of one of the accounts, identified by its certificate if one is required, and otherwise by its user.
     pub(crate) fn person(&self, user: &str) -> Person {
         let shown = self.identity.as_ref();
         let roots = shown.map_or("", |shown| &shown.authority);
         let pair = shown.map(|shown| (shown.certificate.as_str(), shown.key.as_str()));
-        // Who shows a certificate may not say that it is somebody else.
+        // A client with a certificate may not name another user.
         let login = if shown.is_some() {
             Login::Anonymous
         } else {

@@ -1,5 +1,4 @@
-//! A gate between a client and the API server, for a server that goes away and comes back: while it is shut, connections break and
-//! no new one lasts.
+//! A TCP proxy in front of the API server, which a test can shut to simulate an outage.
 
 use tokio::io::copy_bidirectional;
 use tokio::net::{TcpListener, TcpStream};
@@ -35,12 +34,12 @@ impl Gate {
         Self { port, open, task }
     }
 
-    /// Breaks all connections and lets nobody through.
+    /// Closes all connections and rejects new ones.
     pub(crate) fn shut(&self) {
         self.open.send_replace(false);
     }
 
-    /// Lets everybody through again.
+    /// Accepts connections again.
     pub(crate) fn open(&self) {
         self.open.send_replace(true);
     }

@@ -115,7 +115,7 @@ impl Kubelet {
         self.running.retain(|_, running| uids.contains(&running.uid));
         for pod in list.items {
             let name = pod.name_any();
-            // A test that removes the namespace at its end makes requests fail; the next turn looks again.
+            // Requests fail while a test deletes its namespace. The next sync retries.
             if let Err(error) = self.sync_pod(&name, &pod).await {
                 tracing::debug!(name, %error, "the stand-in kubelet goes on");
                 is_done = false;
@@ -124,7 +124,7 @@ impl Kubelet {
         is_done
     }
 
-    /// Gives each claim a folder and lets volumes grow, as a provisioner does.
+    /// Gives each PVC a directory and expands volumes, as a provisioner does.
     async fn sync_claims(&mut self) -> kube::Result<()> {
         let claims = self.claims();
         let list = claims.list(&ListParams::default()).await?.items;
@@ -307,7 +307,7 @@ impl Kubelet {
         if running.ready {
             return Ok(());
         }
-        // A server that ends by itself ends the test: the log says why, and nobody starts it again.
+        // A server that exits fails the test with its log, and is not restarted.
         if let Some(process) = &mut running.process
             && let Ok(Some(status)) = process.try_wait()
         {
@@ -385,7 +385,7 @@ fn readiness(pod: &Pod) -> String {
     path.unwrap_or_else(|| "/".to_owned())
 }
 
-/// Whether an address answers a request with 200; `None` when nobody is there.
+/// Whether a GET returns 200; `None` if the connection fails.
 async fn answers(address: &str, path: &str) -> Option<bool> {
     let mut stream = tokio::net::TcpStream::connect(address).await.ok()?;
     let request = format!("GET {path} HTTP/1.1\r\nHost: {address}\r\nConnection: close\r\n\r\n");

@@ -1,4 +1,4 @@
-//! What the tests stand on.
+//! The test harness.
 
 pub(crate) mod apiserver;
 pub(crate) mod broker;
@@ -17,7 +17,7 @@ use tokio::time::Instant;
 
 /// Longest wait for anything; generous because the machine may be busy.
 pub(crate) const PATIENCE: Duration = Duration::from_secs(180);
-/// Pause between looks.
+/// The pause between polls.
 const POLL_EVERY: Duration = Duration::from_millis(100);
 
 /// An address on `host` that the kernel assigns to no other socket while the returned one lives. That socket does not
@@ -60,7 +60,7 @@ impl Backoff {
     }
 }
 
-/// Waits until `look` finds something, and says what was waited for when it does not.
+/// Polls until `look` returns a value. Panics with `what` after [`PATIENCE`].
 pub(crate) async fn until<T, F: AsyncFnMut() -> Option<T>>(what: &str, mut look: F) -> T {
     let mut looks = Backoff::new();
     let found = tokio::time::timeout(PATIENCE, async {

@@ -1,11 +1,11 @@
-//! Programs of others that tests need. None of the tests is skipped when one of them is not there.
+//! External programs. A test fails if one is missing.
 
 use std::path::PathBuf;
 
-/// Oldest version of Kubernetes that the charts are for. What Helm takes a cluster for when it does not install depends on how it was built.
+/// The oldest Kubernetes that the charts support. Helm's default for `helm template` depends on its build.
 pub(crate) const KUBERNETES: &str = "1.29.0";
 
-/// The reference server.
+/// nats-server.
 pub(crate) fn reference() -> PathBuf {
     find("MYELIN_REFERENCE", "nats-server")
 }

@@ -1,4 +1,4 @@
-//! A namespace of its own with an operator in it and, if wanted, servers.
+//! A test's own namespace, optionally with an operator and a node.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -26,7 +26,7 @@ use super::{apiserver, until};
 /// Namespaces made so far.
 static NAMESPACES: AtomicU32 = AtomicU32::new(0);
 
-/// A namespace and who works in it.
+/// A namespace with its operator and node.
 pub(crate) struct World {
     pub(crate) client: Client,
     pub(crate) namespace: String,
@@ -50,8 +50,7 @@ pub(crate) fn settings(namespace: &str) -> Settings {
     let arguments =
         ["--watch-namespaces", namespace, "--nats-image", "myelin/broker:test"].map(str::to_owned);
     match settings::parse(arguments, |_| None) {
-        // The cheapest bcrypt: its strength is not what is tested here. And no regular looks: what happens within the patience of a
-        // test happens because something woke a reconcile.
+        // The cheapest bcrypt, and no periodic resync, so that every reconcile in a test has a trigger.
         Ok(Command::Run(settings)) => {
             Settings { password_cost: 4, sync_interval: Duration::from_secs(3600), ..settings }
         }
@@ -59,24 +58,24 @@ pub(crate) fn settings(namespace: &str) -> Settings {
     }
 }
 
-/// What an operator works with, with its own rights.
+/// An operator's context, with the operator's RBAC rights.
 pub(crate) async fn context(namespace: &str, failpoint: Option<Arc<Failpoint>>) -> Arc<Context> {
     let client = apiserver::operator().await;
     Arc::new(Context::new(client, settings(namespace), Metrics::new().unwrap(), failpoint))
 }
 
-/// The same at the API server that a client leads to.
+/// The same for the API server of `client`.
 pub(crate) fn context_at(client: Client, namespace: &str) -> Arc<Context> {
     Arc::new(Context::new(client, settings(namespace), Metrics::new().unwrap(), None))
 }
 
 impl World {
-    /// A namespace that admits restricted pods only, and nobody in it.
+    /// An empty namespace that admits restricted pods only.
     pub(crate) async fn empty() -> Self {
         Self::on(apiserver::admin().await).await
     }
 
-    /// The same at the API server that a client leads to.
+    /// The same on the API server of `client`.
     pub(crate) async fn on(client: Client) -> Self {
         let namespace = format!("test-{}", NAMESPACES.fetch_add(1, Ordering::SeqCst));
         let restricted =
@@ -155,7 +154,7 @@ impl World {
         Api::namespaced(self.client.clone(), &self.namespace)
     }
 
-    /// Applies a cluster as a person would, under another field manager.
+    /// Applies a NatsCluster as a user, under another field manager.
     pub(crate) async fn apply(&self, name: &str, spec: Value) -> kube::Result<NatsCluster> {
         self.apply_with(name, spec, json!({})).await
     }
@@ -239,7 +238,7 @@ impl World {
     }
 }
 
-/// Whether a condition of the current generation says this.
+/// Whether a condition of the current generation has this status and reason.
 pub(crate) fn is(cluster: &NatsCluster, type_: &str, status: &str, reason: &str) -> bool {
     let Some(found) = cluster.status.as_ref().and_then(|s| conditions::find(&s.conditions, type_)) else {
         return false;
