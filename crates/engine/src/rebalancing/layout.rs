@@ -100,9 +100,11 @@ impl<'a> Layout<'a> {
         Self { streams, ..layout }
     }
 
-    /// The same layout, as if all disks were good.
+    /// The same layout, as if the bad disks were fast and had room.
     pub(crate) fn with_good_disks(mut self) -> Self {
-        self.servers.iter_mut().for_each(|server| server.has_bad_disk = false);
+        for server in self.servers.iter_mut().filter(|server| server.has_bad_disk) {
+            (server.has_bad_disk, server.room[slot(Storage::File)]) = (false, u64::MAX);
+        }
         self
     }
 

@@ -61,11 +61,19 @@ impl Search<'_> {
             - COPY_PRICE * spread.relative(copied)
     }
 
+    /// A replica that is larger than a server's share only takes the excess with it, unless it leaves much behind.
+    fn is_too_large(&self, stream: &Stream<'_>, from: usize, to: usize) -> bool {
+        let (loads, slot) = (&self.layout.loads, slot(stream.storage));
+        let left_behind = loads[from].bytes[slot].saturating_sub(loads[to].bytes[slot] + stream.bytes);
+        self.bytes[slot].relative(stream.bytes) > 1.0 && left_behind < stream.bytes / 2
+    }
+
     /// `None` if the move helps no server that is outside the tolerance.
     fn move_gain(&self, stream: &Stream<'_>, from: usize, to: usize) -> Option<f64> {
         let (more, fewer) = (self.layout.loads[from].replicas, self.layout.loads[to].replicas);
         let (slot, bytes) = (slot(stream.storage), stream.bytes);
-        (self.replicas.calls_for(more, fewer, 1) || self.bytes_call_for(slot, from, to, bytes))
+        let helps = self.replicas.calls_for(more, fewer, 1) || self.bytes_call_for(slot, from, to, bytes);
+        (helps && !self.is_too_large(stream, from, to))
             .then(|| self.replicas.gain(more, fewer, 1) + self.bytes_gain(slot, (from, to), bytes, bytes))
     }
 
@@ -129,7 +137,9 @@ impl Search<'_> {
         let (layout, node) = (self.layout, self.layout.servers[from].node);
         let hosted =
             layout.streams.iter().filter(|own| slot(own.storage) == wanted_slot && own.nodes.contains(&node));
-        let mut movable: Vec<_> = hosted.filter(|stream| layout.may_move(stream, node, to)).collect();
+        let mut movable: Vec<_> = hosted
+            .filter(|stream| !self.is_too_large(stream, from, to) && layout.may_move(stream, node, to))
+            .collect();
         movable.sort_by_key(|stream| stream.bytes);
         if movable.len() <= SWAP_CANDIDATES {
             return movable;

@@ -77,7 +77,7 @@ impl Facts<'_> {
         let planner = &self.planner;
         let takes_part = |server: &&Server| {
             let is_excluded = server.profile.tags.iter().any(|tag| tag == EXCLUDE_TAG);
-            !is_excluded && !server.is_evacuated && !planner.avoided.contains(&server.node)
+            !is_excluded && !server.is_evacuated
         };
         let servers = planner.servers_in(cluster).filter(takes_part);
         let servers: Vec<_> = servers.filter_map(|server| Some((server, self.live(server)?))).collect();
