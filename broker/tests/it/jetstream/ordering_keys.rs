@@ -100,6 +100,7 @@ async fn invalid_and_conflicting_options_are_refused() {
             "differs",
         ),
         (json!({"metadata": {limit: "two"}}), 20_004, "is not a number"),
+        (json!({"max_ack_pending_per_subject": 3, "metadata": {limit: "02"}}), 20_004, "differs"),
         (json!({"metadata": {"myelin.dev/dead-letter-subject": "s.dead"}}), 20_002, "cycle"),
     ];
     for (config, code, text) in cases {
@@ -109,7 +110,7 @@ async fn invalid_and_conflicting_options_are_refused() {
             "{error}"
         );
     }
-    let metadata = json!({limit: "2", "myelin.dev/dead-letter-subject": "dead"});
+    let metadata = json!({limit: "02", "myelin.dev/dead-letter-subject": "dead"});
     let config = configure(&mut js, json!({"metadata": metadata})).await["config"].take();
     assert_eq!(
         [&config["max_ack_pending_per_subject"], &config["dead_letter_subject"]],

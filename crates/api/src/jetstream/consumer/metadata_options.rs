@@ -42,10 +42,10 @@ pub(super) fn check(config: &ConsumerConfig) -> Result<(), ApiError> {
     ];
     for (name, field, code) in options {
         let Some(given) = config.metadata.get(name).filter(|given| *given != field) else { continue };
-        let problem = if name == PER_SUBJECT && given.parse::<i64>().is_err() {
-            "is not a number".to_owned()
-        } else {
-            format!("differs from the field, which is {field:?}; set only one of them")
+        let problem = match (name == PER_SUBJECT).then(|| given.parse::<i64>()) {
+            Some(Ok(number)) if number == config.max_ack_pending_per_subject => continue,
+            Some(Err(_)) => "is not a number".to_owned(),
+            _ => format!("differs from the field, which is {field:?}; set only one of them"),
         };
         return Err(code.because(format_args!("{given:?} in metadata {name} {problem}")));
     }
