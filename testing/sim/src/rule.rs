@@ -22,6 +22,8 @@ pub enum Rule {
     LetterLost,
     /// An ack floor is below the confirmed acknowledgements.
     FloorBack,
+    /// An ordering key has two messages in flight, or its messages are delivered out of order.
+    KeyOrder,
     /// An atomic batch is stored in part, or without a commit.
     Batch,
     /// A mirror or source lacks, repeats or reorders messages.

@@ -1,7 +1,8 @@
 //! Messages to clients that wait for a commit: ack confirmations and, on replicated streams, deliveries.
 //!
-//! A client must not receive a delivery that the next leader does not know of. Status messages and heartbeats
-//! queue behind held deliveries, because clients end a fetch at the first status.
+//! A client must not receive a delivery that the next leader does not know of. A consumer that orders by key also
+//! waits on an unreplicated stream, where a crash could otherwise undo the ack of the key's previous message. Status
+//! messages and heartbeats queue behind held deliveries, because clients end a fetch at the first status.
 
 use std::collections::BTreeSet;
 
@@ -83,7 +84,9 @@ impl Consumer {
     ) -> R {
         let start = ctx.effects.queue.len();
         let result = work(self, ctx);
-        let holds = ctx.facts.replicated && !self.is_unacknowledged() && !self.config.flow_control;
+        let keeps_order = self.settings.pending_per_key_max == 1;
+        let holds =
+            (ctx.facts.replicated || keeps_order) && !self.is_unacknowledged() && !self.config.flow_control;
         let Some(leader) = self.leader.as_mut().filter(|leader| holds || leader.held_bytes > 0) else {
             return result;
         };

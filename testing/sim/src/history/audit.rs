@@ -199,6 +199,11 @@ impl StreamHistory {
             );
         }
         for (name, consumer) in self.consumers.iter().filter(|(_, consumer)| consumer.is_stable()) {
+            if let Some(order) = &consumer.order {
+                order.check(&format!("{}: {name}", self.name), contents, |subject| {
+                    consumer.matches(subject)
+                })?;
+            }
             if consumer.kind == ConsumerKind::DeadLetters {
                 self.check_letters(consumer, contents, clock)?;
             } else {

@@ -4,6 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde_json::Value;
 
+use super::ordering::KeyOrder;
+
 /// Whether a stream or consumer exists.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(crate) enum Existence {
@@ -30,6 +32,8 @@ pub(crate) enum ConsumerKind {
     InMemory,
     /// Explicit acknowledgements, with dead letters and a limit per subject.
     DeadLetters,
+    /// Explicit acknowledgements, with this `ordering_key`.
+    Ordered(&'static str),
     AckAll,
     AckNone,
 }
@@ -54,6 +58,8 @@ pub(crate) struct ConsumerHistory {
     pub(crate) confirmed: BTreeMap<u64, u64>,
     /// Publishes whose dead letter arrived, and whether it was stored.
     pub(crate) letters: BTreeMap<u64, bool>,
+    /// Present if it has an ordering key.
+    pub(crate) order: Option<KeyOrder>,
 }
 
 impl ConsumerHistory {

@@ -7,10 +7,12 @@
 mod audit;
 mod consumer;
 mod digests;
+mod ordering;
 mod register;
 mod removal;
 mod stream;
 
 pub(crate) use consumer::{ConsumerHistory, ConsumerKind, Existence};
 pub(crate) use digests::Digests;
+pub(crate) use ordering::{KEY_HEADER, KeyOrder};
 pub(crate) use stream::{Batch, FIRED, Published, Purge, StreamHistory, operation_of};

@@ -60,6 +60,7 @@ impl Scenario {
         let result = catch_panic(|| run.execute(self.servers));
         run.counts
             .extend([("acknowledged publishes", run.clients.acknowledged), ("events", run.cluster.events)]);
+        run.counts.insert("deliveries in key order", run.clients.key_successors);
         let traffic = run.cluster.world.lock().traffic.clone().finalize();
         Outcome { violation: result.err(), counts: run.counts, traffic }
     }

@@ -8,6 +8,7 @@ mod lost_history;
 mod memory;
 mod meta;
 mod mirrors;
+mod ordering;
 mod rebalancing;
 mod resources;
 mod shard;

@@ -111,6 +111,7 @@ impl Clients {
             tokens.ok_or_else(|| violation!(Content, "{reply} is not an ack subject"))?.stream_sequence;
         self.stream(&stream).check_message(sequence, &message.subject, &text(&message.body))?;
         let may_forget = self.stream(&stream).may_lose_data;
+        let arrival = self.last_operation;
         let history = self.consumer(&stream, &consumer);
         // A delivery to an earlier pull may have been decided before the acknowledgement.
         let was_confirmed = history.confirmed.get(&sequence).is_some_and(|operation| *operation < pull);
@@ -120,7 +121,11 @@ impl Clients {
             "{stream}: {consumer} delivers {sequence} again"
         );
         history.delivered.insert(sequence);
-        if history.kind != ConsumerKind::AckNone {
+        let (kind, described) = (history.kind, (&*message.subject, &*message.headers));
+        let is_successor =
+            history.order.as_mut().is_some_and(|order| order.deliver(sequence, described, pull, arrival));
+        self.key_successors += u64::from(is_successor);
+        if kind != ConsumerKind::AckNone {
             self.deliveries.push(Delivery { stream, consumer, sequence, reply });
         }
         Ok(())

@@ -70,6 +70,8 @@ pub(crate) struct Clients {
     pub(crate) sites: Vec<&'static str>,
     pub(crate) last_operation: u64,
     pub(crate) acknowledged: u64,
+    /// Deliveries of an ordering key that has had another message before.
+    pub(crate) key_successors: u64,
     pub(super) random: Random,
     /// The requests since the last audit, with their streams.
     pub(super) requests: BTreeMap<u64, (String, Request)>,
@@ -89,6 +91,7 @@ impl Clients {
             sites: Vec::new(),
             last_operation: 0,
             acknowledged: 0,
+            key_successors: 0,
             random,
             requests: BTreeMap::new(),
             deliveries: Vec::new(),

@@ -81,6 +81,19 @@ pub(super) fn filters(stream: &str, random: &mut Random) -> Vec<String> {
     keys.iter().map(|key| format!("{stream}.k{key}")).collect()
 }
 
+/// Subjects have two tokens, so `tokens:1` is one key for the stream and `tokens:3` falls back to the subject.
+pub(super) fn ordering_key(random: &mut Random) -> &'static str {
+    random.choose([
+        "subject",
+        "tokens:1",
+        "tokens:2",
+        "tokens:1,2",
+        "tokens:3",
+        "header:Order-Id",
+        "header:Order-Id",
+    ])
+}
+
 /// A pull consumer without a filter.
 pub(super) fn consumer(stream: &str, name: &str, kind: ConsumerKind, random: &mut Random) -> Value {
     let mut config = json!({"durable_name": name, "ack_policy": "explicit"});
@@ -96,6 +109,8 @@ pub(super) fn consumer(stream: &str, name: &str, kind: ConsumerKind, random: &mu
             "dead_letter_subject": format!("{DEAD_LETTERS}{stream}.{name}"),
             "max_ack_pending_per_subject": 1 + random.below(3),
         }),
+        ConsumerKind::Ordered(key) if random.one_in(2) => json!({"ordering_key": key}),
+        ConsumerKind::Ordered(key) => json!({"metadata": {"myelin.dev/ordering-key": key}}),
         ConsumerKind::AckAll => json!({"ack_policy": "all", "max_deliver": random.choose([-1, -1, 2, 4])}),
         ConsumerKind::AckNone => json!({"ack_policy": "none"}),
     };

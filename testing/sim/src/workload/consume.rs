@@ -5,8 +5,8 @@ use serde_json::json;
 
 use super::clients::{Clients, Delivery, Request};
 use super::configs;
-use crate::history::ConsumerKind::{AckAll, AckNone, DeadLetters, Explicit, InMemory};
-use crate::history::{ConsumerHistory, Existence};
+use crate::history::ConsumerKind::{AckAll, AckNone, DeadLetters, Explicit, InMemory, Ordered};
+use crate::history::{ConsumerHistory, Existence, KeyOrder};
 use crate::message::{ACCOUNT, INBOX, Message};
 use crate::time::{MILLISECOND, SECOND, api_time};
 
@@ -27,8 +27,10 @@ impl Clients {
         let name = format!("c{}", self.last_operation + 1);
         let kind =
             self.random.choose([Explicit, Explicit, InMemory, DeadLetters, DeadLetters, AckAll, AckNone]);
+        let key = self.random.one_in(3).then(|| configs::ordering_key(&mut self.random));
+        let (kind, order) = (key.map_or(kind, Ordered), key.map(KeyOrder::new));
         let config = configs::consumer(stream, &name, kind, &mut self.random);
-        *self.consumer(stream, &name) = ConsumerHistory { kind, config, ..ConsumerHistory::default() };
+        *self.consumer(stream, &name) = ConsumerHistory { kind, config, order, ..ConsumerHistory::default() };
         self.configure_consumer(stream, &name, "create", Request::Consumer(name.clone(), Existence::Present));
     }
 
@@ -105,6 +107,10 @@ impl Clients {
 
     pub(super) fn pull(&mut self, stream: &str) {
         let Some(consumer) = self.some_consumer(stream) else { return self.create_consumer(stream) };
+        self.pull_from(stream, consumer);
+    }
+
+    fn pull_from(&mut self, stream: &str, consumer: String) {
         let body = json!({"batch": 1 + self.random.below(10), "expires": SECOND});
         self.call(
             stream,
@@ -117,6 +123,7 @@ impl Clients {
     pub(super) fn answer_delivery(&mut self) {
         let Some(index) = self.random.pick(0..self.deliveries.len()) else { return };
         let Delivery { stream, consumer, sequence, reply } = self.deliveries.swap_remove(index);
+        let name = consumer.clone();
         let (body, request) = match self.random.below(12) {
             0..=2 => (self.random.choose(["-NAK", "+WPI", r#"-NAK {"delay":500000000}"#]), None),
             3 | 4 => {
@@ -128,6 +135,12 @@ impl Clients {
                 ("+ACK", (choice > 5).then_some(Request::Ack { consumer, sequence }))
             }
         };
-        self.send(&stream, Message::new(reply, body), request);
+        let operation = self.send(&stream, Message::new(reply, body), request);
+        let Some(order) = &mut self.consumer(&stream, &name).order else { return };
+        if matches!(body, "+ACK" | "+TERM") {
+            order.finish(sequence, operation);
+        }
+        // A worker asks for more at once, so that a key's next message follows its ack closely.
+        self.pull_from(&stream, name);
     }
 }

@@ -4,7 +4,7 @@ use serde_json::json;
 
 use super::clients::{Clients, Request};
 use super::configs::{self, BUCKET};
-use crate::history::{Batch, FIRED, Published};
+use crate::history::{Batch, FIRED, KEY_HEADER, Published};
 use crate::message::{Message, text};
 use crate::time::{SECOND, api_time};
 
@@ -48,6 +48,9 @@ impl Clients {
         let has_star = self.random.one_in(30);
         let subject = if has_star { format!("{name}.*") } else { configs::subject(name, &mut self.random) };
         let (mut message, mut details) = (self.compose(subject), Published::default());
+        if !self.random.one_in(4) {
+            message.add_header(KEY_HEADER, self.random.below(3));
+        }
         if self.random.one_in(3) {
             message.add_header("Nats-Msg-Id", details.id.insert(self.random.below(8)));
         }

@@ -38,6 +38,7 @@ fn the_engine_keeps_its_promises() {
             "slow links",
             "slow disks",
             "restores",
+            "deliveries in key order",
             "rebalancing moves",
             "faults during a move",
         ],

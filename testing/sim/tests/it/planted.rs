@@ -122,6 +122,11 @@ fn dropped_acks_leave_messages_behind() {
 }
 
 #[test]
+fn an_ignored_ordering_key_breaks_the_order() {
+    assert_found(1, Plant::BodyAltered("dev/ordering-key", "dev/ordering-off"), Rule::KeyOrder);
+}
+
+#[test]
 fn dropped_purges_bring_messages_back() {
     assert_found(1, Plant::RequestFaked("$JS.API.STREAM.PURGE."), Rule::Returned);
 }
