@@ -47,7 +47,7 @@ Groups and their cases (default: all; run leaves out cases that start or stop se
              js-subjects js-interior js-acks
   cluster    r3-publish-1-synced r3-publish-256 r3-publish-4000 r3-fetch r3-work-queue r3-kv-put-256
              r3-kv-get-256 r3-consumers-100 r3-leader-killed r3-leader-paused r3-busy-cpu r3-streams
-             r3-catch-up
+             r3-catch-up r3-keys-fetch r3-keys-workers r3-keys-election
 
 Stores are created in TMPDIR: point it at the disk you want to measure. The cli cases run `nats` from PATH.
 ";

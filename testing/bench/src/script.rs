@@ -40,6 +40,15 @@ impl Script {
         self.ends.push(self.bytes.len());
     }
 
+    /// The same with one header line.
+    pub(crate) fn push_with_header(&mut self, inbox: &str, subject: &str, header: &str, payload: &[u8]) {
+        let block = format!("NATS/1.0\r\n{header}\r\n\r\n");
+        let (number, total) = (self.ends.len(), block.len() + payload.len());
+        let head = format!("HPUB {subject} {inbox}.{number:08} {} {total}\r\n{block}", block.len());
+        self.bytes.extend_from_slice(&[head.as_bytes(), payload, b"\r\n"].concat());
+        self.ends.push(self.bytes.len());
+    }
+
     /// Number of requests.
     pub(crate) fn len(&self) -> usize {
         self.ends.len()

@@ -217,6 +217,9 @@ fn long_compare_measures_every_cluster_case() {
         ("r3-busy-cpu", "longest ack gap"),
         ("r3-streams", "create rate"),
         ("r3-catch-up", "catch-up"),
+        ("r3-keys-fetch", "percent of unordered"),
+        ("r3-keys-workers", "percent of one"),
+        ("r3-keys-election", "first delivery"),
     ] {
         assert!(figure(&results, case, name) > 0.0, "{name} of {case}");
     }

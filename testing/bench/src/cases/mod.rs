@@ -194,7 +194,7 @@ const fn r3_publish(window: usize, setup: Setup) -> Case {
 }
 
 /// Three-server cases by name, in the order of the table.
-pub(crate) const CLUSTER: [(&str, Case); 13] = [
+pub(crate) const CLUSTER: [(&str, Case); 16] = [
     ("r3-publish-1-synced", r3_publish(1, Setup::Synced)),
     ("r3-publish-256", r3_publish(256, Setup::JetStream)),
     ("r3-publish-4000", r3_publish(4000, Setup::JetStream)),
@@ -208,6 +208,9 @@ pub(crate) const CLUSTER: [(&str, Case); 13] = [
     ("r3-busy-cpu", Case::Replicated(Replicated::BusyCpu)),
     ("r3-streams", Case::Replicated(Replicated::Streams)),
     ("r3-catch-up", Case::Replicated(Replicated::CatchUp)),
+    ("r3-keys-fetch", Case::Replicated(Replicated::KeyedFetch)),
+    ("r3-keys-workers", Case::Replicated(Replicated::KeyedWorkers)),
+    ("r3-keys-election", Case::Replicated(Replicated::KeyedElection)),
 ];
 
 /// All cases.

@@ -58,7 +58,7 @@ pub(super) fn fetch_many(target: Target, settings: &Settings, consumers: u64) ->
 }
 
 /// Runs `work` for each consumer name and its connection, one thread each.
-fn in_parallel(
+pub(super) fn in_parallel(
     readers: &mut [(String, Session)],
     work: impl Fn(&str, &mut Session) -> Result<()> + Sync,
 ) -> Result<()> {
@@ -194,7 +194,7 @@ impl Puller<'_> {
     }
 }
 
-fn acknowledge(sending: &mut Vec<u8>, frame: &Frame<'_>) -> Result<()> {
+pub(super) fn acknowledge(sending: &mut Vec<u8>, frame: &Frame<'_>) -> Result<()> {
     let reply = frame.reply.context("a message without a reply subject")?;
     for part in [b"PUB ", reply, b" 4\r\n+ACK\r\n"] {
         sending.extend_from_slice(part);

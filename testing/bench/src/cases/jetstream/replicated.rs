@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Result, ensure};
 
 use super::start::create_streams;
-use super::{JetStream, SIZE, STREAM, SUBJECT, Storage, create_stream, named, rest, stored};
+use super::{JetStream, SIZE, STREAM, SUBJECT, Storage, create_stream, keys, named, rest, stored};
 use crate::cases::Settings;
 use crate::client::STORE_PATIENCE;
 use crate::cluster::{Cluster, ELECTION_TIMEOUT, poll};
@@ -37,6 +37,12 @@ pub(crate) enum Replicated {
     Streams,
     /// A follower restarts with an empty store.
     CatchUp,
+    /// A consumer with 10,000 ordering keys, beside one without a key.
+    KeyedFetch,
+    /// One worker and then 16 share a consumer with 1,000 ordering keys.
+    KeyedWorkers,
+    /// The leader gets SIGKILL while a consumer with a header key holds messages back.
+    KeyedElection,
 }
 
 impl Replicated {
@@ -54,6 +60,9 @@ impl Replicated {
             Self::BusyCpu => busy_cpu(cluster, settings),
             Self::Streams => streams(cluster, settings),
             Self::CatchUp => catch_up(cluster, settings),
+            Self::KeyedFetch => keys::fetch(cluster.target(), settings),
+            Self::KeyedWorkers => keys::workers(cluster.target(), settings),
+            Self::KeyedElection => keys::election(cluster, settings),
         }
     }
 }
