@@ -45,6 +45,7 @@ mod numbers;
 mod old_stores;
 pub(crate) mod on_r3;
 mod order;
+mod ordering_clients;
 mod ordering_keys;
 mod overload;
 mod per_subject;
