@@ -77,7 +77,7 @@ struct Staple {
 
 impl Staple {
     fn is_expired(&self) -> bool {
-        self.answer.next_update.is_some_and(|end| end < unix_seconds())
+        self.answer.next_update.is_some_and(|end| end <= unix_seconds())
     }
 
     /// Half of the remaining lifetime, so that attempts become more frequent while a responder is down.
@@ -256,5 +256,21 @@ impl Source {
         } else {
             tracing::error!("{verb} OCSP status for certificate at '{file}': {status}");
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_staple_expires_at_the_start_of_its_last_second() {
+        let ending_in = |seconds| {
+            let now = unix_seconds();
+            let answer = Answer { status: Status::Good, this_update: now, next_update: Some(now + seconds) };
+            Staple { der: Bytes::new(), answer }
+        };
+        assert!(ending_in(0).is_expired());
+        assert!(!ending_in(3600).is_expired());
     }
 }
