@@ -16,6 +16,7 @@ pub mod events;
 pub mod external_metrics;
 pub mod jetstream;
 pub mod kubernetes;
+pub mod lag;
 pub mod listener;
 pub mod live;
 pub mod metrics;

@@ -185,9 +185,10 @@ fn ready(
     if let Some(message) = membership::conditions::full_volume(observed) {
         return finding(ConditionType::Ready, false, Reason::Degraded, message);
     }
-    // These servers still work with a nearly full store, or while those of a linked cluster are down.
+    // These servers still work with a nearly full store, while replicas catch up, or while a linked cluster is down.
     if let Some(unhealthy) = jetstream.filter(|found| {
-        found.status == Status::False && !matches!(found.reason, Reason::StorageLow | Reason::QuorumAtRisk)
+        found.status == Status::False
+            && !matches!(found.reason, Reason::StorageLow | Reason::QuorumAtRisk | Reason::CatchingUp)
     }) {
         return finding(ConditionType::Ready, false, Reason::Degraded, unhealthy.message.clone());
     }

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use crd::NatsClusterStatus;
-use crd::conditions::{self, ConditionType, Finding, Status};
+use crd::conditions::{self, ConditionType, Finding, Reason, Status};
 use crd::nats_account::Key;
 use crd::nats_cluster::status as report;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
@@ -94,7 +94,10 @@ pub fn is_settled(status: &NatsClusterStatus) -> bool {
     let holds = |type_: ConditionType, wanted: &str| {
         conditions::find(&status.conditions, type_).is_some_and(|condition| condition.status == wanted)
     };
-    holds(ConditionType::Progressing, "False") && holds(ConditionType::ConfigApplied, "True")
+    let jetstream = conditions::reason(&status.conditions, ConditionType::JetStreamHealthy);
+    holds(ConditionType::Progressing, "False")
+        && holds(ConditionType::ConfigApplied, "True")
+        && jetstream != Some(Reason::CatchingUp)
 }
 
 /// Updates the cluster's gauges from its status.

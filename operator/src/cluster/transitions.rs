@@ -38,6 +38,8 @@ fn event(old: Option<&Condition>, finding: &Finding) -> Option<Event> {
     let normal = |reason| (EventType::Normal, reason);
     let (type_, reason) = match (finding.type_, finding.status) {
         (ConditionType::Ready, Status::True) => normal("Ready"),
+        (ConditionType::JetStreamHealthy, _) if finding.reason == Reason::CatchingUp => return None,
+        (ConditionType::JetStreamHealthy, Status::True) if was == Some(Reason::CatchingUp) => return None,
         (ConditionType::Stalled, Status::True)
         | (
             ConditionType::CertificatesValid
@@ -132,6 +134,8 @@ mod tests {
             (ConditionType::DisksResponsive, None, false, Reason::SlowDisk, Some("SlowDisk")),
             (ConditionType::DisksResponsive, Some(Reason::SlowDisk), true, Reason::Healthy, None),
             (JetStreamHealthy, None, false, Reason::StreamQuarantined, Some("StreamQuarantined")),
+            (JetStreamHealthy, Some(Reason::AllCurrent), false, Reason::CatchingUp, None),
+            (JetStreamHealthy, Some(Reason::CatchingUp), false, Reason::QuorumAtRisk, Some("QuorumAtRisk")),
             (ConfigApplied, None, true, Reason::Applied, None),
             (ConfigApplied, Some(Reason::ReloadPending), true, Reason::Applied, Some("ConfigReloaded")),
         ] {

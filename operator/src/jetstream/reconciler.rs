@@ -23,6 +23,7 @@ use crate::connection::dependency::Dependency;
 use crate::connection::problem::Problem;
 use crate::connection::resolver::Key;
 use crate::error::Error;
+use crate::lag;
 
 /// The requeue delay of a stalled resource.
 const STALLED_PAUSE: Duration = Duration::from_secs(300);
@@ -232,6 +233,10 @@ impl<K: Asset> Reconciler<'_, K> {
         }
         let was_paused = conditions::find(&before.report().conditions, ConditionType::Paused).is_some();
         let mut findings = report::findings(result, found, self.read_only, was_paused);
+        for finding in &mut findings {
+            let previous = conditions::find(&before.report().conditions, finding.type_);
+            lag::excuse_if_brief(finding, previous, self.now);
+        }
         let acknowledged = self.object.annotations().get(annotation::ACKNOWLEDGE_DATA_LOSS);
         report::keep_data_loss(&mut findings, &status.report().conditions, acknowledged.map(String::as_str));
         let generation = self.object.meta().generation.unwrap_or_default();
@@ -334,7 +339,7 @@ impl<K: Asset> Reconciler<'_, K> {
 
 /// Whether a `Healthy` reason is expected to clear by itself, so that cached listings are too old for it.
 pub(super) fn is_converging(reason: Reason) -> bool {
-    matches!(reason, Reason::ReplicasLagging | Reason::NoLeader | Reason::Moving)
+    matches!(reason, Reason::CatchingUp | Reason::ReplicasLagging | Reason::NoLeader | Reason::Moving)
 }
 
 /// Caps the backoff while waiting for servers or a stream, so that recovery is prompt after a long outage.

@@ -33,7 +33,7 @@ const STREAM_LAYERS: &[&[&str]] = &[
 
 /// The operator's layers, lowest first.
 const OPERATOR_LAYERS: &[&[&str]] = &[
-    &["config_history", "digest", "error", "listener", "settings"],
+    &["config_history", "digest", "error", "lag", "listener", "settings"],
     &["credentials", "objects", "x509"],
     &["kubernetes", "metrics", "nats"],
     &["live", "telemetry"],

@@ -66,7 +66,7 @@ names! {
         // NatsCluster JetStream
         AllCurrent, Disabled, NotEnabled, Unhealthy, StorageLow, GroupsLagging, QuorumAtRisk,
         MetaGroupDrift, MetaLeaderMissing, QuorumLost, DataLost, ScaleDownBlocked, ReplicationUnsupported,
-        TwoServers, EnoughServers, StreamQuarantined, ClockSkew, SlowDisk,
+        TwoServers, EnoughServers, StreamQuarantined, ClockSkew, SlowDisk, CatchingUp,
         // NatsCluster links
         Connected, PartiallyConnected, Disconnected, Incompatible, NoLinks,
         // Connections to NATS

@@ -1,6 +1,6 @@
 //! `JetStreamHealthy`, and the conditions that depend on the meta group or on scaling. Pure.
 
-use crd::conditions::{ConditionType, Finding, Reason, Status, finding};
+use crd::conditions::{self, ConditionType, Finding, Reason, Status, finding};
 
 use super::Outcome;
 use super::changes::Change;
@@ -8,7 +8,8 @@ use super::faults;
 use super::outage::{self, data_lost};
 use crate::cluster::observed::Observed;
 use crate::cluster::observed::health::{NAMES_MAX, State};
-use crate::live::server::Server;
+use crate::lag;
+use crate::live::server::{Server, count};
 
 /// The share of the file store limit at which `StorageLow` is reported.
 const STORAGE_LOW_PERCENT: i64 = 95;
@@ -23,7 +24,19 @@ pub fn jetstream_healthy(observed: &Observed<'_>, outcome: &Outcome) -> Option<F
     let is_outage = degraded
         .as_ref()
         .is_some_and(|it| !matches!(it.reason, Reason::GroupsLagging | Reason::QuorumAtRisk));
+    let degraded = degraded.map(|it| excuse_brief_lag(observed, it));
     faults::quarantined(observed).filter(|_| !is_outage).or(degraded).or_else(|| healthy(observed))
+}
+
+/// Lag is normal for a while, but not if a server is missing or cut off.
+fn excuse_brief_lag(observed: &Observed<'_>, mut degraded: Finding) -> Finding {
+    let has_leader = |server: &Server| server.meta().is_some_and(|meta| !meta.leader.is_empty());
+    if count(&observed.live.servers, has_leader) >= observed.live.size() {
+        let status = observed.cluster.status.as_ref();
+        let previous = status.and_then(|status| conditions::find(&status.conditions, degraded.type_));
+        lag::excuse_if_brief(&mut degraded, previous, observed.now);
+    }
+    degraded
 }
 
 /// `FaultTolerant`, for a cluster that has or had two JetStream servers. A single server makes no claim to be.

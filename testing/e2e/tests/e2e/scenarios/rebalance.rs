@@ -76,7 +76,7 @@ fn publish(cluster: &NatsCluster<'_>, is_done: &AtomicBool) -> Result<Acks> {
     Ok(acks)
 }
 
-/// Adds two servers and waits until the moves have ended. They must cause no warning, and leave the cluster Ready.
+/// Adds two servers and waits until the moves have ended. The cluster must be Ready, with no warning since its creation.
 fn grow(cluster: &NatsCluster<'_>) -> Result<()> {
     let await_state = |state: &str| {
         wait::until(&format!("rebalancing is {state}"), LIMIT, || {
@@ -85,32 +85,14 @@ fn grow(cluster: &NatsCluster<'_>) -> Result<()> {
             Ok(object)
         })
     };
-    let warnings = || {
-        let columns =
-            "--output=custom-columns=KIND:.involvedObject.kind,COUNT:.series.count,MESSAGE:.message";
-        let events = cluster.kubectl(&[
-            "get",
-            "events",
-            "--field-selector=type=Warning,involvedObject.kind!=Pod",
-            columns,
-        ])?;
-        anyhow::Ok(
-            events
-                .lines()
-                .skip(1)
-                .map(|line| line.split_whitespace().collect::<Vec<_>>().join(" "))
-                .collect::<Vec<_>>(),
-        )
-    };
     cluster.patch(&json!({"replicas": 5}))?;
     cluster.await_ready(5, READY_LIMIT)?;
     await_state("Moving")?;
-    let before = warnings()?;
     let balanced = await_state("Balanced")?;
-    let mut new = warnings()?;
-    new.retain(|warning| !before.contains(warning));
-    ensure!(new.is_empty(), "rebalancing caused warnings: {new:#?}");
     let (status, _, message) = condition(&balanced, "Ready")?;
     ensure!(status == "True", "{message}");
+    let selector = "--field-selector=type=Warning,involvedObject.kind!=Pod";
+    let warnings = cluster.kubectl(&["get", "events", selector, "--no-headers"])?;
+    ensure!(warnings.is_empty(), "there are warnings:\n{warnings}");
     Ok(())
 }
