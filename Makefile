@@ -66,9 +66,9 @@ lint-dependencies:
 	$(CARGO) deny --log-level error check bans licenses sources
 
 lint-go:
-	cd testing/kubernetes
-	gofmt -l . | (! grep .)
-	CGO_ENABLED=0 go vet -trimpath ./...
+	gofmt -l testing/kubernetes testing/clients/go | (! grep .)
+	CGO_ENABLED=0 go -C testing/kubernetes vet -trimpath ./...
+	CGO_ENABLED=0 go -C testing/clients/go vet -trimpath ./...
 
 lint-python:
 	git ls-files -z '*.py' | xargs -0 flake8 --max-line-length 110

@@ -163,6 +163,6 @@ async fn long_python_workers_keep_the_order_of_a_header() {
 #[tokio::test]
 #[ignore = "long"]
 async fn long_javascript_workers_keep_the_order_of_two_tokens() {
-    let install = ["npm", "ci", "--ignore-scripts", "--no-audit", "--no-fund"];
+    let install = ["sh", "-c", "npm ci --ignore-scripts --no-audit --no-fund && npm run build"];
     work_in_order(Program::install("javascript", &install, &["node", "worker.js"]).await, "tokens:2,3").await;
 }

@@ -5,7 +5,7 @@
 import { AckPolicy, jetstreamManager } from "@nats-io/jetstream";
 import { connect, nanos } from "@nats-io/transport-node";
 
-const [url, key] = process.argv.slice(2);
+const [url, key]: string[] = process.argv.slice(2);
 const connection = await connect({ servers: url, timeout: 60_000 });
 const manager = await jetstreamManager(connection, { timeout: 60_000 });
 const info = await manager.consumers.add("ORDERS", {
@@ -19,7 +19,7 @@ if (active !== key) {
   throw new Error(`the ordering key is ${active}, not ${key}`);
 }
 const consumer = await manager.jetstream().consumers.get("ORDERS", "workers");
-let verdict = "ack";
+let verdict: string = "ack";
 while (verdict === "ack" || verdict === "nak") {
   const message = await consumer.next({ expires: 5_000 });
   if (message === null) {
