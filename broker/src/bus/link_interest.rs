@@ -91,28 +91,28 @@ impl Link {
         Ok(())
     }
 
-    /// Whether the peer announces this server's loop detection subject, or a new peer one that an older leafnode has
-    /// announced. If the latter were passed on, it would return to its server over a healthy link and close that.
+    /// Whether the peer announces this server's loop detection subject, or a new peer one that has arrived by another
+    /// path. If the latter were passed on, it would return to its server over a healthy link and close that.
     fn closes_loop(&self, leaf: &Leafnode, subject: &[u8]) -> bool {
         if !subject.starts_with(LOOP_PREFIX) || subject::has_wildcard(subject) {
             return false;
         }
-        let is_older_path = |known: &Subscription| {
-            let is_older =
-                matches!(&known.sink, Sink::Link(link) if link.id < self.id && !link.out.is_closing());
+        let is_other_path = |known: &Subscription| {
+            let (Sink::Link(link), Some(origin)) = (&known.sink, &known.leaf) else { return false };
+            if link.out.is_closing() {
+                return false;
+            }
+            // A cluster is never told its own interest, so no subject returns between two that dial each other.
+            if origin.belongs_to(&leaf.origin) {
+                return (origin.reach == Reach::Upstream) != (leaf.origin.reach == Reach::Upstream);
+            }
             // A leafnode without a name behind a route may be this one, which has just failed over.
-            let is_identified =
-                |origin: &&Arc<LeafOrigin>| origin.reach != Reach::Routed || !origin.cluster.is_empty();
-            is_older
-                && known
-                    .leaf
-                    .as_ref()
-                    .filter(is_identified)
-                    .is_some_and(|origin| !origin.belongs_to(&leaf.origin))
+            let is_identified = origin.reach != Reach::Routed || !origin.cluster.is_empty();
+            link.id < self.id && is_identified && !leaf.is_isolated()
         };
         let is_new = self.started.elapsed() < NEW_LINK_AGE_MAX;
         leaf.account.is_loop_subject(subject)
-            || (is_new && !leaf.is_isolated() && leaf.account.interest.has_exact(subject, is_older_path))
+            || (is_new && leaf.account.interest.has_exact(subject, is_other_path))
     }
 
     /// Removes the peer's interest. The caller must flush its publisher.

@@ -3,7 +3,9 @@
 use serde_json::json;
 use testkit::Target;
 
-use super::{assert_servers_joined, await_leaves, expect_end, hub, raw_leaf, remote, spoke_config, start};
+use super::{
+    assert_servers_joined, await_leaves, expect_end, hub, hub_config, raw_leaf, remote, spoke_config, start,
+};
 
 const LOOP: &str = "Loop detected for leafnode account=\"$G\". Delaying attempt to reconnect for 30s";
 
@@ -23,6 +25,22 @@ async fn only_the_links_of_the_new_server_close() {
     assert_servers_joined(&top, &middle).await;
     let leafz = top.get_json("/leafz").await;
     assert!(leafz["leafs"].as_array().unwrap().iter().any(|leaf| leaf["port"] == healthy), "{leafz}");
+}
+
+#[tokio::test]
+async fn two_servers_that_dial_each_other_are_a_loop() {
+    let config = |name: &str, remotes: &str| {
+        hub_config("", "", &format!("remotes: [{remotes}]"))
+            .replace("server_name: hub", &format!("server_name: {name}"))
+    };
+    let mut first = start(&myelin(), config("first", "")).await;
+    let second = start(&myelin(), config("second", &format!("{{ {} }}", remote(&first, "", "")))).await;
+    assert_servers_joined(&first, &second).await;
+    first.stop().await;
+    first.write_config(&config("first", &format!("{{ {} }}", remote(&second, "", ""))));
+    first.restart().await;
+    first.await_log(LOOP).await;
+    second.await_log(LOOP).await;
 }
 
 #[tokio::test]
