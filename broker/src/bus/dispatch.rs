@@ -260,9 +260,8 @@ impl Deliver<Sink> for Dispatch<'_> {
 
     #[inline]
     fn accepts(&self, route: &Sink, queue: &[u8]) -> bool {
-        let accepts = |link: &Link, subject: &[u8]| {
-            !link.out.is_closing() && link.leafnode().is_none_or(|leaf| leaf.may_send(subject, Some(queue)))
-        };
+        let accepts =
+            |link: &Link, subject: &[u8]| !link.out.is_closing() && link.may_send(subject, Some(queue));
         match route {
             Sink::Link(link) => accepts(link, self.routed_by),
             Sink::Import(shadow) => {

@@ -17,18 +17,16 @@ impl<'a> Dispatch<'a> {
     /// Writes the message for a peer.
     #[inline]
     pub(super) fn forward(&mut self, link: &Arc<Link>, queues: &[&[u8]]) -> bool {
+        // Queue groups were checked when they were chosen.
+        if queues.is_empty() && !link.may_send(self.routed_by, None) {
+            return false;
+        }
         let mut outgoing = Outgoing::new(self.account.name(), &self.message, self.routed_by);
         outgoing.subject_prefix = self.subject_prefix;
         outgoing.reply_prefix = self.reply_prefix;
         let appended = match &link.kind {
             Kind::Route => link.write(&Outgoing { origin: self.leaf_cluster(), ..outgoing }, queues),
-            Kind::Leafnode(leaf) => {
-                // Queue groups were checked when they were chosen.
-                if queues.is_empty() && !leaf.may_send(self.routed_by, None) {
-                    return false;
-                }
-                self.write_to_leaf((link, leaf), &outgoing, queues)
-            }
+            Kind::Leafnode(leaf) => self.write_to_leaf((link, leaf), &outgoing, queues),
             Kind::Gateway(gateway) => {
                 let is_addressed = !queues.is_empty() || self.subject_prefix.is_some();
                 if !is_addressed && !gateway.wants(self.account.name(), self.routed_by) {

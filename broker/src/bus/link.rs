@@ -199,6 +199,8 @@ pub struct Link {
     unflushed: OnceLock<(Arc<Unflushed>, Weak<Self>)>,
     /// A route's import (`publish`) and export (`subscribe`) permissions.
     permissions: RwLock<Option<Arc<Permissions>>>,
+    /// Whether they deny any export. Without that, forwarding a message takes no lock.
+    denies_exports: AtomicBool,
     /// Set while new permissions are applied. Interest that ends meanwhile may have been announced under the old ones.
     pub(super) are_permissions_changing: AtomicBool,
     /// Subjects whose receivers on the peer are congested.
@@ -236,6 +238,7 @@ impl Link {
             frames_sent: Received::default(),
             interest: Mutex::default(),
             permissions: RwLock::default(),
+            denies_exports: AtomicBool::new(false),
             are_permissions_changing: AtomicBool::new(false),
             paused: RwLock::default(),
             has_paused: AtomicBool::new(false),
@@ -296,7 +299,10 @@ impl Link {
     /// Restricts what interest crosses a route, and returns the old rules. Once the route is attached, use
     /// [`super::Bus::set_route_permissions`].
     pub fn set_permissions(&self, permissions: Option<Arc<Permissions>>) -> Option<Arc<Permissions>> {
-        std::mem::replace(&mut self.permissions.write(), permissions)
+        let mut current = self.permissions.write();
+        let denies_exports = permissions.as_ref().is_some_and(|new| !new.subscribe.deny.is_empty());
+        self.denies_exports.store(denies_exports, Relaxed);
+        std::mem::replace(&mut current, permissions)
     }
 
     /// Whether interest in this subject may be announced to the peer.
@@ -307,6 +313,25 @@ impl Link {
     /// Whether the peer's interest in this subject is accepted.
     pub fn may_export(&self, subject: &[u8]) -> bool {
         self.permissions.read().as_ref().is_none_or(|permissions| permissions.can_subscribe(subject, None))
+    }
+
+    /// Whether a message may be sent for plain subscribers, or for one queue group. A peer's wildcard interest is
+    /// accepted even if it covers denied subjects, so each message is checked.
+    #[inline]
+    pub(super) fn may_send(&self, subject: &[u8], queue: Option<&[u8]>) -> bool {
+        match &self.kind {
+            Kind::Route => !self.denies_exports.load(Relaxed) || !self.denies_export(subject, queue),
+            Kind::Leafnode(leaf) => leaf.may_send(subject, queue),
+            Kind::Gateway(_) => true,
+        }
+    }
+
+    #[cold]
+    fn denies_export(&self, subject: &[u8], queue: Option<&[u8]>) -> bool {
+        self.permissions
+            .read()
+            .as_ref()
+            .is_some_and(|permissions| permissions.subscribe.denies(subject, queue))
     }
 
     /// Makes the link add itself to `unflushed` whenever it buffers interest.

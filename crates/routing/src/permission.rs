@@ -33,7 +33,8 @@ impl Rules {
     }
 
     /// Whether the deny list covers all of it.
-    pub(crate) fn denies(&self, subject: &[u8], queue: Option<&[u8]>) -> bool {
+    #[must_use]
+    pub fn denies(&self, subject: &[u8], queue: Option<&[u8]>) -> bool {
         let verdict = Verdict::of(&self.deny, subject, queue);
         verdict.plain || verdict.queue
     }

@@ -103,8 +103,7 @@ pub(in crate::bus) fn route(
     queues: &[&[u8]],
 ) -> bool {
     let message = dispatch.message;
-    let is_denied =
-        queues.is_empty() && link.leafnode().is_some_and(|leaf| !leaf.may_send(dispatch.routed_by, None));
+    let is_denied = queues.is_empty() && !link.may_send(dispatch.routed_by, None);
     let (is_sent, hop, error) = if is_denied {
         (false, String::new(), NOT_PERMITTED)
     } else if link.agreement.traces {

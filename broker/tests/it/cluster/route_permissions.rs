@@ -39,6 +39,24 @@ async fn only_interest_in_exported_subjects_is_heard() {
 }
 
 #[tokio::test]
+async fn a_denied_export_is_withheld_from_wildcard_interest() {
+    for (interest, expected) in [("*.a", "RMSG $G open.a 1"), ("> q 1", "RMSG $G open.a | q 1")] {
+        let mut server = alone("", "permissions { export { deny: 'secret.>' } }").await;
+        let mut client = Client::ready(&server).await;
+        let mut peer = Peer::connected(&server).await;
+        peer.send(&format!("RS+ $G {interest}\r\n")).await;
+        peer.lines_of("$G").await;
+        client.publish("secret.a", "x").await;
+        client.publish("open.a", "y").await;
+        assert_eq!(peer.data().await.text(), format!("{expected}\r\ny\r\n"));
+        server.reload(&config("permissions { export { deny: 'open.>' } }")).await.unwrap();
+        client.publish("open.a", "y").await;
+        client.publish("secret.a", "x").await;
+        assert_eq!(peer.data().await.text(), format!("{}\r\nx\r\n", expected.replace("open", "secret")));
+    }
+}
+
+#[tokio::test]
 async fn permissions_are_announced_to_the_peer() {
     let server = alone("", PERMISSIONS).await;
     let peer = Peer::dial(server.cluster_addr()).await;
