@@ -4,6 +4,8 @@ use serde_json::{Value, json};
 use testkit::jetstream::{CONFIG, JetStream};
 use testkit::{Builder, Message, Server, Target};
 
+use super::snapshot;
+
 async fn with_stream() -> (Server, JetStream) {
     let server = Builder::new(&Target::myelin(env!("CARGO_BIN_EXE_myelin"))).config(CONFIG).start().await;
     let mut js = JetStream::connect(&server).await;
@@ -44,6 +46,24 @@ async fn subjects_that_share_a_token_are_delivered_in_order() {
     let first = js.fetch("S", "c", 10).await;
     assert_eq!(payloads(&first), ["s.42.created", "s.7.created"]);
     assert_eq!(keys(&mut js).await["parallelism"], 2);
+    js.ack(&first[0]).await;
+    assert_eq!(payloads(&js.fetch("S", "c", 10).await), ["s.42.paid"]);
+}
+
+#[tokio::test]
+async fn held_back_messages_still_wait_after_a_restore() {
+    let (_server, mut js) = with_stream().await;
+    configure(&mut js, by_metadata("tokens:2")).await;
+    for subject in ["s.42.created", "s.42.paid", "s.42.sent", "s.7.created"] {
+        js.publish(subject, subject).await;
+    }
+    let first = js.fetch("S", "c", 10).await;
+    js.ack(&first[1]).await;
+    let copy = snapshot::take(&mut js, "S", json!({})).await;
+    js.ok("STREAM.DELETE.S", Value::Null).await;
+    assert!(snapshot::put(&mut js, "S", &copy, 1024).await["error"].is_null());
+    assert_eq!(keys(&mut js).await["held_back"], 2);
+    assert!(js.fetch("S", "c", 10).await.is_empty());
     js.ack(&first[0]).await;
     assert_eq!(payloads(&js.fetch("S", "c", 10).await), ["s.42.paid"]);
 }

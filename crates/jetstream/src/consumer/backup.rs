@@ -1,7 +1,7 @@
 //! A consumer in a stream backup, in the JSON format of nats-server.
 //!
-//! That format holds less than a checkpoint. Parked messages are written as pending, so they are still
-//! delivered after a restore. The initial values of a `last_per_subject` consumer are lost, as they are when
+//! That format holds less than a checkpoint. Parked messages are written as pending but never delivered, so
+//! nats-server delivers them too. The initial values of a `last_per_subject` consumer are lost, as they are when
 //! nats-server restarts.
 
 use std::collections::BTreeMap;
@@ -20,6 +20,9 @@ use super::state::{Cause, DeadLetterLog, Pending, Position, State};
 use crate::snapshot::document::{
     ConsumerDocument, ConsumerState, DeadLetters, Pair, PendingDeadLetter, PendingMessage,
 };
+
+/// The delivery time of a parked message in a backup.
+const NEVER_DELIVERED: Timestamp = Timestamp(0);
 
 /// A consumer's state in a backup is inconsistent.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -49,7 +52,7 @@ impl Consumer {
         });
         let mut pending: BTreeMap<u64, PendingMessage> = waiting.collect();
         for sequence in state.parked.range(..=last) {
-            let again = PendingMessage { sequence: state.delivered.consumer, timestamp: 0 };
+            let again = PendingMessage { sequence: state.delivered.consumer, timestamp: NEVER_DELIVERED.0 };
             pending.entry(*sequence).or_insert(again);
         }
         let counts = state.pending.iter().map(|(sequence, pending)| (*sequence, pending.count));
@@ -109,6 +112,17 @@ impl Consumer {
             activity: Activity::default(),
             leader: None,
         })
+    }
+
+    /// Parks the messages again that were parked at the time of the backup. As pending messages they would all be
+    /// redelivered at once, whatever their keys.
+    pub fn restore_parked(&mut self) {
+        let State { pending, parked, .. } = &mut self.state;
+        let was_parked = |_: &u64, own: &mut Pending| own.at == NEVER_DELIVERED && own.count == 1;
+        if self.settings.pending_per_key_max != usize::MAX {
+            parked.extend(pending.extract_if(.., was_parked).map(|(sequence, _)| sequence));
+            self.floor = AckFloor::of(&self.state);
+        }
     }
 }
 

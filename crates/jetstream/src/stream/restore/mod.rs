@@ -365,8 +365,9 @@ impl Restore {
         };
         name.clone_into(&mut config.name);
         let range = (self.stream.state.store.state().first_sequence, self.state.last_seq);
-        let consumer = Consumer::from_document(config, state, range, outside.now())
+        let mut consumer = Consumer::from_document(config, state, range, outside.now())
             .map_err(|error: DocumentError| failed("failed to set the state of", &error))?;
+        consumer.restore_parked();
         let id = self.stream.state.consumers.next_id();
         consumer.open_letters().for_each(|sequence| self.held.entry(sequence).or_default().push(id));
         self.stream.state.consumers.insert_restored(id, consumer);
