@@ -14,7 +14,7 @@ use api::jetstream::request::CreateConsumerRequest;
 use api::jetstream::response::{Body, ConsumerCreate, Response, StreamRestore};
 use api::jetstream::staging::{Imported, ImportedConsumer};
 use routing::imports::Import;
-use routing::permission::{PatternList, Rules};
+use routing::permission::{PatternList, Permissions, Rules};
 use routing::random::Random;
 use routing::session::client::is_reserved_subject;
 use serde::Deserialize;
@@ -76,6 +76,19 @@ impl Verdict {
             }
         }
     }
+}
+
+/// Whether a user may create any stream, but neither publish nor fetch messages, like the operator's. It configures
+/// consumers for others, and `republish` already lets it send a stream's messages to any subject.
+fn is_provisioner(permissions: &Permissions) -> bool {
+    let Some(allow) = &permissions.publish.allow else { return false };
+    let is_management = |subject: &[u8]| {
+        (subject.starts_with(b"$JS.API.") || subject.starts_with(b"$SRV."))
+            && !subject::overlaps(subject, b"$JS.API.CONSUMER.MSG.NEXT.>")
+    };
+    permissions.publish.deny.is_empty()
+        && allow.any_covering(b"$JS.API.STREAM.CREATE.*", |_| true)
+        && allow.iter().all(|entry| is_management(&entry.subject))
 }
 
 /// Whether a message needs [`Dispatch::guard_dead_letters`]. It is cheap enough for the publish path.
@@ -185,7 +198,10 @@ impl Dispatch<'_> {
     fn may_publish(&self, subject: &[u8]) -> bool {
         let is_permitted = match self.origin {
             Origin::Client(client) => client.binding().is_some_and(|binding| {
-                binding.permissions.as_ref().is_none_or(|permissions| permissions.can_publish(subject))
+                binding
+                    .permissions
+                    .as_ref()
+                    .is_none_or(|permissions| permissions.can_publish(subject) || is_provisioner(permissions))
             }),
             origin => origin.leaf().is_none_or(|leaf| leaf.permits(|rules| rules.may_publish(subject))),
         };

@@ -78,6 +78,13 @@ async fn a_new_ordering_key_needs_recreation_which_skips_no_held_back_message() 
 }
 
 #[tokio::test]
+async fn the_operators_user_may_create_a_consumer_with_dead_letters() {
+    let (world, _client) =
+        start(json!({ "orderingKey": "tokens:2", "deadLetterSubject": "dead.orders" })).await;
+    assert_eq!(info(&world).await["config"]["dead_letter_subject"], "dead.orders");
+}
+
+#[tokio::test]
 async fn one_busy_key_gets_two_workers_and_more_keys_get_more() {
     let (world, mut client) = start(json!({ "maxAckPendingPerSubject": 1 })).await;
     client.write(&"PUB orders.a 0\r\n\r\n".repeat(500)).await;

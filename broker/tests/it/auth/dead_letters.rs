@@ -11,6 +11,9 @@ use crate::jetstream::snapshot::{self, Copy};
 const ACCOUNTS: &str = "accounts {
     A { jetstream: on, exports: [{service: '$JS.API.>'}, {service: 'dead.>'}], users: [
         {user: root, password: p}
+        {user: provisioner, password: p, permissions: {publish: ['$JS.API.STREAM.CREATE.*', '$JS.API.CONSUMER.DURABLE.>']}}
+        {user: one_stream, password: p, permissions: {publish: ['$JS.API.STREAM.CREATE.S', '$JS.API.CONSUMER.DURABLE.>']}}
+        {user: reader, password: p, permissions: {publish: '$JS.API.>'}}
         {user: u, password: p, permissions: {publish: ['$JS.API.>', '$JS.hub.API.>', '$JS.SNAPSHOT.>', 'dead.u']}}] }
     B { users: [
         {user: b, password: p}
@@ -44,6 +47,17 @@ async fn server_with_stream() -> (Server, JetStream) {
 
 async fn stored_subject(root: &mut JetStream) -> Value {
     root.api("CONSUMER.INFO.S.c", &Value::Null).await["config"]["dead_letter_subject"].take()
+}
+
+#[tokio::test]
+async fn a_user_that_only_provisions_streams_may_name_any_subject() {
+    let (server, _root) = server_with_stream().await;
+    for (name, expected) in
+        [("provisioner", Value::Null), ("one_stream", json!(20_001)), ("reader", json!(20_001))]
+    {
+        let mut user = JetStream::user(&server, name, "p").await;
+        assert_eq!(outcome(&mut user, CREATE, &body("dead.any")).await, expected, "{name}");
+    }
 }
 
 #[tokio::test]
