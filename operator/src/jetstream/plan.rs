@@ -247,7 +247,10 @@ pub struct ConsumerFacts<'a> {
 pub fn consumer(facts: &ConsumerFacts<'_>, rules: &Rules) -> Plan<ConsumerConfig> {
     let Some((info, config)) = facts.observed.and_then(|info| Some((info, info.config.as_ref()?))) else {
         let mut wanted = facts.desired.clone();
-        if let Some(sequence) = facts.resume_at {
+        // A work queue allows no start position, and needs none: it holds only what is unacknowledged.
+        if let Some(sequence) =
+            facts.resume_at.filter(|_| facts.stream.retention != stream::Retention::WorkQueue)
+        {
             wanted.metadata.insert(START.to_owned(), start_text(facts.desired));
             wanted.deliver_policy = DeliverPolicy::ByStartSequence;
             (wanted.opt_start_seq, wanted.opt_start_time) = (sequence, None);

@@ -399,6 +399,23 @@ fn created(spec: Value, resume_at: Option<u64>) -> ConsumerConfig {
 }
 
 #[test]
+fn a_consumer_of_a_work_queue_is_recreated_without_a_start_position() {
+    let stream = desired_stream(json!({ "retention": "workqueue" }));
+    let desired = desired_consumer(json!({ "ackPolicy": "explicit" }));
+    let desired = desired.complete(&stream, &Limits::UNLIMITED).unwrap();
+    let facts = ConsumerFacts {
+        desired: &desired,
+        pause_until: None,
+        stream: &stream,
+        observed: None,
+        resume_at: Some(51),
+        now: Time::ZERO,
+    };
+    let Step::Create(config) = consumer(&facts, &rules()).step else { panic!("a step") };
+    assert_eq!((config.deliver_policy, config.opt_start_seq), (DeliverPolicy::All, 0));
+}
+
+#[test]
 fn consumers_are_made_compared_and_changed_like_streams() {
     let info = info_of(created(json!({}), None), 0);
     assert_eq!(plan_consumer(json!({}), Some(&info), None, &rules()).step, Step::Nothing);

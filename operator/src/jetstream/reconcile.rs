@@ -240,7 +240,7 @@ impl ConsumerGoal<'_> {
                 Some(Found::Consumer(info)) => Some(info.as_ref()),
                 _ => None,
             },
-            resume_at,
+            resume_at: resume_at.filter(|_| self.asked.preserve_position),
             now: Time::from_unix_nanos(now.as_nanosecond()),
         }
     }
