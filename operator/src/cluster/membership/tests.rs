@@ -402,6 +402,17 @@ fn a_lost_pvc_needs_only_a_meta_leader() {
 }
 
 #[test]
+fn removed_servers_do_not_wait_for_each_other_to_get_new_pvcs() {
+    let deleted =
+        Pvc { name: "js-c-0".to_owned(), phase: "Bound".to_owned(), deleting: true, ..Pvc::default() };
+    let mut cluster = Cluster::new(5, 2);
+    cluster.meta(2).replicas.retain(|peer| peer.name != name(1));
+    assert!(cluster.recover(&deleted, None).unwrap().unwrap_err().starts_with("c-1 to join"));
+    cluster.meta(2).replicas.retain(|peer| peer.name != name(0));
+    assert_eq!(cluster.recover(&deleted, None), Some(Ok(())));
+}
+
+#[test]
 fn a_pvc_is_replaced_only_if_no_readable_data_is_lost() {
     let bound = Pvc { name: "js-c-0".to_owned(), phase: "Bound".to_owned(), ..Pvc::default() };
     let deleted = Pvc { deleting: true, ..bound.clone() };

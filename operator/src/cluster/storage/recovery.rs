@@ -92,11 +92,15 @@ fn bound<'a>(server: &'a Server, claim: &'a Pvc, health: &Health) -> Option<Reco
     };
     let wait = |text: String| Some(Recovery::Wait(format!("{text} before PVC {} is replaced", claim.name)));
     // A volume that is gone needs only a meta leader: other servers may be unhealthy until it is replaced.
-    if let Some(obstacle) = health.obstacle_among(|name| !is_gone && name != server.name) {
+    // Removed servers do not wait for each other, since only a new volume lets them rejoin at once.
+    let is_member = |name: &str| health.meta.members.iter().any(|member| member == name);
+    let matters =
+        |name: &str| !is_gone && name != server.name && (is_member(name) || is_member(&server.name));
+    if let Some(obstacle) = health.obstacle_among(matters) {
         return wait(obstacle);
     }
     // A deleted PVC keeps its data until the pod is gone, so unreplicated streams can still be saved.
-    if claim.phase != "Lost" && health.meta.members.contains(&server.name) {
+    if claim.phase != "Lost" && is_member(&server.name) {
         if let Some(obstacle) = health.wipe_obstacle() {
             return wait(obstacle);
         }
