@@ -17,7 +17,10 @@ pub fn findings(
     certificates: &[report::Certificate],
 ) -> Vec<Finding> {
     let available = rollout::conditions::available(observed);
-    let (mut progressing, mut stalled) = (progressing(observed, outcome), stalled(observed, outcome));
+    let jetstream = membership::conditions::jetstream_healthy(observed, &outcome.membership);
+    let is_catching_up = jetstream.as_ref().is_some_and(|it| it.reason == Reason::CatchingUp);
+    let (mut progressing, mut stalled) =
+        (progressing(observed, outcome, is_catching_up), stalled(observed, outcome));
     if let Some((_, cause)) = rollout::conditions::pending_cause(observed) {
         for finding in [&mut progressing, &mut stalled] {
             finding.message.push_str(&format!("; {cause}"));
@@ -30,7 +33,6 @@ pub fn findings(
             finding(ConditionType::Reconciled, false, error.reconciled_reason(), error.to_string())
         }
     };
-    let jetstream = membership::conditions::jetstream_healthy(observed, &outcome.membership);
     let ready = ready(observed, outcome, (&available, &progressing, &applied, &stalled), jetstream.as_ref());
     let mut all = vec![ready, reconciled, stalled, available, progressing];
     let is_applied = outcome.error.is_none() && applied.as_ref().is_some_and(|it| it.status == Status::True);
@@ -101,7 +103,7 @@ fn stalled(observed: &Observed<'_>, outcome: &Outcome) -> Finding {
     })
 }
 
-fn progressing(observed: &Observed<'_>, outcome: &Outcome) -> Finding {
+fn progressing(observed: &Observed<'_>, outcome: &Outcome, is_catching_up: bool) -> Finding {
     if outcome.error.is_some() || observed.cluster.paused() {
         return interrupted(observed.previous(ConditionType::Progressing));
     }
@@ -111,11 +113,15 @@ fn progressing(observed: &Observed<'_>, outcome: &Outcome) -> Finding {
         .or_else(|| membership::conditions::stopping(observed, &outcome.membership))
         .or_else(|| workload::progressing(&outcome.workload))
         .unwrap_or_else(|| {
-            rollout::conditions::progressing(
-                observed,
-                outcome.rollout.as_ref(),
-                outcome.workload.revision.as_ref(),
-            )
+            let revision = outcome.workload.revision.as_ref();
+            let found = rollout::conditions::progressing(observed, outcome.rollout.as_ref(), revision);
+            // Replicas that are briefly behind do not make an idle cluster a recovering one.
+            match found.reason {
+                Reason::Recovering if is_catching_up => {
+                    rollout::conditions::progressing(observed, None, revision)
+                }
+                _ => found,
+            }
         })
 }
 

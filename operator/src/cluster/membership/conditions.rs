@@ -78,7 +78,13 @@ fn healthy(observed: &Observed<'_>) -> Option<Finding> {
             return condition(Status::False, Reason::NotEnabled, message);
         };
         if let Some(health_error) = &jetstream.health_error {
-            return condition(Status::False, Reason::Unhealthy, format!("{pod}: {health_error}"));
+            let message = format!("{pod}: {health_error}");
+            // A reload renews a server's report after the Raft groups were assessed.
+            if observed.raft.is_some() && health_error.contains("is not current") {
+                let lagging = condition(Status::False, Reason::GroupsLagging, message);
+                return lagging.map(|it| excuse_brief_lag(observed, it));
+            }
+            return condition(Status::False, Reason::Unhealthy, message);
         }
     }
     if let Some(message) =

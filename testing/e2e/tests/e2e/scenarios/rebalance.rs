@@ -76,7 +76,7 @@ fn publish(cluster: &NatsCluster<'_>, is_done: &AtomicBool) -> Result<Acks> {
     Ok(acks)
 }
 
-/// Adds two servers and waits until the moves have ended. The cluster must be Ready, with no warning since its creation.
+/// Adds two servers and waits until the moves have ended. The cluster must stay Ready, with no warning since its creation.
 fn grow(cluster: &NatsCluster<'_>) -> Result<()> {
     let await_state = |state: &str| {
         wait::until(&format!("rebalancing is {state}"), LIMIT, || {
@@ -87,10 +87,14 @@ fn grow(cluster: &NatsCluster<'_>) -> Result<()> {
     };
     cluster.patch(&json!({"replicas": 5}))?;
     cluster.await_ready(5, READY_LIMIT)?;
-    await_state("Moving")?;
-    let balanced = await_state("Balanced")?;
+    let ready_since = |object: &Value| {
+        let mut conditions = object["status"]["conditions"].as_array().into_iter().flatten();
+        conditions.find(|it| it["type"] == "Ready").map(|it| it["lastTransitionTime"].clone())
+    };
+    let (moving, balanced) = (await_state("Moving")?, await_state("Balanced")?);
     let (status, _, message) = condition(&balanced, "Ready")?;
     ensure!(status == "True", "{message}");
+    ensure!(ready_since(&moving) == ready_since(&balanced), "the cluster was not Ready throughout");
     let selector = "--field-selector=type=Warning,involvedObject.kind!=Pod";
     let warnings = cluster.kubectl(&["get", "events", selector, "--no-headers"])?;
     ensure!(warnings.is_empty(), "there are warnings:\n{warnings}");
