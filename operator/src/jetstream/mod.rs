@@ -10,6 +10,7 @@ pub mod compare;
 pub mod controller;
 pub mod data_loss;
 pub mod desired;
+mod full;
 pub mod index;
 pub mod owner;
 pub mod plan;

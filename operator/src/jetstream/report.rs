@@ -8,6 +8,7 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
 use kube::runtime::events::{Event, EventType};
 
 use super::asset::Found;
+use super::full;
 use super::plan::Step;
 use crate::connection::problem::Problem;
 use crate::events;
@@ -168,13 +169,11 @@ pub fn findings(
     holds: ReadOnly,
     was_paused: bool,
 ) -> Vec<Finding> {
-    let mut all = vec![
-        ready(result, found),
-        reconciled(result),
-        stalled(result),
-        synced(result),
-        healthy(result, found),
-    ];
+    let (mut ready, healthy) = (ready(result, found), healthy(result, found));
+    if ready.status == ConditionStatus::True && healthy.reason == Reason::StreamFull {
+        ready = finding(ConditionType::Ready, true, Reason::StreamFull, &healthy.message);
+    }
+    let mut all = vec![ready, reconciled(result), stalled(result), synced(result), healthy];
     if holds.paused {
         all.push(finding(
             ConditionType::Paused,
@@ -311,6 +310,9 @@ fn healthy(result: &Result<Decision, Problem>, found: Option<&Found>) -> Finding
             );
         }
         Some(Found::Stream(info)) => {
+            if let Some(message) = full::describe(info) {
+                return finding(ConditionType::Healthy, false, Reason::StreamFull, message);
+            }
             let origins = info.mirror.iter().chain(&info.sources);
             if let Some(late) = origins.clone().find(|origin| origin.lag > LAG_MAX || origin.error.is_some())
             {
@@ -406,7 +408,8 @@ pub fn event_of(old: Option<&Condition>, changed: &Finding) -> Option<Event> {
         }
         (
             ConditionType::Healthy,
-            reason @ (Reason::NoLeader | Reason::ReplicasLagging | Reason::MirrorLagging),
+            reason
+            @ (Reason::NoLeader | Reason::ReplicasLagging | Reason::MirrorLagging | Reason::StreamFull),
         ) => event(EventType::Warning, reason),
         (ConditionType::Connected, Reason::LoginOk) if old.is_some() => {
             event(EventType::Normal, Reason::Connected)

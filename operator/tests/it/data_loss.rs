@@ -37,6 +37,17 @@ async fn until_warning(world: &World, object: &str, reason: &str) {
 }
 
 #[tokio::test]
+async fn a_stream_that_refuses_publishes_at_its_limit_is_reported() {
+    let (world, limited) = (start(1).await, orders(json!({ "maxMsgs": 1, "discard": "new" })));
+    apply::<Stream>(&world, "orders", limited.clone()).await.unwrap();
+    until_ready::<Stream>(&world, "orders").await;
+    assert_eq!(ask(&mut connect(&world).await, "orders", Value::Null).await["seq"], 1);
+    apply_with::<Stream>(&world, "orders", limited, json!({ RECONCILE_AT: "1" })).await.unwrap();
+    until_says::<Stream>(&world, "orders", ("Ready", "True", "StreamFull")).await;
+    until_warning(&world, "orders", "StreamFull").await;
+}
+
+#[tokio::test]
 async fn a_deleted_stream_is_reported_until_acknowledged_and_recreated_only_if_the_policy_allows() {
     let world = start(1).await;
     apply::<Stream>(&world, "orders", orders(json!({}))).await.unwrap();

@@ -1,0 +1,44 @@
+//! Detects a stream that refuses publishes because it has reached its own limits. Pure.
+
+use api::jetstream::stream::{Discard, StreamInfo};
+
+/// The message for the user if the stream is full. A byte limit counts as reached when an average message would
+/// exceed it.
+#[must_use]
+pub(super) fn describe(info: &StreamInfo) -> Option<String> {
+    let (config, messages, bytes) = (&info.config, info.state.messages, info.state.bytes);
+    let average = bytes.checked_div(messages).filter(|_| config.discard == Discard::New && !config.sealed)?;
+    let exceeds = |used: u64, limit: i64| u64::try_from(limit).is_ok_and(|limit| limit > 0 && used > limit);
+    let limit = if exceeds(messages + 1, config.max_msgs) {
+        format!("maxMsgs, {}", config.max_msgs)
+    } else if exceeds(bytes.saturating_add(average), config.max_bytes) {
+        format!("maxBytes, {}", config.max_bytes)
+    } else {
+        return None;
+    };
+    Some(format!(
+        "it has reached {limit}, and refuses new messages: raise the limit, or consume or remove messages"
+    ))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_stream_that_discards_new_messages_gets_full() {
+        let is_full = |discard, max_msgs, max_bytes| {
+            let mut info = StreamInfo::default();
+            (info.config.discard, info.config.max_msgs, info.config.max_bytes) =
+                (discard, max_msgs, max_bytes);
+            (info.state.messages, info.state.bytes) = (3, 300);
+            describe(&info).is_some()
+        };
+        assert!(is_full(Discard::New, 3, -1) && is_full(Discard::New, -1, 399));
+        assert!(
+            !is_full(Discard::New, 4, 400)
+                && !is_full(Discard::New, -1, -1)
+                && !is_full(Discard::Old, 3, 300)
+        );
+    }
+}
