@@ -339,6 +339,10 @@ pub fn of_transition(old: Option<&Condition>, finding: &Finding) -> Option<Event
         {
             (EventType::Warning, finding.reason.as_str())
         }
+        // The NatsCluster warns of its own problems, and may just be starting.
+        (ConditionType::MetricsAvailable, Status::False) if finding.reason == Reason::ClusterNotReady => {
+            (EventType::Normal, finding.reason.as_str())
+        }
         (ConditionType::MetricsAvailable, Status::False) => (EventType::Warning, finding.reason.as_str()),
         (ConditionType::MetricsAvailable, Status::True) if old.is_some_and(|old| old.status == "False") => {
             (EventType::Normal, "MetricsAvailable")

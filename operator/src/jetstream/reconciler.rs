@@ -10,6 +10,7 @@ use crd::{annotation, conditions};
 use k8s_openapi::jiff::Timestamp;
 use kube::api::{ApiResource, DynamicObject};
 use kube::runtime::controller::Action;
+use kube::runtime::events::Event;
 use kube::{Api, ResourceExt};
 
 use super::asset::{Asset, Found, Status, Target};
@@ -252,6 +253,7 @@ impl<K: Asset> Reconciler<'_, K> {
         }
         let mut events = report::merge(&mut inner.conditions, &findings, generation, self.now);
         events.extend(result.as_ref().ok().and_then(Decision::event));
+        self.adjust_consumer_events(&mut events, before.existed());
         events.extend(self.state.take_other_writer(&self.uid).as_deref().map(report::other_controller_event));
         self.write(&before, &status).await?;
         let drift = events.iter().find_map(|event| report::drift_of(&event.reason, before.existed()));
@@ -274,6 +276,18 @@ impl<K: Asset> Reconciler<'_, K> {
             return Ok(Action::requeue(waiting(self.state.context.backoff(&label(&self.key)))));
         }
         Ok(self.next(result))
+    }
+
+    /// Warns of a consumer that had to be created again, but not of one that waits for a Stream resource.
+    fn adjust_consumer_events(&self, events: &mut Vec<Event>, existed: bool) {
+        let Some(target) = self.object.target().filter(|target| target.consumer.is_some()) else { return };
+        let index = &self.state.index;
+        if index.session_of(&self.key).is_some_and(|key| !index.managers_of(key, &target.stream).is_empty()) {
+            events.retain(|event| event.reason != Reason::StreamNotFound.as_str());
+        }
+        if existed && events.iter().any(|event| event.reason == Reason::Created.as_str()) {
+            events.push(report::vanished_consumer_event());
+        }
     }
 
     /// Writes a changed status. A change of counters alone is rate-limited.

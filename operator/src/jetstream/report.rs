@@ -429,6 +429,13 @@ pub fn drift_of(event: &str, existed: bool) -> Option<&'static str> {
     }
 }
 
+/// The warning that a consumer was gone from the server, and its position with it.
+#[must_use]
+pub fn vanished_consumer_event() -> Event {
+    let text = "the consumer was gone from the server and starts again as deliverPolicy says, so it may skip or repeat messages";
+    events::event(EventType::Warning, Reason::ConsumerVanished, ConditionType::Synced, text.to_owned())
+}
+
 /// The warning that another controller writes the same status.
 #[must_use]
 pub fn other_controller_event(other: &str) -> Event {

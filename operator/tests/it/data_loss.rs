@@ -1,7 +1,7 @@
 //! Streams that vanish or come back empty, on the resource and on its NatsCluster.
 
 use ::crd::annotation::RECONCILE_AT;
-use ::crd::jetstream::Stream;
+use ::crd::jetstream::{Consumer, Stream};
 use k8s_openapi::api::core::v1::{PersistentVolumeClaim, Pod};
 use k8s_openapi::api::events::v1::Event;
 use kube::api::{DeleteParams, ListParams};
@@ -45,6 +45,18 @@ async fn a_stream_that_refuses_publishes_at_its_limit_is_reported() {
     apply_with::<Stream>(&world, "orders", limited, json!({ RECONCILE_AT: "1" })).await.unwrap();
     until_says::<Stream>(&world, "orders", ("Ready", "True", "StreamFull")).await;
     until_warning(&world, "orders", "StreamFull").await;
+}
+
+#[tokio::test]
+async fn a_deleted_consumer_is_recreated_with_a_warning() {
+    let world = start(1).await;
+    apply::<Stream>(&world, "orders", orders(json!({}))).await.unwrap();
+    let spec = json!({ "clusterRef": { "name": "demo" }, "streamName": "orders", "durableName": "c" });
+    apply::<Consumer>(&world, "c", spec).await.unwrap();
+    until_ready::<Consumer>(&world, "c").await;
+    let answer = ask(&mut connect(&world).await, "$JS.API.CONSUMER.DELETE.orders.c", Value::Null).await;
+    assert_eq!(answer["success"], true);
+    until_warning(&world, "c", "ConsumerVanished").await;
 }
 
 #[tokio::test]
