@@ -235,6 +235,7 @@ impl Deliver<Sink> for Dispatch<'_> {
                 self.remember_prefix(client.id);
                 self.write_to(client, &subscription.sid)
             }
+            Sink::Handler(_) if subscription.is_withdrawn() && self.origin.link().is_none() => false,
             Sink::Handler(handler) => {
                 let is_accepted = self.offer(&**handler, self.was_imported_by_peer());
                 if handler.is_congested() {

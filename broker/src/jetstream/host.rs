@@ -233,6 +233,12 @@ impl engine::Publisher for BusPublisher {
         }))
     }
 
+    fn withdraw(&mut self, account: &str, subscription: &engine::Subscription) {
+        if let Some(Some(subscription)) = subscription.downcast_ref::<Option<Arc<bus::Subscription>>>() {
+            self.in_account(account, |_, account| account.interest.withdraw(account.name(), subscription));
+        }
+    }
+
     fn unsubscribe(&mut self, account: &str, subscription: engine::Subscription) {
         if let Some(Some(subscription)) = subscription.downcast_ref::<Option<Arc<bus::Subscription>>>() {
             self.in_account(account, |inner, account| inner.unsubscribe(account, subscription));

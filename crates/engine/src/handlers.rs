@@ -68,6 +68,12 @@ impl Subscriptions {
         self.0.sort_unstable_by(|a, b| a.0.cmp(&b.0));
     }
 
+    /// Withdraws the subscriptions, and moves them to `withdrawn`.
+    pub(crate) fn withdraw(&mut self, outgoing: &mut Outgoing, account: &str, withdrawn: &mut Self) {
+        self.0.iter().for_each(|(_, subscription)| outgoing.withdraw(account, subscription));
+        withdrawn.0.append(&mut self.0);
+    }
+
     pub(crate) fn clear(&mut self, outgoing: &mut Outgoing, account: &str) {
         for (_, subscription) in std::mem::take(&mut self.0) {
             outgoing.unsubscribe(account, subscription);

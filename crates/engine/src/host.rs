@@ -96,6 +96,9 @@ pub trait Publisher {
         queue: Option<&[u8]>,
         handler: Arc<dyn Handler>,
     ) -> Subscription;
+    /// Ends a plain subscription for new messages. Those that other servers have already sent still arrive, until
+    /// [`Self::unsubscribe`].
+    fn withdraw(&mut self, account: &str, subscription: &Subscription);
     /// Ends a subscription.
     fn unsubscribe(&mut self, account: &str, subscription: Subscription);
     /// Sends the concatenated parts to `Engine::receive_frame` of another server. Frames may be lost,

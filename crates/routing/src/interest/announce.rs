@@ -176,7 +176,7 @@ impl Peers {
             (Vec::new(), false, hashbrown::HashSet::<Box<[u8]>>::new());
         all.for_each(|subject, queue, subscription| {
             let class = Class::of(subscription);
-            if queue.is_some() || !class.is_visible(audience, subject) {
+            if queue.is_some() || subscription.is_withdrawn() || !class.is_visible(audience, subject) {
                 return;
             }
             if previous != subject {
@@ -208,10 +208,10 @@ impl Peers {
         if let Some(queue) = &changed.queue {
             return self.queue_changed(account, (subject, queue), class, change);
         }
-        if self.peers.iter().any(|peer| class.is_visible(&peer.audience, subject)) {
-            let others = all.plain_values(subject).iter().filter(|other| !std::ptr::eq(&***other, changed));
+        if change != 0 && self.peers.iter().any(|peer| class.is_visible(&peer.audience, subject)) {
+            let others = announced(all, subject).filter(|other| !std::ptr::eq(*other, changed));
             let offer = self.offers.contains_key(subject).then_some(Class::Offer);
-            let others = others.map(|other| Class::of(other)).chain(offer);
+            let others = others.map(Class::of).chain(offer);
             self.plain_changed(account, (subject, class), others, change > 0);
         }
     }
@@ -224,7 +224,7 @@ impl Peers {
             self.offers.insert(subject.into(), after);
         }
         if (before == 0) != (after == 0) {
-            let others = all.plain_values(subject).iter().map(|other| Class::of(other));
+            let others = announced(all, subject).map(Class::of);
             self.plain_changed(account, (subject, Class::Offer), others, is_added);
         }
     }
@@ -286,6 +286,14 @@ impl Peers {
             self.queues.insert(key, weights);
         }
     }
+}
+
+/// The plain subscriptions to a subject that are not withdrawn.
+fn announced<'a, S>(
+    all: &'a Trie<S>,
+    subject: &[u8],
+) -> impl Iterator<Item = &'a Subscription<S>> + use<'a, S> {
+    all.plain_values(subject).iter().map(Arc::as_ref).filter(|own| !own.is_withdrawn())
 }
 
 /// Whether some peer could see `other` but none of the `witnesses`.

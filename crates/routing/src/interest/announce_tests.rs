@@ -103,6 +103,22 @@ fn a_leafnode_without_a_cluster_is_marked_only_for_routes_that_understand_it() {
 }
 
 #[test]
+fn a_withdrawn_subscription_still_matches_but_no_peer_counts_it() {
+    let interest = Interest::default();
+    let early = attach(&interest, 1, &route(true));
+    let [withdrawn, other] = [b"1", b"2"].map(|sid| Arc::new(Subscription::local(9, b"a", None, sid)));
+    interest.insert("A", &withdrawn).unwrap();
+    interest.withdraw("A", &withdrawn);
+    let late = attach(&interest, 2, &route(true));
+    assert!(interest.has_exact(b"a", Subscription::is_withdrawn));
+    assert_eq!([lines(&early), lines(&late)], ["", ""]);
+    interest.insert("A", &other).unwrap();
+    assert_eq!([lines(&early), lines(&late)], ["a=1", "a=1"]);
+    assert!(interest.remove("A", &other) && interest.remove("A", &withdrawn));
+    assert_eq!([lines(&early), lines(&late)], ["", ""]);
+}
+
+#[test]
 fn only_leafnodes_hear_of_mappings_and_the_loop_subject() {
     let account = Account::<u64>::new("A", false, Limits::default());
     let mappings = |source: &'static [u8]| Mappings::new([(source, vec![(&b"to"[..], 100)])]).unwrap();

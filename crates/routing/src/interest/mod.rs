@@ -164,6 +164,12 @@ impl<S> Subscription<S> {
         self.weight.load(Ordering::Relaxed)
     }
 
+    /// Whether peers were told that it has ended. See [`Interest::withdraw`].
+    #[inline]
+    pub fn is_withdrawn(&self) -> bool {
+        self.weight() == 0
+    }
+
     fn is_loop_subject(&self) -> bool {
         matches!(self.side, Side::Leaf | Side::Route | Side::Gateway) && self.subject.starts_with(LOOP_PREFIX)
     }
@@ -334,6 +340,14 @@ impl<S: Clone + PartialEq> Interest<S> {
         inner.announce(account, subscription, subscription.weight().into());
         inner.notify(subscription);
         Ok(())
+    }
+
+    /// Tells the peers that a plain subscription has ended, but keeps it for the messages that they have already sent.
+    pub fn withdraw(&self, account: &str, subscription: &Subscription<S>) {
+        let mut inner = self.inner.write();
+        if subscription.queue.is_none() && subscription.weight.swap(0, Ordering::Relaxed) > 0 {
+            inner.announce(account, subscription, -1);
+        }
     }
 
     /// Removes a subscription; false if it was gone already.

@@ -166,6 +166,11 @@ impl Publisher for SimHost {
     }
 
     fn unsubscribe(&mut self, account: &str, subscription: Subscription) {
+        self.withdraw(account, &subscription);
+    }
+
+    /// Drops the messages that are on their way, which the engine has to tolerate.
+    fn withdraw(&mut self, account: &str, subscription: &Subscription) {
         let mut world = self.world.lock();
         if let Some(subscriber) = subscription
             .downcast_ref::<u64>()

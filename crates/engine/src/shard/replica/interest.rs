@@ -23,6 +23,8 @@ const SYSTEM_QUEUE: Option<&[u8]> = Some(b"_sys_");
 #[derive(Default)]
 pub(super) struct Interest {
     publishes: Subscriptions,
+    /// At the start of a handover: publishes that other servers have already sent.
+    pub(super) late_publishes: Subscriptions,
     /// In a cluster: direct gets, and bucket subjects under the domain's prefix.
     api: Subscriptions,
     /// Direct gets while the group has no leader.
@@ -37,9 +39,11 @@ pub(super) struct Interest {
 impl Interest {
     /// Ends all subscriptions.
     pub(super) fn clear(&mut self, outgoing: &mut Outgoing, account: &str) {
-        let Self { publishes, api, standby, origin, consumers, sources } = std::mem::take(self);
-        for mut subscriptions in
-            [publishes, api, standby, origin].into_iter().chain(consumers.into_values().flatten())
+        let Self { publishes, late_publishes, api, standby, origin, consumers, sources } =
+            std::mem::take(self);
+        for mut subscriptions in [publishes, late_publishes, api, standby, origin]
+            .into_iter()
+            .chain(consumers.into_values().flatten())
         {
             subscriptions.clear(outgoing, account);
         }
@@ -71,6 +75,8 @@ pub(super) struct Subscriber<'a> {
     pub(super) entry: &'a Arc<StreamEntry>,
     pub(super) stream: &'a Stream,
     pub(super) is_serving: bool,
+    /// It finishes its work before a handover.
+    pub(super) is_draining: bool,
     /// It takes pulls and acks for its successor.
     pub(super) is_relaying: bool,
     /// It is a current follower of a group that has had no leader for a while.
@@ -82,7 +88,13 @@ impl Subscriber<'_> {
         let (shared, outgoing, account) = (&cx.shared, &mut *cx.outgoing, self.account);
         let (config, is_serving) = (self.entry.config(), self.is_serving);
         let subjects = if is_serving && !is_staged(&config) { &config.subjects[..] } else { &[] };
-        self.interest.publishes.update(outgoing, &account.name, subjects.to_vec(), None, || {
+        let Interest { publishes, late_publishes, .. } = self.interest;
+        if self.is_draining {
+            publishes.withdraw(outgoing, &account.name, late_publishes);
+        } else {
+            late_publishes.clear(outgoing, &account.name);
+        }
+        publishes.update(outgoing, &account.name, subjects.to_vec(), None, || {
             Arc::new(PublishHandler {
                 mailbox: Arc::clone(&cx.mailbox),
                 group: self.group,

@@ -19,7 +19,7 @@ use crate::frame::{Body, FLOW_CONTROL_VERSION, HandoverFrame, StreamFrame};
 use crate::host::Lane;
 use crate::shard::context::Context;
 
-/// After unsubscribing, a leader serves this much longer: messages may be on their way from other servers.
+/// After withdrawing its interest, a leader serves this much longer: messages may be on their way from other servers.
 const DRAIN_MIN: Duration = Duration::from_millis(20);
 /// It hands over after this time even with work in flight.
 const DRAIN_MAX: Duration = Duration::from_millis(500);
@@ -250,6 +250,9 @@ impl Replica {
             }
             return;
         };
+        if cx.now.monotonic >= since + DRAIN_MIN {
+            self.interest.late_publishes.clear(&mut *cx.outgoing, &self.account.name);
+        }
         let has_held_output = self.role.leader().is_some_and(|leader| !leader.barriers.is_empty());
         let is_busy = self.stream.has_in_flight() || has_held_output || self.has_backlog() || self.is_touched;
         if cx.now.monotonic >= since + if is_busy { DRAIN_MAX } else { DRAIN_MIN } {

@@ -276,6 +276,7 @@ impl Replica {
     fn subscriber(&mut self, cx: &Context) -> Subscriber<'_> {
         Subscriber {
             is_serving: self.is_serving(),
+            is_draining: matches!(self.stage(), Stage::Draining { .. }),
             is_relaying: self.takes_input_for_successor(cx),
             is_standby: self.stage() == Stage::Following
                 && self.leader_watch.is_standby_at(self.applied.index),
