@@ -351,6 +351,13 @@ mod tests {
     }
 
     #[test]
+    fn a_full_memory_store_is_reported() {
+        let jetstream = Some(JetStreamReport { memory: (990, 1000), ..Default::default() });
+        let full = Server { report: Some(Report { jetstream, ..Report::default() }), ..server(1, "new") };
+        expect(None, vec![server(0, "new"), full], done(), &[("JetStreamHealthy", "False StorageLow")]);
+    }
+
+    #[test]
     fn quarantines_clock_skew_and_slow_disks_are_reported() {
         use api::monitor::ServerFaults;
         let servers = |faults: ServerFaults| {

@@ -170,8 +170,10 @@ pub fn findings(
     was_paused: bool,
 ) -> Vec<Finding> {
     let (mut ready, healthy) = (ready(result, found), healthy(result, found));
-    if ready.status == ConditionStatus::True && healthy.reason == Reason::StreamFull {
-        ready = finding(ConditionType::Ready, true, Reason::StreamFull, &healthy.message);
+    if ready.status == ConditionStatus::True
+        && matches!(healthy.reason, Reason::StreamFull | Reason::ConsumerBlocked)
+    {
+        ready = finding(ConditionType::Ready, true, healthy.reason, &healthy.message);
     }
     let mut all = vec![ready, reconciled(result), stalled(result), synced(result), healthy];
     if holds.paused {
@@ -331,6 +333,10 @@ fn healthy(result: &Result<Decision, Problem>, found: Option<&Found>) -> Finding
             info.cluster.as_ref()
         }
         Some(Found::Consumer(info)) => {
+            if info.subjects_ack_pending.as_ref().is_some_and(|keys| keys.is_blocked) {
+                let message = "too many messages wait for busy keys, so all other keys wait too: process or remove them";
+                return finding(ConditionType::Healthy, false, Reason::ConsumerBlocked, message);
+            }
             if info.paused {
                 return finding(
                     ConditionType::Healthy,
@@ -408,8 +414,11 @@ pub fn event_of(old: Option<&Condition>, changed: &Finding) -> Option<Event> {
         }
         (
             ConditionType::Healthy,
-            reason
-            @ (Reason::NoLeader | Reason::ReplicasLagging | Reason::MirrorLagging | Reason::StreamFull),
+            reason @ (Reason::NoLeader
+            | Reason::ReplicasLagging
+            | Reason::MirrorLagging
+            | Reason::StreamFull
+            | Reason::ConsumerBlocked),
         ) => event(EventType::Warning, reason),
         (ConditionType::Connected, Reason::LoginOk) if old.is_some() => {
             event(EventType::Normal, Reason::Connected)
@@ -534,6 +543,18 @@ mod tests {
         let refused =
             &["Ready False Errored", "Stalled True ImmutableChange", "Reconciled False ImmutableChange"];
         expect(decision(Outcome::Refused(Reason::ImmutableChange)), some, refused);
+    }
+
+    #[test]
+    fn a_blocked_consumer_shows_in_the_state_column() {
+        use api::jetstream::consumer::{ConsumerInfo, SubjectsAckPending};
+        let subjects_ack_pending = Some(SubjectsAckPending { is_blocked: true, ..Default::default() });
+        let found = Found::Consumer(Box::new(ConsumerInfo { subjects_ack_pending, ..Default::default() }));
+        expect(
+            decision(Outcome::InSync),
+            Some(&found),
+            &["Ready True ConsumerBlocked", "Healthy False ConsumerBlocked"],
+        );
     }
 
     #[test]

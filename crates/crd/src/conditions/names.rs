@@ -75,7 +75,7 @@ names! {
         // Streams, consumers and buckets
         InSync, Created, Adopted, Updated, Recreated, DriftCorrected, DriftIgnored, WouldChange, Pending,
         ImmutableChange, ServerTooOld, StreamNotFound, ConsumerNotFound, Healthy, NoLeader, ReplicasLagging,
-        MirrorLagging, Moving, StreamFull, ConsumerVanished,
+        MirrorLagging, Moving, StreamFull, ConsumerVanished, ConsumerBlocked,
         StreamVanished, StreamReset, Acknowledged, NotRecreated,
         // NatsAutoscaler
         AboveTarget, BelowTarget, WithinTolerance, ScaledToZero, Hold, Fallback, Read, Measuring, Work,

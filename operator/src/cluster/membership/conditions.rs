@@ -11,7 +11,7 @@ use crate::cluster::observed::health::{NAMES_MAX, State};
 use crate::lag;
 use crate::live::server::{Server, count};
 
-/// The share of the file store limit at which `StorageLow` is reported.
+/// The share of the file or memory store limit at which `StorageLow` is reported.
 const STORAGE_LOW_PERCENT: i64 = 95;
 /// A file system can be smaller than its PVC claims, or shared with others.
 const VOLUME_REMEDY: &str = "enlarge it, remove messages, or free the disk that it shares";
@@ -121,6 +121,12 @@ fn low_storage(server: &Server) -> Option<String> {
     if limit > 0 && used >= limit / 100 * STORAGE_LOW_PERCENT {
         return Some(format!(
             "file streams on {pod} use {used} of {limit} bytes: make storage.volume.size larger, or remove messages"
+        ));
+    }
+    let (used, limit) = jetstream.memory;
+    if limit > 0 && used >= limit / 100 * STORAGE_LOW_PERCENT {
+        return Some(format!(
+            "memory streams on {pod} use {used} of {limit} bytes: raise resources.limits.memory, or remove messages"
         ));
     }
     jetstream.is_volume_low.then(|| format!("the volume of {pod} is nearly full: {VOLUME_REMEDY}"))
