@@ -69,6 +69,7 @@ pub fn phase(observed: &Observed<'_>, findings: &[Finding]) -> String {
         reason(ConditionType::JetStreamHealthy, Status::False),
         reason(ConditionType::DataLost, Status::True).map(|_| Reason::DataLost),
         reason(ConditionType::ClocksSynchronized, Status::False),
+        reason(ConditionType::Ready, Status::True).filter(|reason| *reason == Reason::Hibernating),
         reason(ConditionType::Progressing, Status::False),
     ];
     let first = |reasons: &[Option<Reason>]| reasons.iter().flatten().next().map(|reason| reason.as_str());

@@ -317,7 +317,8 @@ async fn a_hibernating_cluster_keeps_its_objects_and_resumes() {
     let password = world.api::<Secret>().get("demo-operator").await.unwrap().data;
 
     world.apply("demo", with(spec(2), json!({ "hibernate": true }))).await.unwrap();
-    world.until_condition("demo", "Ready", "True", "Hibernating").await;
+    let asleep = world.until_condition("demo", "Ready", "True", "Hibernating").await;
+    assert_eq!(asleep.status.unwrap().phase, "Hibernating");
     assert!(world.pods().await.is_empty());
 
     world.apply("demo", spec(2)).await.unwrap();
