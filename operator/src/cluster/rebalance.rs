@@ -8,7 +8,7 @@ use api::monitor::{RebalanceInfo, RebalanceState};
 use crd::NatsCluster;
 use crd::nats_cluster::status::RebalanceStatus;
 
-use super::config::check;
+use super::config::{check, rollback};
 use super::observed::Observed;
 use crate::live::resources::current_revision;
 use crate::live::server::{self, Server};
@@ -57,6 +57,9 @@ pub fn plan(observed: &Observed<'_>, image: &str) -> Plan {
     }
     let stored = || check::load(&live.config.as_ref()?.text).ok()?.jetstream.rebalance;
     // A new hash would end the rollback of a rejected configuration, and mount it again while pods may be starting.
+    if rollback::has_failed_start(observed) {
+        return Plan::Rollout;
+    }
     if observed.accepted_config.is_some() {
         return stored().map_or(Plan::Starting, |it| if it.is_paused { Plan::Paused } else { Plan::Enabled });
     }

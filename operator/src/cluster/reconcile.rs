@@ -144,7 +144,7 @@ async fn advance(
     budget::apply(context, observed, budget::plan(observed, members.size, is_shrinking).as_ref()).await?;
     certificates::publish_bundle(context, observed.identity, ca_bundle.as_deref()).await?;
     config::apply(context, observed, &config).await?;
-    let workload = workload::plan(observed, settings, scale.replicas, &wanted.restart_hash);
+    let workload = workload::plan(observed, settings, scale.replicas, &config.mounted.restart_hash);
     let workload = workload::apply(context, observed, &workload).await?;
     *tenants = Some(tenancy);
     network::apply(context, observed, &network::plan(observed, scale.replicas, &settings.pod_namespace))

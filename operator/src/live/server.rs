@@ -59,6 +59,8 @@ pub struct Server {
     pub orphan: bool,
     /// Why the container fails to start.
     pub failure: Option<String>,
+    /// Whether the server itself keeps exiting, for another reason than its memory limit.
+    pub is_crash_looping: bool,
     /// The server's report; `None` if it did not answer.
     pub report: Option<Report>,
     /// Its connected gateways and hubs; `None` if it did not answer or the cluster has no remotes.
@@ -171,6 +173,9 @@ impl Server {
                 .any(|owner| owner.controller == Some(true)),
             stopping: pod.metadata.deletion_timestamp.is_some(),
             failure: container.and_then(failure).or_else(|| added_container_failure(pod)),
+            is_crash_looping: container
+                .and_then(failure)
+                .is_some_and(|it| it.starts_with("CrashLoopBackOff")),
             unschedulable: unschedulable(pod),
             oom_killed: container.and_then(oom_killed),
             own_config: annotation(annotation::SERVER_CONFIG),

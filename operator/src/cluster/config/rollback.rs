@@ -1,4 +1,5 @@
-//! Puts the last accepted configuration back after a server has rejected a new one, so that pods can still restart.
+//! Puts the last accepted configuration back after a server has rejected a new one or has failed to start with it, so that
+//! pods can still restart.
 //!
 //! A second Secret holds the accepted configuration while a change is pending. A rejection is recorded in an annotation
 //! of the mounted Secret, and applies until the configuration changes or the user requests a reconcile.
@@ -33,6 +34,9 @@ pub struct Rejection {
     pub pod: String,
     /// The server's error.
     pub error: String,
+    /// The change needed a restart, and the first replaced server did not start.
+    #[serde(default)]
+    is_failed_start: bool,
     attempts: u32,
     /// The Unix time of the last attempt.
     time: i64,
@@ -53,22 +57,53 @@ pub(super) fn plan(observed: &Observed<'_>, mut plan: Plan) -> Plan {
     });
     let Some(rejection) = rejection else { return plan };
     annotate(&mut plan.secret, &rejection);
-    // Pods mount other files after a change that needs a restart.
-    let accepted = observed.accepted_config.as_ref().filter(|it| it.restart_hash == plan.wanted.restart_hash);
+    // The accepted configuration needs the files that pods mounted at the time.
+    let fits = |accepted: &&StoredConfig| match rejection.is_failed_start {
+        true => layout(&accepted.restart_hash) == layout(&plan.wanted.restart_hash),
+        false => accepted.restart_hash == plan.wanted.restart_hash,
+    };
+    let accepted = observed.accepted_config.as_ref().filter(fits);
     let may_retry = may_retry(&rejection, servers, observed.live.size(), observed.now.as_second());
     if let Some(accepted) = accepted.filter(|_| !may_retry) {
         let mut data = accepted.secret.data.clone().unwrap_or_default();
         let current = plan.secret.data.take().into_iter().flatten();
         data.extend(current.filter(|(key, _)| [KNOWN_KEY, TOKEN_KEYS].contains(&key.as_str())));
         plan.secret.data = Some(data);
-        plan.secret.annotations_mut().insert(annotation::CONFIG_HASH.to_owned(), accepted.hash.clone());
-        plan.mounted = Wanted { hash: accepted.hash.clone(), ..plan.mounted };
+        plan.secret.annotations_mut().extend(hash_annotations(accepted));
+        let (hash, restart_hash) = (accepted.hash.clone(), accepted.restart_hash.clone());
+        plan.mounted = Wanted { hash, restart_hash, ..plan.mounted };
         if let Ok(options) = super::check::load(&accepted.text) {
             plan.mounted.tags = options.server_tags;
         }
     }
     plan.rejection = Some(rejection);
     plan
+}
+
+/// The part of a restart hash that stands for the mounted files.
+fn layout(restart_hash: &str) -> Option<&str> {
+    restart_hash.split_once('-').map(|(_, layout)| layout)
+}
+
+fn hash_annotations(config: &StoredConfig) -> [(String, String); 2] {
+    [(annotation::CONFIG_HASH, &config.hash), (annotation::RESTART_HASH, &config.restart_hash)]
+        .map(|(key, hash)| (key.to_owned(), hash.clone()))
+}
+
+/// Whether the recorded rejection has ended a rollout.
+#[must_use]
+pub fn has_failed_start(observed: &Observed<'_>) -> bool {
+    observed.live.config.as_ref().and_then(recorded).is_some_and(|it| it.is_failed_start)
+}
+
+/// The pod whose server does not start with a configuration that needs a restart. The image is not the cause,
+/// because a pod that has not been replaced yet has it too.
+fn failed_start<'a>(servers: &'a [Server], wanted: &Wanted) -> Option<&'a str> {
+    let is_replaced = |server: &Server| server.restart_hash == wanted.restart_hash;
+    let failed = servers.iter().find(|server| is_replaced(server) && server.is_crash_looping)?;
+    let is_waiting = |server: &Server| !is_replaced(server) && server.image == failed.image;
+    let has_started = servers.iter().any(|server| is_replaced(server) && server.report.is_some());
+    (servers.iter().any(is_waiting) && !has_started).then_some(&failed.pod)
 }
 
 /// Whether the rejected configuration may be mounted again. It never is while a pod might be starting.
@@ -102,8 +137,7 @@ pub(super) async fn save(context: &Context, observed: &Observed<'_>, plan: &Plan
         return Ok(());
     }
     let mut metadata = observed.identity.owned(observed.identity.accepted_config());
-    let hashes = [(annotation::CONFIG_HASH, &stored.hash), (annotation::RESTART_HASH, &stored.restart_hash)];
-    metadata.annotations = Some(hashes.map(|(key, hash)| (key.to_owned(), hash.clone())).into());
+    metadata.annotations = Some(hash_annotations(stored).into());
     let copy = Secret { metadata, data: stored.secret.data.clone(), ..Secret::default() };
     context.writer.apply(&observed.identity.namespace, &copy).await.map(drop)
 }
@@ -123,7 +157,9 @@ pub async fn record(
     if plan.is_rolled_back() {
         return Ok(());
     }
-    let Some((pod, error)) = &outcome.refused else {
+    let failed_start = failed_start(&observed.live.servers, &plan.wanted)
+        .map(|pod| (pod.to_owned(), "the server exits at start, and logs why".to_owned()));
+    let Some((pod, error)) = failed_start.as_ref().or(outcome.refused.as_ref()) else {
         if outcome.reload == Some(reload::Progress::Applied)
             && applied_hash(observed) != Some(&plan.wanted.hash)
         {
@@ -141,7 +177,9 @@ pub async fn record(
         hash: plan.wanted.hash.clone(),
         pod: pod.clone(),
         error: error.chars().take(ERROR_CHARS_MAX).collect(),
-        attempts: attempts + 1,
+        is_failed_start: failed_start.is_some(),
+        // A new pod cannot have read an older file.
+        attempts: if failed_start.is_some() { ATTEMPTS_MAX } else { attempts + 1 },
         time: observed.now.as_second(),
         reconcile_at: observed.cluster.annotation(annotation::RECONCILE_AT).map(str::to_owned),
     };
@@ -159,6 +197,19 @@ mod tests {
 
     use super::*;
     use crate::nats::system::Report;
+
+    #[test]
+    fn a_crash_loop_is_blamed_on_the_configuration_only_if_nothing_else_differs() {
+        let wanted = Wanted { restart_hash: "new".to_owned(), ..Wanted::default() };
+        let replaced = Server { restart_hash: "new".to_owned(), ..Server::default() };
+        let crashing = Server { pod: "c-2".to_owned(), is_crash_looping: true, ..replaced.clone() };
+        let started = Server { report: Some(Report::default()), ..replaced };
+        let (old, other_image) =
+            (Server::default(), Server { image: "other".to_owned(), ..Server::default() });
+        assert_eq!(failed_start(&[old.clone(), crashing.clone()], &wanted), Some("c-2"));
+        assert_eq!(failed_start(&[other_image, crashing.clone()], &wanted), None);
+        assert_eq!(failed_start(&[old, started, crashing], &wanted), None);
+    }
 
     #[test]
     fn a_rejected_configuration_is_retried_once_and_only_while_every_server_runs() {

@@ -95,6 +95,7 @@ pub(crate) const LANES: [&[Scenario]; 4] = [
         Scenario { name: "scales_from_three_to_five_to_three", run: scale::up_and_down },
         Scenario { name: "a_new_image_rolls_without_losing_a_message", run: roll::new_image },
         Scenario { name: "a_broken_image_stops_the_rollout_at_one_server", run: roll::broken_image },
+        Scenario { name: "long_an_option_that_stops_the_server_is_rolled_back", run: roll::broken_option },
         Scenario { name: "long_replacing_the_ca_keeps_the_routes", run: ca::is_replaced },
         Scenario { name: "long_resizing_1_3_5_3_loses_no_acknowledged_message", run: replicated::resize },
     ],

@@ -6,7 +6,7 @@ use anyhow::{Result, ensure};
 use serde_json::json;
 
 use super::scale::check_events;
-use super::{BROKER_IMAGE, READY_LIMIT, World, changing};
+use super::{BROKER_IMAGE, READY_LIMIT, World, changing, with_jetstream_cluster};
 use crate::cluster::{NatsCluster, condition};
 use crate::command::Background;
 use crate::load::{Load, Login};
@@ -101,4 +101,32 @@ pub(super) fn broken_image(world: &World) -> Result<()> {
     cluster.await_ready(3, READY_LIMIT)?;
     ensure!(cluster.pods()?[..2] == before[..2], "other servers were touched: {:?}", cluster.pods()?);
     cluster.send_across(2, 1)
+}
+
+/// An option that needs a restart and stops the server is rolled back, so that the other pods can still restart.
+pub(super) fn broken_option(world: &World) -> Result<()> {
+    with_jetstream_cluster(world, "e2e-broken-option", 3, "256Mi", |cluster| {
+        let before = cluster.pods()?;
+        cluster.patch(&json!({"allowOverrides": true, "additionalConfig": {"mqtt": {"port": 6222}}}))?;
+        let await_rollback = || {
+            wait::until("three servers run the last accepted configuration", READY_LIMIT, || {
+                let object = cluster.object()?;
+                let (_, reason, message) = condition(&object, "ConfigApplied")?;
+                ensure!(
+                    reason == "ReloadRejected" && message.contains("last accepted"),
+                    "{reason}: {message}"
+                );
+                let pods = cluster.pods()?;
+                ensure!(pods.iter().filter(|pod| pod.ready).count() == 3, "{pods:?}");
+                Ok(pods)
+            })
+        };
+        ensure!(await_rollback()?[..2] == before[..2], "other servers were touched");
+        cluster.replace_pod("nats-0", &[])?;
+        let restarted = await_rollback()?;
+        cluster.patch(&json!({"additionalConfig": null}))?;
+        cluster.await_ready(3, READY_LIMIT)?;
+        ensure!(cluster.pods()? == restarted, "the corrected spec has restarted a server");
+        Ok(())
+    })
 }
