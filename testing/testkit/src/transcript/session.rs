@@ -12,7 +12,7 @@ use crate::frame::Frame;
 use crate::jetstream::{API, header};
 use crate::server::{Builder, Server};
 use crate::target::Target;
-use crate::wait::{PATIENCE, eventually_ok};
+use crate::wait::{PATIENCE, eventually, eventually_ok};
 
 /// Subscription id of the inboxes.
 const INBOX_SID: &str = "_";
@@ -99,13 +99,28 @@ impl Session {
         lines.into_iter().rev().collect::<Vec<_>>().join("\n")
     }
 
+    async fn log_in(&self, name: &str) -> Client {
+        match self.users.get(name) {
+            Some(user) => Client::user(&self.server, user, user).await,
+            None => Client::ready(&self.server).await,
+        }
+    }
+
+    /// Closes a connection, and waits until its inbox has no responders.
+    async fn close(&mut self, name: &str) {
+        self.clients.remove(name);
+        let (mut probe, inbox) = (self.log_in(name).await, format!("_INBOX.{}.closed", inbox_name(name)));
+        probe.subscribe("probe", INBOX_SID).await;
+        eventually("the server has noticed the close", async || {
+            probe.request(&inbox, "probe", "").await;
+            probe.drain().await.pop()
+        })
+        .await;
+    }
+
     async fn client(&mut self, name: &str) -> &mut Client {
         if !self.clients.contains_key(name) {
-            let user = self.users.get(name);
-            let mut client = match user {
-                Some(user) => Client::user(&self.server, user, user).await,
-                None => Client::ready(&self.server).await,
-            };
+            let mut client = self.log_in(name).await;
             client.subscribe(&format!("_INBOX.{}.*", inbox_name(name)), INBOX_SID).await;
             self.clients.insert(name.to_owned(), client);
         }
@@ -148,7 +163,7 @@ impl Session {
                 Vec::new()
             }
             "close" => {
-                self.clients.remove(&step.client);
+                self.close(&step.client).await;
                 Vec::new()
             }
             _ => {
