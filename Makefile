@@ -66,9 +66,10 @@ lint-dependencies:
 	$(CARGO) deny --log-level error check bans licenses sources
 
 lint-go:
-	gofmt -l testing/kubernetes testing/clients/go | (! grep .)
+	gofmt -l testing/kubernetes testing/clients/go testing/bench/driver | (! grep .)
 	CGO_ENABLED=0 go -C testing/kubernetes vet -trimpath ./...
 	CGO_ENABLED=0 go -C testing/clients/go vet -trimpath ./...
+	CGO_ENABLED=0 go -C testing/bench/driver vet -trimpath ./...
 
 lint-python:
 	git ls-files -z '*.py' | xargs -0 flake8 --max-line-length 110
@@ -114,7 +115,8 @@ chart: ## Package both charts
 bench: ## Benchmark Myelin against nats-server
 	$(CARGO) build --release -p broker -p bench
 	tools=$$(testing/tools/build.sh)
-	PATH=$$tools:$$PATH $(TARGET)/release/bench compare --ours $(TARGET)/release/myelin --reference "$$tools/nats-server"
+	CGO_ENABLED=0 go -C testing/bench/driver build -trimpath -o "$(abspath $(TARGET))/release/"
+	PATH=$$tools:$(abspath $(TARGET))/release:$$PATH $(TARGET)/release/bench compare --ours $(TARGET)/release/myelin --reference "$$tools/nats-server"
 
 .PHONY: fuzz
 fuzz: ## Fuzz every parser for FUZZ_SECONDS each

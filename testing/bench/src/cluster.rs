@@ -108,7 +108,12 @@ pub(crate) fn poll<T>(timeout: Duration, mut check: impl FnMut() -> Result<T>) -
 /// Moves the leader of a replicated `STREAM` or `CONSUMER` to the first server. Otherwise the election would
 /// decide whether a round pays for an extra route hop.
 pub(crate) fn lead_on_first(session: &mut Session, kind: &str, name: &str) -> Result<()> {
-    let placement = json!({"placement": {"preferred": NAMES[0]}}).to_string();
+    lead_on(session, 0, kind, name)
+}
+
+/// Moves the leader of a replicated `STREAM` or `CONSUMER` to the server with this index.
+pub(crate) fn lead_on(session: &mut Session, server: usize, kind: &str, name: &str) -> Result<()> {
+    let placement = json!({"placement": {"preferred": NAMES[server]}}).to_string();
     // A request that arrives during a leadership transfer may go unanswered.
     session.set_timeout(Duration::from_secs(1))?;
     poll(ELECTION_TIMEOUT, || {
@@ -116,9 +121,9 @@ pub(crate) fn lead_on_first(session: &mut Session, kind: &str, name: &str) -> Re
         let followers = group["replicas"].as_array().into_iter().flatten();
         let current = followers.filter(|follower| follower["current"] == true).count();
         ensure!(current + 1 == NAMES.len(), "replicas of {name} are not current: {group}");
-        if group["leader"] != NAMES[0] {
+        if group["leader"] != NAMES[server] {
             session.request(&format!("$JS.API.{kind}.LEADER.STEPDOWN.{name}"), &placement)?;
-            anyhow::bail!("{name} is not led by {}: {group}", NAMES[0]);
+            anyhow::bail!("{name} is not led by {}: {group}", NAMES[server]);
         }
         Ok(())
     })?;

@@ -1,11 +1,13 @@
 //! Load generator: measures a server, or ours and the reference alternately in one run on the same cores.
 //!
 //! It shares the machine with the server, so it does as little as possible: plain blocking threads, frames built
-//! beforehand, large writes and reads.
+//! beforehand, large writes and reads. Only the workloads use a client library, through [`driver`].
 
 mod cases;
+mod cgroup;
 mod client;
 mod cluster;
+mod driver;
 mod frames;
 mod measure;
 mod mqtt;
@@ -15,6 +17,7 @@ mod report;
 mod script;
 mod server;
 mod session;
+mod store;
 mod stream;
 mod sync;
 

@@ -20,7 +20,9 @@ pub(crate) enum Unit {
     PerSecond,
     Nanoseconds,
     Bytes,
+    BytesPerSecond,
     Count,
+    Factor,
 }
 
 impl Unit {
@@ -37,6 +39,8 @@ impl Unit {
             Self::PerSecond => scaled(&[(1e6, "M/s"), (1e3, "k/s"), (1.0, "/s")]),
             Self::Nanoseconds => scaled(&[(1e9, "s"), (1e6, "ms"), (1e3, "us"), (1.0, "ns")]),
             Self::Count => format!("{value:.1}"),
+            Self::Factor => format!("{value:.2}"),
+            Self::BytesPerSecond => format!("{}/s", Self::Bytes.format(value)),
             Self::Bytes => scaled(&[(1_048_576.0, "MiB"), (1024.0, "KiB"), (1.0, "B")]),
         }
     }
@@ -47,7 +51,9 @@ impl Unit {
             Self::PerSecond => "per_second",
             Self::Nanoseconds => "ns",
             Self::Bytes => "bytes",
+            Self::BytesPerSecond => "bytes_per_second",
             Self::Count => "count",
+            Self::Factor => "factor",
         }
     }
 }
@@ -134,6 +140,11 @@ pub(crate) fn memory(processes: Processes) -> Result<Memory> {
         rss: processes.sum("status", |text| parse_kilobytes(text, "VmRSS:"))?,
         pss: processes.sum("smaps_rollup", |text| parse_kilobytes(text, "Pss:"))?,
     })
+}
+
+/// The sum of each process's highest RSS.
+pub(crate) fn peak_rss(processes: Processes) -> Result<u64> {
+    processes.sum("status", |text| parse_kilobytes(text, "VmHWM:"))
 }
 
 fn parse_kilobytes(text: &str, key: &str) -> Option<u64> {

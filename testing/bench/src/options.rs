@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, bail, ensure};
 
-use crate::cases::{Case, Settings, all, find};
+use crate::cases::{Case, Settings, Sizes, defaults, find};
 
 /// What is printed for `--help` and no arguments.
 pub(crate) const HELP: &str = "\
@@ -34,7 +34,22 @@ Options:
   --pin               server and generator on one core each
   --json              JSON instead of a Markdown table
 
-Groups and their cases (default: all; run leaves out cases that start or stop servers):
+Sizes of the workloads and scale groups:
+  --large-mib N           stream of large messages (default 1024)
+  --message-kib N         one large message (default 64, at most 1000)
+  --object-mib N          object (default 256)
+  --paced-messages N      messages whose latency is measured, 500 a second (default 10000)
+  --background-mib N      load beside them, per second (default 20)
+  --events N              events (default 2000000)
+  --entities N            ids in their subjects (default 100000)
+  --overwritten-keys N    keys that are overwritten (default 200000)
+  --json-mib N            JSON in the compressed stream (default 500)
+  --scale-connections N   connections (default 100000)
+  --scale-subjects N      subjects (default 10000000)
+  --replay-mib N          stream that is replayed from a cold cache (default 20480)
+  --replay-memory-mib N   the server's cgroup limit meanwhile, which needs root; 0 for none (default 512)
+
+Groups and their cases (default: all but scale; run leaves out cases that start or stop servers):
   core       publish-16 publish-128 publish-1024 deliver-16 deliver-128 deliver-1024 deliver-16k deliver-256k
              lagging-1k lagging-16k lagging-256k cli-1k cli-16k cli-256k fan-out-5 fan-out-100 queue-8
              request connections subscriptions
@@ -48,8 +63,12 @@ Groups and their cases (default: all; run leaves out cases that start or stop se
   cluster    r3-publish-1-synced r3-publish-256 r3-publish-4000 r3-fetch r3-work-queue r3-kv-put-256
              r3-kv-get-256 r3-consumers-100 r3-leader-killed r3-leader-paused r3-busy-cpu r3-streams
              r3-catch-up r3-keys-fetch r3-keys-workers r3-keys-election
+  workloads  large-r1 large-r3 object-r3 latency-alone latency-mixed publishers-48 kv-watches events
+             kv-overwrite json-s2 service, and deliver-16k js-acks js-interior from above
+  scale      scale-connections scale-subjects scale-replay
 
-Stores are created in TMPDIR: point it at the disk you want to measure. The cli cases run `nats` from PATH.
+Stores are created in TMPDIR: point it at the disk you want to measure. The cli cases run `nats` from PATH,
+and the workloads and scale groups `bench-driver`, which is built from testing/bench/driver.
 ";
 
 /// What to do.
@@ -75,6 +94,8 @@ pub(crate) struct Options {
 const SECONDS_MAX: f64 = 60.0;
 const ROUNDS_MAX: usize = 100;
 const COUNT_MAX: u64 = 10_000_000;
+/// A message must fit in the default `max_payload`.
+const MESSAGE_KIBIBYTES_MAX: u64 = 1000;
 
 const DEFAULTS: Settings = Settings {
     duration: Duration::from_secs(3),
@@ -88,6 +109,21 @@ const DEFAULTS: Settings = Settings {
     consumers: 10_000,
     replicated_streams: 1000,
     catch_up_mebibytes: 2048,
+    sizes: Sizes {
+        large_mebibytes: 1024,
+        message_kibibytes: 64,
+        object_mebibytes: 256,
+        paced_messages: 10_000,
+        background_mebibytes: 20,
+        events: 2_000_000,
+        entities: 100_000,
+        overwritten_keys: 200_000,
+        json_mebibytes: 500,
+        scale_connections: 100_000,
+        scale_subjects: 10_000_000,
+        replay_mebibytes: 20 * 1024,
+        replay_memory_mebibytes: 512,
+    },
 };
 
 /// Reads the arguments after the program's name.
@@ -127,12 +163,20 @@ pub(crate) fn parse(mut arguments: impl Iterator<Item = String>) -> Result<Optio
             "--json" => options.json = true,
             "--help" | "-h" => return Ok(options),
             case if !case.starts_with('-') && verb == "run" => options.cases.extend(find(case)?),
-            _ => bail!("unknown argument {name}; see bench --help"),
+            "--replay-memory-mib" => {
+                options.settings.sizes.replay_memory_mebibytes = number::<u32>(&name, &value()?)?.into();
+            }
+            _ => match size_option(&mut options.settings.sizes, &name) {
+                Some(size) => *size = count(&name, &value()?)?,
+                None => bail!("unknown argument {name}; see bench --help"),
+            },
         }
     }
     ensure!((1..=ROUNDS_MAX).contains(&rounds), "--rounds {rounds}: 1 to {ROUNDS_MAX} are possible");
+    let size = options.settings.sizes.message_kibibytes;
+    ensure!(size <= MESSAGE_KIBIBYTES_MAX, "--message-kib {size}: at most {MESSAGE_KIBIBYTES_MAX}");
     if options.cases.is_empty() {
-        options.cases = all().filter(|(_, case)| verb != "run" || !case.controls_servers()).collect();
+        options.cases = defaults().filter(|(_, case)| verb != "run" || !case.controls_servers()).collect();
     }
     options.command = match verb.as_str() {
         "compare" => {
@@ -146,6 +190,25 @@ pub(crate) fn parse(mut arguments: impl Iterator<Item = String>) -> Result<Optio
         _ => bail!("unknown command {verb}; see bench --help"),
     };
     Ok(options)
+}
+
+/// The size that an option sets.
+fn size_option<'a>(sizes: &'a mut Sizes, name: &str) -> Option<&'a mut u64> {
+    Some(match name {
+        "--large-mib" => &mut sizes.large_mebibytes,
+        "--message-kib" => &mut sizes.message_kibibytes,
+        "--object-mib" => &mut sizes.object_mebibytes,
+        "--paced-messages" => &mut sizes.paced_messages,
+        "--background-mib" => &mut sizes.background_mebibytes,
+        "--events" => &mut sizes.events,
+        "--entities" => &mut sizes.entities,
+        "--overwritten-keys" => &mut sizes.overwritten_keys,
+        "--json-mib" => &mut sizes.json_mebibytes,
+        "--scale-connections" => &mut sizes.scale_connections,
+        "--scale-subjects" => &mut sizes.scale_subjects,
+        "--replay-mib" => &mut sizes.replay_mebibytes,
+        _ => return None,
+    })
 }
 
 fn number<T: std::str::FromStr<Err: std::error::Error + Send + Sync + 'static>>(
@@ -171,6 +234,7 @@ fn seconds(text: &str) -> Result<Duration> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::cases::all;
 
     fn read(line: &str) -> Result<Options> {
         parse(line.split_ascii_whitespace().map(str::to_owned))
@@ -193,13 +257,17 @@ mod tests {
         assert!(options.pin);
         assert_eq!(
             read("run --server 127.0.0.1:4222").unwrap().cases.len(),
-            all().count()
+            defaults().count()
+                - crate::cases::WORKLOADS.len()
                 - 4
                 - crate::cases::CLUSTER.len()
                 - crate::cases::ACCESS.len()
                 - crate::cases::EDGE.len()
         );
-        assert_eq!(read("compare --ours a --reference b").unwrap().cases.len(), all().count());
+        assert_eq!(
+            read("compare --ours a --reference b").unwrap().cases.len(),
+            all().count() - find("scale").unwrap().len()
+        );
         assert!(matches!(read("sync --directory /x").unwrap().command, Command::Sync { .. }));
     }
 
@@ -214,6 +282,7 @@ mod tests {
             ("compare --ours a --reference b --rounds 0", "--rounds 0"),
             ("compare --ours", "--ours needs a value"),
             ("run --server 127.0.0.1:1 --keys 1", "--keys 1: 2 to"),
+            ("compare --message-kib 1024", "--message-kib 1024: at most 1000"),
             ("compare word", "unknown argument word"),
             ("fly", "unknown command fly"),
         ] {

@@ -12,9 +12,11 @@ use rustix::process::{Pid, Signal, kill_process};
 use rustix::thread::{CpuSet, sched_getaffinity, sched_setaffinity};
 use tempfile::TempDir;
 
+use crate::cgroup::Cgroup;
 use crate::client::{Client, PATIENCE, STORE_PATIENCE};
 use crate::measure::Target;
 use crate::ports::free_addresses;
+use crate::store::evict;
 
 /// Between two looks at a process that starts or stops.
 const POLL: Duration = Duration::from_millis(2);
@@ -67,7 +69,7 @@ pub(crate) enum Stop {
     Kill,
 }
 
-/// Starts servers without JetStream for a case that writes its own configuration.
+/// The program and its cores, for a case that starts its own servers.
 #[derive(Clone, Copy)]
 pub(crate) struct Launcher<'a> {
     pub(crate) program: &'a Path,
@@ -75,7 +77,7 @@ pub(crate) struct Launcher<'a> {
 }
 
 impl Launcher<'_> {
-    /// Starts a server on `address` with `config` appended to its configuration.
+    /// Starts a server without JetStream on `address`, with `config` appended to its configuration.
     pub(crate) fn start_at(self, address: SocketAddr, config: &str) -> Result<Server> {
         Server::start_at(self.program, Setup::Plain, self.pinning, address, config)
     }
@@ -114,7 +116,7 @@ impl Server {
             config.push_str(&format!("jetstream {{\n  store_dir: {store:?}\n  {sync}\n}}\n"));
         }
         fs::write(directory.path().join("server.conf"), config)?;
-        let child = spawn(program, directory.path(), pinning)?;
+        let child = spawn(ending_with_us(program), directory.path(), pinning)?;
         let mut server = Self { child, address, program: program.to_owned(), pinning, directory };
         server.await_answer()?;
         Ok(server)
@@ -129,15 +131,33 @@ impl Server {
             self.kill()?;
         }
         let started = Instant::now();
-        self.child = spawn(&self.program, self.directory.path(), self.pinning)?;
+        self.child = spawn(ending_with_us(&self.program), self.directory.path(), self.pinning)?;
         Ok(started)
+    }
+
+    /// Like a clean `restart`, but the store leaves the page cache, and the new process starts in the cgroup.
+    pub(crate) fn restart_cold(&mut self, cgroup: Option<&Cgroup>) -> Result<Instant> {
+        self.end(STORE_PATIENCE)?;
+        evict(&self.store())?;
+        let command = match cgroup {
+            Some(cgroup) => in_cgroup(cgroup, &self.program),
+            None => ending_with_us(&self.program),
+        };
+        let started = Instant::now();
+        self.child = spawn(command, self.directory.path(), self.pinning)?;
+        Ok(started)
+    }
+
+    /// The JetStream store directory.
+    pub(crate) fn store(&self) -> PathBuf {
+        self.directory.path().join("store")
     }
 
     /// Kills the process and starts another with an empty store. It need not answer yet.
     pub(crate) fn restart_empty(&mut self) -> Result<()> {
         self.kill()?;
-        fs::remove_dir_all(self.directory.path().join("store"))?;
-        self.child = spawn(&self.program, self.directory.path(), self.pinning)?;
+        fs::remove_dir_all(self.store())?;
+        self.child = spawn(ending_with_us(&self.program), self.directory.path(), self.pinning)?;
         Ok(())
     }
 
@@ -205,9 +225,8 @@ impl Server {
 }
 
 /// Starts the program with the configuration in a directory. Its words go to the log there, after those of its predecessors.
-fn spawn(program: &Path, directory: &Path, pinning: Option<Pinning>) -> Result<Child> {
+fn spawn(mut command: Command, directory: &Path, pinning: Option<Pinning>) -> Result<Child> {
     let log = File::options().create(true).append(true).open(directory.join("log"))?;
-    let mut command = ending_with_us(program);
     command.arg("-c").arg(directory.join("server.conf"));
     command.stdin(Stdio::null()).stdout(log.try_clone()?).stderr(log);
     if let Some(pinning) = pinning {
@@ -240,6 +259,15 @@ fn ending_with_us(program: &Path) -> Command {
     }
     let mut command = Command::new("setpriv");
     command.args(wrapper).arg(program);
+    command
+}
+
+/// A command that joins the cgroup before the program starts, because a server reads its memory limit once.
+fn in_cgroup(cgroup: &Cgroup, program: &Path) -> Command {
+    let mut command = ending_with_us(Path::new("sh"));
+    command.args(["-c", r#"echo $$ > "$0" && exec "$@""#]).arg(cgroup.members_file()).arg(program);
+    // Go's garbage collector does not read the cgroup's limit.
+    command.env("GOMEMLIMIT", (cgroup.limit_bytes / 10 * 9).to_string());
     command
 }
 

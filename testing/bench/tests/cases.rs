@@ -6,8 +6,26 @@
 
 use std::path::PathBuf;
 use std::process::{Command, Output};
+use std::sync::LazyLock;
 
 use serde_json::Value;
+
+/// The directory of `bench-driver`, which the first use builds.
+static DRIVER: LazyLock<&str> = LazyLock::new(|| {
+    let directory = env!("CARGO_TARGET_TMPDIR");
+    let output = Command::new("go")
+        .args(["build", "-trimpath", "-buildvcs=false", "-o", &format!("{directory}/bench-driver")])
+        .current_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/driver"))
+        .env("CGO_ENABLED", "0")
+        .output()
+        .unwrap();
+    assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+    directory
+});
+
+/// Sizes of the `workloads` and `scale` groups.
+const WORKLOAD_SIZES: &str = "--large-mib 4 --object-mib 2 --paced-messages 100 --background-mib 2 --events 3000 \
+    --entities 100 --overwritten-keys 200 --json-mib 2 --scale-connections 300 --scale-subjects 2000 --replay-mib 4";
 
 fn reference() -> PathBuf {
     let path = std::env::var_os("MYELIN_REFERENCE").map(PathBuf::from).unwrap_or_default();
@@ -28,6 +46,18 @@ fn ours() -> PathBuf {
 
 /// Compares with everything as small as it may be and returns the rows.
 fn compare(cases: &str) -> Vec<Value> {
+    compare_with(program(), cases, "")
+}
+
+/// The same with the driver on `PATH`. `wrapper` is a shell command that precedes the program.
+fn compare_workloads(wrapper: &str, cases: &str, options: &str) -> Vec<Value> {
+    let mut command = Command::new("sh");
+    command.args(["-c", &format!("{wrapper}\nexec \"$0\" \"$@\""), env!("CARGO_BIN_EXE_bench")]);
+    command.env("PATH", format!("{}:{}", *DRIVER, std::env::var("PATH").unwrap_or_default()));
+    compare_with(command, cases, &format!("{WORKLOAD_SIZES} {options}"))
+}
+
+fn compare_with(mut command: Command, cases: &str, options: &str) -> Vec<Value> {
     let (ours, reference) = (ours(), reference());
     let (ours, reference) = (ours.to_str().unwrap(), reference.to_str().unwrap());
     let mut arguments = vec!["compare", "--ours", ours, "--reference", reference, "--json", "--cases", cases];
@@ -47,7 +77,7 @@ fn compare(cases: &str) -> Vec<Value> {
     ] {
         arguments.extend([name, value]);
     }
-    let output = bench(&arguments);
+    let output = command.args(arguments).args(options.split_ascii_whitespace()).output().unwrap();
     let errors = String::from_utf8_lossy(&output.stderr);
     assert!(output.status.success(), "{errors}");
     let document: Value = serde_json::from_slice(&output.stdout).unwrap();
@@ -62,12 +92,17 @@ fn figure(results: &[Value], case: &str, name: &str) -> f64 {
     row["ours"].as_f64().unwrap()
 }
 
-fn bench(arguments: &[&str]) -> Output {
+fn program() -> Command {
     let mut command = Command::new(env!("CARGO_BIN_EXE_bench"));
     if let Ok(tools) = std::env::var("MYELIN_TOOLS") {
         command.env("PATH", format!("{tools}:{}", std::env::var("PATH").unwrap_or_default()));
     }
-    match command.args(arguments).env_remove("RUST_BACKTRACE").output() {
+    command.env_remove("RUST_BACKTRACE");
+    command
+}
+
+fn bench(arguments: &[&str]) -> Output {
+    match program().args(arguments).output() {
         Ok(output) => output,
         Err(error) => panic!("cannot run bench: {error}"),
     }
@@ -223,6 +258,72 @@ fn long_compare_measures_every_cluster_case() {
     ] {
         assert!(figure(&results, case, name) > 0.0, "{name} of {case}");
     }
+}
+
+/// Asserts that these figures of a case are above zero.
+fn assert_measured(results: &[Value], case: &str, names: &[&str]) {
+    for name in names {
+        assert!(figure(results, case, name) > 0.0, "{name} of {case}");
+    }
+}
+
+#[test]
+fn compare_measures_workloads_on_one_server() {
+    let cases = "large-r1,events,kv-overwrite,json-s2,scale-subjects,scale-replay";
+    let results = compare_workloads("", cases, "--replay-memory-mib 0");
+    for case in ["large-r1", "json-s2"] {
+        assert_measured(&results, case, &["rate", "read rate", "written per byte", "peak RSS"]);
+    }
+    assert!(figure(&results, "large-r1", "disk space") >= f64::from(4 << 20));
+    for case in ["events", "scale-subjects"] {
+        assert_measured(
+            &results,
+            case,
+            &["publish rate", "entity read rate", "rare read rate", "purge rate"],
+        );
+    }
+    assert_measured(&results, "kv-overwrite", &["rate", "disk space"]);
+    assert_measured(&results, "scale-replay", &["start", "replay rate", "latency p99.9"]);
+}
+
+#[test]
+fn compare_measures_latency_beside_other_streams() {
+    let results = compare_workloads("", "latency-mixed", "");
+    assert_measured(&results, "latency-mixed", &["latency p50", "background rate"]);
+    assert!(["latency p50", "latency p99", "latency p99.9"].is_sorted_by_key(|name| figure(
+        &results,
+        "latency-mixed",
+        name
+    )));
+}
+
+#[test]
+fn connections_beyond_the_limit_of_open_files_are_spread_over_a_cluster() {
+    let results = compare_workloads("ulimit -n 600", "scale-connections", "--scale-connections 500");
+    assert_measured(&results, "scale-connections", &["connect rate", "request rate", "RSS"]);
+    assert_eq!(figure(&results, "scale-connections", "servers"), 2.0);
+}
+
+#[test]
+#[ignore = "long"]
+fn long_compare_measures_workloads_on_three_servers() {
+    let results =
+        compare_workloads("", "large-r3,object-r3,latency-alone,publishers-48,kv-watches,service", "");
+    for case in ["large-r3", "publishers-48", "kv-watches", "service"] {
+        assert_measured(&results, case, &["rate", "peak RSS"]);
+    }
+    assert!(figure(&results, "large-r3", "disk space") >= f64::from(3 * (4 << 20)));
+    assert_measured(&results, "object-r3", &["put rate", "get rate", "written per byte"]);
+    assert_measured(&results, "latency-alone", &["latency p99"]);
+}
+
+/// Needs root.
+#[test]
+#[ignore = "long"]
+fn long_compare_replays_a_stream_larger_than_the_memory_limit() {
+    let results = compare_workloads("", "scale-replay", "--replay-mib 300 --replay-memory-mib 256");
+    assert_measured(&results, "scale-replay", &["replay rate"]);
+    assert!(figure(&results, "scale-replay", "peak RSS") < f64::from(256 << 20));
 }
 
 #[test]

@@ -11,6 +11,7 @@ mod publish;
 mod request;
 mod subscriptions;
 mod transports;
+mod workloads;
 
 use std::path::Path;
 use std::time::Duration;
@@ -22,6 +23,8 @@ use self::jetstream::{JetStream, Replicated, Storage};
 use self::mqtt::Mqtt;
 use self::operator_mode::OperatorMode;
 use self::transports::Transport;
+pub(crate) use self::workloads::Sizes;
+use self::workloads::Workload;
 use crate::client::Client;
 use crate::cluster::Cluster;
 use crate::measure::{Measure, Target};
@@ -57,6 +60,8 @@ pub(crate) struct Settings {
     pub(crate) replicated_streams: u64,
     /// Size of the stream that an empty replica catches up on.
     pub(crate) catch_up_mebibytes: u64,
+    /// Sizes of the `workloads` and `scale` groups.
+    pub(crate) sizes: Sizes,
 }
 
 impl Settings {
@@ -93,6 +98,8 @@ pub(crate) enum Case {
     JetStream(JetStream),
     /// R3 streams on three servers.
     Replicated(Replicated),
+    /// An application on the official Go client.
+    Workload(Workload),
 }
 
 /// A stream publish of a table row.
@@ -213,12 +220,42 @@ pub(crate) const CLUSTER: [(&str, Case); 16] = [
     ("r3-keys-election", Case::Replicated(Replicated::KeyedElection)),
 ];
 
-/// All cases.
-pub(crate) fn all() -> impl Iterator<Item = (&'static str, Case)> {
-    CORE.into_iter().chain(ACCESS).chain(EDGE).chain(JETSTREAM).chain(CLUSTER)
+/// Application workloads by name, in the order of the table.
+pub(crate) const WORKLOADS: [(&str, Case); 11] = [
+    ("large-r1", Case::Workload(Workload::Large { replicas: 1 })),
+    ("large-r3", Case::Workload(Workload::Large { replicas: 3 })),
+    ("object-r3", Case::Workload(Workload::Object)),
+    ("latency-alone", Case::Workload(Workload::Latency { is_mixed: false })),
+    ("latency-mixed", Case::Workload(Workload::Latency { is_mixed: true })),
+    ("publishers-48", Case::Workload(Workload::Publishers)),
+    ("kv-watches", Case::Workload(Workload::Watches)),
+    ("events", Case::Workload(Workload::Events)),
+    ("kv-overwrite", Case::Workload(Workload::Overwrite)),
+    ("json-s2", Case::Workload(Workload::Compressed)),
+    ("service", Case::Workload(Workload::Service)),
+];
+
+/// Cases of other groups that the `workloads` group includes.
+const WORKLOADS_SHARED: [&str; 3] = ["deliver-16k", "js-acks", "js-interior"];
+
+/// Cases that need much time, disk space or a privilege, and so run only when named.
+const SCALE: [(&str, Case); 3] = [
+    ("scale-connections", Case::Workload(Workload::ScaleConnections)),
+    ("scale-subjects", Case::Workload(Workload::ScaleSubjects)),
+    ("scale-replay", Case::Workload(Workload::ScaleReplay)),
+];
+
+/// The cases that run when none is named.
+pub(crate) fn defaults() -> impl Iterator<Item = (&'static str, Case)> {
+    CORE.into_iter().chain(ACCESS).chain(EDGE).chain(JETSTREAM).chain(CLUSTER).chain(WORKLOADS)
 }
 
-/// The cases of this name: `core`, `access`, `edge`, `jetstream` and `cluster` are groups.
+/// All cases.
+pub(crate) fn all() -> impl Iterator<Item = (&'static str, Case)> {
+    defaults().chain(SCALE)
+}
+
+/// The case or the group of cases with this name.
 pub(crate) fn find(name: &str) -> Result<Vec<(&'static str, Case)>> {
     match name {
         "core" => return Ok(CORE.to_vec()),
@@ -226,12 +263,20 @@ pub(crate) fn find(name: &str) -> Result<Vec<(&'static str, Case)>> {
         "edge" => return Ok(EDGE.to_vec()),
         "jetstream" => return Ok(JETSTREAM.to_vec()),
         "cluster" => return Ok(CLUSTER.to_vec()),
+        "workloads" => {
+            let shared = all().filter(|(name, _)| WORKLOADS_SHARED.contains(name));
+            return Ok(WORKLOADS.into_iter().chain(shared).collect());
+        }
+        "scale" => return Ok(SCALE.to_vec()),
         _ => {}
     }
     let names = || all().map(|(name, _)| name).collect::<Vec<_>>().join(", ");
     let found = all().find(|(known, _)| *known == name);
     Ok(vec![found.with_context(|| {
-        format!("unknown case {name}; known: core, access, edge, jetstream, cluster, {}", names())
+        format!(
+            "unknown case {name}; known: core, access, edge, jetstream, cluster, workloads, scale, {}",
+            names()
+        )
     })?])
 }
 
@@ -239,6 +284,7 @@ impl Case {
     /// Whether the case starts or stops servers, and so cannot use one that is already running.
     pub(crate) fn controls_servers(self) -> bool {
         matches!(self, Self::Replicated(_) | Self::Transport(_) | Self::Mqtt(_) | Self::OperatorMode(_))
+            || matches!(self, Self::Workload(_))
             || matches!(self, Self::JetStream(case) if case.restarts())
     }
 
@@ -267,6 +313,7 @@ impl Case {
             Self::Transport(case) => return case.run(Launcher { program, pinning }, settings),
             Self::Mqtt(case) => return case.run(Launcher { program, pinning }, settings),
             Self::OperatorMode(case) => return case.run(Launcher { program, pinning }, settings),
+            Self::Workload(case) => return case.run(Launcher { program, pinning }, settings),
             Self::JetStream(case) => case.setup(),
             _ => Setup::Plain,
         };
@@ -286,7 +333,11 @@ impl Case {
             Self::Deliver { size, audience } => deliver::run(target, settings, size, audience, connect),
             Self::Lagging { size } => lagging::run(target, settings, size),
             Self::Cli { size } => cli::run(target, settings, size),
-            Self::Replicated(_) | Self::Transport(_) | Self::Mqtt(_) | Self::OperatorMode(_) => {
+            Self::Replicated(_)
+            | Self::Transport(_)
+            | Self::Mqtt(_)
+            | Self::OperatorMode(_)
+            | Self::Workload(_) => {
                 anyhow::bail!("the case starts its own servers: use bench compare")
             }
             Self::Request => request::run(target, settings),

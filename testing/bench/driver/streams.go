@@ -1,0 +1,97 @@
+// Filling and reading streams as fast as the server allows.
+
+package main
+
+import (
+	"fmt"
+	"strconv"
+
+	"github.com/nats-io/nats.go/jetstream"
+)
+
+// readAheadBytes bounds the messages that a reader has requested and not yet processed.
+const readAheadBytes = 8 << 20
+
+// publish stores count messages, with a window of them in flight.
+func publish(o options) error {
+	js := o.connect(0)
+	noise()
+	err := measure(func() (result, error) {
+		outcome := result{Count: o.count}
+		inFlight := make([]jetstream.PubAckFuture, o.window)
+		for number := range o.count + o.window {
+			slot := &inFlight[number%o.window]
+			if number >= o.window {
+				if err := awaitAck(*slot); err != nil {
+					return outcome, err
+				}
+			}
+			if number < o.count {
+				payload := o.payload(number)
+				future, err := js.PublishAsync(o.subject(number), payload)
+				if err != nil {
+					return outcome, err
+				}
+				*slot = future
+				outcome.Bytes += len(payload)
+			}
+		}
+		return outcome, nil
+	})
+	if err != nil {
+		return err
+	}
+	if o.shape == "event" {
+		return o.expectEvents(js)
+	}
+	return expectMessages(js, o.stream, o.count)
+}
+
+// read replays and checks the messages that publish stored.
+func read(o options) error {
+	js := o.connect(0)
+	noise()
+	return measure(func() (result, error) {
+		outcome := result{Count: o.count}
+		consumer, err := js.OrderedConsumer(ctx, o.stream, jetstream.OrderedConsumerConfig{})
+		if err != nil {
+			return outcome, err
+		}
+		messages, err := consumer.Messages(jetstream.PullMaxMessages(min(4096, readAheadBytes/o.size)))
+		if err != nil {
+			return outcome, err
+		}
+		defer messages.Stop()
+		for number := range o.count {
+			message, err := messages.Next(jetstream.NextMaxWait(patience))
+			if err != nil {
+				return outcome, fmt.Errorf("message %d: %w", number, err)
+			}
+			if err := o.check(message, number); err != nil {
+				return outcome, err
+			}
+			outcome.Bytes += len(message.Data())
+		}
+		return outcome, nil
+	})
+}
+
+// publishAcked has each client wait for the ack of one message, which has an id, before it sends the next.
+func publishAcked(o options) error {
+	clients := o.connectAll()
+	name := func(number int) string { return o.stream + strconv.Itoa(number%o.streams) }
+	noise()
+	var outcome result
+	err := measure(func() (_ result, err error) {
+		outcome, err = repeat(o.clients, o.duration, func(client, number int) error {
+			id := jetstream.WithMsgID("message-" + strconv.Itoa(number))
+			_, err := clients[client].Publish(ctx, name(number)+".data", o.payload(number), id)
+			return err
+		})
+		return outcome, err
+	})
+	for stream := 0; stream < o.streams && err == nil; stream++ {
+		err = expectMessages(clients[0], name(stream), (outcome.Count+o.streams-1-stream)/o.streams)
+	}
+	return err
+}

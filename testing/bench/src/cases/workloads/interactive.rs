@@ -1,0 +1,84 @@
+//! Workloads of small messages whose clients wait for them.
+
+use anyhow::Result;
+use serde_json::json;
+
+use super::rig::Rig;
+use crate::cases::Settings;
+use crate::driver::{Driver, Outcome};
+use crate::measure::{Measure, Unit};
+
+/// Messages per second whose latency is measured.
+pub(super) const PACED_RATE: u64 = 500;
+const BACKGROUND_STREAMS: usize = 2;
+const PUBLISHER_STREAMS: usize = 4;
+
+pub(super) fn latency(rig: &Rig<'_>, settings: &Settings, is_mixed: bool) -> Result<Vec<Measure>> {
+    rig.create_stream(json!({"name": "SMALL"}), 0)?;
+    // No message may be redelivered during a stall.
+    let config = json!({"durable_name": "SMALL", "ack_policy": "explicit", "ack_wait": 600_000_000_000_u64});
+    let request = json!({"stream_name": "SMALL", "config": config});
+    rig.session()?.request("$JS.API.CONSUMER.CREATE.SMALL.SMALL", &request.to_string())?;
+    rig.lead_on(0, "CONSUMER", "SMALL.SMALL")?;
+    let step = format!("latency -stream SMALL -count {} -rate {PACED_RATE}", settings.sizes.paced_messages);
+    if !is_mixed {
+        let outcome = rig.run(&step)?;
+        return Ok([outcome.latencies()?, vec![outcome.cpu_each("CPU each")]].concat());
+    }
+    let size = settings.sizes.message_kibibytes << 10;
+    let rate = (settings.sizes.background_mebibytes << 20) as f64 / size as f64 / BACKGROUND_STREAMS as f64;
+    let (outcome, background) = beside_publishers(rig, [(size, rate); BACKGROUND_STREAMS], &step)?;
+    let mut measures = outcome.latencies()?;
+    let value = background.iter().map(Outcome::bytes_per_second).sum();
+    measures.push(Measure { name: "background rate", unit: Unit::BytesPerSecond, value });
+    let value = outcome.server_cpu.as_nanos() as f64 / outcome.elapsed.as_secs_f64();
+    measures.push(Measure { name: "CPU per second", unit: Unit::Nanoseconds, value });
+    Ok(measures)
+}
+
+/// Runs a step while other processes publish, each with a message size and rate, to a stream of its own. In a
+/// cluster they use the second and third server, which also lead their streams.
+pub(super) fn beside_publishers(
+    rig: &Rig<'_>,
+    loads: [(u64, f64); BACKGROUND_STREAMS],
+    step: &str,
+) -> Result<(Outcome, Vec<Outcome>)> {
+    let mut publishers = Vec::new();
+    for (number, (size, rate)) in loads.into_iter().enumerate() {
+        let (name, server) = (format!("OTHER{number}"), (number + 1) % rig.servers.len());
+        rig.create_stream(json!({"name": name}), server)?;
+        let step = format!("background -stream {name} -size {size} -rate {rate}");
+        publishers.push(Driver::start(&[rig.addresses()[server]], &step)?);
+    }
+    let mut driver = Driver::start(&rig.addresses(), step)?;
+    publishers.iter_mut().try_for_each(Driver::proceed)?;
+    let outcome = driver.measure(rig.processes())?;
+    publishers.iter_mut().try_for_each(Driver::proceed)?;
+    let background = publishers.iter_mut().map(Driver::outcome).collect::<Result<_>>()?;
+    publishers.into_iter().chain([driver]).try_for_each(Driver::finish)?;
+    Ok((outcome, background))
+}
+
+pub(super) fn publishers(rig: &Rig<'_>, settings: &Settings) -> Result<Vec<Measure>> {
+    for number in 0..PUBLISHER_STREAMS {
+        rig.create_stream(json!({"name": format!("ORDERS{number}")}), number % rig.servers.len())?;
+    }
+    let step = format!("publish-acked -stream ORDERS -streams {PUBLISHER_STREAMS} -clients 48 -size 1024");
+    timed(rig, settings, &step)
+}
+
+pub(super) fn watches(rig: &Rig<'_>, settings: &Settings) -> Result<Vec<Measure>> {
+    let flags = "-stream CONFIG -count 200";
+    rig.run(&format!("bucket {flags} -replicas {}", rig.servers.len()))?;
+    rig.lead_on(0, "STREAM", "KV_CONFIG")?;
+    timed(rig, settings, &format!("kv-watch {flags} -clients 6"))
+}
+
+pub(super) fn service(rig: &Rig<'_>, settings: &Settings) -> Result<Vec<Measure>> {
+    timed(rig, settings, "service -clients 32")
+}
+
+fn timed(rig: &Rig<'_>, settings: &Settings, step: &str) -> Result<Vec<Measure>> {
+    let outcome = rig.run(&format!("{step} -duration {}ms", settings.duration.as_millis()))?;
+    Ok(outcome.per_operation("rate", "CPU each").to_vec())
+}

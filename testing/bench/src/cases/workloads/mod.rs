@@ -1,0 +1,90 @@
+//! Workloads shaped like applications. The official Go client generates the load; see [`crate::driver`].
+
+mod interactive;
+mod rig;
+mod scale;
+mod storage;
+
+use anyhow::Result;
+
+use self::rig::Rig;
+use super::Settings;
+use crate::measure::Measure;
+use crate::server::Launcher;
+
+/// The sizes of the workloads.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Sizes {
+    /// The stream of large messages.
+    pub(crate) large_mebibytes: u64,
+    /// One large message.
+    pub(crate) message_kibibytes: u64,
+    pub(crate) object_mebibytes: u64,
+    /// Messages whose latency is measured.
+    pub(crate) paced_messages: u64,
+    /// The load beside them, per second.
+    pub(crate) background_mebibytes: u64,
+    pub(crate) events: u64,
+    /// Ids in the subjects of the events.
+    pub(crate) entities: u64,
+    pub(crate) overwritten_keys: u64,
+    /// The compressed stream, before compression.
+    pub(crate) json_mebibytes: u64,
+    pub(crate) scale_connections: u64,
+    pub(crate) scale_subjects: u64,
+    /// The stream that is replayed from a cold cache.
+    pub(crate) replay_mebibytes: u64,
+    /// The server's memory limit meanwhile. Zero means none.
+    pub(crate) replay_memory_mebibytes: u64,
+}
+
+/// One workload.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Workload {
+    /// Large messages are published and read back.
+    Large { replicas: usize },
+    /// A large object is put and read back, on R3.
+    Object,
+    /// Small messages at a steady rate on R3, alone or beside large ones.
+    Latency { is_mixed: bool },
+    /// Many publishers that each wait for every ack, on R3.
+    Publishers,
+    /// Short-lived watches of an R3 bucket.
+    Watches,
+    /// Filtered reads and purges of an event store.
+    Events,
+    /// Every key of a bucket is overwritten several times.
+    Overwrite,
+    /// JSON documents in a compressed stream.
+    Compressed,
+    /// Request and reply with a queue group on three servers.
+    Service,
+    /// Very many connections.
+    ScaleConnections,
+    /// `Events` with a subject for each message.
+    ScaleSubjects,
+    /// A stream much larger than memory is read from a cold cache.
+    ScaleReplay,
+}
+
+impl Workload {
+    /// Runs the workload on fresh servers.
+    pub(crate) fn run(self, launcher: Launcher<'_>, settings: &Settings) -> Result<Vec<Measure>> {
+        match self {
+            Self::Large { replicas } => Rig::with(launcher, replicas, |rig| storage::large(rig, settings)),
+            Self::Object => Rig::with(launcher, 3, |rig| storage::object(rig, settings)),
+            Self::Latency { is_mixed } => {
+                Rig::with(launcher, 3, |rig| interactive::latency(rig, settings, is_mixed))
+            }
+            Self::Publishers => Rig::with(launcher, 3, |rig| interactive::publishers(rig, settings)),
+            Self::Watches => Rig::with(launcher, 3, |rig| interactive::watches(rig, settings)),
+            Self::Events => Rig::with(launcher, 1, |rig| storage::events(rig, settings)),
+            Self::Overwrite => Rig::with(launcher, 1, |rig| storage::overwrite(rig, settings)),
+            Self::Compressed => Rig::with(launcher, 1, |rig| storage::compressed(rig, settings)),
+            Self::Service => Rig::with(launcher, 3, |rig| interactive::service(rig, settings)),
+            Self::ScaleConnections => scale::connections(launcher, settings),
+            Self::ScaleSubjects => Rig::with(launcher, 1, |rig| scale::subjects(rig, settings)),
+            Self::ScaleReplay => scale::replay(launcher, settings),
+        }
+    }
+}
