@@ -1,6 +1,7 @@
 //! Client connections: listener, handshake, sessions, and re-authentication after a reload.
 
 mod connection;
+mod console;
 mod listener;
 mod login;
 mod mqtt;

@@ -1,4 +1,4 @@
-//! The handshake of the WebSocket listener: TLS, then the HTTP upgrade.
+//! The handshake of the WebSocket listener: TLS, then the HTTP upgrade or a file of the console.
 
 use std::net::SocketAddr;
 use std::sync::OnceLock;
@@ -7,6 +7,7 @@ use config::Secret;
 use config::options::{Origin, Tls, WebSocket};
 use protocol::websocket::upgrade::{Endpoint, Framing, Rejection, Request};
 
+use super::console;
 use crate::bus::{Upgraded, WebSocketClient};
 use crate::transport::stream::{Socket, split_tls};
 use crate::transport::tls::{Acceptor, TlsError};
@@ -73,7 +74,8 @@ pub(super) fn acceptor(options: &WebSocket) -> Result<Option<Acceptor>, TlsError
     options.tls.as_ref().map(|tls| Acceptor::new(&Tls { timeout, ..tls.clone() })).transpose()
 }
 
-/// Performs the handshake within `handshake_timeout`. `None` if another service took the connection.
+/// Performs the handshake within `handshake_timeout`. `None` if another service took the connection, or if
+/// it asked for a file.
 pub(super) async fn handshake(
     mut socket: Socket,
     (id, peer): (u64, SocketAddr),
@@ -93,12 +95,16 @@ pub(super) async fn handshake(
                 (split_tls(stream.into()), Some(session))
             }
         };
-        let (handler, (framing, details)) = websocket::accept(&mut read, &write, |request| {
+        let upgrade = websocket::accept(&mut read, &write, |request| {
+            if let Some(response) = options.console.then(|| console::respond(request)).flatten() {
+                return Ok((response, None));
+            }
             let slot = endpoints.slot(request.endpoint());
             let handler = slot.map(|(name, slot)| slot.get().ok_or(Rejection::Endpoint(name))).transpose()?;
-            decide(request, options).map(|(response, settings)| (response, (handler, settings)))
+            decide(request, options).map(|(response, settings)| (response, Some((handler, settings))))
         })
         .await?;
+        let Some((handler, (framing, details))) = upgrade else { return Ok(None) };
         let upgraded = Upgraded { id, peer, read, write, tls, framing, details };
         let Some(handler) = handler else { return Ok(Some(upgraded)) };
         handler(upgraded);

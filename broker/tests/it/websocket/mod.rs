@@ -3,6 +3,7 @@
 mod browser;
 mod cluster;
 mod compression;
+mod console;
 mod frames;
 mod handshake;
 mod tls;

@@ -37,6 +37,7 @@ pub(super) fn decode(field: &Field<'_>, report: &mut Report) -> Option<WebSocket
             "token_cookie" => set(&mut block.cookies.token, inner.optional_string(report)),
             "headers" => block.headers = headers(&inner, report),
             "ping_interval" => block.ping_interval = inner.duration(report).filter(|time| !time.is_zero()),
+            "console" => set(&mut block.console, inner.boolean(report)),
             name => unreachable!("websocket key {name}"),
         }
     }

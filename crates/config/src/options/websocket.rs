@@ -41,6 +41,8 @@ pub struct WebSocket {
     pub headers: BTreeMap<String, String>,
     /// `ping_interval`. `None` uses the server's.
     pub ping_interval: Option<Duration>,
+    /// `console`: serve the web console.
+    pub console: bool,
 }
 
 impl WebSocket {
@@ -61,6 +63,7 @@ impl WebSocket {
             cookies: CookieNames::default(),
             headers: BTreeMap::new(),
             ping_interval: None,
+            console: false,
         }
     }
 

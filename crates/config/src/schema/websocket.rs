@@ -23,6 +23,7 @@ pub(super) const KEYS: &[Key] = &[
     key(Section::WebSocket, "token_cookie", &[], RESTART, ["string", "", "Cookie with the token."]),
     key(Section::WebSocket, "headers", &[], RESTART, ["map of strings", "", "Headers to add to the upgrade response."]),
     key(Section::WebSocket, "ping_interval", &[], RESTART, ["duration", "as clients", "Time between PINGs."]),
+    key(Section::WebSocket, "console", &[], RESTART, ["boolean", "false", "Serve the web console at `/console/`. A Myelin extension."]),
     key(Section::ListenerAuthorization, "user", &["username"], BLOCK, ["string", "", "User name."]),
     key(Section::ListenerAuthorization, "password", &["pass"], BLOCK, ["string", "", "Password, plain or bcrypt."]),
     key(Section::ListenerAuthorization, "token", &[], BLOCK, ["string", "", "Token, plain or bcrypt."]),

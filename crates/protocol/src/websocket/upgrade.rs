@@ -174,6 +174,19 @@ impl<'a> Request<'a> {
         Ok((framing, response.into_bytes()))
     }
 
+    /// The path, without the query, of a GET that asks for a document and not for an upgrade.
+    pub fn document_path(&self) -> Option<&'a str> {
+        let is_plain = self.method == "GET" && self.header("Upgrade").is_none();
+        self.path.split('?').next().filter(|_| is_plain)
+    }
+
+    /// Whether `If-None-Match` lists this entity tag. The comparison is weak (RFC 9110, section 13.1.2), because a
+    /// proxy that compresses a response marks its tag as weak.
+    pub fn has_cached(&self, tag: &str) -> bool {
+        self.list("If-None-Match", b',')
+            .any(|item| item.strip_prefix(b"W/").unwrap_or(item) == tag.as_bytes())
+    }
+
     /// The `Host` header.
     pub fn host(&self) -> Option<Cow<'a, str>> {
         self.header("Host").map(String::from_utf8_lossy)

@@ -1,0 +1,88 @@
+// Publishes a dead letter again. Any publisher can write its headers, so none of them is trusted.
+
+/** @import { Stored } from '../api/messages.js' */
+/** @import { Context } from '../app/page.js' */
+/** @import { Headers } from '../nats/protocol.js' */
+import { checked, streamOf } from '../api/jetstream.js';
+import { headerFlags, natsCommand } from '../model/command.js';
+import { randomId } from '../nats/bytes.js';
+import { Failure } from '../nats/failure.js';
+import { header } from '../nats/protocol.js';
+import { checkLiteral } from '../nats/subjects.js';
+import { h } from '../ui/dom.js';
+import { field, input, notice } from '../ui/widgets.js';
+import { actionButton } from './button.js';
+import { payloadFile } from './stream.js';
+
+const SERVER_SUBJECT = /^\$(JS|SYS)\./;
+
+/**
+ * The origin of a dead letter, or `undefined` for another message.
+ * @param {Stored} message
+ */
+export function deadLetter(message) {
+  const part = (/** @type {string} */ name) => header(message, `Nats-Dead-Letter-${name}`) ?? '';
+  if (!part('Subject')) return undefined;
+  const reason =
+    part('Reason') === 'max_deliver'
+      ? `Not acknowledged after ${part('Deliveries')} deliveries`
+      : 'Terminated by a worker';
+  const remark = part('Term-Reason');
+  return {
+    subject: part('Subject'),
+    stream: part('Stream'),
+    consumer: part('Consumer'),
+    seq: part('Sequence'),
+    reason: remark ? `${reason}: ${remark}` : reason,
+  };
+}
+
+/**
+ * @param {Context} context
+ * @param {string} stream
+ * @param {Stored} message
+ * @param {string} original The subject in its header.
+ */
+export function replayButton(context, stream, message, original) {
+  // Other `Nats-` headers instruct the server, for example to purge a subject. The id stays the same while the dialog
+  // is open, so the stream drops the duplicate if the user confirms again after a timeout.
+  /** @type {Headers} */
+  const headers = [...message.headers.filter(([name]) => !/^nats-/i.test(name)), ['Nats-Msg-Id', randomId()]];
+  const flags = ['--jetstream', ...headerFlags(headers), '--no-templates', '--force-stdin'];
+  return actionButton(
+    context,
+    { icon: 'replay', label: 'Replay', subject: original, isPrimary: true },
+    {
+      title: `Replay dead letter ${message.seq}`,
+      verb: 'Replay',
+      body: [
+        h(
+          'p',
+          {},
+          `Publishes the payload as a new message with a new Nats-Msg-Id. The dead letter stays in ${stream}.`,
+        ),
+        field(
+          'Target subject',
+          input('subject', { value: original, required: true }),
+          'It comes from a header of the message. Check it.',
+        ),
+        notice(
+          'warn',
+          'Every consumer and subscriber of this subject receives the message, not only the one that gave up on it.',
+        ),
+      ],
+      command: (value) => `${natsCommand('publish', [value('subject')], flags)} < ${payloadFile(stream, message.seq)}`,
+      run: async (value) => {
+        const subject = value('subject');
+        checkLiteral(subject);
+        if (SERVER_SUBJECT.test(subject))
+          throw new Failure('invalid', `${subject} is a request to the server, not a subject of a stream.`);
+        if (!(await streamOf(context.session, subject)))
+          throw new Failure('invalid', `No stream stores ${subject}, so nothing was sent.`);
+        const ack = checked(await context.session.write(subject, message.data, headers));
+        if (!ack.stream) return `Sent to ${subject}. A subscriber answered before the stream did.`;
+        return `${ack.duplicate ? 'Already replayed' : 'Replayed'} to ${ack.stream} as message ${ack.seq}.`;
+      },
+    },
+  );
+}

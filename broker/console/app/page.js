@@ -1,0 +1,122 @@
+// Loads and polls the data of the view that is open. After a failure it keeps the data, and tries again.
+
+/** @import { History } from '../model/history.js' */
+/** @import { Session } from '../nats/session.js' */
+/** @import { Child } from '../ui/dom.js' */
+import { isFailure } from '../nats/failure.js';
+import { param } from '../ui/location.js';
+
+const POLL_MS = 5000;
+/** The second sample comes early, because a rate needs two. */
+const FIRST_POLL_MS = 1000;
+const RETRY_MS = 2000;
+
+/**
+ * @typedef {object} Context
+ * @property {Session} session
+ * @property {History} history
+ * @property {string[]} names The variable segments of the view's path.
+ * @property {() => void} redraw
+ * @property {() => void} refresh Loads the data again.
+ * @property {() => boolean} isNavigation Whether the load in progress follows a change of the URL's parameters.
+ *
+ * @typedef {[label: string, path: string[]][]} Links
+ * @typedef {{title: string, parents?: Links, tabs?: Links}} Heading
+ */
+
+/**
+ * @template T
+ * @typedef {object} View
+ * @property {(names: string[]) => Heading} heading
+ * @property {(context: Context, previous: T | undefined) => Promise<T>} load
+ * @property {(data: T, context: Context) => Child} render
+ * @property {(data: T, context: Context) => Child} [actions] Buttons beside the title.
+ * @property {string[]} [inputs] The URL parameters that `load` reads.
+ * @property {'poll' | 'manual' | 'none'} [updates] The default is `poll`.
+ * @property {(data: T) => void} [close]
+ */
+
+/** @template T */
+export class Page {
+  /** @type {T | undefined} */
+  data;
+  /** Why the last load failed. @type {unknown} */
+  error;
+  loadedAt = 0;
+  /** The URL has changed since the data was requested. */
+  isOutdated = false;
+
+  #inputs;
+  #isLoading = false;
+  #isWanted = false;
+  #isClosed = false;
+  /** @type {ReturnType<typeof setTimeout> | undefined} */
+  #timer;
+
+  /**
+   * @param {View<T>} view
+   * @param {Omit<Context, 'refresh' | 'isNavigation'>} context
+   */
+  constructor(view, context) {
+    this.view = view;
+    this.context = { ...context, refresh: () => this.refresh(), isNavigation: () => this.isOutdated };
+    this.#inputs = this.#currentInputs();
+    this.refresh();
+  }
+
+  get isPolled() {
+    return (this.view.updates ?? 'poll') === 'poll';
+  }
+
+  /** Call when the URL's parameters have changed. */
+  follow() {
+    if (this.#inputs === this.#currentInputs()) return;
+    this.#inputs = this.#currentInputs();
+    this.isOutdated = true;
+    this.refresh();
+  }
+
+  /** Call when the tab becomes visible or the connection is restored. */
+  resume() {
+    if (this.isPolled || this.error || this.#isWanted) this.refresh();
+  }
+
+  /** Loads now, or after the load in progress: a slow server never gets two at once. */
+  refresh() {
+    clearTimeout(this.#timer);
+    this.#isWanted = true;
+    if (!this.#isLoading && !this.#isClosed && !document.hidden && this.context.session.isConnected) void this.#load();
+  }
+
+  close() {
+    this.#isClosed = true;
+    clearTimeout(this.#timer);
+    if (this.data !== undefined) this.view.close?.(this.data);
+  }
+
+  #currentInputs() {
+    return JSON.stringify(this.view.inputs?.map(param) ?? []);
+  }
+
+  async #load() {
+    [this.#isLoading, this.#isWanted] = [true, false];
+    const inputs = this.#inputs;
+    let delay = this.isPolled ? (this.loadedAt ? POLL_MS : FIRST_POLL_MS) : undefined;
+    try {
+      this.data = await this.view.load(this.context, this.data);
+      [this.error, this.loadedAt] = [undefined, Date.now()];
+    } catch (error) {
+      this.error = error;
+      const isFinal = isFailure(error, 'denied', 'invalid');
+      // Old data would pass for the answer to the new question, or for something that still exists.
+      if (this.isOutdated || isFailure(error, 'missing')) this.data = undefined;
+      delay = isFinal ? undefined : isFailure(error, 'missing', 'no-responders') ? POLL_MS : RETRY_MS;
+    }
+    this.#isLoading = false;
+    if (this.#isClosed) return;
+    this.isOutdated = inputs !== this.#inputs;
+    if (this.#isWanted) this.refresh();
+    else if (delay !== undefined) this.#timer = setTimeout(() => this.refresh(), delay);
+    this.context.redraw();
+  }
+}

@@ -1,0 +1,202 @@
+// One consumer: how far it is, and which message holds it up.
+
+/** @import { Stored } from '../api/messages.js' */
+/** @import { BlockedKey } from '../api/ordering.js' */
+/** @import { Consumer } from '../api/types.js' */
+/** @import { Context, View } from '../app/page.js' */
+import { pauseButton, resetButton } from '../actions/consumer.js';
+import { consumerInfo, streamOf } from '../api/jetstream.js';
+import { reader } from '../api/messages.js';
+import { blockedKeys, filtersOf, oldestUnfinished } from '../api/ordering.js';
+import { ago, count, plural, rate, timestamp } from '../model/format.js';
+import { consumerSeries, recordConsumers } from '../model/history.js';
+import { preview } from '../model/payload.js';
+import { consumerProblems } from '../model/problems.js';
+import { describe } from '../nats/failure.js';
+import { chart } from '../ui/chart.js';
+import { h } from '../ui/dom.js';
+import { href } from '../ui/location.js';
+import { table } from '../ui/table.js';
+import { card, facts, link, mono, muted, notice, notices, padded, stats } from '../ui/widgets.js';
+import { configCard, owner } from './parts.js';
+
+/** @typedef {{info: Consumer, keys: BlockedKey[], oldest?: Stored, deadStream?: string, unread?: string}} Data */
+
+/** @type {View<Data>} */
+export const consumer = {
+  heading: ([stream = '', name = '']) => ({
+    title: name,
+    parents: [
+      ['Streams', ['streams']],
+      [stream, ['streams', stream]],
+    ],
+  }),
+
+  async load({ session, history, names: [stream = '', name = ''] }, previous) {
+    const info = await consumerInfo(session, stream, name);
+    recordConsumers(history, [info]);
+    const get = reader(session, stream);
+    const deadSubject = info.config.dead_letter_subject;
+    try {
+      const [keys, oldest, deadStream] = await Promise.all([
+        blockedKeys(get, info, previous && !previous.unread ? previous.keys : []),
+        oldestUnfinished(get, info),
+        deadSubject && streamOf(session, deadSubject),
+      ]);
+      return { info, keys, oldest, deadStream };
+    } catch (error) {
+      // A user who may not read messages still gets the consumer's state.
+      return { info, keys: info.subjects_ack_pending?.busiest ?? [], unread: describe(error) };
+    }
+  },
+
+  actions: ({ info }, context) => [pauseButton(context, info), resetButton(context, info)],
+
+  render(data, context) {
+    const { info, keys, unread } = data;
+    const held = info.subjects_ack_pending;
+    return [
+      notices(consumerProblems(info, context.history).filter(({ label }) => label !== 'Dead letters')),
+      unread && notice('warn', `Cannot look up this consumer's messages. ${unread}`),
+      stats([
+        [
+          'Backlog',
+          count(info.num_pending),
+          held ? `${count(held.held_back)} held back by their key` : 'Not delivered yet',
+        ],
+        [
+          'Unacknowledged',
+          count(info.num_ack_pending),
+          (info.config.max_ack_pending ?? 0) > 0 && `Limit ${count(info.config.max_ack_pending ?? 0)}`,
+        ],
+        [
+          'Redelivered',
+          count(info.num_redelivered),
+          (info.config.max_deliver ?? 0) > 0 && `Gives up after ${info.config.max_deliver} deliveries`,
+        ],
+        info.config.deliver_subject
+          ? ['Subscriber', info.push_bound ? 'Present' : 'None', 'Push consumer']
+          : ['Waiting pulls', count(info.num_waiting), `Last delivery ${ago(info.delivered.last_active)}`],
+      ]),
+      keys.length > 0 && keyCard(info, keys),
+      info.config.dead_letter_subject && deadLetters(data),
+      charts(info, context),
+      h('div.columns', {}, progress(data), configCard(info.config)),
+    ];
+  },
+};
+
+/** @type {(consumer: Consumer, seq: number) => string} */
+const messageHref = ({ stream_name }, seq) =>
+  href(['streams', stream_name, 'messages'], { from: seq, order: 'oldest', seq });
+
+/**
+ * @param {Consumer} info
+ * @param {BlockedKey[]} rows
+ */
+function keyCard(info, rows) {
+  /** @param {BlockedKey} row */
+  const inFlight = ({ blocker }) =>
+    blocker
+      ? [mono(blocker.subject), muted(` stored ${ago(blocker.time)}`), h('small.mono', {}, preview(blocker.data))]
+      : muted('Not found');
+  /** @param {BlockedKey} row */
+  const open = ({ blocker, first_seq }) =>
+    h(
+      'a.button',
+      { href: messageHref(info, blocker?.seq ?? first_seq) },
+      blocker ? `Read message ${blocker.seq}` : 'Read the first that waits',
+    );
+  return card(
+    'Keys with waiting messages',
+    muted(`Ordered by ${info.config.ordering_key ?? 'subject'}`),
+    table({
+      label: 'keys',
+      rows,
+      columns: [
+        { title: 'Key', cell: ({ key }) => h('strong.mono.clipped', {}, key ?? '–') },
+        { title: 'Waiting', class: 'number', cell: ({ held_back }) => count(held_back) },
+        { title: 'Behind this message', class: 'fill minor', cell: inFlight },
+        { title: 'Open', class: 'number', cell: open },
+      ],
+    }),
+  );
+}
+
+/** @param {Data} data */
+function deadLetters({ info: { config, dead_letters: dead }, deadStream, unread }) {
+  const browse =
+    deadStream &&
+    h(
+      'a.button',
+      { href: href(['streams', deadStream, 'messages'], { subject: config.dead_letter_subject }) },
+      'Browse and replay',
+    );
+  return card(
+    'Dead letters',
+    browse,
+    padded(
+      h(
+        'p',
+        {},
+        h('strong', {}, plural(dead?.stored ?? 0, 'message')),
+        ' sent to ',
+        mono(config.dead_letter_subject),
+        deadStream
+          ? [', in the stream ', link(['streams', deadStream], deadStream), '.']
+          : unread
+            ? '.'
+            : '. No stream stores that subject.',
+        Boolean(dead?.pending) && ` ${count(dead?.pending ?? 0)} more could not be stored yet.`,
+      ),
+    ),
+  );
+}
+
+/**
+ * @param {Consumer} info
+ * @param {Context} context
+ */
+function charts(info, { history, redraw }) {
+  const waiting = { name: 'Waiting', points: history.values(consumerSeries(info, 'backlog')) };
+  const unacked = { name: 'Unacknowledged', points: history.values(consumerSeries(info, 'unacked')) };
+  return h(
+    'div.columns',
+    {},
+    chart('Backlog', [waiting, unacked], count, redraw),
+    chart(
+      'Deliveries',
+      [{ name: 'With redeliveries', points: history.rates(consumerSeries(info, 'delivered')) }],
+      rate,
+      redraw,
+    ),
+  );
+}
+
+/** @param {Data} data */
+function progress({ info, oldest }) {
+  const { config, delivered, ack_floor: floor } = info;
+  return card(
+    'Details',
+    undefined,
+    padded(
+      facts([
+        ['Description', config.description],
+        ['Managed by', owner(config)],
+        ['Subjects', filtersOf(info)[0] === '>' ? 'All of the stream' : mono(filtersOf(info).join(', '))],
+        [
+          'Oldest unfinished',
+          oldest && [
+            h('a', { href: messageHref(info, oldest.seq) }, `Message ${oldest.seq}`),
+            muted(`, stored ${ago(oldest.time)}`),
+          ],
+        ],
+        ['Delivered up to', `Sequence ${count(delivered.stream_seq)}`],
+        ['Ack floor', `Sequence ${count(floor.stream_seq)}`],
+        ['Last ack', ago(floor.last_active)],
+        ['Delivers to', config.deliver_subject && mono(config.deliver_subject)],
+        ['Created', timestamp(info.created)],
+      ]),
+    ),
+  );
+}

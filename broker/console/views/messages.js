@@ -1,0 +1,207 @@
+// Pages of a stream's messages, and one message in full.
+
+/** @import { Page, Reader, Stored } from '../api/messages.js' */
+/** @import { Stream } from '../api/types.js' */
+/** @import { Context, View } from '../app/page.js' */
+import { deadLetter, replayButton } from '../actions/replay.js';
+import { deleteMessageButton, downloadButton } from '../actions/stream.js';
+import { streamInfo } from '../api/jetstream.js';
+import { readBackward, readForward, reader } from '../api/messages.js';
+import { bytes, clock, plural, timestamp } from '../model/format.js';
+import { preview } from '../model/payload.js';
+import { Failure } from '../nats/failure.js';
+import { checkFilter } from '../nats/subjects.js';
+import { h, submitting } from '../ui/dom.js';
+import { hrefWith, numberParam, param } from '../ui/location.js';
+import { messageBody } from '../ui/message.js';
+import { table } from '../ui/table.js';
+import { empty, facts, field, input, link, mono, muted, notice, select } from '../ui/widgets.js';
+import { opener, split, streamHeading } from './parts.js';
+
+/** @typedef {{info: Stream, page: Page, query: string, selected?: Stored, invalid?: string}} Data */
+
+const isOldestFirst = () => param('order') === 'oldest';
+
+/** @type {View<Data>} */
+export const messages = {
+  heading: ([name = '']) => streamHeading(name),
+  inputs: ['subject', 'from', 'order', 'seq'],
+  updates: 'manual',
+
+  async load({ session, names: [name = ''], isNavigation }, previous) {
+    const get = reader(session, name);
+    const query = JSON.stringify(['subject', 'from', 'order'].map(param));
+    // Opening a message must not move the list under the pointer.
+    const kept = isNavigation() && previous?.query === query ? previous : undefined;
+    const info = kept?.info ?? (await streamInfo(session, name));
+    try {
+      const page = kept?.page ?? (await readPage(get, info));
+      const seq = numberParam('seq');
+      const selected = seq ? (page.messages.find((message) => message.seq === seq) ?? (await get({ seq }))) : undefined;
+      return { info, page, query, selected };
+    } catch (error) {
+      if (!(error instanceof Failure) || error.kind !== 'invalid') throw error;
+      return { info, page: { messages: [] }, query: '', invalid: error.message };
+    }
+  },
+
+  render({ info, page, selected, invalid }, context) {
+    const seq = selected?.seq ?? numberParam('seq');
+    const gone = empty(
+      'search',
+      'The stream does not have this message',
+      'It was deleted, expired, or acknowledged in a work queue.',
+    );
+    return split(
+      h(
+        'section.card',
+        { 'aria-label': 'Messages' },
+        filters(),
+        invalid ? h('div.padded', {}, notice('bad', invalid)) : list(info, page),
+      ),
+      seq > 0 && { title: `Message ${seq}`, closes: ['seq'], body: selected ? detail(context, info, selected) : gone },
+    );
+  },
+};
+
+/**
+ * @param {Reader} get
+ * @param {Stream} info
+ */
+async function readPage(get, { state }) {
+  const filter = param('subject') || '>';
+  checkFilter(filter);
+  const range = { filter, first: state.first_seq, last: state.last_seq };
+  let from = numberParam('from');
+  if (param('from') && !/^\d+$/.test(param('from'))) {
+    const time = /^\d{4}-\d\d-\d\d/.test(param('from'))
+      ? Date.parse(
+          param('from')
+            .replace(/^[\d-]+$/, '$& 00:00')
+            .replace(' ', 'T'),
+        )
+      : NaN;
+    if (Number.isNaN(time))
+      throw new Failure(
+        'invalid',
+        `"${param('from')}" is neither a sequence nor a time such as ${timestamp(Date.now())}.`,
+      );
+    const later = (await get({ start_time: new Date(time).toISOString() }))?.seq ?? state.last_seq + 1;
+    if (!isOldestFirst() && later === 1) return { messages: [] };
+    from = isOldestFirst() ? later : later - 1;
+  }
+  if (isOldestFirst()) return readForward(get, { ...range, first: Math.max(from, range.first) });
+  return readBackward(get, { ...range, last: Math.min(from || Infinity, range.last) });
+}
+
+function filters() {
+  const onsubmit = submitting((value) => {
+    location.hash = hrefWith({
+      subject: value('subject').trim(),
+      from: value('from').trim(),
+      order: value('order'),
+      seq: undefined,
+    });
+  });
+  return h(
+    'form.toolbar',
+    { onsubmit },
+    field('Subject', input('subject', { value: param('subject'), placeholder: 'All subjects' })),
+    field('Sequence or time', input('from', { value: param('from'), placeholder: 'YYYY-MM-DD …' })),
+    field(
+      'Order',
+      select(
+        'order',
+        [
+          ['', 'Newest first'],
+          ['oldest', 'Oldest first'],
+        ],
+        param('order'),
+      ),
+    ),
+    h('button.button', {}, 'Show'),
+  );
+}
+
+/**
+ * @param {Stream} info
+ * @param {Page} page
+ */
+function list({ state }, page) {
+  const today = timestamp(Date.now()).slice(0, 10);
+  const rows = table({
+    label: 'messages',
+    rows: page.messages,
+    isSelected: ({ seq }) => seq === numberParam('seq'),
+    empty:
+      state.messages === 0
+        ? empty('streams', 'The stream is empty', 'Refresh after a message has been published.')
+        : empty('search', 'No message matches', 'Try another subject, another start, or the other order.'),
+    columns: [
+      { title: 'Sequence', cell: ({ seq }) => opener({ seq }, seq) },
+      {
+        title: 'Subject and payload',
+        class: 'fill',
+        cell: (message) => [
+          mono(message.subject),
+          deadLetter(message) && [muted(' was '), mono(deadLetter(message)?.subject)],
+          h('small.mono', {}, preview(message.data)),
+        ],
+      },
+      {
+        title: 'Stored',
+        class: 'number minor',
+        cell: ({ time }) => muted(timestamp(time).startsWith(today) ? clock(time) : timestamp(time)),
+      },
+      { title: 'Size', class: 'number minor', cell: ({ size }) => muted(bytes(size)) },
+    ],
+  });
+  return [
+    rows,
+    h(
+      'footer.pager',
+      {},
+      h('span', {}, `${plural(page.messages.length, 'message')}. Reading here consumes nothing.`),
+      param('from') && h('a.button', { href: hrefWith({ from: undefined }) }, isOldestFirst() ? 'Oldest' : 'Newest'),
+      page.next !== undefined &&
+        h('a.button', { href: hrefWith({ from: page.next }) }, isOldestFirst() ? 'Newer' : 'Older'),
+    ),
+  ];
+}
+
+/**
+ * @param {Context} context
+ * @param {Stream} info
+ * @param {Stored} message
+ */
+function detail(context, info, message) {
+  const dead = deadLetter(message);
+  return [
+    facts([
+      ['Subject', mono(message.subject)],
+      ['Stored', timestamp(message.time)],
+      ['Dead letter', dead?.reason],
+      [
+        'Consumer',
+        dead?.consumer &&
+          link(['streams', dead.stream, 'consumers', dead.consumer], `${dead.stream} › ${dead.consumer}`),
+      ],
+      [
+        'Original',
+        dead &&
+          link(['streams', dead.stream, 'messages'], `${dead.subject}, message ${dead.seq}`, {
+            seq: dead.seq,
+            from: dead.seq,
+          }),
+      ],
+    ]),
+    h(
+      'div.actions',
+      {},
+      dead && replayButton(context, info.config.name, message, dead.subject),
+      downloadButton(info.config.name, message.seq, message.data),
+      deleteMessageButton(context, info, message),
+    ),
+    messageBody(message),
+  ];
+}

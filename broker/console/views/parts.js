@@ -1,0 +1,127 @@
+// Parts that several views share.
+
+/** @import { Consumer } from '../api/types.js' */
+/** @import { History } from '../model/history.js' */
+/** @import { Child } from '../ui/dom.js' */
+/** @import { Changes } from '../ui/location.js' */
+/** @import { Column } from '../ui/table.js' */
+import { count, rate } from '../model/format.js';
+import { consumerSeries } from '../model/history.js';
+import { consumerProblems, severity } from '../model/problems.js';
+import { toYaml } from '../model/yaml.js';
+import { sparkline } from '../ui/chart.js';
+import { h } from '../ui/dom.js';
+import { icon } from '../ui/icons.js';
+import { hrefWith } from '../ui/location.js';
+import { table } from '../ui/table.js';
+import { copy } from '../ui/toast.js';
+import { button, card, codeBlock, link, muted, padded, status } from '../ui/widgets.js';
+
+/** @type {(stream: string) => import('../app/page.js').Heading} */
+export const streamHeading = (stream) => ({
+  title: stream,
+  parents: [['Streams', ['streams']]],
+  tabs: [
+    ['Summary', ['streams', stream]],
+    ['Messages', ['streams', stream, 'messages']],
+  ],
+});
+
+/**
+ * The Kubernetes resource from which the operator maintains a stream or consumer.
+ * @param {{metadata?: Record<string, string>}} config
+ */
+export function owner({ metadata }) {
+  const [, namespace, kind, name] = metadata?.['myelin.dev/owner']?.split('/') ?? [];
+  return name && [`${kind} ${namespace}/${name}`, muted(' (change it with kubectl)')];
+}
+
+/** @param {object} config */
+export function configCard(config) {
+  const yaml = toYaml(config);
+  return card(
+    'Configuration',
+    button('copy', 'Copy as YAML', { onclick: () => copy(yaml) }),
+    h('div.config', {}, codeBlock('Configuration as YAML', yaml)),
+  );
+}
+
+/** A count that fades into the background while it is zero. @param {number} value */
+export const figure = (value) => (value === 0 ? muted('0') : count(value));
+
+/** A link that opens a row beside its table. @type {(changes: Changes, text: Child) => Child} */
+export const opener = (changes, text) => h('a.row-link', { href: hrefWith(changes) }, text);
+
+/**
+ * A list, with the details of its selected row beside it.
+ * @param {Child} list
+ * @param {false | undefined | {title: string, closes: string[], body: Child}} detail
+ */
+export function split(list, detail) {
+  const close = detail && hrefWith(Object.fromEntries(detail.closes.map((name) => [name, undefined])));
+  return h(
+    'div.split',
+    { class: detail && 'open' },
+    list,
+    detail &&
+      h(
+        'div.detail',
+        {},
+        card(
+          detail.title,
+          h('a.button.quiet', { href: close, 'aria-label': 'Close the details' }, icon('close')),
+          padded(detail.body),
+        ),
+      ),
+  );
+}
+
+/**
+ * @param {Consumer[]} consumers
+ * @param {History} history
+ * @param {Child} empty
+ */
+export function consumerTable(consumers, history, empty) {
+  const deliveries = (/** @type {Consumer} */ one) => history.rate(consumerSeries(one, 'delivered'));
+  /** @type {(title: string, value: (one: Consumer) => number, look?: string) => Column<Consumer>} */
+  const number = (title, value, look = 'number minor') => ({
+    title,
+    class: look,
+    sort: value,
+    cell: (one) => figure(value(one)),
+  });
+  return table({
+    label: 'consumers',
+    rows: consumers.toSorted((a, b) => a.name.localeCompare(b.name)),
+    order: 'Backlog',
+    empty,
+    columns: [
+      {
+        title: 'Consumer',
+        class: 'fill',
+        sort: (one) => one.name,
+        cell: (one) => [
+          link(['streams', one.stream_name, 'consumers', one.name], one.name),
+          h('small', {}, one.stream_name),
+        ],
+      },
+      {
+        title: 'Status',
+        sort: (one) => severity(consumerProblems(one, history)),
+        cell: (one) => status(consumerProblems(one, history)),
+      },
+      { title: 'Trend', class: 'minor', cell: (one) => sparkline(history.values(consumerSeries(one, 'backlog'))) },
+      number('Backlog', (one) => one.num_pending, 'number'),
+      number('Unacked', (one) => one.num_ack_pending),
+      number('Held back', (one) => one.subjects_ack_pending?.held_back ?? 0),
+      number('Redelivered', (one) => one.num_redelivered),
+      number('Pulls', (one) => one.num_waiting),
+      {
+        title: 'Deliveries',
+        class: 'number minor',
+        sort: (one) => deliveries(one) ?? 0,
+        cell: (one) => rate(deliveries(one)),
+      },
+    ],
+  });
+}

@@ -1,0 +1,248 @@
+// The first screen of the system account: servers, their links, the meta group and rebalancing.
+
+/** @import { Server } from '../api/system.js' */
+/** @import { MetaGroup } from '../api/types.js' */
+/** @import { View } from '../app/page.js' */
+/** @import { Column } from '../ui/table.js' */
+/** @import { Tone } from '../ui/widgets.js' */
+import { DETAILED_STREAMS_MAX, surveyServers } from '../api/system.js';
+import { bytes, count, duration, plural, rate, roundTrip, sentence } from '../model/format.js';
+import { leaderCount, serverGraph } from '../model/graph.js';
+import { recordTotalRate, sum } from '../model/history.js';
+import { severity } from '../model/problems.js';
+import { clusterProblems, serverProblems } from '../model/server-problems.js';
+import { chart } from '../ui/chart.js';
+import { h } from '../ui/dom.js';
+import { verdict } from '../ui/problems.js';
+import { table } from '../ui/table.js';
+import { COLUMN_NODES_MAX, topology } from '../ui/topology.js';
+import {
+  badge,
+  card,
+  empty,
+  facts,
+  isFound,
+  link,
+  meter,
+  mono,
+  muted,
+  padded,
+  searchBox,
+  status,
+} from '../ui/widgets.js';
+
+const LINKS_SHOWN = 200;
+/** @type {Record<string, [Tone | 'plain', string]>} */
+const REBALANCE = {
+  balanced: ['good', 'Balanced'],
+  moving: ['info', 'Moving'],
+  paused: ['plain', 'Paused'],
+  waiting: ['warn', 'Waiting'],
+};
+
+/** `null` for a user of another account. @type {View<{servers: Server[], meta?: MetaGroup} | null>} */
+export const servers = {
+  heading: () => ({ title: 'Servers' }),
+
+  async load({ session, history }, previous) {
+    if (!session.isSystem) return null;
+    // The first survey finds out whether a list of all streams is affordable.
+    const survey = await surveyServers(
+      session,
+      previous?.servers.every(({ jetstream }) => (jetstream?.streams ?? 0) <= DETAILED_STREAMS_MAX) ?? false,
+    );
+    for (const direction of /** @type {const} */ (['received', 'sent'])) {
+      for (const { name, stats } of survey.servers)
+        history.record(`server ${name} ${direction}`, stats[direction].msgs);
+      recordTotalRate(
+        history,
+        direction,
+        survey.servers.map(({ name }) => `server ${name} ${direction}`),
+      );
+    }
+    return survey;
+  },
+
+  render(survey, { history, redraw }) {
+    if (!survey) {
+      return h(
+        'div.card',
+        {},
+        empty(
+          'lock',
+          'This view needs a user of the system account',
+          [
+            'That user must be permitted to publish to ',
+            mono('$SYS.REQ.SERVER.PING.*'),
+            '. Open a second tab to stay logged in as both.',
+          ],
+          ['The ', link([], 'overview'), " shows the servers that hold this account's streams."],
+        ),
+      );
+    }
+    const { servers: all, meta } = survey;
+    const [nodes, edges] = serverGraph(all, meta);
+    const picture = card(
+      'Servers and links',
+      [...new Set(edges.map(({ kind }) => kind))].map((kind) => h('span.key', { class: kind }, kind)),
+      topology(nodes, edges),
+    );
+    const traffic = [
+      { name: 'In', points: history.values('received') },
+      { name: 'Out', points: history.values('sent') },
+    ];
+    return [
+      verdict(
+        clusterProblems(all, meta),
+        `${plural(all.length, 'server')} answered, with ${plural(
+          sum(all, ({ stats }) => stats.connections),
+          'connection',
+        )}.`,
+      ),
+      h(
+        'div.columns',
+        { class: nodes.length > COLUMN_NODES_MAX && 'stacked' },
+        picture,
+        h('div.view', {}, chart('Messages', traffic, rate, redraw), meta && metaCard(meta)),
+      ),
+      card(
+        plural(all.length, 'server'),
+        searchBox('Search servers'),
+        serverTable(all.filter(({ name, cluster }) => isFound(name, cluster))),
+      ),
+      linkCard(all),
+    ];
+  },
+};
+
+/** @param {MetaGroup} meta */
+function metaCard({ leader, cluster_size: size, replicas = [], rebalance }) {
+  const move = rebalance?.current;
+  return card(
+    'Meta group',
+    undefined,
+    padded(
+      facts([
+        ['Leader', leader || badge('bad', 'None')],
+        [
+          'Members',
+          leader
+            ? `${count(1 + replicas.filter(({ current }) => current).length)} of ${count(size)} current`
+            : count(size),
+        ],
+        [
+          'Rebalancing',
+          rebalance
+            ? [
+                badge(...(REBALANCE[rebalance.state] ?? ['plain', rebalance.state])),
+                rebalance.reason && ` ${sentence(rebalance.reason)}`,
+              ]
+            : muted('Off'),
+        ],
+        [
+          'Now',
+          move && [
+            move.leader_only ? 'The leader' : 'A replica',
+            ` of ${move.account}/${move.stream} moves from ${move.from} to ${move.to}`,
+          ],
+        ],
+        [
+          'Moves',
+          rebalance && [
+            `${count(rebalance.completed_moves)} done, ${count(rebalance.pending_moves)} to go`,
+            rebalance.pending_bytes > 0 && ` (${bytes(rebalance.pending_bytes)})`,
+          ],
+        ],
+      ]),
+    ),
+  );
+}
+
+/** @param {Server[]} rows */
+function serverTable(rows) {
+  /**
+   * @param {string} title
+   * @param {(server: Server) => number | undefined} value
+   * @param {(value: number) => string} format
+   * @returns {Column<Server>}
+   */
+  const number = (title, value, format) => ({
+    title,
+    class: 'number minor',
+    sort: (server) => value(server) ?? -1,
+    cell: (server) => (value(server) === undefined ? '–' : format(value(server) ?? 0)),
+  });
+  return table({
+    label: 'servers',
+    rows,
+    order: 'Server',
+    columns: [
+      {
+        title: 'Server',
+        class: 'fill',
+        sort: ({ name }) => name,
+        cell: ({ name, cluster, version }) => [
+          h('strong', {}, name),
+          h('small', {}, [cluster, version].filter(Boolean).join(' · ')),
+        ],
+      },
+      {
+        title: 'Status',
+        sort: (server) => severity(serverProblems(server)),
+        cell: (server) => status(serverProblems(server)),
+      },
+      {
+        title: 'Storage',
+        sort: ({ jetstream }) => jetstream?.storage ?? -1,
+        cell: ({ jetstream }) => jetstream && meter(jetstream.storage, jetstream.config.max_storage, bytes),
+      },
+      number('Replicas', ({ jetstream }) => jetstream?.streams, count),
+      number('Leaders', (server) => server.jetstream && leaderCount(server), count),
+      number('Connections', ({ stats }) => stats.connections, count),
+      number(
+        'CPU',
+        ({ stats }) => stats.cpu,
+        (value) => `${count(value)}%`,
+      ),
+      number('Memory', ({ stats }) => stats.mem, bytes),
+      number('Uptime', ({ stats }) => Date.now() - Date.parse(stats.start), duration),
+    ],
+  });
+}
+
+/** Both ends report a route; it is listed once, with the bytes that wait in both directions. @param {Server[]} all */
+function linkCard(all) {
+  const reported = all.flatMap(({ links }) => links);
+  const links = reported.flatMap((one) => {
+    const back =
+      one.kind === 'gateway'
+        ? undefined
+        : all.find(({ name }) => name === one.to)?.links.find(({ to }) => to === one.from);
+    return back && one.from > one.to ? [] : [{ ...one, pending: one.pending + (back?.pending ?? 0) }];
+  });
+  const rows = links
+    .filter(({ from, to }) => isFound(from, to))
+    .toSorted((a, b) => b.pending - a.pending)
+    .slice(0, LINKS_SHOWN);
+  return (
+    links.length > 0 &&
+    card(
+      plural(links.length, 'link'),
+      links.length > LINKS_SHOWN && muted(`The ${LINKS_SHOWN} busiest`),
+      table({
+        label: 'links',
+        rows,
+        columns: [
+          {
+            title: 'Between',
+            class: 'fill',
+            cell: ({ kind, from, to }) => [from, muted(kind === 'gateway' ? ' to ' : ' and '), to],
+          },
+          { title: 'Kind', cell: ({ kind }) => badge('plain', kind) },
+          { title: 'Round trip', class: 'number', cell: ({ rtt }) => roundTrip(rtt) },
+          { title: 'Queued', class: 'number minor', cell: ({ pending }) => (pending ? bytes(pending) : muted('0 B')) },
+        ],
+      }),
+    )
+  );
+}

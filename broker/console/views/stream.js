@@ -1,0 +1,129 @@
+// The summary of one stream.
+
+/** @import { ConsumerList } from '../api/jetstream.js' */
+/** @import { Source, Stream } from '../api/types.js' */
+/** @import { View } from '../app/page.js' */
+import { purgeButton } from '../actions/stream.js';
+import { listConsumers, streamInfo } from '../api/jetstream.js';
+import { natsCommand } from '../model/command.js';
+import { ago, bytes, count, duration, rate, timestamp } from '../model/format.js';
+import { replicaGraph } from '../model/graph.js';
+import { recordConsumers, recordStreams, streamSeries } from '../model/history.js';
+import { streamProblems, unavailableConsumer } from '../model/problems.js';
+import { chart } from '../ui/chart.js';
+import { h } from '../ui/dom.js';
+import { table } from '../ui/table.js';
+import { topology } from '../ui/topology.js';
+import { badge, card, commandLine, empty, facts, meter, mono, notices, padded, stats } from '../ui/widgets.js';
+import { configCard, consumerTable, figure, owner, streamHeading } from './parts.js';
+
+/** @type {Record<string, string>} */
+const RETENTION = {
+  limits: 'Until a limit is reached',
+  interest: 'Until all consumers acknowledge',
+  workqueue: 'Work queue: until acknowledged',
+};
+
+/** @type {View<{info: Stream, list: ConsumerList}>} */
+export const stream = {
+  heading: ([name = '']) => streamHeading(name),
+
+  async load({ session, history, names: [name = ''] }) {
+    const info = await streamInfo(session, name);
+    recordStreams(history, [info]);
+    const list = await listConsumers(session, [info]);
+    recordConsumers(history, list.consumers);
+    return { info, list };
+  },
+
+  actions: ({ info }, context) => purgeButton(context, info),
+
+  render({ info, list }, { history, redraw }) {
+    const { config, state, cluster } = info;
+    const sources = [...(info.mirror ? [info.mirror] : []), ...(info.sources ?? [])];
+    const noConsumers = empty('consumers', 'No consumers', commandLine(natsCommand('consumer add', [config.name])));
+    return [
+      notices([...streamProblems(info), ...list.unavailable.map(unavailableConsumer)]),
+      stats([
+        [
+          'Messages',
+          count(state.messages),
+          state.messages > 0 && `Sequences ${count(state.first_seq)} to ${count(state.last_seq)}`,
+        ],
+        ['Size', bytes(state.bytes), `${config.storage === 'file' ? 'On disk' : 'In memory'}, R${config.num_replicas}`],
+        ['Subjects', count(state.num_subjects ?? 0), 'With stored messages'],
+        ['Last message', ago(state.last_ts), state.messages > 0 && `Oldest ${ago(state.first_ts)}`],
+      ]),
+      h(
+        'div.columns',
+        {},
+        chart('Rate', [{ name: 'Stored', points: history.rates(streamSeries(config.name, 'stored')) }], rate, redraw),
+        chart(
+          'Size',
+          [{ name: 'Per replica', points: history.values(streamSeries(config.name, 'bytes')) }],
+          bytes,
+          redraw,
+        ),
+      ),
+      sources.length > 0 && card(info.mirror ? 'Mirror' : 'Sources', undefined, sourceTable(sources)),
+      card(
+        'Consumers',
+        undefined,
+        consumerTable(list.consumers, history, list.unavailable.length === 0 && noConsumers),
+      ),
+      h(
+        'div.columns',
+        {},
+        h(
+          'div.view',
+          {},
+          cluster?.name && cluster.leader && card('Replicas', undefined, topology(...replicaGraph([cluster]))),
+          details(info),
+        ),
+        configCard(config),
+      ),
+    ];
+  },
+};
+
+/** @param {Stream} info */
+function details({ config, state, created }) {
+  return card(
+    'Details',
+    undefined,
+    padded(
+      facts([
+        ['Description', config.description],
+        ['Managed by', owner(config)],
+        ['Subjects', config.subjects && mono(config.subjects.join(', '))],
+        ['Retention', RETENTION[config.retention] ?? config.retention],
+        ['Size limit', config.max_bytes > 0 && meter(state.bytes, config.max_bytes, bytes)],
+        ['Message limit', config.max_msgs > 0 && meter(state.messages, config.max_msgs, count)],
+        ['Age limit', config.max_age > 0 && duration(config.max_age / 1e6)],
+        ['Created', timestamp(created)],
+      ]),
+    ),
+  );
+}
+
+/** @param {Source[]} rows */
+function sourceTable(rows) {
+  return table({
+    label: 'sources',
+    rows,
+    columns: [
+      { title: 'Origin', class: 'fill', cell: ({ name, filter_subject }) => [name, h('small', {}, filter_subject)] },
+      {
+        title: 'State',
+        cell: ({ error, lag }) =>
+          error ? badge('bad', 'Failing') : badge(lag ? 'info' : 'good', lag ? 'Copying' : 'Current'),
+      },
+      { title: 'Lag', class: 'number', cell: ({ lag }) => figure(lag) },
+      {
+        title: 'Last contact',
+        class: 'number minor',
+        cell: ({ active }) => (active < 0 ? 'never' : `${duration(active / 1e6)} ago`),
+      },
+    ],
+  });
+}
