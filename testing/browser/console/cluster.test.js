@@ -1,0 +1,98 @@
+// The console on a cluster of three servers.
+
+/** @import { Page } from 'playwright-core' */
+import assert from 'node:assert/strict';
+import { after, test } from 'node:test';
+import { accessibilityFaults, button, go, launch, logIn, see, visit } from './browser.js';
+import { api, startCluster, until } from './servers.js';
+
+const [servers, browser] = await Promise.all([startCluster(), launch()]);
+after(() => Promise.all([browser.close(), ...servers.map((server) => server.kill())]));
+const client = await servers[0].connect();
+// On a busy machine a server can count as offline for a moment, and the stream then finds no place.
+await until('the stream exists', () =>
+  api(client, 'STREAM.CREATE.ORDERS', { name: 'ORDERS', num_replicas: 3 }).catch(console.error),
+);
+
+/**
+ * Waits until the picture of the servers has a description.
+ * @param {Page} page
+ * @param {RegExp} name
+ */
+const picture = (page, name) => page.getByRole('img', { name }).waitFor();
+
+/**
+ * Changes the JSON documents that the page receives.
+ * @param {Page} page
+ * @param {(document: any) => void} change
+ */
+async function rewriteResponses(page, change) {
+  await page.routeWebSocket(/./, (near) => {
+    let rest = '';
+    near.connectToServer().onMessage((frame) => {
+      const lines = (rest + frame.toString()).split('\r\n');
+      rest = lines.splice(lines.at(-2)?.startsWith('MSG ') ? -2 : -1).join('\r\n');
+      const text = lines
+        .map((line) => `${line}\r\n`)
+        .join('')
+        .replace(/^(MSG .*) \d+\r\n(\{.*)\r\n/gm, (_, head, body) => {
+          const document = JSON.parse(body);
+          change(document);
+          return `${head} ${Buffer.byteLength(JSON.stringify(document))}\r\n${JSON.stringify(document)}\r\n`;
+        });
+      if (text) near.send(Buffer.from(text));
+    });
+  });
+  await page.reload();
+}
+
+test('the system account sees the servers, their links and rebalancing', () =>
+  visit(browser, servers[0].consoleUrl, async (page) => {
+    await logIn(page, 'admin');
+    await picture(page, /^(?=.*meta leader)(?=.*leads 1)demo-0.*demo-1.*demo-2/);
+    await see(page, '3 links');
+    await see(page, /demo · Myelin \d/);
+    await see(page.getByRole('region', { name: 'Meta group' }), /^(Balanced|Waiting)$/);
+    assert.deepEqual(await accessibilityFaults(page), []);
+    await go(page, 'streams', 'The system account has no streams');
+  }));
+
+// Only a bug quarantines a stream, so this test edits real responses.
+test('quarantined streams and a move in progress are shown', () =>
+  visit(browser, servers[0].consoleUrl, async (page) => {
+    await rewriteResponses(page, (response) => {
+      const { data, server } = response;
+      if (data?.faults && server.name === 'demo-1') data.faults.quarantined.push('SHOP/ORDERS');
+      const current = { account: 'SHOP', stream: 'ORDERS', from: 'demo-1', to: 'demo-3' };
+      if (data?.meta_cluster?.rebalance)
+        Object.assign(data.meta_cluster.rebalance, { state: 'moving', pending_moves: 4, current });
+      if (response.type?.endsWith('stream_list_response'))
+        response.offline = { RETURNS: 'the stream is quarantined after an internal error' };
+    });
+    await logIn(page, 'admin');
+    await see(page, 'Closed after an internal error: SHOP/ORDERS');
+    await see(page, 'A replica of SHOP/ORDERS moves from demo-1 to demo-3');
+    await picture(page, /demo-1[^;]*Quarantined/);
+    await button(page, 'Log out').click();
+    await logIn(page, 'ops');
+    await go(page, '', 'Quarantined');
+  }));
+
+test("the views recover when a stream's leader is killed", async () => {
+  const leader = await until('the stream has a leader', async () => {
+    const info = await api(client, 'STREAM.INFO.ORDERS').catch(console.error);
+    const isCurrent =
+      info?.cluster.replicas?.filter((/** @type {{current: boolean}} */ peer) => peer.current).length === 2;
+    return isCurrent && servers.find(({ name }) => name === info.cluster.leader);
+  });
+  await visit(browser, (servers.find((server) => server !== leader) ?? leader).consoleUrl, async (page) => {
+    await logIn(page, 'ops');
+    await go(page, 'streams/ORDERS', 'Accepts writes');
+    await leader.kill();
+    await picture(page, new RegExp(`^(?=.*${leader.name}, Offline)(?=.*leader, Accepts writes)`));
+    await go(page, '', 'Server offline');
+    await button(page, 'Log out').click();
+    await logIn(page, 'admin');
+    await picture(page, new RegExp(`${leader.name}, Offline`));
+  });
+});
