@@ -53,8 +53,8 @@ it: ## Run the broker's black-box tests, including those that need nats-server
 e2e: ## Run the end-to-end tests in the one-node Kubernetes
 	@testing/test.sh e2e
 
-.PHONY: lint lint-format lint-rust lint-dependencies lint-go lint-python lint-shell lint-charts
-lint: tidy lint-format lint-rust lint-dependencies lint-go lint-python lint-shell lint-charts ## Lint Rust, dependencies, Go, Python, shell scripts and charts
+.PHONY: lint lint-format lint-rust lint-dependencies lint-go lint-python lint-javascript lint-shell lint-charts
+lint: tidy lint-format lint-rust lint-dependencies lint-go lint-python lint-javascript lint-shell lint-charts ## Lint Rust, dependencies, Go, Python, JavaScript, shell scripts and charts
 
 lint-format:
 	$(CARGO) fmt --all --check
@@ -75,6 +75,9 @@ lint-python:
 	git ls-files -z '*.py' | xargs -0 flake8 --max-line-length 110
 	git ls-files -z '*.py' | xargs -0 mypy --strict --ignore-missing-imports --cache-dir "$(TARGET)/mypy"
 
+lint-javascript:
+	testing/browser/npm.sh lint
+
 lint-shell:
 	git ls-files -z '*.sh' .ci/run | xargs -0 shellcheck --external-sources
 
@@ -93,6 +96,11 @@ tidy: ## Check dependency rules, file sizes, spelling and generated files
 .PHONY: codegen
 codegen: ## Regenerate the files that are derived from Rust types
 	$(XTASK) codegen
+
+.PHONY: screenshots
+screenshots: ## Retake the manual's pictures of the console; needs npm, Chromium and pngquant
+	$(CARGO) build -p broker
+	MYELIN_BROKER="$$(realpath $(TARGET)/debug/myelin)" testing/browser/npm.sh screenshots
 
 .PHONY: image
 image: ## Write image archives to target/images, without a container engine

@@ -67,6 +67,7 @@ stage_lint() {
   skipped "Go and chart lints" "$(missing go)" || checks+=(lint-go lint-charts)
   skipped "dependency lint" "$(missing cargo-deny)" || checks+=(lint-dependencies)
   skipped "Python lint" "$(missing flake8)$(missing mypy)" || checks+=(lint-python)
+  skipped "JavaScript lint" "$(missing npm)" || checks+=(lint-javascript)
   skipped "shell lint" "$(missing shellcheck)" || checks+=(lint-shell)
   attempt make --no-print-directory --keep-going "${checks[@]}" CARGO="$cargo" \
     XTASK="CARGO=cargo CARGO_MANIFEST_DIR='$PWD/xtask' '$target/debug/xtask'"
@@ -97,6 +98,13 @@ stage_broker() {
 stage_local() {
   local status=0
   skipped "make run" "$(missing go)" || attempt testing/demo/check-local.sh
+  return $status
+}
+
+stage_console() {
+  local status=0
+  skipped "web console in Chromium" "$(missing npm)$(missing "${MYELIN_CHROMIUM:-chromium}")" ||
+    attempt testing/browser/npm.sh test
   return $status
 }
 

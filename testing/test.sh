@@ -10,7 +10,7 @@ cd "$(dirname "$0")/.." || exit
 cargo=${CARGO:-cargo}
 target=$(realpath -m "${CARGO_TARGET_DIR:-target}")
 logs=$target/test-logs
-stages=(lint unit doc go broker local operator e2e)
+stages=(lint unit doc go broker local console operator e2e)
 # Arguments for every test binary, and the time after which one counts as hung.
 read -ra selection <<< "${FILTER:-}"
 hang_limit=30m
@@ -40,7 +40,7 @@ run_stage() {
   local log=$logs/$name.log
   echo "=== $name started at $(duration $SECONDS); log: $log"
   "stage_$name" > "$log" 2>&1 < /dev/null || result=FAILED
-  passed=$(awk '/^test result: / { n += $4 } /^--- PASS/ { n++ } END { print n + 0 }' "$log")
+  passed=$(awk '/^test result: / { n += $4 } /^--- PASS|^✔ / { n++ } END { print n + 0 }' "$log")
   if [ $result = ok ] && grep -qa ' ignored, skipped: ' "$log"; then result=skips; fi
   printf '%-10s %-7s %7s %7d\n' "$name" $result "$(duration $((SECONDS - started)))" "$passed" > "$logs/$name.result"
   echo "=== $name: $result" | flock "$logs" cat "$log" -
@@ -64,7 +64,7 @@ report() {
   if grep -q FAILED "$logs"/*.result; then
     status=1
     printf '\nFailures (logs in %s):\n' "$logs"
-    (cd "$logs" && grep -aE '^(test .* \.\.\. FAILED|FAILED: |--- FAIL)' -- *.log)
+    (cd "$logs" && grep -aE '^(test .* \.\.\. FAILED|FAILED: |--- FAIL|✖ )' -- *.log)
   fi
   skips=$(sed -n 's/.*test \(.*\) \.\.\. ignored, skipped: /  \1: /p' "$logs"/*.log)
   if [ -n "$skips" ]; then
@@ -106,7 +106,7 @@ else
   # CPU-bound stages use the time that the others spend waiting. The broker's tests have the shortest
   # timeouts, so they finish before any Kubernetes starts.
   start_lane 10 unit doc go lint
-  start_lane 0 broker local
+  start_lane 0 broker local console
   wait $!
   start_lane 0 operator
   start_lane 0 e2e
