@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Tests local.sh: it serves an R3 stream, stops all its servers on a signal, and keeps the data.
+# Tests local.sh: it serves the console and an R3 stream, stops all its servers on a signal, and keeps the data.
 set -euo pipefail
 cd "$(dirname "$0")"
 
@@ -27,6 +27,7 @@ stop() {
 }
 
 start
+curl --silent --show-error --fail --noproxy '*' "$(grep -o 'http://.*/console/' "$data/output")" | grep '<title>Myelin console'
 "${nats[@]}" stream add orders --subjects 'orders.>' --replicas 3 --defaults > /dev/null
 "${nats[@]}" publish --jetstream orders.new hello
 stop

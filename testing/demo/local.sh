@@ -3,12 +3,13 @@
 #
 #   local.sh BROKER DATA_DIRECTORY
 #
-# PORT is the first client port (default 4222). Routes use PORT+2000 and monitoring PORT+4000.
+# PORT is the first client port (default 4222). Routes use PORT+2000, monitoring PORT+4000 and the console
+# PORT+6000.
 set -euo pipefail
 [ $# = 2 ] || { echo "usage: $0 BROKER DATA_DIRECTORY" >&2; exit 2; }
 broker=$(realpath "$1") port=${PORT:-4222}
-if ! [[ $port =~ ^[1-9][0-9]{0,4}$ ]] || [ "$port" -gt 61533 ]; then
-  echo "PORT must be a number from 1 to 61533, not \"$port\"" >&2
+if ! [[ $port =~ ^[1-9][0-9]{0,4}$ ]] || [ "$port" -gt 59533 ]; then
+  echo "PORT must be a number from 1 to 59533, not \"$port\"" >&2
   exit 2
 fi
 mkdir -p "$2"
@@ -26,6 +27,12 @@ start_server() {
 server_name: n$1
 listen: 127.0.0.1:$((port + $1))
 http: 127.0.0.1:$((port + 4000 + $1))
+websocket {
+  listen: 127.0.0.1:$((port + 6000 + $1))
+  no_tls: true
+  allowed_origins: ["http://localhost:$((port + 6000 + $1))", "http://127.0.0.1:$((port + 6000 + $1))"]
+  console: true
+}
 jetstream { store_dir: "n$1" }
 cluster {
   name: local
@@ -61,7 +68,7 @@ stop() {
   echo "Stopped. The data stays in $PWD; delete that directory to start empty."
 }
 
-for offset in 0 1 2 200{0,1,2} 400{0,1,2}; do
+for offset in 0 1 2 200{0,1,2} 400{0,1,2} 600{0,1,2}; do
   if (: <> "/dev/tcp/127.0.0.1/$((port + offset))") 2> /dev/null; then
     echo "Port $((port + offset)) is in use. Choose other ports: make run PORT=$((port + 100))" >&2
     exit 1
@@ -88,6 +95,8 @@ Connect any NATS client, without credentials. With the nats CLI:
   nats publish --jetstream orders.new hello
   nats --user admin --password admin server report jetstream
 
+Console:        http://127.0.0.1:$((port + 6000))/console/
+                Continue without credentials, or log in as admin/admin to see the servers.
 Monitoring:     http://127.0.0.1:$((port + 4000))/jsz
 Logs and data:  $PWD
 Press Ctrl-C to stop.
