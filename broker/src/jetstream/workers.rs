@@ -1,4 +1,4 @@
-//! A thread pool for the engine's disk jobs. Each stream and each restore has at most one job queued.
+//! A thread pool for the engine's disk jobs. Each stream, each restore and the write-back have at most one job queued.
 
 use std::sync::Arc;
 use std::sync::mpsc::{Receiver, Sender, channel};

@@ -12,7 +12,9 @@ use store::Timestamp;
 use store::crypt::Keyring;
 use store::disk::{self, Disk};
 use store::state_file::{self, Kind};
-use store::stream::{Above, Cache, Damage, FileOptions, FileStore, MemoryStore, Recovered, StreamStore};
+use store::stream::{
+    Above, Cache, Damage, FileOptions, FileStore, MemoryStore, Recovered, StreamStore, WriteBack,
+};
 
 use crate::catalogue::{Asset, Catalogue};
 use crate::settings::Config;
@@ -44,6 +46,7 @@ pub(crate) struct Storage {
     pub(crate) disk: Arc<dyn Disk>,
     pub(crate) dir: PathBuf,
     pub(crate) cache: Arc<Cache>,
+    pub(crate) write_back: Arc<WriteBack>,
     keyring: Option<Arc<Keyring>>,
     block_bytes: u32,
     is_clustered: bool,
@@ -58,6 +61,7 @@ impl Storage {
             disk: Arc::clone(&config.disk),
             dir: config.dir.clone(),
             cache: Arc::new(Cache::new(cache_bytes)),
+            write_back: Arc::default(),
             keyring: config.wal.crypt.clone(),
             block_bytes: config.block_bytes,
             is_clustered: config.clustered,
@@ -108,6 +112,7 @@ impl Storage {
                     is_replayed: hints.is_replayed,
                     is_replicated: hints.is_replicated,
                     above: Arc::clone(&self.parent_syncs),
+                    write_back: Arc::clone(&self.write_back),
                     ..FileOptions::new(asset.group.0, Arc::clone(&self.cache))
                 };
                 let dir = self.stream_dir(asset.group);

@@ -315,6 +315,9 @@ impl Machine for Shard {
         self.advance_shutdown();
         let Context { shared, now, .. } = &self.replicas.cx;
         shared.memory.balance(&shared.storage.cache, &shared.usage.waiting, now.wall);
+        if let Some(job) = shared.storage.write_back.take_job() {
+            shared.host.spawn(Box::new(job));
+        }
     }
 
     fn wait(&mut self) -> Wait {

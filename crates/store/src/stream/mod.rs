@@ -21,7 +21,7 @@ use bytes::Bytes;
 
 pub use file::{
     Above, BLOCK_BYTES_DEFAULT, BLOCK_BYTES_MAX, BLOCK_BYTES_MIN, CHECKPOINT, Cache, Compression,
-    FileOptions, FileStore,
+    FileOptions, FileStore, WriteBack,
 };
 pub use memory::MemoryStore;
 pub use snapshot::{Integrity, ReplicaStore, Snapshot};

@@ -13,6 +13,8 @@ use super::{BUFFER_BYTES_MAX, DESCRIPTOR_BYTES_MAX, Error, GroupId, PAYLOAD_BYTE
 
 /// Zeros are written this far ahead: a sync that has metadata to write then comes once per so many bytes, until segments are recycled.
 const GROW_BYTES: u64 = 1 << 20;
+/// After a write of this size, no zeros follow: writing every byte twice would cost more than the metadata.
+const LARGE_WRITE_BYTES: usize = 256 << 10;
 /// The least of them in one write.
 const ZEROS_BYTES_MIN: u64 = 16 << 10;
 /// A log that is closed while no entry of it is needed keeps what it has if that is less than one part in this many of a segment.
@@ -248,7 +250,9 @@ impl Wal {
         let segment = self.table.newest_mut();
         segment.file.write_at(&self.buffer, self.written)?;
         let end = self.written + self.buffer.len() as u64;
-        if end > segment.len {
+        if self.buffer.len() >= LARGE_WRITE_BYTES {
+            segment.len = segment.len.max(end);
+        } else if end > segment.len {
             let target = (end + GROW_BYTES).min(self.options.segment_bytes).max(end);
             segment.len = match write_zeros(&*segment.file, end..target, self.buffer.len()) {
                 Ok(()) => target,

@@ -5,9 +5,9 @@ use std::ops::RangeInclusive;
 use std::sync::Arc;
 
 use super::bitmap::Bitmap;
+use super::block_file::BlockFile;
 use super::index::Index;
 use crate::Timestamp;
-use crate::disk::File;
 
 /// Facts of a block that a checkpoint records.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -59,7 +59,7 @@ pub(super) struct Block {
     /// The file was made since, so its name has to be synced too.
     pub is_new_file: bool,
     /// Handle of a closed block that wrote what is not synced yet: a sync through another one would not tell of failed writes.
-    pub writer: Option<Arc<dyn File>>,
+    pub writer: Option<Arc<BlockFile>>,
     /// No message that goes with the maximum age is older than this.
     pub aging_from: Cell<Timestamp>,
 }

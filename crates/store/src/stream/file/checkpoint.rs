@@ -6,6 +6,7 @@ use bytes::Bytes;
 
 use super::FileStore;
 use super::block::{Block, Place};
+use super::block_file::BlockFile;
 use super::blocks::Blocks;
 use super::cache::{Cached, Part};
 use super::chunk::{HEADER, Packer};
@@ -319,7 +320,7 @@ fn bury(block: &mut Block, index: &Index, slot: u32) {
 }
 
 /// Files with writes that are to be synced. The store lets go of them, so that one at rest has none open.
-fn capture_files(blocks: &mut Blocks) -> Vec<Arc<dyn crate::disk::File>> {
+fn capture_files(blocks: &mut Blocks) -> Vec<Arc<BlockFile>> {
     let mut files = Vec::new();
     for block in blocks.list.iter_mut().filter(|block| block.unsynced) {
         block.unsynced = false;

@@ -4,6 +4,7 @@
 
 use std::sync::Arc;
 
+use super::block_file::BlockFile;
 use super::checkpoint::Garbage;
 use super::compact::{self, Compacted, Plan};
 use super::index::Index;
@@ -36,7 +37,7 @@ pub(super) struct Work {
     pub journal: Journal,
     pub record: Record,
     /// Files of blocks with unsynced writes.
-    pub sync: Vec<Arc<dyn File>>,
+    pub sync: Vec<Arc<BlockFile>>,
     /// One of them has a name that no sync of the directory has confirmed.
     pub has_new_files: bool,
     /// Closed blocks whose index is to be written.

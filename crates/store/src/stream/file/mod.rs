@@ -13,6 +13,7 @@
 
 mod bitmap;
 mod block;
+mod block_file;
 mod blocks;
 mod cache;
 mod checkpoint;
@@ -53,6 +54,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
+pub use block_file::WriteBack;
 pub use cache::Cache;
 pub use options::{Above, BLOCK_BYTES_DEFAULT, BLOCK_BYTES_MAX, BLOCK_BYTES_MIN, Compression, FileOptions};
 pub use shared::CHECKPOINT;

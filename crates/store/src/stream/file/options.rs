@@ -4,6 +4,7 @@ use std::path::Path;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 
+use super::block_file::WriteBack;
 use super::cache::Cache;
 use crate::crypt::Keyring;
 use crate::disk::{self, Disk};
@@ -50,6 +51,8 @@ pub struct FileOptions {
     pub is_replicated: bool,
     /// Syncs of the directory with the directories of all streams; one for all streams.
     pub above: Arc<Above>,
+    /// The queue of files to sync in the background; one for all streams.
+    pub write_back: Arc<WriteBack>,
 }
 
 /// Syncs of a directory that many add names to: one that began after a name was added does for it, whoever asked for it.
@@ -91,6 +94,7 @@ impl FileOptions {
             is_replayed: false,
             is_replicated: false,
             above: Arc::default(),
+            write_back: Arc::default(),
         }
     }
 }

@@ -12,6 +12,7 @@ use super::reader::BlockReader;
 use super::shared::block_name;
 use super::{FileStore, record};
 use crate::Timestamp;
+use crate::disk::File;
 use crate::stream::{Append, Damage, Error, Integrity, Items, ReplicaStore, Snapshot};
 
 impl ReplicaStore for FileStore {
@@ -153,7 +154,7 @@ impl FileStore {
     /// Writes a block with the same slots as `old`. Also returns the slots that are still unreadable.
     fn write_patched(&self, old: &Block, patch: &Patch<'_>, number: u64) -> Result<(Block, Bitmap), Error> {
         let (shared, reader) = (&self.blocks.shared, &patch.reader);
-        let file = shared.create(&shared.block_path(number))?;
+        let file = shared.create_block(number)?;
         let mut index = Index::clone(&reader.index);
         let (mut remaining, mut len, mut encoded) = (Bitmap::default(), 0, Vec::new());
         for chunk in 0..index.chunks.len() as u32 {

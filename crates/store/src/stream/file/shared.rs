@@ -4,6 +4,7 @@ use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
+use super::block_file::BlockFile;
 use super::cache::{Cache, Key, Part};
 use super::chunk::Packer;
 use super::key;
@@ -21,6 +22,8 @@ pub(super) const KEY_NEW: &str = "key.new";
 pub const CHECKPOINT: &str = "checkpoint";
 /// Its replacement while it is being written.
 pub(super) const CHECKPOINT_NEW: &str = "checkpoint.new";
+/// A file is written back whenever one part in this many of a block is dirty.
+const WRITE_BACK_PARTS: u32 = 8;
 const BLOCK_SUFFIX: &str = ".blk";
 const INDEX_SUFFIX: &str = ".idx";
 
@@ -189,6 +192,17 @@ impl Shared {
 
     pub(super) fn index_path(&self, number: u64) -> PathBuf {
         self.path(&index_name(number))
+    }
+
+    pub(super) fn write_back_bytes(&self) -> u64 {
+        u64::from(self.options.block_bytes / WRITE_BACK_PARTS)
+    }
+
+    /// Creates the file of a block that the store itself writes.
+    pub(super) fn create_block(&self, number: u64) -> disk::Result<Arc<BlockFile>> {
+        self.make_place()?;
+        let path = self.block_path(number);
+        Ok(BlockFile::new(self.create(&path)?, path))
     }
 
     /// Opens a new file, in place of one that a crash may have left.

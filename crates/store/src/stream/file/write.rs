@@ -1,15 +1,17 @@
 //! Writing at the end of a stream: records gather in a buffer, a full buffer becomes a chunk of the file, a full block is closed and another begun.
 
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 
 use bytes::Bytes;
 
 use super::block::{Block, Place};
+use super::block_file::BlockFile;
 use super::blocks::Blocks;
 use super::cache::{Cached, Part};
 use super::chunk::{HEADER, RAW_MAX};
 use super::index::{Entry, Index};
 use super::record;
+use super::shared::Shared;
 use crate::Timestamp;
 use crate::disk::{File, Open};
 use crate::stream::{Append, Error, Expiry};
@@ -22,7 +24,9 @@ pub(super) const CHUNK_BYTES: usize = 128 << 10;
 pub(super) struct Growing {
     pub index: Index,
     /// Open from a write until the next checkpoint.
-    pub file: Option<Arc<dyn File>>,
+    pub file: Option<Arc<BlockFile>>,
+    /// The last handle, which a checkpoint may still be syncing. Two handles could hide a failed write from each other.
+    last_file: Weak<BlockFile>,
     /// Room for the header of a chunk and records that are not written yet; empty if there are none.
     buffer: Vec<u8>,
     /// Slot of the first record in the buffer.
@@ -33,7 +37,28 @@ pub(super) struct Growing {
 
 impl Growing {
     pub(super) fn new(index: Index) -> Self {
-        Self { index, file: None, buffer: Vec::new(), first: 0, guess: 0 }
+        Self { index, file: None, last_file: Weak::new(), buffer: Vec::new(), first: 0, guess: 0 }
+    }
+
+    /// Opens or creates the block's file.
+    fn open(&mut self, shared: &Shared, block: &mut Block) -> Result<Arc<BlockFile>, Error> {
+        let file = match self.last_file.upgrade() {
+            Some(file) => file,
+            None if block.facts.len == 0 => {
+                block.is_new_file = true;
+                shared.create_block(block.facts.number)?
+            }
+            None => {
+                let path = shared.block_path(block.facts.number);
+                BlockFile::new(shared.disk.open(&path, Open::Write)?, path)
+            }
+        };
+        self.use_file(&file);
+        Ok(file)
+    }
+
+    pub(super) fn use_file(&mut self, file: &Arc<BlockFile>) {
+        (self.file, self.last_file) = (Some(Arc::clone(file)), Arc::downgrade(file));
     }
 
     /// Records that are not written yet.
@@ -90,22 +115,16 @@ impl Blocks {
             return Ok(());
         }
         let number = block.facts.number;
-        let path = self.shared.block_path(number);
-        let file = match &growing.file {
-            Some(file) => file,
-            None if block.facts.len == 0 => {
-                self.shared.make_place()?;
-                block.is_new_file = true;
-                growing.file.insert(self.shared.create(&path)?)
-            }
-            None => growing.file.insert(self.shared.disk.open(&path, Open::Write)?),
-        };
+        let file = growing.open(&self.shared, block)?;
         let records = growing.index.slots() - growing.first;
         let (first, at) = (growing.index.sequence(growing.first), block.facts.len);
         let packed = self.shared.packer(number).pack(at, &mut growing.buffer, records, first);
         let packed = packed.map_err(|error| Error::Failed { reason: error.to_string() })?;
         let chunk = packed.as_deref().unwrap_or(&growing.buffer);
         file.write_at(chunk, u64::from(at))?;
+        if file.dirty_bytes() >= self.shared.write_back_bytes() && block.is_mostly_live() {
+            self.shared.options.write_back.queue(&file);
+        }
         block.facts.len += chunk.len() as u32;
         block.unsynced = true;
         block.changed = true;
@@ -123,12 +142,20 @@ impl Blocks {
         let (Some(growing), Some(block)) = (self.growing.take(), self.list.back_mut()) else { return Ok(()) };
         block.place = Place::Memory(Arc::new(growing.index));
         block.changed = true;
+        if let Some(file) = growing.file.as_ref().filter(|_| block.is_mostly_live()) {
+            self.shared.options.write_back.queue(file);
+        }
         block.writer = growing.file;
         Ok(())
     }
 }
 
 impl Block {
+    /// Otherwise the block will probably be deleted before a checkpoint syncs it, as in a work queue.
+    fn is_mostly_live(&self) -> bool {
+        self.live > self.facts.slots / 2
+    }
+
     /// Counts a message that was added.
     fn take(&mut self, sequence: u64, timestamp: Timestamp, expiry: Expiry, size: u64) {
         let facts = &mut self.facts;
