@@ -6,6 +6,7 @@
 //! When disk space or file descriptors run out, the WAL stalls: batches wait, and the write is retried. Any
 //! other error, and every failed sync, ends it until the server restarts.
 
+mod idle;
 mod space;
 #[cfg(test)]
 mod tests;
@@ -25,6 +26,7 @@ use crate::raft_log::GroupLog;
 use crate::settings::SyncPolicy;
 use crate::shared::Shared;
 use crate::wal_batch::{Batch, Owner, Record};
+use idle::{IdleWatch, Usage};
 use space::SpaceWatch;
 
 /// Above this many segments, the groups in the oldest one are asked to release it.
@@ -61,6 +63,7 @@ pub struct WalWriter {
     /// Set while the WAL is stalled.
     retry_due: Option<Duration>,
     space: SpaceWatch,
+    idle: IdleWatch,
 }
 
 /// The store does not know Raft, and has its own type for the same number.
@@ -87,6 +90,7 @@ impl WalWriter {
             reloaded: Vec::new(),
             retry_due: None,
             space,
+            idle: IdleWatch::default(),
         }
     }
 
@@ -123,7 +127,8 @@ impl WalWriter {
             return self.retry_due;
         }
         let ask_due = self.asked.filter(|_| self.needs_oldest_segment()).map(|(_, at)| at + ASK_AGAIN);
-        [self.sync_due.or(self.mark_due), self.renewal_due, ask_due, self.space.deadline(&self.shared.config)]
+        let space_due = self.space.deadline(&self.shared.config);
+        [self.sync_due.or(self.mark_due), self.renewal_due, ask_due, space_due, self.idle.deadline()]
             .into_iter()
             .flatten()
             .min()
@@ -323,10 +328,16 @@ impl WalWriter {
         self.wal.segments() > SEGMENTS_MAX || self.wal.is_renewing()
     }
 
-    /// Recycles segments. If the WAL is large or being renewed, asks groups to release the oldest one.
+    /// Recycles segments. If the WAL is large, idle or being renewed, asks groups to release the oldest one.
     fn reclaim(&mut self) -> Result<(), wal::Error> {
         let now = self.now();
-        if self.renewal_due.is_some_and(|due| due <= now) {
+        let usage = Usage {
+            segment_bytes: self.shared.config.wal.segment_bytes,
+            held_bytes: self.wal.bytes(),
+            written_bytes: self.shared.wal.bytes.load(Relaxed),
+            groups: self.wal.group_count(),
+        };
+        if self.idle.check(usage, now) || self.renewal_due.is_some_and(|due| due <= now) {
             self.wal.renew()?;
             self.renewal_due = None;
         }

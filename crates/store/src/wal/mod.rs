@@ -465,6 +465,12 @@ impl Wal {
         self.table.ids()
     }
 
+    /// The number of groups.
+    #[must_use]
+    pub fn group_count(&self) -> usize {
+        self.table.group_count()
+    }
+
     /// Term of an entry that is in the log, or of the last released one.
     #[must_use]
     pub fn term(&self, group: GroupId, index: u64) -> Option<u64> {
