@@ -50,6 +50,7 @@ mod shared;
 mod slow;
 mod storage;
 mod stream_files;
+mod stub;
 mod timeouts;
 pub mod tunnel;
 mod validate;

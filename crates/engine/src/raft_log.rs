@@ -1,12 +1,16 @@
 //! One group's Raft log, as it is written to the WAL and recovered from it.
 
+use std::collections::BTreeMap;
+
 use bytes::{Buf, BufMut, Bytes};
 use jetstream::stream::BARE;
 use multiraft::GroupId;
 use multiraft::{Entry, HardState, Membership, PeerId, Position, Start};
+use store::stream::{Error as StoreError, PayloadReader};
 use store::wal;
 
 use crate::catalogue::ReplicaId;
+use crate::stub;
 use crate::wal_batch::{Batch, Record};
 
 /// Says which replica a group's log and files belong to. A standalone server's groups have none.
@@ -133,11 +137,13 @@ pub(crate) struct GroupLog {
     /// The descriptor was written by a newer release.
     pub(crate) is_unreadable: bool,
     pub(crate) hard_state: HardState,
-    /// The entries after `released`. Damage may have left holes.
+    /// The entries after `released`. Damage may have left holes, and stubs that cannot be expanded.
     pub(crate) entries: Vec<Entry>,
     pub(crate) released: Position,
     /// The checkpoint that covers the released entries.
     pub(crate) checkpoint: u64,
+    /// The blocks that its stubs referred to, each with the last entry that did.
+    pub(crate) referenced: BTreeMap<u64, u64>,
 }
 
 /// The part of a log that follows a checkpoint.
@@ -178,6 +184,27 @@ impl GroupLog {
     /// Whether the log alone, with the catalogue's configuration, can rebuild the stream.
     pub(crate) fn is_whole(&self) -> bool {
         (self.released.index == 0 || self.checkpoint == BARE) && !self.has_hole()
+    }
+
+    /// Whether an entry after `index` is a stub.
+    pub(crate) fn has_stub_after(&self, index: u64) -> bool {
+        self.entries.iter().any(|entry| entry.index > index && stub::is_stub(entry))
+    }
+
+    /// Replaces stubs by their entries. A stub whose payloads are gone stays, which matters only if no checkpoint
+    /// covers it. Fails if another attempt may succeed.
+    pub(crate) fn expand_stubs(&mut self, reader: &mut PayloadReader) -> Result<(), StoreError> {
+        for entry in self.entries.iter_mut().filter(|entry| stub::is_stub(entry)) {
+            self.referenced.extend(stub::blocks(&entry.payload).map(|block| (block, entry.index)));
+            match stub::expand(&entry.payload, reader) {
+                Ok(payload) => entry.payload = payload,
+                Err(StoreError::Disk(error)) if error.is_transient() => return Err(error.into()),
+                Err(error) => {
+                    tracing::debug!("JetStream cannot read the payloads of entry {}: {error}", entry.index)
+                }
+            }
+        }
+        Ok(())
     }
 
     pub(crate) fn term_at(&self, index: u64) -> Option<u64> {
@@ -227,8 +254,8 @@ impl GroupLog {
         let index = if is_covering { applied.max(self.released.index) } else { applied };
         let term = if index == 0 { 0 } else { self.term_at(index).unwrap_or(self.released.term).max(1) };
         let later = self.entries.iter().skip_while(|entry| entry.index <= index).zip(index + 1..);
-        let entries =
-            later.map_while(|(entry, index)| (entry.index == index).then(|| entry.clone())).collect();
+        let whole = later.take_while(|(entry, index)| entry.index == *index && !stub::is_stub(entry));
+        let entries = whole.map(|(entry, _)| entry.clone()).collect();
         let tail = Tail { base: Position { index, term }, entries, hole: None };
         let next = tail.end().index + 1;
         Tail { hole: (next <= self.end().index).then_some(next), ..tail }

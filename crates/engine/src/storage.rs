@@ -1,6 +1,6 @@
 //! The layout of the store directory.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 use std::sync::Arc;
 
@@ -13,7 +13,8 @@ use store::crypt::Keyring;
 use store::disk::{self, Disk};
 use store::state_file::{self, Kind};
 use store::stream::{
-    Above, Cache, Damage, FileOptions, FileStore, MemoryStore, Recovered, StreamStore, WriteBack,
+    Above, Cache, Damage, FileOptions, FileStore, MemoryStore, PayloadReader, Recovered, StreamStore,
+    WriteBack,
 };
 
 use crate::catalogue::{Asset, Catalogue};
@@ -27,18 +28,20 @@ pub(crate) const STREAMS: &str = "streams";
 const SET_ASIDE: &str = "set-aside";
 
 /// What the WAL knows about a stream that is being opened.
-#[derive(Debug, Clone, Copy)]
+#[derive(Debug, Clone)]
 pub(crate) struct OpenHints {
     /// The checkpoint that is known to be durable.
     pub(crate) confirmed: u64,
     /// The WAL holds the stream's whole history.
     pub(crate) is_replayed: bool,
     pub(crate) is_replicated: bool,
+    /// The blocks that stubs refer to, each with the last entry that does.
+    pub(crate) referenced: BTreeMap<u64, u64>,
 }
 
 impl OpenHints {
     pub(crate) fn empty(is_replicated: bool) -> Self {
-        Self { confirmed: 0, is_replayed: true, is_replicated }
+        Self { confirmed: 0, is_replayed: true, is_replicated, referenced: BTreeMap::new() }
     }
 }
 
@@ -49,6 +52,7 @@ pub(crate) struct Storage {
     pub(crate) write_back: Arc<WriteBack>,
     keyring: Option<Arc<Keyring>>,
     block_bytes: u32,
+    large_message_bytes: usize,
     is_clustered: bool,
     domain: Option<Arc<str>>,
     /// Lets streams share the syncs of their parent directory.
@@ -64,6 +68,7 @@ impl Storage {
             write_back: Arc::default(),
             keyring: config.wal.crypt.clone(),
             block_bytes: config.block_bytes,
+            large_message_bytes: config.large_message_bytes,
             is_clustered: config.clustered,
             domain: config.domain.as_deref().map(Arc::from),
             parent_syncs: Arc::default(),
@@ -72,6 +77,10 @@ impl Storage {
 
     pub(crate) fn stream_dir(&self, group: GroupId) -> PathBuf {
         self.dir.join(STREAMS).join(format!("{group}"))
+    }
+
+    pub(crate) fn payload_reader(&self, group: GroupId) -> PayloadReader {
+        PayloadReader::new(Arc::clone(&self.disk), &self.stream_dir(group), group.0)
     }
 
     /// The names of a stream's files; none if its directory cannot be listed.
@@ -108,6 +117,8 @@ impl Storage {
                 let options = FileOptions {
                     keyring: self.keyring.clone(),
                     block_bytes: self.block_bytes,
+                    large_message_bytes: self.large_message_bytes,
+                    referenced: hints.referenced,
                     confirmed: hints.confirmed,
                     is_replayed: hints.is_replayed,
                     is_replicated: hints.is_replicated,
@@ -158,6 +169,15 @@ impl Storage {
     pub(crate) fn wipe_stream(&self, group: GroupId) -> disk::Result<()> {
         self.disk.remove_dir_all(&self.stream_dir(group))?;
         self.disk.sync_dir(&self.dir.join(STREAMS))
+    }
+
+    /// Deletes a stream's checkpoint file durably.
+    pub(crate) fn remove_checkpoint(&self, group: GroupId) -> disk::Result<()> {
+        let dir = self.stream_dir(group);
+        match self.disk.remove_file(&dir.join(store::stream::CHECKPOINT)) {
+            Err(error) if !error.is_not_found() => Err(error),
+            _ => self.disk.sync_dir(&dir),
+        }
     }
 
     /// Moves a stream's files into a new store, which a standalone server can open. Returns its `store_dir`, or

@@ -13,7 +13,7 @@ use crate::storage::{OpenHints, Storage};
 /// What is known about a replica before its files are read.
 pub(crate) struct Source<'a> {
     pub(crate) asset: &'a Asset,
-    pub(crate) log: &'a GroupLog,
+    pub(crate) log: &'a mut GroupLog,
     pub(crate) is_replayed: bool,
     pub(crate) is_suspended: bool,
     pub(crate) draft: Option<Box<Draft>>,
@@ -39,13 +39,16 @@ pub(crate) fn load(storage: &Storage, node: NodeId, source: Source<'_>) -> Loade
     let is_member = own == Some(descriptor.replica);
     let is_usable = is_member && !is_suspended && !descriptor.is_retired;
     let is_alone = is_usable && descriptor.is_alone();
-    let hints = OpenHints { confirmed: log.checkpoint, is_replayed, is_replicated: !is_alone };
+    let expanded = log.expand_stubs(&mut storage.payload_reader(asset.group));
+    let referenced = log.referenced.clone();
+    let hints = OpenHints { confirmed: log.checkpoint, is_replayed, is_replicated: !is_alone, referenced };
     // Opening removes and creates files, so they are listed first.
     let old_files = (!is_member || descriptor.is_installing).then(|| storage.stream_files(asset.group));
-    let stream = match draft.and_then(|draft| draft.adopt()) {
-        Some(stream) => Ok((stream, Vec::new())),
-        None if is_alone => open_only_copy(storage, asset, hints, log),
-        None => storage.open_stream(asset, hints),
+    let stream = match (draft.and_then(|draft| draft.adopt()), expanded) {
+        (Some(stream), _) => Ok((stream, Vec::new())),
+        (None, Err(error)) => Err(error.into()),
+        (None, Ok(())) if is_alone => open_only_copy(storage, asset, hints, log),
+        (None, Ok(())) => storage.open_stream(asset, hints),
     };
     Loaded { stream, descriptor, is_usable, is_alone, old_files }
 }
@@ -60,12 +63,14 @@ fn open_only_copy(
 ) -> Result<(Stream, Vec<Damage>), OpenError> {
     let (stream, damage) = storage.open_stream(asset, hints)?;
     let has_only_blocks = stream.applied() == 0 && damage.iter().any(|own| own.file == CHECKPOINT);
-    if !has_only_blocks || !log.is_whole() || log.entries.is_empty() {
+    if !has_only_blocks || !log.is_whole() || log.has_stub_after(0) || log.entries.is_empty() {
         return Ok((stream, damage));
     }
     drop(stream);
-    storage.wipe_stream(asset.group).map_err(StoreError::from)?;
-    Ok((storage.open_stream(asset, OpenHints::empty(false))?.0, damage))
+    // Without a checkpoint, opening deletes every file that the log does not refer to.
+    storage.remove_checkpoint(asset.group).map_err(StoreError::from)?;
+    let hints = OpenHints { referenced: log.referenced.clone(), ..OpenHints::empty(false) };
+    Ok((storage.open_stream(asset, hints)?.0, damage))
 }
 
 /// The descriptor of a replica that has none in the WAL. Any but a founder has yet to join.

@@ -8,6 +8,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use multiraft::{Entry, GroupId, HardState, Position, Ticket};
 use parking_lot::Mutex;
+use store::stream::WrittenAhead;
 
 use crate::disk_state::SyncTimes;
 use crate::slow::SlowWatch;
@@ -22,6 +23,8 @@ pub(crate) const ANY_GROUP: GroupId = GroupId(0);
 #[derive(Debug, Clone)]
 pub(crate) enum Record {
     Entry(Entry),
+    /// An entry with payloads that are in the stream's blocks already. The WAL writer may log a stub of it.
+    WrittenAhead(Entry, Vec<WrittenAhead>),
     HardState(HardState),
     /// An encoded `raft_log::Descriptor`.
     Descriptor(Bytes),
@@ -69,6 +72,8 @@ pub struct Batch {
     pub(crate) records: Vec<(GroupId, Record)>,
     /// A replicated group wrote to it, so it is synced under every policy.
     pub(crate) must_sync: bool,
+    /// Bytes of the payloads that are in blocks already.
+    pub(crate) bytes_written_ahead: usize,
     pub(crate) receipt: Receipt,
 }
 
@@ -97,6 +102,8 @@ pub struct WalStats {
     pub histogram: [AtomicU64; SYNC_BUCKETS.len() + 1],
     /// Payload bytes written.
     pub bytes: AtomicU64,
+    /// The part of those bytes that was written to blocks only.
+    pub bytes_in_blocks: AtomicU64,
     /// Current size of the WAL.
     pub held: AtomicU64,
     /// Slow syncs.

@@ -364,6 +364,11 @@ fn log(text: &mut Exposition, engine: &Engine) {
     text.gauge("myelin_jetstream_log_bytes", "Size of the WAL", stats.held.load(Relaxed) as f64);
     let written = stats.bytes.load(Relaxed) as f64;
     text.counter("myelin_jetstream_log_written_bytes_total", "Bytes written to the WAL", written);
+    text.counter(
+        "myelin_jetstream_log_referenced_bytes_total",
+        "The part of the written bytes that the WAL only refers to, because it is in blocks",
+        stats.bytes_in_blocks.load(Relaxed) as f64,
+    );
     let counts: Vec<u64> = stats.histogram.iter().map(|count| count.load(Relaxed)).collect();
     let bounds: Vec<f64> = SYNC_BUCKETS.iter().map(|micros| *micros as f64 / 1e6).collect();
     text.histogram(

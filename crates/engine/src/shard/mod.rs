@@ -158,7 +158,7 @@ impl Shard {
     }
 
     /// Hands the batch to the WAL writer. A shard with nothing else to do writes it itself, which saves two
-    /// thread switches; it then returns true, because Raft has new output. It never does so on a slow disk, or
+    /// thread switches; it then returns true, because Raft has new output. It never does so on a slow disk, if blocks need a sync too, or
     /// while it has a memory stream, whose clients should not notice the disk at all.
     fn write_wal(&mut self) -> bool {
         let has_memory_stream = self.replicas.has_memory_stream();
@@ -171,6 +171,7 @@ impl Shard {
         let is_idle = is_awaited
             && self.is_small_turn
             && !has_memory_stream
+            && batch.bytes_written_ahead < cx.shared.config.stub_bytes_min()
             && cx.shared.wal.are_syncs_brief()
             && cx.agenda.unfinished.is_empty()
             && cx.agenda.applying.is_empty()

@@ -6,6 +6,7 @@
 //! When disk space or file descriptors run out, the WAL stalls: batches wait, and the write is retried. Any
 //! other error, and every failed sync, ends it until the server restarts.
 
+mod block_syncs;
 mod idle;
 mod space;
 #[cfg(test)]
@@ -19,12 +20,14 @@ use std::time::Duration;
 
 use multiraft::{Entry, GroupId, Position};
 use store::disk::Failure;
+use store::stream::WrittenAhead;
 use store::wal::{self, Wal};
 
 use crate::input::{StreamInput, WalEvent};
 use crate::raft_log::GroupLog;
 use crate::settings::SyncPolicy;
 use crate::shared::Shared;
+use crate::stub;
 use crate::wal_batch::{Batch, Owner, Record};
 use idle::{IdleWatch, Usage};
 use space::SpaceWatch;
@@ -209,8 +212,15 @@ impl WalWriter {
     }
 
     fn commit(&mut self, batches: &[Batch]) -> Result<(), wal::Error> {
-        for (group, record) in batches.iter().flat_map(|batch| &batch.records).skip(self.appended) {
-            self.append(*group, record)?;
+        let records = batches.iter().flat_map(|batch| &batch.records).skip(self.appended);
+        let synced = block_syncs::sync_blocks(records.clone(), self.shared.config.stub_bytes_min());
+        for (group, record) in records {
+            match record {
+                Record::WrittenAhead(entry, payloads) if synced.contains(group) => {
+                    self.append_stub(*group, entry, payloads)?;
+                }
+                _ => self.append(*group, record)?,
+            }
             self.appended += 1;
         }
         let must_sync = batches.iter().any(|batch| batch.must_sync);
@@ -231,10 +241,25 @@ impl WalWriter {
         Ok(())
     }
 
+    fn append_stub(
+        &mut self,
+        id: GroupId,
+        entry: &Entry,
+        payloads: &[WrittenAhead],
+    ) -> Result<(), wal::Error> {
+        let payload = stub::encode(&entry.payload, payloads).into();
+        self.append(id, &Record::Entry(Entry { payload, ..*entry }))?;
+        let bytes = payloads.iter().map(|written| written.payload.len() as u64).sum();
+        self.wal.count_referenced(bytes);
+        self.shared.wal.bytes_in_blocks.fetch_add(bytes, Relaxed);
+        Ok(())
+    }
+
     fn append(&mut self, id: GroupId, record: &Record) -> Result<(), wal::Error> {
         let group = in_wal(id);
         let record = match *record {
-            Record::Entry(Entry { index, term, is_membership, ref payload }) => {
+            Record::Entry(ref entry) | Record::WrittenAhead(ref entry, _) => {
+                let Entry { index, term, is_membership, ref payload } = *entry;
                 wal::Record::Entry { group, index, term, is_membership, payload }
             }
             Record::HardState(multiraft::HardState { term, vote, commit }) => {
@@ -306,7 +331,19 @@ impl WalWriter {
             is_membership,
             payload,
         };
-        let entries = read.into_iter().map(convert).collect();
+        let (mut reader, mut bytes) = (self.shared.storage.payload_reader(group), 0);
+        let expand = |mut entry: Entry| {
+            if bytes >= bytes_max.max(1) {
+                return None;
+            }
+            if stub::is_stub(&entry) {
+                // The messages may have been deleted since a checkpoint covered them.
+                entry.payload = stub::expand(&entry.payload, &mut reader).ok()?;
+            }
+            bytes += entry.payload.len();
+            Some(entry)
+        };
+        let entries = read.into_iter().map(convert).map_while(expand).collect();
         self.shared.post_wal_event(self.shared.owner(group), WalEvent::Entries { group, first, entries });
     }
 

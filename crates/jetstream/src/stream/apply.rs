@@ -7,12 +7,12 @@
 use std::collections::VecDeque;
 
 use bytes::Bytes;
-use store::stream::Error as StoreError;
+use store::stream::{Append, Error as StoreError, WrittenAhead};
 
 use super::Stream;
 use super::context::Context;
 use super::state::{ApplyError, Env, Outcome};
-use crate::command::{Command, commands, offset_after};
+use crate::command::{Command, Store, commands, offset_after};
 use crate::effect::{Effect, Effects};
 use crate::outside::Outside;
 
@@ -52,6 +52,18 @@ impl EntryQueue {
 }
 
 impl Stream {
+    /// Lets the store write the large messages of an entry that is not committed yet. Returns the payloads that the
+    /// WAL need not hold. The stream's state does not change.
+    pub fn write_ahead(&mut self, index: u64, entry: &Bytes) -> Vec<WrittenAhead> {
+        let mut messages = commands(entry).filter_map(|command| match command {
+            Ok(Command::Store(Store { sequence, timestamp, expiry, subject, headers, payload, .. })) => {
+                Some(Append { sequence, timestamp, subject, headers, payload, expiry })
+            }
+            _ => None,
+        });
+        self.state.store.write_ahead(index, entry, &mut messages)
+    }
+
     /// Applies an entry of the log completely. Entries come in order, each once after the stream's checkpoint.
     pub fn apply(&mut self, outside: &mut dyn Outside, effects: &mut Effects, index: u64, entry: &Bytes) {
         self.begin_apply(outside, effects, index, entry);

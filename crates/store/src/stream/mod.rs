@@ -21,7 +21,7 @@ use bytes::Bytes;
 
 pub use file::{
     Above, BLOCK_BYTES_DEFAULT, BLOCK_BYTES_MAX, BLOCK_BYTES_MIN, CHECKPOINT, Cache, Compression,
-    FileOptions, FileStore, WriteBack,
+    FileOptions, FileStore, LARGE_MESSAGE_BYTES_DEFAULT, PayloadReader, RecordRef, WriteBack, WrittenAhead,
 };
 pub use memory::MemoryStore;
 pub use snapshot::{Integrity, ReplicaStore, Snapshot};
@@ -286,6 +286,18 @@ pub trait StreamStore: ReplicaStore + fmt::Debug + Send {
 
     /// What is written to disk from now on is packed like this; what is there stays as it is.
     fn set_compression(&mut self, compression: Compression);
+
+    /// Offers the messages of the uncommitted log entry `index`, which are slices of `entry`. The store may write them
+    /// now instead of when they are appended, and returns the payloads that the WAL need not hold. They stay readable,
+    /// also after a crash, from [`WrittenAhead::sync`] until a checkpoint covers `index`. No answer of the store changes.
+    fn write_ahead<'a>(
+        &mut self,
+        _index: u64,
+        _entry: &'a Bytes,
+        _messages: &mut dyn Iterator<Item = Append<'a>>,
+    ) -> Vec<WrittenAhead> {
+        Vec::new()
+    }
 
     /// Stores a message.
     fn append(&mut self, message: Append<'_>) -> Result<(), Error>;

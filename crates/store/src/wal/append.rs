@@ -50,6 +50,12 @@ impl Wal {
         self.keep_failure(result)
     }
 
+    /// Counts bytes that the last entry refers to as if they were in its segment. The size of the WAL then still bounds
+    /// the work and memory of a replay.
+    pub fn count_referenced(&mut self, bytes: u64) {
+        self.table.newest_mut().referenced_bytes += bytes;
+    }
+
     /// Entries of the group up to the index, whose term is given, are not needed any more. Same as appending the record, without a checkpoint.
     pub fn release(&mut self, group: GroupId, index: u64, term: u64) -> Result<(), Error> {
         self.append(Record::Released { group, index, term, checkpoint: 0 })
@@ -123,10 +129,14 @@ impl Wal {
         Ok(())
     }
 
-    /// Bytes of frames in all segments.
+    /// Bytes of frames in all segments, and bytes that they refer to.
     #[must_use]
     pub fn bytes_in_use(&self) -> u64 {
-        self.table.segments.iter().map(|segment| segment.end.saturating_sub(DATA_START)).sum()
+        self.table
+            .segments
+            .iter()
+            .map(|segment| segment.end.saturating_sub(DATA_START) + segment.referenced_bytes)
+            .sum()
     }
 
     fn sync_and_mark(&mut self) -> Result<(), Error> {
@@ -194,7 +204,8 @@ impl Wal {
     /// due. A body larger than a segment gets a segment of its own.
     fn make_room(&mut self, length: usize) -> Result<(), Error> {
         let end = self.next_offset() + self.frame_length(length) as u64 + self.overhead();
-        if end > self.options.segment_bytes && self.table.newest().records_end > DATA_START {
+        let newest = self.table.newest();
+        if end + newest.referenced_bytes > self.options.segment_bytes && newest.records_end > DATA_START {
             self.roll()?;
         }
         if self.buffer.is_empty() && self.marked < self.synced {

@@ -11,7 +11,7 @@ pub(super) const DATA_START: u64 = 4096;
 /// Frames begin at multiples of this.
 pub(super) const ALIGN: usize = 8;
 /// Version that is written and the highest that is read.
-pub(super) const VERSION: u16 = 3;
+pub(super) const VERSION: u16 = 4;
 /// The last version without positions and summaries.
 const VERSION_WITHOUT_BASE: u16 = 2;
 /// Length of the body of an entry without its payload.
@@ -114,7 +114,7 @@ impl Header {
         let fields = verified(HEADER_BYTES)?;
         let base = match u16::from_le_bytes([fields[8], fields[9]]) {
             ..=VERSION_WITHOUT_BASE => None,
-            VERSION => Some(u64_at(verified(HEADER_BYTES + 16)?, HEADER_BYTES)),
+            3..=VERSION => Some(u64_at(verified(HEADER_BYTES + 16)?, HEADER_BYTES)),
             later => return Err(HeaderFault::Version(later)),
         };
         let mut envelope = [0; ENVELOPE_BYTES];

@@ -10,7 +10,7 @@
 //! become segments. Numbers are little-endian. A segment begins with a header, at offset 0 and again at 2048 in case the first is damaged:
 //!
 //! ```text
-//! magic "MYELNWAL" | version u16 = 3 | flags u16: 1 = sealed | 0 u32 | sequence u64 | stamp u64 | previous u64 | end of previous u64
+//! magic "MYELNWAL" | version u16 = 4 | flags u16: 1 = sealed | 0 u32 | sequence u64 | stamp u64 | previous u64 | end of previous u64
 //! | floor u64 | envelope of the key, 72 bytes, zeros if not sealed | checksum u64
 //! | position of the first frame u64 | checksum u64        (since version 3)
 //! ```
@@ -36,6 +36,8 @@
 //! | 12 relocated | group u64, last index u64: the preceding copies replace the group's entries |
 //! | 13 summary | segment u64, start u32, end u32; per record there: offset u32, kind u8, group u64, index u64 |
 //! | 14 padding | zeros, which move a summary to the next 4 KiB page |
+//!
+//! Version 4 has the layout of version 3. It keeps older servers from misreading entries that refer to other files.
 //!
 //! # Rules
 //!

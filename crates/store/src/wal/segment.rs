@@ -25,6 +25,8 @@ pub(super) struct Segment {
     pub(super) len: u64,
     /// Where its frames end; of the newest one the log itself knows.
     pub(super) end: u64,
+    /// Bytes in other files that its entries refer to, as far as this process has appended them.
+    pub(super) referenced_bytes: u64,
     /// Runs of entries in it that are still needed.
     pub(super) live: usize,
     /// Groups with anything in it, maybe more than once, maybe gone since.
@@ -46,6 +48,7 @@ impl Segment {
             key: None,
             len,
             end: DATA_START,
+            referenced_bytes: 0,
             live: 0,
             groups: Vec::new(),
             base,

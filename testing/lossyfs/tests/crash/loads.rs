@@ -13,8 +13,8 @@ use testkit::jetstream::{JetStream, delivery, headers};
 const IDS_CHECKED: usize = 40;
 /// Large messages that wait for their answers.
 const BIG_WINDOW: usize = 6;
-/// Bytes of a large message.
-const BIG_BYTES: usize = 160 << 10;
+/// Bytes of a large message. One is enough for the WAL to log a stub instead of the payload.
+const BIG_BYTES: usize = 260 << 10;
 /// Bytes that the stream of large messages keeps.
 const BIG_KEPT: u64 = 8 << 20;
 

@@ -168,6 +168,8 @@ impl Server {
             inflight_bytes_max: random.choose([2 << 10, 16 << 10, 64 << 20, 64 << 20]),
             append_backlog_bytes: 0,
             block_bytes: store::stream::BLOCK_BYTES_MIN,
+            // With the small values, most commits log stubs. A restart changes it.
+            large_message_bytes: [1, 8, 1, 4 << 10][boot as usize % 4],
             ..Config::new(&name, disk, "/store".into(), wal)
         }
     }

@@ -5,6 +5,7 @@
 //! cannot wait finishes the entry first.
 
 use std::ops::Range;
+use std::sync::atomic::Ordering::Relaxed;
 
 use jetstream::Stream;
 use multiraft::{Entry, Position, ProposeError, Ticket};
@@ -12,7 +13,8 @@ use store::disk::Failure;
 use store::wal::{Error as WalError, PAYLOAD_BYTES_MAX};
 
 use super::{Replica, Replication, Stage};
-use crate::raft_log::Persist;
+use crate::raft_log::{Persist, is_command};
+use crate::settings::SyncPolicy;
 use crate::shard::context::Context;
 use crate::wal_batch::Record;
 
@@ -102,9 +104,32 @@ impl Replica {
             let must_sync = has_peers || self.asset.config.num_replicas > 1;
             wal.batch.must_sync |= must_sync;
             wal.is_awaited |= must_sync || !self.stream.is_leading();
+            if must_sync || cx.shared.config.sync == SyncPolicy::BeforeAck {
+                self.write_ahead(cx, before);
+            }
         }
         if self.checkpoints.dirty_bytes() > cx.shared.config.checkpoint_bytes {
             self.begin_checkpoint(cx);
+        }
+    }
+
+    /// Offers the entries among the WAL batch's records from `first` on to the store, which may write their large
+    /// messages now. It does not on a nearly full volume, where an uncommitted entry should take space only in the WAL.
+    fn write_ahead(&mut self, cx: &mut Context, first: usize) {
+        if !self.is_readable() || self.failure().is_some() || cx.shared.usage.is_disk_low.load(Relaxed) {
+            return;
+        }
+        for (_, record) in &mut cx.wal.batch.records[first..] {
+            if let Record::Entry(entry) = record
+                && is_command(entry)
+            {
+                let payloads = self.stream.write_ahead(entry.index, &entry.payload);
+                if !payloads.is_empty() {
+                    cx.wal.batch.bytes_written_ahead +=
+                        payloads.iter().map(|own| own.payload.len()).sum::<usize>();
+                    *record = Record::WrittenAhead(std::mem::take(entry), payloads);
+                }
+            }
         }
     }
 

@@ -157,7 +157,15 @@ impl Replica {
             self.condition.require_wipe();
         }
         let descriptor = &self.descriptor;
-        let has_lost_entries = log.has_hole() || !is_installing && tail.base.index > log.end().index;
+        let needs_snapshot = is_installing || self.condition.needs_wipe();
+        let needed_after = if needs_snapshot { log.released.index } else { tail.base.index };
+        let lacks_payloads = log.has_stub_after(needed_after);
+        if lacks_payloads && !needs_snapshot && is_usable {
+            let reason = format!("payloads of WAL entries after index {needed_after} cannot be read");
+            cx.report(&self.asset, Fault::Damaged(Damage::somewhere(reason)));
+        }
+        let has_lost_entries =
+            log.has_hole() || lacks_payloads || !is_installing && tail.base.index > log.end().index;
         if !is_usable || descriptor.has_joined() && has_lost_entries {
             self.salvage = Salvage::Entries(tail.entries);
             self.retire(cx);
@@ -165,7 +173,7 @@ impl Replica {
             self.salvage = Salvage::Entries(tail.entries);
             let start = descriptor.start_at(Position::default(), log.hard_state);
             self.join_group(cx, start, Stage::Installing);
-        } else if is_installing || self.condition.needs_wipe() {
+        } else if needs_snapshot {
             let start = log.tail(log.released.index, 0).start(descriptor, log.hard_state);
             self.join_group(cx, start, Stage::Installing);
         } else {

@@ -19,22 +19,32 @@ pub(super) struct BlockFile {
     /// Bytes written since the last sync began.
     dirty_bytes: AtomicU64,
     is_queued: AtomicBool,
+    is_name_synced: AtomicBool,
     /// Locked during a sync.
     failure: Mutex<Option<(io::ErrorKind, String)>>,
 }
 
 impl BlockFile {
     pub(super) fn new(file: Arc<dyn File>, path: PathBuf) -> Arc<Self> {
-        let (dirty_bytes, is_queued, failure) = Default::default();
-        Arc::new(Self { file, path, dirty_bytes, is_queued, failure })
+        let (dirty_bytes, is_queued, is_name_synced, failure) = Default::default();
+        Arc::new(Self { file, path, dirty_bytes, is_queued, is_name_synced, failure })
     }
 
     pub(super) fn dirty_bytes(&self) -> u64 {
         self.dirty_bytes.load(SeqCst)
     }
 
+    /// Calls `sync` to make the file's name durable, unless that has been done.
+    pub(super) fn sync_name(&self, sync: impl FnOnce() -> disk::Result<()>) -> disk::Result<()> {
+        if !self.is_name_synced.load(SeqCst) {
+            self.run_sync(sync)?;
+            self.is_name_synced.store(true, SeqCst);
+        }
+        Ok(())
+    }
+
     /// Runs a sync that the file's durability depends on, unless an earlier one has failed.
-    pub(super) fn run_sync(&self, sync: impl FnOnce() -> disk::Result<()>) -> disk::Result<()> {
+    fn run_sync(&self, sync: impl FnOnce() -> disk::Result<()>) -> disk::Result<()> {
         let mut failure = self.failure.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some((kind, reason)) = &*failure {
             return Err(disk::Error::new("sync", &self.path, io::Error::new(*kind, reason.clone())));

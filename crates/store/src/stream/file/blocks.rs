@@ -21,6 +21,7 @@ use super::scan::{self, Lost, Scanned};
 use super::select::Selections;
 use super::shared::{Shared, block_name, read};
 use super::write::Growing;
+use super::write_ahead::WriteAhead;
 use crate::disk::{self, File, Open};
 use crate::stream::{Damage, Error, Message};
 
@@ -47,6 +48,7 @@ pub(super) struct Blocks {
     pub list: VecDeque<Block>,
     /// Writer of the last block, if that still grows.
     pub growing: Option<Growing>,
+    pub ahead: WriteAhead,
     hand: RefCell<Hand>,
     damage: RefCell<Vec<Damage>>,
     pub selections: RefCell<Selections>,
@@ -121,6 +123,7 @@ impl Blocks {
             shared,
             list: VecDeque::new(),
             growing: None,
+            ahead: WriteAhead::default(),
             hand,
             damage,
             selections,

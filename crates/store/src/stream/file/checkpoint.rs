@@ -16,6 +16,7 @@ use super::job::{Outcome, Wipe, Work};
 use super::journal::{Journal, Record, Sequences};
 use super::record;
 use super::snapshot::Pins;
+use super::write_ahead::WriteAhead;
 use crate::stream::{CheckpointDone, CheckpointJob, Error, Items};
 
 /// Where a job leaves what it did beside the checkpoint.
@@ -46,21 +47,25 @@ pub(super) struct Checkpoints {
     /// The number of a block that the next checkpoint rewrites, because the volume is short of space.
     pub requested_compaction: Option<u64>,
     pub pins: Pins,
-    /// Blocks recorded as dropped whose files were kept for a snapshot.
+    /// Blocks recorded as dropped whose files were kept for a snapshot or for the WAL.
     pub retained: Vec<Garbage>,
 }
 
 impl Checkpoints {
-    pub(super) fn has_garbage(&self) -> bool {
-        !self.dropped.is_empty() || self.retained.iter().any(|garbage| !self.pins.holds(garbage.number))
+    pub(super) fn has_garbage(&self, ahead: &WriteAhead) -> bool {
+        !self.dropped.is_empty() || self.retained.iter().any(|garbage| !self.is_in_use(garbage, ahead))
+    }
+
+    fn is_in_use(&self, garbage: &Garbage, ahead: &WriteAhead) -> bool {
+        self.pins.holds(garbage.number) || ahead.held(garbage.number).is_some()
     }
 
     /// Returns the dropped blocks for the next record, and those of them whose files can be removed.
-    fn take_garbage(&mut self) -> (Vec<Garbage>, Vec<Garbage>) {
+    fn take_garbage(&mut self, ahead: &WriteAhead) -> (Vec<Garbage>, Vec<Garbage>) {
         let mut dropped = std::mem::take(&mut self.dropped);
         dropped.append(&mut self.retained);
         let removable;
-        (self.retained, removable) = dropped.iter().partition(|garbage| self.pins.holds(garbage.number));
+        (self.retained, removable) = dropped.iter().partition(|garbage| self.is_in_use(garbage, ahead));
         (dropped, removable)
     }
 }
@@ -73,6 +78,7 @@ impl FileStore {
         changes: Vec<(Box<str>, Option<Bytes>)>,
     ) -> Result<CheckpointJob, Error> {
         assert!(self.checkpoints.out.is_none(), "a second checkpoint of {:?}", self.blocks.shared.dir);
+        let trims = self.release_held_files(applied)?;
         self.close_for_erasure()?;
         self.blocks.flush()?;
         let requested = self.checkpoints.requested_compaction.take();
@@ -93,7 +99,7 @@ impl FileStore {
         };
         self.checkpoints.next_block += u64::from(plan.is_some());
         let (dead, erase, wipes) = self.capture_deleted(base)?;
-        let (dropped, garbage) = self.checkpoints.take_garbage();
+        let (dropped, garbage) = self.checkpoints.take_garbage(&self.blocks.ahead);
         let record = Record {
             base,
             applied,
@@ -116,6 +122,7 @@ impl FileStore {
             sync: capture_files(&mut self.blocks),
             indexes: closed_indexes(&self.blocks),
             garbage,
+            trims,
             wipes,
             plan,
         };
@@ -127,6 +134,25 @@ impl FileStore {
         }))
     }
 
+    /// Gives up the files that the WAL no longer needs after this checkpoint. Returns the number and length of each
+    /// block whose file has a tail of chunks that were never appended.
+    fn release_held_files(&mut self, applied: u64) -> Result<Vec<(u64, u32)>, Error> {
+        let mut trims = Vec::new();
+        for (number, held) in self.blocks.ahead.release_covered(applied) {
+            match self.blocks.list.iter().rfind(|block| block.facts.number == number) {
+                Some(block) if held.len > block.facts.len => {
+                    trims.push((number, block.facts.len));
+                    if matches!(block.place, Place::Growing) {
+                        self.close_last()?;
+                    }
+                }
+                None if !held.is_block => self.checkpoints.dropped.push(Garbage { number, wipe: false }),
+                _ => {}
+            }
+        }
+        Ok(trims)
+    }
+
     /// Does the state differ from that of the newest checkpoint in more than its numbers and items, or did that one leave something undone?
     pub(super) fn is_disordered(&self) -> bool {
         let is_in_order = |block: &Block| {
@@ -135,7 +161,8 @@ impl FileStore {
         let is_first = self.checkpoints.journal.base == 0;
         is_first
             || self.checkpoints.renew
-            || self.checkpoints.has_garbage()
+            || self.checkpoints.has_garbage(&self.blocks.ahead)
+            || !self.blocks.ahead.is_idle()
             || !self.blocks.list.iter().all(is_in_order)
     }
 
@@ -164,6 +191,7 @@ impl FileStore {
     fn close_for_compaction(&mut self, requested: Option<u64>) -> Result<(), Error> {
         let is_due = self.blocks.list.back().is_some_and(|block| {
             matches!(block.place, Place::Growing)
+                && !self.blocks.ahead.continues(block.facts.number)
                 && (compact::should_close(block) || requested == Some(block.facts.number))
         });
         if is_due { self.close_last() } else { Ok(()) }

@@ -43,6 +43,8 @@ pub(super) struct Work {
     /// Closed blocks whose index is to be written.
     pub indexes: Vec<(u64, Arc<Index>)>,
     pub garbage: Vec<Garbage>,
+    /// Closed blocks whose files are longer than they are, with their lengths.
+    pub trims: Vec<(u64, u32)>,
     pub wipes: Vec<Wipe>,
     pub plan: Option<Plan>,
 }
@@ -87,6 +89,7 @@ impl Work {
         }
         let journal = write_record(&self.shared, self.journal, &self.record)?;
         self.wipe_erased()?;
+        self.trim_blocks()?;
         self.remove_garbage()?;
         let (compacted, damage) = match self.plan.take() {
             Some(plan) => compact::run(&self.shared, plan)?,
@@ -120,6 +123,17 @@ impl Work {
                 file.write_at(&record, *offset)?;
             }
             file.sync()?;
+        }
+        Ok(())
+    }
+
+    /// No sync is needed, because opening trims a block too.
+    fn trim_blocks(&self) -> Result<(), Error> {
+        for (number, len) in &self.trims {
+            match self.shared.disk.open(&self.shared.block_path(*number), Open::Write) {
+                Err(error) if error.is_not_found() => {}
+                opened => opened?.set_len(u64::from(*len))?,
+            }
         }
         Ok(())
     }

@@ -6,7 +6,7 @@
 //!
 //! What is appended and deleted lives in memory and, unsynced, at the ends of blocks until a checkpoint's job has synced the blocks, written
 //! the indexes of those that were closed, and appended its record. Only then are blocks removed, rewritten without their dead, or erased messages overwritten.
-//! Opening cuts all that the last record does not know.
+//! Opening cuts all that the last record does not know, except for messages that the WAL refers to (see `write_ahead`).
 //!
 //! Invariants, checked after random operations by the tests: the counters are the sums over blocks; blocks are in order and share no
 //! sequence; the subject index agrees with the messages; a block that is not the last and has no live message is gone.
@@ -33,6 +33,7 @@ mod query;
 mod reader;
 mod record;
 mod recover;
+mod reference;
 mod remove;
 mod replica;
 mod scan;
@@ -42,6 +43,7 @@ mod select;
 mod shared;
 mod snapshot;
 mod write;
+mod write_ahead;
 
 #[cfg(test)]
 mod tests;
@@ -56,7 +58,11 @@ use bytes::Bytes;
 
 pub use block_file::WriteBack;
 pub use cache::Cache;
-pub use options::{Above, BLOCK_BYTES_DEFAULT, BLOCK_BYTES_MAX, BLOCK_BYTES_MIN, Compression, FileOptions};
+pub use options::{
+    Above, BLOCK_BYTES_DEFAULT, BLOCK_BYTES_MAX, BLOCK_BYTES_MIN, Compression, FileOptions,
+    LARGE_MESSAGE_BYTES_DEFAULT,
+};
+pub use reference::{PayloadReader, RecordRef, WrittenAhead};
 pub use shared::CHECKPOINT;
 
 use blocks::Blocks;
@@ -182,6 +188,22 @@ impl StreamStore for FileStore {
         self.blocks.shared.set_compression(compression);
     }
 
+    fn write_ahead<'a>(
+        &mut self,
+        index: u64,
+        entry: &'a Bytes,
+        messages: &mut dyn Iterator<Item = Append<'a>>,
+    ) -> Vec<WrittenAhead> {
+        let Blocks { shared, ahead, .. } = &mut self.blocks;
+        if self.failed.is_some() || !shared.is_plain() {
+            ahead.stop();
+            return Vec::new();
+        }
+        // If the disk stays bad, the append reports it.
+        let written = ahead.write(shared, &mut self.checkpoints.next_block, (index, entry), messages);
+        written.inspect_err(|_| ahead.stop()).unwrap_or_default()
+    }
+
     fn append(&mut self, message: Append<'_>) -> Result<(), Error> {
         self.check()?;
         let Append { sequence, timestamp, subject, expiry, .. } = message;
@@ -205,6 +227,7 @@ impl StreamStore for FileStore {
 
     fn skip_to(&mut self, last: u64, timestamp: Timestamp) -> Result<(), Error> {
         self.check()?;
+        self.blocks.ahead.skip_to(last);
         if last > self.last_sequence {
             self.last_sequence = last;
             self.last_timestamp = Some(timestamp);
@@ -329,7 +352,7 @@ impl StreamStore for FileStore {
     }
 
     fn has_garbage(&self) -> bool {
-        self.checkpoints.has_garbage()
+        self.checkpoints.has_garbage(&self.blocks.ahead)
     }
 
     fn take_damage(&mut self) -> Vec<Damage> {

@@ -1,5 +1,6 @@
 //! How a file store is opened: what it belongs to, how its blocks look, and the memory it shares with others.
 
+use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
@@ -15,6 +16,8 @@ pub const BLOCK_BYTES_DEFAULT: u32 = 8 << 20;
 pub const BLOCK_BYTES_MIN: u32 = 4 << 10;
 /// No block is asked to grow beyond this, so that every position in it fits 32 bits; one message may still exceed it.
 pub const BLOCK_BYTES_MAX: u32 = 1 << 30;
+/// The default of [`FileOptions::large_message_bytes`].
+pub const LARGE_MESSAGE_BYTES_DEFAULT: usize = 4 << 10;
 
 /// How the messages of a block are packed.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -38,6 +41,10 @@ pub struct FileOptions {
     pub keyring: Option<Arc<Keyring>>,
     /// A block that has grown to this many bytes is closed and the next one begun.
     pub block_bytes: u32,
+    /// Payloads from this size on can be written ahead. At least one.
+    pub large_message_bytes: usize,
+    /// The blocks that the WAL refers to, each with the last entry that does. Opening keeps their files whole.
+    pub referenced: BTreeMap<u64, u64>,
     /// Memory for what was read and written lately; one for all streams.
     pub cache: Arc<Cache>,
     /// The newest checkpoint that is known to have been on stable storage with everything that it names, as
@@ -89,6 +96,8 @@ impl FileOptions {
             compression: Compression::None,
             keyring: None,
             block_bytes: BLOCK_BYTES_DEFAULT,
+            large_message_bytes: LARGE_MESSAGE_BYTES_DEFAULT,
+            referenced: BTreeMap::new(),
             cache,
             confirmed: 0,
             is_replayed: false,

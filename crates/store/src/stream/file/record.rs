@@ -33,6 +33,11 @@ fn checksum(identity: Identity, record: &[u8]) -> u32 {
     crate::record::checksum(identity, 0, &record[COVERED_FROM..]) as u32
 }
 
+/// The checksum in a whole record.
+pub(super) fn stored_checksum(record: &[u8]) -> u32 {
+    u32_at(record, 4).unwrap_or_default()
+}
+
 /// Length of the record of a message.
 pub(super) fn length(message: &Append<'_>) -> usize {
     let headers = if message.headers.is_empty() { 0 } else { 4 + message.headers.len() };

@@ -26,6 +26,7 @@ use super::options::FileOptions;
 use super::scan::{self, Lost};
 use super::shared::{CHECKPOINT, KEY, Name, Shared, block_name, create_dir, index_name, parse_name};
 use super::write::Growing;
+use super::write_ahead::Held;
 use super::{index_file, key};
 use crate::Timestamp;
 use crate::crypt::ENVELOPE_BYTES;
@@ -56,8 +57,10 @@ pub(super) fn open(
             adopted = history.adopt(&names);
         }
     }
+    shared.options.referenced.retain(|_, last_index| *last_index > history.last.applied);
     history.clear_away(&shared, &names)?;
     let mut builder = Builder::new(Arc::new(shared), history);
+    builder.hold_referenced()?;
     builder.take_blocks(&adopted)?;
     Ok(builder.finish())
 }
@@ -201,6 +204,7 @@ impl History {
         let indexed = |number| self.blocks.get(number).is_some_and(|facts: &Facts| facts.index.is_some());
         for name in names {
             match name {
+                Name::Block(number) if shared.options.referenced.contains_key(number) => {}
                 Name::Block(number) if !self.blocks.contains_key(number) => {
                     let path = shared.block_path(*number);
                     if self.last.dropped.contains(&Garbage { number: *number, wipe: true }) {
@@ -281,6 +285,24 @@ impl Builder {
         }
     }
 
+    /// Keeps the files that the WAL refers to until a checkpoint covers their entries.
+    fn hold_referenced(&mut self) -> Result<(), Error> {
+        let shared = self.blocks.shared.clone();
+        for (&number, &last_index) in &shared.options.referenced {
+            let last = &mut self.history.last;
+            last.next_block = last.next_block.max(number + 1);
+            let len = match shared.disk.open(&shared.block_path(number), Open::Read) {
+                Err(error) if error.is_not_found() => continue,
+                opened => u32::try_from(opened?.len()?).unwrap_or(u32::MAX),
+            };
+            let dropped = last.dropped.iter().find(|garbage| garbage.number == number);
+            self.dropped.extend(dropped);
+            let is_block = dropped.is_some() || self.history.blocks.contains_key(&number);
+            self.blocks.ahead.hold(number, Held { last_index, len, is_block });
+        }
+        Ok(())
+    }
+
     fn take_blocks(&mut self, adopted: &[u64]) -> Result<(), Error> {
         let mut all: Vec<Facts> = self.history.blocks.values().copied().collect();
         let last = all.iter().map(|facts| facts.base).max();
@@ -321,7 +343,7 @@ impl Builder {
         let len = match shared.disk.open(&shared.block_path(facts.number), Open::Write) {
             Ok(file) => {
                 let len = file.len()?;
-                if len > u64::from(facts.len) {
+                if len > u64::from(facts.len) && self.blocks.ahead.held(facts.number).is_none() {
                     file.set_len(u64::from(facts.len))?;
                 }
                 len.min(u64::from(facts.len)) as u32

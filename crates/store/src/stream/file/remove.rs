@@ -56,7 +56,8 @@ impl FileStore {
             return Ok(false);
         }
         if matches!(block.place, Place::Growing) {
-            if block.facts.len < self.blocks.shared.options.block_bytes / GIVE_UP_DIVISOR {
+            let is_small = block.facts.len < self.blocks.shared.options.block_bytes / GIVE_UP_DIVISOR;
+            if is_small || self.blocks.ahead.continues(block.facts.number) {
                 return Ok(false);
             }
             self.blocks.close()?;

@@ -2,6 +2,7 @@
 
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use super::block_file::BlockFile;
@@ -44,6 +45,8 @@ pub(super) struct Shared {
     /// That of the options, until it is changed.
     compression: Mutex<Compression>,
     place: Mutex<Place>,
+    /// [`Self::sync_names`] has synced the name of the directory.
+    is_dir_synced: AtomicBool,
 }
 
 /// The directory of a store. That of a new one is made when there is something to be written: a stream that never had a message needs none.
@@ -97,6 +100,7 @@ impl Shared {
             store,
             compression,
             place,
+            is_dir_synced: AtomicBool::new(false),
         }
     }
 
@@ -150,6 +154,25 @@ impl Shared {
         let Some((right_above, others)) = unsynced.split_first() else { return Ok(()) };
         others.iter().try_for_each(|directory| self.disk.sync_dir(directory))?;
         self.options.above.sync(number, &*self.disk, right_above)
+    }
+
+    /// Makes the names of the store's files durable without a checkpoint, and so the name of its directory too.
+    pub(super) fn sync_names(&self) -> disk::Result<()> {
+        self.disk.sync_dir(&self.dir)?;
+        if !self.is_dir_synced.load(Relaxed) {
+            let unsynced = self.place().unsynced.clone();
+            // A running checkpoint may have taken the list.
+            let mut parents = unsynced.iter().skip(1).map(PathBuf::as_path).chain(self.dir.parent());
+            parents.try_for_each(|parent| self.disk.sync_dir(parent))?;
+            self.is_dir_synced.store(true, Relaxed);
+        }
+        Ok(())
+    }
+
+    /// Whether new chunks are neither compressed nor encrypted.
+    pub(super) fn is_plain(&self) -> bool {
+        self.key.is_none()
+            && *self.compression.lock().unwrap_or_else(PoisonError::into_inner) == Compression::None
     }
 
     /// Bytes of a file that is encrypted as a whole, if any are.

@@ -12,6 +12,7 @@ use super::chunk::{HEADER, RAW_MAX};
 use super::index::{Entry, Index};
 use super::record;
 use super::shared::Shared;
+use super::write_ahead::Target;
 use crate::Timestamp;
 use crate::disk::{File, Open};
 use crate::stream::{Append, Error, Expiry};
@@ -57,7 +58,17 @@ impl Growing {
         Ok(file)
     }
 
-    pub(super) fn use_file(&mut self, file: &Arc<BlockFile>) {
+    /// Adds a record of this length to the open chunk. Returns the message's size as users see it.
+    #[inline]
+    fn push(&mut self, block: &mut Block, message: &Append<'_>, length: u32) -> u64 {
+        let Append { sequence, timestamp, subject, expiry, .. } = *message;
+        let slot = self.index.push(Entry { sequence, timestamp, expiry, subject: Some(subject), length });
+        let size = self.index.size(slot);
+        block.take(sequence, timestamp, expiry, size);
+        size
+    }
+
+    fn use_file(&mut self, file: &Arc<BlockFile>) {
         (self.file, self.last_file) = (Some(Arc::clone(file)), Arc::downgrade(file));
     }
 
@@ -72,6 +83,16 @@ impl Blocks {
     pub(super) fn append(&mut self, message: &Append<'_>, next_number: &mut u64) -> Result<u64, Error> {
         let length = record::length(message);
         assert!(length <= RAW_MAX, "message of {length} bytes");
+        if !self.ahead.is_idle() {
+            match self.ahead.take(message) {
+                Some(target) if self.can_adopt(&target, message.sequence) => {
+                    return self.adopt(&target, message);
+                }
+                Some(target) => self.ahead.end_block(target.block),
+                None => {}
+            }
+            self.leave_held_file()?;
+        }
         if let Some(growing) = &self.growing {
             let full = growing.index.end() as usize >= self.shared.options.block_bytes as usize;
             if full || !growing.index.reaches(message.sequence) {
@@ -81,7 +102,8 @@ impl Blocks {
             }
         }
         if self.growing.is_none() {
-            self.begin(message.sequence, next_number);
+            self.begin(*next_number, message.sequence);
+            *next_number += 1;
         }
         let (Some(growing), Some(block)) = (&mut self.growing, self.list.back_mut()) else {
             unreachable!("a block was begun")
@@ -93,17 +115,53 @@ impl Blocks {
             growing.index.open_chunk(block.facts.len);
         }
         record::encode(self.shared.identity, message, &mut growing.buffer);
-        let Append { sequence, timestamp, subject, expiry, .. } = *message;
-        let length = length as u32;
-        let slot = growing.index.push(Entry { sequence, timestamp, expiry, subject: Some(subject), length });
-        let size = growing.index.size(slot);
-        block.take(sequence, timestamp, expiry, size);
+        Ok(growing.push(block, message, length as u32))
+    }
+
+    /// Whether a chunk that was written ahead begins a block or directly follows the growing one.
+    fn can_adopt(&self, target: &Target, sequence: u64) -> bool {
+        let follows = |(growing, block): (&Growing, &Block)| {
+            (block.facts.number, block.facts.len) == (target.block, target.at)
+                && growing.index.reaches(sequence)
+        };
+        target.at == 0 || self.growing.as_ref().zip(self.list.back()).is_some_and(follows)
+    }
+
+    /// Extends the stream over a chunk that was written ahead.
+    fn adopt(&mut self, target: &Target, message: &Append<'_>) -> Result<u64, Error> {
+        if target.at == 0 {
+            self.close()?;
+            self.begin(target.block, message.sequence);
+            self.ahead.adopt(target.block);
+        }
+        let (Some(growing), Some(block)) = (&mut self.growing, self.list.back_mut()) else {
+            unreachable!("a block was begun")
+        };
+        let length = record::length(message) as u32;
+        growing.use_file(&target.file);
+        growing.index.open_chunk(target.at);
+        let size = growing.push(block, message, length);
+        growing.index.close_chunk(length);
+        block.facts.len = target.at + HEADER as u32 + length;
+        block.is_new_file |= target.at == 0;
+        block.unsynced = true;
         Ok(size)
     }
 
-    fn begin(&mut self, sequence: u64, next_number: &mut u64) {
-        let number = *next_number;
-        *next_number += 1;
+    /// Before an ordinary write: closes the growing block if that write would land on chunks that were written ahead.
+    fn leave_held_file(&mut self) -> Result<(), Error> {
+        let Some(facts) = self.list.back().map(|block| block.facts).filter(|_| self.growing.is_some()) else {
+            return Ok(());
+        };
+        match self.ahead.held(facts.number) {
+            Some(held) if held.len > facts.len => self.close()?,
+            Some(_) => self.ahead.release_appended(facts.number),
+            None => {}
+        }
+        Ok(())
+    }
+
+    fn begin(&mut self, number: u64, sequence: u64) {
         self.growing = Some(Growing::new(Index::growing(sequence)));
         self.list.push_back(Block::new(number, sequence));
     }
@@ -140,6 +198,7 @@ impl Blocks {
     pub(super) fn close(&mut self) -> Result<(), Error> {
         self.flush()?;
         let (Some(growing), Some(block)) = (self.growing.take(), self.list.back_mut()) else { return Ok(()) };
+        self.ahead.end_block(block.facts.number);
         block.place = Place::Memory(Arc::new(growing.index));
         block.changed = true;
         if let Some(file) = growing.file.as_ref().filter(|_| block.is_mostly_live()) {

@@ -4,5 +4,6 @@ mod backpressure;
 mod damage;
 mod disks;
 mod divergence;
+mod large_messages;
 mod quarantine;
 mod reads;
