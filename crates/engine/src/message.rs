@@ -52,7 +52,11 @@ impl<'a> Outbound<'a> {
     }
 }
 
-/// A message copied into one allocation.
+/// A body of this size gets an allocation of its own, which is freed as soon as it is proposed. Subject and reply
+/// subject live until the commit.
+const SEPARATE_BODY_BYTES: usize = 4 << 10;
+
+/// A message copied into one allocation, or two if it is large.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Inbound {
     pub(crate) subject: Bytes,
@@ -64,11 +68,15 @@ pub(crate) struct Inbound {
 impl Inbound {
     pub(crate) fn copy(message: &Message<'_>) -> Self {
         let reply = message.reply.unwrap_or_default();
-        let mut rest = Bytes::from([message.subject, reply, message.payload].concat());
+        let is_large = message.payload.len() - message.header_len >= SEPARATE_BODY_BYTES;
+        let (joined, body) =
+            message.payload.split_at(if is_large { message.header_len } else { message.payload.len() });
+        let mut rest = Bytes::from([message.subject, reply, joined].concat());
         let subject = rest.split_to(message.subject.len());
         let reply = rest.split_to(reply.len());
         let headers = rest.split_to(message.header_len);
-        Self { subject, reply: message.reply.map(|_| reply), headers, payload: rest }
+        let payload = if is_large { Bytes::copy_from_slice(body) } else { rest };
+        Self { subject, reply: message.reply.map(|_| reply), headers, payload }
     }
 
     pub(crate) fn size(&self) -> usize {

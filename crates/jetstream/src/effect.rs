@@ -14,9 +14,11 @@ use store::stream::Damage;
 
 use crate::request::{Response, Token};
 
-/// The size at which the proposed commands become an entry at once, because the log limits the size of
-/// entries.
-pub(crate) const ENTRY_BYTES: usize = 16 << 20;
+/// The size at which the proposed commands become an entry at once. Several entries then fit into a follower's
+/// window, and their buffers are small enough for the allocator to reuse.
+const ENTRY_BYTES: usize = 256 << 10;
+/// Entries up to this size share a buffer.
+const SHARED_ENTRY_BYTES: usize = 64 << 10;
 
 /// One action for the driver.
 #[derive(Debug)]
@@ -155,6 +157,16 @@ impl Effects {
     #[inline]
     pub fn is_entry_full(&self) -> bool {
         self.proposal.len() > ENTRY_BYTES
+    }
+
+    /// Takes the proposed commands as one entry, which may be empty. An idle stream keeps no large buffer.
+    pub fn take_entry(&mut self) -> Bytes {
+        if self.proposal.capacity() <= SHARED_ENTRY_BYTES {
+            return if self.proposal.is_empty() { Bytes::new() } else { self.proposal.split().freeze() };
+        }
+        // More commands usually follow a full entry in the same turn.
+        let next_bytes = if self.is_entry_full() { self.proposal.len().min(2 * ENTRY_BYTES) } else { 0 };
+        std::mem::replace(&mut self.proposal, BytesMut::with_capacity(next_bytes + next_bytes / 8)).freeze()
     }
 
     /// Queues an effect.

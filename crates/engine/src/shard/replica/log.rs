@@ -26,12 +26,9 @@ const SMALL_APPEND_BYTES: usize = 512;
 impl Replica {
     /// Proposes the stream's pending commands as one entry.
     pub(super) fn propose(&mut self, cx: &mut Context) {
-        if self.effects.proposal.is_empty() {
-            return;
-        }
-        let payload = self.effects.proposal.split().freeze();
+        let payload = self.effects.take_entry();
         let length = payload.len();
-        if self.failure().is_some() {
+        if length == 0 || self.failure().is_some() {
             return;
         }
         if length > PAYLOAD_BYTES_MAX {

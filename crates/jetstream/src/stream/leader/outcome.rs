@@ -81,7 +81,7 @@ impl Leader {
     /// Continues the work that waited for pending commands.
     pub(crate) fn entry_applied(&mut self, ctx: &mut Context<'_>, direct_gets: &mut DirectGets) {
         self.scheduler.retry_blocked();
-        // The log limits the size of an entry, so the rest of the backlog waits for the next one.
+        // The rest of the backlog continues after the entry that this fills.
         while !ctx.env.effects.is_entry_full() && self.retry_backlog(ctx, direct_gets) {}
         self.sources.entry_applied(ctx, &mut self.proposer);
     }

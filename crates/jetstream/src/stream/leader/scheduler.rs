@@ -18,12 +18,14 @@ use super::pub_ack::Ack;
 use super::validate::{self, Accepted, View};
 use crate::clock::api_time;
 use crate::command::{Rollup, Store, Traits};
-use crate::effect::ENTRY_BYTES;
 use crate::headers::{self, Builder, Known};
 use crate::stream::context::Context;
 use crate::stream::cron::Pattern;
 use crate::stream::state::{Firing, ReplicatedState};
 use crate::stream::ttl::Ttl;
+
+/// No schedule fires while this many bytes of messages wait to commit.
+const PENDING_BYTES_MAX: u64 = 16 << 20;
 
 /// Most schedules that one timeout fires.
 const FIRE_MAX: usize = 1_000;
@@ -80,7 +82,7 @@ impl Scheduler {
             .into_iter()
             .chain(self.delayed.first().map(|(until, _)| *until))
             .min()?;
-        let may_fire = !state.config().sealed && proposer.pending.bytes() < ENTRY_BYTES as u64;
+        let may_fire = !state.config().sealed && proposer.pending.bytes() < PENDING_BYTES_MAX;
         may_fire.then(|| self.not_before.map_or(due, |not_before| not_before.max(due)))
     }
 
