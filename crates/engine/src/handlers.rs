@@ -253,7 +253,14 @@ impl ApiHandler {
     fn direct_get(&self, rest: &[u8], message: &Message<'_>) -> Option<()> {
         let name = subject::tokens(rest).next()?;
         let own = self.account.stream(name).filter(|stream| stream.asset.load().config.allow_direct);
-        let stream = own.filter(|stream| stream.is_local()).or_else(|| self.account.mirror_of(name))?;
+        let stream = match own.filter(|stream| stream.is_local()) {
+            // With this option, a replica without a leader would refuse the get.
+            Some(own) if own.leader().is_none() && own.config().has_replica_reads() => {
+                self.account.mirror_of(name).unwrap_or(own)
+            }
+            Some(own) => own,
+            None => self.account.mirror_of(name)?,
+        };
         self.pass(&stream, message, StreamInput::DirectGet)
     }
 

@@ -18,7 +18,7 @@ use crate::clock::SteadyClock;
 use crate::cluster::ClusterView;
 use crate::directory::Directory;
 use crate::disk_state::DiskState;
-use crate::frame::{self, ApiFrame, Body, Header, LinkFrame};
+use crate::frame::{self, ApiFrame, Body, Header, LinkFrame, StreamFrame};
 use crate::health::Health;
 use crate::host::{Host, Lane, Now, Outgoing};
 use crate::input::{ApiInput, LinkInput, MetaInput, ShardInput, StreamInput, WalEvent};
@@ -350,6 +350,13 @@ impl Shared {
         match body {
             Body::Hello(_) | Body::Link(_) => {}
             Body::Meta(frame) => self.meta.push(MetaInput::Frame(frame, data)),
+            // A client has sent it, so it counts against the client lane, and is dropped if that is full.
+            Body::Stream(group, StreamFrame::DirectGet { lengths }) => {
+                let [subject, reply] = lengths.map(|length| data.split_to(length.min(data.len())));
+                let get = Inbound { subject, reply: Some(reply), headers: Bytes::new(), payload: data };
+                self.shard(group)
+                    .push_message(get.size(), || ShardInput::Stream(group, StreamInput::DirectGet(get)));
+            }
             Body::Stream(group, frame) => self.post(group, StreamInput::Frame(from, Box::new(frame), data)),
             Body::Api(frame) => match *frame {
                 ApiFrame::ListItem { list, name, info } => {

@@ -9,5 +9,6 @@ mod handover;
 mod leftovers;
 mod offline_reads;
 mod rebalancing;
+mod replica_reads;
 mod slow_links;
 mod upgrade;

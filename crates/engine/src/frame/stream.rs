@@ -25,6 +25,11 @@ pub(crate) enum StreamFrame {
     Placed { term: u64 },
     /// The meta leader asks for a handover, to even out leaders. Needs protocol version 3.
     Rebalance { to: NodeId },
+    /// A direct get that a follower passes to its leader. The data is subject, reply subject and body, and `lengths`
+    /// are those of the first two. Needs protocol version 3.
+    DirectGet { lengths: [usize; 2] },
+    /// The leader of a mirror says whether it answers direct gets for its origin. Needs protocol version 3.
+    MirrorState { is_current: bool },
 }
 
 /// The frames that move waiting pull requests to the leader of `term`.

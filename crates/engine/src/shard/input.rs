@@ -90,6 +90,10 @@ fn handle_frame(replicas: &mut Replicas, group: GroupId, from: NodeId, frame: St
         StreamFrame::Rebalance { to } => {
             replicas.with(group, |replica, cx| balance::hand_over_to(replica, cx, to));
         }
+        StreamFrame::MirrorState { is_current } => {
+            replicas.with(group, |replica, cx| replica.handle_mirror_state(cx, from, is_current));
+        }
+        StreamFrame::DirectGet { .. } => unreachable!("it is queued as client input"),
         StreamFrame::Check(frame) => {
             replicas.with(group, |replica, cx| replica.handle_digest_frame(cx, from, frame));
         }

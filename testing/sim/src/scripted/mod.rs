@@ -10,6 +10,7 @@ mod meta;
 mod mirrors;
 mod ordering;
 mod rebalancing;
+mod replica_reads;
 mod resources;
 mod shard;
 mod transport;

@@ -1,5 +1,6 @@
 //! Streams: their configuration, their state, and where their messages come from.
 
+mod direct_gets;
 mod origin;
 mod update;
 mod validate;
@@ -16,6 +17,7 @@ use crate::go;
 use crate::optional::{is_zero, null_is_zero};
 use crate::time::Time;
 
+pub use direct_gets::DIRECT_GETS;
 pub use update::{update_request, validate_update};
 pub use validate::{
     DUPLICATE_WINDOW_DEFAULT, REPLICAS_MAX, SEQUENCE_MAX, create_request, validate_create, with_defaults,

@@ -209,7 +209,7 @@ fn check_texts(config: &StreamConfig) -> Result<(), ApiError> {
             "stream metadata exceeds maximum size of {METADATA_BYTES_MAX} bytes"
         )));
     }
-    Ok(())
+    super::direct_gets::problem(config).map_or(Ok(()), |problem| Err(invalid(problem)))
 }
 
 fn check_replicas(config: &mut StreamConfig) -> Result<(), ApiError> {

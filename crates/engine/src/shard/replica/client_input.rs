@@ -150,6 +150,9 @@ impl Replica {
     }
 
     fn direct_get(&mut self, cx: &mut Context, message: Inbound) {
+        let is_follower = self.is_reading_follower();
+        let kept = if is_follower { self.keep_direct_get(cx, message) } else { Some(message) };
+        let Some(message) = kept else { return };
         let Some(reply) = &message.reply else { return };
         if self.stage() == Stage::Starting && self.failure().is_none() && self.requests.has_room_for_early() {
             return self.requests.push_early(StreamInput::DirectGet(message));
@@ -166,6 +169,9 @@ impl Replica {
                 self.drive(cx, |stream, outside, effects| {
                     stream.handle_request(outside, effects, NO_REPLY, request)
                 });
+                if is_follower {
+                    self.replica_reads.count_answer(self.effects.queue.iter());
+                }
                 // Small requests have large answers, which only the receivers' buffers bound. They may be
                 // stale, so they need not wait for a barrier.
                 self.run_effects_behind(cx, None);

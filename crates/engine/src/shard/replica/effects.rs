@@ -26,6 +26,7 @@ impl Replica {
             self.update_serving(cx);
         }
         self.is_touched = false;
+        self.replica_reads.finish_turn();
         if self.stream.is_applying() {
             cx.agenda.applying.insert(self.group);
         }
@@ -153,6 +154,7 @@ impl Replica {
             }
             Effect::AnswerForOrigin(answers) => {
                 self.entry.answers_for_origin.store(answers, Relaxed);
+                self.announce_mirror_state(cx);
                 self.subscriber(cx).update_fallback(cx);
             }
             Effect::Checkpoint => self.begin_checkpoint(cx),

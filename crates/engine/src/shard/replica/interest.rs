@@ -1,4 +1,4 @@
-//! A replica's subscriptions. Only the leader subscribes, so a stream without one has no responders.
+//! A replica's subscriptions. Followers subscribe only to direct gets, so a stream without a leader has no other responders.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -27,7 +27,7 @@ pub(super) struct Interest {
     pub(super) late_publishes: Subscriptions,
     /// In a cluster: direct gets, and bucket subjects under the domain's prefix.
     api: Subscriptions,
-    /// Direct gets while the group has no leader.
+    /// Direct gets on a follower.
     standby: Subscriptions,
     /// Direct gets for a mirror's origin.
     origin: Subscriptions,
@@ -81,6 +81,8 @@ pub(super) struct Subscriber<'a> {
     pub(super) is_relaying: bool,
     /// It is a current follower of a group that has had no leader for a while.
     pub(super) is_standby: bool,
+    /// It is a follower that shares the direct gets with its leader.
+    pub(super) is_reading: bool,
 }
 
 impl Subscriber<'_> {
@@ -152,7 +154,7 @@ impl Subscriber<'_> {
         to_acks.update(outgoing, &account.name, subjects, None, || ApiHandler::shared(shared, account));
     }
 
-    /// Direct gets that no stream leader answers: those of a leaderless stream, and those for a mirror's origin
+    /// Direct gets besides those of the stream's leader: those that a follower takes, and those for a mirror's origin
     /// that is offline, is in another cluster or domain, or does not allow them.
     pub(super) fn update_fallback(&mut self, cx: &mut Context) {
         if !cx.shared.config.clustered {
@@ -160,11 +162,12 @@ impl Subscriber<'_> {
         }
         let (shared, outgoing, account) = (&cx.shared, &mut *cx.outgoing, self.account);
         let config = self.entry.config();
-        let own = (self.is_standby && config.allow_direct).then_some(config.name.as_str());
+        let own =
+            ((self.is_standby || self.is_reading) && config.allow_direct).then_some(config.name.as_str());
         let answers_nearby =
             |origin: Arc<StreamEntry>| answers_direct_gets(&origin.asset.load(), &shared.cluster.load());
         let origin = config.mirror.as_ref().map(|mirror| mirror.name.as_str()).filter(|origin| {
-            self.is_serving
+            (self.is_serving || self.is_reading)
                 && self.entry.answers_for_origin.load(Relaxed)
                 && account.stream(origin.as_bytes()).is_none_or(|origin| !answers_nearby(origin))
         });

@@ -29,6 +29,7 @@ impl Replica {
         if let Some(status) = cx.raft.status(self.group).filter(|status| status.leader.is_some()) {
             self.leader_watch.leader_changed(&status, cx.now.wall);
         }
+        self.set_mirror_rounds(0);
         match (role, self.stage()) {
             (_, Stage::Installing | Stage::Abstaining) => self.publish_leader(cx),
             (multiraft::Role::Leader, _) => {

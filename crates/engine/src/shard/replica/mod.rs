@@ -26,6 +26,7 @@ mod quarantine;
 mod read_barriers;
 mod relay;
 mod repair;
+mod replica_reads;
 mod requests;
 mod retained_log;
 mod role;
@@ -58,6 +59,7 @@ use handover::{Courier, Handover};
 use interest::{Interest, Subscriber};
 use leader_watch::LeaderWatch;
 pub(super) use open::Unopened;
+use replica_reads::ReplicaReads;
 pub(super) use requests::EARLY_MAX;
 use requests::Requests;
 use role::Role;
@@ -87,6 +89,7 @@ pub(super) struct Replica {
     interest: Interest,
     checkpoints: Checkpointer,
     leader_watch: LeaderWatch,
+    replica_reads: ReplicaReads,
     handover: Handover,
     pending_check: Option<Box<PendingCheck>>,
     deadline: Option<Timestamp>,
@@ -167,6 +170,7 @@ impl Replica {
             interest: Interest::default(),
             checkpoints: Checkpointer::new(assign.log.released.index),
             leader_watch: LeaderWatch::default(),
+            replica_reads: ReplicaReads::default(),
             handover: Handover::default(),
             pending_check: None,
             deadline: None,
@@ -268,18 +272,23 @@ impl Replica {
             self.retry_repair(cx);
         }
         self.trim_retained(cx);
+        self.maintain_mirror_state(cx);
         self.subscriber(cx).update_fallback(cx);
         cx.agenda.reports.insert(self.group);
         self.leader_watch.leaderless_rounds()
     }
 
     fn subscriber(&mut self, cx: &Context) -> Subscriber<'_> {
+        let (is_following, has_replica_reads) =
+            (self.stage() == Stage::Following, self.is_reading_follower());
         Subscriber {
             is_serving: self.is_serving(),
             is_draining: matches!(self.stage(), Stage::Draining { .. }),
             is_relaying: self.takes_input_for_successor(cx),
-            is_standby: self.stage() == Stage::Following
+            is_standby: is_following
+                && !has_replica_reads
                 && self.leader_watch.is_standby_at(self.applied.index),
+            is_reading: is_following && has_replica_reads && self.reachable_leader(cx).is_some(),
             interest: &mut self.interest,
             group: self.group,
             account: &self.account,

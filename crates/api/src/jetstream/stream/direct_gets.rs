@@ -1,0 +1,23 @@
+//! The stream option that lets followers answer direct gets. It is metadata, which every client library can set.
+
+use super::StreamConfig;
+
+/// The metadata key of the option.
+pub const DIRECT_GETS: &str = "myelin.dev/direct-gets";
+const LEADER: &str = "leader";
+const REPLICAS: &str = "replicas";
+
+impl StreamConfig {
+    /// Whether current followers answer direct gets too.
+    pub fn has_replica_reads(&self) -> bool {
+        self.metadata.get(DIRECT_GETS).is_some_and(|value| value == REPLICAS)
+    }
+}
+
+/// Describes the problem with the option's value, if there is one.
+pub(super) fn problem(config: &StreamConfig) -> Option<String> {
+    let value =
+        config.metadata.get(DIRECT_GETS).filter(|value| ![LEADER, REPLICAS].contains(&value.as_str()))?;
+    let shown: String = value.chars().take(64).collect();
+    Some(format!("{shown:?} in metadata {DIRECT_GETS} is invalid; use {LEADER:?} or {REPLICAS:?}"))
+}
