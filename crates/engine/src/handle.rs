@@ -178,6 +178,11 @@ impl Engine {
         self.shared.post(stream.group, input);
     }
 
+    /// Asks for the stream's replica to move to a shard, whatever the load. The move may not take place.
+    pub fn move_to_shard(&self, stream: &StreamEntry, shard: usize) {
+        self.shared.post(stream.group, StreamInput::MoveTo(shard % self.shared.shards.len()));
+    }
+
     /// The fixed configuration.
     pub fn config(&self) -> &Config {
         &self.shared.config
@@ -226,6 +231,12 @@ impl Engine {
     /// Number and bytes of the client messages queued at each shard.
     pub fn backlog(&self) -> Vec<(usize, usize)> {
         self.shared.shards.iter().map(|shard| shard.backlog()).collect()
+    }
+
+    /// The time that each shard has spent working.
+    pub fn shard_times(&self) -> Vec<std::time::Duration> {
+        let nanos = self.shared.shard_loads.iter().map(|load| load.busy_nanos.load(Relaxed));
+        nanos.map(std::time::Duration::from_nanos).collect()
     }
 
     /// Number of queued API requests.

@@ -13,9 +13,9 @@ use protocol::peer::server_reply;
 use crate::directory::{AccountEntry, StreamEntry};
 use crate::host::{Handler, Outgoing, Preview, PreviewReply, Subscription};
 use crate::input::{ShardInput, StreamInput};
-use crate::mailbox::Mailbox;
 use crate::message::{Ack, Inbound, Message};
 use crate::request::{ApiRequest, Itinerary};
+use crate::shards::Shards;
 use crate::shared::Shared;
 
 const API: &str = "$JS.API.";
@@ -83,24 +83,26 @@ impl Subscriptions {
 
 /// Copies a message into a shard's mailbox. Returns false if that is full.
 fn enqueue(
-    mailbox: &Mailbox<ShardInput>,
+    shards: &Shards,
     group: GroupId,
     message: &Message<'_>,
     input: impl FnOnce(Inbound) -> StreamInput,
 ) -> bool {
-    mailbox.push_message(message.size(), || ShardInput::Stream(group, input(Inbound::copy(message))))
+    shards
+        .lock(group)
+        .push_message(message.size(), || ShardInput::Stream(group, input(Inbound::copy(message))))
 }
 
 /// Receives the messages published to a stream's subjects.
 pub(crate) struct PublishHandler {
-    pub(crate) mailbox: Arc<Mailbox<ShardInput>>,
+    pub(crate) shards: Arc<Shards>,
     pub(crate) group: GroupId,
     pub(crate) stream: Arc<StreamEntry>,
 }
 
 impl Handler for PublishHandler {
     fn preview(&self, message: &Message<'_>, done: PreviewReply) -> Option<String> {
-        enqueue(&self.mailbox, self.group, message, |Inbound { subject, reply, headers, payload }| {
+        enqueue(&self.shards, self.group, message, |Inbound { subject, reply, headers, payload }| {
             let publish = Publish { subject, reply, headers, payload };
             StreamInput::Probe(Box::new(move |stream, outside| {
                 let result = stream.preview(outside, &publish);
@@ -111,15 +113,15 @@ impl Handler for PublishHandler {
     }
 
     fn is_congested(&self) -> bool {
-        self.mailbox.is_congested() || self.stream.is_congested.load(Relaxed)
+        self.shards.is_congested(self.group) || self.stream.is_congested.load(Relaxed)
     }
 
     fn deliver(&self, message: &Message<'_>, _client: Option<u64>) -> bool {
-        if !enqueue(&self.mailbox, self.group, message, StreamInput::Publish)
+        if !enqueue(&self.shards, self.group, message, StreamInput::Publish)
             && let Some(reply) = message.reply
         {
             let refusal = StreamInput::Refuse(Bytes::copy_from_slice(reply));
-            self.mailbox.push_optional(ShardInput::Stream(self.group, refusal));
+            self.shards.lock(self.group).push_optional(ShardInput::Stream(self.group, refusal));
         }
         true
     }
@@ -127,14 +129,14 @@ impl Handler for PublishHandler {
 
 /// Receives for a mirror or source. After a dropped message the stream sees the gap and asks again.
 pub(crate) struct SourceHandler {
-    pub(crate) mailbox: Arc<Mailbox<ShardInput>>,
+    pub(crate) shards: Arc<Shards>,
     pub(crate) stream: Arc<StreamEntry>,
     pub(crate) number: u64,
 }
 
 impl Handler for SourceHandler {
     fn is_congested(&self) -> bool {
-        self.mailbox.is_congested() || self.stream.is_congested.load(Relaxed)
+        self.shards.is_congested(self.stream.group) || self.stream.is_congested.load(Relaxed)
     }
 
     fn copies_stream(&self) -> bool {
@@ -142,7 +144,7 @@ impl Handler for SourceHandler {
     }
 
     fn deliver(&self, message: &Message<'_>, _client: Option<u64>) -> bool {
-        enqueue(&self.mailbox, self.stream.group, message, |message| {
+        enqueue(&self.shards, self.stream.group, message, |message| {
             StreamInput::Sourced(self.number, message)
         })
     }
@@ -285,7 +287,7 @@ impl ApiHandler {
         input: fn(Inbound) -> StreamInput,
     ) -> Option<()> {
         self.account.is_enabled().then(|| {
-            enqueue(self.shared.shard(stream.group), stream.group, message, input);
+            enqueue(&self.shared.shards, stream.group, message, input);
         })
     }
 }

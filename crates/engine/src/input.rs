@@ -1,5 +1,6 @@
 //! The inputs of the machines.
 
+use std::any::Any;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
@@ -10,7 +11,7 @@ use api::jetstream::request::{StreamMove, StreamRequest};
 use api::jetstream::stream::{Placement, StreamConfig, StreamInfo};
 use bytes::Bytes;
 use jetstream::{Request, Response, Stream};
-use multiraft::{Entry, GroupId, NodeId};
+use multiraft::{Entry, GroupId, NodeId, Ticket};
 use store::disk::{self, Failure};
 use store::state_file;
 use store::stream::{CheckpointDone, Error as StoreError};
@@ -29,7 +30,7 @@ use crate::raft_log::GroupLog;
 use crate::request::ApiRequest;
 use crate::storage::Storage;
 use crate::stream_files::{self, Loaded, Source};
-use crate::wal_batch::Receipt;
+use crate::wal_batch::{ANY_GROUP, Receipt};
 
 /// Receives the result of a request, on the thread of the machine that produced it.
 ///
@@ -126,6 +127,10 @@ pub(crate) enum StreamInput {
     /// Close the local replica and move its data to a store of its own. Repeated until `MetaInput::SetAside`.
     SetAside(Arc<Asset>),
     JobDone(Box<JobResult>),
+    /// The WAL has confirmed a write that the replica made on another shard.
+    Persisted(Ticket),
+    /// Move the replica to the shard with this number, if that is possible soon.
+    MoveTo(usize),
     Frame(NodeId, Box<StreamFrame>, Bytes),
 }
 
@@ -170,6 +175,8 @@ impl Assign {
 
 pub(crate) enum ShardInput {
     Stream(GroupId, StreamInput),
+    /// A replica from another shard. Only shards know the type.
+    Arrival(GroupId, Box<dyn Any + Send>),
     Raft(NodeId, Bytes),
     Wal(WalEvent),
     Peer(NodeId, PeerEvent),
@@ -188,6 +195,20 @@ pub(crate) enum ShardInput {
     /// Tell waiting clients that the server is shutting down, then call back.
     TakeLeave(Box<dyn FnOnce() + Send>),
     Stop,
+}
+
+impl ShardInput {
+    /// The one group that the input is for.
+    pub(crate) fn group(&self) -> Option<GroupId> {
+        match self {
+            Self::Stream(group, _) | Self::Arrival(group, _) | Self::Wal(WalEvent::Entries { group, .. }) => {
+                Some(*group)
+            }
+            Self::Wal(WalEvent::Reclaim { group }) => Some(*group).filter(|group| *group != ANY_GROUP),
+            Self::Peer(_, PeerEvent::Room(flow)) => Some(flow.group()),
+            _ => None,
+        }
+    }
 }
 
 impl Weighted for StreamInput {

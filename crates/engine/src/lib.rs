@@ -46,6 +46,7 @@ mod request;
 mod settings;
 mod shard;
 mod shard_load;
+mod shards;
 mod shared;
 mod slow;
 mod storage;

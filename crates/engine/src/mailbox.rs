@@ -92,85 +92,20 @@ impl<T: Weighted> Mailbox<T> {
         assert!(self.waker.set(waker).is_ok(), "a mailbox has one reader");
     }
 
-    /// Queues control input.
+    /// Locks the queue for one push.
+    #[inline]
+    pub(crate) fn lock(&self) -> Locked<'_, T> {
+        Locked { mailbox: self, queue: self.queue.lock() }
+    }
+
+    /// See [`Locked::push`].
     pub(crate) fn push(&self, input: T) {
-        let mut queue = self.queue.lock();
-        queue.control.push_back(input);
-        self.wake(queue);
-    }
-
-    /// Queues an API request behind earlier client messages, or ahead of them if their lane is full.
-    pub(crate) fn push_request(&self, input: T) {
-        let mut queue = self.queue.lock();
-        if queue.clients.len() < self.messages_max {
-            queue.clients.push_back(input);
-        } else {
-            queue.control.push_back(input);
-        }
-        self.wake(queue);
-    }
-
-    /// Queues input behind earlier client messages, even if their lane is full.
-    pub(crate) fn push_in_order(&self, input: T) {
-        let mut queue = self.queue.lock();
-        queue.clients.push_back(input);
-        self.wake(queue);
-    }
-
-    /// Queues a client message of `size` bytes. Returns false if the lane is full.
-    pub(crate) fn push_message(&self, size: usize, input: impl FnOnce() -> T) -> bool {
-        self.push_within([self.messages_max, self.bytes_max], size, input)
-    }
-
-    /// Queues an ack, pull or flow control reply. They have an eighth more room, so that publishers cannot
-    /// stop consumers.
-    pub(crate) fn push_reserved(&self, size: usize, input: impl FnOnce() -> T) -> bool {
-        let limits = [self.messages_max, self.bytes_max].map(|max| max.saturating_add(max.div_ceil(8)));
-        self.push_within(limits, size, input)
-    }
-
-    fn push_within(
-        &self,
-        [messages_max, bytes_max]: [usize; 2],
-        size: usize,
-        input: impl FnOnce() -> T,
-    ) -> bool {
-        let mut queue = self.queue.lock();
-        let fits = queue.clients.len() < messages_max
-            && queue.bytes + self.held_bytes.load(Relaxed) + size <= bytes_max;
-        if fits {
-            queue.bytes += size;
-            self.is_congested.store(queue.bytes > self.bytes_max / 4, Relaxed);
-            queue.clients.push_back(input());
-            self.wake(queue);
-        }
-        fits
-    }
-
-    /// Queues control input that clients can cause, such as a refusal, unless too much of it is queued.
-    pub(crate) fn push_optional(&self, input: T) {
-        let mut queue = self.queue.lock();
-        if queue.optional < OPTIONAL_MAX {
-            queue.optional += 1;
-            queue.control.push_back(input);
-            self.wake(queue);
-        }
+        self.lock().push(input);
     }
 
     /// Whether more than a quarter of the client lane's bytes are taken.
     pub(crate) fn is_congested(&self) -> bool {
         self.is_congested.load(Relaxed)
-    }
-
-    fn wake(&self, mut queue: MutexGuard<'_, Queue<T>>) {
-        if !queue.is_waiting || queue.is_empty() {
-            return;
-        }
-        queue.is_waiting = false;
-        drop(queue);
-        if let Some(waker) = self.waker.get() {
-            waker();
-        }
     }
 
     /// Moves all control input and one turn's client input into the empty `inputs`.
@@ -230,6 +165,113 @@ impl<T: Weighted> Mailbox<T> {
     }
 }
 
+/// A mailbox whose lock is held.
+pub(crate) struct Locked<'a, T> {
+    mailbox: &'a Mailbox<T>,
+    queue: MutexGuard<'a, Queue<T>>,
+}
+
+impl<T: Weighted> Locked<'_, T> {
+    /// Queues control input.
+    pub(crate) fn push(mut self, input: T) {
+        self.queue.control.push_back(input);
+        self.wake();
+    }
+
+    /// Queues an API request behind earlier client messages, or ahead of them if their lane is full.
+    pub(crate) fn push_request(self, input: T) {
+        if self.queue.clients.len() < self.mailbox.messages_max {
+            self.push_in_order(input)
+        } else {
+            self.push(input)
+        }
+    }
+
+    /// Queues input behind earlier client messages, even if their lane is full.
+    pub(crate) fn push_in_order(mut self, input: T) {
+        self.queue.clients.push_back(input);
+        self.wake();
+    }
+
+    /// Queues a client message of `size` bytes. Returns false if the lane is full.
+    pub(crate) fn push_message(self, size: usize, input: impl FnOnce() -> T) -> bool {
+        let limits = [self.mailbox.messages_max, self.mailbox.bytes_max];
+        self.push_within(limits, size, input)
+    }
+
+    /// Queues an ack, pull or flow control reply. They have an eighth more room, so that publishers cannot
+    /// stop consumers.
+    pub(crate) fn push_reserved(self, size: usize, input: impl FnOnce() -> T) -> bool {
+        let limits = [self.mailbox.messages_max, self.mailbox.bytes_max]
+            .map(|max| max.saturating_add(max.div_ceil(8)));
+        self.push_within(limits, size, input)
+    }
+
+    fn push_within(
+        mut self,
+        [messages_max, bytes_max]: [usize; 2],
+        size: usize,
+        input: impl FnOnce() -> T,
+    ) -> bool {
+        let fits = self.queue.clients.len() < messages_max
+            && self.queue.bytes + self.mailbox.held_bytes.load(Relaxed) + size <= bytes_max;
+        if fits {
+            self.set_bytes(self.queue.bytes + size);
+            self.push_in_order(input());
+        }
+        fits
+    }
+
+    /// Queues control input that clients can cause, such as a refusal, unless too much of it is queued.
+    pub(crate) fn push_optional(mut self, input: T) {
+        if self.queue.optional < OPTIONAL_MAX {
+            self.queue.optional += 1;
+            self.push(input);
+        }
+    }
+
+    /// Whether the machine is waiting for input of any kind.
+    pub(crate) fn is_idle(&self) -> bool {
+        self.queue.is_waiting && !self.queue.control_only
+    }
+
+    pub(crate) fn inputs(&self) -> impl Iterator<Item = &T> {
+        self.queue.control.iter().chain(&self.queue.clients)
+    }
+
+    /// Queues `first` as control input of `target`, and moves the selected input behind it, regardless of limits.
+    pub(crate) fn transfer(&mut self, target: &mut Self, first: T, is_selected: impl Fn(&T) -> bool) {
+        let split = |lane: &mut VecDeque<T>| {
+            let selected: VecDeque<T>;
+            (selected, *lane) = std::mem::take(lane).into_iter().partition(&is_selected);
+            selected
+        };
+        let (control, clients) = (split(&mut self.queue.control), split(&mut self.queue.clients));
+        let bytes: usize = clients.iter().map(T::size).sum();
+        self.set_bytes(self.queue.bytes - bytes);
+        target.set_bytes(target.queue.bytes + bytes);
+        target.queue.control.extend(std::iter::once(first).chain(control));
+        target.queue.clients.extend(clients);
+    }
+
+    fn set_bytes(&mut self, bytes: usize) {
+        self.queue.bytes = bytes;
+        self.mailbox.is_congested.store(bytes > self.mailbox.bytes_max / 4, Relaxed);
+    }
+
+    /// Releases the lock, and wakes the machine if it waits for the queued input.
+    pub(crate) fn wake(mut self) {
+        if !self.queue.is_waiting || self.queue.is_empty() {
+            return;
+        }
+        self.queue.is_waiting = false;
+        drop(self.queue);
+        if let Some(waker) = self.mailbox.waker.get() {
+            waker();
+        }
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -249,18 +291,18 @@ mod tests {
     #[test]
     fn messages_and_refusals_are_bounded() {
         let mailbox = Mailbox::new(2, 4);
-        let accepted = ["aa", "bbb", "cc", ""].map(|text| mailbox.push_message(text.len(), || text));
+        let accepted = ["aa", "bbb", "cc", ""].map(|text| mailbox.lock().push_message(text.len(), || text));
         assert_eq!(accepted, [true, false, true, false]);
-        mailbox.push_optional("refusal");
+        mailbox.lock().push_optional("refusal");
         assert_eq!(take(&mailbox, false), ["refusal", "aa", "cc"]);
-        (0..2 * OPTIONAL_MAX).for_each(|_| mailbox.push_optional("refusal"));
+        (0..2 * OPTIONAL_MAX).for_each(|_| mailbox.lock().push_optional("refusal"));
         assert_eq!(take(&mailbox, false).len(), OPTIONAL_MAX);
     }
 
     #[test]
     fn control_input_passes_while_clients_are_held_back() {
         let mailbox = Mailbox::new(2, 100);
-        mailbox.push_message(1, || "m");
+        mailbox.lock().push_message(1, || "m");
         assert_eq!(mailbox.wait(None, true), Wait::Input);
         mailbox.push("control");
         assert_eq!(take(&mailbox, true), ["control"]);
@@ -271,7 +313,7 @@ mod tests {
     #[test]
     fn a_turn_takes_a_bounded_number_of_messages() {
         let mailbox = Mailbox::new(3 * TURN_MESSAGES, 10 * TURN_MESSAGES);
-        assert!((0..TURN_MESSAGES + 5).all(|_| mailbox.push_message(3, || "abc")));
+        assert!((0..TURN_MESSAGES + 5).all(|_| mailbox.lock().push_message(3, || "abc")));
         assert_eq!((take(&mailbox, false).len(), mailbox.backlog()), (TURN_MESSAGES, (5, 15)));
         assert_eq!((take(&mailbox, false).len(), mailbox.backlog()), (5, (0, 0)));
     }
@@ -279,18 +321,18 @@ mod tests {
     #[test]
     fn a_request_overtakes_messages_only_when_their_lane_is_full() {
         let mailbox = Mailbox::new(2, 100);
-        mailbox.push_message(1, || "m");
-        mailbox.push_request("first");
-        mailbox.push_request("second");
+        mailbox.lock().push_message(1, || "m");
+        mailbox.lock().push_request("first");
+        mailbox.lock().push_request("second");
         assert_eq!(take(&mailbox, false), ["second", "m", "first"]);
     }
 
     #[test]
     fn a_full_mailbox_takes_acks_and_is_congested_until_it_drains() {
         let mailbox = Mailbox::new(1, 4);
-        assert!(mailbox.push_message(4, || "full"));
-        assert!(!mailbox.push_message(1, || "m"));
-        assert_eq!(["a", "b"].map(|ack| mailbox.push_reserved(1, || ack)), [true, false]);
+        assert!(mailbox.lock().push_message(4, || "full"));
+        assert!(!mailbox.lock().push_message(1, || "m"));
+        assert_eq!(["a", "b"].map(|ack| mailbox.lock().push_reserved(1, || ack)), [true, false]);
         assert!(mailbox.is_congested());
         assert_eq!(take(&mailbox, false), ["full", "a"]);
         assert!(!mailbox.is_congested());

@@ -13,6 +13,8 @@ pub(crate) struct ShardLoad {
     turns: AtomicU64,
     /// Maintenance rounds so far. The count stands still while the shard's thread is blocked.
     pub(crate) rounds: AtomicU64,
+    /// Time spent in turns, without the WAL writes that it did itself.
+    pub(crate) busy_nanos: AtomicU64,
 }
 
 impl ShardLoad {

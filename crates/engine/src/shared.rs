@@ -23,13 +23,14 @@ use crate::health::Health;
 use crate::host::{Host, Lane, Now, Outgoing};
 use crate::input::{ApiInput, LinkInput, MetaInput, ShardInput, StreamInput, WalEvent};
 use crate::link::Links;
-use crate::mailbox::Mailbox;
+use crate::mailbox::{Locked, Mailbox};
 use crate::memory::WorkingMemory;
 use crate::message::Inbound;
 use crate::relayed_answer::RelayedAnswer;
 use crate::request::{ApiRequest, Quota, Stage};
 use crate::settings::{Config, Settings};
 use crate::shard_load::ShardLoad;
+use crate::shards::Shards;
 use crate::slow::SlowWatch;
 use crate::storage::Storage;
 use crate::wal_batch::{Owner, WalStats};
@@ -64,6 +65,8 @@ pub struct Counters {
     pub handovers: AtomicU64,
     /// Replica moves and handovers that this server has completed as the meta leader, to even out the servers.
     pub rebalance_moves: AtomicU64,
+    /// Replicas that a busy shard has passed to another one.
+    pub shard_moves: AtomicU64,
     pub(crate) stopped_leaders: AtomicU64,
 }
 
@@ -80,7 +83,7 @@ pub(crate) struct Shared {
     pub(crate) wal: WalStats,
     pub(crate) counters: Counters,
     pub(crate) api_totals: ApiTotals,
-    pub(crate) shards: Vec<Arc<Mailbox<ShardInput>>>,
+    pub(crate) shards: Arc<Shards>,
     /// One for each of `shards`.
     pub(crate) shard_loads: Vec<ShardLoad>,
     pub(crate) meta: Mailbox<MetaInput>,
@@ -117,7 +120,7 @@ impl Shared {
         let now = host.now();
         Self {
             storage: Arc::new(Storage::new(&config, memory.cache_max(0))),
-            shards: (0..config.shards).map(mailbox).collect(),
+            shards: Arc::new(Shards::new((0..config.shards).map(mailbox).collect())),
             shard_loads: (0..config.shards).map(|_| ShardLoad::default()).collect(),
             meta: Mailbox::new(0, 0),
             api: Mailbox::new(config.requests_max, 0),
@@ -170,16 +173,13 @@ impl Shared {
         (0..22).map(|place| char::from(DIGITS[(number / 62u128.pow(place) % 62) as usize])).collect()
     }
 
-    fn shard_number(&self, group: GroupId) -> usize {
-        (group.0 % self.shards.len() as u64) as usize
-    }
-
-    pub(crate) fn shard(&self, group: GroupId) -> &Arc<Mailbox<ShardInput>> {
-        &self.shards[self.shard_number(group)]
+    /// Locks the mailbox of the group's shard, for one push.
+    pub(crate) fn shard(&self, group: GroupId) -> Locked<'_, ShardInput> {
+        self.shards.lock(group)
     }
 
     pub(crate) fn owner(&self, group: GroupId) -> Owner {
-        if group == META_GROUP { Owner::Meta } else { Owner::Shard(self.shard_number(group)) }
+        if group == META_GROUP { Owner::Meta } else { Owner::Shard(self.shards.number(group)) }
     }
 
     /// Queues control input for a stream.
@@ -188,13 +188,20 @@ impl Shared {
     }
 
     pub(crate) fn post_to_shards(&self, input: impl Fn() -> ShardInput) {
-        self.shards.iter().for_each(|shard| shard.push(input()));
+        self.shards.broadcast(|shard| shard.push(input()));
     }
 
     pub(crate) fn post_wal_event(&self, owner: Owner, event: WalEvent) {
         match owner {
             Owner::Meta => self.meta.push(MetaInput::Wal(event)),
-            Owner::Shard(number) => self.shards[number].push(ShardInput::Wal(event)),
+            Owner::Shard(number) => {
+                // The group may have moved since the caller looked up its owner.
+                let input = ShardInput::Wal(event);
+                input
+                    .group()
+                    .map_or_else(|| self.shards[number].lock(), |group| self.shard(group))
+                    .push(input);
+            }
         }
     }
 
@@ -210,15 +217,15 @@ impl Shared {
             request.account.requests.admit(&self.request_memory, &settings.limits, size, count_max);
         let is_queued = match request.itinerary.stage {
             _ if request.permit.is_none() => false,
-            Stage::New => self.api.push_message(0, || ApiInput::Request(Box::new(request))),
+            Stage::New => self.api.lock().push_message(0, || ApiInput::Request(Box::new(request))),
             _ => {
-                self.api.push_in_order(ApiInput::Request(Box::new(request)));
+                self.api.lock().push_in_order(ApiInput::Request(Box::new(request)));
                 true
             }
         };
         if !is_queued {
             self.counters.dropped_requests.fetch_add(1, Relaxed);
-            self.api.push_optional(ApiInput::Wake);
+            self.api.lock().push_optional(ApiInput::Wake);
         }
     }
 
@@ -314,19 +321,20 @@ impl Shared {
             Some(Body::Link(frame)) => return self.receive_link_frame(link?, frame, &data),
             Some(body) => self.dispatch(from, body, data),
             None if view.is_stalled => {}
-            None => self.dispatch_raft(from, data),
+            None => self.dispatch_raft(from, data, None),
         }
         None
     }
 
-    fn dispatch_raft(&self, from: NodeId, batch: Bytes) {
+    /// Passes each message of the batch to its group's machine, unless that is the shard `except`.
+    pub(crate) fn dispatch_raft(&self, from: NodeId, batch: Bytes, except: Option<usize>) {
         let machine = |group: GroupId| match self.owner(group) {
             Owner::Meta => self.shards.len(),
             Owner::Shard(number) => number,
         };
         let parts = multiraft::split_batch(batch, machine)
             .inspect_err(|error| tracing::debug!("JetStream ignored a Raft batch from node {from}: {error}"));
-        for (machine, part) in parts.into_iter().flatten() {
+        for (machine, part) in parts.into_iter().flatten().filter(|(machine, _)| Some(*machine) != except) {
             if machine < self.shards.len() {
                 self.post_raft(machine, from, part);
             } else {
@@ -373,7 +381,7 @@ impl Shared {
                     let [subject, headers] = lengths.map(|length| data.split_to(length.min(data.len())));
                     let copy = Inbound { subject, reply: None, headers, payload: data };
                     if let Some(permit) = self.watched_memory.take(copy.size(), WATCHED_BYTES_MAX) {
-                        self.api.push_optional(ApiInput::Watched(Box::new((copy, permit))));
+                        self.api.lock().push_optional(ApiInput::Watched(Box::new((copy, permit))));
                     }
                 }
                 ApiFrame::Forward { account, itinerary, lengths } => {

@@ -61,7 +61,7 @@ pub use config::{Limits, NodeConfig};
 pub use membership::{MEMBERS_MAX, Membership, SnapshotMeta};
 pub use message::{Append, separate_appends, split_batch, without_appends};
 pub use network::{Network, SlowPeer};
-pub use node::Node;
+pub use node::{Detached, Node};
 pub use output::{Output, Progress, ProposeError, Role, Status, Ticket};
 pub use start::{Start, StartError};
 pub use types::{Entry, GroupId, HardState, NodeId, PeerId, Position};

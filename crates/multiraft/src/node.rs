@@ -57,6 +57,13 @@ impl Schedule {
     }
 }
 
+/// A group on its way to another node of the same server.
+pub struct Detached {
+    group: Option<Box<Group>>,
+    /// No ticket of the group is higher.
+    last_ticket: u64,
+}
+
 /// The local replicas of many groups. Calls that name an unknown group have no effect.
 pub struct Node {
     shared: Shared,
@@ -106,6 +113,12 @@ impl Node {
         self.groups.len()
     }
 
+    /// Whether the node has this group.
+    #[must_use]
+    pub fn contains(&self, id: GroupId) -> bool {
+        self.groups.contains_key(&id)
+    }
+
     /// Whether there is no group.
     #[must_use]
     pub fn is_empty(&self) -> bool {
@@ -145,6 +158,27 @@ impl Node {
         self.schedule.awake.remove(&id);
         self.outbox.outputs.retain(|output| output.group() != Some(id));
         self.groups.remove(&id).is_some()
+    }
+
+    /// Takes a group out, for [`Self::attach`] on another node; drain [`Self::poll`] first. Its outstanding writes
+    /// are then confirmed to that node, which also accepts the late confirmations of a group that was removed here.
+    pub fn detach(&mut self, id: GroupId) -> Detached {
+        self.schedule.awake.remove(&id);
+        Detached { group: self.groups.remove(&id), last_ticket: self.outbox.ticket }
+    }
+
+    /// Continues a detached group in the state that it had. Both nodes must agree on which servers are down.
+    ///
+    /// # Panics
+    ///
+    /// If the group exists.
+    pub fn attach(&mut self, id: GroupId, detached: Detached) {
+        self.outbox.ticket = self.outbox.ticket.max(detached.last_ticket);
+        let Some(mut group) = detached.group else { return };
+        self.schedule.awake.extend(group.is_awake.then_some(id));
+        group.is_dirty = false;
+        self.schedule.mark(id, &mut group);
+        assert!(self.groups.insert(id, group).is_none(), "group {} is attached twice", id.0);
     }
 
     /// Appends a payload to the log. If the role changes before `Committed` hands it out, it may or may not

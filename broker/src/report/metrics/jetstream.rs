@@ -313,6 +313,16 @@ fn own(text: &mut Exposition, engine: &Engine, (detail, wanted): (Detail, Detail
         "API requests dropped because the queue was full",
         engine.counters().dropped_requests.load(Relaxed) as f64,
     );
+    shards(text, engine);
+    text.family("myelin_jetstream_cache_bytes", "gauge", "Memory used by the block cache");
+    for (part, bytes) in engine.cache().bytes_by_part() {
+        text.sample("myelin_jetstream_cache_bytes", &[("part", part)], bytes as f64);
+    }
+    memory(text, engine);
+    accounts(text, engine);
+}
+
+fn shards(text: &mut Exposition, engine: &Engine) {
     let waiting = engine.backlog();
     let shards: Vec<String> = (0..waiting.len()).map(|number| number.to_string()).collect();
     text.family("myelin_jetstream_inbox_messages", "gauge", "Client messages queued at a shard");
@@ -323,12 +333,19 @@ fn own(text: &mut Exposition, engine: &Engine, (detail, wanted): (Detail, Detail
     for (shard, (_, bytes)) in shards.iter().zip(&waiting) {
         text.sample("myelin_jetstream_inbox_bytes", &[("shard", shard)], *bytes as f64);
     }
-    text.family("myelin_jetstream_cache_bytes", "gauge", "Memory used by the block cache");
-    for (part, bytes) in engine.cache().bytes_by_part() {
-        text.sample("myelin_jetstream_cache_bytes", &[("part", part)], bytes as f64);
+    text.family(
+        "myelin_jetstream_shard_busy_seconds_total",
+        "counter",
+        "Time that a shard has spent working",
+    );
+    for (shard, time) in shards.iter().zip(engine.shard_times()) {
+        text.sample("myelin_jetstream_shard_busy_seconds_total", &[("shard", shard)], time.as_secs_f64());
     }
-    memory(text, engine);
-    accounts(text, engine);
+    text.counter(
+        "myelin_jetstream_shard_moves_total",
+        "Replicas that a busy shard has passed to another one",
+        engine.counters().shard_moves.load(Relaxed) as f64,
+    );
 }
 
 fn memory(text: &mut Exposition, engine: &Engine) {

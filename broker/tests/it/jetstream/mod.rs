@@ -55,6 +55,7 @@ mod push;
 mod recovery;
 mod redelivery;
 mod resources;
+mod shards;
 pub(crate) mod snapshot;
 mod snapshot_cli;
 mod snapshot_refused;

@@ -23,8 +23,8 @@ use crate::advisory;
 use crate::clock::api_time;
 use crate::host::{Handler, Now, Outgoing, Subscription};
 use crate::input::{ShardInput, StreamInput, Task};
-use crate::mailbox::Mailbox;
 use crate::message::{Message, Outbound};
+use crate::shards::Shards;
 use crate::shared::Shared;
 
 /// Default, minimum and maximum size of a chunk, and of the unacknowledged chunks together.
@@ -78,13 +78,14 @@ pub(super) fn begin(ctx: Ctx, outgoing: &mut Outgoing, name: &str, transfers: &m
 /// Counts acknowledged chunks.
 struct Acks {
     count: AtomicU64,
-    shard: Arc<Mailbox<ShardInput>>,
+    shards: Arc<Shards>,
+    group: GroupId,
 }
 
 impl Handler for Acks {
     fn deliver(&self, _message: &Message<'_>, _client: Option<u64>) -> bool {
         self.count.fetch_add(1, Relaxed);
-        self.shard.push_optional(ShardInput::Wake);
+        self.shards.lock(self.group).push_optional(ShardInput::Wake);
         true
     }
 }
@@ -178,7 +179,7 @@ impl Sender {
             (Arc::clone(&ctx.shared), Arc::clone(&ctx.request.account.name), ctx.client());
         let (name, domain) = (image.config.name.clone(), shared.domain());
         let ack_prefix = format!("$JS.SNAPSHOT.ACK.{name}.{}", shared.unique_id());
-        let acks = Arc::new(Acks { count: 0.into(), shard: Arc::clone(shared.shard(group)) });
+        let acks = Arc::new(Acks { count: 0.into(), shards: Arc::clone(&shared.shards), group });
         let subscription =
             outgoing.subscribe(&account, format!("{ack_prefix}.>").as_bytes(), None, acks.clone());
         ctx.answer(

@@ -187,11 +187,9 @@ impl Ctx {
         request: Request,
         next: impl FnOnce(Self, &mut Outgoing, Result<Response, ApiError>) + Send + 'static,
     ) {
-        let shard = Arc::clone(self.shared.shard(stream.group));
-        shard.push_request(ShardInput::Stream(
-            stream.group,
-            StreamInput::Request(Box::new(request), self.then(next)),
-        ));
+        let shards = Arc::clone(&self.shared.shards);
+        let input = StreamInput::Request(Box::new(request), self.then(next));
+        shards.lock(stream.group).push_request(ShardInput::Stream(stream.group, input));
     }
 
     /// Reads the local replica's own state, whether it leads or not.

@@ -36,9 +36,9 @@ pub(super) fn account_info(ctx: Ctx, outgoing: &mut Outgoing) {
         stats.api.errors += errors;
         ctx.answer(outgoing, Ok(response::AccountInfo { stats: Some(stats) }));
     }));
-    for shard in &shared.shards {
-        shard.push_request(ShardInput::Settle(Some(Arc::clone(&account)), join.part()));
-    }
+    shared.shards.broadcast(|shard| {
+        shard.lock().push_request(ShardInput::Settle(Some(Arc::clone(&account)), join.part()));
+    });
     join.finish(outgoing);
 }
 

@@ -104,7 +104,7 @@ impl Handler for Inbox {
         if !queue.has_overflowed {
             queue.chunks.push_back(Inbound::copy(message));
         }
-        self.shared.api.push_optional(ApiInput::Wake);
+        self.shared.api.lock().push_optional(ApiInput::Wake);
         !queue.has_overflowed
     }
 }

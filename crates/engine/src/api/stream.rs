@@ -150,7 +150,7 @@ pub(super) fn delete(ctx: Ctx, outgoing: &mut Outgoing, name: &str) {
 pub(super) fn finish_delete(ctx: Ctx, name: String, group: GroupId, mut remaining: Vec<NodeId>) {
     let view = ctx.shared.cluster.load();
     remaining.retain(|node| *node != view.node && view.is_online(*node));
-    let shard = Arc::clone(ctx.shared.shard(group));
+    let shards = Arc::clone(&ctx.shared.shards);
     let respond = ctx.then(move |ctx, outgoing, _| {
         if remaining.is_empty() {
             confirm_delete(ctx, outgoing, &name)
@@ -158,7 +158,7 @@ pub(super) fn finish_delete(ctx: Ctx, name: String, group: GroupId, mut remainin
             ctx.advance(Stage::Deleted { name, group, remaining })
         }
     });
-    shard.push(ShardInput::Settle(None, respond));
+    shards.lock(group).push(ShardInput::Settle(None, respond));
 }
 
 pub(super) fn confirm_delete(ctx: Ctx, outgoing: &mut Outgoing, name: &str) {

@@ -34,6 +34,14 @@ impl Agenda {
         self.deadlines.extend(new.map(|at| (at, group)));
     }
 
+    /// Drops the work of a replica that leaves for another shard between turns.
+    pub(super) fn forget(&mut self, group: GroupId) {
+        for groups in [&mut self.unfinished, &mut self.applying, &mut self.usage] {
+            groups.remove(&group);
+        }
+        self.unchecked.retain(|own| *own != group);
+    }
+
     pub(super) fn next_deadline(&self) -> Option<Timestamp> {
         self.deadlines.first().map(|(at, _)| *at)
     }

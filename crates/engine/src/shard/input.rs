@@ -28,6 +28,7 @@ pub(super) fn handle(replicas: &mut Replicas, tasks: &mut Tasks, group: GroupId,
         }
     }
     match input {
+        StreamInput::Persisted(ticket) => replicas.cx.raft.persisted(group, ticket),
         StreamInput::Task(task) => tasks.push(group, task),
         StreamInput::Reopen(log) => lifecycle::reopen(replicas, group, *log),
         StreamInput::Assign(assign) => lifecycle::assign(replicas, assign),

@@ -17,6 +17,7 @@ mod disk_watch;
 mod input;
 mod lifecycle;
 mod maintenance;
+mod moves;
 mod raft;
 mod reopens;
 mod replica;
@@ -26,12 +27,14 @@ mod scrub;
 mod sessions;
 mod snapshot_source;
 mod space;
+mod spreading;
 mod tasks;
 mod wal_queue;
 
 use std::collections::VecDeque;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use jetstream::Stream;
@@ -49,8 +52,10 @@ use crate::shared::Shared;
 use crate::wal_batch::Receipt;
 use context::{Context, Phase};
 use maintenance::Maintenance;
+use moves::{Move, Moves};
 use replica::{Replica, Stage};
 use replicas::Replicas;
+use spreading::Spreader;
 use tasks::Tasks;
 
 /// In a turn with at most this many inputs, the shard may write the WAL itself.
@@ -63,6 +68,10 @@ pub(crate) struct Shard {
     replicas: Replicas,
     tasks: Tasks,
     maintenance: Maintenance,
+    spreader: Spreader,
+    moves: Moves,
+    /// The time for which this turn has waited for the WAL.
+    wal_time: Duration,
     /// Empty between turns, and kept for its allocation.
     inputs: VecDeque<ShardInput>,
     /// Bytes of the Raft batches in this turn.
@@ -78,6 +87,9 @@ impl Shard {
             replicas: Replicas::new(Context::new(number, shared)),
             tasks: Tasks::default(),
             maintenance: Maintenance::default(),
+            spreader: Spreader::default(),
+            moves: Moves::default(),
+            wal_time: Duration::ZERO,
             inputs: VecDeque::new(),
             received_bytes: 0,
             is_small_turn: false,
@@ -89,11 +101,18 @@ impl Shard {
         let replicas = &mut self.replicas;
         let cx = &mut replicas.cx;
         match input {
+            ShardInput::Stream(group, StreamInput::MoveTo(to)) => {
+                self.moves.wanted = Some(Move { group, to })
+            }
+            ShardInput::Arrival(group, arrival) => self.moves.receive(replicas, self.number, group, arrival),
             ShardInput::Stream(group, input) => input::handle(replicas, &mut self.tasks, group, input),
             ShardInput::Raft(from, batch) => {
                 self.received_bytes += batch.len();
-                if let Err(error) = cx.raft.step(from, batch) {
-                    tracing::debug!("JetStream ignored a Raft batch from node {from}: {error}");
+                match cx.raft.step(from, batch.clone()) {
+                    Ok(0) => {}
+                    // A group may have moved to another shard.
+                    Ok(_) => cx.shared.dispatch_raft(from, batch, Some(self.number)),
+                    Err(error) => tracing::debug!("JetStream ignored a Raft batch from node {from}: {error}"),
                 }
             }
             ShardInput::Wal(WalEvent::Persisted(receipt)) => self.wal_confirmed(receipt),
@@ -176,7 +195,12 @@ impl Shard {
             && cx.agenda.unfinished.is_empty()
             && cx.agenda.applying.is_empty()
             && cx.mailbox.is_empty();
-        let written = if is_idle { cx.shared.host.write_wal_in_place(&batch) } else { None };
+        let mut written = None;
+        if is_idle {
+            let began = cx.shared.host.now().monotonic;
+            written = cx.shared.host.write_wal_in_place(&batch);
+            self.wal_time += cx.shared.host.now().monotonic.saturating_sub(began);
+        }
         match written {
             Some(true) => self.wal_confirmed(batch.receipt),
             Some(false) => {}
@@ -189,7 +213,12 @@ impl Shard {
         let cx = &mut self.replicas.cx;
         cx.wal.confirm(&receipt);
         for (group, ticket) in receipt.tickets {
-            cx.raft.persisted(group, ticket);
+            if cx.raft.contains(group) {
+                cx.raft.persisted(group, ticket);
+            } else {
+                // The group may have moved to another shard, or be on its way back.
+                cx.shared.post(group, StreamInput::Persisted(ticket));
+            }
         }
         receipt.set_aside.into_iter().for_each(|group| cx.shared.meta.push(MetaInput::SetAside(group)));
         for (group, session) in receipt.sessions {
@@ -243,6 +272,19 @@ impl Shard {
         self.maintenance.run(replicas, self.number);
         lifecycle::advance_reopens(replicas);
         self.tasks.poll(replicas);
+    }
+
+    /// Counts the turn's time, and passes a replica to another shard if this one is much busier.
+    fn spread(&mut self) {
+        let Context { shared, now, .. } = &self.replicas.cx;
+        let busy =
+            shared.host.now().monotonic.saturating_sub(now.monotonic + std::mem::take(&mut self.wal_time));
+        shared.shard_loads[self.number].busy_nanos.fetch_add(busy.as_nanos() as u64, Relaxed);
+        if self.spreader.is_due(now.monotonic) {
+            self.moves.wanted = self.spreader.end_window(&mut self.replicas, self.number);
+            self.moves.release_routes(&mut self.replicas);
+        }
+        self.moves.try_wanted(&mut self.replicas, &self.tasks);
     }
 
     /// Takes the last checkpoints, so that the next start replays nothing.
@@ -310,6 +352,7 @@ impl Machine for Shard {
             }
         }
         self.settle();
+        self.spread();
         let (received, cx) = (std::mem::take(&mut self.received_bytes), &self.replicas.cx);
         cx.shared.shard_loads[self.number].finish_turn(received, cx.wal.unsynced_bytes());
         cx.mailbox.set_held_bytes(cx.admission.backlog_bytes);
@@ -365,6 +408,6 @@ fn is_needed_to_stop(input: &ShardInput) -> bool {
     matches!(
         input,
         ShardInput::Wal(WalEvent::Persisted(_) | WalEvent::Failed(_))
-            | ShardInput::Stream(_, StreamInput::JobDone(_))
+            | ShardInput::Stream(_, StreamInput::JobDone(_) | StreamInput::Persisted(_))
     )
 }

@@ -29,6 +29,7 @@ fn handle(replica: &mut Replica, cx: &mut Context, output: Output) {
             replica.persist(cx, ticket, Persist { hard_state, reset, entries, membership });
         }
         Output::Committed { entries, through, term, .. } => {
+            entries.iter().for_each(|entry| replica.count_work(entry.payload.len()));
             replica.apply(cx, &entries, Position { index: through, term });
         }
         Output::Role { role, .. } => replica.role_changed(cx, role),

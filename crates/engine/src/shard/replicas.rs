@@ -67,6 +67,16 @@ impl Replicas {
         self.open.get(&group).map(|replica| &**replica)
     }
 
+    /// Whether the shard has a replica of the group, or one that is opening, closing or out of service.
+    pub(super) fn knows(&self, group: GroupId) -> bool {
+        self.open.contains_key(&group)
+            || self.unopened.contains_key(&group)
+            || self.opening.contains_key(&group)
+            || self.dying.contains_key(&group)
+            || self.abandoned_jobs.contains(&group)
+            || self.cx.reopens.contains(group)
+    }
+
     /// All replicas, in no particular order.
     pub(super) fn iter(&self) -> impl Iterator<Item = &Replica> {
         self.open.values().map(|replica| &**replica)

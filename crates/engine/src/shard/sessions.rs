@@ -42,6 +42,10 @@ pub(super) struct CatchUp {
 }
 
 impl CatchUps {
+    pub(super) fn contains(&self, group: GroupId) -> bool {
+        self.sessions.contains_key(&group) || self.leaders.contains_key(&group)
+    }
+
     pub(super) fn cancel(&mut self, group: GroupId) {
         self.sessions.remove(&group);
         self.leaders.remove(&group);
@@ -81,6 +85,10 @@ pub(super) struct Sending {
 impl Exports {
     pub(super) fn is_empty(&self) -> bool {
         self.pins.is_empty()
+    }
+
+    pub(super) fn contains(&self, group: GroupId) -> bool {
+        self.pins.keys().chain(self.sending.keys()).chain(self.waiting.keys()).any(|(own, _)| *own == group)
     }
 
     /// The indexes after which receivers will need the group's log.

@@ -21,6 +21,10 @@ impl Tasks {
         self.0.push(Scheduled { group, due: Duration::ZERO, task });
     }
 
+    pub(super) fn contains(&self, group: GroupId) -> bool {
+        self.0.iter().any(|scheduled| scheduled.group == group)
+    }
+
     /// Makes all tasks due, because one has new input.
     pub(super) fn wake(&mut self) {
         self.0.iter_mut().for_each(|scheduled| scheduled.due = Duration::ZERO);

@@ -1,5 +1,7 @@
 //! Faults that destroy no synced data, in any number and combination, and administrative changes.
 
+use std::sync::atomic::Ordering::Relaxed;
+
 use serde_json::json;
 use store::disk::fault::{EIO, ENOSPC, Effect, Operation, Rule as DiskFault};
 
@@ -39,6 +41,21 @@ impl Run {
         };
         self.note(what, index);
         if self.random.one_in(3) { self.start_all() } else { Ok(()) }
+    }
+
+    /// Asks some servers to move a replica to another shard, often enough to meet every other event.
+    pub(super) fn move_between_shards(&mut self) {
+        let Some(random) = &mut self.shard_moves else { return };
+        for engine in self.cluster.servers.iter().filter_map(|server| server.engine()) {
+            let Some(account) = engine.directory().account(ACCOUNT).filter(|_| random.one_in(4)) else {
+                continue;
+            };
+            if let Some(stream) = random.pick(account.sorted()) {
+                engine.move_to_shard(&stream, random.index(engine.config().shards));
+            }
+            *self.counts.entry("moves between shards").or_default() +=
+                engine.counters().shard_moves.swap(0, Relaxed);
+        }
     }
 
     fn stop_server(&mut self, index: usize) -> &'static str {

@@ -17,6 +17,7 @@ mod tests;
 use std::collections::BTreeMap;
 
 use crate::plant::Plant;
+use crate::random::Random;
 use crate::rule::{Violation, catch_panic};
 use state::Run;
 
@@ -56,6 +57,9 @@ impl Scenario {
         let mut run = Run::new(self.seed, self.plant);
         if self.servers > 1 && self.seed % 5 == 3 {
             run.enable_rebalancing();
+        }
+        if self.seed % 3 == 1 {
+            run.shard_moves = Some(Random::new(self.seed));
         }
         let result = catch_panic(|| run.execute(self.servers));
         run.counts

@@ -52,6 +52,8 @@ pub(super) struct Run {
     pub(super) last_excused: u64,
     /// Set if the servers have rebalancing enabled.
     pub(super) rebalance_interval: Option<Duration>,
+    /// Set if replicas are moved between shards at random.
+    pub(super) shard_moves: Option<Random>,
     samples: (Sender<Image>, Receiver<Image>),
 }
 
@@ -70,6 +72,7 @@ impl Run {
             evacuated: BTreeSet::new(),
             last_excused: 0,
             rebalance_interval: None,
+            shard_moves: None,
             samples: channel(),
             random,
         }
@@ -192,6 +195,7 @@ impl Run {
         let deadline = self.cluster.clock().now + duration;
         loop {
             self.send_queued();
+            self.move_between_shards();
             let has_messages = self.cluster.run_until(deadline)?;
             self.clients.clock = self.cluster.clock();
             self.check_reports()?;

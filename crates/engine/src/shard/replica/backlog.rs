@@ -19,6 +19,10 @@ impl Backlog {
         self.inputs.is_empty()
     }
 
+    pub(super) fn bytes(&self) -> usize {
+        self.bytes
+    }
+
     pub(super) fn has_room(&self, admission: &Admission) -> bool {
         admission.may_queue(self.inputs.len(), self.bytes)
     }

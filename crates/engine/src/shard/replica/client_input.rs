@@ -20,6 +20,7 @@ const TOO_MANY_REQUESTS: &[u8] = b"NATS/1.0 429 Too Many Requests\r\n\r\n";
 
 impl Replica {
     pub(in crate::shard) fn handle(&mut self, cx: &mut Context, input: StreamInput) {
+        self.count_work(0);
         if self.admits(cx, &input) { self.dispatch(cx, input) } else { self.hold_back(cx, input) }
     }
 
@@ -79,6 +80,8 @@ impl Replica {
             | StreamInput::Destroy { .. }
             | StreamInput::SetAside(_)
             | StreamInput::JobDone(_)
+            | StreamInput::Persisted(_)
+            | StreamInput::MoveTo(_)
             | StreamInput::Frame(..) => unreachable!("the shard handles this input itself"),
         }
     }

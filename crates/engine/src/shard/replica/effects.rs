@@ -96,6 +96,7 @@ impl Replica {
     /// Carries out the queued effects, except that output waits for `barrier`.
     pub(super) fn run_effects_behind(&mut self, cx: &mut Context, barrier: Option<u64>) {
         while let Some(effect) = self.effects.queue.pop_front() {
+            self.count_work(effect.size());
             match (barrier, self.role.leader_mut()) {
                 (Some(token), Some(leader)) if is_output(&effect) => leader.barriers.hold(token, effect),
                 // An earlier effect has ended the leadership, so the barrier will never pass.
@@ -140,7 +141,7 @@ impl Replica {
             Effect::Unwatch(subject) => self.unwatch(&subject),
             Effect::Subscribe { inbox: number, subject } => {
                 let handler = SourceHandler {
-                    mailbox: Arc::clone(&cx.mailbox),
+                    shards: Arc::clone(&cx.shared.shards),
                     stream: Arc::clone(&self.entry),
                     number,
                 };

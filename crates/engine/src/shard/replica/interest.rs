@@ -98,7 +98,7 @@ impl Subscriber<'_> {
         }
         publishes.update(outgoing, &account.name, subjects.to_vec(), None, || {
             Arc::new(PublishHandler {
-                mailbox: Arc::clone(&cx.mailbox),
+                shards: Arc::clone(&shared.shards),
                 group: self.group,
                 stream: Arc::clone(self.entry),
             })

@@ -31,6 +31,7 @@ mod requests;
 mod retained_log;
 mod role;
 mod salvage;
+mod shard_move;
 mod status;
 
 use std::cell::RefCell;
@@ -75,6 +76,8 @@ pub(super) struct Replica {
     pub(super) descriptor: Descriptor,
     /// The term for which a request has chosen it as the leader. Balancing leaves it alone then.
     pub(super) placed_term: u64,
+    /// Its work since the shard last looked, in the cost of copying a byte.
+    pub(super) work: u64,
     role: Role,
     condition: StoreCondition,
     replication: Replication,
@@ -159,6 +162,7 @@ impl Replica {
             asset: Arc::clone(&assign.asset),
             descriptor,
             placed_term: 0,
+            work: 0,
             role: Role::INITIAL,
             condition: StoreCondition::Intact,
             replication: Replication::Quorum,

@@ -17,6 +17,10 @@ impl RetainedLog {
         self.entries.is_empty()
     }
 
+    pub(super) fn bytes(&self) -> usize {
+        self.bytes
+    }
+
     pub(super) fn append(&mut self, entries: Vec<Entry>, total: &mut usize) {
         let bytes: usize = entries.iter().map(|entry| entry.payload.len()).sum();
         self.bytes += bytes;

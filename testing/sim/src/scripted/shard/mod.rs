@@ -7,3 +7,4 @@ mod divergence;
 mod large_messages;
 mod quarantine;
 mod reads;
+mod spreading;
