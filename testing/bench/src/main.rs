@@ -56,18 +56,18 @@ fn compare(options: &Options, programs: &[PathBuf; 2], rounds: usize) -> Result<
     let pinning = options.pin.then(Pinning::choose).transpose()?;
     let setup = setup(options, pinning);
     let versions = [server::version(&programs[0])?, server::version(&programs[1])?];
-    let mut rows = Vec::new();
-    for (name, case) in &options.cases {
-        let mut comparison = Comparison { case: name, rounds: Vec::new() };
-        for round in 0..rounds {
+    let mut comparisons =
+        Vec::from_iter(options.cases.iter().map(|(case, _)| Comparison { case, rounds: Vec::new() }));
+    // Each round runs all cases. The speed of a shared disk drifts over minutes, and would otherwise favour some.
+    for round in 0..rounds {
+        for ((name, case), comparison) in options.cases.iter().zip(&mut comparisons) {
             progress(&format!("{name}, round {} of {rounds}", round + 1))?;
             comparison.rounds.push(one_round(options, programs, pinning, (name, *case), round)?);
+            // Shown at once, so that a later case that fails does not cost these results.
+            progress(&format!("{name}\n{}", report::markdown(&comparison.rows())))?;
         }
-        // Shown at once, so that a later case that fails does not cost these results.
-        let finished = comparison.rows();
-        progress(&format!("{name}\n{}", report::markdown(&finished)))?;
-        rows.extend(finished);
     }
+    let rows = Vec::from_iter(comparisons.iter().flat_map(Comparison::rows));
     if options.json {
         let document = json!({
             "ours": versions[0], "reference": versions[1], "setup": setup, "rounds": rounds,

@@ -327,6 +327,18 @@ fn long_compare_replays_a_stream_larger_than_the_memory_limit() {
 }
 
 #[test]
+fn each_round_runs_all_cases() {
+    let server = reference();
+    let mut command = program();
+    command.args(["compare", "--cases", "request,publish-16", "--rounds", "2", "--seconds", "0.05"]);
+    let output = command.arg("--ours").arg(&server).arg("--reference").arg(&server).output().unwrap();
+    let progress = String::from_utf8_lossy(&output.stderr);
+    let order = progress.lines().filter_map(|line| line.strip_prefix("bench: ")?.strip_suffix(" of 2"));
+    let expected = ["request, round 1", "publish-16, round 1", "request, round 2", "publish-16, round 2"];
+    assert!(output.status.success() && order.eq(expected), "{progress}");
+}
+
+#[test]
 fn sync_measures_the_disk() {
     let directory = tempfile::tempdir().unwrap();
     let output = bench(&["sync", "--directory", directory.path().to_str().unwrap(), "--seconds", "0.2"]);
