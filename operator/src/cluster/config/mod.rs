@@ -11,6 +11,7 @@ pub mod material;
 pub mod mqtt;
 pub mod reload;
 pub mod render;
+mod restart_hash;
 pub mod rollback;
 pub mod token_keys;
 pub mod zones;
@@ -27,7 +28,6 @@ use super::defaults::Defaults;
 use super::observed::Observed;
 use crate::context::Context;
 use crate::credentials::{ROUTE_USER, Seeds};
-use crate::digest;
 use crate::error::Error;
 use crate::nats::trust;
 use crate::objects::{files, secrets};
@@ -130,14 +130,12 @@ pub fn plan(
     let (restart_fields, base) = match &observed.live.config {
         // The restart hash is stored with the text, so a crash between two writes cannot lose a pending restart.
         Some(stored) => {
-            let fields = check::restart_fields(&stored.text, &options);
-            let base = stored.restart_hash.split_once('-').map(|(base, _)| base.to_owned());
-            (fields, base)
+            (check::restart_fields(&stored.text, &options), restart_hash::options(&stored.restart_hash))
         }
         None => (Vec::new(), None),
     };
-    let base = base.filter(|_| restart_fields.is_empty()).unwrap_or_else(|| rendered.hash.clone());
-    let restart_hash = format!("{base}-{}", digest::hash(&[&layout]));
+    let base = base.filter(|_| restart_fields.is_empty()).unwrap_or(&rendered.hash);
+    let restart_hash = restart_hash::new(base, &layout);
     let wanted = Wanted { hash: rendered.hash, restart_hash, restart_fields, tags: options.server_tags };
     let secret = secret(observed, material, (&rendered.text, rendered.files), &wanted)?;
     Ok(rollback::plan(

@@ -9,6 +9,7 @@ use k8s_openapi::api::core::v1::Secret;
 use kube::ResourceExt;
 use serde::{Deserialize, Serialize};
 
+use super::restart_hash::layout;
 use super::{Outcome, Plan, Wanted, reload};
 use crate::cluster::observed::Observed;
 use crate::context::Context;
@@ -78,11 +79,6 @@ pub(super) fn plan(observed: &Observed<'_>, mut plan: Plan) -> Plan {
     }
     plan.rejection = Some(rejection);
     plan
-}
-
-/// The part of a restart hash that stands for the mounted files.
-fn layout(restart_hash: &str) -> Option<&str> {
-    restart_hash.split_once('-').map(|(_, layout)| layout)
 }
 
 fn hash_annotations(config: &StoredConfig) -> [(String, String); 2] {
