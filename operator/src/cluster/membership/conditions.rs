@@ -117,17 +117,16 @@ pub fn full_volume(observed: &Observed<'_>) -> Option<String> {
 
 fn low_storage(server: &Server) -> Option<String> {
     let (pod, jetstream) = (&server.pod, server.jetstream()?);
-    let (used, limit) = jetstream.storage;
-    if limit > 0 && used >= limit / 100 * STORAGE_LOW_PERCENT {
-        return Some(format!(
-            "file streams on {pod} use {used} of {limit} bytes: make storage.volume.size larger, or remove messages"
-        ));
-    }
-    let (used, limit) = jetstream.memory;
-    if limit > 0 && used >= limit / 100 * STORAGE_LOW_PERCENT {
-        return Some(format!(
-            "memory streams on {pod} use {used} of {limit} bytes: raise resources.limits.memory, or remove messages"
-        ));
+    let stores = [
+        ("file", jetstream.storage, "make storage.volume.size larger"),
+        ("memory", jetstream.memory, "raise resources.limits.memory"),
+    ];
+    for (kind, (used, limit), remedy) in stores {
+        if limit > 0 && used >= limit / 100 * STORAGE_LOW_PERCENT {
+            return Some(format!(
+                "{kind} streams on {pod} use {used} of {limit} bytes: {remedy}, or remove messages"
+            ));
+        }
     }
     jetstream.is_volume_low.then(|| format!("the volume of {pod} is nearly full: {VOLUME_REMEDY}"))
 }
