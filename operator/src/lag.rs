@@ -3,25 +3,19 @@
 //! A replica is behind for a moment whenever a stream is created or moved, or changes its leader. That gets the
 //! reason `CatchingUp`, which raises no warning.
 
-use crd::conditions::{Finding, Reason};
+use crd::conditions::Reason;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
 use k8s_openapi::jiff::{SignedDuration, Timestamp};
 
 /// How long replicas may be behind before that is a problem.
 const GRACE_PERIOD: SignedDuration = SignedDuration::from_secs(60);
 
-/// Gives a `finding` of lag the reason `CatchingUp` during the grace period. `previous` is its condition after the
-/// last reconcile.
-pub fn excuse_if_brief(finding: &mut Finding, previous: Option<&Condition>, now: Timestamp) {
-    let is_lag =
-        matches!(finding.reason, Reason::GroupsLagging | Reason::QuorumAtRisk | Reason::ReplicasLagging);
-    let is_brief = previous.filter(|it| it.status == "False").is_none_or(|it| {
+/// Whether lag is within the grace period. `previous` is the condition that reports it, as the last reconcile left it.
+pub fn is_brief(previous: Option<&Condition>, now: Timestamp) -> bool {
+    previous.filter(|it| it.status == "False").is_none_or(|it| {
         it.reason == Reason::CatchingUp.as_str()
             && now.duration_since(it.last_transition_time.0) < GRACE_PERIOD
-    });
-    if is_lag && is_brief {
-        finding.reason = Reason::CatchingUp;
-    }
+    })
 }
 
 #[cfg(test)]
@@ -39,13 +33,14 @@ mod tests {
             (59, Reason::ReplicasLagging, Reason::CatchingUp),
             (60, Reason::ReplicasLagging, Reason::ReplicasLagging),
             (61, Reason::Healthy, Reason::Healthy),
-            (200, Reason::QuorumAtRisk, Reason::CatchingUp),
+            (200, Reason::ReplicasLagging, Reason::CatchingUp),
             (201, Reason::NoLeader, Reason::NoLeader),
             (202, Reason::ReplicasLagging, Reason::ReplicasLagging),
         ] {
             let now = Timestamp::from_second(second).unwrap();
-            let mut finding = finding(ConditionType::Healthy, found == Reason::Healthy, found, "");
-            excuse_if_brief(&mut finding, stored.first(), now);
+            let is_excused = found == Reason::ReplicasLagging && is_brief(stored.first(), now);
+            let reason = if is_excused { Reason::CatchingUp } else { found };
+            let finding = finding(ConditionType::Healthy, found == Reason::Healthy, reason, "");
             assert_eq!(finding.reason, expected, "at second {second}");
             conditions::merge(&mut stored, &[finding], 1, &Time(now));
         }

@@ -18,9 +18,7 @@ pub fn findings(
 ) -> Vec<Finding> {
     let available = rollout::conditions::available(observed);
     let jetstream = membership::conditions::jetstream_healthy(observed, &outcome.membership);
-    let is_catching_up = jetstream.as_ref().is_some_and(|it| it.reason == Reason::CatchingUp);
-    let (mut progressing, mut stalled) =
-        (progressing(observed, outcome, is_catching_up), stalled(observed, outcome));
+    let (mut progressing, mut stalled) = (progressing(observed, outcome), stalled(observed, outcome));
     if let Some((_, cause)) = rollout::conditions::pending_cause(observed) {
         for finding in [&mut progressing, &mut stalled] {
             finding.message.push_str(&format!("; {cause}"));
@@ -104,7 +102,7 @@ fn stalled(observed: &Observed<'_>, outcome: &Outcome) -> Finding {
     })
 }
 
-fn progressing(observed: &Observed<'_>, outcome: &Outcome, is_catching_up: bool) -> Finding {
+fn progressing(observed: &Observed<'_>, outcome: &Outcome) -> Finding {
     if outcome.error.is_some() || observed.cluster.paused() {
         return interrupted(observed.previous(ConditionType::Progressing));
     }
@@ -115,14 +113,7 @@ fn progressing(observed: &Observed<'_>, outcome: &Outcome, is_catching_up: bool)
         .or_else(|| workload::progressing(&outcome.workload))
         .unwrap_or_else(|| {
             let revision = outcome.workload.revision.as_ref();
-            let found = rollout::conditions::progressing(observed, outcome.rollout.as_ref(), revision);
-            // Replicas that are briefly behind do not make an idle cluster a recovering one.
-            match found.reason {
-                Reason::Recovering if is_catching_up => {
-                    rollout::conditions::progressing(observed, None, revision)
-                }
-                _ => found,
-            }
+            rollout::conditions::progressing(observed, outcome.rollout.as_ref(), revision)
         })
 }
 

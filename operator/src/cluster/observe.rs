@@ -1,6 +1,7 @@
 //! The first phase of a reconcile: reads the cluster's objects and queries its servers. Writes nothing.
 
 use api::monitor::MetaClusterInfo;
+use crd::conditions::ConditionType;
 use crd::{NatsCluster, annotation};
 use futures::future::join_all;
 use k8s_openapi::api::core::v1::Secret;
@@ -12,6 +13,7 @@ use super::observed::health::{self, Health};
 use super::observed::{Observed, rejection};
 use crate::context::Context;
 use crate::error::Error;
+use crate::lag;
 use crate::live::access::Access;
 use crate::live::resources;
 use crate::live::server::Server;
@@ -132,6 +134,10 @@ fn assess(observed: &Observed<'_>, foreign_leader: Option<&MetaClusterInfo>) -> 
         may_reset,
         linked_as: cluster.spec.is_linked().then(|| cluster.cluster_name()),
         foreign_leader,
+        is_lag_brief: lag::is_brief(
+            observed.previous_condition(ConditionType::JetStreamHealthy),
+            observed.now,
+        ),
         now: observed.now,
     }))
 }

@@ -198,6 +198,7 @@ mod tests {
             may_reset: false,
             linked_as: None,
             foreign_leader: None,
+            is_lag_brief: false,
             now,
         };
         let mut observed =

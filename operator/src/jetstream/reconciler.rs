@@ -234,9 +234,9 @@ impl<K: Asset> Reconciler<'_, K> {
         }
         let was_paused = conditions::find(&before.report().conditions, ConditionType::Paused).is_some();
         let mut findings = report::findings(result, found, self.read_only, was_paused);
-        for finding in &mut findings {
-            let previous = conditions::find(&before.report().conditions, finding.type_);
-            lag::excuse_if_brief(finding, previous, self.now);
+        if lag::is_brief(conditions::find(&before.report().conditions, ConditionType::Healthy), self.now) {
+            let lagging = findings.iter_mut().filter(|finding| finding.reason == Reason::ReplicasLagging);
+            lagging.for_each(|finding| finding.reason = Reason::CatchingUp);
         }
         let acknowledged = self.object.annotations().get(annotation::ACKNOWLEDGE_DATA_LOSS);
         report::keep_data_loss(&mut findings, &status.report().conditions, acknowledged.map(String::as_str));

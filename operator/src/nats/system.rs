@@ -64,6 +64,11 @@ pub struct JetStreamReport {
     pub memory: (i64, i64),
     /// The error of its health check; `None` if it is healthy.
     pub health_error: Option<String>,
+    /// The streams that failed a second, detailed health check. Known only for a server with rebalancing, and if
+    /// nothing but streams failed it.
+    pub unhealthy_streams: Option<BTreeSet<String>>,
+    /// The streams that were being rebalanced during the requests for this report.
+    pub moving_streams: BTreeSet<String>,
     /// Whether the volume is nearly full, whatever the limit allows.
     pub is_volume_low: bool,
     /// Whether the volume is full, so that file streams refuse messages.
@@ -268,39 +273,37 @@ async fn jetstream(connection: &mut Connection) -> Result<Option<JetStreamReport
         memory: (signed(jsz.stats.memory), jsz.config.max_memory),
         health_error: (health.status_code != 200)
             .then(|| if health.error.is_empty() { health.status.clone() } else { health.error.clone() }),
+        ..JetStreamReport::default()
     };
     if report.meta.as_ref().is_some_and(|meta| meta.rebalance.is_some()) {
-        excuse_rebalancing(connection, &mut report).await?;
+        add_moves(connection, &mut report).await?;
     }
     Ok(Some(report))
 }
 
-/// Removes from a report what only shows that a stream is being rebalanced. Its old replicas serve until the new one
-/// has caught up, so the move is no reason for a warning or for holding up a restart.
-async fn excuse_rebalancing(connection: &mut Connection, report: &mut JetStreamReport) -> Result<(), Error> {
+/// Adds what shows whether a replica is behind only because it is being moved.
+async fn add_moves(connection: &mut Connection, report: &mut JetStreamReport) -> Result<(), Error> {
     if report.health_error.is_none() && report.groups.iter().flatten().all(|group| group.pending.is_empty()) {
         return Ok(());
     }
-    let mut details = None;
     if report.health_error.is_some() {
-        details =
-            send_with::<HealthStatus>(connection, "HEALTHZ", br#"{"details":true}"#).await?.data.document();
+        let details = send_with::<HealthStatus>(connection, "HEALTHZ", br#"{"details":true}"#).await?;
+        report.unhealthy_streams = details.data.document().and_then(|details| unhealthy_streams(&details));
     }
     // A move may have begun or ended between the requests.
     let later = send::<Jsz>(connection, "JSZ").await?.data.document().and_then(|jsz| jsz.meta);
     let moves = report.meta.iter().chain(&later).filter_map(|meta| meta.rebalance.as_ref()?.current.as_ref());
-    let moving: BTreeSet<_> = moves.map(|it| format!("{}/{}", it.account, it.stream)).collect();
-    let is_moving = |error: &HealthError| moving.contains(&format!("{}/{}", error.account, error.stream));
-    if details
-        .is_some_and(|it| it.status_code == 200 || (!it.errors.is_empty() && it.errors.iter().all(is_moving)))
-    {
-        report.health_error = None;
-    }
-    for group in report.groups.iter_mut().flatten().filter(|group| moving.contains(&group.name)) {
-        group.behind.retain(|server| !group.pending.contains(server));
-        group.non_voters.extend(group.pending.iter().cloned());
-    }
+    report.moving_streams = moves.map(|it| format!("{}/{}", it.account, it.stream)).collect();
     Ok(())
+}
+
+fn unhealthy_streams(details: &HealthStatus) -> Option<BTreeSet<String>> {
+    let name = |it: &HealthError| (!it.stream.is_empty()).then(|| format!("{}/{}", it.account, it.stream));
+    match details.status_code {
+        200 => Some(BTreeSet::new()),
+        _ if details.errors.is_empty() => None,
+        _ => details.errors.iter().map(name).collect(),
+    }
 }
 
 /// The streams that a server leads, each with the time of its first message; `None` if the request failed.

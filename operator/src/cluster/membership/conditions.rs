@@ -1,6 +1,6 @@
 //! `JetStreamHealthy`, and the conditions that depend on the meta group or on scaling. Pure.
 
-use crd::conditions::{self, ConditionType, Finding, Reason, Status, finding};
+use crd::conditions::{ConditionType, Finding, Reason, Status, finding};
 
 use super::Outcome;
 use super::changes::Change;
@@ -8,8 +8,7 @@ use super::faults;
 use super::outage::{self, data_lost};
 use crate::cluster::observed::Observed;
 use crate::cluster::observed::health::{NAMES_MAX, State};
-use crate::lag;
-use crate::live::server::{Server, count};
+use crate::live::server::Server;
 
 /// The share of the file or memory store limit at which `StorageLow` is reported.
 const STORAGE_LOW_PERCENT: i64 = 95;
@@ -21,22 +20,10 @@ const VOLUME_REMEDY: &str = "enlarge it, remove messages, or free the disk that 
 pub fn jetstream_healthy(observed: &Observed<'_>, outcome: &Outcome) -> Option<Finding> {
     let degraded = degraded(observed, outcome);
     // A quarantined replica also counts as lagging, which would pass for a normal state.
-    let is_outage = degraded
-        .as_ref()
-        .is_some_and(|it| !matches!(it.reason, Reason::GroupsLagging | Reason::QuorumAtRisk));
-    let degraded = degraded.map(|it| excuse_brief_lag(observed, it));
+    let is_outage = degraded.as_ref().is_some_and(|it| {
+        !matches!(it.reason, Reason::CatchingUp | Reason::GroupsLagging | Reason::QuorumAtRisk)
+    });
     faults::quarantined(observed).filter(|_| !is_outage).or(degraded).or_else(|| healthy(observed))
-}
-
-/// Lag is normal for a while, but not if a server is missing or cut off.
-fn excuse_brief_lag(observed: &Observed<'_>, mut degraded: Finding) -> Finding {
-    let has_leader = |server: &Server| server.meta().is_some_and(|meta| !meta.leader.is_empty());
-    if count(&observed.live.servers, has_leader) >= observed.live.size() {
-        let status = observed.cluster.status.as_ref();
-        let previous = status.and_then(|status| conditions::find(&status.conditions, degraded.type_));
-        lag::excuse_if_brief(&mut degraded, previous, observed.now);
-    }
-    degraded
 }
 
 /// `FaultTolerant`, for a cluster that has or had two JetStream servers. A single server makes no claim to be.
@@ -68,7 +55,9 @@ fn healthy(observed: &Observed<'_>) -> Option<Finding> {
     if observed.live.servers.is_empty() {
         return condition(Status::Unknown, Reason::NoServers, "no server is running".to_owned());
     }
-    for server in &observed.live.servers {
+    // Raft health covers the health checks of a cluster's servers, and leaves out those that are scaled away.
+    let is_assessed = observed.raft.as_ref().is_some_and(|health| health.state == State::AllCurrent);
+    for server in observed.live.servers.iter().filter(|_| !is_assessed) {
         let pod = &server.pod;
         let Some(report) = &server.report else {
             return condition(Status::Unknown, Reason::Unreachable, format!("{pod} does not answer"));
@@ -78,13 +67,7 @@ fn healthy(observed: &Observed<'_>) -> Option<Finding> {
             return condition(Status::False, Reason::NotEnabled, message);
         };
         if let Some(health_error) = &jetstream.health_error {
-            let message = format!("{pod}: {health_error}");
-            // A reload renews a server's report after the Raft groups were assessed.
-            if observed.raft.is_some() && health_error.contains("is not current") {
-                let lagging = condition(Status::False, Reason::GroupsLagging, message);
-                return lagging.map(|it| excuse_brief_lag(observed, it));
-            }
-            return condition(Status::False, Reason::Unhealthy, message);
+            return condition(Status::False, Reason::Unhealthy, format!("{pod}: {health_error}"));
         }
     }
     if let Some(message) =
@@ -161,6 +144,7 @@ fn degraded(observed: &Observed<'_>, outcome: &Outcome) -> Option<Finding> {
             (Reason::QuorumAtRisk, format!("{waiting}; one more failure would stop: {names}"))
         }
         State::GroupsLagging => (Reason::GroupsLagging, waiting),
+        State::CatchingUp => (Reason::CatchingUp, waiting),
     };
     Some(finding(ConditionType::JetStreamHealthy, false, reason, message))
 }

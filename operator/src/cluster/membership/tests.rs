@@ -28,6 +28,7 @@ struct Cluster {
     may_reset: bool,
     ephemeral: bool,
     is_linked: bool,
+    is_lag_brief: bool,
     foreign_leader: Option<MetaClusterInfo>,
     now: Timestamp,
 }
@@ -70,6 +71,7 @@ impl Cluster {
             may_reset: false,
             ephemeral: false,
             is_linked: false,
+            is_lag_brief: false,
             foreign_leader: None,
             now,
         };
@@ -90,6 +92,7 @@ impl Cluster {
             may_reset: self.may_reset,
             linked_as: self.is_linked.then_some("c"),
             foreign_leader: self.foreign_leader.as_ref(),
+            is_lag_brief: self.is_lag_brief,
             now: self.now,
         })
     }
@@ -287,6 +290,30 @@ fn only_groups_without_a_spare_replica_are_at_risk() {
     cluster.stream("A/three", &[0, 1, 2], |stream| stream.group.behind = [name(1)].into());
     assert_eq!(cluster.health().state, State::QuorumAtRisk);
     assert_eq!(cluster.health().meta.groups_at_risk, ["A/three"]);
+}
+
+#[test]
+fn brief_lag_holds_up_restarts_and_is_normal_unless_a_server_is_missing() {
+    let mut cluster = Cluster { is_lag_brief: true, ..Cluster::new(3, 0) };
+    cluster.stream("A/s", &[0, 1, 2], |stream| stream.group.behind = [name(1)].into());
+    assert_eq!((cluster.health().state, cluster.roll().0), (State::CatchingUp, vec![1]));
+    cluster.servers[1].report = None;
+    assert_eq!(cluster.health().state, State::QuorumAtRisk);
+}
+
+#[test]
+fn the_replica_that_rebalancing_adds_is_no_fault() {
+    let mut cluster = Cluster::new(3, 0);
+    cluster.stream("A/s", &[0, 1], |it| {
+        (it.group.behind, it.group.pending) = ([name(1)].into(), [name(1)].into())
+    });
+    cluster.jetstream(1).health_error = Some("catching up".to_owned());
+    cluster.jetstream(1).unhealthy_streams = Some(["A/s".to_owned()].into());
+    assert_eq!(cluster.health().state, State::QuorumAtRisk);
+    (0..2).for_each(|at| cluster.jetstream(at).moving_streams = ["A/s".to_owned()].into());
+    assert_eq!(cluster.health().state, State::AllCurrent);
+    cluster.jetstream(1).unhealthy_streams = Some(["A/s".to_owned(), "A/other".to_owned()].into());
+    assert_eq!(cluster.health().state, State::GroupsLagging);
 }
 
 #[test]

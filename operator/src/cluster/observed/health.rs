@@ -1,4 +1,7 @@
 //! The state of the meta group and the streams' Raft groups, assembled from the servers' reports.
+//!
+//! Two kinds of lag are normal. A replica that rebalancing adds is no fault at all, because the old ones serve until it
+//! has caught up. Other lag is a fault that holds up restarts, but only `CatchingUp` for a grace period.
 
 use std::collections::BTreeSet;
 
@@ -7,8 +10,8 @@ use crd::nats_cluster::status::MetaGroup;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use k8s_openapi::jiff::Timestamp;
 
-use crate::live::server::Server;
-use crate::nats::system::Group;
+use crate::live::server::{Server, count};
+use crate::nats::system::{Group, JetStreamReport};
 
 /// The most streams named in a status field or message.
 pub const NAMES_MAX: usize = 20;
@@ -32,6 +35,8 @@ pub struct Input<'a> {
     pub linked_as: Option<&'a str>,
     /// The view of a meta leader in another cluster.
     pub foreign_leader: Option<&'a MetaClusterInfo>,
+    /// Whether the cluster was healthy less than a grace period ago.
+    pub is_lag_brief: bool,
     /// The current time.
     pub now: Timestamp,
 }
@@ -53,6 +58,8 @@ pub enum State {
     QuorumAtRisk,
     /// Some server or replica is not current.
     GroupsLagging,
+    /// Every server follows the meta leader, and replicas have been behind only briefly.
+    CatchingUp,
     /// Every server has joined and every replica is current.
     AllCurrent,
 }
@@ -129,8 +136,8 @@ impl Health {
         };
         let groups = record(input, &mut meta, leader, views().map(|(_, view)| view.cluster_size).max());
         let is_shared = !meta.linked_members.is_empty();
-        let led = survivors.iter().filter_map(|server| server.jetstream()?.groups.as_ref()).flatten();
-        let groups: Vec<&Group> = groups.iter().chain(led).collect();
+        let led = survivors.iter().filter_map(|server| server.jetstream()).flat_map(led_groups);
+        let groups: Vec<Group> = groups.into_iter().chain(led).collect();
         let at_risk: BTreeSet<_> =
             groups.iter().filter(|group| is_at_risk(group)).map(|group| &group.name).collect();
         let has_weak_meta = at_risk.iter().any(|name| *name == META_GROUP);
@@ -153,9 +160,8 @@ impl Health {
             }
             None => State::MetaLeaderMissing,
             Some(_) if !strangers.is_empty() => State::MetaGroupDrift,
-            Some(_) if !meta.groups_at_risk.is_empty() && !faults.is_empty() => State::QuorumAtRisk,
-            Some(_) if !faults.is_empty() => State::GroupsLagging,
-            Some(_) => State::AllCurrent,
+            Some(_) if faults.is_empty() => State::AllCurrent,
+            Some(_) => classify_lag(input, &meta),
         };
         let silent =
             (0..input.replicas).filter(|n| server(*n).is_none_or(|server| server.meta().is_none())).count();
@@ -230,6 +236,35 @@ impl Health {
         let since = self.meta.leaderless_since.as_ref().filter(|_| self.state == State::QuorumLost)?;
         Some(format!("{}@{}", self.rescue_quorum(), since.0.as_second()))
     }
+}
+
+/// The state of a cluster with a meta leader and faults. Lag is not normal if a server is missing or cut off.
+fn classify_lag(input: &Input<'_>, meta: &MetaGroup) -> State {
+    let has_leader = |server: &Server| server.meta().is_some_and(|view| !view.leader.is_empty());
+    if input.is_lag_brief && count(input.servers, has_leader) >= input.replicas {
+        State::CatchingUp
+    } else if meta.groups_at_risk.is_empty() {
+        State::GroupsLagging
+    } else {
+        State::QuorumAtRisk
+    }
+}
+
+/// The groups that a server leads. The replicas that rebalancing adds or removes are neither behind nor voters.
+fn led_groups(report: &JetStreamReport) -> impl Iterator<Item = Group> {
+    report.groups.iter().flatten().cloned().map(|mut group| {
+        if report.moving_streams.contains(&group.name) {
+            group.behind.retain(|server| !group.pending.contains(server));
+            group.non_voters.extend(group.pending.iter().cloned());
+        }
+        group
+    })
+}
+
+/// The error of a server's health check, unless only streams that are being rebalanced fail it.
+fn health_error(report: &JetStreamReport) -> Option<&String> {
+    let is_moving = report.unhealthy_streams.as_ref().is_some_and(|it| it.is_subset(&report.moving_streams));
+    report.health_error.as_ref().filter(|_| !is_moving)
 }
 
 /// The offline members that belong to neither this cluster nor a linked one.
@@ -316,7 +351,7 @@ fn is_at_risk(group: &Group) -> bool {
 }
 
 /// At most one fault per server: its own report first, then the view of the groups' leaders.
-fn faults(input: &Input<'_>, meta: &MetaGroup, groups: &[&Group], excused: &[String]) -> Vec<Fault> {
+fn faults(input: &Input<'_>, meta: &MetaGroup, groups: &[Group], excused: &[String]) -> Vec<Fault> {
     let mut faults = Vec::new();
     for ordinal in 0..input.replicas {
         let name = format!("{}{ordinal}", input.prefix);
@@ -356,7 +391,7 @@ fn unmet(server: Option<&Server>, meta: &MetaGroup, is_cut_off: bool) -> Option<
         return Some(format!("join the meta group ({hint})"));
     }
     // Without a meta leader the health check always fails. The streams' leaders still report who is behind.
-    if let Some(health_error) = jetstream.health_error.as_ref().filter(|_| !is_cut_off) {
+    if let Some(health_error) = health_error(jetstream).filter(|_| !is_cut_off) {
         return Some(format!("become healthy ({health_error})"));
     }
     jetstream.groups.is_none().then(|| "list its Raft groups".to_owned())

@@ -8,6 +8,7 @@ use crd::NatsCluster;
 use crd::conditions::{self, ConditionType, Reason};
 use crd::nats_cluster::jetstream::Volume;
 use health::Health;
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
 use k8s_openapi::jiff::Timestamp;
 use remote::Remotes;
 
@@ -71,5 +72,11 @@ impl<'a> Observed<'a> {
     #[must_use]
     pub fn previous(&self, type_: ConditionType) -> Option<Reason> {
         conditions::reason(&self.cluster.status.as_ref()?.conditions, type_)
+    }
+
+    /// A condition as the previous reconcile left it.
+    #[must_use]
+    pub fn previous_condition(&self, type_: ConditionType) -> Option<&'a Condition> {
+        conditions::find(&self.cluster.status.as_ref()?.conditions, type_)
     }
 }

@@ -5,6 +5,7 @@ use crd::conditions::{ConditionType, Finding, Reason, finding};
 
 use super::plan::Step;
 use crate::cluster::observed::Observed;
+use crate::cluster::observed::health::State;
 use crate::live::server::{Server, count};
 
 /// `Stalled`, if a new pod does not start.
@@ -30,28 +31,31 @@ pub fn progressing(observed: &Observed<'_>, step: Option<&Step>, revision: Optio
             (false, Reason::AwaitingApproval, message)
         }
         Some(Step::Restart { pod, .. }) => (true, Reason::RollingUpdate, format!("replacing {pod}")),
-        Some(Step::Wait { waiting_for }) => {
-            (true, operation(observed, revision), format!("waiting for {waiting_for}; {servers}"))
+        Some(Step::Wait { waiting_for }) if let Some(operation) = operation(observed, revision) => {
+            (true, operation, format!("waiting for {waiting_for}; {servers}"))
         }
-        Some(Step::Done) | None => (false, Reason::Idle, format!("{servers}, no operation is in progress")),
+        Some(Step::Wait { .. } | Step::Done) | None => {
+            (false, Reason::Idle, format!("{servers}, no operation is in progress"))
+        }
     };
     finding(ConditionType::Progressing, status, reason, message)
 }
 
 /// The operation that a wait for a pod belongs to. It lasts until the last pod is ready.
-fn operation(observed: &Observed<'_>, revision: Option<&String>) -> Reason {
+fn operation(observed: &Observed<'_>, revision: Option<&String>) -> Option<Reason> {
     let (live, desired) = (&observed.live, observed.cluster.desired_replicas());
     if revision.is_some_and(|revision| live.servers.iter().any(|server| server.revision != *revision)) {
-        return Reason::RollingUpdate;
+        return Some(Reason::RollingUpdate);
     }
-    match observed.previous(ConditionType::Progressing) {
+    Some(match observed.previous(ConditionType::Progressing) {
         Some(Reason::RollingUpdate | Reason::RolloutStalled) => Reason::RollingUpdate,
         None | Some(Reason::Creating) => Reason::Creating,
         Some(Reason::ScalingDown) if count(&live.servers, |_| true) >= desired => Reason::ScalingDown,
         Some(Reason::ScalingUp) => Reason::ScalingUp,
         Some(_) if live.size() < desired => Reason::ScalingUp,
+        Some(_) if observed.raft.as_ref().is_some_and(|it| it.state == State::CatchingUp) => return None,
         Some(_) => Reason::Recovering,
-    }
+    })
 }
 
 /// `Available`.
