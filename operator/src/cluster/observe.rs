@@ -36,7 +36,9 @@ pub async fn observe<'a>(
     let remotes = Box::pin(resolve::remotes(context, cluster, live.config.as_ref())).await?;
     let mut observed = Observed { rejection, remotes, ..Observed::new(cluster, identity, live, now) };
     let stored = observed.live.config.as_ref();
-    if stored.is_some_and(|stored| stored.secret.annotations().contains_key(annotation::REJECTED_CONFIG)) {
+    if stored.is_some_and(|stored| stored.secret.annotations().contains_key(annotation::REJECTED_CONFIG))
+        || observed.live.servers.iter().any(|server| server.is_crash_looping)
+    {
         let secrets: Api<Secret> = Api::namespaced(context.client.clone(), &identity.namespace);
         observed.accepted_config =
             secrets.get_opt(&identity.accepted_config()).await?.as_ref().and_then(resources::stored);

@@ -10,8 +10,7 @@ use crd::nats_cluster::status::RebalanceStatus;
 
 use super::config::{check, rollback};
 use super::observed::Observed;
-use crate::live::resources::current_revision;
-use crate::live::server::{self, Server};
+use crate::live::server::Server;
 
 const MOVING: &str = "Moving";
 const WAITING: &str = "Waiting";
@@ -57,19 +56,16 @@ pub fn plan(observed: &Observed<'_>, image: &str) -> Plan {
     }
     let stored = || check::load(&live.config.as_ref()?.text).ok()?.jetstream.rebalance;
     // A new hash would end the rollback of a rejected configuration, and mount it again while pods may be starting.
-    if rollback::has_failed_start(observed) {
-        return Plan::Rollout;
+    if let Some(rejection) = rollback::rejection(observed) {
+        return rejection
+            .rebalance_paused
+            .map_or(Plan::Starting, |it| if it { Plan::Paused } else { Plan::Enabled });
     }
-    if observed.accepted_config.is_some() {
-        return stored().map_or(Plan::Starting, |it| if it.is_paused { Plan::Paused } else { Plan::Enabled });
-    }
-    let set = live.stateful_set.as_ref();
-    let template = set.and_then(|set| server::server_container(set.spec.as_ref()?.template.spec.as_ref()?));
-    let has_other_image = match template {
-        Some(container) => container.image.as_deref() != Some(image),
+    let has_other_image = match live.image() {
+        Some(current) => current != image,
         None => live.servers.iter().any(|server| server.image != image),
     };
-    let revision = set.and_then(current_revision);
+    let revision = live.revision();
     if has_other_image
         || revision.as_ref().is_some_and(|it| live.servers.iter().any(|server| server.revision != *it))
     {
@@ -243,6 +239,9 @@ mod tests {
         assert_eq!(plan(|it| it.live.servers.clear()), Plan::Enabled);
         let rejected_during_a_rollout = |it: &mut Observed<'_>| {
             it.accepted_config = it.live.config.clone();
+            let rejection = json!({ "hash": "h", "pod": "", "error": "", "attempts": 1, "time": 0, "rebalancePaused": false });
+            let annotations = it.live.config.as_mut().unwrap().secret.metadata.annotations.as_mut().unwrap();
+            annotations.insert(crd::annotation::REJECTED_CONFIG.to_owned(), rejection.to_string());
             it.live.servers[1].revision.clear();
         };
         assert_eq!(plan(rejected_during_a_rollout), Plan::Enabled);

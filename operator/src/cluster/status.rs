@@ -287,6 +287,7 @@ fn config(
     let applied = findings
         .iter()
         .any(|finding| finding.type_ == ConditionType::ConfigApplied && finding.status == Status::True);
+    let is_confirmed = applied && outcome.config.is_confirmed(&observed.live.servers);
     let restart_fields = match (applied, wanted.restart_fields.is_empty()) {
         (true, _) => Vec::new(),
         (false, false) => wanted.restart_fields.clone(),
@@ -298,7 +299,7 @@ fn config(
     };
     Some(report::ConfigStatus {
         hash: wanted.hash.clone(),
-        applied_hash: if applied { Some(wanted.hash.clone()) } else { before.applied_hash },
+        applied_hash: if is_confirmed { Some(wanted.hash.clone()) } else { before.applied_hash },
         restart_fields,
         last_reload: if outcome.config.reloaded { Some(Time(observed.now)) } else { before.last_reload },
         last_reload_error: match &outcome.config.refused {

@@ -10,7 +10,7 @@ use kube::api::ListParams;
 use kube::{Api, Client};
 
 use super::pvc::Pvc;
-use super::server::Server;
+use super::server::{Server, server_container};
 use crate::credentials::without_line_end;
 use crate::error::Error;
 use crate::objects::files::{self, TlsFiles};
@@ -84,6 +84,12 @@ impl Resources {
     #[must_use]
     pub fn revision(&self) -> Option<String> {
         self.stateful_set.as_ref().and_then(current_revision)
+    }
+
+    /// The image of new pods.
+    #[must_use]
+    pub fn image(&self) -> Option<&str> {
+        server_container(self.stateful_set.as_ref()?.spec.as_ref()?.template.spec.as_ref()?)?.image.as_deref()
     }
 
     /// The PVCs of the servers that exist or are wanted. PVCs retained after a scale-down are left out.

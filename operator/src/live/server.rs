@@ -61,6 +61,8 @@ pub struct Server {
     pub failure: Option<String>,
     /// Whether the server itself keeps exiting, for another reason than its memory limit.
     pub is_crash_looping: bool,
+    /// When the last process that has exited was started.
+    pub last_failed_start: Option<Timestamp>,
     /// The server's report; `None` if it did not answer.
     pub report: Option<Report>,
     /// Its connected gateways and hubs; `None` if it did not answer or the cluster has no remotes.
@@ -176,6 +178,7 @@ impl Server {
             is_crash_looping: container
                 .and_then(failure)
                 .is_some_and(|it| it.starts_with("CrashLoopBackOff")),
+            last_failed_start: container.and_then(last_failed_start),
             unschedulable: unschedulable(pod),
             oom_killed: container.and_then(oom_killed),
             own_config: annotation(annotation::SERVER_CONFIG),
@@ -223,6 +226,10 @@ fn unschedulable(pod: &Pod) -> Option<String> {
     let conditions = pod.status.as_ref()?.conditions.as_ref()?;
     let scheduled = conditions.iter().find(|c| c.type_ == "PodScheduled" && c.status == "False")?;
     scheduled.message.clone().or_else(|| scheduled.reason.clone())
+}
+
+fn last_failed_start(status: &ContainerStatus) -> Option<Timestamp> {
+    Some(status.last_state.as_ref()?.terminated.as_ref()?.started_at.as_ref()?.0)
 }
 
 fn oom_killed(status: &ContainerStatus) -> Option<Timestamp> {

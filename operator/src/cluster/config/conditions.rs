@@ -52,7 +52,7 @@ pub fn applied(observed: &Observed<'_>, outcome: &Outcome, error: Option<&Error>
         )
     };
     Some(match outcome.reload.as_ref() {
-        Some(Progress::Applied) if !observed.live.servers.is_empty() => finding(
+        Some(Progress::Applied) if outcome.is_confirmed(&observed.live.servers) => finding(
             ConditionType::ConfigApplied,
             true,
             Reason::Applied,

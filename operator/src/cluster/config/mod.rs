@@ -29,6 +29,7 @@ use super::observed::Observed;
 use crate::context::Context;
 use crate::credentials::{ROUTE_USER, Seeds};
 use crate::error::Error;
+use crate::live::server::Server;
 use crate::nats::trust;
 use crate::objects::{files, secrets};
 
@@ -43,6 +44,8 @@ pub struct Wanted {
     pub restart_fields: Vec<String>,
     /// The server tags that all servers share.
     pub tags: Vec<String>,
+    /// The `paused` of its rebalancing option; `None` without the option.
+    pub rebalance_paused: Option<bool>,
 }
 
 /// A rendered and validated configuration.
@@ -94,6 +97,15 @@ pub struct Outcome {
     pub reloaded: bool,
 }
 
+impl Outcome {
+    /// Whether the servers run the wanted configuration. A cluster without a running server confirms nothing.
+    #[must_use]
+    pub fn is_confirmed(&self, servers: &[Server]) -> bool {
+        self.reload == Some(reload::Progress::Applied)
+            && self.wanted.as_ref().is_some_and(|wanted| servers.iter().any(|it| it.runs(&wanted.hash)))
+    }
+}
+
 /// Renders the configuration with routes to this many `servers`, and decides whether it needs a restart.
 ///
 /// # Errors
@@ -136,7 +148,13 @@ pub fn plan(
     };
     let base = base.filter(|_| restart_fields.is_empty()).unwrap_or(&rendered.hash);
     let restart_hash = restart_hash::new(base, &layout);
-    let wanted = Wanted { hash: rendered.hash, restart_hash, restart_fields, tags: options.server_tags };
+    let wanted = Wanted {
+        hash: rendered.hash,
+        restart_hash,
+        restart_fields,
+        tags: options.server_tags,
+        rebalance_paused,
+    };
     let secret = secret(observed, material, (&rendered.text, rendered.files), &wanted)?;
     Ok(rollback::plan(
         observed,

@@ -1,16 +1,18 @@
 //! Puts the last accepted configuration back after a server has rejected a new one or has failed to start with it, so that
 //! pods can still restart.
 //!
-//! A second Secret holds the accepted configuration while a change is pending. A rejection is recorded in an annotation
-//! of the mounted Secret, and applies until the configuration changes or the user requests a reconcile.
+//! A second Secret holds the accepted configuration until the servers run a newer one, however long none is running. A
+//! rejection is recorded in an annotation of the mounted Secret, and applies until the configuration changes or the user
+//! requests a reconcile.
 
 use crd::annotation;
 use k8s_openapi::api::core::v1::Secret;
+use k8s_openapi::jiff::Timestamp;
 use kube::ResourceExt;
 use serde::{Deserialize, Serialize};
 
 use super::restart_hash::layout;
-use super::{Outcome, Plan, Wanted, reload};
+use super::{Outcome, Plan, Wanted};
 use crate::cluster::observed::Observed;
 use crate::context::Context;
 use crate::error::Error;
@@ -23,6 +25,8 @@ use crate::objects::secrets::KNOWN_KEY;
 const ATTEMPTS_MAX: u32 = 2;
 /// The wait before that attempt, within which kubelets refresh mounted Secrets.
 const RETRY_SECONDS: i64 = 120;
+/// The annotation of the accepted configuration with the image that it ran on.
+const IMAGE: &str = "myelin.dev/image";
 /// The longest server error that is recorded.
 const ERROR_CHARS_MAX: usize = 2000;
 
@@ -35,9 +39,11 @@ pub struct Rejection {
     pub pod: String,
     /// The server's error.
     pub error: String,
-    /// The change needed a restart, and the first replaced server did not start.
+    /// No server could start with it.
     #[serde(default)]
     is_failed_start: bool,
+    /// Its rebalancing option, which the operator chose and has to keep for the hash to stay the same.
+    pub rebalance_paused: Option<bool>,
     attempts: u32,
     /// The Unix time of the last attempt.
     time: i64,
@@ -86,20 +92,44 @@ fn hash_annotations(config: &StoredConfig) -> [(String, String); 2] {
         .map(|(key, hash)| (key.to_owned(), hash.clone()))
 }
 
-/// Whether the recorded rejection has ended a rollout.
+/// The recorded rejection, if there is an accepted configuration to roll back to.
 #[must_use]
-pub fn has_failed_start(observed: &Observed<'_>) -> bool {
-    observed.live.config.as_ref().and_then(recorded).is_some_and(|it| it.is_failed_start)
+pub fn rejection(observed: &Observed<'_>) -> Option<Rejection> {
+    observed.accepted_config.as_ref().and(observed.live.config.as_ref()).and_then(recorded)
 }
 
-/// The pod whose server does not start with a configuration that needs a restart. The image is not the cause,
-/// because a pod that has not been replaced yet has it too.
-fn failed_start<'a>(servers: &'a [Server], wanted: &Wanted) -> Option<&'a str> {
-    let is_replaced = |server: &Server| server.restart_hash == wanted.restart_hash;
-    let failed = servers.iter().find(|server| is_replaced(server) && server.is_crash_looping)?;
-    let is_waiting = |server: &Server| !is_replaced(server) && server.image == failed.image;
-    let has_started = servers.iter().any(|server| is_replaced(server) && server.report.is_some());
-    (servers.iter().any(is_waiting) && !has_started).then_some(&failed.pod)
+/// The pod whose server does not start with the mounted configuration, which no server has run yet. With a new image
+/// the cause is unknown, and the configuration stays.
+fn failed_start<'a>(observed: &'a Observed<'_>, wanted: &Wanted) -> Option<&'a str> {
+    let mounted = observed.live.config.as_ref().filter(|it| it.hash == wanted.hash)?;
+    let accepted = observed.accepted_config.as_ref().filter(|it| it.hash != wanted.hash)?;
+    let is_same_image = accepted.secret.annotations().get(IMAGE).map(String::as_str) == observed.live.image();
+    if !is_same_image || applied_hash(observed) == Some(&wanted.hash) {
+        return None;
+    }
+    crashing_pod(&observed.live.servers, mounted, accepted)
+}
+
+/// A pod that keeps crashing and has read the `mounted` configuration, unless a running server can try that by a reload.
+fn crashing_pod<'a>(
+    servers: &'a [Server],
+    mounted: &StoredConfig,
+    accepted: &StoredConfig,
+) -> Option<&'a str> {
+    let mut current = servers.iter().filter(|server| server.restart_hash == mounted.restart_hash);
+    if current.clone().any(|server| server.report.is_some()) {
+        return None;
+    }
+    let written = mounted.secret.managed_fields().iter().filter_map(|it| Some(it.time.as_ref()?.0)).max();
+    let is_later = |time: Option<Timestamp>, delay| {
+        time.zip(written).is_some_and(|(time, written)| time.as_second() >= written.as_second() + delay)
+    };
+    let has_read = |server: &Server| {
+        server.restart_hash != accepted.restart_hash
+            || is_later(server.created, 0)
+            || is_later(server.last_failed_start, RETRY_SECONDS)
+    };
+    current.find(|server| server.is_crash_looping && has_read(server)).map(|server| server.pod.as_str())
 }
 
 /// Whether the rejected configuration may be mounted again. It never is while a pod might be starting.
@@ -133,7 +163,8 @@ pub(super) async fn save(context: &Context, observed: &Observed<'_>, plan: &Plan
         return Ok(());
     }
     let mut metadata = observed.identity.owned(observed.identity.accepted_config());
-    metadata.annotations = Some(hash_annotations(stored).into());
+    let image = observed.live.image().map(|image| (IMAGE.to_owned(), image.to_owned()));
+    metadata.annotations = Some(hash_annotations(stored).into_iter().chain(image).collect());
     let copy = Secret { metadata, data: stored.secret.data.clone(), ..Secret::default() };
     context.writer.apply(&observed.identity.namespace, &copy).await.map(drop)
 }
@@ -153,12 +184,10 @@ pub async fn record(
     if plan.is_rolled_back() {
         return Ok(());
     }
-    let failed_start = failed_start(&observed.live.servers, &plan.wanted)
+    let failed_start = failed_start(observed, &plan.wanted)
         .map(|pod| (pod.to_owned(), "the server exits at start, and logs why".to_owned()));
     let Some((pod, error)) = failed_start.as_ref().or(outcome.refused.as_ref()) else {
-        if outcome.reload == Some(reload::Progress::Applied)
-            && applied_hash(observed) != Some(&plan.wanted.hash)
-        {
+        if outcome.is_confirmed(&observed.live.servers) && applied_hash(observed) != Some(&plan.wanted.hash) {
             context.writer.delete::<Secret>(identity, &identity.accepted_config()).await?;
         }
         return Ok(());
@@ -174,7 +203,8 @@ pub async fn record(
         pod: pod.clone(),
         error: error.chars().take(ERROR_CHARS_MAX).collect(),
         is_failed_start: failed_start.is_some(),
-        // A new pod cannot have read an older file.
+        rebalance_paused: plan.wanted.rebalance_paused,
+        // A server that failed to start is known to have read this file.
         attempts: if failed_start.is_some() { ATTEMPTS_MAX } else { attempts + 1 },
         time: observed.now.as_second(),
         reconcile_at: observed.cluster.annotation(annotation::RECONCILE_AT).map(str::to_owned),
@@ -189,22 +219,35 @@ fn applied_hash<'a>(observed: &Observed<'a>) -> Option<&'a String> {
 
 #[cfg(test)]
 mod tests {
-    use k8s_openapi::jiff::Timestamp;
+    use serde_json::json;
 
     use super::*;
     use crate::nats::system::Report;
 
     #[test]
-    fn a_crash_loop_is_blamed_on_the_configuration_only_if_nothing_else_differs() {
-        let wanted = Wanted { restart_hash: "new".to_owned(), ..Wanted::default() };
-        let replaced = Server { restart_hash: "new".to_owned(), ..Server::default() };
-        let crashing = Server { pod: "c-2".to_owned(), is_crash_looping: true, ..replaced.clone() };
-        let started = Server { report: Some(Report::default()), ..replaced };
-        let (old, other_image) =
-            (Server::default(), Server { image: "other".to_owned(), ..Server::default() });
-        assert_eq!(failed_start(&[old.clone(), crashing.clone()], &wanted), Some("c-2"));
-        assert_eq!(failed_start(&[other_image, crashing.clone()], &wanted), None);
-        assert_eq!(failed_start(&[old, started, crashing], &wanted), None);
+    fn a_crash_loop_is_blamed_only_on_a_configuration_that_the_pod_has_read() {
+        let at = |second| Timestamp::from_second(second).ok();
+        let metadata = json!({ "managedFields": [{ "time": at(1000).unwrap().to_string() }] });
+        let secret = serde_json::from_value(json!({ "metadata": metadata })).unwrap();
+        let mounted = StoredConfig { secret, ..StoredConfig::default() };
+        let is_blamed = |servers: &[Server], accepted: &str| {
+            let accepted = StoredConfig { restart_hash: accepted.to_owned(), ..StoredConfig::default() };
+            crashing_pod(servers, &mounted, &accepted).is_some()
+        };
+        let crashing = |created, started| Server {
+            is_crash_looping: true,
+            created: at(created),
+            last_failed_start: at(started),
+            ..Server::default()
+        };
+        assert!(!is_blamed(&[crashing(999, 1001)], ""), "it may have started with the older file");
+        assert!(is_blamed(&[crashing(1000, 1001)], ""));
+        assert!(is_blamed(&[crashing(999, 1000 + RETRY_SECONDS)], ""));
+        assert!(is_blamed(&[crashing(999, 1001)], "earlier"), "the pod was replaced for this change");
+        let running = Server { report: Some(Report::default()), ..Server::default() };
+        assert!(!is_blamed(&[crashing(1000, 1001), running.clone()], ""));
+        let outdated = Server { restart_hash: "earlier".to_owned(), ..running };
+        assert!(is_blamed(&[crashing(1000, 1001), outdated], "earlier"));
     }
 
     #[test]

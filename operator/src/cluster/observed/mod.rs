@@ -29,7 +29,7 @@ pub struct Observed<'a> {
     pub live: Resources,
     /// Raft health; `None` without JetStream, and for a cluster that is and stays a single server.
     pub raft: Option<Health>,
-    /// The last accepted configuration. Read only after a server has rejected a newer one.
+    /// The last accepted configuration. Read only after a server has rejected a newer one, or while one crash-loops.
     pub accepted_config: Option<StoredConfig>,
     /// The resolved gateways and leafnode remotes.
     pub remotes: Remotes,

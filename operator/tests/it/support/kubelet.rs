@@ -32,6 +32,9 @@ pub(crate) const STALE_FILES: &str = "test.myelin.dev/stale-files";
 /// Followed by a pod's name, an annotation with a JSON list: the program and arguments that start its server.
 pub(crate) const WRAPPER: &str = "test.myelin.dev/wrapper-";
 
+/// A pod with this annotation crash-loops if its server exits at start. Without it, that fails the test.
+pub(crate) const MAY_CRASH: &str = "test.myelin.dev/may-crash";
+
 /// Where the server binary is.
 pub(crate) fn broker() -> PathBuf {
     if let Some(path) = std::env::var_os("MYELIN_BROKER") {
@@ -53,6 +56,8 @@ struct Running {
     folder: TempDir,
     process: Option<Child>,
     ready: bool,
+    /// Whether the server has exited. It starts again when its files are refreshed.
+    has_crashed: bool,
     /// Resource version of the pod at which the files were last written.
     written_at: Option<String>,
 }
@@ -148,7 +153,7 @@ impl Kubelet {
         }
         let image = pod.spec.as_ref().and_then(|spec| spec.containers[0].image.clone()).unwrap_or_default();
         if image.starts_with(BROKEN) {
-            return self.report_failure(name, pod, &image).await;
+            return self.report_failure(name, pod, "ErrImagePull", "there is no such image").await;
         }
         if !self.running.contains_key(name) {
             let ip = self.routed.get(name).cloned().unwrap_or_else(new_address);
@@ -158,6 +163,7 @@ impl Kubelet {
                 folder: TempDir::new().unwrap(),
                 process: None,
                 ready: false,
+                has_crashed: false,
                 written_at: None,
             };
             self.running.insert(name.to_owned(), running);
@@ -271,11 +277,13 @@ impl Kubelet {
             }
         }
         running.written_at = seen;
+        running.has_crashed = false;
         Ok(())
     }
 
     fn run(&mut self, name: &str, pod: &Pod) {
-        let Some(running) = self.running.get_mut(name).filter(|running| running.process.is_none()) else {
+        let Some(running) = self.running.get_mut(name).filter(|it| it.process.is_none() && !it.has_crashed)
+        else {
             return;
         };
         let folder = running.folder.path();
@@ -307,12 +315,18 @@ impl Kubelet {
         if running.ready {
             return Ok(());
         }
-        // A server that exits fails the test with its log, and is not restarted.
         if let Some(process) = &mut running.process
             && let Ok(Some(status)) = process.try_wait()
         {
             let log = std::fs::read_to_string(running.folder.path().join("log")).unwrap_or_default();
-            panic!("the server of {name} ended with {status}: {log}");
+            assert!(
+                pod.annotations().contains_key(MAY_CRASH),
+                "the server of {name} ended with {status}: {log}"
+            );
+            (running.process, running.has_crashed) = (None, true);
+        }
+        if running.has_crashed {
+            return self.report_failure(name, pod, "CrashLoopBackOff", "the server keeps exiting").await;
         }
         let port = pod
             .spec
@@ -337,15 +351,16 @@ impl Kubelet {
         self.patch_status(name, &status).await
     }
 
-    async fn report_failure(&self, name: &str, pod: &Pod, image: &str) -> kube::Result<()> {
-        if pod.status.as_ref().is_some_and(|status| status.container_statuses.is_some()) {
+    async fn report_failure(&self, name: &str, pod: &Pod, reason: &str, message: &str) -> kube::Result<()> {
+        if json!(pod.status)["containerStatuses"][0]["state"]["waiting"]["reason"] == reason {
             return Ok(());
         }
+        let image = &pod.spec.as_ref().unwrap().containers[0].image;
         let status = json!({ "status": {
             "phase": "Pending",
             "conditions": [condition("Ready", false)],
             "containerStatuses": [{ "name": "nats", "image": image, "imageID": "", "ready": false, "restartCount": 0,
-                                    "state": { "waiting": { "reason": "ErrImagePull", "message": "there is no such image" } } }],
+                                    "state": { "waiting": { "reason": reason, "message": message } } }],
         }});
         self.patch_status(name, &status).await
     }
