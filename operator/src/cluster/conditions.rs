@@ -232,7 +232,7 @@ mod tests {
                 reload: Some(Progress::Applied),
                 ..Default::default()
             },
-            workload: workload::Outcome { revision: Some("new".to_owned()), is_recreating: false },
+            workload: workload::Outcome { revision: Some("new".to_owned()), ..Default::default() },
             rollout: Some(Step::Done),
             ..Outcome::default()
         }

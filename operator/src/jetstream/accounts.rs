@@ -13,6 +13,7 @@ use kube::runtime::controller::Action;
 use kube::{Resource, ResourceExt};
 
 use super::index::{Entry, ObjectKey};
+use super::maintenance;
 use super::report;
 use super::state::{State, label};
 use crate::connection::problem::Problem;
@@ -75,6 +76,7 @@ async fn run(account: &Account, state: &State) -> Result<Action, Error> {
     if !ending && !paused {
         state.context.writer.set_finalizer_of(account, finalizer::ACCOUNT, FIELD_MANAGER, true).await?;
     }
+    let started = Timestamp::now();
     let result = log_in(account, &key, state).await;
     if let Err(Problem::Operator(error @ Error::Stopped(_))) = result {
         return Err(error);
@@ -85,7 +87,8 @@ async fn run(account: &Account, state: &State) -> Result<Action, Error> {
     fill(&mut status, &result);
     status.dependants = dependants.iter().take(LIST_MAX).cloned().collect();
     let generation = account.metadata.generation.unwrap_or_default();
-    let findings = findings(&result, ending.then_some(dependants.len()));
+    let mut findings = findings(&result, ending.then_some(dependants.len()));
+    Box::pin(maintenance::excuse(state, &key, &mut findings, started)).await;
     status.report.observed_generation = Some(generation);
     status.report.last_handled_reconcile_at = account.annotations().get(annotation::RECONCILE_AT).cloned();
     let mut events = report::merge(&mut status.report.conditions, &findings, generation, Timestamp::now());

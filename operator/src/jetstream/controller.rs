@@ -26,7 +26,7 @@ use super::index::ObjectKey;
 use super::pool::Notification;
 use super::state::State;
 use super::versions::Versions;
-use super::{accounts, reconcile};
+use super::{accounts, maintenance, reconcile};
 use crate::connection::dependency::Dependency;
 use crate::connection::resolver::Key;
 use crate::context::Context;
@@ -313,8 +313,8 @@ fn generation<K: Resource>(object: &K) -> Option<String> {
     object.meta().generation.map(|generation| format!("{generation} {ending}"))
 }
 
-/// The parts of a cluster that its dependants react to: the ready servers, which connections lead to, and the
-/// applied configuration and membership, which may lift a limit that a stream ran into.
+/// The parts of a cluster that its dependants react to: the ready servers, which connections lead to, the operation
+/// in progress, and the applied configuration and membership, which may lift a limit that a stream ran into.
 fn servers(cluster: &DeserializeGuard<NatsCluster>) -> Option<String> {
     let cluster = cluster.0.as_ref().ok()?;
     let status = cluster.status.as_ref();
@@ -323,9 +323,9 @@ fn servers(cluster: &DeserializeGuard<NatsCluster>) -> Option<String> {
     let meta = status.and_then(|status| status.meta_group.as_ref()).map(|meta| (&meta.leader, meta.size));
     let ready = cluster.status.iter().flat_map(|status| &status.servers).filter(|server| server.ready);
     let ready: Vec<_> = ready.map(|server| (&server.pod, &server.server_id)).collect();
-    let is_forming = cluster.is_forming();
+    let activity = (cluster.is_forming(), maintenance::is_in_progress(cluster));
     generation(cluster)
-        .map(|generation| format!("{generation} {is_forming} {ready:?} {applied:?} {meta:?} {accounts:?}"))
+        .map(|generation| format!("{generation} {activity:?} {ready:?} {applied:?} {meta:?} {accounts:?}"))
 }
 
 /// Passes on what changed, once for each version.

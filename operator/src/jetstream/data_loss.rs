@@ -3,21 +3,18 @@
 //! The loss is written to the status before the stream is recreated, so a crash of the operator cannot hide it.
 
 use api::jetstream::stream::Storage;
-use crd::NatsCluster;
 use crd::annotation::ACKNOWLEDGE_DATA_LOSS;
 use crd::conditions::{self, ConditionType, Reason, finding};
 use crd::jetstream::status::StreamState;
 use k8s_openapi::jiff::Timestamp;
+use kube::Resource;
 use kube::runtime::events::{Event, EventType};
-use kube::{Api, Resource};
 
 use super::apply::Site;
 use super::asset::{Asset, Found, Status, Target};
 use super::reconciler::Reconciler;
 use super::report;
-use crate::connection::dependency::Dependency;
 use crate::connection::problem::Problem;
-use crate::error::describe;
 use crate::events;
 
 /// Reports a loss, if `found` shows one. A memory stream is expected to lose its messages with its servers, so it
@@ -107,18 +104,10 @@ fn set_condition<K: Asset>(
 /// Repeats the event on the NatsCluster that has the stream, if the resource refers to one.
 async fn notify_cluster<K: Asset>(reconciler: &Reconciler<'_, K>, event: Event) {
     let (state, object) = (reconciler.state, reconciler.object);
-    let (_, dependencies) = state.resolve(&reconciler.key.namespace, object.options()).await;
-    let Some((namespace, name)) = dependencies.iter().find_map(Dependency::as_cluster) else { return };
-    match Api::<NatsCluster>::namespaced(state.context.client.clone(), namespace).get(name).await {
-        Ok(cluster) => {
-            state
-                .publish(
-                    &cluster.object_ref(&()),
-                    &Event { secondary: Some(object.object_ref(&())), ..event },
-                )
-                .await;
-        }
-        Err(error) => tracing::warn!(error = describe(&error), "cannot report data loss on the NatsCluster"),
+    if let Some(cluster) = state.cluster_of(&reconciler.key).await {
+        state
+            .publish(&cluster.object_ref(&()), &Event { secondary: Some(object.object_ref(&())), ..event })
+            .await;
     }
 }
 

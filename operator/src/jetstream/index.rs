@@ -97,6 +97,12 @@ impl Index {
         self.inner.lock().entries.get(object)?.session
     }
 
+    /// The NatsCluster that an object's connection is resolved from.
+    #[must_use]
+    pub fn cluster_of(&self, object: &ObjectKey) -> Option<Dependency> {
+        self.inner.lock().entries.get(object)?.depends.iter().find(|it| it.as_cluster().is_some()).cloned()
+    }
+
     /// Whom a change of a stream or consumer concerns: who manages it, and of a stream who manages its consumers.
     #[must_use]
     pub fn of(&self, session: Key, target: &Target) -> Vec<ObjectKey> {

@@ -12,6 +12,7 @@ pub mod data_loss;
 pub mod desired;
 mod full;
 pub mod index;
+mod maintenance;
 pub mod owner;
 pub mod plan;
 pub mod pool;

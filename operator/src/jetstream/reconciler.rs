@@ -15,6 +15,7 @@ use kube::{Api, ResourceExt};
 
 use super::asset::{Asset, Found, Status, Target};
 use super::index::{Entry, ObjectKey};
+use super::maintenance;
 use super::owner::Mark;
 use super::plan::Rules;
 use super::pool::Shared;
@@ -238,6 +239,7 @@ impl<K: Asset> Reconciler<'_, K> {
             let lagging = findings.iter_mut().filter(|finding| finding.reason == Reason::ReplicasLagging);
             lagging.for_each(|finding| finding.reason = Reason::CatchingUp);
         }
+        Box::pin(maintenance::excuse(self.state, &self.key, &mut findings, self.now)).await;
         let acknowledged = self.object.annotations().get(annotation::ACKNOWLEDGE_DATA_LOSS);
         report::keep_data_loss(&mut findings, &status.report().conditions, acknowledged.map(String::as_str));
         let generation = self.object.meta().generation.unwrap_or_default();

@@ -5,6 +5,7 @@ use std::collections::{HashMap, HashSet, VecDeque};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use crd::NatsCluster;
 use crd::jetstream::options::AssetOptions;
 use crd::jetstream::{Consumer, Stream};
 use k8s_openapi::api::core::v1::{Namespace, ObjectReference};
@@ -25,6 +26,7 @@ use crate::connection::dependency::Dependency;
 use crate::connection::problem::Problem;
 use crate::connection::resolver::{Connection, Key, Resolver};
 use crate::context::Context;
+use crate::error::describe;
 use crate::kubernetes::writer::Object;
 
 /// How long a resolved connection is cached if no dependency changes. Namespace labels are not watched.
@@ -490,6 +492,17 @@ impl State {
             Ok::<_, Problem>(found?.metadata.uid.unwrap_or_default())
         });
         Ok(id.await?)
+    }
+
+    /// Reads the NatsCluster that a resource connects to, if there is one. Logs a failure.
+    pub async fn cluster_of(&self, object: &ObjectKey) -> Option<NatsCluster> {
+        let dependency = self.index.cluster_of(object)?;
+        let (namespace, name) = dependency.as_cluster()?;
+        let clusters: Api<NatsCluster> = Api::namespaced(self.context.client.clone(), namespace);
+        clusters.get_opt(name).await.unwrap_or_else(|error| {
+            tracing::warn!(object = label(object), error = describe(&error), "cannot read the NatsCluster");
+            None
+        })
     }
 
     /// Publishes an event, and logs a failure.

@@ -29,6 +29,7 @@ mod kubectl;
 mod lifecycle;
 mod links;
 mod monitoring;
+mod normal_operations;
 mod ordering;
 mod production;
 mod readable;

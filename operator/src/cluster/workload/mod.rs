@@ -45,6 +45,8 @@ pub struct Outcome {
     pub revision: Option<String>,
     /// Whether it is being recreated.
     pub is_recreating: bool,
+    /// Whether this reconcile changed the template of existing pods.
+    pub starts_rollout: bool,
 }
 
 /// The image that the servers should run.
@@ -94,7 +96,16 @@ pub async fn apply(context: &Context, observed: &Observed<'_>, plan: &Plan) -> R
     match &plan.stateful_set {
         Step::Apply(wanted) => {
             let applied = writer.apply(namespace, wanted).await?;
-            return Ok(Outcome { revision: current_revision(&applied), is_recreating: false });
+            let live = &observed.live;
+            let specs =
+                live.stateful_set.as_ref().and_then(|old| old.spec.as_ref()).zip(applied.spec.as_ref());
+            let starts_rollout =
+                !live.servers.is_empty() && specs.is_some_and(|(old, new)| old.template != new.template);
+            return Ok(Outcome {
+                revision: current_revision(&applied),
+                is_recreating: false,
+                starts_rollout,
+            });
         }
         Step::Orphan(live) => {
             tracing::info!(
@@ -105,16 +116,23 @@ pub async fn apply(context: &Context, observed: &Observed<'_>, plan: &Plan) -> R
         }
         Step::Wait => {}
     }
-    Ok(Outcome { revision: None, is_recreating: true })
+    Ok(Outcome { is_recreating: true, ..Outcome::default() })
 }
 
-/// `Progressing`, while the StatefulSet is being recreated.
+/// `Progressing`, while the StatefulSet is being recreated, and before the first pod of a rollout is deleted.
 #[must_use]
 pub fn progressing(outcome: &Outcome) -> Option<Finding> {
-    let message = "recreating the StatefulSet with a new PVC template; servers keep running";
-    outcome
-        .is_recreating
-        .then(|| finding(ConditionType::Progressing, true, Reason::RecreatingStatefulSet, message))
+    let (reason, message) = if outcome.is_recreating {
+        (
+            Reason::RecreatingStatefulSet,
+            "recreating the StatefulSet with a new PVC template; servers keep running",
+        )
+    } else if outcome.starts_rollout && outcome.revision.is_none() {
+        (Reason::RollingUpdate, "the pod template has changed")
+    } else {
+        return None;
+    };
+    Some(finding(ConditionType::Progressing, true, reason, message))
 }
 
 /// What counts in the templates of claims, without what the API server fills in.
