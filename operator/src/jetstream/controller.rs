@@ -8,7 +8,7 @@ use crd::jetstream::{Account, Consumer, FIELD_MANAGER, KeyValue, ObjectStore, St
 use crd::{NatsAccount, NatsCluster};
 use futures::future::{BoxFuture, Shared, join_all};
 use futures::stream::{self, BoxStream};
-use futures::{FutureExt, StreamExt};
+use futures::{FutureExt, StreamExt, TryStreamExt};
 use k8s_openapi::api::core::v1::{ConfigMap, Secret};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ManagedFieldsEntry, ObjectMeta};
 use kube::api::PartialObjectMeta;
@@ -26,7 +26,7 @@ use super::index::ObjectKey;
 use super::pool::Notification;
 use super::state::State;
 use super::versions::Versions;
-use super::{accounts, maintenance, reconcile};
+use super::{accounts, maintenance, reconcile, volume_losses};
 use crate::connection::dependency::Dependency;
 use crate::connection::resolver::Key;
 use crate::context::Context;
@@ -296,7 +296,8 @@ async fn dependencies(state: Arc<State>, scope: Option<String>) {
     let accounts =
         watcher(api::<PartialObjectMeta<Account>>(client, scope), everything()).default_backoff().boxed();
     let clusters =
-        watcher(api::<DeserializeGuard<NatsCluster>>(client, scope), everything()).default_backoff().boxed();
+        watcher(api::<DeserializeGuard<NatsCluster>>(client, scope), everything()).default_backoff();
+    let clusters = clusters.inspect_ok(|event| state.volume_losses.update(event)).boxed();
     let tenants =
         watcher(api::<PartialObjectMeta<NatsAccount>>(client, scope), everything()).default_backoff().boxed();
     let tenants = changes(&state, tenants, Dependency::nats_account, generation);
@@ -314,7 +315,7 @@ fn generation<K: Resource>(object: &K) -> Option<String> {
 }
 
 /// The parts of a cluster that its dependants react to: the ready servers, which connections lead to, the operation
-/// in progress, and the applied configuration and membership, which may lift a limit that a stream ran into.
+/// in progress, lost volumes, and the applied configuration and membership, which may lift a limit that a stream ran into.
 fn servers(cluster: &DeserializeGuard<NatsCluster>) -> Option<String> {
     let cluster = cluster.0.as_ref().ok()?;
     let status = cluster.status.as_ref();
@@ -323,9 +324,11 @@ fn servers(cluster: &DeserializeGuard<NatsCluster>) -> Option<String> {
     let meta = status.and_then(|status| status.meta_group.as_ref()).map(|meta| (&meta.leader, meta.size));
     let ready = cluster.status.iter().flat_map(|status| &status.servers).filter(|server| server.ready);
     let ready: Vec<_> = ready.map(|server| (&server.pod, &server.server_id)).collect();
+    let losses: Vec<_> = volume_losses::reported(cluster).collect();
     let activity = (cluster.is_forming(), maintenance::is_in_progress(cluster));
-    generation(cluster)
-        .map(|generation| format!("{generation} {activity:?} {ready:?} {applied:?} {meta:?} {accounts:?}"))
+    generation(cluster).map(|generation| {
+        format!("{generation} {activity:?} {ready:?} {applied:?} {meta:?} {accounts:?} {losses:?}")
+    })
 }
 
 /// Passes on what changed, once for each version.

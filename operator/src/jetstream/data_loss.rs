@@ -1,4 +1,5 @@
-//! Detects that a stream has vanished or restarted its sequence, by comparing it with its last status.
+//! Detects that a stream has vanished or restarted its sequence, by comparing it with its last status and with
+//! the losses that its NatsCluster reports.
 //!
 //! The loss is written to the status before the stream is recreated, so a crash of the operator cannot hide it.
 
@@ -6,6 +7,7 @@ use api::jetstream::stream::Storage;
 use crd::annotation::ACKNOWLEDGE_DATA_LOSS;
 use crd::conditions::{self, ConditionType, Reason, finding};
 use crd::jetstream::status::StreamState;
+use crd::nats_cluster::status::Loss;
 use k8s_openapi::jiff::Timestamp;
 use kube::Resource;
 use kube::runtime::events::{Event, EventType};
@@ -13,7 +15,7 @@ use kube::runtime::events::{Event, EventType};
 use super::apply::Site;
 use super::asset::{Asset, Found, Status, Target};
 use super::reconciler::Reconciler;
-use super::report;
+use super::{report, volume_losses};
 use crate::connection::problem::Problem;
 use crate::events;
 
@@ -32,21 +34,29 @@ pub async fn check<K: Asset>(
     // A resource that never owned the stream has lost nothing.
     let Some(old) = before.stream_state().filter(|_| before.managed()) else { return Ok(()) };
     let is_durable = storage != Storage::Memory;
-    let detect = |found: Option<&Found>| {
+    let observe = |found: Option<&Found>| {
         let mut current = before.clone();
         current.observe(target, found);
-        loss(old, current.stream_state()).filter(|_| has_leader(found)).map(|loss| (loss, current))
+        (loss(old, current.stream_state()).filter(|_| has_leader(found)), current)
     };
-    if (!is_durable && old.messages == 0) || detect(found.as_ref()).is_none() {
+    let replaced = replaced_volume(reconciler, &before, found.as_ref()).filter(|_| is_durable);
+    if replaced.is_none() && ((!is_durable && old.messages == 0) || observe(found.as_ref()).0.is_none()) {
         return Ok(());
     }
     // A cached listing can be older than the status.
     *found = site.shared.fetch(&site.js, &reconciler.state.index, target, true).await?;
-    let Some(((reason, cause), current)) = detect(found.as_ref()) else { return Ok(()) };
-    let note = format!(
-        "stream `{}` {cause}; it last had {} messages, up to sequence {}",
-        target.stream, old.messages, old.last_seq
-    );
+    let (seen, current) = observe(found.as_ref());
+    let (reason, note) = match (seen, replaced) {
+        (Some((reason, cause)), _) => {
+            let (stream, messages, last) = (&target.stream, old.messages, old.last_seq);
+            (
+                reason,
+                format!("stream `{stream}` {cause}; it last had {messages} messages, up to sequence {last}"),
+            )
+        }
+        (None, Some(note)) => (Reason::StreamReset, note),
+        (None, None) => return Ok(()),
+    };
     *status = current;
     if is_durable {
         set_condition(reconciler, status, reason, &note);
@@ -54,8 +64,30 @@ pub async fn check<K: Asset>(
     reconciler.write_now(status).await?;
     let event = events::event(EventType::Warning, reason, ConditionType::DataLost, note);
     reconciler.state.publish(&reconciler.object.object_ref(&()), &event).await;
-    Box::pin(notify_cluster(reconciler, event)).await;
+    if seen.is_some() {
+        Box::pin(notify_cluster(reconciler, event)).await;
+    }
     Ok(())
+}
+
+/// Describes the loss of the PVC that held the stream's only replica, unless `status` has shown a loss since.
+fn replaced_volume<K: Asset>(
+    reconciler: &Reconciler<'_, K>,
+    status: &K::Status,
+    found: Option<&Found>,
+) -> Option<String> {
+    let Some(Found::Stream(info)) = found else { return None };
+    let state = reconciler.state;
+    let losses = state.volume_losses.of(&state.index.cluster_of(&reconciler.key)?);
+    let shown = conditions::find(&status.report().conditions, ConditionType::DataLost);
+    let servers = [status.leader(), info.cluster.as_ref().map(|cluster| cluster.leader.as_str())];
+    let applies = |loss: &&Loss| {
+        info.config.num_replicas <= 1
+            && servers.contains(&Some(loss.server.as_str()))
+            && info.created.unix_nanos() < loss.time.0.as_nanosecond()
+            && shown.is_none_or(|shown| shown.last_transition_time.0 < loss.time.0)
+    };
+    losses.iter().filter(applies).find_map(|loss| volume_losses::describe(loss, &info.config.name))
 }
 
 /// The reason and the description of a loss between two states of a stream.

@@ -22,3 +22,4 @@ pub mod removal;
 pub mod report;
 pub mod state;
 pub mod versions;
+mod volume_losses;

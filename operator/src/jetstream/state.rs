@@ -22,6 +22,7 @@ use super::asset::Asset;
 use super::compare::Change;
 use super::index::{Index, ObjectKey};
 use super::pool::{Notification, Pool};
+use super::volume_losses::VolumeLosses;
 use crate::connection::dependency::Dependency;
 use crate::connection::problem::Problem;
 use crate::connection::resolver::{Connection, Key, Resolver};
@@ -96,6 +97,7 @@ pub struct State {
     pub pool: Pool,
     /// The dependency index.
     pub index: Arc<Index>,
+    pub(super) volume_losses: VolumeLosses,
     recorder: Recorder,
     resolved: Mutex<HashMap<[u8; 32], (Instant, Connection)>>,
     memories: Mutex<HashMap<String, Memory>>,
@@ -250,6 +252,7 @@ impl State {
             context,
             pool: Pool::new(Arc::clone(&index), events),
             index,
+            volume_losses: VolumeLosses::default(),
             resolved: Mutex::default(),
             memories: Mutex::default(),
             wakers: Mutex::default(),

@@ -114,6 +114,55 @@ async fn an_unreplicated_stream_that_comes_back_empty_with_a_new_volume_is_repor
     until_warning(&world, "demo", "StreamReset").await;
 }
 
+#[tokio::test]
+async fn streams_report_the_loss_of_messages_that_their_status_never_showed() {
+    let world = start(3).await;
+    let cluster = with(spec(3), json!({ "jetstream": { "rebalance": { "enabled": false } } }));
+    world.apply("demo", cluster.clone()).await.unwrap();
+    world.until_ready("demo").await;
+    // More streams on each server than a NatsCluster names.
+    let mut placed = Vec::new();
+    for name in (10..31).map(|number| format!("s{number}")) {
+        apply::<Stream>(&world, &name, orders(json!({ "name": name }))).await.unwrap();
+        let stream = until_ready::<Stream>(&world, &name).await;
+        placed.push((stream.status.unwrap().cluster.unwrap().leader, name));
+    }
+    let (lost, elsewhere): (Vec<_>, Vec<_>) = placed.into_iter().partition(|(pod, _)| pod == "demo-1");
+    let mut connection = connect(&world).await;
+    for (_, name) in &lost {
+        assert_eq!(ask(&mut connection, name, Value::Null).await["seq"], 1);
+    }
+    world.apply_with("demo", cluster, json!({ RECONCILE_AT: "now" })).await.unwrap();
+    until("the streams in the status", async || {
+        let volume = world.cluster("demo").await.status?.volumes.remove(1);
+        volume.unreplicated.filter(|it| usize::try_from(it.count) == Ok(lost.len()))
+    })
+    .await;
+
+    world.api::<PersistentVolumeClaim>().delete("js-demo-1", &DeleteParams::default()).await.unwrap();
+    world.api::<Pod>().delete("demo-1", &DeleteParams::default()).await.unwrap();
+    for (_, name) in &lost {
+        until_says::<Stream>(&world, name, ("DataLost", "True", "StreamReset")).await;
+        until_warning(&world, name, "StreamReset").await;
+    }
+    let (_, name) = &lost[0];
+    let advice =
+        message(&until_says::<Stream>(&world, name, ("Ready", "True", "DataLost")).await, "DataLost");
+    let (key, value) = advice.rsplit(' ').next().unwrap().split_once('=').unwrap();
+    // Neither an acknowledged loss nor a stream on another server is reported.
+    for name in [name, &elsewhere.last().unwrap().1] {
+        for round in ["1", "2"] {
+            let annotations = json!({ key: value, RECONCILE_AT: round });
+            apply_with::<Stream>(&world, name, orders(json!({ "name": name })), annotations).await.unwrap();
+            until("the reconcile", async || {
+                let report = until_ready::<Stream>(&world, name).await.status?.report;
+                report.last_handled_reconcile_at.filter(|handled| handled == round)
+            })
+            .await;
+        }
+    }
+}
+
 /// The stream has no resource, so only the NatsCluster can report the loss.
 async fn a_replaced_volume_is_reported(replicas: i32) {
     let world = start(replicas).await;

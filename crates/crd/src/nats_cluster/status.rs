@@ -336,6 +336,24 @@ pub struct Volume {
     /// The streams whose messages are on this volume only. Absent if there are none.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub unreplicated: Option<Unreplicated>,
+    /// The streams whose messages were lost when the PVC was replaced. Absent once the loss is acknowledged.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub lost: Option<Loss>,
+}
+
+/// The non-empty streams that had their only replica on a replaced PVC.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, KubeSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct Loss {
+    /// Name of the server.
+    pub server: String,
+    /// Number of these streams.
+    pub count: i64,
+    /// The first five, as account/stream.
+    #[schemars(length(max = 5))]
+    pub streams: Vec<String>,
+    /// When the new PVC was created.
+    pub time: Time,
 }
 
 /// The non-empty streams with one replica on a volume.

@@ -4,8 +4,8 @@
 //! until the server has reported from the new one, which may be a restored copy.
 
 use crd::annotation::ACKNOWLEDGE_DATA_LOSS;
-use crd::conditions::{self, ConditionType, Finding, Reason, finding};
-use crd::nats_cluster::status::{Unreplicated, Volume};
+use crd::conditions::{self, ConditionType, Finding, Reason, Status, finding};
+use crd::nats_cluster::status::{Loss, Unreplicated, Volume};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 
 use crate::cluster::observed::Observed;
@@ -19,24 +19,36 @@ const NAMES_MAX: usize = 5;
 #[must_use]
 pub fn assess(observed: &Observed<'_>) -> (Vec<Volume>, Option<Finding>) {
     let old = observed.cluster.status.as_ref().map_or(&[][..], |status| &status.volumes);
-    let (volumes, losses) = match observed.cluster.jetstream() {
+    let (mut volumes, losses) = match observed.cluster.jetstream() {
         Some(_) => {
             volumes(old, &observed.live.claims, &observed.live.servers, observed.cluster.spec.replicas)
         }
         None => Default::default(),
     };
-    (volumes, data_lost(observed, &losses))
+    let finding = data_lost(observed, &losses);
+    if finding.as_ref().is_none_or(|it| it.status != Status::True) {
+        volumes.iter_mut().for_each(|volume| volume.lost = None);
+    }
+    (volumes, finding)
 }
 
 /// The volumes, and a description of each new loss.
 fn volumes(old: &[Volume], claims: &[Pvc], servers: &[Server], replicas: i32) -> (Vec<Volume>, Vec<String>) {
     let (mut volumes, mut losses) = (Vec::new(), Vec::new());
     for claim in claims {
-        let before = old.iter().find(|it| it.claim == claim.name).and_then(|it| it.unreplicated.as_ref());
+        let recorded = old.iter().find(|it| it.claim == claim.name);
+        let before = recorded.and_then(|it| it.unreplicated.as_ref());
+        let mut lost = recorded.and_then(|it| it.lost.clone());
         let server = servers.iter().find(|server| Some(server.ordinal) == claim.ordinal());
         let (unreplicated, is_lost) =
             server.and_then(|it| compare(before, claim, it)).unwrap_or_else(|| (before.cloned(), false));
         if let Some(Unreplicated { count, streams, .. }) = before.filter(|_| is_lost) {
+            lost = server.zip(claim.created).map(|(server, time)| Loss {
+                server: server.name.clone(),
+                count: *count,
+                streams: streams.clone(),
+                time: Time(time),
+            });
             let more = if usize::try_from(*count) == Ok(streams.len()) {
                 String::new()
             } else {
@@ -54,6 +66,7 @@ fn volumes(old: &[Volume], claims: &[Pvc], servers: &[Server], replicas: i32) ->
             capacity: claim.capacity.clone(),
             state: claim.state().to_owned(),
             unreplicated,
+            lost,
         });
     }
     let is_awaited = |volume: &&Volume| {

@@ -4842,6 +4842,33 @@ spec:
                     claim:
                       description: Name of the PVC.
                       type: string
+                    lost:
+                      description: The streams whose messages were lost when the PVC was replaced. Absent once the loss is acknowledged.
+                      nullable: true
+                      properties:
+                        count:
+                          description: Number of these streams.
+                          format: int64
+                          type: integer
+                        server:
+                          description: Name of the server.
+                          type: string
+                        streams:
+                          description: The first five, as account/stream.
+                          items:
+                            type: string
+                          maxItems: 5
+                          type: array
+                        time:
+                          description: When the new PVC was created.
+                          format: date-time
+                          type: string
+                      required:
+                      - count
+                      - server
+                      - streams
+                      - time
+                      type: object
                     requested:
                       description: Requested size.
                       type: string
