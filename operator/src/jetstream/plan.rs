@@ -47,6 +47,11 @@ pub struct Rules {
 
 /// A configuration with metadata.
 pub trait Config: Serialize + Clone {
+    /// What recreating it does to its data.
+    const RECREATION: &str;
+    /// Why it may not be recreated while it is not empty.
+    const NOT_EMPTY: &str;
+
     /// Its metadata.
     fn metadata(&self) -> &BTreeMap<String, String>;
     /// Its metadata, mutably.
@@ -54,6 +59,9 @@ pub trait Config: Serialize + Clone {
 }
 
 impl Config for StreamConfig {
+    const RECREATION: &str = "deletes the stored data";
+    const NOT_EMPTY: &str = "messages would be lost";
+
     fn metadata(&self) -> &BTreeMap<String, String> {
         &self.metadata
     }
@@ -64,6 +72,9 @@ impl Config for StreamConfig {
 }
 
 impl Config for ConsumerConfig {
+    const RECREATION: &str = "keeps the messages, but may deliver some of them again";
+    const NOT_EMPTY: &str = "the consumer has unprocessed messages";
+
     fn metadata(&self) -> &BTreeMap<String, String> {
         &self.metadata
     }
@@ -266,6 +277,11 @@ pub fn consumer(facts: &ConsumerFacts<'_>, rules: &Rules) -> Plan<ConsumerConfig
         wanted.metadata.insert(START.to_owned(), asked_start(&present));
     }
     let validate = |wanted: &ConsumerConfig| {
+        // The server's error suggests a metadata key, which is reserved in a Consumer.
+        if wanted.ordering_key != present.ordering_key {
+            let (old, new) = (&present.ordering_key, &wanted.ordering_key);
+            return Err(format!("orderingKey cannot change from \"{old}\" to \"{new}\""));
+        }
         // Only the server knows whether a push consumer has a subscriber.
         consumer::validate_update(&present, wanted, |_| false)
             .map(|()| wanted.clone())
@@ -413,7 +429,7 @@ fn foreign<C>(ownership: &Ownership, rules: &Rules, changes: &[Change]) -> Optio
 }
 
 /// A change that cannot be made in place.
-fn immutable_change<C>(
+fn immutable_change<C: Config>(
     text: &str,
     ownership: &Ownership,
     rules: &Rules,
@@ -426,17 +442,18 @@ fn immutable_change<C>(
     match rules.strategy {
         UpdateStrategy::InPlace => refuse(
             Reason::ImmutableChange,
-            "restore the old value, or set updateStrategy to Recreate, which deletes the stored data",
+            &format!("restore the old value, or set updateStrategy to Recreate, which {}", C::RECREATION),
         ),
         _ if *ownership == Ownership::Unmarked => refuse(
             Reason::ImmutableChange,
             "an unmanaged stream or consumer is never recreated: make the spec match first",
         ),
-        UpdateStrategy::RecreateIfEmpty if !is_empty => {
-            refuse(Reason::ImmutableChange, "messages would be lost, and updateStrategy is RecreateIfEmpty")
-        }
+        UpdateStrategy::RecreateIfEmpty if !is_empty => refuse(
+            Reason::ImmutableChange,
+            &format!("{}, and updateStrategy is RecreateIfEmpty", C::NOT_EMPTY),
+        ),
         UpdateStrategy::Recreate if rules.protected && !is_empty => {
-            refuse(Reason::Protected, "messages would be lost, and deletionProtection is NonEmpty")
+            refuse(Reason::Protected, &format!("{}, and deletionProtection is NonEmpty", C::NOT_EMPTY))
         }
         UpdateStrategy::Recreate | UpdateStrategy::RecreateIfEmpty => {
             Plan::new(Step::Recreate, format!("{text}, so it is being recreated"), changes)

@@ -64,6 +64,7 @@ async fn a_new_ordering_key_needs_recreation_which_skips_no_held_back_message() 
         let stalled: Consumer = until_says(&world, "workers", ("Stalled", "True", "ImmutableChange")).await;
         let text = message(&stalled, "Stalled");
         assert!(text.contains("tokens:2") && text.contains("updateStrategy"), "{text}");
+        assert!(text.contains("keeps the messages") && !text.contains("metadata"), "{text}");
     }
     assert_eq!(info(&world).await["created"], before["created"]);
 
