@@ -4638,6 +4638,12 @@ spec:
                     items:
                       type: string
                     type: array
+                  outdatedAnnotations:
+                    description: Values of the rescue and reset annotations while there last was a leader. They belong to earlier outages.
+                    items:
+                      type: string
+                    maxItems: 2
+                    type: array
                   size:
                     default: 0
                     description: Number of servers in the meta group.

@@ -9,6 +9,7 @@ use crd::nats_cluster::status as report;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 
 use super::membership::changes::Change;
+use super::membership::outage;
 use super::observed::Observed;
 use super::outcome::Outcome;
 use super::rollout::plan::Step;
@@ -67,7 +68,7 @@ pub fn build(observed: &Observed<'_>, outcome: &Outcome, image: &str) -> (NatsCl
         config: config(observed, outcome, &findings, &old),
         phase: super::conditions::phase(observed, &findings),
         meta_group: match &observed.raft {
-            Some(health) => Some(health.meta.clone()),
+            Some(health) => Some(outage::meta_group_status(observed, health)),
             // The volumes outlive a period without JetStream, so the record of their cluster does too.
             None => old.meta_group.clone().filter(|_| observed.cluster.jetstream().is_none()),
         },

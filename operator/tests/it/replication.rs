@@ -145,12 +145,17 @@ async fn long_a_cluster_recreated_with_fewer_replicas_scales_down_from_its_retai
 
 /// Stops the cluster, deletes some PVCs and starts it again.
 async fn lose_volumes(world: &World, ordinals: &[i32]) {
-    world.apply("demo", with(servers(3), json!({ "hibernate": true }))).await.unwrap();
+    lose_volumes_with(world, ordinals, json!({})).await;
+}
+
+async fn lose_volumes_with(world: &World, ordinals: &[i32], annotations: Value) {
+    let hibernated = with(servers(3), json!({ "hibernate": true }));
+    world.apply_with("demo", hibernated, annotations.clone()).await.unwrap();
     world.until_condition("demo", "Ready", "True", "Hibernating").await;
     for ordinal in ordinals {
         crate::jetstream::delete::<PersistentVolumeClaim>(world, &format!("js-demo-{ordinal}")).await;
     }
-    world.apply("demo", servers(3)).await.unwrap();
+    world.apply_with("demo", servers(3), annotations).await.unwrap();
 }
 
 /// Waits for `reason`, tries a wrong annotation, and sets the annotation that its message ends with.
@@ -182,6 +187,12 @@ async fn the_status_gives_the_way_out_of_losing_most_or_all_volumes() {
     lose_volumes(&world, &[0, 1]).await;
     assert_eq!(follow_advice(&world, "QuorumLost").await.cluster_id, before.cluster_id);
     assert_message_is_kept(&world).await;
+
+    // The annotation has been used, and is no failed attempt to end the next outage.
+    let used = json!(world.cluster("demo").await.annotations());
+    lose_volumes_with(&world, &[0, 1], used).await;
+    let advice = message(&world.until_condition("demo", "Stalled", "True", "QuorumLost").await, "Stalled");
+    assert!(!advice.contains("ignored"), "{advice}");
 
     lose_volumes(&world, &[0, 1, 2]).await;
     let after = follow_advice(&world, "DataLost").await;

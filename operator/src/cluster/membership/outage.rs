@@ -4,6 +4,7 @@
 
 use crd::annotation;
 use crd::conditions::{ConditionType, Reason};
+use crd::nats_cluster::status::MetaGroup;
 use k8s_openapi::jiff::SignedDuration;
 
 use crate::cluster::observed::Observed;
@@ -63,7 +64,22 @@ pub(super) fn data_lost(observed: &Observed<'_>, health: &Health) -> String {
     with_ignored_annotation(observed, message)
 }
 
-/// Says that the annotation which would end the current outage has another value than it needs.
+/// The status of the meta group. While it has a leader, the annotations that end an outage are recorded as outdated.
+#[must_use]
+pub fn meta_group_status(observed: &Observed<'_>, health: &Health) -> MetaGroup {
+    let mut meta = health.meta.clone();
+    if meta.leader.is_some() {
+        let keys = [annotation::UNSAFE_META_RESCUE, annotation::RESET_JETSTREAM].into_iter();
+        meta.outdated_annotations = keys.filter_map(|key| shortened_value(observed, key)).collect();
+    }
+    meta
+}
+
+fn shortened_value(observed: &Observed<'_>, key: &str) -> Option<String> {
+    observed.cluster.annotation(key).map(|value| format!("{value:.64}"))
+}
+
+/// Says that the annotation which would end the current outage was set to another value than it needs.
 #[must_use]
 pub fn ignored_annotation(observed: &Observed<'_>) -> Option<String> {
     let health = observed.raft.as_ref()?;
@@ -72,10 +88,10 @@ pub fn ignored_annotation(observed: &Observed<'_>) -> Option<String> {
         State::DataLost => (annotation::RESET_JETSTREAM, health.meta.cluster_id.clone()?),
         _ => return None,
     };
-    let value = observed.cluster.annotation(key).filter(|value| *value != expected)?;
-    Some(format!(
-        "the annotation {key} is ignored, because its value `{value:.64}` does not match this outage"
-    ))
+    let value = shortened_value(observed, key)?;
+    (value != expected && !health.meta.outdated_annotations.contains(&value)).then(|| {
+        format!("the annotation {key} is ignored, because its value `{value}` does not match this outage")
+    })
 }
 
 fn with_ignored_annotation(observed: &Observed<'_>, message: String) -> String {
