@@ -130,7 +130,7 @@ fn describe(progress: &RebalanceInfo) -> (&'static str, String) {
     });
     match progress.state {
         RebalanceState::Balanced => ("Balanced", String::new()),
-        RebalanceState::Moving => (MOVING, current.unwrap_or_default()),
+        RebalanceState::Moving => (MOVING, current.unwrap_or_else(|| "pausing after a move".to_owned())),
         RebalanceState::Paused => ("Paused", current.unwrap_or_default()),
         RebalanceState::Waiting => (WAITING, progress.reason.clone()),
     }

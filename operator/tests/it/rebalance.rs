@@ -68,6 +68,8 @@ async fn long_unfinished_rebalancing_holds_up_neither_a_rollout_nor_a_scale_down
     let slow = || json!({ "rebalance": { "interval": "20s", "maxRate": "1Mi" } });
     world.apply("demo", servers(3, slow())).await.unwrap();
     until_status(&world, "the first move", |it| it.state == "Moving").await;
+    until_status(&world, "the pause after it", |it| it.state == "Moving" && it.message.contains("pausing"))
+        .await;
     world.apply_with("demo", servers(3, slow()), json!({ RESTART_AT: "now" })).await.unwrap();
     until_status(&world, "the rollout", |it| it.message.contains("rollout")).await;
     until("the end of the rollout", async || {
