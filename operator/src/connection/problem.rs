@@ -124,8 +124,9 @@ impl From<NatsError> for Problem {
 }
 
 /// Errors that depend on the servers' state rather than on the request.
-const TRANSIENT: [ErrorCode; 12] = [
+const TRANSIENT: [ErrorCode; 13] = [
     ErrorCode::STREAM_OFFLINE,
+    ErrorCode::STREAM_OFFLINE_REASON,
     ErrorCode::CONSUMER_OFFLINE,
     ErrorCode::STREAM_MOVE_IN_PROGRESS,
     ErrorCode::STREAM_RECONFIGURE_IN_PROGRESS,
@@ -194,6 +195,10 @@ mod tests {
         assert_eq!(judge(ErrorCode::MAXIMUM_STREAMS_LIMIT.into()), (true, Reason::LimitsExceeded));
         assert_eq!(judge(ErrorCode::STREAM_NOT_FOUND.into()), (false, Reason::StreamNotFound));
         assert_eq!(judge(ErrorCode::INSUFFICIENT_RESOURCES.into()), (false, Reason::NatsError));
+        assert_eq!(
+            judge(ErrorCode::STREAM_OFFLINE_REASON.because("quarantined")),
+            (false, Reason::NatsError)
+        );
         assert_eq!(judge(ErrorCode::NOT_ENABLED_FOR_ACCOUNT.into()), (false, Reason::NatsError));
         assert_eq!(judge(ApiError { code: 503, ..ApiError::default() }), (false, Reason::NatsError));
         assert!(Problem::from(NatsError::Denied("x".to_owned())).stalled_reason().is_some());

@@ -1,10 +1,12 @@
-//! Real servers with a wrong clock, a slow disk or a full file system, and what their NatsCluster reports.
+//! Real servers with a wrong clock, a slow disk, a full file system or a panic, and what their NatsCluster reports.
 //!
 //! These tests need libfaketime, strace and unshare.
 
 use ::crd::annotation::RECONCILE_AT;
+use ::crd::jetstream::Stream;
 use serde_json::{Value, json};
 
+use crate::jetstream::{self, apply, until_says};
 use crate::lifecycle::event_reasons;
 use crate::storage::{ask, connect};
 use crate::support::kubelet::WRAPPER;
@@ -78,4 +80,35 @@ async fn long_a_file_system_that_is_smaller_than_its_pvc_is_reported_when_full()
     until_reported(&world, spec, "JetStreamHealthy", "StorageLow").await;
     let text = message(&world.until_condition("demo", "Ready", "False", "Degraded").await, "Ready");
     assert!(text.contains("the volume of demo-0 is full"), "{text}");
+}
+
+#[tokio::test]
+#[ignore = "long"]
+async fn long_a_quarantined_stream_is_named() {
+    let folder = tempfile::tempdir().unwrap();
+    let store = folder.path().to_str().unwrap();
+    // The standard library panics if a write reports more bytes than it was given.
+    let strace = format!(
+        "strace -D -f --seccomp-bpf -o /dev/null -P {store}/jetstream/streams/0000000000000010/1.blk \
+         -e trace=pwrite64 -e inject=pwrite64:retval=2000000000"
+    );
+    let changes =
+        json!({ "allowOverrides": true, "additionalConfig": { "jetstream": { "store_dir": store } } });
+    let (world, spec) = start(1, &strace.split(' ').collect::<Vec<_>>(), changes).await;
+    let payload = vec![b'x'; 900_000];
+    until("the panic", async || {
+        let reply = connect(&world).await.request("s", &payload).await;
+        (!reply.is_ok_and(|reply| !String::from_utf8_lossy(&reply).contains("error"))).then_some(())
+    })
+    .await;
+    let text = until_reported(&world, spec, "JetStreamHealthy", "StreamQuarantined").await;
+    assert!(text.contains("APP/S on demo-0"), "{text}");
+    world.until_condition("demo", "Ready", "False", "Degraded").await;
+
+    let stream =
+        json!({ "clusterRef": { "name": "demo" }, "name": "S", "subjects": ["s"], "storage": "file" });
+    apply::<Stream>(&world, "s", stream).await.unwrap();
+    let stream: Stream = until_says(&world, "s", ("Ready", "False", "Errored")).await;
+    let text = jetstream::message(&stream, "Ready");
+    assert!(text.contains("quarantined"), "{text}");
 }
