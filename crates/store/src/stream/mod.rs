@@ -10,8 +10,13 @@
 
 mod file;
 mod memory;
+mod plan;
 mod snapshot;
 mod subjects;
+mod work;
+
+#[cfg(test)]
+mod cost_tests;
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -99,6 +104,7 @@ impl Filter {
     /// Does it let the literal subject through?
     #[inline]
     pub fn matches(&self, literal: &[u8]) -> bool {
+        work::count(work::Work::Subject);
         match self {
             Self::All => true,
             Self::Any(patterns) => patterns.matches(literal),
@@ -322,7 +328,7 @@ pub trait StreamStore: ReplicaStore + fmt::Debug + Send {
     fn last_per_subject(&self, filter: &Filter, up_to: u64, max: usize) -> Result<Option<Vec<u64>>, Error>;
 
     /// A part of `last_per_subject`, in no order. It examines the subjects from `start` on, in byte order, and stops
-    /// before the first one that `proceed` refuses.
+    /// before the first one that `proceed` refuses. It may skip subjects that do not match without asking.
     fn last_per_subject_from(
         &self,
         filter: &Filter,
@@ -347,8 +353,8 @@ pub trait StreamStore: ReplicaStore + fmt::Debug + Send {
     /// Counters of one literal subject, if it has messages.
     fn subject_state(&self, literal: &[u8]) -> Option<SubjectState>;
 
-    /// Calls `visit` with each subject that the filter lets through, in order of the subjects' bytes, and its counters, until it returns false.
-    fn for_each_subject(&self, filter: &Filter, visit: &mut dyn FnMut(&[u8], SubjectState) -> bool);
+    /// Calls `visit` with each matching subject, in byte order, and its message count, until it returns false.
+    fn for_each_subject(&self, filter: &Filter, visit: &mut dyn FnMut(&[u8], u64) -> bool);
 
     /// Deleted ranges between the first and the last sequence, ascending, at most `max` of them from sequence `from` on.
     fn deleted(&self, from: u64, max: usize) -> Vec<RangeInclusive<u64>>;

@@ -146,8 +146,8 @@ pub(crate) fn messages(store: &FileStore) -> Vec<Message> {
 
 pub(crate) fn content(store: &FileStore) -> Content {
     let mut subjects = Vec::new();
-    store.for_each_subject(&Filter::All, &mut |subject, state| {
-        subjects.push((subject.to_vec(), state));
+    store.for_each_subject(&Filter::All, &mut |subject, _| {
+        subjects.push((subject.to_vec(), store.subject_state(subject).unwrap()));
         true
     });
     let due = store.expired(Timestamp(i64::MAX), Some(Timestamp(i64::MAX)), usize::MAX);

@@ -92,6 +92,29 @@ pub(crate) fn everything(
     assert_eq!(store.take_damage(), []);
 }
 
+/// Reads every match of a filter in both directions, and runs the other filtered queries on a random range.
+pub(crate) fn filtered(store: &dyn StreamStore, model: &Model, filter: &Filter, numbers: &mut Numbers) {
+    let sequences = model.sequences();
+    let mut position = || sequences[numbers.below(sequences.len() as u64) as usize];
+    let (one, other) = (position(), position());
+    let (start, end) = (one.min(other), one.max(other));
+    let mut from = 0;
+    while let Some(message) = model.next(filter, from) {
+        by_filter(store, model, filter, from);
+        by_filter(store, model, filter, message.sequence - 1);
+        from = message.sequence + 1;
+    }
+    by_filter(store, model, filter, from);
+    for range in [(start, end), (0, end), (start, u64::MAX)] {
+        count(store, model, filter, range);
+    }
+    search(store, model, filter, (start, end), 1 << (2 * numbers.below(7)));
+    last_per_subject_in_parts(store, model, filter, end, 50);
+    let expected = model.last_per_subject(filter, end, usize::MAX);
+    assert_eq!(store.last_per_subject(filter, end, usize::MAX).unwrap(), expected, "{filter:?} up to {end}");
+    for_each_subject(store, model, filter, usize::MAX);
+}
+
 fn sequence(store: &dyn StreamStore, model: &Model, at: u64) {
     let expected = model.load(at);
     assert_eq!(
@@ -159,7 +182,9 @@ fn for_each_count(store: &dyn StreamStore, model: &Model, start: &[u8]) {
 
 fn for_each_subject(store: &dyn StreamStore, model: &Model, filter: &Filter, max: usize) {
     let mut found = Vec::new();
-    store.for_each_subject(filter, &mut |subject, state| {
+    store.for_each_subject(filter, &mut |subject, messages| {
+        let state = store.subject_state(subject).unwrap();
+        assert_eq!(messages, state.messages);
         found.push((subject.to_vec(), state));
         found.len() < max
     });

@@ -26,23 +26,33 @@ fn options(seed: u64) -> FileOptions {
 
 #[test]
 fn the_file_store_is_like_the_model_and_comes_back_to_its_checkpoints() {
-    workload::run(1000, |seed, run| {
-        let disk = FaultDisk::new(seed);
-        // What there was before the first checkpoint the owner has in its log.
-        let mut options = FileOptions { is_replayed: true, ..options(seed) };
-        let mut opened = 0u64;
-        let open = &mut || {
-            // Sometimes the process ends, sometimes the power goes.
-            opened += 1;
-            disk.crash([Loss::Nothing, Loss::Everything, Loss::Random][(opened % 3) as usize]);
-            options.cache = Arc::new(Cache::new([0, 20_000, 1 << 20][(opened % 3) as usize]));
-            let (store, recovered) =
-                FileStore::open(Arc::new(disk.clone()), Path::new("/data/s"), options.clone()).unwrap();
-            (Box::new(store) as Box<dyn StreamStore>, recovered)
-        };
-        let size = |subject: usize, headers: usize, payload: usize| {
-            (30 + subject + payload + if headers > 0 { 4 + headers } else { 0 }) as u64
-        };
-        run(Kind { size, open, durable: true });
+    workload::run(1000, |seed, run| with_file_store(options(seed), seed, run));
+}
+
+#[test]
+fn a_large_file_store_filters_like_the_model() {
+    workload::run_large(|seed, run| {
+        let options = FileOptions::new(seed, Arc::new(Cache::new(1 << 20)));
+        with_file_store(FileOptions { block_bytes: 4096 << (seed % 4 * 3), ..options }, seed, run);
     });
+}
+
+fn with_file_store(options: FileOptions, seed: u64, run: &mut dyn FnMut(Kind<'_>)) {
+    let disk = FaultDisk::new(seed);
+    // What there was before the first checkpoint the owner has in its log.
+    let mut options = FileOptions { is_replayed: true, ..options };
+    let mut opened = 0u64;
+    let open = &mut || {
+        // Sometimes the process ends, sometimes the power goes.
+        opened += 1;
+        disk.crash([Loss::Nothing, Loss::Everything, Loss::Random][(opened % 3) as usize]);
+        options.cache = Arc::new(Cache::new([0, 20_000, 1 << 20][(opened % 3) as usize]));
+        let (store, recovered) =
+            FileStore::open(Arc::new(disk.clone()), Path::new("/data/s"), options.clone()).unwrap();
+        (Box::new(store) as Box<dyn StreamStore>, recovered)
+    };
+    let size = |subject: usize, headers: usize, payload: usize| {
+        (30 + subject + payload + if headers > 0 { 4 + headers } else { 0 }) as u64
+    };
+    run(Kind { size, open, durable: true });
 }

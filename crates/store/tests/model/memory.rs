@@ -7,13 +7,20 @@ use crate::workload::{self, Kind};
 
 #[test]
 fn the_memory_store_is_like_the_model() {
-    workload::run(1000, |_, run| {
-        let open = &mut || (Box::new(MemoryStore::new()) as Box<dyn StreamStore>, Recovered::default());
-        run(Kind {
-            size: |subject, headers, payload| 16 + (subject + headers + payload) as u64,
-            open,
-            durable: false,
-        });
+    workload::run(1000, with_memory_store);
+}
+
+#[test]
+fn a_large_memory_store_filters_like_the_model() {
+    workload::run_large(with_memory_store);
+}
+
+fn with_memory_store(_seed: u64, run: &mut dyn FnMut(Kind<'_>)) {
+    let open = &mut || (Box::new(MemoryStore::new()) as Box<dyn StreamStore>, Recovered::default());
+    run(Kind {
+        size: |subject, headers, payload| 16 + (subject + headers + payload) as u64,
+        open,
+        durable: false,
     });
 }
 

@@ -20,7 +20,7 @@ struct Stored {
 pub(crate) struct Model {
     size: Size,
     messages: BTreeMap<u64, Stored>,
-    last_sequence: u64,
+    pub(crate) last_sequence: u64,
     last_timestamp: Option<Timestamp>,
     /// Named values as of the last checkpoint.
     pub(crate) items: Items,

@@ -32,6 +32,16 @@ pub(crate) fn run(steps: u64, with_kind: impl Fn(u64, &mut dyn FnMut(Kind<'_>)))
     }
 }
 
+/// Runs a workload on a stream large enough for query plans, with a few filters that are used repeatedly so that
+/// their cached plans meet removals, appends and compaction.
+pub(crate) fn run_large(with_kind: impl Fn(u64, &mut dyn FnMut(Kind<'_>))) {
+    let fresh = RandomState::new().build_hasher().finish();
+    for seed in (0..4).chain([fresh]) {
+        println!("seed {seed}");
+        with_kind(seed, &mut |kind| Workload::new(kind, seed).run_large());
+    }
+}
+
 /// Subjects and filters of one workload.
 pub(crate) struct Subjects {
     tokens: u64,
@@ -128,6 +138,28 @@ impl<'a> Workload<'a> {
         }
     }
 
+    fn run_large(mut self) {
+        self.subjects = Subjects { tokens: [12, 40, 100][self.numbers.below(3) as usize], depth: 3 };
+        let fixed = ["*.a", "*.*.b", "*.a.*", "*.b.>", "a.*", "*.a.b"].map(Filter::one);
+        let random = (0..6).map(|_| self.subjects.filter(&mut self.numbers));
+        let filters: Vec<Filter> = fixed.into_iter().chain(random).collect();
+        for round in 1..=12 {
+            let appends = if round == 1 { 4000 } else { self.numbers.below(400) };
+            for _ in 0..appends {
+                self.append();
+            }
+            let sequences = self.model.sequences();
+            for _ in 0..self.numbers.below(600) {
+                let sequence = sequences[self.numbers.below(sequences.len() as u64) as usize];
+                self.remove_one(sequence, false);
+            }
+            self.checkpoint(round);
+            for filter in &filters {
+                compare::filtered(&*self.store, &self.model, filter, &mut self.numbers);
+            }
+        }
+    }
+
     fn step(&mut self, step: u64) {
         let chance = self.numbers.below(100);
         match (self.style, chance) {
@@ -156,7 +188,7 @@ impl<'a> Workload<'a> {
             1..10 => self.numbers.below(5),
             _ => 0,
         };
-        let sequence = self.model.state().last_sequence + 1 + gap;
+        let sequence = self.model.last_sequence + 1 + gap;
         let subject = self.subjects.literal(&mut self.numbers);
         let headers = if self.numbers.once_in(4) { &b"NATS/1.0\r\nName: value\r\n\r\n"[..] } else { b"" };
         let length = if self.numbers.once_in(50) { 10_000 } else { 100 };

@@ -61,9 +61,9 @@ pub(super) fn with_details(
         };
         let offset = u64::try_from(request.offset).unwrap_or(0);
         let page = offset..offset.saturating_add(SUBJECTS_LIMIT.unsigned_abs());
-        store.for_each_subject(&filter, &mut |subject, state| {
+        store.for_each_subject(&filter, &mut |subject, messages| {
             if page.contains(&subjects) {
-                info.state.subjects.insert(String::from_utf8_lossy(subject).into_owned(), state.messages);
+                info.state.subjects.insert(String::from_utf8_lossy(subject).into_owned(), messages);
             }
             subjects += 1;
             true

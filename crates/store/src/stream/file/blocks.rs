@@ -23,6 +23,7 @@ use super::shared::{Shared, block_name, read};
 use super::write::Growing;
 use super::write_ahead::WriteAhead;
 use crate::disk::{self, File, Open};
+use crate::stream::work::{self, Work};
 use crate::stream::{Damage, Error, Message};
 
 /// Neighbouring chunks are read in one go up to this many bytes.
@@ -186,6 +187,7 @@ impl Blocks {
 
     /// Reads the index file, or scans the block if that file is damaged.
     fn load_index(&self, block: &Block) -> Result<Index, Error> {
+        work::count(Work::BlockIndex);
         let facts = &block.facts;
         match read_index(&self.shared, facts) {
             Err(Error::Damaged(damage)) => self.note(damage),

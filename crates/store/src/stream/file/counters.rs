@@ -1,23 +1,8 @@
 //! First and last message of a subject when messages go: most are never asked for, so they are looked up only when they are.
-//!
-//! A sequence with the mark is stale: the real first is not below it, the real last not above it.
 
 use crate::stream::SubjectState;
 use crate::stream::subjects::SubjectIndex;
-
-/// Mark of a stale sequence. No stream gets half so far: what could lead it there is refused.
-const STALE: u64 = 1 << 63;
-
-#[inline]
-pub(super) fn is_stale(sequence: u64) -> bool {
-    sequence & STALE != 0
-}
-
-/// The sequence without the mark: exact if it is not stale, else as good as is known.
-#[inline]
-pub(super) fn bound(sequence: u64) -> u64 {
-    sequence & !STALE
-}
+use crate::stream::subjects::stale::{STALE, is_stale};
 
 /// Takes a message out of the counters of its subject.
 pub(super) fn remove(subjects: &mut SubjectIndex, literal: &[u8], sequence: u64) {

@@ -20,6 +20,7 @@ mod checkpoint;
 mod chunk;
 mod codec;
 mod compact;
+mod count;
 mod counters;
 mod expiry;
 mod index;
@@ -40,6 +41,7 @@ mod scan;
 mod scrub;
 mod search;
 mod select;
+mod selector;
 mod shared;
 mod snapshot;
 mod write;
@@ -48,7 +50,7 @@ mod write_ahead;
 #[cfg(test)]
 mod tests;
 
-use std::cell::Cell;
+use std::cell::{Cell, RefCell};
 use std::collections::BTreeSet;
 use std::ops::RangeInclusive;
 use std::path::Path;
@@ -68,6 +70,7 @@ pub use shared::CHECKPOINT;
 use blocks::Blocks;
 use checkpoint::Checkpoints;
 
+use super::plan::Planner;
 use super::subjects::SubjectIndex;
 use super::{
     Append, CheckpointDone, CheckpointJob, Damage, Error, Expiry, Filter, Matches, Message, Overhead,
@@ -90,6 +93,7 @@ const BLOCK_DISK_BYTES: u64 = 4096;
 pub struct FileStore {
     blocks: Blocks,
     subjects: SubjectIndex,
+    planner: RefCell<Planner>,
     /// Messages with a time of their own to go.
     expiries: BTreeSet<(Timestamp, u64)>,
     messages: u64,
@@ -274,7 +278,7 @@ impl StreamStore for FileStore {
     }
 
     fn search(&self, filter: &Filter, range: RangeInclusive<u64>, max: usize) -> Result<Matches, Error> {
-        self.search_blocks(filter, self.narrow_range(filter, range, max), max)
+        self.search_blocks(filter, &range, max)
     }
 
     fn for_each_count(&self, start: &[u8], visit: &mut dyn FnMut(&[u8], u64) -> bool) {
@@ -289,8 +293,8 @@ impl StreamStore for FileStore {
         self.subjects.get(literal).map(|state| self.fresh_state(literal, state))
     }
 
-    fn for_each_subject(&self, filter: &Filter, visit: &mut dyn FnMut(&[u8], SubjectState) -> bool) {
-        self.subjects.for_each(filter, &mut |_, name, state| visit(name, self.fresh_state(name, state)));
+    fn for_each_subject(&self, filter: &Filter, visit: &mut dyn FnMut(&[u8], u64) -> bool) {
+        self.subjects.for_each(filter, &mut |_, name, state| visit(name, state.messages));
     }
 
     fn deleted(&self, from: u64, max: usize) -> Vec<RangeInclusive<u64>> {

@@ -1,21 +1,14 @@
-//! Questions about subjects. What the subject index knows narrows them before any block is looked at.
-
-use std::ops::RangeInclusive;
-
-use hashbrown::HashSet;
+//! Finds the next or last message of a filter, and the last message of each subject.
 
 use super::FileStore;
-use super::counters::{bound, is_stale};
-use super::select::{Query, Walk};
+use super::select::{Selection, Walk};
+use super::selector::{Selected, Selector};
 use crate::Timestamp;
-use crate::stream::{Error, Filter, Message, StreamStore, SubjectState};
+use crate::stream::subjects::stale::{bound, is_stale};
+use crate::stream::{Error, Filter, Message, StreamStore, SubjectId, SubjectState};
 
-/// Messages looked at one by one before a search is planned: where a filter lets much through, one of them will do.
+/// Messages that are examined before a search is planned. That is enough for a filter that matches many.
 const WALK_STEPS: usize = 128;
-/// Subjects that a filter may let through for a search to be narrowed to them.
-const NARROW_SUBJECTS: usize = 64;
-
-type Subjects = Vec<Box<[u8]>>;
 
 /// The only pattern of a filter, if it is a literal.
 fn literal(filter: &Filter) -> Option<&[u8]> {
@@ -76,110 +69,65 @@ impl FileStore {
                 return Ok(None);
             }
         }
-        let query = Query::Filter(filter);
-        let from = match self.blocks.walk_up(query, from, WALK_STEPS.max(filter.lookup_cost()))? {
+        let from = match self.blocks.walk_up(filter, from, WALK_STEPS.max(filter.lookup_cost()))? {
             Walk::Found(sequence) => return Ok(Some(sequence)),
             Walk::End => return Ok(None),
             Walk::Spent(sequence) => sequence + 1,
         };
-        let Some(Narrow { first, subjects, last }) = self.narrow(filter, from) else {
-            return self.blocks.seek_up(query, from, to);
-        };
-        if subjects.is_empty() {
-            return Ok(first);
+        if let Some(literal) = literal(filter) {
+            return self.blocks.first_of_subject(literal, &(from..=to));
         }
-        let to = first.map_or(last, |first| first.min(last));
-        Ok(self.blocks.seek_up(Query::Subjects(&subjects), from, to)?.or(first))
-    }
-
-    /// What the subject index says about messages at or after a sequence; `None` if the filter lets too many subjects through.
-    fn narrow(&self, filter: &Filter, from: u64) -> Option<Narrow> {
-        let mut narrow = Narrow { first: None, subjects: Subjects::new(), last: 0 };
-        let mut looked_at = 0;
-        self.subjects.for_each(filter, &mut |_, name, state| {
-            looked_at += 1;
-            if bound(state.last) < from {
-                return looked_at <= NARROW_SUBJECTS;
+        let mut selector = Selector::new(self, filter, from..=to, usize::MAX);
+        for at in self.blocks.overlapping(&(from..=to)) {
+            if let Some(Selected { index, selection, slots, .. }) = selector.select(at)?
+                && let Some(slot) = selection.first(&self.blocks.list[at], &index, slots)
+            {
+                return Ok(Some(index.sequence(slot)));
             }
-            if !is_stale(state.first) && state.first >= from {
-                narrow.first = Some(narrow.first.map_or(state.first, |first| first.min(state.first)));
-            } else {
-                narrow.subjects.push(name.into());
-                narrow.last = narrow.last.max(bound(state.last));
-            }
-            looked_at <= NARROW_SUBJECTS
-        });
-        (looked_at <= NARROW_SUBJECTS).then_some(narrow)
+        }
+        Ok(None)
     }
 
     pub(super) fn last_sequence_of(&self, filter: &Filter, up_to: u64) -> Result<Option<u64>, Error> {
-        let query = Query::Filter(filter);
-        let mut down_to = 0;
         if let Some(literal) = literal(filter) {
             let Some(state) = self.subjects.get(literal) else { return Ok(None) };
             if !is_stale(state.last) && state.last <= up_to {
                 return Ok(Some(state.last));
             }
-            down_to = bound(state.first);
-            if up_to < down_to {
-                return Ok(None);
+            return self
+                .blocks
+                .last_of_subject(literal, &(bound(state.first)..=bound(state.last).min(up_to)));
+        }
+        let range = match self.blocks.walk_down(filter, up_to, WALK_STEPS)? {
+            Walk::Found(sequence) => return Ok(Some(sequence)),
+            Walk::End => return Ok(None),
+            Walk::Spent(sequence) => 0..=sequence.saturating_sub(1),
+        };
+        if let Some(known) = self.last_from_counters(filter, up_to) {
+            return Ok(known);
+        }
+        let mut selector = Selector::new(self, filter, range.clone(), usize::MAX);
+        for at in self.blocks.overlapping(&range).rev() {
+            if let Some(Selected { index, selection, slots, .. }) = selector.select(at)?
+                && let Some(slot) = selection.last(&self.blocks.list[at], &index, slots)
+            {
+                return Ok(Some(index.sequence(slot)));
             }
         }
-        match self.blocks.walk_down(query, up_to, WALK_STEPS)? {
-            Walk::Found(sequence) => Ok(Some(sequence)),
-            Walk::End => Ok(None),
-            Walk::Spent(sequence) => self.blocks.seek_down(query, sequence.saturating_sub(1), down_to),
-        }
+        Ok(None)
     }
 
-    pub(super) fn count_in(&self, filter: &Filter, range: RangeInclusive<u64>) -> Result<u64, Error> {
-        let (from, to) = (*range.start(), *range.end());
-        if from > to {
-            return Ok(0);
+    /// The last match up to a sequence, if the counters of a few subjects give it without reading a block.
+    fn last_from_counters(&self, filter: &Filter, up_to: u64) -> Option<Option<u64>> {
+        let (mut newest, mut is_exact) = (None, filter.lookup_cost() <= WALK_STEPS);
+        if is_exact {
+            self.subjects.for_each_id_within(filter, WALK_STEPS, &mut |_, state| {
+                newest = newest.max(Some(state.last));
+                is_exact = !is_stale(state.last) && state.last <= up_to;
+                is_exact
+            })?;
         }
-        if *filter == Filter::All {
-            return self.count_side(Query::Filter(filter), from, to, self.messages);
-        }
-        if to - from < filter.lookup_cost() as u64 {
-            return range.into_iter().try_fold(0, |count, sequence| {
-                Ok(count
-                    + u64::from(self.subject_of(sequence)?.is_some_and(|subject| filter.matches(&subject))))
-            });
-        }
-        let (mut inside, mut across) = (0, 0);
-        let (mut subjects, mut too_many) = (Subjects::new(), false);
-        self.subjects.for_each(filter, &mut |_, name, state| {
-            let (first, last) = (bound(state.first), bound(state.last));
-            if from <= first && last <= to {
-                inside += state.messages;
-            } else if first <= to && from <= last {
-                across += state.messages;
-                too_many |= subjects.len() == NARROW_SUBJECTS;
-                if !too_many {
-                    subjects.push(name.into());
-                }
-            }
-            true
-        });
-        if across == 0 {
-            return Ok(inside);
-        }
-        if !too_many {
-            return Ok(inside + self.count_side(Query::Subjects(&subjects), from, to, across)?);
-        }
-        // Those outside are in no range that is counted: their messages lie beyond it, so the shorter way cannot be taken with them.
-        self.blocks.count(Query::Filter(filter), from, to)
-    }
-
-    /// Counts in a range, or outside of it if that is less work and the total is known.
-    fn count_side(&self, query: Query<'_>, from: u64, to: u64, total: u64) -> Result<u64, Error> {
-        let blocks = &self.blocks;
-        if blocks.touched(from, to) <= blocks.list.len() / 2 {
-            return blocks.count(query, from, to);
-        }
-        let below = if from == 0 { 0 } else { blocks.count(query, 0, from - 1)? };
-        let above = if to == u64::MAX { 0 } else { blocks.count(query, to + 1, u64::MAX)? };
-        Ok(total - below - above)
+        is_exact.then_some(newest)
     }
 
     pub(super) fn last_of_each(
@@ -188,8 +136,8 @@ impl FileStore {
         up_to: u64,
         max: usize,
     ) -> Result<Option<Vec<u64>>, Error> {
-        let (mut found, mut open, mut certain) = (Vec::new(), HashSet::new(), 0usize);
-        self.subjects.for_each(filter, &mut |_, name, state| {
+        let (mut found, mut unknown, mut certain) = (Vec::new(), Vec::new(), 0usize);
+        self.subjects.for_each_id(filter, &mut |id, state| {
             if bound(state.first) > up_to {
                 return true;
             }
@@ -197,14 +145,14 @@ impl FileStore {
                 found.push(state.last);
             } else {
                 certain += usize::from(!is_stale(state.first));
-                open.insert(Box::<[u8]>::from(name));
+                unknown.push((id, state));
             }
             found.len() + certain <= max
         });
         if found.len() + certain > max {
             return Ok(None);
         }
-        self.newest_of(open, up_to, &mut found)?;
+        self.newest_of(unknown, up_to, &mut found)?;
         if found.len() > max {
             return Ok(None);
         }
@@ -219,58 +167,47 @@ impl FileStore {
         start: &[u8],
         proceed: &mut dyn FnMut(&[u8]) -> bool,
     ) -> Result<Vec<u64>, Error> {
-        let (mut found, mut open) = (Vec::new(), Vec::new());
-        self.subjects.for_each_from(start, |id, name| {
-            if !proceed(name) {
-                return false;
-            }
+        let (mut found, mut unknown) = (Vec::new(), Vec::new());
+        self.subjects.for_each_from(filter, start, proceed, |id| {
             let state = self.subjects.state(id);
-            if bound(state.first) > up_to || !filter.matches(name) {
-                return true;
-            }
             if !is_stale(state.last) && state.last <= up_to {
                 found.push(state.last);
-            } else {
-                open.push(([Box::from(name)], state));
+            } else if bound(state.first) <= up_to {
+                unknown.push((id, state));
             }
-            true
         });
-        // Each search stays between the bounds of its subject, so a part does not read the index of every block.
-        for (subject, SubjectState { first, last, .. }) in open {
-            found.extend(self.blocks.seek_down(
-                Query::Subjects(&subject),
-                bound(last).min(up_to),
-                bound(first),
-            )?);
-        }
+        self.newest_of(unknown, up_to, &mut found)?;
         Ok(found)
     }
 
-    /// Adds the newest message at or before a sequence of each of these subjects that has one.
-    fn newest_of(&self, mut open: HashSet<Box<[u8]>>, up_to: u64, found: &mut Vec<u64>) -> Result<(), Error> {
-        let Some(start) = self.blocks.position(up_to) else { return Ok(()) };
-        for at in (0..=start).rev() {
-            if open.is_empty() {
-                return Ok(());
+    /// Adds the newest message up to a sequence of each of these subjects that has one. Reads each block's index at
+    /// most once, and only if the block lies within the bounds of a subject that is still missing.
+    fn newest_of(
+        &self,
+        mut subjects: Vec<(SubjectId, SubjectState)>,
+        up_to: u64,
+        found: &mut Vec<u64>,
+    ) -> Result<(), Error> {
+        subjects.sort_unstable_by_key(|(_, state)| bound(state.last));
+        let (mut active, mut name) = (Vec::new(), Vec::new());
+        for at in self.blocks.overlapping(&(0..=up_to)).rev() {
+            if subjects.is_empty() && active.is_empty() {
+                break;
             }
             let block = &self.blocks.list[at];
-            if block.live == 0 {
+            let earlier = subjects.partition_point(|(_, state)| bound(state.last) < block.facts.base);
+            active.extend(subjects.drain(earlier..));
+            active.retain(|(_, state)| bound(state.first) <= block.facts.last);
+            if active.is_empty() {
                 continue;
             }
             let index = self.blocks.index(at)?;
-            let mut wanted: Vec<bool> =
-                (0..index.names.len()).map(|id| open.contains(index.names.get(id))).collect();
-            let mut end = index.slots_to(up_to);
-            while let Some(slot) = end.checked_sub(1).and_then(|slot| block.live_to(slot)) {
-                let id = index.subject_id(slot);
-                if let Some(wanted) = wanted.get_mut(id as usize)
-                    && std::mem::take(wanted)
-                {
-                    open.remove(index.names.get(id));
-                    found.push(index.sequence(slot));
-                }
-                end = slot;
-            }
+            active.retain(|(id, _)| {
+                let selection = Selection::of_subject(&index, self.subjects.read_name(*id, &mut name));
+                let slot = selection.last(block, &index, 0..index.slots_to(up_to));
+                found.extend(slot.map(|slot| index.sequence(slot)));
+                slot.is_none()
+            });
         }
         Ok(())
     }
@@ -300,27 +237,15 @@ impl FileStore {
     /// Counters of a subject with their stale sides looked up.
     pub(super) fn fresh_state(&self, literal: &[u8], state: SubjectState) -> SubjectState {
         let SubjectState { mut first, mut last, messages } = state;
-        let subjects = [Box::from(literal)];
-        let query = Query::Subjects(&subjects);
         // A disk that cannot be read leaves the bound, the closest that is known.
         if is_stale(first) {
-            let found = self.blocks.seek_up(query, bound(first), bound(last));
+            let found = self.blocks.first_of_subject(literal, &(bound(first)..=bound(last)));
             first = found.ok().flatten().unwrap_or_else(|| bound(first));
         }
         if is_stale(last) {
-            let found = self.blocks.seek_down(query, bound(last), first);
+            let found = self.blocks.last_of_subject(literal, &(first..=bound(last)));
             last = found.ok().flatten().unwrap_or_else(|| bound(last));
         }
         SubjectState { first, last, messages }
     }
-}
-
-#[derive(Debug)]
-struct Narrow {
-    /// The first message that surely is one, at the start of its subject.
-    first: Option<u64>,
-    /// Subjects that may have an earlier one.
-    subjects: Subjects,
-    /// None of theirs is behind this.
-    last: u64,
 }

@@ -472,6 +472,7 @@ impl Builder {
         let store = FileStore {
             blocks,
             subjects,
+            planner: Default::default(),
             expiries,
             messages,
             bytes,

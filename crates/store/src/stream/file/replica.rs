@@ -29,6 +29,7 @@ impl ReplicaStore for FileStore {
             while !self.blocks.list.is_empty() {
                 self.drop_block(0);
             }
+            self.planner.take();
         }
         (self.last_sequence, self.last_timestamp) = (sequence, timestamp);
         Ok(())

@@ -1,160 +1,206 @@
-//! Which slots of a block a question is about, and walks over those.
+//! Selects the slots of one block by subject.
 
-use std::ops::Range;
+use std::ops::{Range, RangeInclusive};
 use std::sync::Arc;
 
+use super::bitmap::Bitmap;
 use super::block::Block;
 use super::blocks::Blocks;
-use super::index::Index;
+use super::index::{Index, UNKNOWN};
+use crate::stream::work::{self, Work};
 use crate::stream::{Error, Filter};
 
-/// What a question asks for: a filter of the caller, or subjects that were found to be all it can be about.
-#[derive(Debug, Clone, Copy)]
-pub(super) enum Query<'a> {
-    Filter(&'a Filter),
-    Subjects(&'a [Box<[u8]>]),
-}
+/// The cost of finding a subject among a block's names, in subjects matched against a filter.
+pub(super) const LOOKUP_COST: usize = 4;
+/// Selections that a store caches.
+const CACHED_MAX: usize = 8;
 
-impl Query<'_> {
-    /// Does it let a subject of a block through? An unreadable subject passes only if all do.
-    pub(super) fn matches(&self, subject: Option<&[u8]>) -> bool {
-        match (self, subject) {
-            (Query::Filter(Filter::All), _) => true,
-            (_, None) => false,
-            (Query::Filter(filter), Some(subject)) => filter.matches(subject),
-            (Query::Subjects(subjects), Some(subject)) => subjects.iter().any(|other| **other == *subject),
-        }
-    }
-}
-
-/// Subjects of one block that a query lets through, by number.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) enum Selection {
-    All,
-    Nothing,
+/// A set of a block's subjects, by their ids in its index.
+#[derive(Debug, Clone, Default)]
+enum Subjects {
+    #[default]
+    None,
     One(u32),
-    /// Whether each is.
-    Some(Vec<bool>),
+    Many(Bitmap),
+    /// Those that match. Each slot is tested when it is reached.
+    Matching(Filter),
+    /// Also the subjects that could not be read.
+    All,
+}
+
+/// The slots of a block that have certain subjects. It may include or omit deleted ones.
+#[derive(Debug, Clone, Default)]
+pub(super) struct Selection {
+    subjects: Subjects,
+    /// No selected slot lies outside this range.
+    bounds: Range<u32>,
+    /// The number of selected slots, unless they are tested lazily.
+    slots: u32,
 }
 
 impl Selection {
-    pub(super) fn of(index: &Index, query: Query<'_>) -> Self {
-        let mut chosen = Vec::new();
-        match query {
-            Query::Filter(Filter::All) => return Self::All,
-            // `choose` may scan all names for each pattern with a wildcard.
-            Query::Filter(Filter::Any(patterns))
-                if patterns.is_indexed() && patterns.iter().any(|pattern| subject::has_wildcard(pattern)) =>
-            {
-                chosen.extend((0..index.names.len()).filter(|id| patterns.matches(index.names.get(*id))));
-            }
-            Query::Filter(Filter::Any(patterns)) => {
-                for pattern in patterns.iter() {
-                    choose(index, pattern, &mut chosen);
-                }
-            }
-            Query::Subjects(subjects) => {
-                chosen.extend(subjects.iter().filter_map(|subject| index.names.find(subject)));
+    /// A selection that costs nothing to make, and matches the subject of each slot that a search reaches.
+    pub(super) fn lazy(filter: &Filter) -> Self {
+        let subjects =
+            if *filter == Filter::All { Subjects::All } else { Subjects::Matching(filter.clone()) };
+        Self { subjects, bounds: 0..u32::MAX, slots: 0 }
+    }
+
+    pub(super) fn of_subject(index: &Index, literal: &[u8]) -> Self {
+        let mut selection = Self::default();
+        selection.insert_subject(index, literal);
+        selection
+    }
+
+    /// Matches the block's names against the filter.
+    pub(super) fn of_filter(index: &Index, filter: &Filter) -> Self {
+        let mut selection = Self::default();
+        for ids in candidates(index, filter) {
+            for id in ids.filter(|id| filter.matches(index.names.get(*id))) {
+                selection.insert(index, id);
             }
         }
-        match chosen[..] {
-            [] => Self::Nothing,
-            [one] => Self::One(one),
-            _ => {
-                let mut marks = vec![false; index.names.len() as usize];
-                chosen.iter().for_each(|id| marks[*id as usize] = true);
-                Self::Some(marks)
-            }
+        selection
+    }
+
+    /// The cost of [`Self::of_filter`].
+    pub(super) fn filter_cost(index: &Index, filter: &Filter) -> usize {
+        candidates(index, filter).map(|ids| LOOKUP_COST + ids.len()).sum()
+    }
+
+    pub(super) fn insert_subject(&mut self, index: &Index, literal: &[u8]) {
+        work::count(Work::Subject);
+        if let Some(id) = index.names.find(literal) {
+            self.insert(index, id);
         }
     }
 
-    #[inline]
-    pub(super) fn has(&self, id: u32) -> bool {
-        match self {
-            Self::All => true,
-            Self::Nothing => false,
-            Self::One(one) => *one == id,
-            Self::Some(marks) => marks.get(id as usize).copied().unwrap_or(false),
+    /// Adds all slots of a subject. The selection must not be lazy.
+    pub(super) fn insert(&mut self, index: &Index, id: u32) {
+        if id != UNKNOWN && self.mark(id) {
+            let span = index.names.span(id);
+            self.add_slots(span.first..span.last + 1, span.count);
         }
     }
 
-    /// The first live slot in a range that it has.
+    /// Adds the matching ones of the slots that were appended since the selection was made.
+    fn extend(&mut self, index: &Index, filter: &Filter, appended: Range<u32>) {
+        for slot in appended.filter(|slot| matches(filter, index.subject(*slot))) {
+            self.mark(index.subject_id(slot));
+            self.add_slots(slot..slot + 1, 1);
+        }
+    }
+
+    /// Returns whether the subject is new.
+    fn mark(&mut self, id: u32) -> bool {
+        match &mut self.subjects {
+            Subjects::None => self.subjects = Subjects::One(id),
+            Subjects::One(one) if *one == id => return false,
+            Subjects::One(one) => {
+                let mut ids = Bitmap::default();
+                ids.insert(*one);
+                ids.insert(id);
+                self.subjects = Subjects::Many(ids);
+            }
+            Subjects::Many(ids) => return ids.insert(id),
+            Subjects::Matching(_) | Subjects::All => unreachable!("a lazy selection is never added to"),
+        }
+        true
+    }
+
+    fn add_slots(&mut self, bounds: Range<u32>, slots: u32) {
+        let start = if self.slots == 0 { bounds.start } else { self.bounds.start.min(bounds.start) };
+        self.bounds = start..self.bounds.end.max(bounds.end);
+        self.slots += slots;
+    }
+
+    /// Whether each slot that a search passes costs a match against a filter.
+    pub(super) fn matches_each_slot(&self) -> bool {
+        matches!(self.subjects, Subjects::Matching(_))
+    }
+
+    /// The part of a range that a search has to scan.
+    pub(super) fn clamp(&self, range: Range<u32>) -> Range<u32> {
+        let end = range.end.min(self.bounds.end);
+        range.start.max(self.bounds.start).min(end)..end
+    }
+
+    /// The first selected live slot in a range.
     pub(super) fn first(&self, block: &Block, index: &Index, range: Range<u32>) -> Option<u32> {
-        let mut slot = range.start;
-        while slot < range.end {
-            slot = self.next(index, slot, range.end)?;
+        let Range { start: mut slot, end } = self.clamp(range);
+        loop {
+            slot = block.live_from(slot).filter(|slot| *slot < end)?;
+            let ids = &index.subject_ids()[slot as usize..end as usize];
+            slot += match &self.subjects {
+                Subjects::One(one) => ids.iter().position(|id| id == one)?,
+                Subjects::Many(marked) => ids.iter().position(|id| marked.contains(*id))?,
+                _ => (slot..end).position(|slot| self.has(block, index, slot))?,
+            } as u32;
             if !block.dead.contains(slot) {
                 return Some(slot);
             }
-            slot = block.dead.next_clear(slot);
-        }
-        None
-    }
-
-    fn next(&self, index: &Index, slot: u32, end: u32) -> Option<u32> {
-        let ids = &index.subject_ids()[..end as usize];
-        match self {
-            Self::All => Some(slot),
-            Self::Nothing => None,
-            Self::One(one) => {
-                let span = index.names.span(*one);
-                let start = slot.max(span.first) as usize;
-                let place = ids.get(start..)?.iter().position(|id| id == one)?;
-                Some((start + place) as u32)
-            }
-            Self::Some(_) => {
-                let place = ids[slot as usize..].iter().position(|id| self.has(*id))?;
-                Some(slot + place as u32)
-            }
         }
     }
 
-    /// The last live slot in a range that it has.
+    /// The last selected live slot in a range.
     pub(super) fn last(&self, block: &Block, index: &Index, range: Range<u32>) -> Option<u32> {
-        let ids = index.subject_ids();
-        let mut end = range.end;
-        if let Self::One(one) = self {
-            end = end.min(index.names.span(*one).last + 1);
-        }
-        while end > range.start {
-            let place = ids[range.start as usize..end as usize].iter().rposition(|id| self.has(*id))?;
-            let slot = range.start + place as u32;
-            if !block.dead.contains(slot) {
-                return Some(slot);
-            }
-            end = slot;
-        }
-        None
+        self.clamp(range).rfind(|slot| self.has(block, index, *slot))
     }
 
-    /// Live slots in a range that it has.
+    /// The number of selected live slots in a range.
     pub(super) fn count(&self, block: &Block, index: &Index, range: Range<u32>) -> u64 {
-        match self {
-            Self::All => u64::from(block.count(range)),
-            Self::Nothing => 0,
-            Self::One(_) | Self::Some(_) if block.dead.is_clear() && range == (0..index.slots()) => {
-                let chosen = (0..index.names.len()).filter(|id| self.has(*id));
-                match self {
-                    Self::One(one) => u64::from(index.names.span(*one).count),
-                    _ => chosen.map(|id| u64::from(index.names.span(id).count)).sum(),
-                }
-            }
-            _ => {
-                let ids = index.subject_ids()[range.start as usize..range.end as usize].iter();
-                let had = ids.zip(range).filter(|(id, slot)| self.has(**id) && !block.dead.contains(*slot));
-                had.count() as u64
-            }
+        let range = self.clamp(range);
+        u64::from(match self.subjects {
+            Subjects::All => block.count(range),
+            _ if range == self.bounds && block.dead.is_clear() => self.slots,
+            _ => range.filter(|slot| self.has(block, index, *slot)).count() as u32,
+        })
+    }
+
+    /// Whether a slot is selected and live.
+    #[inline]
+    fn has(&self, block: &Block, index: &Index, slot: u32) -> bool {
+        let is_live = || !block.dead.contains(slot);
+        match &self.subjects {
+            Subjects::None => false,
+            Subjects::One(one) => *one == index.subject_id(slot) && is_live(),
+            Subjects::Many(ids) => ids.contains(index.subject_id(slot)) && is_live(),
+            Subjects::Matching(filter) => is_live() && matches(filter, index.subject(slot)),
+            Subjects::All => is_live(),
         }
     }
 }
 
-fn choose(index: &Index, pattern: &[u8], chosen: &mut Vec<u32>) {
-    if !subject::has_wildcard(pattern) {
-        chosen.extend(index.names.find(pattern).filter(|_| subject::matches(pattern, pattern)));
-        return;
+/// An unreadable subject matches only [`Filter::All`].
+fn matches(filter: &Filter, subject: Option<&[u8]>) -> bool {
+    subject.map_or(*filter == Filter::All, |subject| filter.matches(subject))
+}
+
+/// Ranges of ids that include every name that matches.
+fn candidates<'a>(index: &'a Index, filter: &'a Filter) -> impl Iterator<Item = Range<u32>> + 'a {
+    let names = &index.names;
+    let patterns = match filter {
+        Filter::Any(patterns) if patterns.len() * LOOKUP_COST <= names.len() as usize => &patterns[..],
+        _ => &[],
+    };
+    let of_patterns = patterns.iter().map(|pattern| {
+        if subject::has_wildcard(pattern) {
+            names.starting_with(fixed_start(pattern))
+        } else {
+            names.find(pattern).map_or(0..0, |id| id..id + 1)
+        }
+    });
+    let mut ranges: Vec<Range<u32>> = of_patterns.collect();
+    if ranges.is_empty() {
+        ranges.push(0..names.len());
     }
-    let candidates = index.names.starting_with(fixed_start(pattern));
-    chosen.extend(candidates.filter(|id| subject::matches(index.names.get(*id), pattern)));
+    ranges.sort_unstable_by_key(|range| range.start);
+    ranges.dedup_by(|later, earlier| {
+        let overlaps = later.start <= earlier.end;
+        earlier.end = if overlaps { earlier.end.max(later.end) } else { earlier.end };
+        overlaps
+    });
+    ranges.into_iter()
 }
 
 /// What every subject that a pattern matches starts with: its tokens before the first wildcard.
@@ -170,46 +216,68 @@ fn fixed_start(pattern: &[u8]) -> &[u8] {
     &pattern[..length.min(pattern.len())]
 }
 
-/// Filters whose choice of a block's subjects is remembered.
-const REMEMBERED: usize = 8;
-
-/// Choices that were made lately: making one looks at every subject of a block.
+/// Recently made selections, so that a reader selects each block once.
 #[derive(Debug, Default)]
 pub(super) struct Selections {
-    made: Vec<Made>,
-    turn: usize,
+    entries: Vec<Entry>,
+    /// The entry that was replaced last.
+    replaced: usize,
 }
 
 #[derive(Debug)]
-struct Made {
+struct Entry {
     block: u64,
-    /// How many subjects there were: a growing block gets more.
-    names: u32,
-    /// The same subjects get other numbers when an index is read back from its file.
-    sorted: bool,
     filter: Filter,
+    /// The slots that the block had. The active block gets more.
+    slots: u32,
+    /// Subjects get other ids when an index is read back from its file.
+    is_sorted: bool,
+    cost: usize,
     selection: Arc<Selection>,
 }
 
 impl Selections {
-    pub(super) fn of(&mut self, block: u64, index: &Index, query: Query<'_>) -> Arc<Selection> {
-        let Query::Filter(filter) = query else { return Arc::new(Selection::of(index, query)) };
-        let (names, sorted) = (index.names.len(), index.names.is_sorted());
-        let same = |made: &&Made| {
-            made.block == block && made.names == names && made.sorted == sorted && made.filter == *filter
-        };
-        if let Some(made) = self.made.iter().find(same) {
-            return made.selection.clone();
+    fn position(&self, block: &Block, filter: &Filter) -> Option<usize> {
+        self.entries.iter().position(|entry| entry.block == block.facts.number && entry.filter == *filter)
+    }
+
+    pub(super) fn contains(&self, block: &Block, filter: &Filter) -> bool {
+        self.position(block, filter).is_some()
+    }
+
+    /// The cached selection, unless making it again is cheaper than bringing it up to date.
+    pub(super) fn get(&mut self, block: &Block, index: &Index, filter: &Filter) -> Option<Arc<Selection>> {
+        let at = self.position(block, filter)?;
+        let entry = &mut self.entries[at];
+        let appended = entry.slots..index.slots();
+        if entry.is_sorted != index.names.is_sorted() || appended.len() > entry.cost {
+            self.entries.swap_remove(at);
+            return None;
         }
-        let selection = Arc::new(Selection::of(index, query));
-        let made = Made { block, names, sorted, filter: filter.clone(), selection: selection.clone() };
-        if self.made.len() < REMEMBERED {
-            self.made.push(made);
+        if !appended.is_empty() {
+            Arc::make_mut(&mut entry.selection).extend(index, filter, appended);
+            entry.slots = index.slots();
+        }
+        Some(entry.selection.clone())
+    }
+
+    pub(super) fn put(
+        &mut self,
+        block: &Block,
+        index: &Index,
+        filter: &Filter,
+        selection: Arc<Selection>,
+        cost: usize,
+    ) {
+        let (slots, is_sorted) = (index.slots(), index.names.is_sorted());
+        let entry =
+            Entry { block: block.facts.number, filter: filter.clone(), slots, is_sorted, cost, selection };
+        if self.entries.len() < CACHED_MAX {
+            self.entries.push(entry);
         } else {
-            self.turn = (self.turn + 1) % REMEMBERED;
-            self.made[self.turn] = made;
+            self.replaced = (self.replaced + 1) % CACHED_MAX;
+            self.entries[self.replaced] = entry;
         }
-        selection
     }
 }
 
@@ -223,12 +291,8 @@ pub(super) enum Walk {
 }
 
 impl Blocks {
-    pub(super) fn selection(&self, at: usize, index: &Index, query: Query<'_>) -> Arc<Selection> {
-        self.selections.borrow_mut().of(self.list[at].facts.number, index, query)
-    }
-
     /// Looks at some messages from a sequence on, one by one.
-    pub(super) fn walk_up(&self, query: Query<'_>, from: u64, steps: usize) -> Result<Walk, Error> {
+    pub(super) fn walk_up(&self, filter: &Filter, from: u64, steps: usize) -> Result<Walk, Error> {
         let mut left = steps;
         for at in self.position_from(from)..self.list.len() {
             let block = &self.list[at];
@@ -238,7 +302,7 @@ impl Blocks {
             let index = self.index(at)?;
             let mut slot = index.slot_from(from);
             while let Some(live) = block.live_from(slot) {
-                if query.matches(index.subject(live)) {
+                if matches(filter, index.subject(live)) {
                     return Ok(Walk::Found(index.sequence(live)));
                 }
                 left -= 1;
@@ -252,14 +316,14 @@ impl Blocks {
     }
 
     /// Looks at some messages from a sequence down, one by one.
-    pub(super) fn walk_down(&self, query: Query<'_>, from: u64, steps: usize) -> Result<Walk, Error> {
+    pub(super) fn walk_down(&self, filter: &Filter, from: u64, steps: usize) -> Result<Walk, Error> {
         let mut left = steps;
         let Some(start) = self.position(from) else { return Ok(Walk::End) };
         for at in (0..=start).rev().filter(|at| self.list[*at].live > 0) {
             let (block, index) = (&self.list[at], self.index(at)?);
             let mut end = index.slots_to(from);
             while let Some(live) = end.checked_sub(1).and_then(|slot| block.live_to(slot)) {
-                if query.matches(index.subject(live)) {
+                if matches(filter, index.subject(live)) {
                     return Ok(Walk::Found(index.sequence(live)));
                 }
                 left -= 1;
@@ -272,69 +336,52 @@ impl Blocks {
         Ok(Walk::End)
     }
 
-    /// The first message in a range of sequences that a query lets through.
-    pub(super) fn seek_up(&self, query: Query<'_>, from: u64, to: u64) -> Result<Option<u64>, Error> {
-        for at in self.position_from(from)..self.list.len() {
-            let block = &self.list[at];
-            if block.facts.base > to {
-                break;
-            }
-            if block.live == 0 {
-                continue;
-            }
-            let index = self.index(at)?;
-            let range = index.slot_from(from)..index.slots_to(to);
-            if let Some(slot) = self.selection(at, &index, query).first(block, &index, range) {
+    /// The first message of a subject in a range.
+    pub(super) fn first_of_subject(
+        &self,
+        literal: &[u8],
+        range: &RangeInclusive<u64>,
+    ) -> Result<Option<u64>, Error> {
+        for at in self.overlapping(range) {
+            let (block, index) = (&self.list[at], self.index(at)?);
+            if let Some(slot) =
+                Selection::of_subject(&index, literal).first(block, &index, index.slots_of(range))
+            {
                 return Ok(Some(index.sequence(slot)));
             }
         }
         Ok(None)
     }
 
-    /// The last message in a range of sequences that a query lets through.
-    pub(super) fn seek_down(&self, query: Query<'_>, from: u64, down_to: u64) -> Result<Option<u64>, Error> {
-        let Some(start) = self.position(from) else { return Ok(None) };
-        for at in (0..=start).rev() {
-            let block = &self.list[at];
-            if block.facts.last < down_to {
-                break;
-            }
-            if block.live == 0 {
-                continue;
-            }
-            let index = self.index(at)?;
-            let range = index.slot_from(down_to)..index.slots_to(from);
-            if let Some(slot) = self.selection(at, &index, query).last(block, &index, range) {
+    /// The last message of a subject in a range.
+    pub(super) fn last_of_subject(
+        &self,
+        literal: &[u8],
+        range: &RangeInclusive<u64>,
+    ) -> Result<Option<u64>, Error> {
+        for at in self.overlapping(range).rev() {
+            let (block, index) = (&self.list[at], self.index(at)?);
+            if let Some(slot) =
+                Selection::of_subject(&index, literal).last(block, &index, index.slots_of(range))
+            {
                 return Ok(Some(index.sequence(slot)));
             }
         }
         Ok(None)
     }
 
-    /// Messages in a range of sequences that a query lets through.
-    pub(super) fn count(&self, query: Query<'_>, from: u64, to: u64) -> Result<u64, Error> {
-        let mut count = 0;
-        for at in self.position_from(from)..self.list.len() {
-            let block = &self.list[at];
-            if block.facts.base > to {
-                break;
-            }
-            let all = matches!(query, Query::Filter(Filter::All));
-            if block.live == 0 || all && from <= block.facts.base && block.facts.last <= to {
-                count += u64::from(block.live);
-                continue;
-            }
-            let index = self.index(at)?;
-            let range = index.slot_from(from)..index.slots_to(to);
-            count += self.selection(at, &index, query).count(block, &index, range);
-        }
-        Ok(count)
+    /// The positions of the blocks that have live messages and overlap a range.
+    pub(super) fn overlapping(
+        &self,
+        range: &RangeInclusive<u64>,
+    ) -> impl DoubleEndedIterator<Item = usize> + use<'_> {
+        self.positions(range).filter(|at| self.list[*at].live > 0)
     }
 
-    /// Blocks that a range of sequences touches.
-    pub(super) fn touched(&self, from: u64, to: u64) -> usize {
-        let end = self.position(to).map_or(0, |at| at + 1);
-        end.saturating_sub(self.position_from(from))
+    /// The positions of the blocks that overlap a range.
+    pub(super) fn positions(&self, range: &RangeInclusive<u64>) -> Range<usize> {
+        let end = self.position(*range.end()).filter(|_| !range.is_empty()).map_or(0, |at| at + 1);
+        self.position_from(*range.start())..end
     }
 }
 

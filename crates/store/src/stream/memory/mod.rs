@@ -11,6 +11,7 @@ mod query;
 mod sequences;
 mod snapshot;
 
+use std::cell::RefCell;
 use std::collections::BTreeSet;
 use std::ops::RangeInclusive;
 use std::sync::Arc;
@@ -21,6 +22,7 @@ use hashbrown::HashMap;
 use self::by_subject::BySubject;
 use self::page::{Lifetime, Slot};
 use self::pages::Pages;
+use super::plan::Planner;
 use super::{
     Append, CheckpointDone, CheckpointJob, Compression, Damage, Error, Expiry, Filter, Matches, Message,
     Overhead, Removed, State, StreamStore, SubjectState,
@@ -41,6 +43,7 @@ const EXPIRY_BYTES: u64 = 64;
 pub struct MemoryStore {
     pages: Pages,
     subjects: BySubject,
+    planner: RefCell<Planner>,
     /// Messages with a TTL of their own, by its end.
     expiries: BTreeSet<(Timestamp, u64)>,
     /// And by sequence.
@@ -92,6 +95,7 @@ impl MemoryStore {
     fn clear(&mut self, removed: &mut dyn FnMut(Removed)) {
         let pages = std::mem::take(&mut self.pages);
         self.subjects = BySubject::default();
+        self.planner.take();
         self.expiries.clear();
         self.ttls = HashMap::new();
         self.bytes = 0;
@@ -203,13 +207,8 @@ impl StreamStore for MemoryStore {
         proceed: &mut dyn FnMut(&[u8]) -> bool,
     ) -> Result<Vec<u64>, Error> {
         let mut found = Vec::new();
-        self.subjects.index().for_each_from(start, |id, literal| {
-            let proceeds = proceed(literal);
-            if proceeds && filter.matches(literal) {
-                found.extend(self.subjects.previous(id, up_to));
-            }
-            proceeds
-        });
+        let visit = |id| found.extend(self.subjects.previous(id, up_to));
+        self.subjects.index().for_each_from(filter, start, proceed, visit);
         Ok(found)
     }
 
@@ -236,8 +235,8 @@ impl StreamStore for MemoryStore {
         self.subjects.index().get(literal)
     }
 
-    fn for_each_subject(&self, filter: &Filter, visit: &mut dyn FnMut(&[u8], SubjectState) -> bool) {
-        self.subjects.index().for_each(filter, &mut |_, literal, state| visit(literal, state));
+    fn for_each_subject(&self, filter: &Filter, visit: &mut dyn FnMut(&[u8], u64) -> bool) {
+        self.subjects.index().for_each(filter, &mut |_, literal, state| visit(literal, state.messages));
     }
 
     fn deleted(&self, from: u64, max: usize) -> Vec<RangeInclusive<u64>> {

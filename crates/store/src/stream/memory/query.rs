@@ -1,10 +1,11 @@
 //! Answers by filter: by the lists of subjects where few of them match, by looking at one message after the other where many do.
 //! Which it is shows only on the way, so both are tried in turns of growing length; the dearer way never costs much more than the cheaper.
 
-use std::ops::{ControlFlow, RangeInclusive};
+use std::ops::RangeInclusive;
 
 use super::MemoryStore;
 use super::page::Slot;
+use crate::stream::plan::{Plan, Request};
 use crate::stream::{EXAMINED_PER_MATCH, Filter, Matches, SubjectId};
 
 /// Messages and subjects that are looked at in the first turn.
@@ -51,10 +52,39 @@ impl MemoryStore {
             About::All => self.pages.scan(from..=self.last_sequence).next().map(|(sequence, _)| sequence),
             About::One(id) => id.and_then(next),
             About::Some(ids) => ids.into_iter().filter_map(next).min(),
-            About::Matching(filter) => {
-                self.nearest(filter, self.pages.scan(from..=self.last_sequence), &next, |new, old| new < old)
+            About::Matching(filter) => self.next_matching(filter, from),
+        }
+    }
+
+    /// Alternates between scanning and asking the planner, which lets a reader's calls share one plan.
+    fn next_matching(&self, filter: &Filter, mut from: u64) -> Option<u64> {
+        let (last_sequence, mut turn) = (self.last_sequence, FIRST_TURN.max(filter.lookup_cost()));
+        loop {
+            let mut scan = self.pages.scan(from..=last_sequence);
+            if let Some(found) = first_match(filter, scan.by_ref().take(turn)) {
+                return Some(found);
+            }
+            (from, _) = scan.next()?;
+            let budget_max = usize::try_from(last_sequence - from).unwrap_or(usize::MAX);
+            let request = Request { filter, through: from, last_sequence, scan_cost: turn, budget_max };
+            let plan = self.planner.borrow_mut().plan(self.subjects.index(), request);
+            turn = turn.saturating_mul(TURN_GROWTH);
+            if let Some(plan) = plan.filter(|plan| plan.subjects_max() <= turn) {
+                match self.next_planned(&plan, from) {
+                    None => from = plan.through + 1,
+                    found => return found,
+                }
             }
         }
+    }
+
+    /// The first match from `from` up to the end of the plan.
+    fn next_planned(&self, plan: &Plan, from: u64) -> Option<u64> {
+        let (index, range) = (self.subjects.index(), from..=plan.through);
+        let point = plan.points(index, &range).find(|sequence| self.pages.get(*sequence).is_some());
+        let range = from..=point.unwrap_or(plan.through);
+        let others = plan.subjects(index, &range).filter_map(|id| self.subjects.next(id, from));
+        others.filter(|sequence| range.contains(sequence)).chain(point).min()
     }
 
     /// Sequence of the last message at or before `up_to` that the filter lets through.
@@ -64,44 +94,26 @@ impl MemoryStore {
             About::All => self.pages.scan_back(up_to, 0).next().map(|(sequence, _)| sequence),
             About::One(id) => id.and_then(last),
             About::Some(ids) => ids.into_iter().filter_map(last).max(),
-            About::Matching(filter) => {
-                self.nearest(filter, self.pages.scan_back(up_to, 0), &last, |new, old| new > old)
-            }
+            About::Matching(filter) => self.last_matching(filter, up_to),
         }
     }
 
-    /// The first message of a scan that matches, or the nearest of what `of_subject` tells of the subjects that match, which is the same.
-    fn nearest<'a>(
-        &self,
-        filter: &Filter,
-        mut scan: impl Iterator<Item = (u64, &'a Slot)>,
-        of_subject: &dyn Fn(SubjectId) -> Option<u64>,
-        nearer: impl Fn(u64, u64) -> bool,
-    ) -> Option<u64> {
+    /// Alternates between scanning backwards and asking the subject index.
+    fn last_matching(&self, filter: &Filter, up_to: u64) -> Option<u64> {
+        let mut scan = self.pages.scan_back(up_to, 0).peekable();
         let mut turn = FIRST_TURN.max(filter.lookup_cost());
         loop {
-            let looked = scan.by_ref().take(turn).try_fold(0, |looked, (sequence, slot)| {
-                if filter.matches(slot.subject_bytes()) {
-                    return ControlFlow::Break(sequence);
-                }
-                ControlFlow::Continue(looked + 1)
-            });
-            match looked {
-                ControlFlow::Break(sequence) => return Some(sequence),
-                ControlFlow::Continue(looked) if looked < turn => return None,
-                ControlFlow::Continue(_) => {}
+            if let Some(found) = first_match(filter, scan.by_ref().take(turn)) {
+                return Some(found);
             }
-            let mut best = None;
-            let complete = self.subjects.index().for_each_id_within(filter, turn, &mut |id, _| {
-                if let Some(found) = of_subject(id)
-                    && best.is_none_or(|best| nearer(found, best))
-                {
-                    best = Some(found);
-                }
+            scan.peek()?;
+            let mut newest = None;
+            let cost = self.subjects.index().for_each_id_within(filter, turn, &mut |id, _| {
+                newest = newest.max(self.subjects.previous(id, up_to));
                 true
             });
-            if complete {
-                return best;
+            if cost.is_some() {
+                return newest;
             }
             turn = turn.saturating_mul(TURN_GROWTH);
         }
@@ -118,14 +130,14 @@ impl MemoryStore {
                 let messages = self.count_all(range);
                 let mut sum = 0;
                 let complete = messages >= filter.lookup_cost() as u64
-                    && self.subjects.index().for_each_id_within(
-                        filter,
-                        messages as usize / 2,
-                        &mut |id, _| {
+                    && self
+                        .subjects
+                        .index()
+                        .for_each_id_within(filter, messages as usize / 2, &mut |id, _| {
                             sum += count(id);
                             true
-                        },
-                    );
+                        })
+                        .is_some();
                 if complete {
                     return sum;
                 }
@@ -171,27 +183,33 @@ impl MemoryStore {
         Some(found)
     }
 
-    /// All matches in a range that is not empty, if `max` index lookups find at most `max`.
+    /// One step of a search in a range that is not empty, if the subject index can answer it within the step's budget.
     pub(super) fn search_subjects(
         &self,
         filter: &Filter,
         range: &RangeInclusive<u64>,
         max: usize,
     ) -> Option<Matches> {
-        if *filter == Filter::All || filter.lookup_cost() > max {
+        let length = self.last_sequence.min(*range.end()).saturating_sub(*range.start());
+        let budget =
+            max.saturating_mul(EXAMINED_PER_MATCH).min(usize::try_from(length).unwrap_or(usize::MAX));
+        if *filter == Filter::All || filter.lookup_cost() > budget {
             return None;
         }
-        let mut sequences = Vec::new();
-        let is_complete = self.subjects.index().for_each_id_within(filter, max, &mut |id, _| {
+        // More matches than a few steps can return are dense enough to scan for.
+        let (mut sequences, found_max) = (Vec::new(), max.saturating_mul(2));
+        self.subjects.index().for_each_id_within(filter, budget, &mut |id, _| {
             let first = self.subjects.next(id, *range.start());
             let own = std::iter::successors(first, |sequence| self.subjects.next(id, sequence + 1));
-            let room = (max - sequences.len()).saturating_add(1);
+            let room = (found_max - sequences.len()).saturating_add(1);
             sequences.extend(own.take_while(|sequence| sequence <= range.end()).take(room));
-            sequences.len() <= max
-        });
-        (is_complete && sequences.len() <= max).then(|| {
+            sequences.len() <= found_max
+        })?;
+        (sequences.len() <= found_max).then(|| {
             sequences.sort_unstable();
-            Matches { sequences, next: None }
+            let next = sequences.get(max).copied();
+            sequences.truncate(max);
+            Matches { sequences, next }
         })
     }
 
@@ -208,4 +226,8 @@ impl MemoryStore {
         }
         Matches { sequences, next: None }
     }
+}
+
+fn first_match<'a>(filter: &Filter, mut scan: impl Iterator<Item = (u64, &'a Slot)>) -> Option<u64> {
+    scan.find(|(_, slot)| filter.matches(slot.subject_bytes())).map(|(sequence, _)| sequence)
 }

@@ -69,6 +69,7 @@ impl ReplicaStore for MemoryStore {
     fn set_last(&mut self, sequence: u64, timestamp: Option<Timestamp>) -> Result<(), Error> {
         self.check()?;
         assert!(sequence >= self.last_sequence || self.pages.messages() == 0, "rewind to {sequence}");
+        self.planner.take();
         (self.last_sequence, self.last_timestamp) = (sequence, timestamp);
         Ok(())
     }

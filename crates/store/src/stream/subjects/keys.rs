@@ -84,6 +84,10 @@ impl Keys {
         self.ids.len()
     }
 
+    pub(super) fn capacity(&self) -> usize {
+        self.ids.capacity()
+    }
+
     pub(super) fn ids(&self) -> &[u32] {
         &self.ids
     }

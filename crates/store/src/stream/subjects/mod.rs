@@ -1,7 +1,7 @@
 //! The subjects of a stream: from a literal to its counters in about three reads of memory, and in order of the bytes for filters.
 //!
-//! A subject costs about 45 bytes beside its own: a record of 16 bytes and its link of eight, a bucket of four, a place in the order of
-//! eight (plus what is empty), and the head of its bytes; and 24 more while it has several messages. Neighbours that start with the same tokens
+//! A subject costs about 50 bytes beside its own: a record of 16 bytes and its link of eight, a bucket of four, a place in the order of
+//! twelve (plus what is empty), and the head of its bytes; and 24 more while it has several messages. Neighbours that start with the same tokens
 //! share them.
 //!
 //! The index keeps what it is told and knows no messages. When a message goes, the store that uses the index finds the subject's
@@ -9,7 +9,10 @@
 
 mod keys;
 mod order;
+mod range;
 mod select;
+mod signature;
+pub(super) mod stale;
 mod table;
 mod tails;
 
@@ -19,6 +22,7 @@ use hashbrown::DefaultHashBuilder;
 
 use self::keys::{Name, Names};
 use self::order::{Order, Position};
+use self::signature::TokenCounts;
 use self::table::{MAX_PREFIXES, Spelling, Table};
 use self::tails::{Tails, for_each_record};
 use super::SubjectState;
@@ -32,7 +36,7 @@ const DISTANCE: usize = 8;
 const EXPECT_MIN: usize = 4096;
 
 /// Memory per subject outside the table's records: its bucket, its place in the order and the head of its bytes.
-const SUBJECT_BYTES: usize = 22;
+const SUBJECT_BYTES: usize = 27;
 
 /// Bytes that several subjects start with.
 #[derive(Debug, Default)]
@@ -69,6 +73,7 @@ pub struct SubjectIndex {
     hasher: DefaultHashBuilder,
     table: Table,
     order: Order,
+    token_counts: TokenCounts,
     tails: Tails,
     /// By number. Number 0 is empty and always there once something is.
     prefixes: Vec<Prefix>,
@@ -122,6 +127,20 @@ impl SubjectIndex {
     #[inline]
     pub fn state(&self, id: SubjectId) -> SubjectState {
         self.table.state(id)
+    }
+
+    /// The counters of a subject, if the id is in use.
+    #[inline]
+    pub(crate) fn find_state(&self, id: SubjectId) -> Option<SubjectState> {
+        self.table.is_used(id).then(|| self.table.state(id))
+    }
+
+    /// Copies the name of a subject into `buffer`. The id must be in use.
+    #[inline]
+    pub(crate) fn read_name<'a>(&self, id: SubjectId, buffer: &'a mut Vec<u8>) -> &'a [u8] {
+        buffer.clear();
+        self.name(id).append_to(buffer);
+        buffer
     }
 
     /// Changes the counters of a subject by number. The number must be in use.
@@ -264,7 +283,9 @@ impl SubjectIndex {
         let tail = self.tails.store(id, &literal[start..]);
         self.table.insert(Spelling { prefix, tail }, state, hash);
         let known = Known { table: &self.table, tails: &self.tails, prefixes: &self.prefixes };
-        self.order.insert(position, id, literal, &known);
+        let signature = signature::of(literal);
+        self.token_counts.insert(signature);
+        self.order.insert(position, id, literal, signature, &known);
         self.tidy_tails();
         id
     }

@@ -8,11 +8,85 @@ const FULL: usize = 128;
 const SPARSE: usize = FULL / 4;
 
 /// Where a subject is, or belongs. One behind the last of a leaf stands for the first of the next.
-#[derive(Debug, Default, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Default, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Position {
     group: usize,
     leaf: usize,
     slot: usize,
+}
+
+impl Position {
+    pub(super) fn is_in_leaf_of(self, other: Self) -> bool {
+        (self.group, self.leaf) == (other.group, other.leaf)
+    }
+}
+
+/// Adjacent subjects of one leaf.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Slice<'a> {
+    pub ids: &'a [u32],
+    pub signatures: &'a [u32],
+    /// The start of the next leaf.
+    pub next: Position,
+}
+
+impl Slice<'_> {
+    /// The subjects whose bits are set.
+    #[inline]
+    pub(super) fn pick(self, mut bits: u128) -> impl Iterator<Item = u32> {
+        std::iter::from_fn(move || {
+            let id = *self.ids.get(bits.trailing_zeros() as usize)?;
+            bits &= bits - 1;
+            Some(id)
+        })
+    }
+}
+
+/// Adjacent subjects with the [signature](super::signature) of each.
+#[derive(Debug)]
+struct Leaf {
+    keys: Keys,
+    signatures: Vec<u32>,
+}
+
+impl Leaf {
+    fn len(&self) -> usize {
+        self.keys.len()
+    }
+
+    fn ids(&self) -> &[u32] {
+        self.keys.ids()
+    }
+
+    fn insert(&mut self, slot: usize, id: u32, literal: &[u8], signature: u32) {
+        self.keys.insert(slot, id, literal);
+        self.signatures.reserve_exact(self.keys.capacity() - self.signatures.len());
+        self.signatures.insert(slot, signature);
+    }
+
+    fn remove(&mut self, slot: usize) {
+        self.keys.remove(slot);
+        self.signatures.remove(slot);
+    }
+
+    fn split_off(&mut self, slot: usize, names: &impl Names) -> Self {
+        let mut keys = self.keys.split_off(slot);
+        self.keys.share_more(names);
+        keys.share_more(names);
+        let mut signatures = Vec::with_capacity(keys.capacity());
+        signatures.extend(self.signatures.drain(slot..));
+        self.signatures.shrink_to(self.keys.capacity());
+        Self { keys, signatures }
+    }
+
+    fn join(&mut self, mut upper: Self) {
+        self.keys.join(upper.keys);
+        self.signatures.append(&mut upper.signatures);
+    }
+
+    fn memory(&self) -> usize {
+        self.keys.memory() + self.signatures.capacity() * size_of::<u32>()
+    }
 }
 
 /// Leaves next to each other.
@@ -20,7 +94,7 @@ pub(super) struct Position {
 struct Group {
     /// The first subject of each leaf.
     firsts: Keys,
-    leaves: Vec<Keys>,
+    leaves: Vec<Leaf>,
 }
 
 /// The groups. Neither they nor their leaves are ever empty.
@@ -46,23 +120,25 @@ impl Order {
         let Some(found) = self.groups.get(group) else { return Err(Position::default()) };
         let leaf = list_of(&found.firsts, literal, names);
         let position = |slot| Position { group, leaf, slot };
-        found.leaves[leaf].find(literal, names).map(position).map_err(position)
+        found.leaves[leaf].keys.find(literal, names).map(position).map_err(position)
     }
 
-    /// The subjects from a position to the end of their leaf, at least one, and the position after them.
+    /// The subjects from `position` up to but excluding `end`, leaf by leaf. No slice is empty.
     #[inline]
-    pub(super) fn run(&self, position: Position) -> Option<(&[u32], Position)> {
-        let Position { group, leaf, slot } = position;
-        let found = self.groups.get(group)?;
-        let next = if leaf + 1 < found.leaves.len() {
-            Position { group, leaf: leaf + 1, slot: 0 }
-        } else {
-            Position { group: group + 1, leaf: 0, slot: 0 }
-        };
-        match &found.leaves[leaf].ids()[slot..] {
-            [] => self.run(next),
-            ids => Some((ids, next)),
-        }
+    pub(super) fn slices(&self, mut position: Position, end: Position) -> impl Iterator<Item = Slice<'_>> {
+        let slices = std::iter::from_fn(move || {
+            let Position { group, leaf, slot } = position;
+            let leaves = &self.groups.get(group).filter(|_| position < end)?.leaves;
+            let slots = slot..if position.is_in_leaf_of(end) { end.slot } else { leaves[leaf].len() };
+            position = if leaf + 1 < leaves.len() {
+                Position { group, leaf: leaf + 1, slot: 0 }
+            } else {
+                Position { group: group + 1, leaf: 0, slot: 0 }
+            };
+            let (ids, signatures) = (&leaves[leaf].ids()[slots.clone()], &leaves[leaf].signatures[slots]);
+            Some(Slice { ids, signatures, next: position })
+        });
+        slices.filter(|slice| !slice.ids.is_empty())
     }
 
     /// Where a subject behind all others belongs.
@@ -74,7 +150,7 @@ impl Order {
 
     /// The subject at a position.
     pub(super) fn at(&self, position: Position) -> Option<u32> {
-        self.run(position).map(|(ids, _)| ids[0])
+        self.slices(position, self.end()).next().map(|slice| slice.ids[0])
     }
 
     /// The subject before a position.
@@ -102,15 +178,23 @@ impl Order {
     }
 
     /// Puts a subject where [`Order::find`] said that it belongs. Its name is known already.
-    pub(super) fn insert(&mut self, position: Position, id: u32, literal: &[u8], names: &impl Names) {
+    pub(super) fn insert(
+        &mut self,
+        position: Position,
+        id: u32,
+        literal: &[u8],
+        signature: u32,
+        names: &impl Names,
+    ) {
         let Position { group, leaf, slot } = position;
         let Some(found) = self.groups.get_mut(group) else {
             let firsts = Keys::one(id, literal);
-            self.groups.push(Group { firsts, leaves: vec![Keys::one(id, literal)] });
+            let leaf = Leaf { keys: Keys::one(id, literal), signatures: vec![signature] };
+            self.groups.push(Group { firsts, leaves: vec![leaf] });
             self.firsts = Keys::one(id, literal);
             return;
         };
-        found.leaves[leaf].insert(slot, id, literal);
+        found.leaves[leaf].insert(slot, id, literal, signature);
         if slot == 0 {
             found.firsts.replace(leaf, id, names);
             self.firsts.replace(group, found.firsts.ids()[0], names);
@@ -154,8 +238,8 @@ impl Order {
     /// Bytes taken from the allocator.
     pub(super) fn memory(&self) -> usize {
         let leaves = |group: &Group| {
-            let lists: usize = group.leaves.iter().map(Keys::memory).sum();
-            lists + group.leaves.capacity() * size_of::<Keys>() + group.firsts.memory()
+            let lists: usize = group.leaves.iter().map(Leaf::memory).sum();
+            lists + group.leaves.capacity() * size_of::<Leaf>() + group.firsts.memory()
         };
         let groups: usize = self.groups.iter().map(leaves).sum();
         groups + self.groups.capacity() * size_of::<Group>() + self.firsts.memory()
@@ -166,10 +250,7 @@ impl Order {
         let found = &mut self.groups[group];
         let in_order = in_order && leaf + 1 == found.leaves.len();
         let cut = if in_order { FULL - 1 } else { FULL / 2 };
-        let lower = &mut found.leaves[leaf];
-        let mut upper = lower.split_off(cut);
-        lower.share_more(names);
-        upper.share_more(names);
+        let upper = found.leaves[leaf].split_off(cut, names);
         let first = upper.ids()[0];
         found.leaves.insert(leaf + 1, upper);
         insert_by_number(&mut found.firsts, leaf + 1, first, names);
@@ -207,7 +288,7 @@ impl Order {
 impl Group {
     fn join_leaf(&mut self, leaf: usize) {
         let length = self.leaves[leaf].len();
-        let fits = |other: &Keys| other.len() + length <= FULL - SPARSE;
+        let fits = |other: &Leaf| other.len() + length <= FULL - SPARSE;
         let upper = if leaf > 0 && fits(&self.leaves[leaf - 1]) {
             leaf
         } else if self.leaves.get(leaf + 1).is_some_and(fits) {
@@ -232,7 +313,7 @@ mod tests {
     use std::collections::BTreeSet;
 
     use super::super::keys::{Name, Names};
-    use super::{FULL, Order, Position, SPARSE};
+    use super::{FULL, Order, Position, SPARSE, Slice};
 
     struct Written(Vec<String>);
 
@@ -246,7 +327,8 @@ mod tests {
     fn numbers(order: &Order) -> Vec<u32> {
         let mut found = Vec::new();
         let mut position = Position::default();
-        while let Some((ids, next)) = order.run(position) {
+        for Slice { ids, signatures, next } in order.slices(position, order.end()) {
+            assert!(ids.iter().map(|id| !id).eq(signatures.iter().copied()));
             assert_eq!(order.at(position), Some(ids[0]));
             assert_eq!(order.before(position), found.last().copied());
             found.extend_from_slice(ids);
@@ -259,7 +341,7 @@ mod tests {
     fn insert(order: &mut Order, number: u32, names: &Written) {
         let literal = names.0[number as usize].as_bytes();
         let position = order.find(literal, names).unwrap_err();
-        order.insert(position, number, literal, names);
+        order.insert(position, number, literal, !number, names);
         assert!(order.find(literal, names).is_ok());
     }
 

@@ -1,84 +1,44 @@
-//! Which subjects a filter lets through, in order of their bytes, without looking at all others.
+//! Finds the subjects that match a filter, in byte order.
 //!
-//! A pattern confines its subjects to those that start with its tokens before the first wildcard. Inside of that, when many in a row do not match,
-//! the least subject that could match again is worked out and looked up.
+//! Three techniques avoid reading subjects that do not match:
+//!
+//! 1. The tokens before a pattern's first wildcard confine it to a range of the order.
+//! 2. Within the range, [signatures](super::signature) test the later tokens, a leaf at a time.
+//! 3. After a run of misses, a skip scan seeks to the next subject that could match.
 
+use std::cell::OnceCell;
 use std::ops::ControlFlow;
 
-use super::order::Position;
+use super::order::{Position, Slice};
+use super::range::{Candidates, Range, groups};
 use super::{SubjectId, SubjectIndex};
+use crate::stream::work::{self, Work};
 use crate::stream::{Filter, SubjectState};
 
-/// So many subjects are read together.
-const AHEAD: usize = 16;
-/// So many subjects in a row that do not match are walked over before the next that could is looked up.
-/// This applies per pattern, because the lookup has to consider each of them.
-const WALK: usize = 16;
+/// Subjects that are prefetched together.
+const PREFETCH: usize = 16;
+/// Consecutive misses before a seek. This applies per pattern, because the seek has to consider each of them.
+const MISSES_MIN: usize = 16;
+/// Seeks that skip nothing double that number, up to this.
+const MISSES_MAX: usize = 16 << 10;
 
-/// Subjects that are next to each other in order.
-struct Range<'a> {
-    start: &'a [u8],
-    /// Just the subject `start`, or all that start so?
-    exact: bool,
-    /// Is every one of them let through?
-    all: bool,
-}
-
-impl<'a> Range<'a> {
-    fn of(pattern: &'a [u8]) -> Self {
-        let mut at = 0;
-        for token in subject::tokens(pattern) {
-            if token == b"*" || token == b">" {
-                return Self { start: &pattern[..at], exact: false, all: &pattern[at..] == b">" };
-            }
-            at += token.len() + 1;
-        }
-        Self { start: pattern, exact: true, all: true }
-    }
-
-    fn covers(&self, other: &Self) -> bool {
-        if self.exact {
-            other.exact && self.start == other.start
-        } else {
-            other.start.starts_with(self.start)
-        }
-    }
-}
-
-/// The ranges of some patterns, in order, none covered by another.
-fn ranges(patterns: &[Box<[u8]>]) -> Vec<Range<'_>> {
-    let mut ranges: Vec<Range<'_>> = patterns.iter().map(|pattern| Range::of(pattern)).collect();
-    // Of ranges with the same start the widest comes first, and covers the others.
-    ranges.sort_by(|left, right| {
-        left.start.cmp(right.start).then(left.exact.cmp(&right.exact)).then(right.all.cmp(&left.all))
-    });
-    let mut kept: Vec<Range<'_>> = Vec::with_capacity(ranges.len());
-    for range in ranges {
-        // What one range covers follows it without a gap.
-        if !kept.last().is_some_and(|wider| wider.covers(&range)) {
-            kept.push(range);
-        }
-    }
-    kept
-}
-
-/// One walk through the index: whom to tell, and how many more subjects may be looked at.
+/// The callback and the remaining budget of one traversal.
 struct Walk<'a> {
     visit: &'a mut dyn FnMut(SubjectId, SubjectState) -> bool,
     budget: usize,
 }
 
-/// Why a walk ended early.
+/// Why a traversal ended early.
 enum Stop {
-    /// It was told to.
-    Told,
-    /// It had looked at as many subjects as it may.
+    Callback,
     Budget,
 }
 
 impl Walk<'_> {
+    /// Accounts for one subject, or for the signatures of one leaf, which take about as long.
     #[inline]
-    fn look(&mut self) -> ControlFlow<Stop> {
+    fn spend(&mut self) -> ControlFlow<Stop> {
+        work::count(Work::Subject);
         match self.budget.checked_sub(1) {
             Some(budget) => {
                 self.budget = budget;
@@ -90,151 +50,164 @@ impl Walk<'_> {
 
     #[inline]
     fn visit(&mut self, id: SubjectId, state: SubjectState) -> ControlFlow<Stop> {
-        if (self.visit)(id, state) { ControlFlow::Continue(()) } else { ControlFlow::Break(Stop::Told) }
+        if (self.visit)(id, state) { ControlFlow::Continue(()) } else { ControlFlow::Break(Stop::Callback) }
     }
 }
 
 impl SubjectIndex {
-    /// Calls `visit` with number, bytes and counters of each subject that the filter lets through, in order of the bytes, until it returns false.
+    /// Calls `visit` with the id, name and counters of each matching subject, in byte order, until it returns false.
     pub fn for_each(&self, filter: &Filter, visit: &mut dyn FnMut(SubjectId, &[u8], SubjectState) -> bool) {
-        let mut bytes = Vec::new();
-        self.for_each_id(filter, &mut |id, state| {
-            bytes.clear();
-            self.append_bytes(id, &mut bytes);
-            visit(id, &bytes, state)
-        });
+        let mut name = Vec::new();
+        self.for_each_id(filter, &mut |id, state| visit(id, self.read_name(id, &mut name), state));
     }
 
-    /// The same without the bytes, which is faster.
+    /// Like [`Self::for_each`], but faster because it does not copy the names.
     pub fn for_each_id(&self, filter: &Filter, visit: &mut dyn FnMut(SubjectId, SubjectState) -> bool) {
         self.for_each_id_within(filter, usize::MAX, visit);
     }
 
-    /// The same, but looks at `budget` subjects at most, whether they match or not; false if that ended it.
+    /// Like [`Self::for_each_id`], but examines at most `budget` subjects, whether they match or not. Returns how
+    /// many it examined, or `None` if the budget ran out.
     pub fn for_each_id_within(
         &self,
         filter: &Filter,
         budget: usize,
         visit: &mut dyn FnMut(SubjectId, SubjectState) -> bool,
-    ) -> bool {
+    ) -> Option<usize> {
         let mut walk = Walk { visit, budget };
         let done = match filter {
             Filter::All => self.walk_all(b"", &mut walk),
-            Filter::Any(patterns) => ranges(patterns).iter().try_for_each(|range| {
-                if range.exact {
-                    walk.look()?;
+            Filter::Any(patterns) => groups(&Range::sorted(patterns)).try_for_each(|group| {
+                let range = &group[0];
+                if range.is_literal {
+                    walk.spend()?;
                     self.id(range.start)
                         .map_or(ControlFlow::Continue(()), |id| walk.visit(id, self.state(id)))
-                } else if range.all {
+                } else if range.matches_all {
                     self.walk_all(range.start, &mut walk)
                 } else {
-                    self.walk_matching(range.start, patterns, &mut walk)
+                    self.walk_matching(group, patterns, &mut walk)
                 }
             }),
         };
-        !matches!(done, ControlFlow::Break(Stop::Budget))
+        (!matches!(done, ControlFlow::Break(Stop::Budget))).then(|| budget - walk.budget)
     }
 
     /// Calls `visit` with each subject from `start` on, in byte order, and its message count, until it returns false.
     pub fn for_each_count(&self, start: &[u8], visit: &mut dyn FnMut(&[u8], u64) -> bool) {
-        self.for_each_from(start, |id, literal| visit(literal, self.state(id).messages));
+        let mut name = Vec::new();
+        let mut ids = self.order.slices(self.seek(start), self.order.end()).flat_map(|slice| slice.ids);
+        ids.all(|id| visit(self.read_name(*id, &mut name), self.state(*id).messages));
     }
 
-    /// Calls `visit` with each subject from `start` on, in byte order, until it returns false.
-    pub(crate) fn for_each_from(&self, start: &[u8], mut visit: impl FnMut(SubjectId, &[u8]) -> bool) {
-        let (mut position, mut bytes) = (self.seek(start), Vec::new());
-        while let Some((ids, next)) = self.order.run(position) {
-            position = next;
-            for id in ids {
-                bytes.clear();
-                self.append_bytes(*id, &mut bytes);
-                if !visit(*id, &bytes) {
+    /// Calls `visit` with each matching subject from `start` on, in byte order. It asks `proceed` before each subject
+    /// that it examines, which is at least one per leaf, and stops when that returns false.
+    pub(crate) fn for_each_from(
+        &self,
+        filter: &Filter,
+        start: &[u8],
+        proceed: &mut dyn FnMut(&[u8]) -> bool,
+        mut visit: impl FnMut(SubjectId),
+    ) {
+        let patterns = match filter {
+            Filter::All => &[][..],
+            Filter::Any(patterns) => patterns,
+        };
+        let (mut name, mut misses) = (Vec::new(), 0);
+        let (ranges, mut signatures) = (OnceCell::new(), None);
+        for slice in self.order.slices(self.seek(start), self.order.end()) {
+            // Callers make one call per pattern, so sorting the patterns has to pay for itself.
+            if signatures.is_none() && misses > MISSES_MIN * patterns.len() {
+                signatures = Some(Candidates::new(self, ranges.get_or_init(|| Range::sorted(patterns))));
+            }
+            for id in slice.pick(signatures.as_mut().map_or(u128::MAX, |signatures| signatures.of(slice) | 1))
+            {
+                if !proceed(self.read_name(id, &mut name)) {
                     return;
                 }
+                if filter.matches(&name) { visit(id) } else { misses += 1 }
             }
         }
     }
 
-    /// Does the filter let every subject through? May say no where that would take long to find out.
+    /// Whether every subject matches. May return false where finding out would take long.
     pub fn lets_all_through(&self, filter: &Filter) -> bool {
         let Filter::Any(patterns) = filter else { return true };
         let (Some(first), Some(last)) = (self.order.at(Position::default()), self.order.last()) else {
             return true;
         };
         let (first, last) = (self.name(first), self.name(last));
-        // What is between two subjects that start so starts so too.
-        let mut ranges =
-            patterns.iter().map(|pattern| Range::of(pattern)).filter(|range| !range.exact && range.all);
-        ranges.any(|range| first.starts_with(range.start) && last.starts_with(range.start))
+        // Subjects between two with the same prefix have that prefix too.
+        let mut ranges = patterns.iter().map(|pattern| Range::of(pattern));
+        ranges.any(|Range { start, is_literal, matches_all, .. }| {
+            !is_literal && matches_all && first.starts_with(start) && last.starts_with(start)
+        })
     }
 
-    /// Every subject that starts with these whole tokens.
-    fn walk_all(&self, start: &[u8], walk: &mut Walk<'_>) -> ControlFlow<Stop> {
-        let end = after(start).and_then(|end| self.order.at(self.seek(&end)));
-        let mut position = self.seek(start);
-        while let Some((ids, next)) = self.order.run(position) {
-            position = next;
-            for ids in ids.chunks(AHEAD) {
-                self.read_ahead(ids, false);
-                for id in ids {
-                    if Some(*id) == end {
-                        return ControlFlow::Continue(());
-                    }
-                    walk.look()?;
-                    walk.visit(*id, self.state(*id))?;
-                }
+    /// The position after the subjects that start with these whole tokens.
+    pub(super) fn end_of(&self, prefix: &[u8]) -> Position {
+        after(prefix).map_or_else(|| self.order.end(), |end| self.seek(&end))
+    }
+
+    /// Visits every subject that starts with these whole tokens.
+    fn walk_all(&self, prefix: &[u8], walk: &mut Walk<'_>) -> ControlFlow<Stop> {
+        let slices = self.order.slices(self.seek(prefix), self.end_of(prefix));
+        for ids in slices.flat_map(|slice| slice.ids.chunks(PREFETCH)) {
+            self.prefetch(ids, false);
+            for id in ids {
+                walk.spend()?;
+                walk.visit(*id, self.state(*id))?;
             }
         }
         ControlFlow::Continue(())
     }
 
-    /// Every subject that starts with `start` and matches one of the patterns.
+    /// Visits every subject in a group of ranges that matches one of the patterns.
     fn walk_matching(
         &self,
-        start: &[u8],
+        group: &[Range<'_>],
         patterns: &subject::Patterns,
         walk: &mut Walk<'_>,
     ) -> ControlFlow<Stop> {
-        let mut position = self.seek(start);
-        let (mut bytes, mut missed) = (Vec::new(), 0);
-        'runs: while let Some((ids, next)) = self.order.run(position) {
-            position = next;
-            for ids in ids.chunks(AHEAD) {
-                self.read_ahead(ids, true);
+        let (range, mut signatures) = (&group[0], Candidates::new(self, group));
+        let (mut position, end) = (self.seek(range.start), self.end_of(range.start));
+        let (mut name, mut candidates) = (Vec::new(), Vec::new());
+        let (mut misses, mut misses_max) = (0, MISSES_MIN);
+        while let Some(slice @ Slice { ids: [.., last], next, .. }) = self.order.slices(position, end).next()
+        {
+            walk.spend()?;
+            (position, misses) = (next, misses + slice.ids.len());
+            candidates.clear();
+            candidates.extend(slice.pick(signatures.of(slice)));
+            for ids in candidates.chunks(PREFETCH) {
+                self.prefetch(ids, true);
                 for id in ids {
-                    bytes.clear();
-                    self.name(*id).append_to(&mut bytes);
-                    if !bytes.starts_with(start) {
-                        return ControlFlow::Continue(());
-                    }
-                    walk.look()?;
-                    if patterns.matches(&bytes) {
-                        missed = 0;
+                    walk.spend()?;
+                    if patterns.matches(self.read_name(*id, &mut name)) {
+                        misses = 0;
                         walk.visit(*id, self.state(*id))?;
-                        continue;
-                    }
-                    missed += 1;
-                }
-                if missed >= WALK * patterns.len() {
-                    missed = 0;
-                    let nearest = patterns.iter().filter_map(|pattern| next_possible(&bytes, pattern)).min();
-                    let Some(nearest) = nearest else { return ControlFlow::Continue(()) };
-                    if nearest > bytes {
-                        position = self.seek(&nearest);
-                        continue 'runs;
                     }
                 }
+            }
+            // There was no match in this leaf, so its last subject is a miss.
+            if misses >= misses_max * group.len() {
+                let last = self.read_name(*last, &mut name);
+                let nearest = group.iter().filter_map(|range| next_possible(last, range.pattern)).min();
+                position = nearest.map_or(end, |nearest| self.seek(&nearest).max(next));
+                let has_skipped = !position.is_in_leaf_of(next);
+                misses_max = if has_skipped { MISSES_MIN } else { MISSES_MAX.min(misses_max * 2) };
+                misses = 0;
             }
         }
         ControlFlow::Continue(())
     }
 
-    /// Reads what is about to be read one by one: waiting for memory once for all is much faster than once for each.
+    /// Loads the counters of several subjects, and their names if asked, so that their cache misses overlap.
     #[inline]
-    fn read_ahead(&self, ids: &[SubjectId], bytes: bool) {
+    fn prefetch(&self, ids: &[SubjectId], names: bool) {
         let states = ids.iter().fold(0, |sum, id| sum ^ self.table.state(*id).messages);
         std::hint::black_box(states);
-        if bytes {
+        if names {
             let tails = ids.iter().fold(0, |sum, id| sum ^ self.tails.touch(self.table.spelling(*id).tail));
             std::hint::black_box(tails);
         }

@@ -77,8 +77,8 @@ fn check(index: &SubjectIndex, model: &Model, filter: &Filter) {
         });
         numbers.dedup();
         assert_eq!(numbers.len(), model.len());
-        assert!(!index.for_each_id_within(filter, model.len() - 1, &mut |_, _| true), "the budget ends it");
-        assert!(index.for_each_id_within(filter, model.len(), &mut |_, _| true));
+        assert_eq!(index.for_each_id_within(filter, model.len() - 1, &mut |_, _| true), None);
+        assert_eq!(index.for_each_id_within(filter, model.len(), &mut |_, _| true), Some(model.len()));
     }
     assert_eq!(seen, (expected.len() / 2).max(1).min(expected.len()), "stops when told");
 }
@@ -170,13 +170,13 @@ fn filled(subjects: &[String]) -> SubjectIndex {
 }
 
 #[test]
-fn a_subject_costs_about_forty_bytes_beside_its_own() {
+fn a_subject_costs_about_fifty_bytes_beside_its_own() {
     for (shape, subjects) in shapes(100_000) {
         let mut index = filled(&subjects);
         let own: usize = subjects.iter().map(String::len).sum();
         let cost = |index: &SubjectIndex| index.memory().saturating_sub(own) as f64 / index.len() as f64;
         let one = cost(&index);
-        assert!(one <= 46.0, "{shape}: {one} bytes per subject");
+        assert!(one <= 52.0, "{shape}: {one} bytes per subject");
         for (at, subject) in subjects.iter().enumerate() {
             index.append(subject.as_bytes(), (subjects.len() + at) as u64 + 1);
         }
@@ -206,7 +206,7 @@ fn the_memory_estimate_is_close_and_returns_to_zero() {
 #[test]
 fn an_index_of_one_subject_is_small() {
     let index = filled(&["events.one".to_owned()]);
-    assert!(index.memory() <= 1088, "{} bytes", index.memory());
+    assert!(index.memory() <= 1216, "{} bytes", index.memory());
 }
 
 #[test]

@@ -1,0 +1,162 @@
+//! Chooses, block by block, the cheapest way to find the messages of a filter.
+//!
+//! | Way | Cost |
+//! |---|---|
+//! | A [`Plan`] shows that the block has no match | None; the block's index is not read |
+//! | Look up the plan's subjects in the block's index | The subjects that match |
+//! | Match the block's names | Its distinct subjects that have the filter's prefix |
+//! | Match the subject of each slot | The slots that the search passes |
+
+use std::ops::{Range, RangeInclusive};
+use std::sync::Arc;
+
+use super::FileStore;
+use super::block::{Block, Place};
+use super::blocks::IndexRef;
+use super::index::Index;
+use super::select::{LOOKUP_COST, Selection};
+use crate::stream::plan::{Plan, Request};
+use crate::stream::{Error, Filter};
+
+/// The cost of loading a block's index, in examined messages.
+pub(super) const BLOCK_COST: usize = 2048;
+/// Names are matched in advance only if there are at least this many slots for each.
+const SLOTS_PER_NAME_MIN: usize = 2;
+
+/// The state of one query.
+#[derive(Debug)]
+pub(super) struct Selector<'a> {
+    store: &'a FileStore,
+    filter: &'a Filter,
+    range: RangeInclusive<u64>,
+    /// The most that a plan, or the selection of one block, may cost.
+    budget_max: usize,
+    plan: Option<Arc<Plan>>,
+}
+
+/// The part of a block that a query has to search.
+#[derive(Debug)]
+pub(super) struct Selected<'a> {
+    pub index: IndexRef<'a>,
+    pub selection: Arc<Selection>,
+    /// The slots within the query's range.
+    pub slots: Range<u32>,
+    /// What making the selection has cost.
+    pub cost: usize,
+}
+
+impl<'a> Selector<'a> {
+    pub(super) fn new(
+        store: &'a FileStore,
+        filter: &'a Filter,
+        range: RangeInclusive<u64>,
+        budget_max: usize,
+    ) -> Self {
+        Self { store, filter, range, budget_max, plan: None }
+    }
+
+    /// Selects the matches in the block at a position, which overlaps the range. `None` if it has none.
+    pub(super) fn select(&mut self, at: usize) -> Result<Option<Selected<'a>>, Error> {
+        let (blocks, subjects, filter) = (&self.store.blocks, &self.store.subjects, self.filter);
+        let block = &blocks.list[at];
+        let needs_plan = *filter != Filter::All && !blocks.selections.borrow().contains(block, filter);
+        let plan = if needs_plan { self.plan_for(block) } else { None };
+        let part = self.part_of(block);
+        if let Some(plan) = &plan
+            && plan.points(subjects, &part).next().is_none()
+            && plan.subjects(subjects, &part).next().is_none()
+        {
+            return Ok(None);
+        }
+        let index = blocks.index(at)?;
+        let slots = index.slots_of(&self.range);
+        let cached = blocks.selections.borrow_mut().get(block, &index, filter);
+        let (selection, cost) = match cached {
+            Some(selection) => (selection, 0),
+            None => match self.make(block, &index, plan.as_deref(), slots.len()) {
+                Some((selection, cost)) => {
+                    let selection = Arc::new(selection);
+                    blocks.selections.borrow_mut().put(block, &index, filter, selection.clone(), cost);
+                    (selection, cost)
+                }
+                None => (Arc::new(Selection::lazy(filter)), 0),
+            },
+        };
+        Ok(Some(Selected { index, selection, slots, cost }))
+    }
+
+    /// The sequences that the block and the query have in common.
+    fn part_of(&self, block: &Block) -> RangeInclusive<u64> {
+        block.facts.base.max(*self.range.start())..=block.facts.last.min(*self.range.end())
+    }
+
+    /// A plan that covers the whole block, if the planner finds one worth its cost.
+    fn plan_for(&mut self, block: &Block) -> Option<Arc<Plan>> {
+        let (store, through) = (self.store, block.facts.last);
+        if self.plan.as_ref().is_none_or(|plan| plan.through < through) {
+            let load_cost = if matches!(block.place, Place::File) { BLOCK_COST } else { 0 };
+            let scan_cost = load_cost + length(&self.part_of(block)).min(block.facts.slots as usize);
+            // A plan cannot save more than a scan of the whole range costs.
+            let whole = *self.range.start()..=store.last_sequence.min(*self.range.end());
+            let whole_cost =
+                length(&whole).saturating_add((store.blocks.positions(&whole).len() - 1) * BLOCK_COST);
+            let budget_max = self.budget_max.min(whole_cost);
+            let request = Request {
+                filter: self.filter,
+                through,
+                last_sequence: store.last_sequence,
+                scan_cost,
+                budget_max,
+            };
+            self.plan = store.planner.borrow_mut().plan(&store.subjects, request);
+        }
+        self.plan.clone()
+    }
+
+    /// Selects from the whole block, and returns the cost. `None` if matching `slots` slots one by one is cheaper.
+    fn make(
+        &self,
+        block: &Block,
+        index: &Index,
+        plan: Option<&Plan>,
+        slots: usize,
+    ) -> Option<(Selection, usize)> {
+        if *self.filter == Filter::All || self.filter.lookup_cost() > self.budget_max.min(slots) {
+            return None;
+        }
+        let cost_max = self.budget_max.min(slots / SLOTS_PER_NAME_MIN);
+        let filter_cost = Selection::filter_cost(index, self.filter);
+        plan.and_then(|plan| self.make_from_plan(block, index, plan, cost_max.min(filter_cost))).or_else(
+            || (filter_cost <= cost_max).then(|| (Selection::of_filter(index, self.filter), filter_cost)),
+        )
+    }
+
+    fn make_from_plan(
+        &self,
+        block: &Block,
+        index: &Index,
+        plan: &Plan,
+        cost_max: usize,
+    ) -> Option<(Selection, usize)> {
+        let (subjects, sequences) = (&self.store.subjects, block.facts.base..=block.facts.last);
+        let lookups = plan.subjects(subjects, &sequences).take(cost_max / LOOKUP_COST + 1).count();
+        let mut cost = lookups * LOOKUP_COST;
+        if cost > cost_max {
+            return None;
+        }
+        let (mut selection, mut name) = (Selection::default(), Vec::new());
+        for id in plan.subjects(subjects, &sequences) {
+            selection.insert_subject(index, subjects.read_name(id, &mut name));
+        }
+        for slot in plan.points(subjects, &sequences).filter_map(|sequence| index.find(sequence)) {
+            selection.insert(index, index.subject_id(slot));
+            cost += 1;
+        }
+        Some((selection, cost))
+    }
+}
+
+pub(super) fn length(range: &RangeInclusive<u64>) -> usize {
+    let length = range.end().checked_sub(*range.start()).map_or(0, |distance| distance.saturating_add(1));
+    usize::try_from(length).unwrap_or(usize::MAX)
+}

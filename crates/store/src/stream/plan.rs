@@ -1,0 +1,200 @@
+//! Query plans: where the messages of a filter are, according to the subject index.
+//!
+//! A query can scan messages, or ask the subject index and go straight to the matches. Which is cheaper is not
+//! known beforehand. So a query reports what it spends on scanning, and the [`Planner`] tries the index with that
+//! budget. Failed attempts back off geometrically, which keeps the total within a small factor of the cheaper way.
+//!
+//! Messages are only removed, or appended with higher sequences. A plan therefore stays a superset of the matches
+//! up to [`Plan::through`] until the store's sequence is rewound.
+
+use std::collections::VecDeque;
+use std::ops::RangeInclusive;
+use std::sync::Arc;
+
+use super::subjects::stale::{bound, is_stale};
+use super::{Filter, SubjectId, SubjectIndex};
+
+/// A filter with more points and spans than this has no plan. Its matches are dense enough to scan for.
+const ENTRIES_MAX: usize = 32 << 10;
+/// Filters that a planner remembers.
+const FILTERS_MAX: usize = 64;
+/// A plan that costs less than this is rebuilt for each query.
+const CACHED_COST_MIN: usize = 64;
+/// After a failed attempt, the next one has this many times its budget.
+const BUDGET_GROWTH: usize = 4;
+/// Subjects change, so the same budget is tried again once scanning has cost this many times as much.
+const RETRY_FACTOR: usize = 64;
+
+/// A subject whose sequences are known only by their bounds.
+#[derive(Debug, Clone, Copy)]
+struct Span {
+    first: u64,
+    last: u64,
+    /// The highest `last` of this span and those before it.
+    reach: u64,
+    id: SubjectId,
+}
+
+/// The subjects that matched a filter, sorted by sequence.
+#[derive(Debug, Default)]
+pub(super) struct Plan {
+    /// The store's last sequence when the plan was built.
+    pub through: u64,
+    /// The messages of subjects that have only one or two.
+    points: Vec<(u64, SubjectId)>,
+    /// The other subjects, sorted by `first`.
+    spans: Vec<Span>,
+}
+
+impl Plan {
+    /// Returns the plan and its cost, unless it exceeds the budget or [`ENTRIES_MAX`].
+    fn build(index: &SubjectIndex, filter: &Filter, through: u64, budget: usize) -> Option<(Self, usize)> {
+        if filter.lookup_cost() > budget {
+            return None;
+        }
+        let mut plan = Self { through, ..Self::default() };
+        let cost = index.for_each_id_within(filter, budget, &mut |id, state| {
+            if state.messages > 2 || is_stale(state.first) || is_stale(state.last) {
+                plan.spans.push(Span { first: bound(state.first), last: bound(state.last), reach: 0, id });
+            } else {
+                plan.points
+                    .extend([(state.first, id), (state.last, id)].iter().take(state.messages as usize));
+            }
+            plan.len() <= ENTRIES_MAX
+        })?;
+        if plan.len() > ENTRIES_MAX {
+            return None;
+        }
+        plan.points.sort_unstable();
+        plan.spans.sort_unstable_by_key(|span| span.first);
+        let mut reach = 0;
+        for span in &mut plan.spans {
+            reach = span.last.max(reach);
+            span.reach = reach;
+        }
+        Some((plan, cost))
+    }
+
+    fn len(&self) -> usize {
+        self.points.len() + self.spans.len()
+    }
+
+    /// The known sequences in a range, ascending. Some may have been removed.
+    pub(super) fn points(
+        &self,
+        index: &SubjectIndex,
+        range: &RangeInclusive<u64>,
+    ) -> impl Iterator<Item = u64> {
+        let start = self.points.partition_point(|(sequence, _)| sequence < range.start());
+        let points = self.points[start..].iter().take_while(|(sequence, _)| sequence <= range.end());
+        points
+            .filter(|(sequence, id)| overlaps(index, *id, *sequence, *sequence))
+            .map(|(sequence, _)| *sequence)
+    }
+
+    /// The other matching subjects that may have messages in a range.
+    pub(super) fn subjects(
+        &self,
+        index: &SubjectIndex,
+        range: &RangeInclusive<u64>,
+    ) -> impl Iterator<Item = SubjectId> {
+        let (from, to) = (*range.start(), self.through.min(*range.end()));
+        let start = self.spans.partition_point(|span| span.reach < from);
+        let spans = self.spans[start..].iter().take_while(move |span| span.first <= to);
+        spans.filter(move |span| span.last >= from && overlaps(index, span.id, from, to)).map(|span| span.id)
+    }
+
+    /// The most subjects that [`Self::subjects`] returns.
+    pub(super) fn subjects_max(&self) -> usize {
+        self.spans.len()
+    }
+}
+
+/// Whether a subject's current bounds overlap `from..=to`. If its id has been reused, the new subject starts after
+/// the plan's last sequence, so it does not.
+fn overlaps(index: &SubjectIndex, id: SubjectId, from: u64, to: u64) -> bool {
+    index.find_state(id).is_some_and(|state| bound(state.first) <= to && from <= bound(state.last))
+}
+
+/// A query's request for a plan. Costs are counted in subjects or messages examined.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Request<'a> {
+    pub filter: &'a Filter,
+    /// The plan must reach this sequence.
+    pub through: u64,
+    /// The store's last sequence.
+    pub last_sequence: u64,
+    /// The cost of the query's next scan if it gets no plan.
+    pub scan_cost: usize,
+    /// The most that building a plan may cost.
+    pub budget_max: usize,
+}
+
+#[derive(Debug)]
+struct Entry {
+    filter: Filter,
+    plan: Option<Arc<Plan>>,
+    /// The cost of scans since the last attempt, plus that attempt's budget if it failed.
+    credit: usize,
+    /// The budget of the last attempt if it failed, otherwise zero.
+    failed_budget: usize,
+}
+
+/// Builds and caches the plans of one store.
+#[derive(Debug, Default)]
+pub(super) struct Planner {
+    /// The most recently used entry is first.
+    entries: VecDeque<Entry>,
+}
+
+impl Planner {
+    /// A cached or new plan, or `None` if the query should scan.
+    pub(super) fn plan(&mut self, index: &SubjectIndex, request: Request<'_>) -> Option<Arc<Plan>> {
+        let Request { filter, through, last_sequence, scan_cost, budget_max } = request;
+        let known = self.entries.iter().position(|entry| entry.filter == *filter);
+        let new = || Entry { filter: filter.clone(), plan: None, credit: 0, failed_budget: 0 };
+        let mut entry = known.and_then(|at| self.entries.remove(at)).unwrap_or_else(new);
+        let mut plan = entry.plan.clone().filter(|plan| plan.through >= through);
+        if plan.is_none()
+            && let Some(budget) = entry.next_budget(scan_cost, budget_max)
+        {
+            if let Some((built, cost)) = Plan::build(index, filter, last_sequence, budget) {
+                plan = Some(Arc::new(built));
+                if cost < CACHED_COST_MIN {
+                    return plan;
+                }
+                entry = Entry { plan: plan.clone(), credit: 0, failed_budget: 0, ..entry };
+                self.make_room(index, entry.len());
+            } else {
+                (entry.credit, entry.failed_budget) = (budget, budget);
+            }
+        }
+        self.entries.truncate(FILTERS_MAX - 1);
+        self.entries.push_front(entry);
+        plan
+    }
+
+    /// Evicts plans so that all of them together are no larger than the subject index, or than the new one.
+    fn make_room(&mut self, index: &SubjectIndex, new: usize) {
+        let mut total = new;
+        self.entries.retain(|entry| {
+            total += entry.len();
+            total <= index.len()
+        });
+    }
+}
+
+impl Entry {
+    fn len(&self) -> usize {
+        self.plan.as_ref().map_or(0, |plan| plan.len())
+    }
+
+    /// Credits a scan, and returns the budget of an attempt if one is due.
+    fn next_budget(&mut self, scan_cost: usize, budget_max: usize) -> Option<usize> {
+        self.credit = self.credit.saturating_add(scan_cost);
+        let budget = self.credit.min(budget_max);
+        let is_due =
+            budget / BUDGET_GROWTH >= self.failed_budget || self.credit / RETRY_FACTOR >= self.failed_budget;
+        is_due.then_some(budget)
+    }
+}
