@@ -12,7 +12,7 @@ use bytes::Bytes;
 
 use super::bitmap::Bitmap;
 use super::block::{Block, Place};
-use super::cache::{Cached, Part};
+use super::cache::{Cached, Miss, Part, Segment};
 use super::chunk::{HEADER, Packer};
 use super::index::{ChunkRef, Index};
 use super::reader::read_index;
@@ -270,13 +270,18 @@ impl Blocks {
         {
             return Ok(Some(bytes.slice(start..end)));
         }
-        let found = match self.shared.cache().get(self.shared.key(name, Part::Chunk(number))) {
-            Some(Cached::Chunk(bytes)) => Ok(bytes),
-            _ if self.is_scattered(name, index, place) => match self.read_single(name, index, place) {
-                Ok(bytes) => return Ok(Some(bytes)),
-                Err(error) => Err(error),
-            },
-            _ => self.read_chunks(block, index, number),
+        let (cache, key) = (self.shared.cache(), self.shared.key(name, Part::Chunk(number)));
+        let found = if let Some(Cached::Chunk(bytes)) = cache.get(key) {
+            Ok(bytes)
+        } else {
+            let miss = if self.is_scattered(name, index, place) { Miss::Record } else { Miss::Chunk };
+            match (miss, cache.miss(key, miss)) {
+                (Miss::Record, Segment::Probation) => match self.read_single(name, index, place) {
+                    Ok(bytes) => return Ok(Some(bytes)),
+                    Err(error) => Err(error),
+                },
+                (_, segment) => self.read_chunks(block, index, number, segment),
+            }
         };
         match found {
             Ok(bytes) => {
@@ -324,7 +329,13 @@ impl Blocks {
     }
 
     /// Reads a chunk, and small ones behind it along with it.
-    fn read_chunks(&self, block: &Block, index: &Index, number: u32) -> Result<Bytes, Unreadable> {
+    fn read_chunks(
+        &self,
+        block: &Block,
+        index: &Index,
+        number: u32,
+        segment: Segment,
+    ) -> Result<Bytes, Unreadable> {
         let first = index.chunks[number as usize];
         let whole = |chunk: &ChunkRef| chunk.stored + HEADER as u32;
         let mut length = whole(&first);
@@ -348,7 +359,7 @@ impl Blocks {
             let unpacked = unpack(&packer, &bytes.slice(start..end), index.chunk_length(chunk), reference);
             if let Ok(raw) = &unpacked {
                 let key = self.shared.key(block.facts.number, Part::Chunk(chunk));
-                self.shared.cache().put(key, Cached::Chunk(raw.clone()));
+                self.shared.cache().put_in(segment, key, Cached::Chunk(raw.clone()));
             }
             result = unpacked.map_err(|reason| Unreadable::Damaged(reason.to_owned()));
         }

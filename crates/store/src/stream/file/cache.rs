@@ -1,7 +1,10 @@
-//! Memory for parts of files that were used lately, shared by all streams of a server and bounded for all of them together.
+//! The block cache: chunks, indexes and open files of all streams, within one size limit.
 //!
-//! A store keeps what it is reading at the moment in its own hands and comes here only when it moves on, so the lock is taken once per chunk
-//! and not once per message.
+//! Most chunks are written once and read once, and the page cache has them anyway. So, as in the 2Q algorithm, a
+//! chunk first enters a small *probation* segment. It is admitted to the *main* segment only after repeated misses.
+//! Publishing or replaying a stream therefore neither fills the cache nor evicts what other streams use.
+//!
+//! A store holds on to the chunk and index that it is reading, so it takes the lock once per chunk, not per message.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
@@ -13,17 +16,38 @@ use hashbrown::HashMap;
 use super::index::Index;
 use crate::disk::File;
 
-/// What an open file weighs, so that the bound of the cache bounds open files too: one per 32 KiB of it.
+/// The weight of an open file, so that the size limit also limits open files: one per 32 KiB.
 const FILE_WEIGHT: usize = 32 << 10;
-/// What an entry weighs beside its content.
+/// The weight of an entry without its content.
 const ENTRY_WEIGHT: usize = 128;
-/// What was not used while [`Cache::age`] was called so many times goes.
+/// An entry is dropped if it was not used during this many calls of [`Cache::age`].
 const AGES: usize = 5;
+/// The probation segment is one part in this many of the cache.
+const PROBATION_DIVISOR: usize = 32;
+/// It holds a few chunks even in a small cache.
+const PROBATION_BYTES_MIN: usize = 1 << 20;
+/// A chunk is admitted to the main segment once its misses have cost this much. See [`Miss`].
+const ADMISSION_COST: u32 = 16;
+/// Misses are remembered for one chunk per this many bytes of cache, so a working set that cannot fit is not admitted.
+const BYTES_PER_MISS: usize = 64 << 10;
 
-/// What is cached.
+/// What a reader would read from disk for a chunk that is not cached. The value is its cost.
+#[derive(Debug, Clone, Copy)]
+pub(super) enum Miss {
+    Record = 1,
+    Chunk = 8,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Segment {
+    Probation,
+    Main,
+}
+
+/// A cached value.
 #[derive(Debug, Clone)]
 pub(super) enum Cached {
-    /// Unpacked messages of a chunk.
+    /// The decompressed and decrypted records of a chunk.
     Chunk(Bytes),
     /// Index of a block.
     Index(Arc<Index>),
@@ -42,7 +66,7 @@ impl Cached {
     }
 }
 
-/// Where something is from.
+/// A part of a block.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub(super) enum Part {
     Chunk(u32),
@@ -52,25 +76,41 @@ pub(super) enum Part {
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub(super) struct Key {
-    /// Which store, by the number that the cache gave it.
+    /// The id from [`Cache::register`].
     pub store: u64,
     pub block: u64,
     pub part: Part,
 }
 
+#[derive(Debug)]
+struct Entry {
+    cached: Cached,
+    segment: Segment,
+    /// The clock at its last use.
+    used: u64,
+}
+
+/// The keys of a segment by the clock at their last use, and the weight of their entries.
+#[derive(Debug, Default)]
+struct Queue {
+    keys: BTreeMap<u64, Key>,
+    bytes: usize,
+}
+
 #[derive(Debug, Default)]
 struct Entries {
-    by_key: HashMap<Key, (Cached, u64)>,
-    /// Keys by when they were used last; the same entries.
-    by_use: BTreeMap<u64, Key>,
+    by_key: HashMap<Key, Entry>,
+    /// By [`Segment`].
+    queues: [Queue; 2],
+    /// The cost of recent misses of chunks that have not been admitted.
+    misses: HashMap<Key, u32>,
     clock: u64,
-    /// The clock as it was when the last ages began, oldest first; at most [`AGES`].
+    /// The clock at the last [`AGES`] calls of [`Cache::age`], oldest first.
     ages: VecDeque<u64>,
-    bytes: usize,
     stores: u64,
 }
 
-/// Chunks, indexes and open files of streams, least recently used ones dropped first.
+/// Chunks, indexes and open files of streams. The least recently used are evicted first.
 #[derive(Debug)]
 pub struct Cache {
     bytes_max: AtomicUsize,
@@ -83,24 +123,24 @@ impl Cache {
         Self { bytes_max: AtomicUsize::new(bytes_max), entries: Mutex::default() }
     }
 
-    /// Bytes that it may hold.
+    /// The size limit.
     pub fn bytes_max(&self) -> usize {
         self.bytes_max.load(Relaxed)
     }
 
-    /// Gives it more or less room; what has no place any more is dropped at once.
+    /// Changes the size limit, and evicts down to it at once.
     pub fn resize(&self, bytes_max: usize) {
         self.bytes_max.store(bytes_max, Relaxed);
         self.lock().shrink(bytes_max);
     }
 
-    /// Bytes held now.
+    /// The current size.
     pub fn bytes(&self) -> usize {
-        self.lock().bytes
+        self.lock().bytes()
     }
 
-    /// Begins another age, and drops what was last used more than five ages ago. Who calls this at a steady pace gets back the memory of
-    /// what is at rest.
+    /// Drops the entries that were not used during the last five calls. Calling this periodically frees the memory of
+    /// idle streams.
     pub fn age(&self) {
         let mut entries = self.lock();
         let clock = entries.clock;
@@ -109,19 +149,22 @@ impl Cache {
             return;
         }
         let Some(end) = entries.ages.pop_front() else { return };
-        let later = entries.by_use.split_off(&(end + 1));
-        let unused = std::mem::replace(&mut entries.by_use, later);
-        let dropped: Vec<Cached> = unused.into_values().filter_map(|key| entries.take(key)).collect();
-        // Giving memory back takes time that others need not wait.
+        let unused = entries.queues.iter().flat_map(|queue| queue.keys.range(..=end));
+        let unused: Vec<Key> = unused.map(|(_, key)| *key).collect();
+        let dropped: Vec<Entry> = unused.into_iter().filter_map(|key| entries.remove(key)).collect();
+        if entries.by_key.is_empty() {
+            entries.misses = HashMap::new();
+        }
+        // Freeing takes time, so it happens outside the lock.
         drop(entries);
         drop(dropped);
     }
 
-    /// Bytes held now by what they are: unpacked messages, indexes of blocks, and open files.
+    /// The current size of chunks, indexes and open files.
     pub fn bytes_by_part(&self) -> [(&'static str, usize); 3] {
         let entries = self.lock();
         let (mut messages, mut indexes, mut files) = (0, 0, 0);
-        for (cached, _) in entries.by_key.values() {
+        for Entry { cached, .. } in entries.by_key.values() {
             let sum = match cached {
                 Cached::Chunk(_) => &mut messages,
                 Cached::Index(_) => &mut indexes,
@@ -137,7 +180,7 @@ impl Cache {
         self.entries.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// A number for a store that uses the cache.
+    /// Returns an id for a store that uses the cache.
     pub(super) fn register(&self) -> u64 {
         let mut entries = self.lock();
         entries.stores += 1;
@@ -147,31 +190,55 @@ impl Cache {
     pub(super) fn get(&self, key: Key) -> Option<Cached> {
         let mut entries = self.lock();
         entries.clock += 1;
-        let Entries { by_key, by_use, clock, .. } = &mut *entries;
-        let (cached, used) = by_key.get_mut(&key)?;
-        by_use.remove(used);
-        *used = *clock;
-        by_use.insert(*clock, key);
-        Some(cached.clone())
+        let Entries { by_key, queues, clock, .. } = &mut *entries;
+        let entry = by_key.get_mut(&key)?;
+        let keys = &mut queues[entry.segment as usize].keys;
+        keys.remove(&entry.used);
+        entry.used = *clock;
+        keys.insert(*clock, key);
+        Some(entry.cached.clone())
     }
 
+    /// Records a miss of a chunk, and returns the segment that it has earned.
+    pub(super) fn miss(&self, key: Key, miss: Miss) -> Segment {
+        let misses = &mut self.lock().misses;
+        if misses.len() > self.bytes_max() / BYTES_PER_MISS {
+            misses.clear();
+        }
+        let cost = misses.entry(key).or_default();
+        *cost += miss as u32;
+        if *cost < ADMISSION_COST {
+            return Segment::Probation;
+        }
+        misses.remove(&key);
+        Segment::Main
+    }
+
+    /// Caches a chunk on probation, or anything else in the main segment.
     pub(super) fn put(&self, key: Key, cached: Cached) {
-        let weight = cached.weight();
-        let bytes_max = self.bytes_max();
-        if weight > bytes_max {
+        let segment = if matches!(cached, Cached::Chunk(_)) { Segment::Probation } else { Segment::Main };
+        self.put_in(segment, key, cached);
+    }
+
+    /// Caches a value in a segment. One that is in the main segment stays there.
+    pub(super) fn put_in(&self, segment: Segment, key: Key, cached: Cached) {
+        let (weight, bytes_max) = (cached.weight(), self.bytes_max());
+        if weight > if segment == Segment::Main { bytes_max } else { probation_bytes_max(bytes_max) } {
             return;
         }
         let mut entries = self.lock();
-        entries.remove(key);
+        let was_main = entries.remove(key).is_some_and(|old| old.segment == Segment::Main);
+        let segment = if was_main { Segment::Main } else { segment };
         entries.clock += 1;
-        let clock = entries.clock;
-        entries.by_key.insert(key, (cached, clock));
-        entries.by_use.insert(clock, key);
-        entries.bytes += weight;
+        let used = entries.clock;
+        entries.by_key.insert(key, Entry { cached, segment, used });
+        let queue = &mut entries.queues[segment as usize];
+        queue.keys.insert(used, key);
+        queue.bytes += weight;
         entries.shrink(bytes_max);
     }
 
-    /// Forgets what is known of a block that goes.
+    /// Drops the entries of a removed block.
     pub(super) fn forget(&self, store: u64, block: u64, chunks: u32) {
         let mut entries = self.lock();
         for part in [Part::Index, Part::File].into_iter().chain((0..chunks).map(Part::Chunk)) {
@@ -180,27 +247,37 @@ impl Cache {
     }
 }
 
+fn probation_bytes_max(bytes_max: usize) -> usize {
+    (bytes_max / PROBATION_DIVISOR).max(PROBATION_BYTES_MIN).min(bytes_max)
+}
+
 impl Entries {
-    /// Drops what was not used for longest until the rest fits.
+    fn bytes(&self) -> usize {
+        self.queues.iter().map(|queue| queue.bytes).sum()
+    }
+
+    /// Evicts the least recently used entries until the probation segment and the whole cache fit their limits.
     fn shrink(&mut self, bytes_max: usize) {
-        while self.bytes > bytes_max {
-            let Some(oldest) = self.by_use.first_key_value().map(|(_, key)| *key) else { break };
-            self.remove(oldest);
+        loop {
+            let [probation, main] = &self.queues;
+            let oldest = if probation.bytes > probation_bytes_max(bytes_max) {
+                probation.keys.first_key_value()
+            } else if self.bytes() > bytes_max {
+                [probation, main].into_iter().filter_map(|queue| queue.keys.first_key_value()).min()
+            } else {
+                None
+            };
+            let Some((_, &key)) = oldest else { return };
+            self.remove(key);
         }
     }
 
-    fn remove(&mut self, key: Key) {
-        if let Some((_, used)) = self.by_key.get(&key) {
-            self.by_use.remove(used);
-            self.take(key);
-        }
-    }
-
-    /// Takes out what the order of use does not know any more.
-    fn take(&mut self, key: Key) -> Option<Cached> {
-        let (cached, _) = self.by_key.remove(&key)?;
-        self.bytes -= cached.weight();
-        Some(cached)
+    fn remove(&mut self, key: Key) -> Option<Entry> {
+        let entry = self.by_key.remove(&key)?;
+        let queue = &mut self.queues[entry.segment as usize];
+        queue.keys.remove(&entry.used);
+        queue.bytes -= entry.cached.weight();
+        Some(entry)
     }
 }
 
@@ -238,7 +315,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_not_used_for_five_ages_goes() {
+    fn entries_unused_for_five_ages_are_dropped() {
         let cache = Cache::new(100_000);
         cache.put(key(0), Cached::Chunk(Bytes::from_static(b"used")));
         cache.put(key(1), Cached::Chunk(Bytes::from_static(b"not used")));

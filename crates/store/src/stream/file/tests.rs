@@ -158,6 +158,30 @@ fn cache_keeps_its_bound() {
 }
 
 #[test]
+fn only_chunks_that_are_read_repeatedly_fill_the_cache() {
+    const MESSAGES: u64 = 8000;
+    const PROBATION_BYTES: usize = 2 << 20;
+    let chunk_bytes = |cache: &Cache| cache.bytes_by_part()[0].1;
+    let scattered = |step: u64| 1 + step * 4999 % MESSAGES;
+    for order in [&(|step: u64| step + 1) as &dyn Fn(u64) -> u64, &scattered] {
+        let cache = Arc::new(Cache::new(32 * PROBATION_BYTES));
+        let options = FileOptions::new(5, cache.clone());
+        let (mut store, _) = FileStore::open(Arc::new(FaultDisk::new(1)), Path::new("/s"), options).unwrap();
+        for sequence in 1..=MESSAGES {
+            let (timestamp, payload, expiry) = (Timestamp(1), &[b'x'; 1000], Expiry::MaxAge);
+            store
+                .append(Append { sequence, timestamp, subject: b"s", headers: b"", payload, expiry })
+                .unwrap();
+        }
+        assert!(chunk_bytes(&cache) <= PROBATION_BYTES, "after writing: {}", chunk_bytes(&cache));
+        assert!((1..=MESSAGES).all(|sequence| store.load(sequence).unwrap().is_some()));
+        assert!(chunk_bytes(&cache) <= PROBATION_BYTES, "after one replay: {}", chunk_bytes(&cache));
+        assert!((0..MESSAGES).all(|step| store.load(order(step)).unwrap().is_some()));
+        assert!(chunk_bytes(&cache) >= 7_500_000, "after reading again: {}", chunk_bytes(&cache));
+    }
+}
+
+#[test]
 fn works_on_a_real_disk() {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("account/stream");
