@@ -1,8 +1,8 @@
-//! A set of small numbers as bits, for the deleted slots of a block.
+//! A set of small integers, such as the deleted slots of a block.
 
 use std::ops::Range;
 
-/// Bits that are all zero until set; takes no memory before the first one is.
+/// A growable bitmap. It allocates nothing until a bit is set.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(super) struct Bitmap {
     words: Vec<u64>,
@@ -18,7 +18,7 @@ impl Bitmap {
         self.words.get(at as usize / 64).is_some_and(|word| word >> (at % 64) & 1 == 1)
     }
 
-    /// Sets a bit; was it clear?
+    /// Sets a bit, and returns whether it was clear.
     pub(super) fn insert(&mut self, at: u32) -> bool {
         let index = at as usize / 64;
         if index >= self.words.len() {

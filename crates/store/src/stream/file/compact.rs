@@ -1,6 +1,7 @@
-//! Blocks that are mostly dead are written anew without their dead, several neighbours into one.
+//! Compaction: copies the live messages of one or more adjacent blocks into a new block.
 //!
-//! The copy becomes part of the stream when the store takes it over, and of the next checkpoint; until that is on disk the originals stay.
+//! The copy replaces the originals when the checkpoint's job has finished. Their files stay until the next
+//! checkpoint is durable.
 
 use std::sync::Arc;
 
@@ -20,18 +21,18 @@ use crate::Timestamp;
 use crate::disk::{File, Open};
 use crate::stream::{Damage, Error};
 
-/// A block is written anew when less than one part in this many of its file or of its messages is alive.
+/// A block is compacted when less than one part in this many of its bytes or messages is live.
 const LIVE_DIVISOR: u64 = 2;
-/// A block of less than one part in this many of the usual size joins a neighbour that is written anew.
+/// A block below one part in this many of the block size is merged with a neighbour.
 const SMALL_DIVISOR: u64 = 4;
-/// Blocks that are made into one at most: bounds what one job reads.
+/// The most blocks that are merged, which limits what one job reads.
 const SOURCES_MAX: usize = 32;
-/// A block that still grows is closed for compaction only from this size.
+/// The active block is closed for compaction only from this size.
 const EARLY_CLOSE_BYTES_MIN: u32 = 64 << 10;
 /// When space is short, a block is worth rewriting if one part in this many of its messages is deleted.
 const DEAD_DIVISOR: u64 = 16;
 
-/// A block to be written anew.
+/// A block to be compacted.
 #[derive(Debug)]
 pub(super) struct Source {
     pub facts: Facts,
@@ -39,7 +40,7 @@ pub(super) struct Source {
     dead: Bitmap,
 }
 
-/// What is to be written, neighbours in order.
+/// The adjacent blocks of one compaction, in order.
 #[derive(Debug)]
 pub(super) struct Plan {
     /// Number of the new block.
@@ -47,7 +48,7 @@ pub(super) struct Plan {
     sources: Vec<Source>,
 }
 
-/// A block that was written anew.
+/// The result of a compaction.
 #[derive(Debug)]
 pub(super) struct Compacted {
     pub facts: Facts,
@@ -60,7 +61,7 @@ fn is_wasteful(block: &Block) -> bool {
         || u64::from(block.live) * LIVE_DIVISOR < u64::from(block.facts.slots)
 }
 
-/// Whether a growing block has so many deleted messages that it should be closed and compacted.
+/// Whether the active block has so many deleted messages that it should be closed and compacted.
 pub(super) fn should_close(block: &Block) -> bool {
     block.facts.len >= EARLY_CLOSE_BYTES_MIN && block.facts.slots > block.live && is_wasteful(block)
 }
@@ -82,7 +83,7 @@ pub(super) fn plan(blocks: &Blocks, number: u64, requested: Option<u64>) -> Resu
     };
     let starts = |at: usize| {
         let block = &blocks.list[at];
-        // One that finds no place beside it would be copied alone, again and again.
+        // A small block that cannot be merged would be copied alone at every checkpoint.
         let joins =
             |next: &Block| closed(next) && small(next) && fits(block.facts.base, block.live_bytes, next);
         closed(block)
@@ -115,19 +116,19 @@ pub(super) fn plan(blocks: &Blocks, number: u64, requested: Option<u64>) -> Resu
     Ok(Some(Plan { number, sources }))
 }
 
-/// Why a copy was not made.
-enum Stop {
+/// Why a compaction failed.
+enum Abort {
     Damage(Damage),
     Failed(Error),
 }
 
-impl<E: Into<Error>> From<E> for Stop {
+impl<E: Into<Error>> From<E> for Abort {
     fn from(error: E) -> Self {
         Self::Failed(error.into())
     }
 }
 
-/// Writes the new block with its index. Nothing is written for good if a message cannot be read or the disk is full; the originals stay.
+/// Writes the new block and its index. If a message is unreadable or the disk is full, the copy is removed.
 pub(super) fn run(shared: &Shared, plan: Plan) -> Result<(Option<Compacted>, Vec<Damage>), Error> {
     let number = plan.number;
     let damage = match copy(shared, &plan) {
@@ -135,24 +136,24 @@ pub(super) fn run(shared: &Shared, plan: Plan) -> Result<(Option<Compacted>, Vec
             let compacted = Compacted { facts, index: Arc::new(index), sources: plan.sources };
             return Ok((Some(compacted), Vec::new()));
         }
-        Err(Stop::Damage(damage)) => vec![damage],
-        Err(Stop::Failed(Error::Disk(error))) if error.is_full() => Vec::new(),
-        Err(Stop::Failed(error)) => return Err(error),
+        Err(Abort::Damage(damage)) => vec![damage],
+        Err(Abort::Failed(Error::Disk(error))) if error.is_full() => Vec::new(),
+        Err(Abort::Failed(error)) => return Err(error),
     };
     shared.remove(&shared.block_path(number))?;
     shared.remove(&shared.index_path(number))?;
     Ok((None, damage))
 }
 
-fn copy(shared: &Shared, plan: &Plan) -> Result<(Facts, Index), Stop> {
+fn copy(shared: &Shared, plan: &Plan) -> Result<(Facts, Index), Abort> {
     let Some(base) = plan.sources.iter().find_map(first_live) else {
         let reason = format!("block {} would be empty", plan.number);
-        return Err(Stop::Failed(Error::Failed { reason }));
+        return Err(Abort::Failed(Error::Failed { reason }));
     };
     let (oldest, newest) = (Timestamp(i64::MAX), Timestamp(i64::MIN));
     let facts =
         Facts { number: plan.number, base, last: base, slots: 0, len: 0, oldest, newest, index: None };
-    let mut out = Out {
+    let mut out = BlockWriter {
         packer: shared.packer(plan.number),
         file: shared.create(&shared.block_path(plan.number))?,
         index: Index::growing(base),
@@ -177,11 +178,11 @@ fn first_live(source: &Source) -> Option<u64> {
     (slot < source.index.slots()).then(|| source.index.sequence(slot))
 }
 
-fn copy_source(shared: &Shared, source: &Source, out: &mut Out) -> Result<(), Stop> {
+fn copy_source(shared: &Shared, source: &Source, out: &mut BlockWriter) -> Result<(), Abort> {
     let (index, number) = (&*source.index, source.facts.number);
     let packer = shared.packer(number);
     let lost = |sequences, reason: &str| {
-        Stop::Damage(Damage {
+        Abort::Damage(Damage {
             file: block_name(number),
             sequences: Some(sequences),
             reason: reason.to_owned(),
@@ -221,7 +222,7 @@ fn copy_source(shared: &Shared, source: &Source, out: &mut Out) -> Result<(), St
 }
 
 /// The block that is being written.
-struct Out {
+struct BlockWriter {
     packer: Packer,
     file: Arc<dyn File>,
     index: Index,
@@ -231,8 +232,8 @@ struct Out {
     first: u32,
 }
 
-impl Out {
-    fn push(&mut self, bytes: &[u8], parts: &record::Parts) -> Result<(), Stop> {
+impl BlockWriter {
+    fn push(&mut self, bytes: &[u8], parts: &record::Parts) -> Result<(), Abort> {
         if self.buffer.len() + bytes.len() > CHUNK_BYTES {
             self.flush()?;
         }
@@ -256,7 +257,7 @@ impl Out {
         Ok(())
     }
 
-    fn flush(&mut self) -> Result<(), Stop> {
+    fn flush(&mut self) -> Result<(), Abort> {
         if self.buffer.is_empty() {
             return Ok(());
         }

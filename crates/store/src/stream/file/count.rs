@@ -33,7 +33,7 @@ impl FileStore {
         if filter.lookup_cost() > budget {
             return self.count_blocks(filter, range);
         }
-        if self.subjects.lets_all_through(filter) {
+        if self.subjects.matches_all(filter) {
             return self.count_shorter_side(&Filter::All, range, self.messages);
         }
         match self.totals(filter, &range, budget) {

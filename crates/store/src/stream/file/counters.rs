@@ -1,15 +1,15 @@
-//! First and last message of a subject when messages go: most are never asked for, so they are looked up only when they are.
+//! Updates the subject index when a message is removed, or when a block is loaded.
 
 use crate::stream::SubjectState;
 use crate::stream::subjects::SubjectIndex;
 use crate::stream::subjects::stale::{STALE, is_stale};
 
-/// Takes a message out of the counters of its subject.
+/// Removes a message from the counters of its subject. A bound that it defined becomes stale.
 pub(super) fn remove(subjects: &mut SubjectIndex, literal: &[u8], sequence: u64) {
     let Some(id) = subjects.id(literal) else { return };
     let mut state = subjects.state(id);
     if state.messages <= 1 {
-        subjects.forget_id(id);
+        subjects.remove_id(id);
         return;
     }
     state.messages -= 1;
@@ -29,28 +29,29 @@ pub(super) fn remove(subjects: &mut SubjectIndex, literal: &[u8], sequence: u64)
     subjects.set_state(id, state);
 }
 
-/// Subjects that are looked up together.
-const READ_AHEAD: usize = 32;
+/// Subjects that are prefetched together.
+const PREFETCH: usize = 32;
 
-/// Adds messages, by subject, that all lie behind those of the same subjects that are there. The subjects come in order of their bytes, mostly.
+/// Adds the counters of messages that follow all those counted so far. Fastest if the subjects are in byte
+/// order.
 pub(super) fn merge<'a>(
     subjects: &mut SubjectIndex,
     mut more: impl Iterator<Item = (&'a [u8], SubjectState)>,
 ) {
-    // Blocks that have the same subjects meet them in the order in which the first one added them.
+    // Later blocks with the same subjects list them in the order in which the first block added them.
     let (mut last, mut is_in_order) = (0, true);
-    let mut group = Vec::with_capacity(READ_AHEAD);
+    let mut group = Vec::with_capacity(PREFETCH);
     loop {
-        group.extend(more.by_ref().take(READ_AHEAD));
+        group.extend(more.by_ref().take(PREFETCH));
         if group.is_empty() {
             return;
         }
         if !is_in_order {
-            subjects.expect(group.iter().map(|(literal, _)| *literal));
+            subjects.prefetch(group.iter().map(|(literal, _)| *literal));
         }
         let mut elsewhere = 0;
         for (literal, more) in group.drain(..) {
-            let mut known = subjects.id_behind(last, literal);
+            let mut known = subjects.id_after(last, literal);
             if known.is_none() {
                 if let Some(id) = subjects.push(literal, more) {
                     last = id;
@@ -69,6 +70,6 @@ pub(super) fn merge<'a>(
                 None => subjects.set(literal, more),
             };
         }
-        is_in_order = elsewhere <= READ_AHEAD / 2;
+        is_in_order = elsewhere <= PREFETCH / 2;
     }
 }

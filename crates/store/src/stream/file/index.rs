@@ -1,52 +1,52 @@
-//! Index of one block: where each message is, what its subject is, and how the chunks lie in the file. Positions count unpacked bytes from the
-//! start of the block, headers of chunks left out.
+//! The index of one block: the position and subject of each message, and the chunks of the file.
 //!
-//! A message is known by its slot: the first of a block has slot 0, deleted ones keep theirs. Nothing here changes when messages are deleted.
+//! A *position* counts uncompressed bytes from the start of the block, without chunk headers. A *slot* is a
+//! message's ordinal in the block. Deleting a message changes nothing here.
 
 use super::names::Names;
 use super::record::EXPIRY;
 use crate::Timestamp;
 use crate::stream::Expiry;
 
-/// Subject number of a slot whose record could not be read when the index was rebuilt.
+/// The subject id of a slot whose record was unreadable when the index was rebuilt.
 pub(super) const UNKNOWN: u32 = u32::MAX;
 
-/// A chunk in its file.
+/// The location of a chunk.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct ChunkRef {
     /// Offset of its header in the file.
     pub at: u32,
-    /// Length of what follows the header. Zero until it is written.
+    /// The length after the header; zero until the chunk is written.
     pub stored: u32,
     /// Position of its first record.
     pub raw: u32,
     /// Slot of its first record.
     pub slot: u32,
-    /// Times of its messages lie in between.
+    /// Bounds of its messages' timestamps.
     pub oldest: Timestamp,
     pub newest: Timestamp,
 }
 
-/// See the module.
+/// The index of one block.
 #[derive(Debug, Clone)]
 pub(super) struct Index {
     /// Sequence of slot 0.
     pub base: u64,
-    /// Sequence of each slot, relative to the base; empty if none is missing between them.
+    /// The sequence of each slot relative to the base; empty if the sequences are contiguous.
     relative: Vec<u32>,
     /// Position of each slot's record.
     positions: Vec<u32>,
     /// Position after the last record.
     end: u32,
-    /// Number of each slot's subject.
+    /// The subject id of each slot.
     subjects: Vec<u32>,
     pub names: Names,
     pub chunks: Vec<ChunkRef>,
-    /// Messages that do not go with the maximum age alone, by slot.
+    /// Messages with a per-message TTL, sorted by slot.
     own: Vec<(u32, Expiry)>,
 }
 
-/// What a new slot holds.
+/// The content of a new slot.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Entry<'a> {
     pub sequence: u64,
@@ -59,7 +59,7 @@ pub(super) struct Entry<'a> {
 }
 
 impl Index {
-    /// Of a block that will grow from this sequence on.
+    /// The empty index of a block that starts at this sequence.
     pub(super) fn growing(base: u64) -> Self {
         Self::from_parts(
             Parts { base, relative: Vec::new(), positions: Vec::new(), end: 0, subjects: Vec::new() },
@@ -72,32 +72,32 @@ impl Index {
         Self { base, relative, positions, end, subjects, names, chunks: Vec::new(), own: Vec::new() }
     }
 
-    /// Completes what was read from disk: where the names occur, and what came with the slots.
+    /// Finishes an index that was read from disk: computes the names' spans, and adds the chunks and TTLs.
     pub(super) fn complete(&mut self, chunks: Vec<ChunkRef>, own: Vec<(u32, Expiry)>) {
         for (slot, id) in self.subjects.iter().enumerate().filter(|(_, id)| **id != UNKNOWN) {
-            self.names.occur(*id, slot as u32);
+            self.names.add_slot(*id, slot as u32);
         }
         self.chunks = chunks;
         self.own = own;
     }
 
-    /// Is no sequence missing between the slots?
+    /// Whether the sequences are contiguous.
     pub(super) fn is_dense(&self) -> bool {
         self.relative.is_empty()
     }
 
-    /// Can a message with this sequence be added?
+    /// Whether this sequence is close enough to the base to be added.
     pub(super) fn reaches(&self, sequence: u64) -> bool {
         sequence - self.base < u64::from(u32::MAX)
     }
 
-    /// Starts a chunk; slots from now on are in it.
+    /// Starts a chunk for the following slots.
     pub(super) fn open_chunk(&mut self, at: u32) {
         let (oldest, newest) = (Timestamp(i64::MAX), Timestamp(i64::MIN));
         self.chunks.push(ChunkRef { at, stored: 0, raw: self.end, slot: self.slots(), oldest, newest });
     }
 
-    /// The last chunk has been written with this stored length.
+    /// Records the stored length of the last chunk.
     pub(super) fn close_chunk(&mut self, stored: u32) {
         let Some(chunk) = self.chunks.last_mut() else { unreachable!("no chunk to close") };
         chunk.stored = stored;
@@ -118,7 +118,7 @@ impl Index {
         match entry.subject {
             Some(subject) => {
                 let id = self.names.intern(subject);
-                self.names.occur(id, slot);
+                self.names.add_slot(id, slot);
                 self.subjects.push(id);
             }
             None => self.subjects.push(UNKNOWN),
@@ -134,7 +134,7 @@ impl Index {
         slot
     }
 
-    /// Passes over bytes that belong to no slot.
+    /// Skips bytes that belong to no slot.
     pub(super) fn skip(&mut self, length: u32) {
         self.end += length;
     }
@@ -189,7 +189,7 @@ impl Index {
         (position, end - position)
     }
 
-    /// Size of the message as users see it.
+    /// The size of the message as the API reports it.
     #[inline]
     pub(super) fn size(&self, slot: u32) -> u64 {
         let length = u64::from(self.place(slot).1);
@@ -218,7 +218,7 @@ impl Index {
         self.subjects[slot as usize]
     }
 
-    /// Numbers of the subjects of all slots.
+    /// The subject id of each slot.
     pub(super) fn subject_ids(&self) -> &[u32] {
         &self.subjects
     }
@@ -241,13 +241,13 @@ impl Index {
         self.chunks[chunk as usize].slot..end
     }
 
-    /// Unpacked length of a chunk.
+    /// The uncompressed length of a chunk.
     pub(super) fn chunk_length(&self, chunk: u32) -> u32 {
         let end = self.chunks.get(chunk as usize + 1).map_or(self.end, |next| next.raw);
         end - self.chunks[chunk as usize].raw
     }
 
-    /// Bytes of memory, about.
+    /// Approximate memory use in bytes.
     pub(super) fn memory(&self) -> usize {
         let slots = self.relative.capacity() + self.positions.capacity() + self.subjects.capacity();
         let own = self.own.capacity() * size_of::<(u32, Expiry)>();
@@ -270,8 +270,8 @@ pub(super) struct Parts {
 }
 
 impl Parts {
-    /// Could an index with so many names be made of them?
-    pub(super) fn are_sound(&self, names: u32) -> bool {
+    /// Whether the arrays are consistent with each other and with this number of names.
+    pub(super) fn is_valid(&self, names: u32) -> bool {
         let slots = self.positions.len();
         let ascending = |values: &[u32]| values.windows(2).all(|pair| pair[0] < pair[1]);
         self.subjects.len() == slots

@@ -1,13 +1,13 @@
-//! Index of a closed block as a file of its own, so that opening a stream reads no messages.
+//! The index file of a closed block, which lets a stream open without reading messages.
 //!
 //! ```text
-//! magic u32 | version u8 | block u64 | base u64 | slots | end | sparse u8 | relative sequences, if sparse | positions | subjects
-//! | names | chunks | own expiries | checksum u64
+//! magic u32 | version u8 | block u64 | base u64 | slots | end | sparse u8 | relative sequences, if sparse
+//! | positions | subjects | names | chunks | TTLs | checksum u64
 //! ```
 //!
-//! Numbers without a type are of variable length; the arrays hold 32-bit numbers. Names are in the order of their bytes. The checksum covers all
-//! before it, starts from stream and block, and stands in the checkpoint too: an index that is left from another life of the
-//! block is not believed. A missing or damaged file costs a scan of its block, nothing else.
+//! Numbers without a type are varints, and the arrays hold 32-bit numbers. Names are in byte order. The
+//! checksum covers everything before it and is seeded with the stream and block. The checkpoint repeats it,
+//! so a stale index file is rejected. If the file is missing or damaged, the block is scanned instead.
 
 use super::block::Facts;
 use super::codec::{Malformed, Reader, put_bytes, put_u32s, put_varint};
@@ -20,7 +20,7 @@ use crate::stream::{Error, Expiry};
 
 const MAGIC: u32 = u32::from_le_bytes(*b"MyIx");
 const VERSION: u8 = 1;
-/// An expiry that never comes, in place of a time.
+/// The stored time of a message that never expires.
 const NEVER: i64 = i64::MIN;
 
 fn checksum(identity: Identity, block: u64, bytes: &[u8]) -> u64 {
@@ -41,7 +41,7 @@ pub(super) fn encode(identity: Identity, block: u64, index: &Index) -> (Vec<u8>,
     out.push(u8::from(!relative.is_empty()));
     put_u32s(&mut out, relative.iter().copied());
     put_u32s(&mut out, positions.iter().copied());
-    let order = index.names.in_order();
+    let order = index.names.sorted_ids();
     let mut rank = vec![0u32; order.len()];
     for (place, id) in order.iter().enumerate() {
         rank[*id as usize] = place as u32;
@@ -76,13 +76,13 @@ fn put_chunks(out: &mut Vec<u8>, index: &Index) {
     }
 }
 
-/// The checksum at the end of a file, without a look at the rest.
+/// Splits off the trailing checksum without verifying it.
 fn stored_checksum(bytes: &[u8]) -> Option<(&[u8], u64)> {
     let (body, sum) = bytes.split_last_chunk()?;
     Some((body, u64::from_le_bytes(*sum)))
 }
 
-/// Reads an index back, if it is whole and the one with the expected checksum.
+/// Decodes an index if it is intact and has the expected checksum.
 pub(super) fn decode(
     identity: Identity,
     block: u64,
@@ -99,13 +99,13 @@ pub(super) fn decode(
     read(block, body).map_err(|_| "index content is malformed")
 }
 
-/// The file's content as it is stored, and the checksum by which the checkpoint knows it.
+/// The file's content, encrypted if the stream is, and the checksum for the checkpoint.
 pub(super) fn seal(shared: &Shared, block: u64, index: &Index) -> Result<(Vec<u8>, u64), Error> {
     let (plain, sum) = encode(shared.identity, block, index);
     Ok((shared.seal(&index_name(block), plain)?, sum))
 }
 
-/// Reads the index of a block from the file's content as it is stored.
+/// Decrypts and decodes the index of a block.
 pub(super) fn open(shared: &Shared, facts: &Facts, stored: Vec<u8>) -> Result<Index, &'static str> {
     let expected = facts.index.ok_or("index of a block that was not closed")?;
     let plain = shared.unseal(&index_name(facts.number), stored).ok_or("index does not decrypt")?;
@@ -132,7 +132,7 @@ fn read(block: u64, body: &[u8]) -> Result<Index, Malformed> {
     let count = reader.count(1)?;
     let names: Names = (0..count).map(|_| reader.bytes()).collect::<Result<_, _>>()?;
     let parts = Parts { base, relative, positions, end, subjects };
-    if !parts.are_sound(count as u32) {
+    if !parts.is_valid(count as u32) {
         return Err(Malformed);
     }
     let mut index = Index::from_parts(parts, names);
@@ -141,9 +141,9 @@ fn read(block: u64, body: &[u8]) -> Result<Index, Malformed> {
     Ok(index)
 }
 
-type ChunksAndOwn = (Vec<ChunkRef>, Vec<(u32, Expiry)>);
+type ChunksAndTtls = (Vec<ChunkRef>, Vec<(u32, Expiry)>);
 
-fn read_chunks(reader: &mut Reader<'_>) -> Result<ChunksAndOwn, Malformed> {
+fn read_chunks(reader: &mut Reader<'_>) -> Result<ChunksAndTtls, Malformed> {
     let count = reader.count(32)?;
     let mut chunks = Vec::with_capacity(count);
     for _ in 0..count {
@@ -196,7 +196,7 @@ mod tests {
     }
 
     #[test]
-    fn index_comes_back() {
+    fn an_index_round_trips() {
         let index = sample();
         let (bytes, sum) = encode(Identity::new(&[5]), 3, &index);
         let back = decode(Identity::new(&[5]), 3, sum, &bytes).unwrap();

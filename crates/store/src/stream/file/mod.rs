@@ -185,7 +185,7 @@ impl StreamStore for FileStore {
     }
 
     fn expect(&self, subjects: &mut dyn Iterator<Item = &[u8]>) {
-        self.subjects.expect(subjects);
+        self.subjects.prefetch(subjects);
     }
 
     fn set_compression(&mut self, compression: Compression) {
@@ -290,7 +290,7 @@ impl StreamStore for FileStore {
     }
 
     fn subject_state(&self, literal: &[u8]) -> Option<SubjectState> {
-        self.subjects.get(literal).map(|state| self.fresh_state(literal, state))
+        self.subjects.get(literal).map(|state| self.exact_state(literal, state))
     }
 
     fn for_each_subject(&self, filter: &Filter, visit: &mut dyn FnMut(&[u8], u64) -> bool) {

@@ -1,14 +1,14 @@
-//! The different subjects of one block, numbered.
+//! The distinct subjects of one block, each with an id.
 //!
-//! While a block grows they are numbered as they come and found by hash; in an index that was read from disk they are numbered in the order of
-//! their bytes and found by halving.
+//! In the active block, ids are assigned in order of arrival and names are found by hash. In an index that
+//! was read from disk, ids are in byte order and names are found by binary search.
 
 use std::hash::BuildHasher;
 use std::ops::Range;
 
 use hashbrown::{DefaultHashBuilder, HashTable};
 
-/// Slots of one subject in a block, whether or not they are deleted by now.
+/// The slots of one subject in a block, including deleted ones.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Span {
     pub first: u32,
@@ -22,11 +22,11 @@ enum Lookup {
     Sorted,
 }
 
-/// Names and where they occur.
+/// The names and their spans.
 #[derive(Debug, Clone)]
 pub(super) struct Names {
     bytes: Vec<u8>,
-    /// Where each name ends.
+    /// The end of each name in `bytes`.
     ends: Vec<u32>,
     spans: Vec<Span>,
     lookup: Lookup,
@@ -38,7 +38,7 @@ fn name_at<'a>(bytes: &'a [u8], ends: &[u32], id: u32) -> &'a [u8] {
     &bytes[start..ends[id] as usize]
 }
 
-/// From names in ascending order, without their spans.
+/// Collects sorted names. Their spans are empty.
 impl<'a> FromIterator<&'a [u8]> for Names {
     fn from_iter<T: IntoIterator<Item = &'a [u8]>>(names: T) -> Self {
         let mut all = Self { bytes: Vec::new(), ends: Vec::new(), spans: Vec::new(), lookup: Lookup::Sorted };
@@ -50,7 +50,7 @@ impl<'a> FromIterator<&'a [u8]> for Names {
 }
 
 impl Names {
-    /// None yet; more will come.
+    /// An empty set that can be added to.
     pub(super) fn growing() -> Self {
         let lookup = Lookup::Hash(HashTable::new(), DefaultHashBuilder::default());
         Self { bytes: Vec::new(), ends: Vec::new(), spans: Vec::new(), lookup }
@@ -68,7 +68,7 @@ impl Names {
         self.ends.len() as u32
     }
 
-    /// Are numbers in the order of the names?
+    /// Whether ids are in byte order.
     pub(super) fn is_sorted(&self) -> bool {
         matches!(self.lookup, Lookup::Sorted)
     }
@@ -81,9 +81,9 @@ impl Names {
         self.spans[id as usize]
     }
 
-    /// Notes that a slot above all earlier ones has this name.
+    /// Adds a slot, which follows all earlier ones, to the span of a name.
     #[inline]
-    pub(super) fn occur(&mut self, id: u32, slot: u32) {
+    pub(super) fn add_slot(&mut self, id: u32, slot: u32) {
         let span = &mut self.spans[id as usize];
         span.first = span.first.min(slot);
         span.last = slot;
@@ -102,7 +102,7 @@ impl Names {
         }
     }
 
-    /// Number of a name, a new one if need be.
+    /// The id of a name, which is added if it is new.
     pub(super) fn intern(&mut self, name: &[u8]) -> u32 {
         assert!(matches!(self.lookup, Lookup::Hash(..)), "a name for an index that is complete");
         if let Some(id) = self.find(name) {
@@ -127,7 +127,7 @@ impl Names {
         low
     }
 
-    /// Numbers among which every name that starts with `prefix` is. All of them if they are not sorted.
+    /// A range of ids that includes every name with this prefix. It is all ids if they are not sorted.
     pub(super) fn starting_with(&self, prefix: &[u8]) -> Range<u32> {
         if matches!(self.lookup, Lookup::Hash(..)) || prefix.is_empty() {
             return 0..self.len();
@@ -141,8 +141,8 @@ impl Names {
         low..end
     }
 
-    /// Numbers in the order of their names.
-    pub(super) fn in_order(&self) -> Vec<u32> {
+    /// The ids in byte order of their names.
+    pub(super) fn sorted_ids(&self) -> Vec<u32> {
         let mut order: Vec<u32> = (0..self.len()).collect();
         if matches!(self.lookup, Lookup::Hash(..)) {
             order.sort_unstable_by(|a, b| self.get(*a).cmp(self.get(*b)));
@@ -150,7 +150,7 @@ impl Names {
         order
     }
 
-    /// Bytes of memory, about.
+    /// Approximate memory use in bytes.
     pub(super) fn memory(&self) -> usize {
         let table = match &self.lookup {
             Lookup::Hash(table, _) => table.capacity() * 5,
@@ -171,10 +171,10 @@ mod tests {
         for (slot, word) in words.iter().chain(&words).enumerate() {
             let id = growing.intern(word.as_bytes());
             assert_eq!(id as usize, slot % 500);
-            growing.occur(id, slot as u32);
+            growing.add_slot(id, slot as u32);
         }
         assert_eq!(growing.span(3), Span { first: 3, last: 503, count: 2 });
-        let order = growing.in_order();
+        let order = growing.sorted_ids();
         let sorted: Names = order.iter().map(|id| growing.get(*id)).collect();
         for word in &words {
             assert_eq!(sorted.find(word.as_bytes()).map(|id| sorted.get(id)), Some(word.as_bytes()));

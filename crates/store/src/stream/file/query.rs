@@ -31,9 +31,9 @@ impl FileStore {
             if let Some(message) = self.load(sequence)? {
                 return Ok(Some(message));
             }
-            // Damaged, and noted.
-            let Some(behind) = sequence.checked_add(1) else { break };
-            from = behind;
+            // The message is damaged, and the load has reported that.
+            let Some(after) = sequence.checked_add(1) else { break };
+            from = after;
         }
         Ok(None)
     }
@@ -72,7 +72,7 @@ impl FileStore {
         let from = match self.blocks.walk_up(filter, from, WALK_STEPS.max(filter.lookup_cost()))? {
             Walk::Found(sequence) => return Ok(Some(sequence)),
             Walk::End => return Ok(None),
-            Walk::Spent(sequence) => sequence + 1,
+            Walk::Exhausted(sequence) => sequence + 1,
         };
         if let Some(literal) = literal(filter) {
             return self.blocks.first_of_subject(literal, &(from..=to));
@@ -101,7 +101,7 @@ impl FileStore {
         let range = match self.blocks.walk_down(filter, up_to, WALK_STEPS)? {
             Walk::Found(sequence) => return Ok(Some(sequence)),
             Walk::End => return Ok(None),
-            Walk::Spent(sequence) => 0..=sequence.saturating_sub(1),
+            Walk::Exhausted(sequence) => 0..=sequence.saturating_sub(1),
         };
         if let Some(known) = self.last_from_counters(filter, up_to) {
             return Ok(known);
@@ -234,10 +234,10 @@ impl FileStore {
         Ok(self.last_sequence.saturating_add(1))
     }
 
-    /// Counters of a subject with their stale sides looked up.
-    pub(super) fn fresh_state(&self, literal: &[u8], state: SubjectState) -> SubjectState {
+    /// The counters of a subject with its stale bounds resolved.
+    pub(super) fn exact_state(&self, literal: &[u8], state: SubjectState) -> SubjectState {
         let SubjectState { mut first, mut last, messages } = state;
-        // A disk that cannot be read leaves the bound, the closest that is known.
+        // If the disk cannot be read, the bound is the best answer.
         if is_stale(first) {
             let found = self.blocks.first_of_subject(literal, &(bound(first)..=bound(last)));
             first = found.ok().flatten().unwrap_or_else(|| bound(first));

@@ -1,4 +1,4 @@
-//! Messages that go: one, many, or all that were lost.
+//! Deletes, purges and writes off damaged messages, and drops blocks that become empty.
 
 use std::ops::RangeInclusive;
 
@@ -11,52 +11,53 @@ use super::counters;
 use super::index::Index;
 use crate::stream::{Damage, Error, Expiry, Removed};
 
-/// A block that still grows is given up when all in it is deleted and it has grown to this part of its size.
-const GIVE_UP_DIVISOR: u32 = 4;
+/// An active block without live messages is closed and dropped once it has one part in this many of the block
+/// size.
+const EARLY_CLOSE_DIVISOR: u32 = 4;
 
 impl FileStore {
     pub(super) fn remove_one(&mut self, sequence: u64, erase: bool) -> Result<Option<Removed>, Error> {
         let Some((at, index, slot)) = self.blocks.find(sequence)? else { return Ok(None) };
-        let gone = Gone::of(&index, slot);
+        let deleted = Deletion::of(&index, slot);
         drop(index);
-        self.bury(at, slot, &gone);
+        self.delete_slot(at, slot, &deleted);
         if erase {
             self.blocks.list[at].erase.push(slot);
             self.checkpoints.pins.cancel(sequence, self.blocks.list[at].facts.number);
         }
-        self.tidy(at)?;
-        Ok(gone.removed())
+        self.drop_if_empty(at)?;
+        Ok(deleted.removed())
     }
 
-    /// Takes a live slot out of all books.
-    fn bury(&mut self, at: usize, slot: u32, gone: &Gone) {
+    /// Marks a live slot as deleted, and updates the counters, the subject index and the TTLs.
+    fn delete_slot(&mut self, at: usize, slot: u32, deleted: &Deletion) {
         let block = &mut self.blocks.list[at];
         let was_live = block.dead.insert(slot);
         assert!(was_live, "slot {slot} of block {} was deleted before", block.facts.number);
         block.fresh.push(slot);
         block.live -= 1;
-        block.live_bytes -= gone.size;
+        block.live_bytes -= deleted.size;
         self.messages -= 1;
-        self.bytes -= gone.size;
-        if let Some(subject) = &gone.subject {
-            counters::remove(&mut self.subjects, subject, gone.sequence);
+        self.bytes -= deleted.size;
+        if let Some(subject) = &deleted.subject {
+            counters::remove(&mut self.subjects, subject, deleted.sequence);
         }
-        if let Expiry::At(time) = gone.expiry {
-            self.expiries.remove(&(time, gone.sequence));
+        if let Expiry::At(time) = deleted.expiry {
+            self.expiries.remove(&(time, deleted.sequence));
         }
-        if self.first.get().is_some_and(|(first, _)| first == gone.sequence) {
+        if self.first.get().is_some_and(|(first, _)| first == deleted.sequence) {
             self.first.set(None);
         }
     }
 
-    /// Drops the block at a position if it has become useless. Was it?
-    fn tidy(&mut self, at: usize) -> Result<bool, Error> {
+    /// Drops the block at a position if it has no live message. Returns whether it did.
+    fn drop_if_empty(&mut self, at: usize) -> Result<bool, Error> {
         let block = &self.blocks.list[at];
         if block.live > 0 {
             return Ok(false);
         }
         if matches!(block.place, Place::Growing) {
-            let is_small = block.facts.len < self.blocks.shared.options.block_bytes / GIVE_UP_DIVISOR;
+            let is_small = block.facts.len < self.blocks.shared.options.block_bytes / EARLY_CLOSE_DIVISOR;
             if is_small || self.blocks.ahead.continues(block.facts.number) {
                 return Ok(false);
             }
@@ -66,7 +67,7 @@ impl FileStore {
         Ok(true)
     }
 
-    /// Takes a block without live messages out; its files go after the next checkpoint.
+    /// Drops a block without live messages. Its files are removed after the next checkpoint.
     pub(super) fn drop_block(&mut self, at: usize) {
         let Some(block) = self.blocks.list.remove(at) else { return };
         let number = block.facts.number;
@@ -78,7 +79,7 @@ impl FileStore {
         self.checkpoints.dropped.push(Garbage { number, wipe: !block.erase.is_empty() });
     }
 
-    /// A block that was all dead while it grew goes when the next one has begun.
+    /// Drops the previous block if it was already empty when it was closed.
     #[inline]
     pub(super) fn drop_dead_predecessor(&mut self) {
         if let Some(at) = self.blocks.list.len().checked_sub(2)
@@ -95,8 +96,8 @@ impl FileStore {
             }
             let whole = block.facts.last <= up_to;
             self.purge_first_block(up_to, removed)?;
-            // Of a block that goes on beyond, all that lives may be gone as well.
-            let dropped = self.tidy(0)?;
+            // A block that extends beyond `up_to` can be empty too.
+            let dropped = self.drop_if_empty(0)?;
             if !whole || !dropped {
                 break;
             }
@@ -111,26 +112,27 @@ impl FileStore {
         if self.blocks.list[at].live == 0 {
             return Ok(());
         }
-        let mut gone: Vec<(u32, Gone)> = Vec::new();
+        let mut deleted: Vec<(u32, Deletion)> = Vec::new();
         {
             let (block, index) = (&self.blocks.list[at], self.blocks.index(at)?);
             let end = index.slots_to(up_to);
             let mut from = 0;
             while let Some(slot) = block.live_from(from).filter(|slot| *slot < end) {
-                gone.push((slot, Gone::of(&index, slot)));
+                deleted.push((slot, Deletion::of(&index, slot)));
                 from = slot + 1;
             }
         }
-        for (slot, gone) in gone {
-            self.bury(at, slot, &gone);
-            if let Some(message) = gone.removed() {
+        for (slot, deleted) in deleted {
+            self.delete_slot(at, slot, &deleted);
+            if let Some(message) = deleted.removed() {
                 removed(message);
             }
         }
         Ok(())
     }
 
-    /// Hands out noted damage, after what was lost has been taken out of the books, so that counters and answers agree from here on.
+    /// Deletes the messages that were reported lost, so that counters and reads agree, and returns the
+    /// reports.
     pub(super) fn write_off(&mut self) -> Vec<Damage> {
         let damage = self.blocks.take_damage();
         for sequences in damage.iter().filter_map(|damage| damage.sequences.clone()) {
@@ -142,20 +144,20 @@ impl FileStore {
     pub(super) fn write_off_range(&mut self, sequences: &RangeInclusive<u64>) {
         let mut at = self.blocks.position_from(*sequences.start());
         while self.blocks.list.get(at).is_some_and(|block| block.facts.base <= *sequences.end()) {
-            let mut gone: Vec<(u32, Gone)> = Vec::new();
+            let mut deleted: Vec<(u32, Deletion)> = Vec::new();
             if let Ok(index) = self.blocks.index(at) {
                 let end = index.slots_to(*sequences.end());
                 let mut from = index.slot_from(*sequences.start());
                 while let Some(slot) = self.blocks.list[at].live_from(from).filter(|slot| *slot < end) {
-                    gone.push((slot, Gone::of(&index, slot)));
+                    deleted.push((slot, Deletion::of(&index, slot)));
                     from = slot + 1;
                 }
             }
-            for (slot, gone) in gone {
-                self.bury(at, slot, &gone);
+            for (slot, deleted) in deleted {
+                self.delete_slot(at, slot, &deleted);
             }
             // A block that cannot be closed stays until the disk works again.
-            if !matches!(self.tidy(at), Ok(true)) {
+            if !matches!(self.drop_if_empty(at), Ok(true)) {
                 at += 1;
             }
         }
@@ -169,7 +171,7 @@ impl FileStore {
         let mut expected = from.max(self.first().0);
         for at in self.blocks.position_from(expected)..self.blocks.list.len() {
             let block = &self.blocks.list[at];
-            // Unreadable indexes have been noted; their block counts as a gap.
+            // An unreadable index has been reported. Its block counts as a gap.
             let Ok(index) = self.blocks.index(at) else { continue };
             let mut slot = index.slot_from(expected);
             while let Some(live) = block.live_from(slot) {
@@ -180,7 +182,7 @@ impl FileStore {
                         return gaps;
                     }
                 }
-                // Live slots up to the next deleted one follow each other only if no sequence is missing between them.
+                // Adjacent live slots have adjacent sequences only in a dense block.
                 let end = if index.is_dense() {
                     block.dead.next_set(live).unwrap_or(block.facts.slots)
                 } else {
@@ -197,15 +199,15 @@ impl FileStore {
     }
 }
 
-/// What is to be known of a message that goes.
-struct Gone {
+/// The details of a message that is being deleted.
+struct Deletion {
     sequence: u64,
     subject: Option<Bytes>,
     size: u64,
     expiry: Expiry,
 }
 
-impl Gone {
+impl Deletion {
     fn of(index: &Index, slot: u32) -> Self {
         Self {
             sequence: index.sequence(slot),

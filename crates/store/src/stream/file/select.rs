@@ -185,7 +185,7 @@ fn candidates<'a>(index: &'a Index, filter: &'a Filter) -> impl Iterator<Item = 
     };
     let of_patterns = patterns.iter().map(|pattern| {
         if subject::has_wildcard(pattern) {
-            names.starting_with(fixed_start(pattern))
+            names.starting_with(literal_prefix(pattern))
         } else {
             names.find(pattern).map_or(0..0, |id| id..id + 1)
         }
@@ -203,8 +203,8 @@ fn candidates<'a>(index: &'a Index, filter: &'a Filter) -> impl Iterator<Item = 
     ranges.into_iter()
 }
 
-/// What every subject that a pattern matches starts with: its tokens before the first wildcard.
-fn fixed_start(pattern: &[u8]) -> &[u8] {
+/// The tokens of a pattern before its first wildcard, which every matching subject starts with.
+fn literal_prefix(pattern: &[u8]) -> &[u8] {
     let mut length = 0;
     for token in subject::tokens(pattern) {
         if token == b"*" || token == b">" {
@@ -281,17 +281,17 @@ impl Selections {
     }
 }
 
-/// How a short walk ended.
+/// The result of a short scan.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Walk {
     Found(u64),
-    /// Nothing up to here, and the steps are used up.
-    Spent(u64),
+    /// The steps were used up at this sequence without a match.
+    Exhausted(u64),
     End,
 }
 
 impl Blocks {
-    /// Looks at some messages from a sequence on, one by one.
+    /// Examines up to `steps` messages from a sequence upwards.
     pub(super) fn walk_up(&self, filter: &Filter, from: u64, steps: usize) -> Result<Walk, Error> {
         let mut left = steps;
         for at in self.position_from(from)..self.list.len() {
@@ -307,7 +307,7 @@ impl Blocks {
                 }
                 left -= 1;
                 if left == 0 {
-                    return Ok(Walk::Spent(index.sequence(live)));
+                    return Ok(Walk::Exhausted(index.sequence(live)));
                 }
                 slot = live + 1;
             }
@@ -315,7 +315,7 @@ impl Blocks {
         Ok(Walk::End)
     }
 
-    /// Looks at some messages from a sequence down, one by one.
+    /// Examines up to `steps` messages from a sequence downwards.
     pub(super) fn walk_down(&self, filter: &Filter, from: u64, steps: usize) -> Result<Walk, Error> {
         let mut left = steps;
         let Some(start) = self.position(from) else { return Ok(Walk::End) };
@@ -328,7 +328,7 @@ impl Blocks {
                 }
                 left -= 1;
                 if left == 0 {
-                    return Ok(Walk::Spent(index.sequence(live)));
+                    return Ok(Walk::Exhausted(index.sequence(live)));
                 }
                 end = live;
             }
@@ -390,11 +390,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn fixed_start_is_what_precedes_wildcards() {
+    fn the_literal_prefix_ends_at_the_first_wildcard() {
         for (pattern, start) in
             [("a.b.*", "a.b."), ("*.b", ""), ("a.>", "a."), (">", ""), ("a*.b.*", "a*.b."), ("a.b", "a.b")]
         {
-            assert_eq!(fixed_start(pattern.as_bytes()), start.as_bytes(), "{pattern}");
+            assert_eq!(literal_prefix(pattern.as_bytes()), start.as_bytes(), "{pattern}");
         }
     }
 }

@@ -1,26 +1,26 @@
-//! Sequences by subject. Of a subject with one or two messages its counters say all; more of them are listed.
+//! The sequences of each subject. For a subject with one or two messages, its counters already hold them.
 
 use std::ops::RangeInclusive;
 
 use super::sequences::Sequences;
 use crate::stream::{SubjectId, SubjectIndex, SubjectState};
 
-/// The subjects of the messages held, and the sequences of each.
+/// The subject index, and the sequences of each subject.
 #[derive(Debug, Default)]
 pub(super) struct BySubject {
     index: SubjectIndex,
-    /// By number of the subject, as far as any has a list. Made for the third message, and kept until one is left.
+    /// By subject id. A list is created for the third message, and dropped when one is left.
     lists: Vec<Option<Box<Sequences>>>,
 }
 
 impl BySubject {
-    /// Counters by literal and by filter. `first` and `last` are always those of messages that are there.
+    /// The subject index. Its `first` and `last` are never stale.
     #[inline]
     pub(super) fn index(&self) -> &SubjectIndex {
         &self.index
     }
 
-    /// Takes note of a message newer than all others.
+    /// Adds the newest message.
     #[inline]
     pub(super) fn append(&mut self, literal: &[u8], sequence: u64) -> SubjectId {
         let (id, before) = self.index.append(literal, sequence);
@@ -40,7 +40,7 @@ impl BySubject {
         }
     }
 
-    /// Takes note that a message is gone.
+    /// Removes a message.
     pub(super) fn remove(&mut self, id: SubjectId, literal: &[u8], sequence: u64) {
         let mut state = self.index.state(id);
         state.messages -= 1;
@@ -61,7 +61,7 @@ impl BySubject {
             let left = if state.first == sequence { state.last } else { state.first };
             self.index.set_state(id, SubjectState { first: left, last: left, messages: 1 });
         } else {
-            self.index.forget_known(id, literal);
+            self.index.remove_known(id, literal);
             if self.index.is_empty() {
                 self.lists = Vec::new();
             }
@@ -94,7 +94,7 @@ impl BySubject {
         }
     }
 
-    /// How many messages of a subject lie in a range that is not empty.
+    /// The number of a subject's messages in a range that is not empty.
     #[inline]
     pub(super) fn count(&self, id: SubjectId, range: &RangeInclusive<u64>) -> u64 {
         let state = self.index.state(id);

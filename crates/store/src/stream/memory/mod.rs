@@ -1,8 +1,8 @@
-//! A stream's messages in memory.
+//! The store of a memory stream.
 //!
-//! Messages are found by sequence in pages of 256, and by subject through the index of subjects. What a message costs beside its bytes is about 60 bytes
-//! of its page, and eight more if its subject has more than two. Readers get slices of what is stored, without a copy; such a
-//! slice keeps up to 64 KiB alive while it is held.
+//! Messages are found by sequence in pages of 256, and by subject through the subject index. A message costs
+//! about 60 bytes beyond its content, and 8 more if its subject has more than two. Readers get slices without
+//! a copy; such a slice keeps up to 64 KiB allocated while it is held.
 
 mod by_subject;
 mod page;
@@ -29,24 +29,24 @@ use super::{
 };
 use crate::Timestamp;
 
-/// What a message costs beside its subject, headers and payload, as users see it.
+/// The overhead of a message in the sizes that the API reports.
 const MESSAGE_OVERHEAD: u64 = 16;
-/// What it really costs: its slot, its place in its subject's list and its share of a page.
+/// The real overhead: its slot, its entry in its subject's list and its share of a page.
 const MESSAGE_BYTES: u64 = size_of::<Slot>() as u64 + 10;
 /// The fixed cost of the list of a subject with more than two messages.
 const LIST_BYTES: u64 = 96;
-/// The cost of a message's own TTL.
+/// The cost of a per-message TTL.
 const EXPIRY_BYTES: u64 = 64;
 
-/// Messages of one stream that live as long as the process. Its checkpoints hold nothing: they always succeed, and there is nothing to open.
+/// The messages of one stream, held in memory. Its checkpoints store nothing and always succeed.
 #[derive(Debug, Default)]
 pub struct MemoryStore {
     pages: Pages,
     subjects: BySubject,
     planner: RefCell<Planner>,
-    /// Messages with a TTL of their own, by its end.
+    /// Messages with a TTL, by expiry time.
     expiries: BTreeSet<(Timestamp, u64)>,
-    /// And by sequence.
+    /// The same by sequence.
     ttls: HashMap<u64, Timestamp>,
     bytes: u64,
     last_sequence: u64,
@@ -91,7 +91,7 @@ impl MemoryStore {
         Some(Removed { sequence, subject: slot.subject(), bytes })
     }
 
-    /// Forgets everything at once.
+    /// Removes all messages at once.
     fn clear(&mut self, removed: &mut dyn FnMut(Removed)) {
         let pages = std::mem::take(&mut self.pages);
         self.subjects = BySubject::default();
@@ -135,7 +135,7 @@ impl StreamStore for MemoryStore {
     }
 
     fn expect(&self, subjects: &mut dyn Iterator<Item = &[u8]>) {
-        self.subjects.index().expect(subjects);
+        self.subjects.index().prefetch(subjects);
     }
 
     fn set_compression(&mut self, _: Compression) {}

@@ -1,19 +1,19 @@
-//! Messages with neighbouring sequences. Only those that are there cost memory, and after removals at least half of what is taken is in use.
+//! A page of messages with adjacent sequences. It is compacted when less than half of its memory is in use.
 
 use bytes::{Bytes, BytesMut};
 
 use crate::Timestamp;
 use crate::stream::{Message, SubjectId};
 
-/// Bits of a sequence that tell the place in its page.
+/// The bits of a sequence that are its offset in the page.
 pub(super) const PAGE_BITS: u32 = 8;
 /// Sequences that a page covers.
 pub(super) const PAGE: usize = 1 << PAGE_BITS;
 const WORDS: usize = PAGE / u64::BITS as usize;
-/// A message longer than this has memory of its own; others share it with their neighbours.
+/// A longer message has its own allocation. Shorter ones share one with their neighbours.
 pub(super) const SHARED_BYTES: usize = 4096;
 
-/// When a message goes by itself; the time of an own TTL is kept elsewhere.
+/// How a message expires. The store keeps the time of a per-message TTL.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Lifetime {
     MaxAge,
@@ -21,7 +21,7 @@ pub(super) enum Lifetime {
     Unlimited,
 }
 
-/// A message as it is kept.
+/// A stored message.
 #[derive(Debug, Clone)]
 pub(super) struct Slot {
     /// Subject, headers and payload; empty once it is removed.
@@ -56,46 +56,47 @@ impl Slot {
         }
     }
 
-    /// Bytes of memory that it shares with others.
+    /// The bytes that it takes of a shared allocation.
     fn shared(&self) -> usize {
         if self.data.len() > SHARED_BYTES { 0 } else { self.data.len() }
     }
 }
 
-/// One bit for each place of a page.
+/// One bit for each offset of a page.
 #[derive(Debug, Default, Clone, Copy)]
 struct Bits([u64; WORDS]);
 
 impl Bits {
     #[inline]
-    fn get(&self, place: usize) -> bool {
-        self.0[place / 64] >> (place % 64) & 1 == 1
+    fn get(&self, offset: usize) -> bool {
+        self.0[offset / 64] >> (offset % 64) & 1 == 1
     }
 
     #[inline]
-    fn set(&mut self, place: usize) {
-        self.0[place / 64] |= 1 << (place % 64);
+    fn set(&mut self, offset: usize) {
+        self.0[offset / 64] |= 1 << (offset % 64);
     }
 
     #[inline]
-    fn clear(&mut self, place: usize) {
-        self.0[place / 64] &= !(1 << (place % 64));
+    fn clear(&mut self, offset: usize) {
+        self.0[offset / 64] &= !(1 << (offset % 64));
     }
 
-    /// How many are set before a place, which may be one past the last.
+    /// The number of set bits before an offset, which may be [`PAGE`].
     #[inline]
-    fn before(&self, place: usize) -> usize {
-        let whole: u32 = self.0[..place / 64].iter().map(|word| word.count_ones()).sum();
-        let rest = self.0.get(place / 64).map_or(0, |word| (word & !(u64::MAX << (place % 64))).count_ones());
+    fn before(&self, offset: usize) -> usize {
+        let whole: u32 = self.0[..offset / 64].iter().map(|word| word.count_ones()).sum();
+        let rest =
+            self.0.get(offset / 64).map_or(0, |word| (word & !(u64::MAX << (offset % 64))).count_ones());
         (whole + rest) as usize
     }
 
-    /// The first place at or after one that is set, or with `flip` that is not.
+    /// The first set bit at or after an offset; with `flip`, the first clear one.
     #[inline]
-    fn next(&self, place: usize, flip: bool) -> Option<usize> {
+    fn next(&self, offset: usize, flip: bool) -> Option<usize> {
         let flip = if flip { u64::MAX } else { 0 };
-        let mut word = place / 64;
-        let mut bits = (*self.0.get(word)? ^ flip) & (u64::MAX << (place % 64));
+        let mut word = offset / 64;
+        let mut bits = (*self.0.get(word)? ^ flip) & (u64::MAX << (offset % 64));
         while bits == 0 {
             word += 1;
             bits = *self.0.get(word)? ^ flip;
@@ -103,11 +104,11 @@ impl Bits {
         Some(word * 64 + bits.trailing_zeros() as usize)
     }
 
-    /// The last place at or before one that is set.
+    /// The last set bit at or before an offset.
     #[inline]
-    fn previous(&self, place: usize) -> Option<usize> {
-        let mut word = place / 64;
-        let mut bits = self.0[word] & (u64::MAX >> (63 - place % 64));
+    fn previous(&self, offset: usize) -> Option<usize> {
+        let mut word = offset / 64;
+        let mut bits = self.0[word] & (u64::MAX >> (63 - offset % 64));
         while bits == 0 {
             word = word.checked_sub(1)?;
             bits = self.0[word];
@@ -119,98 +120,98 @@ impl Bits {
 /// The messages of a page.
 #[derive(Debug, Default, Clone)]
 pub(super) struct Page {
-    /// Places that are in use.
+    /// Offsets that have a message.
     live: Bits,
-    /// Places that have a slot, in use or not.
+    /// Offsets that have a slot, including removed messages.
     stored: Bits,
-    /// By the number of stored places before.
+    /// Indexed by the offset's rank in `stored`.
     slots: Vec<Slot>,
-    /// The first stored place, and whether no place is missing between it and the last.
+    /// The first stored offset, and whether the stored offsets are contiguous.
     base: usize,
     gapless: bool,
-    /// Bytes of shared memory that slots took, and that live ones still use.
-    taken: usize,
+    /// Bytes of shared allocations that all slots take, and that the live ones take.
+    allocated: usize,
     used: usize,
 }
 
 impl Page {
-    /// With room for so many messages.
     pub(super) fn with_capacity(slots: usize) -> Self {
         Self { slots: Vec::with_capacity(slots), ..Self::default() }
     }
 
-    /// Bytes of shared memory that its messages took.
-    pub(super) fn taken(&self) -> usize {
-        self.taken
+    /// Bytes of shared allocations that its slots take.
+    pub(super) fn allocated(&self) -> usize {
+        self.allocated
     }
 
-    /// Bytes of it and of its messages, large ones left out.
+    /// Its size with its messages, except those that have their own allocation.
     #[cfg(test)]
     pub(super) fn memory(&self) -> usize {
-        size_of::<Self>() + self.slots.capacity() * size_of::<Slot>() + self.taken
+        size_of::<Self>() + self.slots.capacity() * size_of::<Slot>() + self.allocated
     }
 
-    /// Slots that it has.
+    /// The number of slots.
     pub(super) fn slots(&self) -> usize {
         self.slots.len()
     }
 
-    /// Adds a message behind all others.
+    /// Appends a message.
     #[inline]
-    pub(super) fn push(&mut self, place: usize, slot: Slot) {
+    pub(super) fn push(&mut self, offset: usize, slot: Slot) {
         if self.slots.is_empty() {
-            (self.base, self.gapless) = (place, true);
+            (self.base, self.gapless) = (offset, true);
         } else {
-            self.gapless &= place == self.base + self.slots.len();
+            self.gapless &= offset == self.base + self.slots.len();
         }
-        self.stored.set(place);
-        self.live.set(place);
-        self.taken += slot.shared();
+        self.stored.set(offset);
+        self.live.set(offset);
+        self.allocated += slot.shared();
         self.used += slot.shared();
         self.slots.push(slot);
     }
 
-    /// The message at a place, if it is there.
+    /// The message at an offset.
     #[inline]
-    pub(super) fn get(&self, place: usize) -> Option<&Slot> {
-        if self.live.get(place) { self.slots.get(self.slot(place)) } else { None }
+    pub(super) fn get(&self, offset: usize) -> Option<&Slot> {
+        if self.live.get(offset) { self.slots.get(self.slot(offset)) } else { None }
     }
 
-    /// The first message at or after a place.
+    /// The first message at or after an offset.
     #[inline]
-    pub(super) fn next(&self, place: usize) -> Option<(usize, &Slot)> {
-        let place = self.live.next(place, false)?;
-        Some((place, self.slots.get(self.slot(place))?))
+    pub(super) fn next(&self, offset: usize) -> Option<(usize, &Slot)> {
+        let offset = self.live.next(offset, false)?;
+        Some((offset, self.slots.get(self.slot(offset))?))
     }
 
-    /// The last message at or before a place.
+    /// The last message at or before an offset.
     #[inline]
-    pub(super) fn previous(&self, place: usize) -> Option<(usize, &Slot)> {
-        let place = self.live.previous(place)?;
-        Some((place, self.slots.get(self.slot(place))?))
+    pub(super) fn previous(&self, offset: usize) -> Option<(usize, &Slot)> {
+        let offset = self.live.previous(offset)?;
+        Some((offset, self.slots.get(self.slot(offset))?))
     }
 
-    /// The first place at or after one without a message.
-    pub(super) fn next_gap(&self, place: usize) -> Option<usize> {
-        self.live.next(place, true)
+    /// The first offset at or after this one that has no message.
+    pub(super) fn next_gap(&self, offset: usize) -> Option<usize> {
+        self.live.next(offset, true)
     }
 
-    /// How many messages are before a place, which may be one past the last.
-    pub(super) fn count_before(&self, place: usize) -> usize {
-        self.live.before(place)
+    /// The number of messages before an offset, which may be [`PAGE`].
+    pub(super) fn count_before(&self, offset: usize) -> usize {
+        self.live.before(offset)
     }
 
-    /// Takes out the message at a place; the caller knows that it is there. `live` is how many are left, if it may be rewritten.
-    pub(super) fn take(&mut self, place: usize, live: Option<usize>) -> Option<Slot> {
-        let at = self.slot(place);
+    /// Removes the message at an offset, which must have one. `live` is the number left, or `None` to prevent
+    /// compaction.
+    pub(super) fn take(&mut self, offset: usize, live: Option<usize>) -> Option<Slot> {
+        let at = self.slot(offset);
         let slot = self.slots.get_mut(at)?;
-        self.live.clear(place);
+        self.live.clear(offset);
         let empty = Slot { data: Bytes::new(), ..*slot };
         let slot = std::mem::replace(slot, empty);
         self.used -= slot.shared();
         if let Some(live) = live.filter(|live| *live > 0) {
             let few = live * 2 < self.slots.len();
-            if few || (self.used * 2 < self.taken && self.taken > SHARED_BYTES) {
+            if few || (self.used * 2 < self.allocated && self.allocated > SHARED_BYTES) {
                 self.rewrite();
             }
         }
@@ -218,17 +219,17 @@ impl Page {
     }
 
     #[inline]
-    fn slot(&self, place: usize) -> usize {
-        if self.gapless { place - self.base } else { self.stored.before(place) }
+    fn slot(&self, offset: usize) -> usize {
+        if self.gapless { offset - self.base } else { self.stored.before(offset) }
     }
 
-    /// Copies what is left, so that the memory of what was removed is free once no reader holds it.
+    /// Compacts the page. The memory of removed messages is freed once no reader holds it.
     fn rewrite(&mut self) {
         let mut data = BytesMut::with_capacity(self.used);
-        let (live, stored, mut place) = (self.live, self.stored, 0);
+        let (live, stored, mut offset) = (self.live, self.stored, 0);
         self.slots.retain_mut(|slot| {
-            let Some(own) = stored.next(place, false) else { return false };
-            place = own + 1;
+            let Some(own) = stored.next(offset, false) else { return false };
+            offset = own + 1;
             if !live.get(own) {
                 return false;
             }
@@ -240,7 +241,7 @@ impl Page {
         });
         self.slots.shrink_to_fit();
         self.stored = live;
-        self.taken = self.used;
+        self.allocated = self.used;
         let first = live.next(0, false).unwrap_or(0);
         self.base = first;
         self.gapless = live.next(first, true).unwrap_or(PAGE) == first + self.slots.len();

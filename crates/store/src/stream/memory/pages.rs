@@ -1,4 +1,4 @@
-//! The messages of a stream by sequence: a list of pages. Sequences without messages cost nothing.
+//! The messages of a stream by sequence, as a list of pages. Gaps in the sequences take no memory.
 
 use std::cell::Cell;
 use std::collections::VecDeque;
@@ -10,37 +10,37 @@ use bytes::{Bytes, BytesMut};
 use super::page::{Lifetime, PAGE, PAGE_BITS, Page, SHARED_BYTES, Slot};
 use crate::Timestamp;
 
-/// Least and most memory that neighbouring messages share.
+/// The limits of an allocation that adjacent messages share.
 const MIN_CHUNK: usize = 512;
 const MAX_CHUNK: usize = 64 << 10;
-/// Empty places in the list of pages that are always allowed.
+/// Empty pages that the list may always keep.
 const FREE_HOLES: usize = 64;
 
-/// A place in the list of pages.
+/// A page with its summary.
 #[derive(Debug, Clone)]
 struct Leaf {
-    /// Sequences of the page, without their low bits.
+    /// The sequences of the page without their offset bits.
     number: u64,
-    /// Messages in it; without any there is no page.
+    /// The number of messages.
     live: usize,
     /// Shared with snapshots and copied on write.
     page: Arc<Page>,
-    /// No message of it is younger.
+    /// An upper bound of the messages' timestamps.
     newest: Timestamp,
-    /// No message of it that maximum age applies to is older. Drawn tighter when somebody looked.
+    /// A lower bound of the timestamps that `max_age` applies to. A search for expired messages tightens it.
     oldest: Cell<Timestamp>,
 }
 
-/// The pages, by number. The first and the last have messages.
+/// The pages, sorted by number. The first and the last are not empty.
 #[derive(Debug, Default)]
 pub(super) struct Pages {
     leaves: VecDeque<Leaf>,
     holes: usize,
     messages: u64,
-    /// What the next messages are written to.
+    /// The allocation for the next messages.
     chunk: BytesMut,
-    /// Of the page before the last: bytes that its messages took, and their number.
-    usual: (usize, usize),
+    /// The bytes and the number of the previous page's messages, as an estimate for the next.
+    previous_page: (usize, usize),
 }
 
 #[inline]
@@ -49,7 +49,7 @@ fn split(sequence: u64) -> (u64, usize) {
 }
 
 impl Pages {
-    /// How many messages there are.
+    /// The number of messages.
     pub(super) fn messages(&self) -> u64 {
         self.messages
     }
@@ -69,7 +69,7 @@ impl Pages {
         self.trim();
     }
 
-    /// Copies the parts of a message to where its neighbours are.
+    /// Copies the parts of a message into the current allocation, or into its own if it is large.
     #[inline]
     pub(super) fn copy(&mut self, sequence: u64, parts: [&[u8]; 3]) -> Bytes {
         let length = parts.iter().map(|part| part.len()).sum();
@@ -78,8 +78,8 @@ impl Pages {
             own = BytesMut::with_capacity(length);
             &mut own
         } else {
-            // Memory that pages share is free when both have moved on, so that happens only where pages hold little.
-            let own_chunk = self.usual.0 > SHARED_BYTES && self.starts_page(sequence);
+            // An allocation that spans two pages is freed only with both, so only small pages share one.
+            let own_chunk = self.previous_page.0 > SHARED_BYTES && self.starts_page(sequence);
             if self.chunk.capacity() < length || own_chunk {
                 self.new_chunk(sequence, length);
             }
@@ -94,7 +94,7 @@ impl Pages {
     /// Adds a message with a sequence above all others.
     #[inline]
     pub(super) fn push(&mut self, sequence: u64, slot: Slot) {
-        let (number, place) = split(sequence);
+        let (number, offset) = split(sequence);
         if self.starts_page(sequence) {
             self.new_page(number);
         }
@@ -103,28 +103,28 @@ impl Pages {
         if slot.lifetime != Lifetime::Unlimited {
             leaf.oldest.set(leaf.oldest.get().min(slot.timestamp));
         }
-        Arc::make_mut(&mut leaf.page).push(place, slot);
+        Arc::make_mut(&mut leaf.page).push(offset, slot);
         leaf.live += 1;
         self.messages += 1;
     }
 
-    /// The message with a sequence.
+    /// The message with this sequence.
     #[inline]
     pub(super) fn get(&self, sequence: u64) -> Option<&Slot> {
-        let (number, place) = split(sequence);
+        let (number, offset) = split(sequence);
         let at = self.find(number).ok()?;
-        self.leaves[at].page.get(place)
+        self.leaves[at].page.get(offset)
     }
 
-    /// Takes out the message with a sequence.
+    /// Removes a message.
     pub(super) fn take(&mut self, sequence: u64) -> Option<Slot> {
-        let (number, place) = split(sequence);
+        let (number, offset) = split(sequence);
         let at = self.find(number).ok()?;
         let leaf = &mut self.leaves[at];
-        leaf.page.get(place)?;
+        leaf.page.get(offset)?;
         leaf.live -= 1;
-        // The first page is likely to be gone soon, without being rewritten before.
-        let slot = Arc::make_mut(&mut leaf.page).take(place, if at == 0 { None } else { Some(leaf.live) });
+        // The first page usually empties soon, so compacting it would be wasted.
+        let slot = Arc::make_mut(&mut leaf.page).take(offset, if at == 0 { None } else { Some(leaf.live) });
         self.messages -= 1;
         if leaf.live == 0 {
             *Arc::make_mut(&mut leaf.page) = Page::default();
@@ -136,23 +136,23 @@ impl Pages {
 
     /// The messages in a range, ascending.
     pub(super) fn scan(&self, range: RangeInclusive<u64>) -> Scan<'_> {
-        let (number, place) = split(*range.start());
+        let (number, offset) = split(*range.start());
         match self.find(number) {
-            Ok(at) => Scan { pages: self, at, place, end: *range.end() },
-            Err(at) => Scan { pages: self, at, place: 0, end: *range.end() },
+            Ok(at) => Scan { pages: self, at, offset, end: *range.end() },
+            Err(at) => Scan { pages: self, at, offset: 0, end: *range.end() },
         }
     }
 
     /// The messages from `from` down to `down_to`, descending.
     pub(super) fn scan_back(&self, from: u64, down_to: u64) -> ScanBack<'_> {
-        let (number, place) = split(from);
+        let (number, offset) = split(from);
         match self.find(number) {
-            Ok(at) => ScanBack { pages: self, at: Some(at), place, end: down_to },
-            Err(at) => ScanBack { pages: self, at: at.checked_sub(1), place: PAGE - 1, end: down_to },
+            Ok(at) => ScanBack { pages: self, at: Some(at), offset, end: down_to },
+            Err(at) => ScanBack { pages: self, at: at.checked_sub(1), offset: PAGE - 1, end: down_to },
         }
     }
 
-    /// How many messages there are in a range.
+    /// The number of messages in a range.
     pub(super) fn count(&self, range: RangeInclusive<u64>) -> u64 {
         let (low, high) =
             (self.before(*range.start()), range.end().checked_add(1).map(|end| self.before(end)));
@@ -162,44 +162,46 @@ impl Pages {
         (between + high_rest).saturating_sub(low_rest) as u64
     }
 
-    /// The first sequence at or after one without a message.
+    /// The first sequence at or after this one that has no message.
     pub(super) fn next_gap(&self, sequence: u64) -> u64 {
-        let (number, mut place) = split(sequence);
+        let (number, mut offset) = split(sequence);
         let Ok(start) = self.find(number) else { return sequence };
         let mut expected = number;
         for leaf in self.leaves.range(start..) {
             if leaf.number != expected {
                 break;
             }
-            if let Some(gap) = leaf.page.next_gap(place) {
+            if let Some(gap) = leaf.page.next_gap(offset) {
                 return (leaf.number << PAGE_BITS) + gap as u64;
             }
-            (expected, place) = (expected + 1, 0);
+            (expected, offset) = (expected + 1, 0);
         }
         expected << PAGE_BITS
     }
 
-    /// The first message, in order of sequences, stored at or after a time.
+    /// The first message, by sequence, that was stored at or after a time.
     pub(super) fn at_time(&self, time: Timestamp) -> Option<u64> {
         let leaves = self.leaves.iter().enumerate().filter(|(_, leaf)| leaf.live > 0 && leaf.newest >= time);
         for (at, leaf) in leaves {
             let found = self.scan_page(at).find(|(_, slot)| slot.timestamp >= time);
-            if let Some((place, _)) = found {
-                return Some((leaf.number << PAGE_BITS) + place as u64);
+            if let Some((offset, _)) = found {
+                return Some((leaf.number << PAGE_BITS) + offset as u64);
             }
         }
         None
     }
 
-    /// Calls `visit` with the messages that maximum age applies to and that were stored at or before a time, ascending, until it returns false.
+    /// Calls `visit` with each message that `max_age` applies to and that was stored at or before a time,
+    /// ascending, until it returns false.
     pub(super) fn for_each_aged(&self, before: Timestamp, visit: &mut dyn FnMut(u64) -> bool) {
         let leaves =
             self.leaves.iter().enumerate().filter(|(_, leaf)| leaf.live > 0 && leaf.oldest.get() <= before);
         for (at, leaf) in leaves {
             let mut oldest = Timestamp(i64::MAX);
-            for (place, slot) in self.scan_page(at).filter(|(_, slot)| slot.lifetime != Lifetime::Unlimited) {
+            for (offset, slot) in self.scan_page(at).filter(|(_, slot)| slot.lifetime != Lifetime::Unlimited)
+            {
                 oldest = oldest.min(slot.timestamp);
-                if slot.timestamp <= before && !visit((leaf.number << PAGE_BITS) + place as u64) {
+                if slot.timestamp <= before && !visit((leaf.number << PAGE_BITS) + offset as u64) {
                     return;
                 }
             }
@@ -207,7 +209,7 @@ impl Pages {
         }
     }
 
-    /// Bytes of pages and of the messages in them, and what is left of the chunk.
+    /// The size of the pages with their messages, plus the unused part of the current allocation.
     #[cfg(test)]
     pub(super) fn memory(&self) -> usize {
         let pages: usize = self.leaves.iter().map(|leaf| leaf.page.memory()).sum();
@@ -216,19 +218,19 @@ impl Pages {
 
     fn scan_page(&self, at: usize) -> impl Iterator<Item = (usize, &Slot)> {
         let page = &self.leaves[at].page;
-        let mut place = 0;
+        let mut offset = 0;
         std::iter::from_fn(move || {
-            let (found, slot) = page.next(place)?;
-            place = found + 1;
+            let (found, slot) = page.next(offset)?;
+            offset = found + 1;
             Some((found, slot))
         })
     }
 
-    /// The index of the leaf that a sequence belongs to, and how many messages of that leaf are before it.
+    /// The index of a sequence's leaf, and the number of messages before it in that leaf.
     fn before(&self, sequence: u64) -> (usize, usize) {
-        let (number, place) = split(sequence);
+        let (number, offset) = split(sequence);
         match self.find(number) {
-            Ok(at) => (at, self.leaves[at].page.count_before(place)),
+            Ok(at) => (at, self.leaves[at].page.count_before(offset)),
             Err(at) => (at, 0),
         }
     }
@@ -238,7 +240,7 @@ impl Pages {
     fn find(&self, number: u64) -> Result<usize, usize> {
         let Some(first) = self.leaves.front() else { return Err(0) };
         let Some(guess) = number.checked_sub(first.number) else { return Err(0) };
-        // Without gaps in the numbers this is where it is.
+        // This is the index if no page is missing.
         if let Ok(guess) = usize::try_from(guess)
             && self.leaves.get(guess).is_some_and(|leaf| leaf.number == number)
         {
@@ -254,28 +256,28 @@ impl Pages {
 
     fn new_page(&mut self, number: u64) {
         if let Some(last) = self.leaves.back() {
-            self.usual = (last.page.taken(), last.page.slots());
+            self.previous_page = (last.page.allocated(), last.page.slots());
         }
-        let page = Arc::new(Page::with_capacity(self.usual.1));
+        let page = Arc::new(Page::with_capacity(self.previous_page.1));
         let (newest, oldest) = (Timestamp(i64::MIN), Cell::new(Timestamp(i64::MAX)));
         self.leaves.push_back(Leaf { number, live: 0, page, newest, oldest });
     }
 
-    /// Makes room for a message and for what is likely to follow it in its page.
+    /// Allocates room for a message and for the expected rest of its page.
     fn new_chunk(&mut self, sequence: u64, length: usize) {
-        let mut room = self.usual.0;
+        let mut room = self.previous_page.0;
         if let Some(last) = self.leaves.back().filter(|_| !self.starts_page(sequence)) {
-            let (_, place) = split(sequence);
-            room = last.page.taken() * (PAGE - place) / place.max(1);
+            let (_, offset) = split(sequence);
+            room = last.page.allocated() * (PAGE - offset) / offset.max(1);
             if self.leaves.len() == 1 {
-                // A stream may end after a few messages: grow with it.
-                room = room.min(last.page.taken());
+                // Many streams stay small, so the first page grows by doubling.
+                room = room.min(last.page.allocated());
             }
         }
         self.chunk = BytesMut::with_capacity(room.clamp(MIN_CHUNK, MAX_CHUNK).max(length));
     }
 
-    /// Keeps the ends without holes, and the holes between few.
+    /// Drops empty pages at both ends, and those in between if there are many.
     fn trim(&mut self) {
         while self.leaves.front().is_some_and(|leaf| leaf.live == 0) {
             self.leaves.pop_front();
@@ -290,16 +292,16 @@ impl Pages {
             self.holes = 0;
         }
         if self.leaves.is_empty() {
-            *self = Self { usual: self.usual, ..Self::default() };
+            *self = Self { previous_page: self.previous_page, ..Self::default() };
         }
     }
 }
 
-/// Ascending messages.
+/// An iterator over messages in ascending order.
 pub(super) struct Scan<'a> {
     pages: &'a Pages,
     at: usize,
-    place: usize,
+    offset: usize,
     end: u64,
 }
 
@@ -310,21 +312,21 @@ impl<'a> Iterator for Scan<'a> {
     fn next(&mut self) -> Option<Self::Item> {
         loop {
             let leaf = self.pages.leaves.get(self.at)?;
-            if let Some((place, slot)) = leaf.page.next(self.place) {
-                self.place = place + 1;
-                let sequence = (leaf.number << PAGE_BITS) + place as u64;
+            if let Some((offset, slot)) = leaf.page.next(self.offset) {
+                self.offset = offset + 1;
+                let sequence = (leaf.number << PAGE_BITS) + offset as u64;
                 return (sequence <= self.end).then_some((sequence, slot));
             }
-            (self.at, self.place) = (self.at + 1, 0);
+            (self.at, self.offset) = (self.at + 1, 0);
         }
     }
 }
 
-/// Descending messages.
+/// An iterator over messages in descending order.
 pub(super) struct ScanBack<'a> {
     pages: &'a Pages,
     at: Option<usize>,
-    place: usize,
+    offset: usize,
     end: u64,
 }
 
@@ -336,14 +338,14 @@ impl<'a> Iterator for ScanBack<'a> {
         loop {
             let at = self.at?;
             let leaf = self.pages.leaves.get(at)?;
-            let found = leaf.page.previous(self.place);
-            if let Some((place, _)) = found.filter(|(place, _)| *place > 0) {
-                self.place = place - 1;
+            let found = leaf.page.previous(self.offset);
+            if let Some((offset, _)) = found.filter(|(offset, _)| *offset > 0) {
+                self.offset = offset - 1;
             } else {
-                (self.at, self.place) = (at.checked_sub(1), PAGE - 1);
+                (self.at, self.offset) = (at.checked_sub(1), PAGE - 1);
             }
-            if let Some((place, slot)) = found {
-                let sequence = (leaf.number << PAGE_BITS) + place as u64;
+            if let Some((offset, slot)) = found {
+                let sequence = (leaf.number << PAGE_BITS) + offset as u64;
                 return (sequence >= self.end).then_some((sequence, slot));
             }
         }

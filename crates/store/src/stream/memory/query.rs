@@ -1,5 +1,7 @@
-//! Answers by filter: by the lists of subjects where few of them match, by looking at one message after the other where many do.
-//! Which it is shows only on the way, so both are tried in turns of growing length; the dearer way never costs much more than the cheaper.
+//! Filtered queries on a memory stream.
+//!
+//! The subjects' sequence lists are faster if few subjects match, and a scan if many do. A query alternates
+//! between both with a growing budget, so it never costs much more than the faster way.
 
 use std::ops::RangeInclusive;
 
@@ -8,51 +10,51 @@ use super::page::Slot;
 use crate::stream::plan::{Plan, Request};
 use crate::stream::{EXAMINED_PER_MATCH, Filter, Matches, SubjectId};
 
-/// Messages and subjects that are looked at in the first turn.
+/// The budget of the first turn, in messages or subjects.
 const FIRST_TURN: usize = 64;
-/// By so much the turns grow.
+/// The factor by which the budget grows.
 const TURN_GROWTH: usize = 4;
 
-/// What a filter is about.
-enum About<'a> {
+/// The subjects that a filter selects.
+enum Scope<'a> {
     /// Every message.
     All,
     /// At most one subject.
     One(Option<SubjectId>),
-    /// These subjects, each once.
+    /// These distinct subjects.
     Some(Vec<SubjectId>),
-    /// What matches.
+    /// The subjects that match.
     Matching(&'a Filter),
 }
 
 impl MemoryStore {
-    fn about<'a>(&self, filter: &'a Filter) -> About<'a> {
-        let Filter::Any(patterns) = filter else { return About::All };
+    fn scope<'a>(&self, filter: &'a Filter) -> Scope<'a> {
+        let Filter::Any(patterns) = filter else { return Scope::All };
         if patterns.is_indexed() {
-            return About::Matching(filter);
+            return Scope::Matching(filter);
         }
         if patterns.iter().any(|pattern| subject::has_wildcard(pattern)) {
-            let all = self.subjects.index().lets_all_through(filter);
-            return if all { About::All } else { About::Matching(filter) };
+            let all = self.subjects.index().matches_all(filter);
+            return if all { Scope::All } else { Scope::Matching(filter) };
         }
         if let [one] = &patterns[..] {
-            return About::One(self.subjects.index().id(one));
+            return Scope::One(self.subjects.index().id(one));
         }
         let mut ids: Vec<_> =
             patterns.iter().filter_map(|literal| self.subjects.index().id(literal)).collect();
         ids.sort_unstable();
         ids.dedup();
-        About::Some(ids)
+        Scope::Some(ids)
     }
 
-    /// Sequence of the first message at or after `from` that the filter lets through.
+    /// The first match at or after `from`.
     pub(super) fn next_sequence(&self, filter: &Filter, from: u64) -> Option<u64> {
         let next = |id: SubjectId| self.subjects.next(id, from);
-        match self.about(filter) {
-            About::All => self.pages.scan(from..=self.last_sequence).next().map(|(sequence, _)| sequence),
-            About::One(id) => id.and_then(next),
-            About::Some(ids) => ids.into_iter().filter_map(next).min(),
-            About::Matching(filter) => self.next_matching(filter, from),
+        match self.scope(filter) {
+            Scope::All => self.pages.scan(from..=self.last_sequence).next().map(|(sequence, _)| sequence),
+            Scope::One(id) => id.and_then(next),
+            Scope::Some(ids) => ids.into_iter().filter_map(next).min(),
+            Scope::Matching(filter) => self.next_matching(filter, from),
         }
     }
 
@@ -87,14 +89,14 @@ impl MemoryStore {
         others.filter(|sequence| range.contains(sequence)).chain(point).min()
     }
 
-    /// Sequence of the last message at or before `up_to` that the filter lets through.
+    /// The last match at or before `up_to`.
     pub(super) fn last_sequence_of(&self, filter: &Filter, up_to: u64) -> Option<u64> {
         let last = |id: SubjectId| self.subjects.previous(id, up_to);
-        match self.about(filter) {
-            About::All => self.pages.scan_back(up_to, 0).next().map(|(sequence, _)| sequence),
-            About::One(id) => id.and_then(last),
-            About::Some(ids) => ids.into_iter().filter_map(last).max(),
-            About::Matching(filter) => self.last_matching(filter, up_to),
+        match self.scope(filter) {
+            Scope::All => self.pages.scan_back(up_to, 0).next().map(|(sequence, _)| sequence),
+            Scope::One(id) => id.and_then(last),
+            Scope::Some(ids) => ids.into_iter().filter_map(last).max(),
+            Scope::Matching(filter) => self.last_matching(filter, up_to),
         }
     }
 
@@ -119,14 +121,14 @@ impl MemoryStore {
         }
     }
 
-    /// How many messages of a range, which is not empty, the filter lets through.
+    /// The number of matches in a range that is not empty.
     pub(super) fn count_in(&self, filter: &Filter, range: &RangeInclusive<u64>) -> u64 {
         let count = |id: SubjectId| self.subjects.count(id, range);
-        match self.about(filter) {
-            About::All => self.count_all(range),
-            About::One(id) => id.map_or(0, count),
-            About::Some(ids) => ids.into_iter().map(count).sum(),
-            About::Matching(filter) => {
+        match self.scope(filter) {
+            Scope::All => self.count_all(range),
+            Scope::One(id) => id.map_or(0, count),
+            Scope::Some(ids) => ids.into_iter().map(count).sum(),
+            Scope::Matching(filter) => {
                 let messages = self.count_all(range);
                 let mut sum = 0;
                 let complete = messages >= filter.lookup_cost() as u64
@@ -147,7 +149,7 @@ impl MemoryStore {
         }
     }
 
-    /// The same without a filter. What is outside of a long range is counted instead.
+    /// The number of messages in a range. For a long one, it subtracts those outside.
     fn count_all(&self, range: &RangeInclusive<u64>) -> u64 {
         let (start, end) = (*range.start(), *range.end());
         if end < self.last_sequence {
@@ -163,18 +165,19 @@ impl MemoryStore {
         }
     }
 
-    /// The newest message at or before `up_to` of each subject that the filter lets through, ascending, unless there are more than `max`.
+    /// The newest message at or before `up_to` of each matching subject, ascending. `None` if there are more
+    /// than `max`.
     pub(super) fn last_of_each(&self, filter: &Filter, up_to: u64, max: usize) -> Option<Vec<u64>> {
         let mut found = Vec::new();
         let mut take = |id: SubjectId| {
             found.extend(self.subjects.previous(id, up_to));
             found.len() <= max
         };
-        match self.about(filter) {
-            About::All => self.subjects.index().for_each_unordered(&mut |id, _| take(id)),
-            About::One(id) => _ = id.map(take),
-            About::Some(ids) => _ = ids.into_iter().all(take),
-            About::Matching(filter) => self.subjects.index().for_each_id(filter, &mut |id, _| take(id)),
+        match self.scope(filter) {
+            Scope::All => self.subjects.index().for_each_unordered(&mut |id, _| take(id)),
+            Scope::One(id) => _ = id.map(take),
+            Scope::Some(ids) => _ = ids.into_iter().all(take),
+            Scope::Matching(filter) => self.subjects.index().for_each_id(filter, &mut |id, _| take(id)),
         }
         if found.len() > max {
             return None;

@@ -1,11 +1,12 @@
-//! Ascending sequences of one subject, in chunks, so that removing from the middle of many moves few.
+//! The ascending sequences of one subject. They are stored in chunks, so that a removal from the middle moves
+//! few.
 
 use std::collections::VecDeque;
 use std::ops::RangeInclusive;
 
-/// Most sequences in a chunk.
+/// The capacity of a chunk.
 const CHUNK: usize = 512;
-/// A chunk that shrank to this length joins its neighbour if both fit into half a chunk.
+/// A chunk this short is merged with a neighbour if together they fill at most half a chunk.
 const SPARSE: usize = CHUNK / 8;
 
 /// Ascending sequences. No chunk is empty.
@@ -15,12 +16,12 @@ pub(super) struct Sequences {
 }
 
 impl Sequences {
-    /// Of ascending sequences, at least one.
+    /// The sequences must be ascending, and at least one.
     pub(super) fn new(sequences: &[u64]) -> Self {
         Self { chunks: vec![sequences.iter().copied().collect()] }
     }
 
-    /// Adds one above all others.
+    /// Appends the highest sequence.
     #[inline]
     pub(super) fn push(&mut self, sequence: u64) {
         match self.chunks.last_mut() {
@@ -29,7 +30,7 @@ impl Sequences {
         }
     }
 
-    /// Removes one; the least and the greatest take no search.
+    /// Removes a sequence. The first and the last of a chunk need no search.
     pub(super) fn remove(&mut self, sequence: u64) {
         let at = self.chunk_of(sequence);
         let Some(chunk) = self.chunks.get_mut(at) else { return };
@@ -48,30 +49,28 @@ impl Sequences {
         }
     }
 
-    /// The least.
     pub(super) fn first(&self) -> Option<u64> {
         self.chunks.first()?.front().copied()
     }
 
-    /// The greatest.
     pub(super) fn last(&self) -> Option<u64> {
         self.chunks.last()?.back().copied()
     }
 
-    /// The least at or after `from`.
+    /// The first sequence at or after `from`.
     pub(super) fn next(&self, from: u64) -> Option<u64> {
         let chunk = self.chunks.get(self.chunk_of(from))?;
         chunk.get(chunk.partition_point(|sequence| *sequence < from)).copied()
     }
 
-    /// The greatest at or before `up_to`.
+    /// The last sequence at or before `up_to`.
     pub(super) fn previous(&self, up_to: u64) -> Option<u64> {
         let at = self.chunks.partition_point(|chunk| chunk.front().is_some_and(|first| *first <= up_to));
         let chunk = self.chunks.get(at.checked_sub(1)?)?;
         chunk.get(chunk.partition_point(|sequence| *sequence <= up_to).checked_sub(1)?).copied()
     }
 
-    /// How many lie in a range.
+    /// The number of sequences in a range.
     pub(super) fn count(&self, range: RangeInclusive<u64>) -> u64 {
         let first = self.chunk_of(*range.start());
         let mut count = 0;

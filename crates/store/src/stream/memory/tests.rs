@@ -1,4 +1,4 @@
-//! What messages cost, and the cheap ways that only many messages take.
+//! Memory use, and the fast paths that only large streams take.
 
 use super::MemoryStore;
 use crate::Timestamp;
@@ -20,7 +20,7 @@ fn filter(pattern: &str) -> Filter {
     Filter::one(pattern.as_bytes())
 }
 
-/// Checks that what is left is what was stored, and tells how much memory the pages have taken.
+/// Verifies the remaining messages, and returns the size of the pages.
 fn check(store: &MemoryStore, payload: usize) -> usize {
     let mut from = 0;
     while let Some(message) = store.next(&Filter::All, from).unwrap() {
@@ -67,8 +67,8 @@ fn sequences_far_apart_cost_no_more_than_a_page_each() {
     for at in 1..=1000 {
         append(&mut store, at << 40, "a", 100);
     }
-    let taken = check(&store, 100);
-    assert!(taken < 1000 * 600, "{taken} bytes");
+    let allocated = check(&store, 100);
+    assert!(allocated < 1000 * 600, "{allocated} bytes");
     let last = store.state().last_sequence;
     assert_eq!(store.state().deleted, last - (1 << 40) + 1 - 1000);
     assert_eq!(store.deleted(5 << 40, 1), [(5 << 40) + 1..=(6 << 40) - 1]);
@@ -78,8 +78,8 @@ fn sequences_far_apart_cost_no_more_than_a_page_each() {
 fn a_stream_of_few_messages_is_small() {
     let mut store = MemoryStore::new();
     append(&mut store, 1, "a", 10);
-    let taken = store.pages.memory() + store.subjects.index().memory();
-    assert!(taken < 2048, "{taken} bytes");
+    let allocated = store.pages.memory() + store.subjects.index().memory();
+    assert!(allocated < 2048, "{allocated} bytes");
 }
 
 #[test]
@@ -98,8 +98,8 @@ fn keys_with_history_stay_within_twice_what_they_hold() {
     }
     let messages = store.state().messages;
     assert_eq!(messages, 3 * store.state().subjects);
-    let taken = check(&store, 100);
-    assert!(taken as u64 <= messages * 2 * 200, "{taken} bytes for {messages} messages");
+    let allocated = check(&store, 100);
+    assert!(allocated as u64 <= messages * 2 * 200, "{allocated} bytes for {messages} messages");
 }
 
 #[test]

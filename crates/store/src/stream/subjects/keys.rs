@@ -1,15 +1,15 @@
-//! A short sorted list of subjects. It knows what all of them start with and the four bytes of each that follow, so a search in it seldom
-//! has to read a subject.
+//! A short sorted list of subject ids, used as a B-tree node. It stores the subjects' common prefix and the
+//! next four bytes of each, so a search seldom has to read a name.
 
 use std::cmp::Ordering;
 
-/// Bytes of a subject that a hint holds.
+/// The length of a hint.
 const HINT: usize = size_of::<u32>();
 
-/// Room is made for so many more.
+/// The capacity grows by this many subjects.
 const GROWTH: usize = 24;
 
-/// The bytes of a subject, in two parts.
+/// A subject's name, in two parts.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Name<'a> {
     pub(super) prefix: &'a [u8],
@@ -17,7 +17,7 @@ pub(super) struct Name<'a> {
 }
 
 impl Name<'_> {
-    /// Compares it to a literal.
+    /// Compares the name with a literal.
     pub(super) fn compare(&self, literal: &[u8]) -> Ordering {
         let shared = self.prefix.len().min(literal.len());
         self.prefix[..shared].cmp(&literal[..shared]).then_with(|| {
@@ -28,7 +28,6 @@ impl Name<'_> {
         })
     }
 
-    /// Does it start with these bytes?
     pub(super) fn starts_with(&self, start: &[u8]) -> bool {
         match start.strip_prefix(self.prefix) {
             Some(rest) => self.tail.starts_with(rest),
@@ -36,7 +35,7 @@ impl Name<'_> {
         }
     }
 
-    /// How many bytes it and a literal start with.
+    /// The length of the common prefix of the name and a literal.
     pub(super) fn shared(&self, literal: &[u8]) -> usize {
         let shared = shared(self.prefix, literal);
         if shared < self.prefix.len() { shared } else { shared + self::shared(self.tail, &literal[shared..]) }
@@ -58,24 +57,23 @@ impl Name<'_> {
     }
 }
 
-/// Who knows the bytes of each subject.
+/// Resolves ids to names.
 pub(super) trait Names {
-    /// The bytes of a subject by number.
     fn name(&self, id: u32) -> Name<'_>;
 }
 
-/// The list. Its order is that of the subjects' bytes.
+/// Subjects in byte order.
 #[derive(Debug, Default)]
 pub(super) struct Keys {
-    /// All of them start with these bytes, and maybe with more.
+    /// A common prefix of all subjects, not necessarily the longest.
     shared: Box<[u8]>,
-    /// Of each: the bytes that follow, as a number, with zeros behind the last.
+    /// The bytes of each subject after that prefix, big-endian and padded with zeros.
     hints: Vec<u32>,
     ids: Vec<u32>,
 }
 
 impl Keys {
-    /// Of one subject.
+    /// A list of one subject.
     pub(super) fn one(id: u32, literal: &[u8]) -> Self {
         Self { shared: literal.into(), hints: vec![0], ids: vec![id] }
     }
@@ -92,7 +90,7 @@ impl Keys {
         &self.ids
     }
 
-    /// Where a literal is, or belongs.
+    /// A binary search for a literal.
     pub(super) fn find(&self, literal: &[u8], names: &impl Names) -> Result<usize, usize> {
         let Some(rest) = literal.strip_prefix(&*self.shared) else {
             return Err(if *literal < *self.shared { 0 } else { self.len() });
@@ -104,9 +102,9 @@ impl Keys {
         found.map(|at| low + at).map_err(|at| low + at)
     }
 
-    /// Puts a subject where [`Keys::find`] said that it belongs.
+    /// Inserts a subject at the position that [`Keys::find`] returned.
     pub(super) fn insert(&mut self, at: usize, id: u32, literal: &[u8]) {
-        self.share_less(shared(&self.shared, literal));
+        self.truncate_prefix(shared(&self.shared, literal));
         if self.ids.len() == self.ids.capacity() {
             self.hints.reserve_exact(GROWTH);
             self.ids.reserve_exact(GROWTH);
@@ -115,10 +113,10 @@ impl Keys {
         self.ids.insert(at, id);
     }
 
-    /// Puts another subject in the place of one; the order must stay.
+    /// Replaces a subject. The list must stay sorted.
     pub(super) fn replace(&mut self, at: usize, id: u32, names: &impl Names) {
         let name = names.name(id);
-        self.share_less(name.shared(&self.shared));
+        self.truncate_prefix(name.shared(&self.shared));
         self.hints[at] = name.hint(self.shared.len());
         self.ids[at] = id;
     }
@@ -128,7 +126,7 @@ impl Keys {
         self.ids.remove(at);
     }
 
-    /// Cuts off what starts at a place.
+    /// Removes and returns the subjects from `at` on.
     pub(super) fn split_off(&mut self, at: usize) -> Self {
         let room = self.len() - at + GROWTH;
         let (mut hints, mut ids) = (Vec::with_capacity(room), Vec::with_capacity(room));
@@ -139,17 +137,17 @@ impl Keys {
         Self { shared: self.shared.clone(), hints, ids }
     }
 
-    /// Appends a list of subjects that are all greater.
+    /// Appends a list whose subjects are all greater.
     pub(super) fn join(&mut self, mut upper: Self) {
         let shared = shared(&self.shared, &upper.shared);
-        self.share_less(shared);
-        upper.share_less(shared);
+        self.truncate_prefix(shared);
+        upper.truncate_prefix(shared);
         self.hints.append(&mut upper.hints);
         self.ids.append(&mut upper.ids);
     }
 
-    /// Finds out anew what all start with, which may be more than is known, and draws the hints from there.
-    pub(super) fn share_more(&mut self, names: &impl Names) {
+    /// Extends the common prefix as far as possible, and recomputes the hints.
+    pub(super) fn extend_prefix(&mut self, names: &impl Names) {
         let [first, .., last] = self.ids.as_slice() else { return };
         let mut bytes = Vec::new();
         names.name(*first).append_to(&mut bytes);
@@ -163,13 +161,13 @@ impl Keys {
         }
     }
 
-    /// Bytes taken from the allocator.
+    /// Allocated bytes.
     pub(super) fn memory(&self) -> usize {
         self.shared.len() + (self.hints.capacity() + self.ids.capacity()) * size_of::<u32>()
     }
 
-    /// Forgets part of what all start with. The hints take over what fits.
-    fn share_less(&mut self, length: usize) {
+    /// Shortens the common prefix, and shifts the removed bytes into the hints.
+    fn truncate_prefix(&mut self, length: usize) {
         if length == self.shared.len() {
             return;
         }
@@ -210,7 +208,7 @@ mod tests {
     }
 
     #[test]
-    fn hints_stay_true_when_less_or_more_is_shared() {
+    fn hints_follow_changes_of_the_common_prefix() {
         let names = List(vec![
             "abcdefgh",
             "abcdefgi",
@@ -239,7 +237,7 @@ mod tests {
         let mut upper = keys.split_off(2);
         upper.ids.truncate(6);
         upper.hints.truncate(6);
-        upper.share_more(&names);
+        upper.extend_prefix(&names);
         assert_eq!(&*upper.shared, b"abcd");
         keys.join(upper);
         assert_eq!(keys.find(b"abcde", &names), Ok(2));

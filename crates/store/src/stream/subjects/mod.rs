@@ -1,11 +1,11 @@
-//! The subjects of a stream: from a literal to its counters in about three reads of memory, and in order of the bytes for filters.
+//! The subject index: a hash table from each subject to its counters, and a sorted list for filters.
 //!
-//! A subject costs about 50 bytes beside its own: a record of 16 bytes and its link of eight, a bucket of four, a place in the order of
-//! twelve (plus what is empty), and the head of its bytes; and 24 more while it has several messages. Neighbours that start with the same tokens
-//! share them.
+//! A lookup takes about three memory reads. A subject costs about 50 bytes plus its name: an entry of 16, a
+//! hash link of 8, a bucket of 4, 12 in the sorted list plus spare capacity, and the name's header. It costs
+//! 24 more while it has several messages. Adjacent subjects share their common prefix.
 //!
-//! The index keeps what it is told and knows no messages. When a message goes, the store that uses the index finds the subject's
-//! new `first` and `last` and writes them; it may do so when it needs them, and tells then by a mark of its own that they are old.
+//! The index knows no messages. When one is removed, the store updates the subject's `first` and `last`, or
+//! marks them as [stale].
 
 mod keys;
 mod order;
@@ -23,51 +23,53 @@ use hashbrown::DefaultHashBuilder;
 use self::keys::{Name, Names};
 use self::order::{Order, Position};
 use self::signature::TokenCounts;
-use self::table::{MAX_PREFIXES, Spelling, Table};
+use self::table::{MAX_PREFIXES, NameRef, Table};
 use self::tails::{Tails, for_each_record};
 use super::SubjectState;
 
-/// Tokens become a prefix if that saves at least so many bytes over a prefix that is there.
-const MIN_SHARED: usize = 8;
-/// And if even the subject so many places away has them, so that they pay for themselves.
-const DISTANCE: usize = 8;
+/// A new prefix must be this many bytes longer than the best existing one.
+const PREFIX_GAIN_MIN: usize = 8;
+/// The subject this many positions away must have it too, so that enough subjects share it.
+const PREFIX_DISTANCE: usize = 8;
 
-/// An index of fewer subjects is in the processor's caches anyway.
-const EXPECT_MIN: usize = 4096;
+/// A smaller index fits in the CPU caches.
+const PREFETCH_SUBJECTS_MIN: usize = 4096;
 
-/// Memory per subject outside the table's records: its bucket, its place in the order and the head of its bytes.
+/// Memory per subject outside the table's entries: its bucket, its slot in the sorted list and its name's
+/// header.
 const SUBJECT_BYTES: usize = 27;
 
-/// Bytes that several subjects start with.
+/// A prefix that several subjects share.
 #[derive(Debug, Default)]
 struct Prefix {
     bytes: Box<[u8]>,
     users: u32,
 }
 
-/// The bytes of each subject.
-struct Known<'a> {
+/// Resolves ids to names while the sorted list is borrowed mutably.
+struct NameResolver<'a> {
     table: &'a Table,
     tails: &'a Tails,
     prefixes: &'a [Prefix],
 }
 
-impl Names for Known<'_> {
+impl Names for NameResolver<'_> {
     #[inline]
     fn name(&self, id: SubjectId) -> Name<'_> {
-        name_of(self.table.spelling(id), self.tails, self.prefixes)
+        name_of(self.table.name_ref(id), self.tails, self.prefixes)
     }
 }
 
 #[inline]
-fn name_of<'a>(spelling: Spelling, tails: &'a Tails, prefixes: &'a [Prefix]) -> Name<'a> {
-    Name { prefix: &prefixes[spelling.prefix as usize].bytes, tail: tails.get(spelling.tail) }
+fn name_of<'a>(name_ref: NameRef, tails: &'a Tails, prefixes: &'a [Prefix]) -> Name<'a> {
+    Name { prefix: &prefixes[name_ref.prefix as usize].bytes, tail: tails.get(name_ref.tail) }
 }
 
-/// Number of a subject, from 0, small. It stays while the subject is in the index; afterwards another may get it.
+/// A small integer that identifies a subject. It is stable while the subject is in the index, and reused
+/// afterwards.
 pub type SubjectId = u32;
 
-/// Subjects and the counters of each.
+/// Subjects with their counters.
 #[derive(Debug, Default)]
 pub struct SubjectIndex {
     hasher: DefaultHashBuilder,
@@ -75,7 +77,7 @@ pub struct SubjectIndex {
     order: Order,
     token_counts: TokenCounts,
     tails: Tails,
-    /// By number. Number 0 is empty and always there once something is.
+    /// By number. Prefix 0 is the empty one.
     prefixes: Vec<Prefix>,
     free_prefixes: Vec<u32>,
     /// Total length of all subjects.
@@ -90,40 +92,40 @@ impl SubjectIndex {
         Self::default()
     }
 
-    /// How many subjects it holds.
+    /// The number of subjects.
     pub fn len(&self) -> usize {
         self.table.len()
     }
 
-    /// Does it hold none?
+    /// Whether there are no subjects.
     pub fn is_empty(&self) -> bool {
         self.len() == 0
     }
 
-    /// The number of a literal subject, if it is there.
+    /// The id of a literal subject.
     #[inline]
     pub fn id(&self, literal: &[u8]) -> Option<SubjectId> {
         self.find(self.hash(literal), literal)
     }
 
-    /// The number of a literal subject, if that is the one behind another number, as it is of subjects that were added in order. Cheaper than
-    /// [`Self::id`], and says nothing about a subject elsewhere.
+    /// The id of a literal subject if it is `id + 1`, which is usual for subjects that were added in order.
+    /// Cheaper than [`Self::id`], but `None` does not mean that the subject is absent.
     #[inline]
-    pub fn id_behind(&self, id: SubjectId, literal: &[u8]) -> Option<SubjectId> {
+    pub fn id_after(&self, id: SubjectId, literal: &[u8]) -> Option<SubjectId> {
         let next = id + 1;
         self.table
             .is_used(next)
             .then_some(next)
-            .filter(|next| self.is_spelt(self.table.spelling(*next), literal))
+            .filter(|next| self.has_name(self.table.name_ref(*next), literal))
     }
 
-    /// The counters of a literal subject, if it is there.
+    /// The counters of a literal subject.
     #[inline]
     pub fn get(&self, literal: &[u8]) -> Option<SubjectState> {
         self.id(literal).map(|id| self.table.state(id))
     }
 
-    /// The counters of a subject by number. The number must be in use.
+    /// The counters of a subject. The id must be in use.
     #[inline]
     pub fn state(&self, id: SubjectId) -> SubjectState {
         self.table.state(id)
@@ -143,23 +145,23 @@ impl SubjectIndex {
         buffer
     }
 
-    /// Changes the counters of a subject by number. The number must be in use.
+    /// Sets the counters of a subject. The id must be in use.
     #[inline]
     pub fn set_state(&mut self, id: SubjectId, state: SubjectState) {
         self.table.set_state(id, state);
     }
 
-    /// Calls `visit` with each subject, in no order that matters, until it returns false. Faster than in order.
+    /// Calls `visit` with each subject, in any order, until it returns false. Faster than a sorted traversal.
     pub fn for_each_unordered(&self, visit: &mut dyn FnMut(SubjectId, SubjectState) -> bool) {
         self.table.for_each(visit);
     }
 
-    /// Appends the bytes of a subject by number. The number must be in use.
+    /// Appends the name of a subject to `to`. The id must be in use.
     pub fn append_bytes(&self, id: SubjectId, to: &mut Vec<u8>) {
         self.name(id).append_to(to);
     }
 
-    /// Counts one more message, newer than all others of its subject. Tells the number and what the counters were, if the subject was there.
+    /// Counts a subject's newest message. Returns the id, and the previous counters if the subject existed.
     #[inline]
     pub fn append(&mut self, literal: &[u8], sequence: u64) -> (SubjectId, Option<SubjectState>) {
         let hash = self.hash(literal);
@@ -173,32 +175,31 @@ impl SubjectIndex {
         (id, Some(before))
     }
 
-    /// Reads what is needed to find subjects that are about to be asked for or added one by one: waiting for memory once for all is much faster
-    /// than once for each. Useful for some tens of them.
-    pub fn expect<'a>(&self, literals: impl Iterator<Item = &'a [u8]>) {
-        if self.len() < EXPECT_MIN {
+    /// Loads the memory that looking up or adding these subjects will need, so that the cache misses overlap.
+    /// Useful for batches of some tens.
+    pub fn prefetch<'a>(&self, literals: impl Iterator<Item = &'a [u8]>) {
+        if self.len() < PREFETCH_SUBJECTS_MIN {
             return;
         }
         let mut new = 0;
         let found = literals.fold(0, |sum, literal| {
-            let Some(id) = self.table.touch(self.hash(literal)) else {
+            let Some(id) = self.table.prefetch(self.hash(literal)) else {
                 new += 1;
                 return sum;
             };
-            let tail = self.tails.touch(self.table.spelling(id).tail);
+            let tail = self.tails.prefetch(self.table.name_ref(id).tail);
             sum ^ u64::from(tail) ^ self.table.state(id).messages
         });
-        std::hint::black_box((found, self.table.touch_growth(new)));
+        std::hint::black_box((found, self.table.prefetch_growth(new)));
     }
 
-    /// Adds a subject that is behind all others in order of the bytes, and tells its number; nothing if it is not. Cheaper than [`Self::set`], and
-    /// says nothing about a subject elsewhere.
+    /// Adds a subject if it sorts after all others, and returns its id. Cheaper than [`Self::set`].
     pub fn push(&mut self, literal: &[u8], state: SubjectState) -> Option<SubjectId> {
         let is_last = self.order.last().is_none_or(|last| self.name(last).compare(literal).is_lt());
         is_last.then(|| self.insert_at(self.order.end(), self.hash(literal), literal, state))
     }
 
-    /// Sets the counters of a subject, which need not be there. Fastest if new subjects come in order of their bytes.
+    /// Sets the counters of a subject, adding it if necessary. Fastest if new subjects come in byte order.
     pub fn set(&mut self, literal: &[u8], state: SubjectState) -> SubjectId {
         let hash = self.hash(literal);
         match self.find(hash, literal) {
@@ -210,31 +211,31 @@ impl SubjectIndex {
         }
     }
 
-    /// Forgets a literal subject and tells what its counters were.
-    pub fn forget(&mut self, literal: &[u8]) -> Option<SubjectState> {
+    /// Removes a literal subject and returns its counters.
+    pub fn remove(&mut self, literal: &[u8]) -> Option<SubjectState> {
         let id = self.id(literal)?;
-        Some(self.forget_known(id, literal))
+        Some(self.remove_known(id, literal))
     }
 
-    /// Forgets a subject by number and tells what its counters were. The number must be in use.
-    pub fn forget_id(&mut self, id: SubjectId) -> SubjectState {
+    /// Removes a subject and returns its counters. The id must be in use.
+    pub fn remove_id(&mut self, id: SubjectId) -> SubjectState {
         let mut literal = Vec::new();
         self.append_bytes(id, &mut literal);
-        self.forget_known(id, &literal)
+        self.remove_known(id, &literal)
     }
 
-    /// Forgets a subject whose number and bytes are known to belong together, and tells what its counters were.
-    pub fn forget_known(&mut self, id: SubjectId, literal: &[u8]) -> SubjectState {
-        let known = Known { table: &self.table, tails: &self.tails, prefixes: &self.prefixes };
-        if let Ok(position) = self.order.find(literal, &known) {
-            self.order.remove(position, &known);
+    /// Removes a subject whose id and name are both known, and returns its counters.
+    pub fn remove_known(&mut self, id: SubjectId, literal: &[u8]) -> SubjectState {
+        let names = NameResolver { table: &self.table, tails: &self.tails, prefixes: &self.prefixes };
+        if let Ok(position) = self.order.find(literal, &names) {
+            self.order.remove(position, &names);
         }
-        let (spelling, state) = self.table.remove(id);
+        let (name_ref, state) = self.table.remove(id);
         self.literal_bytes -= literal.len();
-        self.stored_bytes -= self.tails.get(spelling.tail).len();
-        self.tails.release(spelling.tail);
-        self.leave_prefix(spelling.prefix);
-        self.tidy_tails();
+        self.stored_bytes -= self.tails.get(name_ref.tail).len();
+        self.tails.release(name_ref.tail);
+        self.release_prefix(name_ref.prefix);
+        self.compact_tails();
         state
     }
 
@@ -246,24 +247,24 @@ impl SubjectIndex {
 
     #[inline]
     fn find(&self, hash: u32, literal: &[u8]) -> Option<SubjectId> {
-        self.table.find(hash, |spelling| self.is_spelt(spelling, literal))
+        self.table.find(hash, |name_ref| self.has_name(name_ref, literal))
     }
 
     #[inline]
-    fn is_spelt(&self, spelling: Spelling, literal: &[u8]) -> bool {
-        let tail = literal.strip_prefix(&*self.prefixes[spelling.prefix as usize].bytes);
-        tail.is_some_and(|tail| tail == self.tails.get(spelling.tail))
+    fn has_name(&self, name_ref: NameRef, literal: &[u8]) -> bool {
+        let tail = literal.strip_prefix(&*self.prefixes[name_ref.prefix as usize].bytes);
+        tail.is_some_and(|tail| tail == self.tails.get(name_ref.tail))
     }
 
     #[inline]
     fn name(&self, id: SubjectId) -> Name<'_> {
-        name_of(self.table.spelling(id), &self.tails, &self.prefixes)
+        name_of(self.table.name_ref(id), &self.tails, &self.prefixes)
     }
 
-    /// Where a literal is in order, or belongs.
+    /// The position at which a literal is or would be inserted.
     fn seek(&self, literal: &[u8]) -> Position {
-        let known = Known { table: &self.table, tails: &self.tails, prefixes: &self.prefixes };
-        match self.order.find(literal, &known) {
+        let names = NameResolver { table: &self.table, tails: &self.tails, prefixes: &self.prefixes };
+        match self.order.find(literal, &names) {
             Ok(position) | Err(position) => position,
         }
     }
@@ -272,25 +273,25 @@ impl SubjectIndex {
         self.insert_at(self.seek(literal), hash, literal, state)
     }
 
-    /// Adds a subject, whose place in order is known.
+    /// Adds a subject at a known position.
     fn insert_at(&mut self, position: Position, hash: u32, literal: &[u8], state: SubjectState) -> SubjectId {
         let prefix = self.choose_prefix(position, literal);
-        let id = self.table.next_number();
+        let id = self.table.next_id();
         let start = self.prefixes[prefix as usize].bytes.len();
         self.prefixes[prefix as usize].users += 1;
         self.literal_bytes += literal.len();
         self.stored_bytes += literal.len() - start;
         let tail = self.tails.store(id, &literal[start..]);
-        self.table.insert(Spelling { prefix, tail }, state, hash);
-        let known = Known { table: &self.table, tails: &self.tails, prefixes: &self.prefixes };
+        self.table.insert(NameRef { prefix, tail }, state, hash);
+        let names = NameResolver { table: &self.table, tails: &self.tails, prefixes: &self.prefixes };
         let signature = signature::of(literal);
         self.token_counts.insert(signature);
-        self.order.insert(position, id, literal, signature, &known);
-        self.tidy_tails();
+        self.order.insert(position, id, literal, signature, &names);
+        self.compact_tails();
         id
     }
 
-    /// The tokens that a new subject shares with its neighbours.
+    /// Finds or creates the prefix that a new subject shares with its neighbours.
     fn choose_prefix(&mut self, position: Position, literal: &[u8]) -> u32 {
         if self.prefixes.is_empty() {
             self.prefixes.push(Prefix::default());
@@ -298,16 +299,16 @@ impl SubjectIndex {
         let (mut best, mut taken) = (0, 0);
         let neighbours = [self.order.before(position), self.order.at(position)];
         for id in neighbours.into_iter().flatten() {
-            let number = self.table.spelling(id).prefix;
+            let number = self.table.name_ref(id).prefix;
             let prefix = &*self.prefixes[number as usize].bytes;
             if prefix.len() > taken && literal.starts_with(prefix) {
                 (best, taken) = (number, prefix.len());
             }
         }
-        let further = self.order.at_distance(position, DISTANCE);
+        let further = self.order.at_distance(position, PREFIX_DISTANCE);
         let shared = further.into_iter().flatten().map(|id| self.shared_tokens(id, literal)).max();
         let shared = shared.unwrap_or(0);
-        if shared < taken + MIN_SHARED {
+        if shared < taken + PREFIX_GAIN_MIN {
             return best;
         }
         let prefix = Prefix { bytes: literal[..shared].into(), users: 0 };
@@ -321,13 +322,14 @@ impl SubjectIndex {
         (self.prefixes.len() - 1) as u32
     }
 
-    /// Length of the whole tokens with their separators that a subject and a literal start with.
+    /// The length of the whole tokens, with separators, that a subject and a literal have in common at the
+    /// start.
     fn shared_tokens(&self, id: SubjectId, literal: &[u8]) -> usize {
         let same = self.name(id).shared(literal);
         literal[..same].iter().rposition(|byte| *byte == b'.').map_or(0, |at| at + 1)
     }
 
-    fn leave_prefix(&mut self, number: u32) {
+    fn release_prefix(&mut self, number: u32) {
         let prefix = &mut self.prefixes[number as usize];
         prefix.users -= 1;
         if prefix.users == 0 && number != 0 {
@@ -346,7 +348,7 @@ impl SubjectIndex {
         (self.table.record_bytes() + self.len() * SUBJECT_BYTES + self.stored_bytes) as u64
     }
 
-    /// Bytes of memory that it takes from the allocator.
+    /// Allocated bytes.
     pub fn memory(&self) -> usize {
         let prefixes =
             self.prefixes.capacity() * size_of::<Prefix>() + self.free_prefixes.capacity() * size_of::<u32>();
@@ -354,7 +356,7 @@ impl SubjectIndex {
         self.table.memory() + self.order.memory() + self.tails.memory() + prefixes + shared
     }
 
-    fn tidy_tails(&mut self) {
+    fn compact_tails(&mut self) {
         while let Some(old) = self.tails.take_sparse() {
             for_each_record(&old, |owner, tail| {
                 self.table.set_tail(owner, self.tails.store(owner, tail));

@@ -1,13 +1,14 @@
-//! Subjects in the order of their bytes: groups of leaves of numbers. A search reads a few subjects at most, however many there are.
+//! Subject ids in byte order, as a B-tree of three levels: the root, groups and leaves. A search reads few
+//! names.
 
 use super::keys::{Keys, Names};
 
-/// Most subjects in a leaf, and leaves in a group.
-const FULL: usize = 128;
-/// What shrank to this length joins its neighbour if both fit into three quarters of what is full.
-const SPARSE: usize = FULL / 4;
+/// A leaf with this many subjects is split, and so is a group with this many leaves.
+const NODE_CAPACITY: usize = 128;
+/// A node this short is merged with a neighbour if together they fill at most three quarters of a node.
+const MERGE_LEN: usize = NODE_CAPACITY / 4;
 
-/// Where a subject is, or belongs. One behind the last of a leaf stands for the first of the next.
+/// A position in the order. The one after a leaf's last subject is equivalent to the start of the next leaf.
 #[derive(Debug, Default, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Position {
     group: usize,
@@ -71,8 +72,8 @@ impl Leaf {
 
     fn split_off(&mut self, slot: usize, names: &impl Names) -> Self {
         let mut keys = self.keys.split_off(slot);
-        self.keys.share_more(names);
-        keys.share_more(names);
+        self.keys.extend_prefix(names);
+        keys.extend_prefix(names);
         let mut signatures = Vec::with_capacity(keys.capacity());
         signatures.extend(self.signatures.drain(slot..));
         self.signatures.shrink_to(self.keys.capacity());
@@ -89,7 +90,7 @@ impl Leaf {
     }
 }
 
-/// Leaves next to each other.
+/// Adjacent leaves.
 #[derive(Debug)]
 struct Group {
     /// The first subject of each leaf.
@@ -97,7 +98,7 @@ struct Group {
     leaves: Vec<Leaf>,
 }
 
-/// The groups. Neither they nor their leaves are ever empty.
+/// The root. Groups and leaves are never empty.
 #[derive(Debug, Default)]
 pub(super) struct Order {
     /// The first subject of each group.
@@ -105,8 +106,8 @@ pub(super) struct Order {
     groups: Vec<Group>,
 }
 
-/// The list that a literal is in, if it is in one, by the first subject of each.
-fn list_of(firsts: &Keys, literal: &[u8], names: &impl Names) -> usize {
+/// The child that would contain a literal, given the first subject of each child.
+fn child_of(firsts: &Keys, literal: &[u8], names: &impl Names) -> usize {
     match firsts.find(literal, names) {
         Ok(at) => at,
         Err(after) => after.saturating_sub(1),
@@ -114,11 +115,11 @@ fn list_of(firsts: &Keys, literal: &[u8], names: &impl Names) -> usize {
 }
 
 impl Order {
-    /// The place of a literal, or the place where it belongs.
+    /// The position of a literal, or where it would be inserted.
     pub(super) fn find(&self, literal: &[u8], names: &impl Names) -> Result<Position, Position> {
-        let group = list_of(&self.firsts, literal, names);
+        let group = child_of(&self.firsts, literal, names);
         let Some(found) = self.groups.get(group) else { return Err(Position::default()) };
-        let leaf = list_of(&found.firsts, literal, names);
+        let leaf = child_of(&found.firsts, literal, names);
         let position = |slot| Position { group, leaf, slot };
         found.leaves[leaf].keys.find(literal, names).map(position).map_err(position)
     }
@@ -141,7 +142,7 @@ impl Order {
         slices.filter(|slice| !slice.ids.is_empty())
     }
 
-    /// Where a subject behind all others belongs.
+    /// The position after the last subject.
     pub(super) fn end(&self) -> Position {
         let Some(last) = self.groups.last() else { return Position::default() };
         let (group, leaf) = (self.groups.len() - 1, last.leaves.len() - 1);
@@ -164,7 +165,7 @@ impl Order {
         ids.last().copied()
     }
 
-    /// The subjects that are so many places before and after a position, if its leaf has them.
+    /// The subjects `distance` before and after a position, if they are in the same leaf.
     pub(super) fn at_distance(&self, position: Position, distance: usize) -> [Option<u32>; 2] {
         let Some(group) = self.groups.get(position.group) else { return [None; 2] };
         let ids = group.leaves[position.leaf].ids();
@@ -177,7 +178,7 @@ impl Order {
         self.groups.last()?.leaves.last()?.ids().last().copied()
     }
 
-    /// Puts a subject where [`Order::find`] said that it belongs. Its name is known already.
+    /// Inserts a subject at the position that [`Order::find`] returned. `names` must already resolve it.
     pub(super) fn insert(
         &mut self,
         position: Position,
@@ -199,13 +200,13 @@ impl Order {
             found.firsts.replace(leaf, id, names);
             self.firsts.replace(group, found.firsts.ids()[0], names);
         }
-        if found.leaves[leaf].len() >= FULL {
+        if found.leaves[leaf].len() >= NODE_CAPACITY {
             let last = group + 1 == self.groups.len();
-            self.split_leaf(group, leaf, last && slot + 1 == FULL, names);
+            self.split_leaf(group, leaf, last && slot + 1 == NODE_CAPACITY, names);
         }
     }
 
-    /// Removes the subject at a position. Its name may be unknown already, those of the others may not.
+    /// Removes the subject at a position. `names` need not resolve it any more.
     pub(super) fn remove(&mut self, position: Position, names: &impl Names) {
         let Position { group, leaf, slot } = position;
         let found = &mut self.groups[group];
@@ -218,8 +219,8 @@ impl Order {
             if slot == 0 {
                 found.firsts.replace(leaf, found.leaves[leaf].ids()[0], names);
             }
-            if length <= SPARSE {
-                found.join_leaf(leaf);
+            if length <= MERGE_LEN {
+                found.merge_leaf(leaf);
             }
         }
         if found.leaves.is_empty() {
@@ -230,12 +231,12 @@ impl Order {
         if slot == 0 && leaf == 0 {
             self.firsts.replace(group, self.groups[group].firsts.ids()[0], names);
         }
-        if self.groups[group].leaves.len() <= SPARSE {
-            self.join_group(group);
+        if self.groups[group].leaves.len() <= MERGE_LEN {
+            self.merge_group(group);
         }
     }
 
-    /// Bytes taken from the allocator.
+    /// Allocated bytes.
     pub(super) fn memory(&self) -> usize {
         let leaves = |group: &Group| {
             let lists: usize = group.leaves.iter().map(Leaf::memory).sum();
@@ -245,31 +246,31 @@ impl Order {
         groups + self.groups.capacity() * size_of::<Group>() + self.firsts.memory()
     }
 
-    /// Splits a full leaf. Subjects that come `in_order` leave nearly full leaves behind.
+    /// Splits a full leaf. If subjects arrive `in_order`, the lower leaf stays nearly full.
     fn split_leaf(&mut self, group: usize, leaf: usize, in_order: bool, names: &impl Names) {
         let found = &mut self.groups[group];
         let in_order = in_order && leaf + 1 == found.leaves.len();
-        let cut = if in_order { FULL - 1 } else { FULL / 2 };
+        let cut = if in_order { NODE_CAPACITY - 1 } else { NODE_CAPACITY / 2 };
         let upper = found.leaves[leaf].split_off(cut, names);
         let first = upper.ids()[0];
         found.leaves.insert(leaf + 1, upper);
         insert_by_number(&mut found.firsts, leaf + 1, first, names);
-        if found.leaves.len() >= FULL {
-            let cut = if in_order { FULL - 1 } else { FULL / 2 };
+        if found.leaves.len() >= NODE_CAPACITY {
+            let cut = if in_order { NODE_CAPACITY - 1 } else { NODE_CAPACITY / 2 };
             let mut firsts = found.firsts.split_off(cut);
-            found.firsts.share_more(names);
-            firsts.share_more(names);
+            found.firsts.extend_prefix(names);
+            firsts.extend_prefix(names);
             let first = firsts.ids()[0];
-            let mut leaves = Vec::with_capacity(FULL);
+            let mut leaves = Vec::with_capacity(NODE_CAPACITY);
             leaves.extend(found.leaves.drain(cut..));
             self.groups.insert(group + 1, Group { firsts, leaves });
             insert_by_number(&mut self.firsts, group + 1, first, names);
         }
     }
 
-    fn join_group(&mut self, group: usize) {
+    fn merge_group(&mut self, group: usize) {
         let length = self.groups[group].leaves.len();
-        let fits = |other: &Group| other.leaves.len() + length <= FULL - SPARSE;
+        let fits = |other: &Group| other.leaves.len() + length <= NODE_CAPACITY - MERGE_LEN;
         let upper = if group > 0 && fits(&self.groups[group - 1]) {
             group
         } else if self.groups.get(group + 1).is_some_and(fits) {
@@ -286,9 +287,9 @@ impl Order {
 }
 
 impl Group {
-    fn join_leaf(&mut self, leaf: usize) {
+    fn merge_leaf(&mut self, leaf: usize) {
         let length = self.leaves[leaf].len();
-        let fits = |other: &Leaf| other.len() + length <= FULL - SPARSE;
+        let fits = |other: &Leaf| other.len() + length <= NODE_CAPACITY - MERGE_LEN;
         let upper = if leaf > 0 && fits(&self.leaves[leaf - 1]) {
             leaf
         } else if self.leaves.get(leaf + 1).is_some_and(fits) {
@@ -313,7 +314,7 @@ mod tests {
     use std::collections::BTreeSet;
 
     use super::super::keys::{Name, Names};
-    use super::{FULL, Order, Position, SPARSE, Slice};
+    use super::{MERGE_LEN, NODE_CAPACITY, Order, Position, Slice};
 
     struct Written(Vec<String>);
 
@@ -349,7 +350,7 @@ mod tests {
 
     #[test]
     fn insert_and_remove_keep_order() {
-        // Numbers are in the order of their names.
+        // Ids are in the order of their names.
         let names = Written((0..COUNT).map(|number| format!("key.{:06}.x", number * 7)).collect());
         let (mut order, mut model) = (Order::default(), BTreeSet::new());
         for number in (0..COUNT).map(|at| at * 7919 % COUNT) {
@@ -369,7 +370,7 @@ mod tests {
             }
         }
         let leaves: usize = order.groups.iter().map(|group| group.leaves.len()).sum();
-        assert!(leaves <= model.len() / SPARSE + 1, "{leaves} leaves");
+        assert!(leaves <= model.len() / MERGE_LEN + 1, "{leaves} leaves");
         for number in model {
             let position = order.find(names.0[number as usize].as_bytes(), &names).unwrap();
             order.remove(position, &names);
@@ -383,6 +384,6 @@ mod tests {
         let mut order = Order::default();
         (0..COUNT).for_each(|number| insert(&mut order, number, &names));
         let leaves: usize = order.groups.iter().map(|group| group.leaves.len()).sum();
-        assert!(leaves <= COUNT as usize / (FULL - 1) + 1, "{leaves} leaves");
+        assert!(leaves <= COUNT as usize / (NODE_CAPACITY - 1) + 1, "{leaves} leaves");
     }
 }

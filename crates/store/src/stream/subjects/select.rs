@@ -131,7 +131,7 @@ impl SubjectIndex {
     }
 
     /// Whether every subject matches. May return false where finding out would take long.
-    pub fn lets_all_through(&self, filter: &Filter) -> bool {
+    pub fn matches_all(&self, filter: &Filter) -> bool {
         let Filter::Any(patterns) = filter else { return true };
         let (Some(first), Some(last)) = (self.order.at(Position::default()), self.order.last()) else {
             return true;
@@ -153,7 +153,7 @@ impl SubjectIndex {
     fn walk_all(&self, prefix: &[u8], walk: &mut Walk<'_>) -> ControlFlow<Stop> {
         let slices = self.order.slices(self.seek(prefix), self.end_of(prefix));
         for ids in slices.flat_map(|slice| slice.ids.chunks(PREFETCH)) {
-            self.prefetch(ids, false);
+            self.prefetch_ids(ids, false);
             for id in ids {
                 walk.spend()?;
                 walk.visit(*id, self.state(*id))?;
@@ -180,7 +180,7 @@ impl SubjectIndex {
             candidates.clear();
             candidates.extend(slice.pick(signatures.of(slice)));
             for ids in candidates.chunks(PREFETCH) {
-                self.prefetch(ids, true);
+                self.prefetch_ids(ids, true);
                 for id in ids {
                     walk.spend()?;
                     if patterns.matches(self.read_name(*id, &mut name)) {
@@ -204,25 +204,29 @@ impl SubjectIndex {
 
     /// Loads the counters of several subjects, and their names if asked, so that their cache misses overlap.
     #[inline]
-    fn prefetch(&self, ids: &[SubjectId], names: bool) {
+    fn prefetch_ids(&self, ids: &[SubjectId], names: bool) {
         let states = ids.iter().fold(0, |sum, id| sum ^ self.table.state(*id).messages);
         std::hint::black_box(states);
         if names {
-            let tails = ids.iter().fold(0, |sum, id| sum ^ self.tails.touch(self.table.spelling(*id).tail));
+            let tails =
+                ids.iter().fold(0, |sum, id| sum ^ self.tails.prefetch(self.table.name_ref(*id).tail));
             std::hint::black_box(tails);
         }
     }
 }
 
-/// For a subject that does not match a pattern: greater bytes, at or before the next subject that does. `None` if there cannot be one.
+/// Given a subject that does not match a pattern, a lower bound of the next one that does. `None` if there is
+/// none.
 fn next_possible(literal: &[u8], pattern: &[u8]) -> Option<Vec<u8>> {
-    // Length of the tokens with their separators that have matched, and whether the last of them would match if it were longer.
+    // The length of the matched tokens with their separators, and whether the last would still match if it
+    // were longer.
     let (mut matched, mut open) = (0, false);
     let mut wanted = subject::tokens(pattern).peekable();
     let mut found = subject::tokens(literal);
     while let Some(want) = wanted.next() {
         let Some(token) = found.next() else {
-            // Too short: what continues it comes next, after longer last tokens whose bytes are below the separator.
+            // The subject is too short. Its children follow, but after longer last tokens whose next byte is
+            // below the separator.
             return Some([literal, if open { b"\0" } else { b"." }].concat());
         };
         if want == b"*" || want == b">" || want == token {
@@ -234,7 +238,7 @@ fn next_possible(literal: &[u8], pattern: &[u8]) -> Option<Vec<u8>> {
         if target.as_slice() > literal {
             return Some(target);
         }
-        // Bytes below the separator may stand between a token and what continues it.
+        // Longer tokens whose next byte is below the separator sort between a token and its children.
         let longer = [&target[..], b"."].concat();
         if wanted.peek().is_some() && longer.as_slice() > literal {
             return Some(longer);
@@ -244,7 +248,7 @@ fn next_possible(literal: &[u8], pattern: &[u8]) -> Option<Vec<u8>> {
     after(&literal[..matched.min(literal.len())])
 }
 
-/// The least bytes above all that start with these whole tokens and their last separator.
+/// The smallest key above all that start with these tokens, which end in a separator.
 fn after(tokens: &[u8]) -> Option<Vec<u8>> {
     let (_, tokens) = tokens.split_last()?;
     Some([tokens, &[b'.' + 1]].concat())
@@ -259,7 +263,7 @@ mod tests {
     }
 
     #[test]
-    fn what_could_match_next() {
+    fn next_possible_is_a_lower_bound_of_the_next_match() {
         let cases = [
             ("a", "a.*", Some("a.")),
             ("a.b", "a.b.>", Some("a.b.")),

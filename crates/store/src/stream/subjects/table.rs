@@ -1,77 +1,78 @@
-//! The records of subjects by number, and a hash table that grows and shrinks by a few buckets at a time, so no insertion pays for many.
+//! Subject entries by id, and a hash table over them. It uses linear hashing, so no insertion pays for a full
+//! resize.
 
 use super::SubjectState;
 
-/// No subject.
+/// The id of no subject.
 pub(super) const NONE: u32 = u32::MAX;
-/// Records and buckets are kept in pieces of this length: growing copies little.
-const PIECE_BITS: u32 = 10;
-const PIECE: usize = 1 << PIECE_BITS;
+/// Entries and buckets are stored in pages of this length, so growth copies little.
+const PAGE_BITS: u32 = 10;
+const PAGE: usize = 1 << PAGE_BITS;
 
-/// Buckets that are added together: what they split is waited for once.
+/// Buckets that are added together, so that the cache misses of their splits overlap.
 const GROW: usize = 16;
-/// Buckets that one removal takes away if there are far too many.
+/// Buckets that one removal drops if the table is less than a quarter full.
 const SHRINK: usize = 8;
 
-/// Mark in [`Entry::place`] of a subject whose counters are listed.
-const LISTED: u32 = 1 << 31;
-/// Numbers of prefixes are below this.
-pub(super) const MAX_PREFIXES: u32 = LISTED - 1;
+/// The flag in [`Entry::tagged_prefix`] of a subject whose counters are in [`Overflow`].
+const OVERFLOW: u32 = 1 << 31;
+/// Prefix numbers are below this.
+pub(super) const MAX_PREFIXES: u32 = OVERFLOW - 1;
 
-/// What is known of a subject. Most subjects of streams with very many have one message, so its sequence is all that there is room for; the
-/// counters of the others are listed elsewhere.
+/// A subject. In streams with very many subjects most have one message, so only that sequence is stored
+/// inline.
 #[derive(Debug, Clone, Copy)]
 struct Entry {
-    /// Sequence of its one message, or the place of its counters in the list.
+    /// The sequence of the only message, or the index of the counters in [`Overflow`].
     value: u64,
-    /// Number of the bytes that it starts with, and whether the counters are listed; `NONE` if the number is free.
-    place: u32,
-    /// Address of the bytes after that.
+    /// The number of the name's prefix and the [`OVERFLOW`] flag; [`NONE`] if the id is free.
+    tagged_prefix: u32,
+    /// The address of the rest of the name.
     tail: u32,
 }
 
-/// Where the bytes of a subject are.
+/// Where a subject's name is stored.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct Spelling {
-    /// Number of the bytes that it starts with.
+pub(super) struct NameRef {
+    /// The number of the prefix.
     pub(super) prefix: u32,
-    /// Address of the bytes after that.
+    /// The address of the rest.
     pub(super) tail: u32,
 }
 
 impl Entry {
     #[inline]
-    fn spelling(&self) -> Spelling {
-        Spelling { prefix: self.place & !LISTED, tail: self.tail }
+    fn name_ref(&self) -> NameRef {
+        NameRef { prefix: self.tagged_prefix & !OVERFLOW, tail: self.tail }
     }
 
     fn is_free(&self) -> bool {
-        self.place == NONE
+        self.tagged_prefix == NONE
     }
 }
 
-/// The sequence, if it says all about a subject.
+/// The only sequence of a subject, if that fully describes its counters.
 #[inline]
-fn alone(state: &SubjectState) -> Option<u64> {
+fn only_sequence(state: &SubjectState) -> Option<u64> {
     (state.messages == 1 && state.first == state.last).then_some(state.first)
 }
 
-/// Counters of the subjects for which a sequence does not say all.
+/// The counters that do not fit in an [`Entry`].
 #[derive(Debug)]
-struct Listed {
-    states: Pieces<SubjectState>,
-    /// First free place; each names the next by `first`.
+struct Overflow {
+    states: PagedVec<SubjectState>,
+    /// The head of the free list, which is linked through `first`.
     free: u64,
     used: usize,
 }
 
-impl Default for Listed {
+impl Default for Overflow {
     fn default() -> Self {
-        Self { states: Pieces::default(), free: u64::MAX, used: 0 }
+        Self { states: PagedVec::default(), free: u64::MAX, used: 0 }
     }
 }
 
-impl Listed {
+impl Overflow {
     #[inline]
     fn add(&mut self, state: SubjectState) -> u64 {
         self.used += 1;
@@ -79,72 +80,72 @@ impl Listed {
             self.states.push(state);
             return self.states.len() as u64 - 1;
         }
-        let place = self.free;
-        self.free = std::mem::replace(self.states.get_mut(place as usize), state).first;
-        place
+        let index = self.free;
+        self.free = std::mem::replace(self.states.get_mut(index as usize), state).first;
+        index
     }
 
     #[inline]
-    fn remove(&mut self, place: u64) {
-        self.states.get_mut(place as usize).first = std::mem::replace(&mut self.free, place);
+    fn remove(&mut self, index: u64) {
+        self.states.get_mut(index as usize).first = std::mem::replace(&mut self.free, index);
         self.used -= 1;
-        // A subject whose messages take turns comes back at once: what it needs stays.
-        if self.used == 0 && self.states.len() > PIECE {
+        // An overwritten key needs a slot again at once, so a small list is kept.
+        if self.used == 0 && self.states.len() > PAGE {
             *self = Self::default();
         }
     }
 }
 
-/// How a record is found. Apart from the records, so that many of them fit into a processor's caches: a search that ends without a record,
-/// and a bucket that is split, read nothing else.
+/// A link of a hash chain. Links are stored apart from entries, so that failed lookups and bucket splits
+/// touch less memory.
 #[derive(Debug, Clone, Copy)]
 struct Link {
-    /// Hash of the subject's bytes.
+    /// The hash of the subject's name.
     hash: u32,
-    /// The next in the same bucket, or the next free number.
+    /// The next id in the bucket, or in the free list.
     next: u32,
 }
 
-/// A list in pieces.
+/// A vector that is allocated in pages.
 #[derive(Debug)]
-struct Pieces<T>(Vec<Vec<T>>);
+struct PagedVec<T>(Vec<Vec<T>>);
 
-impl<T> Default for Pieces<T> {
+impl<T> Default for PagedVec<T> {
     fn default() -> Self {
         Self(Vec::new())
     }
 }
 
-impl<T> Pieces<T> {
+impl<T> PagedVec<T> {
     fn len(&self) -> usize {
-        self.0.last().map_or(0, |last| (self.0.len() - 1) * PIECE + last.len())
+        self.0.last().map_or(0, |last| (self.0.len() - 1) * PAGE + last.len())
     }
 
     #[inline]
     fn get(&self, at: usize) -> &T {
-        &self.0[at >> PIECE_BITS][at & (PIECE - 1)]
+        &self.0[at >> PAGE_BITS][at & (PAGE - 1)]
     }
 
     #[inline]
     fn get_mut(&mut self, at: usize) -> &mut T {
-        &mut self.0[at >> PIECE_BITS][at & (PIECE - 1)]
+        &mut self.0[at >> PAGE_BITS][at & (PAGE - 1)]
     }
 
     fn push(&mut self, value: T) {
         match self.0.last_mut() {
-            Some(last) if last.len() < PIECE => last.push(value),
+            Some(last) if last.len() < PAGE => last.push(value),
             Some(_) => {
-                let mut piece = Vec::with_capacity(PIECE);
-                piece.push(value);
-                self.0.push(piece);
+                let mut page = Vec::with_capacity(PAGE);
+                page.push(value);
+                self.0.push(page);
             }
             None => self.0.push(vec![value]),
         }
     }
 
     fn memory(&self) -> usize {
-        let pieces: usize = self.0.iter().map(|piece| piece.capacity() * size_of::<T>()).sum();
-        pieces + self.0.capacity() * size_of::<Vec<T>>()
+        let pages: usize = self.0.iter().map(|page| page.capacity() * size_of::<T>()).sum();
+        pages + self.0.capacity() * size_of::<Vec<T>>()
     }
 
     fn pop(&mut self) -> Option<T> {
@@ -156,194 +157,194 @@ impl<T> Pieces<T> {
     }
 }
 
-/// Records by number and by hash. A number stays with its subject and is used again when the subject is gone.
+/// Entries by id and by hash. The id of a removed subject is reused.
 #[derive(Debug)]
 pub(super) struct Table {
-    entries: Pieces<Entry>,
-    /// By number, as the records.
-    links: Pieces<Link>,
-    listed: Listed,
-    /// First free number.
+    entries: PagedVec<Entry>,
+    /// By id.
+    links: PagedVec<Link>,
+    overflow: Overflow,
+    /// The head of the free list.
     free: u32,
     len: usize,
-    /// First number of each bucket; as many buckets as subjects, about.
-    buckets: Pieces<u32>,
+    /// The first id of each bucket. There is about one bucket per subject.
+    buckets: PagedVec<u32>,
 }
 
 impl Default for Table {
     fn default() -> Self {
         Self {
-            entries: Pieces::default(),
-            links: Pieces::default(),
-            listed: Listed::default(),
+            entries: PagedVec::default(),
+            links: PagedVec::default(),
+            overflow: Overflow::default(),
             free: NONE,
             len: 0,
-            buckets: Pieces::default(),
+            buckets: PagedVec::default(),
         }
     }
 }
 
 impl Table {
-    /// How many subjects there are.
+    /// The number of subjects.
     pub(super) fn len(&self) -> usize {
         self.len
     }
 
-    /// Bytes of records, links and counters, including the free ones that wait for reuse.
+    /// Bytes of entries, links and counters, including free ones.
     pub(super) fn record_bytes(&self) -> usize {
         self.entries.len() * (size_of::<Entry>() + size_of::<Link>())
-            + self.listed.states.len() * size_of::<SubjectState>()
+            + self.overflow.states.len() * size_of::<SubjectState>()
     }
 
-    /// Is the number that of a subject?
+    /// Whether a subject has this id.
     #[inline]
-    pub(super) fn is_used(&self, number: u32) -> bool {
-        let number = number as usize;
-        number < self.entries.len() && !self.entries.get(number).is_free()
+    pub(super) fn is_used(&self, id: u32) -> bool {
+        let id = id as usize;
+        id < self.entries.len() && !self.entries.get(id).is_free()
     }
 
-    /// Where the bytes of a subject are. Here and below, the number must be in use.
+    /// Where a subject's name is stored. Here and below, the id must be in use.
     #[inline]
-    pub(super) fn spelling(&self, number: u32) -> Spelling {
-        self.entries.get(number as usize).spelling()
+    pub(super) fn name_ref(&self, id: u32) -> NameRef {
+        self.entries.get(id as usize).name_ref()
     }
 
-    /// The bytes after the prefix have moved.
-    pub(super) fn set_tail(&mut self, number: u32, tail: u32) {
-        self.entries.get_mut(number as usize).tail = tail;
+    /// Records that the tail of a name has moved.
+    pub(super) fn set_tail(&mut self, id: u32, tail: u32) {
+        self.entries.get_mut(id as usize).tail = tail;
     }
 
     /// The counters of a subject.
     #[inline]
-    pub(super) fn state(&self, number: u32) -> SubjectState {
-        self.state_of(self.entries.get(number as usize))
+    pub(super) fn state(&self, id: u32) -> SubjectState {
+        self.state_of(self.entries.get(id as usize))
     }
 
     #[inline]
     fn state_of(&self, entry: &Entry) -> SubjectState {
-        if entry.place & LISTED == 0 {
+        if entry.tagged_prefix & OVERFLOW == 0 {
             return SubjectState { first: entry.value, last: entry.value, messages: 1 };
         }
-        *self.listed.states.get(entry.value as usize)
+        *self.overflow.states.get(entry.value as usize)
     }
 
     /// Changes the counters of a subject.
     #[inline]
-    pub(super) fn set_state(&mut self, number: u32, state: SubjectState) {
-        let entry = self.entries.get_mut(number as usize);
-        match (entry.place & LISTED != 0, alone(&state)) {
+    pub(super) fn set_state(&mut self, id: u32, state: SubjectState) {
+        let entry = self.entries.get_mut(id as usize);
+        match (entry.tagged_prefix & OVERFLOW != 0, only_sequence(&state)) {
             (false, Some(sequence)) => entry.value = sequence,
             (false, None) => {
-                entry.value = self.listed.add(state);
-                entry.place |= LISTED;
+                entry.value = self.overflow.add(state);
+                entry.tagged_prefix |= OVERFLOW;
             }
             (true, Some(sequence)) => {
-                self.listed.remove(entry.value);
+                self.overflow.remove(entry.value);
                 entry.value = sequence;
-                entry.place &= !LISTED;
+                entry.tagged_prefix &= !OVERFLOW;
             }
-            (true, None) => *self.listed.states.get_mut(entry.value as usize) = state,
+            (true, None) => *self.overflow.states.get_mut(entry.value as usize) = state,
         }
     }
 
     #[inline]
-    fn link(&self, number: u32) -> Link {
-        *self.links.get(number as usize)
+    fn link(&self, id: u32) -> Link {
+        *self.links.get(id as usize)
     }
 
-    /// The number of the record with this hash that `same` agrees to.
+    /// The id of the entry with this hash that `same` accepts.
     #[inline]
-    pub(super) fn find(&self, hash: u32, same: impl Fn(Spelling) -> bool) -> Option<u32> {
+    pub(super) fn find(&self, hash: u32, same: impl Fn(NameRef) -> bool) -> Option<u32> {
         if self.len == 0 {
             return None;
         }
-        let mut number = *self.buckets.get(bucket(hash, self.buckets.len()));
-        while number != NONE {
-            let link = self.link(number);
-            if link.hash == hash && same(self.spelling(number)) {
-                return Some(number);
+        let mut id = *self.buckets.get(bucket(hash, self.buckets.len()));
+        while id != NONE {
+            let link = self.link(id);
+            if link.hash == hash && same(self.name_ref(id)) {
+                return Some(id);
             }
-            number = link.next;
+            id = link.next;
         }
         None
     }
 
-    /// Reads what [`Table::find`] is about to, as far as it is known at once, and tells the number that it probably finds.
+    /// Loads the chain that [`Table::find`] will read, and returns the id that it will probably find.
     #[inline]
-    pub(super) fn touch(&self, hash: u32) -> Option<u32> {
+    pub(super) fn prefetch(&self, hash: u32) -> Option<u32> {
         if self.len == 0 {
             return None;
         }
-        let mut number = *self.buckets.get(bucket(hash, self.buckets.len()));
-        while number != NONE {
-            let link = self.link(number);
+        let mut id = *self.buckets.get(bucket(hash, self.buckets.len()));
+        while id != NONE {
+            let link = self.link(id);
             if link.hash == hash {
-                return Some(number);
+                return Some(id);
             }
-            number = link.next;
+            id = link.next;
         }
         None
     }
 
-    /// Reads what so many insertions are about to split.
-    pub(super) fn touch_growth(&self, insertions: usize) -> u32 {
+    /// Loads the buckets that this many insertions will split.
+    pub(super) fn prefetch_growth(&self, insertions: usize) -> u32 {
         let count = self.buckets.len();
         let Some(first) = count.checked_ilog2().map(|bits| count - (1 << bits)) else { return 0 };
         let heads = (first..count.min(first + insertions)).map(|at| *self.buckets.get(at));
-        heads.filter(|number| *number != NONE).fold(0, |sum, number| sum ^ self.link(number).hash)
+        heads.filter(|id| *id != NONE).fold(0, |sum, id| sum ^ self.link(id).hash)
     }
 
-    /// The number that [`Table::insert`] will give.
-    pub(super) fn next_number(&self) -> u32 {
+    /// The id that [`Table::insert`] will assign.
+    pub(super) fn next_id(&self) -> u32 {
         if self.free == NONE { self.entries.len() as u32 } else { self.free }
     }
 
-    /// Adds a record of a subject with this hash.
-    pub(super) fn insert(&mut self, spelling: Spelling, state: SubjectState, hash: u32) {
-        let number = self.next_number();
-        assert!(number != NONE, "{NONE} subjects in one stream");
+    /// Adds a subject with this hash.
+    pub(super) fn insert(&mut self, name_ref: NameRef, state: SubjectState, hash: u32) {
+        let id = self.next_id();
+        assert!(id != NONE, "{NONE} subjects in one stream");
         if self.len >= self.buckets.len() {
             (0..self.len.clamp(1, GROW)).for_each(|_| self.grow());
         }
         let head = self.buckets.get_mut(bucket(hash, self.buckets.len()));
-        let link = Link { hash, next: std::mem::replace(head, number) };
-        let Spelling { prefix, tail } = spelling;
-        let (value, place) = match alone(&state) {
+        let link = Link { hash, next: std::mem::replace(head, id) };
+        let NameRef { prefix, tail } = name_ref;
+        let (value, tagged_prefix) = match only_sequence(&state) {
             Some(sequence) => (sequence, prefix),
-            None => (self.listed.add(state), prefix | LISTED),
+            None => (self.overflow.add(state), prefix | OVERFLOW),
         };
-        let entry = Entry { value, place, tail };
+        let entry = Entry { value, tagged_prefix, tail };
         if self.free == NONE {
             self.entries.push(entry);
             self.links.push(link);
         } else {
-            *self.entries.get_mut(number as usize) = entry;
-            self.free = std::mem::replace(self.links.get_mut(number as usize), link).next;
+            *self.entries.get_mut(id as usize) = entry;
+            self.free = std::mem::replace(self.links.get_mut(id as usize), link).next;
         }
         self.len += 1;
     }
 
-    /// Removes a record and tells what it was.
-    pub(super) fn remove(&mut self, number: u32) -> (Spelling, SubjectState) {
-        let entry = *self.entries.get(number as usize);
+    /// Removes a subject and returns its entry.
+    pub(super) fn remove(&mut self, id: u32) -> (NameRef, SubjectState) {
+        let entry = *self.entries.get(id as usize);
         let state = self.state_of(&entry);
-        if entry.place & LISTED != 0 {
-            self.listed.remove(entry.value);
+        if entry.tagged_prefix & OVERFLOW != 0 {
+            self.overflow.remove(entry.value);
         }
-        let link = self.link(number);
+        let link = self.link(id);
         let at = bucket(link.hash, self.buckets.len());
         let mut before = *self.buckets.get(at);
-        if before == number {
+        if before == id {
             *self.buckets.get_mut(at) = link.next;
         } else {
-            while self.link(before).next != number {
+            while self.link(before).next != id {
                 before = self.link(before).next;
             }
             self.links.get_mut(before as usize).next = link.next;
         }
-        let next = std::mem::replace(&mut self.free, number);
-        self.entries.get_mut(number as usize).place = NONE;
-        self.links.get_mut(number as usize).next = next;
+        let next = std::mem::replace(&mut self.free, id);
+        self.entries.get_mut(id as usize).tagged_prefix = NONE;
+        self.links.get_mut(id as usize).next = next;
         self.len -= 1;
         if self.len == 0 {
             *self = Self::default();
@@ -353,23 +354,22 @@ impl Table {
                 self.shrink();
             }
         }
-        (entry.spelling(), state)
+        (entry.name_ref(), state)
     }
 
-    /// Calls `visit` with each number in use and its counters, by number, until it returns false.
+    /// Calls `visit` with each id in use, ascending, and its counters, until it returns false.
     pub(super) fn for_each(&self, visit: &mut dyn FnMut(u32, SubjectState) -> bool) {
-        let mut numbers = 0..;
-        let mut used =
-            self.entries.0.iter().flatten().zip(&mut numbers).filter(|(entry, _)| !entry.is_free());
-        used.all(|(entry, number)| visit(number, self.state_of(entry)));
+        let mut ids = 0..;
+        let mut used = self.entries.0.iter().flatten().zip(&mut ids).filter(|(entry, _)| !entry.is_free());
+        used.all(|(entry, id)| visit(id, self.state_of(entry)));
     }
 
-    /// Bytes taken from the allocator.
+    /// Allocated bytes.
     pub(super) fn memory(&self) -> usize {
-        self.entries.memory() + self.links.memory() + self.listed.states.memory() + self.buckets.memory()
+        self.entries.memory() + self.links.memory() + self.overflow.states.memory() + self.buckets.memory()
     }
 
-    /// Adds a bucket and moves what belongs there from the one bucket that it splits.
+    /// Adds a bucket by splitting one.
     fn grow(&mut self) {
         let new = self.buckets.len();
         self.buckets.push(NONE);
@@ -377,29 +377,29 @@ impl Table {
             return;
         }
         let old = new - (1 << new.ilog2());
-        let mut number = std::mem::replace(self.buckets.get_mut(old), NONE);
-        while number != NONE {
-            let Link { hash, next } = self.link(number);
-            let head = std::mem::replace(self.buckets.get_mut(bucket(hash, new + 1)), number);
-            self.links.get_mut(number as usize).next = head;
-            number = next;
+        let mut id = std::mem::replace(self.buckets.get_mut(old), NONE);
+        while id != NONE {
+            let Link { hash, next } = self.link(id);
+            let head = std::mem::replace(self.buckets.get_mut(bucket(hash, new + 1)), id);
+            self.links.get_mut(id as usize).next = head;
+            id = next;
         }
     }
 
-    /// Takes the last bucket away and moves what it holds to the one that it had split.
+    /// Merges the last bucket back into the one that it was split from.
     fn shrink(&mut self) {
-        let Some(mut number) = self.buckets.pop() else { return };
+        let Some(mut id) = self.buckets.pop() else { return };
         let count = self.buckets.len();
-        while number != NONE {
-            let Link { hash, next } = self.link(number);
-            let head = std::mem::replace(self.buckets.get_mut(bucket(hash, count)), number);
-            self.links.get_mut(number as usize).next = head;
-            number = next;
+        while id != NONE {
+            let Link { hash, next } = self.link(id);
+            let head = std::mem::replace(self.buckets.get_mut(bucket(hash, count)), id);
+            self.links.get_mut(id as usize).next = head;
+            id = next;
         }
     }
 }
 
-/// Which of `count` buckets a hash belongs to: as many low bits as give a bucket that exists.
+/// The bucket of a hash among `count`: as many low bits as select an existing bucket.
 #[inline]
 fn bucket(hash: u32, count: usize) -> usize {
     let bits = count.ilog2();
@@ -410,12 +410,12 @@ fn bucket(hash: u32, count: usize) -> usize {
 #[cfg(test)]
 mod tests {
     use super::super::SubjectState;
-    use super::{NONE, PIECE, Spelling, Table};
+    use super::{NONE, NameRef, PAGE, Table};
 
     const ONE: SubjectState = SubjectState { first: 1, last: 1, messages: 1 };
 
-    fn spelling(key: u32) -> Spelling {
-        Spelling { prefix: key, tail: key }
+    fn name_ref(key: u32) -> NameRef {
+        NameRef { prefix: key, tail: key }
     }
 
     /// Few bits differ, so that chains are long.
@@ -432,20 +432,20 @@ mod tests {
         let mut table = Table::default();
         for key in 0..5000 {
             assert_eq!(find(&table, key), None);
-            let number = table.next_number();
-            table.insert(spelling(key), ONE, hash(key));
-            assert_eq!(find(&table, key), Some(number));
+            let id = table.next_id();
+            table.insert(name_ref(key), ONE, hash(key));
+            assert_eq!(find(&table, key), Some(id));
         }
         for key in (0..5000).filter(|key| key % 8 != 0) {
-            let number = find(&table, key).unwrap();
-            assert_eq!(table.remove(number), (spelling(key), ONE));
+            let id = find(&table, key).unwrap();
+            assert_eq!(table.remove(id), (name_ref(key), ONE));
         }
         assert!(table.buckets.len() <= 4 * 625, "{} buckets", table.buckets.len());
         for key in 0..5000 {
             assert_eq!(find(&table, key).is_some(), key % 8 == 0, "{key}");
         }
-        table.insert(spelling(5001), ONE, hash(5001));
-        assert_eq!(table.entries.len(), 5000, "a free number is used again");
+        table.insert(name_ref(5001), ONE, hash(5001));
+        assert_eq!(table.entries.len(), 5000, "a free id is reused");
         for key in (0..5000).filter(|key| key % 8 == 0).chain([5001]) {
             table.remove(find(&table, key).unwrap());
         }
@@ -453,29 +453,29 @@ mod tests {
     }
 
     #[test]
-    fn counters_are_what_was_set_whether_listed_or_not() {
-        // One, several, and one of which neither first nor last is known exactly.
+    fn inline_and_overflow_counters_round_trip() {
+        // One message, several, and one with stale bounds.
         let kinds = [(7, 7, 1), (7, 9, 2), (7, 9, 1), (u64::MAX, u64::MAX, 1), (0, u64::MAX, u64::MAX)];
         let kinds = kinds.map(|(first, last, messages)| SubjectState { first, last, messages });
         let mut table = Table::default();
         let state = |key: u32, round: u32| kinds[(key * 31 + round) as usize % kinds.len()];
-        let keys = 0..4 * PIECE as u32;
-        keys.clone().for_each(|key| table.insert(spelling(key), state(key, 0), hash(key)));
+        let keys = 0..4 * PAGE as u32;
+        keys.clone().for_each(|key| table.insert(name_ref(key), state(key, 0), hash(key)));
         for round in 0..10 {
             for key in keys.clone() {
-                assert_eq!((table.state(key), table.spelling(key)), (state(key, round), spelling(key)));
+                assert_eq!((table.state(key), table.name_ref(key)), (state(key, round), name_ref(key)));
                 table.set_state(key, state(key, round + 1));
             }
         }
         for key in keys.clone() {
             table.set_state(key, if key == 0 { kinds[1] } else { ONE });
         }
-        assert_eq!(table.listed.used, 1, "a place is free again once one sequence says all");
-        assert!(table.listed.states.len() < keys.len(), "free places are used again");
+        assert_eq!(table.overflow.used, 1, "a subject with one message needs no overflow");
+        assert!(table.overflow.states.len() < keys.len(), "free slots are reused");
         table.set_state(0, ONE);
-        assert_eq!(table.listed.states.len(), 0, "and a long list that nobody needs is gone");
+        assert_eq!(table.overflow.states.len(), 0, "a large unused list is freed");
         table.set_state(1, kinds[1]);
-        assert_eq!(table.remove(1), (spelling(1), kinds[1]));
-        assert_eq!(table.listed.used, 0);
+        assert_eq!(table.remove(1), (name_ref(1), kinds[1]));
+        assert_eq!(table.overflow.used, 0);
     }
 }

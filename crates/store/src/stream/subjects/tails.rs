@@ -1,40 +1,42 @@
-//! Bytes of subjects, packed into segments. What sparse segments still hold moves on, so at least half of what is taken is in use.
+//! An arena for the tails of subject names. Sparse segments are compacted, so at least half of the memory is
+//! in use.
 //!
-//! A record is its owner (four bytes, little endian), the length of its bytes (seven bits a byte, lowest first), the bytes, and zeros up to a
-//! multiple of [`UNIT`]. An address counts units: [`SEGMENT_BITS`] bits of offset, the number of the segment above.
+//! A record is the owner's id (four bytes, little-endian), the length as a varint, the bytes, and padding to
+//! a multiple of [`UNIT`]. An address is the segment's number followed by [`SEGMENT_BITS`] bits of offset,
+//! counted in units.
 
-/// Addresses count in these many bytes.
+/// The alignment of records.
 const UNIT: usize = 4;
-/// Bits of an address that tell the place in the segment.
+/// The bits of an address that hold the offset.
 const SEGMENT_BITS: u32 = 14;
-/// A segment starts no record beyond this length.
+/// No record starts beyond this offset.
 const SEGMENT_BYTES: usize = UNIT << SEGMENT_BITS;
-/// Segments that an address can tell apart.
+/// The number of addressable segments.
 const MAX_SEGMENTS: usize = 1 << (u32::BITS - SEGMENT_BITS);
-/// Owner of a record that was released.
-const NOBODY: u32 = u32::MAX;
+/// The owner of a released record.
+const RELEASED: u32 = u32::MAX;
 
 #[derive(Debug, Default)]
 struct Segment {
     bytes: Vec<u8>,
-    /// Bytes of records that have an owner.
+    /// Bytes of records that have not been released.
     live: usize,
 }
 
-/// The segments.
+/// The arena.
 #[derive(Debug, Default)]
 pub(super) struct Tails {
     segments: Vec<Segment>,
-    /// Numbers of segments without bytes.
+    /// The numbers of unused segments.
     free: Vec<u32>,
     /// The segment that takes new records.
     current: Option<u32>,
-    /// Segments that were found sparse and wait for [`Tails::take_sparse`].
+    /// Sparse segments that wait for [`Tails::take_sparse`].
     sparse: Vec<u32>,
 }
 
 impl Tails {
-    /// Stores bytes for an owner and tells their address.
+    /// Stores a tail and returns its address.
     pub(super) fn store(&mut self, owner: u32, tail: &[u8]) -> u32 {
         let number = self.segment_for(tail.len());
         let segment = &mut self.segments[number as usize];
@@ -55,19 +57,19 @@ impl Tails {
         &record[at..at + length]
     }
 
-    /// Some byte at an address.
+    /// Loads the start of a record into the CPU cache.
     #[inline]
-    pub(super) fn touch(&self, address: u32) -> u8 {
+    pub(super) fn prefetch(&self, address: u32) -> u8 {
         let (number, start) = split(address);
         self.segments[number].bytes[start]
     }
 
-    /// Lets go of the bytes at an address.
+    /// Releases the record at an address.
     pub(super) fn release(&mut self, address: u32) {
         let (number, start) = split(address);
         let size = record_size(&self.segments[number].bytes[start..]);
         let segment = &mut self.segments[number];
-        segment.bytes[start..start + size_of::<u32>()].copy_from_slice(&NOBODY.to_le_bytes());
+        segment.bytes[start..start + size_of::<u32>()].copy_from_slice(&RELEASED.to_le_bytes());
         segment.live -= size;
         if self.current != Some(number as u32) {
             self.check_sparse(number as u32);
@@ -76,14 +78,14 @@ impl Tails {
         }
     }
 
-    /// Takes a sparse segment out, if there is one; the records in it have to be stored again.
+    /// Removes a sparse segment, if there is one. The caller stores its records again.
     pub(super) fn take_sparse(&mut self) -> Option<Vec<u8>> {
         let number = self.sparse.pop()?;
         self.free.push(number);
         Some(std::mem::take(&mut self.segments[number as usize]).bytes)
     }
 
-    /// Bytes taken from the allocator.
+    /// Allocated bytes.
     pub(super) fn memory(&self) -> usize {
         let bytes: usize = self.segments.iter().map(|segment| segment.bytes.capacity()).sum();
         let lists = self.free.capacity() + self.sparse.capacity();
@@ -91,7 +93,7 @@ impl Tails {
     }
 
     fn segment_for(&mut self, tail: usize) -> u32 {
-        // Owner, length of five bytes at most, and padding.
+        // The owner, a length of at most five bytes, and padding.
         let most = tail + 12;
         if let Some(current) = self.current {
             let segment = &self.segments[current as usize];
@@ -127,13 +129,13 @@ impl Tails {
     }
 }
 
-/// Calls `visit` with owner and bytes of each record of a segment that has an owner.
+/// Calls `visit` with the owner and bytes of each live record of a segment.
 pub(super) fn for_each_record(segment: &[u8], mut visit: impl FnMut(u32, &[u8])) {
     let mut rest = segment;
     while let Some((owner, record)) = rest.split_first_chunk() {
         let (length, at) = take_length(record);
         let owner = u32::from_le_bytes(*owner);
-        if owner != NOBODY {
+        if owner != RELEASED {
             visit(owner, &record[at..at + length]);
         }
         rest = &rest[record_size(rest)..];
@@ -158,7 +160,7 @@ fn put_length(bytes: &mut Vec<u8>, length: usize) {
     bytes.push(rest as u8);
 }
 
-/// The length and where the bytes start.
+/// Decodes a varint, and returns it with its length.
 #[inline]
 fn take_length(record: &[u8]) -> (usize, usize) {
     let mut length = 0;

@@ -1,4 +1,4 @@
-//! The index against an ordered map, and what it costs.
+//! Compares the index with an ordered map, and checks its memory use.
 
 use std::collections::BTreeMap;
 
@@ -7,7 +7,7 @@ use crate::stream::{Filter, SubjectState};
 
 type Model = BTreeMap<Vec<u8>, SubjectState>;
 
-/// A small generator of numbers (splitmix64).
+/// A splitmix64 generator.
 struct Numbers(u64);
 
 impl Numbers {
@@ -80,14 +80,14 @@ fn check(index: &SubjectIndex, model: &Model, filter: &Filter) {
         assert_eq!(index.for_each_id_within(filter, model.len() - 1, &mut |_, _| true), None);
         assert_eq!(index.for_each_id_within(filter, model.len(), &mut |_, _| true), Some(model.len()));
     }
-    assert_eq!(seen, (expected.len() / 2).max(1).min(expected.len()), "stops when told");
+    assert_eq!(seen, (expected.len() / 2).max(1).min(expected.len()), "stops when statistics");
 }
 
 fn step(index: &mut SubjectIndex, model: &mut Model, numbers: &mut Numbers, sequence: u64) {
     let subject = numbers.subject();
     assert_eq!(index.get(&subject), model.get(&subject).copied());
     match numbers.below(6) {
-        0 => assert_eq!(index.forget(&subject), model.remove(&subject)),
+        0 => assert_eq!(index.remove(&subject), model.remove(&subject)),
         1 => {
             let state = SubjectState { first: 1, last: sequence, messages: 2 };
             let id = index.set(&subject, state);
@@ -133,13 +133,13 @@ fn the_same_as_an_ordered_map() {
         }
         check(&index, &model, &Filter::All);
         for subject in model.keys() {
-            assert!(index.forget(subject).is_some());
+            assert!(index.remove(subject).is_some());
         }
         assert!(index.is_empty() && selected(&index, &Filter::All).is_empty());
     }
 }
 
-/// Subjects of the kinds that streams have, `count` of them in an order that is not theirs.
+/// `count` subjects in each of several typical shapes.
 fn shapes(count: u64) -> [(&'static str, Vec<String>); 4] {
     let scattered = move |at: u64| at.wrapping_mul(0x9e37_79b1) % count;
     [
@@ -197,7 +197,7 @@ fn the_memory_estimate_is_close_and_returns_to_zero() {
             }
         }
         for subject in &subjects {
-            index.forget(subject.as_bytes());
+            index.remove(subject.as_bytes());
         }
         assert_eq!((index.estimated_memory(), index.literal_bytes()), (0, 0), "{shape}");
     }
@@ -216,17 +216,17 @@ fn churn_of_subjects_does_not_add_up() {
     for at in 0..300_000 {
         index.append(&name(at), at + 1);
         if at >= 1000 && at % 1000 != 0 {
-            assert!(index.forget(&name(at - 1000)).is_some() || at % 1000 == 0, "{at}");
+            assert!(index.remove(&name(at - 1000)).is_some() || at % 1000 == 0, "{at}");
         }
     }
     assert!(index.len() <= 1300, "{}", index.len());
     assert!(index.memory() <= 1300 * 250, "{} bytes", index.memory());
 }
 
-/// Time that this thread had a processor, in nanoseconds: others may run meanwhile.
-fn ran() -> u64 {
-    let told = std::fs::read_to_string("/proc/thread-self/schedstat").unwrap();
-    told.split_whitespace().next().and_then(|nanos| nanos.parse().ok()).unwrap()
+/// This thread's CPU time in nanoseconds.
+fn cpu_time() -> u64 {
+    let statistics = std::fs::read_to_string("/proc/thread-self/schedstat").unwrap();
+    statistics.split_whitespace().next().and_then(|nanos| nanos.parse().ok()).unwrap()
 }
 
 /// Prints nanoseconds and bytes for a million subjects: `cargo test -p store --release -- --ignored --nocapture speed_of_the_index`.
@@ -236,9 +236,9 @@ fn speed_of_the_index() {
     const COUNT: u64 = 1_000_000;
     for (shape, subjects) in shapes(COUNT) {
         let time = |what: &str, count: usize, work: &mut dyn FnMut()| {
-            let start = ran();
+            let start = cpu_time();
             work();
-            println!("{shape:16} {what:20} {:6.0} ns", (ran() - start) as f64 / count as f64);
+            println!("{shape:16} {what:20} {:6.0} ns", (cpu_time() - start) as f64 / count as f64);
         };
         let mut index = SubjectIndex::new();
         let insert = &mut |index: &mut SubjectIndex| {
@@ -256,7 +256,7 @@ fn speed_of_the_index() {
             time(what, sorted.len(), &mut || {
                 for literals in sorted.chunks(32) {
                     if ahead {
-                        restored.expect(literals.iter().copied());
+                        restored.prefetch(literals.iter().copied());
                     }
                     for literal in literals {
                         restored.set(literal, state);
@@ -277,9 +277,9 @@ fn speed_of_the_index() {
         time("iterate pattern", index.len(), &mut || index.for_each_id(&pattern, &mut |_, _| true));
         let own: usize = subjects.iter().map(String::len).sum();
         println!("{shape:16} {} subjects, own bytes {own}, memory {}", index.len(), index.memory());
-        time("forget", index.len(), &mut || {
+        time("remove", index.len(), &mut || {
             for subject in &subjects {
-                index.forget(subject.as_bytes());
+                index.remove(subject.as_bytes());
             }
         });
     }
