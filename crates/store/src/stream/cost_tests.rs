@@ -61,10 +61,10 @@ fn read(store: &dyn StreamStore, filter: &Filter) -> Vec<u64> {
     std::iter::successors(next(0), |sequence| next(sequence + 1)).collect()
 }
 
-fn search(store: &dyn StreamStore, filter: &Filter) -> Vec<u64> {
+fn search(store: &dyn StreamStore, filter: &Filter, max: usize) -> Vec<u64> {
     let (mut found, mut next) = (Vec::new(), Some(0));
     while let Some(from) = next {
-        let step = store.search(filter, from..=u64::MAX, 8192).unwrap();
+        let step = store.search(filter, from..=u64::MAX, max).unwrap();
         found.extend(step.sequences);
         next = step.next;
     }
@@ -78,7 +78,7 @@ fn a_sparse_filter_costs_little_wherever_its_wildcards_are() {
         let (no_blocks, few_blocks) = ([SUBJECTS_MAX, 0], [SUBJECTS_MAX, MATCHES.len() + 3]);
         for store in stores(common, rare) {
             assert_eq!(within(filter, few_blocks, || read(&*store, filter)), MATCHES);
-            assert_eq!(within(filter, few_blocks, || search(&*store, filter)), MATCHES);
+            assert_eq!(within(filter, few_blocks, || search(&*store, filter, 8192)), MATCHES);
             assert_eq!(within(filter, few_blocks, || store.last(filter, 30_000)).unwrap(), Some(20_500));
             assert_eq!(within(filter, no_blocks, || store.count(filter, 0..=u64::MAX)).unwrap(), 10);
             assert_eq!(within(filter, no_blocks, || store.count(filter, 9000..=40_000)).unwrap(), 5);
@@ -105,9 +105,20 @@ fn a_subject_with_many_messages_is_looked_up_in_each_block() {
     let filter = &Filter::one("E.*.rare");
     for store in stores("E.#.paid", "E.one.rare") {
         let limits = [SUBJECTS_MAX, 70];
-        assert_eq!(within(filter, limits, || search(&*store, filter)), MATCHES);
+        assert_eq!(within(filter, limits, || search(&*store, filter, 8192)), MATCHES);
         assert_eq!(within(filter, limits, || read(&*store, filter)), MATCHES);
         assert_eq!(within(filter, limits, || store.count(filter, 9000..=40_000)).unwrap(), 5);
+    }
+}
+
+#[test]
+fn a_search_uses_a_plan_that_costs_more_than_one_step() {
+    let filter = &Filter::one("E.*.rare");
+    for store in stores("E.#.paid", "E.#.rare") {
+        assert_eq!(
+            within(filter, [SUBJECTS_MAX, MATCHES.len() + 3], || search(&*store, filter, 50)),
+            MATCHES
+        );
     }
 }
 

@@ -166,6 +166,8 @@ pub struct Matches {
 
 /// A search step may examine this many messages for each one that it may return.
 const EXAMINED_PER_MATCH: usize = 8;
+/// A query plan serves all later steps of a search, so it may cost as much as this many.
+const STEPS_PER_PLAN: usize = 4;
 
 /// Estimated bytes that a store takes in addition to [`State::bytes`].
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]

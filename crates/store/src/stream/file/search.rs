@@ -4,12 +4,10 @@ use std::ops::RangeInclusive;
 
 use super::FileStore;
 use super::selector::{BLOCK_COST, Selected, Selector};
-use crate::stream::{EXAMINED_PER_MATCH, Error, Filter, Matches};
+use crate::stream::{EXAMINED_PER_MATCH, Error, Filter, Matches, STEPS_PER_PLAN};
 
 /// Slots that are checked against a block's selection for the cost of examining one message.
 const SLOTS_PER_EXAMINED: usize = 16;
-/// A plan serves all later steps, so it may cost as much as this many.
-const STEPS_PER_PLAN: usize = 4;
 
 impl FileStore {
     pub(super) fn search_blocks(

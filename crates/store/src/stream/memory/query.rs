@@ -8,7 +8,7 @@ use std::ops::RangeInclusive;
 use super::MemoryStore;
 use super::page::Slot;
 use crate::stream::plan::{Plan, Request};
-use crate::stream::{EXAMINED_PER_MATCH, Filter, Matches, SubjectId};
+use crate::stream::{EXAMINED_PER_MATCH, Filter, Matches, STEPS_PER_PLAN, SubjectId};
 
 /// The budget of the first turn, in messages or subjects.
 const FIRST_TURN: usize = 64;
@@ -186,34 +186,43 @@ impl MemoryStore {
         Some(found)
     }
 
-    /// One step of a search in a range that is not empty, if the subject index can answer it within the step's budget.
+    /// One step of a search in a range that is not empty, if a plan can answer it within the step's budget.
     pub(super) fn search_subjects(
         &self,
         filter: &Filter,
         range: &RangeInclusive<u64>,
         max: usize,
     ) -> Option<Matches> {
-        let length = self.last_sequence.min(*range.end()).saturating_sub(*range.start());
-        let budget =
-            max.saturating_mul(EXAMINED_PER_MATCH).min(usize::try_from(length).unwrap_or(usize::MAX));
-        if *filter == Filter::All || filter.lookup_cost() > budget {
+        if *filter == Filter::All {
             return None;
         }
-        // More matches than a few steps can return are dense enough to scan for.
-        let (mut sequences, found_max) = (Vec::new(), max.saturating_mul(2));
-        self.subjects.index().for_each_id_within(filter, budget, &mut |id, _| {
-            let first = self.subjects.next(id, *range.start());
-            let own = std::iter::successors(first, |sequence| self.subjects.next(id, sequence + 1));
-            let room = (found_max - sequences.len()).saturating_add(1);
-            sequences.extend(own.take_while(|sequence| sequence <= range.end()).take(room));
-            sequences.len() <= found_max
-        })?;
-        (sequences.len() <= found_max).then(|| {
-            sequences.sort_unstable();
-            let next = sequences.get(max).copied();
-            sequences.truncate(max);
-            Matches { sequences, next }
-        })
+        let (index, last_sequence) = (self.subjects.index(), self.last_sequence);
+        let (from, mut to) = (*range.start(), last_sequence.min(*range.end()));
+        let mut work = max.saturating_mul(EXAMINED_PER_MATCH);
+        let length = usize::try_from(to.saturating_sub(from)).unwrap_or(usize::MAX);
+        let budget_max = work.saturating_mul(STEPS_PER_PLAN).min(length);
+        let request = Request { filter, through: to, last_sequence, scan_cost: work, budget_max };
+        let plan = self.planner.borrow_mut().plan(index, request)?;
+        // One more than `max` shows where the next step starts.
+        let wanted = max.saturating_add(1);
+        let range = from..=to;
+        let points = plan.points(index, &range).filter(|sequence| self.pages.get(*sequence).is_some());
+        let mut sequences: Vec<u64> = points.take(wanted).collect();
+        for id in plan.subjects(index, &range) {
+            if sequences.len() / 2 >= wanted {
+                to = *sequences.select_nth_unstable(max).1;
+                sequences.truncate(wanted);
+            }
+            let before = sequences.len();
+            let own =
+                std::iter::successors(self.subjects.next(id, from), |at| self.subjects.next(id, at + 1));
+            sequences.extend(own.take_while(|sequence| *sequence <= to).take(wanted));
+            work = work.checked_sub(1 + sequences.len() - before)?;
+        }
+        sequences.sort_unstable();
+        let next = sequences.get(max).copied();
+        sequences.truncate(max);
+        Some(Matches { sequences, next })
     }
 
     /// One step of a search that examines the messages in order.
