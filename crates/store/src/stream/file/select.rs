@@ -232,8 +232,17 @@ struct Entry {
     slots: u32,
     /// Subjects get other ids when an index is read back from its file.
     is_sorted: bool,
+    /// An index that is rebuilt from a damaged block can lack subjects, which also changes the ids.
+    names: u32,
     cost: usize,
     selection: Arc<Selection>,
+}
+
+impl Entry {
+    /// Whether matching the slots that were appended since is cheaper than selecting again.
+    fn is_recent(&self, slots: u32) -> bool {
+        (self.slots..slots).len() <= self.cost
+    }
 }
 
 impl Selections {
@@ -242,7 +251,7 @@ impl Selections {
     }
 
     pub(super) fn contains(&self, block: &Block, filter: &Filter) -> bool {
-        self.position(block, filter).is_some()
+        self.position(block, filter).is_some_and(|at| self.entries[at].is_recent(block.facts.slots))
     }
 
     /// The cached selection, unless making it again is cheaper than bringing it up to date.
@@ -250,13 +259,15 @@ impl Selections {
         let at = self.position(block, filter)?;
         let entry = &mut self.entries[at];
         let appended = entry.slots..index.slots();
-        if entry.is_sorted != index.names.is_sorted() || appended.len() > entry.cost {
+        let has_same_ids = entry.is_sorted == index.names.is_sorted()
+            && (entry.names == index.names.len() || !appended.is_empty());
+        if !has_same_ids || !entry.is_recent(index.slots()) {
             self.entries.swap_remove(at);
             return None;
         }
         if !appended.is_empty() {
             Arc::make_mut(&mut entry.selection).extend(index, filter, appended);
-            entry.slots = index.slots();
+            (entry.slots, entry.names) = (index.slots(), index.names.len());
         }
         Some(entry.selection.clone())
     }
@@ -269,9 +280,16 @@ impl Selections {
         selection: Arc<Selection>,
         cost: usize,
     ) {
-        let (slots, is_sorted) = (index.slots(), index.names.is_sorted());
-        let entry =
-            Entry { block: block.facts.number, filter: filter.clone(), slots, is_sorted, cost, selection };
+        let (slots, is_sorted, names) = (index.slots(), index.names.is_sorted(), index.names.len());
+        let entry = Entry {
+            block: block.facts.number,
+            filter: filter.clone(),
+            slots,
+            is_sorted,
+            names,
+            cost,
+            selection,
+        };
         if self.entries.len() < CACHED_MAX {
             self.entries.push(entry);
         } else {
