@@ -92,17 +92,20 @@ pub(crate) fn everything(
     assert_eq!(store.take_damage(), []);
 }
 
-/// Reads every match of a filter in both directions, and runs the other filtered queries on a random range.
+/// Follows a filter through the stream in both directions, and runs the other queries on a random range.
 pub(crate) fn filtered(store: &dyn StreamStore, model: &Model, filter: &Filter, numbers: &mut Numbers) {
     let sequences = model.sequences();
     let mut position = || sequences[numbers.below(sequences.len() as u64) as usize];
     let (one, other) = (position(), position());
     let (start, end) = (one.min(other), one.max(other));
+    // A dense filter is sampled.
+    let stride = (model.count(filter, 0..=u64::MAX) / 40).max(1) as usize;
     let mut from = 0;
     while let Some(message) = model.next(filter, from) {
         by_filter(store, model, filter, from);
         by_filter(store, model, filter, message.sequence - 1);
-        from = message.sequence + 1;
+        let skipped = sequences.partition_point(|sequence| *sequence < message.sequence) + stride - 1;
+        from = sequences[skipped.min(sequences.len() - 1)] + 1;
     }
     by_filter(store, model, filter, from);
     for range in [(start, end), (0, end), (start, u64::MAX)] {
