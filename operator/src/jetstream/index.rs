@@ -118,6 +118,19 @@ impl Index {
         self.of_stream(session, stream, |consumer| consumer.is_none())
     }
 
+    /// Whether a resource manages the stream of a consumer's resource. It may not have connected to their NatsCluster yet.
+    #[must_use]
+    pub fn has_managed_stream(&self, consumer: &ObjectKey) -> bool {
+        let cluster = self.cluster_of(consumer);
+        let inner = self.inner.lock();
+        let Some(own) = inner.entries.get(consumer) else { return false };
+        let of_session = own.session.and_then(|session| inner.of_stream.get(&(session, own.stream.clone())));
+        let of_cluster = cluster.and_then(|cluster| inner.of_dependency.get(&cluster));
+        let mut others =
+            of_session.into_iter().chain(of_cluster).flatten().filter_map(|it| inner.entries.get(it));
+        others.any(|other| other.consumer.is_none() && other.stream == own.stream)
+    }
+
     /// Objects that manage consumers of a stream.
     #[must_use]
     pub fn consumers_of(&self, session: Key, stream: &str) -> Vec<ObjectKey> {

@@ -282,9 +282,11 @@ impl<K: Asset> Reconciler<'_, K> {
 
     /// Warns of a consumer that had to be created again, but not of one that waits for a Stream resource.
     fn adjust_consumer_events(&self, events: &mut Vec<Event>, existed: bool) {
-        let Some(target) = self.object.target().filter(|target| target.consumer.is_some()) else { return };
-        let index = &self.state.index;
-        if index.session_of(&self.key).is_some_and(|key| !index.managers_of(key, &target.stream).is_empty()) {
+        if self.object.target().is_none_or(|target| target.consumer.is_none()) {
+            return;
+        }
+        let is_waiting = events.iter().any(|event| event.reason == Reason::StreamNotFound.as_str());
+        if is_waiting && self.state.index.has_managed_stream(&self.key) {
             events.retain(|event| event.reason != Reason::StreamNotFound.as_str());
         }
         if existed && events.iter().any(|event| event.reason == Reason::Created.as_str()) {
