@@ -293,7 +293,9 @@ spec:
               metadata:
                 additionalProperties:
                   type: string
-                description: Custom metadata. Keys that start with myelin.dev/ or _nats. are reserved.
+                description: |-
+                  Custom metadata. Keys that start with myelin.dev/ or _nats. are reserved, except myelin.dev/direct-gets: with
+                  the value replicas, followers answer direct gets too.
                 type: object
               mirror:
                 description: Stream to mirror.

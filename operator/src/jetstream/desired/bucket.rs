@@ -2,6 +2,7 @@
 
 use api::duration::Nanos;
 use api::jetstream::stream::{Compression, Discard, StreamConfig, StreamSource, SubjectTransform};
+use crd::jetstream::metadata::DIRECT_GETS;
 use crd::jetstream::parts::Storage;
 use crd::jetstream::{KeyValueSpec, ObjectStoreSpec};
 
@@ -55,7 +56,7 @@ pub fn key_value(spec: &KeyValueSpec) -> Result<StreamConfig, SpecProblem> {
         allow_direct: true,
         allow_msg_ttl: marker.0 > 0,
         subject_delete_marker_ttl: marker,
-        metadata: metadata(&spec.metadata)?,
+        metadata: metadata(&spec.metadata, &[DIRECT_GETS])?,
         ..unlimited()
     };
     origins(spec, bucket, &mut config)?;
@@ -112,7 +113,7 @@ pub fn object_store(spec: &ObjectStoreSpec) -> Result<StreamConfig, SpecProblem>
         compression: compression(spec.compression),
         allow_rollup_hdrs: true,
         allow_direct: true,
-        metadata: metadata(&spec.metadata)?,
+        metadata: metadata(&spec.metadata, &[])?,
         ..unlimited()
     })
 }

@@ -140,10 +140,12 @@ fn checked_name(field: &'static str, text: &str) -> Result<String, SpecProblem> 
     Ok(text.to_owned())
 }
 
+/// The metadata of a spec, which may have no reserved keys other than the server's `options`.
 fn metadata(
     entries: &std::collections::BTreeMap<String, String>,
+    options: &[&str],
 ) -> Result<std::collections::BTreeMap<String, String>, SpecProblem> {
-    for key in entries.keys() {
+    for key in entries.keys().filter(|key| !options.contains(&key.as_str())) {
         if key.starts_with(RESERVED) || key.starts_with("_nats.") {
             let shown: String = key.chars().take(64).collect();
             return Err(problem(

@@ -10,6 +10,7 @@ use api::jetstream::stream::{
     create_request,
 };
 use crd::jetstream::StreamSpec;
+use crd::jetstream::metadata::DIRECT_GETS;
 use crd::jetstream::stream as spec;
 
 use super::{
@@ -74,7 +75,7 @@ pub fn stream(spec: &StreamSpec) -> Result<StreamConfig, SpecProblem> {
         allow_msg_schedules: spec.allow_msg_schedules,
         persist_mode: persist_mode(&spec.persist_mode)?,
         allow_batched: spec.allow_batched || spec.allow_batch_publish,
-        metadata: metadata(&spec.metadata)?,
+        metadata: metadata(&spec.metadata, &[DIRECT_GETS])?,
     };
     fill(config)
 }

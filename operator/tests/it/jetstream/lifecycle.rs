@@ -331,3 +331,16 @@ async fn messages_move_to_a_stream_of_another_name() {
     delete::<Stream>(&world, "old").await;
     assert_eq!(messages("new").await, 3);
 }
+
+#[tokio::test]
+async fn the_direct_gets_option_is_set_and_removed_through_metadata() {
+    let (world, broker) = world().await;
+    let person = broker.person("a");
+    for metadata in [json!({ "myelin.dev/direct-gets": "replicas" }), json!({ "team": "blue" })] {
+        let spec = stream("s", json!({ "allowDirect": true, "metadata": metadata }));
+        apply::<Stream>(&world, "s", spec).await.unwrap();
+        until_ready::<Stream>(&world, "s").await;
+        let config = person.js().stream_fields("s").await.unwrap();
+        assert_eq!(config["metadata"]["myelin.dev/direct-gets"], metadata["myelin.dev/direct-gets"]);
+    }
+}
