@@ -276,7 +276,10 @@ pub(crate) enum Change {
     PurgeAccount(String),
     /// These name a server by name or peer id.
     RemoveServer(String),
-    EvacuateServer(String),
+    EvacuateServer {
+        server: String,
+        is_temporary: bool,
+    },
     StepDown(Option<Placement>),
 }
 

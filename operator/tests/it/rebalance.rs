@@ -1,10 +1,13 @@
 //! Rebalancing on real servers: its defaults, pausing, and how it gets on with rollouts and scale-downs.
 
+use std::sync::Arc;
+
 use ::crd::NatsCluster;
 use ::crd::annotation::RESTART_AT;
 use ::crd::nats_cluster::status::RebalanceStatus;
 use k8s_openapi::api::core::v1::Secret;
 use kube::api::{Patch, PatchParams};
+use operator::cluster::reconcile::reconcile;
 use operator::objects::secrets::text;
 use serde_json::{Value, json};
 
@@ -12,7 +15,7 @@ use crate::lifecycle::event_reasons;
 use crate::storage::{ask, connect};
 use crate::support::objects::{spec, with};
 use crate::support::until;
-use crate::support::world::World;
+use crate::support::world::{World, context};
 
 const STREAMS: usize = 6;
 
@@ -59,6 +62,39 @@ async fn a_grown_cluster_evens_out_once_it_is_not_paused() {
     until_spread(&world, &[2, 2, 2]).await;
     until_status(&world, "the end", |it| it.state == "Balanced" && it.pending_moves == Some(0)).await;
     world.until_ready("demo").await;
+}
+
+#[tokio::test]
+async fn a_server_gets_streams_again_after_its_scale_down_is_cancelled() {
+    let mut world = uneven().await;
+    world.apply("demo", servers(3, json!({}))).await.unwrap();
+    until_spread(&world, &[2, 2, 2]).await;
+    until_status(&world, "the end", |it| it.state == "Balanced").await;
+
+    // Reconciling by hand cancels after the evacuation has begun and before the server is removed.
+    world.stop_operator().await;
+    let (context, cluster) = (context(&world.namespace, None).await, world.cluster("demo").await);
+    world.apply("demo", servers(2, json!({}))).await.unwrap();
+    until("the evacuation", async || {
+        reconcile(Arc::new(cluster.clone()), Arc::clone(&context)).await.ok()?;
+        event_reasons(&world, "demo").await.into_iter().find(|it| it == "EvacuatingPeer")
+    })
+    .await;
+    let mut connection = connect(&world).await;
+    until("the empty server", async || {
+        let list = connection.request("$JS.API.STREAM.LIST", b"").await.ok()?;
+        let list: Value = serde_json::from_slice(&list).unwrap();
+        (list["streams"].as_array()?.len() == STREAMS && !list.to_string().contains("demo-2")).then_some(())
+    })
+    .await;
+    world.apply("demo", servers(3, json!({}))).await.unwrap();
+    world.start_operator().await;
+    world.until_ready("demo").await;
+    until("streams on the server", async || {
+        let list = connection.request("$JS.API.STREAM.LIST", b"").await.ok()?;
+        String::from_utf8_lossy(&list).contains("demo-2").then_some(())
+    })
+    .await;
 }
 
 #[tokio::test]

@@ -229,6 +229,9 @@ pub struct ServerEvacuate {
     /// Its identity in groups.
     #[serde(skip_serializing_if = "is_zero")]
     pub peer_id: String,
+    /// Rebalancing may move replicas back to it. Myelin only.
+    #[serde(skip_serializing_if = "is_zero")]
+    pub temporary: bool,
 }
 
 /// Let fewer servers decide.

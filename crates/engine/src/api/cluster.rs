@@ -156,9 +156,9 @@ pub(super) fn system_request(ctx: Ctx, outgoing: &mut Outgoing, tokens: &[&str])
             Err(error) => ctx.answer::<response::MetaServerRemove>(outgoing, Err(error)),
         },
         ["SERVER", "EVACUATE"] => {
-            let change = ctx
-                .required_body()
-                .map(|ServerEvacuate { server, peer_id }| Change::EvacuateServer(either(server, peer_id)));
+            let change = ctx.required_body().map(|ServerEvacuate { server, peer_id, temporary }| {
+                Change::EvacuateServer { server: either(server, peer_id), is_temporary: temporary }
+            });
             submit(ctx, outgoing, change, response::MetaServerEvacuate::done());
         }
         ["ACCOUNT", "STREAM", ..] => stream_request(ctx, outgoing, tokens),

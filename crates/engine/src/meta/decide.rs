@@ -30,7 +30,15 @@ pub(super) struct Decision {
     pub(super) advisories: Vec<(Arc<Asset>, Action)>,
     pub(super) guard: Option<PendingGuard>,
     pub(super) draft: Option<Box<Draft>>,
-    pub(super) evacuated: Option<NodeId>,
+    pub(super) evacuated: Option<Evacuation>,
+}
+
+/// A server whose replicas a decision moves away.
+#[derive(Clone, Copy)]
+pub(super) struct Evacuation {
+    pub(super) node: NodeId,
+    /// Rebalancing may fill it again, so the catalogue does not record the evacuation.
+    pub(super) is_temporary: bool,
 }
 
 impl Decision {
@@ -90,7 +98,7 @@ impl Planner<'_> {
                 ..Decision::default()
             }),
             Change::RemoveServer(name) => self.remove_server(&name),
-            Change::EvacuateServer(name) => self.evacuate_server(&name),
+            Change::EvacuateServer { server, is_temporary } => self.evacuate_server(&server, is_temporary),
         }
     }
 

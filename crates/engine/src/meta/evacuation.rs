@@ -7,7 +7,7 @@ use api::error::jetstream::ErrorCode;
 use api::jetstream::stream::StreamConfig;
 use multiraft::NodeId;
 
-use super::decide::{Decision, Planner, assign};
+use super::decide::{Decision, Evacuation, Planner, assign};
 use crate::catalogue::{Asset, Assignment, Rescue};
 
 /// A stream keeps this many replicas, even on an evacuated server.
@@ -19,7 +19,7 @@ fn others(asset: &Asset, node: NodeId) -> Vec<NodeId> {
 }
 
 impl Planner<'_> {
-    pub(super) fn evacuate_server(mut self, name: &str) -> Result<Decision, ApiError> {
+    pub(super) fn evacuate_server(mut self, name: &str, is_temporary: bool) -> Result<Decision, ApiError> {
         let node = self.active_server(name)?;
         self.avoided.push(node);
         // Each move counts towards the load that the next one sees.
@@ -47,7 +47,7 @@ impl Planner<'_> {
                 ),
             }
         }
-        Ok(Decision { commands, evacuated: Some(node), ..Decision::default() })
+        Ok(Decision { commands, evacuated: Some(Evacuation { node, is_temporary }), ..Decision::default() })
     }
 
     /// Gives up the replica on `node` without a replacement. Not while another server is offline: that one may be

@@ -137,14 +137,15 @@ impl Leader {
     ) -> Option<Box<Draft>> {
         let result = decision.as_ref().map(|decision| decision.asset.clone()).map_err(Clone::clone);
         let Decision { mut commands, advisories, guard, draft, evacuated, .. } = decision.unwrap_or_default();
-        let recorded = evacuated.filter(|_| self.server_below(cx, group, REBALANCING_VERSION).is_none());
-        commands.extend(recorded.map(|node| Command::MarkEvacuated { node }));
+        let recorded = evacuated
+            .filter(|it| !it.is_temporary && self.server_below(cx, group, REBALANCING_VERSION).is_none());
+        commands.extend(recorded.map(|it| Command::MarkEvacuated { node: it.node }));
         let has_proposed = !commands.is_empty();
         if !commands.into_iter().all(|command| self.propose(group, command)) {
             respond(&mut *cx.outgoing, Err(ErrorCode::CLUSTER_NOT_LEADER.into()));
             return None;
         }
-        self.evacuated.extend(evacuated.map(|node| (node, cx.ticks + EVACUATED_TICKS)));
+        self.evacuated.extend(evacuated.map(|it| (it.node, cx.ticks + EVACUATED_TICKS)));
         if !has_proposed {
             self.barriers.0 += 1;
             group.raft.read_barrier(META_GROUP, self.barriers.0);

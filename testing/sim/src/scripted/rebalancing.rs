@@ -220,6 +220,19 @@ fn an_evacuated_server_stays_empty_under_a_new_meta_leader_until_it_restarts() {
 }
 
 #[test]
+fn a_temporarily_evacuated_server_is_filled_again_when_rebalancing_resumes() {
+    let mut bed = lopsided(3, 3, &plain(6, 1));
+    configure(&mut bed, PAUSED);
+    let request = json!({"peer": "n2", "temporary": true});
+    assert_eq!(bed.api(0, SYSTEM_ACCOUNT, "SERVER.EVACUATE", request)["success"], true);
+    bed.run_for(A_WHILE);
+    assert_eq!(counts(&mut bed).0, [3, 3, 0]);
+    configure(&mut bed, RUNNING);
+    await_balance(&mut bed, 0);
+    assert_eq!(counts(&mut bed).0, [2; 3]);
+}
+
+#[test]
 fn a_new_meta_leader_waits_for_the_running_move_and_continues() {
     let mut bed = lopsided(3, 1, &plain(3, 1));
     (0..15).for_each(|_| fill(&mut bed, 3, 100 * KIB));
