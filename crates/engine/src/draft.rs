@@ -101,6 +101,8 @@ impl Draft {
                 self.checkpointed = restore.unpacked();
                 checkpoint_now(restore.stream())?;
             }
+            // No shard may be awake to start it.
+            self.storage.write_back.take_job().into_iter().for_each(|job| job());
         }
         Ok(())
     }

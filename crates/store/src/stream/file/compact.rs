@@ -31,6 +31,8 @@ const SOURCES_MAX: usize = 32;
 const EARLY_CLOSE_BYTES_MIN: u32 = 64 << 10;
 /// When space is short, a block is worth rewriting if one part in this many of its messages is deleted.
 const DEAD_DIVISOR: u64 = 16;
+/// The copy is synced after each this many bytes.
+const SYNC_BYTES: u32 = 1 << 20;
 
 /// A block to be compacted.
 #[derive(Debug)]
@@ -160,6 +162,7 @@ fn copy(shared: &Shared, plan: &Plan) -> Result<(Facts, Index), Abort> {
         facts,
         buffer: Vec::new(),
         first: 0,
+        synced_len: 0,
     };
     for source in &plan.sources {
         copy_source(shared, source, &mut out)?;
@@ -230,6 +233,7 @@ struct BlockWriter {
     buffer: Vec<u8>,
     /// Slot of the first record in the buffer.
     first: u32,
+    synced_len: u32,
 }
 
 impl BlockWriter {
@@ -267,6 +271,11 @@ impl BlockWriter {
         let chunk = packed.as_deref().unwrap_or(&self.buffer);
         self.file.write_at(chunk, u64::from(self.facts.len))?;
         self.facts.len += chunk.len() as u32;
+        // One sync of the whole block would delay the WAL's.
+        if self.facts.len - self.synced_len >= SYNC_BYTES {
+            self.file.sync()?;
+            self.synced_len = self.facts.len;
+        }
         self.index.close_chunk((chunk.len() - HEADER) as u32);
         self.buffer.clear();
         Ok(())
