@@ -1,29 +1,32 @@
-//! Encryption at rest: one random key per file, wrapped by the master key, and sealed frames.
+//! Encryption at rest: one random key per file, wrapped by the master key, and encrypted frames.
 //!
-//! A file begins with an [`Envelope`] (its owner decides where):
+//! Each file stores an [`Envelope`], at an offset that its owner chooses:
 //!
 //! ```text
 //! version u8 = 1 | cipher u8 | 0 u16 | id of the master key 8 bytes | nonce 12 bytes | file key 32 bytes, encrypted | tag 16 bytes
 //! ```
 //!
-//! The key that wraps is HKDF-SHA256 of the configured key, expanded with the cipher and a context that names the file, so an envelope is of no
-//! use in another file; the first twelve bytes of the envelope are authenticated. The id is derived from the configured key as well: it says which key
-//! is missing and tells nothing about it.
+//! The wrapping key is HKDF-SHA256 of the configured key, expanded with the cipher and a context that names
+//! the file, so an envelope is useless in another file. The first twelve bytes of the envelope are
+//! authenticated. The id is also derived from the configured key. It identifies a missing key without
+//! revealing it.
 //!
-//! A sealed frame is
+//! An encrypted frame is
 //!
 //! ```text
 //! nonce 12 bytes | bytes, encrypted | tag 16 bytes
 //! ```
 //!
-//! **A nonce is never used twice with a key.** It is not made of the position, since what lies at a position is written again after a crash cut a
-//! file, and when a message is erased. It is made of 8 random bytes drawn whenever a file is created or opened, and a counter of the frames sealed since
-//! then. The caller passes identity and position as authenticated data instead, so a frame that was moved does not open.
+//! **A nonce is never reused with a key.** It is not derived from the position, because a position is written
+//! again after a crash truncates a file, and when a message is erased. It consists of 8 random bytes, drawn
+//! whenever a file is created or opened, and a count of the frames encrypted since. The caller passes
+//! identity and position as associated data (`aad`) instead, so a moved frame fails to decrypt.
 //!
-//! **Rotation**: a [`Keyring`] may hold the previous key. Files wrapped by it open and say so ([`FileKey::is_previous`]); [`Keyring::rewrap`] wraps the
-//! same file key with the current one, so rotation rewrites envelopes and not data.
+//! **Rotation**: a [`Keyring`] may hold the previous key. Files wrapped by it still open, and report
+//! [`FileKey::is_previous`]. [`Keyring::rewrap`] wraps the same file key with the current key, so rotation
+//! rewrites envelopes but no data.
 //!
-//! Randomness is handed in as [`Entropy`]: from the system in the server, from a seed in tests.
+//! Randomness comes from an [`Entropy`]: the operating system in the server, a seed in tests.
 
 use std::fmt;
 use std::sync::Arc;
@@ -37,7 +40,7 @@ use sha2::Sha256;
 
 /// Length of an [`Envelope`].
 pub const ENVELOPE_BYTES: usize = 72;
-/// Bytes that sealing adds.
+/// Bytes that encryption adds to a frame.
 pub const SEAL_BYTES: usize = NONCE_BYTES + TAG_BYTES;
 
 const NONCE_BYTES: usize = 12;
@@ -47,10 +50,10 @@ const KEY_BYTES: usize = 32;
 const VERSION: u8 = 1;
 /// Bytes of the envelope before the nonce.
 const ENVELOPE_HEAD: usize = 12;
-/// Frames that are sealed with one random start; then the counter is used up.
+/// The number of frames that can be encrypted with one random nonce prefix.
 const SEALS_MAX: u32 = u32::MAX;
 
-/// Start of a sealed file: which master key and cipher, and the wrapped key of the file.
+/// The header of an encrypted file: the master key's id, the cipher and the wrapped file key.
 pub type Envelope = [u8; ENVELOPE_BYTES];
 
 /// A source of random bytes. In a server they must be unpredictable.
@@ -59,7 +62,7 @@ pub trait Entropy: fmt::Debug + Send + Sync {
     fn fill(&self, bytes: &mut [u8]);
 }
 
-/// Bytes that follow from a seed (SplitMix64): for tests and simulation only.
+/// Deterministic bytes from a seed (SplitMix64). For tests and simulation only.
 #[derive(Debug)]
 pub struct SeededEntropy {
     state: AtomicU64,
@@ -86,7 +89,7 @@ impl Entropy for SeededEntropy {
     }
 }
 
-/// How bytes are encrypted and authenticated.
+/// An authenticated encryption algorithm.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Cipher {
     /// ChaCha20-Poly1305.
@@ -112,7 +115,7 @@ impl Cipher {
     }
 }
 
-/// Name of a master key that tells nothing about it.
+/// Identifies a master key without revealing it.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub struct KeyId([u8; 8]);
 
@@ -128,23 +131,23 @@ impl fmt::Debug for KeyId {
     }
 }
 
-/// Why something could not be sealed or opened.
+/// A failure to encrypt or decrypt.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum Error {
     /// The envelope names a key that is not configured.
     #[error("encrypted with key {found}, the configured key is {current}{}", with_previous(.previous.as_ref()))]
     UnknownKey {
-        /// Named by the envelope.
+        /// The key that the envelope names.
         found: KeyId,
-        /// The configured one.
+        /// The configured key.
         current: KeyId,
-        /// The configured previous one.
+        /// The configured previous key.
         previous: Option<KeyId>,
     },
-    /// The envelope is not what was written.
+    /// The envelope is corrupt.
     #[error("the envelope of the key is damaged: {reason}")]
     Envelope {
-        /// What was found.
+        /// A description of the corruption.
         reason: String,
     },
     /// A frame does not authenticate.
@@ -153,7 +156,7 @@ pub enum Error {
         /// Length of the frame.
         length: usize,
     },
-    /// The counter is used up: the file must be opened anew.
+    /// The nonce counter is exhausted. The file must be reopened.
     #[error("{SEALS_MAX} frames were encrypted since the file was opened")]
     Exhausted,
 }
@@ -162,14 +165,14 @@ fn with_previous(previous: Option<&KeyId>) -> String {
     previous.map(|id| format!(", the previous one {id}")).unwrap_or_default()
 }
 
-/// A key of the configuration.
+/// A key from the server's configuration.
 pub struct MasterKey {
     derive: Hkdf<Sha256>,
     id: KeyId,
 }
 
 impl MasterKey {
-    /// From the configured bytes, of any length.
+    /// Derives the key from the configured bytes, which may have any length.
     #[must_use]
     pub fn new(configured: &[u8]) -> Self {
         let derive = Hkdf::<Sha256>::new(Some(b"myelin encryption at rest"), configured);
@@ -178,13 +181,13 @@ impl MasterKey {
         Self { derive, id: KeyId(id) }
     }
 
-    /// Its name.
+    /// The key's public identifier.
     #[must_use]
     pub fn id(&self) -> KeyId {
         self.id
     }
 
-    /// What wraps the key of the file that the context names.
+    /// The cipher that wraps the key of the file named by `context`.
     fn wrapper(&self, cipher: Cipher, context: &str) -> Aead {
         let mut key = [0; KEY_BYTES];
         expand(&self.derive, &[b"wrap", &[cipher.code()], context.as_bytes()], &mut key);
@@ -203,7 +206,7 @@ fn expand(derive: &Hkdf<Sha256>, info: &[&[u8]], out: &mut [u8]) {
     assert!(done.is_ok(), "HKDF-SHA256 gives up to 8160 bytes, not {}", out.len());
 }
 
-/// The configured keys, and how new files are encrypted.
+/// The configured keys, and the cipher for new files.
 #[derive(Debug)]
 pub struct Keyring {
     cipher: Cipher,
@@ -224,7 +227,7 @@ impl Keyring {
         Self { cipher, current, previous, entropy }
     }
 
-    /// A new key for the file that `context` names, and its envelope.
+    /// Generates a key and its envelope for the file that `context` names.
     #[must_use]
     pub fn create(&self, context: &str) -> (FileKey, Envelope) {
         let mut key = [0; KEY_BYTES];
@@ -234,7 +237,7 @@ impl Keyring {
         (file, envelope)
     }
 
-    /// The key of the file that `context` names, from its envelope.
+    /// Unwraps the key of the file that `context` names.
     pub fn open(&self, context: &str, envelope: &[u8]) -> Result<FileKey, Error> {
         let damaged = |reason: String| Error::Envelope { reason };
         let Ok(envelope) = Envelope::try_from(envelope) else {
@@ -262,7 +265,7 @@ impl Keyring {
         Ok(FileKey::new(cipher, key, is_previous, &*self.entropy))
     }
 
-    /// An envelope for the same file key by the current master key.
+    /// Wraps an existing file key with the current master key.
     #[must_use]
     pub fn rewrap(&self, context: &str, file: &FileKey) -> Envelope {
         let mut envelope = [0; ENVELOPE_BYTES];
@@ -279,7 +282,7 @@ impl Keyring {
     }
 }
 
-/// Seals and opens the frames of one file.
+/// Encrypts and decrypts the frames of one file.
 pub struct FileKey {
     cipher: Cipher,
     aead: Aead,
@@ -297,19 +300,19 @@ impl FileKey {
         Self { cipher, aead: Aead::new(cipher, &key), key, is_previous, session, sealed: AtomicU32::new(0) }
     }
 
-    /// Was it wrapped by the previous master key, so that the file should get a new envelope?
+    /// Whether the previous master key wrapped this key, so that the file needs a new envelope.
     #[must_use]
     pub fn is_previous(&self) -> bool {
         self.is_previous
     }
 
-    /// How its frames are encrypted.
+    /// The cipher of the file's frames.
     #[must_use]
     pub fn cipher(&self) -> Cipher {
         self.cipher
     }
 
-    /// Appends `plain`, sealed, to `out`: [`SEAL_BYTES`] more. It opens only with the same `place`.
+    /// Encrypts `plain` and appends it to `out`, adding [`SEAL_BYTES`]. Decryption needs the same `aad`.
     pub fn seal(&self, place: &[u8], plain: &[u8], out: &mut Vec<u8>) -> Result<(), Error> {
         let start = out.len();
         out.extend_from_slice(&[0; NONCE_BYTES]);
@@ -317,7 +320,8 @@ impl FileKey {
         self.seal_tail(place, out, start)
     }
 
-    /// Seals in place what was appended to `out` behind `start` and 12 bytes of space for the nonce, and appends the tag.
+    /// Encrypts the end of `out` in place and appends the tag. At `start` there must be 12 bytes of space for
+    /// the nonce, followed by the plaintext.
     pub fn seal_tail(&self, place: &[u8], out: &mut Vec<u8>, start: usize) -> Result<(), Error> {
         let nonce = self.next_nonce()?;
         out[start..start + NONCE_BYTES].copy_from_slice(&nonce);
@@ -326,7 +330,7 @@ impl FileKey {
         Ok(())
     }
 
-    /// Opens a sealed frame.
+    /// Decrypts a frame.
     pub fn open(&self, place: &[u8], sealed: &[u8]) -> Result<Vec<u8>, Error> {
         let mut bytes = sealed.to_vec();
         let length = self.open_in_place(place, &mut bytes)?.len();
@@ -335,7 +339,7 @@ impl FileKey {
         Ok(bytes)
     }
 
-    /// Opens a sealed frame where it stands. After an error its bytes are worth nothing.
+    /// Decrypts a frame in place. After an error the buffer's contents are unspecified.
     pub fn open_in_place<'a>(&self, place: &[u8], sealed: &'a mut [u8]) -> Result<&'a mut [u8], Error> {
         open_in_place(&self.aead, place, sealed)
     }
@@ -370,7 +374,7 @@ fn open_in_place<'a>(aead: &Aead, place: &[u8], sealed: &'a mut [u8]) -> Result<
     if aead.decrypt(nonce, place, text, tag) { Ok(text) } else { Err(Error::Sealed { length }) }
 }
 
-/// One of the ciphers with a key. The tables of AES take a kilobyte, so they live elsewhere.
+/// A keyed cipher. Boxed, because the AES tables take a kilobyte.
 enum Aead {
     ChaCha(Box<ChaCha20Poly1305>),
     Aes(Box<Aes256Gcm>),
@@ -384,7 +388,7 @@ impl Aead {
         }
     }
 
-    /// Encrypts where the text stands and returns the tag.
+    /// Encrypts in place and returns the tag.
     fn encrypt(&self, nonce: &[u8], place: &[u8], text: &mut [u8]) -> [u8; TAG_BYTES] {
         let nonce = nonce_of(nonce);
         let tag = match self {
@@ -392,13 +396,13 @@ impl Aead {
             Self::Aes(aead) => aead.encrypt_inout_detached(&nonce.into(), place, text.into()),
         };
         let Ok(tag) = tag else {
-            // Both ciphers take 64 GiB with a nonce; frames end far below.
+            // Both ciphers accept 64 GiB per nonce, far more than any frame.
             unreachable!("more bytes than a cipher takes at once")
         };
         tag.into()
     }
 
-    /// Decrypts where the text stands. False if it does not authenticate.
+    /// Decrypts in place. Returns false if authentication fails.
     fn decrypt(&self, nonce: &[u8], place: &[u8], text: &mut [u8], tag: &[u8]) -> bool {
         let nonce = nonce_of(nonce);
         let Ok(tag) = <[u8; TAG_BYTES]>::try_from(tag) else { return false };

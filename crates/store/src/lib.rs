@@ -1,9 +1,12 @@
-//! What is on disk: the shared log, stream blocks and their index, the state of consumers, and how all of it is recovered.
+//! JetStream storage: the shared write-ahead log (WAL), stream blocks and indexes, consumer state, and
+//! recovery.
 //!
-//! Synchronous and without clocks: whoever calls decides on which thread, and hands in the time. Only `disk::os` touches files.
+//! The crate is synchronous and reads no clock: the caller chooses the thread and passes in the time. Only
+//! `disk::os` accesses files.
 //!
-//! The order of trust: the log is synced before anything is acknowledged; a stream's checkpoint says up to which log index its
-//! blocks are synced and what they held then; opening a stream goes back to its last checkpoint, and the log is replayed on top.
+//! The WAL is synced before anything is acknowledged. A stream's checkpoint records the log index up to which
+//! its blocks are synced, and their contents at that point. Opening a stream restores its last checkpoint,
+//! and the WAL is replayed on top.
 
 pub mod crypt;
 pub mod disk;

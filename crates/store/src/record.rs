@@ -1,15 +1,16 @@
-//! Frames: how a run of bytes stands in a file so that it is recognised again, and nothing else is taken for it.
+//! Checksummed frames, bound to their file and position.
 //!
 //! ```text
 //! length u32 | guard u32 | checksum u64 | body
 //! ```
 //!
-//! Numbers are little-endian, the length is that of the body and never zero, so space that was never written is no frame. The guard is half of a
-//! mix of identity, position and length: with it the length can be believed before the body was read, and a file can be searched for frames in one
-//! pass. The checksum is XXH3-64 of the body, started from the whole mix.
+//! Numbers are little-endian. The length is that of the body and is never zero, so unwritten space is never a
+//! frame. The guard is half of a hash of identity, position and length. It validates the length before the
+//! body is read, so a file can be searched for frames in one pass. The checksum is XXH3-64 of the body,
+//! seeded with the whole hash.
 //!
-//! The identity names the file and its generation, the position the place in it. So a frame that was written to the wrong place or file, or that a
-//! recycled file still holds from its earlier life, does not verify.
+//! The identity names the file and its generation. A frame therefore fails verification if it was written to
+//! the wrong offset or file, or is left over in a recycled file.
 
 use twox_hash::XxHash3_64;
 
@@ -21,18 +22,18 @@ const MIX_FIRST: u64 = 0xbf58_476d_1ce4_e5b9;
 /// Multiplier of the second round.
 const MIX_SECOND: u64 = 0x94d0_49bb_1331_11eb;
 
-/// What a file is, in its present generation.
+/// Identifies a file and its generation.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Identity(u64);
 
 impl Identity {
-    /// From the numbers that make the file what it is, such as its sequence and a random stamp. Their order counts.
+    /// Derives an identity from numbers such as the file's sequence and a random stamp. Their order matters.
     #[must_use]
     pub fn new(parts: &[u64]) -> Self {
         Self(parts.iter().fold(parts.len() as u64, |state, part| mix(state ^ part).wrapping_add(*part)))
     }
 
-    /// What guard and checksum of a frame start from.
+    /// The seed of a frame's guard and checksum.
     #[inline]
     fn seed(self, position: u64, length: u32) -> u64 {
         mix(mix(self.0 ^ position).wrapping_add(u64::from(length)))
@@ -47,42 +48,42 @@ fn mix(value: u64) -> u64 {
     value ^ (value >> 31)
 }
 
-/// Why bytes are not a frame.
+/// A reason why bytes are not a valid frame.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum Fault {
     /// The bytes end before the header does.
     #[error("truncated frame header of {have} bytes")]
     Short {
-        /// Bytes there are.
+        /// Bytes available.
         have: usize,
     },
-    /// Space that was never written.
+    /// The space was never written.
     #[error("nothing was written")]
     Empty,
-    /// Not the header of a frame of this file at this position.
+    /// The header does not belong to this file and position.
     #[error("invalid frame header")]
     Guard,
-    /// The header is good and the bytes end before the body does.
+    /// The header is valid, but the body is truncated.
     #[error("truncated frame: {have} of {need} bytes")]
     Cut {
         /// Length of header and body.
         need: usize,
-        /// Bytes there are.
+        /// Bytes available.
         have: usize,
     },
-    /// The header is good and the body is not.
+    /// The header is valid, but the body is corrupt.
     #[error("a body of {length} bytes has checksum {computed:016x} instead of {stored:016x}")]
     Checksum {
         /// Length of the body.
         length: usize,
-        /// What the header says.
+        /// The checksum in the header.
         stored: u64,
-        /// What the body has.
+        /// The checksum of the body as read.
         computed: u64,
     },
 }
 
-/// Checksum of `bytes` in the file `identity` at `position`, for what is stored without a frame.
+/// Checksum of `bytes` at `position` in the file `identity`, for data stored without a frame.
 #[inline]
 #[must_use]
 pub fn checksum(identity: Identity, position: u64, bytes: &[u8]) -> u64 {
@@ -96,14 +97,15 @@ pub fn encode(out: &mut Vec<u8>, identity: Identity, position: u64, body: &[u8])
     finish(out, start, identity, position);
 }
 
-/// Begins a frame at the end of `out`: what is appended until [`finish`] is its body. Returns where it starts.
+/// Begins a frame at the end of `out` and returns its start. The bytes appended before [`finish`] are its
+/// body.
 pub fn begin(out: &mut Vec<u8>) -> usize {
     let start = out.len();
     out.extend_from_slice(&[0; HEADER_BYTES]);
     start
 }
 
-/// Ends the frame that starts at `start` of `out` and will stand at `position` of its file.
+/// Completes the frame at `start` of `out`, which will be written at `position` of its file.
 pub fn finish(out: &mut [u8], start: usize, identity: Identity, position: u64) {
     let (header, body) = out[start..].split_at_mut(HEADER_BYTES);
     assert!(!body.is_empty() && body.len() <= u32::MAX as usize, "a body of {} bytes", body.len());
@@ -114,7 +116,7 @@ pub fn finish(out: &mut [u8], start: usize, identity: Identity, position: u64) {
     header[8..].copy_from_slice(&XxHash3_64::oneshot_with_seed(seed, body).to_le_bytes());
 }
 
-/// Length of the body, if a frame of this file begins with `bytes` at this position. Reads the header only.
+/// Verifies the frame header at the start of `bytes` and returns the length of the body.
 #[inline]
 pub fn body_length(bytes: &[u8], identity: Identity, position: u64) -> Result<usize, Fault> {
     let Some((fields, _)) = bytes.split_at_checked(HEADER_BYTES) else {
@@ -130,7 +132,7 @@ pub fn body_length(bytes: &[u8], identity: Identity, position: u64) -> Result<us
     Ok(length as usize)
 }
 
-/// The body of the frame that `bytes` begin with.
+/// Verifies the frame at the start of `bytes` and returns its body.
 #[inline]
 pub fn decode(bytes: &[u8], identity: Identity, position: u64) -> Result<&[u8], Fault> {
     let length = body_length(bytes, identity, position)?;
@@ -146,7 +148,7 @@ pub fn decode(bytes: &[u8], identity: Identity, position: u64) -> Result<&[u8], 
     Ok(body)
 }
 
-/// The number at `offset`, which lies inside.
+/// Reads the number at `offset`, which must be in bounds.
 #[inline]
 pub(crate) fn u32_at(bytes: &[u8], offset: usize) -> u32 {
     let mut number = [0; 4];
@@ -154,7 +156,7 @@ pub(crate) fn u32_at(bytes: &[u8], offset: usize) -> u32 {
     u32::from_le_bytes(number)
 }
 
-/// The number at `offset`, which lies inside.
+/// Reads the number at `offset`, which must be in bounds.
 #[inline]
 pub(crate) fn u64_at(bytes: &[u8], offset: usize) -> u64 {
     let mut number = [0; 8];

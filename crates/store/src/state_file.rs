@@ -1,16 +1,17 @@
-//! Small files that are replaced as a whole: after a crash there is the old content or the new one, never a mix.
+//! Small files that are replaced atomically: a crash leaves either the old content or the new.
 //!
 //! ```text
-//! magic 8 bytes | version u16 | flags u16: 1 = sealed | 0 u32 | length of the body u64 | envelope of the key, 72 bytes, if sealed | body
-//! | checksum u64 of all before
+//! magic 8 bytes | version u16 | flags u16: 1 = encrypted | 0 u32 | body length u64
+//! | key envelope, 72 bytes, if encrypted | body | checksum u64 of all preceding bytes
 //! ```
 //!
-//! Numbers are little-endian. Magic and version belong to the kind of file; the version is that of its content. The checksum is XXH3-64 and starts from
-//! the name that the content has for its owner, so that a file does not pass for another of the same kind. A sealed body is one frame of [`crate::crypt`]
-//! with everything before the envelope as authenticated place.
+//! Numbers are little-endian. The magic identifies the kind of file, and the version is that of its content.
+//! The checksum is XXH3-64, seeded with [`Kind::name`], so that one file cannot pass for another of the same
+//! kind. An encrypted body is one [`crate::crypt`] frame, with the bytes before the envelope as associated
+//! data.
 //!
-//! Writing goes to `<name>.new`, which is synced, renamed over the file, and the directory is synced. What a crash leaves under that name is overwritten by the
-//! next write.
+//! A write goes to `<name>.new`, which is synced and renamed over the file. Then the directory is synced. The
+//! next write replaces any temporary file that a crash left.
 
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};
@@ -19,68 +20,69 @@ use crate::crypt::{self, ENVELOPE_BYTES, Keyring};
 use crate::disk::{self, Disk, Open};
 use crate::record::{self, Identity, u64_at};
 
-/// Longest content of a file.
+/// The maximum length of a file's content.
 pub const CONTENT_BYTES_MAX: usize = 1 << 30;
 
 const FIXED: usize = 24;
 const CHECKSUM: usize = 8;
 const SEALED: u16 = 1;
 
-/// What kind of file it is, and which one.
+/// The type and identity of a state file.
 #[derive(Debug, Clone, Copy)]
 pub struct Kind<'a> {
     /// First bytes of all files of the kind.
     pub magic: [u8; 8],
-    /// Version of the content that is written, and the highest that is understood.
+    /// The content version to write, and the highest that can be read.
     pub version: u16,
-    /// What the content belongs to, such as the name of a stream. The file is of no use as that of another.
+    /// The owner of the content, such as a stream's name. The file verifies only under this name.
     pub name: &'a str,
 }
 
-/// What a file holds.
+/// The verified content of a state file.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Content {
     /// Version of the content.
     pub version: u16,
     /// The content.
     pub bytes: Vec<u8>,
-    /// Was it sealed with the previous key, or in clear although there is a key? Writing it again makes it right.
+    /// The file should be rewritten: it uses the previous key, or is unencrypted although a key is
+    /// configured.
     pub is_stale: bool,
 }
 
-/// Why a file could not be written or read.
+/// A failure to write or read a state file.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    /// The disk failed. After a write that failed, old or new content is there.
+    /// The disk failed. A failed write leaves either the old content or the new.
     #[error(transparent)]
     Disk(#[from] disk::Error),
-    /// What is there is not what was written.
+    /// The file is corrupt.
     #[error("damaged {}: {reason}", path.display())]
     Damaged {
         /// The file.
         path: PathBuf,
-        /// What was found, with values.
+        /// A description of the corruption.
         reason: String,
     },
-    /// It was written by a later version.
+    /// A newer server wrote the file.
     #[error("{} has version {found}, this server supports {known}", path.display())]
     Version {
         /// The file.
         path: PathBuf,
-        /// Its version.
+        /// The file's version.
         found: u16,
-        /// Ours.
+        /// The highest supported version.
         known: u16,
     },
-    /// It is sealed and no key fits.
+    /// The file is encrypted, and no configured key decrypts it.
     #[error("{}: {source}", path.display())]
     Key {
         /// The file.
         path: PathBuf,
-        /// Which key is missing, or what is wrong.
+        /// The missing key, or another cause.
         source: crypt::Error,
     },
-    /// It is sealed and no key is configured.
+    /// The file is encrypted, and no key is configured.
     #[error("{} is encrypted and no key is configured", path.display())]
     NoKey {
         /// The file.
@@ -88,7 +90,7 @@ pub enum Error {
     },
 }
 
-/// Replaces the content of the file, sealed if there is a keyring. It is on stable storage when this returns.
+/// Replaces the file's content durably, encrypted if there is a keyring.
 pub fn write(
     disk: &dyn Disk,
     path: &Path,
@@ -139,7 +141,7 @@ pub fn read(
     decode(path, kind, &bytes, keyring).map(Some)
 }
 
-/// Removes the file for good; no error if there is none.
+/// Removes the file durably. A missing file is not an error.
 pub fn remove(disk: &dyn Disk, path: &Path) -> Result<(), Error> {
     for path in [&temporary(path), path] {
         match disk.remove_file(path) {

@@ -1,25 +1,26 @@
-//! Points in time as the store keeps them.
+//! The store's timestamp type.
 
 use std::time::Duration;
 
-/// Nanoseconds since 1970, UTC. Messages carry it and it travels in replicated commands, so every replica sees the same value.
+/// Nanoseconds since 1970, UTC. Messages carry it and it travels in replicated commands, so every replica
+/// sees the same value.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Timestamp(pub i64);
 
 impl Timestamp {
-    /// The time `duration` later; stays at the largest value instead of wrapping.
+    /// The time `duration` later, saturating at the maximum.
     #[must_use]
     pub fn saturating_add(self, duration: Duration) -> Self {
         Self(self.0.saturating_add(i64::try_from(duration.as_nanos()).unwrap_or(i64::MAX)))
     }
 
-    /// The time `duration` earlier; stays at the smallest value instead of wrapping.
+    /// The time `duration` earlier, saturating at the minimum.
     #[must_use]
     pub fn saturating_sub(self, duration: Duration) -> Self {
         Self(self.0.saturating_sub(i64::try_from(duration.as_nanos()).unwrap_or(i64::MAX)))
     }
 
-    /// Time passed since `earlier`; zero if that lies ahead.
+    /// The time since `earlier`, or zero if `earlier` is later.
     #[must_use]
     pub fn saturating_since(self, earlier: Self) -> Duration {
         let nanos = self.0.saturating_sub(earlier.0);

@@ -1,4 +1,4 @@
-//! When the file store gives back the space of deleted messages.
+//! Tests of when the file store frees the space of deleted messages.
 
 #![allow(clippy::unwrap_used, reason = "test helpers")]
 

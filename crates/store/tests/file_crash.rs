@@ -1,4 +1,4 @@
-//! Power that goes during any change of the disk: the store comes back to its last checkpoint, or to the one that was being made.
+//! Power loss during any disk change: the store recovers its last checkpoint, or the one in progress.
 
 #![allow(clippy::unwrap_used, reason = "helpers of tests")]
 
@@ -12,7 +12,7 @@ use file_common::{
 use store::disk::fault::{EIO, Effect, FaultDisk, Loss, Operation, Rule};
 use store::stream::{Error, FileStore, StreamStore};
 
-/// Checkpoints before the one whose making is interrupted.
+/// Checkpoints before the interrupted one.
 const QUIET_ROUNDS: u64 = 5;
 /// Rounds with the crash in one of them.
 const ROUNDS: u64 = 2;
@@ -23,9 +23,9 @@ struct Run {
     form: Form,
     store: FileStore,
     numbers: Numbers,
-    /// By log index; the last is the last that was finished.
+    /// The state at the last finished checkpoint.
     finished: Saved,
-    /// Was begun and may be on disk or not.
+    /// The state at a checkpoint that has begun, and may or may not be durable.
     begun: Option<Saved>,
 }
 
@@ -38,7 +38,7 @@ impl Run {
         Self { disk, form, store, numbers: Numbers(seed), finished, begun: None }
     }
 
-    /// Changes and a checkpoint.
+    /// Makes random changes and takes a checkpoint.
     fn round(&mut self) -> Result<(), Error> {
         change(&mut self.store, &mut self.numbers, 60)?;
         let applied = self.finished.applied + 1;
@@ -51,7 +51,7 @@ impl Run {
         };
         self.begun = Some(Saved { applied, items, content: content(&self.store) });
         let job = self.store.begin_checkpoint(applied, vec![(name.into(), change_of)])?;
-        // The store is used while the job runs; all of that is lost.
+        // The store changes while the job runs. The checkpoint must not include these changes.
         change(&mut self.store, &mut self.numbers, 5)?;
         self.store.finish_checkpoint(job())?;
         self.finished = self.begun.take().unwrap();
@@ -71,7 +71,7 @@ impl Run {
         assert_eq!(found, expected.content, "{what}");
         check_counters(&store);
         assert_eq!(store.take_damage(), [], "{what}");
-        // And it works on.
+        // The recovered store still works.
         change(&mut store, &mut Numbers(1), 40).unwrap();
         checkpoint(&mut store, expected.applied + 1).unwrap();
         let after = content(&store);
@@ -202,7 +202,7 @@ fn a_confirmed_checkpoint_is_opened_without_a_change_of_the_disk() {
 
 #[test]
 fn a_checkpoint_whose_sync_failed_is_not_the_confirmed_one() {
-    // What is read back after the sync, believed although nobody confirmed it, is lost by some of the crashes.
+    // As a control, trusting the unconfirmed checkpoint must lose data in some of the crashes.
     let (mut lost, mut failed) = (0, 0);
     for (form, seed) in FORMS.into_iter().flat_map(|form| (0..20).map(move |seed| (form, seed))) {
         let (disk, mut store, applied) = at_rest(seed, form);

@@ -1,4 +1,4 @@
-//! Files that are not what was written, and disks that refuse: what is lost is told, the rest works, and nothing wrong is ever read.
+//! Corrupt files and failing disks: losses are reported, the rest works, and reads never return wrong data.
 
 #![allow(clippy::unwrap_used, reason = "helpers of tests")]
 
@@ -48,8 +48,8 @@ fn files(disk: &FaultDisk, suffix: &str) -> Vec<PathBuf> {
     disk.files().into_iter().filter(ends).collect()
 }
 
-/// Opens what was damaged and reads all: what is there is right, what is not there was told of, and the counters agree in the end.
-/// Returns how many messages were lost.
+/// Opens a damaged store and reads everything. Checks that surviving messages are intact, lost ones are
+/// reported, and the counters agree. Returns the number of lost messages and the reports.
 fn survey(disk: &FaultDisk, form: Form, held: &BTreeMap<u64, Message>, what: &str) -> (usize, Vec<Damage>) {
     let (mut store, recovered) = open(disk, form).unwrap_or_else(|error| panic!("{what}: {error}"));
     let mut damage = recovered.damage;
@@ -70,7 +70,7 @@ fn survey(disk: &FaultDisk, form: Form, held: &BTreeMap<u64, Message>, what: &st
     }
     check_counters(&store);
     assert_eq!(store.state().last_sequence, held.last_key_value().map(|(last, _)| *last).unwrap(), "{what}");
-    // Once written off it is not told again.
+    // Recorded damage is not reported again.
     append_next(&mut store);
     checkpoint(&mut store, 100).unwrap();
     checkpoint(&mut store, 101).unwrap();
@@ -140,19 +140,19 @@ fn block_and_index_damaged_at_once_lose_no_more_than_the_block_shows() {
     }
 }
 
-/// Length of each record of [`small`]: a flip in one makes it a multiple, which leads to the begin of a later record.
+/// The length of each record of [`small`]. A bit flip can make it a multiple, which points at a later record.
 const SMALL_RECORD: usize = 64;
 /// Length of the header of a chunk.
 const HEADER: usize = 32;
 
-/// A block that still grows, of chunks with several records each. Every sequence is a multiple of `step`; deleted are those of `deleted`, as
-/// numbers of records from 1 on.
+/// One active block with several records per chunk. Every sequence is a multiple of `step`. `deleted` lists
+/// the records to delete, numbered from 1.
 fn small(form: Form, step: u64, deleted: &[u64], erase: bool) -> (FaultDisk, BTreeMap<u64, Message>) {
     let disk = FaultDisk::new(1);
     let (mut store, _) = open(&disk, form).unwrap();
     for number in 1..=15 {
         let (sequence, timestamp, headers) = (number * step, Timestamp(number.cast_signed()), &b""[..]);
-        // An expiry takes eight bytes that are the payload's in the others.
+        // An expiry takes eight bytes, so those records have a shorter payload.
         let (expiry, length) = match sequence % 5 {
             0 => (Expiry::At(Timestamp(sequence.cast_signed() + 1000)), SMALL_RECORD - 39),
             1 => (Expiry::Never, SMALL_RECORD - 31),
@@ -174,7 +174,7 @@ fn small(form: Form, step: u64, deleted: &[u64], erase: bool) -> (FaultDisk, BTr
     (disk, held)
 }
 
-/// Where a record of [`small`] begins in its file, if that is plain.
+/// The file offset of a record of [`small`], in a plain block.
 fn place(number: usize) -> usize {
     HEADER * (1 + (number - 1) / 5) + SMALL_RECORD * (number - 1)
 }
@@ -220,7 +220,7 @@ fn a_header_and_nearly_all_behind_it_lose_the_messages_behind_deleted_ones_and_t
     }
 }
 
-/// A process that ends while it overwrites erased messages leaves some half overwritten: nobody lost anything.
+/// A crash during erasure leaves some messages half overwritten, which is not data loss.
 #[test]
 fn erased_messages_that_are_half_overwritten_are_no_damage_and_go_for_good() {
     for step in [1, 3] {
@@ -278,7 +278,8 @@ fn without_the_checkpoint_the_blocks_still_tell_their_messages() {
     }
 }
 
-/// With a checkpoint a store is what it was, whatever the log has; without one the log has to have everything.
+/// A store with a checkpoint keeps its messages regardless of the WAL. One without needs its whole history in
+/// the WAL.
 #[test]
 fn only_a_store_that_the_log_has_whole_begins_anew_without_a_word() {
     for form in FORMS {
@@ -290,7 +291,7 @@ fn only_a_store_that_the_log_has_whole_begins_anew_without_a_word() {
         let (store, recovered) = open(&disk.fork(1), form).unwrap();
         assert!(!recovered.damage.is_empty() && messages(&store).len() >= held.len());
         drop(store);
-        // Whatever the key was that is left.
+        // The leftover key file does not matter.
         let options =
             FileOptions { is_replayed: true, keyring: Some(keyring("other", None)), ..options(form) };
         let (mut store, recovered) =
@@ -410,7 +411,7 @@ fn erased_messages_leave_the_disk_with_the_next_checkpoints() {
         let (disk, held) = filled(form);
         let (mut store, _) = open(&disk, form).unwrap();
         let first = content_last(&store) + 1;
-        // Bytes that no compression hides.
+        // Incompressible bytes.
         let noise = |sequence: u64| -> Vec<u8> {
             let mut numbers = Numbers(sequence * 77);
             (0..64).map(|_| numbers.below(256) as u8).collect()
@@ -453,7 +454,7 @@ fn nothing_is_on_an_encrypted_disk_in_clear() {
     for round in 1..20 {
         change(&mut store, &mut Numbers(round), 30).unwrap();
         checkpoint(&mut store, round).unwrap();
-        // The first write after opening is sealed like all others.
+        // The first write after opening must be encrypted too.
         drop(store);
         store = open(&disk, Form::Sealed).unwrap().0;
         change(&mut store, &mut Numbers(round + 100), 5).unwrap();
@@ -481,12 +482,12 @@ fn keys_rotate_and_a_missing_key_is_named() {
     let (mut store, recovered) = open(Some(("second", Some("first")))).unwrap();
     assert_eq!((recovered.damage, messages(&store).len()), (vec![], held.len()));
     drop(store);
-    // The server ended before a checkpoint: the next life takes it all the same.
+    // The server stopped before a checkpoint, so the next start still needs one.
     store = open(Some(("second", None))).unwrap().0;
     assert!(store.wants_checkpoint());
     checkpoint(&mut store, 50).unwrap();
     drop(store);
-    // Now the old key is not needed any more, not even for the copy in the checkpoints.
+    // The old key is no longer needed, even for the copy in the checkpoint.
     assert!(disk.vanish(&PathBuf::from(DIR).join("key")));
     let (store, recovered) = open(Some(("second", None))).unwrap();
     assert_eq!((recovered.damage, messages(&store).len()), (vec![], held.len()));
@@ -563,7 +564,7 @@ fn dead_space_is_given_back() {
     }
 }
 
-/// With one of these numbers of equal bytes, compression saves just what the seal adds.
+/// For one of these run lengths, compression saves exactly the bytes that encryption adds.
 #[test]
 fn a_sealed_chunk_as_long_as_its_records_survives_an_erasure() {
     for equal in 0..100 {

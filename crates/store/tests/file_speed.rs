@@ -1,5 +1,8 @@
-//! What the store on disk takes, printed: `cargo test -p store --release --test file_speed -- --ignored --nocapture --test-threads 1`.
-//! `MESSAGES` and `SUBJECTS` in the environment change the size.
+//! Prints timings of the file store. `MESSAGES` and `SUBJECTS` in the environment change the size.
+//!
+//! ```text
+//! cargo test -p store --release --test file_speed -- --ignored --nocapture --test-threads 1
+//! ```
 
 #![allow(clippy::unwrap_used, clippy::print_stdout, reason = "helpers of tests")]
 
@@ -16,7 +19,7 @@ fn number(name: &str, default: u64) -> u64 {
     std::env::var(name).ok().and_then(|value| value.parse().ok()).unwrap_or(default)
 }
 
-/// Time that this thread had a processor, in nanoseconds: others may run meanwhile. It moves by milliseconds.
+/// This thread's CPU time in nanoseconds. The kernel updates it in steps of milliseconds.
 fn ran() -> u64 {
     let told = std::fs::read_to_string("/proc/thread-self/schedstat").unwrap();
     told.split_whitespace().next().and_then(|nanos| nanos.parse().ok()).unwrap()
@@ -56,7 +59,7 @@ fn filter(pattern: &str) -> Filter {
     Filter::one(pattern.as_bytes())
 }
 
-/// Every number below a limit in a scattered order.
+/// Maps a number to a pseudo-random one below `limit`.
 fn scattered(number: u64, limit: u64) -> u64 {
     number.wrapping_mul(0x9e37_79b9_7f4a_7c15) % limit
 }

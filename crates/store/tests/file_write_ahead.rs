@@ -157,7 +157,7 @@ fn references_survive_crashes_truncations_and_deletions_until_a_checkpoint_cover
                 assert!(result.is_ok() || replica.disk.is_down(), "seed {seed}: {result:?}");
                 proposed.extend(replica.log.back().map(|entry| (entry.index, entry.bytes.clone())));
             }
-            // The second restart finds what the first one has left.
+            // The second restart checks the files that the first one left.
             for _ in 0..2 {
                 replica.restart([Loss::Nothing, Loss::Everything, Loss::Random][round % 3]);
                 replica.check(&proposed);

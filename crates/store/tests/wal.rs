@@ -1,4 +1,4 @@
-//! The log against a plain model, on a disk that fails by seed: what was synced comes back, what was not comes back as a prefix or not at all.
+//! Model-based crash tests of the WAL: synced records survive, and unsynced ones survive only as a prefix.
 
 #![allow(clippy::unwrap_used, reason = "helpers of a test")]
 
@@ -13,7 +13,7 @@ use store::disk::fault::{EIO, Effect, FaultDisk, Loss, Operation, Rule};
 use store::wal::{Error, GroupId, HardState, Options, Record, Report, SEGMENT_BYTES_MIN, Wal};
 
 const DIRECTORY: &str = "/log";
-/// Seeds that every run of the tests tries; `MYELIN_WAL_SEEDS` asks for another number.
+/// The default number of seeds. `MYELIN_WAL_SEEDS` overrides it.
 const SEEDS: u64 = 120;
 const LIVES: usize = 6;
 const STEPS: usize = 60;
@@ -84,7 +84,7 @@ impl Logged {
     }
 }
 
-/// What a log means.
+/// The state that a sequence of records produces.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 struct Model {
     groups: BTreeMap<GroupId, Group>,
@@ -154,17 +154,17 @@ impl Model {
     }
 }
 
-/// One run: a disk, a log on it, and what should be in the log.
+/// One test run: a disk, and the expected contents of its WAL.
 struct Run {
     random: Random,
     disk: FaultDisk,
     seed: u64,
-    /// Of the configured key; zero for none.
+    /// The number of the configured key; zero for none.
     key: u64,
     history: Vec<Logged>,
-    /// So many of them are on stable storage for certain.
+    /// The number of records in `history` that are certainly durable.
     synced: usize,
-    /// What the whole history means.
+    /// The state after the whole history.
     model: Model,
     /// The highest position that the WAL has reported.
     position: u64,
@@ -208,7 +208,8 @@ impl Run {
         Options { segment_bytes: SEGMENT_BYTES_MIN, crypt, entropy }
     }
 
-    /// Opens the log and compares it with the model. The outer error is a wrong log, the inner one a log that did not open.
+    /// Opens the WAL and compares it with the model. The outer error is a mismatch, the inner one a failure
+    /// to open.
     fn open(&mut self) -> Result<Result<(Wal, Report), Error>, String> {
         let mut visited = Vec::new();
         let options = self.options();
@@ -239,7 +240,7 @@ impl Run {
             expected.apply(next);
             kept += 1;
         }
-        // What a log shows after it was opened is on stable storage.
+        // Records that an open returned are durable from then on.
         self.history.truncate(kept);
         self.synced = kept;
         compare(&wal, &found)?;
@@ -247,7 +248,7 @@ impl Run {
         Ok(Ok((wal, report)))
     }
 
-    /// Opens the log until it works: the power may go meanwhile.
+    /// Opens the WAL, sometimes with a power loss during the first attempt.
     fn open_somehow(&mut self) -> Result<(Wal, Report), String> {
         if self.random.below(3) == 0 {
             self.disk.crash_at(1 + self.random.below(12));
@@ -329,7 +330,7 @@ impl Run {
         Ok(result)
     }
 
-    /// One life of the process.
+    /// One run of the process, from start to stop or crash.
     fn live(&mut self) -> Check {
         let (mut wal, _) = self.open_somehow()?;
         match self.random.below(6) {
@@ -360,7 +361,7 @@ impl Run {
         drop(wal);
         self.disk.clear_rules();
         self.disk.set_capacity(None);
-        // Either the power goes, or only the process does.
+        // Either the power fails, or only the process stops.
         if self.disk.is_down() || self.random.below(2) == 0 {
             self.disk.crash(Loss::Random);
         }
@@ -370,7 +371,7 @@ impl Run {
         Ok(())
     }
 
-    /// Takes the next key. Opening the log wrapped everything by the one before.
+    /// Rotates to the next key. Opening first rewraps every segment with the current one.
     fn rotate(&mut self) -> Check {
         self.open_somehow()?;
         if self.disk.is_down() || self.random.below(2) == 0 {
@@ -381,7 +382,7 @@ impl Run {
     }
 }
 
-/// What the log says of its groups is what the model says.
+/// Checks the WAL's groups against the model.
 fn compare(wal: &Wal, model: &Model) -> Check {
     let known: Vec<GroupId> = model.groups.keys().copied().collect();
     equal(&wal.groups(), &known, "groups")?;
@@ -428,7 +429,7 @@ fn synced_records_survive_and_others_are_a_prefix() {
     }
 }
 
-/// The check can fail: a disk that does not do what the log asks is found out.
+/// Shows that the model check can fail, using a disk that ignores writes or syncs.
 #[test]
 fn a_disk_that_lies_is_caught() {
     let caught = |operation: Operation| {
@@ -443,7 +444,7 @@ fn a_disk_that_lies_is_caught() {
     assert!(caught(Operation::Write) > 20);
 }
 
-/// A log with several segments, all of it proved to be synced, and what is in it.
+/// A WAL of several segments that ends with a mark, and its records.
 fn finished(seed: u64) -> (FaultDisk, Run, Vec<Logged>) {
     let mut run = Run::new(seed);
     let mut wal = run.open().unwrap().unwrap().0;
@@ -479,7 +480,7 @@ fn segment_files(disk: &FaultDisk) -> Vec<PathBuf> {
     disk.files().into_iter().filter(|path| !path.to_string_lossy().contains("spare")).collect()
 }
 
-/// Is the first a selection of the second, in the same order?
+/// Whether `part` is a subsequence of `whole`.
 fn is_selection(part: &[Logged], whole: &[Logged]) -> bool {
     let mut rest = whole.iter();
     part.iter().all(|logged| rest.any(|other| other == logged))
@@ -556,10 +557,10 @@ fn missing_and_cut_files_are_reported() {
             assert!(report.damage[0].reason.contains("missing"), "{report:?}");
             assert_eq!(report.suspects, None);
             assert!(is_selection(&visited, &history) && visited.len() < history.len());
-            // It is still known at the next start.
+            // The next start reports it again.
             let (report, _) = reopen(&mut run, &missing);
             assert!(!report.unwrap().damage.is_empty(), "seed {seed} {file:?}");
-            // The end of the newest segment cannot be told from one that was never synced.
+            // A truncated newest segment looks like a torn tail.
             if at + 1 == files.len() {
                 continue;
             }
@@ -581,7 +582,8 @@ fn unreadable_places_are_damage_and_not_the_end() {
     for file in &files {
         let disk = disk.fork(1);
         let name = file.file_name().unwrap().to_string_lossy().into_owned();
-        // The header page is read alone first; then the file in one piece, which fails, and in small ones, of which the second fails.
+        // The header page is read first. The read of the whole file then fails, and so does the second
+        // page-sized read.
         let rule = Rule::new(Operation::Read, Effect::Fail(EIO)).at(&name);
         disk.inject(rule.clone().after(1).once());
         disk.inject(rule.after(2).once());

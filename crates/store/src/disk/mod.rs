@@ -1,8 +1,8 @@
-//! The one door to files: a trait with what the store needs of a file system, so that a simulated disk can stand behind it.
+//! The file system interface of the store, implemented by real and simulated disks.
 //!
-//! What is written may be lost, torn or reordered by a crash until `File::sync` returned; a name that was created, renamed or removed
-//! may come back or vanish until `Disk::sync_dir` of its directory returned. A sync that failed says nothing about what is on disk, and a
-//! later one that succeeds does not mend it: the caller gives the file up.
+//! A crash may lose, tear or reorder writes until `File::sync` returns. It may undo the creation, renaming or
+//! removal of a name until `Disk::sync_dir` of its directory returns. After a failed sync the file's contents
+//! on disk are unknown, even if a later sync succeeds, so the caller must stop using the file.
 
 pub mod fault;
 pub mod os;
@@ -18,7 +18,7 @@ use std::sync::Arc;
 const ENFILE: i32 = 23;
 const EMFILE: i32 = 24;
 
-/// What was being done when the disk failed, on which path.
+/// An I/O error with its operation and path.
 #[derive(Debug, thiserror::Error)]
 #[error("{operation} {}: {source}", path.display())]
 pub struct Error {
@@ -26,7 +26,7 @@ pub struct Error {
     pub operation: &'static str,
     /// The file or directory.
     pub path: PathBuf,
-    /// What the system said.
+    /// The operating system's error.
     pub source: io::Error,
 }
 
@@ -36,29 +36,29 @@ pub type Result<T> = std::result::Result<T, Error>;
 /// How a file is opened.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Open {
-    /// It exists; only reads.
+    /// Opens an existing file for reading.
     Read,
-    /// It exists; reads and writes.
+    /// Opens an existing file for reading and writing.
     Write,
-    /// It must not exist yet; reads and writes.
+    /// Creates a file for reading and writing. Fails if it exists.
     Create,
 }
 
-/// An open file. Reads and writes name their offset, so one handle can be shared.
+/// An open file. Reads and writes are positional, so one handle can be shared.
 pub trait File: fmt::Debug + Send + Sync {
     /// Fills `buffer` from `offset` on. Returns the bytes read, fewer only at the end of the file.
     fn read_at(&self, buffer: &mut [u8], offset: u64) -> Result<usize>;
-    /// Writes all of `bytes` at `offset`, growing the file if needed. Not on stable storage until `sync`.
+    /// Writes all of `bytes` at `offset`, growing the file if needed. They are not durable until `sync`.
     fn write_at(&self, bytes: &[u8], offset: u64) -> Result<()>;
-    /// Puts everything written so far, and the length, on stable storage (`fdatasync`).
+    /// Makes all earlier writes and the length durable (`fdatasync`).
     fn sync(&self) -> Result<()>;
-    /// Cuts or extends the file; what is added reads as zeros.
+    /// Truncates the file, or extends it with zeros.
     fn set_len(&self, len: u64) -> Result<()>;
-    /// Reserves space without changing what is read, as far as the file system can; no error if it cannot.
+    /// Preallocates space without changing the contents. Does nothing if the file system lacks support.
     fn allocate(&self, len: u64) -> Result<()>;
     /// Length in bytes.
     fn len(&self) -> Result<u64>;
-    /// Is it empty?
+    /// Whether the length is zero.
     fn is_empty(&self) -> Result<bool> {
         Ok(self.len()? == 0)
     }
@@ -68,19 +68,19 @@ pub trait File: fmt::Debug + Send + Sync {
 pub trait Disk: fmt::Debug + Send + Sync {
     /// Opens a file.
     fn open(&self, path: &Path, how: Open) -> Result<Arc<dyn File>>;
-    /// Creates a directory and those above it; no error if it is there.
+    /// Creates a directory and its missing ancestors. An existing directory is not an error.
     fn create_dir_all(&self, path: &Path) -> Result<()>;
     /// Names in a directory, sorted. An error of kind `NotFound` if there is no such directory.
     fn list(&self, path: &Path) -> Result<Vec<String>>;
-    /// Replaces `to` with `from` in one step.
+    /// Atomically replaces `to` with `from`.
     fn rename(&self, from: &Path, to: &Path) -> Result<()>;
     /// Removes a file.
     fn remove_file(&self, path: &Path) -> Result<()>;
-    /// Removes a directory with all that is in it; no error if it is not there.
+    /// Removes a directory and its contents. A missing directory is not an error.
     fn remove_dir_all(&self, path: &Path) -> Result<()>;
-    /// Puts names created, renamed and removed in the directory on stable storage.
+    /// Makes creations, renames and removals in the directory durable.
     fn sync_dir(&self, path: &Path) -> Result<()>;
-    /// Bytes that can still be written, if the file system says.
+    /// The available bytes, if the file system reports them.
     fn free_space(&self, path: &Path) -> Result<Option<u64>>;
 }
 
@@ -90,12 +90,12 @@ impl Error {
         Self { operation, path: path.to_owned(), source }
     }
 
-    /// Is it that something does not exist?
+    /// Whether the file or directory does not exist.
     pub fn is_not_found(&self) -> bool {
         self.source.kind() == io::ErrorKind::NotFound
     }
 
-    /// Is the disk, or the quota on it, full?
+    /// Whether the disk is full or a quota is exceeded.
     pub fn is_full(&self) -> bool {
         is_full(&self.source)
     }
@@ -107,12 +107,12 @@ impl Error {
     }
 }
 
-/// Why a log or a stream takes no more changes: what is kept of the error, to be told to everybody who asks.
+/// A cloneable summary of the error that stopped the WAL or a stream, for reporting to later callers.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Failure {
-    /// The error in words.
+    /// The error message.
     pub reason: Arc<str>,
-    /// The disk, or the quota on it, is full.
+    /// The disk is full or a quota is exceeded.
     pub is_full: bool,
     /// Space or file descriptors ran out, so reopening may succeed later.
     pub is_shortage: bool,
@@ -121,7 +121,7 @@ pub struct Failure {
 }
 
 impl Failure {
-    /// From an error that may have one of the system among its causes.
+    /// Summarises an error, looking for an I/O error among its causes.
     pub fn of(error: &dyn std::error::Error) -> Self {
         let mut causes = std::iter::successors(error.source(), |cause| cause.source());
         let cause = causes.find_map(|cause| cause.downcast_ref::<io::Error>());

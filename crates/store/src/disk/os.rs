@@ -1,7 +1,7 @@
-//! Real files: the only place of the cores that touches them.
+//! The real file system. No other module of the core crates accesses files.
 //!
-//! Reads and writes name their offset, `sync` is `fdatasync`, and a directory is synced by opening it. Two things that the standard library
-//! cannot do, reserving space and asking how much is free, come in as [`Calls`] from the shell, which may use the system's interface.
+//! Reads and writes are positional, `sync` is `fdatasync`, and a directory is opened in order to sync it. The
+//! standard library cannot preallocate or query free space, so the caller supplies those as [`Calls`].
 
 use std::fmt;
 use std::fs;
@@ -17,29 +17,31 @@ use super::{Disk, Error, File, Open, Result};
 pub const FILE_MODE: u32 = 0o600;
 const DIRECTORY_MODE: u32 = 0o700;
 
-/// System calls that the shell lends. Without one its operation has no effect and no answer, which the traits allow.
+/// Platform file operations that the caller supplies. A missing one does nothing or returns `None`, as the
+/// traits allow.
 #[derive(Clone, Copy, Default)]
 pub struct Calls {
-    /// Reserves the first so many bytes of a file without changing its length (`fallocate` with `FALLOC_FL_KEEP_SIZE`).
+    /// Preallocates the first bytes of a file without changing its length (`fallocate` with
+    /// `FALLOC_FL_KEEP_SIZE`).
     pub reserve: Option<fn(BorrowedFd<'_>, u64) -> io::Result<()>>,
     /// Bytes that this process can still write to the file system of a path (`statvfs`).
     pub free_space: Option<fn(&Path) -> io::Result<u64>>,
 }
 
-/// The file system of this computer.
+/// The operating system's file system.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct OsDisk {
     calls: Calls,
 }
 
 impl OsDisk {
-    /// With the standard library alone.
+    /// A disk that uses only the standard library.
     #[must_use]
     pub fn new() -> Self {
         Self::default()
     }
 
-    /// With calls lent by the shell.
+    /// A disk that also uses the given platform operations.
     #[must_use]
     pub fn with_calls(calls: Calls) -> Self {
         Self { calls }
@@ -55,7 +57,7 @@ impl fmt::Debug for Calls {
     }
 }
 
-/// Adds operation and path to what the system said.
+/// Adds the operation and path to an I/O error.
 trait At<T> {
     fn at(self, operation: &'static str, path: &Path) -> Result<T>;
 }
@@ -104,7 +106,7 @@ impl Disk for OsDisk {
     }
 
     fn sync_dir(&self, path: &Path) -> Result<()> {
-        #[allow(clippy::disallowed_types, reason = "the one door to files")]
+        #[allow(clippy::disallowed_types, reason = "this module implements file access")]
         let directory = fs::File::open(path).at("open directory", path)?;
         directory.sync_all().at("sync directory", path)
     }
@@ -117,7 +119,7 @@ impl Disk for OsDisk {
 
 #[derive(Debug)]
 struct OsFile {
-    #[allow(clippy::disallowed_types, reason = "the one door to files")]
+    #[allow(clippy::disallowed_types, reason = "this module implements file access")]
     file: fs::File,
     path: PathBuf,
     calls: Calls,

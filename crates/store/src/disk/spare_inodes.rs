@@ -5,7 +5,8 @@ use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 
 use super::{Disk, Open};
 
-/// Enough for the WAL's next segments, and for the temporary copies of the files that a start or a purge replaces.
+/// Enough for the WAL's next segments, and for the temporary copies of the files that a start or a purge
+/// replaces.
 const COUNT: usize = 8;
 
 #[derive(Debug)]

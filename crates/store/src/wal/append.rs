@@ -1,4 +1,4 @@
-//! The way in: gather, write, sync, and go on to the next segment.
+//! The WAL's write path: buffering, writing, syncing and rolling to the next segment.
 
 use std::ops::Range;
 
@@ -11,18 +11,22 @@ use super::segment::{Place, encode_frame};
 use super::summary::PAGE_BYTES;
 use super::{BUFFER_BYTES_MAX, DESCRIPTOR_BYTES_MAX, Error, GroupId, PAYLOAD_BYTES_MAX, Record, Wal};
 
-/// Zeros are written this far ahead: a sync that has metadata to write then comes once per so many bytes, until segments are recycled.
+/// A new segment is zero-filled this far ahead, so that only one sync per this many bytes writes metadata.
+/// Recycled segments need no filling.
 const GROW_BYTES: u64 = 1 << 20;
 /// After a write of this size, no zeros follow: writing every byte twice would cost more than the metadata.
 const LARGE_WRITE_BYTES: usize = 256 << 10;
-/// The least of them in one write.
+/// The smallest write of zeros.
 const ZEROS_BYTES_MIN: u64 = 16 << 10;
-/// A log that is closed while no entry of it is needed keeps what it has if that is less than one part in this many of a segment.
+/// Closing a fully released WAL frees its segments only if it holds more than `1 / SHORT_DIVISOR` of a
+/// segment.
 const SHORT_DIVISOR: u64 = 64;
 
 impl Wal {
-    /// Takes a record. The first entry of a group has index 1 or follows what is released. It is on stable storage once a later [`Self::sync`] returned. Usually this only copies it; when a segment or the buffer is full, it
-    /// writes.
+    /// Appends a record, which is durable once a later [`Self::sync`] returns. A group's first entry must
+    /// have index 1 or follow its released index.
+    ///
+    /// This usually only copies the record. It writes when the segment or the buffer is full.
     pub fn append(&mut self, record: Record<'_>) -> Result<(), Error> {
         self.check()?;
         if self.aside.contains(&record.group()) {
@@ -50,45 +54,48 @@ impl Wal {
         self.keep_failure(result)
     }
 
-    /// Counts bytes that the last entry refers to as if they were in its segment. The size of the WAL then still bounds
-    /// the work and memory of a replay.
+    /// Counts bytes that the last entry refers to as if they were in its segment. The size of the WAL then
+    /// still bounds the work and memory of a replay.
     pub fn count_referenced(&mut self, bytes: u64) {
         self.table.newest_mut().referenced_bytes += bytes;
     }
 
-    /// Entries of the group up to the index, whose term is given, are not needed any more. Same as appending the record, without a checkpoint.
+    /// Releases the group's entries up to `index`, whose term is `term`. Shorthand for appending a
+    /// [`Record::Released`] without a checkpoint.
     pub fn release(&mut self, group: GroupId, index: u64, term: u64) -> Result<(), Error> {
         self.append(Record::Released { group, index, term, checkpoint: 0 })
     }
 
-    /// The group is gone. Same as appending the record.
+    /// Removes a group. Shorthand for appending a [`Record::Removed`].
     pub fn remove(&mut self, group: GroupId) -> Result<(), Error> {
         self.append(Record::Removed { group })
     }
 
-    /// Writes what was gathered, without sync.
+    /// Writes the buffer without syncing.
     pub fn flush(&mut self) -> Result<(), Error> {
         self.check()?;
         let result = self.write_buffer();
         self.keep_failure(result)
     }
 
-    /// Writes what was gathered and syncs. When it returns, everything appended before is on stable storage.
+    /// Writes the buffer and syncs. On return, every appended record is durable.
     pub fn sync(&mut self) -> Result<(), Error> {
         self.check()?;
         let result = self.write_and_sync();
         self.keep_failure(result)
     }
 
-    /// Leaves a synced note that everything before had been synced, so that damage there is never taken for a torn tail. For quiet moments; does
-    /// nothing if there is such a note.
+    /// Writes and syncs a mark, which proves that all earlier frames were synced, so that damage to them is
+    /// not mistaken for a torn tail. Meant for idle moments. Does nothing if the WAL already ends with a
+    /// mark.
     pub fn mark(&mut self) -> Result<(), Error> {
         self.check()?;
         let result = self.sync_and_mark();
         self.keep_failure(result)
     }
 
-    /// Syncs and marks for the last time, and leaves the next opening no more to read than it needs. Nothing is to be appended after it.
+    /// Syncs, writes a final mark and shrinks the WAL so that the next open reads little. Nothing may be
+    /// appended afterwards.
     pub fn close(&mut self) -> Result<(), Error> {
         self.check()?;
         let result = self.shorten();
@@ -114,7 +121,7 @@ impl Wal {
         self.write_and_sync()?;
         let is_needed = self.table.segments.iter().any(|segment| segment.live > 0);
         if !is_needed && self.bytes_in_use() > self.options.segment_bytes / SHORT_DIVISOR {
-            // Space that is used already is for a segment that will be filled.
+            // Save the preallocated spares for segments that will be filled.
             let spares = std::mem::take(&mut self.spares);
             let rolled = self.roll();
             self.spares.extend(spares);
@@ -122,7 +129,7 @@ impl Wal {
             self.free_oldest(self.table.segments.len() - 1)?;
         }
         self.sync_and_mark()?;
-        // Nobody continues a segment of an earlier life, so its space is no use.
+        // A reopened WAL starts a new segment, so the rest of this one would never be used.
         let newest = self.table.newest_mut();
         newest.file.set_len(newest.end)?;
         newest.len = newest.end;
@@ -169,7 +176,7 @@ impl Wal {
         }
     }
 
-    /// An error of what changes the log ends it.
+    /// Records a failed write, after which the WAL rejects calls.
     pub(super) fn keep_failure<T>(&mut self, result: Result<T, Error>) -> Result<T, Error> {
         if let Err(error) = &result {
             self.failure = Some(error.to_string());
@@ -248,7 +255,7 @@ impl Wal {
         self.written + self.buffer.len() as u64
     }
 
-    /// Bytes that a body of this length takes.
+    /// The size of a frame whose body has this length.
     fn frame_length(&self, body: usize) -> usize {
         let seal = if self.options.crypt.is_some() { SEAL_BYTES } else { 0 };
         aligned(HEADER_BYTES + body + seal)
@@ -275,7 +282,7 @@ impl Wal {
         self.written = end;
         segment.end = end;
         self.buffer.clear();
-        // One large record does not keep its space for ever.
+        // Give back the memory that one large record needed.
         self.buffer.shrink_to(2 * BUFFER_BYTES_MAX);
         Ok(())
     }
@@ -290,7 +297,7 @@ impl Wal {
         Ok(())
     }
 
-    /// Ends the newest segment and begins the next.
+    /// Closes the newest segment and starts the next.
     pub(super) fn roll(&mut self) -> Result<(), Error> {
         self.write_and_sync()?;
         let (previous, previous_end) = (self.table.newest().sequence, self.written);
@@ -300,7 +307,7 @@ impl Wal {
         self.close_segment(previous, previous + 1)
     }
 
-    /// Leaves a note behind the last frame of a segment that the next one exists.
+    /// Appends a `Closed` frame to a segment, which records that the next segment exists.
     pub(super) fn close_segment(&mut self, sequence: u64, next: u64) -> Result<(), Error> {
         let mut newest_first = self.table.segments.iter_mut().rev();
         let Some(segment) = newest_first.find(|segment| segment.sequence == sequence) else { return Ok(()) };
@@ -313,8 +320,9 @@ impl Wal {
     }
 }
 
-/// Prepares space for writes of about this length. Linux caches a file in pieces as large as they were first written, and every later write and sync
-/// goes through all of its piece: small writes want small ones.
+/// Zero-fills `space` for later writes of about `write_bytes`. Linux caches a file in folios as large as the
+/// writes that created them, and each later write and sync processes a whole folio. Small writes therefore
+/// need small pieces.
 fn write_zeros(file: &dyn File, mut space: Range<u64>, write_bytes: usize) -> Result<(), Error> {
     let piece = (write_bytes as u64).next_power_of_two().clamp(ZEROS_BYTES_MIN, GROW_BYTES);
     let zeros = vec![0; piece as usize];

@@ -1,8 +1,9 @@
-//! Entries that nobody can release for now, moved to a file of their own so that their segments can go.
+//! Moves entries that cannot be released yet to a separate file, so that their segments can be recycled.
 //!
-//! While `<group>.aside` is there, it is all that counts of its group: a [`state_file`] with the bodies of the group's records, each behind its length
-//! as u32. The segments say that these entries are released by no checkpoint, so their owner misses them if the file is lost. They go back into the
-//! segments before anything else of the group does, and when the log is opened.
+//! While `<group>.aside` exists, it overrides the segments for that group. It is a [`state_file`] with the
+//! group's record bodies, each prefixed by its length as a u32. The segments mark these entries as released
+//! without a checkpoint, so the owner notices if the file is lost. The entries return to the segments before
+//! the group's next record, and when the WAL is opened.
 
 use std::path::PathBuf;
 
@@ -12,8 +13,8 @@ use super::{Error, GroupId, Record, Wal};
 use crate::state_file::{self, CONTENT_BYTES_MAX, Kind};
 
 impl Wal {
-    /// Moves the entries of a group out of the segments. False, and nothing is changed, if it has none, if they cannot be read or written, or if they are
-    /// more than a file holds.
+    /// Moves a group's entries out of the segments. Returns false and changes nothing if there are none, if
+    /// they cannot be read or written, or if they exceed the size limit of a state file.
     pub fn set_aside(&mut self, group: GroupId) -> Result<bool, Error> {
         self.check()?;
         if self.aside.contains(&group) && self.group(group).is_some_and(|state| !state.entries.is_empty()) {
@@ -29,7 +30,7 @@ impl Wal {
             state_file::write(&*self.disk, &path, &kind(&name), &content, self.options.crypt.as_deref());
         self.aside.insert(group);
         if written.is_err() {
-            // The segments still have everything, so the log goes on unless a file may be left that would count instead of them.
+            // The segments still hold everything. The WAL fails only if a leftover file could override them.
             let removed = state_file::remove(&*self.disk, &path).map_err(Error::from);
             self.keep_failure(removed)?;
             self.aside.remove(&group);
@@ -40,7 +41,8 @@ impl Wal {
         self.keep_failure(released).map(|()| true)
     }
 
-    /// Visits records that describe the current state of a group, bringing its entries back if they were set aside.
+    /// Visits records that describe the current state of a group, bringing its entries back if they were set
+    /// aside.
     pub fn replay(&mut self, group: GroupId, visit: &mut dyn FnMut(Record<'_>)) -> Result<(), Error> {
         self.check()?;
         self.bring_back(group)?;
@@ -66,7 +68,7 @@ impl Wal {
         (described.is_ok() && content.len() <= CONTENT_BYTES_MAX).then_some(content)
     }
 
-    /// Records that make the group what it is now, whatever it was before.
+    /// Visits records that rebuild the group's current state from any earlier state.
     fn describe(&self, group: GroupId, visit: &mut dyn FnMut(Record<'_>)) -> Result<(), Error> {
         let Some(known) = self.table.get(group) else { return Ok(()) };
         visit(Record::Removed { group });
@@ -78,7 +80,7 @@ impl Wal {
         }
         let (index, term, checkpoint) = (known.released, known.released_term, known.checkpoint);
         visit(Record::Released { group, index, term, checkpoint });
-        // Run by run, for damage may have left gaps.
+        // Read each run separately, because damage may have left gaps.
         for run in &known.runs {
             let wanted = run.first.max(known.released + 1)..run.end();
             for entry in self.read(group, wanted, usize::MAX)? {
@@ -88,7 +90,8 @@ impl Wal {
         Ok(())
     }
 
-    /// A record comes for a group that is set aside. One that removes it needs no room for what it had.
+    /// Restores a set-aside group before `record` is appended. A removal skips that, so it needs no space for
+    /// the entries.
     pub(super) fn end_aside(&mut self, record: Record<'_>) -> Result<(), Error> {
         let Record::Removed { group } = record else {
             return self.take_back(record.group(), &mut |_| {}).map(drop);
@@ -98,8 +101,8 @@ impl Wal {
         Ok(state_file::remove(&*self.disk, &self.aside_file(group).0)?)
     }
 
-    /// Appends what was set aside of a group, shows it to `visit`, and removes the file. A crash in between makes the next opening do it again.
-    /// Returns false if the file was damaged.
+    /// Appends a group's set-aside records, passes them to `visit`, and removes the file. After a crash, the
+    /// next open repeats this. Returns false if the file was damaged.
     pub(super) fn take_back(
         &mut self,
         group: GroupId,

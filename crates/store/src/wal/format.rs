@@ -1,4 +1,4 @@
-//! Bytes of headers and bodies; the layouts are in the documentation of the log.
+//! Encoding of segment headers and frame bodies. The [module documentation](super) gives the layouts.
 
 use crate::crypt::{ENVELOPE_BYTES, Envelope};
 use crate::record::{self, Identity, u64_at};
@@ -10,7 +10,7 @@ use super::{GroupId, HardState, Record};
 pub(super) const DATA_START: u64 = 4096;
 /// Frames begin at multiples of this.
 pub(super) const ALIGN: usize = 8;
-/// Version that is written and the highest that is read.
+/// The version to write, and the highest that can be read.
 pub(super) const VERSION: u16 = 4;
 /// The last version without positions and summaries.
 const VERSION_WITHOUT_BASE: u16 = 2;
@@ -41,7 +41,7 @@ const RELOCATED: u8 = 12;
 const SUMMARY: u8 = 13;
 const PADDING: u8 = 14;
 
-/// Start of a segment.
+/// The header of a segment.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Header {
     pub(super) sequence: u64,
@@ -54,12 +54,12 @@ pub(super) struct Header {
     pub(super) base: Option<u64>,
 }
 
-/// Why a header cannot be used.
+/// A reason why a header cannot be used.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum HeaderFault {
     /// Written by a later version.
     Version(u16),
-    /// Not what was written.
+    /// Neither copy verifies.
     Damaged,
 }
 
@@ -69,7 +69,7 @@ impl Header {
         Identity::new(&[self.sequence, self.stamp])
     }
 
-    /// All bytes before the first frame.
+    /// Encodes all bytes before the first frame.
     pub(super) fn encode(&self) -> Vec<u8> {
         let mut header = Vec::with_capacity(HEADER_BYTES);
         header.extend_from_slice(MAGIC);
@@ -94,7 +94,7 @@ impl Header {
         page
     }
 
-    /// From the bytes before the first frame of the segment with this sequence.
+    /// Decodes the first page of the segment with this sequence.
     pub(super) fn decode(page: &[u8], sequence: u64) -> Result<Self, HeaderFault> {
         match Self::decode_copy(page, sequence) {
             Err(HeaderFault::Damaged) => {
@@ -132,16 +132,16 @@ impl Header {
     }
 }
 
-/// What a frame holds.
+/// The content of a frame.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Body<'a> {
-    /// Something of the owner.
+    /// A record of a group.
     Record(Record<'a>),
     /// This segment was synced up to here.
     Mark(u64),
-    /// That segment follows.
+    /// The segment with this sequence follows.
     Closed(u64),
-    /// No older segment need exist.
+    /// Segments before this sequence may be missing.
     Floor(u64),
     /// An entry that is being relocated.
     Copy(Record<'a>),
@@ -149,12 +149,12 @@ pub(super) enum Body<'a> {
     Relocated { group: GroupId, last: u64 },
     /// An encoded [`super::summary::Summary`].
     Summary(&'a [u8]),
-    /// So many zeros.
+    /// This many zero bytes.
     Padding(usize),
 }
 
 impl<'a> Body<'a> {
-    /// Its line in a summary, if it belongs to a group.
+    /// The body's summary item, if it belongs to a group.
     pub(super) fn item(&self, offset: u64) -> Option<Item> {
         let (kind, group, index) = match *self {
             Self::Record(Record::Entry { group, index, .. }) => (ENTRY, group, index),
@@ -172,7 +172,7 @@ impl<'a> Body<'a> {
         Some(Item { offset, kind, group, index })
     }
 
-    /// Bytes that it takes.
+    /// The encoded length.
     pub(super) fn length(&self) -> usize {
         match self {
             Self::Record(Record::Entry { payload, .. }) => ENTRY_FIXED + payload.len(),
@@ -188,7 +188,7 @@ impl<'a> Body<'a> {
         }
     }
 
-    /// Appends it to `out`.
+    /// Appends the encoded body to `out`.
     pub(super) fn encode(&self, out: &mut Vec<u8>) {
         let mut put = |kind: u8, numbers: &[u64]| {
             out.push(kind);
@@ -232,7 +232,7 @@ impl<'a> Body<'a> {
         }
     }
 
-    /// `None` if these are not the bytes of any.
+    /// Returns `None` if the bytes are not a valid body.
     pub(super) fn decode(bytes: &'a [u8]) -> Option<Self> {
         let (kind, rest) = bytes.split_first()?;
         let numbers = |count: usize| (rest.len() == count * 8).then_some(rest);

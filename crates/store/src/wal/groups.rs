@@ -1,8 +1,8 @@
-//! Where the entries of each group are, and what each segment is still needed for.
+//! The WAL's in-memory index: the location of each group's entries, and which segments are still needed.
 //!
-//! Entries are found by runs: consecutive entries of one group and term in one segment, close together. A run says where its first entry is; the
-//! others follow, with frames of other groups between them. So a group that is written to all the time costs one run per 64 KiB of log, and one that is
-//! not costs one run per entry.
+//! Entries are indexed by *runs*: consecutive entries of one group and term that lie close together in one
+//! segment. A run stores the offset of its first entry. The others follow, interleaved with frames of other
+//! groups. A busy group therefore costs one run per 64 KiB of WAL, and a quiet one costs one run per entry.
 
 use std::collections::VecDeque;
 
@@ -12,16 +12,16 @@ use hashbrown::HashMap;
 use super::segment::Segment;
 use super::{Gap, GroupId, GroupState, HardState, Record};
 
-/// Distance of offsets that a run may span: what has to be read at most to find an entry.
+/// The maximum span of a run, which bounds the bytes read to find an entry.
 const RUN_BYTES: u64 = 64 << 10;
 
-/// Consecutive entries. See the module.
+/// Consecutive entries of one group and term in one segment.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Run {
     pub(super) segment: u64,
     pub(super) first: u64,
     pub(super) term: u64,
-    /// Of the first entry. Segments end below 4 GiB.
+    /// The offset of the first entry. Segments are smaller than 4 GiB.
     pub(super) offset: u32,
     pub(super) count: u32,
 }
@@ -42,11 +42,11 @@ pub(super) struct Group {
     pub(super) descriptor_segment: u64,
     pub(super) released: u64,
     pub(super) released_term: u64,
-    /// What the latest release mark names.
+    /// The checkpoint that the latest release record names.
     pub(super) checkpoint: u64,
-    /// Segment with the latest release mark; zero for none.
+    /// Segment with the latest release record; zero for none.
     pub(super) released_segment: u64,
-    /// Newest segment whose list of groups has this one.
+    /// The newest segment that lists this group.
     touched: u64,
     pub(super) runs: VecDeque<Run>,
 }
@@ -58,16 +58,16 @@ impl Group {
         self.runs.get(at).filter(|run| run.first <= index)
     }
 
-    /// The last index, of a released entry if there is no other.
+    /// The last index, or the released index if there are no entries.
     fn last(&self) -> u64 {
         self.runs.back().map_or(self.released, |run| run.end() - 1)
     }
 }
 
-/// Groups and segments.
+/// The index of all groups and segments.
 #[derive(Debug, Default)]
 pub(super) struct Table {
-    /// Ascending; the last is the newest one.
+    /// Oldest first.
     pub(super) segments: VecDeque<Segment>,
     groups: HashMap<GroupId, Group>,
     /// No run that begins before this offset of the newest segment is extended.
@@ -75,30 +75,30 @@ pub(super) struct Table {
 }
 
 impl Table {
-    /// The newest segment, in which everything noted from now on stands.
+    /// Adds a segment. Records noted from now on belong to it.
     pub(super) fn push_segment(&mut self, segment: Segment) {
         self.segments.push_back(segment);
         self.barrier = 0;
     }
 
-    /// The newest segment: an open log has one.
+    /// The newest segment. An open WAL always has one.
     pub(super) fn newest(&self) -> &Segment {
         let Some(segment) = self.segments.back() else { unreachable!("a log without a segment") };
         segment
     }
 
-    /// Sequence of the oldest segment; that of the newest if it is the only one.
+    /// The sequence of the oldest segment.
     pub(super) fn oldest(&self) -> u64 {
         self.segments.front().map_or(0, |segment| segment.sequence)
     }
 
-    /// The same, to be changed.
     pub(super) fn newest_mut(&mut self) -> &mut Segment {
         let Some(segment) = self.segments.back_mut() else { unreachable!("a log without a segment") };
         segment
     }
 
-    /// Frames before the offset in the newest segment cannot be read one after the other.
+    /// Stops runs from growing across this offset of the newest segment, where frames cannot be read in
+    /// sequence.
     pub(super) fn set_barrier(&mut self, offset: u64) {
         self.barrier = offset;
     }
@@ -159,14 +159,14 @@ impl Table {
         ids
     }
 
-    /// Released and last index, if an entry with this index may not follow.
+    /// Returns the released and last indexes if an entry with this index would be out of order.
     pub(super) fn refusal(&self, id: GroupId, index: u64) -> Option<(u64, u64)> {
         let (released, last) = self.groups.get(&id).map_or((0, 0), |group| (group.released, group.last()));
         let follows = index > released && index <= last + 1;
         (!follows).then_some((released, last))
     }
 
-    /// Entries that are missing before others, in the order of groups.
+    /// The missing entries that precede existing ones, sorted by group.
     pub(super) fn gaps(&self) -> Vec<Gap> {
         let mut gaps = Vec::new();
         for id in self.ids() {
@@ -182,7 +182,7 @@ impl Table {
         gaps
     }
 
-    /// Notes a record that stands at the offset of the newest segment.
+    /// Indexes a record at this offset of the newest segment.
     pub(super) fn note(&mut self, record: &Record<'_>, offset: u64) {
         match *record {
             Record::Entry { group, index, term, .. } => self.note_entry(group, index, term, offset),
@@ -227,7 +227,7 @@ impl Table {
         }
         if index <= group.last() {
             self.cut(id, index);
-            // The cut may leave a run of released entries only, which would pin its segment.
+            // Truncation may leave a run of only released entries, which would pin its segment.
             self.release(id);
             self.groups.entry(id).or_default().runs.push_back(run);
         } else if !push_run(&mut group.runs, run, self.barrier) {
@@ -256,7 +256,7 @@ impl Table {
         self.release(id);
     }
 
-    /// Puts the group on the list of the newest segment, whose sequence it returns.
+    /// Lists the group in the newest segment, and returns that segment's sequence.
     fn touch(&mut self, id: GroupId) -> u64 {
         let group = self.groups.entry(id).or_default();
         let Some(newest) = self.segments.back_mut() else { unreachable!("a log without a segment") };
@@ -267,7 +267,7 @@ impl Table {
         newest.sequence
     }
 
-    /// Forgets entries from the index on.
+    /// Drops the group's entries from `index` on.
     fn cut(&mut self, id: GroupId, index: u64) {
         let Some(group) = self.groups.get_mut(&id) else { return };
         while let Some(run) = group.runs.back_mut() {
@@ -280,7 +280,7 @@ impl Table {
         }
     }
 
-    /// Forgets entries that are released.
+    /// Drops the runs whose entries are all released.
     fn release(&mut self, id: GroupId) {
         let Some(group) = self.groups.get_mut(&id) else { return };
         while let Some(run) = group.runs.front().filter(|run| run.end() <= group.released + 1) {
@@ -312,7 +312,7 @@ pub(super) fn push_run(runs: &mut VecDeque<Run>, new: Run, barrier: u64) -> bool
     true
 }
 
-/// One run less is needed of the segment.
+/// Decrements a segment's count of live runs.
 fn forget(segments: &mut VecDeque<Segment>, sequence: u64) {
     let found = segments.binary_search_by_key(&sequence, |segment| segment.sequence);
     if let Some(segment) = found.ok().and_then(|at| segments.get_mut(at)) {

@@ -1,24 +1,31 @@
-//! The log: one per data directory, shared by all groups, written before anything is acknowledged.
+//! The write-ahead log (WAL): one per data directory, shared by all groups, and synced before anything is
+//! acknowledged.
 //!
-//! One owner appends records, writes and syncs them together, and reads entries back. Appending gathers in memory; [`Wal::sync`] pays one write and one
-//! `fdatasync` for all that was gathered. After a failure every call is refused. [`Wal::resume`] lifts that
-//! if space or file descriptors had run out; any other error, and every failed sync, is final.
+//! A single owner appends records, commits them in batches and reads entries back. Appends are buffered, and
+//! [`Wal::sync`] costs one write and one `fdatasync` for the whole batch. After a failure every call is
+//! rejected. [`Wal::resume`] recovers from a shortage of space or file descriptors. Any other error, and
+//! every failed sync, is final.
 //!
 //! # Files
 //!
-//! The log is a row of segments, `<sequence>.wal` with the sequence in 16 hexadecimal digits, from 1 without gaps, and some `spare-<number>.wal` that wait to
-//! become segments. Numbers are little-endian. A segment begins with a header, at offset 0 and again at 2048 in case the first is damaged:
+//! The WAL is a series of segments named `<sequence>.wal`. The sequence has 16 hexadecimal digits and counts
+//! from 1 without gaps. Files named `spare-<number>.wal` wait for reuse as segments. Numbers are
+//! little-endian. A segment has a header at offset 0, and a copy at 2048 in case the first is damaged:
 //!
 //! ```text
-//! magic "MYELNWAL" | version u16 = 4 | flags u16: 1 = sealed | 0 u32 | sequence u64 | stamp u64 | previous u64 | end of previous u64
-//! | floor u64 | envelope of the key, 72 bytes, zeros if not sealed | checksum u64
+//! magic "MYELNWAL" | version u16 = 4 | flags u16: 1 = encrypted | 0 u32
+//! | sequence u64 | stamp u64 | previous u64 | end of previous u64 | floor u64
+//! | key envelope, 72 bytes, zeros if not encrypted | checksum u64
 //! | position of the first frame u64 | checksum u64        (since version 3)
 //! ```
 //!
-//! The stamp is random: with the sequence it is the identity of all frames of the segment ([`crate::record`]), so that what a recycled file
-//! still holds never verifies. Previous and its end say where the valid bytes of the segment before end. The floor is the oldest segment that must
-//! exist. Frames begin at 4096 and each at a multiple of 8; one never spans segments. A body is one byte for its kind and the fields, sealed if the segment is,
-//! with offset and sequence as authenticated place:
+//! The stamp is random. With the sequence it forms the identity of the segment's frames ([`crate::record`]),
+//! so stale data in a recycled file never verifies. `previous` and its end locate the last valid byte of the
+//! preceding segment. The floor is the oldest segment that must exist.
+//!
+//! Frames start at offset 4096, are aligned to 8 bytes, and never span segments. A body is a kind byte
+//! followed by fields. In an encrypted segment each body is encrypted, with its offset and the sequence as
+//! associated data.
 //!
 //! | Kind | Fields |
 //! |---|---|
@@ -37,31 +44,37 @@
 //! | 13 summary | segment u64, start u32, end u32; per record there: offset u32, kind u8, group u64, index u64 |
 //! | 14 padding | zeros, which move a summary to the next 4 KiB page |
 //!
-//! Version 4 has the layout of version 3. It keeps older servers from misreading entries that refer to other files.
+//! Version 4 has the layout of version 3. It keeps older servers from misreading entries that refer to other
+//! files.
 //!
 //! # Rules
 //!
-//! - An entry with an index that its group already has makes the entries from there on void.
-//! - Released entries are not needed any more. The oldest segment is recycled once all entries in it are released, void or of removed groups; hard
-//!   states, descriptors and release marks that only it holds are written again first and synced. Segments go in order, each with a sync of the directory, so the record
-//!   that removes a group outlives all entries of that group.
-//! - Entries that cannot be released are moved out of the way by [`Wal::relocate`] or [`Wal::set_aside`];
-//!   [`Wal::renew`] gets rid of the bytes of released ones.
-//! - A segment is synced before the next one gets its header. The header is synced before the file gets its name, and the name before anything in
-//!   the segment is.
-//! - A log that is opened never continues a segment: it begins a new one, with a stamp of its own. What a torn tail leaves behind can so never become valid.
-//! - Space is written with zeros ahead of use, and recycled segments are already written, so that a sync has no metadata to write.
-//! - A log that is closed in good order ends with its newest segment's last frame, a mark. If it is long and no entry of it is needed, what has to be kept
-//!   of each group goes on in a new segment, and all others are recycled.
+//! - An entry whose index its group already has truncates the group's log at that index.
+//! - The oldest segment is recycled once all its entries are released, truncated or belong to removed groups.
+//!   Hard states, descriptors and release records that only it holds are first appended again and synced.
+//!   Segments are freed in order, each with a directory sync, so the record that removes a group outlives all
+//!   of the group's entries.
+//! - [`Wal::relocate`] and [`Wal::set_aside`] move entries that cannot be released. [`Wal::renew`] removes
+//!   the bytes of released entries from the WAL's files.
+//! - A segment is synced before the next one's header is written. The header is synced before the file is
+//!   renamed into place, and the name is synced before any of the segment's records.
+//! - Opening never continues a segment. It starts a new one with a new stamp, so the remains of a torn tail
+//!   can never become valid.
+//! - Space is zero-filled ahead of use, and recycled segments are already allocated, so a sync has no
+//!   metadata to write.
+//! - After a clean close, the newest segment ends with its last frame, a mark. If the WAL is long and fully
+//!   released, each group's metadata moves to a new segment and all others are recycled.
 //!
 //! # Recovery
 //!
-//! Segments are read in order. All but the last have a known end; whatever does not verify before it is **damage**, as is a missing segment. In the last
-//! segment the first frame that does not verify is the end, a **torn tail**, if no later frame proves that it had been synced: a mark that says so, or the
-//! record that closes the segment. Otherwise it is damage too. Without a later mark a damaged frame of the very last sync cannot be told from a
-//! torn one; [`Wal::mark`] leaves one when there is time for it.
+//! Segments are read in order. All but the last have a known end. Anything before that end that fails
+//! verification is **damage**, and so is a missing segment. In the last segment, the first invalid frame is a
+//! **torn tail** and ends the WAL, unless a later mark or `closed` frame proves that it was synced. In that
+//! case it is damage too. Without a later mark, damage to the very last sync looks like a torn write, so
+//! [`Wal::mark`] writes one when the WAL is idle.
 //!
-//! What is behind the last proof is written and synced again before it is trusted: after a failed sync a page may be read that is nowhere on disk.
+//! Data after the last proof is rewritten and synced before it is trusted, because after a failed sync the
+//! page cache can hold data that is not on disk.
 
 mod append;
 mod aside;
@@ -88,59 +101,59 @@ use crate::disk::{self, Disk};
 use groups::Table;
 use segment::Spare;
 
-/// Size of a segment, unless the owner says otherwise: large enough that a new one is rare, small enough that the log follows what is released.
+/// The default segment size: large enough that rolling is rare, small enough that released space is freed
+/// soon.
 pub const SEGMENT_BYTES_DEFAULT: u64 = 64 << 20;
-/// No segment is smaller, whatever the options say.
+/// The minimum segment size.
 pub const SEGMENT_BYTES_MIN: u64 = 16 << 10;
-/// No segment is larger, except for one record that is.
+/// The maximum segment size.
 pub const SEGMENT_BYTES_MAX: u64 = 1 << 30;
 /// Longest payload of an entry.
 pub const PAYLOAD_BYTES_MAX: usize = 256 << 20;
 /// Longest descriptor of a group.
 pub const DESCRIPTOR_BYTES_MAX: usize = 16 << 10;
-/// What is gathered is written without waiting for `flush` once it has this size.
+/// A buffer of this size is written without waiting for `flush`.
 const BUFFER_BYTES_MAX: usize = 4 << 20;
-/// Spare segments that are kept; further ones are removed.
+/// The most spare segments to keep. Further ones are removed.
 const SPARES_MAX: usize = 4;
 
-/// Name of a group; the log gives it no meaning.
+/// Identifies a group. Opaque to the WAL.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct GroupId(pub u64);
 
-/// What is logged.
+/// A record in the WAL.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Record<'a> {
-    /// An entry of a group's log. Makes entries of the group from this index on void.
+    /// An entry of a group's log. Replaces the group's entries from this index on.
     Entry {
-        /// Whose.
+        /// The group.
         group: GroupId,
-        /// From 1.
+        /// The log index, from 1.
         index: u64,
-        /// Of the leader that appended it.
+        /// The term of the leader that appended it.
         term: u64,
         /// Whether the payload is a Raft membership change.
         is_membership: bool,
         /// May be empty.
         payload: &'a [u8],
     },
-    /// What a group must never forget. Replaces the one before.
+    /// The group's Raft hard state. Replaces the previous one.
     HardState {
-        /// Whose.
+        /// The group.
         group: GroupId,
-        /// See [`HardState`].
+        /// The new state.
         state: HardState,
     },
-    /// Entries of the group up to the index are not needed any more: a checkpoint that is on stable storage covers them. Term is that of the
-    /// entry at the index.
+    /// The group's entries up to `index` are no longer needed, because a durable checkpoint covers them.
     Released {
-        /// Whose.
+        /// The group.
         group: GroupId,
         /// May lag behind the checkpoint. The same index again only updates the checkpoint; a lower one
         /// has no effect.
         index: u64,
-        /// Of the entry at `index`.
+        /// Term of the entry at `index`.
         term: u64,
-        /// Name of the checkpoint, for the owner to know again; zero for none.
+        /// The owner's identifier for the checkpoint; zero for none.
         checkpoint: u64,
     },
     /// An opaque value of the group. Replaces the previous one and is kept until the group is removed.
@@ -161,15 +174,15 @@ pub enum Record<'a> {
         /// The checkpoint that covers `index`; zero for none.
         checkpoint: u64,
     },
-    /// The group is gone with all that was logged of it. It may begin anew.
+    /// Removes the group and all its records. The group may be created again.
     Removed {
-        /// Whose.
+        /// The group.
         group: GroupId,
     },
 }
 
 impl Record<'_> {
-    /// Whose it is.
+    /// The group that the record belongs to.
     #[must_use]
     pub fn group(&self) -> GroupId {
         let (Self::Entry { group, .. }
@@ -187,22 +200,22 @@ impl Record<'_> {
 pub struct HardState {
     /// Highest term seen.
     pub term: u64,
-    /// Voted for in that term; 0 for nobody.
+    /// The member voted for in that term; 0 for none.
     pub vote: u64,
-    /// Known to be committed.
+    /// The highest index known to be committed.
     pub commit: u64,
 }
 
-/// An entry as it is read back.
+/// An entry read from the WAL.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Entry {
-    /// From 1.
+    /// The log index, from 1.
     pub index: u64,
-    /// Of the leader that appended it.
+    /// The term of the leader that appended it.
     pub term: u64,
     /// Whether the payload is a Raft membership change.
     pub is_membership: bool,
-    /// What was appended.
+    /// The appended bytes.
     pub payload: Bytes,
 }
 
@@ -213,10 +226,10 @@ impl Entry {
     }
 }
 
-/// What the log knows of a group.
+/// The state of a group in the WAL.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct GroupState {
-    /// The latest one, if there was any.
+    /// The latest hard state, if there was any.
     pub hard_state: Option<HardState>,
     /// The latest descriptor, if there was any.
     pub descriptor: Option<Bytes>,
@@ -224,7 +237,7 @@ pub struct GroupState {
     pub released: u64,
     /// Term of that entry.
     pub released_term: u64,
-    /// What was named as the checkpoint that covers the released entries; zero for none.
+    /// The checkpoint that covers the released entries; zero for none.
     pub checkpoint: u64,
     /// Indexes of the entries that are not released; empty if there is none.
     pub entries: Range<u64>,
@@ -232,12 +245,12 @@ pub struct GroupState {
     pub last_term: u64,
 }
 
-/// How a log is opened.
+/// Options for [`Wal::open`].
 #[derive(Debug, Clone)]
 pub struct Options {
-    /// Size at which a segment ends. Taken into the bounds of this module.
+    /// The segment size, clamped between [`SEGMENT_BYTES_MIN`] and [`SEGMENT_BYTES_MAX`].
     pub segment_bytes: u64,
-    /// New segments are sealed with its current key. `None` for plain ones.
+    /// The keys for encrypting new segments. `None` leaves them unencrypted.
     pub crypt: Option<Arc<Keyring>>,
     /// Source of the stamps of segments.
     pub entropy: Arc<dyn Entropy>,
@@ -251,16 +264,16 @@ impl Options {
     }
 }
 
-/// Part of the log that is not what was written, although it had been synced.
+/// A synced part of the WAL that is corrupt or missing.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Damage {
     /// Sequence of the segment.
     pub segment: u64,
-    /// Its file, relative to the directory of the log.
+    /// The segment's file, relative to the WAL directory.
     pub file: String,
     /// Bytes that are lost; `None` for all of the segment.
     pub range: Option<Range<u64>>,
-    /// What was found, with values.
+    /// A description of the damage.
     pub reason: String,
 }
 
@@ -273,27 +286,27 @@ impl fmt::Display for Damage {
     }
 }
 
-/// Entries that a group lacks: a consequence of damage that can be proved.
+/// Entries that a group has provably lost to damage.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Gap {
-    /// Whose.
+    /// The group.
     pub group: GroupId,
     /// Indexes that are missing.
     pub missing: Range<u64>,
 }
 
-/// What opening a log found.
+/// The findings of [`Wal::open`].
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Report {
     /// Segments found.
     pub segments: usize,
-    /// Records handed to the visitor.
+    /// Records passed to the visitor.
     pub records: u64,
-    /// Recognisable bytes behind the end of the last segment, which had not been synced and are gone.
+    /// Recognisable bytes after the end of the last segment, which were never synced and are discarded.
     pub torn_bytes: u64,
     /// Synced parts that are lost.
     pub damage: Vec<Damage>,
-    /// Entries that are missing for certain, because later ones of the group are there.
+    /// Entries that are certainly missing, because their group has later ones.
     pub gaps: Vec<Gap>,
     /// The groups, ascending, that may have lost a record which still matters. `None` if the damage cannot be
     /// attributed, so that any group may have. Later records and recycling erase the evidence: persist the
@@ -304,29 +317,29 @@ pub struct Report {
     pub end: u64,
 }
 
-/// Why the log could not do it.
+/// A failure of a WAL operation.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    /// The disk failed. If it was a write or sync, the log is at its end.
+    /// The disk failed. After a failed write or sync, the WAL rejects further calls.
     #[error(transparent)]
     Disk(#[from] disk::Error),
     /// The file with entries that are set aside cannot be written or read.
     #[error(transparent)]
     Aside(#[from] crate::state_file::Error),
-    /// An earlier failure ended the log: what is on disk is unknown until it is opened again.
+    /// The WAL failed earlier. Its contents on disk are unknown until it is reopened.
     #[error("the WAL rejects writes after an earlier failure: {reason}")]
     Failed {
-        /// That failure.
+        /// The earlier failure.
         reason: String,
     },
-    /// The entry does not follow the ones before. Nothing was appended.
+    /// The entry is out of order. Nothing was appended.
     #[error("group {} has entries from {} to {last}, entry {index} does not follow", group.0, released + 1)]
     Order {
-        /// Whose.
+        /// The group.
         group: GroupId,
-        /// Of the entry.
+        /// The entry's index.
         index: u64,
-        /// Released up to here.
+        /// The group's released index.
         released: u64,
         /// The last index of the group.
         last: u64,
@@ -334,44 +347,44 @@ pub enum Error {
     /// The payload is too long. Nothing was appended.
     #[error("payload of {length} bytes exceeds the WAL limit of {limit}")]
     TooLarge {
-        /// Its length.
+        /// The payload's length.
         length: usize,
         /// The limit for this kind of record.
         limit: usize,
     },
-    /// A segment is sealed and no key fits.
+    /// A segment is encrypted, and no configured key decrypts it.
     #[error("segment {segment:016x}.wal: {source}")]
     Key {
-        /// Its sequence.
+        /// The segment's sequence.
         segment: u64,
-        /// Which key is missing, or what is wrong.
+        /// The missing key, or another cause.
         source: crypt::Error,
     },
-    /// A segment is sealed and no key is configured.
+    /// A segment is encrypted, and no key is configured.
     #[error("segment {segment:016x}.wal is encrypted and no key is configured")]
     NoKey {
-        /// Its sequence.
+        /// The segment's sequence.
         segment: u64,
     },
     /// A segment was written by a later version.
     #[error("segment {segment:016x}.wal has version {found}, this server supports {known}")]
     Version {
-        /// Its sequence.
+        /// The segment's sequence.
         segment: u64,
-        /// Its version.
+        /// The segment's version.
         found: u16,
-        /// Ours.
+        /// The highest supported version.
         known: u16,
     },
-    /// What is read is not what was written.
+    /// A read found corrupt data.
     #[error("damaged WAL: {0}")]
     Damaged(Damage),
-    /// The entry is not in the log: released, never appended, or lost.
+    /// The entry is not in the WAL: it was released, never appended, or lost.
     #[error("group {} has no entry {index} in the WAL", group.0)]
     Missing {
-        /// Whose.
+        /// The group.
         group: GroupId,
-        /// Of the entry.
+        /// The entry's index.
         index: u64,
     },
 }
@@ -384,7 +397,7 @@ impl Error {
     }
 }
 
-/// The log. One owner; see the module.
+/// The write-ahead log. See the [module documentation](self).
 #[derive(Debug)]
 pub struct Wal {
     disk: Arc<dyn Disk>,
@@ -396,19 +409,19 @@ pub struct Wal {
     aside: BTreeSet<GroupId>,
     /// The oldest segment that must exist.
     floor: u64,
-    /// Segments before this one are removed when they are free, and not used again.
+    /// Segments before this one are removed when they are free, instead of being reused.
     renewed: u64,
-    /// Appended and not written.
+    /// Frames that are appended but not yet written.
     buffer: Vec<u8>,
-    /// Offset in the newest segment at which `buffer` will stand.
+    /// The offset in the newest segment at which `buffer` will be written.
     written: u64,
     /// Offset up to which the newest segment is synced.
     synced: u64,
-    /// What the last mark in it says.
+    /// The offset that the newest segment's last mark records.
     marked: u64,
     /// See [`Self::position`].
     position: u64,
-    /// What ended the log.
+    /// The error that stopped the WAL.
     failure: Option<String>,
     /// That failure was transient.
     can_resume: bool,
@@ -417,7 +430,7 @@ pub struct Wal {
 }
 
 impl Wal {
-    /// What ended the log, if something did.
+    /// The error that stopped the WAL, if any.
     #[must_use]
     pub fn failure(&self) -> Option<&str> {
         self.failure.as_deref()
@@ -430,13 +443,13 @@ impl Wal {
         self.position
     }
 
-    /// Is there anything that a sync would put on stable storage?
+    /// Whether any appended record is not yet durable.
     #[must_use]
     pub fn is_dirty(&self) -> bool {
         !self.buffer.is_empty() || self.synced < self.written
     }
 
-    /// Bytes that are gathered and not written.
+    /// Bytes that are buffered and not yet written.
     #[must_use]
     pub fn buffered_bytes(&self) -> usize {
         self.buffer.len()
@@ -449,19 +462,19 @@ impl Wal {
         segments + self.spares.iter().map(|spare| spare.len).sum::<u64>()
     }
 
-    /// Segments, without spare ones.
+    /// The number of segments, excluding spares.
     #[must_use]
     pub fn segments(&self) -> usize {
         self.table.segments.len()
     }
 
-    /// What the log knows of a group.
+    /// The state of a group, if the WAL knows it.
     #[must_use]
     pub fn group(&self, group: GroupId) -> Option<GroupState> {
         self.table.state(group)
     }
 
-    /// All groups of the log, ascending.
+    /// All groups, ascending.
     #[must_use]
     pub fn groups(&self) -> Vec<GroupId> {
         self.table.ids()
@@ -473,7 +486,7 @@ impl Wal {
         self.table.group_count()
     }
 
-    /// Term of an entry that is in the log, or of the last released one.
+    /// The term of an entry in the WAL, or of the last released entry.
     #[must_use]
     pub fn term(&self, group: GroupId, index: u64) -> Option<u64> {
         self.table.term(group, index)
@@ -485,7 +498,8 @@ impl Wal {
         self.table.oldest()
     }
 
-    /// Groups, ascending, with entries in the oldest segment that are not released: they hold it back. Empty if there is only one segment.
+    /// The groups, ascending, whose unreleased entries keep the oldest segment from being recycled. Empty if
+    /// there is only one segment.
     #[must_use]
     pub fn oldest_segment_groups(&self) -> Vec<GroupId> {
         self.table.holding_back()

@@ -1,4 +1,4 @@
-//! Entries read back, for members that lag behind.
+//! Reads entries back from the WAL, for replicas that lag.
 
 use std::borrow::Cow;
 use std::ops::Range;
@@ -13,12 +13,13 @@ use super::groups::Run;
 use super::segment::{Segment, seal_place, segment_name};
 use super::{Damage, Entry, Error, GroupId, Record, Wal};
 
-/// What is read at once.
+/// The size of one read.
 const READ_BYTES: usize = 64 << 10;
 
 impl Wal {
-    /// Entries of the group with these indexes, in order, the unwritten ones too. Stops early once payloads have `bytes_max` bytes, but gives at least one. An
-    /// error if the first is not in the log; a later one that is missing ends the answer.
+    /// Reads the group's entries in `range`, including buffered ones. Stops once the payloads reach
+    /// `bytes_max`, but returns at least one entry. A missing first entry is an error; a later missing entry
+    /// ends the result.
     pub fn read(&self, group: GroupId, range: Range<u64>, bytes_max: usize) -> Result<Vec<Entry>, Error> {
         let mut entries = Vec::new();
         let mut bytes = 0;
@@ -46,7 +47,7 @@ impl Wal {
         group.run(index).copied()
     }
 
-    /// Gives the entries of a run with these indexes to `take`, until it returns false.
+    /// Passes the `wanted` entries of a run to `take`, until it returns false.
     fn read_run(
         &self,
         group: GroupId,
@@ -94,7 +95,7 @@ impl Wal {
     }
 }
 
-/// A stretch of a segment in memory.
+/// A read buffer over part of a segment.
 struct Window<'a> {
     wal: &'a Wal,
     segment: &'a Segment,
@@ -103,7 +104,7 @@ struct Window<'a> {
 }
 
 impl Window<'_> {
-    /// Body of the frame at the offset, and where the next one begins.
+    /// The body of the frame at `offset`, and the offset of the next frame.
     fn frame(&mut self, offset: u64) -> Result<(&[u8], u64), Error> {
         let identity = self.segment.identity;
         self.fill(offset, HEADER_BYTES)?;
@@ -120,7 +121,7 @@ impl Window<'_> {
         self.bytes.get((offset - self.start) as usize..).unwrap_or_default()
     }
 
-    /// Has at least so many bytes from the offset on in memory, as far as the segment has them.
+    /// Buffers at least `length` bytes from `offset`, or up to the end of the segment.
     fn fill(&mut self, offset: u64, length: usize) -> Result<(), Error> {
         if self.at(offset).len() >= length {
             return Ok(());
@@ -143,7 +144,7 @@ impl Window<'_> {
     }
 }
 
-/// The body of a frame in clear.
+/// Decrypts a frame's body if the segment has a key.
 pub(super) fn unseal<'a>(
     key: Option<&FileKey>,
     sequence: u64,

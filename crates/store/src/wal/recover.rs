@@ -1,4 +1,4 @@
-//! Opening: what is there, what was torn, and what is damaged.
+//! WAL recovery: scans the segments and distinguishes a torn tail from damage.
 
 use std::borrow::Cow;
 use std::collections::{BTreeSet, VecDeque};
@@ -23,20 +23,23 @@ use super::{
     Damage, Entry, Error, Options, Record, Report, SEGMENT_BYTES_MAX, SEGMENT_BYTES_MIN, SPARES_MAX, Wal,
 };
 
-/// What is read at once.
+/// The size of one read.
 const READ_BYTES: usize = 1 << 20;
-/// What is given up at once where reading fails.
+/// The unit in which unreadable data is skipped.
 const UNREADABLE_BYTES: usize = 4096;
-/// Damaged parts and gaps that a report lists; there may be more.
+/// The most damaged ranges, and the most gaps, that a report lists.
 const REPORT_ITEMS_MAX: usize = 10_000;
 
 impl Wal {
-    /// Opens the log in a directory, which is created if it is not there (the directory above it is not), and hands all records that are not recycled to `visit`, in
-    /// the order in which they were appended: void and released entries too, and those of groups that a later record removes.
-    /// Relocated entries are visited again, as if they had been appended again.
+    /// Opens the WAL in `directory`, creating that directory if needed. Its parent should already exist.
     ///
-    /// Damage is no error: it is in the report, and the owner decides what becomes of the groups. A missing key is one, and so is a disk that
-    /// fails; then nothing was changed that matters. The log does not remember damage once its segment is recycled.
+    /// Passes every record that is not yet recycled to `visit`, in append order. That includes truncated and
+    /// released entries, and records of groups that are removed later. Relocated entries are visited again,
+    /// as if they had been appended again.
+    ///
+    /// Damage is not an error: it is reported, and the owner decides what happens to the groups. A missing
+    /// key or a failing disk is an error, and leaves the WAL's records unchanged. The WAL forgets damage once
+    /// the segment is recycled.
     pub fn open(
         disk: Arc<dyn Disk>,
         directory: &Path,
@@ -88,14 +91,15 @@ impl Wal {
         Ok((wal, report))
     }
 
-    /// Sequences of the segments, ascending. Notes the spare files and removes those that are too many or must not be used.
+    /// Returns the sequences of the segments, ascending. Registers spare files, and removes surplus or
+    /// unusable ones.
     fn list(&mut self) -> Result<Vec<u64>, Error> {
         let mut sequences = Vec::new();
         let mut has_removed = false;
         for name in self.disk.list(&self.directory)? {
             match Name::parse(&name) {
                 Some(Name::Segment(sequence)) => sequences.push(sequence),
-                // A sealed log keeps no spare files: they may hold clear text of a time before.
+                // An encrypted WAL keeps no spares, because they may hold older plaintext.
                 Some(Name::Spare(_)) if self.options.crypt.is_some() || self.spares.len() >= SPARES_MAX => {
                     self.disk.remove_file(&self.path(&name))?;
                     has_removed = true;
@@ -144,8 +148,8 @@ impl Wal {
         Ok(Found { sequence, file, len, header, key })
     }
 
-    /// Wraps the key of a segment anew if the former key of the log did, which may be taken out of the configuration then. One copy of the header after
-    /// the other, so that one of them can be read whenever the power goes.
+    /// Rewraps a segment's key if the previous master key wrapped it, so that the previous key can be
+    /// retired. The two header copies are written in turn, so a power loss leaves one readable.
     fn rewrap(&self, found: &Found) -> Result<(), Error> {
         let (Some(header), Some(key), Some(ring)) = (&found.header, &found.key, &self.options.crypt) else {
             return Ok(());
@@ -155,7 +159,7 @@ impl Wal {
         }
         let envelope = Some(ring.rewrap(&key_context(found.sequence), key));
         let page = Header { envelope, ..*header }.encode();
-        // The first copy is what says that both have to be written: it comes last.
+        // The first copy decides whether a rewrap is needed, so it is written last.
         for at in [HEADER_COPY, 0] {
             found.file.write_at(&page[at..at + HEADER_COPY], at as u64)?;
             found.file.sync()?;
@@ -164,7 +168,7 @@ impl Wal {
     }
 }
 
-/// A segment that is there.
+/// An existing segment file.
 struct Found {
     sequence: u64,
     file: Arc<dyn File>,
@@ -176,29 +180,29 @@ struct Found {
 /// Where the frames of a segment end.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum End {
-    /// The next segment says it.
+    /// The next segment's header records the end.
     Known(u64),
-    /// It has to be found.
+    /// The end must be found by scanning.
     Open,
 }
 
-/// What reading one segment gave.
+/// The result of scanning one segment.
 #[derive(Debug, Default)]
 struct Outcome {
-    /// Behind the last frame.
+    /// The offset after the last frame.
     end: u64,
     /// The segment that follows, if it was closed.
     next: Option<u64>,
-    /// Up to here it is known to have been synced.
+    /// The offset up to which the segment was provably synced.
     proven: u64,
-    /// Is there anything in it that the log needs?
+    /// Whether the segment holds any frame of a group.
     has_records: bool,
 }
 
 /// The newest segment that was found.
 struct Last {
     sequence: u64,
-    /// The segment before and where that ends, unless the header is lost.
+    /// The previous segment and its end, unless the header is lost.
     link: Option<(u64, u64)>,
     outcome: Outcome,
 }
@@ -207,7 +211,7 @@ struct Recovery<'a> {
     wal: &'a mut Wal,
     report: Report,
     visit: &'a mut dyn FnMut(Record<'_>),
-    /// Of the segment that is read.
+    /// The contents of the segment being scanned.
     bytes: Vec<u8>,
     copies: Option<PendingCopies>,
     attribution: Attribution,
@@ -294,7 +298,7 @@ impl Recovery<'_> {
         outcome
     }
 
-    /// Goes through the frames of a segment.
+    /// Scans the frames of a segment.
     fn scan(&mut self, scan: &Scan<'_>, end: End) -> Outcome {
         let len = scan.bytes.len() as u64;
         let limit = if let End::Known(end) = end { end.min(len) } else { len };
@@ -413,7 +417,7 @@ impl Recovery<'_> {
         (self.visit)(record);
     }
 
-    /// Begins the segment that is written from now on, behind the last one that is there.
+    /// Starts the segment for new writes, after the last existing one.
     fn go_on(&mut self, last: Option<Last>) -> Result<(), Error> {
         let Some(Last { sequence, link, outcome }) = last else {
             return self.wal.start_segment(Place { sequence: self.wal.floor, previous: 0, previous_end: 0 });
@@ -441,7 +445,7 @@ impl Recovery<'_> {
         self.report.damage.iter().all(|damage| damage.segment != sequence)
     }
 
-    /// Puts on stable storage what the newest segment shows and may not have there.
+    /// Rewrites and syncs the part of the newest segment that may exist only in the page cache.
     fn trust(&self, outcome: &Outcome) -> Result<(), Error> {
         let file = &self.wal.table.newest().file;
         let len = self.bytes.len() as u64;
@@ -451,7 +455,7 @@ impl Recovery<'_> {
             file.write_at(bytes, outcome.proven)?;
         }
         if outcome.end > len {
-            // The padding behind the last frame was torn off.
+            // The padding after the last frame was torn off.
             file.write_at(&vec![0; (outcome.end - len) as usize], len)?;
         }
         file.sync()?;
@@ -476,7 +480,7 @@ impl Recovery<'_> {
 }
 
 impl End {
-    /// The same, if a file of this length does not reach it.
+    /// Keeps a known end only if a file of this length stops short of it.
     fn min_missing(self, len: u64) -> Self {
         match self {
             Self::Known(end) if len < end => self,
@@ -485,12 +489,12 @@ impl End {
     }
 }
 
-/// What later frames say about a place that does not verify.
+/// The evidence that later frames give about an invalid frame.
 #[derive(Debug, Clone, Copy)]
 struct Survey {
-    /// Everything before was synced.
+    /// Everything before this offset was synced.
     proven: u64,
-    /// End of the last thing that is recognised.
+    /// The end of the last recognisable frame.
     end: u64,
 }
 
@@ -501,12 +505,12 @@ struct Scan<'a> {
     key: Option<&'a FileKey>,
     sequence: u64,
     has_summaries: bool,
-    /// Where reading failed, ascending, and why.
+    /// The ranges that could not be read, ascending, each with its error.
     unreadable: Vec<(Range<u64>, String)>,
 }
 
 impl Scan<'_> {
-    /// Body of the frame at the offset, and where the next one begins.
+    /// The body of the frame at `offset`, and the offset of the next frame.
     fn frame(&self, offset: u64, limit: u64) -> Result<(Cow<'_, [u8]>, u64), String> {
         let bytes = &self.bytes[offset as usize..limit as usize];
         let body = record::decode(bytes, self.identity, offset).map_err(|fault| fault.to_string())?;
@@ -514,7 +518,7 @@ impl Scan<'_> {
         Ok((unseal(self.key, self.sequence, offset, body)?, next))
     }
 
-    /// The first place from `offset` on where a frame verifies.
+    /// The offset of the first valid frame at or after `offset`.
     fn next(&self, offset: u64, limit: u64) -> Option<u64> {
         let mut places = (offset..limit).step_by(ALIGN);
         places.find(|at| {
@@ -523,7 +527,7 @@ impl Scan<'_> {
         })
     }
 
-    /// Looks at everything behind a place that does not verify.
+    /// Examines all frames after an invalid one.
     fn survey(&self, offset: u64, limit: u64, end: End) -> Survey {
         let bytes = &self.bytes[offset as usize..limit as usize];
         let length = record::body_length(bytes, self.identity, offset);
@@ -545,14 +549,14 @@ impl Scan<'_> {
             survey.end = survey.end.max(next);
             from = next;
         }
-        // Nobody knows what stood where reading fails.
+        // An unreadable range may have held a mark.
         if let Some((range, _)) = self.unreadable.last() {
             survey.proven = survey.proven.max(range.end);
         }
         survey
     }
 
-    /// Why a range is damaged, given what was found at its beginning.
+    /// The cause of a damaged range: a read error that overlaps it, or else `found`.
     fn reason(&self, range: &Range<u64>, found: String) -> String {
         let overlap = self
             .unreadable
@@ -562,7 +566,7 @@ impl Scan<'_> {
     }
 }
 
-/// Reads the first `len` bytes of a file. What cannot be read becomes zeros; returns those ranges and why.
+/// Reads the first `len` bytes of a file. Zero-fills unreadable ranges, and returns them with their errors.
 fn read_all(file: &dyn File, len: u64, bytes: &mut Vec<u8>) -> Vec<(Range<u64>, String)> {
     bytes.clear();
     bytes.resize(len as usize, 0);

@@ -1,12 +1,12 @@
-//! The way out: segments whose entries are all released become spare files or go.
+//! Recycling: fully released segments become spare files or are removed.
 
 use super::format::Body;
 use super::segment::{Spare, segment_name, spare_name};
 use super::{Error, GroupId, Record, SPARES_MAX, Wal};
 
 impl Wal {
-    /// Recycles the oldest segments that are not needed any more, and returns how many those were. Without any it costs nothing; otherwise it syncs the log
-    /// and the directory, so it is best called when nobody waits.
+    /// Recycles the oldest segments that are no longer needed, and returns their number. If there are any, it
+    /// syncs the WAL and its directory, so it is best called when no commit is waiting.
     pub fn recycle(&mut self) -> Result<usize, Error> {
         self.check()?;
         let older = self.table.segments.len() - 1;
@@ -19,8 +19,8 @@ impl Wal {
         Ok(free)
     }
 
-    /// Goes on in a new file, and uses none of those that there are again: spare ones are removed now, segments when [`Self::recycle`] finds them free.
-    /// Then nothing that was appended so far is left in any of them.
+    /// Rolls to a new file and reuses none of the existing ones. Spares are removed now, and segments when
+    /// [`Self::recycle`] frees them. No file then holds the frames written before this call.
     pub fn renew(&mut self) -> Result<(), Error> {
         self.check()?;
         let result = self.remove_spares().and_then(|()| self.roll());
@@ -28,7 +28,7 @@ impl Wal {
         self.keep_failure(result)
     }
 
-    /// Are segments left of the time before the last [`Self::renew`]?
+    /// Whether any segment predates the last [`Self::renew`].
     #[must_use]
     pub fn is_renewing(&self) -> bool {
         self.table.oldest() < self.renewed
@@ -54,7 +54,8 @@ impl Wal {
         Ok(())
     }
 
-    /// Writes again what only the `count` oldest segments, all below `floor`, hold of groups that live.
+    /// Appends again the metadata of live groups that only the `count` oldest segments, all below `floor`,
+    /// hold.
     fn carry(&mut self, count: usize, floor: u64) -> Result<(), Error> {
         let mut ids: Vec<GroupId> = self
             .table
@@ -84,7 +85,8 @@ impl Wal {
         Ok(())
     }
 
-    /// The name goes for good before that of the next segment does. What is kept in clear does not stay when the log is sealed.
+    /// Frees the oldest segment and syncs the directory, so that segments disappear in order. An encrypted
+    /// WAL does not keep a plaintext segment as a spare.
     fn free_first(&mut self) -> Result<(), Error> {
         let segment = &self.table.segments[0];
         let path = self.path(&segment_name(segment.sequence));

@@ -1,4 +1,4 @@
-//! Files of the log: their names, and how one becomes the next segment.
+//! WAL files: their names, and the creation of a segment.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -21,15 +21,15 @@ pub(super) struct Segment {
     pub(super) identity: Identity,
     pub(super) file: Arc<dyn File>,
     pub(super) key: Option<FileKey>,
-    /// Length of the file: space that is written with frames, zeros or what was there before.
+    /// The length of the file, including zero-filled space and stale data.
     pub(super) len: u64,
-    /// Where its frames end; of the newest one the log itself knows.
+    /// The end of the frames written to the file.
     pub(super) end: u64,
     /// Bytes in other files that its entries refer to, as far as this process has appended them.
     pub(super) referenced_bytes: u64,
-    /// Runs of entries in it that are still needed.
+    /// The number of its runs that are still needed.
     pub(super) live: usize,
-    /// Groups with anything in it, maybe more than once, maybe gone since.
+    /// The groups with records in it. May contain duplicates and removed groups.
     pub(super) groups: Vec<GroupId>,
     /// WAL position of its first frame.
     base: u64,
@@ -63,7 +63,7 @@ impl Segment {
     }
 }
 
-/// A file that waits to become a segment.
+/// A file that is kept for reuse as a segment.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Spare {
     pub(super) number: u64,
@@ -85,22 +85,22 @@ pub(super) fn aside_name(group: GroupId) -> String {
     format!("{:016x}.aside", group.0)
 }
 
-/// What the key of a segment is bound to.
+/// The context that a segment's key is bound to.
 pub(super) fn key_context(sequence: u64) -> String {
     format!("wal {sequence:016x}")
 }
 
-/// What a file in the directory is.
+/// A parsed file name in the WAL directory.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Name {
     Segment(u64),
     Spare(u64),
-    /// Entries that are set aside, or what a crash has left of the attempt.
+    /// A file of set-aside entries, or its temporary file left by a crash.
     Aside(GroupId),
 }
 
 impl Name {
-    /// `None` for files that are not of the log.
+    /// Returns `None` for files that do not belong to the WAL.
     pub(super) fn parse(name: &str) -> Option<Self> {
         if let Some((stem, "aside" | "aside.new")) = name.split_once('.') {
             return u64::from_str_radix(stem, 16).ok().map(|group| Self::Aside(GroupId(group)));
@@ -115,7 +115,7 @@ impl Name {
     }
 }
 
-/// Where a new segment stands in the row.
+/// A new segment's sequence, and the link to its predecessor.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Place {
     pub(super) sequence: u64,
@@ -128,7 +128,7 @@ impl Wal {
         self.directory.join(name)
     }
 
-    /// Makes a file the newest segment, replacing one of the same sequence. When this returns, it survives a crash.
+    /// Durably creates the newest segment, replacing any with the same sequence.
     pub(super) fn start_segment(&mut self, place: Place) -> Result<(), Error> {
         let mut stamp = [0; 8];
         self.options.entropy.fill(&mut stamp);
@@ -174,7 +174,7 @@ impl Wal {
     }
 }
 
-/// Appends the frame of a body that will stand at the offset of the segment.
+/// Appends the frame for a body that will be written at `offset` of the segment.
 pub(super) fn encode_frame(
     out: &mut Vec<u8>,
     body: &Body<'_>,
@@ -196,7 +196,7 @@ pub(super) fn encode_frame(
     Ok(())
 }
 
-/// What a sealed body is bound to.
+/// The associated data of an encrypted body.
 pub(super) fn seal_place(sequence: u64, offset: u64) -> [u8; 16] {
     let mut place = [0; 16];
     place[..8].copy_from_slice(&offset.to_le_bytes());
@@ -204,7 +204,7 @@ pub(super) fn seal_place(sequence: u64, offset: u64) -> [u8; 16] {
     place
 }
 
-/// Directory in which `path` stands.
+/// The directory that contains `path`.
 pub(super) fn parent(path: &Path) -> &Path {
     path.parent().filter(|parent| !parent.as_os_str().is_empty()).unwrap_or_else(|| Path::new("."))
 }

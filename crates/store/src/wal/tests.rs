@@ -1,4 +1,4 @@
-//! What the log does step by step; crashes by seed are tried in `tests/wal.rs`.
+//! Unit tests of the WAL. `tests/wal.rs` has the randomised crash tests.
 
 use std::path::Path;
 
@@ -22,7 +22,7 @@ pub(super) fn entry(wal: &mut Wal, group: GroupId, index: u64, payload: &[u8]) {
     wal.append(Record::Entry { group, index, term: 1, is_membership: false, payload }).unwrap();
 }
 
-/// Entries of a kilobyte until there are so many segments; returns the next index.
+/// Appends 1 kB entries until the WAL has this many segments. Returns the next index.
 pub(super) fn fill(wal: &mut Wal, group: GroupId, segments: usize) -> u64 {
     let mut index = wal.group(group).map_or(1, |state| state.entries.end);
     while wal.segments() < segments {
@@ -169,7 +169,7 @@ fn a_recycled_file_shows_nothing_of_its_earlier_life() {
     wal.release(ONE, next - 1, 1).unwrap();
     wal.sync().unwrap();
     assert_eq!(wal.recycle().unwrap(), 1);
-    // Someone removes the log and leaves the spare file, so the same numbers are given again.
+    // The segment is deleted but the spare file stays, so sequence numbers are reused.
     assert!(disk.vanish(Path::new("/log/0000000000000002.wal")));
     let (wal, report) = open(&disk, 2);
     assert_eq!(report.segments, 0);
@@ -228,7 +228,7 @@ fn a_record_larger_than_a_segment_has_its_own() {
 
 #[test]
 fn an_end_that_was_never_synced_is_cut_and_one_that_was_is_damage() {
-    // A mark says that it was synced.
+    // A mark proves that the tail was synced.
     for is_marked in [false, true] {
         let disk = FaultDisk::new(1);
         let (mut wal, _) = open(&disk, 1);
@@ -300,7 +300,7 @@ fn a_page_that_only_memory_has_is_written_again_when_the_log_is_opened() {
         disk.inject(Rule::new(Operation::Sync, Effect::Fail(EIO)).once());
         wal.sync().unwrap_err();
         drop(wal);
-        // The process begins anew, the system does not: the bytes are read, and are nowhere on disk.
+        // Only the process restarts, so the page cache still serves bytes that are not on disk.
         let (wal, report) = open(&disk, 2);
         assert_eq!(report.records, 1);
         drop(wal);
@@ -344,7 +344,7 @@ fn a_sealed_log_shows_nothing_and_names_its_keys() {
     entry(&mut wal, ONE, 1, b"secret");
     wal.sync().unwrap();
     assert!(is_clear(&disk));
-    // From now on with a key: what was in clear goes with its segment, file and all.
+    // With a key, a plaintext segment is deleted instead of becoming a spare.
     let (mut wal, report) = start(2, Some(ring("old", None))).unwrap();
     assert_eq!(report.records, 1);
     entry(&mut wal, ONE, 2, b"secret");
@@ -358,7 +358,7 @@ fn a_sealed_log_shows_nothing_and_names_its_keys() {
     assert!(error.to_string().contains("encrypted with key "), "{error}");
     assert!(matches!(start(4, None), Err(Error::NoKey { .. })));
     start(5, Some(ring("new", Some("old")))).unwrap();
-    // Once is enough.
+    // One start with both keys completes a rotation.
     let (wal, _) = start(6, Some(ring("newer", Some("new")))).unwrap();
     assert_eq!(&wal.read(ONE, 2..3, 1).unwrap()[0].payload[..], b"secret");
     drop(wal);
@@ -428,7 +428,8 @@ fn a_closed_log_keeps_what_is_needed_and_proves_it() {
     assert_eq!((report.torn_bytes, report.damage.len()), (0, 1), "it had been synced");
 }
 
-/// Group one has entries in the first three segments, and the first two are released; group two has filled more and needs none.
+/// A WAL in which group one pins the first three segments, with its first two entries released. Group two
+/// fills three more and is fully released.
 pub(super) fn held_back(disk: &FaultDisk) -> Wal {
     let (mut wal, _) = open(disk, 1);
     wal.append(Record::HardState { group: ONE, state: HardState { term: 1, vote: 1, commit: 2 } }).unwrap();

@@ -1,4 +1,4 @@
-//! What the tests of the file store share: a store on a simulated disk, changes drawn by chance, and all that a store says of itself.
+//! Helpers for the file store's tests: a store on a simulated disk, random changes, and its observable state.
 
 #![allow(dead_code, reason = "each test program uses its part")]
 
@@ -16,7 +16,7 @@ use store::stream::{
 
 pub(crate) const DIR: &str = "/data/stream";
 
-/// How blocks are packed.
+/// The encoding of blocks.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Form {
     Plain,
@@ -48,7 +48,7 @@ pub(crate) fn open(disk: &FaultDisk, form: Form) -> Result<(FileStore, Recovered
     FileStore::open(Arc::new(disk.clone()), Path::new(DIR), options(form))
 }
 
-/// The same, if this checkpoint is known to be on stable storage.
+/// Opens a store whose checkpoint `confirmed` is known to be durable.
 pub(crate) fn open_confirmed(
     disk: &FaultDisk,
     form: Form,
@@ -57,7 +57,7 @@ pub(crate) fn open_confirmed(
     FileStore::open(Arc::new(disk.clone()), Path::new(DIR), FileOptions { confirmed, ..options(form) })
 }
 
-/// The same, if the log of the owner has everything that was ever done to the stream.
+/// Opens a store whose whole history is in the WAL.
 pub(crate) fn open_replayed(disk: &FaultDisk, form: Form) -> Result<(FileStore, Recovered), Error> {
     let options = FileOptions { is_replayed: true, ..options(form) };
     FileStore::open(Arc::new(disk.clone()), Path::new(DIR), options)
@@ -92,7 +92,7 @@ pub(crate) fn checkpoint(store: &mut FileStore, applied: u64) -> Result<(), Erro
     store.finish_checkpoint(job())
 }
 
-/// A generator of numbers that is the same everywhere.
+/// A deterministic random number generator.
 pub(crate) struct Numbers(pub(crate) u64);
 
 impl Numbers {
@@ -102,7 +102,7 @@ impl Numbers {
     }
 }
 
-/// Some changes of every kind.
+/// Applies `count` random changes.
 pub(crate) fn change(store: &mut FileStore, numbers: &mut Numbers, count: u64) -> Result<(), Error> {
     for _ in 0..count {
         let State { first_sequence, last_sequence, .. } = store.state();
@@ -125,7 +125,7 @@ pub(crate) fn change(store: &mut FileStore, numbers: &mut Numbers, count: u64) -
     Ok(())
 }
 
-/// All that can be asked.
+/// The observable state of a store.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Content {
     pub(crate) state: State,
@@ -155,7 +155,7 @@ pub(crate) fn content(store: &FileStore) -> Content {
     Content { state, messages, subjects, due, next_expiry: store.next_expiry() }
 }
 
-/// The counters agree with the messages that can be read.
+/// Checks that the counters agree with the readable messages.
 pub(crate) fn check_counters(store: &FileStore) {
     let Content { state, messages, subjects, due, .. } = content(store);
     assert_eq!(state.messages as usize, messages.len());
@@ -176,7 +176,7 @@ pub(crate) fn check_counters(store: &FileStore) {
     assert_eq!(due.len(), messages.len() - never);
 }
 
-/// What a checkpoint has to bring back.
+/// The state that a checkpoint must restore.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Saved {
     pub(crate) applied: u64,

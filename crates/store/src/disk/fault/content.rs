@@ -1,19 +1,19 @@
-//! Bytes of one simulated file: what programs read, what is on stable storage, and what lies between.
+//! The contents of one simulated file: the visible bytes, the durable bytes, and the unsynced changes.
 
 use super::Loss;
 use super::random::Random;
 
-/// What a disk writes as a whole or not at all.
+/// The unit that a disk writes atomically.
 const SECTOR: usize = 512;
 
-/// A file without its name.
+/// A file's data, independent of its name.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Content {
-    /// What is read.
+    /// The bytes that reads return.
     live: Vec<u8>,
-    /// What a loss of power leaves, before what is pending is considered.
+    /// The bytes that survive a power loss, apart from pending changes.
     durable: Vec<u8>,
-    /// What was done since the last sync, in order.
+    /// The changes since the last sync, in order.
     pending: Vec<Change>,
 }
 
@@ -23,7 +23,7 @@ enum Change {
     Length(usize),
 }
 
-/// What became of one pending change.
+/// The outcome of one pending change in a crash or a failed sync.
 enum Fate {
     Kept,
     Torn,
@@ -49,14 +49,14 @@ impl Content {
         self.pending.push(Change::Length(len));
     }
 
-    /// Everything pending reaches stable storage.
+    /// Makes all pending changes durable.
     pub(super) fn sync(&mut self) {
         for change in self.pending.drain(..) {
             apply(&mut self.durable, change);
         }
     }
 
-    /// Stable storage took part of what was pending, and the rest is forgotten: it is still read, and no later sync writes it.
+    /// Makes part of the pending changes durable. The rest stays readable, but no later sync writes it.
     pub(super) fn fail_sync(&mut self, random: &mut Random) {
         let pending = std::mem::take(&mut self.pending);
         for change in pending {
@@ -65,7 +65,7 @@ impl Content {
         }
     }
 
-    /// The power goes. What is read from now on is what stable storage has.
+    /// Simulates a power loss. Reads then return only durable bytes.
     pub(super) fn crash(&mut self, loss: Loss, random: &mut Random) {
         let pending = std::mem::take(&mut self.pending);
         let choice = match loss {
@@ -95,7 +95,7 @@ impl Content {
         self.live.clone_from(&self.durable);
     }
 
-    /// Changes the bytes behind everybody's back. What was pending counts as synced before.
+    /// Corrupts the bytes directly. Pending changes count as synced first.
     pub(super) fn alter(&mut self, change: impl FnOnce(&mut Vec<u8>)) {
         self.pending.clear();
         change(&mut self.live);
@@ -135,7 +135,7 @@ fn overwrite(bytes: &mut Vec<u8>, offset: usize, written: &[u8]) {
     bytes[offset..end].copy_from_slice(written);
 }
 
-/// Part of a write: either its beginning, cut anywhere, or some of its sectors.
+/// Applies part of a write: a prefix of any length, or some of its sectors.
 fn tear(bytes: &mut Vec<u8>, offset: usize, written: &[u8], random: &mut Random) {
     if random.coin() {
         let kept = random.below(written.len() + 1);

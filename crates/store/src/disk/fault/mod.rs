@@ -1,21 +1,23 @@
-//! A disk in memory that does what disks do at their worst, decided by a seed.
+//! An in-memory disk with seeded fault injection.
 //!
-//! **Loss of power.** [`FaultDisk::crash`] ends one life of the disk; [`FaultDisk::crash_at`] lets the n-th change from now fail and everything after it,
-//! until `crash` is called. Of each file, what was not synced is then kept, lost, kept up to a point, or kept in part and in any order, and one
-//! write may survive as its beginning or as some of its sectors; or the length grew and the bytes did not follow. Names that were created, renamed or removed
-//! without a sync of their directory survive or not, independently of each other unless they are the same names. Files opened before refuse
-//! everything.
+//! **Power loss.** [`FaultDisk::crash`] cuts and restores the power. [`FaultDisk::crash_at`] fails the n-th
+//! change from now, and every operation after it until `crash` is called. Each file's unsynced writes are
+//! then kept, lost, kept up to a point, or kept in any subset. A write may survive as a prefix or as some of
+//! its sectors, or the file may grow without its data. Names that were created, renamed or removed without a
+//! directory sync survive independently, except that changes to one name keep their order. Handles opened
+//! before the crash reject every call.
 //!
-//! **A killed process** needs no call: whoever opens files again sees what was written, synced or not.
+//! **A killed process** needs no call: reopened files show all writes, synced or not.
 //!
-//! **Failed sync.** As on Linux: an unknown part of what it should have written is on stable storage, the rest never gets there, although
-//! it is still read, and the next sync succeeds.
+//! **Failed sync.** As on Linux, an unknown part of the data becomes durable. The rest stays readable but
+//! never reaches the disk, and the next sync succeeds.
 //!
-//! **Injected faults.** [`Rule`]s let operations fail, lie, do a part or hit the wrong place; a capacity makes the disk full; it can become read-only.
-//! [`FaultDisk::flip_bit`], [`FaultDisk::truncate`] and [`FaultDisk::vanish`] change files behind everybody's back.
+//! **Injected faults.** A [`Rule`] makes operations fail, do nothing, complete partially or write to the
+//! wrong offset. The disk can also be full or read-only. [`FaultDisk::flip_bit`], [`FaultDisk::truncate`] and
+//! [`FaultDisk::vanish`] corrupt files directly.
 //!
-//! The same seed and the same operations give the same outcome. Clones of a `FaultDisk` are the same disk; [`FaultDisk::fork`] makes another with
-//! the same content.
+//! The same seed and operations give the same outcome. Clones of a `FaultDisk` share one disk;
+//! [`FaultDisk::fork`] makes an independent copy.
 
 mod content;
 mod random;
@@ -35,18 +37,18 @@ pub use rule::{EIO, ENOSPC, EROFS, Effect, Operation, Rule};
 
 use super::{Disk, Error, File, Open, Result};
 
-/// What a loss of power does to what was not synced.
+/// The effect of a power loss on unsynced data.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Loss {
-    /// Nothing is lost: all had reached the disk just before.
+    /// All unsynced data survives.
     Nothing,
-    /// All is lost.
+    /// All unsynced data is lost.
     Everything,
-    /// As the seed decides, for each file and name.
+    /// The seed decides for each file and name.
     Random,
 }
 
-/// The simulated disk. See the module.
+/// A simulated disk. See the [module documentation](self).
 #[derive(Debug, Clone)]
 pub struct FaultDisk {
     state: Arc<Mutex<State>>,
@@ -58,11 +60,11 @@ struct State {
     tree: Tree,
     contents: BTreeMap<u64, Content>,
     next_file: u64,
-    /// Counts the crashes; files of an earlier life are dead.
+    /// The number of crashes. Handles from an earlier boot are invalid.
     life: u64,
-    /// Changes so far.
+    /// The number of changes so far.
     changes: u64,
-    /// Change at which the power goes.
+    /// The change during which the power fails.
     crash_at: Option<u64>,
     has_power: bool,
     is_read_only: bool,
@@ -70,10 +72,10 @@ struct State {
     rules: Vec<Rule>,
 }
 
-/// How an operation goes on after it was looked at.
+/// The faults that apply to one operation.
 struct Verdict {
     effect: Option<Effect>,
-    /// The power goes during it.
+    /// The power fails during the operation.
     crashes: bool,
 }
 
@@ -97,7 +99,8 @@ impl FaultDisk {
         Self { state: Arc::new(Mutex::new(state)) }
     }
 
-    /// Another disk with the same content, synced and unsynced, and choices of its own. Files that are open stay with this one.
+    /// An independent copy of the synced and unsynced contents, with its own seed. Open files stay with this
+    /// disk.
     #[must_use]
     pub fn fork(&self, seed: u64) -> Self {
         let mut state = self.lock().clone();
@@ -105,26 +108,28 @@ impl FaultDisk {
         Self { state: Arc::new(Mutex::new(state)) }
     }
 
-    /// Changes so far: writes, syncs, creations, renames, removals, also those that failed.
+    /// The number of writes, syncs, creations, renames and removals so far, including failed ones.
     #[must_use]
     pub fn changes(&self) -> u64 {
         self.lock().changes
     }
 
-    /// The power goes during the `n`-th change from now, from 1. That change may survive, in part too.
+    /// Cuts the power during the `n`-th change from now, counting from 1. That change may survive, wholly or
+    /// in part.
     pub fn crash_at(&self, n: u64) {
         assert!(n > 0, "the change before the next one is over");
         let mut state = self.lock();
         state.crash_at = Some(state.changes + n);
     }
 
-    /// Whether the power went at the change given to [`Self::crash_at`], and `crash` was not called since.
+    /// Whether the power has failed at the change given to [`Self::crash_at`], and `crash` has not restored
+    /// it.
     #[must_use]
     pub fn is_down(&self) -> bool {
         !self.lock().has_power
     }
 
-    /// The power goes and comes back. Rules and the capacity stay; a planned crash is forgotten.
+    /// Cuts and restores the power. Keeps the rules and the capacity, and cancels a planned crash.
     pub fn crash(&self, loss: Loss) {
         let state = &mut *self.lock();
         state.tree.crash(loss, &mut state.random);
@@ -143,41 +148,41 @@ impl FaultDisk {
         self.lock().rules.push(rule);
     }
 
-    /// Takes all injected faults back.
+    /// Removes all injected faults.
     pub fn clear_rules(&self) {
         self.lock().rules.clear();
     }
 
-    /// Bytes that all files together may have, or no limit.
+    /// Limits the total size of all files. `None` removes the limit.
     pub fn set_capacity(&self, capacity: Option<u64>) {
         self.lock().capacity = capacity;
     }
 
-    /// Bytes of all files together.
+    /// The total size of all files.
     #[must_use]
     pub fn used(&self) -> u64 {
         self.lock().used()
     }
 
-    /// Lets every change fail with [`EROFS`], or no more.
+    /// Sets whether changes fail with [`EROFS`].
     pub fn set_read_only(&self, is_read_only: bool) {
         self.lock().is_read_only = is_read_only;
     }
 
-    /// Inverts one bit of a file. Like the other changes behind everybody's back it takes what is unsynced in the file for synced.
-    /// False if there is no such file or bit.
+    /// Inverts one bit of a file. Like every direct corruption, it makes the file's unsynced writes durable.
+    /// Returns false if there is no such file or bit.
     pub fn flip_bit(&self, path: &Path, bit: u64) -> bool {
         let Some(len) = self.read(path).map(|bytes| bytes.len() as u64) else { return false };
         let is_inside = bit / 8 < len;
         is_inside && self.alter(path, |bytes| bytes[(bit / 8) as usize] ^= 1 << (bit % 8))
     }
 
-    /// Cuts a file. False if there is no such file.
+    /// Truncates a file. Returns false if there is no such file.
     pub fn truncate(&self, path: &Path, len: u64) -> bool {
         self.alter(path, |bytes| bytes.truncate(len as usize))
     }
 
-    /// Replaces the bytes of a file by what `change` makes of them. False if there is no such file.
+    /// Edits a file's bytes directly. Returns false if there is no such file.
     pub fn alter(&self, path: &Path, change: impl FnOnce(&mut Vec<u8>)) -> bool {
         let mut state = self.lock();
         let Some(Node::File(id)) = state.tree.get(path) else { return false };
@@ -186,7 +191,7 @@ impl FaultDisk {
         true
     }
 
-    /// Lets a file disappear without a trace. False if there is no such file.
+    /// Deletes a file directly and durably. Returns false if there is no such file.
     pub fn vanish(&self, path: &Path) -> bool {
         let mut state = self.lock();
         let is_file = matches!(state.tree.get(path), Some(Node::File(_)));
@@ -196,7 +201,7 @@ impl FaultDisk {
         is_file
     }
 
-    /// What a program would read in a file.
+    /// The bytes that reads of a file return.
     #[must_use]
     pub fn read(&self, path: &Path) -> Option<Vec<u8>> {
         let state = self.lock();
@@ -210,7 +215,7 @@ impl FaultDisk {
         self.lock().tree.files().map(|(path, _)| path.clone()).collect()
     }
 
-    /// A panic elsewhere leaves the state as it was between two operations or shows in the test anyway.
+    /// Ignores poisoning: a panic either leaves the state consistent or fails the test anyway.
     fn lock(&self) -> MutexGuard<'_, State> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -222,7 +227,7 @@ impl State {
         lens.sum::<usize>() as u64
     }
 
-    /// Counts an operation and says how it goes on.
+    /// Counts an operation and returns the faults that apply to it.
     fn enter(&mut self, operation: Operation, path: &Path) -> io::Result<Verdict> {
         if !self.has_power {
             return Err(no_power());
@@ -241,7 +246,7 @@ impl State {
         Ok(Verdict { effect, crashes })
     }
 
-    /// The same for operations on names, which happen or not.
+    /// Like `enter`, for atomic operations on names. Also returns whether the operation takes effect.
     fn enter_name(&mut self, operation: Operation, path: &Path) -> io::Result<(bool, Verdict)> {
         let verdict = self.enter(operation, path)?;
         match verdict.effect {
@@ -337,7 +342,7 @@ impl State {
         verdict.end(())
     }
 
-    /// Each name goes by itself, the deepest first, so a crash can leave any of them.
+    /// Removes each name separately, deepest first, so a crash can leave any of them.
     fn remove_dir_all(&mut self, path: &Path) -> io::Result<()> {
         let (happens, verdict) = self.enter_name(Operation::Remove, path)?;
         if happens && self.tree.get(path).is_some() {
@@ -354,7 +359,7 @@ impl State {
         if self.tree.get(path) != Some(Node::Directory) {
             return Err(io::ErrorKind::NotFound.into());
         }
-        // A crash comes before or behind it.
+        // A crash happens either before or after the sync.
         if happens && (!verdict.crashes || self.random.coin()) {
             self.tree.sync(path);
         }
@@ -444,7 +449,7 @@ impl State {
                 Err(io::Error::from_raw_os_error(EIO))
             }
             Some(Effect::Ignore) => Ok(()),
-            // A crash comes before or behind it.
+            // A crash happens either before or after the sync.
             Some(Effect::Misdirect(_) | Effect::Panic) | None => {
                 if !verdict.crashes || random.coin() {
                     content.sync();
@@ -458,7 +463,7 @@ impl State {
 }
 
 impl Verdict {
-    /// The result of an operation that has happened, unless the power went during it.
+    /// Returns `result`, or an error if the power failed during the operation.
     fn end<T>(self, result: T) -> io::Result<T> {
         if self.crashes { Err(no_power()) } else { Ok(result) }
     }

@@ -1,8 +1,8 @@
-//! Faults that are injected on purpose: which operation, where, when, and what happens instead.
+//! Fault injection rules: the operation, path, timing and effect.
 
 use std::path::Path;
 
-/// Input/output error, as a system numbers it.
+/// Input/output error.
 pub const EIO: i32 = 5;
 /// No space left on device.
 pub const ENOSPC: i32 = 28;
@@ -14,7 +14,7 @@ pub const EROFS: i32 = 30;
 pub enum Operation {
     /// Opening a file that exists.
     Open,
-    /// Opening a file that is created.
+    /// Creating a file.
     Create,
     /// Reading.
     Read,
@@ -35,39 +35,40 @@ pub enum Operation {
 }
 
 impl Operation {
-    /// Does it change anything?
+    /// Whether the operation modifies the disk.
     pub(super) fn is_change(self) -> bool {
         !matches!(self, Self::Open | Self::Read | Self::List)
     }
 }
 
-/// What happens instead of the operation.
+/// The effect of a fault on an operation.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Effect {
-    /// It fails with this number. A failed sync forgets what it should have written.
+    /// The operation fails with this `errno`. A failed sync drops the data that it should have written.
     Fail(i32),
-    /// It says that it succeeded and does nothing: a lost write, a lying sync.
+    /// The operation reports success and does nothing, like a lost write or an ignored sync.
     Ignore,
-    /// It does a part: a read returns half of the bytes, a write writes half of them and fails with [`EIO`]. Others just fail.
+    /// A read returns half of the bytes. A write stores half of them and fails with [`EIO`]. Other operations
+    /// just fail.
     Partial,
-    /// A write goes this many bytes further than it was told.
+    /// A write lands this many bytes after its offset.
     Misdirect(u64),
-    /// It panics, as a bug in the calling code would.
+    /// The operation panics, as a bug in the calling code would.
     Panic,
 }
 
 /// An injected fault.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Rule {
-    /// Operations that it concerns.
+    /// The operation to match.
     pub operation: Operation,
-    /// Part of the path that it concerns; empty for all.
+    /// A substring of the paths to match; empty for all.
     pub path: String,
-    /// Matching operations that are let through first.
+    /// The number of matching operations to skip first.
     pub after: u64,
-    /// Matching operations that are then hit.
+    /// The number of matching operations to affect after those.
     pub times: u64,
-    /// What happens.
+    /// The effect on them.
     pub effect: Effect,
 }
 
@@ -78,25 +79,25 @@ impl Rule {
         Self { operation, path: String::new(), after: 0, times: u64::MAX, effect }
     }
 
-    /// The same for paths that contain this.
+    /// Restricts the rule to paths that contain `path`.
     #[must_use]
     pub fn at(self, path: &str) -> Self {
         Self { path: path.to_owned(), ..self }
     }
 
-    /// The same after letting through this many.
+    /// Skips this many matching operations first.
     #[must_use]
     pub fn after(self, after: u64) -> Self {
         Self { after, ..self }
     }
 
-    /// The same for one operation only.
+    /// Restricts the rule to one operation.
     #[must_use]
     pub fn once(self) -> Self {
         Self { times: 1, ..self }
     }
 
-    /// What it does to this operation, which it counts.
+    /// Counts a matching operation, and returns the effect if one is due.
     pub(super) fn hit(&mut self, operation: Operation, path: &Path) -> Option<Effect> {
         if self.operation != operation || !path.to_string_lossy().contains(&self.path) {
             return None;

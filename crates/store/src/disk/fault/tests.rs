@@ -1,4 +1,4 @@
-//! The simulated disk keeps what it promises and breaks what it does not.
+//! Tests of the simulated disk's durability guarantees and faults.
 
 use super::*;
 

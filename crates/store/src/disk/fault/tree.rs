@@ -1,4 +1,4 @@
-//! Names of a simulated disk: what programs see, what is on stable storage, and changes of names that lie between.
+//! The directory tree of a simulated disk: the visible names, the durable names, and the unsynced changes.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use super::Loss;
 use super::random::Random;
 
-/// What a name stands for.
+/// The target of a path.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Node {
     Directory,
@@ -15,16 +15,15 @@ pub(super) enum Node {
 
 type Names = BTreeMap<PathBuf, Node>;
 
-/// All names.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Tree {
     live: Names,
     durable: Names,
-    /// In the order in which they were made.
+    /// Unsynced changes, in order.
     pending: Vec<Change>,
 }
 
-/// Names that change together.
+/// An atomic change to one or more names.
 #[derive(Debug, Clone)]
 struct Change {
     edits: Vec<(PathBuf, Option<Node>)>,
@@ -35,7 +34,7 @@ impl Tree {
         if is_root(path) { Some(Node::Directory) } else { self.live.get(path).copied() }
     }
 
-    /// Has the path a directory to stand in?
+    /// Whether the path's parent directory exists.
     pub(super) fn has_parent(&self, path: &Path) -> bool {
         path.parent().is_some_and(|parent| self.get(parent) == Some(Node::Directory))
     }
@@ -63,7 +62,7 @@ impl Tree {
         self.pending.push(change);
     }
 
-    /// Makes durable what happened in the directory, and the earlier changes of the same names.
+    /// Makes the directory's changes durable, with any earlier changes to the same names.
     pub(super) fn sync(&mut self, directory: &Path) {
         self.keep_recreated(directory);
         let mut wanted = BTreeSet::new();
@@ -96,7 +95,8 @@ impl Tree {
         }
     }
 
-    /// The power goes. A change survives only with the earlier ones of the same names and their directories.
+    /// Simulates a power loss. A change survives only if the earlier changes to the same names and their
+    /// directories do.
     pub(super) fn crash(&mut self, loss: Loss, random: &mut Random) {
         let pending = std::mem::take(&mut self.pending);
         let choice = match loss {
@@ -124,7 +124,7 @@ impl Tree {
         self.live.clone_from(&self.durable);
     }
 
-    /// A name goes without a trace.
+    /// Deletes a name from the visible, durable and pending state.
     pub(super) fn vanish(&mut self, path: &Path) {
         self.live.remove(path);
         self.durable.remove(path);
@@ -133,7 +133,7 @@ impl Tree {
         }
     }
 
-    /// Names whose directory did not survive are gone with it. Parents come first in the order of paths.
+    /// Drops the names whose directory did not survive. Parents sort before their children.
     fn drop_orphans(&mut self) {
         let mut directories = BTreeSet::new();
         self.durable.retain(|path, node| {

@@ -1,4 +1,4 @@
-//! What is known of one block while the stream is open: counters, deleted slots, and where its index is.
+//! The in-memory state of a block: its counters, deleted slots and index location.
 
 use std::cell::Cell;
 use std::ops::RangeInclusive;
@@ -9,10 +9,10 @@ use super::block_file::BlockFile;
 use super::index::Index;
 use crate::Timestamp;
 
-/// Facts of a block that a checkpoint records.
+/// The metadata of a block that a checkpoint records.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Facts {
-    /// Names the file; never used twice.
+    /// The number in the file's name. Never reused.
     pub number: u64,
     /// Sequence of its first slot.
     pub base: u64,
@@ -21,30 +21,29 @@ pub(super) struct Facts {
     pub slots: u32,
     /// Length of the file.
     pub len: u32,
-    /// Times of its messages lie in between, those of deleted ones too.
+    /// Bounds on the timestamps of its messages, including deleted ones.
     pub oldest: Timestamp,
     pub newest: Timestamp,
-    /// Checksum of the index file, once the block is closed and that is on disk.
+    /// The checksum of the index file, once that has been written.
     pub index: Option<u64>,
 }
 
 /// Where the index of a block is.
 #[derive(Debug, Clone)]
 pub(super) enum Place {
-    /// With the writer: the block still grows.
+    /// In the writer, because this is the active block.
     Growing,
     /// In memory until the next checkpoint has written it.
     Memory(Arc<Index>),
-    /// In its file, which the facts name by its checksum.
+    /// In its file, whose checksum is in the block's metadata.
     File,
 }
 
-/// See the module.
 #[derive(Debug)]
 pub(super) struct Block {
     pub facts: Facts,
     pub place: Place,
-    /// Messages held, and their size as users see it.
+    /// The number of live messages, and their size as reported to users.
     pub live: u32,
     pub live_bytes: u64,
     pub dead: Bitmap,
@@ -52,15 +51,16 @@ pub(super) struct Block {
     pub fresh: Vec<u32>,
     /// Slots to be overwritten after the next checkpoint.
     pub erase: Vec<u32>,
-    /// Facts differ from those of the last capture.
+    /// The metadata has changed since the last checkpoint was captured.
     pub changed: bool,
     /// The file has writes that no captured job syncs.
     pub unsynced: bool,
-    /// The file was made since, so its name has to be synced too.
+    /// The file was created since the last capture, so its name needs a sync too.
     pub is_new_file: bool,
-    /// Handle of a closed block that wrote what is not synced yet: a sync through another one would not tell of failed writes.
+    /// The handle that made a closed block's unsynced writes. A sync through another handle could miss write
+    /// errors.
     pub writer: Option<Arc<BlockFile>>,
-    /// No message that goes with the maximum age is older than this.
+    /// A lower bound on the timestamps of messages that are subject to `max_age`.
     pub aging_from: Cell<Timestamp>,
 }
 
@@ -71,7 +71,7 @@ impl Block {
         Self::with_facts(facts, Place::Growing)
     }
 
-    /// A block without messages yet, as far as this knows.
+    /// A block with this metadata, whose messages are not counted yet.
     pub(super) fn with_facts(facts: Facts, place: Place) -> Self {
         Self {
             facts,
@@ -89,14 +89,14 @@ impl Block {
         }
     }
 
-    /// The first live slot at or after one.
+    /// The first live slot at or after `slot`.
     #[inline]
     pub(super) fn live_from(&self, slot: u32) -> Option<u32> {
         let slot = self.dead.next_clear(slot);
         (slot < self.facts.slots).then_some(slot)
     }
 
-    /// The last live slot at or before one.
+    /// The last live slot at or before `slot`.
     pub(super) fn live_to(&self, slot: u32) -> Option<u32> {
         self.dead.previous_clear(slot.min(self.facts.slots.checked_sub(1)?))
     }

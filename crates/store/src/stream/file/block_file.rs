@@ -1,7 +1,7 @@
 //! A block's file while it is written, and the background write-back of such files.
 //!
-//! Left alone, dirty pages pile up until a checkpoint syncs them all at once, and WAL syncs queue behind that burst.
-//! Write-back syncs each file after a small amount instead, one file at a time.
+//! Left alone, dirty pages pile up until a checkpoint syncs them all at once, and WAL syncs queue behind that
+//! burst. Write-back syncs each file after a small amount instead, one file at a time.
 
 use std::io;
 use std::path::PathBuf;
@@ -10,8 +10,8 @@ use std::sync::{Arc, Mutex, PoisonError, Weak};
 
 use crate::disk::{self, File};
 
-/// A file that several threads may sync. The kernel reports a failed write to one sync only, so this handle repeats
-/// the error to every later caller.
+/// A file that several threads may sync. The kernel reports a failed write to one sync only, so this handle
+/// repeats the error to every later caller.
 #[derive(Debug)]
 pub(super) struct BlockFile {
     file: Arc<dyn File>,

@@ -1,4 +1,5 @@
-//! Checkpoints seen from the store: what is captured at the start, and what is taken over at the end. `job` is the part in between.
+//! The store's side of a checkpoint: capturing the state, and applying the result. `job` does the I/O in
+//! between.
 
 use std::sync::{Arc, Mutex, PoisonError};
 
@@ -19,10 +20,10 @@ use super::snapshot::Pins;
 use super::write_ahead::WriteAhead;
 use crate::stream::{CheckpointDone, CheckpointJob, Error, Items};
 
-/// Where a job leaves what it did beside the checkpoint.
+/// Receives the outcome of a checkpoint job.
 pub(super) type Mailbox = Arc<Mutex<Option<Outcome>>>;
 
-/// A block whose files go after the next checkpoint.
+/// A block whose files are removed after the next checkpoint.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Garbage {
     pub number: u64,
@@ -30,7 +31,7 @@ pub(super) struct Garbage {
     pub wipe: bool,
 }
 
-/// What the store keeps for its checkpoints.
+/// The store's checkpoint state.
 #[derive(Debug, Default)]
 pub(super) struct Checkpoints {
     pub next_block: u64,
@@ -38,11 +39,11 @@ pub(super) struct Checkpoints {
     pub dropped: Vec<Garbage>,
     pub items: Items,
     pub journal: Journal,
-    /// The next record has to be a base whatever the length of the file.
+    /// The next record must be a base, whatever the length of the file.
     pub renew: bool,
-    /// Of the job that is out.
+    /// The outcome of the running job, if there is one.
     pub out: Option<Mailbox>,
-    /// A block was repaired while the job was out, so the job's compaction is discarded.
+    /// A block was repaired while the job was running, so the job's compaction is discarded.
     pub is_compaction_stale: bool,
     /// The number of a block that the next checkpoint rewrites, because the volume is short of space.
     pub requested_compaction: Option<u64>,
@@ -71,7 +72,7 @@ impl Checkpoints {
 }
 
 impl FileStore {
-    /// Captures the state and makes the job that puts it on disk.
+    /// Captures the state and returns the job that writes it.
     pub(super) fn capture(
         &mut self,
         applied: u64,
@@ -134,8 +135,8 @@ impl FileStore {
         }))
     }
 
-    /// Gives up the files that the WAL no longer needs after this checkpoint. Returns the number and length of each
-    /// block whose file has a tail of chunks that were never appended.
+    /// Releases the files that the WAL no longer needs after this checkpoint. Returns the number and length
+    /// of each block whose file has a tail of chunks that were never appended.
     fn release_held_files(&mut self, applied: u64) -> Result<Vec<(u64, u32)>, Error> {
         let mut trims = Vec::new();
         for (number, held) in self.blocks.ahead.release_covered(applied) {
@@ -153,7 +154,8 @@ impl FileStore {
         Ok(trims)
     }
 
-    /// Does the state differ from that of the newest checkpoint in more than its numbers and items, or did that one leave something undone?
+    /// Whether the blocks differ from the newest checkpoint, or that checkpoint left work undone. Ignores the
+    /// sequence numbers and items.
     pub(super) fn is_disordered(&self) -> bool {
         let is_in_order = |block: &Block| {
             !block.changed && !block.unsynced && block.fresh.is_empty() && block.erase.is_empty()
@@ -171,7 +173,8 @@ impl FileStore {
         held.map(|(name, value)| (name.clone(), Some(value.clone()))).collect()
     }
 
-    /// Erased messages in packed chunks go by writing their block anew, for which it must not grow any more.
+    /// Closes the active block if it has an erased message in a compressed or encrypted chunk, because
+    /// erasing that requires rewriting the block.
     fn close_for_erasure(&mut self) -> Result<(), Error> {
         let Some(block) = self.blocks.list.back() else { return Ok(()) };
         if block.erase.is_empty() || !matches!(block.place, Place::Growing) {
@@ -216,7 +219,7 @@ impl FileStore {
         blocks.filter_map(|block| Some((compact::reclaimable_bytes(block)?, block.facts.number))).max()
     }
 
-    /// Deleted messages to be recorded, erased ones, and where those lie.
+    /// Returns the deletions and erasures to record, and the byte ranges to overwrite.
     fn capture_deleted(&mut self, all: bool) -> Result<(Sequences, Sequences, Vec<Wipe>), Error> {
         let (mut dead, mut erase, mut wipes) = (Sequences::new(), Sequences::new(), Vec::new());
         for at in 0..self.blocks.list.len() {
@@ -249,7 +252,7 @@ impl FileStore {
             }
             let block = &mut self.blocks.list[at];
             block.fresh.clear();
-            // Those stay until the block has been written anew.
+            // These slots stay marked until the block has been rewritten.
             block.erase = packed;
         }
         erase.iter_mut().for_each(|(_, runs)| runs.sort_unstable_by_key(|run| *run.start()));
@@ -258,7 +261,7 @@ impl FileStore {
 
     fn capture_facts(&mut self, all: bool) -> Vec<super::block::Facts> {
         let blocks = self.blocks.list.iter_mut();
-        // A block without a written message is nothing to come back to.
+        // A block without a written message has nothing to recover.
         let captured = blocks.filter(|block| (all || block.changed) && block.facts.len > 0);
         captured
             .map(|block| {
@@ -268,7 +271,7 @@ impl FileStore {
             .collect()
     }
 
-    /// Takes over what a job did.
+    /// Applies the outcome of a finished job.
     pub(super) fn settle(&mut self, done: &CheckpointDone) -> Result<(), Error> {
         let mailbox = self.checkpoints.out.take();
         let outcome =
@@ -300,7 +303,7 @@ impl FileStore {
         Ok(())
     }
 
-    /// Puts a block that was written anew in the place of those it was made of.
+    /// Replaces the source blocks with their compacted copy.
     fn exchange(&mut self, compacted: &compact::Compacted) {
         let index = &compacted.index;
         let mut block = Block::with_facts(compacted.facts, Place::File);
@@ -320,7 +323,7 @@ impl FileStore {
                     self.blocks.forget(number, source.index.chunks.len() as u32);
                     self.checkpoints.dropped.push(Garbage { number, wipe: !old.erase.is_empty() });
                 }
-                // All that was in it has been deleted meanwhile.
+                // All of the source's messages were deleted while the job ran.
                 None => {
                     let slots = index.slot_from(source.facts.base)..index.slots_to(source.facts.last);
                     slots.for_each(|slot| bury(&mut block, index, slot));
@@ -347,7 +350,7 @@ fn bury(block: &mut Block, index: &Index, slot: u32) {
     }
 }
 
-/// Files with writes that are to be synced. The store lets go of them, so that one at rest has none open.
+/// Takes the handles of files with unsynced writes, so that an idle store has no open files.
 fn capture_files(blocks: &mut Blocks) -> Vec<Arc<BlockFile>> {
     let mut files = Vec::new();
     for block in blocks.list.iter_mut().filter(|block| block.unsynced) {
@@ -360,7 +363,7 @@ fn capture_files(blocks: &mut Blocks) -> Vec<Arc<BlockFile>> {
     files
 }
 
-/// Were files of blocks made since the last capture?
+/// Returns whether block files were created since the last capture, and clears the flags.
 fn capture_names(blocks: &mut Blocks) -> bool {
     blocks.list.iter_mut().fold(false, |any, block| any | std::mem::take(&mut block.is_new_file))
 }
@@ -374,8 +377,8 @@ fn closed_indexes(blocks: &Blocks) -> Vec<(u64, Arc<Index>)> {
     closed.collect()
 }
 
-/// Offset and length of a record in its file, if its chunk is plain, so that it can be overwritten. A slot that was given to a lost message may be
-/// too short for a record.
+/// The file offset and length of a record that can be overwritten in place. That needs a plain chunk, and a
+/// slot long enough for a record, which the slot of a lost message may not be.
 fn plain_place(packer: &Packer, index: &Index, slot: u32) -> Option<(u64, u32)> {
     let number = index.chunk_of(slot);
     let chunk = index.chunks[number as usize];

@@ -1,11 +1,13 @@
-//! Chunks: what a block file is made of. Each holds whole records that were written together, plain, compressed, encrypted, or both.
+//! Chunks, the units of a block file. Each holds whole records that were written together, and may be
+//! compressed, encrypted, or both.
 //!
 //! ```text
-//! magic u32 | stored length u32 | unpacked length u32 | records u32 | first sequence u64 | form u32 | checksum u32 | stored bytes
+//! magic u32 | stored length u32 | decoded length u32 | records u32 | first sequence u64
+//! | form u32 | checksum u32 | stored bytes
 //! ```
 //!
-//! The checksum covers the header and starts from stream, block and offset. What is stored is guarded by the checksums of the records, and by the
-//! cipher if there is one.
+//! The checksum covers the header, and is seeded with the stream, block and offset. The stored bytes are
+//! protected by the records' checksums, and by the cipher if there is one.
 
 use std::sync::Arc;
 
@@ -20,7 +22,7 @@ use crate::record::{Identity, checksum};
 pub(super) const HEADER: usize = 32;
 /// First bytes of every chunk.
 pub(super) const MAGIC: u32 = u32::from_le_bytes(*b"MyCk");
-/// No unpacked chunk is longer: no message is.
+/// The maximum length of a decoded chunk, and so of a message.
 pub(super) const RAW_MAX: usize = 1 << 30;
 
 const COMPRESSED: u32 = 1;
@@ -28,21 +30,21 @@ const ENCRYPTED: u32 = 2;
 /// Part of a header that its checksum covers, and that an encrypted chunk authenticates.
 const COVERED: usize = HEADER - 4;
 
-/// What packs and unpacks the chunks of one block.
+/// Encodes and decodes the chunks of one block.
 #[derive(Debug, Clone)]
 pub(super) struct Packer {
-    /// Start of the checksums of headers.
+    /// The seed of header checksums.
     identity: Identity,
     compression: Compression,
     key: Option<Arc<FileKey>>,
 }
 
-/// What a header says.
+/// A decoded chunk header.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Header {
     /// Length of what follows the header.
     pub stored: u32,
-    /// Length when unpacked.
+    /// The length after decryption and decompression.
     pub raw: u32,
     pub records: u32,
     /// Sequence of the first record.
@@ -59,8 +61,8 @@ impl Packer {
         checksum(self.identity, u64::from(at), &header[..COVERED]) as u32
     }
 
-    /// Makes a chunk, to stand at this offset, of records that stand behind `HEADER` free bytes. A plain chunk is completed in place and nothing
-    /// is returned; else the chunk is what is returned.
+    /// Encodes a chunk for offset `at`. `buffer` holds `HEADER` free bytes followed by the records. A plain
+    /// chunk is completed in place, and the result is `None`. Any other chunk is returned.
     pub(super) fn pack(
         &self,
         at: u32,
@@ -95,13 +97,13 @@ impl Packer {
         Ok(packed)
     }
 
-    /// Do records of `raw` bytes stand as they are in a chunk of `stored` bytes? With a key the lengths do not tell: compression may save just what the
-    /// seal adds.
+    /// Whether a chunk with these lengths stores its records verbatim. With a key, equal lengths prove
+    /// nothing: compression may save exactly the bytes that encryption adds.
     pub(super) fn is_plain(&self, stored: u32, raw: u32) -> bool {
         self.key.is_none() && stored == raw
     }
 
-    /// The header at the start of `bytes`, which stand at this offset, if there is a whole one.
+    /// Verifies and decodes the header at the start of `bytes`, which were read from offset `at`.
     pub(super) fn header(&self, at: u32, bytes: &[u8]) -> Option<Header> {
         let bytes = bytes.get(..HEADER)?;
         if u32_at(bytes, 0)? != MAGIC || u32_at(bytes, COVERED)? != self.checksum(at, bytes) {
@@ -111,7 +113,7 @@ impl Packer {
         Some(Header { stored: stored?, raw: raw?, records: records?, first: u64_at(bytes, 16)?, form: form? })
     }
 
-    /// The records of a chunk with this header.
+    /// Decrypts and decompresses a chunk, and returns its records.
     pub(super) fn unpack(&self, header: &Header, stored: Bytes) -> Result<Bytes, &'static str> {
         if header.raw as usize > RAW_MAX || header.form & !(COMPRESSED | ENCRYPTED) != 0 {
             return Err("impossible chunk");
@@ -139,7 +141,7 @@ fn put_header(header: &Header, out: &mut [u8]) {
     out[24..28].copy_from_slice(&header.form.to_le_bytes());
 }
 
-/// Room for a header and the compressed bytes; `None` if they would not be shorter.
+/// Returns space for a header followed by the compressed bytes, or `None` if compression saves nothing.
 fn compress(raw: &[u8]) -> Option<Vec<u8>> {
     let mut out = vec![0; HEADER + snap::raw::max_compress_len(raw.len())];
     let length = snap::raw::Encoder::new().compress(raw, &mut out[HEADER..]).ok()?;

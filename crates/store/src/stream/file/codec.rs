@@ -1,4 +1,4 @@
-//! Numbers and strings as bytes: little-endian and variable-length writers, and a reader that never panics.
+//! Encoding of little-endian numbers, varints and strings, with a reader that never panics.
 
 use std::fmt;
 
@@ -12,7 +12,7 @@ impl fmt::Display for Malformed {
     }
 }
 
-/// Appends a number, seven bits a byte.
+/// Appends a LEB128 varint.
 pub(super) fn put_varint(out: &mut Vec<u8>, mut value: u64) {
     while value >= 0x80 {
         out.push(value as u8 | 0x80);
@@ -21,20 +21,20 @@ pub(super) fn put_varint(out: &mut Vec<u8>, mut value: u64) {
     out.push(value as u8);
 }
 
-/// Appends a string with its length before it.
+/// Appends a length-prefixed byte string.
 pub(super) fn put_bytes(out: &mut Vec<u8>, bytes: &[u8]) {
     put_varint(out, bytes.len() as u64);
     out.extend_from_slice(bytes);
 }
 
-/// Appends 32-bit numbers as they are.
+/// Appends little-endian 32-bit numbers.
 pub(super) fn put_u32s(out: &mut Vec<u8>, values: impl IntoIterator<Item = u32>) {
     for value in values {
         out.extend_from_slice(&value.to_le_bytes());
     }
 }
 
-/// Reads from the front of bytes.
+/// A cursor over encoded bytes.
 #[derive(Debug)]
 pub(super) struct Reader<'a> {
     rest: &'a [u8],
@@ -91,7 +91,8 @@ impl<'a> Reader<'a> {
         u32::try_from(self.varint()?).map_err(|_| Malformed)
     }
 
-    /// A number of things that take at least `each` bytes: one that cannot be here is refused before memory is taken for it.
+    /// Reads a count of items that take at least `each` bytes. Rejects a count that exceeds the remaining
+    /// input, before the caller allocates for it.
     pub(super) fn count(&mut self, each: usize) -> Result<usize, Malformed> {
         let count = usize::try_from(self.varint()?).map_err(|_| Malformed)?;
         let needed = count.checked_mul(each).ok_or(Malformed)?;

@@ -1,6 +1,7 @@
-//! The part of a checkpoint that waits for the disk. It runs beside the store and shares nothing with it but the files.
+//! The I/O of a checkpoint. The job runs concurrently with the store and shares only the files with it.
 //!
-//! The order is what makes it safe: first the blocks and indexes that the record will name, then the record, then what only older records named.
+//! Crash safety depends on the order: sync the blocks and indexes that the record will name, write the
+//! record, and only then remove data that older records named.
 
 use std::sync::Arc;
 
@@ -15,11 +16,11 @@ use super::shared::{CHECKPOINT, CHECKPOINT_NEW, Shared};
 use crate::disk::{self, File, Open};
 use crate::stream::{Damage, Error};
 
-/// A body that is not sealed.
+/// The tag of an unencrypted record body.
 pub(super) const PLAIN: u8 = 0;
-/// A sealed body.
+/// The tag of an encrypted body.
 pub(super) const SEALED: u8 = 1;
-/// A sealed body behind the wrapped key.
+/// The tag of an encrypted body that is preceded by the wrapped key.
 pub(super) const SEALED_WITH_KEY: u8 = 2;
 
 /// Erased messages of one block.
@@ -30,7 +31,7 @@ pub(super) struct Wipe {
     pub places: Vec<(u64, u64, u32)>,
 }
 
-/// All that a job needs.
+/// The input of a checkpoint job.
 #[derive(Debug)]
 pub(super) struct Work {
     pub shared: Arc<Shared>,
@@ -38,7 +39,7 @@ pub(super) struct Work {
     pub record: Record,
     /// Files of blocks with unsynced writes.
     pub sync: Vec<Arc<BlockFile>>,
-    /// One of them has a name that no sync of the directory has confirmed.
+    /// One of those files is new, so the directory needs a sync.
     pub has_new_files: bool,
     /// Closed blocks whose index is to be written.
     pub indexes: Vec<(u64, Arc<Index>)>,
@@ -49,17 +50,17 @@ pub(super) struct Work {
     pub plan: Option<Plan>,
 }
 
-/// What a job did.
+/// The result of a checkpoint job.
 #[derive(Debug)]
 pub(super) struct Outcome {
     pub journal: Journal,
-    /// Blocks whose index is in a file now, and its checksum.
+    /// The blocks whose index files were written, each with the file's checksum.
     pub indexed: Vec<(u64, u64)>,
     pub compacted: Option<Compacted>,
     pub damage: Vec<Damage>,
 }
 
-/// The body of a record as it is stored.
+/// Encodes a record's body, encrypted if the stream has a key.
 fn seal_body(shared: &Shared, number: u64, record: &Record) -> Result<Vec<u8>, Error> {
     let mut body = vec![PLAIN];
     if let Some(envelope) = shared.envelope.filter(|_| shared.key.is_some()) {
@@ -72,13 +73,13 @@ fn seal_body(shared: &Shared, number: u64, record: &Record) -> Result<Vec<u8>, E
     Ok(body)
 }
 
-/// What a sealed body is bound to.
+/// The associated data of an encrypted body.
 pub(super) fn body_place(number: u64) -> String {
     format!("{CHECKPOINT} {number}")
 }
 
 impl Work {
-    /// Does it. Once this returns well, the checkpoint is the one that opening the store comes back to.
+    /// Writes the checkpoint. After success, opening the store recovers this checkpoint.
     pub(super) fn run(mut self) -> Result<Outcome, Error> {
         for file in &self.sync {
             file.sync()?;
@@ -151,7 +152,7 @@ impl Work {
     }
 }
 
-/// Writes a record, and a new file for a base. It is on stable storage when this returns well.
+/// Appends a record durably. A base replaces the file.
 pub(super) fn write_record(shared: &Shared, journal: Journal, record: &Record) -> Result<Journal, Error> {
     let number = journal.next;
     let mut bytes = Vec::new();
@@ -173,14 +174,14 @@ pub(super) fn write_record(shared: &Shared, journal: Journal, record: &Record) -
     Ok(Journal { len: journal.len + length, next: number + 1, sum, ..journal })
 }
 
-/// Writes a file from the start and syncs it, not its name.
+/// Writes a new file and syncs its contents, but not its directory.
 pub(super) fn write_new(shared: &Shared, path: &std::path::Path, bytes: &[u8]) -> disk::Result<()> {
     let file = shared.create(path)?;
     file.write_at(bytes, 0)?;
     file.sync()
 }
 
-/// Overwrites a whole file, if it is there.
+/// Overwrites a file with zeros, if it exists.
 pub(super) fn overwrite(shared: &Shared, path: &std::path::Path) -> disk::Result<()> {
     const ZEROS: &[u8] = &[0; 64 << 10];
     let file = match shared.disk.open(path, Open::Write) {

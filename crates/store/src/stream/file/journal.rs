@@ -1,13 +1,15 @@
-//! The checkpoint file: records one after the other, the first a base that stands for itself, the others what changed since the one before.
+//! The checkpoint file: a base record with the complete state, followed by delta records.
 //!
 //! ```text
 //! magic u32 | length u32 | number u64 | checksum u64 | body
 //! ```
 //!
-//! Numbers count up by one. The checksum covers length, number and body. **Every record stands twice**, so a flipped bit or a torn sector costs one copy
-//! and not what was deleted. A base of an encrypted stream begins with the stream's wrapped key; bodies are sealed.
+//! Record numbers are consecutive. The checksum covers length, number and body. **Every record is stored
+//! twice**, so a flipped bit or a torn sector loses one copy and not the list of deletions. In an encrypted
+//! stream the bodies are encrypted, and a base begins with the stream's wrapped key.
 //!
-//! The file is replaced by a new base when the changes outgrow the last one, or when most of it is items that are gone.
+//! A new base replaces the file when the deltas outgrow the last base, or when most of the file is obsolete
+//! items.
 
 use std::ops::RangeInclusive;
 
@@ -21,35 +23,35 @@ use crate::Timestamp;
 use crate::record::{Identity, checksum};
 
 const MAGIC: u32 = u32::from_le_bytes(*b"MyCp");
-/// Length of what precedes a body.
+/// The length of a record's header.
 const HEADER: usize = 24;
 const VERSION: u8 = 1;
 const BASE: u8 = 1;
-/// Changes may always grow to this before the file is replaced, however small its base is.
+/// Deltas may take this many bytes before the file is replaced, however small the base is.
 const CHANGES_MIN: u64 = 16 << 10;
 
-/// Where the file is while the store is open.
+/// The write position and statistics of the checkpoint file.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(super) struct Journal {
-    /// Length of the file; nothing behind it counts.
+    /// The valid length of the file.
     pub len: u64,
     /// Length of the base.
     pub base: u64,
     /// Number of the next record.
     pub next: u64,
-    /// Checksum of the last one, which no other record of the stream has: the name of the checkpoint.
+    /// The checksum of the last record. It is unique within the stream, and identifies the checkpoint.
     pub sum: u64,
     /// Bytes of the file that hold items which were replaced or removed while the store was open.
     pub outdated: u64,
 }
 
 impl Journal {
-    /// An item of this length, which stands in a record and its copy, counts no more.
+    /// Counts an item of this length as obsolete, in both copies of its record.
     pub(super) fn outdate(&mut self, length: usize) {
         self.outdated += 2 * length as u64;
     }
 
-    /// Is it time for a new base?
+    /// Whether the next record should be a new base.
     pub(super) fn is_outgrown(&self) -> bool {
         self.base == 0
             || self.len - self.base > self.base + CHANGES_MIN
@@ -57,13 +59,13 @@ impl Journal {
     }
 }
 
-/// Sequences by block.
+/// Ranges of sequences, by block number.
 pub(super) type Sequences = Vec<(u64, Vec<RangeInclusive<u64>>)>;
 
-/// What a checkpoint says.
+/// The content of a checkpoint.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(super) struct Record {
-    /// It says all, not only what changed.
+    /// The record holds the complete state instead of a delta.
     pub base: bool,
     /// Log index that it covers.
     pub applied: u64,
@@ -71,7 +73,7 @@ pub(super) struct Record {
     pub last_timestamp: Option<Timestamp>,
     /// Number that the next new block gets.
     pub next_block: u64,
-    /// Blocks that are no more, and whether they are overwritten before they are removed.
+    /// Removed blocks, and whether each is overwritten before it is unlinked.
     pub dropped: Vec<Garbage>,
     /// Blocks that are new or changed.
     pub blocks: Vec<Facts>,
@@ -83,7 +85,7 @@ pub(super) struct Record {
     pub items: Vec<(Box<str>, Option<Bytes>)>,
 }
 
-/// A record of the file, still packed.
+/// A verified record whose body is not decoded yet.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Frame {
     pub number: u64,
@@ -91,20 +93,20 @@ pub(super) struct Frame {
     pub body: Vec<u8>,
 }
 
-/// What a file holds.
+/// The result of scanning a checkpoint file.
 #[derive(Debug, Default)]
 pub(super) struct Frames {
-    /// Ascending numbers.
+    /// In ascending order of number.
     pub frames: Vec<Frame>,
-    /// Where the last good one begins.
+    /// The offset of the last valid record.
     pub last: u64,
-    /// Behind the last good one.
+    /// The end of the last valid record.
     pub len: u64,
-    /// Length of the first, with its copy.
+    /// The length of the first record, with its copy.
     pub first: u64,
     /// A record is missing: it and its copy could not be read.
     pub damaged: bool,
-    /// Something before the last good one could not be read: a record that a copy stands for, or the torn first half of the last one.
+    /// One copy of a record before the end is unreadable, through damage or because the last write was torn.
     pub worn: bool,
 }
 

@@ -1,4 +1,5 @@
-//! The key of an encrypted stream: kept, wrapped by the configured one, in a file of its own, twice, and in the base of the checkpoints again.
+//! The key of an encrypted stream, wrapped by the master key. It is stored twice in the `key` file, and again
+//! in the checkpoint's base record.
 
 use std::sync::Arc;
 
@@ -24,8 +25,8 @@ pub(super) fn create(shared: &mut Shared) {
     (shared.key, shared.envelope) = (Some(Arc::new(key)), Some(envelope));
 }
 
-/// Takes the key of a stream that was there before from its file or from the checkpoints. Without either it is a plain one. Returns whether the wrapping is
-/// new, so that the copy in the checkpoints has to be too.
+/// Loads an existing stream's key from its file, or from the checkpoint's `spare` copy. A stream with neither
+/// is unencrypted. Returns whether the checkpoint's copy needs rewriting.
 pub(super) fn open(shared: &mut Shared, spare: Option<&[u8]>) -> Result<bool, Error> {
     let stored = read(shared, KEY)?;
     let spares = spare.into_iter().flat_map(|spare| spare.chunks_exact(ENVELOPE_BYTES));
@@ -47,7 +48,7 @@ pub(super) fn open(shared: &mut Shared, spare: Option<&[u8]>) -> Result<bool, Er
     }
     shared.envelope = Envelope::try_from(&stored[..ENVELOPE_BYTES]).ok();
     shared.key = Some(Arc::new(key));
-    // A start that wrapped it anew may have ended before a checkpoint did.
+    // An earlier start may have rewrapped the key and stopped before its next checkpoint.
     Ok(spare.is_some_and(|spare| spare != &stored[..ENVELOPE_BYTES]))
 }
 
@@ -56,7 +57,7 @@ fn unwrap(keyring: &Keyring, context: &str, copies: &[&[u8]]) -> Result<FileKey,
     for copy in copies {
         match keyring.open(context, copy) {
             Ok(key) => return Ok(key),
-            // A key that is not configured says more than a damaged copy.
+            // A missing master key is a more useful error than a damaged copy.
             Err(error @ crypt::Error::UnknownKey { .. }) => reason = Some(error.to_string()),
             Err(error) => reason = reason.or_else(|| Some(error.to_string())),
         }
@@ -66,8 +67,9 @@ fn unwrap(keyring: &Keyring, context: &str, copies: &[&[u8]]) -> Result<FileKey,
 
 /// Finds a key for a store that has blocks, but neither a checkpoint nor a key file.
 ///
-/// Its blocks are plain, or were encrypted with a provisional key that a power loss may have destroyed. With a keyring
-/// the store is encrypted from now on in either case, and blocks that cannot be decrypted are damage.
+/// Its blocks are plain, or were encrypted with a provisional key that a power loss may have destroyed. With
+/// a keyring the store is encrypted from now on in either case, and blocks that cannot be decrypted are
+/// damage.
 pub(super) fn recover(shared: &mut Shared) -> Result<(), Error> {
     let provisional = read(shared, KEY_NEW)?;
     let Some(keyring) = shared.options.keyring.clone() else {

@@ -1,15 +1,21 @@
-//! A stream's messages on disk.
+//! File storage for a stream's messages.
 //!
-//! A directory per stream: **blocks** `<n>.blk` hold messages in chunks and only grow; an **index** `<n>.idx` stands beside each block that grows no
-//! more; **`checkpoint`** records what counts: how long each block is, which messages are deleted, the log index that led there, and named
-//! items. With encryption, `key` holds the wrapped key of the rest.
+//! Each stream has a directory. Append-only **blocks** (`<n>.blk`) hold messages in chunks. Each closed block
+//! has an **index** (`<n>.idx`). The **`checkpoint`** file records the durable state: the length of each
+//! block, the deleted messages, the applied log index, and named items. In an encrypted stream, `key` holds
+//! the wrapped key for the other files.
 //!
-//! What is appended and deleted lives in memory and, unsynced, at the ends of blocks until a checkpoint's job has synced the blocks, written
-//! the indexes of those that were closed, and appended its record. Only then are blocks removed, rewritten without their dead, or erased messages overwritten.
-//! Opening cuts all that the last record does not know, except for messages that the WAL refers to (see `write_ahead`).
+//! Appends and deletions exist only in memory and in unsynced block tails until a checkpoint job has synced
+//! the blocks, written the indexes of newly closed blocks, and appended its record. Only then are blocks
+//! removed or compacted, and erased messages overwritten. Opening discards everything that the last record
+//! does not cover, except for messages that the WAL refers to (see `write_ahead`).
 //!
-//! Invariants, checked after random operations by the tests: the counters are the sums over blocks; blocks are in order and share no
-//! sequence; the subject index agrees with the messages; a block that is not the last and has no live message is gone.
+//! The tests check these invariants after random operations:
+//!
+//! - The counters equal the sums over all blocks.
+//! - Blocks are in order and share no sequence.
+//! - The subject index agrees with the messages.
+//! - Every block except the last has a live message.
 
 mod bitmap;
 mod block;
@@ -88,29 +94,30 @@ const SLOT_DISK_BYTES: u64 = 12;
 /// A block and its index each leave half a page of the file system unused.
 const BLOCK_DISK_BYTES: u64 = 4096;
 
-/// Messages of one stream in a directory of its own. See the module.
+/// The messages of one stream, stored in their own directory.
 #[derive(Debug)]
 pub struct FileStore {
     blocks: Blocks,
     subjects: SubjectIndex,
     planner: RefCell<Planner>,
-    /// Messages with a time of their own to go.
+    /// The expiry time and sequence of each message with its own TTL.
     expiries: BTreeSet<(Timestamp, u64)>,
     messages: u64,
     bytes: u64,
     last_sequence: u64,
     last_timestamp: Option<Timestamp>,
-    /// Sequence of the first message, and its time once someone asked.
+    /// The first message's sequence, and its timestamp once that has been read.
     first: Cell<Option<(u64, Option<Timestamp>)>>,
     checkpoints: Checkpoints,
     failed: Option<String>,
 }
 
 impl FileStore {
-    /// Opens the store in a directory at its last checkpoint, or makes an empty one if there is none. No two may be open on one directory.
+    /// Opens the store in `dir` at its last checkpoint, or creates an empty one. Only one store may be open
+    /// per directory.
     ///
-    /// Fails if the disk does, or if the key that the stream is encrypted with is not configured. Damage does not fail it: it is told in what was
-    /// recovered, and the rest of the stream works.
+    /// Fails on a disk error, or if the stream's encryption key is not configured. Damage is not an error: it
+    /// is reported in [`Recovered`], and the rest of the stream works.
     pub fn open(disk: Arc<dyn Disk>, dir: &Path, options: FileOptions) -> Result<(Self, Recovered), Error> {
         recover::open(disk, dir, options)
     }
@@ -122,7 +129,7 @@ impl FileStore {
         }
     }
 
-    /// Passes a result on; after an error nothing more is changed.
+    /// Passes a result through. After an error the store rejects further changes.
     fn guard<T>(&mut self, result: Result<T, Error>) -> Result<T, Error> {
         if let Err(error) = &result {
             self.failed.get_or_insert_with(|| error.to_string());
@@ -138,7 +145,7 @@ impl FileStore {
         if let Some((sequence, Some(timestamp))) = self.first.get() {
             return (sequence, Some(timestamp));
         }
-        // Where the disk cannot be read there is no better answer than none.
+        // A read error leaves the first message unknown.
         let sequence = self.blocks.first_from(0).ok().flatten();
         let sequence = sequence.unwrap_or_else(|| self.last_sequence.saturating_add(1));
         let timestamp = self.time_of(sequence).ok().flatten();
@@ -164,7 +171,7 @@ impl StreamStore for FileStore {
             last_sequence: self.last_sequence,
             last_timestamp: self.last_timestamp,
             subjects: self.subjects.len() as u64,
-            // Where the disk cannot be read the first sequence is not known.
+            // Saturates because a read error leaves the first sequence unknown.
             deleted: if self.messages == 0 { 0 } else { span.saturating_sub(self.messages) },
         }
     }

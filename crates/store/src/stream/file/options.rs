@@ -1,4 +1,4 @@
-//! How a file store is opened: what it belongs to, how its blocks look, and the memory it shares with others.
+//! Options for opening a file store: its identity, block format, and the resources shared between streams.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -10,19 +10,20 @@ use super::cache::Cache;
 use crate::crypt::Keyring;
 use crate::disk::{self, Disk};
 
-/// Size at which a block is closed, unless the owner says otherwise: large enough that files stay few, small enough that a dead one goes soon.
+/// The default block size: large enough to keep files few, small enough that deleted messages free space
+/// soon.
 pub const BLOCK_BYTES_DEFAULT: u32 = 8 << 20;
-/// A block is never closed before it has this size, whatever the options say.
+/// The minimum block size.
 pub const BLOCK_BYTES_MIN: u32 = 4 << 10;
-/// No block is asked to grow beyond this, so that every position in it fits 32 bits; one message may still exceed it.
+/// The maximum block size, which keeps offsets within 32 bits. A block's last message may extend beyond it.
 pub const BLOCK_BYTES_MAX: u32 = 1 << 30;
 /// The default of [`FileOptions::large_message_bytes`].
 pub const LARGE_MESSAGE_BYTES_DEFAULT: usize = 4 << 10;
 
-/// How the messages of a block are packed.
+/// The compression of a block's chunks.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub enum Compression {
-    /// As they are.
+    /// No compression.
     #[default]
     None,
     /// S2: written in its Snappy subset, which every S2 reader understands.
@@ -32,51 +33,54 @@ pub enum Compression {
 /// How a [`FileStore`](super::FileStore) is opened.
 #[derive(Debug, Clone)]
 pub struct FileOptions {
-    /// Number of the stream that no other stream on this disk has or had. Every checksum depends on it, so that bytes of another stream are
-    /// never taken for this one's.
+    /// A stream number that is never reused on this disk. It seeds every checksum, so another stream's data
+    /// fails verification.
     pub identity: u64,
-    /// Applies to what is written from now on; either form is read.
+    /// The compression of new chunks. Both forms can always be read.
     pub compression: Compression,
-    /// Keys, if the stream is to be encrypted. A stream stays what it was created as.
+    /// The keys for encrypting a new stream. An existing stream stays encrypted or unencrypted.
     pub keyring: Option<Arc<Keyring>>,
-    /// A block that has grown to this many bytes is closed and the next one begun.
+    /// The size at which a block is closed.
     pub block_bytes: u32,
     /// Payloads from this size on can be written ahead. At least one.
     pub large_message_bytes: usize,
-    /// The blocks that the WAL refers to, each with the last entry that does. Opening keeps their files whole.
+    /// The blocks that the WAL refers to, each with the last entry that does. Opening keeps their files
+    /// whole.
     pub referenced: BTreeMap<u64, u64>,
-    /// Memory for what was read and written lately; one for all streams.
+    /// The cache of recently read and written data; one for all streams.
     pub cache: Arc<Cache>,
-    /// The newest checkpoint that is known to have been on stable storage with everything that it names, as
-    /// [`StreamStore::newest_checkpoint`](crate::stream::StreamStore::newest_checkpoint) named it; zero for none. If it is the one that the files show,
-    /// opening need not write and sync it again.
+    /// The [`StreamStore::newest_checkpoint`](crate::stream::StreamStore::newest_checkpoint) that is known to
+    /// be durable with all its files; zero for none. If the checkpoint file matches, opening need not rewrite
+    /// and sync it.
     pub confirmed: u64,
-    /// Is everything that was ever done to the stream in the owner's log? Then a store without a checkpoint loses nothing: what else is in its directory was
-    /// left by a crash, and it begins anew. Otherwise messages without a checkpoint are damage.
+    /// Whether the owner's WAL holds the stream's whole history. If so, a store without a checkpoint discards
+    /// the files that a crash left, and starts empty. Otherwise blocks without a checkpoint are reported as
+    /// damage.
     pub is_replayed: bool,
-    /// Other replicas hold the stream too. See [`set_replicated`](crate::stream::ReplicaStore::set_replicated).
+    /// Other replicas hold the stream too. See
+    /// [`set_replicated`](crate::stream::ReplicaStore::set_replicated).
     pub is_replicated: bool,
-    /// Syncs of the directory with the directories of all streams; one for all streams.
+    /// Coalesces syncs of the directory that contains the stream directories; one for all streams.
     pub above: Arc<Above>,
     /// The queue of files to sync in the background; one for all streams.
     pub write_back: Arc<WriteBack>,
 }
 
-/// Syncs of a directory that many add names to: one that began after a name was added does for it, whoever asked for it.
+/// Coalesces syncs of a shared directory. A sync covers every name that was added before it began.
 #[derive(Debug, Default)]
 pub struct Above {
     added: AtomicU64,
-    /// Names up to this number are on stable storage. Locked while a sync runs, so that whoever comes meanwhile shares the next.
+    /// Names up to this number are durable. Locked during a sync, so that waiting callers share the next one.
     synced: Mutex<u64>,
 }
 
 impl Above {
-    /// A name was added. Returns its number.
+    /// Registers a new name and returns its number.
     pub(super) fn added(&self) -> u64 {
         self.added.fetch_add(1, Ordering::SeqCst) + 1
     }
 
-    /// Has the name with this number on stable storage.
+    /// Makes the name with this number durable.
     pub(super) fn sync(&self, number: u64, disk: &dyn Disk, directory: &Path) -> disk::Result<()> {
         let mut synced = self.synced.lock().unwrap_or_else(PoisonError::into_inner);
         if *synced < number {
@@ -89,7 +93,7 @@ impl Above {
 }
 
 impl FileOptions {
-    /// Plain blocks of the default size for the stream with this identity, with a share of the cache.
+    /// The default options for the stream with this identity: plain blocks of the default size.
     pub fn new(identity: u64, cache: Arc<Cache>) -> Self {
         Self {
             identity,

@@ -1,13 +1,14 @@
-//! A message as bytes of a block.
+//! The encoding of a message in a block.
 //!
 //! ```text
 //! length u32 | checksum u32 | sequence u64 | timestamp i64 | subject length u32 | flags u8 | 0 u8
 //! | headers length u32, if flagged | expiry i64, if flagged | subject | headers | payload
 //! ```
 //!
-//! Numbers are little-endian. The length is that of the whole record. The fixed part is 30 bytes and the length of the headers takes four more, so
-//! without its expiry a record is exactly as long as users are told the message is (jetstream-api, section 18): sizes come from positions alone.
-//! The checksum covers what follows it and starts from the identity of the stream, so that a record of another stream is seen.
+//! Numbers are little-endian. The length is that of the whole record. The fixed part takes 30 bytes and the
+//! headers length four more. Without its expiry, a record therefore has exactly the size that the JetStream
+//! API reports for the message, and sizes can be computed from offsets. The checksum covers the bytes after
+//! it, and is seeded with the stream's identity so that another stream's record fails verification.
 
 use bytes::{Buf, Bytes};
 
@@ -17,17 +18,17 @@ use crate::stream::{Append, Expiry, Message};
 
 /// Length of the fixed part.
 pub(super) const FIXED: usize = 30;
-/// Length of an expiry inside a record, which users are not told of.
+/// The length of the expiry field, which does not count towards a message's reported size.
 pub(super) const EXPIRY: usize = 8;
 
 const HEADERS: u8 = 1;
 const EXPIRES: u8 = 2;
 const NEVER: u8 = 4;
 const ERASED: u8 = 8;
-/// Bytes before what the checksum covers.
+/// The offset of the first byte that the checksum covers.
 const COVERED_FROM: usize = 8;
 
-/// Half of the checksum over what it covers: with the identity it is one in four thousand million that damage goes unseen.
+/// The low half of the 64-bit checksum. Corruption goes undetected with a probability of 2^-32.
 #[inline]
 fn checksum(identity: Identity, record: &[u8]) -> u32 {
     crate::record::checksum(identity, 0, &record[COVERED_FROM..]) as u32
@@ -76,7 +77,7 @@ pub(super) fn encode(identity: Identity, message: &Append<'_>, out: &mut Vec<u8>
     out[start + 4..start + 8].copy_from_slice(&sum.to_le_bytes());
 }
 
-/// A record of the same length and sequence as the one in `record`, without anything of the message.
+/// Overwrites `record` with a tombstone of the same length and sequence.
 pub(super) fn erase(identity: Identity, sequence: u64, record: &mut [u8]) {
     assert!(record.len() >= FIXED, "a record of {} bytes to erase", record.len());
     let length = record.len() as u32;
@@ -88,13 +89,13 @@ pub(super) fn erase(identity: Identity, sequence: u64, record: &mut [u8]) {
     record[4..8].copy_from_slice(&sum.to_le_bytes());
 }
 
-/// What a checked record says, with positions of its parts.
+/// The fields of a verified record, and the offsets of its parts.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Parts {
     pub sequence: u64,
     pub timestamp: Timestamp,
     pub expiry: Expiry,
-    /// Nothing is left of the message.
+    /// The record is a tombstone.
     pub erased: bool,
     /// Where the subject, the headers and the payload begin, and the record ends.
     pub subject: usize,
@@ -111,18 +112,19 @@ pub(super) fn u64_at(bytes: &[u8], at: usize) -> Option<u64> {
     bytes.get(at..at + 8)?.try_into().ok().map(u64::from_le_bytes)
 }
 
-/// The time in the record at the start of `bytes`, without a look at the checksum.
+/// The timestamp of the record at the start of `bytes`, without verifying the checksum.
 pub(super) fn timestamp(bytes: &[u8]) -> Option<Timestamp> {
     u64_at(bytes, 16).map(|time| Timestamp(time.cast_signed()))
 }
 
-/// Length and sequence that the damaged record at the start of `bytes` gives itself, if the length can be one.
+/// The unverified length and sequence of the damaged record at the start of `bytes`, if the length is
+/// plausible.
 pub(super) fn claim(bytes: &[u8]) -> Option<(u32, u64)> {
     let (length, sequence) = (u32_at(bytes, 0)?, u64_at(bytes, 8)?);
     (FIXED..=bytes.len()).contains(&(length as usize)).then_some((length, sequence))
 }
 
-/// Reads and checks the record at the start of `bytes`; why it cannot be one, if it is not.
+/// Parses and verifies the record at the start of `bytes`.
 pub(super) fn parse(identity: Identity, bytes: &[u8]) -> Result<Parts, &'static str> {
     let length = u32_at(bytes, 0).ok_or("truncated record")? as usize;
     if length < FIXED || length > bytes.len() {
@@ -166,7 +168,7 @@ fn layout(record: &[u8]) -> Option<Parts> {
 impl Parts {
     /// The message, as slices of its record.
     pub(super) fn message(&self, mut record: Bytes) -> Message {
-        // The last slice is the handle itself: one count of references less to be kept.
+        // The payload reuses the handle, which saves one reference count update.
         record.truncate(self.end);
         let subject = record.slice(self.subject..self.headers);
         let headers = if self.headers == self.payload {

@@ -1,10 +1,11 @@
-//! Opening a store: back to the last checkpoint, whatever else is in the directory.
+//! Recovery of a file store to its last checkpoint.
 //!
-//! The records of the checkpoint file are put together; all that they do not know is cut or removed; each block gets its index and its deletions; the
-//! subject index is made from those. What is missing or damaged is told, counted as deleted, and written off by the next checkpoint.
+//! Recovery merges the checkpoint records, truncates or removes data that they do not cover, loads each
+//! block's index and deletions, and rebuilds the subject index from those. Missing or damaged messages are
+//! reported and marked as deleted, which the next checkpoint records.
 //!
-//! A replicated store keeps missing messages for repair if their index survives. After any other loss it opens
-//! as incomplete and refuses checkpoints, so the loss is found again at every start.
+//! A replicated store keeps missing messages for repair if their index survives. After any other loss it
+//! opens as incomplete and refuses checkpoints, so the loss is found again at every start.
 
 use std::cell::Cell;
 use std::collections::{BTreeMap, BTreeSet};
@@ -48,7 +49,7 @@ pub(super) fn open(
     let mut history = History::read(&mut shared, &names)?;
     let mut adopted = Vec::new();
     if !history.is_new && !history.is_confirmed {
-        // Names may be there that no sync of a directory ever confirmed, because the last one failed.
+        // The last directory sync may have failed, so existing names may not be durable.
         shared.disk.sync_dir(&shared.dir)?;
         for parent in create_dir(&*shared.disk, dir)? {
             shared.disk.sync_dir(&parent)?;
@@ -65,9 +66,9 @@ pub(super) fn open(
     Ok(builder.finish())
 }
 
-/// What the checkpoint file says, put together.
+/// The merged records of the checkpoint file.
 struct History {
-    /// The last record, with what the ones before it said.
+    /// The last record. The fields below accumulate all records.
     last: Record,
     blocks: BTreeMap<u64, Facts>,
     dead: HashMap<u64, Vec<RangeInclusive<u64>>>,
@@ -76,7 +77,7 @@ struct History {
     renew: bool,
     has_base: bool,
     is_new: bool,
-    /// What the file shows is known to be on stable storage, with all names that it counts on.
+    /// The checkpoint and the names of all its files are known to be durable.
     is_confirmed: bool,
     damage: Vec<Damage>,
 }
@@ -106,8 +107,9 @@ impl History {
         };
         let is_confirmed = is_confirmed(shared, &found, bytes.len(), spare);
         if !missing && !is_confirmed {
-            // A process may have died between writing a record and syncing it: what is believed now must stay. It is written again, because
-            // after a sync that failed what is read may be nowhere on disk, and a sync alone would not put it there.
+            // The process may have died between writing a record and syncing it, and the recovered state must
+            // survive. The record is rewritten because, after a failed sync, another sync alone would not
+            // write the cached pages.
             let file = shared.disk.open(&path, Open::Write)?;
             if found.len < bytes.len() as u64 {
                 file.set_len(found.len)?;
@@ -181,7 +183,8 @@ impl History {
         Ok(())
     }
 
-    /// Without a base the blocks themselves have to say what there is. Returns those that are taken in although no record tells of them.
+    /// Adds the block files that no record mentions, for a checkpoint file without a base. Returns their
+    /// numbers.
     fn adopt(&mut self, names: &[Name]) -> Vec<u64> {
         let mut adopted = Vec::new();
         for name in names {
@@ -199,7 +202,8 @@ impl History {
         adopted
     }
 
-    /// Removes files that no record knows: of a new store, all that a crash has left of one that came to no checkpoint.
+    /// Removes the files that no record mentions. For a new store, these are the remains of a crash before
+    /// the first checkpoint.
     fn clear_away(&self, shared: &Shared, names: &[Name]) -> Result<(), Error> {
         let indexed = |number| self.blocks.get(number).is_some_and(|facts: &Facts| facts.index.is_some());
         for name in names {
@@ -222,8 +226,9 @@ impl History {
     }
 }
 
-/// Is what a file of this length shows exactly the checkpoint that is known to be on stable storage? That was written after all that it names was
-/// synced, with one exception: the key's file may have been replaced since, and its copy in the base tells.
+/// Whether a file of this length holds exactly the checkpoint that is known to be durable. A checkpoint is
+/// written after its files are synced. Only the key file may have been replaced since, which the copy in the
+/// base reveals.
 fn is_confirmed(shared: &Shared, found: &Frames, length: usize, spare: Option<&[u8]>) -> bool {
     let last = found.frames.last().map_or(0, |frame| frame.sum);
     let is_whole = found.len == length as u64 && !found.damaged && !found.worn;
@@ -246,7 +251,7 @@ fn unseal(shared: &Shared, frame: &Frame) -> Result<Option<Record>, Error> {
     Ok(plain.and_then(|plain| Record::decode(&plain).ok()))
 }
 
-/// Puts the store together, block by block.
+/// Rebuilds the store, block by block.
 struct Builder {
     blocks: Blocks,
     history: History,
@@ -257,7 +262,7 @@ struct Builder {
     last: u64,
 }
 
-/// A block's index and what is known to be lost of it.
+/// A block's recovered index and lost messages.
 struct Found {
     index: Index,
     place: FoundIn,
@@ -267,9 +272,9 @@ struct Found {
 #[derive(PartialEq, Eq)]
 enum FoundIn {
     File,
-    /// It was made anew from a block that was closed, or is in no state to grow on.
+    /// Rebuilt by scanning a block that is closed or cannot be appended to.
     Scan,
-    /// It was made anew, as it always is for the block that grows.
+    /// Rebuilt by scanning the active block, which has no index file.
     ScanOfGrowing,
 }
 
@@ -312,7 +317,8 @@ impl Builder {
             let grows = Some(facts.base) == last && !adopted.contains(&facts.number);
             let (facts, one) = self.find(facts, grows)?;
             found.push((facts, one));
-            // Adopted blocks know their place only now; the others are taken as they come, so that their indexes need not all be held.
+            // Adopted blocks can be sorted only after scanning. Without any, add each block at once, so that
+            // not all indexes are in memory together.
             if adopted.is_empty() {
                 self.take_found(&mut found);
             }
@@ -337,7 +343,7 @@ impl Builder {
         }
     }
 
-    /// Cuts a block to what the checkpoint knows and finds its index.
+    /// Truncates a block to its recorded length, and loads or rebuilds its index.
     fn find(&mut self, mut facts: Facts, grows: bool) -> Result<(Facts, Found), Error> {
         let shared = self.blocks.shared.clone();
         let len = match shared.disk.open(&shared.block_path(facts.number), Open::Write) {
@@ -425,7 +431,8 @@ impl Builder {
         self.blocks.list.push_back(block);
     }
 
-    /// Counts as deleted what is lost, and tells of it as far as it was not deleted anyway: `dead` is what was, in ascending order.
+    /// Marks lost messages as deleted, and reports those that were live. `dead` holds the earlier deletions,
+    /// ascending.
     fn write_off(&mut self, block: &mut Block, index: &Index, lost: Vec<Lost>, dead: &[RangeInclusive<u64>]) {
         for Lost { sequences, reason, is_exact } in lost {
             let slots = index.slot_from(*sequences.start())..index.slots_to(*sequences.end());
@@ -443,7 +450,7 @@ impl Builder {
         }
         for slot in 0..index.slots() {
             if index.subject_id(slot) == UNKNOWN && block.dead.insert(slot) {
-                // A checkpoint that is lost recorded this erasure.
+                // The checkpoint that recorded this erasure is lost.
                 self.blocks.is_incomplete.set(self.blocks.is_replicated);
                 block.fresh.push(slot);
             }
@@ -486,7 +493,7 @@ impl Builder {
     }
 }
 
-/// Is every sequence of the range in one of the runs, which ascend?
+/// Whether the ascending `runs` contain every sequence of `range`.
 fn covers(runs: &[RangeInclusive<u64>], range: &RangeInclusive<u64>) -> bool {
     let mut next = *range.start();
     for run in runs {
@@ -498,7 +505,7 @@ fn covers(runs: &[RangeInclusive<u64>], range: &RangeInclusive<u64>) -> bool {
     next > *range.end()
 }
 
-/// Messages in chunks that the file is too short for.
+/// The messages in chunks that extend beyond the end of a truncated file.
 fn cut_off(index: &Index, len: u32, expected: u32) -> Vec<Lost> {
     let mut lost = Vec::new();
     for (number, chunk) in index.chunks.iter().enumerate() {
@@ -517,7 +524,7 @@ fn cut_off(index: &Index, len: u32, expected: u32) -> Vec<Lost> {
     lost
 }
 
-/// Facts of a block that no record told of.
+/// Fills in the metadata of an adopted block from its index.
 fn complete(facts: &mut Facts, index: &Index, len: u32) {
     facts.len = len;
     facts.base = index.base;

@@ -13,7 +13,7 @@ use crate::disk::{self, Disk, File, Open};
 use crate::record::Identity;
 use crate::stream::{Damage, Error};
 
-/// The place of a message's record.
+/// The location of a message's record.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct RecordRef {
     /// The number of the block.
@@ -22,7 +22,7 @@ pub struct RecordRef {
     pub offset: u32,
     /// The record's length.
     pub length: u32,
-    /// The record's checksum, which tells it from another message in the same place.
+    /// The record's checksum, which distinguishes it from another message at the same location.
     pub checksum: u32,
 }
 
@@ -35,9 +35,9 @@ impl RecordRef {
 /// A payload that is in a block's file as well as in its log entry.
 #[derive(Debug, Clone)]
 pub struct WrittenAhead {
-    /// Its place in the entry.
+    /// The payload's range in the entry.
     pub payload: Range<usize>,
-    /// Its place in the block.
+    /// The location of its record in the block.
     pub record: RecordRef,
     pub(super) file: Arc<BlockFile>,
     pub(super) shared: Arc<Shared>,

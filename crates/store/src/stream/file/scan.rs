@@ -1,7 +1,8 @@
-//! The index of a block made from its file alone: for the block that still grows when a stream is opened, and for one whose index file is no good.
+//! Rebuilds a block's index from its file. Used for the active block at startup, and for a block whose index
+//! file is missing or damaged.
 //!
-//! What cannot be read is passed over up to the next good record or chunk. Its messages get slots all the same as far as their sequences are
-//! known, so that the slots of the others, by which deletions are known, stay what they were.
+//! The scan skips unreadable bytes up to the next valid record or chunk. Lost messages still get slots where
+//! their sequences are known. Other messages therefore keep their slots, by which deletions are tracked.
 
 use std::ops::RangeInclusive;
 
@@ -17,37 +18,38 @@ use crate::disk::{self, Open};
 use crate::record::Identity;
 use crate::stream::Expiry;
 
-/// Bytes that are hashed at most in search of the record behind a damaged one.
+/// The most bytes to hash while searching for the record after a damaged one.
 const SEARCH_BYTES_MAX: usize = 16 << 20;
 
-/// Sequences of which nothing can be read.
+/// A range of unreadable sequences.
 #[derive(Debug)]
 pub(super) struct Lost {
     pub sequences: RangeInclusive<u64>,
     pub reason: String,
-    /// Every message that was among them has its slot in the index. Else any of them may have been one.
+    /// Every lost message has a slot in the index. Otherwise any sequence in the range may have been a
+    /// message.
     pub is_exact: bool,
 }
 
-/// An index that was made anew.
+/// A rebuilt index.
 #[derive(Debug)]
 pub(super) struct Scanned {
     pub index: Index,
     pub lost: Vec<Lost>,
-    /// Length of the file, as far as it counts.
+    /// The file's length, capped at the recorded length.
     pub len: u32,
 }
 
 /// A piece of the file between two headers.
 struct Piece {
     at: u32,
-    /// Length behind the header.
+    /// The length after the header.
     stored: u32,
     header: Option<Header>,
     raw: Result<Bytes, &'static str>,
 }
 
-/// Makes the index of a block. A missing file holds nothing.
+/// Rebuilds the index of a block. A missing file counts as empty.
 pub(super) fn block(shared: &Shared, facts: &Facts) -> disk::Result<Scanned> {
     let bytes = match shared.disk.open(&shared.block_path(facts.number), Open::Read) {
         Ok(file) => {
@@ -58,7 +60,7 @@ pub(super) fn block(shared: &Shared, facts: &Facts) -> disk::Result<Scanned> {
         Err(error) => return Err(error),
     };
     let pieces = pieces(&shared.packer(facts.number), &bytes, shared.key.is_none());
-    // Nobody knows where a block begins that no checkpoint tells of.
+    // The first sequence of a block that no checkpoint mentions must come from its contents.
     let first = || pieces.iter().find_map(|piece| piece.first(shared.identity)).unwrap_or_default();
     let base = if facts.slots == 0 { first() } else { facts.base };
     let dense = facts.slots > 0 && facts.last - facts.base + 1 == u64::from(facts.slots);
@@ -77,7 +79,7 @@ pub(super) fn block(shared: &Shared, facts: &Facts) -> disk::Result<Scanned> {
     Ok(Scanned { index: scan.index, lost: scan.lost, len: bytes.len() as u32 })
 }
 
-/// Cuts a file at the headers that can be read.
+/// Splits a file at its valid chunk headers.
 fn pieces(packer: &Packer, bytes: &Bytes, may_be_plain: bool) -> Vec<Piece> {
     let mut pieces = Vec::new();
     let mut at = 0;
@@ -100,7 +102,7 @@ fn pieces(packer: &Packer, bytes: &Bytes, may_be_plain: bool) -> Vec<Piece> {
     pieces
 }
 
-/// Where the next readable header begins; the end if there is none.
+/// The offset of the next valid header, or the end of `bytes`.
 fn next_header(packer: &Packer, bytes: &[u8], from: usize) -> usize {
     let magic = MAGIC.to_le_bytes();
     let candidates = bytes[from..].windows(magic.len()).enumerate().filter(|(_, window)| *window == magic);
@@ -109,7 +111,7 @@ fn next_header(packer: &Packer, bytes: &[u8], from: usize) -> usize {
 }
 
 impl Piece {
-    /// Sequence of its first record, if that can be told.
+    /// The sequence of the first record, if it can be determined.
     fn first(&self, identity: Identity) -> Option<u64> {
         let parsed = || record::parse(identity, self.raw.as_ref().ok()?).ok();
         self.header.map(|header| header.first).or_else(|| parsed().map(|parts| parts.sequence))
@@ -121,13 +123,13 @@ struct Scan {
     index: Index,
     /// The lowest sequence that the next record can have.
     next: u64,
-    /// No sequence is missing in the block, so slots of damaged records can be told exactly.
+    /// The block has no sequence gaps, so the slots of damaged records are known exactly.
     dense: bool,
     lost: Vec<Lost>,
 }
 
 impl Scan {
-    /// Takes the records of a piece; those after it begin at `limit`.
+    /// Indexes the records of a piece. Later pieces begin at sequence `limit`.
     fn piece(&mut self, piece: &Piece, limit: u64) {
         let raw = match &piece.raw {
             Ok(raw) if !raw.is_empty() => raw,
@@ -141,7 +143,8 @@ impl Scan {
             let reason = match record::parse(self.identity, &raw[at..]) {
                 Ok(parts) if (self.next..limit).contains(&parts.sequence) => {
                     if self.dense && parts.sequence > self.next {
-                        // Records of a dense block follow each other: one that should be in between is in no byte of it.
+                        // Records of a dense block are consecutive, so the skipped ones are not in the file
+                        // at all.
                         self.dense = false;
                         let between = self.next..=parts.sequence - 1;
                         self.tell(between, "records are missing inside a chunk", false);
@@ -176,14 +179,15 @@ impl Scan {
         self.next = sequence + 1;
     }
 
-    /// The next good record behind `from`, and its sequence; the end and `limit` if there is none.
+    /// The offset and sequence of the next valid record after `from`, or the end and `limit` if there is
+    /// none.
     fn resume(&self, raw: &[u8], from: usize, limit: u64) -> (usize, u64) {
         let good = |at: usize| {
             let parts = record::parse(self.identity, raw.get(at..)?).ok()?;
             (self.next..limit).contains(&parts.sequence).then_some((at, parts.sequence))
         };
         let stated = record::u32_at(raw, from).and_then(|length| good(from + length as usize));
-        // A length that is damaged may lead past good records to another one; only one sequence says that there are none.
+        // A corrupt length could skip valid records. Trust it only if exactly one sequence is lost.
         if let Some(stated) = stated.filter(|(_, sequence)| *sequence == self.next + 1) {
             return stated;
         }
@@ -203,11 +207,11 @@ impl Scan {
         stated.unwrap_or((raw.len(), limit))
     }
 
-    /// Gives the sequences before `end`, which these bytes of the current chunk held, slots without content.
+    /// Adds empty slots for the sequences before `end`, which these damaged bytes of the current chunk held.
     fn lose(&mut self, bytes: &[u8], end: u64, reason: &str) {
         let length = bytes.len() as u32;
         if self.next >= end {
-            // Bytes between records that belong to nothing.
+            // The bytes belong to no record.
             self.index.skip(length);
             return;
         }
@@ -221,8 +225,8 @@ impl Scan {
         self.tell(first..=end - 1, reason, claims.is_some());
     }
 
-    /// What the fixed parts of damaged records say of themselves, sequence and length of each, if that fits together: each ends where the next
-    /// begins, the last at the end of the bytes, and their sequences are such as can be there.
+    /// The sequence and length in each damaged record's header, if they are consistent: the records fill the
+    /// bytes exactly, and their sequences are possible here.
     fn claims(&self, bytes: &[u8], end: u64) -> Option<Vec<(u64, u32)>> {
         let (mut claims, mut next, mut at) = (Vec::new(), self.next, 0);
         while at < bytes.len() {
@@ -237,7 +241,8 @@ impl Scan {
         (!self.dense || claims.len() as u64 == end - self.next).then_some(claims)
     }
 
-    /// Gives the sequences before `end` slots that share so many bytes: all of them if none is missing in the block, else the first stands for all.
+    /// Divides `length` bytes among slots for the sequences before `end`. A dense block gets a slot for each
+    /// sequence. Otherwise one slot represents them all.
     fn fill(&mut self, length: u32, end: u64) {
         let count = if self.dense { (end - self.next).clamp(1, u64::from(length)) } else { 1 };
         for number in 1..=count {
@@ -252,13 +257,13 @@ impl Scan {
         self.next = sequence + 1;
     }
 
-    /// Notes what is lost, and goes on behind it.
+    /// Records a lost range and continues after it.
     fn tell(&mut self, sequences: RangeInclusive<u64>, reason: &str, is_exact: bool) {
         self.next = sequences.end() + 1;
         self.lost.push(Lost { sequences, reason: reason.to_owned(), is_exact });
     }
 
-    /// The sequences up to `limit` were in a chunk that is not there or cannot be unpacked.
+    /// Records the loss of the sequences before `limit`, whose chunk is missing or cannot be decoded.
     fn missing(&mut self, at: u32, limit: u64, reason: &str) {
         if self.next >= limit {
             return;
@@ -268,7 +273,7 @@ impl Scan {
         let (first, length) = (self.next, count.saturating_mul(record::FIXED as u64));
         self.fill(u32::try_from(length).unwrap_or(u32::MAX / 2), limit);
         self.tell(first..=limit - 1, reason, false);
-        // Never the length of what was stored, so that reading it fails.
+        // An impossible stored length makes every read of the chunk fail.
         self.index.close_chunk(1);
     }
 }

@@ -19,7 +19,8 @@ impl FileStore {
                 *cursor = 0;
                 return true;
             };
-            // A block that cannot be opened now, for example for lack of descriptors, waits for the next pass.
+            // A block that cannot be opened now, for example for lack of descriptors, waits for the next
+            // pass.
             *cursor = self.scrub_block(at, *cursor, &mut budget).ok().flatten().unwrap_or(last + 1);
         }
         false

@@ -1,4 +1,4 @@
-//! What a store and its checkpoint jobs both need: the disk, the directory, and how its files are named and sealed.
+//! State shared by a store and its checkpoint jobs: the disk, the directory, file names and encryption.
 
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
@@ -15,26 +15,25 @@ use crate::disk::{self, Disk, File, Open};
 use crate::record::Identity;
 use crate::stream::Error;
 
-/// Name of the file that holds the key of the others, wrapped.
+/// The name of the file with the stream's wrapped key.
 pub(super) const KEY: &str = "key";
-/// Its replacement while it is being written.
+/// The temporary name of a new key file.
 pub(super) const KEY_NEW: &str = "key.new";
 /// Name of the file that holds the checkpoints.
 pub const CHECKPOINT: &str = "checkpoint";
-/// Its replacement while it is being written.
+/// The temporary name of a new checkpoint file.
 pub(super) const CHECKPOINT_NEW: &str = "checkpoint.new";
-/// A file is written back whenever one part in this many of a block is dirty.
+/// Write-back starts when `1 / WRITE_BACK_PARTS` of a block is dirty.
 const WRITE_BACK_PARTS: u32 = 8;
 const BLOCK_SUFFIX: &str = ".blk";
 const INDEX_SUFFIX: &str = ".idx";
 
-/// See the module.
 #[derive(Debug)]
 pub(super) struct Shared {
     pub disk: Arc<dyn Disk>,
     pub dir: PathBuf,
     pub options: FileOptions,
-    /// Start of the stream's checksums.
+    /// The seed of the stream's checksums.
     pub identity: Identity,
     /// Key of the stream's files, if they are encrypted.
     pub key: Option<Arc<FileKey>>,
@@ -42,25 +41,26 @@ pub(super) struct Shared {
     pub envelope: Option<Envelope>,
     /// Number of the store in the cache.
     pub store: u64,
-    /// That of the options, until it is changed.
+    /// The current compression, initially that of the options.
     compression: Mutex<Compression>,
     place: Mutex<Place>,
     /// [`Self::sync_names`] has synced the name of the directory.
     is_dir_synced: AtomicBool,
 }
 
-/// The directory of a store. That of a new one is made when there is something to be written: a stream that never had a message needs none.
+/// The state of a store's directory. It is created at the first write, so a stream without messages needs
+/// none.
 #[derive(Debug, Default)]
 struct Place {
-    /// It is there.
     is_made: bool,
     key: KeyFile,
-    /// Directories with new names that no sync has confirmed, the one right above first; and its number there.
+    /// The ancestors with unsynced new names, parent first, and the directory's number for the parent's
+    /// shared sync.
     unsynced: Vec<PathBuf>,
     number: u64,
 }
 
-/// How far the key of a new store is on its way to the disk.
+/// The durability of a new store's key.
 #[derive(Debug, Default, PartialEq, Eq)]
 enum KeyFile {
     #[default]
@@ -71,7 +71,7 @@ enum KeyFile {
     Final,
 }
 
-/// What a name in the directory stands for.
+/// A parsed file name in the store's directory.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Name {
     Block(u64),
@@ -80,7 +80,7 @@ pub(super) enum Name {
     Key,
     /// Left by a crash.
     Leftover(&'static str),
-    /// Not ours.
+    /// Not a file of the store.
     Other,
 }
 
@@ -108,7 +108,7 @@ impl Shared {
         *self.compression.lock().unwrap_or_else(PoisonError::into_inner) = compression;
     }
 
-    /// The store is new, and so will be its directory.
+    /// Marks the store as new, with no directory or key file yet.
     pub(super) fn begin(&mut self) {
         self.place = Mutex::default();
     }
@@ -117,7 +117,7 @@ impl Shared {
         self.place.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Makes the directory of a new store. Only its owner does: one that has removed a store does not find it again because a job was late.
+    /// Creates a new store's directory. Jobs never call this, so a late job cannot recreate a deleted store.
     pub(super) fn make_place(&self) -> disk::Result<()> {
         let mut place = self.place();
         if !place.is_made {
@@ -128,7 +128,8 @@ impl Shared {
         Ok(())
     }
 
-    /// Writes a new store's key before its first file. Both may be lost until the first checkpoint, so neither is synced.
+    /// Writes a new store's key before its first file. Both may be lost until the first checkpoint, so
+    /// neither is synced.
     fn prepare_place(&self) -> disk::Result<()> {
         let mut place = self.place();
         if place.key == KeyFile::Absent {
@@ -138,14 +139,14 @@ impl Shared {
         Ok(())
     }
 
-    /// Puts a new store's key on stable storage.
+    /// Makes a new store's key durable.
     pub(super) fn sync_key(&self) -> disk::Result<()> {
         let before = std::mem::replace(&mut self.place().key, KeyFile::Final);
         let unsynced = self.envelope.filter(|_| before != KeyFile::Final);
         unsynced.iter().try_for_each(|envelope| key::write(self, envelope))
     }
 
-    /// Puts the name of the directory on stable storage, if no sync has yet.
+    /// Makes the directory's name durable, unless it already is.
     pub(super) fn sync_place(&self) -> disk::Result<()> {
         let mut place = self.place();
         let (unsynced, number) = (std::mem::take(&mut place.unsynced), place.number);
@@ -156,7 +157,8 @@ impl Shared {
         self.options.above.sync(number, &*self.disk, right_above)
     }
 
-    /// Makes the names of the store's files durable without a checkpoint, and so the name of its directory too.
+    /// Makes the names of the store's files durable without a checkpoint, and so the name of its directory
+    /// too.
     pub(super) fn sync_names(&self) -> disk::Result<()> {
         self.disk.sync_dir(&self.dir)?;
         if !self.is_dir_synced.load(Relaxed) {
@@ -175,7 +177,7 @@ impl Shared {
             && *self.compression.lock().unwrap_or_else(PoisonError::into_inner) == Compression::None
     }
 
-    /// Bytes of a file that is encrypted as a whole, if any are.
+    /// Encrypts a whole file or record, if the stream has a key.
     pub(super) fn seal(&self, place: &str, plain: Vec<u8>) -> Result<Vec<u8>, Error> {
         let Some(key) = &self.key else { return Ok(plain) };
         let mut sealed = Vec::with_capacity(plain.len() + SEAL_BYTES);
@@ -184,7 +186,7 @@ impl Shared {
         Ok(sealed)
     }
 
-    /// What was sealed; `None` if it is not what was.
+    /// Decrypts a whole file or record, if the stream has a key. Returns `None` if authentication fails.
     pub(super) fn unseal(&self, place: &str, sealed: Vec<u8>) -> Option<Vec<u8>> {
         match &self.key {
             Some(key) => key.open(place.as_bytes(), &sealed).ok(),
@@ -228,13 +230,13 @@ impl Shared {
         Ok(BlockFile::new(self.create(&path)?, path))
     }
 
-    /// Opens a new file, in place of one that a crash may have left.
+    /// Creates a file, replacing any that a crash left.
     pub(super) fn create(&self, path: &Path) -> disk::Result<Arc<dyn File>> {
         self.prepare_place()?;
         self.create_here(path)
     }
 
-    /// The same, in a directory that is there.
+    /// Like `create`, but does not write the provisional key first.
     pub(super) fn create_here(&self, path: &Path) -> disk::Result<Arc<dyn File>> {
         match self.disk.open(path, Open::Create) {
             Err(error) if error.source.kind() == ErrorKind::AlreadyExists => {
@@ -245,7 +247,7 @@ impl Shared {
         }
     }
 
-    /// Removes a file; no error if it is not there.
+    /// Removes a file. A missing file is not an error.
     pub(super) fn remove(&self, path: &Path) -> disk::Result<()> {
         match self.disk.remove_file(path) {
             Err(error) if !error.is_not_found() => Err(error),
@@ -261,11 +263,12 @@ impl Shared {
     }
 }
 
-/// Creates a directory and those above it. Returns the ones that hold a new name, and the one right above in any case.
+/// Creates a directory and its ancestors. Returns the directories that gained a name, always including the
+/// parent.
 pub(super) fn create_dir(disk: &dyn Disk, dir: &Path) -> disk::Result<Vec<PathBuf>> {
     let mut parents = Vec::new();
     for path in dir.ancestors() {
-        // The working directory of a relative path was there before.
+        // The working directory of a relative path already exists.
         let Some(parent) = path.parent().filter(|parent| !parent.as_os_str().is_empty()) else { break };
         let is_there = is_there(disk, path)?;
         if is_there && path != dir {
@@ -280,7 +283,7 @@ pub(super) fn create_dir(disk: &dyn Disk, dir: &Path) -> disk::Result<Vec<PathBu
     Ok(parents)
 }
 
-/// Is there such a directory? The one with all streams is not listed for this: it may be long.
+/// Whether a directory exists. Avoids listing it, because the directory of all streams may be large.
 fn is_there(disk: &dyn Disk, path: &Path) -> disk::Result<bool> {
     match disk.open(path, Open::Read) {
         Ok(_) => Ok(true),

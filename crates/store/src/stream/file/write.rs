@@ -1,4 +1,4 @@
-//! Writing at the end of a stream: records gather in a buffer, a full buffer becomes a chunk of the file, a full block is closed and another begun.
+//! The append path: records are buffered, a full buffer is written as a chunk, and a full block is closed.
 
 use std::sync::{Arc, Weak};
 
@@ -17,18 +17,20 @@ use crate::Timestamp;
 use crate::disk::{File, Open};
 use crate::stream::{Append, Error, Expiry};
 
-/// Records are written to the file when the buffer would exceed this; a single larger one is a chunk by itself.
+/// Records are written to the file when the buffer would exceed this; a single larger one is a chunk by
+/// itself.
 pub(super) const CHUNK_BYTES: usize = 128 << 10;
 
-/// Writer of the last block.
+/// The writer of the active block, which is the last one.
 #[derive(Debug)]
 pub(super) struct Growing {
     pub index: Index,
     /// Open from a write until the next checkpoint.
     pub file: Option<Arc<BlockFile>>,
-    /// The last handle, which a checkpoint may still be syncing. Two handles could hide a failed write from each other.
+    /// The last handle, which a checkpoint may still be syncing. Two handles could hide a failed write from
+    /// each other.
     last_file: Weak<BlockFile>,
-    /// Room for the header of a chunk and records that are not written yet; empty if there are none.
+    /// Space for a chunk header, followed by the unwritten records. Empty if there are none.
     buffer: Vec<u8>,
     /// Slot of the first record in the buffer.
     first: u32,
@@ -79,7 +81,8 @@ impl Growing {
 }
 
 impl Blocks {
-    /// Stores a message behind all others. Returns its size as users see it. After an error nothing has been stored, but the disk is in doubt.
+    /// Appends a message and returns its size as reported to users. After an error the message is not stored,
+    /// and the file's contents are uncertain.
     pub(super) fn append(&mut self, message: &Append<'_>, next_number: &mut u64) -> Result<u64, Error> {
         let length = record::length(message);
         assert!(length <= RAW_MAX, "message of {length} bytes");
@@ -118,7 +121,7 @@ impl Blocks {
         Ok(growing.push(block, message, length as u32))
     }
 
-    /// Whether a chunk that was written ahead begins a block or directly follows the growing one.
+    /// Whether a chunk that was written ahead begins a block or directly follows the active one.
     fn can_adopt(&self, target: &Target, sequence: u64) -> bool {
         let follows = |(growing, block): (&Growing, &Block)| {
             (block.facts.number, block.facts.len) == (target.block, target.at)
@@ -148,7 +151,8 @@ impl Blocks {
         Ok(size)
     }
 
-    /// Before an ordinary write: closes the growing block if that write would land on chunks that were written ahead.
+    /// Before an ordinary write, closes the active block if the write would overwrite chunks that were
+    /// written ahead.
     fn leave_held_file(&mut self) -> Result<(), Error> {
         let Some(facts) = self.list.back().map(|block| block.facts).filter(|_| self.growing.is_some()) else {
             return Ok(());

@@ -1,12 +1,12 @@
-//! Writes large messages to their block before their log entry commits, so that the WAL can refer to them instead of
-//! holding a copy. `docs/decisions/0008-write-once.md` gives the reasons.
+//! Writes large messages to their block before their log entry commits, so that the WAL can refer to them
+//! instead of holding a copy. `docs/decisions/0008-write-once.md` gives the reasons.
 //!
-//! Each such message is a plain chunk of its own, beyond the block's recorded length. When the same message is
-//! appended later, the block grows over that chunk without a write. Any other message ends the use of the file, so an
-//! entry that never commits leaves only a tail to trim.
+//! Each such message is a plain chunk of its own, beyond the block's recorded length. When the same message
+//! is appended later, the block grows over that chunk without a write. Any other message ends the use of the
+//! file, so an entry that never commits leaves only a tail to trim.
 //!
-//! A file is *held* until a checkpoint covers the last entry that may refer to it. Nothing removes, shortens or
-//! overwrites it before.
+//! A file is *held* until a checkpoint covers the last entry that may refer to it. Nothing removes, shortens
+//! or overwrites it before.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -21,8 +21,8 @@ use super::shared::Shared;
 use crate::disk::File;
 use crate::stream::{Append, Error, Expiry, Message};
 
-/// Writing ahead begins after this many times the size of a large message, or after an eighth of a block. This
-/// bounds the number of short blocks when large and small messages alternate.
+/// Writing ahead begins after this many times the size of a large message, or after an eighth of a block.
+/// This bounds the number of short blocks when large and small messages alternate.
 const RUN_MESSAGES: u64 = 256;
 /// Chunks are gathered up to this size for one write.
 const WRITE_BYTES: usize = 256 << 10;
@@ -30,7 +30,8 @@ const WRITE_BYTES: usize = 256 << 10;
 /// The messages of one store that were written ahead, and their files.
 #[derive(Debug, Default)]
 pub(super) struct WriteAhead {
-    /// Rises with large messages and falls with small ones. Writing ahead begins at its maximum and ends at zero.
+    /// Rises with large messages and falls with small ones. Writing ahead begins at its maximum and ends at
+    /// zero.
     credit: u64,
     /// The block that takes the next message.
     writer: Option<Target>,
@@ -76,7 +77,8 @@ struct Batch {
 }
 
 impl WriteAhead {
-    /// Writes the messages of log entry `index`, if the stream has mostly large ones. They are slices of `entry`.
+    /// Writes the messages of log entry `index`, if the stream has mostly large ones. They are slices of
+    /// `entry`.
     pub(super) fn write<'a>(
         &mut self,
         shared: &Arc<Shared>,
