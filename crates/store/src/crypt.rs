@@ -51,7 +51,7 @@ const VERSION: u8 = 1;
 /// Bytes of the envelope before the nonce.
 const ENVELOPE_HEAD: usize = 12;
 /// The number of frames that can be encrypted with one random nonce prefix.
-const SEALS_MAX: u32 = u32::MAX;
+const FRAMES_MAX: u32 = u32::MAX;
 
 /// The header of an encrypted file: the master key's id, the cipher and the wrapped file key.
 pub type Envelope = [u8; ENVELOPE_BYTES];
@@ -152,12 +152,12 @@ pub enum Error {
     },
     /// A frame does not authenticate.
     #[error("{length} bytes cannot be decrypted with the file's key")]
-    Sealed {
+    Decrypt {
         /// Length of the frame.
         length: usize,
     },
     /// The nonce counter is exhausted. The file must be reopened.
-    #[error("{SEALS_MAX} frames were encrypted since the file was opened")]
+    #[error("{FRAMES_MAX} frames were encrypted since the file was opened")]
     Exhausted,
 }
 
@@ -258,8 +258,8 @@ impl Keyring {
             return Err(Error::UnknownKey { found, current: self.current.id, previous });
         };
         let (head, rest) = envelope.split_at(ENVELOPE_HEAD);
-        let mut sealed = rest.to_vec();
-        let opened = open_in_place(&master.wrapper(cipher, context), head, &mut sealed);
+        let mut encrypted = rest.to_vec();
+        let opened = open_in_place(&master.wrapper(cipher, context), head, &mut encrypted);
         let key = opened.ok().and_then(|key| <[u8; KEY_BYTES]>::try_from(&*key).ok());
         let Some(key) = key else { return Err(damaged("it does not authenticate".to_owned())) };
         Ok(FileKey::new(cipher, key, is_previous, &*self.entropy))
@@ -289,15 +289,22 @@ pub struct FileKey {
     key: [u8; KEY_BYTES],
     is_previous: bool,
     /// First eight bytes of every nonce.
-    session: [u8; 8],
-    sealed: AtomicU32,
+    nonce_prefix: [u8; 8],
+    frame_count: AtomicU32,
 }
 
 impl FileKey {
     fn new(cipher: Cipher, key: [u8; KEY_BYTES], is_previous: bool, entropy: &dyn Entropy) -> Self {
-        let mut session = [0; 8];
-        entropy.fill(&mut session);
-        Self { cipher, aead: Aead::new(cipher, &key), key, is_previous, session, sealed: AtomicU32::new(0) }
+        let mut nonce_prefix = [0; 8];
+        entropy.fill(&mut nonce_prefix);
+        Self {
+            cipher,
+            aead: Aead::new(cipher, &key),
+            key,
+            is_previous,
+            nonce_prefix,
+            frame_count: AtomicU32::new(0),
+        }
     }
 
     /// Whether the previous master key wrapped this key, so that the file needs a new envelope.
@@ -313,43 +320,43 @@ impl FileKey {
     }
 
     /// Encrypts `plain` and appends it to `out`, adding [`SEAL_BYTES`]. Decryption needs the same `aad`.
-    pub fn seal(&self, place: &[u8], plain: &[u8], out: &mut Vec<u8>) -> Result<(), Error> {
+    pub fn seal(&self, aad: &[u8], plain: &[u8], out: &mut Vec<u8>) -> Result<(), Error> {
         let start = out.len();
         out.extend_from_slice(&[0; NONCE_BYTES]);
         out.extend_from_slice(plain);
-        self.seal_tail(place, out, start)
+        self.seal_tail(aad, out, start)
     }
 
     /// Encrypts the end of `out` in place and appends the tag. At `start` there must be 12 bytes of space for
     /// the nonce, followed by the plaintext.
-    pub fn seal_tail(&self, place: &[u8], out: &mut Vec<u8>, start: usize) -> Result<(), Error> {
+    pub fn seal_tail(&self, aad: &[u8], out: &mut Vec<u8>, start: usize) -> Result<(), Error> {
         let nonce = self.next_nonce()?;
         out[start..start + NONCE_BYTES].copy_from_slice(&nonce);
-        let tag = self.aead.encrypt(&nonce, place, &mut out[start + NONCE_BYTES..]);
+        let tag = self.aead.encrypt(&nonce, aad, &mut out[start + NONCE_BYTES..]);
         out.extend_from_slice(&tag);
         Ok(())
     }
 
     /// Decrypts a frame.
-    pub fn open(&self, place: &[u8], sealed: &[u8]) -> Result<Vec<u8>, Error> {
-        let mut bytes = sealed.to_vec();
-        let length = self.open_in_place(place, &mut bytes)?.len();
+    pub fn open(&self, aad: &[u8], encrypted: &[u8]) -> Result<Vec<u8>, Error> {
+        let mut bytes = encrypted.to_vec();
+        let length = self.open_in_place(aad, &mut bytes)?.len();
         bytes.drain(..NONCE_BYTES);
         bytes.truncate(length);
         Ok(bytes)
     }
 
     /// Decrypts a frame in place. After an error the buffer's contents are unspecified.
-    pub fn open_in_place<'a>(&self, place: &[u8], sealed: &'a mut [u8]) -> Result<&'a mut [u8], Error> {
-        open_in_place(&self.aead, place, sealed)
+    pub fn open_in_place<'a>(&self, aad: &[u8], encrypted: &'a mut [u8]) -> Result<&'a mut [u8], Error> {
+        open_in_place(&self.aead, aad, encrypted)
     }
 
     fn next_nonce(&self) -> Result<[u8; NONCE_BYTES], Error> {
-        let next = |count: u32| (count < SEALS_MAX).then(|| count + 1);
-        let count = self.sealed.fetch_update(Ordering::Relaxed, Ordering::Relaxed, next);
+        let next = |count: u32| (count < FRAMES_MAX).then(|| count + 1);
+        let count = self.frame_count.fetch_update(Ordering::Relaxed, Ordering::Relaxed, next);
         let count = count.map_err(|_| Error::Exhausted)?;
         let mut nonce = [0; NONCE_BYTES];
-        nonce[..8].copy_from_slice(&self.session);
+        nonce[..8].copy_from_slice(&self.nonce_prefix);
         nonce[8..].copy_from_slice(&count.to_le_bytes());
         Ok(nonce)
     }
@@ -364,14 +371,14 @@ impl fmt::Debug for FileKey {
     }
 }
 
-fn open_in_place<'a>(aead: &Aead, place: &[u8], sealed: &'a mut [u8]) -> Result<&'a mut [u8], Error> {
-    let length = sealed.len();
+fn open_in_place<'a>(aead: &Aead, aad: &[u8], encrypted: &'a mut [u8]) -> Result<&'a mut [u8], Error> {
+    let length = encrypted.len();
     if length < SEAL_BYTES {
-        return Err(Error::Sealed { length });
+        return Err(Error::Decrypt { length });
     }
-    let (nonce, rest) = sealed.split_at_mut(NONCE_BYTES);
+    let (nonce, rest) = encrypted.split_at_mut(NONCE_BYTES);
     let (text, tag) = rest.split_at_mut(length - SEAL_BYTES);
-    if aead.decrypt(nonce, place, text, tag) { Ok(text) } else { Err(Error::Sealed { length }) }
+    if aead.decrypt(nonce, aad, text, tag) { Ok(text) } else { Err(Error::Decrypt { length }) }
 }
 
 /// A keyed cipher. Boxed, because the AES tables take a kilobyte.
@@ -389,11 +396,11 @@ impl Aead {
     }
 
     /// Encrypts in place and returns the tag.
-    fn encrypt(&self, nonce: &[u8], place: &[u8], text: &mut [u8]) -> [u8; TAG_BYTES] {
+    fn encrypt(&self, nonce: &[u8], aad: &[u8], text: &mut [u8]) -> [u8; TAG_BYTES] {
         let nonce = nonce_of(nonce);
         let tag = match self {
-            Self::ChaCha(aead) => aead.encrypt_inout_detached(&nonce.into(), place, text.into()),
-            Self::Aes(aead) => aead.encrypt_inout_detached(&nonce.into(), place, text.into()),
+            Self::ChaCha(aead) => aead.encrypt_inout_detached(&nonce.into(), aad, text.into()),
+            Self::Aes(aead) => aead.encrypt_inout_detached(&nonce.into(), aad, text.into()),
         };
         let Ok(tag) = tag else {
             // Both ciphers accept 64 GiB per nonce, far more than any frame.
@@ -403,15 +410,15 @@ impl Aead {
     }
 
     /// Decrypts in place. Returns false if authentication fails.
-    fn decrypt(&self, nonce: &[u8], place: &[u8], text: &mut [u8], tag: &[u8]) -> bool {
+    fn decrypt(&self, nonce: &[u8], aad: &[u8], text: &mut [u8], tag: &[u8]) -> bool {
         let nonce = nonce_of(nonce);
         let Ok(tag) = <[u8; TAG_BYTES]>::try_from(tag) else { return false };
         match self {
             Self::ChaCha(aead) => {
-                aead.decrypt_inout_detached(&nonce.into(), place, text.into(), &tag.into()).is_ok()
+                aead.decrypt_inout_detached(&nonce.into(), aad, text.into(), &tag.into()).is_ok()
             }
             Self::Aes(aead) => {
-                aead.decrypt_inout_detached(&nonce.into(), place, text.into(), &tag.into()).is_ok()
+                aead.decrypt_inout_detached(&nonce.into(), aad, text.into(), &tag.into()).is_ok()
             }
         }
     }
@@ -435,34 +442,34 @@ mod tests {
     }
 
     #[test]
-    fn what_was_sealed_opens_with_the_same_key_and_place_only() {
+    fn decryption_needs_the_same_key_and_associated_data() {
         for cipher in CIPHERS {
             let ring = ring(cipher, "one", None);
             let (key, envelope) = ring.create("file 1");
-            let mut sealed = Vec::new();
-            key.seal(b"place", b"plain text", &mut sealed).unwrap();
-            assert_eq!(sealed.len(), 10 + SEAL_BYTES);
-            assert!(!sealed.windows(5).any(|part| part == b"plain"));
+            let mut encrypted = Vec::new();
+            key.seal(b"place", b"plain text", &mut encrypted).unwrap();
+            assert_eq!(encrypted.len(), 10 + SEAL_BYTES);
+            assert!(!encrypted.windows(5).any(|part| part == b"plain"));
             let again = ring.open("file 1", &envelope).unwrap();
             assert_eq!(again.cipher(), cipher);
             assert!(!again.is_previous());
-            assert_eq!(again.open(b"place", &sealed).unwrap(), b"plain text");
-            assert_eq!(again.open(b"other", &sealed), Err(Error::Sealed { length: 38 }));
-            assert_eq!(again.open(b"place", &sealed[..20]), Err(Error::Sealed { length: 20 }));
+            assert_eq!(again.open(b"place", &encrypted).unwrap(), b"plain text");
+            assert_eq!(again.open(b"other", &encrypted), Err(Error::Decrypt { length: 38 }));
+            assert_eq!(again.open(b"place", &encrypted[..20]), Err(Error::Decrypt { length: 20 }));
             let (other, _) = ring.create("file 1");
-            assert!(other.open(b"place", &sealed).is_err());
+            assert!(other.open(b"place", &encrypted).is_err());
         }
     }
 
     #[test]
-    fn every_flipped_bit_of_frame_and_envelope_is_seen() {
+    fn every_flipped_bit_of_frame_and_envelope_is_detected() {
         for cipher in CIPHERS {
             let ring = ring(cipher, "one", Some("zero"));
             let (key, envelope) = ring.create("file");
-            let mut sealed = Vec::new();
-            key.seal(b"", b"text", &mut sealed).unwrap();
-            for bit in 0..sealed.len() * 8 {
-                let mut bad = sealed.clone();
+            let mut encrypted = Vec::new();
+            key.seal(b"", b"text", &mut encrypted).unwrap();
+            for bit in 0..encrypted.len() * 8 {
+                let mut bad = encrypted.clone();
                 bad[bit / 8] ^= 1 << (bit % 8);
                 assert!(key.open(b"", &bad).is_err(), "bit {bit} of the frame");
             }
@@ -480,9 +487,9 @@ mod tests {
         let (key, envelope) = ring.create("file");
         let mut nonces = std::collections::BTreeSet::new();
         let mut seal = |key: &FileKey| {
-            let mut sealed = Vec::new();
-            key.seal(b"", b"the same text", &mut sealed).unwrap();
-            assert!(nonces.insert(sealed[..NONCE_BYTES].to_vec()));
+            let mut encrypted = Vec::new();
+            key.seal(b"", b"the same text", &mut encrypted).unwrap();
+            assert!(nonces.insert(encrypted[..NONCE_BYTES].to_vec()));
         };
         for _ in 0..100 {
             seal(&key);
@@ -493,9 +500,9 @@ mod tests {
     }
 
     #[test]
-    fn the_counter_ends_with_an_error_instead_of_a_second_use() {
+    fn an_exhausted_nonce_counter_is_an_error() {
         let (key, _) = ring(Cipher::Aes256Gcm, "one", None).create("file");
-        key.sealed.store(SEALS_MAX - 1, Ordering::Relaxed);
+        key.frame_count.store(FRAMES_MAX - 1, Ordering::Relaxed);
         let mut out = Vec::new();
         assert_eq!(key.seal(b"", b"last", &mut out), Ok(()));
         assert_eq!(key.seal(b"", b"too many", &mut out), Err(Error::Exhausted));
@@ -503,10 +510,10 @@ mod tests {
     }
 
     #[test]
-    fn a_file_of_the_previous_key_opens_and_is_wrapped_anew() {
+    fn a_file_of_the_previous_key_opens_and_is_rewrapped() {
         let (key, envelope) = ring(Cipher::ChaCha20Poly1305, "old", None).create("file");
-        let mut sealed = Vec::new();
-        key.seal(b"", b"text", &mut sealed).unwrap();
+        let mut encrypted = Vec::new();
+        key.seal(b"", b"text", &mut encrypted).unwrap();
         let both = ring(Cipher::Aes256Gcm, "new", Some("old"));
         let opened = both.open("file", &envelope).unwrap();
         assert!(opened.is_previous());
@@ -514,7 +521,7 @@ mod tests {
         let rotated = ring(Cipher::Aes256Gcm, "new", None);
         let reopened = rotated.open("file", &fresh).unwrap();
         assert!(!reopened.is_previous());
-        assert_eq!(reopened.open(b"", &sealed).unwrap(), b"text");
+        assert_eq!(reopened.open(b"", &encrypted).unwrap(), b"text");
         let error = rotated.open("file", &envelope).unwrap_err();
         assert_eq!(
             error,
@@ -528,7 +535,7 @@ mod tests {
     }
 
     #[test]
-    fn an_envelope_is_of_no_use_in_another_file() {
+    fn an_envelope_is_bound_to_its_file() {
         let ring = ring(Cipher::Aes256Gcm, "one", None);
         let (_, envelope) = ring.create("file 1");
         assert!(matches!(ring.open("file 2", &envelope), Err(Error::Envelope { .. })));
@@ -537,7 +544,7 @@ mod tests {
     }
 
     #[test]
-    fn keys_print_nothing() {
+    fn debug_output_hides_keys() {
         let ring = ring(Cipher::Aes256Gcm, "a secret word", None);
         let (key, _) = ring.create("file");
         let printed = format!("{ring:?} {key:?}");

@@ -50,10 +50,10 @@ fn mix(value: u64) -> u64 {
 
 /// A reason why bytes are not a valid frame.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-pub enum Fault {
+pub enum FrameError {
     /// The bytes end before the header does.
     #[error("truncated frame header of {have} bytes")]
-    Short {
+    TruncatedHeader {
         /// Bytes available.
         have: usize,
     },
@@ -65,7 +65,7 @@ pub enum Fault {
     Guard,
     /// The header is valid, but the body is truncated.
     #[error("truncated frame: {have} of {need} bytes")]
-    Cut {
+    TruncatedBody {
         /// Length of header and body.
         need: usize,
         /// Bytes available.
@@ -118,32 +118,32 @@ pub fn finish(out: &mut [u8], start: usize, identity: Identity, position: u64) {
 
 /// Verifies the frame header at the start of `bytes` and returns the length of the body.
 #[inline]
-pub fn body_length(bytes: &[u8], identity: Identity, position: u64) -> Result<usize, Fault> {
+pub fn body_length(bytes: &[u8], identity: Identity, position: u64) -> Result<usize, FrameError> {
     let Some((fields, _)) = bytes.split_at_checked(HEADER_BYTES) else {
-        return Err(Fault::Short { have: bytes.len() });
+        return Err(FrameError::TruncatedHeader { have: bytes.len() });
     };
     let length = u32_at(fields, 0);
     if length == 0 {
-        return Err(if fields.iter().all(|byte| *byte == 0) { Fault::Empty } else { Fault::Guard });
+        return Err(if fields.iter().all(|byte| *byte == 0) { FrameError::Empty } else { FrameError::Guard });
     }
     if u32_at(fields, 4) != identity.seed(position, length) as u32 {
-        return Err(Fault::Guard);
+        return Err(FrameError::Guard);
     }
     Ok(length as usize)
 }
 
 /// Verifies the frame at the start of `bytes` and returns its body.
 #[inline]
-pub fn decode(bytes: &[u8], identity: Identity, position: u64) -> Result<&[u8], Fault> {
+pub fn decode(bytes: &[u8], identity: Identity, position: u64) -> Result<&[u8], FrameError> {
     let length = body_length(bytes, identity, position)?;
     let need = HEADER_BYTES + length;
     let Some(body) = bytes.get(HEADER_BYTES..need) else {
-        return Err(Fault::Cut { need, have: bytes.len() });
+        return Err(FrameError::TruncatedBody { need, have: bytes.len() });
     };
     let stored = u64_at(bytes, 8);
     let computed = checksum(identity, position, body);
     if stored != computed {
-        return Err(Fault::Checksum { length, stored, computed });
+        return Err(FrameError::Checksum { length, stored, computed });
     }
     Ok(body)
 }
@@ -175,7 +175,7 @@ mod tests {
     }
 
     #[test]
-    fn a_frame_gives_its_body_back() {
+    fn a_frame_round_trips() {
         for length in [1, 7, 16, 240, 241, 5000] {
             let body = vec![0xa5; length];
             let mut bytes = frame(&body);
@@ -185,7 +185,7 @@ mod tests {
     }
 
     #[test]
-    fn every_flipped_bit_is_seen() {
+    fn every_flipped_bit_is_detected() {
         let good = frame(b"payload of a frame");
         for bit in 0..good.len() * 8 {
             let mut bad = good.clone();
@@ -195,23 +195,26 @@ mod tests {
     }
 
     #[test]
-    fn another_place_file_or_generation_is_seen() {
+    fn a_wrong_offset_file_or_generation_is_detected() {
         let bytes = frame(b"payload");
-        assert_eq!(decode(&bytes, Identity::new(&[7, 1]), 4104), Err(Fault::Guard));
-        assert_eq!(decode(&bytes, Identity::new(&[7, 2]), 4096), Err(Fault::Guard));
-        assert_eq!(decode(&bytes, Identity::new(&[1, 7]), 4096), Err(Fault::Guard));
+        assert_eq!(decode(&bytes, Identity::new(&[7, 1]), 4104), Err(FrameError::Guard));
+        assert_eq!(decode(&bytes, Identity::new(&[7, 2]), 4096), Err(FrameError::Guard));
+        assert_eq!(decode(&bytes, Identity::new(&[1, 7]), 4096), Err(FrameError::Guard));
         assert_ne!(Identity::new(&[0]), Identity::new(&[0, 0]));
     }
 
     #[test]
-    fn ends_and_empty_space_have_their_names() {
+    fn truncation_empty_space_and_corruption_have_distinct_errors() {
         let identity = Identity::new(&[7, 1]);
         let bytes = frame(b"payload");
-        assert_eq!(decode(&bytes[..15], identity, 4096), Err(Fault::Short { have: 15 }));
-        assert_eq!(decode(&bytes[..22], identity, 4096), Err(Fault::Cut { need: 23, have: 22 }));
-        assert_eq!(decode(&[0; 64], identity, 4096), Err(Fault::Empty));
+        assert_eq!(decode(&bytes[..15], identity, 4096), Err(FrameError::TruncatedHeader { have: 15 }));
+        assert_eq!(
+            decode(&bytes[..22], identity, 4096),
+            Err(FrameError::TruncatedBody { need: 23, have: 22 })
+        );
+        assert_eq!(decode(&[0; 64], identity, 4096), Err(FrameError::Empty));
         let mut bad = bytes;
         bad[20] ^= 1;
-        assert!(matches!(decode(&bad, identity, 4096), Err(Fault::Checksum { length: 7, .. })));
+        assert!(matches!(decode(&bad, identity, 4096), Err(FrameError::Checksum { length: 7, .. })));
     }
 }

@@ -25,7 +25,7 @@ pub const CONTENT_BYTES_MAX: usize = 1 << 30;
 
 const FIXED: usize = 24;
 const CHECKSUM: usize = 8;
-const SEALED: u16 = 1;
+const ENCRYPTED: u16 = 1;
 
 /// The type and identity of a state file.
 #[derive(Debug, Clone, Copy)]
@@ -154,19 +154,19 @@ pub fn remove(disk: &dyn Disk, path: &Path) -> Result<(), Error> {
 }
 
 fn encode(path: &Path, kind: &Kind<'_>, content: &[u8], keyring: Option<&Keyring>) -> Result<Vec<u8>, Error> {
-    let sealed = keyring.map(|ring| ring.create(&context(kind)));
-    let body = content.len() + if sealed.is_some() { crypt::SEAL_BYTES } else { 0 };
+    let encrypted = keyring.map(|ring| ring.create(&context(kind)));
+    let body = content.len() + if encrypted.is_some() { crypt::SEAL_BYTES } else { 0 };
     let mut bytes = Vec::with_capacity(FIXED + ENVELOPE_BYTES + body + CHECKSUM);
     bytes.extend_from_slice(&kind.magic);
     bytes.extend_from_slice(&kind.version.to_le_bytes());
-    bytes.extend_from_slice(&if sealed.is_some() { SEALED } else { 0 }.to_le_bytes());
+    bytes.extend_from_slice(&if encrypted.is_some() { ENCRYPTED } else { 0 }.to_le_bytes());
     bytes.extend_from_slice(&[0; 4]);
     bytes.extend_from_slice(&(body as u64).to_le_bytes());
-    if let Some((key, envelope)) = sealed {
+    if let Some((key, envelope)) = encrypted {
         let fixed = bytes.clone();
         bytes.extend_from_slice(&envelope);
-        let sealed = key.seal(&fixed, content, &mut bytes);
-        sealed.map_err(|source| Error::Key { path: path.to_owned(), source })?;
+        let encrypted = key.seal(&fixed, content, &mut bytes);
+        encrypted.map_err(|source| Error::Key { path: path.to_owned(), source })?;
     } else {
         bytes.extend_from_slice(content);
     }
@@ -192,15 +192,15 @@ fn decode(path: &Path, kind: &Kind<'_>, bytes: &[u8], keyring: Option<&Keyring>)
     if version > kind.version {
         return Err(Error::Version { path: path.to_owned(), found: version, known: kind.version });
     }
-    let is_sealed = u16::from_le_bytes([covered[10], covered[11]]) & SEALED != 0;
+    let is_encrypted = u16::from_le_bytes([covered[10], covered[11]]) & ENCRYPTED != 0;
     let (fixed, rest) = covered.split_at(FIXED);
     let (envelope, body) =
-        rest.split_at_checked(if is_sealed { ENVELOPE_BYTES } else { 0 }).unwrap_or((rest, &[]));
+        rest.split_at_checked(if is_encrypted { ENVELOPE_BYTES } else { 0 }).unwrap_or((rest, &[]));
     let length = u64_at(fixed, 16);
     if body.len() as u64 != length {
         return Err(damaged(format!("a body of {} bytes instead of {length}", body.len())));
     }
-    if !is_sealed {
+    if !is_encrypted {
         return Ok(Content { version, bytes: body.to_vec(), is_stale: keyring.is_some() });
     }
     let Some(ring) = keyring else { return Err(Error::NoKey { path: path.to_owned() }) };
@@ -299,7 +299,7 @@ mod tests {
     }
 
     #[test]
-    fn every_flipped_bit_and_every_cut_is_seen() {
+    fn every_flipped_bit_and_truncation_is_detected() {
         let ring = ring("one", None);
         for keyring in [None, Some(&ring)] {
             let disk = FaultDisk::new(1);

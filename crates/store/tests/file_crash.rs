@@ -6,7 +6,7 @@ mod file_common;
 
 use bytes::Bytes;
 use file_common::{
-    Content, FORMS, Form, Numbers, Saved, change, check_counters, checkpoint, content, open, open_confirmed,
+    Content, FORMS, Form, Random, Saved, change, check_counters, checkpoint, content, open, open_confirmed,
     open_replayed,
 };
 use store::disk::fault::{EIO, Effect, FaultDisk, Loss, Operation, Rule};
@@ -22,7 +22,7 @@ struct Run {
     disk: FaultDisk,
     form: Form,
     store: FileStore,
-    numbers: Numbers,
+    random: Random,
     /// The state at the last finished checkpoint.
     finished: Saved,
     /// The state at a checkpoint that has begun, and may or may not be durable.
@@ -35,12 +35,12 @@ impl Run {
         let (store, recovered) = open(&disk, form).unwrap();
         assert_eq!((recovered.applied, recovered.damage.len()), (0, 0));
         let finished = Saved { applied: 0, items: recovered.items, content: content(&store) };
-        Self { disk, form, store, numbers: Numbers(seed), finished, begun: None }
+        Self { disk, form, store, random: Random(seed), finished, begun: None }
     }
 
     /// Makes random changes and takes a checkpoint.
     fn round(&mut self) -> Result<(), Error> {
-        change(&mut self.store, &mut self.numbers, 60)?;
+        change(&mut self.store, &mut self.random, 60)?;
         let applied = self.finished.applied + 1;
         let mut items = self.finished.items.clone();
         let (name, value) = (format!("item {}", applied % 4), Bytes::from(vec![applied as u8; 700]));
@@ -52,7 +52,7 @@ impl Run {
         self.begun = Some(Saved { applied, items, content: content(&self.store) });
         let job = self.store.begin_checkpoint(applied, vec![(name.into(), change_of)])?;
         // The store changes while the job runs. The checkpoint must not include these changes.
-        change(&mut self.store, &mut self.numbers, 5)?;
+        change(&mut self.store, &mut self.random, 5)?;
         self.store.finish_checkpoint(job())?;
         self.finished = self.begun.take().unwrap();
         Ok(())
@@ -72,7 +72,7 @@ impl Run {
         check_counters(&store);
         assert_eq!(store.take_damage(), [], "{what}");
         // The recovered store still works.
-        change(&mut store, &mut Numbers(1), 40).unwrap();
+        change(&mut store, &mut Random(1), 40).unwrap();
         checkpoint(&mut store, expected.applied + 1).unwrap();
         let after = content(&store);
         drop(store);
@@ -82,7 +82,7 @@ impl Run {
 }
 
 #[test]
-fn crash_at_any_change_comes_back_to_a_checkpoint() {
+fn a_crash_at_any_change_recovers_a_checkpoint() {
     for (form, seed) in FORMS.into_iter().flat_map(|form| (0..2).map(move |seed| (form, seed))) {
         let mut n = 1;
         loop {
@@ -142,7 +142,7 @@ fn crash_before_the_first_checkpoint_leaves_a_new_store() {
         assert_eq!(run.disk.changes(), 0, "an empty store is no file");
         run.disk.crash_at(n);
         // More than a block: some of it is on disk before the checkpoint is.
-        let result = change(&mut run.store, &mut run.numbers, 200).and_then(|()| run.round());
+        let result = change(&mut run.store, &mut run.random, 200).and_then(|()| run.round());
         if !run.disk.is_down() {
             result.unwrap();
             continue;
@@ -207,7 +207,7 @@ fn a_checkpoint_whose_sync_failed_is_not_the_confirmed_one() {
     for (form, seed) in FORMS.into_iter().flat_map(|form| (0..20).map(move |seed| (form, seed))) {
         let (disk, mut store, applied) = at_rest(seed, form);
         let name = store.newest_checkpoint();
-        change(&mut store, &mut Numbers(seed), 30).unwrap();
+        change(&mut store, &mut Random(seed), 30).unwrap();
         disk.inject(Rule::new(Operation::Sync, Effect::Fail(EIO)).at("checkpoint").once());
         if checkpoint(&mut store, applied).is_ok() {
             continue;
@@ -225,10 +225,10 @@ fn a_checkpoint_whose_sync_failed_is_not_the_confirmed_one() {
             let (store, recovered) = open(&disk, form).unwrap();
             (before, recovered.damage.is_empty(), (recovered.applied, content(&store)))
         };
-        let (believed, is_whole, found) = after_power_loss(name);
-        assert!(is_whole && believed == found, "{form:?}, seed {seed}");
-        let (believed, is_whole, found) = after_power_loss(unconfirmed);
-        lost += usize::from(!is_whole || believed != found);
+        let (trusted, is_whole, found) = after_power_loss(name);
+        assert!(is_whole && trusted == found, "{form:?}, seed {seed}");
+        let (trusted, is_whole, found) = after_power_loss(unconfirmed);
+        lost += usize::from(!is_whole || trusted != found);
     }
     assert!(failed > 10 && lost > 5, "{failed} failed, {lost} lost");
 }

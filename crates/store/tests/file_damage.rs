@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use file_common::{
-    DIR, FORMS, Form, Numbers, append, change, check_counters, checkpoint, content, keyring, messages, open,
+    DIR, FORMS, Form, Random, append, change, check_counters, checkpoint, content, keyring, messages, open,
     open_replayed, options,
 };
 use store::Timestamp;
@@ -23,7 +23,7 @@ fn filled(form: Form) -> (FaultDisk, BTreeMap<u64, Message>) {
     let disk = FaultDisk::new(1);
     let (mut store, _) = open(&disk, form).unwrap();
     for round in 1..=5 {
-        change(&mut store, &mut Numbers(round), 60).unwrap();
+        change(&mut store, &mut Random(round), 60).unwrap();
         checkpoint(&mut store, round).unwrap();
     }
     for round in 6..=8 {
@@ -36,10 +36,10 @@ fn filled(form: Form) -> (FaultDisk, BTreeMap<u64, Message>) {
 }
 
 fn append_next(store: &mut FileStore) {
-    append(store, content_last(store) + 1).unwrap();
+    append(store, last_sequence_of(store) + 1).unwrap();
 }
 
-fn content_last(store: &FileStore) -> u64 {
+fn last_sequence_of(store: &FileStore) -> u64 {
     store.state().last_sequence
 }
 
@@ -50,7 +50,12 @@ fn files(disk: &FaultDisk, suffix: &str) -> Vec<PathBuf> {
 
 /// Opens a damaged store and reads everything. Checks that surviving messages are intact, lost ones are
 /// reported, and the counters agree. Returns the number of lost messages and the reports.
-fn survey(disk: &FaultDisk, form: Form, held: &BTreeMap<u64, Message>, what: &str) -> (usize, Vec<Damage>) {
+fn check_recovery(
+    disk: &FaultDisk,
+    form: Form,
+    held: &BTreeMap<u64, Message>,
+    what: &str,
+) -> (usize, Vec<Damage>) {
     let (mut store, recovered) = open(disk, form).unwrap_or_else(|error| panic!("{what}: {error}"));
     let mut damage = recovered.damage;
     let found = messages(&store);
@@ -58,14 +63,14 @@ fn survey(disk: &FaultDisk, form: Form, held: &BTreeMap<u64, Message>, what: &st
     for message in &found {
         assert_eq!(held.get(&message.sequence), Some(message), "{what}");
     }
-    let told = |sequence: u64| {
+    let is_reported = |sequence: u64| {
         damage.iter().any(|damage| damage.sequences.as_ref().is_some_and(|range| range.contains(&sequence)))
     };
     let found: Vec<u64> = found.iter().map(|message| message.sequence).collect();
     let lost: Vec<u64> =
         held.keys().copied().filter(|sequence| found.binary_search(sequence).is_err()).collect();
     for sequence in &lost {
-        assert!(told(*sequence), "{what}: {sequence} is gone without a word, {damage:?}");
+        assert!(is_reported(*sequence), "{what}: {sequence} is gone without a word, {damage:?}");
         assert_eq!(store.load(*sequence).unwrap(), None);
     }
     check_counters(&store);
@@ -93,7 +98,7 @@ fn a_flipped_bit_loses_at_most_what_it_hit() {
                 let what = format!("{form:?}, bit {bit} of {}", path.display());
                 let disk = disk.fork(bit);
                 assert!(disk.flip_bit(&path, bit));
-                let (lost, damage) = survey(&disk, form, &held, &what);
+                let (lost, damage) = check_recovery(&disk, form, &held, &what);
                 let is_block = path.to_string_lossy().ends_with(".blk");
                 assert!(is_block || lost == 0, "{what}: {lost} lost, {damage:?}");
                 assert!(form != Form::Plain || lost <= 1, "{what}: {lost} lost, {damage:?}");
@@ -103,7 +108,7 @@ fn a_flipped_bit_loses_at_most_what_it_hit() {
 }
 
 #[test]
-fn a_missing_or_cut_file_loses_at_most_what_was_in_it() {
+fn a_missing_or_truncated_file_loses_at_most_its_own_messages() {
     for form in FORMS {
         let (disk, held) = filled(form);
         for path in disk.files().into_iter().filter(|path| !path.ends_with("checkpoint")) {
@@ -115,7 +120,7 @@ fn a_missing_or_cut_file_loses_at_most_what_was_in_it() {
                     Some(length) => assert!(disk.truncate(&path, length)),
                     None => assert!(disk.vanish(&path)),
                 }
-                let (lost, damage) = survey(&disk, form, &held, &what);
+                let (lost, damage) = check_recovery(&disk, form, &held, &what);
                 let is_block = path.to_string_lossy().ends_with(".blk");
                 assert_eq!(lost > 0, is_block, "{what}: {lost} lost, {damage:?}");
                 assert_eq!(damage.is_empty(), path.ends_with("key"), "{what}");
@@ -134,7 +139,7 @@ fn block_and_index_damaged_at_once_lose_no_more_than_the_block_shows() {
             let disk = disk.fork(bit);
             assert!(disk.vanish(&path) && disk.flip_bit(&block, bit));
             let (lost, damage) =
-                survey(&disk, Form::Plain, &held, &format!("bit {bit} of {}", block.display()));
+                check_recovery(&disk, Form::Plain, &held, &format!("bit {bit} of {}", block.display()));
             assert!(lost <= 1, "{lost} lost, {damage:?}");
         }
     }
@@ -175,12 +180,12 @@ fn small(form: Form, step: u64, deleted: &[u64], erase: bool) -> (FaultDisk, BTr
 }
 
 /// The file offset of a record of [`small`], in a plain block.
-fn place(number: usize) -> usize {
+fn record_offset(number: usize) -> usize {
     HEADER * (1 + (number - 1) / 5) + SMALL_RECORD * (number - 1)
 }
 
 #[test]
-fn what_is_lost_behind_deleted_messages_is_told() {
+fn losses_after_deleted_messages_are_reported() {
     for form in FORMS {
         for (step, deleted) in [(1, &[1, 2, 6][..]), (3, &[1]), (3, &[1, 2, 6]), (3, &[2, 4, 7, 8, 12])] {
             let (disk, held) = small(form, step, deleted, false);
@@ -190,12 +195,12 @@ fn what_is_lost_behind_deleted_messages_is_told() {
                 let what = format!("{form:?}, every {step}th, without {deleted:?}, byte {at} of {bytes}");
                 let cut = disk.fork(1);
                 assert!(cut.truncate(&block, at as u64));
-                let (lost, damage) = survey(&cut, form, &held, &format!("{what}, cut"));
+                let (lost, damage) = check_recovery(&cut, form, &held, &format!("{what}, cut"));
                 assert!(lost > 0, "{what}: {damage:?}");
                 for bit in [0, 7] {
                     let flipped = disk.fork(1);
                     assert!(flipped.flip_bit(&block, at as u64 * 8 + bit));
-                    let (lost, damage) = survey(&flipped, form, &held, &what);
+                    let (lost, damage) = check_recovery(&flipped, form, &held, &what);
                     assert!(form != Form::Plain || lost <= 1, "{what}: {lost} lost, {damage:?}");
                 }
             }
@@ -204,7 +209,7 @@ fn what_is_lost_behind_deleted_messages_is_told() {
 }
 
 #[test]
-fn a_header_and_nearly_all_behind_it_lose_the_messages_behind_deleted_ones_and_tell() {
+fn a_bad_header_in_a_truncated_block_reports_all_live_messages_as_lost() {
     for step in [1, 3] {
         let (disk, held) = small(Form::Plain, step, &[1, 2, 3, 4], false);
         let block = files(&disk, ".blk").remove(0);
@@ -214,7 +219,8 @@ fn a_header_and_nearly_all_behind_it_lose_the_messages_behind_deleted_ones_and_t
                 bytes[0] = 0;
                 bytes.truncate(HEADER + behind);
             });
-            let (lost, damage) = survey(&disk, Form::Plain, &held, &format!("{behind} bytes are left"));
+            let (lost, damage) =
+                check_recovery(&disk, Form::Plain, &held, &format!("{behind} bytes are left"));
             assert_eq!(lost, held.len(), "{damage:?}");
         }
     }
@@ -222,7 +228,7 @@ fn a_header_and_nearly_all_behind_it_lose_the_messages_behind_deleted_ones_and_t
 
 /// A crash during erasure leaves some messages half overwritten, which is not data loss.
 #[test]
-fn erased_messages_that_are_half_overwritten_are_no_damage_and_go_for_good() {
+fn an_interrupted_erasure_is_not_damage_and_is_completed() {
     for step in [1, 3] {
         for deleted in [&[1, 2, 3][..], &[2, 3, 4], &[3, 4, 5], &[4, 5, 6, 7], &[7], &[13, 14, 15]] {
             let (disk, held) = small(Form::Plain, step, deleted, true);
@@ -232,7 +238,7 @@ fn erased_messages_that_are_half_overwritten_are_no_damage_and_go_for_good() {
                 let disk = disk.fork(1);
                 disk.alter(&block, |bytes| {
                     for number in deleted {
-                        let at = place(*number as usize);
+                        let at = record_offset(*number as usize);
                         bytes[at + 40..at + SMALL_RECORD].fill(b'x');
                         bytes[at] ^= u8::from(lengths_too) << 7;
                     }
@@ -258,7 +264,7 @@ fn erased_messages_that_are_half_overwritten_are_no_damage_and_go_for_good() {
 }
 
 #[test]
-fn without_the_checkpoint_the_blocks_still_tell_their_messages() {
+fn messages_are_recovered_from_blocks_without_a_checkpoint() {
     for form in FORMS {
         let (disk, held) = filled(form);
         assert!(disk.vanish(&PathBuf::from(DIR).join("checkpoint")));
@@ -281,7 +287,7 @@ fn without_the_checkpoint_the_blocks_still_tell_their_messages() {
 /// A store with a checkpoint keeps its messages regardless of the WAL. One without needs its whole history in
 /// the WAL.
 #[test]
-fn only_a_store_that_the_log_has_whole_begins_anew_without_a_word() {
+fn a_store_silently_starts_empty_only_if_the_wal_has_its_history() {
     for form in FORMS {
         let (disk, held) = filled(form);
         let (store, recovered) = open_replayed(&disk, form).unwrap();
@@ -307,7 +313,7 @@ fn only_a_store_that_the_log_has_whole_begins_anew_without_a_word() {
 }
 
 #[test]
-fn damage_met_while_reading_is_told_once_and_leaves_the_rest() {
+fn damage_found_by_a_read_is_reported_once_and_spares_the_rest() {
     let (disk, held) = filled(Form::Plain);
     let (mut store, recovered) = open(&disk, Form::Plain).unwrap();
     assert_eq!(recovered.damage, []);
@@ -328,9 +334,9 @@ fn a_full_disk_refuses_and_loses_nothing() {
         let (disk, held) = filled(form);
         let (mut store, _) = open(&disk, form).unwrap();
         disk.set_capacity(Some(disk.used() + 3000));
-        let mut numbers = Numbers(4);
+        let mut random = Random(4);
         let error = loop {
-            let next = content_last(&store) + 1 + numbers.below(2);
+            let next = last_sequence_of(&store) + 1 + random.below(2);
             match append(&mut store, next) {
                 Ok(()) => {}
                 Err(error) => break error,
@@ -343,12 +349,12 @@ fn a_full_disk_refuses_and_loses_nothing() {
         }
         drop(store);
         disk.set_capacity(None);
-        survey(&disk, form, &held, "after a full disk");
+        check_recovery(&disk, form, &held, "after a full disk");
     }
 }
 
 fn assert_refuses(store: &mut FileStore, sequence: u64) {
-    let last = content_last(store);
+    let last = last_sequence_of(store);
     let before = store.state();
     let results = [
         append(store, last + 1),
@@ -364,7 +370,7 @@ fn assert_refuses(store: &mut FileStore, sequence: u64) {
 }
 
 #[test]
-fn a_failed_write_or_sync_is_never_taken_back() {
+fn a_failed_write_or_sync_is_final() {
     for operation in
         [Operation::Sync, Operation::Write, Operation::SyncDirectory, Operation::Rename, Operation::Remove]
     {
@@ -373,10 +379,10 @@ fn a_failed_write_or_sync_is_never_taken_back() {
             let (mut store, _) = open(&disk, Form::Plain).unwrap();
             let mut saved = content(&store);
             disk.inject(Rule::new(operation, Effect::Fail(number)).after(after).once());
-            let mut numbers = Numbers(after);
+            let mut random = Random(after);
             let mut failed = false;
             for round in 20..30 {
-                let result = change(&mut store, &mut numbers, 60).and_then(|()| {
+                let result = change(&mut store, &mut random, 60).and_then(|()| {
                     let now = content(&store);
                     checkpoint(&mut store, round).map(|()| now)
                 });
@@ -410,11 +416,11 @@ fn erased_messages_leave_the_disk_with_the_next_checkpoints() {
     for form in FORMS {
         let (disk, held) = filled(form);
         let (mut store, _) = open(&disk, form).unwrap();
-        let first = content_last(&store) + 1;
+        let first = last_sequence_of(&store) + 1;
         // Incompressible bytes.
         let noise = |sequence: u64| -> Vec<u8> {
-            let mut numbers = Numbers(sequence * 77);
-            (0..64).map(|_| numbers.below(256) as u8).collect()
+            let mut random = Random(sequence * 77);
+            (0..64).map(|_| random.below(256) as u8).collect()
         };
         for sequence in first..first + 100 {
             let (timestamp, payload) = (Timestamp(sequence.cast_signed()), noise(sequence));
@@ -430,13 +436,13 @@ fn erased_messages_leave_the_disk_with_the_next_checkpoints() {
             disk.files().iter().any(has)
         };
         let erased: Vec<u64> = (first..first + 100).step_by(9).collect();
-        assert!(erased.iter().all(|sequence| shows(*sequence) == (form != Form::Sealed)));
+        assert!(erased.iter().all(|sequence| shows(*sequence) == (form != Form::Encrypted)));
         for sequence in &erased {
             assert!(store.remove(*sequence, true).unwrap().is_some());
         }
         (200..210).for_each(|round| checkpoint(&mut store, round).unwrap());
         for sequence in first..first + 100 {
-            let expected = form != Form::Sealed && !erased.contains(&sequence);
+            let expected = form != Form::Encrypted && !erased.contains(&sequence);
             assert_eq!(shows(sequence), expected, "{form:?}: {sequence}");
         }
         let rest = held.len() + 100 - erased.len();
@@ -448,16 +454,16 @@ fn erased_messages_leave_the_disk_with_the_next_checkpoints() {
 }
 
 #[test]
-fn nothing_is_on_an_encrypted_disk_in_clear() {
+fn an_encrypted_store_has_no_plaintext_on_disk() {
     let disk = FaultDisk::new(1);
-    let (mut store, _) = open(&disk, Form::Sealed).unwrap();
+    let (mut store, _) = open(&disk, Form::Encrypted).unwrap();
     for round in 1..20 {
-        change(&mut store, &mut Numbers(round), 30).unwrap();
+        change(&mut store, &mut Random(round), 30).unwrap();
         checkpoint(&mut store, round).unwrap();
         // The first write after opening must be encrypted too.
         drop(store);
-        store = open(&disk, Form::Sealed).unwrap().0;
-        change(&mut store, &mut Numbers(round + 100), 5).unwrap();
+        store = open(&disk, Form::Encrypted).unwrap().0;
+        change(&mut store, &mut Random(round + 100), 5).unwrap();
     }
     for path in disk.files() {
         let bytes = disk.read(&path).unwrap();
@@ -469,9 +475,9 @@ fn nothing_is_on_an_encrypted_disk_in_clear() {
 
 #[test]
 fn keys_rotate_and_a_missing_key_is_named() {
-    let (disk, held) = filled(Form::Sealed);
+    let (disk, held) = filled(Form::Encrypted);
     let open = |current: Option<(&str, Option<&str>)>| {
-        let mut options = options(Form::Sealed);
+        let mut options = options(Form::Encrypted);
         options.keyring = current.map(|(current, previous)| keyring(current, previous));
         FileStore::open(Arc::new(disk.clone()), Path::new(DIR), options)
     };
@@ -503,7 +509,7 @@ fn unsynced() -> (FaultDisk, usize) {
     // Its entropy differs from that of later starts, so they cannot create the same key.
     let entropy = Arc::new(SeededEntropy::new(8));
     let keyring = Keyring::new(Cipher::ChaCha20Poly1305, MasterKey::new(b"first"), None, entropy);
-    let options = FileOptions { keyring: Some(Arc::new(keyring)), ..options(Form::Sealed) };
+    let options = FileOptions { keyring: Some(Arc::new(keyring)), ..options(Form::Encrypted) };
     let (mut store, _) = FileStore::open(Arc::new(disk.clone()), Path::new(DIR), options).unwrap();
     disk.inject(Rule::new(Operation::Sync, Effect::Fail(EIO)));
     (0..200).for_each(|_| append_next(&mut store));
@@ -515,7 +521,7 @@ fn unsynced() -> (FaultDisk, usize) {
 #[test]
 fn the_first_encrypted_blocks_need_no_sync_and_are_readable_after_a_crash() {
     let (disk, appended) = unsynced();
-    let (mut store, _) = open(&disk, Form::Sealed).unwrap();
+    let (mut store, _) = open(&disk, Form::Encrypted).unwrap();
     let salvaged = messages(&store);
     assert!((appended / 2..=appended).contains(&salvaged.len()), "{} of {appended}", salvaged.len());
     checkpoint(&mut store, 1).unwrap();
@@ -530,19 +536,19 @@ fn a_store_that_lost_its_unsynced_key_stays_encrypted() {
         let (disk, _) = unsynced();
         let key = PathBuf::from(DIR).join("key.new");
         assert!(if is_torn { disk.alter(&key, |bytes| bytes.fill(0)) } else { disk.vanish(&key) });
-        let (mut store, recovered) = open(&disk, Form::Sealed).unwrap();
+        let (mut store, recovered) = open(&disk, Form::Encrypted).unwrap();
         assert!(!recovered.damage.is_empty() && messages(&store).is_empty());
         append_next(&mut store);
         checkpoint(&mut store, 1).unwrap();
         drop(store);
-        assert_eq!(messages(&open(&disk, Form::Sealed).unwrap().0).len(), 1);
+        assert_eq!(messages(&open(&disk, Form::Encrypted).unwrap().0).len(), 1);
         let error = open(&disk, Form::Plain).unwrap_err().to_string();
         assert!(error.contains("no key is configured"), "{error}");
     }
 }
 
 #[test]
-fn dead_space_is_given_back() {
+fn the_space_of_deleted_messages_is_reclaimed() {
     for form in FORMS {
         let disk = FaultDisk::new(1);
         let (mut store, _) = open(&disk, form).unwrap();
@@ -566,13 +572,13 @@ fn dead_space_is_given_back() {
 
 /// For one of these run lengths, compression saves exactly the bytes that encryption adds.
 #[test]
-fn a_sealed_chunk_as_long_as_its_records_survives_an_erasure() {
+fn an_encrypted_chunk_as_long_as_its_records_survives_an_erasure() {
     for equal in 0..100 {
-        let (disk, mut numbers) = (FaultDisk::new(1), Numbers(1));
-        let (mut store, _) = open(&disk, Form::Sealed).unwrap();
+        let (disk, mut random) = (FaultDisk::new(1), Random(1));
+        let (mut store, _) = open(&disk, Form::Encrypted).unwrap();
         for (sequence, equal) in [(1, equal), (2, 0), (3, 0)] {
             let mut payload = vec![b'z'; equal];
-            payload.extend((0..500).map(|_| numbers.below(256) as u8));
+            payload.extend((0..500).map(|_| random.below(256) as u8));
             let (timestamp, expiry) = (Timestamp(1), Expiry::MaxAge);
             store
                 .append(Append {
@@ -587,7 +593,7 @@ fn a_sealed_chunk_as_long_as_its_records_survives_an_erasure() {
         }
         store.remove(2, true).unwrap();
         checkpoint(&mut store, 1).unwrap();
-        let (store, recovered) = open(&disk, Form::Sealed).unwrap();
+        let (store, recovered) = open(&disk, Form::Encrypted).unwrap();
         assert_eq!((messages(&store).len(), recovered.damage), (2, Vec::new()), "{equal}");
     }
 }

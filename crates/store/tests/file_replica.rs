@@ -7,7 +7,7 @@ mod file_common;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use file_common::{DIR, FORMS, Form, Numbers, append, change, checkpoint, content, messages, options};
+use file_common::{DIR, FORMS, Form, Random, append, change, checkpoint, content, messages, options};
 use store::disk::fault::{FaultDisk, Loss};
 use store::stream::{Error, FileOptions, FileStore, Filter, ReplicaStore, StreamStore};
 
@@ -47,9 +47,9 @@ fn repair(store: &mut FileStore, peer: &mut FileStore) {
 fn a_snapshot_outlives_removal_compaction_and_purge_and_then_frees_its_files() {
     for (seed, form) in (1..=12).zip(FORMS.into_iter().cycle()) {
         let (disk, mut store) = populated(form);
-        change(&mut store, &mut Numbers(seed), 300).unwrap();
+        change(&mut store, &mut Random(seed), 300).unwrap();
         checkpoint(&mut store, 2).unwrap();
-        change(&mut store, &mut Numbers(seed), 20).unwrap();
+        change(&mut store, &mut Random(seed), 20).unwrap();
         let (pinned, mut snapshot) = (messages(&store), store.pin(0..=u64::MAX).unwrap());
         for message in pinned.iter().filter(|message| message.sequence % 4 != 0) {
             store.remove(message.sequence, false).unwrap();

@@ -20,16 +20,16 @@ fn number(name: &str, default: u64) -> u64 {
 }
 
 /// This thread's CPU time in nanoseconds. The kernel updates it in steps of milliseconds.
-fn ran() -> u64 {
-    let told = std::fs::read_to_string("/proc/thread-self/schedstat").unwrap();
-    told.split_whitespace().next().and_then(|nanos| nanos.parse().ok()).unwrap()
+fn cpu_nanos() -> u64 {
+    let schedstat = std::fs::read_to_string("/proc/thread-self/schedstat").unwrap();
+    schedstat.split_whitespace().next().and_then(|nanos| nanos.parse().ok()).unwrap()
 }
 
 fn time<T>(what: &str, count: u64, work: impl FnOnce() -> T) -> T {
     #[allow(clippy::disallowed_methods, reason = "a measurement needs a clock")]
-    let (started, had) = (Instant::now(), ran());
+    let (started, cpu_before) = (Instant::now(), cpu_nanos());
     let result = black_box(work());
-    let (processor, wall) = (ran() - had, started.elapsed().as_nanos() as u64);
+    let (processor, wall) = (cpu_nanos() - cpu_before, started.elapsed().as_nanos() as u64);
     println!("{what:44} {:10} ns processor {:10} ns wall", processor / count.max(1), wall / count.max(1));
     result
 }
@@ -83,7 +83,7 @@ fn fill(store: &mut FileStore, messages: u64, subjects: u64) {
     });
 }
 
-fn ask(store: &FileStore, messages: u64, subjects: u64) {
+fn time_queries(store: &FileStore, messages: u64, subjects: u64) {
     time("next of all", messages, || follow(store, &Filter::All, 0, messages));
     time("next of all again, a third of it cached", messages, || follow(store, &Filter::All, 0, messages));
     let one = subject(7, subjects);
@@ -123,7 +123,7 @@ fn speed() {
     let mut store = open(dir.path());
     fill(&mut store, messages, subjects);
     time("checkpoint of all", 1, || checkpoint(&mut store, 1));
-    ask(&store, messages, subjects);
+    time_queries(&store, messages, subjects);
     drop(store);
     let mut store = time("open", 1, || open(dir.path()));
     time("next of all, cold", messages, || follow(&store, &Filter::All, 0, messages));

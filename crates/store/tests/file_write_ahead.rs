@@ -9,7 +9,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use file_common::{DIR, Form, Numbers, check_counters, checkpoint, messages, options};
+use file_common::{DIR, Form, Random, check_counters, checkpoint, messages, options};
 use store::Timestamp;
 use store::disk::fault::{EIO, Effect, FaultDisk, Loss, Operation, Rule};
 use store::stream::{Append, Error, Expiry, FileOptions, FileStore, PayloadReader, RecordRef, StreamStore};
@@ -99,10 +99,10 @@ impl Replica {
         Ok(())
     }
 
-    fn step(&mut self, numbers: &mut Numbers) -> Result<(), Error> {
-        let any = self.applied.saturating_sub(numbers.below(8));
-        match numbers.below(100) {
-            0..35 => drop(self.propose(LARGE + numbers.below(900) as usize)),
+    fn step(&mut self, random: &mut Random) -> Result<(), Error> {
+        let any = self.applied.saturating_sub(random.below(8));
+        match random.below(100) {
+            0..35 => drop(self.propose(LARGE + random.below(900) as usize)),
             35..42 => drop(self.propose(10)),
             42..80 => self.apply_next()?,
             80..83 => self.truncate(),
@@ -148,12 +148,12 @@ impl Replica {
 fn references_survive_crashes_truncations_and_deletions_until_a_checkpoint_covers_them() {
     let mut references = 0;
     for seed in 0..150 {
-        let (mut replica, mut numbers) = (Replica::new(seed, Form::Plain), Numbers(seed));
+        let (mut replica, mut random) = (Replica::new(seed, Form::Plain), Random(seed));
         let mut proposed = BTreeMap::new();
         for round in 0..6 {
-            replica.disk.crash_at(1 + numbers.below(150));
+            replica.disk.crash_at(1 + random.below(150));
             while !replica.disk.is_down() {
-                let result = replica.step(&mut numbers);
+                let result = replica.step(&mut random);
                 assert!(result.is_ok() || replica.disk.is_down(), "seed {seed}: {result:?}");
                 proposed.extend(replica.log.back().map(|entry| (entry.index, entry.bytes.clone())));
             }
@@ -223,7 +223,7 @@ fn erasure_also_destroys_a_copy_that_a_restart_has_orphaned() {
 
 #[test]
 fn compressed_and_encrypted_streams_and_occasional_large_messages_are_not_written_ahead() {
-    for form in [Form::Packed, Form::Sealed] {
+    for form in [Form::Compressed, Form::Encrypted] {
         let mut replica = Replica::new(1, form);
         assert!((0..10).all(|_| replica.propose(600).reference.is_none()));
         assert_eq!(replica.disk.files(), [] as [&Path; 0]);

@@ -15,7 +15,7 @@ use store::wal::{Error, GroupId, HardState, Options, Record, Report, SEGMENT_BYT
 const DIRECTORY: &str = "/log";
 /// The default number of seeds. `MYELIN_WAL_SEEDS` overrides it.
 const SEEDS: u64 = 120;
-const LIVES: usize = 6;
+const RESTARTS: usize = 6;
 const STEPS: usize = 60;
 
 /// SplitMix64.
@@ -249,7 +249,7 @@ impl Run {
     }
 
     /// Opens the WAL, sometimes with a power loss during the first attempt.
-    fn open_somehow(&mut self) -> Result<(Wal, Report), String> {
+    fn open_despite_crashes(&mut self) -> Result<(Wal, Report), String> {
         if self.random.below(3) == 0 {
             self.disk.crash_at(1 + self.random.below(12));
         }
@@ -331,8 +331,8 @@ impl Run {
     }
 
     /// One run of the process, from start to stop or crash.
-    fn live(&mut self) -> Check {
-        let (mut wal, _) = self.open_somehow()?;
+    fn run_process(&mut self) -> Check {
+        let (mut wal, _) = self.open_despite_crashes()?;
         match self.random.below(6) {
             0..3 => self.disk.crash_at(1 + self.random.below(60)),
             3 => {
@@ -373,7 +373,7 @@ impl Run {
 
     /// Rotates to the next key. Opening first rewraps every segment with the current one.
     fn rotate(&mut self) -> Check {
-        self.open_somehow()?;
+        self.open_despite_crashes()?;
         if self.disk.is_down() || self.random.below(2) == 0 {
             self.disk.crash(Loss::Random);
         }
@@ -412,11 +412,11 @@ fn compare(wal: &Wal, model: &Model) -> Check {
 
 fn run(seed: u64, prepare: impl Fn(&FaultDisk)) -> Check {
     let mut run = Run::new(seed);
-    for _ in 0..LIVES {
+    for _ in 0..RESTARTS {
         prepare(&run.disk);
-        run.live()?;
+        run.run_process()?;
     }
-    run.open_somehow().map(drop)
+    run.open_despite_crashes().map(drop)
 }
 
 #[test]
@@ -481,13 +481,13 @@ fn segment_files(disk: &FaultDisk) -> Vec<PathBuf> {
 }
 
 /// Whether `part` is a subsequence of `whole`.
-fn is_selection(part: &[Logged], whole: &[Logged]) -> bool {
+fn is_subsequence(part: &[Logged], whole: &[Logged]) -> bool {
     let mut rest = whole.iter();
     part.iter().all(|logged| rest.any(|other| other == logged))
 }
 
 #[test]
-fn flipped_bits_are_reported_and_never_believed() {
+fn flipped_bits_are_reported_and_never_replayed() {
     for seed in 0..4 {
         let (disk, mut run, history) = finished(seed);
         let mut reported = 0;
@@ -499,7 +499,7 @@ fn flipped_bits_are_reported_and_never_believed() {
             assert!(disk.flip_bit(file, run.random.below(bits)));
             let (report, visited) = reopen(&mut run, &disk);
             let report = report.unwrap();
-            assert!(is_selection(&visited, &history), "seed {seed} round {round}");
+            assert!(is_subsequence(&visited, &history), "seed {seed} round {round}");
             if visited.len() < history.len() {
                 assert!(!report.damage.is_empty(), "seed {seed} round {round}: {report:?}");
                 assert!(file.ends_with(&report.damage[0].file), "{report:?}");
@@ -544,7 +544,7 @@ fn a_damaged_page_is_attributed_and_other_groups_are_intact() {
 }
 
 #[test]
-fn missing_and_cut_files_are_reported() {
+fn missing_and_truncated_files_are_reported() {
     for seed in 0..8 {
         let (disk, mut run, history) = finished(seed);
         let files = segment_files(&disk);
@@ -556,7 +556,7 @@ fn missing_and_cut_files_are_reported() {
             assert!(!report.damage.is_empty(), "seed {seed} {file:?}");
             assert!(report.damage[0].reason.contains("missing"), "{report:?}");
             assert_eq!(report.suspects, None);
-            assert!(is_selection(&visited, &history) && visited.len() < history.len());
+            assert!(is_subsequence(&visited, &history) && visited.len() < history.len());
             // The next start reports it again.
             let (report, _) = reopen(&mut run, &missing);
             assert!(!report.unwrap().damage.is_empty(), "seed {seed} {file:?}");
@@ -570,13 +570,13 @@ fn missing_and_cut_files_are_reported() {
             let (report, visited) = reopen(&mut run, &cut);
             let report = report.unwrap();
             assert!(!report.damage.is_empty(), "seed {seed} {file:?}");
-            assert!(is_selection(&visited, &history) && visited.len() < history.len());
+            assert!(is_subsequence(&visited, &history) && visited.len() < history.len());
         }
     }
 }
 
 #[test]
-fn unreadable_places_are_damage_and_not_the_end() {
+fn unreadable_ranges_are_damage_and_not_a_torn_tail() {
     let (disk, mut run, history) = finished(3);
     let files = segment_files(&disk);
     for file in &files {
@@ -590,6 +590,6 @@ fn unreadable_places_are_damage_and_not_the_end() {
         let (report, visited) = reopen(&mut run, &disk);
         let report = report.unwrap();
         assert!(report.damage.iter().any(|damage| damage.reason.contains("read")), "{report:?}");
-        assert!(is_selection(&visited, &history) && visited.len() < history.len());
+        assert!(is_subsequence(&visited, &history) && visited.len() < history.len());
     }
 }

@@ -169,7 +169,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_written_is_read_at_its_offset() {
+    fn reads_and_writes_are_positional() {
         let directory = tempfile::tempdir().unwrap();
         let disk = OsDisk::new();
         let path = directory.path().join("a/b/file");
@@ -229,7 +229,7 @@ mod tests {
     }
 
     #[test]
-    fn calls_are_used_when_lent() {
+    fn platform_calls_are_used_when_supplied() {
         let directory = tempfile::tempdir().unwrap();
         assert_eq!(OsDisk::new().free_space(directory.path()).unwrap(), None);
         let refuse: fn(BorrowedFd<'_>, u64) -> io::Result<()> = |_, len| {

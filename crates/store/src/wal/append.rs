@@ -6,8 +6,8 @@ use crate::crypt::SEAL_BYTES;
 use crate::disk::File;
 use crate::record::HEADER_BYTES;
 
-use super::format::{Body, DATA_START, NOTE_BYTES, aligned};
-use super::segment::{Place, encode_frame};
+use super::format::{Body, CONTROL_BODY_BYTES, DATA_START, aligned};
+use super::segment::{SegmentLink, encode_frame};
 use super::summary::PAGE_BYTES;
 use super::{BUFFER_BYTES_MAX, DESCRIPTOR_BYTES_MAX, Error, GroupId, PAYLOAD_BYTES_MAX, Record, Wal};
 
@@ -31,7 +31,7 @@ impl Wal {
         self.check()?;
         if self.aside.contains(&record.group()) {
             let result = self.end_aside(record);
-            self.keep_failure(result)?;
+            self.record_failure(result)?;
             self.aside.remove(&record.group());
         }
         let (length, limit) = match record {
@@ -43,7 +43,7 @@ impl Wal {
             return Err(Error::TooLarge { length, limit });
         }
         if let Record::Entry { group, index, .. } = record
-            && let Some((released, last)) = self.table.refusal(group, index)
+            && let Some((released, last)) = self.table.order_conflict(group, index)
         {
             return Err(Error::Order { group, index, released, last });
         }
@@ -51,7 +51,7 @@ impl Wal {
             return Ok(());
         }
         let result = self.append_unchecked(record);
-        self.keep_failure(result)
+        self.record_failure(result)
     }
 
     /// Counts bytes that the last entry refers to as if they were in its segment. The size of the WAL then
@@ -75,14 +75,14 @@ impl Wal {
     pub fn flush(&mut self) -> Result<(), Error> {
         self.check()?;
         let result = self.write_buffer();
-        self.keep_failure(result)
+        self.record_failure(result)
     }
 
     /// Writes the buffer and syncs. On return, every appended record is durable.
     pub fn sync(&mut self) -> Result<(), Error> {
         self.check()?;
         let result = self.write_and_sync();
-        self.keep_failure(result)
+        self.record_failure(result)
     }
 
     /// Writes and syncs a mark, which proves that all earlier frames were synced, so that damage to them is
@@ -91,7 +91,7 @@ impl Wal {
     pub fn mark(&mut self) -> Result<(), Error> {
         self.check()?;
         let result = self.sync_and_mark();
-        self.keep_failure(result)
+        self.record_failure(result)
     }
 
     /// Syncs, writes a final mark and shrinks the WAL so that the next open reads little. Nothing may be
@@ -99,7 +99,7 @@ impl Wal {
     pub fn close(&mut self) -> Result<(), Error> {
         self.check()?;
         let result = self.shorten();
-        self.keep_failure(result)
+        self.record_failure(result)
     }
 
     /// Accepts calls again after a transient error. The caller repeats the call that failed: records appended
@@ -114,7 +114,7 @@ impl Wal {
         } else {
             self.disk.sync_dir(&self.directory).map_err(Error::from)
         };
-        self.keep_failure(result)
+        self.record_failure(result)
     }
 
     fn shorten(&mut self) -> Result<(), Error> {
@@ -177,7 +177,7 @@ impl Wal {
     }
 
     /// Records a failed write, after which the WAL rejects calls.
-    pub(super) fn keep_failure<T>(&mut self, result: Result<T, Error>) -> Result<T, Error> {
+    pub(super) fn record_failure<T>(&mut self, result: Result<T, Error>) -> Result<T, Error> {
         if let Err(error) = &result {
             self.failure = Some(error.to_string());
             self.can_resume = error.is_transient();
@@ -196,7 +196,7 @@ impl Wal {
         if self.buffer.len() >= BUFFER_BYTES_MAX {
             self.write_buffer()?;
         }
-        self.make_room(body.length())?;
+        self.ensure_space(body.length())?;
         let offset = self.put(body)?;
         if let Some(item) = body.item(offset) {
             let end = self.next_offset();
@@ -209,7 +209,7 @@ impl Wal {
 
     /// Starts the next segment unless a body of this length fits, then appends the mark and summary that are
     /// due. A body larger than a segment gets a segment of its own.
-    fn make_room(&mut self, length: usize) -> Result<(), Error> {
+    fn ensure_space(&mut self, length: usize) -> Result<(), Error> {
         let end = self.next_offset() + self.frame_length(length) as u64 + self.overhead();
         let newest = self.table.newest();
         if end + newest.referenced_bytes > self.options.segment_bytes && newest.records_end > DATA_START {
@@ -227,7 +227,7 @@ impl Wal {
     /// Bytes for a mark, a summary and the frame that closes the segment.
     fn overhead(&self) -> u64 {
         let summary = self.frame_length(self.table.newest().unsummarized.body_length());
-        (summary + 2 * self.frame_length(NOTE_BYTES)) as u64
+        (summary + 2 * self.frame_length(CONTROL_BODY_BYTES)) as u64
     }
 
     fn put_summary(&mut self, end: u64) -> Result<(), Error> {
@@ -257,8 +257,8 @@ impl Wal {
 
     /// The size of a frame whose body has this length.
     fn frame_length(&self, body: usize) -> usize {
-        let seal = if self.options.crypt.is_some() { SEAL_BYTES } else { 0 };
-        aligned(HEADER_BYTES + body + seal)
+        let encryption = if self.options.crypt.is_some() { SEAL_BYTES } else { 0 };
+        aligned(HEADER_BYTES + body + encryption)
     }
 
     pub(super) fn write_buffer(&mut self) -> Result<(), Error> {
@@ -302,7 +302,7 @@ impl Wal {
         self.write_and_sync()?;
         let (previous, previous_end) = (self.table.newest().sequence, self.written);
         self.is_rolling = true;
-        self.start_segment(Place { sequence: previous + 1, previous, previous_end })?;
+        self.start_segment(SegmentLink { sequence: previous + 1, previous, previous_end })?;
         self.is_rolling = false;
         self.close_segment(previous, previous + 1)
     }

@@ -19,12 +19,12 @@ impl Wal {
         self.check()?;
         if self.aside.contains(&group) && self.group(group).is_some_and(|state| !state.entries.is_empty()) {
             // An earlier move was interrupted, and the segments may hold only some of the entries.
-            self.bring_back(group)?;
+            self.restore_if_aside(group)?;
         }
         let Some(state) = self.group(group).filter(|state| !state.entries.is_empty()) else {
             return Ok(false);
         };
-        let Some(content) = self.gather(group) else { return Ok(false) };
+        let Some(content) = self.encode_group(group) else { return Ok(false) };
         let (path, name) = self.aside_file(group);
         let written =
             state_file::write(&*self.disk, &path, &kind(&name), &content, self.options.crypt.as_deref());
@@ -32,33 +32,33 @@ impl Wal {
         if written.is_err() {
             // The segments still hold everything. The WAL fails only if a leftover file could override them.
             let removed = state_file::remove(&*self.disk, &path).map_err(Error::from);
-            self.keep_failure(removed)?;
+            self.record_failure(removed)?;
             self.aside.remove(&group);
             return Ok(false);
         }
         let (index, term) = (state.entries.end - 1, state.last_term);
         let released = self.append_unchecked(Record::Released { group, index, term, checkpoint: 0 });
-        self.keep_failure(released).map(|()| true)
+        self.record_failure(released).map(|()| true)
     }
 
     /// Visits records that describe the current state of a group, bringing its entries back if they were set
     /// aside.
     pub fn replay(&mut self, group: GroupId, visit: &mut dyn FnMut(Record<'_>)) -> Result<(), Error> {
         self.check()?;
-        self.bring_back(group)?;
+        self.restore_if_aside(group)?;
         self.describe(group, visit)
     }
 
-    fn bring_back(&mut self, group: GroupId) -> Result<(), Error> {
+    fn restore_if_aside(&mut self, group: GroupId) -> Result<(), Error> {
         if self.aside.contains(&group) {
-            let result = self.take_back(group, &mut |_| {});
-            self.keep_failure(result)?;
+            let result = self.restore_aside(group, &mut |_| {});
+            self.record_failure(result)?;
             self.aside.remove(&group);
         }
         Ok(())
     }
 
-    fn gather(&self, group: GroupId) -> Option<Vec<u8>> {
+    fn encode_group(&self, group: GroupId) -> Option<Vec<u8>> {
         let mut content = Vec::new();
         let described = self.describe(group, &mut |record| {
             if content.len() <= CONTENT_BYTES_MAX {
@@ -94,7 +94,7 @@ impl Wal {
     /// the entries.
     pub(super) fn end_aside(&mut self, record: Record<'_>) -> Result<(), Error> {
         let Record::Removed { group } = record else {
-            return self.take_back(record.group(), &mut |_| {}).map(drop);
+            return self.restore_aside(record.group(), &mut |_| {}).map(drop);
         };
         self.append_unchecked(record)?;
         self.write_and_sync()?;
@@ -103,7 +103,7 @@ impl Wal {
 
     /// Appends a group's set-aside records, passes them to `visit`, and removes the file. After a crash, the
     /// next open repeats this. Returns false if the file was damaged.
-    pub(super) fn take_back(
+    pub(super) fn restore_aside(
         &mut self,
         group: GroupId,
         visit: &mut dyn FnMut(Record<'_>),

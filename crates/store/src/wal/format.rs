@@ -17,14 +17,14 @@ const VERSION_WITHOUT_BASE: u16 = 2;
 /// Length of the body of an entry without its payload.
 pub(super) const ENTRY_FIXED: usize = 25;
 /// Length of the bodies of marks, closes and floors.
-pub(super) const NOTE_BYTES: usize = 9;
+pub(super) const CONTROL_BODY_BYTES: usize = 9;
 
 const MAGIC: &[u8; 8] = b"MYELNWAL";
 pub(super) const HEADER_COPY: usize = 2048;
 /// The part of the header that all versions share, so that older servers can refuse newer segments by name.
 const HEADER_BYTES: usize = 136;
 const ENVELOPE_AT: usize = 56;
-const SEALED: u16 = 1;
+const ENCRYPTED: u16 = 1;
 
 const ENTRY: u8 = 1;
 pub(super) const HARD_STATE: u8 = 2;
@@ -56,7 +56,7 @@ pub(super) struct Header {
 
 /// A reason why a header cannot be used.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) enum HeaderFault {
+pub(super) enum HeaderError {
     /// Written by a later version.
     Version(u16),
     /// Neither copy verifies.
@@ -75,7 +75,7 @@ impl Header {
         header.extend_from_slice(MAGIC);
         let version = if self.base.is_some() { VERSION } else { VERSION_WITHOUT_BASE };
         header.extend_from_slice(&version.to_le_bytes());
-        header.extend_from_slice(&if self.envelope.is_some() { SEALED } else { 0 }.to_le_bytes());
+        header.extend_from_slice(&if self.envelope.is_some() { ENCRYPTED } else { 0 }.to_le_bytes());
         header.extend_from_slice(&[0; 4]);
         for number in [self.sequence, self.stamp, self.previous, self.previous_end, self.floor] {
             header.extend_from_slice(&number.to_le_bytes());
@@ -95,38 +95,38 @@ impl Header {
     }
 
     /// Decodes the first page of the segment with this sequence.
-    pub(super) fn decode(page: &[u8], sequence: u64) -> Result<Self, HeaderFault> {
+    pub(super) fn decode(page: &[u8], sequence: u64) -> Result<Self, HeaderError> {
         match Self::decode_copy(page, sequence) {
-            Err(HeaderFault::Damaged) => {
+            Err(HeaderError::Damaged) => {
                 Self::decode_copy(page.get(HEADER_COPY..).unwrap_or_default(), sequence)
             }
             result => result,
         }
     }
 
-    fn decode_copy(bytes: &[u8], sequence: u64) -> Result<Self, HeaderFault> {
+    fn decode_copy(bytes: &[u8], sequence: u64) -> Result<Self, HeaderError> {
         let verified = |length: usize| {
-            let (fields, sum) = bytes.get(..length).ok_or(HeaderFault::Damaged)?.split_at(length - 8);
+            let (fields, sum) = bytes.get(..length).ok_or(HeaderError::Damaged)?.split_at(length - 8);
             let expected = record::checksum(Identity::new(&[sequence]), 0, fields);
             let is_intact = fields.starts_with(MAGIC) && u64_at(sum, 0) == expected;
-            is_intact.then_some(fields).ok_or(HeaderFault::Damaged)
+            is_intact.then_some(fields).ok_or(HeaderError::Damaged)
         };
         let fields = verified(HEADER_BYTES)?;
         let base = match u16::from_le_bytes([fields[8], fields[9]]) {
             ..=VERSION_WITHOUT_BASE => None,
             3..=VERSION => Some(u64_at(verified(HEADER_BYTES + 16)?, HEADER_BYTES)),
-            later => return Err(HeaderFault::Version(later)),
+            later => return Err(HeaderError::Version(later)),
         };
         let mut envelope = [0; ENVELOPE_BYTES];
         envelope.copy_from_slice(&fields[ENVELOPE_AT..]);
-        let is_sealed = u16::from_le_bytes([fields[10], fields[11]]) & SEALED != 0;
+        let is_encrypted = u16::from_le_bytes([fields[10], fields[11]]) & ENCRYPTED != 0;
         Ok(Self {
             sequence: u64_at(fields, 16),
             stamp: u64_at(fields, 24),
             previous: u64_at(fields, 32),
             previous_end: u64_at(fields, 40),
             floor: u64_at(fields, 48),
-            envelope: is_sealed.then_some(envelope),
+            envelope: is_encrypted.then_some(envelope),
             base,
         })
     }
@@ -180,7 +180,7 @@ impl<'a> Body<'a> {
             Self::Record(Record::Released { .. } | Record::Reset { .. }) => 33,
             Self::Record(Record::Descriptor { bytes, .. }) => 9 + bytes.len(),
             Self::Record(Record::Removed { .. }) => 9,
-            Self::Mark(_) | Self::Closed(_) | Self::Floor(_) => NOTE_BYTES,
+            Self::Mark(_) | Self::Closed(_) | Self::Floor(_) => CONTROL_BODY_BYTES,
             Self::Copy(record) => 1 + Self::Record(*record).length(),
             Self::Relocated { .. } => 17,
             Self::Summary(bytes) => 1 + bytes.len(),
@@ -317,7 +317,7 @@ mod tests {
             let mut bad = page;
             bad[20] ^= 1;
             bad[HEADER_COPY + 20] ^= 1;
-            assert_eq!(Header::decode(&bad, 9), Err(HeaderFault::Damaged));
+            assert_eq!(Header::decode(&bad, 9), Err(HeaderError::Damaged));
         }
     }
 
@@ -332,17 +332,17 @@ mod tests {
             envelope: None,
             base: Some(0),
         };
-        assert_eq!(Header::decode(&header.encode(), 8), Err(HeaderFault::Damaged));
-        assert_eq!(Header::decode(&header.encode()[..100], 9), Err(HeaderFault::Damaged));
+        assert_eq!(Header::decode(&header.encode(), 8), Err(HeaderError::Damaged));
+        assert_eq!(Header::decode(&header.encode()[..100], 9), Err(HeaderError::Damaged));
         let mut later = header.encode();
         later[8] = VERSION as u8 + 1;
         let sum = record::checksum(Identity::new(&[9]), 0, &later[..HEADER_BYTES - 8]);
         later[HEADER_BYTES - 8..HEADER_BYTES].copy_from_slice(&sum.to_le_bytes());
-        assert_eq!(Header::decode(&later, 9), Err(HeaderFault::Version(VERSION + 1)));
+        assert_eq!(Header::decode(&later, 9), Err(HeaderError::Version(VERSION + 1)));
     }
 
     #[test]
-    fn bodies_come_back_and_nothing_else_does() {
+    fn bodies_round_trip_and_invalid_ones_are_rejected() {
         let group = GroupId(5);
         let bodies = [
             Body::Record(Record::Entry { group, index: 1, term: 2, is_membership: false, payload: b"" }),

@@ -145,7 +145,7 @@ impl Table {
         group.run(index).map(|run| run.term)
     }
 
-    pub(super) fn holding_back(&self) -> Vec<GroupId> {
+    pub(super) fn oldest_segment_groups(&self) -> Vec<GroupId> {
         let Some(oldest) = self.segments.front().filter(|_| self.segments.len() > 1) else {
             return Vec::new();
         };
@@ -160,7 +160,7 @@ impl Table {
     }
 
     /// Returns the released and last indexes if an entry with this index would be out of order.
-    pub(super) fn refusal(&self, id: GroupId, index: u64) -> Option<(u64, u64)> {
+    pub(super) fn order_conflict(&self, id: GroupId, index: u64) -> Option<(u64, u64)> {
         let (released, last) = self.groups.get(&id).map_or((0, 0), |group| (group.released, group.last()));
         let follows = index > released && index <= last + 1;
         (!follows).then_some((released, last))
@@ -210,7 +210,7 @@ impl Table {
                 group.descriptor_segment = newest;
             }
             Record::Reset { group, index, term, checkpoint } => {
-                self.cut(group, 0);
+                self.truncate(group, 0);
                 self.groups.entry(group).or_default().released = 0;
                 self.note(&Record::Released { group, index, term, checkpoint }, offset);
             }
@@ -226,7 +226,7 @@ impl Table {
             return;
         }
         if index <= group.last() {
-            self.cut(id, index);
+            self.truncate(id, index);
             // Truncation may leave a run of only released entries, which would pin its segment.
             self.release(id);
             self.groups.entry(id).or_default().runs.push_back(run);
@@ -244,7 +244,7 @@ impl Table {
     /// Replaces the entries of a group, from the first of `runs` on, by their copies.
     pub(super) fn replace_runs(&mut self, id: GroupId, runs: VecDeque<Run>) {
         let Some(first) = runs.front() else { return };
-        self.cut(id, first.first);
+        self.truncate(id, first.first);
         for segment in &mut self.segments {
             let count = runs.iter().filter(|run| run.segment == segment.sequence).count();
             if count > 0 {
@@ -268,14 +268,14 @@ impl Table {
     }
 
     /// Drops the group's entries from `index` on.
-    fn cut(&mut self, id: GroupId, index: u64) {
+    fn truncate(&mut self, id: GroupId, index: u64) {
         let Some(group) = self.groups.get_mut(&id) else { return };
         while let Some(run) = group.runs.back_mut() {
             if run.first < index {
                 run.count = run.count.min((index - run.first) as u32);
                 break;
             }
-            forget(&mut self.segments, run.segment);
+            release_run(&mut self.segments, run.segment);
             group.runs.pop_back();
         }
     }
@@ -284,7 +284,7 @@ impl Table {
     fn release(&mut self, id: GroupId) {
         let Some(group) = self.groups.get_mut(&id) else { return };
         while let Some(run) = group.runs.front().filter(|run| run.end() <= group.released + 1) {
-            forget(&mut self.segments, run.segment);
+            release_run(&mut self.segments, run.segment);
             group.runs.pop_front();
         }
     }
@@ -292,7 +292,7 @@ impl Table {
     fn remove(&mut self, id: GroupId) {
         let Some(group) = self.groups.remove(&id) else { return };
         for run in group.runs {
-            forget(&mut self.segments, run.segment);
+            release_run(&mut self.segments, run.segment);
         }
     }
 }
@@ -313,7 +313,7 @@ pub(super) fn push_run(runs: &mut VecDeque<Run>, new: Run, barrier: u64) -> bool
 }
 
 /// Decrements a segment's count of live runs.
-fn forget(segments: &mut VecDeque<Segment>, sequence: u64) {
+fn release_run(segments: &mut VecDeque<Segment>, sequence: u64) {
     let found = segments.binary_search_by_key(&sequence, |segment| segment.sequence);
     if let Some(segment) = found.ok().and_then(|at| segments.get_mut(at)) {
         assert!(segment.live > 0, "segment {sequence} is needed by a run that it does not count");

@@ -502,7 +502,7 @@ impl Wal {
     /// there is only one segment.
     #[must_use]
     pub fn oldest_segment_groups(&self) -> Vec<GroupId> {
-        self.table.holding_back()
+        self.table.oldest_segment_groups()
     }
 }
 

@@ -10,7 +10,7 @@ use crate::record::{self, HEADER_BYTES};
 
 use super::format::{Body, aligned};
 use super::groups::Run;
-use super::segment::{Segment, seal_place, segment_name};
+use super::segment::{Segment, frame_aad, segment_name};
 use super::{Damage, Entry, Error, GroupId, Record, Wal};
 
 /// The size of one read.
@@ -63,7 +63,7 @@ impl Wal {
         let mut expected = run.first;
         while expected < wanted.end {
             let (bytes, next) = window.frame(offset)?;
-            let body = unseal(segment.key.as_ref(), segment.sequence, offset, bytes);
+            let body = decrypt_body(segment.key.as_ref(), segment.sequence, offset, bytes);
             let body = body.map_err(|reason| damaged(segment, offset..next, reason))?;
             let Some(decoded) = Body::decode(&body) else {
                 return Err(damaged(segment, offset..next, "undecodable frame".to_owned()));
@@ -145,14 +145,14 @@ impl Window<'_> {
 }
 
 /// Decrypts a frame's body if the segment has a key.
-pub(super) fn unseal<'a>(
+pub(super) fn decrypt_body<'a>(
     key: Option<&FileKey>,
     sequence: u64,
     offset: u64,
     body: &'a [u8],
 ) -> Result<Cow<'a, [u8]>, String> {
     let Some(key) = key else { return Ok(Cow::Borrowed(body)) };
-    let opened = key.open(&seal_place(sequence, offset), body);
+    let opened = key.open(&frame_aad(sequence, offset), body);
     opened.map(Cow::Owned).map_err(|error| error.to_string())
 }
 

@@ -12,11 +12,11 @@ use crate::crypt::FileKey;
 use crate::disk::{Disk, File, Open};
 use crate::record::{self, HEADER_BYTES, Identity};
 
-use super::format::{ALIGN, Body, DATA_START, HEADER_COPY, Header, HeaderFault, VERSION, aligned};
+use super::format::{ALIGN, Body, DATA_START, HEADER_COPY, Header, HeaderError, VERSION, aligned};
 use super::groups::{self, Table};
-use super::read::unseal;
+use super::read::decrypt_body;
 use super::relocate::PendingCopies;
-use super::segment::{Name, Place, Segment, Spare, key_context, parent, segment_name, spare_name};
+use super::segment::{Name, Segment, SegmentLink, Spare, key_context, parent, segment_name, spare_name};
 use super::summary::Summary;
 use super::suspects::Attribution;
 use super::{
@@ -69,7 +69,8 @@ impl Wal {
             is_rolling: false,
         };
         let sequences = wal.list()?;
-        let found = sequences.iter().map(|sequence| wal.look(*sequence)).collect::<Result<Vec<_>, _>>()?;
+        let found =
+            sequences.iter().map(|sequence| wal.open_segment(*sequence)).collect::<Result<Vec<_>, _>>()?;
         found.iter().try_for_each(|found| wal.rewrap(found))?;
         let recovery = Recovery {
             wal: &mut wal,
@@ -81,7 +82,7 @@ impl Wal {
         };
         let mut report = recovery.run(found)?;
         while let Some(group) = wal.aside.pop_first() {
-            if !wal.take_back(group, visit)?
+            if !wal.restore_aside(group, visit)?
                 && let Some(suspects) = &mut report.suspects
                 && let Err(at) = suspects.binary_search(&group)
             {
@@ -125,15 +126,15 @@ impl Wal {
     }
 
     /// Opens a segment and reads its header.
-    fn look(&self, sequence: u64) -> Result<Found, Error> {
+    fn open_segment(&self, sequence: u64) -> Result<SegmentFile, Error> {
         let file = self.disk.open(&self.path(&segment_name(sequence)), Open::Write)?;
         let len = file.len()?;
         let mut page = Vec::new();
         read_all(&*file, len.min(DATA_START), &mut page);
         let header = match Header::decode(&page, sequence) {
             Ok(header) => Some(header),
-            Err(HeaderFault::Damaged) => None,
-            Err(HeaderFault::Version(found)) => {
+            Err(HeaderError::Damaged) => None,
+            Err(HeaderError::Version(found)) => {
                 return Err(Error::Version { segment: sequence, found, known: VERSION });
             }
         };
@@ -145,12 +146,12 @@ impl Wal {
                 Some(key.map_err(|source| Error::Key { segment: sequence, source })?)
             }
         };
-        Ok(Found { sequence, file, len, header, key })
+        Ok(SegmentFile { sequence, file, len, header, key })
     }
 
     /// Rewraps a segment's key if the previous master key wrapped it, so that the previous key can be
     /// retired. The two header copies are written in turn, so a power loss leaves one readable.
-    fn rewrap(&self, found: &Found) -> Result<(), Error> {
+    fn rewrap(&self, found: &SegmentFile) -> Result<(), Error> {
         let (Some(header), Some(key), Some(ring)) = (&found.header, &found.key, &self.options.crypt) else {
             return Ok(());
         };
@@ -169,7 +170,7 @@ impl Wal {
 }
 
 /// An existing segment file.
-struct Found {
+struct SegmentFile {
     sequence: u64,
     file: Arc<dyn File>,
     len: u64,
@@ -188,7 +189,7 @@ enum End {
 
 /// The result of scanning one segment.
 #[derive(Debug, Default)]
-struct Outcome {
+struct ScanResult {
     /// The offset after the last frame.
     end: u64,
     /// The segment that follows, if it was closed.
@@ -200,11 +201,11 @@ struct Outcome {
 }
 
 /// The newest segment that was found.
-struct Last {
+struct LastSegment {
     sequence: u64,
     /// The previous segment and its end, unless the header is lost.
     link: Option<(u64, u64)>,
-    outcome: Outcome,
+    outcome: ScanResult,
 }
 
 struct Recovery<'a> {
@@ -218,7 +219,7 @@ struct Recovery<'a> {
 }
 
 impl Recovery<'_> {
-    fn run(mut self, found: Vec<Found>) -> Result<Report, Error> {
+    fn run(mut self, found: Vec<SegmentFile>) -> Result<Report, Error> {
         self.report.segments = found.len();
         let oldest = found.first().map(|found| found.sequence);
         let links: Vec<Option<(u64, u64)>> = found
@@ -237,12 +238,12 @@ impl Recovery<'_> {
             let next = links.get(at).copied().flatten().filter(|(previous, _)| *previous == sequence);
             let end = next.map_or(End::Open, |(_, end)| End::Known(end));
             let link = found.header.as_ref().map(|header| (header.previous, header.previous_end));
-            let outcome = self.take(found, end);
+            let outcome = self.load_segment(found, end);
             if at + 1 < count && end == End::Open && outcome.next.is_none() {
                 let reason = "the end marker is missing".to_owned();
                 self.report_damage(sequence, None, reason);
             }
-            last = Some(Last { sequence, link, outcome });
+            last = Some(LastSegment { sequence, link, outcome });
         }
         if let Some(oldest) = oldest.filter(|oldest| *oldest > self.wal.floor) {
             self.report_missing(self.wal.floor, oldest - 1);
@@ -250,14 +251,14 @@ impl Recovery<'_> {
         self.report.gaps = self.wal.table.gaps();
         self.report.gaps.truncate(REPORT_ITEMS_MAX);
         self.report.end = self.wal.position;
-        self.go_on(last)?;
+        self.start_next_segment(last)?;
         self.report.suspects = self.attribution.suspects(&self.wal.table);
         Ok(self.report)
     }
 
     /// Reads a segment and makes it the newest one.
-    fn take(&mut self, found: Found, end: End) -> Outcome {
-        let Found { sequence, file, len, header, key } = found;
+    fn load_segment(&mut self, found: SegmentFile, end: End) -> ScanResult {
+        let SegmentFile { sequence, file, len, header, key } = found;
         let identity = header.as_ref().map_or_else(|| Identity::new(&[]), Header::identity);
         if let Some(header) = &header {
             self.wal.floor = self.wal.floor.max(header.floor);
@@ -286,7 +287,7 @@ impl Recovery<'_> {
             outcome
         } else {
             self.report_damage(sequence, None, "its header does not verify".to_owned());
-            Outcome::default()
+            ScanResult::default()
         };
         let segment = self.wal.table.newest_mut();
         segment.key = key;
@@ -299,11 +300,11 @@ impl Recovery<'_> {
     }
 
     /// Scans the frames of a segment.
-    fn scan(&mut self, scan: &Scan<'_>, end: End) -> Outcome {
+    fn scan(&mut self, scan: &Scan<'_>, end: End) -> ScanResult {
         let len = scan.bytes.len() as u64;
         let limit = if let End::Known(end) = end { end.min(len) } else { len };
-        let mut outcome = Outcome { proven: DATA_START, ..Outcome::default() };
-        let mut survey: Option<Survey> = None;
+        let mut outcome = ScanResult { proven: DATA_START, ..ScanResult::default() };
+        let mut survey: Option<TailSurvey> = None;
         let mut offset = DATA_START;
         while offset < limit {
             let (body, next) = match scan.frame(offset, limit) {
@@ -331,7 +332,7 @@ impl Recovery<'_> {
                     outcome.proven = offset;
                     break;
                 }
-                Some(Body::Summary(bytes)) => self.take_summary(bytes),
+                Some(Body::Summary(bytes)) => self.apply_summary(bytes),
                 Some(Body::Padding(_)) => {}
                 Some(body @ (Body::Record(_) | Body::Copy(_) | Body::Relocated { .. })) => {
                     outcome.has_records = true;
@@ -343,7 +344,7 @@ impl Recovery<'_> {
             offset = next;
         }
         outcome.end = offset;
-        if let End::Known(end) = end.min_missing(len) {
+        if let End::Known(end) = end.if_beyond(len) {
             self.report_damage(scan.sequence, Some(len..end), format!("the file ends at {len}"));
         }
         outcome
@@ -360,7 +361,7 @@ impl Recovery<'_> {
         self.report_damage(sequence, Some(range), reason);
     }
 
-    fn take_summary(&mut self, bytes: &[u8]) {
+    fn apply_summary(&mut self, bytes: &[u8]) {
         let Some(summary) = Summary::decode(bytes) else { return };
         self.attribution.note_summary(&summary);
         let segment = self.wal.table.newest_mut();
@@ -386,7 +387,7 @@ impl Recovery<'_> {
         match (body, self.copies.take()) {
             (Body::Record(record), _) => {
                 table.note(&record, offset);
-                self.hand_out(record);
+                self.emit(record);
             }
             (Body::Copy(Record::Entry { group, index, term, is_membership, payload }), copies) => {
                 let copies = copies.filter(|copies| copies.is_continued_by(group, index));
@@ -405,48 +406,56 @@ impl Recovery<'_> {
             (Body::Relocated { group, .. }, Some(copies)) if copies.group == group => {
                 table.replace_runs(group, copies.runs);
                 for entry in copies.entries {
-                    self.hand_out(entry.record(group));
+                    self.emit(entry.record(group));
                 }
             }
             _ => {}
         }
     }
 
-    fn hand_out(&mut self, record: Record<'_>) {
+    fn emit(&mut self, record: Record<'_>) {
         self.report.records += 1;
         (self.visit)(record);
     }
 
     /// Starts the segment for new writes, after the last existing one.
-    fn go_on(&mut self, last: Option<Last>) -> Result<(), Error> {
-        let Some(Last { sequence, link, outcome }) = last else {
-            return self.wal.start_segment(Place { sequence: self.wal.floor, previous: 0, previous_end: 0 });
+    fn start_next_segment(&mut self, last: Option<LastSegment>) -> Result<(), Error> {
+        let Some(LastSegment { sequence, link, outcome }) = last else {
+            return self.wal.start_segment(SegmentLink {
+                sequence: self.wal.floor,
+                previous: 0,
+                previous_end: 0,
+            });
         };
         if let Some(missing) = outcome.next {
             self.report_missing(missing, missing);
         }
         let is_untouched = !outcome.has_records && outcome.next.is_none();
-        if let Some((previous, previous_end)) = link.filter(|_| is_untouched && self.is_sound(sequence)) {
+        if let Some((previous, previous_end)) = link.filter(|_| is_untouched && self.is_undamaged(sequence)) {
             self.wal.table.segments.pop_back();
-            return self.wal.start_segment(Place { sequence, previous, previous_end });
+            return self.wal.start_segment(SegmentLink { sequence, previous, previous_end });
         }
         if link.is_some() {
-            self.trust(&outcome)?;
+            self.resync_tail(&outcome)?;
         }
         let next = outcome.next.unwrap_or(sequence) + 1;
-        self.wal.start_segment(Place { sequence: next, previous: sequence, previous_end: outcome.end })?;
+        self.wal.start_segment(SegmentLink {
+            sequence: next,
+            previous: sequence,
+            previous_end: outcome.end,
+        })?;
         if link.is_some() && outcome.next.is_none() {
             self.wal.close_segment(sequence, next)?;
         }
         Ok(())
     }
 
-    fn is_sound(&self, sequence: u64) -> bool {
+    fn is_undamaged(&self, sequence: u64) -> bool {
         self.report.damage.iter().all(|damage| damage.segment != sequence)
     }
 
     /// Rewrites and syncs the part of the newest segment that may exist only in the page cache.
-    fn trust(&self, outcome: &Outcome) -> Result<(), Error> {
+    fn resync_tail(&self, outcome: &ScanResult) -> Result<(), Error> {
         let file = &self.wal.table.newest().file;
         let len = self.bytes.len() as u64;
         let bytes =
@@ -481,7 +490,7 @@ impl Recovery<'_> {
 
 impl End {
     /// Keeps a known end only if a file of this length stops short of it.
-    fn min_missing(self, len: u64) -> Self {
+    fn if_beyond(self, len: u64) -> Self {
         match self {
             Self::Known(end) if len < end => self,
             _ => Self::Open,
@@ -491,7 +500,7 @@ impl End {
 
 /// The evidence that later frames give about an invalid frame.
 #[derive(Debug, Clone, Copy)]
-struct Survey {
+struct TailSurvey {
     /// Everything before this offset was synced.
     proven: u64,
     /// The end of the last recognisable frame.
@@ -515,24 +524,24 @@ impl Scan<'_> {
         let bytes = &self.bytes[offset as usize..limit as usize];
         let body = record::decode(bytes, self.identity, offset).map_err(|fault| fault.to_string())?;
         let next = offset + aligned(HEADER_BYTES + body.len()) as u64;
-        Ok((unseal(self.key, self.sequence, offset, body)?, next))
+        Ok((decrypt_body(self.key, self.sequence, offset, body)?, next))
     }
 
     /// The offset of the first valid frame at or after `offset`.
     fn next(&self, offset: u64, limit: u64) -> Option<u64> {
-        let mut places = (offset..limit).step_by(ALIGN);
-        places.find(|at| {
+        let mut offsets = (offset..limit).step_by(ALIGN);
+        offsets.find(|at| {
             let bytes = &self.bytes[*at as usize..limit as usize];
             record::decode(bytes, self.identity, *at).is_ok()
         })
     }
 
     /// Examines all frames after an invalid one.
-    fn survey(&self, offset: u64, limit: u64, end: End) -> Survey {
+    fn survey(&self, offset: u64, limit: u64, end: End) -> TailSurvey {
         let bytes = &self.bytes[offset as usize..limit as usize];
         let length = record::body_length(bytes, self.identity, offset);
         let own_end = length.map_or(offset, |length| (offset + (HEADER_BYTES + length) as u64).min(limit));
-        let mut survey = Survey { proven: 0, end: own_end };
+        let mut survey = TailSurvey { proven: 0, end: own_end };
         if let End::Known(end) = end {
             survey.proven = end;
             return survey;

@@ -15,7 +15,7 @@ impl Wal {
             return Ok(0);
         }
         let result = self.free_oldest(free);
-        self.keep_failure(result)?;
+        self.record_failure(result)?;
         Ok(free)
     }
 
@@ -25,7 +25,7 @@ impl Wal {
         self.check()?;
         let result = self.remove_spares().and_then(|()| self.roll());
         self.renewed = self.table.newest().sequence;
-        self.keep_failure(result)
+        self.record_failure(result)
     }
 
     /// Whether any segment predates the last [`Self::renew`].
@@ -44,7 +44,7 @@ impl Wal {
 
     pub(super) fn free_oldest(&mut self, count: usize) -> Result<(), Error> {
         let floor = self.table.segments[count].sequence;
-        self.carry(count, floor)?;
+        self.carry_forward(count, floor)?;
         self.append_frame(&Body::Floor(floor))?;
         self.write_and_sync()?;
         self.floor = floor;
@@ -56,7 +56,7 @@ impl Wal {
 
     /// Appends again the metadata of live groups that only the `count` oldest segments, all below `floor`,
     /// hold.
-    fn carry(&mut self, count: usize, floor: u64) -> Result<(), Error> {
+    fn carry_forward(&mut self, count: usize, floor: u64) -> Result<(), Error> {
         let mut ids: Vec<GroupId> = self
             .table
             .segments
@@ -90,11 +90,11 @@ impl Wal {
     fn free_first(&mut self) -> Result<(), Error> {
         let segment = &self.table.segments[0];
         let path = self.path(&segment_name(segment.sequence));
-        let is_fit = segment.len <= self.options.segment_bytes
+        let is_reusable = segment.len <= self.options.segment_bytes
             && segment.key.is_some() == self.options.crypt.is_some()
             && segment.sequence >= self.renewed
             && self.spares.len() < SPARES_MAX;
-        if is_fit {
+        if is_reusable {
             let spare = Spare { number: segment.sequence, len: segment.len };
             self.disk.rename(&path, &self.path(&spare_name(spare.number)))?;
             self.spares.push_back(spare);

@@ -26,12 +26,12 @@ impl Wal {
         for range in ranges {
             for entry in self.read(group, range, usize::MAX)? {
                 let offset = self.append_frame(&Body::Copy(entry.record(group)));
-                let offset = self.keep_failure(offset)?;
+                let offset = self.record_failure(offset)?;
                 groups::push_run(&mut copies, self.table.run_at(entry.index, entry.term, offset), 0);
             }
         }
         let committed = self.append_frame(&Body::Relocated { group, last });
-        self.keep_failure(committed)?;
+        self.record_failure(committed)?;
         self.table.replace_runs(group, copies);
         Ok(())
     }

@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use super::tests::{ONE, TWO, all_of, entry, held_back, open};
+use super::tests::{ONE, TWO, entry, open, state_and_entries, with_pinned_segments};
 use super::*;
 use crate::disk::fault::{EIO, ENOSPC, Effect, FaultDisk, Loss, Operation, Rule};
 
@@ -26,17 +26,17 @@ fn suspects_after_flip(disk: &FaultDisk, text: &[u8]) -> Option<Vec<GroupId>> {
 fn relocation_frees_segments_and_survives_a_crash_at_any_point() {
     for change in 1.. {
         let disk = FaultDisk::new(change);
-        let mut wal = held_back(&disk);
-        let before = all_of(&wal, ONE);
+        let mut wal = with_pinned_segments(&disk);
+        let before = state_and_entries(&wal, ONE);
         disk.crash_at(change);
         let freed = wal.relocate(ONE).and_then(|()| wal.recycle());
         if let Ok(freed) = freed {
-            assert_eq!((freed, &all_of(&wal, ONE)), (5, &before));
+            assert_eq!((freed, &state_and_entries(&wal, ONE)), (5, &before));
         }
         disk.crash(Loss::Random);
         for seed in 2..4 {
             let (mut wal, report) = open(&disk, seed);
-            assert_eq!((&all_of(&wal, ONE), report.suspects), (&before, Some(vec![])), "{change}");
+            assert_eq!((&state_and_entries(&wal, ONE), report.suspects), (&before, Some(vec![])), "{change}");
             wal.relocate(ONE).unwrap();
             wal.recycle().unwrap();
         }
@@ -59,14 +59,14 @@ fn a_read_error_abandons_a_relocation_and_the_group_continues() {
     wal.relocate(ONE).unwrap_err();
     wal.append(second_term(3)).unwrap();
     wal.sync().unwrap();
-    assert_eq!(all_of(&wal, ONE).1.len(), 3);
-    assert_eq!(all_of(&open(&disk, 2).0, ONE), all_of(&wal, ONE));
+    assert_eq!(state_and_entries(&wal, ONE).1.len(), 3);
+    assert_eq!(state_and_entries(&open(&disk, 2).0, ONE), state_and_entries(&wal, ONE));
 }
 
 #[test]
 fn a_descriptor_is_limited_and_survives_being_set_aside() {
     let disk = FaultDisk::new(1);
-    let mut wal = held_back(&disk);
+    let mut wal = with_pinned_segments(&disk);
     let bytes = vec![7; DESCRIPTOR_BYTES_MAX + 1];
     let refused = wal.append(Record::Descriptor { group: ONE, bytes: &bytes });
     assert!(matches!(refused, Err(Error::TooLarge { limit: DESCRIPTOR_BYTES_MAX, .. })));
@@ -139,8 +139,8 @@ fn every_call_can_be_repeated_after_a_transient_error() {
         let mut repeats = 0;
         for after in 0..60 {
             let disk = FaultDisk::new(after);
-            let mut wal = held_back(&disk);
-            let (state, mut expected) = all_of(&wal, ONE);
+            let mut wal = with_pinned_segments(&disk);
+            let (state, mut expected) = state_and_entries(&wal, ONE);
             let last =
                 Entry { index: state.entries.end, term: 1, is_membership: false, payload: "last".into() };
             disk.inject(Rule::new(operation, Effect::Fail(ENOSPC)).after(after).once());
@@ -158,7 +158,7 @@ fn every_call_can_be_repeated_after_a_transient_error() {
             disk.crash(Loss::Random);
             let (wal, report) = open(&disk, 2);
             assert_eq!(report.suspects, Some(vec![]), "{operation:?} {after}");
-            assert!(all_of(&wal, ONE).1 == expected, "{operation:?} {after}");
+            assert!(state_and_entries(&wal, ONE).1 == expected, "{operation:?} {after}");
         }
         assert!(repeats > 0, "{operation:?}");
     }

@@ -117,7 +117,7 @@ impl Name {
 
 /// A new segment's sequence, and the link to its predecessor.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Place {
+pub(super) struct SegmentLink {
     pub(super) sequence: u64,
     pub(super) previous: u64,
     pub(super) previous_end: u64,
@@ -129,16 +129,16 @@ impl Wal {
     }
 
     /// Durably creates the newest segment, replacing any with the same sequence.
-    pub(super) fn start_segment(&mut self, place: Place) -> Result<(), Error> {
+    pub(super) fn start_segment(&mut self, link: SegmentLink) -> Result<(), Error> {
         let mut stamp = [0; 8];
         self.options.entropy.fill(&mut stamp);
-        let created = self.options.crypt.as_ref().map(|ring| ring.create(&key_context(place.sequence)));
+        let created = self.options.crypt.as_ref().map(|ring| ring.create(&key_context(link.sequence)));
         let (key, envelope) = created.unzip();
         let header = Header {
-            sequence: place.sequence,
+            sequence: link.sequence,
             stamp: u64::from_le_bytes(stamp),
-            previous: place.previous,
-            previous_end: place.previous_end,
+            previous: link.previous,
+            previous_end: link.previous_end,
             floor: self.floor,
             envelope,
             base: Some(self.position),
@@ -148,22 +148,22 @@ impl Wal {
                 (spare.number, self.disk.open(&self.path(&spare_name(spare.number)), Open::Write)?)
             }
             None => {
-                let path = self.path(&spare_name(place.sequence));
+                let path = self.path(&spare_name(link.sequence));
                 let file = self.disk.open(&path, Open::Create)?;
-                self.spares.push_back(Spare { number: place.sequence, len: 0 });
-                (place.sequence, file)
+                self.spares.push_back(Spare { number: link.sequence, len: 0 });
+                (link.sequence, file)
             }
         };
         let mut segment =
-            Segment { key, ..Segment::new(place.sequence, header.identity(), file, 0, self.position) };
+            Segment { key, ..Segment::new(link.sequence, header.identity(), file, 0, self.position) };
         let mut bytes = header.encode();
-        if let Some(previous) = self.table.segment(place.previous) {
+        if let Some(previous) = self.table.segment(link.previous) {
             let summary = previous.unsummarized.encode(previous.sequence, previous.end);
             encode_frame(&mut bytes, &Body::Summary(&summary), &segment, DATA_START)?;
         }
         segment.file.write_at(&bytes, 0)?;
         segment.file.sync()?;
-        self.disk.rename(&self.path(&spare_name(number)), &self.path(&segment_name(place.sequence)))?;
+        self.disk.rename(&self.path(&spare_name(number)), &self.path(&segment_name(link.sequence)))?;
         self.spares.pop_front();
         self.disk.sync_dir(&self.directory)?;
         segment.len = segment.file.len()?;
@@ -183,11 +183,11 @@ pub(super) fn encode_frame(
 ) -> Result<(), Error> {
     let start = record::begin(out);
     if let Some(key) = &segment.key {
-        let sealed_from = out.len();
+        let encrypted_from = out.len();
         out.extend_from_slice(&[0; NONCE_BYTES]);
         body.encode(out);
-        let sealed = key.seal_tail(&seal_place(segment.sequence, offset), out, sealed_from);
-        sealed.map_err(|source| Error::Key { segment: segment.sequence, source })?;
+        let encrypted = key.seal_tail(&frame_aad(segment.sequence, offset), out, encrypted_from);
+        encrypted.map_err(|source| Error::Key { segment: segment.sequence, source })?;
     } else {
         body.encode(out);
     }
@@ -197,11 +197,11 @@ pub(super) fn encode_frame(
 }
 
 /// The associated data of an encrypted body.
-pub(super) fn seal_place(sequence: u64, offset: u64) -> [u8; 16] {
-    let mut place = [0; 16];
-    place[..8].copy_from_slice(&offset.to_le_bytes());
-    place[8..].copy_from_slice(&sequence.to_le_bytes());
-    place
+pub(super) fn frame_aad(sequence: u64, offset: u64) -> [u8; 16] {
+    let mut aad = [0; 16];
+    aad[..8].copy_from_slice(&offset.to_le_bytes());
+    aad[8..].copy_from_slice(&sequence.to_le_bytes());
+    aad
 }
 
 /// The directory that contains `path`.
@@ -214,7 +214,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn names_come_back_and_others_are_left_alone() {
+    fn names_round_trip_and_foreign_ones_are_ignored() {
         assert_eq!(Name::parse(&segment_name(0xab)), Some(Name::Segment(0xab)));
         assert_eq!(Name::parse(&spare_name(u64::MAX)), Some(Name::Spare(u64::MAX)));
         for other in ["ab.wal", "00000000000000AB.wal", "spare-.wal", "notes.txt", "00000000000000ab.wal.bak"]
@@ -224,7 +224,7 @@ mod tests {
     }
 
     #[test]
-    fn a_relative_path_stands_somewhere() {
+    fn a_bare_name_has_the_working_directory_as_parent() {
         assert_eq!(parent(Path::new("log")), Path::new("."));
         assert_eq!(parent(Path::new("/data/log")), Path::new("/data"));
     }

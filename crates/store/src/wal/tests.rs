@@ -106,7 +106,7 @@ fn entries_are_read_back_from_disk_and_from_the_buffer() {
 }
 
 #[test]
-fn a_new_entry_makes_those_behind_it_void() {
+fn a_new_entry_truncates_later_ones() {
     let disk = FaultDisk::new(1);
     let (mut wal, _) = open(&disk, 1);
     for index in 1..=6 {
@@ -127,7 +127,7 @@ fn a_new_entry_makes_those_behind_it_void() {
 }
 
 #[test]
-fn released_segments_are_used_again_and_keep_what_only_they_knew() {
+fn released_segments_are_reused_and_their_metadata_is_kept() {
     let disk = FaultDisk::new(1);
     let (mut wal, _) = open(&disk, 1);
     let state = HardState { term: 4, vote: 2, commit: 1 };
@@ -162,7 +162,7 @@ fn released_segments_are_used_again_and_keep_what_only_they_knew() {
 }
 
 #[test]
-fn a_recycled_file_shows_nothing_of_its_earlier_life() {
+fn stale_frames_in_a_recycled_file_are_ignored() {
     let disk = FaultDisk::new(1);
     let (mut wal, _) = open(&disk, 1);
     let next = fill(&mut wal, ONE, 2);
@@ -180,7 +180,7 @@ fn a_recycled_file_shows_nothing_of_its_earlier_life() {
 }
 
 #[test]
-fn a_removed_group_holds_nothing_back_and_may_begin_anew() {
+fn a_removed_group_pins_no_segment_and_can_be_recreated() {
     let disk = FaultDisk::new(1);
     let (mut wal, _) = open(&disk, 1);
     fill(&mut wal, ONE, 3);
@@ -227,7 +227,7 @@ fn a_record_larger_than_a_segment_has_its_own() {
 }
 
 #[test]
-fn an_end_that_was_never_synced_is_cut_and_one_that_was_is_damage() {
+fn a_corrupt_tail_is_torn_unless_a_mark_proves_it_was_synced() {
     // A mark proves that the tail was synced.
     for is_marked in [false, true] {
         let disk = FaultDisk::new(1);
@@ -270,7 +270,7 @@ fn an_end_that_was_never_synced_is_cut_and_one_that_was_is_damage() {
 }
 
 #[test]
-fn a_failure_is_the_end_and_what_is_on_disk_is_found_by_opening() {
+fn a_failed_wal_rejects_writes_and_recovers_when_reopened() {
     for (operation, number) in [(Operation::Write, ENOSPC), (Operation::Sync, EIO)] {
         let disk = FaultDisk::new(1);
         let (mut wal, _) = open(&disk, 1);
@@ -292,7 +292,7 @@ fn a_failure_is_the_end_and_what_is_on_disk_is_found_by_opening() {
 }
 
 #[test]
-fn a_page_that_only_memory_has_is_written_again_when_the_log_is_opened() {
+fn opening_rewrites_a_page_whose_sync_failed() {
     for seed in 0..20 {
         let disk = FaultDisk::new(seed);
         let (mut wal, _) = open(&disk, 1);
@@ -311,7 +311,7 @@ fn a_page_that_only_memory_has_is_written_again_when_the_log_is_opened() {
 }
 
 #[test]
-fn opening_again_and_again_takes_no_space() {
+fn repeated_opens_take_no_space() {
     let disk = FaultDisk::new(1);
     let (mut wal, _) = open(&disk, 1);
     entry(&mut wal, ONE, 1, b"payload");
@@ -325,7 +325,7 @@ fn opening_again_and_again_takes_no_space() {
 }
 
 #[test]
-fn a_sealed_log_shows_nothing_and_names_its_keys() {
+fn an_encrypted_wal_keeps_no_plaintext_and_rotates_keys() {
     let disk = FaultDisk::new(1);
     let ring = |current: &str, previous: Option<&str>| {
         let previous = previous.map(|key| MasterKey::new(key.as_bytes()));
@@ -336,14 +336,14 @@ fn a_sealed_log_shows_nothing_and_names_its_keys() {
         let options = Options { crypt, ..options(seed) };
         Wal::open(Arc::new(disk.clone()), Path::new("/log"), options, &mut |_| {})
     };
-    let is_clear = |disk: &FaultDisk| {
+    let has_plaintext = |disk: &FaultDisk| {
         let files = disk.files();
         files.iter().any(|path| disk.read(path).unwrap().windows(6).any(|part| part == b"secret"))
     };
     let (mut wal, _) = start(1, None).unwrap();
     entry(&mut wal, ONE, 1, b"secret");
     wal.sync().unwrap();
-    assert!(is_clear(&disk));
+    assert!(has_plaintext(&disk));
     // With a key, a plaintext segment is deleted instead of becoming a spare.
     let (mut wal, report) = start(2, Some(ring("old", None))).unwrap();
     assert_eq!(report.records, 1);
@@ -351,7 +351,7 @@ fn a_sealed_log_shows_nothing_and_names_its_keys() {
     wal.release(ONE, 1, 1).unwrap();
     wal.sync().unwrap();
     assert_eq!(wal.recycle().unwrap(), 1);
-    assert!(!is_clear(&disk));
+    assert!(!has_plaintext(&disk));
     assert_eq!(&wal.read(ONE, 2..3, 1).unwrap()[0].payload[..], b"secret");
     drop(wal);
     let error = start(3, Some(ring("new", None))).unwrap_err();
@@ -383,13 +383,13 @@ fn real_files_work_the_same() {
 }
 
 #[test]
-fn the_log_may_live_on_a_thread_of_its_own() {
+fn the_wal_is_send() {
     fn is_send<T: Send>() {}
     is_send::<Wal>();
 }
 
 #[test]
-fn a_closed_log_of_which_nothing_is_needed_is_short_and_keeps_its_numbers() {
+fn closing_a_released_wal_shrinks_it_and_keeps_group_state() {
     let disk = FaultDisk::new(1);
     let (mut wal, _) = open(&disk, 1);
     let state = HardState { term: 4, vote: 2, commit: 1 };
@@ -411,7 +411,7 @@ fn a_closed_log_of_which_nothing_is_needed_is_short_and_keeps_its_numbers() {
 }
 
 #[test]
-fn a_closed_log_keeps_what_is_needed_and_proves_it() {
+fn closing_keeps_live_entries_and_marks_them_synced() {
     let disk = FaultDisk::new(1);
     let (mut wal, _) = open(&disk, 1);
     let next = fill(&mut wal, ONE, 2);
@@ -430,7 +430,7 @@ fn a_closed_log_keeps_what_is_needed_and_proves_it() {
 
 /// A WAL in which group one pins the first three segments, with its first two entries released. Group two
 /// fills three more and is fully released.
-pub(super) fn held_back(disk: &FaultDisk) -> Wal {
+pub(super) fn with_pinned_segments(disk: &FaultDisk) -> Wal {
     let (mut wal, _) = open(disk, 1);
     wal.append(Record::HardState { group: ONE, state: HardState { term: 1, vote: 1, commit: 2 } }).unwrap();
     fill(&mut wal, ONE, 3);
@@ -441,43 +441,46 @@ pub(super) fn held_back(disk: &FaultDisk) -> Wal {
     wal
 }
 
-pub(super) fn all_of(wal: &Wal, group: GroupId) -> (GroupState, Vec<Entry>) {
+pub(super) fn state_and_entries(wal: &Wal, group: GroupId) -> (GroupState, Vec<Entry>) {
     let state = wal.group(group).unwrap();
     (state.clone(), wal.read(group, state.entries, usize::MAX).unwrap())
 }
 
 #[test]
-fn entries_that_are_set_aside_hold_nothing_back_and_survive_a_crash_at_any_point() {
+fn set_aside_entries_pin_no_segment_and_survive_a_crash_at_any_point() {
     for change in 1.. {
         let disk = FaultDisk::new(change);
-        let mut wal = held_back(&disk);
-        let before = all_of(&wal, ONE);
+        let mut wal = with_pinned_segments(&disk);
+        let before = state_and_entries(&wal, ONE);
         disk.crash_at(change);
         if let Ok(freed) = wal.set_aside(ONE).and_then(|_| wal.recycle()) {
             assert_eq!(freed, 5);
         }
-        let is_through =
-            Wal::open(Arc::new(disk.clone()), Path::new("/log"), options(2), &mut |_| {}).is_ok();
+        let did_open = Wal::open(Arc::new(disk.clone()), Path::new("/log"), options(2), &mut |_| {}).is_ok();
         disk.crash(Loss::Random);
         let (wal, report) = open(&disk, 3);
-        assert_eq!((all_of(&wal, ONE), report.damage, report.gaps), (before, vec![], vec![]), "{change}");
+        assert_eq!(
+            (state_and_entries(&wal, ONE), report.damage, report.gaps),
+            (before, vec![], vec![]),
+            "{change}"
+        );
         assert!(names(&disk).iter().all(|name| name.ends_with(".wal")), "{change}");
-        if is_through {
+        if did_open {
             break;
         }
     }
 }
 
 #[test]
-fn a_group_that_was_set_aside_can_go_on_or_be_removed() {
+fn a_set_aside_group_can_continue_or_be_removed() {
     let disk = FaultDisk::new(1);
-    let mut wal = held_back(&disk);
+    let mut wal = with_pinned_segments(&disk);
     let next = wal.group(ONE).unwrap().entries.end;
     disk.inject(Rule::new(Operation::Write, Effect::Fail(ENOSPC)).at(".aside").once());
     assert!(!wal.set_aside(ONE).unwrap());
     assert!(wal.set_aside(ONE).unwrap() && !wal.set_aside(ONE).unwrap());
     entry(&mut wal, ONE, next, b"more");
-    assert_eq!(all_of(&wal, ONE).0.entries, 3..next + 1);
+    assert_eq!(state_and_entries(&wal, ONE).0.entries, 3..next + 1);
     assert!(wal.set_aside(ONE).unwrap());
     wal.remove(ONE).unwrap();
     wal.sync().unwrap();
@@ -485,9 +488,9 @@ fn a_group_that_was_set_aside_can_go_on_or_be_removed() {
 }
 
 #[test]
-fn entries_whose_file_is_lost_are_released_by_no_checkpoint() {
+fn a_lost_aside_file_shows_as_a_release_without_a_checkpoint() {
     let disk = FaultDisk::new(1);
-    let mut wal = held_back(&disk);
+    let mut wal = with_pinned_segments(&disk);
     let last = wal.group(ONE).unwrap().entries.end - 1;
     wal.set_aside(ONE).unwrap();
     wal.recycle().unwrap();
@@ -499,7 +502,7 @@ fn entries_whose_file_is_lost_are_released_by_no_checkpoint() {
 #[test]
 fn a_renewed_log_keeps_none_of_its_files() {
     let disk = FaultDisk::new(1);
-    let mut wal = held_back(&disk);
+    let mut wal = with_pinned_segments(&disk);
     wal.release(ONE, 20, 1).unwrap();
     assert_eq!(wal.recycle().unwrap(), 1);
     wal.renew().unwrap();

@@ -20,11 +20,11 @@ pub(crate) const DIR: &str = "/data/stream";
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Form {
     Plain,
-    Packed,
-    Sealed,
+    Compressed,
+    Encrypted,
 }
 
-pub(crate) const FORMS: [Form; 3] = [Form::Plain, Form::Packed, Form::Sealed];
+pub(crate) const FORMS: [Form; 3] = [Form::Plain, Form::Compressed, Form::Encrypted];
 
 pub(crate) fn keyring(current: &str, previous: Option<&str>) -> Arc<Keyring> {
     let previous = previous.map(|key| MasterKey::new(key.as_bytes()));
@@ -38,7 +38,7 @@ pub(crate) fn options(form: Form) -> FileOptions {
     if form != Form::Plain {
         options.compression = Compression::S2;
     }
-    if form == Form::Sealed {
+    if form == Form::Encrypted {
         options.keyring = Some(keyring("first", None));
     }
     options
@@ -93,9 +93,9 @@ pub(crate) fn checkpoint(store: &mut FileStore, applied: u64) -> Result<(), Erro
 }
 
 /// A deterministic random number generator.
-pub(crate) struct Numbers(pub(crate) u64);
+pub(crate) struct Random(pub(crate) u64);
 
-impl Numbers {
+impl Random {
     pub(crate) fn below(&mut self, limit: u64) -> u64 {
         self.0 = self.0.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
         (self.0 >> 33) % limit
@@ -103,19 +103,19 @@ impl Numbers {
 }
 
 /// Applies `count` random changes.
-pub(crate) fn change(store: &mut FileStore, numbers: &mut Numbers, count: u64) -> Result<(), Error> {
+pub(crate) fn change(store: &mut FileStore, random: &mut Random, count: u64) -> Result<(), Error> {
     for _ in 0..count {
         let State { first_sequence, last_sequence, .. } = store.state();
-        let any = first_sequence + numbers.below(last_sequence + 2 - first_sequence.min(last_sequence));
-        match numbers.below(100) {
-            0..70 => append(store, last_sequence + 1 + numbers.below(20) / 19)?,
+        let any = first_sequence + random.below(last_sequence + 2 - first_sequence.min(last_sequence));
+        match random.below(100) {
+            0..70 => append(store, last_sequence + 1 + random.below(20) / 19)?,
             70..85 => _ = store.remove(any, false)?,
             85..90 => _ = store.remove(any, true)?,
             90..95 => _ = store.remove(first_sequence, false)?,
-            95..97 => store.skip_to(last_sequence + numbers.below(3), Timestamp(5))?,
-            97 => store.purge(first_sequence + numbers.below(20), &mut |_| {})?,
+            95..97 => store.skip_to(last_sequence + random.below(3), Timestamp(5))?,
+            97 => store.purge(first_sequence + random.below(20), &mut |_| {})?,
             _ => {
-                let filter = Filter::one(format!("subject.{}", numbers.below(7)));
+                let filter = Filter::one(format!("subject.{}", random.below(7)));
                 for sequence in store.search(&filter, 0..=any, 1 << 20)?.sequences {
                     store.remove(sequence, false)?;
                 }

@@ -24,7 +24,7 @@ enum Change {
 }
 
 /// The outcome of one pending change in a crash or a failed sync.
-enum Fate {
+enum Survival {
     Kept,
     Torn,
     Lost,
@@ -60,8 +60,8 @@ impl Content {
     pub(super) fn fail_sync(&mut self, random: &mut Random) {
         let pending = std::mem::take(&mut self.pending);
         for change in pending {
-            let fate = scattered(random);
-            settle(&mut self.durable, change, &fate, random);
+            let survival = random_survival(random);
+            apply_surviving(&mut self.durable, change, &survival, random);
         }
     }
 
@@ -79,14 +79,14 @@ impl Content {
             2 => {
                 let kept = random.below(pending.len() + 1);
                 for (at, change) in pending.into_iter().enumerate().take(kept + 1) {
-                    let fate = if at < kept { Fate::Kept } else { Fate::Torn };
-                    settle(&mut self.durable, change, &fate, random);
+                    let survival = if at < kept { Survival::Kept } else { Survival::Torn };
+                    apply_surviving(&mut self.durable, change, &survival, random);
                 }
             }
             3 => {
                 for change in pending {
-                    let fate = scattered(random);
-                    settle(&mut self.durable, change, &fate, random);
+                    let survival = random_survival(random);
+                    apply_surviving(&mut self.durable, change, &survival, random);
                 }
             }
             // The length was written, the bytes were not.
@@ -104,19 +104,19 @@ impl Content {
 }
 
 /// Half of the changes survive whole, a quarter in part.
-fn scattered(random: &mut Random) -> Fate {
+fn random_survival(random: &mut Random) -> Survival {
     match random.below(4) {
-        0 => Fate::Torn,
-        1 => Fate::Lost,
-        _ => Fate::Kept,
+        0 => Survival::Torn,
+        1 => Survival::Lost,
+        _ => Survival::Kept,
     }
 }
 
-fn settle(bytes: &mut Vec<u8>, change: Change, fate: &Fate, random: &mut Random) {
-    match (fate, change) {
-        (Fate::Kept, change) => apply(bytes, change),
-        (Fate::Torn, Change::Write { offset, bytes: written }) => tear(bytes, offset, &written, random),
-        (Fate::Torn | Fate::Lost, _) => {}
+fn apply_surviving(bytes: &mut Vec<u8>, change: Change, survival: &Survival, random: &mut Random) {
+    match (survival, change) {
+        (Survival::Kept, change) => apply(bytes, change),
+        (Survival::Torn, Change::Write { offset, bytes: written }) => tear(bytes, offset, &written, random),
+        (Survival::Torn | Survival::Lost, _) => {}
     }
 }
 
@@ -195,7 +195,7 @@ mod tests {
     }
 
     #[test]
-    fn a_sync_after_a_failed_one_does_not_mend_it() {
+    fn a_later_sync_does_not_repair_a_failed_one() {
         let mut lost = 0;
         for seed in 0..50 {
             let mut random = Random::new(seed);

@@ -61,7 +61,7 @@ struct State {
     contents: BTreeMap<u64, Content>,
     next_file: u64,
     /// The number of crashes. Handles from an earlier boot are invalid.
-    life: u64,
+    boot: u64,
     /// The number of changes so far.
     changes: u64,
     /// The change during which the power fails.
@@ -73,7 +73,7 @@ struct State {
 }
 
 /// The faults that apply to one operation.
-struct Verdict {
+struct Faults {
     effect: Option<Effect>,
     /// The power fails during the operation.
     crashes: bool,
@@ -88,7 +88,7 @@ impl FaultDisk {
             tree: Tree::default(),
             contents: BTreeMap::new(),
             next_file: 1,
-            life: 0,
+            boot: 0,
             changes: 0,
             crash_at: None,
             has_power: true,
@@ -138,7 +138,7 @@ impl FaultDisk {
         for content in state.contents.values_mut() {
             content.crash(loss, &mut state.random);
         }
-        state.life += 1;
+        state.boot += 1;
         state.crash_at = None;
         state.has_power = true;
     }
@@ -228,7 +228,7 @@ impl State {
     }
 
     /// Counts an operation and returns the faults that apply to it.
-    fn enter(&mut self, operation: Operation, path: &Path) -> io::Result<Verdict> {
+    fn enter(&mut self, operation: Operation, path: &Path) -> io::Result<Faults> {
         if !self.has_power {
             return Err(no_power());
         }
@@ -243,23 +243,23 @@ impl State {
         }
         let effect = self.rules.iter_mut().find_map(|rule| rule.hit(operation, path));
         assert!(effect != Some(Effect::Panic), "injected panic in {operation:?}");
-        Ok(Verdict { effect, crashes })
+        Ok(Faults { effect, crashes })
     }
 
     /// Like `enter`, for atomic operations on names. Also returns whether the operation takes effect.
-    fn enter_name(&mut self, operation: Operation, path: &Path) -> io::Result<(bool, Verdict)> {
-        let verdict = self.enter(operation, path)?;
-        match verdict.effect {
+    fn enter_name(&mut self, operation: Operation, path: &Path) -> io::Result<(bool, Faults)> {
+        let faults = self.enter(operation, path)?;
+        match faults.effect {
             Some(Effect::Fail(number)) => Err(io::Error::from_raw_os_error(number)),
             Some(Effect::Partial) => Err(io::Error::from_raw_os_error(EIO)),
-            Some(Effect::Ignore) => Ok((false, verdict)),
-            Some(Effect::Misdirect(_) | Effect::Panic) | None => Ok((true, verdict)),
+            Some(Effect::Ignore) => Ok((false, faults)),
+            Some(Effect::Misdirect(_) | Effect::Panic) | None => Ok((true, faults)),
         }
     }
 
     fn open(&mut self, path: &Path, how: Open) -> io::Result<u64> {
         let operation = if how == Open::Create { Operation::Create } else { Operation::Open };
-        let (_, verdict) = self.enter_name(operation, path)?;
+        let (_, faults) = self.enter_name(operation, path)?;
         let found = self.tree.get(path);
         let id = match (how, found) {
             (_, Some(Node::Directory)) => return Err(io::ErrorKind::IsADirectory.into()),
@@ -275,11 +275,11 @@ impl State {
             (Open::Read | Open::Write, Some(Node::File(id))) => id,
             (Open::Read | Open::Write, None) => return Err(io::ErrorKind::NotFound.into()),
         };
-        verdict.end(id)
+        faults.end(id)
     }
 
     fn create_dir_all(&mut self, path: &Path) -> io::Result<()> {
-        let (happens, verdict) = self.enter_name(Operation::CreateDirectory, path)?;
+        let (happens, faults) = self.enter_name(Operation::CreateDirectory, path)?;
         let mut missing: Vec<&Path> = Vec::new();
         for ancestor in path.ancestors() {
             match self.tree.get(ancestor) {
@@ -293,7 +293,7 @@ impl State {
                 self.tree.change(vec![(directory.to_owned(), Some(Node::Directory))]);
             }
         }
-        verdict.end(())
+        faults.end(())
     }
 
     fn list(&mut self, path: &Path) -> io::Result<Vec<String>> {
@@ -307,7 +307,7 @@ impl State {
     }
 
     fn rename(&mut self, from: &Path, to: &Path) -> io::Result<()> {
-        let (happens, verdict) = self.enter_name(Operation::Rename, from)?;
+        let (happens, faults) = self.enter_name(Operation::Rename, from)?;
         let Some(node) = self.tree.get(from) else { return Err(io::ErrorKind::NotFound.into()) };
         if !self.tree.has_parent(to) {
             return Err(io::ErrorKind::NotFound.into());
@@ -326,11 +326,11 @@ impl State {
             }
             self.tree.change(edits);
         }
-        verdict.end(())
+        faults.end(())
     }
 
     fn remove_file(&mut self, path: &Path) -> io::Result<()> {
-        let (happens, verdict) = self.enter_name(Operation::Remove, path)?;
+        let (happens, faults) = self.enter_name(Operation::Remove, path)?;
         match self.tree.get(path) {
             Some(Node::File(_)) => {}
             Some(Node::Directory) => return Err(io::ErrorKind::IsADirectory.into()),
@@ -339,45 +339,45 @@ impl State {
         if happens {
             self.tree.change(vec![(path.to_owned(), None)]);
         }
-        verdict.end(())
+        faults.end(())
     }
 
     /// Removes each name separately, deepest first, so a crash can leave any of them.
     fn remove_dir_all(&mut self, path: &Path) -> io::Result<()> {
-        let (happens, verdict) = self.enter_name(Operation::Remove, path)?;
+        let (happens, faults) = self.enter_name(Operation::Remove, path)?;
         if happens && self.tree.get(path).is_some() {
             for inner in self.tree.below(path).into_iter().rev() {
                 self.tree.change(vec![(inner, None)]);
             }
             self.tree.change(vec![(path.to_owned(), None)]);
         }
-        verdict.end(())
+        faults.end(())
     }
 
     fn sync_dir(&mut self, path: &Path) -> io::Result<()> {
-        let (happens, verdict) = self.enter_name(Operation::SyncDirectory, path)?;
+        let (happens, faults) = self.enter_name(Operation::SyncDirectory, path)?;
         if self.tree.get(path) != Some(Node::Directory) {
             return Err(io::ErrorKind::NotFound.into());
         }
         // A crash happens either before or after the sync.
-        if happens && (!verdict.crashes || self.random.coin()) {
+        if happens && (!faults.crashes || self.random.coin()) {
             self.tree.sync(path);
         }
-        verdict.end(())
+        faults.end(())
     }
 
     fn content(&mut self, file: &FaultFile) -> io::Result<&mut Content> {
-        let is_alive = file.life == self.life;
+        let is_alive = file.boot == self.boot;
         let content = self.contents.get_mut(&file.id).filter(|_| is_alive);
         content.ok_or_else(|| io::Error::other("the file was opened before the power went"))
     }
 
     fn read_at(&mut self, file: &FaultFile, buffer: &mut [u8], offset: u64) -> io::Result<usize> {
-        let verdict = self.enter(Operation::Read, &file.path)?;
+        let faults = self.enter(Operation::Read, &file.path)?;
         let bytes = self.content(file)?.bytes();
         let start = bytes.len().min(usize::try_from(offset).unwrap_or(usize::MAX));
         let mut count = buffer.len().min(bytes.len() - start);
-        match verdict.effect {
+        match faults.effect {
             Some(Effect::Fail(number)) => return Err(io::Error::from_raw_os_error(number)),
             Some(Effect::Partial) => count /= 2,
             _ => {}
@@ -387,14 +387,14 @@ impl State {
     }
 
     fn write_at(&mut self, file: &FaultFile, bytes: &[u8], offset: u64) -> io::Result<()> {
-        let verdict = self.enter_write(file)?;
+        let faults = self.enter_write(file)?;
         let room = self.capacity.map(|capacity| capacity.saturating_sub(self.used()));
         let content = self.content(file)?;
         let mut offset = usize::try_from(offset).map_err(io::Error::other)?;
         let mut kept = bytes.len();
-        match verdict.effect {
+        match faults.effect {
             Some(Effect::Fail(number)) => return Err(io::Error::from_raw_os_error(number)),
-            Some(Effect::Ignore) => return verdict.end(()),
+            Some(Effect::Ignore) => return faults.end(()),
             Some(Effect::Misdirect(distance)) => offset += distance as usize,
             Some(Effect::Partial) => kept /= 2,
             Some(Effect::Panic) | None => {}
@@ -408,16 +408,16 @@ impl State {
         if missing > 0 {
             return Err(io::Error::from_raw_os_error(ENOSPC));
         }
-        if verdict.effect == Some(Effect::Partial) {
+        if faults.effect == Some(Effect::Partial) {
             return Err(io::Error::from_raw_os_error(EIO));
         }
-        verdict.end(())
+        faults.end(())
     }
 
     fn set_len(&mut self, file: &FaultFile, len: u64) -> io::Result<()> {
-        let verdict = self.enter_write(file)?;
+        let faults = self.enter_write(file)?;
         let content = self.content(file)?;
-        match verdict.effect {
+        match faults.effect {
             Some(Effect::Fail(number)) => return Err(io::Error::from_raw_os_error(number)),
             Some(Effect::Partial) => return Err(io::Error::from_raw_os_error(EIO)),
             Some(Effect::Ignore) => {}
@@ -425,10 +425,10 @@ impl State {
                 content.set_len(usize::try_from(len).map_err(io::Error::other)?)
             }
         }
-        verdict.end(())
+        faults.end(())
     }
 
-    fn enter_write(&mut self, file: &FaultFile) -> io::Result<Verdict> {
+    fn enter_write(&mut self, file: &FaultFile) -> io::Result<Faults> {
         if !file.is_writable {
             return Err(io::ErrorKind::PermissionDenied.into());
         }
@@ -436,10 +436,10 @@ impl State {
     }
 
     fn sync(&mut self, file: &FaultFile) -> io::Result<()> {
-        let verdict = self.enter(Operation::Sync, &file.path)?;
+        let faults = self.enter(Operation::Sync, &file.path)?;
         let mut random = self.random.clone();
         let content = self.content(file)?;
-        let result = match verdict.effect {
+        let result = match faults.effect {
             Some(Effect::Fail(number)) => {
                 content.fail_sync(&mut random);
                 Err(io::Error::from_raw_os_error(number))
@@ -451,18 +451,18 @@ impl State {
             Some(Effect::Ignore) => Ok(()),
             // A crash happens either before or after the sync.
             Some(Effect::Misdirect(_) | Effect::Panic) | None => {
-                if !verdict.crashes || random.coin() {
+                if !faults.crashes || random.coin() {
                     content.sync();
                 }
                 Ok(())
             }
         };
         self.random = random;
-        result.and_then(|()| verdict.end(()))
+        result.and_then(|()| faults.end(()))
     }
 }
 
-impl Verdict {
+impl Faults {
     /// Returns `result`, or an error if the power failed during the operation.
     fn end<T>(self, result: T) -> io::Result<T> {
         if self.crashes { Err(no_power()) } else { Ok(result) }
@@ -477,8 +477,8 @@ impl Disk for FaultDisk {
     fn open(&self, path: &Path, how: Open) -> Result<Arc<dyn File>> {
         let mut state = self.lock();
         let id = state.open(path, how).map_err(|source| Error::new("open", path, source))?;
-        let (life, is_writable) = (state.life, how != Open::Read);
-        Ok(Arc::new(FaultFile { disk: self.clone(), id, life, is_writable, path: path.to_owned() }))
+        let (boot, is_writable) = (state.boot, how != Open::Read);
+        Ok(Arc::new(FaultFile { disk: self.clone(), id, boot, is_writable, path: path.to_owned() }))
     }
 
     fn create_dir_all(&self, path: &Path) -> Result<()> {
@@ -515,7 +515,7 @@ impl Disk for FaultDisk {
 struct FaultFile {
     disk: FaultDisk,
     id: u64,
-    life: u64,
+    boot: u64,
     is_writable: bool,
     path: PathBuf,
 }

@@ -37,7 +37,7 @@ fn a_synced_file_without_a_synced_name_is_lost() {
 }
 
 #[test]
-fn the_power_goes_at_the_change_that_was_named() {
+fn the_power_fails_at_the_chosen_change() {
     let disk = disk();
     let file = create(&disk, "/d/f", b"one");
     file.sync().unwrap();
@@ -68,7 +68,7 @@ fn the_same_seed_gives_the_same_outcome() {
 }
 
 #[test]
-fn rules_fail_lie_do_a_part_and_miss() {
+fn rules_fail_ignore_shorten_and_misdirect_operations() {
     let disk = disk();
     let file = create(&disk, "/d/f", b"0123456789");
     disk.inject(Rule::new(Operation::Write, Effect::Fail(EIO)).at("other"));
@@ -110,7 +110,7 @@ fn a_full_disk_takes_what_fits() {
 }
 
 #[test]
-fn files_change_behind_everybodys_back() {
+fn files_can_be_corrupted_directly() {
     let disk = disk();
     let file = create(&disk, "/d/f", b"abc");
     let path = Path::new("/d/f");
@@ -127,7 +127,7 @@ fn files_change_behind_everybodys_back() {
 }
 
 #[test]
-fn directories_move_and_go_with_what_is_in_them() {
+fn directories_are_renamed_and_removed_with_their_contents() {
     let disk = disk();
     disk.create_dir_all(Path::new("/d/a/b")).unwrap();
     create(&disk, "/d/a/b/f", b"x");

@@ -196,7 +196,7 @@ mod tests {
     }
 
     #[test]
-    fn unsynced_names_come_and_go_but_in_order_for_each_name() {
+    fn unsynced_changes_to_one_name_survive_in_order() {
         let mut found: Vec<_> = (0..200)
             .map(|seed| {
                 let mut tree = Tree::default();
@@ -251,7 +251,7 @@ mod tests {
     }
 
     #[test]
-    fn a_file_goes_with_its_directory() {
+    fn a_file_is_lost_with_its_directory() {
         let mut tree = Tree::default();
         tree.change(vec![("/d".into(), Some(Node::Directory))]);
         create(&mut tree, "/d/a", 1);

@@ -21,7 +21,7 @@ use super::write_ahead::WriteAhead;
 use crate::stream::{CheckpointDone, CheckpointJob, Error, Items};
 
 /// Receives the outcome of a checkpoint job.
-pub(super) type Mailbox = Arc<Mutex<Option<Outcome>>>;
+pub(super) type OutcomeSlot = Arc<Mutex<Option<Outcome>>>;
 
 /// A block whose files are removed after the next checkpoint.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -40,9 +40,9 @@ pub(super) struct Checkpoints {
     pub items: Items,
     pub journal: Journal,
     /// The next record must be a base, whatever the length of the file.
-    pub renew: bool,
+    pub needs_base: bool,
     /// The outcome of the running job, if there is one.
-    pub out: Option<Mailbox>,
+    pub running: Option<OutcomeSlot>,
     /// A block was repaired while the job was running, so the job's compaction is discarded.
     pub is_compaction_stale: bool,
     /// The number of a block that the next checkpoint rewrites, because the volume is short of space.
@@ -78,21 +78,21 @@ impl FileStore {
         applied: u64,
         changes: Vec<(Box<str>, Option<Bytes>)>,
     ) -> Result<CheckpointJob, Error> {
-        assert!(self.checkpoints.out.is_none(), "a second checkpoint of {:?}", self.blocks.shared.dir);
+        assert!(self.checkpoints.running.is_none(), "a second checkpoint of {:?}", self.blocks.shared.dir);
         let trims = self.release_held_files(applied)?;
         self.close_for_erasure()?;
         self.blocks.flush()?;
         let requested = self.checkpoints.requested_compaction.take();
         self.close_for_compaction(requested)?;
-        self.blocks.shared.make_place()?;
+        self.blocks.shared.ensure_dir()?;
         for (name, value) in &changes {
             let old = match value {
                 Some(value) => self.checkpoints.items.insert(name.clone(), value.clone()),
                 None => self.checkpoints.items.remove(name),
             };
-            self.checkpoints.journal.outdate(old.map_or(0, |old| old.len()));
+            self.checkpoints.journal.add_obsolete(old.map_or(0, |old| old.len()));
         }
-        let base = self.checkpoints.renew || self.checkpoints.journal.is_outgrown();
+        let base = self.checkpoints.needs_base || self.checkpoints.journal.needs_new_base();
         // Compaction waits for repairs: it would stop at the same unreadable message every time.
         let plan = match self.next_damaged() {
             None => compact::plan(&self.blocks, self.checkpoints.next_block, requested)?,
@@ -111,10 +111,10 @@ impl FileStore {
             blocks: self.capture_facts(base),
             dead,
             erase,
-            items: if base { self.every_item() } else { changes },
+            items: if base { self.all_items() } else { changes },
         };
-        let mailbox = Mailbox::default();
-        self.checkpoints.out = Some(mailbox.clone());
+        let outcome_slot = OutcomeSlot::default();
+        self.checkpoints.running = Some(outcome_slot.clone());
         let work = Work {
             shared: self.blocks.shared.clone(),
             journal: self.checkpoints.journal,
@@ -127,10 +127,10 @@ impl FileStore {
             wipes,
             plan,
         };
-        self.checkpoints.renew = false;
+        self.checkpoints.needs_base = false;
         Ok(Box::new(move || {
             let outcome = work.run()?;
-            *mailbox.lock().unwrap_or_else(PoisonError::into_inner) = Some(outcome);
+            *outcome_slot.lock().unwrap_or_else(PoisonError::into_inner) = Some(outcome);
             Ok(CheckpointDone { applied })
         }))
     }
@@ -156,19 +156,19 @@ impl FileStore {
 
     /// Whether the blocks differ from the newest checkpoint, or that checkpoint left work undone. Ignores the
     /// sequence numbers and items.
-    pub(super) fn is_disordered(&self) -> bool {
-        let is_in_order = |block: &Block| {
+    pub(super) fn has_unsaved_changes(&self) -> bool {
+        let is_saved = |block: &Block| {
             !block.changed && !block.unsynced && block.fresh.is_empty() && block.erase.is_empty()
         };
         let is_first = self.checkpoints.journal.base == 0;
         is_first
-            || self.checkpoints.renew
+            || self.checkpoints.needs_base
             || self.checkpoints.has_garbage(&self.blocks.ahead)
             || !self.blocks.ahead.is_idle()
-            || !self.blocks.list.iter().all(is_in_order)
+            || !self.blocks.list.iter().all(is_saved)
     }
 
-    fn every_item(&self) -> Vec<(Box<str>, Option<Bytes>)> {
+    fn all_items(&self) -> Vec<(Box<str>, Option<Bytes>)> {
         let held = self.checkpoints.items.iter();
         held.map(|(name, value)| (name.clone(), Some(value.clone()))).collect()
     }
@@ -184,7 +184,7 @@ impl FileStore {
         let Some(block) = self.blocks.list.back() else { return Ok(()) };
         let Some(growing) = &self.blocks.growing else { return Ok(()) };
         let packer = self.blocks.shared.packer(block.facts.number);
-        if block.erase.iter().any(|slot| plain_place(&packer, &growing.index, *slot).is_none()) {
+        if block.erase.iter().any(|slot| plain_range(&packer, &growing.index, *slot).is_none()) {
             self.close_last()?;
         }
         Ok(())
@@ -238,22 +238,22 @@ impl FileStore {
                 let sequences = block.erase.iter().map(|slot| index.sequence(*slot));
                 erase.push((number, sequences.map(|sequence| sequence..=sequence).collect()));
             }
-            let mut wipe = Wipe { number, places: Vec::new() };
-            let mut packed = Vec::new();
+            let mut wipe = Wipe { number, ranges: Vec::new() };
+            let mut needs_rewrite = Vec::new();
             for slot in &block.erase {
-                match plain_place(&self.blocks.shared.packer(number), &index, *slot) {
-                    Some((offset, length)) => wipe.places.push((index.sequence(*slot), offset, length)),
-                    None => packed.push(*slot),
+                match plain_range(&self.blocks.shared.packer(number), &index, *slot) {
+                    Some((offset, length)) => wipe.ranges.push((index.sequence(*slot), offset, length)),
+                    None => needs_rewrite.push(*slot),
                 }
             }
             drop(index);
-            if !wipe.places.is_empty() {
+            if !wipe.ranges.is_empty() {
                 wipes.push(wipe);
             }
             let block = &mut self.blocks.list[at];
             block.fresh.clear();
             // These slots stay marked until the block has been rewritten.
-            block.erase = packed;
+            block.erase = needs_rewrite;
         }
         erase.iter_mut().for_each(|(_, runs)| runs.sort_unstable_by_key(|run| *run.start()));
         Ok((dead, erase, wipes))
@@ -272,10 +272,10 @@ impl FileStore {
     }
 
     /// Applies the outcome of a finished job.
-    pub(super) fn settle(&mut self, done: &CheckpointDone) -> Result<(), Error> {
-        let mailbox = self.checkpoints.out.take();
-        let outcome =
-            mailbox.and_then(|mailbox| mailbox.lock().unwrap_or_else(PoisonError::into_inner).take());
+    pub(super) fn apply_outcome(&mut self, done: &CheckpointDone) -> Result<(), Error> {
+        let outcome_slot = self.checkpoints.running.take();
+        let outcome = outcome_slot
+            .and_then(|outcome_slot| outcome_slot.lock().unwrap_or_else(PoisonError::into_inner).take());
         let Some(outcome) = outcome else {
             let reason = format!("checkpoint {} is done that was not begun", done.applied);
             return Err(Error::Failed { reason });
@@ -297,14 +297,14 @@ impl FileStore {
             Some(copy) if is_stale => {
                 self.checkpoints.dropped.push(Garbage { number: copy.facts.number, wipe: true })
             }
-            Some(copy) => self.exchange(&copy),
+            Some(copy) => self.install_compacted(&copy),
             None => {}
         }
         Ok(())
     }
 
     /// Replaces the source blocks with their compacted copy.
-    fn exchange(&mut self, compacted: &compact::Compacted) {
+    fn install_compacted(&mut self, compacted: &compact::Compacted) {
         let index = &compacted.index;
         let mut block = Block::with_facts(compacted.facts, Place::File);
         block.live = index.slots();
@@ -316,7 +316,7 @@ impl FileStore {
                     let Some(old) = old else { continue };
                     let gone = old.fresh.iter().map(|slot| source.index.sequence(*slot));
                     gone.filter_map(|sequence| index.find(sequence))
-                        .for_each(|slot| bury(&mut block, index, slot));
+                        .for_each(|slot| mark_deleted(&mut block, index, slot));
                     let erased = old.erase.iter().map(|slot| source.index.sequence(*slot));
                     block.erase.extend(erased.filter_map(|sequence| index.find(sequence)));
                     let number = old.facts.number;
@@ -326,7 +326,7 @@ impl FileStore {
                 // All of the source's messages were deleted while the job ran.
                 None => {
                     let slots = index.slot_from(source.facts.base)..index.slots_to(source.facts.last);
-                    slots.for_each(|slot| bury(&mut block, index, slot));
+                    slots.for_each(|slot| mark_deleted(&mut block, index, slot));
                 }
             }
         }
@@ -342,7 +342,7 @@ impl FileStore {
     }
 }
 
-fn bury(block: &mut Block, index: &Index, slot: u32) {
+fn mark_deleted(block: &mut Block, index: &Index, slot: u32) {
     if block.dead.insert(slot) {
         block.fresh.push(slot);
         block.live -= 1;
@@ -379,7 +379,7 @@ fn closed_indexes(blocks: &Blocks) -> Vec<(u64, Arc<Index>)> {
 
 /// The file offset and length of a record that can be overwritten in place. That needs a plain chunk, and a
 /// slot long enough for a record, which the slot of a lost message may not be.
-fn plain_place(packer: &Packer, index: &Index, slot: u32) -> Option<(u64, u32)> {
+fn plain_range(packer: &Packer, index: &Index, slot: u32) -> Option<(u64, u32)> {
     let number = index.chunk_of(slot);
     let chunk = index.chunks[number as usize];
     let (position, length) = index.place(slot);

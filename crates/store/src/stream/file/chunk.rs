@@ -84,11 +84,11 @@ impl Packer {
         let form = compressed | encrypted;
         let header = Header { stored: stored as u32, raw: raw as u32, records, first, form };
         if let Some(key) = &self.key {
-            let mut sealed = vec![0; HEADER];
-            put_header(&header, &mut sealed);
-            let place = sealed[..COVERED].to_vec();
-            key.seal(&place, &packed.as_deref().unwrap_or(buffer)[HEADER..], &mut sealed)?;
-            packed = Some(sealed);
+            let mut ciphertext = vec![0; HEADER];
+            put_header(&header, &mut ciphertext);
+            let aad = ciphertext[..COVERED].to_vec();
+            key.seal(&aad, &packed.as_deref().unwrap_or(buffer)[HEADER..], &mut ciphertext)?;
+            packed = Some(ciphertext);
         }
         let chunk = packed.as_deref_mut().unwrap_or(buffer);
         put_header(&header, chunk);
@@ -121,9 +121,9 @@ impl Packer {
         let mut raw = stored;
         if header.form & ENCRYPTED != 0 {
             let key = self.key.as_ref().ok_or("encrypted chunk in a stream without a key")?;
-            let mut place = [0; COVERED];
-            put_header(header, &mut place);
-            raw = key.open(&place, &raw).map(Bytes::from).map_err(|_| "chunk cannot be decrypted")?;
+            let mut aad = [0; COVERED];
+            put_header(header, &mut aad);
+            raw = key.open(&aad, &raw).map(Bytes::from).map_err(|_| "chunk cannot be decrypted")?;
         }
         if header.form & COMPRESSED != 0 {
             raw = decompress(&raw, header.raw as usize)?;
@@ -168,7 +168,7 @@ mod tests {
     }
 
     #[test]
-    fn chunk_comes_back_in_every_form() {
+    fn a_chunk_round_trips_in_every_form() {
         let forms = [
             (Compression::None, None),
             (Compression::S2, None),
@@ -199,7 +199,7 @@ mod tests {
     }
 
     #[test]
-    fn what_does_not_shrink_stays_plain() {
+    fn incompressible_records_stay_plain() {
         let packer = Packer::new(1, 2, Compression::S2, None);
         let mut buffer = vec![0; HEADER];
         buffer.extend(0..=255u8);

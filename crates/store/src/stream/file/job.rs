@@ -19,16 +19,16 @@ use crate::stream::{Damage, Error};
 /// The tag of an unencrypted record body.
 pub(super) const PLAIN: u8 = 0;
 /// The tag of an encrypted body.
-pub(super) const SEALED: u8 = 1;
+pub(super) const ENCRYPTED: u8 = 1;
 /// The tag of an encrypted body that is preceded by the wrapped key.
-pub(super) const SEALED_WITH_KEY: u8 = 2;
+pub(super) const ENCRYPTED_WITH_KEY: u8 = 2;
 
 /// Erased messages of one block.
 #[derive(Debug)]
 pub(super) struct Wipe {
     pub number: u64,
     /// Sequence, offset and length of each record.
-    pub places: Vec<(u64, u64, u32)>,
+    pub ranges: Vec<(u64, u64, u32)>,
 }
 
 /// The input of a checkpoint job.
@@ -61,20 +61,20 @@ pub(super) struct Outcome {
 }
 
 /// Encodes a record's body, encrypted if the stream has a key.
-fn seal_body(shared: &Shared, number: u64, record: &Record) -> Result<Vec<u8>, Error> {
+fn encode_body(shared: &Shared, number: u64, record: &Record) -> Result<Vec<u8>, Error> {
     let mut body = vec![PLAIN];
     if let Some(envelope) = shared.envelope.filter(|_| shared.key.is_some()) {
-        body[0] = if record.base { SEALED_WITH_KEY } else { SEALED };
+        body[0] = if record.base { ENCRYPTED_WITH_KEY } else { ENCRYPTED };
         if record.base {
             body.extend_from_slice(&envelope);
         }
     }
-    body.extend_from_slice(&shared.seal(&body_place(number), record.encode())?);
+    body.extend_from_slice(&shared.seal(&body_aad(number), record.encode())?);
     Ok(body)
 }
 
 /// The associated data of an encrypted body.
-pub(super) fn body_place(number: u64) -> String {
+pub(super) fn body_aad(number: u64) -> String {
     format!("{CHECKPOINT} {number}")
 }
 
@@ -118,7 +118,7 @@ impl Work {
                 Err(error) if error.is_not_found() => continue,
                 opened => opened?,
             };
-            for (sequence, offset, length) in &wipe.places {
+            for (sequence, offset, length) in &wipe.ranges {
                 let mut record = vec![0; *length as usize];
                 record::erase(self.shared.identity, *sequence, &mut record);
                 file.write_at(&record, *offset)?;
@@ -156,7 +156,7 @@ impl Work {
 pub(super) fn write_record(shared: &Shared, journal: Journal, record: &Record) -> Result<Journal, Error> {
     let number = journal.next;
     let mut bytes = Vec::new();
-    let sum = put_frame(shared.identity, number, &seal_body(shared, number, record)?, &mut bytes);
+    let sum = put_frame(shared.identity, number, &encode_body(shared, number, record)?, &mut bytes);
     let length = bytes.len() as u64;
     let path = shared.path(CHECKPOINT);
     if record.base {
@@ -165,8 +165,8 @@ pub(super) fn write_record(shared: &Shared, journal: Journal, record: &Record) -
         write_new(shared, &new, &bytes)?;
         shared.disk.rename(&new, &path)?;
         shared.disk.sync_dir(&shared.dir)?;
-        shared.sync_place()?;
-        return Ok(Journal { len: length, base: length, next: number + 1, sum, outdated: 0 });
+        shared.sync_parent_dirs()?;
+        return Ok(Journal { len: length, base: length, next: number + 1, sum, obsolete: 0 });
     }
     let file = shared.disk.open(&path, Open::Write)?;
     file.write_at(&bytes, journal.len)?;

@@ -28,7 +28,7 @@ const HEADER: usize = 24;
 const VERSION: u8 = 1;
 const BASE: u8 = 1;
 /// Deltas may take this many bytes before the file is replaced, however small the base is.
-const CHANGES_MIN: u64 = 16 << 10;
+const DELTA_BYTES_MIN: u64 = 16 << 10;
 
 /// The write position and statistics of the checkpoint file.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -42,20 +42,20 @@ pub(super) struct Journal {
     /// The checksum of the last record. It is unique within the stream, and identifies the checkpoint.
     pub sum: u64,
     /// Bytes of the file that hold items which were replaced or removed while the store was open.
-    pub outdated: u64,
+    pub obsolete: u64,
 }
 
 impl Journal {
     /// Counts an item of this length as obsolete, in both copies of its record.
-    pub(super) fn outdate(&mut self, length: usize) {
-        self.outdated += 2 * length as u64;
+    pub(super) fn add_obsolete(&mut self, length: usize) {
+        self.obsolete += 2 * length as u64;
     }
 
     /// Whether the next record should be a new base.
-    pub(super) fn is_outgrown(&self) -> bool {
+    pub(super) fn needs_new_base(&self) -> bool {
         self.base == 0
-            || self.len - self.base > self.base + CHANGES_MIN
-            || self.outdated > self.len / 2 + CHANGES_MIN
+            || self.len - self.base > self.base + DELTA_BYTES_MIN
+            || self.obsolete > self.len / 2 + DELTA_BYTES_MIN
     }
 }
 
@@ -107,7 +107,7 @@ pub(super) struct Frames {
     /// A record is missing: it and its copy could not be read.
     pub damaged: bool,
     /// One copy of a record before the end is unreadable, through damage or because the last write was torn.
-    pub worn: bool,
+    pub has_bad_copy: bool,
 }
 
 /// Appends a record and its copy. Returns its checksum.
@@ -134,10 +134,10 @@ fn frame_at(identity: Identity, bytes: &[u8]) -> Option<(Frame, usize)> {
 /// Finds the records in a file's content.
 pub(super) fn frames(identity: Identity, bytes: &[u8]) -> Frames {
     let mut found = Frames::default();
-    let (mut at, mut passed_over) = (0, false);
+    let (mut at, mut has_skipped) = (0, false);
     while at < bytes.len() {
         let Some((frame, length)) = frame_at(identity, &bytes[at..]) else {
-            passed_over = true;
+            has_skipped = true;
             let magic = MAGIC.to_le_bytes();
             let next = bytes[at + 1..].windows(magic.len()).position(|window| window == magic);
             let Some(next) = next else { break };
@@ -145,7 +145,7 @@ pub(super) fn frames(identity: Identity, bytes: &[u8]) -> Frames {
             continue;
         };
         at += length;
-        found.worn |= std::mem::take(&mut passed_over);
+        found.has_bad_copy |= std::mem::take(&mut has_skipped);
         let last = found.frames.last().map(|frame| frame.number);
         if last != Some(frame.number) {
             found.last = (at - length) as u64;
@@ -307,16 +307,16 @@ mod tests {
     }
 
     #[test]
-    fn a_file_of_items_that_are_gone_is_replaced() {
+    fn a_file_of_obsolete_items_is_replaced() {
         let mut journal = Journal { len: 1 << 20, base: 1 << 20, ..Journal::default() };
-        journal.outdate(200 << 10);
-        assert!(!journal.is_outgrown());
-        journal.outdate(100 << 10);
-        assert!(journal.is_outgrown());
+        journal.add_obsolete(200 << 10);
+        assert!(!journal.needs_new_base());
+        journal.add_obsolete(100 << 10);
+        assert!(journal.needs_new_base());
     }
 
     #[test]
-    fn record_comes_back_and_cut_ones_are_refused() {
+    fn a_record_round_trips_and_truncated_ones_are_rejected() {
         let bytes = sample().encode();
         assert_eq!(Record::decode(&bytes), Ok(sample()));
         for length in 0..bytes.len() {
@@ -345,7 +345,7 @@ mod tests {
     }
 
     #[test]
-    fn torn_end_is_no_damage_and_a_hole_is() {
+    fn a_hole_is_damage_but_a_torn_tail_is_not() {
         let identity = Identity::new(&[1]);
         let mut file = Vec::new();
         let mut ends = Vec::new();

@@ -14,7 +14,7 @@ fn context(identity: u64) -> String {
     format!("stream {identity}")
 }
 
-fn refused(reason: String) -> Error {
+fn key_error(reason: String) -> Error {
     Error::Damaged(Damage { file: KEY.to_owned(), sequences: None, reason })
 }
 
@@ -33,7 +33,7 @@ pub(super) fn open(shared: &mut Shared, spare: Option<&[u8]>) -> Result<bool, Er
     let copies: Vec<&[u8]> = stored.chunks(ENVELOPE_BYTES).chain(spares).collect();
     let Some(keyring) = shared.options.keyring.clone() else {
         let plain = copies.is_empty();
-        return if plain { Ok(false) } else { Err(refused(NO_KEYRING.to_owned())) };
+        return if plain { Ok(false) } else { Err(key_error(NO_KEYRING.to_owned())) };
     };
     if copies.is_empty() {
         return Ok(false);
@@ -62,7 +62,7 @@ fn unwrap(keyring: &Keyring, context: &str, copies: &[&[u8]]) -> Result<FileKey,
             Err(error) => reason = reason.or_else(|| Some(error.to_string())),
         }
     }
-    Err(refused(reason.unwrap_or_default()))
+    Err(key_error(reason.unwrap_or_default()))
 }
 
 /// Finds a key for a store that has blocks, but neither a checkpoint nor a key file.
@@ -73,7 +73,7 @@ fn unwrap(keyring: &Keyring, context: &str, copies: &[&[u8]]) -> Result<FileKey,
 pub(super) fn recover(shared: &mut Shared) -> Result<(), Error> {
     let provisional = read(shared, KEY_NEW)?;
     let Some(keyring) = shared.options.keyring.clone() else {
-        return if provisional.is_empty() { Ok(()) } else { Err(refused(NO_KEYRING.to_owned())) };
+        return if provisional.is_empty() { Ok(()) } else { Err(key_error(NO_KEYRING.to_owned())) };
     };
     let context = context(shared.options.identity);
     let (key, envelope) =
@@ -99,7 +99,7 @@ fn read(shared: &Shared, name: &str) -> disk::Result<Vec<u8>> {
 
 /// Writes the key to `key.new` without a sync.
 pub(super) fn write_provisional(shared: &Shared, envelope: &Envelope) -> disk::Result<Arc<dyn File>> {
-    let file = shared.create_here(&shared.path(KEY_NEW))?;
+    let file = shared.create_or_replace(&shared.path(KEY_NEW))?;
     file.write_at(&[*envelope, *envelope].concat(), 0)?;
     Ok(file)
 }

@@ -342,7 +342,7 @@ impl StreamStore for FileStore {
     }
 
     fn finish_checkpoint(&mut self, done: Result<CheckpointDone, Error>) -> Result<(), Error> {
-        let settled = done.and_then(|done| self.settle(&done));
+        let settled = done.and_then(|done| self.apply_outcome(&done));
         self.guard(settled)
     }
 
@@ -351,7 +351,7 @@ impl StreamStore for FileStore {
     }
 
     fn wants_checkpoint(&self) -> bool {
-        self.is_disordered() || self.checkpoints.requested_compaction.is_some()
+        self.has_unsaved_changes() || self.checkpoints.requested_compaction.is_some()
     }
 
     fn reclaimable_bytes(&self, is_urgent: bool) -> u64 {

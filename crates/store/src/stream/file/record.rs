@@ -191,14 +191,14 @@ mod tests {
     }
 
     #[test]
-    fn record_comes_back_and_is_as_long_as_users_are_told() {
+    fn a_record_round_trips_and_has_the_reported_size() {
         for (expiry, extra) in [(Expiry::MaxAge, 0), (Expiry::At(Timestamp(99)), EXPIRY), (Expiry::Never, 0)]
         {
             for headers in [&b""[..], b"NATS/1.0\r\n\r\n"] {
                 let (message, mut out) = (sample(expiry, headers), Vec::new());
                 encode(Identity::new(&[1]), &message, &mut out);
-                let told = 30 + 3 + 4 + if headers.is_empty() { 0 } else { 4 + headers.len() };
-                assert_eq!(out.len(), told + extra);
+                let reported = 30 + 3 + 4 + if headers.is_empty() { 0 } else { 4 + headers.len() };
+                assert_eq!(out.len(), reported + extra);
                 let parts = parse(Identity::new(&[1]), &out).unwrap();
                 assert_eq!((parts.expiry, parts.erased), (expiry, false));
                 let back = parts.message(Bytes::from(out));
@@ -212,7 +212,7 @@ mod tests {
     }
 
     #[test]
-    fn every_flipped_bit_and_every_other_stream_is_seen() {
+    fn flipped_bits_and_records_of_other_streams_are_detected() {
         let mut out = Vec::new();
         encode(Identity::new(&[1]), &sample(Expiry::MaxAge, b"h"), &mut out);
         assert!(parse(Identity::new(&[2]), &out).is_err());

@@ -21,7 +21,7 @@ use super::blocks::Blocks;
 use super::checkpoint::{Checkpoints, Garbage};
 use super::counters;
 use super::index::{Index, UNKNOWN};
-use super::job::{PLAIN, SEALED_WITH_KEY, body_place, overwrite};
+use super::job::{ENCRYPTED_WITH_KEY, PLAIN, body_aad, overwrite};
 use super::journal::{self, Frame, Frames, Journal, Record};
 use super::options::FileOptions;
 use super::scan::{self, Lost};
@@ -59,10 +59,10 @@ pub(super) fn open(
         }
     }
     shared.options.referenced.retain(|_, last_index| *last_index > history.last.applied);
-    history.clear_away(&shared, &names)?;
+    history.remove_unknown_files(&shared, &names)?;
     let mut builder = Builder::new(Arc::new(shared), history);
     builder.hold_referenced()?;
-    builder.take_blocks(&adopted)?;
+    builder.load_blocks(&adopted)?;
     Ok(builder.finish())
 }
 
@@ -74,7 +74,7 @@ struct History {
     dead: HashMap<u64, Vec<RangeInclusive<u64>>>,
     items: Items,
     journal: Journal,
-    renew: bool,
+    needs_base: bool,
     has_base: bool,
     is_new: bool,
     /// The checkpoint and the names of all its files are known to be durable.
@@ -91,12 +91,12 @@ impl History {
             Err(error) => return Err(error.into()),
         };
         let found = journal::frames(shared.identity, &bytes);
-        let spare = found.frames.iter().find(|frame| frame.body.first() == Some(&SEALED_WITH_KEY));
+        let spare = found.frames.iter().find(|frame| frame.body.first() == Some(&ENCRYPTED_WITH_KEY));
         let spare = spare.and_then(|frame| frame.body.get(1..=ENVELOPE_BYTES));
         let has_blocks = names.iter().any(|name| matches!(name, Name::Block(_)));
         let is_new = missing && (!has_blocks || shared.options.is_replayed);
-        let renewed = if is_new {
-            shared.begin();
+        let is_key_rewrapped = if is_new {
+            shared.mark_new();
             key::create(shared);
             false
         } else if missing && !names.contains(&Name::Key) {
@@ -125,7 +125,7 @@ impl History {
             dead: HashMap::new(),
             items: Items::new(),
             journal: Journal::default(),
-            renew: renewed || found.worn,
+            needs_base: is_key_rewrapped || found.has_bad_copy,
             has_base: false,
             is_new,
             is_confirmed,
@@ -146,12 +146,12 @@ impl History {
     }
 
     fn report(&mut self, reason: &str) {
-        self.renew = true;
+        self.needs_base = true;
         self.damage.push(Damage { file: CHECKPOINT.to_owned(), sequences: None, reason: reason.to_owned() });
     }
 
     fn replay(&mut self, shared: &Shared, frame: &Frame) -> Result<(), Error> {
-        let Some(record) = unseal(shared, frame)? else {
+        let Some(record) = decode_record(shared, frame)? else {
             self.report(&format!("record {} cannot be decoded", frame.number));
             return Ok(());
         };
@@ -204,7 +204,7 @@ impl History {
 
     /// Removes the files that no record mentions. For a new store, these are the remains of a crash before
     /// the first checkpoint.
-    fn clear_away(&self, shared: &Shared, names: &[Name]) -> Result<(), Error> {
+    fn remove_unknown_files(&self, shared: &Shared, names: &[Name]) -> Result<(), Error> {
         let indexed = |number| self.blocks.get(number).is_some_and(|facts: &Facts| facts.index.is_some());
         for name in names {
             match name {
@@ -231,12 +231,12 @@ impl History {
 /// base reveals.
 fn is_confirmed(shared: &Shared, found: &Frames, length: usize, spare: Option<&[u8]>) -> bool {
     let last = found.frames.last().map_or(0, |frame| frame.sum);
-    let is_whole = found.len == length as u64 && !found.damaged && !found.worn;
+    let is_whole = found.len == length as u64 && !found.damaged && !found.has_bad_copy;
     let envelope = shared.envelope.as_ref().map(<[u8; ENVELOPE_BYTES]>::as_slice);
     is_whole && last != 0 && last == shared.options.confirmed && spare == envelope
 }
 
-fn unseal(shared: &Shared, frame: &Frame) -> Result<Option<Record>, Error> {
+fn decode_record(shared: &Shared, frame: &Frame) -> Result<Option<Record>, Error> {
     let Some((form, body)) = frame.body.split_first() else { return Ok(None) };
     if *form == PLAIN {
         return Ok(Record::decode(body).ok());
@@ -245,9 +245,9 @@ fn unseal(shared: &Shared, frame: &Frame) -> Result<Option<Record>, Error> {
         let reason = "the stream is encrypted and its key is lost or not configured".to_owned();
         return Err(Error::Damaged(Damage { file: KEY.to_owned(), sequences: None, reason }));
     }
-    let skip = if *form == SEALED_WITH_KEY { ENVELOPE_BYTES } else { 0 };
-    let Some(sealed) = body.get(skip..) else { return Ok(None) };
-    let plain = shared.unseal(&body_place(frame.number), sealed.to_vec());
+    let skip = if *form == ENCRYPTED_WITH_KEY { ENVELOPE_BYTES } else { 0 };
+    let Some(encrypted) = body.get(skip..) else { return Ok(None) };
+    let plain = shared.unseal(&body_aad(frame.number), encrypted.to_vec());
     Ok(plain.and_then(|plain| Record::decode(&plain).ok()))
 }
 
@@ -263,19 +263,19 @@ struct Builder {
 }
 
 /// A block's recovered index and lost messages.
-struct Found {
+struct RecoveredIndex {
     index: Index,
-    place: FoundIn,
+    source: IndexSource,
     lost: Vec<Lost>,
 }
 
 #[derive(PartialEq, Eq)]
-enum FoundIn {
+enum IndexSource {
     File,
     /// Rebuilt by scanning a block that is closed or cannot be appended to.
     Scan,
     /// Rebuilt by scanning the active block, which has no index file.
-    ScanOfGrowing,
+    ScanOfActive,
 }
 
 impl Builder {
@@ -308,27 +308,27 @@ impl Builder {
         Ok(())
     }
 
-    fn take_blocks(&mut self, adopted: &[u64]) -> Result<(), Error> {
+    fn load_blocks(&mut self, adopted: &[u64]) -> Result<(), Error> {
         let mut all: Vec<Facts> = self.history.blocks.values().copied().collect();
         let last = all.iter().map(|facts| facts.base).max();
         let mut found = Vec::with_capacity(all.len());
         all.sort_unstable_by_key(|facts| facts.base);
         for facts in all {
-            let grows = Some(facts.base) == last && !adopted.contains(&facts.number);
-            let (facts, one) = self.find(facts, grows)?;
+            let is_last = Some(facts.base) == last && !adopted.contains(&facts.number);
+            let (facts, one) = self.recover_index(facts, is_last)?;
             found.push((facts, one));
             // Adopted blocks can be sorted only after scanning. Without any, add each block at once, so that
             // not all indexes are in memory together.
             if adopted.is_empty() {
-                self.take_found(&mut found);
+                self.add_blocks(&mut found);
             }
         }
         found.sort_by_key(|(facts, _)| (facts.base, facts.number));
-        self.take_found(&mut found);
+        self.add_blocks(&mut found);
         Ok(())
     }
 
-    fn take_found(&mut self, found: &mut Vec<(Facts, Found)>) {
+    fn add_blocks(&mut self, found: &mut Vec<(Facts, RecoveredIndex)>) {
         for (facts, one) in found.drain(..) {
             let overlaps = !self.blocks.list.is_empty() && facts.base <= self.last;
             if overlaps || one.index.slots() == 0 {
@@ -339,12 +339,12 @@ impl Builder {
                 continue;
             }
             self.last = facts.last;
-            self.take(facts, one);
+            self.add_block(facts, one);
         }
     }
 
     /// Truncates a block to its recorded length, and loads or rebuilds its index.
-    fn find(&mut self, mut facts: Facts, grows: bool) -> Result<(Facts, Found), Error> {
+    fn recover_index(&mut self, mut facts: Facts, is_last: bool) -> Result<(Facts, RecoveredIndex), Error> {
         let shared = self.blocks.shared.clone();
         let len = match shared.disk.open(&shared.block_path(facts.number), Open::Write) {
             Ok(file) => {
@@ -360,19 +360,22 @@ impl Builder {
         if facts.index.is_some()
             && let Some(index) = self.read_index(&shared, &facts)?
         {
-            let lost = cut_off(&index, len, facts.len);
-            return Ok((facts, Found { index, place: FoundIn::File, lost }));
+            let lost = truncated_messages(&index, len, facts.len);
+            return Ok((facts, RecoveredIndex { index, source: IndexSource::File, lost }));
         }
         let scanned = scan::block(&shared, &facts)?;
         let whole = scanned.lost.is_empty() && scanned.len == facts.len;
-        let place =
-            if grows && whole && facts.index.is_none() { FoundIn::ScanOfGrowing } else { FoundIn::Scan };
+        let source = if is_last && whole && facts.index.is_none() {
+            IndexSource::ScanOfActive
+        } else {
+            IndexSource::Scan
+        };
         let index = scanned.index;
         if facts.last == u64::MAX {
-            complete(&mut facts, &index, len);
+            complete_from_index(&mut facts, &index, len);
         }
         facts.slots = index.slots();
-        Ok((facts, Found { index, place, lost: scanned.lost }))
+        Ok((facts, RecoveredIndex { index, source, lost: scanned.lost }))
     }
 
     fn read_index(&mut self, shared: &Shared, facts: &Facts) -> Result<Option<Index>, Error> {
@@ -389,13 +392,13 @@ impl Builder {
         Ok(None)
     }
 
-    fn take(&mut self, mut facts: Facts, found: Found) {
-        let Found { index, place, mut lost } = found;
-        if place != FoundIn::File {
+    fn add_block(&mut self, mut facts: Facts, found: RecoveredIndex) {
+        let RecoveredIndex { index, source, mut lost } = found;
+        if source != IndexSource::File {
             facts.index = None;
         }
         let mut block = Block::with_facts(facts, Place::File);
-        block.changed = place == FoundIn::Scan;
+        block.changed = source == IndexSource::Scan;
         let mut dead = self.history.dead.remove(&facts.number).unwrap_or_default();
         dead.sort_unstable_by_key(|run| *run.start());
         for run in &dead {
@@ -407,7 +410,7 @@ impl Builder {
         for sequence in erase.flat_map(|(_, runs)| runs.iter().cloned().flatten()) {
             block.erase.extend(index.find(sequence).filter(|slot| block.dead.contains(*slot)));
         }
-        if self.blocks.is_replicated && place == FoundIn::File {
+        if self.blocks.is_replicated && source == IndexSource::File {
             for Lost { sequences, reason, .. } in lost.drain(..) {
                 self.blocks.mark_unreadable(facts.number, index.slots_of(&sequences));
                 let damage = Damage { file: block_name(facts.number), sequences: Some(sequences), reason };
@@ -416,14 +419,14 @@ impl Builder {
         }
         self.write_off(&mut block, &index, lost, &dead);
         count(&mut block, &index, &mut self.subjects, &mut self.expiries);
-        if block.live == 0 && place != FoundIn::ScanOfGrowing {
+        if block.live == 0 && source != IndexSource::ScanOfActive {
             self.dropped.push(Garbage { number: facts.number, wipe: !block.erase.is_empty() });
             return;
         }
-        match place {
-            FoundIn::File => {}
-            FoundIn::Scan => block.place = Place::Memory(Arc::new(index)),
-            FoundIn::ScanOfGrowing => {
+        match source {
+            IndexSource::File => {}
+            IndexSource::Scan => block.place = Place::Memory(Arc::new(index)),
+            IndexSource::ScanOfActive => {
                 block.place = Place::Growing;
                 self.blocks.growing = Some(Growing::new(index));
             }
@@ -473,7 +476,7 @@ impl Builder {
             dropped,
             items: history.items,
             journal: history.journal,
-            renew: history.renew,
+            needs_base: history.needs_base,
             ..Checkpoints::default()
         };
         let store = FileStore {
@@ -506,7 +509,7 @@ fn covers(runs: &[RangeInclusive<u64>], range: &RangeInclusive<u64>) -> bool {
 }
 
 /// The messages in chunks that extend beyond the end of a truncated file.
-fn cut_off(index: &Index, len: u32, expected: u32) -> Vec<Lost> {
+fn truncated_messages(index: &Index, len: u32, expected: u32) -> Vec<Lost> {
     let mut lost = Vec::new();
     for (number, chunk) in index.chunks.iter().enumerate() {
         let end = u64::from(chunk.at) + super::chunk::HEADER as u64 + u64::from(chunk.stored);
@@ -525,7 +528,7 @@ fn cut_off(index: &Index, len: u32, expected: u32) -> Vec<Lost> {
 }
 
 /// Fills in the metadata of an adopted block from its index.
-fn complete(facts: &mut Facts, index: &Index, len: u32) {
+fn complete_from_index(facts: &mut Facts, index: &Index, len: u32) {
     facts.len = len;
     facts.base = index.base;
     facts.last = index.slots().checked_sub(1).map_or(index.base, |slot| index.sequence(slot));

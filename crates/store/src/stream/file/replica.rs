@@ -37,7 +37,7 @@ impl ReplicaStore for FileStore {
 
     fn replace_items(&mut self, items: Items) {
         self.checkpoints.items = items;
-        self.checkpoints.renew = true;
+        self.checkpoints.needs_base = true;
     }
 
     fn set_replicated(&mut self, is_replicated: bool) {
@@ -148,7 +148,7 @@ impl FileStore {
         self.drop_block(at);
         self.blocks.list.insert(at, block);
         self.blocks.unreadable.get_mut().insert(number, remaining);
-        self.checkpoints.is_compaction_stale = self.checkpoints.out.is_some();
+        self.checkpoints.is_compaction_stale = self.checkpoints.running.is_some();
         Ok(())
     }
 

@@ -147,7 +147,7 @@ impl Scan {
                         // at all.
                         self.dense = false;
                         let between = self.next..=parts.sequence - 1;
-                        self.tell(between, "records are missing inside a chunk", false);
+                        self.record_loss(between, "records are missing inside a chunk", false);
                     }
                     self.push(&raw[at..], &parts);
                     at += parts.end;
@@ -158,9 +158,9 @@ impl Scan {
                 }
                 Err(reason) => reason.to_owned(),
             };
-            let (behind, sequence) = self.resume(raw, at, limit);
-            self.lose(&raw[at..behind], sequence, &reason);
-            at = behind;
+            let (after, sequence) = self.resume(raw, at, limit);
+            self.skip_damaged(&raw[at..after], sequence, &reason);
+            at = after;
         }
         self.index.close_chunk(piece.stored);
         let slots = self.index.slots() - slots;
@@ -208,7 +208,7 @@ impl Scan {
     }
 
     /// Adds empty slots for the sequences before `end`, which these damaged bytes of the current chunk held.
-    fn lose(&mut self, bytes: &[u8], end: u64, reason: &str) {
+    fn skip_damaged(&mut self, bytes: &[u8], end: u64, reason: &str) {
         let length = bytes.len() as u32;
         if self.next >= end {
             // The bytes belong to no record.
@@ -222,7 +222,7 @@ impl Scan {
         if claims.is_none() {
             self.fill(length, end);
         }
-        self.tell(first..=end - 1, reason, claims.is_some());
+        self.record_loss(first..=end - 1, reason, claims.is_some());
     }
 
     /// The sequence and length in each damaged record's header, if they are consistent: the records fill the
@@ -258,7 +258,7 @@ impl Scan {
     }
 
     /// Records a lost range and continues after it.
-    fn tell(&mut self, sequences: RangeInclusive<u64>, reason: &str, is_exact: bool) {
+    fn record_loss(&mut self, sequences: RangeInclusive<u64>, reason: &str, is_exact: bool) {
         self.next = sequences.end() + 1;
         self.lost.push(Lost { sequences, reason: reason.to_owned(), is_exact });
     }
@@ -272,7 +272,7 @@ impl Scan {
         let count = if self.dense { limit - self.next } else { 1 };
         let (first, length) = (self.next, count.saturating_mul(record::FIXED as u64));
         self.fill(u32::try_from(length).unwrap_or(u32::MAX / 2), limit);
-        self.tell(first..=limit - 1, reason, false);
+        self.record_loss(first..=limit - 1, reason, false);
         // An impossible stored length makes every read of the chunk fail.
         self.index.close_chunk(1);
     }

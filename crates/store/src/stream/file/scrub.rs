@@ -69,18 +69,18 @@ impl FileStore {
 
     fn scrub_checkpoint(&mut self) {
         let (shared, expected) = (&self.blocks.shared, self.checkpoints.journal);
-        if self.checkpoints.out.is_some() || self.checkpoints.renew || expected.base == 0 {
+        if self.checkpoints.running.is_some() || self.checkpoints.needs_base || expected.base == 0 {
             return;
         }
         let is_damaged = match shared.read_all(&shared.path(CHECKPOINT)) {
             Ok(bytes) => {
                 let found = journal::frames(shared.identity, &bytes);
-                found.worn || found.damaged || found.len != expected.len
+                found.has_bad_copy || found.damaged || found.len != expected.len
             }
             Err(error) => error.is_not_found(),
         };
         if is_damaged {
-            self.checkpoints.renew = true;
+            self.checkpoints.needs_base = true;
             let reason = "a record is damaged; the next checkpoint rewrites the file".to_owned();
             self.blocks.note(Damage { file: CHECKPOINT.to_owned(), sequences: None, reason });
         }

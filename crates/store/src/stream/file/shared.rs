@@ -43,7 +43,7 @@ pub(super) struct Shared {
     pub store: u64,
     /// The current compression, initially that of the options.
     compression: Mutex<Compression>,
-    place: Mutex<Place>,
+    dir_state: Mutex<DirState>,
     /// [`Self::sync_names`] has synced the name of the directory.
     is_dir_synced: AtomicBool,
 }
@@ -51,8 +51,8 @@ pub(super) struct Shared {
 /// The state of a store's directory. It is created at the first write, so a stream without messages needs
 /// none.
 #[derive(Debug, Default)]
-struct Place {
-    is_made: bool,
+struct DirState {
+    exists: bool,
     key: KeyFile,
     /// The ancestors with unsynced new names, parent first, and the directory's number for the parent's
     /// shared sync.
@@ -88,7 +88,7 @@ impl Shared {
     pub(super) fn new(disk: Arc<dyn Disk>, dir: &Path, mut options: FileOptions) -> Self {
         options.block_bytes = options.block_bytes.clamp(BLOCK_BYTES_MIN, BLOCK_BYTES_MAX);
         let (identity, store) = (Identity::new(&[options.identity]), options.cache.register());
-        let place = Mutex::new(Place { is_made: true, key: KeyFile::Final, ..Place::default() });
+        let dir_state = Mutex::new(DirState { exists: true, key: KeyFile::Final, ..DirState::default() });
         let compression = Mutex::new(options.compression);
         Self {
             disk,
@@ -99,7 +99,7 @@ impl Shared {
             envelope: None,
             store,
             compression,
-            place,
+            dir_state,
             is_dir_synced: AtomicBool::new(false),
         }
     }
@@ -109,52 +109,52 @@ impl Shared {
     }
 
     /// Marks the store as new, with no directory or key file yet.
-    pub(super) fn begin(&mut self) {
-        self.place = Mutex::default();
+    pub(super) fn mark_new(&mut self) {
+        self.dir_state = Mutex::default();
     }
 
-    fn place(&self) -> MutexGuard<'_, Place> {
-        self.place.lock().unwrap_or_else(PoisonError::into_inner)
+    fn dir_state(&self) -> MutexGuard<'_, DirState> {
+        self.dir_state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Creates a new store's directory. Jobs never call this, so a late job cannot recreate a deleted store.
-    pub(super) fn make_place(&self) -> disk::Result<()> {
-        let mut place = self.place();
-        if !place.is_made {
-            place.unsynced = create_dir(&*self.disk, &self.dir)?;
-            place.number = self.options.above.added();
-            place.is_made = true;
+    pub(super) fn ensure_dir(&self) -> disk::Result<()> {
+        let mut dir_state = self.dir_state();
+        if !dir_state.exists {
+            dir_state.unsynced = create_dir(&*self.disk, &self.dir)?;
+            dir_state.number = self.options.above.added();
+            dir_state.exists = true;
         }
         Ok(())
     }
 
     /// Writes a new store's key before its first file. Both may be lost until the first checkpoint, so
     /// neither is synced.
-    fn prepare_place(&self) -> disk::Result<()> {
-        let mut place = self.place();
-        if place.key == KeyFile::Absent {
+    fn write_provisional_key(&self) -> disk::Result<()> {
+        let mut dir_state = self.dir_state();
+        if dir_state.key == KeyFile::Absent {
             self.envelope.iter().try_for_each(|envelope| key::write_provisional(self, envelope).map(drop))?;
-            place.key = KeyFile::Provisional;
+            dir_state.key = KeyFile::Provisional;
         }
         Ok(())
     }
 
     /// Makes a new store's key durable.
     pub(super) fn sync_key(&self) -> disk::Result<()> {
-        let before = std::mem::replace(&mut self.place().key, KeyFile::Final);
+        let before = std::mem::replace(&mut self.dir_state().key, KeyFile::Final);
         let unsynced = self.envelope.filter(|_| before != KeyFile::Final);
         unsynced.iter().try_for_each(|envelope| key::write(self, envelope))
     }
 
     /// Makes the directory's name durable, unless it already is.
-    pub(super) fn sync_place(&self) -> disk::Result<()> {
-        let mut place = self.place();
-        let (unsynced, number) = (std::mem::take(&mut place.unsynced), place.number);
+    pub(super) fn sync_parent_dirs(&self) -> disk::Result<()> {
+        let mut dir_state = self.dir_state();
+        let (unsynced, number) = (std::mem::take(&mut dir_state.unsynced), dir_state.number);
         // The store's owner takes this lock for each new file.
-        drop(place);
-        let Some((right_above, others)) = unsynced.split_first() else { return Ok(()) };
+        drop(dir_state);
+        let Some((parent, others)) = unsynced.split_first() else { return Ok(()) };
         others.iter().try_for_each(|directory| self.disk.sync_dir(directory))?;
-        self.options.above.sync(number, &*self.disk, right_above)
+        self.options.above.sync(number, &*self.disk, parent)
     }
 
     /// Makes the names of the store's files durable without a checkpoint, and so the name of its directory
@@ -162,7 +162,7 @@ impl Shared {
     pub(super) fn sync_names(&self) -> disk::Result<()> {
         self.disk.sync_dir(&self.dir)?;
         if !self.is_dir_synced.load(Relaxed) {
-            let unsynced = self.place().unsynced.clone();
+            let unsynced = self.dir_state().unsynced.clone();
             // A running checkpoint may have taken the list.
             let mut parents = unsynced.iter().skip(1).map(PathBuf::as_path).chain(self.dir.parent());
             parents.try_for_each(|parent| self.disk.sync_dir(parent))?;
@@ -178,19 +178,19 @@ impl Shared {
     }
 
     /// Encrypts a whole file or record, if the stream has a key.
-    pub(super) fn seal(&self, place: &str, plain: Vec<u8>) -> Result<Vec<u8>, Error> {
+    pub(super) fn seal(&self, aad: &str, plain: Vec<u8>) -> Result<Vec<u8>, Error> {
         let Some(key) = &self.key else { return Ok(plain) };
-        let mut sealed = Vec::with_capacity(plain.len() + SEAL_BYTES);
-        key.seal(place.as_bytes(), &plain, &mut sealed)
+        let mut encrypted = Vec::with_capacity(plain.len() + SEAL_BYTES);
+        key.seal(aad.as_bytes(), &plain, &mut encrypted)
             .map_err(|error| Error::Failed { reason: error.to_string() })?;
-        Ok(sealed)
+        Ok(encrypted)
     }
 
     /// Decrypts a whole file or record, if the stream has a key. Returns `None` if authentication fails.
-    pub(super) fn unseal(&self, place: &str, sealed: Vec<u8>) -> Option<Vec<u8>> {
+    pub(super) fn unseal(&self, aad: &str, encrypted: Vec<u8>) -> Option<Vec<u8>> {
         match &self.key {
-            Some(key) => key.open(place.as_bytes(), &sealed).ok(),
-            None => Some(sealed),
+            Some(key) => key.open(aad.as_bytes(), &encrypted).ok(),
+            None => Some(encrypted),
         }
     }
 
@@ -225,19 +225,19 @@ impl Shared {
 
     /// Creates the file of a block that the store itself writes.
     pub(super) fn create_block(&self, number: u64) -> disk::Result<Arc<BlockFile>> {
-        self.make_place()?;
+        self.ensure_dir()?;
         let path = self.block_path(number);
         Ok(BlockFile::new(self.create(&path)?, path))
     }
 
     /// Creates a file, replacing any that a crash left.
     pub(super) fn create(&self, path: &Path) -> disk::Result<Arc<dyn File>> {
-        self.prepare_place()?;
-        self.create_here(path)
+        self.write_provisional_key()?;
+        self.create_or_replace(path)
     }
 
     /// Like `create`, but does not write the provisional key first.
-    pub(super) fn create_here(&self, path: &Path) -> disk::Result<Arc<dyn File>> {
+    pub(super) fn create_or_replace(&self, path: &Path) -> disk::Result<Arc<dyn File>> {
         match self.disk.open(path, Open::Create) {
             Err(error) if error.source.kind() == ErrorKind::AlreadyExists => {
                 self.disk.remove_file(path)?;
@@ -270,12 +270,12 @@ pub(super) fn create_dir(disk: &dyn Disk, dir: &Path) -> disk::Result<Vec<PathBu
     for path in dir.ancestors() {
         // The working directory of a relative path already exists.
         let Some(parent) = path.parent().filter(|parent| !parent.as_os_str().is_empty()) else { break };
-        let is_there = is_there(disk, path)?;
-        if is_there && path != dir {
+        let exists = dir_exists(disk, path)?;
+        if exists && path != dir {
             break;
         }
         parents.push(parent.to_owned());
-        if is_there {
+        if exists {
             return Ok(parents);
         }
     }
@@ -284,7 +284,7 @@ pub(super) fn create_dir(disk: &dyn Disk, dir: &Path) -> disk::Result<Vec<PathBu
 }
 
 /// Whether a directory exists. Avoids listing it, because the directory of all streams may be large.
-fn is_there(disk: &dyn Disk, path: &Path) -> disk::Result<bool> {
+fn dir_exists(disk: &dyn Disk, path: &Path) -> disk::Result<bool> {
     match disk.open(path, Open::Read) {
         Ok(_) => Ok(true),
         Err(error) if error.is_not_found() => Ok(false),

@@ -35,12 +35,12 @@ pub(super) struct Growing {
     /// Slot of the first record in the buffer.
     first: u32,
     /// Length of the last buffer, as a guess for the next.
-    guess: usize,
+    capacity_hint: usize,
 }
 
 impl Growing {
     pub(super) fn new(index: Index) -> Self {
-        Self { index, file: None, last_file: Weak::new(), buffer: Vec::new(), first: 0, guess: 0 }
+        Self { index, file: None, last_file: Weak::new(), buffer: Vec::new(), first: 0, capacity_hint: 0 }
     }
 
     /// Opens or creates the block's file.
@@ -66,7 +66,7 @@ impl Growing {
         let Append { sequence, timestamp, subject, expiry, .. } = *message;
         let slot = self.index.push(Entry { sequence, timestamp, expiry, subject: Some(subject), length });
         let size = self.index.size(slot);
-        block.take(sequence, timestamp, expiry, size);
+        block.count_appended(sequence, timestamp, expiry, size);
         size
     }
 
@@ -112,7 +112,7 @@ impl Blocks {
             unreachable!("a block was begun")
         };
         if growing.buffer.is_empty() {
-            growing.buffer.reserve((HEADER + length).max(growing.guess));
+            growing.buffer.reserve((HEADER + length).max(growing.capacity_hint));
             growing.buffer.resize(HEADER, 0);
             growing.first = growing.index.slots();
             growing.index.open_chunk(block.facts.len);
@@ -191,7 +191,7 @@ impl Blocks {
         block.unsynced = true;
         block.changed = true;
         growing.index.close_chunk((chunk.len() - HEADER) as u32);
-        growing.guess = growing.buffer.len().min(CHUNK_BYTES);
+        growing.capacity_hint = growing.buffer.len().min(CHUNK_BYTES);
         let raw = Bytes::from(std::mem::take(&mut growing.buffer)).slice(HEADER..);
         let part = Part::Chunk(growing.index.chunks.len() as u32 - 1);
         self.shared.cache().put(self.shared.key(number, part), Cached::Chunk(raw));
@@ -220,7 +220,7 @@ impl Block {
     }
 
     /// Counts a message that was added.
-    fn take(&mut self, sequence: u64, timestamp: Timestamp, expiry: Expiry, size: u64) {
+    fn count_appended(&mut self, sequence: u64, timestamp: Timestamp, expiry: Expiry, size: u64) {
         let facts = &mut self.facts;
         facts.last = sequence;
         facts.slots += 1;
