@@ -12,8 +12,8 @@ const MATCHES: [u64; 10] = [700, 701, 9000, 20_000, 20_500, 31_000, 40_000, 40_0
 /// A scan examines [`MESSAGES`] subjects. Signatures cost one for each leaf of about 90.
 const SUBJECTS_MAX: usize = MESSAGES as usize / 10;
 
-/// The subject of most messages, the subject of [`MATCHES`], and the patterns for the latter. `#` stands for a
-/// token that differs in each message.
+/// The subject of most messages, the subject of [`MATCHES`], and the patterns for the latter. `#` stands for
+/// a token that differs in each message.
 const SHAPES: [(&str, &str, &[&str]); 9] = [
     ("E.#.paid", "E.#.rare", &["E.*.rare"]),
     ("E.#.paid", "E.one.#", &["E.one.*"]),

@@ -1,12 +1,14 @@
-//! Messages of one stream: what every kind of stream store can do.
+//! The interface that every kind of stream store implements.
 //!
-//! A store holds messages by sequence and answers questions about them by subject. It enforces no limits and knows no consumers; the
-//! stream machine does, and tells the store what to append and remove. A store never reorders and never renumbers.
+//! A store holds messages by sequence and answers queries by subject. It enforces no limits and knows no
+//! consumers: the stream's state machine does that, and tells the store what to append and remove. A store
+//! never reorders or renumbers messages.
 //!
-//! Durability is by checkpoints: what is appended and removed is kept in memory and written without sync; `begin_checkpoint` captures the
-//! state, the job it returns puts it on stable storage from whatever thread runs it, `finish_checkpoint` takes the result. Opening a store returns
-//! exactly to its last finished checkpoint, whatever else had been written. Nothing that the last checkpoint refers to is destroyed on disk
-//! before a newer one is finished.
+//! Durability comes from checkpoints. Appends and removals are kept in memory and written without a sync.
+//! `begin_checkpoint` captures the state, the job that it returns makes the state durable on any thread, and
+//! `finish_checkpoint` applies the result. Opening a store restores exactly its last finished checkpoint,
+//! whatever else was written. Data that the last checkpoint refers to stays on disk until a newer one is
+//! finished.
 
 mod file;
 mod memory;
@@ -39,7 +41,7 @@ use crate::Timestamp;
 pub struct Message {
     /// Position in the stream, from 1.
     pub sequence: u64,
-    /// When the leader took it.
+    /// When the leader accepted it.
     pub timestamp: Timestamp,
     /// Literal subject.
     pub subject: Bytes,
@@ -52,9 +54,9 @@ pub struct Message {
 /// A message to be stored.
 #[derive(Debug, Clone, Copy)]
 pub struct Append<'a> {
-    /// Above every sequence the store has seen. Those in between are taken as deleted.
+    /// Higher than every earlier sequence. Skipped sequences count as deleted.
     pub sequence: u64,
-    /// When the leader took it. Need not grow: clocks step.
+    /// When the leader accepted it. May decrease, because clocks can step back.
     pub timestamp: Timestamp,
     /// Literal subject.
     pub subject: &'a [u8],
@@ -62,11 +64,11 @@ pub struct Append<'a> {
     pub headers: &'a [u8],
     /// Body.
     pub payload: &'a [u8],
-    /// When it goes by itself.
+    /// When the message expires.
     pub expiry: Expiry,
 }
 
-/// When a message goes by itself.
+/// The expiry policy of a message.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub enum Expiry {
     /// With the stream's maximum age, if it has one.
@@ -78,12 +80,13 @@ pub enum Expiry {
     Never,
 }
 
-/// Which subjects a question is about.
+/// The subjects that a query selects.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Filter {
     /// Every subject.
     All,
-    /// Subjects that match any of these, wildcards allowed; never empty. They may overlap; a message still counts once.
+    /// Subjects that match any of these, wildcards allowed; never empty. They may overlap; a message still
+    /// counts once.
     Any(subject::Patterns),
 }
 
@@ -101,7 +104,7 @@ impl Filter {
         }
     }
 
-    /// Does it let the literal subject through?
+    /// Whether the filter matches a literal subject.
     #[inline]
     pub fn matches(&self, literal: &[u8]) -> bool {
         work::count(work::Work::Subject);
@@ -117,7 +120,7 @@ impl Filter {
 pub struct State {
     /// Messages held.
     pub messages: u64,
-    /// Their size as users see it (jetstream-api, section 18).
+    /// Their size as the JetStream API reports it.
     pub bytes: u64,
     /// Sequence of the oldest message; one past the last sequence if there is none.
     pub first_sequence: u64,
@@ -125,7 +128,7 @@ pub struct State {
     pub first_timestamp: Option<Timestamp>,
     /// Highest sequence ever appended or skipped.
     pub last_sequence: u64,
-    /// Time of the newest append or skip, if there was one; it stays when messages go.
+    /// Time of the newest append or skip, if there was one. Removals do not change it.
     pub last_timestamp: Option<Timestamp>,
     /// Different subjects among the messages held.
     pub subjects: u64,
@@ -136,11 +139,11 @@ pub struct State {
 /// Messages of one subject.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct SubjectState {
-    /// Sequence of the oldest.
+    /// Sequence of the oldest message.
     pub first: u64,
-    /// Sequence of the newest.
+    /// Sequence of the newest message.
     pub last: u64,
-    /// How many.
+    /// The number of messages.
     pub messages: u64,
 }
 
@@ -151,7 +154,7 @@ pub struct Removed {
     pub sequence: u64,
     /// Its subject.
     pub subject: Bytes,
-    /// Its size as users see it.
+    /// Its size as the JetStream API reports it.
     pub bytes: u64,
 }
 
@@ -183,14 +186,14 @@ pub struct Overhead {
 pub struct Damage {
     /// File, relative to the stream's directory; empty if it is none of those, or not known.
     pub file: String,
-    /// Sequences that are lost; `None` if the file held none or cannot tell.
+    /// The lost sequences; `None` if there are none or they are unknown.
     pub sequences: Option<RangeInclusive<u64>>,
-    /// What was found, with values.
+    /// A description of the damage.
     pub reason: String,
 }
 
 impl Damage {
-    /// Damage of which no more is known than these words.
+    /// Damage with an unknown file and unknown sequences.
     #[must_use]
     pub fn somewhere(reason: String) -> Self {
         Self { file: String::new(), sequences: None, reason }
@@ -223,13 +226,13 @@ impl fmt::Display for Damage {
     }
 }
 
-/// Why a store could not do it.
+/// A failure of a store operation.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
     /// The disk failed. After a failed write or sync the store refuses further changes.
     #[error(transparent)]
     Disk(#[from] crate::disk::Error),
-    /// What was read is not what was written.
+    /// A read found corrupt data.
     #[error("damaged {}: {}", .0.file, .0.reason)]
     Damaged(Damage),
     /// A replicated store cannot read a message. It is not lost, so readers must not skip it.
@@ -241,13 +244,13 @@ pub enum Error {
     /// An earlier failure made the state on disk unknown.
     #[error("the store refuses changes after an earlier failure: {reason}")]
     Failed {
-        /// That failure.
+        /// The earlier failure.
         reason: String,
     },
 }
 
 impl Error {
-    /// What could not be read, if this is the error of a read.
+    /// Describes a read error as damage.
     #[must_use]
     pub fn damage(&self) -> Damage {
         match self {
@@ -260,21 +263,21 @@ impl Error {
 /// Named values that a checkpoint holds beside the messages, such as the state of each consumer.
 pub type Items = BTreeMap<Box<str>, Bytes>;
 
-/// What opening a store found.
+/// The findings of opening a store.
 #[derive(Debug, Default)]
 pub struct Recovered {
-    /// Log index up to which the checkpoint covers; zero for a new store.
+    /// The last log index that the checkpoint covers; zero for a new store.
     pub applied: u64,
     /// Named values of the checkpoint.
     pub items: Items,
-    /// What is lost. The rest of the stream works.
+    /// The damage that was found. The rest of the stream works.
     pub damage: Vec<Damage>,
 }
 
-/// The part of a checkpoint that waits for the disk. It may run on any thread; the store can be used meanwhile.
+/// The I/O of a checkpoint. It may run on any thread, while the store is in use.
 pub type CheckpointJob = Box<dyn FnOnce() -> Result<CheckpointDone, Error> + Send>;
 
-/// A checkpoint that is on stable storage; goes back to `finish_checkpoint`.
+/// A durable checkpoint, to be passed to `finish_checkpoint`.
 #[derive(Debug)]
 pub struct CheckpointDone {
     /// Log index that it covers.
@@ -286,18 +289,19 @@ pub trait StreamStore: ReplicaStore + fmt::Debug + Send {
     /// Counters.
     fn state(&self) -> State;
 
-    /// What its indexes take. Costs nothing to ask.
+    /// The memory and disk space of the store's indexes. Cheap to call.
     fn overhead(&self) -> Overhead;
 
-    /// Subjects, some tens of them, of messages that are about to be stored. Changes nothing, but may make that faster.
+    /// A prefetch hint with a few dozen subjects of messages that are about to be appended.
     fn expect(&self, subjects: &mut dyn Iterator<Item = &[u8]>);
 
-    /// What is written to disk from now on is packed like this; what is there stays as it is.
+    /// Sets the compression of future writes. Existing data is unchanged.
     fn set_compression(&mut self, compression: Compression);
 
-    /// Offers the messages of the uncommitted log entry `index`, which are slices of `entry`. The store may write them
-    /// now instead of when they are appended, and returns the payloads that the WAL need not hold. They stay readable,
-    /// also after a crash, from [`WrittenAhead::sync`] until a checkpoint covers `index`. No answer of the store changes.
+    /// Offers the messages of the uncommitted log entry `index`, which are slices of `entry`. The store may
+    /// write them now instead of when they are appended, and returns the payloads that the WAL need not hold.
+    /// They stay readable, also after a crash, from [`WrittenAhead::sync`] until a checkpoint covers `index`.
+    /// No answer of the store changes.
     fn write_ahead<'a>(
         &mut self,
         _index: u64,
@@ -310,7 +314,8 @@ pub trait StreamStore: ReplicaStore + fmt::Debug + Send {
     /// Stores a message.
     fn append(&mut self, message: Append<'_>) -> Result<(), Error>;
 
-    /// Takes the sequences up to `last` as used and deleted, as at a `timestamp`. Nothing happens if it is not above the last one.
+    /// Marks the sequences up to `last` as used and deleted at `timestamp`. Does nothing unless `last` is
+    /// above the last sequence.
     fn skip_to(&mut self, last: u64, timestamp: Timestamp) -> Result<(), Error>;
 
     /// The message with this sequence, if it is there.
@@ -325,12 +330,13 @@ pub trait StreamStore: ReplicaStore + fmt::Debug + Send {
     /// Sequence of the newest message at or before `up_to` that the filter lets through.
     fn last(&self, filter: &Filter, up_to: u64) -> Result<Option<u64>, Error>;
 
-    /// Sequences, ascending, of the newest message of each subject that the filter lets through, at or before `up_to`. `None` if there are more
-    /// than `max` subjects.
+    /// Sequences, ascending, of the newest message of each subject that the filter lets through, at or before
+    /// `up_to`. `None` if there are more than `max` subjects.
     fn last_per_subject(&self, filter: &Filter, up_to: u64, max: usize) -> Result<Option<Vec<u64>>, Error>;
 
-    /// A part of `last_per_subject`, in no order. It examines the subjects from `start` on, in byte order, and stops
-    /// before the first one that `proceed` refuses. It may skip subjects that do not match without asking.
+    /// A part of `last_per_subject`, in no order. It examines the subjects from `start` on, in byte order,
+    /// and stops before the first one that `proceed` refuses. It may skip subjects that do not match without
+    /// asking.
     fn last_per_subject_from(
         &self,
         filter: &Filter,
@@ -342,11 +348,12 @@ pub trait StreamStore: ReplicaStore + fmt::Debug + Send {
     /// Number of messages in the range of sequences that the filter lets through.
     fn count(&self, filter: &Filter, range: RangeInclusive<u64>) -> Result<u64, Error>;
 
-    /// Finds the first messages of the range that match the filter: at most `max`, which is at least one, with work
-    /// proportional to `max`. An incomplete search always advances, even if it found nothing.
+    /// Finds the first messages of the range that match the filter: at most `max`, which is at least one,
+    /// with work proportional to `max`. An incomplete search always advances, even if it found nothing.
     fn search(&self, filter: &Filter, range: RangeInclusive<u64>, max: usize) -> Result<Matches, Error>;
 
-    /// Calls `visit` with each subject from `start` on, in byte order, and its message count, until it returns false.
+    /// Calls `visit` with each subject from `start` on, in byte order, and its message count, until it
+    /// returns false.
     fn for_each_count(&self, start: &[u8], visit: &mut dyn FnMut(&[u8], u64) -> bool);
 
     /// Sequence of the first message at or after the time; one past the last sequence if there is none.
@@ -355,44 +362,48 @@ pub trait StreamStore: ReplicaStore + fmt::Debug + Send {
     /// Counters of one literal subject, if it has messages.
     fn subject_state(&self, literal: &[u8]) -> Option<SubjectState>;
 
-    /// Calls `visit` with each matching subject, in byte order, and its message count, until it returns false.
+    /// Calls `visit` with each matching subject, in byte order, and its message count, until it returns
+    /// false.
     fn for_each_subject(&self, filter: &Filter, visit: &mut dyn FnMut(&[u8], u64) -> bool);
 
-    /// Deleted ranges between the first and the last sequence, ascending, at most `max` of them from sequence `from` on.
+    /// Deleted ranges between the first and the last sequence, ascending, at most `max` of them from sequence
+    /// `from` on.
     fn deleted(&self, from: u64, max: usize) -> Vec<RangeInclusive<u64>>;
 
-    /// Removes one message; `None` if it is not there. With `erase` its bytes are overwritten on disk at the next checkpoint.
+    /// Removes one message; `None` if it is not there. With `erase` its bytes are overwritten on disk at the
+    /// next checkpoint.
     fn remove(&mut self, sequence: u64, erase: bool) -> Result<Option<Removed>, Error>;
 
-    /// Removes every message with a sequence up to `up_to`, and tells `removed` of each, in any order.
-    /// The first sequence becomes at least `up_to + 1`, even above the last one.
+    /// Removes every message with a sequence up to `up_to`, and passes each to `removed`, in any order. The
+    /// first sequence becomes at least `up_to + 1`, even above the last one.
     fn purge(&mut self, up_to: u64, removed: &mut dyn FnMut(Removed)) -> Result<(), Error>;
 
-    /// Sequences, ascending, at most `max`, of messages that are due: `Expiry::At` a time up to `now`, or stored at or before `max_age_before` and not
-    /// `Expiry::Never`.
+    /// Sequences, ascending, at most `max`, of messages that are due: `Expiry::At` a time up to `now`, or
+    /// stored at or before `max_age_before` and not `Expiry::Never`.
     fn expired(&self, now: Timestamp, max_age_before: Option<Timestamp>, max: usize) -> Vec<u64>;
 
     /// When the next message's own TTL ends, if any has one.
     fn next_expiry(&self) -> Option<Timestamp>;
 
-    /// Captures the state with the log index that led to it and the items that changed since the last one (`None` removes). At most one job is out.
+    /// Captures the state at log index `applied`, with the items that changed since the last checkpoint
+    /// (`None` removes one). At most one job may run at a time.
     fn begin_checkpoint(
         &mut self,
         applied: u64,
         changes: Vec<(Box<str>, Option<Bytes>)>,
     ) -> Result<CheckpointJob, Error>;
 
-    /// Takes the result of the job. After an error the store refuses changes.
+    /// Applies the result of the job. After an error the store refuses changes.
     fn finish_checkpoint(&mut self, done: Result<CheckpointDone, Error>) -> Result<(), Error>;
 
-    /// Name of the newest checkpoint that is on stable storage, with everything that it names; zero if there is none.
+    /// Identifies the newest checkpoint that is durable with all its files; zero if there is none.
     fn newest_checkpoint(&self) -> u64;
 
-    /// Is there something to be put in order that only a checkpoint does, even if nothing was changed since the newest one: lost messages to be written off,
-    /// erased ones to be overwritten, files to be removed?
+    /// Whether a checkpoint has work even without new changes: recording lost messages, overwriting erased
+    /// ones, or removing files.
     fn wants_checkpoint(&self) -> bool;
 
-    /// Are there files that the next checkpoint removes? Costs nothing to ask.
+    /// Whether the next checkpoint has files to remove. Cheap to call.
     fn has_garbage(&self) -> bool;
 
     /// Estimated bytes that the next checkpoint could free by rewriting the block with the most deleted
@@ -404,6 +415,6 @@ pub trait StreamStore: ReplicaStore + fmt::Debug + Send {
     /// Makes the next checkpoint rewrite that block, even if most of it is live.
     fn request_compaction(&mut self, _is_urgent: bool) {}
 
-    /// Has anything been lost that was noticed while reading? Handed out once.
+    /// Returns the damage that reads have found since the last call.
     fn take_damage(&mut self) -> Vec<Damage>;
 }

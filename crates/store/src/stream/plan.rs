@@ -1,11 +1,12 @@
 //! Query plans: where the messages of a filter are, according to the subject index.
 //!
-//! A query can scan messages, or ask the subject index and go straight to the matches. Which is cheaper is not
-//! known beforehand. So a query reports what it spends on scanning, and the [`Planner`] tries the index with that
-//! budget. Failed attempts back off geometrically, which keeps the total within a small factor of the cheaper way.
+//! A query can scan messages, or ask the subject index and go straight to the matches. Which is cheaper is
+//! not known beforehand. So a query reports what it spends on scanning, and the [`Planner`] tries the index
+//! with that budget. Failed attempts back off geometrically, which keeps the total within a small factor of
+//! the cheaper way.
 //!
-//! Messages are only removed, or appended with higher sequences. A plan therefore stays a superset of the matches
-//! up to [`Plan::through`] until the store's sequence is rewound.
+//! Messages are only removed, or appended with higher sequences. A plan therefore stays a superset of the
+//! matches up to [`Plan::through`] until the store's sequence is rewound.
 
 use std::collections::VecDeque;
 use std::ops::RangeInclusive;
@@ -110,8 +111,8 @@ impl Plan {
     }
 }
 
-/// Whether a subject's current bounds overlap `from..=to`. If its id has been reused, the new subject starts after
-/// the plan's last sequence, so it does not.
+/// Whether a subject's current bounds overlap `from..=to`. If its id has been reused, the new subject starts
+/// after the plan's last sequence, so it does not.
 fn overlaps(index: &SubjectIndex, id: SubjectId, from: u64, to: u64) -> bool {
     index.find_state(id).is_some_and(|state| bound(state.first) <= to && from <= bound(state.last))
 }

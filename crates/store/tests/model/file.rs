@@ -1,4 +1,5 @@
-//! The store on disk: plain, compressed, encrypted; with little memory and small blocks, so that all is read back and blocks come and go.
+//! The store on disk: plain, compressed, encrypted; with little memory and small blocks, so that all is read
+//! back and blocks come and go.
 
 use std::path::Path;
 use std::sync::Arc;

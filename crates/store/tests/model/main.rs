@@ -1,6 +1,8 @@
-//! Every kind of stream store against a plain model: random changes, and after each of them the same questions to both.
+//! Every kind of stream store against a plain model: random changes, and after each of them the same
+//! questions to both.
 //!
-//! A store is tested by a [`workload::Kind`], which opens it: for the first time, and again where it goes back to its last checkpoint.
+//! A store is tested by a [`workload::Kind`], which opens it: for the first time, and again where it goes
+//! back to its last checkpoint.
 
 #![allow(clippy::unwrap_used, clippy::print_stdout, reason = "helpers of a test")]
 

@@ -1,4 +1,5 @@
-//! What the store in memory takes, printed: `cargo test -p store --release --test model -- --ignored --nocapture --test-threads 1`.
+//! What the store in memory takes, printed:
+//! `cargo test -p store --release --test model -- --ignored --nocapture --test-threads 1`.
 
 use std::hint::black_box;
 use std::time::Instant;

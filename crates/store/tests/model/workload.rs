@@ -23,7 +23,8 @@ pub(crate) struct Kind<'a> {
     pub(crate) durable: bool,
 }
 
-/// Runs a workload of so many steps for each fixed seed and for one that nobody has seen. `kind` gets the seed, and runs what it is given.
+/// Runs a workload of so many steps for each fixed seed and for one that nobody has seen. `kind` gets the
+/// seed, and runs what it is given.
 pub(crate) fn run(steps: u64, with_kind: impl Fn(u64, &mut dyn FnMut(Kind<'_>))) {
     let fresh = RandomState::new().build_hasher().finish();
     for seed in (0..SEEDS).chain([fresh]) {
@@ -32,8 +33,8 @@ pub(crate) fn run(steps: u64, with_kind: impl Fn(u64, &mut dyn FnMut(Kind<'_>)))
     }
 }
 
-/// Runs a workload on a stream large enough for query plans, with a few filters that are used repeatedly so that
-/// their cached plans meet removals, appends and compaction.
+/// Runs a workload on a stream large enough for query plans, with a few filters that are used repeatedly so
+/// that their cached plans meet removals, appends and compaction.
 pub(crate) fn run_large(with_kind: impl Fn(u64, &mut dyn FnMut(Kind<'_>))) {
     let fresh = RandomState::new().build_hasher().finish();
     for seed in (0..4).chain([fresh]) {

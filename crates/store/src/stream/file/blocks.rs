@@ -1,7 +1,7 @@
-//! The blocks of a stream in order of their sequences, and how their indexes, chunks and messages are read.
+//! A stream's blocks in sequence order, and the read path for their indexes, chunks and messages.
 //!
-//! Reading changes nothing that counts, but it remembers: what was read last stays at hand, and damage that was met is noted until the store asks
-//! for it. A damaged message is passed over, as if it were deleted, unless the store is replicated.
+//! Reads keep the last index and chunk in a cursor, and queue any damage until the store collects it. A
+//! damaged message is skipped as if it were deleted, unless the store is replicated.
 
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, VecDeque};
@@ -28,12 +28,12 @@ use crate::stream::{Damage, Error, Message};
 
 /// Neighbouring chunks are read in one go up to this many bytes.
 const READ_AHEAD: u32 = 256 << 10;
-/// A record is read without the rest of its chunk if it is less than one part in this many of it.
+/// A record is read on its own if it is smaller than `1 / SCATTERED_DIVISOR` of its chunk.
 const SCATTERED_DIVISOR: usize = 8;
-/// Damage noted at most before someone asks; what is beyond is met again later.
+/// The most damage reports to queue. Later reads find any further damage again.
 const DAMAGE_MAX: usize = 1024;
 
-/// What was read last, so that reading on takes no lock.
+/// The most recently read index and chunk, so that sequential reads take no lock.
 #[derive(Debug, Default)]
 struct Hand {
     index: Option<(u64, Arc<Index>)>,
@@ -42,12 +42,12 @@ struct Hand {
     single: Option<(u64, u32)>,
 }
 
-/// See the module.
+/// The blocks of one stream.
 #[derive(Debug)]
 pub(super) struct Blocks {
     pub shared: Arc<Shared>,
     pub list: VecDeque<Block>,
-    /// Writer of the last block, if that still grows.
+    /// The writer of the last block, unless that is closed.
     pub growing: Option<Growing>,
     pub ahead: WriteAhead,
     hand: RefCell<Hand>,
@@ -61,7 +61,7 @@ pub(super) struct Blocks {
     pub failed_lookups: Cell<u64>,
 }
 
-/// An index, borrowed from where it is.
+/// A borrowed or shared block index.
 #[derive(Debug)]
 pub(super) enum IndexRef<'a> {
     Growing(&'a Index),
@@ -83,7 +83,7 @@ impl Deref for IndexRef<'_> {
 }
 
 impl IndexRef<'_> {
-    /// A handle of its own; for the index of a growing block that is a copy.
+    /// An owned handle. The active block's index is copied.
     pub(super) fn to_shared(&self) -> Arc<Index> {
         match self {
             Self::Growing(index) => Arc::new((*index).clone()),
@@ -93,7 +93,7 @@ impl IndexRef<'_> {
     }
 }
 
-/// Where a record is in its chunk. The unpacked length of a chunk is compared with its index, so slicing is safe.
+/// A record's range in its chunk. A chunk's decoded length is checked against the index, so slicing is safe.
 #[derive(Debug, Clone, Copy)]
 struct Stored {
     chunk: u32,
@@ -101,7 +101,7 @@ struct Stored {
     end: usize,
 }
 
-/// Why a chunk could not be had: the disk failed, or what it gave is no good.
+/// A reason why a chunk cannot be read.
 enum Unreadable {
     Disk(disk::Error),
     Damaged(String),
@@ -142,7 +142,8 @@ impl Blocks {
         self.list.partition_point(|block| block.facts.base <= sequence).checked_sub(1)
     }
 
-    /// Position of the first block that may hold something at or after a sequence; the number of blocks if there is none.
+    /// Position of the first block that may hold something at or after a sequence; the number of blocks if
+    /// there is none.
     #[inline]
     pub(super) fn position_from(&self, sequence: u64) -> usize {
         match self.position(sequence) {
@@ -211,7 +212,7 @@ impl Blocks {
         Ok(index)
     }
 
-    /// Remembers damage until it is asked for.
+    /// Queues a damage report.
     pub(super) fn note(&self, damage: Damage) {
         let mut noted = self.damage.borrow_mut();
         if noted.len() < DAMAGE_MAX && !noted.contains(&damage) {
@@ -299,7 +300,8 @@ impl Blocks {
         }
     }
 
-    /// Is a small record wanted from a plain chunk that nothing was read of just before? Then its neighbours are not likely to be wanted.
+    /// Whether this is a random read of a small record in a plain chunk, whose neighbours are unlikely to be
+    /// needed.
     fn is_scattered(&self, block: u64, index: &Index, place: Stored) -> bool {
         let chunk = index.chunks[place.chunk as usize];
         let plain = self.shared.packer(block).is_plain(chunk.stored, index.chunk_length(place.chunk));
@@ -328,7 +330,7 @@ impl Blocks {
         }
     }
 
-    /// Reads a chunk, and small ones behind it along with it.
+    /// Reads a chunk, and reads ahead any small chunks that follow it.
     fn read_chunks(
         &self,
         block: &Block,
@@ -366,7 +368,7 @@ impl Blocks {
         result
     }
 
-    /// The record of a slot and what it says; `None` if it is damaged, which is noted.
+    /// A slot's record and its parsed fields; `None` if it is damaged, which is noted.
     pub(super) fn record(
         &self,
         at: usize,
@@ -412,7 +414,7 @@ impl Blocks {
         Ok(self.record(at, index, slot)?.map(|(bytes, parts)| parts.message(bytes)))
     }
 
-    /// Where a message is that is held.
+    /// The block position, index and slot of a live message.
     pub(super) fn find(&self, sequence: u64) -> Result<Option<(usize, IndexRef<'_>, u32)>, Error> {
         let Some(at) = self.position(sequence) else { return Ok(None) };
         let block = &self.list[at];
@@ -424,7 +426,7 @@ impl Blocks {
         Ok(found.map(|slot| (at, index, slot)))
     }
 
-    /// The sequence of the first message held at or after one.
+    /// The sequence of the first live message at or after `from`.
     pub(super) fn first_from(&self, from: u64) -> Result<Option<u64>, Error> {
         for at in self.position_from(from)..self.list.len() {
             let block = &self.list[at];
@@ -439,7 +441,7 @@ impl Blocks {
         Ok(None)
     }
 
-    /// Forgets what is at hand of a block that goes.
+    /// Evicts a dropped block from the cursor and the cache.
     pub(super) fn forget(&self, number: u64, chunks: u32) {
         let mut hand = self.hand.borrow_mut();
         if hand.index.as_ref().is_some_and(|(block, _)| *block == number) {
@@ -452,7 +454,7 @@ impl Blocks {
     }
 }
 
-/// Unpacks a chunk as it is in the file. One whose header alone is damaged is still good if it can only be a plain one.
+/// Decodes a stored chunk. A chunk with a damaged header is still usable if it must be plain.
 pub(super) fn unpack(
     packer: &Packer,
     chunk: &Bytes,

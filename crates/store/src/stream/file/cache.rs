@@ -1,10 +1,12 @@
 //! The block cache: chunks, indexes and open files of all streams, within one size limit.
 //!
-//! Most chunks are written once and read once, and the page cache has them anyway. So, as in the 2Q algorithm, a
-//! chunk first enters a small *probation* segment. It is admitted to the *main* segment only after repeated misses.
-//! Publishing or replaying a stream therefore neither fills the cache nor evicts what other streams use.
+//! Most chunks are written once and read once, and the page cache has them anyway. So, as in the 2Q
+//! algorithm, a chunk first enters a small *probation* segment. It is admitted to the *main* segment only
+//! after repeated misses. Publishing or replaying a stream therefore neither fills the cache nor evicts what
+//! other streams use.
 //!
-//! A store holds on to the chunk and index that it is reading, so it takes the lock once per chunk, not per message.
+//! A store holds on to the chunk and index that it is reading, so it takes the lock once per chunk, not per
+//! message.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
@@ -28,7 +30,8 @@ const PROBATION_DIVISOR: usize = 32;
 const PROBATION_BYTES_MIN: usize = 1 << 20;
 /// A chunk is admitted to the main segment once its misses have cost this much. See [`Miss`].
 const ADMISSION_COST: u32 = 16;
-/// Misses are remembered for one chunk per this many bytes of cache, so a working set that cannot fit is not admitted.
+/// Misses are remembered for one chunk per this many bytes of cache, so a working set that cannot fit is not
+/// admitted.
 const BYTES_PER_MISS: usize = 64 << 10;
 
 /// What a reader would read from disk for a chunk that is not cached. The value is its cost.
@@ -139,8 +142,8 @@ impl Cache {
         self.lock().bytes()
     }
 
-    /// Drops the entries that were not used during the last five calls. Calling this periodically frees the memory of
-    /// idle streams.
+    /// Drops the entries that were not used during the last five calls. Calling this periodically frees the
+    /// memory of idle streams.
     pub fn age(&self) {
         let mut entries = self.lock();
         let clock = entries.clock;
@@ -256,7 +259,8 @@ impl Entries {
         self.queues.iter().map(|queue| queue.bytes).sum()
     }
 
-    /// Evicts the least recently used entries until the probation segment and the whole cache fit their limits.
+    /// Evicts the least recently used entries until the probation segment and the whole cache fit their
+    /// limits.
     fn shrink(&mut self, bytes_max: usize) {
         loop {
             let [probation, main] = &self.queues;

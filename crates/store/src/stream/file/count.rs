@@ -1,7 +1,8 @@
 //! Counts the messages of a filter in a range of sequences.
 //!
-//! The subject index answers for each subject that lies wholly inside or outside the range. Blocks are read only
-//! for subjects that cross an end of it, or if the range has fewer messages than the filter has subjects.
+//! The subject index answers for each subject that lies wholly inside or outside the range. Blocks are read
+//! only for subjects that cross an end of it, or if the range has fewer messages than the filter has
+//! subjects.
 
 use std::ops::RangeInclusive;
 

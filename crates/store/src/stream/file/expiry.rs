@@ -1,7 +1,7 @@
-//! Which messages are due.
+//! Finds expired messages.
 //!
-//! Times of their own are in a set. The maximum age is looked up in blocks whose oldest message may have reached it: each remembers a time before
-//! which nothing in it is due, found anew when it was looked through.
+//! Per-message TTLs are kept in a sorted set. For `max_age`, only blocks whose oldest message may have
+//! expired are scanned. Each block keeps a lower bound on its messages' timestamps, which every scan updates.
 
 use super::FileStore;
 use super::index::Index;
@@ -60,7 +60,7 @@ impl FileStore {
         Ok(())
     }
 
-    /// Time of a message from which its age counts; `None` if it never does, or is damaged.
+    /// The timestamp from which a message ages; `None` if it never expires or is damaged.
     fn aging_time(&self, at: usize, index: &Index, slot: u32) -> Result<Option<Timestamp>, Error> {
         if index.expiry(slot) == Expiry::Never {
             return Ok(None);

@@ -180,8 +180,8 @@ impl FileStore {
         Ok(found)
     }
 
-    /// Adds the newest message up to a sequence of each of these subjects that has one. Reads each block's index at
-    /// most once, and only if the block lies within the bounds of a subject that is still missing.
+    /// Adds the newest message up to a sequence of each of these subjects that has one. Reads each block's
+    /// index at most once, and only if the block lies within the bounds of a subject that is still missing.
     fn newest_of(
         &self,
         mut subjects: Vec<(SubjectId, SubjectState)>,

@@ -113,7 +113,8 @@ impl<'a> Selector<'a> {
         self.plan.clone()
     }
 
-    /// Selects from the whole block, and returns the cost. `None` if matching `slots` slots one by one is cheaper.
+    /// Selects from the whole block, and returns the cost. `None` if matching `slots` slots one by one is
+    /// cheaper.
     fn make(
         &self,
         block: &Block,

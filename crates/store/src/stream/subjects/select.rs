@@ -55,7 +55,8 @@ impl Walk<'_> {
 }
 
 impl SubjectIndex {
-    /// Calls `visit` with the id, name and counters of each matching subject, in byte order, until it returns false.
+    /// Calls `visit` with the id, name and counters of each matching subject, in byte order, until it returns
+    /// false.
     pub fn for_each(&self, filter: &Filter, visit: &mut dyn FnMut(SubjectId, &[u8], SubjectState) -> bool) {
         let mut name = Vec::new();
         self.for_each_id(filter, &mut |id, state| visit(id, self.read_name(id, &mut name), state));
@@ -66,8 +67,8 @@ impl SubjectIndex {
         self.for_each_id_within(filter, usize::MAX, visit);
     }
 
-    /// Like [`Self::for_each_id`], but examines at most `budget` subjects, whether they match or not. Returns how
-    /// many it examined, or `None` if the budget ran out.
+    /// Like [`Self::for_each_id`], but examines at most `budget` subjects, whether they match or not. Returns
+    /// how many it examined, or `None` if the budget ran out.
     pub fn for_each_id_within(
         &self,
         filter: &Filter,
@@ -93,15 +94,16 @@ impl SubjectIndex {
         (!matches!(done, ControlFlow::Break(Stop::Budget))).then(|| budget - walk.budget)
     }
 
-    /// Calls `visit` with each subject from `start` on, in byte order, and its message count, until it returns false.
+    /// Calls `visit` with each subject from `start` on, in byte order, and its message count, until it
+    /// returns false.
     pub fn for_each_count(&self, start: &[u8], visit: &mut dyn FnMut(&[u8], u64) -> bool) {
         let mut name = Vec::new();
         let mut ids = self.order.slices(self.seek(start), self.order.end()).flat_map(|slice| slice.ids);
         ids.all(|id| visit(self.read_name(*id, &mut name), self.state(*id).messages));
     }
 
-    /// Calls `visit` with each matching subject from `start` on, in byte order. It asks `proceed` before each subject
-    /// that it examines, which is at least one per leaf, and stops when that returns false.
+    /// Calls `visit` with each matching subject from `start` on, in byte order. It asks `proceed` before each
+    /// subject that it examines, which is at least one per leaf, and stops when that returns false.
     pub(crate) fn for_each_from(
         &self,
         filter: &Filter,

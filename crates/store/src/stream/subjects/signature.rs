@@ -1,10 +1,12 @@
 //! Token signatures, which test a subject against a pattern without reading the subject.
 //!
-//! A signature has 32 bits. The top four hold the number of tokens. The others are divided among the tokens after
-//! the first, and hold a hash of each. The first token needs no bits, because the sort order already selects by it.
+//! A signature has 32 bits. The top four hold the number of tokens. The others are divided among the tokens
+//! after the first, and hold a hash of each. The first token needs no bits, because the sort order already
+//! selects by it.
 //!
-//! A pattern fixes the bits of its literal tokens, so the test is a mask and a comparison. It has false positives
-//! and no false negatives. The hash is not seeded: a collision costs only a comparison with the subject itself.
+//! A pattern fixes the bits of its literal tokens, so the test is a mask and a comparison. It has false
+//! positives and no false negatives. The hash is not seeded: a collision costs only a comparison with the
+//! subject itself.
 
 use std::collections::BTreeMap;
 

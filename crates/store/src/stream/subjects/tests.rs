@@ -229,7 +229,8 @@ fn cpu_time() -> u64 {
     statistics.split_whitespace().next().and_then(|nanos| nanos.parse().ok()).unwrap()
 }
 
-/// Prints nanoseconds and bytes for a million subjects: `cargo test -p store --release -- --ignored --nocapture speed_of_the_index`.
+/// Prints nanoseconds and bytes for a million subjects:
+/// `cargo test -p store --release -- --ignored --nocapture speed_of_the_index`.
 #[test]
 #[ignore = "a measurement"]
 fn speed_of_the_index() {
