@@ -13,7 +13,7 @@ use store::crypt::Keyring;
 use store::disk::{self, Disk};
 use store::state_file::{self, Kind};
 use store::stream::{
-    Above, Cache, Damage, FileOptions, FileStore, MemoryStore, PayloadReader, Recovered, StreamStore,
+    Cache, Damage, FileOptions, FileStore, MemoryStore, PayloadReader, Recovered, SharedDirSync, StreamStore,
     WriteBack,
 };
 
@@ -56,7 +56,7 @@ pub(crate) struct Storage {
     is_clustered: bool,
     domain: Option<Arc<str>>,
     /// Lets streams share the syncs of their parent directory.
-    parent_syncs: Arc<Above>,
+    parent_syncs: Arc<SharedDirSync>,
 }
 
 impl Storage {
@@ -122,7 +122,7 @@ impl Storage {
                     confirmed: hints.confirmed,
                     is_replayed: hints.is_replayed,
                     is_replicated: hints.is_replicated,
-                    above: Arc::clone(&self.parent_syncs),
+                    parent_sync: Arc::clone(&self.parent_syncs),
                     write_back: Arc::clone(&self.write_back),
                     ..FileOptions::new(asset.group.0, Arc::clone(&self.cache))
                 };

@@ -41,7 +41,7 @@ use sha2::Sha256;
 /// Length of an [`Envelope`].
 pub const ENVELOPE_BYTES: usize = 72;
 /// Bytes that encryption adds to a frame.
-pub const SEAL_BYTES: usize = NONCE_BYTES + TAG_BYTES;
+pub const OVERHEAD_BYTES: usize = NONCE_BYTES + TAG_BYTES;
 
 const NONCE_BYTES: usize = 12;
 const TAG_BYTES: usize = 16;
@@ -259,7 +259,7 @@ impl Keyring {
         };
         let (head, rest) = envelope.split_at(ENVELOPE_HEAD);
         let mut encrypted = rest.to_vec();
-        let opened = open_in_place(&master.wrapper(cipher, context), head, &mut encrypted);
+        let opened = decrypt_in_place(&master.wrapper(cipher, context), head, &mut encrypted);
         let key = opened.ok().and_then(|key| <[u8; KEY_BYTES]>::try_from(&*key).ok());
         let Some(key) = key else { return Err(damaged("it does not authenticate".to_owned())) };
         Ok(FileKey::new(cipher, key, is_previous, &*self.entropy))
@@ -319,17 +319,17 @@ impl FileKey {
         self.cipher
     }
 
-    /// Encrypts `plain` and appends it to `out`, adding [`SEAL_BYTES`]. Decryption needs the same `aad`.
-    pub fn seal(&self, aad: &[u8], plain: &[u8], out: &mut Vec<u8>) -> Result<(), Error> {
+    /// Encrypts `plain` and appends it to `out`, adding [`OVERHEAD_BYTES`]. Decryption needs the same `aad`.
+    pub fn encrypt(&self, aad: &[u8], plain: &[u8], out: &mut Vec<u8>) -> Result<(), Error> {
         let start = out.len();
         out.extend_from_slice(&[0; NONCE_BYTES]);
         out.extend_from_slice(plain);
-        self.seal_tail(aad, out, start)
+        self.encrypt_tail(aad, out, start)
     }
 
     /// Encrypts the end of `out` in place and appends the tag. At `start` there must be 12 bytes of space for
     /// the nonce, followed by the plaintext.
-    pub fn seal_tail(&self, aad: &[u8], out: &mut Vec<u8>, start: usize) -> Result<(), Error> {
+    pub fn encrypt_tail(&self, aad: &[u8], out: &mut Vec<u8>, start: usize) -> Result<(), Error> {
         let nonce = self.next_nonce()?;
         out[start..start + NONCE_BYTES].copy_from_slice(&nonce);
         let tag = self.aead.encrypt(&nonce, aad, &mut out[start + NONCE_BYTES..]);
@@ -338,17 +338,17 @@ impl FileKey {
     }
 
     /// Decrypts a frame.
-    pub fn open(&self, aad: &[u8], encrypted: &[u8]) -> Result<Vec<u8>, Error> {
+    pub fn decrypt(&self, aad: &[u8], encrypted: &[u8]) -> Result<Vec<u8>, Error> {
         let mut bytes = encrypted.to_vec();
-        let length = self.open_in_place(aad, &mut bytes)?.len();
+        let length = self.decrypt_in_place(aad, &mut bytes)?.len();
         bytes.drain(..NONCE_BYTES);
         bytes.truncate(length);
         Ok(bytes)
     }
 
     /// Decrypts a frame in place. After an error the buffer's contents are unspecified.
-    pub fn open_in_place<'a>(&self, aad: &[u8], encrypted: &'a mut [u8]) -> Result<&'a mut [u8], Error> {
-        open_in_place(&self.aead, aad, encrypted)
+    pub fn decrypt_in_place<'a>(&self, aad: &[u8], encrypted: &'a mut [u8]) -> Result<&'a mut [u8], Error> {
+        decrypt_in_place(&self.aead, aad, encrypted)
     }
 
     fn next_nonce(&self) -> Result<[u8; NONCE_BYTES], Error> {
@@ -371,13 +371,13 @@ impl fmt::Debug for FileKey {
     }
 }
 
-fn open_in_place<'a>(aead: &Aead, aad: &[u8], encrypted: &'a mut [u8]) -> Result<&'a mut [u8], Error> {
+fn decrypt_in_place<'a>(aead: &Aead, aad: &[u8], encrypted: &'a mut [u8]) -> Result<&'a mut [u8], Error> {
     let length = encrypted.len();
-    if length < SEAL_BYTES {
+    if length < OVERHEAD_BYTES {
         return Err(Error::Decrypt { length });
     }
     let (nonce, rest) = encrypted.split_at_mut(NONCE_BYTES);
-    let (text, tag) = rest.split_at_mut(length - SEAL_BYTES);
+    let (text, tag) = rest.split_at_mut(length - OVERHEAD_BYTES);
     if aead.decrypt(nonce, aad, text, tag) { Ok(text) } else { Err(Error::Decrypt { length }) }
 }
 
@@ -447,17 +447,17 @@ mod tests {
             let ring = ring(cipher, "one", None);
             let (key, envelope) = ring.create("file 1");
             let mut encrypted = Vec::new();
-            key.seal(b"place", b"plain text", &mut encrypted).unwrap();
-            assert_eq!(encrypted.len(), 10 + SEAL_BYTES);
+            key.encrypt(b"aad", b"plain text", &mut encrypted).unwrap();
+            assert_eq!(encrypted.len(), 10 + OVERHEAD_BYTES);
             assert!(!encrypted.windows(5).any(|part| part == b"plain"));
             let again = ring.open("file 1", &envelope).unwrap();
             assert_eq!(again.cipher(), cipher);
             assert!(!again.is_previous());
-            assert_eq!(again.open(b"place", &encrypted).unwrap(), b"plain text");
-            assert_eq!(again.open(b"other", &encrypted), Err(Error::Decrypt { length: 38 }));
-            assert_eq!(again.open(b"place", &encrypted[..20]), Err(Error::Decrypt { length: 20 }));
+            assert_eq!(again.decrypt(b"aad", &encrypted).unwrap(), b"plain text");
+            assert_eq!(again.decrypt(b"other", &encrypted), Err(Error::Decrypt { length: 38 }));
+            assert_eq!(again.decrypt(b"aad", &encrypted[..20]), Err(Error::Decrypt { length: 20 }));
             let (other, _) = ring.create("file 1");
-            assert!(other.open(b"place", &encrypted).is_err());
+            assert!(other.decrypt(b"aad", &encrypted).is_err());
         }
     }
 
@@ -467,11 +467,11 @@ mod tests {
             let ring = ring(cipher, "one", Some("zero"));
             let (key, envelope) = ring.create("file");
             let mut encrypted = Vec::new();
-            key.seal(b"", b"text", &mut encrypted).unwrap();
+            key.encrypt(b"", b"text", &mut encrypted).unwrap();
             for bit in 0..encrypted.len() * 8 {
                 let mut bad = encrypted.clone();
                 bad[bit / 8] ^= 1 << (bit % 8);
-                assert!(key.open(b"", &bad).is_err(), "bit {bit} of the frame");
+                assert!(key.decrypt(b"", &bad).is_err(), "bit {bit} of the frame");
             }
             for bit in 0..ENVELOPE_BYTES * 8 {
                 let mut bad = envelope;
@@ -486,16 +486,16 @@ mod tests {
         let ring = ring(Cipher::Aes256Gcm, "one", None);
         let (key, envelope) = ring.create("file");
         let mut nonces = std::collections::BTreeSet::new();
-        let mut seal = |key: &FileKey| {
+        let mut encrypt = |key: &FileKey| {
             let mut encrypted = Vec::new();
-            key.seal(b"", b"the same text", &mut encrypted).unwrap();
+            key.encrypt(b"", b"the same text", &mut encrypted).unwrap();
             assert!(nonces.insert(encrypted[..NONCE_BYTES].to_vec()));
         };
         for _ in 0..100 {
-            seal(&key);
+            encrypt(&key);
         }
         for _ in 0..100 {
-            seal(&ring.open("file", &envelope).unwrap());
+            encrypt(&ring.open("file", &envelope).unwrap());
         }
     }
 
@@ -504,16 +504,16 @@ mod tests {
         let (key, _) = ring(Cipher::Aes256Gcm, "one", None).create("file");
         key.frame_count.store(FRAMES_MAX - 1, Ordering::Relaxed);
         let mut out = Vec::new();
-        assert_eq!(key.seal(b"", b"last", &mut out), Ok(()));
-        assert_eq!(key.seal(b"", b"too many", &mut out), Err(Error::Exhausted));
-        assert_eq!(key.seal(b"", b"too many", &mut out), Err(Error::Exhausted));
+        assert_eq!(key.encrypt(b"", b"last", &mut out), Ok(()));
+        assert_eq!(key.encrypt(b"", b"too many", &mut out), Err(Error::Exhausted));
+        assert_eq!(key.encrypt(b"", b"too many", &mut out), Err(Error::Exhausted));
     }
 
     #[test]
     fn a_file_of_the_previous_key_opens_and_is_rewrapped() {
         let (key, envelope) = ring(Cipher::ChaCha20Poly1305, "old", None).create("file");
         let mut encrypted = Vec::new();
-        key.seal(b"", b"text", &mut encrypted).unwrap();
+        key.encrypt(b"", b"text", &mut encrypted).unwrap();
         let both = ring(Cipher::Aes256Gcm, "new", Some("old"));
         let opened = both.open("file", &envelope).unwrap();
         assert!(opened.is_previous());
@@ -521,7 +521,7 @@ mod tests {
         let rotated = ring(Cipher::Aes256Gcm, "new", None);
         let reopened = rotated.open("file", &fresh).unwrap();
         assert!(!reopened.is_previous());
-        assert_eq!(reopened.open(b"", &encrypted).unwrap(), b"text");
+        assert_eq!(reopened.decrypt(b"", &encrypted).unwrap(), b"text");
         let error = rotated.open("file", &envelope).unwrap_err();
         assert_eq!(
             error,

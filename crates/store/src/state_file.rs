@@ -129,7 +129,7 @@ pub fn read(
     };
     let len = file.len()?;
     let damaged = |reason: String| Error::Damaged { path: path.to_owned(), reason };
-    let len_max = (FIXED + ENVELOPE_BYTES + crypt::SEAL_BYTES + CONTENT_BYTES_MAX + CHECKSUM) as u64;
+    let len_max = (FIXED + ENVELOPE_BYTES + crypt::OVERHEAD_BYTES + CONTENT_BYTES_MAX + CHECKSUM) as u64;
     if len > len_max {
         return Err(damaged(format!("{len} bytes, more than the {len_max} such a file may have")));
     }
@@ -155,7 +155,7 @@ pub fn remove(disk: &dyn Disk, path: &Path) -> Result<(), Error> {
 
 fn encode(path: &Path, kind: &Kind<'_>, content: &[u8], keyring: Option<&Keyring>) -> Result<Vec<u8>, Error> {
     let encrypted = keyring.map(|ring| ring.create(&context(kind)));
-    let body = content.len() + if encrypted.is_some() { crypt::SEAL_BYTES } else { 0 };
+    let body = content.len() + if encrypted.is_some() { crypt::OVERHEAD_BYTES } else { 0 };
     let mut bytes = Vec::with_capacity(FIXED + ENVELOPE_BYTES + body + CHECKSUM);
     bytes.extend_from_slice(&kind.magic);
     bytes.extend_from_slice(&kind.version.to_le_bytes());
@@ -165,7 +165,7 @@ fn encode(path: &Path, kind: &Kind<'_>, content: &[u8], keyring: Option<&Keyring
     if let Some((key, envelope)) = encrypted {
         let fixed = bytes.clone();
         bytes.extend_from_slice(&envelope);
-        let encrypted = key.seal(&fixed, content, &mut bytes);
+        let encrypted = key.encrypt(&fixed, content, &mut bytes);
         encrypted.map_err(|source| Error::Key { path: path.to_owned(), source })?;
     } else {
         bytes.extend_from_slice(content);
@@ -206,7 +206,7 @@ fn decode(path: &Path, kind: &Kind<'_>, bytes: &[u8], keyring: Option<&Keyring>)
     let Some(ring) = keyring else { return Err(Error::NoKey { path: path.to_owned() }) };
     let wrong = |source: crypt::Error| Error::Key { path: path.to_owned(), source };
     let key = ring.open(&context(kind), envelope).map_err(wrong)?;
-    let bytes = key.open(fixed, body).map_err(wrong)?;
+    let bytes = key.decrypt(fixed, body).map_err(wrong)?;
     Ok(Content { version, bytes, is_stale: key.is_previous() })
 }
 

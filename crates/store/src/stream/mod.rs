@@ -27,8 +27,8 @@ use std::ops::RangeInclusive;
 use bytes::Bytes;
 
 pub use file::{
-    Above, BLOCK_BYTES_DEFAULT, BLOCK_BYTES_MAX, BLOCK_BYTES_MIN, CHECKPOINT, Cache, Compression,
-    FileOptions, FileStore, LARGE_MESSAGE_BYTES_DEFAULT, PayloadReader, RecordRef, WriteBack, WrittenAhead,
+    BLOCK_BYTES_DEFAULT, BLOCK_BYTES_MAX, BLOCK_BYTES_MIN, CHECKPOINT, Cache, Compression, FileOptions,
+    FileStore, LARGE_MESSAGE_BYTES_DEFAULT, PayloadReader, RecordRef, SharedDirSync, WriteBack, WrittenAhead,
 };
 pub use memory::MemoryStore;
 pub use snapshot::{Integrity, ReplicaStore, Snapshot};

@@ -2,7 +2,7 @@
 
 use std::ops::Range;
 
-use crate::crypt::SEAL_BYTES;
+use crate::crypt::OVERHEAD_BYTES;
 use crate::disk::File;
 use crate::record::HEADER_BYTES;
 
@@ -257,7 +257,7 @@ impl Wal {
 
     /// The size of a frame whose body has this length.
     fn frame_length(&self, body: usize) -> usize {
-        let encryption = if self.options.crypt.is_some() { SEAL_BYTES } else { 0 };
+        let encryption = if self.options.crypt.is_some() { OVERHEAD_BYTES } else { 0 };
         aligned(HEADER_BYTES + body + encryption)
     }
 

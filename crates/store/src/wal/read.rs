@@ -152,7 +152,7 @@ pub(super) fn decrypt_body<'a>(
     body: &'a [u8],
 ) -> Result<Cow<'a, [u8]>, String> {
     let Some(key) = key else { return Ok(Cow::Borrowed(body)) };
-    let opened = key.open(&frame_aad(sequence, offset), body);
+    let opened = key.decrypt(&frame_aad(sequence, offset), body);
     opened.map(Cow::Owned).map_err(|error| error.to_string())
 }
 

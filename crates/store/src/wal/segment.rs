@@ -186,7 +186,7 @@ pub(super) fn encode_frame(
         let encrypted_from = out.len();
         out.extend_from_slice(&[0; NONCE_BYTES]);
         body.encode(out);
-        let encrypted = key.seal_tail(&frame_aad(segment.sequence, offset), out, encrypted_from);
+        let encrypted = key.encrypt_tail(&frame_aad(segment.sequence, offset), out, encrypted_from);
         encrypted.map_err(|source| Error::Key { segment: segment.sequence, source })?;
     } else {
         body.encode(out);

@@ -11,7 +11,7 @@ use crate::Timestamp;
 
 /// The metadata of a block that a checkpoint records.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct Facts {
+pub(super) struct BlockMeta {
     /// The number in the file's name. Never reused.
     pub number: u64,
     /// Sequence of its first slot.
@@ -30,9 +30,9 @@ pub(super) struct Facts {
 
 /// Where the index of a block is.
 #[derive(Debug, Clone)]
-pub(super) enum Place {
+pub(super) enum IndexLocation {
     /// In the writer, because this is the active block.
-    Growing,
+    Active,
     /// In memory until the next checkpoint has written it.
     Memory(Arc<Index>),
     /// In its file, whose checksum is in the block's metadata.
@@ -41,14 +41,14 @@ pub(super) enum Place {
 
 #[derive(Debug)]
 pub(super) struct Block {
-    pub facts: Facts,
-    pub place: Place,
+    pub meta: BlockMeta,
+    pub index_location: IndexLocation,
     /// The number of live messages, and their size as reported to users.
     pub live: u32,
     pub live_bytes: u64,
     pub dead: Bitmap,
     /// Slots deleted since the last checkpoint was captured.
-    pub fresh: Vec<u32>,
+    pub newly_dead: Vec<u32>,
     /// Slots to be overwritten after the next checkpoint.
     pub erase: Vec<u32>,
     /// The metadata has changed since the last checkpoint was captured.
@@ -67,25 +67,25 @@ pub(super) struct Block {
 impl Block {
     pub(super) fn new(number: u64, base: u64) -> Self {
         let (oldest, newest) = (Timestamp(i64::MAX), Timestamp(i64::MIN));
-        let facts = Facts { number, base, last: base, slots: 0, len: 0, oldest, newest, index: None };
-        Self::with_facts(facts, Place::Growing)
+        let meta = BlockMeta { number, base, last: base, slots: 0, len: 0, oldest, newest, index: None };
+        Self::with_meta(meta, IndexLocation::Active)
     }
 
     /// A block with this metadata, whose messages are not counted yet.
-    pub(super) fn with_facts(facts: Facts, place: Place) -> Self {
+    pub(super) fn with_meta(meta: BlockMeta, index_location: IndexLocation) -> Self {
         Self {
-            facts,
-            place,
+            meta,
+            index_location,
             live: 0,
             live_bytes: 0,
             dead: Bitmap::default(),
-            fresh: Vec::new(),
+            newly_dead: Vec::new(),
             erase: Vec::new(),
             changed: true,
             unsynced: false,
             is_new_file: false,
             writer: None,
-            aging_from: Cell::new(facts.oldest),
+            aging_from: Cell::new(meta.oldest),
         }
     }
 
@@ -93,12 +93,12 @@ impl Block {
     #[inline]
     pub(super) fn live_from(&self, slot: u32) -> Option<u32> {
         let slot = self.dead.next_clear(slot);
-        (slot < self.facts.slots).then_some(slot)
+        (slot < self.meta.slots).then_some(slot)
     }
 
     /// The last live slot at or before `slot`.
     pub(super) fn live_to(&self, slot: u32) -> Option<u32> {
-        self.dead.previous_clear(slot.min(self.facts.slots.checked_sub(1)?))
+        self.dead.previous_clear(slot.min(self.meta.slots.checked_sub(1)?))
     }
 
     /// Live slots in a range.
@@ -107,10 +107,10 @@ impl Block {
     }
 
     /// Deleted slots since the last capture, as ranges of sequences, ascending.
-    pub(super) fn fresh_dead(&self, index: &Index) -> Vec<RangeInclusive<u64>> {
-        let mut fresh = self.fresh.clone();
-        fresh.sort_unstable();
-        runs(fresh.into_iter(), index)
+    pub(super) fn newly_dead_runs(&self, index: &Index) -> Vec<RangeInclusive<u64>> {
+        let mut newly_dead = self.newly_dead.clone();
+        newly_dead.sort_unstable();
+        runs(newly_dead.into_iter(), index)
     }
 
     /// All deleted slots as ranges of sequences, ascending.

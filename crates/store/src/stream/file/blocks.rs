@@ -11,16 +11,16 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use super::bitmap::Bitmap;
-use super::block::{Block, Place};
+use super::block::{Block, IndexLocation};
 use super::cache::{Cached, Miss, Part, Segment};
-use super::chunk::{HEADER, Packer};
+use super::chunk::{ChunkCodec, HEADER};
 use super::index::{ChunkRef, Index};
 use super::reader::read_index;
 use super::record;
 use super::scan::{self, Lost, Scanned};
 use super::select::Selections;
 use super::shared::{Shared, block_name, read};
-use super::write::Growing;
+use super::write::ActiveBlock;
 use super::write_ahead::WriteAhead;
 use crate::disk::{self, File, Open};
 use crate::stream::work::{self, Work};
@@ -35,7 +35,7 @@ const DAMAGE_MAX: usize = 1024;
 
 /// The most recently read index and chunk, so that sequential reads take no lock.
 #[derive(Debug, Default)]
-struct Hand {
+struct ReadCursor {
     index: Option<(u64, Arc<Index>)>,
     chunk: Option<(u64, u32, Bytes)>,
     /// Block and chunk of the last record that was read by itself.
@@ -48,9 +48,9 @@ pub(super) struct Blocks {
     pub shared: Arc<Shared>,
     pub list: VecDeque<Block>,
     /// The writer of the last block, unless that is closed.
-    pub growing: Option<Growing>,
+    pub active: Option<ActiveBlock>,
     pub ahead: WriteAhead,
-    hand: RefCell<Hand>,
+    cursor: RefCell<ReadCursor>,
     damage: RefCell<Vec<Damage>>,
     pub selections: RefCell<Selections>,
     pub is_replicated: bool,
@@ -64,7 +64,7 @@ pub(super) struct Blocks {
 /// A borrowed or shared block index.
 #[derive(Debug)]
 pub(super) enum IndexRef<'a> {
-    Growing(&'a Index),
+    Active(&'a Index),
     Held(&'a Arc<Index>),
     Shared(Arc<Index>),
 }
@@ -75,7 +75,7 @@ impl Deref for IndexRef<'_> {
     #[inline]
     fn deref(&self) -> &Index {
         match self {
-            Self::Growing(index) => index,
+            Self::Active(index) => index,
             Self::Held(index) => index,
             Self::Shared(index) => index,
         }
@@ -86,7 +86,7 @@ impl IndexRef<'_> {
     /// An owned handle. The active block's index is copied.
     pub(super) fn to_shared(&self) -> Arc<Index> {
         match self {
-            Self::Growing(index) => Arc::new((*index).clone()),
+            Self::Active(index) => Arc::new((*index).clone()),
             Self::Held(index) => Arc::clone(index),
             Self::Shared(index) => index.clone(),
         }
@@ -95,7 +95,7 @@ impl IndexRef<'_> {
 
 /// A record's range in its chunk. A chunk's decoded length is checked against the index, so slicing is safe.
 #[derive(Debug, Clone, Copy)]
-struct Stored {
+struct RecordSpan {
     chunk: u32,
     start: usize,
     end: usize,
@@ -115,7 +115,7 @@ impl From<disk::Error> for Unreadable {
 
 impl Blocks {
     pub(super) fn new(shared: Arc<Shared>) -> Self {
-        let (hand, damage, selections) = (RefCell::default(), RefCell::default(), RefCell::default());
+        let (cursor, damage, selections) = (RefCell::default(), RefCell::default(), RefCell::default());
         Self {
             is_replicated: shared.options.is_replicated,
             unreadable: RefCell::default(),
@@ -123,9 +123,9 @@ impl Blocks {
             failed_lookups: Cell::new(0),
             shared,
             list: VecDeque::new(),
-            growing: None,
+            active: None,
             ahead: WriteAhead::default(),
-            hand,
+            cursor,
             damage,
             selections,
         }
@@ -135,11 +135,11 @@ impl Blocks {
     #[inline]
     pub(super) fn position(&self, sequence: u64) -> Option<usize> {
         if let Some(last) = self.list.back()
-            && last.facts.base <= sequence
+            && last.meta.base <= sequence
         {
             return Some(self.list.len() - 1);
         }
-        self.list.partition_point(|block| block.facts.base <= sequence).checked_sub(1)
+        self.list.partition_point(|block| block.meta.base <= sequence).checked_sub(1)
     }
 
     /// Position of the first block that may hold something at or after a sequence; the number of blocks if
@@ -147,7 +147,7 @@ impl Blocks {
     #[inline]
     pub(super) fn position_from(&self, sequence: u64) -> usize {
         match self.position(sequence) {
-            Some(at) if self.list[at].facts.last >= sequence => at,
+            Some(at) if self.list[at].meta.last >= sequence => at,
             Some(at) => at + 1,
             None => 0,
         }
@@ -156,9 +156,9 @@ impl Blocks {
     /// Index of the block at a position.
     pub(super) fn index(&self, at: usize) -> Result<IndexRef<'_>, Error> {
         let block = &self.list[at];
-        match (&block.place, &self.growing) {
-            (Place::Growing, Some(growing)) => Ok(IndexRef::Growing(&growing.index)),
-            (Place::Memory(index), _) => Ok(IndexRef::Held(index)),
+        match (&block.index_location, &self.active) {
+            (IndexLocation::Active, Some(active)) => Ok(IndexRef::Active(&active.index)),
+            (IndexLocation::Memory(index), _) => Ok(IndexRef::Held(index)),
             _ => self.index_at_hand(block).map(IndexRef::Shared).inspect_err(|_| {
                 self.failed_lookups.set(self.failed_lookups.get() + u64::from(self.is_replicated));
             }),
@@ -166,10 +166,10 @@ impl Blocks {
     }
 
     fn index_at_hand(&self, block: &Block) -> Result<Arc<Index>, Error> {
-        let number = block.facts.number;
-        let mut hand = self.hand.borrow_mut();
-        if let Some((at_hand, index)) = &hand.index
-            && *at_hand == number
+        let number = block.meta.number;
+        let mut cursor = self.cursor.borrow_mut();
+        if let Some((cached_block, index)) = &cursor.index
+            && *cached_block == number
         {
             return Ok(index.clone());
         }
@@ -182,24 +182,24 @@ impl Blocks {
                 index
             }
         };
-        hand.index = Some((number, index.clone()));
+        cursor.index = Some((number, index.clone()));
         Ok(index)
     }
 
     /// Reads the index file, or scans the block if that file is damaged.
     fn load_index(&self, block: &Block) -> Result<Index, Error> {
         work::count(Work::BlockIndex);
-        let facts = &block.facts;
-        match read_index(&self.shared, facts) {
+        let meta = &block.meta;
+        match read_index(&self.shared, meta) {
             Err(Error::Damaged(damage)) => self.note(damage),
             read => return read,
         }
-        let Scanned { index, mut lost, .. } = scan::block(&self.shared, facts)?;
+        let Scanned { index, mut lost, .. } = scan::block(&self.shared, meta)?;
         lost.retain(|Lost { sequences, .. }| block.count(index.slots_of(sequences)) > 0);
         // Deletions refer to slots, so the scan must not move any. A replica also needs every live subject.
-        if index.slots() != facts.slots || self.is_replicated && !lost.is_empty() {
-            let (file, reason) = (block_name(facts.number), "neither block nor index can be read".to_owned());
-            let damage = Damage { file, sequences: Some(facts.base..=facts.last), reason };
+        if index.slots() != meta.slots || self.is_replicated && !lost.is_empty() {
+            let (file, reason) = (block_name(meta.number), "neither block nor index can be read".to_owned());
+            let damage = Damage { file, sequences: Some(meta.base..=meta.last), reason };
             if self.is_replicated {
                 self.is_incomplete.set(true);
                 return Err(Error::AwaitsRepair(damage.repairable()));
@@ -226,7 +226,7 @@ impl Blocks {
 
     /// Reports unreadable messages. Fails in a replicated store, where the reader must not skip them.
     fn note_lost(&self, block: &Block, sequences: RangeInclusive<u64>, reason: String) -> Result<(), Error> {
-        let damage = Damage { file: block_name(block.facts.number), sequences: Some(sequences), reason };
+        let damage = Damage { file: block_name(block.meta.number), sequences: Some(sequences), reason };
         self.report(damage.clone());
         if self.is_replicated { Err(Error::AwaitsRepair(damage.repairable())) } else { Ok(()) }
     }
@@ -235,7 +235,7 @@ impl Blocks {
     pub(super) fn report(&self, damage: Damage) {
         let Some(sequences) = &damage.sequences else { return self.note(damage) };
         let at = self.position_from(*sequences.start());
-        let number = self.list.get(at).map(|block| block.facts.number);
+        let number = self.list.get(at).map(|block| block.meta.number);
         let Some(number) = number.filter(|number| block_name(*number) == damage.file) else { return };
         if !self.is_replicated {
             self.note(damage);
@@ -263,10 +263,10 @@ impl Blocks {
     }
 
     /// The record at a position of a chunk that has been written; `None` if it is damaged, which is noted.
-    fn stored(&self, block: &Block, index: &Index, place: Stored) -> Result<Option<Bytes>, Error> {
-        let (name, Stored { chunk: number, start, end }) = (block.facts.number, place);
-        if let Some((at_hand, chunk, bytes)) = &self.hand.borrow().chunk
-            && *at_hand == name
+    fn stored(&self, block: &Block, index: &Index, span: RecordSpan) -> Result<Option<Bytes>, Error> {
+        let (name, RecordSpan { chunk: number, start, end }) = (block.meta.number, span);
+        if let Some((cached_block, chunk, bytes)) = &self.cursor.borrow().chunk
+            && *cached_block == name
             && *chunk == number
         {
             return Ok(Some(bytes.slice(start..end)));
@@ -275,9 +275,9 @@ impl Blocks {
         let found = if let Some(Cached::Chunk(bytes)) = cache.get(key) {
             Ok(bytes)
         } else {
-            let miss = if self.is_scattered(name, index, place) { Miss::Record } else { Miss::Chunk };
+            let miss = if self.is_scattered(name, index, span) { Miss::Record } else { Miss::Chunk };
             match (miss, cache.miss(key, miss)) {
-                (Miss::Record, Segment::Probation) => match self.read_single(name, index, place) {
+                (Miss::Record, Segment::Probation) => match self.read_single(name, index, span) {
                     Ok(bytes) => return Ok(Some(bytes)),
                     Err(error) => Err(error),
                 },
@@ -287,7 +287,7 @@ impl Blocks {
         match found {
             Ok(bytes) => {
                 let record = bytes.slice(start..end);
-                self.hand.borrow_mut().chunk = Some((name, number, bytes));
+                self.cursor.borrow_mut().chunk = Some((name, number, bytes));
                 Ok(Some(record))
             }
             Err(Unreadable::Disk(error)) => Err(error.into()),
@@ -302,28 +302,28 @@ impl Blocks {
 
     /// Whether this is a random read of a small record in a plain chunk, whose neighbours are unlikely to be
     /// needed.
-    fn is_scattered(&self, block: u64, index: &Index, place: Stored) -> bool {
-        let chunk = index.chunks[place.chunk as usize];
-        let plain = self.shared.packer(block).is_plain(chunk.stored, index.chunk_length(place.chunk));
-        let mut hand = self.hand.borrow_mut();
-        let again = hand.single == Some((block, place.chunk));
-        let next = hand
+    fn is_scattered(&self, block: u64, index: &Index, span: RecordSpan) -> bool {
+        let chunk = index.chunks[span.chunk as usize];
+        let plain = self.shared.chunk_codec(block).is_plain(chunk.stored, index.chunk_length(span.chunk));
+        let mut cursor = self.cursor.borrow_mut();
+        let again = cursor.single == Some((block, span.chunk));
+        let next = cursor
             .chunk
             .as_ref()
-            .is_some_and(|(at_hand, number, _)| *at_hand == block && number + 1 == place.chunk);
-        hand.single = Some((block, place.chunk));
+            .is_some_and(|(cached_block, number, _)| *cached_block == block && number + 1 == span.chunk);
+        cursor.single = Some((block, span.chunk));
         plain
             && !again
             && !next
-            && place.start > 0
-            && (place.end - place.start) * SCATTERED_DIVISOR < chunk.stored as usize
+            && span.start > 0
+            && (span.end - span.start) * SCATTERED_DIVISOR < chunk.stored as usize
     }
 
-    fn read_single(&self, block: u64, index: &Index, place: Stored) -> Result<Bytes, Unreadable> {
-        let chunk = index.chunks[place.chunk as usize];
-        let offset = u64::from(chunk.at) + HEADER as u64 + place.start as u64;
-        let bytes = read(&*self.file(block)?, offset, place.end - place.start)?;
-        if bytes.len() == place.end - place.start {
+    fn read_single(&self, block: u64, index: &Index, span: RecordSpan) -> Result<Bytes, Unreadable> {
+        let chunk = index.chunks[span.chunk as usize];
+        let offset = u64::from(chunk.at) + HEADER as u64 + span.start as u64;
+        let bytes = read(&*self.file(block)?, offset, span.end - span.start)?;
+        if bytes.len() == span.end - span.start {
             Ok(Bytes::from(bytes))
         } else {
             Err(Unreadable::Damaged("truncated chunk".to_owned()))
@@ -349,21 +349,22 @@ impl Blocks {
             length += whole(chunk);
             count += 1;
         }
-        let file = self.file(block.facts.number)?;
+        let file = self.file(block.meta.number)?;
         let bytes = Bytes::from(read(&*file, u64::from(first.at), length as usize)?);
-        let packer = self.shared.packer(block.facts.number);
+        let codec = self.shared.chunk_codec(block.meta.number);
         let chunks = (number..number + count).rev();
         let mut result = Err(Unreadable::Damaged("truncated chunk".to_owned()));
         for chunk in chunks {
             let reference = &index.chunks[chunk as usize];
             let start = ((reference.at - first.at) as usize).min(bytes.len());
             let end = (start + whole(reference) as usize).min(bytes.len());
-            let unpacked = unpack(&packer, &bytes.slice(start..end), index.chunk_length(chunk), reference);
-            if let Ok(raw) = &unpacked {
-                let key = self.shared.key(block.facts.number, Part::Chunk(chunk));
+            let decoded =
+                decode_chunk(&codec, &bytes.slice(start..end), index.chunk_length(chunk), reference);
+            if let Ok(raw) = &decoded {
+                let key = self.shared.key(block.meta.number, Part::Chunk(chunk));
                 self.shared.cache().put_in(segment, key, Cached::Chunk(raw.clone()));
             }
-            result = unpacked.map_err(|reason| Unreadable::Damaged(reason.to_owned()));
+            result = decoded.map_err(|reason| Unreadable::Damaged(reason.to_owned()));
         }
         result
     }
@@ -376,15 +377,15 @@ impl Blocks {
         slot: u32,
     ) -> Result<Option<(Bytes, record::Parts)>, Error> {
         let block = &self.list[at];
-        let (position, length) = index.place(slot);
+        let (position, length) = index.position_and_length(slot);
         let number = index.chunk_of(slot);
         let start = (position - index.chunks[number as usize].raw) as usize;
         let end = start + length as usize;
-        let bytes = match (&block.place, &self.growing) {
-            (Place::Growing, Some(growing)) if index.chunks[number as usize].stored == 0 => {
-                Bytes::copy_from_slice(&growing.pending()[start..end])
+        let bytes = match (&block.index_location, &self.active) {
+            (IndexLocation::Active, Some(active)) if index.chunks[number as usize].stored == 0 => {
+                Bytes::copy_from_slice(&active.pending()[start..end])
             }
-            _ => match self.stored(block, index, Stored { chunk: number, start, end })? {
+            _ => match self.stored(block, index, RecordSpan { chunk: number, start, end })? {
                 Some(bytes) => bytes,
                 None => return Ok(None),
             },
@@ -418,7 +419,7 @@ impl Blocks {
     pub(super) fn find(&self, sequence: u64) -> Result<Option<(usize, IndexRef<'_>, u32)>, Error> {
         let Some(at) = self.position(sequence) else { return Ok(None) };
         let block = &self.list[at];
-        if block.facts.last < sequence || block.live == 0 {
+        if block.meta.last < sequence || block.live == 0 {
             return Ok(None);
         }
         let index = self.index(at)?;
@@ -443,20 +444,20 @@ impl Blocks {
 
     /// Evicts a dropped block from the cursor and the cache.
     pub(super) fn forget(&self, number: u64, chunks: u32) {
-        let mut hand = self.hand.borrow_mut();
-        if hand.index.as_ref().is_some_and(|(block, _)| *block == number) {
-            hand.index = None;
+        let mut cursor = self.cursor.borrow_mut();
+        if cursor.index.as_ref().is_some_and(|(block, _)| *block == number) {
+            cursor.index = None;
         }
-        if hand.chunk.as_ref().is_some_and(|(block, ..)| *block == number) {
-            hand.chunk = None;
+        if cursor.chunk.as_ref().is_some_and(|(block, ..)| *block == number) {
+            cursor.chunk = None;
         }
         self.shared.cache().forget(self.shared.store, number, chunks);
     }
 }
 
 /// Decodes a stored chunk. A chunk with a damaged header is still usable if it must be plain.
-pub(super) fn unpack(
-    packer: &Packer,
+pub(super) fn decode_chunk(
+    codec: &ChunkCodec,
     chunk: &Bytes,
     length: u32,
     reference: &ChunkRef,
@@ -465,9 +466,9 @@ pub(super) fn unpack(
         return Err("truncated chunk");
     }
     let stored = chunk.slice(HEADER..);
-    let raw = match packer.header(reference.at, chunk) {
-        Some(header) if header.stored == reference.stored => packer.unpack(&header, stored)?,
-        _ if packer.is_plain(reference.stored, length) => stored,
+    let raw = match codec.header(reference.at, chunk) {
+        Some(header) if header.stored == reference.stored => codec.decode(&header, stored)?,
+        _ if codec.is_plain(reference.stored, length) => stored,
         _ => return Err("chunk header is damaged"),
     };
     if raw.len() == length as usize { Ok(raw) } else { Err("chunk length mismatch") }

@@ -6,11 +6,11 @@ use std::sync::{Arc, Mutex, PoisonError};
 use bytes::Bytes;
 
 use super::FileStore;
-use super::block::{Block, Place};
+use super::block::{Block, IndexLocation};
 use super::block_file::BlockFile;
 use super::blocks::Blocks;
 use super::cache::{Cached, Part};
-use super::chunk::{HEADER, Packer};
+use super::chunk::{ChunkCodec, HEADER};
 use super::compact;
 use super::index::Index;
 use super::job::{Outcome, Wipe, Work};
@@ -108,7 +108,7 @@ impl FileStore {
             last_timestamp: self.last_timestamp,
             next_block: self.checkpoints.next_block,
             dropped,
-            blocks: self.capture_facts(base),
+            blocks: self.capture_meta(base),
             dead,
             erase,
             items: if base { self.all_items() } else { changes },
@@ -140,10 +140,10 @@ impl FileStore {
     fn release_held_files(&mut self, applied: u64) -> Result<Vec<(u64, u32)>, Error> {
         let mut trims = Vec::new();
         for (number, held) in self.blocks.ahead.release_covered(applied) {
-            match self.blocks.list.iter().rfind(|block| block.facts.number == number) {
-                Some(block) if held.len > block.facts.len => {
-                    trims.push((number, block.facts.len));
-                    if matches!(block.place, Place::Growing) {
+            match self.blocks.list.iter().rfind(|block| block.meta.number == number) {
+                Some(block) if held.len > block.meta.len => {
+                    trims.push((number, block.meta.len));
+                    if matches!(block.index_location, IndexLocation::Active) {
                         self.close_last()?;
                     }
                 }
@@ -158,7 +158,7 @@ impl FileStore {
     /// sequence numbers and items.
     pub(super) fn has_unsaved_changes(&self) -> bool {
         let is_saved = |block: &Block| {
-            !block.changed && !block.unsynced && block.fresh.is_empty() && block.erase.is_empty()
+            !block.changed && !block.unsynced && block.newly_dead.is_empty() && block.erase.is_empty()
         };
         let is_first = self.checkpoints.journal.base == 0;
         is_first
@@ -177,14 +177,14 @@ impl FileStore {
     /// erasing that requires rewriting the block.
     fn close_for_erasure(&mut self) -> Result<(), Error> {
         let Some(block) = self.blocks.list.back() else { return Ok(()) };
-        if block.erase.is_empty() || !matches!(block.place, Place::Growing) {
+        if block.erase.is_empty() || !matches!(block.index_location, IndexLocation::Active) {
             return Ok(());
         }
         self.blocks.flush()?;
         let Some(block) = self.blocks.list.back() else { return Ok(()) };
-        let Some(growing) = &self.blocks.growing else { return Ok(()) };
-        let packer = self.blocks.shared.packer(block.facts.number);
-        if block.erase.iter().any(|slot| plain_range(&packer, &growing.index, *slot).is_none()) {
+        let Some(active) = &self.blocks.active else { return Ok(()) };
+        let codec = self.blocks.shared.chunk_codec(block.meta.number);
+        if block.erase.iter().any(|slot| plain_range(&codec, &active.index, *slot).is_none()) {
             self.close_last()?;
         }
         Ok(())
@@ -193,9 +193,9 @@ impl FileStore {
     /// Without this, every small stream would keep up to a whole block of deleted messages.
     fn close_for_compaction(&mut self, requested: Option<u64>) -> Result<(), Error> {
         let is_due = self.blocks.list.back().is_some_and(|block| {
-            matches!(block.place, Place::Growing)
-                && !self.blocks.ahead.continues(block.facts.number)
-                && (compact::should_close(block) || requested == Some(block.facts.number))
+            matches!(block.index_location, IndexLocation::Active)
+                && !self.blocks.ahead.continues(block.meta.number)
+                && (compact::should_close(block) || requested == Some(block.meta.number))
         });
         if is_due { self.close_last() } else { Ok(()) }
     }
@@ -216,7 +216,7 @@ impl FileStore {
             return None;
         }
         let blocks = self.blocks.list.iter().skip(usize::from(!is_urgent));
-        blocks.filter_map(|block| Some((compact::reclaimable_bytes(block)?, block.facts.number))).max()
+        blocks.filter_map(|block| Some((compact::reclaimable_bytes(block)?, block.meta.number))).max()
     }
 
     /// Returns the deletions and erasures to record, and the byte ranges to overwrite.
@@ -224,13 +224,13 @@ impl FileStore {
         let (mut dead, mut erase, mut wipes) = (Sequences::new(), Sequences::new(), Vec::new());
         for at in 0..self.blocks.list.len() {
             let block = &self.blocks.list[at];
-            let nothing = block.fresh.is_empty() && block.erase.is_empty();
+            let nothing = block.newly_dead.is_empty() && block.erase.is_empty();
             if nothing && (!all || block.dead.is_clear()) {
                 continue;
             }
-            let number = block.facts.number;
+            let number = block.meta.number;
             let index = self.blocks.index(at)?;
-            let runs = if all { block.all_dead(&index) } else { block.fresh_dead(&index) };
+            let runs = if all { block.all_dead(&index) } else { block.newly_dead_runs(&index) };
             if !runs.is_empty() {
                 dead.push((number, runs));
             }
@@ -241,7 +241,7 @@ impl FileStore {
             let mut wipe = Wipe { number, ranges: Vec::new() };
             let mut needs_rewrite = Vec::new();
             for slot in &block.erase {
-                match plain_range(&self.blocks.shared.packer(number), &index, *slot) {
+                match plain_range(&self.blocks.shared.chunk_codec(number), &index, *slot) {
                     Some((offset, length)) => wipe.ranges.push((index.sequence(*slot), offset, length)),
                     None => needs_rewrite.push(*slot),
                 }
@@ -251,7 +251,7 @@ impl FileStore {
                 wipes.push(wipe);
             }
             let block = &mut self.blocks.list[at];
-            block.fresh.clear();
+            block.newly_dead.clear();
             // These slots stay marked until the block has been rewritten.
             block.erase = needs_rewrite;
         }
@@ -259,14 +259,14 @@ impl FileStore {
         Ok((dead, erase, wipes))
     }
 
-    fn capture_facts(&mut self, all: bool) -> Vec<super::block::Facts> {
+    fn capture_meta(&mut self, all: bool) -> Vec<super::block::BlockMeta> {
         let blocks = self.blocks.list.iter_mut();
         // A block without a written message has nothing to recover.
-        let captured = blocks.filter(|block| (all || block.changed) && block.facts.len > 0);
+        let captured = blocks.filter(|block| (all || block.changed) && block.meta.len > 0);
         captured
             .map(|block| {
                 block.changed = false;
-                block.facts
+                block.meta
             })
             .collect()
     }
@@ -282,11 +282,13 @@ impl FileStore {
         };
         self.checkpoints.journal = outcome.journal;
         for (number, sum) in outcome.indexed {
-            let Some(block) = self.blocks.list.iter_mut().find(|block| block.facts.number == number) else {
+            let Some(block) = self.blocks.list.iter_mut().find(|block| block.meta.number == number) else {
                 continue;
             };
-            block.facts.index = Some(sum);
-            if let Place::Memory(index) = std::mem::replace(&mut block.place, Place::File) {
+            block.meta.index = Some(sum);
+            if let IndexLocation::Memory(index) =
+                std::mem::replace(&mut block.index_location, IndexLocation::File)
+            {
                 let key = self.blocks.shared.key(number, Part::Index);
                 self.blocks.shared.cache().put(key, Cached::Index(index));
             }
@@ -295,7 +297,7 @@ impl FileStore {
         let is_stale = std::mem::take(&mut self.checkpoints.is_compaction_stale);
         match outcome.compacted {
             Some(copy) if is_stale => {
-                self.checkpoints.dropped.push(Garbage { number: copy.facts.number, wipe: true })
+                self.checkpoints.dropped.push(Garbage { number: copy.meta.number, wipe: true })
             }
             Some(copy) => self.install_compacted(&copy),
             None => {}
@@ -306,36 +308,36 @@ impl FileStore {
     /// Replaces the source blocks with their compacted copy.
     fn install_compacted(&mut self, compacted: &compact::Compacted) {
         let index = &compacted.index;
-        let mut block = Block::with_facts(compacted.facts, Place::File);
+        let mut block = Block::with_meta(compacted.meta, IndexLocation::File);
         block.live = index.slots();
         block.live_bytes = (0..index.slots()).map(|slot| index.size(slot)).sum();
         for source in &compacted.sources {
-            match self.blocks.list.iter().position(|block| block.facts.number == source.facts.number) {
+            match self.blocks.list.iter().position(|block| block.meta.number == source.meta.number) {
                 Some(at) => {
                     let old = self.blocks.list.remove(at);
                     let Some(old) = old else { continue };
-                    let gone = old.fresh.iter().map(|slot| source.index.sequence(*slot));
+                    let gone = old.newly_dead.iter().map(|slot| source.index.sequence(*slot));
                     gone.filter_map(|sequence| index.find(sequence))
                         .for_each(|slot| mark_deleted(&mut block, index, slot));
                     let erased = old.erase.iter().map(|slot| source.index.sequence(*slot));
                     block.erase.extend(erased.filter_map(|sequence| index.find(sequence)));
-                    let number = old.facts.number;
+                    let number = old.meta.number;
                     self.blocks.forget(number, source.index.chunks.len() as u32);
                     self.checkpoints.dropped.push(Garbage { number, wipe: !old.erase.is_empty() });
                 }
                 // All of the source's messages were deleted while the job ran.
                 None => {
-                    let slots = index.slot_from(source.facts.base)..index.slots_to(source.facts.last);
+                    let slots = index.slot_from(source.meta.base)..index.slots_to(source.meta.last);
                     slots.for_each(|slot| mark_deleted(&mut block, index, slot));
                 }
             }
         }
-        let number = block.facts.number;
+        let number = block.meta.number;
         if block.live == 0 {
             self.checkpoints.dropped.push(Garbage { number, wipe: !block.erase.is_empty() });
             return;
         }
-        let at = self.blocks.list.partition_point(|other| other.facts.base < block.facts.base);
+        let at = self.blocks.list.partition_point(|other| other.meta.base < block.meta.base);
         self.blocks.list.insert(at, block);
         let key = self.blocks.shared.key(number, Part::Index);
         self.blocks.shared.cache().put(key, Cached::Index(index.clone()));
@@ -344,7 +346,7 @@ impl FileStore {
 
 fn mark_deleted(block: &mut Block, index: &Index, slot: u32) {
     if block.dead.insert(slot) {
-        block.fresh.push(slot);
+        block.newly_dead.push(slot);
         block.live -= 1;
         block.live_bytes -= index.size(slot);
     }
@@ -355,8 +357,8 @@ fn capture_files(blocks: &mut Blocks) -> Vec<Arc<BlockFile>> {
     let mut files = Vec::new();
     for block in blocks.list.iter_mut().filter(|block| block.unsynced) {
         block.unsynced = false;
-        files.extend(match (&block.place, &mut blocks.growing) {
-            (Place::Growing, Some(growing)) => growing.file.take(),
+        files.extend(match (&block.index_location, &mut blocks.active) {
+            (IndexLocation::Active, Some(active)) => active.file.take(),
             _ => block.writer.take(),
         });
     }
@@ -370,20 +372,20 @@ fn capture_names(blocks: &mut Blocks) -> bool {
 
 /// Blocks that were closed and whose index is not on disk yet.
 fn closed_indexes(blocks: &Blocks) -> Vec<(u64, Arc<Index>)> {
-    let closed = blocks.list.iter().filter_map(|block| match &block.place {
-        Place::Memory(index) => Some((block.facts.number, index.clone())),
-        Place::Growing | Place::File => None,
+    let closed = blocks.list.iter().filter_map(|block| match &block.index_location {
+        IndexLocation::Memory(index) => Some((block.meta.number, index.clone())),
+        IndexLocation::Active | IndexLocation::File => None,
     });
     closed.collect()
 }
 
 /// The file offset and length of a record that can be overwritten in place. That needs a plain chunk, and a
 /// slot long enough for a record, which the slot of a lost message may not be.
-fn plain_range(packer: &Packer, index: &Index, slot: u32) -> Option<(u64, u32)> {
+fn plain_range(codec: &ChunkCodec, index: &Index, slot: u32) -> Option<(u64, u32)> {
     let number = index.chunk_of(slot);
     let chunk = index.chunks[number as usize];
-    let (position, length) = index.place(slot);
+    let (position, length) = index.position_and_length(slot);
     let offset = u64::from(chunk.at) + HEADER as u64 + u64::from(position - chunk.raw);
-    let is_plain = packer.is_plain(chunk.stored, index.chunk_length(number));
+    let is_plain = codec.is_plain(chunk.stored, index.chunk_length(number));
     (is_plain && length as usize >= record::FIXED).then_some((offset, length))
 }

@@ -15,7 +15,7 @@ use bytes::Bytes;
 
 use super::options::Compression;
 use super::record::{u32_at, u64_at};
-use crate::crypt::{self, FileKey, SEAL_BYTES};
+use crate::crypt::{self, FileKey, OVERHEAD_BYTES};
 use crate::record::{Identity, checksum};
 
 /// Length of a header.
@@ -32,7 +32,7 @@ const COVERED: usize = HEADER - 4;
 
 /// Encodes and decodes the chunks of one block.
 #[derive(Debug, Clone)]
-pub(super) struct Packer {
+pub(super) struct ChunkCodec {
     /// The seed of header checksums.
     identity: Identity,
     compression: Compression,
@@ -52,7 +52,7 @@ pub(super) struct Header {
     form: u32,
 }
 
-impl Packer {
+impl ChunkCodec {
     pub(super) fn new(stream: u64, block: u64, compression: Compression, key: Option<Arc<FileKey>>) -> Self {
         Self { identity: Identity::new(&[stream, block]), compression, key }
     }
@@ -63,7 +63,7 @@ impl Packer {
 
     /// Encodes a chunk for offset `at`. `buffer` holds `HEADER` free bytes followed by the records. A plain
     /// chunk is completed in place, and the result is `None`. Any other chunk is returned.
-    pub(super) fn pack(
+    pub(super) fn encode(
         &self,
         at: u32,
         buffer: &mut [u8],
@@ -71,15 +71,15 @@ impl Packer {
         first: u64,
     ) -> Result<Option<Vec<u8>>, crypt::Error> {
         let raw = buffer.len() - HEADER;
-        let mut packed = match self.compression {
+        let mut transformed = match self.compression {
             Compression::None => None,
             Compression::S2 => compress(&buffer[HEADER..]),
         };
-        let compressed = if packed.is_some() { COMPRESSED } else { 0 };
+        let compressed = if transformed.is_some() { COMPRESSED } else { 0 };
         let encrypted = if self.key.is_some() { ENCRYPTED } else { 0 };
-        let mut stored = packed.as_ref().map_or(raw, |packed| packed.len() - HEADER);
+        let mut stored = transformed.as_ref().map_or(raw, |transformed| transformed.len() - HEADER);
         if self.key.is_some() {
-            stored += SEAL_BYTES;
+            stored += OVERHEAD_BYTES;
         }
         let form = compressed | encrypted;
         let header = Header { stored: stored as u32, raw: raw as u32, records, first, form };
@@ -87,14 +87,14 @@ impl Packer {
             let mut ciphertext = vec![0; HEADER];
             put_header(&header, &mut ciphertext);
             let aad = ciphertext[..COVERED].to_vec();
-            key.seal(&aad, &packed.as_deref().unwrap_or(buffer)[HEADER..], &mut ciphertext)?;
-            packed = Some(ciphertext);
+            key.encrypt(&aad, &transformed.as_deref().unwrap_or(buffer)[HEADER..], &mut ciphertext)?;
+            transformed = Some(ciphertext);
         }
-        let chunk = packed.as_deref_mut().unwrap_or(buffer);
+        let chunk = transformed.as_deref_mut().unwrap_or(buffer);
         put_header(&header, chunk);
         let sum = self.checksum(at, chunk);
         chunk[COVERED..HEADER].copy_from_slice(&sum.to_le_bytes());
-        Ok(packed)
+        Ok(transformed)
     }
 
     /// Whether a chunk with these lengths stores its records verbatim. With a key, equal lengths prove
@@ -114,7 +114,7 @@ impl Packer {
     }
 
     /// Decrypts and decompresses a chunk, and returns its records.
-    pub(super) fn unpack(&self, header: &Header, stored: Bytes) -> Result<Bytes, &'static str> {
+    pub(super) fn decode(&self, header: &Header, stored: Bytes) -> Result<Bytes, &'static str> {
         if header.raw as usize > RAW_MAX || header.form & !(COMPRESSED | ENCRYPTED) != 0 {
             return Err("impossible chunk");
         }
@@ -123,7 +123,7 @@ impl Packer {
             let key = self.key.as_ref().ok_or("encrypted chunk in a stream without a key")?;
             let mut aad = [0; COVERED];
             put_header(header, &mut aad);
-            raw = key.open(&aad, &raw).map(Bytes::from).map_err(|_| "chunk cannot be decrypted")?;
+            raw = key.decrypt(&aad, &raw).map(Bytes::from).map_err(|_| "chunk cannot be decrypted")?;
         }
         if header.form & COMPRESSED != 0 {
             raw = decompress(&raw, header.raw as usize)?;
@@ -176,34 +176,34 @@ mod tests {
             (Compression::S2, Some(key())),
         ];
         for (compression, key) in forms {
-            let packer = Packer::new(1, 2, compression, key.clone());
+            let codec = ChunkCodec::new(1, 2, compression, key.clone());
             let mut buffer = vec![0; HEADER];
             buffer.extend_from_slice(&b"again and ".repeat(50));
-            let packed = packer.pack(64, &mut buffer, 3, 9).unwrap();
-            let chunk = packed.unwrap_or_else(|| buffer.clone());
-            let header = packer.header(64, &chunk).unwrap();
+            let transformed = codec.encode(64, &mut buffer, 3, 9).unwrap();
+            let chunk = transformed.unwrap_or_else(|| buffer.clone());
+            let header = codec.header(64, &chunk).unwrap();
             assert_eq!((header.records, header.first, header.raw), (3, 9, 500));
             assert_eq!(header.form == 0, compression == Compression::None && key.is_none());
             assert_eq!(chunk.windows(5).any(|window| window == b"again"), key.is_none());
             assert_eq!(header.stored as usize, chunk.len() - HEADER);
-            let back = packer.unpack(&header, Bytes::copy_from_slice(&chunk[HEADER..])).unwrap();
+            let back = codec.decode(&header, Bytes::copy_from_slice(&chunk[HEADER..])).unwrap();
             assert_eq!(&back[..], &buffer[HEADER..]);
-            assert_eq!(Packer::new(1, 3, compression, key).header(64, &chunk), None);
-            assert_eq!(packer.header(65, &chunk), None);
+            assert_eq!(ChunkCodec::new(1, 3, compression, key).header(64, &chunk), None);
+            assert_eq!(codec.header(65, &chunk), None);
             for bit in 0..HEADER * 8 {
                 let mut damaged = chunk.clone();
                 damaged[bit / 8] ^= 1 << (bit % 8);
-                assert_eq!(packer.header(64, &damaged), None, "bit {bit}");
+                assert_eq!(codec.header(64, &damaged), None, "bit {bit}");
             }
         }
     }
 
     #[test]
     fn incompressible_records_stay_plain() {
-        let packer = Packer::new(1, 2, Compression::S2, None);
+        let codec = ChunkCodec::new(1, 2, Compression::S2, None);
         let mut buffer = vec![0; HEADER];
         buffer.extend(0..=255u8);
-        assert_eq!(packer.pack(0, &mut buffer, 1, 1), Ok(None));
-        assert!(packer.header(0, &buffer).unwrap().form == 0);
+        assert_eq!(codec.encode(0, &mut buffer, 1, 1), Ok(None));
+        assert!(codec.header(0, &buffer).unwrap().form == 0);
     }
 }

@@ -8,9 +8,9 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use super::bitmap::Bitmap;
-use super::block::{Block, Facts, Place};
+use super::block::{Block, BlockMeta, IndexLocation};
 use super::blocks::Blocks;
-use super::chunk::{HEADER, Packer};
+use super::chunk::{ChunkCodec, HEADER};
 use super::index::{Entry, Index};
 use super::index_file;
 use super::job::write_new;
@@ -37,7 +37,7 @@ const SYNC_BYTES: u32 = 1 << 20;
 /// A block to be compacted.
 #[derive(Debug)]
 pub(super) struct Source {
-    pub facts: Facts,
+    pub meta: BlockMeta,
     pub index: Arc<Index>,
     dead: Bitmap,
 }
@@ -53,52 +53,53 @@ pub(super) struct Plan {
 /// The result of a compaction.
 #[derive(Debug)]
 pub(super) struct Compacted {
-    pub facts: Facts,
+    pub meta: BlockMeta,
     pub index: Arc<Index>,
     pub sources: Vec<Source>,
 }
 
 fn is_wasteful(block: &Block) -> bool {
-    block.live_bytes.saturating_mul(LIVE_DIVISOR) < u64::from(block.facts.len)
-        || u64::from(block.live) * LIVE_DIVISOR < u64::from(block.facts.slots)
+    block.live_bytes.saturating_mul(LIVE_DIVISOR) < u64::from(block.meta.len)
+        || u64::from(block.live) * LIVE_DIVISOR < u64::from(block.meta.slots)
 }
 
 /// Whether the active block has so many deleted messages that it should be closed and compacted.
 pub(super) fn should_close(block: &Block) -> bool {
-    block.facts.len >= EARLY_CLOSE_BYTES_MIN && block.facts.slots > block.live && is_wasteful(block)
+    block.meta.len >= EARLY_CLOSE_BYTES_MIN && block.meta.slots > block.live && is_wasteful(block)
 }
 
 /// Estimated size of a block's deleted messages, if they are worth a rewrite when space is short.
 pub(super) fn reclaimable_bytes(block: &Block) -> Option<u64> {
-    let (dead, slots) = (u64::from(block.facts.slots - block.live), u64::from(block.facts.slots));
-    let is_small = matches!(block.place, Place::Growing) && block.facts.len < EARLY_CLOSE_BYTES_MIN;
-    (dead > 0 && dead * DEAD_DIVISOR >= slots && !is_small).then(|| u64::from(block.facts.len) * dead / slots)
+    let (dead, slots) = (u64::from(block.meta.slots - block.live), u64::from(block.meta.slots));
+    let is_small =
+        matches!(block.index_location, IndexLocation::Active) && block.meta.len < EARLY_CLOSE_BYTES_MIN;
+    (dead > 0 && dead * DEAD_DIVISOR >= slots && !is_small).then(|| u64::from(block.meta.len) * dead / slots)
 }
 
 /// Chooses blocks to rewrite, if any are worth it. A `requested` block comes first.
 pub(super) fn plan(blocks: &Blocks, number: u64, requested: Option<u64>) -> Result<Option<Plan>, Error> {
     let size = u64::from(blocks.shared.options.block_bytes);
-    let closed = |block: &Block| !matches!(block.place, Place::Growing) && block.live > 0;
-    let small = |block: &Block| u64::from(block.facts.len) < size / SMALL_DIVISOR;
+    let closed = |block: &Block| !matches!(block.index_location, IndexLocation::Active) && block.live > 0;
+    let small = |block: &Block| u64::from(block.meta.len) < size / SMALL_DIVISOR;
     let fits = |base: u64, live: u64, next: &Block| {
-        live + next.live_bytes <= size && next.facts.last - base < u64::from(u32::MAX)
+        live + next.live_bytes <= size && next.meta.last - base < u64::from(u32::MAX)
     };
     let starts = |at: usize| {
         let block = &blocks.list[at];
         // A small block that cannot be merged would be copied alone at every checkpoint.
         let joins =
-            |next: &Block| closed(next) && small(next) && fits(block.facts.base, block.live_bytes, next);
+            |next: &Block| closed(next) && small(next) && fits(block.meta.base, block.live_bytes, next);
         closed(block)
             && (!block.erase.is_empty()
-                || is_wasteful(block) && block.facts.slots > block.live
+                || is_wasteful(block) && block.meta.slots > block.live
                 || small(block) && blocks.list.get(at + 1).is_some_and(joins))
     };
     let requested =
-        blocks.list.iter().position(|block| Some(block.facts.number) == requested && closed(block));
+        blocks.list.iter().position(|block| Some(block.meta.number) == requested && closed(block));
     let Some(start) = requested.or_else(|| (0..blocks.list.len()).find(|at| starts(*at))) else {
         return Ok(None);
     };
-    let base = blocks.list[start].facts.base;
+    let base = blocks.list[start].meta.base;
     let (mut end, mut live) = (start, 0);
     while let Some(block) = blocks.list.get(end) {
         let wanted = end == start || is_wasteful(block) || small(block);
@@ -113,7 +114,7 @@ pub(super) fn plan(blocks: &Blocks, number: u64, requested: Option<u64>) -> Resu
     for at in start..end {
         let block = &blocks.list[at];
         let index = blocks.index(at)?.to_shared();
-        sources.push(Source { facts: block.facts, index, dead: block.dead.clone() });
+        sources.push(Source { meta: block.meta, index, dead: block.dead.clone() });
     }
     Ok(Some(Plan { number, sources }))
 }
@@ -134,8 +135,8 @@ impl<E: Into<Error>> From<E> for Abort {
 pub(super) fn run(shared: &Shared, plan: Plan) -> Result<(Option<Compacted>, Vec<Damage>), Error> {
     let number = plan.number;
     let damage = match copy(shared, &plan) {
-        Ok((facts, index)) => {
-            let compacted = Compacted { facts, index: Arc::new(index), sources: plan.sources };
+        Ok((meta, index)) => {
+            let compacted = Compacted { meta, index: Arc::new(index), sources: plan.sources };
             return Ok((Some(compacted), Vec::new()));
         }
         Err(Abort::Damage(damage)) => vec![damage],
@@ -147,19 +148,19 @@ pub(super) fn run(shared: &Shared, plan: Plan) -> Result<(Option<Compacted>, Vec
     Ok((None, damage))
 }
 
-fn copy(shared: &Shared, plan: &Plan) -> Result<(Facts, Index), Abort> {
+fn copy(shared: &Shared, plan: &Plan) -> Result<(BlockMeta, Index), Abort> {
     let Some(base) = plan.sources.iter().find_map(first_live) else {
         let reason = format!("block {} would be empty", plan.number);
         return Err(Abort::Failed(Error::Failed { reason }));
     };
     let (oldest, newest) = (Timestamp(i64::MAX), Timestamp(i64::MIN));
-    let facts =
-        Facts { number: plan.number, base, last: base, slots: 0, len: 0, oldest, newest, index: None };
+    let meta =
+        BlockMeta { number: plan.number, base, last: base, slots: 0, len: 0, oldest, newest, index: None };
     let mut out = BlockWriter {
-        packer: shared.packer(plan.number),
+        codec: shared.chunk_codec(plan.number),
         file: shared.create(&shared.block_path(plan.number))?,
-        index: Index::growing(base),
-        facts,
+        index: Index::appendable(base),
+        meta,
         buffer: Vec::new(),
         first: 0,
         synced_len: 0,
@@ -169,11 +170,11 @@ fn copy(shared: &Shared, plan: &Plan) -> Result<(Facts, Index), Abort> {
     }
     out.flush()?;
     out.file.sync()?;
-    let (bytes, sum) = index_file::seal(shared, plan.number, &out.index)?;
+    let (bytes, sum) = index_file::to_stored(shared, plan.number, &out.index)?;
     write_new(shared, &shared.index_path(plan.number), &bytes)?;
     shared.disk.sync_dir(&shared.dir)?;
-    out.facts.index = Some(sum);
-    Ok((out.facts, out.index))
+    out.meta.index = Some(sum);
+    Ok((out.meta, out.index))
 }
 
 fn first_live(source: &Source) -> Option<u64> {
@@ -182,8 +183,8 @@ fn first_live(source: &Source) -> Option<u64> {
 }
 
 fn copy_source(shared: &Shared, source: &Source, out: &mut BlockWriter) -> Result<(), Abort> {
-    let (index, number) = (&*source.index, source.facts.number);
-    let packer = shared.packer(number);
+    let (index, number) = (&*source.index, source.meta.number);
+    let codec = shared.chunk_codec(number);
     let lost = |sequences, reason: &str| {
         Abort::Damage(Damage {
             file: block_name(number),
@@ -193,7 +194,7 @@ fn copy_source(shared: &Shared, source: &Source, out: &mut BlockWriter) -> Resul
     };
     let file = match shared.disk.open(&shared.block_path(number), Open::Read) {
         Err(error) if error.is_not_found() => {
-            return Err(lost(source.facts.base..=source.facts.last, "file is missing"));
+            return Err(lost(source.meta.base..=source.meta.last, "file is missing"));
         }
         opened => opened?,
     };
@@ -204,12 +205,12 @@ fn copy_source(shared: &Shared, source: &Source, out: &mut BlockWriter) -> Resul
             continue;
         }
         let stored = Bytes::from(read(&*file, u64::from(reference.at), HEADER + reference.stored as usize)?);
-        let raw = super::blocks::unpack(&packer, &stored, index.chunk_length(chunk as u32), reference);
+        let raw = super::blocks::decode_chunk(&codec, &stored, index.chunk_length(chunk as u32), reference);
         let raw =
             raw.map_err(|reason| lost(index.sequence(slots.start)..=index.sequence(slots.end - 1), reason))?;
         while slot < slots.end {
             let sequence = index.sequence(slot);
-            let (position, length) = index.place(slot);
+            let (position, length) = index.position_and_length(slot);
             let start = (position - reference.raw) as usize;
             let bytes = &raw[start..start + length as usize];
             let parts =
@@ -226,10 +227,10 @@ fn copy_source(shared: &Shared, source: &Source, out: &mut BlockWriter) -> Resul
 
 /// The block that is being written.
 struct BlockWriter {
-    packer: Packer,
+    codec: ChunkCodec,
     file: Arc<dyn File>,
     index: Index,
-    facts: Facts,
+    meta: BlockMeta,
     buffer: Vec<u8>,
     /// Slot of the first record in the buffer.
     first: u32,
@@ -244,7 +245,7 @@ impl BlockWriter {
         if self.buffer.is_empty() {
             self.buffer.resize(HEADER, 0);
             self.first = self.index.slots();
-            self.index.open_chunk(self.facts.len);
+            self.index.open_chunk(self.meta.len);
         }
         self.buffer.extend_from_slice(&bytes[..parts.end]);
         self.index.push(Entry {
@@ -254,10 +255,10 @@ impl BlockWriter {
             subject: Some(&bytes[parts.subject..parts.headers]),
             length: parts.end as u32,
         });
-        self.facts.last = parts.sequence;
-        self.facts.slots += 1;
-        self.facts.oldest = self.facts.oldest.min(parts.timestamp);
-        self.facts.newest = self.facts.newest.max(parts.timestamp);
+        self.meta.last = parts.sequence;
+        self.meta.slots += 1;
+        self.meta.oldest = self.meta.oldest.min(parts.timestamp);
+        self.meta.newest = self.meta.newest.max(parts.timestamp);
         Ok(())
     }
 
@@ -266,15 +267,15 @@ impl BlockWriter {
             return Ok(());
         }
         let (records, first) = (self.index.slots() - self.first, self.index.sequence(self.first));
-        let packed = self.packer.pack(self.facts.len, &mut self.buffer, records, first);
-        let packed = packed.map_err(|error| Error::Failed { reason: error.to_string() })?;
-        let chunk = packed.as_deref().unwrap_or(&self.buffer);
-        self.file.write_at(chunk, u64::from(self.facts.len))?;
-        self.facts.len += chunk.len() as u32;
+        let transformed = self.codec.encode(self.meta.len, &mut self.buffer, records, first);
+        let transformed = transformed.map_err(|error| Error::Failed { reason: error.to_string() })?;
+        let chunk = transformed.as_deref().unwrap_or(&self.buffer);
+        self.file.write_at(chunk, u64::from(self.meta.len))?;
+        self.meta.len += chunk.len() as u32;
         // One sync of the whole block would delay the WAL's.
-        if self.facts.len - self.synced_len >= SYNC_BYTES {
+        if self.meta.len - self.synced_len >= SYNC_BYTES {
             self.file.sync()?;
-            self.synced_len = self.facts.len;
+            self.synced_len = self.meta.len;
         }
         self.index.close_chunk((chunk.len() - HEADER) as u32);
         self.buffer.clear();

@@ -81,9 +81,7 @@ impl FileStore {
         let (mut count, mut selector) = (0, Selector::new(self, filter, range.clone(), usize::MAX));
         for at in self.blocks.overlapping(&range) {
             let block = &self.blocks.list[at];
-            if *filter == Filter::All
-                && range.contains(&block.facts.base)
-                && range.contains(&block.facts.last)
+            if *filter == Filter::All && range.contains(&block.meta.base) && range.contains(&block.meta.last)
             {
                 count += u64::from(block.live);
             } else if let Some(Selected { index, selection, slots, .. }) = selector.select(at)? {

@@ -60,10 +60,10 @@ pub(super) struct Entry<'a> {
 
 impl Index {
     /// The empty index of a block that starts at this sequence.
-    pub(super) fn growing(base: u64) -> Self {
+    pub(super) fn appendable(base: u64) -> Self {
         Self::from_parts(
             Parts { base, relative: Vec::new(), positions: Vec::new(), end: 0, subjects: Vec::new() },
-            Names::growing(),
+            Names::appendable(),
         )
     }
 
@@ -183,7 +183,7 @@ impl Index {
 
     /// Position of a slot's record and its length.
     #[inline]
-    pub(super) fn place(&self, slot: u32) -> (u32, u32) {
+    pub(super) fn position_and_length(&self, slot: u32) -> (u32, u32) {
         let position = self.positions[slot as usize];
         let end = self.positions.get(slot as usize + 1).copied().unwrap_or(self.end);
         (position, end - position)
@@ -192,7 +192,7 @@ impl Index {
     /// The size of the message as the API reports it.
     #[inline]
     pub(super) fn size(&self, slot: u32) -> u64 {
-        let length = u64::from(self.place(slot).1);
+        let length = u64::from(self.position_and_length(slot).1);
         match self.expiry(slot) {
             Expiry::At(_) => length.saturating_sub(EXPIRY as u64),
             _ => length,
@@ -295,7 +295,7 @@ mod tests {
     #[test]
     fn dense_and_sparse_slots_are_found() {
         for gaps in [false, true] {
-            let mut index = Index::growing(100);
+            let mut index = Index::appendable(100);
             index.open_chunk(0);
             let sequences: Vec<u64> =
                 (0..50).map(|slot| 100 + slot + if gaps { slot / 10 * 5 } else { 0 }).collect();
@@ -310,13 +310,13 @@ mod tests {
                 assert_eq!(index.slot_from(sequence) as usize, from);
                 assert_eq!(index.slots_to(sequence) as usize, from + usize::from(slot.is_some()));
             }
-            assert_eq!((index.place(49), index.end()), ((49 * 40, 40), 2000));
+            assert_eq!((index.position_and_length(49), index.end()), ((49 * 40, 40), 2000));
         }
     }
 
     #[test]
     fn chunks_know_their_slots_and_own_expiry_is_not_part_of_the_size() {
-        let mut index = Index::growing(1);
+        let mut index = Index::appendable(1);
         for chunk in 0..3u64 {
             index.open_chunk(chunk as u32 * 1000);
             for at in 0..4 {

@@ -9,7 +9,7 @@
 //! checksum covers everything before it and is seeded with the stream and block. The checkpoint repeats it,
 //! so a stale index file is rejected. If the file is missing or damaged, the block is scanned instead.
 
-use super::block::Facts;
+use super::block::BlockMeta;
 use super::codec::{Malformed, Reader, put_bytes, put_u32s, put_varint};
 use super::index::{ChunkRef, Index, Parts, UNKNOWN};
 use super::names::Names;
@@ -100,17 +100,17 @@ pub(super) fn decode(
 }
 
 /// The file's content, encrypted if the stream is, and the checksum for the checkpoint.
-pub(super) fn seal(shared: &Shared, block: u64, index: &Index) -> Result<(Vec<u8>, u64), Error> {
+pub(super) fn to_stored(shared: &Shared, block: u64, index: &Index) -> Result<(Vec<u8>, u64), Error> {
     let (plain, sum) = encode(shared.identity, block, index);
-    Ok((shared.seal(&index_name(block), plain)?, sum))
+    Ok((shared.encrypt(&index_name(block), plain)?, sum))
 }
 
 /// Decrypts and decodes the index of a block.
-pub(super) fn open(shared: &Shared, facts: &Facts, stored: Vec<u8>) -> Result<Index, &'static str> {
-    let expected = facts.index.ok_or("index of a block that was not closed")?;
-    let plain = shared.unseal(&index_name(facts.number), stored).ok_or("index does not decrypt")?;
-    let index = decode(shared.identity, facts.number, expected, &plain)?;
-    if index.slots() == facts.slots {
+pub(super) fn open(shared: &Shared, meta: &BlockMeta, stored: Vec<u8>) -> Result<Index, &'static str> {
+    let expected = meta.index.ok_or("index of a block that was not closed")?;
+    let plain = shared.decrypt(&index_name(meta.number), stored).ok_or("index does not decrypt")?;
+    let index = decode(shared.identity, meta.number, expected, &plain)?;
+    if index.slots() == meta.slots {
         Ok(index)
     } else {
         Err("index slot count does not match the checkpoint")
@@ -174,7 +174,7 @@ mod tests {
     use super::*;
 
     fn sample() -> Index {
-        let mut index = Index::growing(10);
+        let mut index = Index::appendable(10);
         for chunk in 0..3u64 {
             index.open_chunk(chunk as u32 * 500);
             for at in 0..5 {
@@ -203,7 +203,7 @@ mod tests {
         assert_eq!(back.slots(), 15);
         for slot in 0..15 {
             assert_eq!(back.sequence(slot), index.sequence(slot));
-            assert_eq!(back.place(slot), index.place(slot));
+            assert_eq!(back.position_and_length(slot), index.position_and_length(slot));
             assert_eq!(back.subject(slot), index.subject(slot));
             assert_eq!(back.expiry(slot), index.expiry(slot));
         }

@@ -69,7 +69,7 @@ fn encode_body(shared: &Shared, number: u64, record: &Record) -> Result<Vec<u8>,
             body.extend_from_slice(&envelope);
         }
     }
-    body.extend_from_slice(&shared.seal(&body_aad(number), record.encode())?);
+    body.extend_from_slice(&shared.encrypt(&body_aad(number), record.encode())?);
     Ok(body)
 }
 
@@ -102,11 +102,11 @@ impl Work {
     fn write_indexes(&mut self) -> Result<Vec<(u64, u64)>, Error> {
         let mut indexed = Vec::with_capacity(self.indexes.len());
         for (number, index) in &self.indexes {
-            let (bytes, sum) = index_file::seal(&self.shared, *number, index)?;
+            let (bytes, sum) = index_file::to_stored(&self.shared, *number, index)?;
             write_new(&self.shared, &self.shared.index_path(*number), &bytes)?;
             indexed.push((*number, sum));
-            if let Some(facts) = self.record.blocks.iter_mut().find(|facts| facts.number == *number) {
-                facts.index = Some(sum);
+            if let Some(meta) = self.record.blocks.iter_mut().find(|meta| meta.number == *number) {
+                meta.index = Some(sum);
             }
         }
         Ok(indexed)

@@ -15,7 +15,7 @@ use std::ops::RangeInclusive;
 
 use bytes::Bytes;
 
-use super::block::Facts;
+use super::block::BlockMeta;
 use super::checkpoint::Garbage;
 use super::codec::{Malformed, Reader, put_bytes, put_varint};
 use super::record::{u32_at, u64_at};
@@ -76,7 +76,7 @@ pub(super) struct Record {
     /// Removed blocks, and whether each is overwritten before it is unlinked.
     pub dropped: Vec<Garbage>,
     /// Blocks that are new or changed.
-    pub blocks: Vec<Facts>,
+    pub blocks: Vec<BlockMeta>,
     /// Messages that are deleted.
     pub dead: Sequences,
     /// Deleted messages whose bytes this checkpoint's job overwrites.
@@ -178,7 +178,7 @@ impl Record {
             out.push(u8::from(*wipe));
         }
         put_varint(&mut out, self.blocks.len() as u64);
-        self.blocks.iter().for_each(|facts| put_facts(&mut out, facts));
+        self.blocks.iter().for_each(|meta| put_meta(&mut out, meta));
         put_sequences(&mut out, &self.dead);
         put_sequences(&mut out, &self.erase);
         put_varint(&mut out, self.items.len() as u64);
@@ -207,7 +207,7 @@ impl Record {
             record.dropped.push(Garbage { number, wipe });
         }
         for _ in 0..reader.count(21)? {
-            record.blocks.push(facts(&mut reader)?);
+            record.blocks.push(meta(&mut reader)?);
         }
         record.dead = sequences(&mut reader)?;
         record.erase = sequences(&mut reader)?;
@@ -221,26 +221,26 @@ impl Record {
     }
 }
 
-fn put_facts(out: &mut Vec<u8>, facts: &Facts) {
-    let span = facts.last - facts.base;
-    for number in [facts.number, facts.base, span, u64::from(facts.slots), u64::from(facts.len)] {
+fn put_meta(out: &mut Vec<u8>, meta: &BlockMeta) {
+    let span = meta.last - meta.base;
+    for number in [meta.number, meta.base, span, u64::from(meta.slots), u64::from(meta.len)] {
         put_varint(out, number);
     }
-    out.extend_from_slice(&facts.oldest.0.to_le_bytes());
-    out.extend_from_slice(&facts.newest.0.to_le_bytes());
-    out.push(u8::from(facts.index.is_some()));
-    if let Some(sum) = facts.index {
+    out.extend_from_slice(&meta.oldest.0.to_le_bytes());
+    out.extend_from_slice(&meta.newest.0.to_le_bytes());
+    out.push(u8::from(meta.index.is_some()));
+    if let Some(sum) = meta.index {
         out.extend_from_slice(&sum.to_le_bytes());
     }
 }
 
-fn facts(reader: &mut Reader<'_>) -> Result<Facts, Malformed> {
+fn meta(reader: &mut Reader<'_>) -> Result<BlockMeta, Malformed> {
     let (number, base, span) = (reader.varint()?, reader.varint()?, reader.varint()?);
     let (slots, len) = (reader.varint_u32()?, reader.varint_u32()?);
     let (oldest, newest) = (Timestamp(reader.i64()?), Timestamp(reader.i64()?));
     let index = if reader.u8()? != 0 { Some(reader.u64()?) } else { None };
     let last = base.checked_add(span).ok_or(Malformed)?;
-    Ok(Facts { number, base, last, slots, len, oldest, newest, index })
+    Ok(BlockMeta { number, base, last, slots, len, oldest, newest, index })
 }
 
 fn put_sequences(out: &mut Vec<u8>, sequences: &Sequences) {
@@ -278,7 +278,7 @@ mod tests {
     use super::*;
 
     fn sample() -> Record {
-        let facts = |number, index| Facts {
+        let meta = |number, index| BlockMeta {
             number,
             base: 10,
             last: 300,
@@ -295,7 +295,7 @@ mod tests {
             last_timestamp: Some(Timestamp(5)),
             next_block: 4,
             dropped: vec![Garbage { number: 1, wipe: true }, Garbage { number: 200, wipe: false }],
-            blocks: vec![facts(2, None), facts(3, Some(u64::MAX))],
+            blocks: vec![meta(2, None), meta(3, Some(u64::MAX))],
             dead: vec![(2, vec![10..=10, 12..=40]), (3, vec![])],
             erase: vec![(3, vec![299..=300])],
             items: vec![

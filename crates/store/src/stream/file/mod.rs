@@ -67,8 +67,8 @@ use bytes::Bytes;
 pub use block_file::WriteBack;
 pub use cache::Cache;
 pub use options::{
-    Above, BLOCK_BYTES_DEFAULT, BLOCK_BYTES_MAX, BLOCK_BYTES_MIN, Compression, FileOptions,
-    LARGE_MESSAGE_BYTES_DEFAULT,
+    BLOCK_BYTES_DEFAULT, BLOCK_BYTES_MAX, BLOCK_BYTES_MIN, Compression, FileOptions,
+    LARGE_MESSAGE_BYTES_DEFAULT, SharedDirSync,
 };
 pub use reference::{PayloadReader, RecordRef, WrittenAhead};
 pub use shared::CHECKPOINT;

@@ -51,7 +51,7 @@ impl<'a> FromIterator<&'a [u8]> for Names {
 
 impl Names {
     /// An empty set that can be added to.
-    pub(super) fn growing() -> Self {
+    pub(super) fn appendable() -> Self {
         let lookup = Lookup::Hash(HashTable::new(), DefaultHashBuilder::default());
         Self { bytes: Vec::new(), ends: Vec::new(), spans: Vec::new(), lookup }
     }
@@ -167,19 +167,19 @@ mod tests {
     #[test]
     fn names_are_found_in_both_forms() {
         let words: Vec<String> = (0..500).map(|number| format!("a{}.b{number}", number % 7)).collect();
-        let mut growing = Names::growing();
+        let mut active = Names::appendable();
         for (slot, word) in words.iter().chain(&words).enumerate() {
-            let id = growing.intern(word.as_bytes());
+            let id = active.intern(word.as_bytes());
             assert_eq!(id as usize, slot % 500);
-            growing.add_slot(id, slot as u32);
+            active.add_slot(id, slot as u32);
         }
-        assert_eq!(growing.span(3), Span { first: 3, last: 503, count: 2 });
-        let order = growing.sorted_ids();
-        let sorted: Names = order.iter().map(|id| growing.get(*id)).collect();
+        assert_eq!(active.span(3), Span { first: 3, last: 503, count: 2 });
+        let order = active.sorted_ids();
+        let sorted: Names = order.iter().map(|id| active.get(*id)).collect();
         for word in &words {
             assert_eq!(sorted.find(word.as_bytes()).map(|id| sorted.get(id)), Some(word.as_bytes()));
         }
-        assert_eq!((growing.find(b"a"), sorted.find(b"a"), sorted.find(b"z")), (None, None, None));
+        assert_eq!((active.find(b"a"), sorted.find(b"a"), sorted.find(b"z")), (None, None, None));
         for prefix in ["", "a", "a3", "a3.", "b", "A"] {
             let expected = words.iter().filter(|word| word.starts_with(prefix)).count();
             let range = sorted.starting_with(prefix.as_bytes());

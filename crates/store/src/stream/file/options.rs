@@ -61,20 +61,20 @@ pub struct FileOptions {
     /// [`set_replicated`](crate::stream::ReplicaStore::set_replicated).
     pub is_replicated: bool,
     /// Coalesces syncs of the directory that contains the stream directories; one for all streams.
-    pub above: Arc<Above>,
+    pub parent_sync: Arc<SharedDirSync>,
     /// The queue of files to sync in the background; one for all streams.
     pub write_back: Arc<WriteBack>,
 }
 
 /// Coalesces syncs of a shared directory. A sync covers every name that was added before it began.
 #[derive(Debug, Default)]
-pub struct Above {
+pub struct SharedDirSync {
     added: AtomicU64,
     /// Names up to this number are durable. Locked during a sync, so that waiting callers share the next one.
     synced: Mutex<u64>,
 }
 
-impl Above {
+impl SharedDirSync {
     /// Registers a new name and returns its number.
     pub(super) fn added(&self) -> u64 {
         self.added.fetch_add(1, Ordering::SeqCst) + 1
@@ -106,7 +106,7 @@ impl FileOptions {
             confirmed: 0,
             is_replayed: false,
             is_replicated: false,
-            above: Arc::default(),
+            parent_sync: Arc::default(),
             write_back: Arc::default(),
         }
     }

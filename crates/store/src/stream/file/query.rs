@@ -195,9 +195,9 @@ impl FileStore {
                 break;
             }
             let block = &self.blocks.list[at];
-            let earlier = subjects.partition_point(|(_, state)| bound(state.last) < block.facts.base);
+            let earlier = subjects.partition_point(|(_, state)| bound(state.last) < block.meta.base);
             active.extend(subjects.drain(earlier..));
-            active.retain(|(_, state)| bound(state.first) <= block.facts.last);
+            active.retain(|(_, state)| bound(state.first) <= block.meta.last);
             if active.is_empty() {
                 continue;
             }
@@ -215,7 +215,7 @@ impl FileStore {
     pub(super) fn first_at(&self, time: Timestamp) -> Result<u64, Error> {
         for at in 0..self.blocks.list.len() {
             let block = &self.blocks.list[at];
-            if block.live == 0 || block.facts.newest < time {
+            if block.live == 0 || block.meta.newest < time {
                 continue;
             }
             let index = self.blocks.index(at)?;

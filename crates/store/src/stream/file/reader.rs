@@ -5,9 +5,9 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use super::block::Facts;
-use super::blocks::unpack;
-use super::chunk::{HEADER, Packer};
+use super::block::BlockMeta;
+use super::blocks::decode_chunk;
+use super::chunk::{ChunkCodec, HEADER};
 use super::index::Index;
 use super::shared::{Shared, block_name, index_name, read};
 use super::{index_file, record};
@@ -21,7 +21,7 @@ pub(super) struct BlockReader {
     pub number: u64,
     pub index: Arc<Index>,
     identity: Identity,
-    packer: Packer,
+    codec: ChunkCodec,
     /// `None` if the file is missing.
     file: Option<Arc<dyn File>>,
 }
@@ -32,7 +32,7 @@ impl BlockReader {
             Err(error) if error.is_not_found() => None,
             opened => Some(opened?),
         };
-        Ok(Self { number, index, identity: shared.identity, packer: shared.packer(number), file })
+        Ok(Self { number, index, identity: shared.identity, codec: shared.chunk_codec(number), file })
     }
 
     /// The decrypted and decompressed records of a chunk that has at least one slot.
@@ -41,12 +41,12 @@ impl BlockReader {
         let file = self.file.as_ref().ok_or_else(|| damaged("file is missing"))?;
         let reference = &self.index.chunks[chunk as usize];
         let stored = read(&**file, u64::from(reference.at), HEADER + reference.stored as usize)?;
-        unpack(&self.packer, &stored.into(), self.index.chunk_length(chunk), reference).map_err(damaged)
+        decode_chunk(&self.codec, &stored.into(), self.index.chunk_length(chunk), reference).map_err(damaged)
     }
 
     /// The position of a slot's record within its chunk.
     pub(super) fn span(&self, chunk: u32, slot: u32) -> Range<usize> {
-        let (position, length) = self.index.place(slot);
+        let (position, length) = self.index.position_and_length(slot);
         let start = (position - self.index.chunks[chunk as usize].raw) as usize;
         start..start + length as usize
     }
@@ -76,12 +76,12 @@ impl BlockReader {
 }
 
 /// Reads and verifies the index file of a closed block.
-pub(super) fn read_index(shared: &Shared, facts: &Facts) -> Result<Index, Error> {
-    let opened = match shared.read_all(&shared.index_path(facts.number)) {
+pub(super) fn read_index(shared: &Shared, meta: &BlockMeta) -> Result<Index, Error> {
+    let opened = match shared.read_all(&shared.index_path(meta.number)) {
         Err(error) if error.is_not_found() => Err("file is missing"),
-        read => index_file::open(shared, facts, read?),
+        read => index_file::open(shared, meta, read?),
     };
     opened.map_err(|reason| {
-        Error::Damaged(Damage { file: index_name(facts.number), sequences: None, reason: reason.to_owned() })
+        Error::Damaged(Damage { file: index_name(meta.number), sequences: None, reason: reason.to_owned() })
     })
 }

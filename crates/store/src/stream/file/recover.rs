@@ -16,7 +16,7 @@ use std::sync::Arc;
 use hashbrown::HashMap;
 
 use super::FileStore;
-use super::block::{Block, Facts, Place};
+use super::block::{Block, BlockMeta, IndexLocation};
 use super::blocks::Blocks;
 use super::checkpoint::{Checkpoints, Garbage};
 use super::counters;
@@ -26,7 +26,7 @@ use super::journal::{self, Frame, Frames, Journal, Record};
 use super::options::FileOptions;
 use super::scan::{self, Lost};
 use super::shared::{CHECKPOINT, KEY, Name, Shared, block_name, create_dir, index_name, parse_name};
-use super::write::Growing;
+use super::write::ActiveBlock;
 use super::write_ahead::Held;
 use super::{index_file, key};
 use crate::Timestamp;
@@ -70,7 +70,7 @@ pub(super) fn open(
 struct History {
     /// The last record. The fields below accumulate all records.
     last: Record,
-    blocks: BTreeMap<u64, Facts>,
+    blocks: BTreeMap<u64, BlockMeta>,
     dead: HashMap<u64, Vec<RangeInclusive<u64>>>,
     items: Items,
     journal: Journal,
@@ -161,8 +161,8 @@ impl History {
             self.dead.clear();
             self.items.clear();
         }
-        for facts in &record.blocks {
-            self.blocks.insert(facts.number, *facts);
+        for meta in &record.blocks {
+            self.blocks.insert(meta.number, *meta);
         }
         for (number, runs) in &record.dead {
             self.dead.entry(*number).or_default().extend(runs.iter().cloned());
@@ -195,8 +195,8 @@ impl History {
             }
             let (oldest, newest) = (Timestamp(i64::MAX), Timestamp(i64::MIN));
             let (base, last) = (0, u64::MAX);
-            let facts = Facts { number, base, last, slots: 0, len: u32::MAX, oldest, newest, index: None };
-            self.blocks.insert(number, facts);
+            let meta = BlockMeta { number, base, last, slots: 0, len: u32::MAX, oldest, newest, index: None };
+            self.blocks.insert(number, meta);
             adopted.push(number);
         }
         adopted
@@ -205,7 +205,7 @@ impl History {
     /// Removes the files that no record mentions. For a new store, these are the remains of a crash before
     /// the first checkpoint.
     fn remove_unknown_files(&self, shared: &Shared, names: &[Name]) -> Result<(), Error> {
-        let indexed = |number| self.blocks.get(number).is_some_and(|facts: &Facts| facts.index.is_some());
+        let indexed = |number| self.blocks.get(number).is_some_and(|meta: &BlockMeta| meta.index.is_some());
         for name in names {
             match name {
                 Name::Block(number) if shared.options.referenced.contains_key(number) => {}
@@ -247,7 +247,7 @@ fn decode_record(shared: &Shared, frame: &Frame) -> Result<Option<Record>, Error
     }
     let skip = if *form == ENCRYPTED_WITH_KEY { ENVELOPE_BYTES } else { 0 };
     let Some(encrypted) = body.get(skip..) else { return Ok(None) };
-    let plain = shared.unseal(&body_aad(frame.number), encrypted.to_vec());
+    let plain = shared.decrypt(&body_aad(frame.number), encrypted.to_vec());
     Ok(plain.and_then(|plain| Record::decode(&plain).ok()))
 }
 
@@ -309,126 +309,130 @@ impl Builder {
     }
 
     fn load_blocks(&mut self, adopted: &[u64]) -> Result<(), Error> {
-        let mut all: Vec<Facts> = self.history.blocks.values().copied().collect();
-        let last = all.iter().map(|facts| facts.base).max();
+        let mut all: Vec<BlockMeta> = self.history.blocks.values().copied().collect();
+        let last = all.iter().map(|meta| meta.base).max();
         let mut found = Vec::with_capacity(all.len());
-        all.sort_unstable_by_key(|facts| facts.base);
-        for facts in all {
-            let is_last = Some(facts.base) == last && !adopted.contains(&facts.number);
-            let (facts, one) = self.recover_index(facts, is_last)?;
-            found.push((facts, one));
+        all.sort_unstable_by_key(|meta| meta.base);
+        for meta in all {
+            let is_last = Some(meta.base) == last && !adopted.contains(&meta.number);
+            let (meta, one) = self.recover_index(meta, is_last)?;
+            found.push((meta, one));
             // Adopted blocks can be sorted only after scanning. Without any, add each block at once, so that
             // not all indexes are in memory together.
             if adopted.is_empty() {
                 self.add_blocks(&mut found);
             }
         }
-        found.sort_by_key(|(facts, _)| (facts.base, facts.number));
+        found.sort_by_key(|(meta, _)| (meta.base, meta.number));
         self.add_blocks(&mut found);
         Ok(())
     }
 
-    fn add_blocks(&mut self, found: &mut Vec<(Facts, RecoveredIndex)>) {
-        for (facts, one) in found.drain(..) {
-            let overlaps = !self.blocks.list.is_empty() && facts.base <= self.last;
+    fn add_blocks(&mut self, found: &mut Vec<(BlockMeta, RecoveredIndex)>) {
+        for (meta, one) in found.drain(..) {
+            let overlaps = !self.blocks.list.is_empty() && meta.base <= self.last;
             if overlaps || one.index.slots() == 0 {
-                self.dropped.push(Garbage { number: facts.number, wipe: false });
+                self.dropped.push(Garbage { number: meta.number, wipe: false });
                 let (sequences, reason) =
-                    (Some(facts.base..=facts.last), "nothing in it belongs to the stream".to_owned());
-                self.history.damage.push(Damage { file: block_name(facts.number), sequences, reason });
+                    (Some(meta.base..=meta.last), "nothing in it belongs to the stream".to_owned());
+                self.history.damage.push(Damage { file: block_name(meta.number), sequences, reason });
                 continue;
             }
-            self.last = facts.last;
-            self.add_block(facts, one);
+            self.last = meta.last;
+            self.add_block(meta, one);
         }
     }
 
     /// Truncates a block to its recorded length, and loads or rebuilds its index.
-    fn recover_index(&mut self, mut facts: Facts, is_last: bool) -> Result<(Facts, RecoveredIndex), Error> {
+    fn recover_index(
+        &mut self,
+        mut meta: BlockMeta,
+        is_last: bool,
+    ) -> Result<(BlockMeta, RecoveredIndex), Error> {
         let shared = self.blocks.shared.clone();
-        let len = match shared.disk.open(&shared.block_path(facts.number), Open::Write) {
+        let len = match shared.disk.open(&shared.block_path(meta.number), Open::Write) {
             Ok(file) => {
                 let len = file.len()?;
-                if len > u64::from(facts.len) && self.blocks.ahead.held(facts.number).is_none() {
-                    file.set_len(u64::from(facts.len))?;
+                if len > u64::from(meta.len) && self.blocks.ahead.held(meta.number).is_none() {
+                    file.set_len(u64::from(meta.len))?;
                 }
-                len.min(u64::from(facts.len)) as u32
+                len.min(u64::from(meta.len)) as u32
             }
             Err(error) if error.is_not_found() => 0,
             Err(error) => return Err(error.into()),
         };
-        if facts.index.is_some()
-            && let Some(index) = self.read_index(&shared, &facts)?
+        if meta.index.is_some()
+            && let Some(index) = self.read_index(&shared, &meta)?
         {
-            let lost = truncated_messages(&index, len, facts.len);
-            return Ok((facts, RecoveredIndex { index, source: IndexSource::File, lost }));
+            let lost = truncated_messages(&index, len, meta.len);
+            return Ok((meta, RecoveredIndex { index, source: IndexSource::File, lost }));
         }
-        let scanned = scan::block(&shared, &facts)?;
-        let whole = scanned.lost.is_empty() && scanned.len == facts.len;
-        let source = if is_last && whole && facts.index.is_none() {
+        let scanned = scan::block(&shared, &meta)?;
+        let whole = scanned.lost.is_empty() && scanned.len == meta.len;
+        let source = if is_last && whole && meta.index.is_none() {
             IndexSource::ScanOfActive
         } else {
             IndexSource::Scan
         };
         let index = scanned.index;
-        if facts.last == u64::MAX {
-            complete_from_index(&mut facts, &index, len);
+        if meta.last == u64::MAX {
+            complete_from_index(&mut meta, &index, len);
         }
-        facts.slots = index.slots();
-        Ok((facts, RecoveredIndex { index, source, lost: scanned.lost }))
+        meta.slots = index.slots();
+        Ok((meta, RecoveredIndex { index, source, lost: scanned.lost }))
     }
 
-    fn read_index(&mut self, shared: &Shared, facts: &Facts) -> Result<Option<Index>, Error> {
-        let reason = match shared.read_all(&shared.index_path(facts.number)) {
-            Ok(bytes) => match index_file::open(shared, facts, bytes) {
+    fn read_index(&mut self, shared: &Shared, meta: &BlockMeta) -> Result<Option<Index>, Error> {
+        let reason = match shared.read_all(&shared.index_path(meta.number)) {
+            Ok(bytes) => match index_file::open(shared, meta, bytes) {
                 Ok(index) => return Ok(Some(index)),
                 Err(reason) => reason,
             },
             Err(error) if error.is_not_found() => "file is missing",
             Err(error) => return Err(error.into()),
         };
-        let (file, reason) = (index_name(facts.number), reason.to_owned());
+        let (file, reason) = (index_name(meta.number), reason.to_owned());
         self.history.damage.push(Damage { file, sequences: None, reason });
         Ok(None)
     }
 
-    fn add_block(&mut self, mut facts: Facts, found: RecoveredIndex) {
+    fn add_block(&mut self, mut meta: BlockMeta, found: RecoveredIndex) {
         let RecoveredIndex { index, source, mut lost } = found;
         if source != IndexSource::File {
-            facts.index = None;
+            meta.index = None;
         }
-        let mut block = Block::with_facts(facts, Place::File);
+        let mut block = Block::with_meta(meta, IndexLocation::File);
         block.changed = source == IndexSource::Scan;
-        let mut dead = self.history.dead.remove(&facts.number).unwrap_or_default();
+        let mut dead = self.history.dead.remove(&meta.number).unwrap_or_default();
         dead.sort_unstable_by_key(|run| *run.start());
         for run in &dead {
             for slot in index.slot_from(*run.start())..index.slots_to(*run.end()) {
                 block.dead.insert(slot);
             }
         }
-        let erase = self.history.last.erase.iter().filter(|(number, _)| *number == facts.number);
+        let erase = self.history.last.erase.iter().filter(|(number, _)| *number == meta.number);
         for sequence in erase.flat_map(|(_, runs)| runs.iter().cloned().flatten()) {
             block.erase.extend(index.find(sequence).filter(|slot| block.dead.contains(*slot)));
         }
         if self.blocks.is_replicated && source == IndexSource::File {
             for Lost { sequences, reason, .. } in lost.drain(..) {
-                self.blocks.mark_unreadable(facts.number, index.slots_of(&sequences));
-                let damage = Damage { file: block_name(facts.number), sequences: Some(sequences), reason };
+                self.blocks.mark_unreadable(meta.number, index.slots_of(&sequences));
+                let damage = Damage { file: block_name(meta.number), sequences: Some(sequences), reason };
                 self.blocks.note(damage.repairable());
             }
         }
         self.write_off(&mut block, &index, lost, &dead);
         count(&mut block, &index, &mut self.subjects, &mut self.expiries);
         if block.live == 0 && source != IndexSource::ScanOfActive {
-            self.dropped.push(Garbage { number: facts.number, wipe: !block.erase.is_empty() });
+            self.dropped.push(Garbage { number: meta.number, wipe: !block.erase.is_empty() });
             return;
         }
         match source {
             IndexSource::File => {}
-            IndexSource::Scan => block.place = Place::Memory(Arc::new(index)),
+            IndexSource::Scan => block.index_location = IndexLocation::Memory(Arc::new(index)),
             IndexSource::ScanOfActive => {
-                block.place = Place::Growing;
-                self.blocks.growing = Some(Growing::new(index));
+                block.index_location = IndexLocation::Active;
+                self.blocks.active = Some(ActiveBlock::new(index));
             }
         }
         self.blocks.list.push_back(block);
@@ -443,11 +447,11 @@ impl Builder {
             for slot in slots {
                 if block.dead.insert(slot) {
                     any = true;
-                    block.fresh.push(slot);
+                    block.newly_dead.push(slot);
                 }
             }
             if any {
-                let file = block_name(block.facts.number);
+                let file = block_name(block.meta.number);
                 self.history.damage.push(Damage { file, sequences: Some(sequences), reason });
             }
         }
@@ -455,7 +459,7 @@ impl Builder {
             if index.subject_id(slot) == UNKNOWN && block.dead.insert(slot) {
                 // The checkpoint that recorded this erasure is lost.
                 self.blocks.is_incomplete.set(self.blocks.is_replicated);
-                block.fresh.push(slot);
+                block.newly_dead.push(slot);
             }
         }
     }
@@ -528,13 +532,13 @@ fn truncated_messages(index: &Index, len: u32, expected: u32) -> Vec<Lost> {
 }
 
 /// Fills in the metadata of an adopted block from its index.
-fn complete_from_index(facts: &mut Facts, index: &Index, len: u32) {
-    facts.len = len;
-    facts.base = index.base;
-    facts.last = index.slots().checked_sub(1).map_or(index.base, |slot| index.sequence(slot));
+fn complete_from_index(meta: &mut BlockMeta, index: &Index, len: u32) {
+    meta.len = len;
+    meta.base = index.base;
+    meta.last = index.slots().checked_sub(1).map_or(index.base, |slot| index.sequence(slot));
     for chunk in &index.chunks {
-        facts.oldest = facts.oldest.min(chunk.oldest);
-        facts.newest = facts.newest.max(chunk.newest);
+        meta.oldest = meta.oldest.min(chunk.oldest);
+        meta.newest = meta.newest.max(chunk.newest);
     }
 }
 

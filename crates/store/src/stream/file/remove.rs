@@ -5,7 +5,7 @@ use std::ops::RangeInclusive;
 use bytes::Bytes;
 
 use super::FileStore;
-use super::block::Place;
+use super::block::IndexLocation;
 use super::checkpoint::Garbage;
 use super::counters;
 use super::index::Index;
@@ -23,7 +23,7 @@ impl FileStore {
         self.delete_slot(at, slot, &deleted);
         if erase {
             self.blocks.list[at].erase.push(slot);
-            self.checkpoints.pins.cancel(sequence, self.blocks.list[at].facts.number);
+            self.checkpoints.pins.cancel(sequence, self.blocks.list[at].meta.number);
         }
         self.drop_if_empty(at)?;
         Ok(deleted.removed())
@@ -33,8 +33,8 @@ impl FileStore {
     fn delete_slot(&mut self, at: usize, slot: u32, deleted: &Deletion) {
         let block = &mut self.blocks.list[at];
         let was_live = block.dead.insert(slot);
-        assert!(was_live, "slot {slot} of block {} was deleted before", block.facts.number);
-        block.fresh.push(slot);
+        assert!(was_live, "slot {slot} of block {} was deleted before", block.meta.number);
+        block.newly_dead.push(slot);
         block.live -= 1;
         block.live_bytes -= deleted.size;
         self.messages -= 1;
@@ -56,9 +56,9 @@ impl FileStore {
         if block.live > 0 {
             return Ok(false);
         }
-        if matches!(block.place, Place::Growing) {
-            let is_small = block.facts.len < self.blocks.shared.options.block_bytes / EARLY_CLOSE_DIVISOR;
-            if is_small || self.blocks.ahead.continues(block.facts.number) {
+        if matches!(block.index_location, IndexLocation::Active) {
+            let is_small = block.meta.len < self.blocks.shared.options.block_bytes / EARLY_CLOSE_DIVISOR;
+            if is_small || self.blocks.ahead.continues(block.meta.number) {
                 return Ok(false);
             }
             self.blocks.close()?;
@@ -70,10 +70,10 @@ impl FileStore {
     /// Drops a block without live messages. Its files are removed after the next checkpoint.
     pub(super) fn drop_block(&mut self, at: usize) {
         let Some(block) = self.blocks.list.remove(at) else { return };
-        let number = block.facts.number;
-        let chunks = match &block.place {
-            Place::Memory(index) => index.chunks.len() as u32,
-            _ => block.facts.slots,
+        let number = block.meta.number;
+        let chunks = match &block.index_location {
+            IndexLocation::Memory(index) => index.chunks.len() as u32,
+            _ => block.meta.slots,
         };
         self.blocks.forget(number, chunks);
         self.checkpoints.dropped.push(Garbage { number, wipe: !block.erase.is_empty() });
@@ -91,10 +91,10 @@ impl FileStore {
 
     pub(super) fn purge_all(&mut self, up_to: u64, removed: &mut dyn FnMut(Removed)) -> Result<(), Error> {
         while let Some(block) = self.blocks.list.front() {
-            if block.facts.base > up_to || self.messages == 0 {
+            if block.meta.base > up_to || self.messages == 0 {
                 break;
             }
-            let whole = block.facts.last <= up_to;
+            let whole = block.meta.last <= up_to;
             self.purge_first_block(up_to, removed)?;
             // A block that extends beyond `up_to` can be empty too.
             let dropped = self.drop_if_empty(0)?;
@@ -143,7 +143,7 @@ impl FileStore {
 
     pub(super) fn write_off_range(&mut self, sequences: &RangeInclusive<u64>) {
         let mut at = self.blocks.position_from(*sequences.start());
-        while self.blocks.list.get(at).is_some_and(|block| block.facts.base <= *sequences.end()) {
+        while self.blocks.list.get(at).is_some_and(|block| block.meta.base <= *sequences.end()) {
             let mut deleted: Vec<(u32, Deletion)> = Vec::new();
             if let Ok(index) = self.blocks.index(at) {
                 let end = index.slots_to(*sequences.end());
@@ -184,7 +184,7 @@ impl FileStore {
                 }
                 // Adjacent live slots have adjacent sequences only in a dense block.
                 let end = if index.is_dense() {
-                    block.dead.next_set(live).unwrap_or(block.facts.slots)
+                    block.dead.next_set(live).unwrap_or(block.meta.slots)
                 } else {
                     live + 1
                 };

@@ -4,7 +4,7 @@ use std::ops::RangeInclusive;
 use std::sync::Arc;
 
 use super::bitmap::Bitmap;
-use super::block::{Block, Facts, Place};
+use super::block::{Block, BlockMeta, IndexLocation};
 use super::checkpoint::Garbage;
 use super::chunk::HEADER;
 use super::index::Index;
@@ -70,7 +70,7 @@ impl ReplicaStore for FileStore {
         while let Some(first) = messages.first() {
             let at = self.blocks.position_from(first.sequence);
             let Some(block) = self.blocks.list.get(at) else { break };
-            let count = messages.iter().take_while(|message| message.sequence <= block.facts.last).count();
+            let count = messages.iter().take_while(|message| message.sequence <= block.meta.last).count();
             self.repair_block(at, &messages[..count])?;
             messages = &messages[count..];
         }
@@ -101,7 +101,7 @@ impl ReplicaStore for FileStore {
 
 impl FileStore {
     fn position_of(&self, number: u64) -> Option<usize> {
-        self.blocks.list.iter().position(|block| block.facts.number == number)
+        self.blocks.list.iter().position(|block| block.meta.number == number)
     }
 
     /// The span of live, unreadable messages in one block. Forgets damage to messages that are gone.
@@ -123,9 +123,9 @@ impl FileStore {
 
     /// Replaces a block with a patched copy. The original stays on disk until a checkpoint names the copy.
     fn repair_block(&mut self, at: usize, messages: &[Append<'_>]) -> Result<(), Error> {
-        let old = self.blocks.list[at].facts.number;
+        let old = self.blocks.list[at].meta.number;
         let Some(unreadable) = self.blocks.unreadable.get_mut().get(&old).cloned() else { return Ok(()) };
-        if matches!(self.blocks.list[at].place, Place::Growing) {
+        if matches!(self.blocks.list[at].index_location, IndexLocation::Active) {
             let closed = self.blocks.close();
             self.guard(closed)?;
         }
@@ -185,24 +185,24 @@ impl FileStore {
                 }
             }
             let first = index.sequence(slots.start.min(index.slots() - 1));
-            let packed = shared.packer(number).pack(len, &mut buffer, slots.len() as u32, first);
+            let transformed = shared.chunk_codec(number).encode(len, &mut buffer, slots.len() as u32, first);
             let stored =
-                packed.map_err(|error| Error::Failed { reason: error.to_string() })?.unwrap_or(buffer);
+                transformed.map_err(|error| Error::Failed { reason: error.to_string() })?.unwrap_or(buffer);
             file.write_at(&stored, u64::from(len))?;
             let reference = &mut index.chunks[chunk as usize];
             (reference.at, reference.stored) = (len, (stored.len() - HEADER) as u32);
             len += stored.len() as u32;
         }
-        let facts = Facts { number, len, index: None, ..old.facts };
+        let meta = BlockMeta { number, len, index: None, ..old.meta };
         let block = Block {
             live: old.live,
             live_bytes: old.live_bytes,
             dead: old.dead.clone(),
-            fresh: old.dead.runs().flatten().collect(),
+            newly_dead: old.dead.runs().flatten().collect(),
             unsynced: true,
             is_new_file: true,
             writer: Some(file),
-            ..Block::with_facts(facts, Place::Memory(Arc::new(index)))
+            ..Block::with_meta(meta, IndexLocation::Memory(Arc::new(index)))
         };
         Ok((block, remaining))
     }
@@ -222,7 +222,7 @@ impl Patch<'_> {
         let at =
             self.messages.binary_search_by_key(&index.sequence(slot), |message| message.sequence).ok()?;
         let message = &self.messages[at];
-        let agrees = record::length(message) == index.place(slot).1 as usize
+        let agrees = record::length(message) == index.position_and_length(slot).1 as usize
             && index.subject(slot) == Some(message.subject)
             && index.expiry(slot) == message.expiry;
         (agrees && self.unreadable.contains(slot)).then_some(message)

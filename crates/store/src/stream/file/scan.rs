@@ -8,8 +8,8 @@ use std::ops::RangeInclusive;
 
 use bytes::Bytes;
 
-use super::block::Facts;
-use super::chunk::{HEADER, Header, MAGIC, Packer};
+use super::block::BlockMeta;
+use super::chunk::{ChunkCodec, HEADER, Header, MAGIC};
 use super::index::{Entry, Index};
 use super::record;
 use super::shared::{Shared, read};
@@ -50,49 +50,48 @@ struct Piece {
 }
 
 /// Rebuilds the index of a block. A missing file counts as empty.
-pub(super) fn block(shared: &Shared, facts: &Facts) -> disk::Result<Scanned> {
-    let bytes = match shared.disk.open(&shared.block_path(facts.number), Open::Read) {
+pub(super) fn block(shared: &Shared, meta: &BlockMeta) -> disk::Result<Scanned> {
+    let bytes = match shared.disk.open(&shared.block_path(meta.number), Open::Read) {
         Ok(file) => {
-            let length = file.len()?.min(u64::from(facts.len));
+            let length = file.len()?.min(u64::from(meta.len));
             Bytes::from(read(&*file, 0, length as usize)?)
         }
         Err(error) if error.is_not_found() => Bytes::new(),
         Err(error) => return Err(error),
     };
-    let pieces = pieces(&shared.packer(facts.number), &bytes, shared.key.is_none());
+    let pieces = pieces(&shared.chunk_codec(meta.number), &bytes, shared.key.is_none());
     // The first sequence of a block that no checkpoint mentions must come from its contents.
     let first = || pieces.iter().find_map(|piece| piece.first(shared.identity)).unwrap_or_default();
-    let base = if facts.slots == 0 { first() } else { facts.base };
-    let dense = facts.slots > 0 && facts.last - facts.base + 1 == u64::from(facts.slots);
-    let index = Index::growing(base);
+    let base = if meta.slots == 0 { first() } else { meta.base };
+    let dense = meta.slots > 0 && meta.last - meta.base + 1 == u64::from(meta.slots);
+    let index = Index::appendable(base);
     let mut scan = Scan { identity: shared.identity, index, next: base, dense, lost: Vec::new() };
     for (number, piece) in pieces.iter().enumerate() {
         let following = pieces[number + 1..].iter().find_map(|piece| piece.first(scan.identity));
-        let limit =
-            following.unwrap_or_else(|| facts.last.saturating_add(1)).min(facts.last.saturating_add(1));
+        let limit = following.unwrap_or_else(|| meta.last.saturating_add(1)).min(meta.last.saturating_add(1));
         scan.piece(piece, limit);
     }
-    if facts.slots > 0 && scan.next <= facts.last {
-        let reason = format!("truncated to {} of {} bytes", bytes.len(), facts.len);
-        scan.missing(bytes.len() as u32, facts.last + 1, &reason);
+    if meta.slots > 0 && scan.next <= meta.last {
+        let reason = format!("truncated to {} of {} bytes", bytes.len(), meta.len);
+        scan.missing(bytes.len() as u32, meta.last + 1, &reason);
     }
     Ok(Scanned { index: scan.index, lost: scan.lost, len: bytes.len() as u32 })
 }
 
 /// Splits a file at its valid chunk headers.
-fn pieces(packer: &Packer, bytes: &Bytes, may_be_plain: bool) -> Vec<Piece> {
+fn pieces(codec: &ChunkCodec, bytes: &Bytes, may_be_plain: bool) -> Vec<Piece> {
     let mut pieces = Vec::new();
     let mut at = 0;
     while at + HEADER <= bytes.len() {
-        let header = packer.header(at as u32, &bytes[at..]);
+        let header = codec.header(at as u32, &bytes[at..]);
         let end = match &header {
             Some(header) => at + HEADER + header.stored as usize,
-            None => next_header(packer, bytes, at + 1),
+            None => next_header(codec, bytes, at + 1),
         };
         let stored = bytes.slice((at + HEADER).min(end).min(bytes.len())..end.min(bytes.len()));
         let raw = match &header {
             Some(_) if end > bytes.len() => Err("truncated chunk"),
-            Some(header) => packer.unpack(header, stored.clone()),
+            Some(header) => codec.decode(header, stored.clone()),
             None if may_be_plain => Ok(stored.clone()),
             None => Err("chunk header is damaged"),
         };
@@ -103,11 +102,11 @@ fn pieces(packer: &Packer, bytes: &Bytes, may_be_plain: bool) -> Vec<Piece> {
 }
 
 /// The offset of the next valid header, or the end of `bytes`.
-fn next_header(packer: &Packer, bytes: &[u8], from: usize) -> usize {
+fn next_header(codec: &ChunkCodec, bytes: &[u8], from: usize) -> usize {
     let magic = MAGIC.to_le_bytes();
     let candidates = bytes[from..].windows(magic.len()).enumerate().filter(|(_, window)| *window == magic);
     let mut found = candidates.map(|(offset, _)| from + offset);
-    found.find(|at| packer.header(*at as u32, &bytes[*at..]).is_some()).unwrap_or(bytes.len())
+    found.find(|at| codec.header(*at as u32, &bytes[*at..]).is_some()).unwrap_or(bytes.len())
 }
 
 impl Piece {

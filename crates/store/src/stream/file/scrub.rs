@@ -3,7 +3,7 @@
 //! Indexes and the checkpoint file are rewritten from memory by the next checkpoint. Damaged messages are
 //! reported in the same way as by a read.
 
-use super::block::Place;
+use super::block::IndexLocation;
 use super::reader::{BlockReader, read_index};
 use super::shared::CHECKPOINT;
 use super::{FileStore, journal};
@@ -14,7 +14,7 @@ impl FileStore {
         let mut budget = bytes_max.max(1);
         while budget > 0 {
             let at = self.blocks.position_from(*cursor);
-            let Some(last) = self.blocks.list.get(at).map(|block| block.facts.last) else {
+            let Some(last) = self.blocks.list.get(at).map(|block| block.meta.last) else {
                 self.scrub_checkpoint();
                 *cursor = 0;
                 return true;
@@ -29,16 +29,17 @@ impl FileStore {
     /// Returns the sequence to continue with if the budget runs out inside the block.
     fn scrub_block(&mut self, at: usize, from: u64, budget: &mut usize) -> Result<Option<u64>, Error> {
         let index = self.blocks.index(at)?.to_shared();
-        let facts = self.blocks.list[at].facts;
-        if from <= facts.base
-            && matches!(self.blocks.list[at].place, Place::File)
-            && let Err(Error::Damaged(damage)) = read_index(&self.blocks.shared, &facts)
+        let meta = self.blocks.list[at].meta;
+        if from <= meta.base
+            && matches!(self.blocks.list[at].index_location, IndexLocation::File)
+            && let Err(Error::Damaged(damage)) = read_index(&self.blocks.shared, &meta)
         {
             self.blocks.note(damage);
             let block = &mut self.blocks.list[at];
-            (block.place, block.facts.index, block.changed) = (Place::Memory(index.clone()), None, true);
+            (block.index_location, block.meta.index, block.changed) =
+                (IndexLocation::Memory(index.clone()), None, true);
         }
-        let reader = BlockReader::open(&self.blocks.shared, facts.number, index)?;
+        let reader = BlockReader::open(&self.blocks.shared, meta.number, index)?;
         let (block, index) = (&self.blocks.list[at], &reader.index);
         let mut next = index.slot_from(from);
         while let Some(first) = block.live_from(next) {

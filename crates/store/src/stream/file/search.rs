@@ -21,7 +21,7 @@ impl FileStore {
         for at in self.blocks.overlapping(range) {
             let block = &self.blocks.list[at];
             if work == 0 {
-                return Ok(Matches { sequences, next: Some(block.facts.base) });
+                return Ok(Matches { sequences, next: Some(block.meta.base) });
             }
             let Some(Selected { index, selection, slots, cost }) = selector.select(at)? else { continue };
             let (mut scanned, mut rest) = (selection.clamp(slots), None);

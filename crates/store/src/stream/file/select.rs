@@ -247,11 +247,11 @@ impl Entry {
 
 impl Selections {
     fn position(&self, block: &Block, filter: &Filter) -> Option<usize> {
-        self.entries.iter().position(|entry| entry.block == block.facts.number && entry.filter == *filter)
+        self.entries.iter().position(|entry| entry.block == block.meta.number && entry.filter == *filter)
     }
 
     pub(super) fn contains(&self, block: &Block, filter: &Filter) -> bool {
-        self.position(block, filter).is_some_and(|at| self.entries[at].is_recent(block.facts.slots))
+        self.position(block, filter).is_some_and(|at| self.entries[at].is_recent(block.meta.slots))
     }
 
     /// The cached selection, unless making it again is cheaper than bringing it up to date.
@@ -282,7 +282,7 @@ impl Selections {
     ) {
         let (slots, is_sorted, names) = (index.slots(), index.names.is_sorted(), index.names.len());
         let entry = Entry {
-            block: block.facts.number,
+            block: block.meta.number,
             filter: filter.clone(),
             slots,
             is_sorted,

@@ -11,7 +11,7 @@ use std::ops::{Range, RangeInclusive};
 use std::sync::Arc;
 
 use super::FileStore;
-use super::block::{Block, Place};
+use super::block::{Block, IndexLocation};
 use super::blocks::IndexRef;
 use super::index::Index;
 use super::select::{LOOKUP_COST, Selection};
@@ -87,15 +87,15 @@ impl<'a> Selector<'a> {
 
     /// The sequences that the block and the query have in common.
     fn part_of(&self, block: &Block) -> RangeInclusive<u64> {
-        block.facts.base.max(*self.range.start())..=block.facts.last.min(*self.range.end())
+        block.meta.base.max(*self.range.start())..=block.meta.last.min(*self.range.end())
     }
 
     /// A plan that covers the whole block, if the planner finds one worth its cost.
     fn plan_for(&mut self, block: &Block) -> Option<Arc<Plan>> {
-        let (store, through) = (self.store, block.facts.last);
+        let (store, through) = (self.store, block.meta.last);
         if self.plan.as_ref().is_none_or(|plan| plan.through < through) {
-            let load_cost = if matches!(block.place, Place::File) { BLOCK_COST } else { 0 };
-            let scan_cost = load_cost + length(&self.part_of(block)).min(block.facts.slots as usize);
+            let load_cost = if matches!(block.index_location, IndexLocation::File) { BLOCK_COST } else { 0 };
+            let scan_cost = load_cost + length(&self.part_of(block)).min(block.meta.slots as usize);
             // A plan cannot save more than a scan of the whole range costs.
             let whole = *self.range.start()..=store.last_sequence.min(*self.range.end());
             let whole_cost =
@@ -139,7 +139,7 @@ impl<'a> Selector<'a> {
         plan: &Plan,
         cost_max: usize,
     ) -> Option<(Selection, usize)> {
-        let (subjects, sequences) = (&self.store.subjects, block.facts.base..=block.facts.last);
+        let (subjects, sequences) = (&self.store.subjects, block.meta.base..=block.meta.last);
         let lookups = plan.subjects(subjects, &sequences).take(cost_max / LOOKUP_COST + 1).count();
         let mut cost = lookups * LOOKUP_COST;
         if cost > cost_max {

@@ -7,10 +7,10 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use super::block_file::BlockFile;
 use super::cache::{Cache, Key, Part};
-use super::chunk::Packer;
+use super::chunk::ChunkCodec;
 use super::key;
 use super::options::{BLOCK_BYTES_MAX, BLOCK_BYTES_MIN, Compression, FileOptions};
-use crate::crypt::{Envelope, FileKey, SEAL_BYTES};
+use crate::crypt::{Envelope, FileKey, OVERHEAD_BYTES};
 use crate::disk::{self, Disk, File, Open};
 use crate::record::Identity;
 use crate::stream::Error;
@@ -122,7 +122,7 @@ impl Shared {
         let mut dir_state = self.dir_state();
         if !dir_state.exists {
             dir_state.unsynced = create_dir(&*self.disk, &self.dir)?;
-            dir_state.number = self.options.above.added();
+            dir_state.number = self.options.parent_sync.added();
             dir_state.exists = true;
         }
         Ok(())
@@ -154,7 +154,7 @@ impl Shared {
         drop(dir_state);
         let Some((parent, others)) = unsynced.split_first() else { return Ok(()) };
         others.iter().try_for_each(|directory| self.disk.sync_dir(directory))?;
-        self.options.above.sync(number, &*self.disk, parent)
+        self.options.parent_sync.sync(number, &*self.disk, parent)
     }
 
     /// Makes the names of the store's files durable without a checkpoint, and so the name of its directory
@@ -178,18 +178,18 @@ impl Shared {
     }
 
     /// Encrypts a whole file or record, if the stream has a key.
-    pub(super) fn seal(&self, aad: &str, plain: Vec<u8>) -> Result<Vec<u8>, Error> {
+    pub(super) fn encrypt(&self, aad: &str, plain: Vec<u8>) -> Result<Vec<u8>, Error> {
         let Some(key) = &self.key else { return Ok(plain) };
-        let mut encrypted = Vec::with_capacity(plain.len() + SEAL_BYTES);
-        key.seal(aad.as_bytes(), &plain, &mut encrypted)
+        let mut encrypted = Vec::with_capacity(plain.len() + OVERHEAD_BYTES);
+        key.encrypt(aad.as_bytes(), &plain, &mut encrypted)
             .map_err(|error| Error::Failed { reason: error.to_string() })?;
         Ok(encrypted)
     }
 
     /// Decrypts a whole file or record, if the stream has a key. Returns `None` if authentication fails.
-    pub(super) fn unseal(&self, aad: &str, encrypted: Vec<u8>) -> Option<Vec<u8>> {
+    pub(super) fn decrypt(&self, aad: &str, encrypted: Vec<u8>) -> Option<Vec<u8>> {
         match &self.key {
-            Some(key) => key.open(aad.as_bytes(), &encrypted).ok(),
+            Some(key) => key.decrypt(aad.as_bytes(), &encrypted).ok(),
             None => Some(encrypted),
         }
     }
@@ -202,9 +202,9 @@ impl Shared {
         Key { store: self.store, block, part }
     }
 
-    pub(super) fn packer(&self, block: u64) -> Packer {
+    pub(super) fn chunk_codec(&self, block: u64) -> ChunkCodec {
         let compression = *self.compression.lock().unwrap_or_else(PoisonError::into_inner);
-        Packer::new(self.options.identity, block, compression, self.key.clone())
+        ChunkCodec::new(self.options.identity, block, compression, self.key.clone())
     }
 
     pub(super) fn path(&self, name: &str) -> PathBuf {

@@ -8,7 +8,7 @@ use std::ops::RangeInclusive;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 
 use super::bitmap::Bitmap;
-use super::block::{Facts, Place};
+use super::block::{BlockMeta, IndexLocation};
 use super::blocks::Blocks;
 use super::index::Index;
 use super::reader::{BlockReader, read_index};
@@ -38,27 +38,22 @@ impl Pins {
     pub(super) fn add(&mut self, blocks: &Blocks, range: &RangeInclusive<u64>) -> Box<dyn Snapshot> {
         let overlapping = blocks.list.range(blocks.position_from(*range.start())..);
         let pinned: VecDeque<_> = overlapping
-            .take_while(|block| block.facts.base <= *range.end())
+            .take_while(|block| block.meta.base <= *range.end())
             .filter(|block| block.live > 0)
             .map(|block| {
-                let (index, unwritten) = match (&block.place, &blocks.growing) {
-                    (Place::Growing, Some(growing)) => {
-                        (Some(Arc::new(growing.index.clone())), growing.pending().to_vec())
+                let (index, unwritten) = match (&block.index_location, &blocks.active) {
+                    (IndexLocation::Active, Some(active)) => {
+                        (Some(Arc::new(active.index.clone())), active.pending().to_vec())
                     }
-                    (Place::Memory(index), _) => (Some(Arc::clone(index)), Vec::new()),
+                    (IndexLocation::Memory(index), _) => (Some(Arc::clone(index)), Vec::new()),
                     _ => (None, Vec::new()),
                 };
-                PinnedBlock {
-                    facts: block.facts,
-                    dead: block.dead.clone(),
-                    index,
-                    unwritten: unwritten.into(),
-                }
+                PinnedBlock { meta: block.meta, dead: block.dead.clone(), index, unwritten: unwritten.into() }
             })
             .collect();
         let pin = Arc::new(Pin {
-            last_sequence: pinned.back().map_or(0, |block| block.facts.last),
-            blocks: Mutex::new(pinned.iter().map(|block| block.facts.number).collect()),
+            last_sequence: pinned.back().map_or(0, |block| block.meta.last),
+            blocks: Mutex::new(pinned.iter().map(|block| block.meta.number).collect()),
         });
         let shared = Arc::clone(&blocks.shared);
         let snapshot = FileSnapshot { shared, pin: Arc::downgrade(&pin), blocks: pinned, reader: None };
@@ -80,7 +75,7 @@ impl Pins {
 
 #[derive(Debug)]
 struct PinnedBlock {
-    facts: Facts,
+    meta: BlockMeta,
     dead: Bitmap,
     /// Present if the block had no index file yet.
     index: Option<Arc<Index>>,
@@ -93,14 +88,14 @@ impl PinnedBlock {
         if let Some(index) = &self.index {
             return Ok(Arc::clone(index));
         }
-        let facts = &self.facts;
-        let index = match read_index(shared, facts) {
-            Err(Error::Damaged(_)) => scan::block(shared, facts)?.index,
+        let meta = &self.meta;
+        let index = match read_index(shared, meta) {
+            Err(Error::Damaged(_)) => scan::block(shared, meta)?.index,
             read => read?,
         };
-        if index.slots() != facts.slots {
-            let (file, reason) = (block_name(facts.number), "neither block nor index can be read".to_owned());
-            return Err(Error::Damaged(Damage { file, sequences: Some(facts.base..=facts.last), reason }));
+        if index.slots() != meta.slots {
+            let (file, reason) = (block_name(meta.number), "neither block nor index can be read".to_owned());
+            return Err(Error::Damaged(Damage { file, sequences: Some(meta.base..=meta.last), reason }));
         }
         Ok(Arc::new(index))
     }
@@ -119,8 +114,8 @@ impl Snapshot for FileSnapshot {
     fn live_ranges(&mut self, from: u64, max: usize) -> Result<Vec<RangeInclusive<u64>>, Error> {
         self.pin.upgrade().ok_or(Error::Cancelled)?;
         let mut ranges = Vec::new();
-        for block in self.blocks.iter().filter(|block| block.facts.last >= from) {
-            let Facts { base, last, slots, .. } = block.facts;
+        for block in self.blocks.iter().filter(|block| block.meta.last >= from) {
+            let BlockMeta { base, last, slots, .. } = block.meta;
             // Without gaps, sequences follow from slots and the index need not be read.
             let has_gaps = last - base + 1 != u64::from(slots);
             let index = has_gaps.then(|| block.index(&self.shared)).transpose()?;
@@ -144,12 +139,12 @@ impl Snapshot for FileSnapshot {
 
     fn read(&mut self, from: u64, visit: &mut dyn FnMut(Append<'_>) -> bool) -> Result<(), Error> {
         let pin = self.pin.upgrade().ok_or(Error::Cancelled)?;
-        let passed = self.blocks.partition_point(|block| block.facts.last < from);
+        let passed = self.blocks.partition_point(|block| block.meta.last < from);
         for block in self.blocks.drain(..passed) {
-            pin.blocks().remove(&block.facts.number);
+            pin.blocks().remove(&block.meta.number);
         }
         for block in &self.blocks {
-            let number = block.facts.number;
+            let number = block.meta.number;
             let reader = match self.reader.take().filter(|reader| reader.number == number) {
                 Some(reader) => reader,
                 None => BlockReader::open(&self.shared, number, block.index(&self.shared)?)?,

@@ -35,20 +35,20 @@ fn check(store: &FileStore) {
     let mut subjects = SubjectIndex::new();
     let (mut expiries, mut before) = (BTreeSet::new(), None);
     for (at, block) in list.iter().enumerate() {
-        let (facts, index) = (&block.facts, store.blocks.index(at).unwrap());
-        assert!(before.is_none_or(|before| before < facts.base) && facts.base <= facts.last);
-        before = Some(facts.last);
-        assert!(block.live > 0 || at + 1 == list.len(), "block {} is dead and stays", facts.number);
-        assert!(facts.number < store.checkpoints.next_block);
-        assert_eq!((index.slots(), index.base), (facts.slots, facts.base));
-        assert_eq!(index.sequence(facts.slots - 1), facts.last);
-        assert_eq!(block.live, facts.slots - block.dead.count(0..facts.slots));
+        let (meta, index) = (&block.meta, store.blocks.index(at).unwrap());
+        assert!(before.is_none_or(|before| before < meta.base) && meta.base <= meta.last);
+        before = Some(meta.last);
+        assert!(block.live > 0 || at + 1 == list.len(), "block {} is dead and stays", meta.number);
+        assert!(meta.number < store.checkpoints.next_block);
+        assert_eq!((index.slots(), index.base), (meta.slots, meta.base));
+        assert_eq!(index.sequence(meta.slots - 1), meta.last);
+        assert_eq!(block.live, meta.slots - block.dead.count(0..meta.slots));
         let mut bytes = 0;
-        for slot in (0..facts.slots).filter(|slot| !block.dead.contains(*slot)) {
+        for slot in (0..meta.slots).filter(|slot| !block.dead.contains(*slot)) {
             let (sequence, message) =
                 (index.sequence(slot), store.blocks.message(at, &index, slot).unwrap().unwrap());
             assert_eq!((message.sequence, Some(&message.subject[..])), (sequence, index.subject(slot)));
-            assert!(facts.oldest <= message.timestamp && message.timestamp <= facts.newest);
+            assert!(meta.oldest <= message.timestamp && message.timestamp <= meta.newest);
             assert!(block.aging_from.get() <= message.timestamp);
             bytes += index.size(slot);
             subjects.append(&message.subject, sequence);
@@ -114,7 +114,7 @@ fn blocks_close_when_they_are_full_and_go_when_they_are_dead() {
     (full + 1..=full + 4).for_each(|sequence| append(&mut store, sequence));
     assert_eq!(store.blocks.list.len(), 2);
     checkpoint(&mut store, 1);
-    let (first, last) = (store.blocks.list[0].facts.base, store.blocks.list[0].facts.last);
+    let (first, last) = (store.blocks.list[0].meta.base, store.blocks.list[0].meta.last);
     (first..=last).for_each(|sequence| _ = store.remove(sequence, false).unwrap());
     assert_eq!(store.blocks.list.len(), 1);
     // The files stay until a checkpoint no longer needs them.

@@ -4,7 +4,7 @@ use std::sync::{Arc, Weak};
 
 use bytes::Bytes;
 
-use super::block::{Block, Place};
+use super::block::{Block, IndexLocation};
 use super::block_file::BlockFile;
 use super::blocks::Blocks;
 use super::cache::{Cached, Part};
@@ -23,7 +23,7 @@ pub(super) const CHUNK_BYTES: usize = 128 << 10;
 
 /// The writer of the active block, which is the last one.
 #[derive(Debug)]
-pub(super) struct Growing {
+pub(super) struct ActiveBlock {
     pub index: Index,
     /// Open from a write until the next checkpoint.
     pub file: Option<Arc<BlockFile>>,
@@ -38,7 +38,7 @@ pub(super) struct Growing {
     capacity_hint: usize,
 }
 
-impl Growing {
+impl ActiveBlock {
     pub(super) fn new(index: Index) -> Self {
         Self { index, file: None, last_file: Weak::new(), buffer: Vec::new(), first: 0, capacity_hint: 0 }
     }
@@ -47,12 +47,12 @@ impl Growing {
     fn open(&mut self, shared: &Shared, block: &mut Block) -> Result<Arc<BlockFile>, Error> {
         let file = match self.last_file.upgrade() {
             Some(file) => file,
-            None if block.facts.len == 0 => {
+            None if block.meta.len == 0 => {
                 block.is_new_file = true;
-                shared.create_block(block.facts.number)?
+                shared.create_block(block.meta.number)?
             }
             None => {
-                let path = shared.block_path(block.facts.number);
+                let path = shared.block_path(block.meta.number);
                 BlockFile::new(shared.disk.open(&path, Open::Write)?, path)
             }
         };
@@ -96,38 +96,37 @@ impl Blocks {
             }
             self.leave_held_file()?;
         }
-        if let Some(growing) = &self.growing {
-            let full = growing.index.end() as usize >= self.shared.options.block_bytes as usize;
-            if full || !growing.index.reaches(message.sequence) {
+        if let Some(active) = &self.active {
+            let full = active.index.end() as usize >= self.shared.options.block_bytes as usize;
+            if full || !active.index.reaches(message.sequence) {
                 self.close()?;
-            } else if growing.buffer.len() + length > CHUNK_BYTES {
+            } else if active.buffer.len() + length > CHUNK_BYTES {
                 self.flush()?;
             }
         }
-        if self.growing.is_none() {
+        if self.active.is_none() {
             self.begin(*next_number, message.sequence);
             *next_number += 1;
         }
-        let (Some(growing), Some(block)) = (&mut self.growing, self.list.back_mut()) else {
+        let (Some(active), Some(block)) = (&mut self.active, self.list.back_mut()) else {
             unreachable!("a block was begun")
         };
-        if growing.buffer.is_empty() {
-            growing.buffer.reserve((HEADER + length).max(growing.capacity_hint));
-            growing.buffer.resize(HEADER, 0);
-            growing.first = growing.index.slots();
-            growing.index.open_chunk(block.facts.len);
+        if active.buffer.is_empty() {
+            active.buffer.reserve((HEADER + length).max(active.capacity_hint));
+            active.buffer.resize(HEADER, 0);
+            active.first = active.index.slots();
+            active.index.open_chunk(block.meta.len);
         }
-        record::encode(self.shared.identity, message, &mut growing.buffer);
-        Ok(growing.push(block, message, length as u32))
+        record::encode(self.shared.identity, message, &mut active.buffer);
+        Ok(active.push(block, message, length as u32))
     }
 
     /// Whether a chunk that was written ahead begins a block or directly follows the active one.
     fn can_adopt(&self, target: &Target, sequence: u64) -> bool {
-        let follows = |(growing, block): (&Growing, &Block)| {
-            (block.facts.number, block.facts.len) == (target.block, target.at)
-                && growing.index.reaches(sequence)
+        let follows = |(active, block): (&ActiveBlock, &Block)| {
+            (block.meta.number, block.meta.len) == (target.block, target.at) && active.index.reaches(sequence)
         };
-        target.at == 0 || self.growing.as_ref().zip(self.list.back()).is_some_and(follows)
+        target.at == 0 || self.active.as_ref().zip(self.list.back()).is_some_and(follows)
     }
 
     /// Extends the stream over a chunk that was written ahead.
@@ -137,15 +136,15 @@ impl Blocks {
             self.begin(target.block, message.sequence);
             self.ahead.adopt(target.block);
         }
-        let (Some(growing), Some(block)) = (&mut self.growing, self.list.back_mut()) else {
+        let (Some(active), Some(block)) = (&mut self.active, self.list.back_mut()) else {
             unreachable!("a block was begun")
         };
         let length = record::length(message) as u32;
-        growing.use_file(&target.file);
-        growing.index.open_chunk(target.at);
-        let size = growing.push(block, message, length);
-        growing.index.close_chunk(length);
-        block.facts.len = target.at + HEADER as u32 + length;
+        active.use_file(&target.file);
+        active.index.open_chunk(target.at);
+        let size = active.push(block, message, length);
+        active.index.close_chunk(length);
+        block.meta.len = target.at + HEADER as u32 + length;
         block.is_new_file |= target.at == 0;
         block.unsynced = true;
         Ok(size)
@@ -154,46 +153,46 @@ impl Blocks {
     /// Before an ordinary write, closes the active block if the write would overwrite chunks that were
     /// written ahead.
     fn leave_held_file(&mut self) -> Result<(), Error> {
-        let Some(facts) = self.list.back().map(|block| block.facts).filter(|_| self.growing.is_some()) else {
+        let Some(meta) = self.list.back().map(|block| block.meta).filter(|_| self.active.is_some()) else {
             return Ok(());
         };
-        match self.ahead.held(facts.number) {
-            Some(held) if held.len > facts.len => self.close()?,
-            Some(_) => self.ahead.release_appended(facts.number),
+        match self.ahead.held(meta.number) {
+            Some(held) if held.len > meta.len => self.close()?,
+            Some(_) => self.ahead.release_appended(meta.number),
             None => {}
         }
         Ok(())
     }
 
     fn begin(&mut self, number: u64, sequence: u64) {
-        self.growing = Some(Growing::new(Index::growing(sequence)));
+        self.active = Some(ActiveBlock::new(Index::appendable(sequence)));
         self.list.push_back(Block::new(number, sequence));
     }
 
     /// Writes the buffered records to the file.
     pub(super) fn flush(&mut self) -> Result<(), Error> {
-        let (Some(growing), Some(block)) = (&mut self.growing, self.list.back_mut()) else { return Ok(()) };
-        if growing.buffer.is_empty() {
+        let (Some(active), Some(block)) = (&mut self.active, self.list.back_mut()) else { return Ok(()) };
+        if active.buffer.is_empty() {
             return Ok(());
         }
-        let number = block.facts.number;
-        let file = growing.open(&self.shared, block)?;
-        let records = growing.index.slots() - growing.first;
-        let (first, at) = (growing.index.sequence(growing.first), block.facts.len);
-        let packed = self.shared.packer(number).pack(at, &mut growing.buffer, records, first);
-        let packed = packed.map_err(|error| Error::Failed { reason: error.to_string() })?;
-        let chunk = packed.as_deref().unwrap_or(&growing.buffer);
+        let number = block.meta.number;
+        let file = active.open(&self.shared, block)?;
+        let records = active.index.slots() - active.first;
+        let (first, at) = (active.index.sequence(active.first), block.meta.len);
+        let transformed = self.shared.chunk_codec(number).encode(at, &mut active.buffer, records, first);
+        let transformed = transformed.map_err(|error| Error::Failed { reason: error.to_string() })?;
+        let chunk = transformed.as_deref().unwrap_or(&active.buffer);
         file.write_at(chunk, u64::from(at))?;
         if file.dirty_bytes() >= self.shared.write_back_bytes() && block.is_mostly_live() {
             self.shared.options.write_back.queue(&file);
         }
-        block.facts.len += chunk.len() as u32;
+        block.meta.len += chunk.len() as u32;
         block.unsynced = true;
         block.changed = true;
-        growing.index.close_chunk((chunk.len() - HEADER) as u32);
-        growing.capacity_hint = growing.buffer.len().min(CHUNK_BYTES);
-        let raw = Bytes::from(std::mem::take(&mut growing.buffer)).slice(HEADER..);
-        let part = Part::Chunk(growing.index.chunks.len() as u32 - 1);
+        active.index.close_chunk((chunk.len() - HEADER) as u32);
+        active.capacity_hint = active.buffer.len().min(CHUNK_BYTES);
+        let raw = Bytes::from(std::mem::take(&mut active.buffer)).slice(HEADER..);
+        let part = Part::Chunk(active.index.chunks.len() as u32 - 1);
         self.shared.cache().put(self.shared.key(number, part), Cached::Chunk(raw));
         Ok(())
     }
@@ -201,14 +200,14 @@ impl Blocks {
     /// Closes the last block: its index moves to memory until a checkpoint writes it.
     pub(super) fn close(&mut self) -> Result<(), Error> {
         self.flush()?;
-        let (Some(growing), Some(block)) = (self.growing.take(), self.list.back_mut()) else { return Ok(()) };
-        self.ahead.end_block(block.facts.number);
-        block.place = Place::Memory(Arc::new(growing.index));
+        let (Some(active), Some(block)) = (self.active.take(), self.list.back_mut()) else { return Ok(()) };
+        self.ahead.end_block(block.meta.number);
+        block.index_location = IndexLocation::Memory(Arc::new(active.index));
         block.changed = true;
-        if let Some(file) = growing.file.as_ref().filter(|_| block.is_mostly_live()) {
+        if let Some(file) = active.file.as_ref().filter(|_| block.is_mostly_live()) {
             self.shared.options.write_back.queue(file);
         }
-        block.writer = growing.file;
+        block.writer = active.file;
         Ok(())
     }
 }
@@ -216,16 +215,16 @@ impl Blocks {
 impl Block {
     /// Otherwise the block will probably be deleted before a checkpoint syncs it, as in a work queue.
     fn is_mostly_live(&self) -> bool {
-        self.live > self.facts.slots / 2
+        self.live > self.meta.slots / 2
     }
 
     /// Counts a message that was added.
     fn count_appended(&mut self, sequence: u64, timestamp: Timestamp, expiry: Expiry, size: u64) {
-        let facts = &mut self.facts;
-        facts.last = sequence;
-        facts.slots += 1;
-        facts.oldest = facts.oldest.min(timestamp);
-        facts.newest = facts.newest.max(timestamp);
+        let meta = &mut self.meta;
+        meta.last = sequence;
+        meta.slots += 1;
+        meta.oldest = meta.oldest.min(timestamp);
+        meta.newest = meta.newest.max(timestamp);
         self.live += 1;
         self.live_bytes += size;
         self.changed = true;

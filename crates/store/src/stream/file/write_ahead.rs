@@ -265,8 +265,9 @@ fn encode_chunk(
     let start = out.len();
     out.resize(start + HEADER, 0);
     record::encode(shared.identity, message, out);
-    let packed = shared.packer(target.block).pack(target.at, &mut out[start..], 1, message.sequence);
-    if !matches!(packed, Ok(None)) {
+    let transformed =
+        shared.chunk_codec(target.block).encode(target.at, &mut out[start..], 1, message.sequence);
+    if !matches!(transformed, Ok(None)) {
         return Err(Error::Failed { reason: "only plain chunks can be written ahead".to_owned() });
     }
     Ok(RecordRef::of(target.block, target.at + HEADER as u32, &out[start + HEADER..]))
