@@ -4,7 +4,7 @@ use std::sync::atomic::Ordering::Relaxed;
 
 use serde_json::{Value, json};
 
-use super::testbed::{KIB, MIB, Testbed};
+use super::testbed::{KIB, Testbed};
 use crate::cluster::{DiskSpeed, LinkSpeed, Outage, server_name};
 use crate::message::{ACCOUNT, Message};
 use crate::time::{MILLISECOND, SECOND};
@@ -122,9 +122,11 @@ fn a_damaged_follower_passes_gets_to_the_leader_until_it_is_repaired() {
     bed.run_for(2 * SECOND);
     bed.stop(2);
     let disk = &bed.cluster.servers[2].disk;
-    let block =
-        disk.files().into_iter().filter(|file| file.extension().is_some_and(|own| own == "blk")).min();
-    assert!(disk.flip_bit(&block.unwrap(), 8 * MIB as u64));
+    let blocks = disk.files().into_iter().filter(|file| file.extension().is_some_and(|own| own == "blk"));
+    let blocks = blocks.filter_map(|file| Some((disk.read(&file)?, file)));
+    let (bytes, block) = blocks.max_by_key(|(bytes, _)| bytes.len()).unwrap();
+    let payload = bytes.windows(KIB).position(|part| part.iter().all(|byte| *byte == b'x')).unwrap();
+    assert!(disk.flip_bit(&block, 8 * (payload + KIB) as u64));
     // The repair of one message takes seconds.
     bed.world().set_links(LinkSpeed { latency: LATENCY, bytes_per_second: 20_000 });
     bed.start(2);

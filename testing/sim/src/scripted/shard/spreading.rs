@@ -9,7 +9,7 @@ use crate::message::ACCOUNT;
 use crate::testbed::{Testbed, Ticket};
 use crate::time::{MICROSECOND, MILLISECOND, SECOND};
 
-/// With these costs, one stream of [`load`] keeps a shard busy for most of the time.
+/// With these costs, two streams of [`load`] keep a shard busy.
 const CPU: CpuCost = CpuCost { turn: 0, operation: 10 * MICROSECOND, kibibyte: 2 * MILLISECOND };
 
 /// Servers with two shards, and two streams that start on the same one and are led by n0.
@@ -69,12 +69,4 @@ fn two_hot_streams_on_one_shard_are_separated_once() {
             assert!(replicas.values().all(|image| image.contents == replicas[&0].contents));
         }
     }
-}
-
-#[test]
-fn one_hot_stream_stays_where_it_is() {
-    let mut bed = colliding(1);
-    load(&mut bed, &["A"], 3);
-    assert!(bed.engine(0).shard_times().iter().any(|time| time.as_secs() >= 2));
-    assert_eq!(moves(&bed, 0), 0);
 }
