@@ -312,7 +312,7 @@ async fn damage_that_a_read_finds_is_told_by_advisory_once() {
     server.stop().await;
     let block = blocks(&server).remove(0);
     let mut bytes = fs::read(&block).unwrap();
-    bytes[BODY * 19 / 2] ^= 1;
+    bytes[BODY * 7 / 2] ^= 1;
     fs::write(&block, bytes).unwrap();
     let mut js = restart(&mut server).await;
     let mut listener = Client::ready(&server).await;
@@ -321,7 +321,7 @@ async fn damage_that_a_read_finds_is_told_by_advisory_once() {
     for _ in 0..2 {
         assert_eq!(read(&mut js, "S", 12).await.len(), 11);
     }
-    expect_told(&listener.message().await.payload, 10, 10);
+    expect_told(&listener.message().await.payload, 4, 4);
     listener.expect_silence().await;
 }
 

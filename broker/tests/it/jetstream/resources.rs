@@ -167,7 +167,10 @@ async fn tiny_messages_and_many_subjects_are_refused_before_the_memory_runs_out(
 async fn a_stream_that_cannot_replay_on_a_full_disk_can_be_purged() {
     let Some((volume, mut server, mut js)) = on_small_volume("max_file_store: 8MB").await else { return };
     js.consumer("S", json!({"durable_name": "c", "ack_policy": "explicit"})).await;
-    publish(&mut js, "S", 2 * BODY_BYTES).await;
+    // The WAL holds the whole of messages that are a little smaller.
+    for _ in 0..2 {
+        js.publish("S", &body()[1024..]).await;
+    }
     server.kill().await;
     // The unsynced blocks are lost and most of the reserve is used, so the replay has no room.
     let blocks = super::files(&volume.path().join("jetstream/streams"));
@@ -291,13 +294,15 @@ async fn a_failure_that_needs_a_restart_fails_the_liveness_probe() {
         return;
     }
     for directory in ["log", "streams"] {
-        // The limit makes WAL segments small, so that a new one is needed soon.
+        // The limit makes WAL segments and blocks small, so that a new file is needed soon.
         let builder = Builder::new(&target()).config(CONFIG).env("GOMEMLIMIT", "64MiB");
         let mut server = builder.monitoring().obeys_modes().start().await;
         let mut js = JetStream::connect(&server).await;
         js.stream(json!({"name": "S", "allow_direct": true})).await;
         js.publish("S", &body()).await;
         let path = super::storage::store(&server).join(directory);
+        let path =
+            if directory == "log" { path } else { path.read_dir().unwrap().next().unwrap().unwrap().path() };
         set_permissions(&path, Permissions::from_mode(0o500)).unwrap();
         for _ in 0..3 * MIB / BODY_BYTES {
             js.send("S", "unanswered", "", &body()).await;
