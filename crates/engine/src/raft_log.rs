@@ -1,12 +1,10 @@
 //! One group's Raft log, as it is written to the WAL and recovered from it.
 
-use std::collections::BTreeMap;
-
 use bytes::{Buf, BufMut, Bytes};
 use jetstream::stream::BARE;
 use multiraft::GroupId;
 use multiraft::{Entry, HardState, Membership, PeerId, Position, Start};
-use store::stream::{Error as StoreError, PayloadReader};
+use store::stream::{Error as StoreError, PayloadReader, References};
 use store::wal;
 
 use crate::catalogue::ReplicaId;
@@ -142,8 +140,8 @@ pub(crate) struct GroupLog {
     pub(crate) released: Position,
     /// The checkpoint that covers the released entries.
     pub(crate) checkpoint: u64,
-    /// The blocks that its stubs referred to, each with the last entry that did.
-    pub(crate) referenced: BTreeMap<u64, u64>,
+    /// The messages that its stubs referred to.
+    pub(crate) referenced: References,
 }
 
 /// The part of a log that follows a checkpoint.
@@ -195,7 +193,7 @@ impl GroupLog {
     /// covers it. Fails if another attempt may succeed.
     pub(crate) fn expand_stubs(&mut self, reader: &mut PayloadReader) -> Result<(), StoreError> {
         for entry in self.entries.iter_mut().filter(|entry| stub::is_stub(entry)) {
-            self.referenced.extend(stub::blocks(&entry.payload).map(|block| (block, entry.index)));
+            stub::records(&entry.payload).for_each(|record| self.referenced.add(entry.index, record));
             match stub::expand(&entry.payload, reader) {
                 Ok(payload) => entry.payload = payload,
                 Err(StoreError::Disk(error)) if error.is_transient() => return Err(error.into()),

@@ -1,6 +1,6 @@
 //! The layout of the store directory.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::path::PathBuf;
 use std::sync::Arc;
 
@@ -13,8 +13,8 @@ use store::crypt::Keyring;
 use store::disk::{self, Disk};
 use store::state_file::{self, Kind};
 use store::stream::{
-    Cache, Damage, FileOptions, FileStore, MemoryStore, PayloadReader, Recovered, SharedDirSync, StreamStore,
-    WriteBack,
+    Cache, Damage, FileOptions, FileStore, MemoryStore, PayloadReader, Recovered, References, SharedDirSync,
+    StreamStore, WriteBack,
 };
 
 use crate::catalogue::{Asset, Catalogue};
@@ -35,13 +35,13 @@ pub(crate) struct OpenHints {
     /// The WAL holds the stream's whole history.
     pub(crate) is_replayed: bool,
     pub(crate) is_replicated: bool,
-    /// The blocks that stubs refer to, each with the last entry that does.
-    pub(crate) referenced: BTreeMap<u64, u64>,
+    /// The messages that stubs refer to.
+    pub(crate) referenced: References,
 }
 
 impl OpenHints {
     pub(crate) fn empty(is_replicated: bool) -> Self {
-        Self { confirmed: 0, is_replayed: true, is_replicated, referenced: BTreeMap::new() }
+        Self { confirmed: 0, is_replayed: true, is_replicated, referenced: References::default() }
     }
 }
 

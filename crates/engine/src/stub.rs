@@ -53,9 +53,9 @@ fn decode(stub: &[u8]) -> Option<(impl Iterator<Item = (usize, RecordRef)> + Clo
     Some((references, rest))
 }
 
-/// The blocks that a stub refers to, with repetitions.
-pub(crate) fn blocks(stub: &[u8]) -> impl Iterator<Item = u64> {
-    decode(stub).into_iter().flat_map(|(references, _)| references.map(|(_, record)| record.block))
+/// The records that a stub refers to.
+pub(crate) fn records(stub: &[u8]) -> impl Iterator<Item = RecordRef> {
+    decode(stub).into_iter().flat_map(|(references, _)| references.map(|(_, record)| record))
 }
 
 /// The entry that a stub stands for.

@@ -12,7 +12,9 @@ use bytes::Bytes;
 use file_common::{DIR, Form, Random, check_counters, checkpoint, messages, options};
 use store::Timestamp;
 use store::disk::fault::{EIO, Effect, FaultDisk, Loss, Operation, Rule};
-use store::stream::{Append, Error, Expiry, FileOptions, FileStore, PayloadReader, RecordRef, StreamStore};
+use store::stream::{
+    Append, Error, Expiry, FileOptions, FileStore, PayloadReader, RecordRef, References, StreamStore,
+};
 
 const LARGE: usize = 100;
 
@@ -48,7 +50,10 @@ struct Replica {
 }
 
 fn open(disk: &FaultDisk, form: Form, log: &VecDeque<Entry>) -> (FileStore, u64) {
-    let referenced = log.iter().filter_map(|entry| Some((entry.reference?.block, entry.index))).collect();
+    let mut referenced = References::default();
+    for entry in log {
+        entry.reference.into_iter().for_each(|record| referenced.add(entry.index, record));
+    }
     let options = FileOptions { large_message_bytes: LARGE, referenced, is_replayed: true, ..options(form) };
     let (store, recovered) = FileStore::open(Arc::new(disk.clone()), Path::new(DIR), options).unwrap();
     assert_eq!(recovered.damage, []);
@@ -192,6 +197,23 @@ fn a_message_that_was_written_ahead_is_not_written_again() {
 }
 
 #[test]
+fn a_replay_writes_no_message_again() {
+    let mut replica = Replica::new(1, Form::Plain);
+    replica.propose(600);
+    replica.apply_all();
+    replica.checkpoint().unwrap();
+    let entries: Vec<_> = (0..20).map(|_| replica.propose(600)).collect();
+    replica.restart(Loss::Everything);
+    let before = replica.disk.changes();
+    replica.apply_all();
+    assert_eq!(replica.disk.changes(), before);
+    replica.checkpoint().unwrap();
+    replica.restart(Loss::Everything);
+    assert!(entries.iter().all(|entry| replica.copies(entry) == 1));
+    assert_eq!(messages(&replica.store).len(), 21);
+}
+
+#[test]
 fn an_entry_that_never_commits_leaves_nothing_behind() {
     let mut replica = Replica::new(1, Form::Plain);
     let kept = replica.propose(600);
@@ -208,7 +230,7 @@ fn an_entry_that_never_commits_leaves_nothing_behind() {
 }
 
 #[test]
-fn erasure_also_destroys_a_copy_that_a_restart_has_orphaned() {
+fn a_message_that_was_adopted_after_a_restart_can_be_erased() {
     let mut replica = Replica::new(1, Form::Plain);
     replica.propose(600);
     replica.apply_all();

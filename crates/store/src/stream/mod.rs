@@ -28,7 +28,8 @@ use bytes::Bytes;
 
 pub use file::{
     BLOCK_BYTES_DEFAULT, BLOCK_BYTES_MAX, BLOCK_BYTES_MIN, CHECKPOINT, Cache, Compression, FileOptions,
-    FileStore, LARGE_MESSAGE_BYTES_DEFAULT, PayloadReader, RecordRef, SharedDirSync, WriteBack, WrittenAhead,
+    FileStore, LARGE_MESSAGE_BYTES_DEFAULT, PayloadReader, RecordRef, References, SharedDirSync, WriteBack,
+    WrittenAhead,
 };
 pub use memory::MemoryStore;
 pub use snapshot::{Integrity, ReplicaStore, Snapshot};

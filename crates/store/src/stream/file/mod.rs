@@ -70,7 +70,7 @@ pub use options::{
     BLOCK_BYTES_DEFAULT, BLOCK_BYTES_MAX, BLOCK_BYTES_MIN, Compression, FileOptions,
     LARGE_MESSAGE_BYTES_DEFAULT, SharedDirSync,
 };
-pub use reference::{PayloadReader, RecordRef, WrittenAhead};
+pub use reference::{PayloadReader, RecordRef, References, WrittenAhead};
 pub use shared::CHECKPOINT;
 
 use blocks::Blocks;

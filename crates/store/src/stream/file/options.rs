@@ -1,12 +1,12 @@
 //! Options for opening a file store: its identity, block format, and the resources shared between streams.
 
-use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 
 use super::block_file::WriteBack;
 use super::cache::Cache;
+use super::reference::References;
 use crate::crypt::Keyring;
 use crate::disk::{self, Disk};
 
@@ -44,9 +44,8 @@ pub struct FileOptions {
     pub block_bytes: u32,
     /// Payloads from this size on can be written ahead. At least one.
     pub large_message_bytes: usize,
-    /// The blocks that the WAL refers to, each with the last entry that does. Opening keeps their files
-    /// whole.
-    pub referenced: BTreeMap<u64, u64>,
+    /// Opening keeps the messages that the WAL refers to.
+    pub referenced: References,
     /// The cache of recently read and written data; one for all streams.
     pub cache: Arc<Cache>,
     /// The [`StreamStore::newest_checkpoint`](crate::stream::StreamStore::newest_checkpoint) that is known to
@@ -101,7 +100,7 @@ impl FileOptions {
             keyring: None,
             block_bytes: BLOCK_BYTES_DEFAULT,
             large_message_bytes: LARGE_MESSAGE_BYTES_DEFAULT,
-            referenced: BTreeMap::new(),
+            referenced: References::default(),
             cache,
             confirmed: 0,
             is_replayed: false,

@@ -17,6 +17,7 @@ use hashbrown::HashMap;
 
 use super::FileStore;
 use super::block::{Block, BlockMeta, IndexLocation};
+use super::block_file::BlockFile;
 use super::blocks::Blocks;
 use super::checkpoint::{Checkpoints, Garbage};
 use super::counters;
@@ -27,11 +28,11 @@ use super::options::FileOptions;
 use super::scan::{self, Lost};
 use super::shared::{CHECKPOINT, KEY, Name, Shared, block_name, create_dir, index_name, parse_name};
 use super::write::ActiveBlock;
-use super::write_ahead::Held;
+use super::write_ahead::{Held, Target};
 use super::{index_file, key};
 use crate::Timestamp;
 use crate::crypt::ENVELOPE_BYTES;
-use crate::disk::{Disk, Open};
+use crate::disk::{Disk, File, Open};
 use crate::stream::subjects::SubjectIndex;
 use crate::stream::{Damage, Error, Expiry, Items, Recovered, SubjectState};
 
@@ -58,7 +59,7 @@ pub(super) fn open(
             adopted = history.adopt(&names);
         }
     }
-    shared.options.referenced.retain(|_, last_index| *last_index > history.last.applied);
+    shared.options.referenced.0.retain(|_, referenced| referenced.last_index > history.last.applied);
     history.remove_unknown_files(&shared, &names)?;
     let mut builder = Builder::new(Arc::new(shared), history);
     builder.hold_referenced()?;
@@ -208,7 +209,7 @@ impl History {
         let indexed = |number| self.blocks.get(number).is_some_and(|meta: &BlockMeta| meta.index.is_some());
         for name in names {
             match name {
-                Name::Block(number) if shared.options.referenced.contains_key(number) => {}
+                Name::Block(number) if shared.options.referenced.0.contains_key(number) => {}
                 Name::Block(number) if !self.blocks.contains_key(number) => {
                     let path = shared.block_path(*number);
                     if self.last.dropped.contains(&Garbage { number: *number, wipe: true }) {
@@ -293,17 +294,24 @@ impl Builder {
     /// Keeps the files that the WAL refers to until a checkpoint covers their entries.
     fn hold_referenced(&mut self) -> Result<(), Error> {
         let shared = self.blocks.shared.clone();
-        for (&number, &last_index) in &shared.options.referenced {
-            let last = &mut self.history.last;
+        for (&number, referenced) in &shared.options.referenced.0 {
+            let (last, path) = (&mut self.history.last, shared.block_path(number));
             last.next_block = last.next_block.max(number + 1);
-            let len = match shared.disk.open(&shared.block_path(number), Open::Read) {
+            let file = match shared.disk.open(&path, Open::Write) {
                 Err(error) if error.is_not_found() => continue,
-                opened => u32::try_from(opened?.len()?).unwrap_or(u32::MAX),
+                opened => BlockFile::new(opened?, path),
             };
+            let block_len = self.history.blocks.get(&number).map(|meta| meta.len);
+            let at = block_len.unwrap_or(0);
+            let len = file.len()?.min(referenced.end.max(at).into()) as u32;
+            file.set_len(len.into())?;
             let dropped = last.dropped.iter().find(|garbage| garbage.number == number);
             self.dropped.extend(dropped);
-            let is_block = dropped.is_some() || self.history.blocks.contains_key(&number);
-            self.blocks.ahead.hold(number, Held { last_index, len, is_block });
+            let is_block = dropped.is_some() || block_len.is_some();
+            self.blocks.ahead.hold(number, Held { last_index: referenced.last_index, len, is_block });
+            if dropped.is_none() {
+                self.blocks.ahead.resume(&shared, Target { block: number, file, at });
+            }
         }
         Ok(())
     }

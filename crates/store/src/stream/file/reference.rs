@@ -1,5 +1,6 @@
 //! References from the WAL to messages that were written ahead.
 
+use std::collections::BTreeMap;
 use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -29,6 +30,26 @@ pub struct RecordRef {
 impl RecordRef {
     pub(super) fn of(block: u64, offset: u32, record: &[u8]) -> Self {
         Self { block, offset, length: record.len() as u32, checksum: record::stored_checksum(record) }
+    }
+}
+
+/// The parts of block files that a WAL refers to.
+#[derive(Debug, Clone, Default)]
+pub struct References(pub(super) BTreeMap<u64, Referenced>);
+
+#[derive(Debug, Clone, Copy, Default)]
+pub(super) struct Referenced {
+    /// The last log entry that refers to the file.
+    pub last_index: u64,
+    /// The end of the last referenced record. The file was synced up to here.
+    pub end: u32,
+}
+
+impl References {
+    /// Adds a reference of log entry `index`.
+    pub fn add(&mut self, index: u64, record: RecordRef) {
+        let Referenced { last_index, end } = self.0.entry(record.block).or_default();
+        (*last_index, *end) = (index.max(*last_index), record.offset.saturating_add(record.length).max(*end));
     }
 }
 

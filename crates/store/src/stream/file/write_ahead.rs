@@ -17,7 +17,7 @@ use super::block_file::BlockFile;
 use super::chunk::{HEADER, RAW_MAX};
 use super::record;
 use super::reference::{RecordRef, WrittenAhead};
-use super::shared::Shared;
+use super::shared::{Shared, read};
 use crate::disk::File;
 use crate::stream::{Append, Error, Expiry, Message};
 
@@ -215,6 +215,22 @@ impl WriteAhead {
     /// Holds a file that the WAL of an earlier run refers to.
     pub(super) fn hold(&mut self, block: u64, held: Held) {
         self.held.insert(block, held);
+    }
+
+    /// Queues the chunks of a held file from `target` on, so that a replay needs no disk space for them. Chunks
+    /// that cannot be read are written again instead.
+    pub(super) fn resume(&mut self, shared: &Shared, mut target: Target) {
+        let Some(Held { last_index: index, len, .. }) = self.held(target.block) else { return };
+        let tail = read(&*target.file, target.at.into(), len.saturating_sub(target.at) as usize);
+        let (mut rest, codec) = (Bytes::from(tail.unwrap_or_default()), shared.chunk_codec(target.block));
+        while let Some(header) = codec.header(target.at, &rest)
+            && let Ok(parts) = record::parse(shared.identity, &rest[HEADER..])
+            && (header.records, header.stored as usize, parts.erased) == (1, parts.end, false)
+        {
+            let message = parts.message(rest.split_to(HEADER + parts.end).slice(HEADER..));
+            self.pending.push_back(Pending { index, message, expiry: parts.expiry, target: target.clone() });
+            target.at += HEADER as u32 + header.stored;
+        }
     }
 
     /// Stops holding a file whose chunks have all been appended. Any later checkpoint covers their entries.
