@@ -9,6 +9,8 @@ const IDLE_AFTER: Duration = Duration::from_secs(3);
 const TRICKLE_PARTS: u64 = 1024;
 /// A WAL below one part in this many of a segment is left alone.
 const SMALL_PARTS: u64 = 8;
+/// So is one below this size, half of which a new WAL takes at once.
+const SMALL_BYTES: u64 = 2 << 20;
 
 /// The state of the WAL.
 #[derive(Debug, Clone, Copy)]
@@ -34,18 +36,19 @@ impl IdleWatch {
         self.window.map(|(end, _)| end)
     }
 
-    /// Returns true if the WAL should shrink now.
-    pub(super) fn check(&mut self, usage: Usage, now: Duration) -> bool {
+    /// Returns true if the WAL should shrink now. It never does unless `is_waiting`: a WAL that has work is slow,
+    /// not idle.
+    pub(super) fn check(&mut self, usage: Usage, now: Duration, is_waiting: bool) -> bool {
         let Usage { segment_bytes, held_bytes, written_bytes, groups } = usage;
         let trickle = segment_bytes / TRICKLE_PARTS;
-        let allowance = (segment_bytes / SMALL_PARTS).max(groups as u64 * trickle);
+        let allowance = (segment_bytes / SMALL_PARTS).max(SMALL_BYTES).max(groups as u64 * trickle);
         // Entries that cannot be released must not be copied over and over.
         let has_grown = self.shrunk_at.is_none_or(|before| written_bytes - before > allowance);
         if held_bytes <= allowance || !has_grown {
             self.window = None;
             return false;
         }
-        let ended = self.window.take_if(|(end, _)| *end <= now);
+        let ended = self.window.take_if(|(end, _)| is_waiting && *end <= now);
         if ended.is_some_and(|(_, before)| written_bytes - before <= trickle) {
             self.shrunk_at = Some(written_bytes);
             return true;
@@ -70,7 +73,7 @@ mod tests {
             written_bytes: written(second),
             groups,
         };
-        (0..30).filter(|second| watch.check(usage(*second), Duration::from_secs(*second))).collect()
+        (0..30).filter(|second| watch.check(usage(*second), Duration::from_secs(*second), true)).collect()
     }
 
     #[test]
@@ -78,6 +81,16 @@ mod tests {
         assert_eq!(shrinks(1, |second| second * MIB), [0; 0]);
         assert_eq!(shrinks(1, |second| second.min(9) * MIB + second * 1000), [12]);
         assert_eq!(shrinks(1, |second| second / 20 * 9 * MIB), [3, 23]);
+    }
+
+    #[test]
+    fn a_slow_commit_does_not_count_as_idle_time() {
+        let mut watch = IdleWatch::default();
+        let usage = Usage { segment_bytes: 64 * MIB, held_bytes: 100 * MIB, written_bytes: 0, groups: 1 };
+        let checks = [(0, true), (9, false), (9, true)];
+        let results =
+            checks.map(|(second, is_waiting)| watch.check(usage, Duration::from_secs(second), is_waiting));
+        assert_eq!(results, [false, false, true]);
     }
 
     #[test]

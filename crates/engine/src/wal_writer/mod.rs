@@ -150,7 +150,7 @@ impl WalWriter {
                 writer.wal.mark()?;
             }
             writer.space.check(&writer.shared, now);
-            writer.reclaim()
+            writer.reclaim(true)
         });
     }
 
@@ -206,7 +206,7 @@ impl WalWriter {
         for (group, log) in self.reloaded.drain(..) {
             self.shared.post(group, StreamInput::Reopen(Box::new(log)));
         }
-        if self.attempt(Self::reclaim) && self.shared.wal.stall.lock().take().is_some() {
+        if self.attempt(|writer| writer.reclaim(false)) && self.shared.wal.stall.lock().take().is_some() {
             tracing::info!("JetStream WAL can be written again");
         }
     }
@@ -366,7 +366,7 @@ impl WalWriter {
     }
 
     /// Recycles segments. If the WAL is large, idle or being renewed, asks groups to release the oldest one.
-    fn reclaim(&mut self) -> Result<(), wal::Error> {
+    fn reclaim(&mut self, is_waiting: bool) -> Result<(), wal::Error> {
         let now = self.now();
         let usage = Usage {
             segment_bytes: self.shared.config.wal.segment_bytes,
@@ -374,7 +374,7 @@ impl WalWriter {
             written_bytes: self.shared.wal.bytes.load(Relaxed),
             groups: self.wal.group_count(),
         };
-        if self.idle.check(usage, now) || self.renewal_due.is_some_and(|due| due <= now) {
+        if self.idle.check(usage, now, is_waiting) || self.renewal_due.is_some_and(|due| due <= now) {
             self.wal.renew()?;
             self.renewal_due = None;
         }
