@@ -21,6 +21,8 @@ pub(super) struct Usage {
     /// Payload bytes written since the start.
     pub(super) written_bytes: u64,
     pub(super) groups: usize,
+    /// The volume is nearly full. The WAL then keeps its space, which it needs to log deletions.
+    pub(super) is_disk_low: bool,
 }
 
 #[derive(Debug, Default)]
@@ -39,12 +41,12 @@ impl IdleWatch {
     /// Returns true if the WAL should shrink now. It never does unless `is_waiting`: a WAL that has work is slow,
     /// not idle.
     pub(super) fn check(&mut self, usage: Usage, now: Duration, is_waiting: bool) -> bool {
-        let Usage { segment_bytes, held_bytes, written_bytes, groups } = usage;
+        let Usage { segment_bytes, held_bytes, written_bytes, groups, is_disk_low } = usage;
         let trickle = segment_bytes / TRICKLE_PARTS;
         let allowance = (segment_bytes / SMALL_PARTS).max(SMALL_BYTES).max(groups as u64 * trickle);
         // Entries that cannot be released must not be copied over and over.
         let has_grown = self.shrunk_at.is_none_or(|before| written_bytes - before > allowance);
-        if held_bytes <= allowance || !has_grown {
+        if held_bytes <= allowance || !has_grown || is_disk_low {
             self.window = None;
             return false;
         }
@@ -72,6 +74,7 @@ mod tests {
             held_bytes: 100 * MIB,
             written_bytes: written(second),
             groups,
+            is_disk_low: false,
         };
         (0..30).filter(|second| watch.check(usage(*second), Duration::from_secs(*second), true)).collect()
     }
@@ -84,13 +87,21 @@ mod tests {
     }
 
     #[test]
-    fn a_slow_commit_does_not_count_as_idle_time() {
+    fn a_wal_does_not_shrink_during_a_slow_commit_or_on_a_full_volume() {
         let mut watch = IdleWatch::default();
-        let usage = Usage { segment_bytes: 64 * MIB, held_bytes: 100 * MIB, written_bytes: 0, groups: 1 };
+        let usage = Usage {
+            segment_bytes: 64 * MIB,
+            held_bytes: 100 * MIB,
+            written_bytes: 0,
+            groups: 1,
+            is_disk_low: false,
+        };
         let checks = [(0, true), (9, false), (9, true)];
         let results =
             checks.map(|(second, is_waiting)| watch.check(usage, Duration::from_secs(second), is_waiting));
         assert_eq!(results, [false, false, true]);
+        let (mut watch, usage) = (IdleWatch::default(), Usage { is_disk_low: true, ..usage });
+        assert!([0, 9].iter().all(|second| !watch.check(usage, Duration::from_secs(*second), true)));
     }
 
     #[test]

@@ -373,6 +373,7 @@ impl WalWriter {
             held_bytes: self.wal.bytes(),
             written_bytes: self.shared.wal.bytes.load(Relaxed),
             groups: self.wal.group_count(),
+            is_disk_low: self.shared.usage.is_disk_low.load(Relaxed),
         };
         if self.idle.check(usage, now, is_waiting) || self.renewal_due.is_some_and(|due| due <= now) {
             self.wal.renew()?;
