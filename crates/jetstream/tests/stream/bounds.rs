@@ -69,7 +69,7 @@ fn the_backlog_is_bounded_in_bytes_and_drains_in_several_entries() {
         bench.publish("s.a", Bytes::new(), payload.clone(), Some("r"));
     }
     assert_eq!(answers_with(&bench.settle(), "too many requests"), 2);
-    assert_eq!((bench.stream.state().last_sequence, largest_entry(&bench) / MEBIBYTE), (129, 16));
+    assert_eq!((bench.stream.state().last_sequence, largest_entry(&bench) / MEBIBYTE), (129, 1));
 }
 
 #[test]
