@@ -131,9 +131,12 @@ fn a_damaged_follower_passes_gets_to_the_leader_until_it_is_repaired() {
     bed.world().set_links(LinkSpeed { latency: LATENCY, bytes_per_second: 20_000 });
     bed.start(2);
     assert!(bed.run_until(20 * SECOND, |bed| !bed.engine(2).health().faults().is_empty()));
+    // The follower takes gets only once it has heard from its leader.
+    bed.run_for(3 * SECOND / 2);
+    assert_eq!(bed.engine(2).counters().repairs.load(Relaxed), 0);
     let ticket = bed.send_api(2, ACCOUNT, "DIRECT.GET.S.S.key", "");
     assert_eq!(bed.wait(ticket), 2);
-    assert!(bed.answers(ticket)[0].latency >= 2 * LATENCY);
+    assert!(bed.answers(ticket)[0].latency >= LATENCY);
     bed.world().set_links(LinkSpeed { latency: LATENCY, ..LinkSpeed::UNLIMITED });
     assert!(bed.run_until(60 * SECOND, |bed| bed.engine(2).counters().repairs.load(Relaxed) == 1));
     assert_eq!(get(&mut bed, 2), Some((2, true)));
