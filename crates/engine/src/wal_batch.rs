@@ -24,7 +24,7 @@ pub(crate) const ANY_GROUP: GroupId = GroupId(0);
 pub(crate) enum Record {
     Entry(Entry),
     /// An entry with payloads that are in the stream's blocks already. The WAL writer may log a stub of it.
-    WrittenAhead(Entry, Vec<WrittenAhead>),
+    WrittenAhead(Entry, Payloads),
     HardState(HardState),
     /// An encoded `raft_log::Descriptor`.
     Descriptor(Bytes),
@@ -43,6 +43,22 @@ pub(crate) enum Record {
     Erased,
     /// Read entries back, up to this many bytes.
     Read(Range<u64>, usize),
+}
+
+/// The payloads of one entry that were written ahead, in order.
+#[derive(Debug, Clone)]
+pub(crate) struct Payloads {
+    pub(crate) written: Vec<WrittenAhead>,
+    /// Their total length.
+    pub(crate) bytes: usize,
+}
+
+impl Payloads {
+    /// `None` if there are none.
+    pub(crate) fn new(written: Vec<WrittenAhead>) -> Option<Self> {
+        let bytes = written.iter().map(|own| own.payload.len()).sum();
+        (!written.is_empty()).then_some(Self { written, bytes })
+    }
 }
 
 /// The machine that wrote a batch.

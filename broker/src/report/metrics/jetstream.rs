@@ -380,7 +380,11 @@ fn log(text: &mut Exposition, engine: &Engine) {
     );
     text.gauge("myelin_jetstream_log_bytes", "Size of the WAL", stats.held.load(Relaxed) as f64);
     let written = stats.bytes.load(Relaxed) as f64;
-    text.counter("myelin_jetstream_log_written_bytes_total", "Bytes written to the WAL", written);
+    text.counter(
+        "myelin_jetstream_log_written_bytes_total",
+        "Bytes of entries logged, including payloads that are only in blocks",
+        written,
+    );
     text.counter(
         "myelin_jetstream_log_referenced_bytes_total",
         "The part of the written bytes that the WAL only refers to, because it is in blocks",

@@ -2,15 +2,14 @@
 
 use std::time::Duration;
 
-/// The WAL is idle if it takes next to nothing for this long.
+/// The WAL is idle if it gets no more than a trickle for this long.
 const IDLE_AFTER: Duration = Duration::from_secs(3);
-/// One part in this many of a segment counts as next to nothing. The WAL may also keep that much for each group,
-/// because shrinking it checkpoints them all.
-const TRICKLE_PARTS: u64 = 1024;
-/// A WAL below one part in this many of a segment is left alone.
-const SMALL_PARTS: u64 = 8;
-/// So is one below this size, half of which a new WAL takes at once.
-const SMALL_BYTES: u64 = 2 << 20;
+/// A trickle is the segment size divided by this: 64 KiB by default.
+const TRICKLE_DIVISOR: u64 = 1024;
+/// An idle WAL may keep the segment size divided by this: 8 MiB by default.
+const ALLOWANCE_DIVISOR: u64 = 8;
+/// It may always keep this much, because a new WAL allocates half of it at once.
+const ALLOWANCE_BYTES_MIN: u64 = 2 << 20;
 
 /// The state of the WAL.
 #[derive(Debug, Clone, Copy)]
@@ -23,6 +22,18 @@ pub(super) struct Usage {
     pub(super) groups: usize,
     /// The volume is nearly full. The WAL then keeps its space, which it needs to log deletions.
     pub(super) is_disk_low: bool,
+}
+
+impl Usage {
+    fn trickle_bytes(&self) -> u64 {
+        self.segment_bytes / TRICKLE_DIVISOR
+    }
+
+    /// The size that is not worth shrinking. It grows with the groups, because shrinking checkpoints them all.
+    fn allowance_bytes(&self) -> u64 {
+        let for_groups = self.groups as u64 * self.trickle_bytes();
+        (self.segment_bytes / ALLOWANCE_DIVISOR).max(ALLOWANCE_BYTES_MIN).max(for_groups)
+    }
 }
 
 #[derive(Debug, Default)]
@@ -38,25 +49,32 @@ impl IdleWatch {
         self.window.map(|(end, _)| end)
     }
 
-    /// Returns true if the WAL should shrink now. It never does unless `is_waiting`: a WAL that has work is slow,
-    /// not idle.
-    pub(super) fn check(&mut self, usage: Usage, now: Duration, is_waiting: bool) -> bool {
-        let Usage { segment_bytes, held_bytes, written_bytes, groups, is_disk_low } = usage;
-        let trickle = segment_bytes / TRICKLE_PARTS;
-        let allowance = (segment_bytes / SMALL_PARTS).max(SMALL_BYTES).max(groups as u64 * trickle);
-        // Entries that cannot be released must not be copied over and over.
-        let has_grown = self.shrunk_at.is_none_or(|before| written_bytes - before > allowance);
-        if held_bytes <= allowance || !has_grown || is_disk_low {
+    /// Starts an observation if the WAL is worth shrinking, and cancels it if not.
+    pub(super) fn arm(&mut self, usage: Usage, now: Duration) {
+        if self.is_worth_shrinking(usage) {
+            self.window.get_or_insert((now + IDLE_AFTER, usage.written_bytes));
+        } else {
             self.window = None;
-            return false;
         }
-        let ended = self.window.take_if(|(end, _)| is_waiting && *end <= now);
-        if ended.is_some_and(|(_, before)| written_bytes - before <= trickle) {
-            self.shrunk_at = Some(written_bytes);
-            return true;
+    }
+
+    /// Ends an observation that is due, and returns true if the WAL should shrink now. Call it only while no batch
+    /// waits: a WAL that has work is slow, not idle.
+    pub(super) fn expire(&mut self, usage: Usage, now: Duration) -> bool {
+        let ended = self.window.take_if(|(end, _)| *end <= now);
+        let is_idle = ended.is_some_and(|(_, before)| usage.written_bytes - before <= usage.trickle_bytes());
+        let shrinks = is_idle && self.is_worth_shrinking(usage);
+        if shrinks {
+            self.shrunk_at = Some(usage.written_bytes);
         }
-        self.window.get_or_insert((now + IDLE_AFTER, written_bytes));
-        false
+        shrinks
+    }
+
+    fn is_worth_shrinking(&self, usage: Usage) -> bool {
+        let allowance = usage.allowance_bytes();
+        // Entries that cannot be released must not be copied over and over.
+        let has_grown = self.shrunk_at.is_none_or(|before| usage.written_bytes - before > allowance);
+        usage.held_bytes > allowance && has_grown && !usage.is_disk_low
     }
 }
 
@@ -76,7 +94,12 @@ mod tests {
             groups,
             is_disk_low: false,
         };
-        (0..30).filter(|second| watch.check(usage(*second), Duration::from_secs(*second), true)).collect()
+        let mut shrinks_at = |second| {
+            let shrinks = watch.expire(usage(second), Duration::from_secs(second));
+            watch.arm(usage(second), Duration::from_secs(second));
+            shrinks
+        };
+        (0..30).filter(|second| shrinks_at(*second)).collect()
     }
 
     #[test]
@@ -87,7 +110,7 @@ mod tests {
     }
 
     #[test]
-    fn a_wal_does_not_shrink_during_a_slow_commit_or_on_a_full_volume() {
+    fn a_wal_does_not_shrink_after_a_slow_commit_or_on_a_full_volume() {
         let mut watch = IdleWatch::default();
         let usage = Usage {
             segment_bytes: 64 * MIB,
@@ -96,12 +119,13 @@ mod tests {
             groups: 1,
             is_disk_low: false,
         };
-        let checks = [(0, true), (9, false), (9, true)];
-        let results =
-            checks.map(|(second, is_waiting)| watch.check(usage, Duration::from_secs(second), is_waiting));
-        assert_eq!(results, [false, false, true]);
-        let (mut watch, usage) = (IdleWatch::default(), Usage { is_disk_low: true, ..usage });
-        assert!([0, 9].iter().all(|second| !watch.check(usage, Duration::from_secs(*second), true)));
+        let late = Duration::from_secs(9);
+        watch.arm(usage, Duration::ZERO);
+        assert!(!watch.expire(Usage { written_bytes: MIB, ..usage }, late));
+        watch.arm(usage, Duration::ZERO);
+        assert!(!watch.expire(Usage { is_disk_low: true, ..usage }, late));
+        watch.arm(usage, Duration::ZERO);
+        assert!(watch.expire(usage, late));
     }
 
     #[test]

@@ -12,7 +12,7 @@ mod space;
 #[cfg(test)]
 mod tests;
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
@@ -20,7 +20,6 @@ use std::time::Duration;
 
 use multiraft::{Entry, GroupId, Position};
 use store::disk::Failure;
-use store::stream::WrittenAhead;
 use store::wal::{self, Wal};
 
 use crate::input::{StreamInput, WalEvent};
@@ -28,7 +27,8 @@ use crate::raft_log::GroupLog;
 use crate::settings::SyncPolicy;
 use crate::shared::Shared;
 use crate::stub;
-use crate::wal_batch::{Batch, Owner, Record};
+use crate::wal_batch::{Batch, Owner, Payloads, Record};
+use block_syncs::BlockSyncs;
 use idle::{IdleWatch, Usage};
 use space::SpaceWatch;
 
@@ -65,6 +65,8 @@ pub struct WalWriter {
     reloaded: Vec<(GroupId, GroupLog)>,
     /// Set while the WAL is stalled.
     retry_due: Option<Duration>,
+    /// The time spent syncing blocks since the last WAL sync, as part of which it counts.
+    block_sync_time: Duration,
     space: SpaceWatch,
     idle: IdleWatch,
 }
@@ -92,6 +94,7 @@ impl WalWriter {
             appended: 0,
             reloaded: Vec::new(),
             retry_due: None,
+            block_sync_time: Duration::ZERO,
             space,
             idle: IdleWatch::default(),
         }
@@ -150,7 +153,10 @@ impl WalWriter {
                 writer.wal.mark()?;
             }
             writer.space.check(&writer.shared, now);
-            writer.reclaim(true)
+            if writer.idle.expire(writer.usage(), now) {
+                writer.renewal_due = Some(now);
+            }
+            writer.reclaim()
         });
     }
 
@@ -206,14 +212,14 @@ impl WalWriter {
         for (group, log) in self.reloaded.drain(..) {
             self.shared.post(group, StreamInput::Reopen(Box::new(log)));
         }
-        if self.attempt(|writer| writer.reclaim(false)) && self.shared.wal.stall.lock().take().is_some() {
+        if self.attempt(Self::reclaim) && self.shared.wal.stall.lock().take().is_some() {
             tracing::info!("JetStream WAL can be written again");
         }
     }
 
     fn commit(&mut self, batches: &[Batch]) -> Result<(), wal::Error> {
         let records = batches.iter().flat_map(|batch| &batch.records).skip(self.appended);
-        let synced = block_syncs::sync_blocks(records.clone(), self.shared.config.stub_bytes_min());
+        let synced = self.sync_blocks(records.clone());
         for (group, record) in records {
             match record {
                 Record::WrittenAhead(entry, payloads) if synced.contains(group) => {
@@ -241,15 +247,22 @@ impl WalWriter {
         Ok(())
     }
 
-    fn append_stub(
-        &mut self,
-        id: GroupId,
-        entry: &Entry,
-        payloads: &[WrittenAhead],
-    ) -> Result<(), wal::Error> {
-        let payload = stub::encode(&entry.payload, payloads).into();
+    /// Returns the groups whose entries can be logged as stubs.
+    fn sync_blocks<'a>(&mut self, records: impl Iterator<Item = &'a (GroupId, Record)>) -> BTreeSet<GroupId> {
+        let blocks = BlockSyncs::of(records, self.shared.config.stub_bytes_min());
+        if blocks.is_empty() {
+            return BTreeSet::new();
+        }
+        let began = self.now();
+        let synced = blocks.run();
+        self.block_sync_time += self.now().saturating_sub(began);
+        synced
+    }
+
+    fn append_stub(&mut self, id: GroupId, entry: &Entry, payloads: &Payloads) -> Result<(), wal::Error> {
+        let payload = stub::encode(&entry.payload, &payloads.written).into();
         self.append(id, &Record::Entry(Entry { payload, ..*entry }))?;
-        let bytes = payloads.iter().map(|written| written.payload.len() as u64).sum();
+        let bytes = payloads.bytes as u64;
         self.wal.count_referenced(bytes);
         self.shared.wal.bytes_in_blocks.fetch_add(bytes, Relaxed);
         Ok(())
@@ -352,7 +365,7 @@ impl WalWriter {
         if !self.wal.is_dirty() {
             return Ok(());
         }
-        let began = self.now();
+        let began = self.now().saturating_sub(std::mem::take(&mut self.block_sync_time));
         self.wal.sync()?;
         let ended = self.now();
         self.shared.wal.record_sync(began, ended);
@@ -365,17 +378,21 @@ impl WalWriter {
         self.wal.segments() > SEGMENTS_MAX || self.wal.is_renewing()
     }
 
-    /// Recycles segments. If the WAL is large, idle or being renewed, asks groups to release the oldest one.
-    fn reclaim(&mut self, is_waiting: bool) -> Result<(), wal::Error> {
-        let now = self.now();
-        let usage = Usage {
+    fn usage(&self) -> Usage {
+        Usage {
             segment_bytes: self.shared.config.wal.segment_bytes,
             held_bytes: self.wal.bytes(),
             written_bytes: self.shared.wal.bytes.load(Relaxed),
             groups: self.wal.group_count(),
             is_disk_low: self.shared.usage.is_disk_low.load(Relaxed),
-        };
-        if self.idle.check(usage, now, is_waiting) || self.renewal_due.is_some_and(|due| due <= now) {
+        }
+    }
+
+    /// Recycles segments. If the WAL is large or being renewed, asks groups to release the oldest one.
+    fn reclaim(&mut self) -> Result<(), wal::Error> {
+        let now = self.now();
+        self.idle.arm(self.usage(), now);
+        if self.renewal_due.is_some_and(|due| due <= now) {
             self.wal.renew()?;
             self.renewal_due = None;
         }

@@ -1,11 +1,13 @@
 //! The writer's timers, and its handling of disk errors.
 
 use std::path::Path;
+use std::sync::OnceLock;
 
 use api::event::ClientInfo;
 use parking_lot::Mutex;
 use store::crypt::SeededEntropy;
 use store::disk::fault::{ENOSPC, Effect, FaultDisk, Operation, Rule};
+use store::stream::{Append, Cache, Expiry, FileOptions, FileStore, StreamStore};
 
 use super::*;
 use crate::host::{Host, InterestObserver, Job, Now, Publisher, Routes};
@@ -14,13 +16,15 @@ use crate::settings::{Config, Settings};
 
 const GROUP: GroupId = GroupId(16);
 
-/// A host that only has a clock.
+/// A host that only has a clock. With a disk, each change to that takes a millisecond.
 #[derive(Default)]
-struct Clock(Mutex<Now>);
+struct Clock(Mutex<Now>, OnceLock<Arc<FaultDisk>>);
 
 impl Host for Clock {
     fn now(&self) -> Now {
-        *self.0.lock()
+        let mut now = *self.0.lock();
+        now.monotonic += Duration::from_millis(self.1.get().map_or(0, |disk| disk.changes()));
+        now
     }
     fn random(&self) -> u64 {
         unreachable!()
@@ -148,4 +152,37 @@ fn a_group_is_not_relocated_again_before_new_data_arrives() {
     writer.write(vec![batch([Record::Relocate])]);
     assert!(writer.wal.oldest_segment() > 1);
     assert_eq!(writer.wal.position(), position);
+}
+
+#[test]
+fn the_sync_of_a_block_counts_towards_the_sync_time() {
+    let sync_micros = |is_written_ahead: bool| {
+        let (mut writer, clock, disk) = start(SyncPolicy::BeforeAck);
+        let options = FileOptions::new(1, Arc::new(Cache::new(0)));
+        let (mut store, _) = FileStore::open(disk.clone(), Path::new("/stream"), options).unwrap();
+        let payload = bytes::Bytes::from(vec![1; if is_written_ahead { 2 << 20 } else { 1 }]);
+        let message = Append {
+            sequence: 1,
+            timestamp: store::Timestamp(1),
+            subject: &payload[..1],
+            headers: b"",
+            payload: &payload[1..],
+            expiry: Expiry::MaxAge,
+        };
+        let written = Payloads::new(store.write_ahead(1, &payload, &mut [message].into_iter()));
+        let entry = Entry { index: 1, term: 1, is_membership: false, payload };
+        let record = match written {
+            Some(payloads) => Record::WrittenAhead(entry, payloads),
+            None => Record::Entry(entry),
+        };
+        assert!(clock.1.set(disk).is_ok() && writer.write_in_place(&batch([record])));
+        let stats = &writer.shared.wal;
+        assert_eq!(
+            (stats.syncs.load(Relaxed), stats.bytes_in_blocks.load(Relaxed) > 0),
+            (1, is_written_ahead)
+        );
+        stats.sync_micros.load(Relaxed)
+    };
+    // The block's file and the two directories above it.
+    assert_eq!(sync_micros(true) - sync_micros(false), 3000);
 }

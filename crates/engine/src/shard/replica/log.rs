@@ -16,7 +16,7 @@ use super::{Replica, Replication, Stage};
 use crate::raft_log::{Persist, is_command};
 use crate::settings::SyncPolicy;
 use crate::shard::context::Context;
-use crate::wal_batch::Record;
+use crate::wal_batch::{Payloads, Record};
 
 /// A new stream's log begins with Raft's empty entry and the configuration.
 const INITIAL_ENTRIES: u64 = 2;
@@ -119,13 +119,10 @@ impl Replica {
         for (_, record) in &mut cx.wal.batch.records[first..] {
             if let Record::Entry(entry) = record
                 && is_command(entry)
+                && let Some(payloads) = Payloads::new(self.stream.write_ahead(entry.index, &entry.payload))
             {
-                let payloads = self.stream.write_ahead(entry.index, &entry.payload);
-                if !payloads.is_empty() {
-                    cx.wal.batch.bytes_written_ahead +=
-                        payloads.iter().map(|own| own.payload.len()).sum::<usize>();
-                    *record = Record::WrittenAhead(std::mem::take(entry), payloads);
-                }
+                cx.wal.batch.bytes_written_ahead += payloads.bytes;
+                *record = Record::WrittenAhead(std::mem::take(entry), payloads);
             }
         }
     }
