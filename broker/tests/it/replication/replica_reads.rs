@@ -1,7 +1,7 @@
 //! Direct gets that followers answer, with the stream option `myelin.dev/direct-gets`.
 
 use serde_json::{Value, json};
-use testkit::jetstream_cluster::{JetStreamCluster, recovers};
+use testkit::jetstream_cluster::{CONFIG, JetStreamCluster, recovers};
 use testkit::{Server, Target, Wire};
 
 const OPTION: &str = "myelin.dev/direct-gets";
@@ -90,4 +90,33 @@ async fn a_follower_that_is_cut_off_takes_no_direct_gets_until_it_returns() {
     cluster.heal();
     await_value(&cluster[2], 8).await;
     await_readers(&cluster, 3).await;
+}
+
+#[tokio::test]
+async fn a_follower_answers_only_users_of_the_account_that_may_ask() {
+    let accounts = r#"
+        no_auth_user: app
+        accounts {
+          $SYS { users: [{user: sys, password: sys}] }
+          A { jetstream: enabled, users: [
+            {user: app, password: p}
+            {user: denied, password: p, permissions: {publish: {deny: "$JS.API.DIRECT.>"}}}
+          ] }
+          B { jetstream: enabled, users: [{user: stranger, password: p}] }
+        }"#;
+    let target = Target::myelin(env!("CARGO_BIN_EXE_myelin"));
+    let cluster = JetStreamCluster::start_with(&target, 3, |_| format!("{CONFIG}{accounts}")).await;
+    cluster.api(0, "STREAM.CREATE.S", &config("replicas")).await;
+    cluster.move_leader("S", 0).await;
+    put(&cluster[0], 7).await;
+    await_readers(&cluster, 3).await;
+    await_value(&cluster[2], 7).await;
+    for (user, first_answer) in [("denied", "later"), ("stranger", "get")] {
+        let mut wire = Wire::login(cluster[2].client_addr(), Some((user, "p"))).await.unwrap();
+        wire.publish(GET, "get", "", "").await.unwrap();
+        wire.publish("$JS.API.INFO", "later", "", "").await.unwrap();
+        let answer = wire.message().await.unwrap();
+        assert_eq!(wire.reply_of(&answer), Some(first_answer), "{user}");
+        assert_eq!(answer.headers.contains(" 503"), user == "stranger", "{user}: {answer:?}");
+    }
 }
