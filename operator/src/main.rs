@@ -10,9 +10,10 @@ use std::time::Duration;
 use anyhow::Context as _;
 use futures::FutureExt;
 use futures::future::Shared;
-use kube::Client;
+use kube::{Client, Config};
 use operator::cluster::controller;
 use operator::context::Context;
+use operator::kubernetes::election::Election;
 use operator::kubernetes::leader::Elector;
 use operator::metrics::Metrics;
 use operator::settings::{self, Command, Settings};
@@ -80,12 +81,13 @@ async fn operate(mut settings: Settings) -> anyhow::Result<ExitCode> {
     let ready = Arc::new(AtomicBool::new(false));
     let address = telemetry::serve(settings.metrics_addr, metrics.clone(), Arc::clone(&ready)).await?;
     tracing::info!(%address, version = env!("CARGO_PKG_VERSION"), "serving metrics and health");
-    let client = Client::try_default().await?;
+    let config = Config::infer().await?;
+    let client = Client::try_from(config.clone())?;
     tokio::select! {
         openshift = reach(&client) => settings.openshift = settings.openshift.or(Some(openshift)),
         () = stop.clone() => return Ok(ExitCode::SUCCESS),
     }
-    let context = Arc::new(Context::new(client.clone(), settings, metrics, None));
+    let context = Arc::new(Context::new(client, settings, metrics, None));
     let settings = &context.settings;
     // Values can be read by all replicas, whoever leads.
     if let Some(address) = settings.external_metrics_addr {
@@ -100,25 +102,26 @@ async fn operate(mut settings: Settings) -> anyhow::Result<ExitCode> {
         controllers(Arc::clone(&context), stop).await;
         return Ok(ExitCode::SUCCESS);
     }
-    let mut elector =
+    let mut election = Election::start(config, |client| {
         Elector::new(client, &settings.pod_namespace, &settings.pod_name, settings.pod_uid.as_deref())
             .for_class(&settings.controller_class)
-            .watching(&settings.watch_namespaces);
+            .watching(&settings.watch_namespaces)
+    })?;
     tokio::select! {
-        () = elector.acquire() => {}
+        won = election.won() => anyhow::ensure!(won, "leader election ended unexpectedly"),
         () = stop.clone() => return Ok(ExitCode::SUCCESS),
     }
     tracing::info!("acquired leadership");
     context.metrics.leader.set(1);
     let lost = tokio::select! {
         () = controllers(Arc::clone(&context), stop) => false,
-        () = elector.hold() => true,
+        () = election.lost() => true,
     };
     if lost {
         tracing::error!("leadership was lost");
         return Ok(ExitCode::FAILURE);
     }
-    elector.release().await;
+    election.resign().await;
     Ok(ExitCode::SUCCESS)
 }
 

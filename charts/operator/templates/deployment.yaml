@@ -87,12 +87,14 @@ spec:
               path: /healthz
               port: metrics
             periodSeconds: 20
+            timeoutSeconds: 15
             failureThreshold: 3
           readinessProbe:
             httpGet:
               path: /readyz
               port: metrics
             periodSeconds: 5
+            timeoutSeconds: 5
           resources:
             {{- toYaml .Values.resources | nindent 12 }}
           securityContext:

@@ -5,6 +5,7 @@ use k8s_openapi::api::coordination::v1::Lease;
 use k8s_openapi::api::core::v1::{Secret, Service};
 use kube::api::{DeleteParams, Patch, PatchParams};
 use kube::{Api, ResourceExt};
+use operator::kubernetes::election::Election;
 use operator::kubernetes::leader::Elector;
 use operator::x509;
 use serde_json::json;
@@ -165,6 +166,28 @@ async fn one_of_two_candidates_leads_and_the_other_follows_at_once_when_it_ends(
     tokio::time::timeout(std::time::Duration::from_secs(10), second.acquire()).await.unwrap();
     // The first one notices that it leads no more.
     tokio::time::timeout(std::time::Duration::from_secs(10), first.hold()).await.unwrap();
+}
+
+#[tokio::test]
+async fn the_lease_is_renewed_while_the_controllers_get_no_turn() {
+    let world = World::empty().await;
+    let candidate = |client| Elector::new(client, &world.namespace, "busy", None);
+    let mut election = Election::start(apiserver::operator_config().await, candidate).unwrap();
+    assert!(election.won().await);
+    let (config, namespace) = (apiserver::operator_config().await, world.namespace.clone());
+    let observe = move || async move {
+        let leases = Api::<Lease>::namespaced(config.try_into().unwrap(), &namespace);
+        until("renewals for longer than their deadline", async || {
+            let spec = leases.get("myelin-operator").await.unwrap().spec?;
+            (spec.renew_time?.0.duration_since(spec.acquire_time?.0).as_secs() > 10).then_some(())
+        })
+        .await;
+    };
+    // Joining blocks the test's only runtime thread.
+    std::thread::spawn(|| tokio::runtime::Runtime::new().unwrap().block_on(observe())).join().unwrap();
+    assert!(futures::FutureExt::now_or_never(election.lost()).is_none());
+    election.resign().await;
+    assert!(world.api::<Lease>().get_opt("myelin-operator").await.unwrap().is_none());
 }
 
 #[tokio::test]

@@ -221,7 +221,12 @@ pub(crate) async fn operator() -> Client {
     shared().await.operator().await
 }
 
-/// The same through a gate.
+/// The configuration of that client.
+pub(crate) async fn operator_config() -> Config {
+    shared().await.operator_config().await
+}
+
+/// The operator's client through a gate.
 pub(crate) async fn operator_behind_a_gate() -> (Client, Gate) {
     shared().await.operator_behind_a_gate().await
 }
