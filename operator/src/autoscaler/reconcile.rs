@@ -241,8 +241,11 @@ async fn poll_and_write(
             ),
             Err(Problem::Operator(error @ Error::Stopped(_))) => return Err(error),
             Err(problem) => {
-                let times = (followed.read_at(), Timestamp::now());
-                let (reason, text) = stale::judge(&problem, times, interval);
+                let outage = Box::pin(read::planned_outage(&reader, &namespace, source, &problem, now)).await;
+                let (reason, text) = match outage {
+                    Some(outage) => (outage.reason(), outage.explain(&problem.to_string())),
+                    None => stale::judge(&problem, (followed.read_at(), Timestamp::now()), interval),
+                };
                 outcome.source_reason = outcome.source_reason.or(Some(reason));
                 Known::Unknown(format!("{}: {text}", source.describe()))
             }

@@ -339,8 +339,10 @@ pub fn of_transition(old: Option<&Condition>, finding: &Finding) -> Option<Event
         {
             (EventType::Warning, finding.reason.as_str())
         }
-        // The NatsCluster warns of its own problems, and may just be starting.
-        (ConditionType::MetricsAvailable, Status::False) if finding.reason == Reason::ClusterNotReady => {
+        // The NatsCluster warns of its own problems, and may have stopped servers on purpose.
+        (ConditionType::MetricsAvailable, Status::False)
+            if matches!(finding.reason, Reason::ClusterNotReady | Reason::Hibernating) =>
+        {
             (EventType::Normal, finding.reason.as_str())
         }
         (ConditionType::MetricsAvailable, Status::False) => (EventType::Warning, finding.reason.as_str()),

@@ -3,6 +3,7 @@
 pub mod dependency;
 pub mod files;
 pub mod jetstream;
+pub mod outage;
 pub mod problem;
 pub mod resolver;
 mod service_name;

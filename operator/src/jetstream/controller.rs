@@ -26,8 +26,9 @@ use super::index::ObjectKey;
 use super::pool::Notification;
 use super::state::State;
 use super::versions::Versions;
-use super::{accounts, maintenance, reconcile, volume_losses};
+use super::{accounts, reconcile, volume_losses};
 use crate::connection::dependency::Dependency;
+use crate::connection::outage;
 use crate::connection::resolver::Key;
 use crate::context::Context;
 use crate::error::{Error, with_deadline};
@@ -325,7 +326,7 @@ fn servers(cluster: &DeserializeGuard<NatsCluster>) -> Option<String> {
     let ready = cluster.status.iter().flat_map(|status| &status.servers).filter(|server| server.ready);
     let ready: Vec<_> = ready.map(|server| (&server.pod, &server.server_id)).collect();
     let losses: Vec<_> = volume_losses::reported(cluster).collect();
-    let activity = (cluster.is_forming(), maintenance::is_in_progress(cluster));
+    let activity = (cluster.is_forming(), outage::is_in_progress(cluster));
     generation(cluster).map(|generation| {
         format!("{generation} {activity:?} {ready:?} {applied:?} {meta:?} {accounts:?} {losses:?}")
     })

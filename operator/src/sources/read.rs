@@ -18,7 +18,9 @@ use serde::Deserialize;
 use super::consumer_lists::Lists;
 use super::need::{Counts, Published, Reading, Sample};
 use super::queue_groups::{self, Account, Accounts, Pending};
+use crate::connection::dependency::Dependency;
 use crate::connection::jetstream::Js;
+use crate::connection::outage::PlannedOutage;
 use crate::connection::problem::Problem;
 use crate::connection::resolver::{Connection, Key, Resolver};
 use crate::live::access::Access;
@@ -165,6 +167,25 @@ pub async fn read(
     result
 }
 
+/// The operation of the source's NatsCluster that explains why a read that began at `started` failed, if any.
+pub async fn planned_outage(
+    reader: &Reader<'_>,
+    namespace: &str,
+    source: &Source,
+    problem: &Problem,
+    started: Timestamp,
+) -> Option<PlannedOutage> {
+    if !PlannedOutage::can_cause(problem.reason()) {
+        return None;
+    }
+    let mut resolver = Resolver::new(reader.client, reader.settings, namespace);
+    // The resolver records the cluster even if it then finds no server.
+    let _ = resolver.resolve(&options(source)).await;
+    let (namespace, name) = resolver.depends.iter().find_map(Dependency::as_cluster)?;
+    let cluster = Api::<NatsCluster>::namespaced(reader.client.clone(), namespace).get(name).await.ok()?;
+    PlannedOutage::of(&cluster, started)
+}
+
 /// The pending bytes of an account's connections, by client address.
 ///
 /// # Errors
@@ -181,16 +202,20 @@ pub async fn pending(
     queue_groups::pending(&targets, &account).await
 }
 
-/// Resolves a source. An existing connection with the same settings is reused.
-async fn reach(reader: &Reader<'_>, namespace: &str, source: &Source) -> Result<Link, Problem> {
-    let options = AssetOptions {
+fn options(source: &Source) -> AssetOptions {
+    AssetOptions {
         account: source.account.clone().unwrap_or_default(),
         account_ref: source.account_ref.clone(),
         cluster_ref: source.cluster_ref.clone(),
         ..AssetOptions::default()
-    };
+    }
+}
+
+/// Resolves a source. An existing connection with the same settings is reused.
+async fn reach(reader: &Reader<'_>, namespace: &str, source: &Source) -> Result<Link, Problem> {
     // Even for a queue group, resolving checks that the namespace may use the account.
-    let connection = Resolver::new(reader.client, reader.settings, namespace).resolve(&options).await?;
+    let connection =
+        Resolver::new(reader.client, reader.settings, namespace).resolve(&options(source)).await?;
     let at = Instant::now();
     if let (Some(_), Some(reference)) = (&source.queue_group, &source.cluster_ref) {
         let (targets, account) = Box::pin(system(reader, namespace, reference)).await?;

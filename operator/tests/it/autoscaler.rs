@@ -20,6 +20,7 @@ use serde_json::{Value, json};
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::net::TcpStream;
 
+use crate::support::kubelet::BROKEN;
 use crate::support::objects::{spec, with};
 use crate::support::until;
 use crate::support::world::{World, context};
@@ -338,11 +339,17 @@ async fn an_unreadable_source_prevents_scale_down() {
     stays(&world, 3).await;
 
     // All servers go.
-    let asleep = with(
-        spec(1),
-        json!({ "jetstream": {}, "hibernate": true, "storage": { "ephemeral": { "sizeLimit": "1Gi" } } }),
-    );
-    world.apply("demo", asleep).await.unwrap();
+    let cluster =
+        with(spec(1), json!({ "jetstream": {}, "storage": { "ephemeral": { "sizeLimit": "1Gi" } } }));
+    world.apply("demo", with(cluster.clone(), json!({ "hibernate": true }))).await.unwrap();
+    until_condition(&world, "scaler", "MetricsAvailable", "False", "Hibernating").await;
+    stays(&world, 3).await;
+
+    // They do not come back.
+    world
+        .apply("demo", with(cluster, json!({ "image": { "repository": BROKEN, "tag": "1" } })))
+        .await
+        .unwrap();
     let object = until_condition(&world, "scaler", "MetricsAvailable", "False", "SourceStale").await;
     assert!(object.status.unwrap().sources[0].error.as_ref().unwrap().contains("no successful poll since"));
     stays(&world, 3).await;

@@ -6,6 +6,7 @@ use k8s_openapi::api::events::v1::Event;
 use kube::api::ListParams;
 use serde_json::{Value, json};
 
+use crate::autoscaler;
 use crate::jetstream::{apply, until_account, until_ready, until_says};
 use crate::lifecycle::event_reasons;
 use crate::support::kubelet::BROKEN;
@@ -35,6 +36,10 @@ async fn install(size: i32) -> World {
     }
     let consumer = json!({ "clusterRef": { "name": "demo" }, "streamName": "a", "durableName": "reader" });
     apply::<Consumer>(&world, "reader", consumer).await.unwrap();
+    until_ready::<Stream>(&world, "a").await;
+    autoscaler::deploy(&world, 0).await;
+    let source = json!({ "clusterRef": { "name": "demo" }, "workqueue": { "stream": "a", "target": 10 } });
+    autoscaler::apply(&world, "scaler", autoscaler::quick(source, json!({}))).await.unwrap();
     assert_settles_quietly(&world).await;
     world
 }
@@ -59,6 +64,7 @@ async fn assert_settles_quietly(world: &World) {
         until_ready::<Stream>(world, name).await;
     }
     until_ready::<Consumer>(world, "reader").await;
+    autoscaler::until_condition(world, "scaler", "MetricsAvailable", "True", "Read").await;
     assert_eq!(warnings(world).await, [""; 0]);
 }
 
@@ -90,6 +96,7 @@ async fn a_cluster_scales_down_hibernates_and_wakes_without_a_warning() {
     world.apply("demo", with(servers(3), json!({ "hibernate": true }))).await.unwrap();
     world.until_condition("demo", "Ready", "True", "Hibernating").await;
     until_says::<Stream>(&world, "d", ("Ready", "False", "Hibernating")).await;
+    autoscaler::until_condition(&world, "scaler", "MetricsAvailable", "False", "Hibernating").await;
     world.apply("demo", servers(3)).await.unwrap();
     assert_settles_quietly(&world).await;
 }
