@@ -79,11 +79,11 @@ async fn a_slow_consumer_adds_a_replica_and_a_quiet_window_removes_one() {
     apply(&world, "scaler", quick(source, still)).await.unwrap();
     // No member was disconnected, and the target is at its minimum.
     until_condition(&world, "scaler", "ScalingActive", "True", "WithinTolerance").await;
-    cut_off_a_member(&address, ("app", "x")).await;
     let before = Timestamp::now();
-    until_replicas(&world, 3).await;
+    // The member is cut off early in the flood, the rest of which can outlast the window.
+    tokio::join!(cut_off_a_member(&address, ("app", "x")), until_replicas(&world, 3));
     until_replicas(&world, 2).await;
     let quiet = Timestamp::now().duration_since(before).as_secs();
-    assert!(quiet >= 5, "one fewer after {quiet} s: it was to wait for the window");
+    assert!(quiet >= 9, "one fewer after {quiet} s: it was to wait for the window");
     member.abort();
 }
