@@ -65,6 +65,10 @@ report() {
     status=1
     printf '\nFailures (logs in %s):\n' "$logs"
     (cd "$logs" && grep -aE '^(test .* \.\.\. FAILED|FAILED: |--- FAIL|✖ )' -- *.log)
+    # CI systems may keep only the end of the output.
+    printf '\nFirst causes:\n'
+    grep -l FAILED "$logs"/*.result | sed 's/result$/log/' |
+      xargs -d '\n' grep -ahE -A2 -m5 "^(thread '.* panicked at |--- .* failed: )" | cut -c1-300
   fi
   skips=$(sed -n 's/.*test \(.*\) \.\.\. ignored, skipped: /  \1: /p' "$logs"/*.log)
   if [ -n "$skips" ]; then
@@ -103,13 +107,10 @@ run_stage build
 if [ -n "$long${SERIAL:-}" ]; then
   start_lane 0 "${stages[@]}"
 else
-  # CPU-bound stages use the time that the others spend waiting. The broker's tests have the shortest
-  # timeouts, so they finish before any Kubernetes starts.
+  # CPU-bound stages use the time that the others spend waiting. Those others have timeouts, and each
+  # can keep two cores busy, so they take turns.
   start_lane 10 unit doc go lint
-  start_lane 0 broker local console
-  wait $!
-  start_lane 0 operator
-  start_lane 0 e2e
+  start_lane 0 broker local console operator e2e
 fi
 wait
 report
