@@ -98,3 +98,25 @@ async fn a_single_server_restarts_although_a_restart_option_stops_it() {
     let taken_port = json!({ "allowOverrides": true, "additionalConfig": { "http_port": 4222 } });
     a_failed_start_is_rolled_back(1, &[taken_port]).await;
 }
+
+#[tokio::test]
+async fn a_bad_option_is_rolled_back_although_the_image_changed_too_and_is_tried_with_the_next_image() {
+    let world = World::with_servers().await;
+    world.secret("users", &[("app", "x")]).await;
+    let good = with(spec(1), json!({ "podTemplate": { "annotations": { MAY_CRASH: "true" } } }));
+    world.apply("demo", good.clone()).await.unwrap();
+    world.until_ready("demo").await;
+    let bad = with(good, json!({ "allowOverrides": true, "additionalConfig": { "http_port": 4222 } }));
+    for tag in ["2", "3"] {
+        let image = json!({ "image": { "repository": "myelin/broker", "tag": tag } });
+        world.apply("demo", with(bad.clone(), image)).await.unwrap();
+        until("a server that runs the last accepted configuration", async || {
+            let cluster = world.until_condition("demo", "ConfigApplied", "False", "ReloadRejected").await;
+            let text = message(&cluster, "ConfigApplied");
+            let is_rolled_back =
+                text.contains(&format!("myelin/broker:{tag}")) && text.contains("last accepted");
+            (is_rolled_back && cluster.status?.ready_replicas == 1).then_some(())
+        })
+        .await;
+    }
+}

@@ -2,8 +2,8 @@
 //! pods can still restart.
 //!
 //! A second Secret holds the accepted configuration until the servers run a newer one, however long none is running. A
-//! rejection is recorded in an annotation of the mounted Secret, and applies until the configuration changes or the user
-//! requests a reconcile.
+//! rejection is recorded in an annotation of the mounted Secret, and applies until the configuration changes, an image
+//! that may have been the cause changes, or the user requests a reconcile.
 
 use crd::annotation;
 use k8s_openapi::api::core::v1::Secret;
@@ -42,6 +42,9 @@ pub struct Rejection {
     /// No server could start with it.
     #[serde(default)]
     is_failed_start: bool,
+    /// The image of the failed start, if that was new too and so may have been the cause.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    new_image: Option<String>,
     /// Its rebalancing option, which the operator chose and has to keep for the hash to stay the same.
     pub rebalance_paused: Option<bool>,
     attempts: u32,
@@ -60,6 +63,7 @@ pub(super) fn plan(observed: &Observed<'_>, mut plan: Plan) -> Plan {
         let is_accepted = !servers.is_empty() && servers.iter().all(|server| server.runs(hash));
         it.hash == *hash
             && it.reconcile_at.as_deref() == observed.cluster.annotation(annotation::RECONCILE_AT)
+            && it.new_image.as_deref().is_none_or(|image| Some(image) == observed.live.image())
             && !is_accepted
     });
     let Some(rejection) = rejection else { return plan };
@@ -98,16 +102,31 @@ pub fn rejection(observed: &Observed<'_>) -> Option<Rejection> {
     observed.accepted_config.as_ref().and(observed.live.config.as_ref()).and_then(recorded)
 }
 
-/// The pod whose server does not start with the mounted configuration, which no server has run yet. With a new image
-/// the cause is unknown, and the configuration stays.
-fn failed_start<'a>(observed: &'a Observed<'_>, wanted: &Wanted) -> Option<&'a str> {
+/// A server that does not start with the mounted configuration, which no server has run yet.
+struct FailedStart<'a> {
+    pod: &'a str,
+    /// Its image, if the accepted configuration ran on another.
+    new_image: Option<&'a str>,
+}
+
+impl FailedStart<'_> {
+    fn error(&self) -> String {
+        let doubt = self.new_image.map(|image| format!(" (its new image {image} may be the cause instead)"));
+        format!("the server exits at start, and logs why{}", doubt.unwrap_or_default())
+    }
+}
+
+fn failed_start<'a>(observed: &'a Observed<'_>, wanted: &Wanted) -> Option<FailedStart<'a>> {
     let mounted = observed.live.config.as_ref().filter(|it| it.hash == wanted.hash)?;
     let accepted = observed.accepted_config.as_ref().filter(|it| it.hash != wanted.hash)?;
-    let is_same_image = accepted.secret.annotations().get(IMAGE).map(String::as_str) == observed.live.image();
-    if !is_same_image || applied_hash(observed) == Some(&wanted.hash) {
+    if applied_hash(observed) == Some(&wanted.hash) {
         return None;
     }
-    crashing_pod(&observed.live.servers, mounted, accepted)
+    let image = observed.live.image()?;
+    let server = crashing_pod(&observed.live.servers, mounted, accepted)?;
+    let is_new = |image: &&str| accepted.secret.annotations().get(IMAGE).is_none_or(|before| before != image);
+    // A pod with an image that has since been withdrawn says nothing about the configuration.
+    (server.image == image).then(|| FailedStart { pod: &server.pod, new_image: Some(image).filter(is_new) })
 }
 
 /// A pod that keeps crashing and has read the `mounted` configuration, unless a running server can try that by a reload.
@@ -115,7 +134,7 @@ fn crashing_pod<'a>(
     servers: &'a [Server],
     mounted: &StoredConfig,
     accepted: &StoredConfig,
-) -> Option<&'a str> {
+) -> Option<&'a Server> {
     let mut current = servers.iter().filter(|server| server.restart_hash == mounted.restart_hash);
     if current.clone().any(|server| server.report.is_some()) {
         return None;
@@ -129,7 +148,7 @@ fn crashing_pod<'a>(
             || is_later(server.created, 0)
             || is_later(server.last_failed_start, RETRY_SECONDS)
     };
-    current.find(|server| server.is_crash_looping && has_read(server)).map(|server| server.pod.as_str())
+    current.find(|server| server.is_crash_looping && has_read(server))
 }
 
 /// Whether the rejected configuration may be mounted again. It never is while a pod might be starting.
@@ -157,13 +176,14 @@ pub(super) async fn save(context: &Context, observed: &Observed<'_>, plan: &Plan
     let Some(stored) = observed.live.config.as_ref().filter(|it| it.hash != plan.mounted.hash) else {
         return Ok(());
     };
-    let is_accepted = applied_hash(observed) == Some(&stored.hash)
-        || observed.live.servers.iter().any(|server| server.config_hash() == Some(&stored.hash));
+    let running = observed.live.servers.iter().find(|server| server.config_hash() == Some(&stored.hash));
+    let is_accepted = applied_hash(observed) == Some(&stored.hash) || running.is_some();
     if !is_accepted || recorded(stored).is_some_and(|rejection| rejection.hash == stored.hash) {
         return Ok(());
     }
     let mut metadata = observed.identity.owned(observed.identity.accepted_config());
-    let image = observed.live.image().map(|image| (IMAGE.to_owned(), image.to_owned()));
+    let image = running.map(|server| server.image.as_str()).or_else(|| observed.live.image());
+    let image = image.map(|image| (IMAGE.to_owned(), image.to_owned()));
     metadata.annotations = Some(hash_annotations(stored).into_iter().chain(image).collect());
     let copy = Secret { metadata, data: stored.secret.data.clone(), ..Secret::default() };
     context.writer.apply(&observed.identity.namespace, &copy).await.map(drop)
@@ -184,9 +204,9 @@ pub async fn record(
     if plan.is_rolled_back() {
         return Ok(());
     }
-    let failed_start = failed_start(observed, &plan.wanted)
-        .map(|pod| (pod.to_owned(), "the server exits at start, and logs why".to_owned()));
-    let Some((pod, error)) = failed_start.as_ref().or(outcome.refused.as_ref()) else {
+    let failed_start = failed_start(observed, &plan.wanted);
+    let exited = failed_start.as_ref().map(|start| (start.pod.to_owned(), start.error()));
+    let Some((pod, error)) = exited.as_ref().or(outcome.refused.as_ref()) else {
         if outcome.is_confirmed(&observed.live.servers) && applied_hash(observed) != Some(&plan.wanted.hash) {
             context.writer.delete::<Secret>(identity, &identity.accepted_config()).await?;
         }
@@ -203,6 +223,7 @@ pub async fn record(
         pod: pod.clone(),
         error: error.chars().take(ERROR_CHARS_MAX).collect(),
         is_failed_start: failed_start.is_some(),
+        new_image: failed_start.as_ref().and_then(|start| start.new_image).map(str::to_owned),
         rebalance_paused: plan.wanted.rebalance_paused,
         // A server that failed to start is known to have read this file.
         attempts: if failed_start.is_some() { ATTEMPTS_MAX } else { attempts + 1 },
