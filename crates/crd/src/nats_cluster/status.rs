@@ -412,7 +412,7 @@ pub struct MetaGroup {
     /// Up to 20 degraded Raft groups, as account/stream, that one more failure would stop.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub groups_at_risk: Vec<String>,
-    /// Values of the rescue and reset annotations while there last was a leader. They belong to earlier outages.
+    /// Rescue and reset annotation values that are ignored, because they were already set while the cluster had a leader.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = 2))]
     pub outdated_annotations: Vec<String>,

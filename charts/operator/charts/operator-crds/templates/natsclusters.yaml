@@ -4639,7 +4639,7 @@ spec:
                       type: string
                     type: array
                   outdatedAnnotations:
-                    description: Values of the rescue and reset annotations while there last was a leader. They belong to earlier outages.
+                    description: Rescue and reset annotation values that are ignored, because they were already set while the cluster had a leader.
                     items:
                       type: string
                     maxItems: 2
