@@ -4,7 +4,6 @@
 use std::collections::VecDeque;
 use std::io::{ErrorKind, Read, Write};
 use std::net::TcpStream;
-use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail, ensure};
@@ -38,8 +37,9 @@ pub(crate) struct Client {
     received: Vec<u8>,
     /// Events that were passed over while an answer was awaited.
     skipped: VecDeque<Event>,
-    /// Prefix of reply subjects, subscribed to by the first request.
-    inbox: Option<String>,
+    /// Prefix of reply subjects, unique in the cluster. The first request subscribes to it.
+    inbox: String,
+    requests: u64,
     /// The reply subject of the last message that had one.
     reply: Option<String>,
 }
@@ -49,10 +49,20 @@ impl Client {
     pub(crate) fn connect(address: &str, user: &str, password: &str) -> Result<Self> {
         let stream = TcpStream::connect(address)?;
         stream.set_nodelay(true)?;
-        let mut client =
-            Self { stream, received: Vec::new(), skipped: VecDeque::new(), inbox: None, reply: None };
+        let mut client = Self {
+            stream,
+            received: Vec::new(),
+            skipped: VecDeque::new(),
+            inbox: String::new(),
+            requests: 0,
+            reply: None,
+        };
         match client.next(CONNECT_LIMIT)? {
-            Some(Event::Info(_)) => {}
+            Some(Event::Info(info)) => {
+                let server = info["server_id"].as_str().context("INFO has no server_id")?;
+                let connection = info["client_id"].as_u64().context("INFO has no client_id")?;
+                client.inbox = format!("_INBOX.{server}-{connection}");
+            }
             other => bail!("instead of information about the server came {other:?}"),
         }
         let options =
@@ -85,12 +95,11 @@ impl Client {
 
     /// Publishes with a new reply subject, which it returns.
     pub(crate) fn send_request(&mut self, subject: &str, payload: &str) -> Result<String> {
-        static REQUESTS: AtomicU64 = AtomicU64::new(0);
-        let number = REQUESTS.fetch_add(1, Ordering::Relaxed);
-        if self.inbox.is_none() {
-            self.write(&format!("SUB _INBOX.{number}.* 2\r\n"))?;
+        if self.requests == 0 {
+            self.write(&format!("SUB {}.* 2\r\n", self.inbox))?;
         }
-        let reply = format!("{}.{number}", self.inbox.get_or_insert_with(|| format!("_INBOX.{number}")));
+        self.requests += 1;
+        let reply = format!("{}.{}", self.inbox, self.requests);
         self.write(&format!("PUB {subject} {reply} {}\r\n{payload}\r\n", payload.len()))?;
         Ok(reply)
     }
@@ -107,16 +116,15 @@ impl Client {
         Ok(response)
     }
 
-    /// Pulls one message, and returns its payload and ack subject; `None` if none arrives within two seconds.
+    /// Pulls one message, and returns its payload and ack subject; `None` if the pull expires after two seconds.
     pub(crate) fn fetch(&mut self, stream: &str, consumer: &str) -> Result<Option<(String, String)>> {
         let subject = format!("$JS.API.CONSUMER.MSG.NEXT.{stream}.{consumer}");
         self.reply = None;
         self.send_request(&subject, r#"{"batch": 1, "expires": 2000000000}"#)?;
-        match self.next(REQUEST_LIMIT)? {
-            Some(Event::Message(_, payload)) => Ok(self.reply.take().map(|ack| (payload, ack))),
-            Some(Event::Closed) => bail!("the server closed the connection"),
-            _ => Ok(None),
-        }
+        // Without any answer this fails, because a further pull would leave two open.
+        let event = self.await_event(ANSWER_LIMIT, |event| matches!(event, Event::Message(..)))?;
+        let Event::Message(_, payload) = event else { bail!("{subject}: unexpected {event:?}") };
+        Ok(self.reply.take().map(|ack| (payload, ack)))
     }
 
     /// Returns when the server has worked through everything that was sent. An error of the server is an error here.

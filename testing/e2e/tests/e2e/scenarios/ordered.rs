@@ -38,7 +38,10 @@ pub(super) fn many_keys(world: &World) -> Result<()> {
         await_workers(cluster, 0)?;
 
         let mut processed = BTreeMap::<String, Vec<usize>>::new();
-        for payload in session.read(DONE)? {
+        let results = session.read(DONE)?;
+        // Only the leader change and the killed workers cause repetitions.
+        ensure!(results.len() < KEYS * ROUNDS * 11 / 10, "{} results", results.len());
+        for payload in results {
             let (key, round) = payload.split_once(' ').context("not a result")?;
             processed.entry(key.to_owned()).or_default().push(round.parse()?);
         }
