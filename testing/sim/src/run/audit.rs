@@ -291,11 +291,12 @@ impl Run {
                 Catalogue,
                 "{name} is back"
             );
-            let stream = self
-                .clients
-                .streams
-                .entry(name.clone())
-                .or_insert_with(|| StreamHistory::new((*replicas.config).clone()));
+            let stream = self.clients.streams.entry(name.clone()).or_insert_with(|| {
+                // The damage that brought it back affects it like every other stream.
+                let mut returned = StreamHistory::new((*replicas.config).clone());
+                returned.is_damaged = true;
+                returned
+            });
             if self.is_catalogue_damaged {
                 stream.update = Some((*replicas.config).clone());
                 stream.kept_config = replicas.images.first().map(|image| (*image.config).clone());

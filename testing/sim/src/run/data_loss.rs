@@ -19,6 +19,8 @@ impl Run {
         let (steps, fault_interval) = (20 + self.random.below(40), self.random.choose([5, 10, 20]));
         let server = &self.cluster.servers[victim];
         let backup = (server.disk.fork(self.random.next_u64()), server.keys.clone());
+        // A copy of the files does not inherit the disk's errors.
+        backup.0.clear_rules();
         self.change_conditions();
         self.work(steps, fault_interval)?;
         match self.random.below(10) {
