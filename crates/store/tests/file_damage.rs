@@ -412,6 +412,37 @@ fn a_failed_write_or_sync_is_final() {
 }
 
 #[test]
+fn a_message_that_is_erased_while_its_block_is_merged_leaves_the_copy_too() {
+    let disk = FaultDisk::new(1);
+    let (mut store, _) = open(&disk, Form::Compressed).unwrap();
+    let add = |store: &mut FileStore, payload: &[u8]| {
+        let sequence = last_sequence_of(store) + 1;
+        let (timestamp, subject, headers, expiry) = (Timestamp(1), b"s", b"", Expiry::MaxAge);
+        store.append(Append { sequence, timestamp, subject, headers, payload, expiry }).unwrap();
+    };
+    // An erasure closes and rewrites a block, so this leaves two small ones for the next checkpoint to merge.
+    for (kept, erased) in [(&b"public"[..], 2), (b"secret", 4)] {
+        add(&mut store, kept);
+        add(&mut store, &[0; 300]);
+        store.remove(erased, true).unwrap();
+        checkpoint(&mut store, erased).unwrap();
+    }
+    let job = store.begin_checkpoint(5, Vec::new()).unwrap();
+    store.remove(3, true).unwrap();
+    store.finish_checkpoint(job()).unwrap();
+    for applied in 6..10 {
+        if store.is_erasing() {
+            checkpoint(&mut store, applied).unwrap();
+        }
+    }
+    let count = |word: &[u8]| {
+        let has = |path: &&PathBuf| disk.read(path).unwrap().windows(6).any(|window| window == word);
+        disk.files().iter().filter(has).count()
+    };
+    assert_eq!((count(b"secret"), count(b"public") > 0, store.is_erasing()), (0, true, false));
+}
+
+#[test]
 fn erased_messages_leave_the_disk_with_the_next_checkpoints() {
     for form in FORMS {
         let (disk, held) = filled(form);

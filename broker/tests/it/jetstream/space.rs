@@ -58,6 +58,37 @@ async fn an_erased_message_is_in_no_file() {
     }
 }
 
+#[tokio::test]
+async fn the_erasure_of_a_compressed_message_continues_after_a_crash_and_during_a_shutdown() {
+    if !target().is_myelin() {
+        return;
+    }
+    for waits in [false, true] {
+        let mut server = Builder::new(&target()).config(CONFIG).start().await;
+        let mut js = JetStream::connect(&server).await;
+        js.stream(json!({"name": "S", "compression": "s2"})).await;
+        js.publish("S", "secret").await;
+        js.publish("S", &"x".repeat(1000)).await;
+        js.ok("STREAM.MSG.DELETE.S", json!({"seq": 1})).await;
+        let streams = store(&server).join("streams");
+        // The block has been copied, and the original waits for the next checkpoint.
+        let is_index = |file: &&PathBuf| file.extension().is_some_and(|extension| extension == "idx");
+        eventually("the copy", async || {
+            (files(&streams).iter().filter(is_index).count() == 2 || having(&streams, "secret").is_empty())
+                .then_some(())
+        })
+        .await;
+        server.kill().await;
+        server.restart().await;
+        if waits {
+            eventually("the erasure ends", async || having(&streams, "secret").is_empty().then_some(()))
+                .await;
+        }
+        server.stop().await;
+        assert_eq!(having(&streams, "secret"), [""; 0].map(PathBuf::from));
+    }
+}
+
 /// The entry of the catalogue that made the stream stands in the first segment.
 #[tokio::test]
 async fn the_log_does_not_grow_with_what_passes_through_a_stream() {

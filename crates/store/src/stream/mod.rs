@@ -407,6 +407,11 @@ pub trait StreamStore: ReplicaStore + fmt::Debug + Send {
     /// Whether the next checkpoint has files to remove. Cheap to call.
     fn has_garbage(&self) -> bool;
 
+    /// Whether an erased message is still in a file. Removing it can take several checkpoints. Cheap to call.
+    fn is_erasing(&self) -> bool {
+        false
+    }
+
     /// Estimated bytes that the next checkpoint could free by rewriting the block with the most deleted
     /// messages. The oldest block usually empties by itself, so it counts only if `is_urgent`.
     fn reclaimable_bytes(&self, _is_urgent: bool) -> u64 {

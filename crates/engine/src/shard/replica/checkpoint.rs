@@ -12,7 +12,7 @@ use store::stream::{CheckpointDone, CheckpointJob, Error as StoreError};
 use super::condition::StoreCondition;
 use super::{Replica, Stage};
 use crate::input::JobResult;
-use crate::shard::context::Context;
+use crate::shard::context::{Context, Phase};
 use crate::shared::Shared;
 use crate::wal_batch::Record;
 
@@ -83,7 +83,10 @@ impl Replica {
 
     /// Resumes the work that has waited for a checkpoint.
     pub(in crate::shard) fn continue_after_checkpoint(&mut self, cx: &mut Context, finished: Finished) {
-        if finished.is_repeated && !self.is_checkpointing() {
+        // No timer runs during a shutdown. An erasure continues as long as each checkpoint gets further.
+        let must_erase =
+            cx.phase == Phase::Checkpointing && finished.has_garbage && self.stream.store().is_erasing();
+        if (finished.is_repeated || must_erase) && !self.is_checkpointing() {
             self.begin_checkpoint(cx);
         }
         self.reconcile(cx);

@@ -48,6 +48,8 @@ pub(super) struct Checkpoints {
     /// The number of a block that the next checkpoint rewrites, because the volume is short of space.
     pub requested_compaction: Option<u64>,
     pub pins: Pins,
+    /// A block may hold an erased message that no checkpoint has overwritten yet.
+    pub has_erased_slots: bool,
     /// Blocks recorded as dropped whose files were kept for a snapshot or for the WAL.
     pub retained: Vec<Garbage>,
 }
@@ -55,6 +57,10 @@ pub(super) struct Checkpoints {
 impl Checkpoints {
     pub(super) fn has_garbage(&self, ahead: &WriteAhead) -> bool {
         !self.dropped.is_empty() || self.retained.iter().any(|garbage| !self.is_in_use(garbage, ahead))
+    }
+
+    pub(super) fn is_erasing(&self) -> bool {
+        self.has_erased_slots || self.dropped.iter().any(|garbage| garbage.wipe)
     }
 
     fn is_in_use(&self, garbage: &Garbage, ahead: &WriteAhead) -> bool {
@@ -302,6 +308,7 @@ impl FileStore {
             Some(copy) => self.install_compacted(&copy),
             None => {}
         }
+        self.checkpoints.has_erased_slots = self.blocks.list.iter().any(|block| !block.erase.is_empty());
         Ok(())
     }
 
@@ -328,6 +335,11 @@ impl FileStore {
                 // All of the source's messages were deleted while the job ran.
                 None => {
                     let slots = index.slot_from(source.meta.base)..index.slots_to(source.meta.last);
+                    // Only the fact that some were erased is left, so all of them are.
+                    if self.checkpoints.dropped.contains(&Garbage { number: source.meta.number, wipe: true })
+                    {
+                        block.erase.extend(slots.clone());
+                    }
                     slots.for_each(|slot| mark_deleted(&mut block, index, slot));
                 }
             }

@@ -76,7 +76,8 @@ pub(super) fn reclaimable_bytes(block: &Block) -> Option<u64> {
     (dead > 0 && dead * DEAD_DIVISOR >= slots && !is_small).then(|| u64::from(block.meta.len) * dead / slots)
 }
 
-/// Chooses blocks to rewrite, if any are worth it. A `requested` block comes first.
+/// Chooses blocks to rewrite, if any are worth it. A `requested` block comes first, then one with erased
+/// messages.
 pub(super) fn plan(blocks: &Blocks, number: u64, requested: Option<u64>) -> Result<Option<Plan>, Error> {
     let size = u64::from(blocks.shared.options.block_bytes);
     let closed = |block: &Block| !matches!(block.index_location, IndexLocation::Active) && block.live > 0;
@@ -90,13 +91,14 @@ pub(super) fn plan(blocks: &Blocks, number: u64, requested: Option<u64>) -> Resu
         let joins =
             |next: &Block| closed(next) && small(next) && fits(block.meta.base, block.live_bytes, next);
         closed(block)
-            && (!block.erase.is_empty()
-                || is_wasteful(block) && block.meta.slots > block.live
+            && (is_wasteful(block) && block.meta.slots > block.live
                 || small(block) && blocks.list.get(at + 1).is_some_and(joins))
     };
     let requested =
         blocks.list.iter().position(|block| Some(block.meta.number) == requested && closed(block));
-    let Some(start) = requested.or_else(|| (0..blocks.list.len()).find(|at| starts(*at))) else {
+    let erased = || blocks.list.iter().position(|block| !block.erase.is_empty() && closed(block));
+    let Some(start) = requested.or_else(erased).or_else(|| (0..blocks.list.len()).find(|at| starts(*at)))
+    else {
         return Ok(None);
     };
     let base = blocks.list[start].meta.base;

@@ -366,6 +366,10 @@ impl StreamStore for FileStore {
         self.checkpoints.has_garbage(&self.blocks.ahead)
     }
 
+    fn is_erasing(&self) -> bool {
+        self.checkpoints.is_erasing()
+    }
+
     fn take_damage(&mut self) -> Vec<Damage> {
         if self.blocks.is_replicated { self.blocks.take_damage() } else { self.write_off() }
     }

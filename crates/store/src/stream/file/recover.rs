@@ -489,6 +489,7 @@ impl Builder {
             items: history.items,
             journal: history.journal,
             needs_base: history.needs_base,
+            has_erased_slots: blocks.list.iter().any(|block| !block.erase.is_empty()),
             ..Checkpoints::default()
         };
         let store = FileStore {

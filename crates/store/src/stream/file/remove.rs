@@ -23,6 +23,7 @@ impl FileStore {
         self.delete_slot(at, slot, &deleted);
         if erase {
             self.blocks.list[at].erase.push(slot);
+            self.checkpoints.has_erased_slots = true;
             self.checkpoints.pins.cancel(sequence, self.blocks.list[at].meta.number);
         }
         self.drop_if_empty(at)?;
