@@ -13,8 +13,8 @@ use store::crypt::Keyring;
 use store::disk::{self, Disk};
 use store::state_file::{self, Kind};
 use store::stream::{
-    Cache, Damage, FileOptions, FileStore, MemoryStore, PayloadReader, Recovered, References, SharedDirSync,
-    StreamStore, WriteBack,
+    Cache, ClosingDisk, Damage, FileOptions, FileStore, MemoryStore, PayloadReader, Recovered, References,
+    SharedDirSync, StreamStore, WriteBack,
 };
 
 use crate::catalogue::{Asset, Catalogue};
@@ -61,11 +61,13 @@ pub(crate) struct Storage {
 
 impl Storage {
     pub(crate) fn new(config: &Config, cache_bytes: usize) -> Self {
+        let (cache, write_back) = (Arc::new(Cache::new(cache_bytes)), Arc::default());
+        let disk = ClosingDisk::new(Arc::clone(&config.disk), Arc::clone(&cache), Arc::clone(&write_back));
         Self {
-            disk: Arc::clone(&config.disk),
+            disk: Arc::new(disk),
             dir: config.dir.clone(),
-            cache: Arc::new(Cache::new(cache_bytes)),
-            write_back: Arc::default(),
+            cache,
+            write_back,
             keyring: config.wal.crypt.clone(),
             block_bytes: config.block_bytes,
             large_message_bytes: config.large_message_bytes,

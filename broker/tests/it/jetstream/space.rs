@@ -153,3 +153,32 @@ async fn streams_may_be_more_than_open_files() {
         eventually("it has a checkpoint", async || written()).await;
     }
 }
+
+#[tokio::test]
+async fn streams_that_are_being_written_may_be_more_than_open_files() {
+    if !target().is_myelin() {
+        return;
+    }
+    let mut server = Builder::new(&target()).config(CONFIG).open_files(64, 64).start().await;
+    let mut js = JetStream::connect(&server).await;
+    let names = Vec::from_iter((0..70).map(|number| format!("S{number}")));
+    for name in &names {
+        js.stream(json!({"name": name, "allow_direct": true})).await;
+    }
+    // From the second round on, each message writes the one before to the block.
+    let body = |name: &str, sequence: u64| format!("{name}-{sequence}{}", ".".repeat(70_000));
+    for sequence in 1..=4 {
+        for name in &names {
+            assert_eq!(js.publish(name, &body(name, sequence)).await, sequence);
+        }
+    }
+    server.stop().await;
+    server.restart().await;
+    let mut js = JetStream::connect(&server).await;
+    for (name, sequence) in names.iter().flat_map(|name| (1..=4).map(move |sequence| (name, sequence))) {
+        let get = json!({"seq": sequence}).to_string();
+        assert!(
+            js.request(&format!("$JS.API.DIRECT.GET.{name}"), "", &get).await.payload == body(name, sequence)
+        );
+    }
+}

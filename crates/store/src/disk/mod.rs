@@ -105,6 +105,11 @@ impl Error {
     pub fn is_transient(&self) -> bool {
         is_shortage(&self.source) && !self.operation.starts_with("sync")
     }
+
+    /// Whether the operation may be repeated once another file has been closed.
+    pub fn lacks_descriptor(&self) -> bool {
+        self.is_transient() && !self.is_full()
+    }
 }
 
 /// A cloneable summary of the error that stopped the WAL or a stream, for reporting to later callers.

@@ -27,9 +27,9 @@ use std::ops::RangeInclusive;
 use bytes::Bytes;
 
 pub use file::{
-    BLOCK_BYTES_DEFAULT, BLOCK_BYTES_MAX, BLOCK_BYTES_MIN, CHECKPOINT, Cache, Compression, FileOptions,
-    FileStore, LARGE_MESSAGE_BYTES_DEFAULT, PayloadReader, RecordRef, References, SharedDirSync, WriteBack,
-    WrittenAhead,
+    BLOCK_BYTES_DEFAULT, BLOCK_BYTES_MAX, BLOCK_BYTES_MIN, CHECKPOINT, Cache, ClosingDisk, Compression,
+    FileOptions, FileStore, LARGE_MESSAGE_BYTES_DEFAULT, PayloadReader, RecordRef, References, SharedDirSync,
+    WriteBack, WrittenAhead,
 };
 pub use memory::MemoryStore;
 pub use snapshot::{Integrity, ReplicaStore, Snapshot};

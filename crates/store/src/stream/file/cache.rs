@@ -241,6 +241,13 @@ impl Cache {
         entries.shrink(bytes_max);
     }
 
+    /// Drops all open files. Returns whether there were any.
+    pub(super) fn close_files(&self) -> bool {
+        let mut entries = self.lock();
+        let keys = Vec::from_iter(entries.by_key.keys().copied().filter(|key| key.part == Part::File));
+        keys.into_iter().filter_map(|key| entries.remove(key)).count() > 0
+    }
+
     /// Drops the entries of a removed block.
     pub(super) fn forget(&self, store: u64, block: u64, chunks: u32) {
         let mut entries = self.lock();

@@ -24,6 +24,7 @@ mod blocks;
 mod cache;
 mod checkpoint;
 mod chunk;
+mod closing_disk;
 mod codec;
 mod compact;
 mod count;
@@ -66,6 +67,7 @@ use bytes::Bytes;
 
 pub use block_file::WriteBack;
 pub use cache::Cache;
+pub use closing_disk::ClosingDisk;
 pub use options::{
     BLOCK_BYTES_DEFAULT, BLOCK_BYTES_MAX, BLOCK_BYTES_MIN, Compression, FileOptions,
     LARGE_MESSAGE_BYTES_DEFAULT, SharedDirSync,

@@ -17,7 +17,6 @@ use hashbrown::HashMap;
 
 use super::FileStore;
 use super::block::{Block, BlockMeta, IndexLocation};
-use super::block_file::BlockFile;
 use super::blocks::Blocks;
 use super::checkpoint::{Checkpoints, Garbage};
 use super::counters;
@@ -295,11 +294,11 @@ impl Builder {
     fn hold_referenced(&mut self) -> Result<(), Error> {
         let shared = self.blocks.shared.clone();
         for (&number, referenced) in &shared.options.referenced.0 {
-            let (last, path) = (&mut self.history.last, shared.block_path(number));
+            let last = &mut self.history.last;
             last.next_block = last.next_block.max(number + 1);
-            let file = match shared.disk.open(&path, Open::Write) {
+            let file = match shared.reopen_block(number) {
                 Err(error) if error.is_not_found() => continue,
-                opened => BlockFile::new(opened?, path),
+                opened => opened?,
             };
             let block_len = self.history.blocks.get(&number).map(|meta| meta.len);
             let at = block_len.unwrap_or(0);

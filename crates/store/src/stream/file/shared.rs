@@ -227,7 +227,17 @@ impl Shared {
     pub(super) fn create_block(&self, number: u64) -> disk::Result<Arc<BlockFile>> {
         self.ensure_dir()?;
         let path = self.block_path(number);
-        Ok(BlockFile::new(self.create(&path)?, path))
+        Ok(self.track(self.create(&path)?, path))
+    }
+
+    /// Opens the file of a block that the store continues to write.
+    pub(super) fn reopen_block(&self, number: u64) -> disk::Result<Arc<BlockFile>> {
+        let path = self.block_path(number);
+        Ok(self.track(self.disk.open(&path, Open::Write)?, path))
+    }
+
+    fn track(&self, file: Arc<dyn File>, path: PathBuf) -> Arc<BlockFile> {
+        self.options.write_back.track(Arc::clone(&self.disk), file, path)
     }
 
     /// Creates a file, replacing any that a crash left.

@@ -14,7 +14,7 @@ use super::record;
 use super::shared::Shared;
 use super::write_ahead::Target;
 use crate::Timestamp;
-use crate::disk::{File, Open};
+use crate::disk::File;
 use crate::stream::{Append, Error, Expiry};
 
 /// Records are written to the file when the buffer would exceed this; a single larger one is a chunk by
@@ -51,10 +51,7 @@ impl ActiveBlock {
                 block.is_new_file = true;
                 shared.create_block(block.meta.number)?
             }
-            None => {
-                let path = shared.block_path(block.meta.number);
-                BlockFile::new(shared.disk.open(&path, Open::Write)?, path)
-            }
+            None => shared.reopen_block(block.meta.number)?,
         };
         self.use_file(&file);
         Ok(file)
