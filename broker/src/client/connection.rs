@@ -12,7 +12,7 @@ use crate::base::clock;
 use crate::bus::{Client, Congestion, trace};
 use crate::client::ClientService;
 use crate::transport::Flow;
-use crate::transport::buffer::ReadBuffer;
+use crate::transport::buffer::{ReadBuffer, SIZE_MAX, SIZE_WIDE};
 use crate::transport::input::Input;
 use crate::transport::read_budget::Reservation;
 
@@ -24,6 +24,8 @@ const STALL_BYTES: usize = 16 * 1024;
 const STALLS_MAX: usize = 40;
 /// Time for which a read buffer keeps the size of a large message.
 const SHRINK_AFTER: Duration = Duration::from_secs(1);
+/// Reads are widened only if `max_pending` is at least this, because one read fills a subscriber's buffer unchecked.
+const WIDE_PENDING_MIN: usize = 64 * SIZE_WIDE;
 
 /// Serves a client until the connection ends.
 pub(super) async fn serve(service: Arc<ClientService>, client: Arc<Client>, mut input: Input) {
@@ -68,6 +70,11 @@ pub(super) async fn serve(service: Arc<ClientService>, client: Arc<Client>, mut 
         if let Some(own) = &mut reservation {
             let is_new = buffer.filled().len() < bytes;
             own.adjust(&mut buffer, incomplete, is_new).await;
+        } else if bytes == SIZE_MAX
+            && !session.awaits_connect()
+            && client.out.pending_max() >= WIDE_PENDING_MIN
+        {
+            buffer.widen();
         }
         if session.deadline_changed() {
             timer.as_mut().reset(Instant::from_std(session.deadline()));

@@ -1,9 +1,11 @@
-//! The read buffer of a connection: small while idle, large under load, never larger than one frame needs.
+//! The read buffer of a connection: small while idle, large under load, larger still for a frame that needs it.
 
 /// Size of an idle connection's buffer.
 const SIZE_MIN: usize = 512;
 /// Size up to which load alone grows it; a larger frame grows it further.
 pub const SIZE_MAX: usize = 64 * 1024;
+/// Size after [`ReadBuffer::widen`].
+pub const SIZE_WIDE: usize = 4 * SIZE_MAX;
 /// Reads that fill less than half before the buffer is halved.
 const SHORT_READS_MAX: u32 = 2;
 
@@ -74,12 +76,19 @@ impl ReadBuffer {
         }
     }
 
+    /// Grows beyond [`SIZE_MAX`] until the next [`Self::shrink`], so that a busy publisher needs fewer system calls.
+    pub fn widen(&mut self) {
+        if self.bytes.len() < SIZE_WIDE {
+            self.bytes.resize(SIZE_WIDE, 0);
+        }
+    }
+
     /// The memory that the buffer occupies.
     pub fn size(&self) -> usize {
         self.bytes.len()
     }
 
-    /// Whether a large message has grown the buffer.
+    /// Whether a large message or [`Self::widen`] has grown the buffer.
     #[inline]
     pub fn is_oversized(&self) -> bool {
         self.bytes.len() > SIZE_MAX
@@ -147,6 +156,16 @@ mod tests {
             buffer.settle();
         }
         assert_eq!(buffer.bytes.len(), SIZE_MIN);
+    }
+
+    #[test]
+    fn a_wide_buffer_keeps_unparsed_bytes_and_shrinks_like_one_for_a_large_message() {
+        let mut buffer = ReadBuffer::default();
+        feed(&mut buffer, b"PUB");
+        buffer.widen();
+        assert_eq!((buffer.space().len(), buffer.is_oversized()), (SIZE_WIDE - 3, true));
+        buffer.shrink();
+        assert_eq!((buffer.size(), buffer.filled()), (SIZE_MAX, &b"PUB"[..]));
     }
 
     #[test]

@@ -207,6 +207,11 @@ impl Outbound {
         })
     }
 
+    /// The backlog above which the connection is closed as a slow consumer.
+    pub fn pending_max(&self) -> usize {
+        self.limits.pending_max
+    }
+
     /// Appends protocol bytes that are not a message.
     pub fn append(&self, bytes: &[u8]) -> Appended {
         self.append_with(|state| state.queue.push(&self.lease, bytes))
