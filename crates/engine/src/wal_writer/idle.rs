@@ -49,9 +49,11 @@ impl IdleWatch {
         self.window.map(|(end, _)| end)
     }
 
-    /// Starts an observation if the WAL is worth shrinking, and cancels it if not.
+    /// Starts an observation if the WAL is worth shrinking, and cancels it if not. More than a trickle
+    /// restarts it.
     pub(super) fn arm(&mut self, usage: Usage, now: Duration) {
         if self.is_worth_shrinking(usage) {
+            self.window.take_if(|(_, before)| usage.written_bytes - *before > usage.trickle_bytes());
             self.window.get_or_insert((now + IDLE_AFTER, usage.written_bytes));
         } else {
             self.window = None;
@@ -106,6 +108,7 @@ mod tests {
     fn a_wal_shrinks_once_after_each_burst() {
         assert_eq!(shrinks(1, |second| second * MIB), [0; 0]);
         assert_eq!(shrinks(1, |second| second.min(9) * MIB + second * 1000), [12]);
+        assert_eq!(shrinks(1, |second| second.min(10) * MIB), [13]);
         assert_eq!(shrinks(1, |second| second / 20 * 9 * MIB), [3, 23]);
     }
 
