@@ -12,8 +12,8 @@ XTASK ?= $(CARGO) run -q -p xtask --
 FUZZ_SECONDS ?= 60
 export CARGO
 
-# The Cargo profile: `image` and `dist` default to release, `run` and `demo` to dev. All but dev link statically.
-image dist: PROFILE ?= release
+# The Cargo profile: `image`, `dist` and `bench` default to release, `run` and `demo` to dev. All but dev link statically.
+image dist bench: PROFILE ?= release
 run: PROFILE ?= dev
 IS_DEV = $(filter dev,$(PROFILE))
 OUTPUT = $(TARGET)/$(if $(IS_DEV),debug,$(HOST)/$(PROFILE))
@@ -120,11 +120,11 @@ chart: ## Package both charts
 	for chart in operator-crds operator; do "$$helm" package charts/$$chart --destination $(TARGET)/charts; done
 
 .PHONY: bench
-bench: ## Benchmark Myelin against nats-server
-	$(CARGO) build --release -p broker -p bench
+bench: ## Benchmark Myelin against nats-server; ARGS="--cases core" selects cases
+	@$(BUILD) -p broker -p bench
 	tools=$$(testing/tools/build.sh)
-	CGO_ENABLED=0 go -C testing/bench/driver build -trimpath -o "$(abspath $(TARGET))/release/"
-	PATH=$$tools:$(abspath $(TARGET))/release:$$PATH $(TARGET)/release/bench compare --ours $(TARGET)/release/myelin --reference "$$tools/nats-server"
+	CGO_ENABLED=0 go -C testing/bench/driver build -trimpath -o "$(abspath $(OUTPUT))/"
+	PATH=$$tools:$(abspath $(OUTPUT)):$$PATH $(OUTPUT)/bench compare --ours $(OUTPUT)/myelin --reference "$$tools/nats-server" $(ARGS)
 
 .PHONY: fuzz
 fuzz: ## Fuzz every parser for FUZZ_SECONDS each
