@@ -5,6 +5,7 @@
 
 pub mod account;
 pub mod advisory;
+pub mod backup;
 pub mod cluster;
 pub mod consumer;
 pub mod decode;
