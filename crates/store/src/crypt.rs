@@ -206,6 +206,20 @@ fn expand(derive: &Hkdf<Sha256>, info: &[&[u8]], out: &mut [u8]) {
     assert!(done.is_ok(), "HKDF-SHA256 gives up to 8160 bytes, not {}", out.len());
 }
 
+/// The master key that an envelope was wrapped by.
+pub fn key_of(envelope: &[u8]) -> Result<KeyId, Error> {
+    let damaged = |reason: String| Error::Envelope { reason };
+    if envelope.len() != ENVELOPE_BYTES {
+        return Err(damaged(format!("{} of {ENVELOPE_BYTES} bytes", envelope.len())));
+    }
+    if envelope[0] != VERSION {
+        return Err(damaged(format!("version {} instead of {VERSION}", envelope[0])));
+    }
+    let mut id = [0; 8];
+    id.copy_from_slice(&envelope[4..ENVELOPE_HEAD]);
+    Ok(KeyId(id))
+}
+
 /// The configured keys, and the cipher for new files.
 #[derive(Debug)]
 pub struct Keyring {
@@ -240,17 +254,9 @@ impl Keyring {
     /// Unwraps the key of the file that `context` names.
     pub fn open(&self, context: &str, envelope: &[u8]) -> Result<FileKey, Error> {
         let damaged = |reason: String| Error::Envelope { reason };
-        let Ok(envelope) = Envelope::try_from(envelope) else {
-            return Err(damaged(format!("{} of {ENVELOPE_BYTES} bytes", envelope.len())));
-        };
-        if envelope[0] != VERSION {
-            return Err(damaged(format!("version {} instead of {VERSION}", envelope[0])));
-        }
+        let found = key_of(envelope)?;
         let cipher =
             Cipher::from_code(envelope[1]).ok_or_else(|| damaged(format!("cipher {}", envelope[1])))?;
-        let mut found = [0; 8];
-        found.copy_from_slice(&envelope[4..ENVELOPE_HEAD]);
-        let found = KeyId(found);
         let is_previous = found != self.current.id;
         let master = if is_previous { self.previous.as_ref() } else { Some(&self.current) };
         let Some(master) = master.filter(|master| master.id == found) else {

@@ -29,9 +29,10 @@ const ROOMS: &[Room] = &[
     Room { name: "store", uses: &["subject"], tests_use: &[] },
     Room { name: "multiraft", uses: &[], tests_use: &[] },
     Room { name: "jetstream", uses: &["subject", "api", "store"], tests_use: &[] },
+    Room { name: "backup", uses: &["api", "store", "jetstream"], tests_use: &[] },
     Room {
         name: "engine",
-        uses: &["subject", "api", "protocol", "store", "multiraft", "jetstream"],
+        uses: &["subject", "api", "protocol", "store", "multiraft", "jetstream", "backup"],
         tests_use: &[],
     },
     Room { name: "crd", uses: &["subject", "api"], tests_use: &[] },
@@ -47,6 +48,7 @@ const ROOMS: &[Room] = &[
             "store",
             "multiraft",
             "jetstream",
+            "backup",
             "engine",
             "routing",
         ],
@@ -61,7 +63,7 @@ const ROOMS: &[Room] = &[
     Room { name: "bench", uses: &["subject", "api", "protocol", "jwt", "routing"], tests_use: &["testkit"] },
     Room {
         name: "sim",
-        uses: &["subject", "api", "store", "multiraft", "jetstream", "engine"],
+        uses: &["subject", "api", "store", "multiraft", "jetstream", "backup", "engine"],
         tests_use: &[],
     },
     Room { name: "lossyfs", uses: &[], tests_use: &["testkit"] },

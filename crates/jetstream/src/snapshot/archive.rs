@@ -40,6 +40,15 @@ impl Header {
     pub fn is_end(&self) -> bool {
         *self == Self::default()
     }
+
+    /// Appends the fields. The name and the body follow them.
+    pub fn encode(&self, out: &mut Vec<u8>) {
+        put_number(out, self.name as u64);
+        put_number(out, (self.timestamp.wrapping_shl(1) ^ (self.timestamp >> 63)) as u64);
+        put_number(out, self.sequence);
+        put_number(out, self.headers as u64);
+        put_number(out, self.payload as u64);
+    }
 }
 
 /// A whole entry.
@@ -61,16 +70,14 @@ impl Entry {
     /// Appends the fixed fields and the name. The caller appends the body, and `MAGIC` before the first
     /// entry.
     pub fn encode_head(&self, out: &mut Vec<u8>) {
-        put_number(out, self.name.len() as u64);
-        put_number(out, (self.timestamp.wrapping_shl(1) ^ (self.timestamp >> 63)) as u64);
-        put_number(out, self.sequence);
-        put_number(out, self.headers.len() as u64);
-        put_number(out, self.payload.len() as u64);
+        let [name, headers, payload] = [&self.name, &self.headers, &self.payload].map(Bytes::len);
+        Header { timestamp: self.timestamp, sequence: self.sequence, headers, payload, name }.encode(out);
         out.extend_from_slice(&self.name);
     }
 }
 
-fn put_number(out: &mut Vec<u8>, mut value: u64) {
+/// Appends a varint.
+pub fn put_number(out: &mut Vec<u8>, mut value: u64) {
     while value >= 0x80 {
         out.push(value as u8 | 0x80);
         value >>= 7;
@@ -161,7 +168,7 @@ impl Reader {
 }
 
 /// Decodes a varint, and returns it with its length.
-pub(super) fn read_number(bytes: &[u8]) -> Result<Option<(u64, usize)>, Error> {
+pub fn read_number(bytes: &[u8]) -> Result<Option<(u64, usize)>, Error> {
     let mut value = 0u64;
     for (position, byte) in bytes.iter().take(NUMBER_BYTES_MAX).enumerate() {
         let bits = u64::from(byte & 0x7f);

@@ -172,11 +172,16 @@ impl Stream {
 
     /// The state as the API reports it, without the lists of subjects and of deleted or lost messages.
     pub fn api_state(&self) -> StreamState {
-        let mut state = read::info::stream_state(&self.state);
+        let mut state = self.committed_api_state();
         if let Some(leader) = &self.leader {
             state.first_seq = leader.first_sequence(&self.state);
         }
         state
+    }
+
+    /// Like [`Self::api_state`], but the same on all replicas.
+    pub fn committed_api_state(&self) -> StreamState {
+        read::info::stream_state(&self.state)
     }
 
     /// Digest of the configuration, store counters, consumers, message ids, schedules and source positions.

@@ -60,7 +60,7 @@ impl Stream {
     }
 
     /// Pins all messages of a replica that has lost none.
-    pub(crate) fn pin_messages(&mut self) -> Result<Box<dyn Snapshot>, ExportError> {
+    pub fn pin_messages(&mut self) -> Result<Box<dyn Snapshot>, ExportError> {
         if self.is_installing() || self.needs_rebuild() {
             return Err(ExportError::NotIntact);
         }

@@ -1,0 +1,39 @@
+//! The interface to object storage.
+
+use std::fmt;
+
+use bytes::Bytes;
+use futures::future::BoxFuture;
+
+/// A request that has started. Dropping it cancels the request, which may still take effect.
+pub type Pending<T> = BoxFuture<'static, Result<T, BucketError>>;
+
+/// A failed request. It may have taken effect, or do so later.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum BucketError {
+    /// Repeating it is useless until the configuration changes. The text includes the remedy.
+    #[error("{0}")]
+    Refused(String),
+    /// A timeout, a connection error, throttling or a server error.
+    #[error("{0}")]
+    Unavailable(String),
+}
+
+/// The objects under a backup URL. Keys are relative to it, and consist of letters, digits, `-_.!` and `/`.
+///
+/// A request starts at the call, whether or not its result is polled, and always ends in bounded time. A listing
+/// includes every object whose `put` has succeeded.
+pub trait Bucket: fmt::Debug + Send + Sync {
+    /// The backup URL, without credentials or a trailing slash.
+    fn url(&self) -> &str;
+    /// Stores an object.
+    fn put(&self, key: &str, body: Bytes) -> Pending<()>;
+    /// Reads an object. `None` if it does not exist.
+    fn get(&self, key: &str) -> Pending<Option<Bytes>>;
+    /// The last key components of the objects directly in a directory, in any order.
+    fn objects(&self, directory: &str) -> Pending<Vec<String>>;
+    /// The last components of the directories directly in a directory, which may be the empty root.
+    fn directories(&self, directory: &str) -> Pending<Vec<String>>;
+    /// Deletes up to 1,000 objects. Missing ones are no error.
+    fn delete(&self, keys: Vec<String>) -> Pending<()>;
+}

@@ -1,0 +1,93 @@
+//! A stream's committed state, taken on its shard. The messages stay pinned in the store, and another thread reads
+//! them.
+
+use api::jetstream::stream::{StreamConfig, StreamState};
+use jetstream::Stream;
+use jetstream::consumer::Consumer;
+use store::Timestamp;
+use store::stream::{Filter, Snapshot};
+
+use crate::error::Error;
+use crate::manifest::{Epoch, Manifest};
+use crate::names::StreamId;
+use crate::sequences::Sequences;
+
+const RANGES_PER_READ: usize = 64 << 10;
+
+/// The input of one upload.
+#[derive(Debug)]
+pub struct Capture {
+    /// When the state was current.
+    pub time: Timestamp,
+    /// Its log index.
+    pub index: u64,
+    /// The sequence and timestamp of the newest message up to [`crate::History::probe`].
+    pub(crate) probed: Option<(u64, Timestamp)>,
+    pub(crate) snapshot: Box<dyn Snapshot>,
+    digest: u64,
+    config: StreamConfig,
+    state: StreamState,
+    /// Encoded as in checkpoints, which is much faster than JSON.
+    consumers: Vec<Vec<u8>>,
+}
+
+impl Capture {
+    /// Captures a stream that is between two log entries.
+    pub fn new(stream: &mut Stream, time: Timestamp, probe: Option<u64>) -> Result<Self, Error> {
+        let snapshot = stream.pin_messages().map_err(|error| Error::Stream(error.to_string()))?;
+        let store = stream.store();
+        let newest = probe.map(|last| store.last(&Filter::All, last)).transpose()?.flatten();
+        let message = newest.map(|sequence| store.load(sequence)).transpose()?.flatten();
+        // Mirrors and sources recreate their direct consumers.
+        let consumers = stream.consumers().filter(|consumer| !consumer.config().direct).map(|consumer| {
+            let mut bytes = Vec::new();
+            consumer.encode_state(&mut bytes);
+            bytes
+        });
+        Ok(Self {
+            time,
+            index: stream.applied(),
+            probed: message.map(|message| (message.sequence, message.timestamp)),
+            snapshot,
+            digest: stream.digest(),
+            config: (**stream.config()).clone(),
+            state: stream.committed_api_state(),
+            consumers: consumers.collect(),
+        })
+    }
+
+    /// The manifest, without segments.
+    pub(crate) fn manifest(&mut self, stream: &StreamId, epoch: Epoch) -> Result<Manifest, Error> {
+        let mut live = Sequences::default();
+        loop {
+            let ranges = self.snapshot.live_ranges(live.last() + 1, RANGES_PER_READ)?;
+            ranges.iter().for_each(|range| live.push(range));
+            if ranges.len() < RANGES_PER_READ {
+                break;
+            }
+        }
+        if live.count() != self.state.messages {
+            let (found, expected) = (live.count(), self.state.messages);
+            return Err(Error::Stream(format!("its store lists {found} of {expected} messages")));
+        }
+        let mut consumers = Vec::new();
+        for bytes in std::mem::take(&mut self.consumers) {
+            let consumer = Consumer::restore(&bytes).map_err(|error| Error::Stream(error.to_string()))?;
+            consumers.push((
+                consumer.name().to_string(),
+                consumer.document(consumer.ack_floor(), self.state.last_seq),
+            ));
+        }
+        Ok(Manifest {
+            stream: stream.clone(),
+            config: self.config.clone(),
+            state: StreamState { consumer_count: consumers.len() as i64, ..self.state.clone() },
+            epoch,
+            digest: self.digest,
+            consumers,
+            segments: Vec::new(),
+            live,
+            key: None,
+        })
+    }
+}

@@ -1,0 +1,74 @@
+//! The failures of backups and restores.
+
+use crate::bucket::BucketError;
+
+/// A failure. Its text names the object and the remedy.
+#[derive(Debug, thiserror::Error)]
+pub enum Error {
+    /// A request failed.
+    #[error("cannot {operation} {object}: {cause}")]
+    Request {
+        /// The request's verb.
+        operation: &'static str,
+        /// The object's URL.
+        object: String,
+        /// The bucket's answer.
+        cause: BucketError,
+    },
+    /// A needed object does not exist.
+    #[error(
+        "{object} is missing; recover it from the bucket's versions or choose another time, and make sure that no \
+         lifecycle rule expires backup objects"
+    )]
+    Missing {
+        /// Its URL.
+        object: String,
+    },
+    /// An object is not what was written under its name.
+    #[error("{object} is damaged: {reason}; recover it from the bucket's versions or choose another time")]
+    Damaged {
+        /// Its URL.
+        object: String,
+        /// The fault.
+        reason: String,
+    },
+    /// None of the keys opens an object.
+    #[error("{object} is encrypted with key {needed}, and {configured}; add that key to the backup key file")]
+    Key {
+        /// Its URL.
+        object: String,
+        /// The id of the key.
+        needed: String,
+        /// Describes the keys that were tried.
+        configured: String,
+    },
+    /// A later release wrote an object.
+    #[error("{object} has format version {version}, which this release cannot read; upgrade Myelin")]
+    Version {
+        /// Its URL.
+        object: String,
+        /// Its version.
+        version: u8,
+    },
+    /// The bucket lacks the requested cluster, backup, time or stream. The text includes the alternatives.
+    #[error("{0}")]
+    NotFound(String),
+    /// The local store cannot be read.
+    #[error("cannot read the stream: {0}")]
+    Store(#[from] store::stream::Error),
+    /// The stream's state cannot be written.
+    #[error("cannot back up the stream: {0}")]
+    Stream(String),
+}
+
+impl Error {
+    /// Whether the same request may succeed later.
+    pub fn is_transient(&self) -> bool {
+        matches!(self, Self::Request { cause: BucketError::Unavailable(_), .. })
+    }
+
+    /// Whether the bucket has answered, and the object is missing or unusable.
+    pub(crate) fn is_unreadable(&self) -> bool {
+        matches!(self, Self::Missing { .. } | Self::Damaged { .. } | Self::Key { .. } | Self::Version { .. })
+    }
+}

@@ -1,0 +1,282 @@
+//! Continues one stream's series of restore points. A [`History`] is valid for one leadership.
+
+use std::collections::VecDeque;
+use std::time::Duration;
+
+use api::jetstream::stream::StreamState;
+use futures::{TryStreamExt as _, stream};
+use store::Timestamp;
+use store::stream::Snapshot;
+
+use crate::budget::Budget;
+use crate::capture::Capture;
+use crate::error::Error;
+use crate::manifest::{Epoch, Manifest, Segment};
+use crate::names::{ClusterId, Object, PointName, SegmentName, StreamDir, StreamId};
+use crate::plan::{self, Gap, Rules};
+use crate::repository::Repository;
+use crate::segment;
+use crate::sequences::Sequences;
+
+/// The segments of one stream that are uploaded at a time.
+const PARALLEL_SEGMENTS: usize = 4;
+/// A long upload records its progress after this many segments, or more if the record is large.
+const SEGMENTS_PER_PROGRESS: usize = 16;
+/// The first segment of an upload may be this fraction of a full one, if the stream's totals suggest so.
+const SMALL_SEGMENT_DIVISOR: u64 = 32;
+
+/// The surroundings of an upload.
+pub struct Upload<'a> {
+    /// The destination.
+    pub repository: &'a Repository,
+    /// The server's memory for segments.
+    pub budget: &'a Budget,
+    /// The size at which a segment is closed, before compression.
+    pub segment_bytes: u64,
+    /// How long restore points are kept.
+    pub retention: Duration,
+    /// Asked with the number of segments so far. If it returns true, the upload ends with [`Outcome::Paused`].
+    pub should_pause: &'a (dyn Fn(usize) -> bool + Sync),
+}
+
+/// How an upload has ended.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Outcome {
+    /// The newest point already has this state.
+    Unchanged,
+    /// There is a new point.
+    Written {
+        /// Its size, without its segments.
+        bytes: usize,
+    },
+    /// It has made progress, and needs a new capture to continue.
+    Paused,
+}
+
+/// The state that the usable segments were read from, or a later one.
+#[derive(Debug)]
+struct Basis {
+    name: PointName,
+    last_sequence: u64,
+    last_timestamp: i128,
+    /// Present until the first capture has been compared with it.
+    live: Option<Sequences>,
+}
+
+/// What a leader knows about its stream's objects.
+#[derive(Debug)]
+pub struct History {
+    stream: StreamId,
+    dir: StreamDir,
+    epoch: Epoch,
+    /// The serial of the next point.
+    serial: u64,
+    /// The segments that the next point may use, ascending and disjoint.
+    segments: Vec<Segment>,
+    basis: Option<Basis>,
+    /// The digest of the newest point, if all its segments exist.
+    digest: Option<u64>,
+    /// Segments uploaded since the last point or progress record.
+    unrecorded: usize,
+    /// The time of the oldest point, when it was last known.
+    pub first_point: Option<Timestamp>,
+    /// When a new point is due even if the stream does not change.
+    pub rewrite_at: Option<Timestamp>,
+    /// The directory may hold objects that retention will delete.
+    pub has_garbage: bool,
+}
+
+impl History {
+    /// Reads the newest point or progress record. If that is unusable, the next upload starts from nothing.
+    pub async fn load(
+        repository: &Repository,
+        cluster: ClusterId,
+        stream: StreamId,
+        epoch: Epoch,
+    ) -> Result<Self, Error> {
+        let dir = StreamDir::new(cluster, &stream);
+        let listing = repository.list(&dir).await?;
+        let serial = listing.points.last().map_or(1, |point| point.serial + 1);
+        let progress = listing.progress.last().filter(|progress| progress.serial == serial);
+        let newest = progress.map(|name| (*name, Object::Progress(*name)));
+        let newest = newest.or_else(|| listing.points.last().map(|name| (*name, Object::Point(*name))));
+        let mut history = Self {
+            stream,
+            dir,
+            epoch,
+            serial,
+            segments: Vec::new(),
+            basis: None,
+            digest: None,
+            unrecorded: 0,
+            first_point: listing.points.iter().map(|point| point.time).min(),
+            rewrite_at: None,
+            has_garbage: newest.is_some() || !listing.segments.is_empty(),
+        };
+        let Some((name, object)) = newest else { return Ok(history) };
+        let manifest = match Manifest::read(repository, &history.dir, object).await {
+            // After a change of key everything is written again, so that the old key is needed only for old points.
+            Ok(manifest) if manifest.epoch == epoch && manifest.key == repository.current_key() => manifest,
+            Err(error) if !error.is_unreadable() => return Err(error),
+            _ => return Ok(history),
+        };
+        let exists = |segment: &&Segment| listing.segments.binary_search(&segment.name).is_ok();
+        history.segments = manifest.segments.iter().filter(exists).copied().collect();
+        let is_whole = progress.is_none() && history.segments.len() == manifest.segments.len();
+        history.digest = is_whole.then_some(manifest.digest);
+        history.has_garbage = !is_whole
+            || listing.points.len() + listing.progress.len() > 1
+            || listing.segments.len() > history.segments.len();
+        history.basis = Some(Basis::new(name, &manifest.state, Some(manifest.live)));
+        Ok(history)
+    }
+
+    /// The stream's directory.
+    pub fn dir(&self) -> &StreamDir {
+        &self.dir
+    }
+
+    /// The argument for [`Capture::new`].
+    pub fn probe(&self) -> Option<u64> {
+        self.basis.as_ref().filter(|basis| basis.live.is_some()).map(|basis| basis.last_sequence)
+    }
+
+    /// Uploads the messages that the bucket lacks, then a point. A failed or cancelled call keeps its progress.
+    pub async fn upload(&mut self, upload: &Upload<'_>, mut capture: Capture) -> Result<Outcome, Error> {
+        let mut manifest = capture.manifest(&self.stream, self.epoch)?;
+        if self.basis.as_ref().is_some_and(|basis| basis.is_contradicted(&capture, &manifest)) {
+            (self.segments, self.digest) = (Vec::new(), None);
+        }
+        let name = PointName { serial: self.serial, index: capture.index, time: capture.time };
+        // An attempt that follows a point or another attempt leaves something for retention.
+        self.has_garbage |= self.digest != Some(manifest.digest) && self.basis.is_some();
+        self.basis = Some(Basis::new(name, &manifest.state, None));
+        let Upload { segment_bytes, retention, .. } = *upload;
+        let rules = Rules { now: name.time, retention, segment_bytes, serial: self.serial };
+        let plan = plan::plan(&self.segments, &manifest.live, rules);
+        self.rewrite_at = plan.rewrite_at;
+        if self.digest == Some(manifest.digest) {
+            if plan.kept == self.segments {
+                return Ok(Outcome::Unchanged);
+            }
+            self.has_garbage = true;
+        }
+        (self.segments, self.digest) = (plan.kept, None);
+        if !self.fill_gaps(upload, name, &mut manifest, &mut *capture.snapshot).await? {
+            return Ok(Outcome::Paused);
+        }
+        drop(capture);
+        let bytes = self.record(upload.repository, Object::Point(name), &mut manifest).await?;
+        (self.serial, self.digest) = (self.serial + 1, Some(manifest.digest));
+        self.first_point.get_or_insert(name.time);
+        Ok(Outcome::Written { bytes })
+    }
+
+    /// Uploads the segments that `manifest` lacks. Returns false if it was paused.
+    async fn fill_gaps(
+        &mut self,
+        upload: &Upload<'_>,
+        point: PointName,
+        manifest: &mut Manifest,
+        snapshot: &mut dyn Snapshot,
+    ) -> Result<bool, Error> {
+        let gaps = plan::gaps(&self.segments, &manifest.live).into();
+        let message_bytes = manifest.state.bytes / manifest.state.messages.max(1);
+        let (dir, packed) = (self.dir.clone(), 0);
+        let source = Source { upload, dir: &dir, point, snapshot, gaps, message_bytes, packed };
+        let segments = stream::try_unfold(source, Source::next).try_buffered(PARALLEL_SEGMENTS);
+        let mut segments = std::pin::pin!(segments);
+        while let Some(segment) = segments.try_next().await? {
+            let position = self.segments.partition_point(|own| own.name < segment.name);
+            self.segments.insert(position, segment);
+            self.unrecorded += 1;
+            if self.unrecorded >= SEGMENTS_PER_PROGRESS.max(self.segments.len() / SEGMENTS_PER_PROGRESS) {
+                // The name must be new, and sort above the earlier records of this capture.
+                let time = Timestamp(point.time.0.saturating_add(self.segments.len() as i64));
+                self.has_garbage = true;
+                self.record(upload.repository, Object::Progress(PointName { time, ..point }), manifest)
+                    .await?;
+            }
+        }
+        Ok(plan::gaps(&self.segments, &manifest.live).is_empty())
+    }
+
+    /// Writes a point or a progress record, and returns its size.
+    async fn record(
+        &mut self,
+        repository: &Repository,
+        object: Object,
+        manifest: &mut Manifest,
+    ) -> Result<usize, Error> {
+        manifest.segments.clone_from(&self.segments);
+        let content = manifest.encode()?;
+        let bytes = content.len();
+        repository.put(&self.dir.key(object), content).await?;
+        self.unrecorded = 0;
+        Ok(bytes)
+    }
+}
+
+impl Basis {
+    fn new(name: PointName, state: &StreamState, live: Option<Sequences>) -> Self {
+        Self { name, last_sequence: state.last_seq, last_timestamp: state.last_ts.unix_nanos(), live }
+    }
+
+    /// Whether the stream cannot have evolved from this state, as after a power loss without syncs or the rollback of
+    /// a volume. Sequences that were used again form the end of the old range, and have later timestamps.
+    fn is_contradicted(&self, capture: &Capture, manifest: &Manifest) -> bool {
+        let is_rewritten = |(sequence, timestamp): (u64, Timestamp)| match i128::from(timestamp.0) {
+            time if sequence == self.last_sequence => time != self.last_timestamp,
+            time => time > self.last_timestamp.max(self.name.time.0.into()),
+        };
+        manifest.state.last_seq < self.last_sequence
+            || capture.probed.is_some_and(is_rewritten)
+            || self.live.as_ref().is_some_and(|live| !manifest.live.is_subset_up_to(live, self.last_sequence))
+    }
+}
+
+/// Packs the gaps into segments, one at a time.
+struct Source<'a> {
+    upload: &'a Upload<'a>,
+    dir: &'a StreamDir,
+    point: PointName,
+    snapshot: &'a mut dyn Snapshot,
+    gaps: VecDeque<Gap>,
+    /// The expected size of a message.
+    message_bytes: u64,
+    packed: usize,
+}
+
+impl Source<'_> {
+    /// Packs the next segment, and returns its upload.
+    async fn next(mut self) -> Result<Option<(impl Future<Output = Result<Segment, Error>>, Self)>, Error> {
+        let Upload { repository, budget, segment_bytes, should_pause, .. } = *self.upload;
+        let Some(Gap { range, messages }) = self.gaps.pop_front() else { return Ok(None) };
+        if self.packed > 0 && should_pause(self.packed) {
+            return Ok(None);
+        }
+        // Most uploads are small, and many of those fit into the budget.
+        let expected = messages.saturating_mul(self.message_bytes).saturating_mul(2);
+        let bytes_max = expected.clamp(segment_bytes / SMALL_SEGMENT_DIVISOR, segment_bytes);
+        let lease = budget.lease(bytes_max).await;
+        let packed = segment::pack(self.snapshot, range.clone(), bytes_max)?;
+        let remaining = messages.checked_sub(packed.messages).filter(|_| packed.messages > 0);
+        let Some(messages) = remaining else {
+            return Err(Error::Stream(format!("its store miscounts the messages from {}", range.start())));
+        };
+        if messages > 0 {
+            self.gaps.push_front(Gap { range: packed.last + 1..=*range.end(), messages });
+            self.message_bytes = self.message_bytes.max(packed.bytes / packed.messages);
+        }
+        self.packed += 1;
+        let PointName { serial, time, .. } = self.point;
+        let name = SegmentName { first: packed.first, last: packed.last, serial, time: time.0 };
+        let key = self.dir.key(Object::Segment(name));
+        let put = async move {
+            repository.put(&key, packed.frames).await?;
+            drop(lease);
+            Ok(Segment { name, messages: packed.messages, bytes: packed.bytes })
+        };
+        Ok(Some((put, self)))
+    }
+}

@@ -1,0 +1,41 @@
+//! Continuous backup of streams to object storage. `docs/reference/backup.md` describes the format.
+//!
+//! The logic is made of `async` functions over a [`Bucket`]. They need no runtime and read no clock, so the engine,
+//! the command line and the simulator all run the same code.
+//!
+//! A *segment* holds the messages of a sequence range. A *restore point* is a stream's state at one log index, and
+//! names its segments. Messages never change and deleted ones never return, so a segment also serves later points.
+//! No object is ever overwritten with other content. Any leader can therefore continue another's work, and a
+//! deposed one writes only correct objects, without locks or conditional writes.
+
+mod archive;
+mod bucket;
+mod budget;
+mod capture;
+mod cluster;
+mod envelope;
+mod error;
+mod history;
+mod manifest;
+pub mod memory;
+mod names;
+mod plan;
+mod repository;
+mod retention;
+mod segment;
+mod selection;
+mod sequences;
+
+pub use archive::Archive;
+pub use bucket::{Bucket, BucketError, Pending};
+pub use budget::Budget;
+pub use capture::Capture;
+pub use cluster::{Cluster, clusters};
+pub use envelope::Keys;
+pub use error::Error;
+pub use history::{History, Outcome, Upload};
+pub use manifest::{Epoch, Manifest};
+pub use names::{ClusterId, Hold, PointName, StreamDir, StreamId};
+pub use repository::{Listing, Repository, Stats};
+pub use retention::{Policy, prune, sweep};
+pub use selection::{Point, Selection, copy_config, source_cluster};

@@ -1,0 +1,80 @@
+//! The content of a restore point: S2 frames of a JSON document, a newline and the live sequences.
+
+use api::jetstream::stream::{StreamConfig, StreamState};
+use jetstream::snapshot::document::ConsumerDocument;
+use serde::{Deserialize, Serialize};
+use store::crypt::KeyId;
+
+use crate::error::Error;
+use crate::names::{Object, SegmentName, StreamDir, StreamId};
+use crate::repository::Repository;
+use crate::segment::{compress, decompress};
+use crate::sequences::Sequences;
+
+/// Changes when a stream restarts from an older copy, after which its sequences may be used again.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Epoch(pub u32, pub i64);
+
+/// A segment that a point uses.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Segment {
+    pub(crate) name: SegmentName,
+    /// The messages in it, including those that were deleted later.
+    pub(crate) messages: u64,
+    /// Their size before compression.
+    pub(crate) bytes: u64,
+}
+
+/// A stream's state at one log index.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub struct Manifest {
+    /// The stream.
+    pub stream: StreamId,
+    /// Its configuration.
+    pub config: StreamConfig,
+    /// Its totals.
+    pub state: StreamState,
+    pub(crate) epoch: Epoch,
+    /// `Stream::digest`, which shows whether anything has changed.
+    pub(crate) digest: u64,
+    pub(crate) consumers: Vec<(String, ConsumerDocument)>,
+    /// Ascending and disjoint. Those of a restore point cover `live`.
+    pub(crate) segments: Vec<Segment>,
+    #[serde(skip)]
+    pub(crate) live: Sequences,
+    /// The key that it was encrypted with. Its segments have the same one.
+    #[serde(skip)]
+    pub(crate) key: Option<KeyId>,
+}
+
+impl Manifest {
+    /// The size of its segments before compression.
+    pub fn segment_bytes(&self) -> u64 {
+        self.segments.iter().map(|segment| segment.bytes).sum()
+    }
+
+    pub(crate) fn encode(&self) -> Result<Vec<u8>, Error> {
+        let document = serde_json::to_vec(self).map_err(|error| Error::Stream(error.to_string()))?;
+        Ok(compress(&[&document, b"\n", self.live.encoded()]))
+    }
+
+    pub(crate) async fn read(
+        repository: &Repository,
+        dir: &StreamDir,
+        object: Object,
+    ) -> Result<Self, Error> {
+        let name = dir.key(object);
+        let (frames, key) = repository.get(name.clone()).await?;
+        let manifest = Self::decode(&frames).map_err(|reason| repository.damaged(&name, reason))?;
+        Ok(Self { key, ..manifest })
+    }
+
+    fn decode(frames: &[u8]) -> Result<Self, String> {
+        let content = decompress(frames)?;
+        let end = content.iter().position(|byte| *byte == b'\n').ok_or("it has no sequences")?;
+        let manifest: Self = serde_json::from_slice(&content[..end]).map_err(|error| error.to_string())?;
+        let live =
+            Sequences::decode(&content[end + 1..]).filter(|live| live.count() == manifest.state.messages);
+        Ok(Self { live: live.ok_or("its sequences do not match its totals")?, ..manifest })
+    }
+}

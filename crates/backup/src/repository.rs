@@ -1,0 +1,132 @@
+//! Reads and writes wrapped objects, and counts the requests.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+
+use bytes::Bytes;
+use store::Timestamp;
+use store::crypt::KeyId;
+
+use crate::bucket::{Bucket, Pending};
+use crate::envelope::Keys;
+use crate::error::Error;
+use crate::names::{Object, PointName, SegmentName, StreamDir};
+
+/// S3 deletes at most this many objects in one request.
+const DELETES_MAX: usize = 1000;
+
+/// Counters of a server's requests.
+#[derive(Debug, Default)]
+pub struct Stats {
+    /// Finished requests.
+    pub requests: AtomicU64,
+    /// Failed requests.
+    pub failures: AtomicU64,
+    /// Bytes stored.
+    pub uploaded_bytes: AtomicU64,
+}
+
+/// A bucket with its keys.
+#[derive(Debug, Clone)]
+pub struct Repository {
+    bucket: Arc<dyn Bucket>,
+    keys: Arc<Keys>,
+    stats: Arc<Stats>,
+}
+
+/// The objects of one stream, each kind in ascending order.
+#[derive(Debug, Default)]
+pub struct Listing {
+    /// The restore points.
+    pub points: Vec<PointName>,
+    pub(crate) progress: Vec<PointName>,
+    pub(crate) segments: Vec<SegmentName>,
+}
+
+impl Listing {
+    /// The point that a restore to `time` uses.
+    pub fn point_at(&self, time: Timestamp) -> Option<PointName> {
+        self.points.iter().rev().find(|point| point.time <= time).copied()
+    }
+}
+
+impl Repository {
+    /// A repository that counts its requests in `stats`.
+    pub fn new(bucket: Arc<dyn Bucket>, keys: Arc<Keys>, stats: Arc<Stats>) -> Self {
+        Self { bucket, keys, stats }
+    }
+
+    /// The URL of an object or directory.
+    pub fn url(&self, key: &str) -> String {
+        format!("{}/{key}", self.bucket.url())
+    }
+
+    pub(crate) fn current_key(&self) -> Option<KeyId> {
+        self.keys.current()
+    }
+
+    pub(crate) fn damaged(&self, key: &str, reason: impl ToString) -> Error {
+        Error::Damaged { object: self.url(key), reason: reason.to_string() }
+    }
+
+    async fn finish<T>(&self, operation: &'static str, key: &str, request: Pending<T>) -> Result<T, Error> {
+        let result = request.await;
+        self.stats.requests.fetch_add(1, Relaxed);
+        self.stats.failures.fetch_add(result.is_err().into(), Relaxed);
+        result.map_err(|cause| Error::Request { operation, object: self.url(key), cause })
+    }
+
+    pub(crate) async fn put(&self, key: &str, content: Vec<u8>) -> Result<(), Error> {
+        let body = self.keys.seal(key, content).map_err(|error| Error::Stream(error.to_string()))?;
+        let bytes = body.len() as u64;
+        self.finish("write", key, self.bucket.put(key, body)).await?;
+        self.stats.uploaded_bytes.fetch_add(bytes, Relaxed);
+        Ok(())
+    }
+
+    /// Starts to read an object at once. The result includes the key that it was encrypted with.
+    pub(crate) fn get(
+        &self,
+        key: String,
+    ) -> impl Future<Output = Result<(Bytes, Option<KeyId>), Error>> + Send + use<> {
+        let (this, request) = (self.clone(), self.bucket.get(&key));
+        async move {
+            let (body, object) = (this.finish("read", &key, request).await?, this.url(&key));
+            match body {
+                Some(body) => this.keys.open(&key, &object, &body),
+                None => Err(Error::Missing { object }),
+            }
+        }
+    }
+
+    pub(crate) async fn objects(&self, directory: &str) -> Result<Vec<String>, Error> {
+        self.finish("list", directory, self.bucket.objects(directory)).await
+    }
+
+    pub(crate) async fn directories(&self, directory: &str) -> Result<Vec<String>, Error> {
+        self.finish("list", directory, self.bucket.directories(directory)).await
+    }
+
+    pub(crate) async fn delete(&self, keys: Vec<String>) -> Result<(), Error> {
+        for batch in keys.chunks(DELETES_MAX) {
+            self.finish("delete", &batch[0], self.bucket.delete(batch.to_vec())).await?;
+        }
+        Ok(())
+    }
+
+    /// Lists a stream's objects.
+    pub async fn list(&self, dir: &StreamDir) -> Result<Listing, Error> {
+        let mut listing = Listing::default();
+        for object in self.objects(dir.as_str()).await?.iter().filter_map(|name| Object::parse(name)) {
+            match object {
+                Object::Point(name) => listing.points.push(name),
+                Object::Progress(name) => listing.progress.push(name),
+                Object::Segment(name) => listing.segments.push(name),
+            }
+        }
+        listing.points.sort_unstable();
+        listing.progress.sort_unstable();
+        listing.segments.sort_unstable();
+        Ok(listing)
+    }
+}

@@ -1,0 +1,140 @@
+//! Deletes the objects that no kept restore point needs.
+//!
+//! Kept are the points within the retention, the newest one before it, and those of named backups. Every decision
+//! follows from the bucket's own content, so a deposed leader deletes nothing that its successor would keep.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use store::Timestamp;
+
+use crate::cluster::Cluster;
+use crate::error::Error;
+use crate::manifest::Manifest;
+use crate::names::{Hold, Object, PointName, StreamDir};
+use crate::repository::{Listing, Repository};
+
+/// What has to be kept.
+#[derive(Debug, Clone)]
+pub struct Policy {
+    now: Timestamp,
+    retention: Duration,
+    /// The unexpired named backups.
+    holds: Vec<Hold>,
+}
+
+impl Policy {
+    /// `holds` may be out of date by a small part of the retention, since a new one keeps only recent points.
+    pub fn new(now: Timestamp, retention: Duration, holds: &[Hold]) -> Self {
+        Self { now, retention, holds: holds.iter().filter(|hold| hold.until > now).cloned().collect() }
+    }
+
+    fn expiry(&self, time: Timestamp) -> Timestamp {
+        time.saturating_add(self.retention)
+    }
+
+    fn is_expired(&self, time: Timestamp) -> bool {
+        self.expiry(time) <= self.now
+    }
+}
+
+/// Applies the retention to one stream. Returns the time at which it may delete more, unless new points are added.
+///
+/// The newest expired point sets the *floor*. A point uses only its own segments and those of a point with the
+/// previous serial. Points above the floor therefore use only segments above it and those of the points at it, and
+/// need not be read.
+pub async fn prune(
+    repository: &Repository,
+    dir: &StreamDir,
+    policy: &Policy,
+) -> Result<Option<Timestamp>, Error> {
+    prune_listed(repository, dir, &repository.list(dir).await?, policy).await
+}
+
+async fn prune_listed(
+    repository: &Repository,
+    dir: &StreamDir,
+    listing: &Listing,
+    policy: &Policy,
+) -> Result<Option<Timestamp>, Error> {
+    let floor = listing.points.iter().rev().find(|point| policy.is_expired(point.time));
+    let floor = floor.map_or(0, |point| point.serial);
+    let held = policy.holds.iter().filter_map(|hold| Some((listing.point_at(hold.time)?, hold.until)));
+    let held: Vec<_> = held.filter(|(point, _)| point.serial < floor).collect();
+    let is_kept = |point: &PointName| point.serial == floor || held.iter().any(|(own, _)| own == point);
+    let (kept, expired): (Vec<_>, Vec<_>) =
+        listing.points.iter().copied().filter(|point| point.serial <= floor).partition(is_kept);
+    let (mut needed, mut unknown_up_to) = (BTreeSet::new(), 0);
+    for point in kept {
+        match Manifest::read(repository, dir, Object::Point(point)).await {
+            Ok(manifest) => needed.extend(manifest.segments.iter().map(|segment| segment.name)),
+            // The point may be readable with another key, or be repaired.
+            Err(error) if error.is_unreadable() => unknown_up_to = point.serial,
+            Err(error) => return Err(error),
+        }
+    }
+    let newest = listing.points.last().map_or(0, |point| point.serial);
+    let finished = listing.progress.iter().copied().filter(|progress| progress.serial <= newest);
+    let records = expired.into_iter().map(Object::Point).chain(finished.map(Object::Progress));
+    // Points go first, so that none is left without its segments.
+    repository.delete(records.map(|object| dir.key(object)).collect()).await?;
+    let old = listing.segments.iter().filter(|name| (unknown_up_to + 1..=floor).contains(&name.serial));
+    let unused = old.filter(|name| !needed.contains(*name)).map(|name| dir.key(Object::Segment(*name)));
+    repository.delete(unused.collect()).await?;
+    let later = listing.points.iter().filter(|point| point.serial > floor);
+    Ok(later.map(|point| policy.expiry(point.time)).chain(held.iter().map(|(_, until)| *until)).min())
+}
+
+/// Deletes expired lists and named backups, and the streams that no kept list names. `current` are the streams that
+/// exist, whose leaders prune them. Returns the time at which it may delete more, unless new objects are added.
+pub async fn sweep(
+    cluster: &Cluster,
+    current: &BTreeSet<StreamDir>,
+    now: Timestamp,
+    retention: Duration,
+) -> Result<Option<Timestamp>, Error> {
+    let (holds, lists) = (cluster.holds().await?, cluster.lists().await?);
+    let policy = Policy::new(now, retention, &holds);
+    let mut due: Vec<_> = policy.holds.iter().map(|hold| hold.until).collect();
+    let expired = lists.partition_point(|time| policy.is_expired(*time));
+    due.extend(lists.get(expired).map(|time| policy.expiry(*time)));
+    let Some(floor) = expired.checked_sub(1) else { return Ok(due.into_iter().min()) };
+    let held = policy.holds.iter().filter_map(|hold| lists.iter().rfind(|time| **time <= hold.time));
+    // A stream that appears in a later list than these has objects that have not expired.
+    let decisive: BTreeSet<_> = lists[floor..].iter().take(2).chain(held).copied().collect();
+    let old_lists = lists[..floor].iter().filter(|time| !decisive.contains(time));
+    let old_holds = holds.iter().filter(|hold| hold.until <= now).map(|hold| hold.key(cluster.id));
+    cluster
+        .repository
+        .delete(old_holds.chain(old_lists.map(|time| cluster.list_key(*time))).collect())
+        .await?;
+    let mut deleted = cluster.stream_dirs().await?;
+    deleted.retain(|dir| !current.contains(dir));
+    let mut named = BTreeSet::new();
+    for time in decisive.into_iter().filter(|_| !deleted.is_empty()) {
+        named.extend(cluster.read_list(time).await?.iter().map(|stream| StreamDir::new(cluster.id, stream)));
+    }
+    for dir in deleted {
+        let listing = cluster.repository.list(&dir).await?;
+        let recent = newest_time(&listing).filter(|time| !policy.is_expired(*time));
+        if recent.is_some() || named.contains(&dir) {
+            due.extend(prune_listed(&cluster.repository, &dir, &listing, &policy).await?);
+            due.extend(recent.map(|time| policy.expiry(time)));
+        } else {
+            delete_all(&cluster.repository, &dir, listing).await?;
+        }
+    }
+    Ok(due.into_iter().min())
+}
+
+fn newest_time(listing: &Listing) -> Option<Timestamp> {
+    let records = listing.points.iter().chain(&listing.progress).map(|name| name.time);
+    records.chain(listing.segments.iter().map(|name| Timestamp(name.time))).max()
+}
+
+async fn delete_all(repository: &Repository, dir: &StreamDir, listing: Listing) -> Result<(), Error> {
+    let Listing { points, progress, segments } = listing;
+    let records = points.into_iter().map(Object::Point).chain(progress.into_iter().map(Object::Progress));
+    repository.delete(records.map(|object| dir.key(object)).collect()).await?;
+    repository.delete(segments.into_iter().map(|name| dir.key(Object::Segment(name))).collect()).await
+}

@@ -1,0 +1,150 @@
+//! Finds the restore points that a restore or export asks for.
+
+use api::duration::Nanos;
+use api::jetstream::stream::{Retention, StreamConfig};
+use futures::{StreamExt as _, TryStreamExt as _, stream};
+use store::Timestamp;
+
+use crate::cluster::{Cluster, clusters};
+use crate::error::Error;
+use crate::names::{ClusterId, PointName, StreamDir, StreamId, show};
+use crate::repository::Repository;
+
+const PARALLEL_LISTINGS: usize = 16;
+/// The most alternatives that an error lists.
+const SHOWN_MAX: usize = 10;
+
+/// Where a restore point is.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Point {
+    /// Its stream's directory.
+    pub dir: StreamDir,
+    /// Its name.
+    pub name: PointName,
+}
+
+/// The restore points of several streams at one time.
+#[derive(Debug, Default)]
+pub struct Selection {
+    /// Each with the account and name of its stream.
+    pub points: Vec<(String, String, Point)>,
+    /// Streams that existed, but had no point yet.
+    pub skipped: Vec<StreamId>,
+}
+
+impl Selection {
+    /// All streams that existed at `time`.
+    pub async fn all(cluster: &Cluster, time: Timestamp) -> Result<Self, Error> {
+        let lists = cluster.lists().await?;
+        let Some(list) = lists.iter().rfind(|own| **own <= time) else {
+            let url = cluster.repository.url(&cluster.id.to_string());
+            return Err(Error::NotFound(match lists.first() {
+                Some(first) => {
+                    format!("{url} has no backup at {}; it begins at {}", show(time), show(*first))
+                }
+                None => format!("{url} has no backup; check the URL and the cluster id"),
+            }));
+        };
+        let find = async |stream: StreamId| {
+            let dir = StreamDir::new(cluster.id, &stream);
+            let listing = cluster.repository.list(&dir).await?;
+            Ok::<_, Error>((stream, dir, listing.point_at(time), listing.points.first().copied()))
+        };
+        let streams = cluster.read_list(*list).await?;
+        let mut found = stream::iter(streams).map(&find).buffered(PARALLEL_LISTINGS);
+        let mut selection = Self::default();
+        while let Some((stream, dir, point, first)) = found.try_next().await? {
+            match (point, first) {
+                (Some(name), _) => selection.points.push((stream.account, stream.name, Point { dir, name })),
+                // Its earlier points have expired. Leaving it out would make the restore look complete.
+                (None, Some(first)) if first.serial > 1 => {
+                    return Err(too_early(&stream.account, &stream.name, time, first.time));
+                }
+                (None, _) => selection.skipped.push(stream),
+            }
+        }
+        Ok(selection)
+    }
+
+    /// The newest points up to `time` of the streams with these accounts and names, even if they were deleted by then.
+    pub async fn named(cluster: &Cluster, time: Timestamp, names: &[(&str, &str)]) -> Result<Self, Error> {
+        let (dirs, mut selection) = (cluster.stream_dirs().await?, Self::default());
+        for (account, name) in names {
+            let (mut points, mut first) = (Vec::new(), None);
+            for dir in dirs.iter().filter(|dir| dir.is_named(account, name)) {
+                let listing = cluster.repository.list(dir).await?;
+                points.extend(listing.point_at(time).map(|name| Point { dir: dir.clone(), name }));
+                first = listing.points.iter().map(|point| point.time).chain(first).min();
+            }
+            let Some(point) = points.into_iter().max_by_key(|point| point.name.time) else {
+                return Err(first.map_or_else(
+                    || not_backed_up(cluster, account, name),
+                    |first| too_early(account, name, time, first),
+                ));
+            };
+            selection.points.push(((*account).to_owned(), (*name).to_owned(), point));
+        }
+        Ok(selection)
+    }
+}
+
+fn too_early(account: &str, name: &str, time: Timestamp, first: Timestamp) -> Error {
+    Error::NotFound(format!(
+        "stream {name:?} of account {account:?} has no restore point at {}; its oldest is from {}",
+        show(time),
+        show(first)
+    ))
+}
+
+fn not_backed_up(cluster: &Cluster, account: &str, name: &str) -> Error {
+    Error::NotFound(format!(
+        "{} has no stream {name:?} of account {account:?}; `myelin backup list` shows the streams, and memory \
+         streams and excluded ones are not backed up",
+        cluster.repository.url(&cluster.id.to_string())
+    ))
+}
+
+/// The only cluster in the repository other than `except`.
+pub async fn source_cluster(repository: &Repository, except: Option<ClusterId>) -> Result<ClusterId, Error> {
+    let mut ids = clusters(repository).await?;
+    ids.retain(|id| Some(*id) != except);
+    let (url, other) = (repository.url(""), if except.is_some() { "another" } else { "any" });
+    match ids[..] {
+        [id] => Ok(id),
+        [] => Err(Error::NotFound(format!("{url} has no backup of {other} cluster; check the URL"))),
+        _ => {
+            let mut shown = Vec::new();
+            for id in ids.iter().take(SHOWN_MAX) {
+                let lists = Cluster { repository: repository.clone(), id: *id }.lists().await?;
+                let changed = lists.last().map(|time| format!(" (streams listed at {})", show(*time)));
+                shown.push(format!("{id}{}", changed.unwrap_or_default()));
+            }
+            Err(Error::NotFound(format!(
+                "{url} has backups of {} clusters; name the source cluster id: {}",
+                ids.len(),
+                shown.join(", ")
+            )))
+        }
+    }
+}
+
+/// The configuration of a copy that only holds the messages: nothing enters it, leaves it or is sent from it.
+pub fn copy_config(original: &StreamConfig, name: &str) -> StreamConfig {
+    StreamConfig {
+        name: name.to_owned(),
+        // A stream without subjects listens on its name, which could be an application's subject.
+        subjects: vec![format!("_MYELIN.COPY.{name}")],
+        retention: Retention::Limits,
+        max_age: Nanos::ZERO,
+        mirror: None,
+        mirror_direct: false,
+        sources: Vec::new(),
+        subject_transform: None,
+        republish: None,
+        allow_msg_ttl: false,
+        subject_delete_marker_ttl: Nanos::ZERO,
+        allow_msg_schedules: false,
+        sealed: false,
+        ..original.clone()
+    }
+}
