@@ -64,6 +64,10 @@ impl Host for BrokerHost {
         account.is_some_and(|account| account.leafnodes() > 0 || account.interest.has_leafnodes())
     }
 
+    fn load_account(&self, account: &str) {
+        self.bus.accounts.for_peer(account);
+    }
+
     fn write_wal(&self, batch: Batch) {
         self.wal.write(batch);
     }

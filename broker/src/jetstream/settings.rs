@@ -45,6 +45,7 @@ pub(super) fn from_options(bus: &Bus, options: &Options, capacity: Capacity) -> 
             interval: own.interval,
             rate_max: own.rate_max,
         }),
+        backup: None,
     }
 }
 

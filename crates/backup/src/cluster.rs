@@ -71,6 +71,16 @@ impl Cluster {
         Ok(self.holds().await?.into_iter().find(|hold| hold.is_named(name) && hold.until > now))
     }
 
+    /// The time of the backup with this name.
+    pub async fn time_of(&self, name: &str, now: Timestamp) -> Result<Timestamp, Error> {
+        self.hold(name, now).await?.map(|hold| hold.time).ok_or_else(|| {
+            let url = self.repository.url(&self.id.to_string());
+            Error::NotFound(format!(
+                "{url} has no backup {name:?}, or it has expired; `myelin backup list` shows the names"
+            ))
+        })
+    }
+
     /// Reads the name of a backup.
     pub async fn hold_name(&self, hold: &Hold) -> Result<String, Error> {
         Ok(String::from_utf8_lossy(&self.repository.get(hold.key(self.id)).await?.0).into_owned())

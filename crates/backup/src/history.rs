@@ -36,7 +36,7 @@ pub struct Upload<'a> {
     /// How long restore points are kept.
     pub retention: Duration,
     /// Asked with the number of segments so far. If it returns true, the upload ends with [`Outcome::Paused`].
-    pub should_pause: &'a (dyn Fn(usize) -> bool + Sync),
+    pub should_pause: &'a dyn Fn(usize) -> bool,
 }
 
 /// How an upload has ended.
@@ -45,10 +45,7 @@ pub enum Outcome {
     /// The newest point already has this state.
     Unchanged,
     /// There is a new point.
-    Written {
-        /// Its size, without its segments.
-        bytes: usize,
-    },
+    Written,
     /// It has made progress, and needs a new capture to continue.
     Paused,
 }
@@ -166,10 +163,10 @@ impl History {
             return Ok(Outcome::Paused);
         }
         drop(capture);
-        let bytes = self.record(upload.repository, Object::Point(name), &mut manifest).await?;
+        self.record(upload.repository, Object::Point(name), &mut manifest).await?;
         (self.serial, self.digest) = (self.serial + 1, Some(manifest.digest));
         self.first_point.get_or_insert(name.time);
-        Ok(Outcome::Written { bytes })
+        Ok(Outcome::Written)
     }
 
     /// Uploads the segments that `manifest` lacks. Returns false if it was paused.
@@ -201,19 +198,17 @@ impl History {
         Ok(plan::gaps(&self.segments, &manifest.live).is_empty())
     }
 
-    /// Writes a point or a progress record, and returns its size.
+    /// Writes a point or a progress record.
     async fn record(
         &mut self,
         repository: &Repository,
         object: Object,
         manifest: &mut Manifest,
-    ) -> Result<usize, Error> {
+    ) -> Result<(), Error> {
         manifest.segments.clone_from(&self.segments);
-        let content = manifest.encode()?;
-        let bytes = content.len();
-        repository.put(&self.dir.key(object), content).await?;
+        repository.put(&self.dir.key(object), manifest.encode()?).await?;
         self.unrecorded = 0;
-        Ok(bytes)
+        Ok(())
     }
 }
 

@@ -13,11 +13,12 @@ use store::stream::Cache;
 use crate::accounts::{self, Accounts};
 use crate::advisory;
 use crate::api::Api;
+use crate::backups::Backups;
 use crate::cluster::ClusterView;
 use crate::directory::{Directory, StreamEntry};
 use crate::health::{Health, Progress};
 use crate::host::{Host, Machine};
-use crate::input::{ApiInput, LinkInput, MetaInput, ShardInput, ShardView, StreamInput};
+use crate::input::{ApiInput, BackupInput, LinkInput, MetaInput, ShardInput, ShardView, StreamInput};
 use crate::link_driver::LinkDriver;
 use crate::meta::Meta;
 use crate::recovery::{self, StartError};
@@ -74,6 +75,8 @@ impl Engine {
             let shared = Arc::clone(&shared);
             machines.push(("links".to_owned(), Box::new(|| Box::new(LinkDriver::new(shared)))));
         }
+        let for_backups = Arc::clone(&shared);
+        machines.push(("backup".to_owned(), Box::new(|| Box::new(Backups::new(for_backups)))));
         let wal = WalWriter::new(wal, Arc::clone(&shared));
         Ok(Opened { engine: Self { shared, accounts: Mutex::new(accounts) }, wal, machines })
     }
@@ -100,6 +103,7 @@ impl Engine {
         self.shared.memory.resize(settings.working_memory);
         self.shared.settings.store(Arc::new(settings));
         self.accounts.lock().configure(&self.shared);
+        self.shared.backups.push(BackupInput::Wake);
         self.serve();
     }
 
@@ -159,6 +163,7 @@ impl Engine {
         self.shared.api.push(ApiInput::Stop);
         self.shared.meta.push(MetaInput::Stop);
         self.shared.link_driver.push(LinkInput::Stop);
+        self.shared.backups.push(BackupInput::Stop);
         self.shared.post_to_shards(|| ShardInput::Stop);
     }
 
@@ -259,6 +264,11 @@ impl Engine {
         self.shared.usage.is_disk_full.load(Relaxed)
     }
 
+    /// This server's part of the continuous backup, if that is configured and has started.
+    pub fn backup_status(&self) -> Option<api::jetstream::backup::ServerStatus> {
+        self.shared.backup_status.read(self.shared.host.now().monotonic)
+    }
+
     /// How the working memory is used.
     pub fn working_memory(&self) -> api::monitor::WorkingMemory {
         let waiting = &self.shared.usage.waiting;
@@ -285,6 +295,7 @@ impl Drop for Engine {
     fn drop(&mut self) {
         self.shared.api.clear();
         self.shared.meta.clear();
+        self.shared.backups.clear();
         self.shared.shards.iter().for_each(|shard| shard.clear());
     }
 }

@@ -59,6 +59,8 @@ pub trait Host: Send + Sync {
     fn has_leafnodes(&self, _account: &str) -> bool {
         false
     }
+    /// Starts to load an account that a resolver may know.
+    fn load_account(&self, _account: &str) {}
     /// Queues a batch for `WalWriter::write`. Batches keep their order.
     fn write_wal(&self, batch: Batch);
     /// Runs `WalWriter::write_in_place` on the calling thread and returns its result. Returns `None` without

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use api::ApiError;
+use api::jetstream::backup::{Create, Created, Info, Restore, Restored};
 use api::jetstream::consumer::ConsumerConfig;
 use api::jetstream::request::{StreamMove, StreamRequest};
 use api::jetstream::stream::{Placement, StreamConfig, StreamInfo};
@@ -21,7 +22,7 @@ use crate::cluster::GroupStatus;
 use crate::directory::quota::Permit;
 use crate::directory::{AccountEntry, StreamEntry};
 use crate::draft::Draft;
-use crate::frame::{Flow, Hello, MetaFrame, StreamFrame, Survey};
+use crate::frame::{BackupFrame, Flow, Hello, MetaFrame, StreamFrame, Survey};
 use crate::host::{Now, Outgoing};
 use crate::link::Link;
 use crate::mailbox::Weighted;
@@ -324,6 +325,33 @@ pub(crate) enum ApiInput {
 }
 
 impl Weighted for ApiInput {}
+
+/// A request of the system account about continuous backup.
+pub(crate) enum BackupRequest {
+    Info(Respond<Info>),
+    Create(Create, Respond<Created>),
+    Restore(Box<Restore>, Respond<Restored>),
+}
+
+impl BackupRequest {
+    pub(crate) fn refuse(self, outgoing: &mut Outgoing, error: ApiError) {
+        match self {
+            Self::Info(respond) => respond(outgoing, Err(error)),
+            Self::Create(_, respond) => respond(outgoing, Err(error)),
+            Self::Restore(_, respond) => respond(outgoing, Err(error)),
+        }
+    }
+}
+
+pub(crate) enum BackupInput {
+    Request(BackupRequest),
+    Frame(NodeId, Box<BackupFrame>),
+    /// The settings have changed, or a future can continue.
+    Wake,
+    Stop,
+}
+
+impl Weighted for BackupInput {}
 
 pub(crate) enum LinkInput {
     /// A mark has arrived.

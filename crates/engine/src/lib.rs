@@ -5,8 +5,8 @@
 //! - the [`WalWriter`], with the batches passed to [`Host::write_wal`];
 //! - the jobs passed to [`Host::spawn`];
 //! - every [`Machine`]: the shards, which own the stream replicas; the meta machine, which owns the
-//!   catalogue and tracks the other servers; the API machine, which routes and parses requests; and, in a
-//!   cluster, the link driver, which paces the traffic to other servers.
+//!   catalogue and tracks the other servers; the API machine, which routes and parses requests; the backup
+//!   machine; and, in a cluster, the link driver, which paces the traffic to other servers.
 //!
 //! Machines exchange work through mailboxes, so they can run on one thread each or all on the same one.
 //! `docs/replication.md` describes the cluster protocol.
@@ -15,6 +15,8 @@ mod accounts;
 mod advisory;
 mod api;
 mod api_totals;
+mod backup_status;
+mod backups;
 mod catalogue;
 mod clock;
 mod cluster;
@@ -71,7 +73,8 @@ pub use memory::waiting_max;
 pub use message::{Message, Outbound};
 pub use recovery::StartError;
 pub use settings::{
-    AccountSettings, Config, ELECTION_TIMEOUT_DEFAULT, RebalanceSettings, Settings, SyncPolicy,
+    AccountSettings, BackupSettings, Config, ELECTION_TIMEOUT_DEFAULT, RebalanceSettings, Settings,
+    SyncPolicy,
 };
 pub use shared::Counters;
 pub use slow::SlowWatch;

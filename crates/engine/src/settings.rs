@@ -4,6 +4,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
+use backup::{Bucket, Keys};
 use jetstream::limits::{AccountLimits, ServerLimits};
 use serde::{Deserialize, Serialize};
 use store::disk::Disk;
@@ -139,6 +140,9 @@ pub struct Settings {
     pub election_timeout: Duration,
     /// Automatic rebalancing, if it is enabled.
     pub rebalance: Option<RebalanceSettings>,
+    /// Continuous backup, if it is enabled. Another pointer interrupts all uploads and restores, so a reload keeps this
+    /// one unless something in it has changed.
+    pub backup: Option<Arc<BackupSettings>>,
 }
 
 impl Default for Settings {
@@ -157,6 +161,7 @@ impl Default for Settings {
             cluster_id: None,
             election_timeout: ELECTION_TIMEOUT_DEFAULT,
             rebalance: None,
+            backup: None,
         }
     }
 }
@@ -172,6 +177,41 @@ pub struct RebalanceSettings {
     pub rate_max: u64,
 }
 
+/// Continuous backup to object storage.
+#[derive(Debug)]
+pub struct BackupSettings {
+    /// The destination.
+    pub bucket: Arc<dyn Bucket>,
+    /// The encryption keys.
+    pub keys: Arc<Keys>,
+    /// The time between two restore points of a changing stream.
+    pub interval: Duration,
+    /// How long restore points are kept.
+    pub retention: Duration,
+    /// Patterns for `account/stream`, in which `*` matches any text.
+    pub exclude: Vec<String>,
+    /// The size at which a segment is closed, before compression.
+    pub segment_bytes: u64,
+}
+
+impl BackupSettings {
+    /// The default of [`Self::segment_bytes`].
+    pub const SEGMENT_BYTES: u64 = 8 << 20;
+
+    pub(crate) fn excludes(&self, account: &str, stream: &str) -> bool {
+        self.exclude.iter().any(|pattern| matches_glob(pattern, &format!("{account}/{stream}")))
+    }
+}
+
+fn matches_glob(pattern: &str, text: &str) -> bool {
+    let Some((start, rest)) = pattern.split_once('*') else { return pattern == text };
+    let (middle, end) = rest.rsplit_once('*').unwrap_or(("", rest));
+    let inner = text.strip_prefix(start).and_then(|text| text.strip_suffix(end));
+    inner
+        .and_then(|inner| middle.split('*').try_fold(inner, |text, part| Some(text.split_once(part)?.1)))
+        .is_some()
+}
+
 /// JetStream settings of one account.
 #[derive(Debug, Clone)]
 pub struct AccountSettings {
@@ -182,4 +222,17 @@ pub struct AccountSettings {
     /// Without JetStream, its requests get no error either: it imports the API from another account, or the server
     /// has refused its limits.
     pub is_silent: bool,
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_star_matches_any_text_and_nothing_else_is_special() {
+        let patterns = ["APP/cache-1", "APP/cache-*", "*/cache-1", "*", "A*/*c*-*1", "APP/cache-1*"];
+        assert!(patterns.iter().all(|pattern| matches_glob(pattern, "APP/cache-1")));
+        let patterns = ["APP/cache", "APP/cache-?", "app/*", "APP/cache-*-1", "*/*1*1", ""];
+        assert!(!patterns.iter().any(|pattern| matches_glob(pattern, "APP/cache-1")));
+    }
 }

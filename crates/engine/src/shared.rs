@@ -13,15 +13,17 @@ use parking_lot::Mutex;
 use store::Timestamp;
 
 use crate::api_totals::ApiTotals;
+use crate::backup_status::BackupStatus;
 use crate::catalogue::META_GROUP;
 use crate::clock::SteadyClock;
 use crate::cluster::ClusterView;
-use crate::directory::Directory;
+use crate::directory::{AccountEntry, Directory};
 use crate::disk_state::DiskState;
+use crate::draft::Isolated;
 use crate::frame::{self, ApiFrame, Body, Header, LinkFrame, StreamFrame};
 use crate::health::Health;
 use crate::host::{Host, Lane, Now, Outgoing};
-use crate::input::{ApiInput, LinkInput, MetaInput, ShardInput, StreamInput, WalEvent};
+use crate::input::{ApiInput, BackupInput, LinkInput, MetaInput, ShardInput, StreamInput, WalEvent};
 use crate::link::Links;
 use crate::mailbox::{Locked, Mailbox};
 use crate::memory::WorkingMemory;
@@ -89,6 +91,8 @@ pub(crate) struct Shared {
     pub(crate) meta: Mailbox<MetaInput>,
     pub(crate) api: Mailbox<ApiInput>,
     pub(crate) link_driver: Mailbox<LinkInput>,
+    pub(crate) backups: Arc<Mailbox<BackupInput>>,
+    pub(crate) backup_status: BackupStatus,
     pub(crate) links: Links,
     pub(crate) started: Timestamp,
     /// The catalogue index that the directory reflects.
@@ -125,6 +129,8 @@ impl Shared {
             meta: Mailbox::new(0, 0),
             api: Mailbox::new(config.requests_max, 0),
             link_driver: Mailbox::new(0, 0),
+            backups: Arc::new(Mailbox::new(0, 0)),
+            backup_status: BackupStatus::default(),
             links: Links::default(),
             settings: ArcSwap::from_pointee(settings),
             directory: Directory::default(),
@@ -153,6 +159,13 @@ impl Shared {
     /// The time, with a steady wall clock.
     pub(crate) fn now(&self) -> Now {
         self.clock.advance(self.host.now())
+    }
+
+    /// The surroundings for a draft of this account.
+    pub(crate) fn isolated(self: &Arc<Self>, account: &AccountEntry) -> Isolated {
+        let timekeeper = Arc::clone(self);
+        let clock = Box::new(move || timekeeper.now().wall);
+        Isolated { host: Arc::clone(&self.host), clock, limits: account.limits.load_full() }
     }
 
     pub(crate) fn disk_state(&self) -> DiskState {
@@ -357,6 +370,7 @@ impl Shared {
     fn dispatch(&self, from: NodeId, body: Body, mut data: Bytes) {
         match body {
             Body::Hello(_) | Body::Link(_) => {}
+            Body::Backup(frame) => self.backups.push(BackupInput::Frame(from, frame)),
             Body::Meta(frame) => self.meta.push(MetaInput::Frame(frame, data)),
             // A client has sent it, so it counts against the client lane, and is dropped if that is full.
             Body::Stream(group, StreamFrame::DirectGet { lengths }) => {

@@ -12,7 +12,7 @@ use jetstream::Stream;
 use multiraft::NodeId;
 
 use super::context::Ctx;
-use super::{refusal, rescue};
+use super::{continuous_backup, refusal, rescue};
 use crate::advisory;
 use crate::cluster::{consumer_replicas, peer_id};
 use crate::host::{Now, Outgoing};
@@ -141,6 +141,7 @@ pub(super) fn system_request(ctx: Ctx, outgoing: &mut Outgoing, tokens: &[&str])
         ["INFO"] => ctx.answer::<response::AccountInfo>(outgoing, Err(refused)),
         ["ACCOUNT", "PURGE", account] if ctx.meets_level() => purge_account(ctx, account),
         ["SERVER", "DIGEST", account, name] => digest(ctx, outgoing, account, name),
+        ["BACKUP", verb] => continuous_backup::request(ctx, outgoing, verb),
         _ if !is_administration => ctx.answer::<response::System>(outgoing, Err(refused)),
         _ if !ctx.shared.config.clustered => ctx.ignore(),
         _ if !ctx.meets_level() => {

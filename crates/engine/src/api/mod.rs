@@ -7,6 +7,7 @@ mod backup;
 mod cluster;
 mod consumer;
 mod context;
+mod continuous_backup;
 mod list;
 mod refusal;
 mod removal;

@@ -25,7 +25,7 @@ use crate::catalogue::Asset;
 use crate::clock::api_time;
 use crate::dead_letter_cycles;
 use crate::directory::AccountEntry;
-use crate::draft::{Draft, Isolated};
+use crate::draft::Draft;
 use crate::handlers::Subscriptions;
 use crate::host::{Handler, Now, Outgoing};
 use crate::input::{ApiInput, Change, MetaInput, StreamChange, Task};
@@ -132,9 +132,7 @@ impl Restore {
     fn new(ctx: Ctx, request: Box<StreamRequest>, asset: Arc<Asset>, slot: Slot) -> Self {
         let (shared, account) = (Arc::clone(&ctx.shared), Arc::clone(&ctx.request.account));
         let (stream, start) = (asset.config.name.clone(), api_time(shared.now().wall));
-        let timekeeper = Arc::clone(&shared);
-        let clock = Box::new(move || timekeeper.now().wall);
-        let outside = Isolated { host: Arc::clone(&shared.host), clock, limits: account.limits.load_full() };
+        let outside = shared.isolated(&account);
         let (storage, payload_max) = (Arc::clone(&shared.storage), shared.settings.load().limits.payload_max);
         let scopes = PublishScope::read_all(&ctx.request.message.headers);
         let restore = Self {

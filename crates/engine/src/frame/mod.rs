@@ -12,6 +12,7 @@
 //! | 8 | sender's synced WAL position |
 //! | 4 | length of the body |
 
+mod backup;
 mod link;
 mod meta;
 mod stream;
@@ -24,6 +25,7 @@ use bytes::{Buf, BufMut, Bytes};
 use multiraft::{GroupId, NodeId};
 use serde::{Deserialize, Serialize};
 
+pub(crate) use self::backup::*;
 use crate::catalogue::META_GROUP;
 use crate::host::Lane;
 use crate::request::Itinerary;
@@ -71,6 +73,7 @@ pub(crate) enum Body {
     Stream(GroupId, StreamFrame),
     Api(Box<ApiFrame>),
     Link(LinkFrame),
+    Backup(Box<BackupFrame>),
 }
 
 impl Body {

@@ -60,7 +60,9 @@ impl Process {
             Engine::open(Arc::new(host.clone()), config, settings, Arc::default())?;
         *wal.lock() = Some(writer);
         let mut threads = Vec::new();
-        for (name, build) in machines {
+        // Without work, the backup machine would only use up random numbers.
+        let has_backups = engine.settings().backup.is_some();
+        for (name, build) in machines.into_iter().filter(|(name, _)| has_backups || name != "backup") {
             let (machine, is_woken) = (build(), Arc::new(AtomicBool::new(true)));
             let flag = Arc::clone(&is_woken);
             machine.set_waker(Box::new(move || flag.store(true, Relaxed)));

@@ -89,7 +89,7 @@ impl Stream {
     }
 
     /// Records damage that a snapshot ran into.
-    pub(crate) fn report_damage(&mut self, damage: Damage) {
+    pub fn report_damage(&mut self, damage: Damage) {
         self.state.store.report_damage(damage);
     }
 }

@@ -1,0 +1,41 @@
+//! `BACKUP.*`: passes the system account's requests to the backup machine.
+
+use std::sync::Arc;
+
+use api::ApiError;
+use api::jetstream::response::Body;
+
+use super::context::Ctx;
+use crate::host::Outgoing;
+use crate::input::{BackupInput, BackupRequest, Respond};
+
+pub(super) fn request(ctx: Ctx, outgoing: &mut Outgoing, verb: &str) {
+    match verb {
+        "INFO" => submit(ctx, outgoing, Ok(()), |(), respond| BackupRequest::Info(respond)),
+        "CREATE" => {
+            let body = ctx.required_body();
+            submit(ctx, outgoing, body, BackupRequest::Create);
+        }
+        "RESTORE" => {
+            let body = ctx.required_body().map(Box::new);
+            submit(ctx, outgoing, body, BackupRequest::Restore);
+        }
+        _ => ctx.ignore(),
+    }
+}
+
+fn submit<B, T: Body>(
+    ctx: Ctx,
+    outgoing: &mut Outgoing,
+    body: Result<B, ApiError>,
+    request: impl FnOnce(B, Respond<T>) -> BackupRequest,
+) {
+    match body {
+        Ok(body) => {
+            let mailbox = Arc::clone(&ctx.shared.backups);
+            let respond = ctx.then(|ctx, outgoing, result| ctx.answer(outgoing, result));
+            mailbox.push(BackupInput::Request(request(body, respond)));
+        }
+        Err(error) => ctx.answer::<T>(outgoing, Err(error)),
+    }
+}

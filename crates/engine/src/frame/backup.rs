@@ -1,0 +1,36 @@
+//! Frames about continuous backup. A server without that feature ignores them.
+
+use multiraft::GroupId;
+use serde::{Deserialize, Serialize};
+
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) enum BackupFrame {
+    Poll(BackupPoll),
+    Report(BackupReport),
+}
+
+/// The meta leader's request for a report. Times are Unix nanoseconds.
+#[derive(Debug, Clone, Copy, Serialize, Deserialize)]
+pub(crate) struct BackupPoll {
+    pub(crate) survey: u64,
+    /// A new value other than zero asks for an upload of every stream now.
+    pub(crate) flush: u64,
+    /// The time of the oldest stream list.
+    pub(crate) first_list: i64,
+    /// A stream that was last saved before this time should be checked now.
+    pub(crate) wanted: i64,
+}
+
+/// The uploads of the streams that a server leads.
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct BackupReport {
+    pub(crate) survey: u64,
+    /// The server's clock.
+    pub(crate) time: i64,
+    /// For each saved stream, the time before which its changes are saved, and whether that was after the flush.
+    pub(crate) saved: Vec<(GroupId, i64, bool)>,
+    /// The latest first restore point among the streams that are older than the oldest list.
+    pub(crate) complete_from: Option<i64>,
+    pub(crate) uploaded_bytes: u64,
+    pub(crate) errors: Vec<String>,
+}
