@@ -249,6 +249,7 @@ fn report(old: &Options, new: &Options, changes: &[Change]) {
             "server_tags" => tracing::info!("Reloaded: tags"),
             "server_metadata" => tracing::info!("Reloaded: metadata"),
             "jetstream.limits" => tracing::info!("Reloaded: JetStream limits"),
+            "jetstream.backup" => tracing::info!("Reloaded: JetStream backup"),
             "jetstream.max_memory_store" => tracing::info!("Reloaded: JetStream max_mem_store = {value}"),
             "jetstream.max_file_store" => tracing::info!("Reloaded: JetStream max_file_store = {value}"),
             // Blocks, and addresses with passwords, are not written out.

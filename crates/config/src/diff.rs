@@ -300,6 +300,7 @@ impl Differ {
             &to.election_timeout,
         );
         self.compare_block("jetstream.rebalance", "JetStreamRebalance", &from.rebalance, &to.rebalance);
+        self.compare_block("jetstream.backup", "JetStreamBackup", &from.backup, &to.backup);
         self.jetstream_queues(from, to);
         self.compare_block("jetstream.limits", "JetStreamLimits", &from.limits, &to.limits);
     }

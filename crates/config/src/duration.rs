@@ -17,6 +17,15 @@ pub(crate) fn parse(text: &str) -> Result<(bool, Duration), String> {
     Ok((nanos < 0, Duration::from_nanos(nanos.unsigned_abs())))
 }
 
+/// Reads a duration that is not negative and may have days: `7d`, `1d12h`.
+pub fn parse_long_duration(text: &str) -> Result<Duration, String> {
+    let nanos = api::duration::parse(text, &[("d", 24 * 3600 * NANOS_PER_SECOND as u64)]).ok();
+    let nanos = nanos.and_then(|nanos| u64::try_from(nanos).ok());
+    nanos
+        .map(Duration::from_nanos)
+        .ok_or_else(|| format!("{text:?} is not a duration such as 90s, 12h or 7d"))
+}
+
 /// Writes a duration: `2m0s`, `1.5s`, `300ms`.
 pub fn format_duration(duration: Duration) -> String {
     let nanos = duration.as_nanos();

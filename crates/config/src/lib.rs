@@ -19,7 +19,7 @@ mod validate;
 pub use decode::strip_variables;
 pub use diagnostic::{Diagnostic, Position};
 pub use diff::{Change, diff};
-pub use duration::format_duration;
+pub use duration::{format_duration, parse_long_duration};
 pub use load::{Loaded, load, load_tree};
 pub use options::Options;
 pub use reload_class::{ReloadClass, reload_class};

@@ -259,6 +259,11 @@ impl Checker<'_> {
                 self.error("jetstream.domain", "invalid domain name: may not contain ., * or >");
             }
         }
+        let is_plain = options.jetstream.backup.as_ref().is_some_and(|backup| backup.key_file.is_none());
+        if is_plain && options.jetstream.encryption_key.is_some() {
+            let message = "the store is encrypted, but its backup would not be: set key_file in backup";
+            self.error("jetstream.backup", message);
+        }
         let cluster = options.cluster.as_ref().filter(|cluster| cluster.listen.is_some());
         let (true, Some(cluster)) = (options.jetstream.enabled, cluster) else { return };
         if options.server_name.is_none() {

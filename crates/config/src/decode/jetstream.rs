@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use super::field::Field;
-use super::{Report, set};
+use super::{Report, backup, set};
 use crate::Secret;
 use crate::diagnostic::Position;
 use crate::duration;
@@ -84,6 +84,7 @@ fn storage(field: &Field<'_>, block: &mut Block, report: &mut Report) -> bool {
         "max_file_store" => {
             set(&mut options.max_file_store, size(field, "max_file_store", report).map(unsigned));
         }
+        "backup" => options.backup = backup::decode(field, report),
         "sync_interval" => set(&mut options.sync, sync_mode(field, report)),
         _ => return false,
     }

@@ -3,6 +3,7 @@
 mod accounts;
 mod address;
 mod authorization;
+mod backup;
 mod callout;
 mod cluster;
 mod field;

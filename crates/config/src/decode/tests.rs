@@ -1,5 +1,6 @@
 //! Tables of keys, defaults and texts, through `load` as the broker uses it.
 
+mod backup;
 mod compatibility;
 mod imports;
 mod jetstream;

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use super::Backup;
 use crate::Secret;
 
 /// Messages that wait for a stream unless configured.
@@ -63,6 +64,8 @@ pub struct JetStream {
     pub unique_tag: Option<String>,
     /// `rebalance`, if it is enabled.
     pub rebalance: Option<Rebalance>,
+    /// `backup`.
+    pub backup: Option<Backup>,
     /// `max_outstanding_catchup`, bytes.
     pub max_outstanding_catchup: Option<u64>,
     /// `max_buffered_size`, bytes of messages that wait for a stream.
@@ -96,6 +99,7 @@ impl Default for JetStream {
             election_timeout: None,
             unique_tag: None,
             rebalance: None,
+            backup: None,
             max_outstanding_catchup: None,
             max_buffered_bytes: None,
             max_buffered_messages: BUFFERED_MESSAGES_MAX_DEFAULT,

@@ -4,6 +4,7 @@
 
 mod accounts;
 mod authorization;
+mod backup;
 mod cluster;
 mod gateway;
 mod jetstream;
@@ -30,6 +31,7 @@ pub use authorization::{
     SubjectPermission, SubjectRule, User,
 };
 pub(crate) use authorization::{RESPONSES_EXPIRES_DEFAULT, RESPONSES_MAX_DEFAULT};
+pub use backup::{Backup, BucketUrl, Endpoint, ObjectStorage, Region, SecretSource, StorageCredentials};
 pub use cluster::{
     Cluster, Compression, RTT_THRESHOLDS_DEFAULT, RouteAuthorization, RoutePermissions, RoutePool, RouteUrl,
     authority,

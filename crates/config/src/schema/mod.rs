@@ -56,6 +56,8 @@ pub enum Section {
     JetStreamBatch,
     /// `rebalance` of `jetstream`.
     JetStreamRebalance,
+    /// `backup` of `jetstream`.
+    JetStreamBackup,
     /// `cluster`.
     Cluster,
     /// `authorization` of `cluster` or `gateway`.

@@ -32,6 +32,7 @@ const SECTIONS: &[(Section, &str)] = &[
     (Section::JetStreamLimits, "`limits` of `jetstream`"),
     (Section::JetStreamBatch, "`batch` in these limits"),
     (Section::JetStreamRebalance, "`rebalance` of `jetstream`, as a map"),
+    (Section::JetStreamBackup, "`backup` of `jetstream`"),
     (Section::Tls, "`tls`"),
     (Section::Certificate, "An entry of `certs`"),
     (Section::OcspPeer, "`ocsp_peer` as a map"),

@@ -63,6 +63,7 @@ fn every_key_of_the_block_is_decoded() {
         election_timeout: Some(Duration::from_secs(5)),
         unique_tag: Some("az:".into()),
         rebalance: Some(Rebalance { is_paused: true, interval: Duration::from_secs(3), rate_max: 2 << 20 }),
+        backup: None,
         max_outstanding_catchup: Some(32 << 20),
         max_buffered_bytes: Some(1 << 20),
         max_buffered_messages: 7,
