@@ -5,7 +5,7 @@ use std::hash::Hasher as _;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use store::crypt::{self, Cipher, ENVELOPE_BYTES, Entropy, KeyId, Keyring, MasterKey};
+use store::crypt::{self, Cipher, ENVELOPE_BYTES, Entropy, KeyId, Keyring, MasterKey, NONCE_BYTES};
 use twox_hash::XxHash3_64;
 
 use crate::error::Error;
@@ -49,7 +49,7 @@ impl Keys {
             return Ok(content.into());
         };
         let (file_key, envelope) = keyring.create(key);
-        content.splice(..0, [&MAGIC[..], &[VERSION, ENCRYPTED], &envelope].concat());
+        content.splice(..0, [&MAGIC[..], &[VERSION, ENCRYPTED], &envelope, &[0; NONCE_BYTES]].concat());
         file_key.encrypt_tail(key.as_bytes(), &mut content, HEAD_BYTES + ENVELOPE_BYTES)?;
         Ok(content.into())
     }

@@ -43,7 +43,8 @@ pub const ENVELOPE_BYTES: usize = 72;
 /// Bytes that encryption adds to a frame.
 pub const OVERHEAD_BYTES: usize = NONCE_BYTES + TAG_BYTES;
 
-const NONCE_BYTES: usize = 12;
+/// Length of the nonce at the start of a frame.
+pub const NONCE_BYTES: usize = 12;
 const TAG_BYTES: usize = 16;
 const KEY_BYTES: usize = 32;
 /// Version of the envelope.
