@@ -3,6 +3,7 @@
 pub mod clock;
 pub mod convert;
 pub mod descriptors;
+pub mod entropy;
 pub mod gate;
 mod identity;
 mod life;

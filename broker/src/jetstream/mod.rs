@@ -1,7 +1,6 @@
 //! Runs the JetStream engine: its threads, its disk, and its connection to the message bus.
 
 mod capacity;
-mod entropy;
 mod host;
 mod linger;
 mod peers;

@@ -12,12 +12,12 @@ use store::stream::BLOCK_BYTES_DEFAULT;
 use store::wal;
 
 use super::capacity::Capacity;
-use super::entropy::SystemEntropy;
 use super::host::{BrokerHost, Frames};
 use super::store_dir::{StoreDir, StoreDirError, WAL_DIR, os_disk};
 use super::tunnel::TunnelDriver;
 use super::workers::Workers;
 use super::{JetStream, settings, threads};
+use crate::base::entropy::SystemEntropy;
 use crate::base::{COMPATIBLE_VERSION, clock, descriptors};
 use crate::bus::{Bus, extension};
 

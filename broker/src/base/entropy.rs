@@ -4,7 +4,7 @@ use store::crypt::Entropy;
 
 /// The system's generator, as the `rand` crate serves it to this thread.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct SystemEntropy;
+pub struct SystemEntropy;
 
 impl Entropy for SystemEntropy {
     fn fill(&self, bytes: &mut [u8]) {
