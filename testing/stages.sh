@@ -46,6 +46,10 @@ run_tests() {
 }
 
 stage_tools() {
+  if ! skipped "installation of MinIO" "$(testing/tools/minio.sh --check 2>&1)"; then
+    MYELIN_MINIO=$(testing/tools/minio.sh) || return
+    export MYELIN_MINIO
+  fi
   skipped "comparisons with nats-server, nats CLI walkthroughs, JSON schema checks" "$(missing go)" && return
   MYELIN_TOOLS=$(testing/tools/build.sh) || return
   export MYELIN_TOOLS MYELIN_REFERENCE=$MYELIN_TOOLS/nats-server

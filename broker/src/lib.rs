@@ -14,6 +14,7 @@ pub mod jetstream;
 pub mod leafnode;
 pub mod migrate;
 pub mod mqtt;
+pub mod object_storage;
 pub mod peer;
 pub mod report;
 pub mod route;

@@ -5,6 +5,7 @@ use std::process::ExitCode;
 use std::sync::Arc;
 
 use broker::base::{COMPATIBLE_VERSION, VERSION, logging};
+use broker::jetstream::Backup;
 use broker::server::signals::Signals;
 use broker::server::{Loaded, Server, files, health_check, signal_sender};
 use config::Diagnostic;
@@ -54,6 +55,9 @@ fn test(program: &str, command: CommandLine) -> ExitCode {
         Ok((loaded, warnings)) => {
             report(program, &warnings);
             if let Err(e) = loaded.check_tls() {
+                return fail(&format!("{program}: {path}: {e}"));
+            }
+            if let Err(e) = Backup::default().prepare(&loaded.options) {
                 return fail(&format!("{program}: {path}: {e}"));
             }
             let digest = loaded.digest.unwrap_or_default();

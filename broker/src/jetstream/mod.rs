@@ -1,5 +1,6 @@
 //! Runs the JetStream engine: its threads, its disk, and its connection to the message bus.
 
+mod backup;
 mod capacity;
 mod host;
 mod linger;
@@ -21,6 +22,7 @@ use engine::Engine;
 use parking_lot::Mutex;
 
 use crate::base::clock;
+pub use backup::Backup;
 use capacity::Capacity;
 use host::BrokerHost;
 pub use start::{StartError, start};
@@ -36,6 +38,7 @@ pub struct JetStream {
     engine: Arc<Engine>,
     host: Arc<BrokerHost>,
     capacity: Capacity,
+    backup: Mutex<Backup>,
     _store_dir: store_dir::StoreDir,
     machines: Mutex<Vec<JoinHandle<()>>>,
 }
@@ -46,9 +49,15 @@ impl JetStream {
         &self.engine
     }
 
-    /// Applies reloaded limits, tags and accounts.
-    pub fn reload(&self, options: &Options) {
-        self.engine.reload(settings::from_options(&self.host.bus, options, self.capacity));
+    /// The active backup, from which a reload prepares the next.
+    pub fn backup(&self) -> Backup {
+        self.backup.lock().clone()
+    }
+
+    /// Applies reloaded limits, tags, accounts and backup settings.
+    pub fn reload(&self, options: &Options, backup: Backup) {
+        self.engine.reload(settings::from_options(&self.host.bus, options, self.capacity, &backup));
+        *self.backup.lock() = backup;
     }
 
     /// Transfers this server's leaderships to other servers. Blocks.

@@ -7,6 +7,7 @@ use config::options::Options;
 use engine::{AccountSettings, Engine, RebalanceSettings, Settings};
 use jetstream::limits::{BatchLimits, ServerLimits};
 
+use super::backup::Backup;
 use super::capacity::Capacity;
 use crate::bus::accounts::{AccountObserver, AccountSpec, Changes};
 use crate::bus::{Bus, extension};
@@ -24,7 +25,7 @@ pub(super) fn without_effect(options: &Options) -> Vec<&'static str> {
     all.into_iter().filter(|(_, is_set)| *is_set).map(|(name, _)| name).collect()
 }
 
-pub(super) fn from_options(bus: &Bus, options: &Options, capacity: Capacity) -> Settings {
+pub(super) fn from_options(bus: &Bus, options: &Options, capacity: Capacity, backup: &Backup) -> Settings {
     let jetstream = &options.jetstream;
     let configured = bus.accounts.entries().into_iter().filter(|entry| entry.spec.jwt.is_none());
     Settings {
@@ -45,7 +46,7 @@ pub(super) fn from_options(bus: &Bus, options: &Options, capacity: Capacity) -> 
             interval: own.interval,
             rate_max: own.rate_max,
         }),
-        backup: None,
+        backup: backup.settings(),
     }
 }
 

@@ -11,6 +11,7 @@ use store::disk::reserve::ReserveDisk;
 use store::stream::BLOCK_BYTES_DEFAULT;
 use store::wal;
 
+use super::backup::Backup;
 use super::capacity::Capacity;
 use super::host::{BrokerHost, Frames};
 use super::store_dir::{StoreDir, StoreDirError, WAL_DIR, os_disk};
@@ -20,6 +21,7 @@ use super::{JetStream, settings, threads};
 use crate::base::entropy::SystemEntropy;
 use crate::base::{COMPATIBLE_VERSION, clock, descriptors};
 use crate::bus::{Bus, extension};
+use crate::object_storage::OpenError;
 
 /// There is one shard per core, up to this number.
 const SHARDS_MAX: usize = 16;
@@ -35,6 +37,9 @@ pub enum StartError {
     /// The store cannot be recovered.
     #[error(transparent)]
     Engine(#[from] engine::StartError),
+    /// The backup's files cannot be used.
+    #[error(transparent)]
+    Backup(#[from] OpenError),
     /// A thread cannot be started.
     #[error("JetStream thread: {0}")]
     Thread(#[from] std::io::Error),
@@ -47,13 +52,14 @@ pub async fn start(bus: &Arc<Bus>, health: Arc<Health>) -> Result<Option<JetStre
         return Ok(None);
     }
     let began = clock::now();
+    let backup = Backup::default().prepare(&options)?;
     let store_dir = StoreDir::open(options.store_dir.as_deref().map(Path::new))?;
     let dir = store_dir.path.clone();
     let capacity =
         tokio::task::spawn_blocking(move || Capacity::measure(&dir)).await.map_err(std::io::Error::from)?;
     descriptors::reserve();
     let config = engine_config(bus, &options, &store_dir.path, capacity)?;
-    let settings = settings::from_options(bus, &options, capacity);
+    let settings = settings::from_options(bus, &options, capacity, &backup);
     announce(&config, &options, capacity);
     let tunnel = TunnelDriver::new(bus, &config);
     let host = Arc::new(BrokerHost {
@@ -91,7 +97,8 @@ pub async fn start(bus: &Arc<Bus>, health: Arc<Health>) -> Result<Option<JetStre
     host.tunnel.iter().for_each(|tunnel| tunnel.open(&engine));
     bus.accounts.observe(Arc::new(settings::ResolvedAccounts(Arc::clone(&engine))));
     tracing::info!("  JetStream recovered {} streams in {:?}", engine.health().streams(), began.elapsed());
-    Ok(Some(JetStream { engine, host, capacity, _store_dir: store_dir, machines: machines.into() }))
+    let (backup, machines) = (backup.into(), machines.into());
+    Ok(Some(JetStream { engine, host, capacity, backup, _store_dir: store_dir, machines }))
 }
 
 fn engine_config(
@@ -151,6 +158,9 @@ fn announce(config: &Config, options: &Options, capacity: Capacity) {
     tracing::info!("  Store Directory: {:?}", config.dir.display().to_string());
     if let Some(domain) = &config.domain {
         tracing::info!("  Domain:          {domain}");
+    }
+    if let Some(backup) = &options.jetstream.backup {
+        tracing::info!("  Backup:          {}", backup.storage.url);
     }
     if config.wal.crypt.is_some() {
         tracing::info!("  Encryption:      {:?}", options.jetstream.cipher);

@@ -43,6 +43,7 @@ pub fn jsz(reporter: &Reporter, options: &JszOptions) -> Result<Jsz, PageError> 
     page.config = config(engine, &reporter.bus.options());
     page.limits = Some(limits(&reporter.bus.options()));
     page.working_memory = Some(engine.working_memory());
+    page.backup = engine.backup_status();
     (page.volume_low, page.volume_full) = (engine.is_volume_low(), engine.is_volume_full());
     page.faults = options.faults.then(|| faults(engine));
     page.streams = entries.iter().map(|entry| streams(entry)).sum();

@@ -3,6 +3,7 @@
 //! Metrics of prometheus-nats-exporter keep its names (`gnatsd_*`), so existing dashboards work. Others start
 //! with `myelin_`.
 
+mod backup;
 mod jetstream;
 mod links;
 mod rate_limits;

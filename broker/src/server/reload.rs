@@ -16,7 +16,9 @@ use crate::bus::info;
 use crate::client::{ClientService, ClientTls};
 use crate::gateway::{GatewayService, GatewayTls};
 use crate::http::HttpService;
+use crate::jetstream::Backup;
 use crate::leafnode;
+use crate::object_storage::OpenError;
 use crate::route::{RouteService, RouteTls};
 use crate::server::Server;
 use crate::transport::ocsp::{Prepared as PreparedOcsp, StapleError};
@@ -45,6 +47,9 @@ pub enum ReloadError {
     /// A certificate has no OCSP staple.
     #[error(transparent)]
     Ocsp(#[from] StapleError),
+    /// The backup's files cannot be used.
+    #[error(transparent)]
+    Backup(#[from] OpenError),
     /// The log file does not open.
     #[error(transparent)]
     Log(#[from] LogError),
@@ -74,6 +79,7 @@ struct Prepared {
     gateway_tls: GatewayTls,
     leafnodes: leafnode::Prepared,
     resolver: resolver::Prepared,
+    backup: Backup,
 }
 
 /// Reloads the configuration. The outcome is also in the log.
@@ -104,6 +110,7 @@ async fn prepare(server: &Arc<Server>) -> Result<(Prepared, PreparedOcsp), Reloa
 
 async fn load(server: &Arc<Server>) -> Result<Prepared, ReloadError> {
     let (source, old) = (Arc::clone(server), with_bound_ports(server));
+    let backup = server.reporter.jetstream.get().map(|running| running.backup()).unwrap_or_default();
     // Files may be on a slow disk, and connections share this thread.
     tokio::task::spawn_blocking(move || {
         let source = &source.source;
@@ -112,7 +119,7 @@ async fn load(server: &Arc<Server>) -> Result<Prepared, ReloadError> {
         for warning in &loaded.warnings {
             tracing::warn!("{warning}");
         }
-        check(&old, loaded)
+        check(&old, &backup, loaded)
     })
     .await?
 }
@@ -137,7 +144,7 @@ fn with_bound_ports(server: &Server) -> Options {
     options
 }
 
-fn check(old: &Options, loaded: config::Loaded) -> Result<Prepared, ReloadError> {
+fn check(old: &Options, old_backup: &Backup, loaded: config::Loaded) -> Result<Prepared, ReloadError> {
     let config::Loaded { options, digest, .. } = loaded;
     let (changes, refused): (Vec<_>, Vec<_>) =
         config::diff(old, &options).into_iter().partition(|change| change.class == ReloadClass::Hot);
@@ -158,6 +165,7 @@ fn check(old: &Options, loaded: config::Loaded) -> Result<Prepared, ReloadError>
     let gateway_tls = gateway_tls.map_err(|source| ReloadError::Tls { section: "gateway tls", source })?;
     let resolver = Resolver::prepare(&options);
     let resolver = resolver.map_err(|source| ReloadError::Tls { section: "resolver_tls", source })?;
+    let backup = old_backup.prepare(&options)?;
     Ok(Prepared {
         options,
         digest,
@@ -169,6 +177,7 @@ fn check(old: &Options, loaded: config::Loaded) -> Result<Prepared, ReloadError>
         gateway_tls,
         leafnodes,
         resolver,
+        backup,
     })
 }
 
@@ -185,6 +194,7 @@ async fn commit(server: &Arc<Server>, prepared: Prepared) {
         gateway_tls,
         leafnodes,
         resolver,
+        backup,
     } = prepared;
     let old = server.bus.options();
     if let Some(log) = log {
@@ -203,7 +213,7 @@ async fn commit(server: &Arc<Server>, prepared: Prepared) {
     server.route_service.commit(&old, route_tls).await;
     server.gateway_service.commit(gateway_tls);
     if let Some(jetstream) = server.reporter.jetstream.get() {
-        jetstream.reload(&options);
+        jetstream.reload(&options, backup);
     }
     rewrite_files(server, &old, &options);
     let digest_text = digest.clone().unwrap_or_default();

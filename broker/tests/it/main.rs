@@ -29,6 +29,7 @@
 
 mod account_paths;
 mod auth;
+mod backup;
 mod cli;
 mod cluster;
 mod compare;

@@ -18,6 +18,7 @@ pub mod load;
 mod network;
 mod port;
 mod proxy;
+pub mod s3;
 mod schema;
 mod server;
 pub mod shaped_links;

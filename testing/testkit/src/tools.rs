@@ -22,11 +22,16 @@ pub fn nats() -> Option<PathBuf> {
     path
 }
 
-/// The tool as the build script left it; nothing is built here.
-fn built() -> Option<PathBuf> {
+/// The directory that the scripts in `testing/tools` fill.
+pub(crate) fn cache() -> Option<PathBuf> {
     let cache = std::env::var_os("XDG_CACHE_HOME").map(PathBuf::from);
     let cache = cache.or_else(|| Some(Path::new(&std::env::var_os("HOME")?).join(".cache")))?;
-    let entries = std::fs::read_dir(cache.join("myelin/tools")).ok()?;
+    Some(cache.join("myelin"))
+}
+
+/// The tool as the build script left it; nothing is built here.
+fn built() -> Option<PathBuf> {
+    let entries = std::fs::read_dir(cache()?.join("tools")).ok()?;
     let made = |path: &PathBuf| path.metadata().and_then(|data| data.modified()).ok();
     entries.flatten().map(|entry| entry.path().join("nats")).filter(|path| path.is_file()).max_by_key(made)
 }

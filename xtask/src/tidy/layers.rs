@@ -11,7 +11,7 @@ use super::{Files, Finding};
 const BROKER_LAYERS: &[&[&str]] = &[
     &["allocator", "base"],
     &["transport"],
-    &["bus"],
+    &["bus", "object_storage"],
     &["auth", "peer"],
     &["client", "route", "gateway", "leafnode", "jetstream"],
     &["mqtt"],

@@ -183,6 +183,7 @@ pub(super) fn show(text: &mut Exposition, reporter: &Reporter, wanted: Detail) {
         );
         own(text, engine, (detail, wanted));
         super::replication::show(text, engine);
+        super::backup::show(text, engine);
     }
     let recovering = reporter.recovery().is_some_and(|progress| progress != Progress::Done);
     text.gauge(

@@ -1,8 +1,10 @@
-//! A small HTTP/1.1 client for account resolvers, OCSP responders and OIDC issuers.
+//! A small HTTP/1.1 client for account resolvers, OCSP responders and OIDC issuers. Object storage uses it through a
+//! [`Pool`], which has other rules.
 //!
 //! Each request uses its own connection, and one deadline covers everything from name resolution to the last
 //! byte of the body. Redirects never leave HTTPS, and credentials are sent only to the origin of the first URL.
 
+mod pool;
 mod proxies;
 mod target;
 
@@ -16,7 +18,7 @@ use bytes::Bytes;
 use config::options::{Tls, authority};
 use flate2::read::MultiGzDecoder;
 use http_body_util::{BodyExt, Full};
-use hyper::body::Incoming;
+use hyper::body::{Body as _, Incoming};
 use hyper::header::{
     AUTHORIZATION, CONNECTION, CONTENT_ENCODING, CONTENT_LENGTH, CONTENT_TYPE, HOST, HeaderMap, HeaderValue,
     LOCATION, PROXY_AUTHORIZATION, TRANSFER_ENCODING, USER_AGENT,
@@ -27,6 +29,7 @@ use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
 use tokio::sync::OnceCell;
 
+pub use self::pool::Pool;
 use self::proxies::Proxies;
 use self::target::Target;
 pub use self::target::redact;
@@ -34,6 +37,7 @@ use super::stream::Socket;
 use super::tls::{Connector, TlsError};
 use super::tunnel::{self, ExchangeError};
 
+const AGENT: &str = concat!("myelin/", env!("CARGO_PKG_VERSION"));
 const REDIRECTS_MAX: usize = 5;
 
 /// Size of the read buffer, and so the limit of a response's headers.
@@ -82,6 +86,9 @@ pub enum HttpError {
     /// The deadline passed.
     #[error("no complete response within {} ms", .0.as_millis())]
     Timeout(Duration),
+    /// The connection of a [`Pool`] moved no bytes for this long.
+    #[error("no progress for {} s", .0.as_secs())]
+    Stalled(Duration),
     /// The body exceeds the limit.
     #[error("the response is larger than {0} bytes")]
     TooLarge(usize),
@@ -198,21 +205,31 @@ impl HttpClient {
         target: &Target,
         mut request: Request<Full<Bytes>>,
     ) -> Result<Response, HttpError> {
-        let socket = match self.proxies.choose(target)? {
-            None => dial(target).await?,
-            Some(proxy) => {
-                if !target.is_https() {
-                    address_to_proxy(&mut request, target, &proxy)?;
-                }
-                let socket = self.open_proxy(&proxy, target).await;
-                socket.map_err(|error| HttpError::Proxy(proxy.authority().to_owned(), Box::new(error)))?
-            }
-        };
+        let socket = self.open_socket(target, self.choose_proxy(target, &mut request)?).await?;
         if !target.is_https() {
             return round_trip(socket, request, self.limits).await;
         }
         let (stream, _) = self.connector().await?.connect(target.host(), socket).await?;
         round_trip(stream, request, self.limits).await
+    }
+
+    /// The proxy for a request, which is addressed to it if necessary.
+    fn choose_proxy(
+        &self,
+        target: &Target,
+        request: &mut Request<Full<Bytes>>,
+    ) -> Result<Option<Target>, HttpError> {
+        let proxy = self.proxies.choose(target)?;
+        if let Some(proxy) = proxy.as_ref().filter(|_| !target.is_https()) {
+            address_to_proxy(request, target, proxy)?;
+        }
+        Ok(proxy)
+    }
+
+    async fn open_socket(&self, target: &Target, proxy: Option<Target>) -> Result<Socket, HttpError> {
+        let Some(proxy) = proxy else { return dial(target).await };
+        let socket = self.open_proxy(&proxy, target).await;
+        socket.map_err(|error| HttpError::Proxy(proxy.authority().to_owned(), Box::new(error)))
     }
 
     /// Connects to a proxy. For HTTPS, also opens a tunnel through it.
@@ -271,7 +288,7 @@ fn request(
     let mut request = Request::builder()
         .uri(target.path())
         .header(HOST, target.authority())
-        .header(USER_AGENT, concat!("myelin/", env!("CARGO_PKG_VERSION")))
+        .header(USER_AGENT, AGENT)
         .header(CONNECTION, "close");
     if let Some(authorization) = authorization {
         request = request.header(AUTHORIZATION, authorization);
@@ -315,9 +332,21 @@ async fn round_trip(
 }
 
 /// Reads a body, and decompresses it. `bytes_max` applies before and after that.
-async fn read(headers: &HeaderMap, mut body: Incoming, bytes_max: usize) -> Result<Bytes, HttpError> {
+async fn read(headers: &HeaderMap, body: Incoming, bytes_max: usize) -> Result<Bytes, HttpError> {
     let ends_at_close = !headers.contains_key(CONTENT_LENGTH) && !headers.contains_key(TRANSFER_ENCODING);
-    let mut bytes = Vec::new();
+    let mut bytes = read_body(body, bytes_max, ends_at_close).await?;
+    if headers.get(CONTENT_ENCODING).is_some_and(|name| name.as_bytes().eq_ignore_ascii_case(b"gzip")) {
+        let compressed = std::mem::take(&mut bytes);
+        let mut decoder = MultiGzDecoder::new(compressed.as_slice()).take(bytes_max as u64 + 1);
+        if decoder.read_to_end(&mut bytes).map_err(HttpError::Gzip)? > bytes_max {
+            return Err(HttpError::TooLarge(bytes_max));
+        }
+    }
+    Ok(bytes.into())
+}
+
+async fn read_body(mut body: Incoming, bytes_max: usize, ends_at_close: bool) -> Result<Vec<u8>, HttpError> {
+    let mut bytes = Vec::with_capacity(body.size_hint().lower().min(bytes_max as u64) as usize);
     while let Some(frame) = body.frame().await {
         // Many servers close without TLS's `close_notify`. No truncated JWT, key set or OCSP response is valid.
         if ends_at_close && frame.as_ref().is_err_and(is_end_of_stream) {
@@ -329,14 +358,7 @@ async fn read(headers: &HeaderMap, mut body: Incoming, bytes_max: usize) -> Resu
         }
         bytes.extend_from_slice(&data);
     }
-    if headers.get(CONTENT_ENCODING).is_some_and(|name| name.as_bytes().eq_ignore_ascii_case(b"gzip")) {
-        let compressed = std::mem::take(&mut bytes);
-        let mut decoder = MultiGzDecoder::new(compressed.as_slice()).take(bytes_max as u64 + 1);
-        if decoder.read_to_end(&mut bytes).map_err(HttpError::Gzip)? > bytes_max {
-            return Err(HttpError::TooLarge(bytes_max));
-        }
-    }
-    Ok(bytes.into())
+    Ok(bytes)
 }
 
 fn is_end_of_stream(error: &hyper::Error) -> bool {

@@ -59,6 +59,9 @@ pub struct Jsz {
     /// Memory that it works with; only this server tells.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub working_memory: Option<WorkingMemory>,
+    /// This server's part of the continuous backup, if one is configured. Myelin only.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub backup: Option<crate::jetstream::backup::ServerStatus>,
     /// The store's file system is nearly full, whatever `max_storage` allows. Myelin only.
     #[serde(skip_serializing_if = "is_zero")]
     pub volume_low: bool,

@@ -1,0 +1,195 @@
+//! A [`Bucket`] on S3. Its requests run on a thread of its own, which keeps hashing and TLS away from clients.
+
+use std::error::Error;
+use std::sync::Arc;
+use std::time::Duration;
+
+use backup::{Bucket, BucketError, Pending};
+use bytes::Bytes;
+use config::options::Tls;
+use futures::{FutureExt as _, StreamExt as _, TryStreamExt as _, stream};
+use object_store::aws::{AmazonS3, AmazonS3Builder, AmazonS3ConfigKey};
+use object_store::path::Path;
+use object_store::{BackoffConfig, ListResult, ObjectStore as _, ObjectStoreExt as _, RetryConfig};
+use tokio::runtime::{Handle, Runtime};
+use tokio::task::JoinSet;
+
+use super::failure::Failure;
+use super::material::{Credentials, Material, OpenError};
+use super::service::Connector;
+use crate::transport::http_client::{HttpClient, Limits};
+
+/// The timeout is the longest time without progress.
+const LIMITS: Limits = Limits { timeout: Duration::from_secs(30), body_bytes_max: 1 << 30 };
+/// Ends a request that never stalls, including its retries and pages.
+const REQUEST_MAX: Duration = Duration::from_secs(30 * 60);
+/// The callers retry too, with longer pauses. A request that has stalled is left to them.
+const RETRIES: RetryConfig = RetryConfig {
+    max_retries: 3,
+    retry_timeout: Duration::from_secs(20),
+    backoff: BackoffConfig {
+        init_backoff: Duration::from_millis(200),
+        max_backoff: Duration::from_secs(2),
+        base: 3.0,
+    },
+};
+
+struct S3Bucket {
+    url: String,
+    prefix: String,
+    client: AmazonS3,
+    thread: Arc<Thread>,
+}
+
+/// Runs until the bucket and its requests are dropped.
+struct Thread {
+    handle: Handle,
+    runtime: Option<Runtime>,
+}
+
+/// Creates the client and starts its thread. It makes no request. Blocks.
+pub fn open(material: &Material) -> Result<Arc<dyn Bucket>, OpenError> {
+    let client = client(material)?;
+    let mut builder = tokio::runtime::Builder::new_multi_thread();
+    let runtime = builder.worker_threads(1).thread_name("backup-s3").enable_all().build();
+    let runtime = runtime.map_err(|error| OpenError::Client(error.to_string()))?;
+    let thread = Arc::new(Thread { handle: runtime.handle().clone(), runtime: Some(runtime) });
+    let url = &material.storage.url;
+    Ok(Arc::new(S3Bucket { url: url.to_string(), prefix: url.prefix.clone(), client, thread }))
+}
+
+fn client(material: &Material) -> Result<AmazonS3, OpenError> {
+    let storage = &material.storage;
+    let http = match &storage.ca_file {
+        Some(_) => {
+            HttpClient::new(Some(&Tls { ca_file: storage.ca_file.clone(), ..Tls::default() }), LIMITS)?
+        }
+        None => HttpClient::with_system_roots(LIMITS),
+    };
+    let mut builder = AmazonS3Builder::new()
+        .with_bucket_name(&storage.url.bucket)
+        .with_region(storage.region.as_str())
+        .with_retry(RETRIES)
+        .with_http_connector(Connector(http.with_environment_proxies()));
+    // AWS's certificates do not cover host names with further dots.
+    let is_host_name = !storage.url.bucket.contains(|own: char| "._".contains(own) || own.is_uppercase());
+    builder = match &storage.endpoint {
+        Some(endpoint) => builder.with_endpoint(endpoint.as_str()),
+        None => builder.with_virtual_hosted_style_request(is_host_name),
+    };
+    // Each arm must give the builder complete credentials, or it falls back on the metadata address.
+    match &material.credentials {
+        Credentials::AccessKey { id, secret, session_token } => {
+            builder = builder.with_access_key_id(id.expose()).with_secret_access_key(secret.expose());
+            if let Some(token) = session_token {
+                builder = builder.with_token(token.expose());
+            }
+        }
+        Credentials::WebIdentity { token_file, role, token_service } => {
+            builder = builder
+                .with_config(AmazonS3ConfigKey::WebIdentityTokenFile, token_file)
+                .with_config(AmazonS3ConfigKey::RoleArn, role);
+            if let Some(endpoint) = token_service {
+                builder = builder.with_config(AmazonS3ConfigKey::StsEndpoint, endpoint.as_str());
+            }
+        }
+    }
+    builder.build().map_err(|error| OpenError::Client(error.to_string()))
+}
+
+impl S3Bucket {
+    /// `Path::from` would encode some characters of a key a second time.
+    fn path(&self, key: &str) -> object_store::Result<Path> {
+        Ok(Path::parse(format!("{}/{key}", self.prefix))?)
+    }
+
+    /// Starts a request. `missing` is its result if the object does not exist.
+    fn start<T: Send + 'static>(
+        &self,
+        missing: Option<T>,
+        request: impl Future<Output = object_store::Result<T>> + Send + 'static,
+    ) -> Pending<T> {
+        let (mut task, thread) = (JoinSet::new(), Arc::clone(&self.thread));
+        task.spawn_on(async { tokio::time::timeout(REQUEST_MAX, request).await }, &thread.handle);
+        let unavailable = |text: &str| Err(BucketError::Unavailable(text.to_owned()));
+        let finish = async move {
+            let _thread = thread;
+            match task.join_next().await {
+                Some(Ok(Ok(Ok(value)))) => Ok(value),
+                Some(Ok(Ok(Err(error)))) => match failure(&error) {
+                    Failure::Bucket(error) => Err(error),
+                    other @ Failure::NoSuchKey => missing.map_or_else(|| unavailable(&other.to_string()), Ok),
+                },
+                Some(Ok(Err(_))) => unavailable("the request took more than 30 minutes; check the network"),
+                Some(Err(_)) | None => unavailable("the S3 client failed internally"),
+            }
+        };
+        finish.boxed()
+    }
+
+    /// The last components of those paths in a listing that `select` takes from it.
+    fn list(&self, directory: &str, select: fn(ListResult) -> Vec<Path>) -> Pending<Vec<String>> {
+        let (client, path) = (self.client.clone(), self.path(directory));
+        self.start(None, async move {
+            let path = path?;
+            let mut found = select(client.list_with_delimiter(Some(&path)).await?);
+            // Some tools create an empty object for the directory itself.
+            found.retain(|own| *own != path);
+            Ok(found.iter().filter_map(|own| own.filename().map(str::to_owned)).collect())
+        })
+    }
+}
+
+impl Bucket for S3Bucket {
+    fn url(&self) -> &str {
+        &self.url
+    }
+
+    fn put(&self, key: &str, body: Bytes) -> Pending<()> {
+        let (client, path) = (self.client.clone(), self.path(key));
+        self.start(None, async move { client.put(&path?, body.into()).await.map(drop) })
+    }
+
+    fn get(&self, key: &str) -> Pending<Option<Bytes>> {
+        let (client, path) = (self.client.clone(), self.path(key));
+        self.start(Some(None), async move { client.get(&path?).await?.bytes().await.map(Some) })
+    }
+
+    fn objects(&self, directory: &str) -> Pending<Vec<String>> {
+        self.list(directory, |listing| listing.objects.into_iter().map(|object| object.location).collect())
+    }
+
+    fn directories(&self, directory: &str) -> Pending<Vec<String>> {
+        self.list(directory, |listing| listing.common_prefixes)
+    }
+
+    fn delete(&self, keys: Vec<String>) -> Pending<()> {
+        let paths: Vec<_> = keys.iter().map(|key| self.path(key)).collect();
+        let deleted = self.client.delete_stream(stream::iter(paths).boxed());
+        self.start(Some(()), deleted.try_for_each(async |_| Ok(())))
+    }
+}
+
+/// The library's `Debug` shows the access key id.
+impl std::fmt::Debug for S3Bucket {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("S3Bucket").field("url", &self.url).finish_non_exhaustive()
+    }
+}
+
+impl Drop for Thread {
+    fn drop(&mut self) {
+        // Waiting is not allowed on the threads of another runtime.
+        self.runtime.take().into_iter().for_each(Runtime::shutdown_background);
+    }
+}
+
+/// The library's other errors concern successful answers that it cannot parse, and the web identity token's file.
+fn failure(error: &object_store::Error) -> Failure {
+    let causes = || std::iter::successors(Some(error as &dyn Error), |cause| (*cause).source());
+    causes().find_map(|cause| cause.downcast_ref::<Failure>()).cloned().unwrap_or_else(|| {
+        let text = causes().last().map(ToString::to_string).unwrap_or_default();
+        let line: String = text.chars().take_while(|own| !own.is_control()).take(200).collect();
+        BucketError::Unavailable(format!("{line}; check that the endpoint is an S3 server")).into()
+    })
+}

@@ -1,0 +1,12 @@
+//! The S3 bucket of continuous backups, for the server and for the `backup` command.
+//!
+//! Only this module uses `object_store`; see `docs/decisions/0011-s3-client.md`. That library asks the cloud's
+//! metadata address when it has no credentials, so a client is built only from a [`Material`], which always has some.
+
+mod bucket;
+mod failure;
+mod material;
+mod service;
+
+pub use bucket::open;
+pub use material::{Material, OpenError};

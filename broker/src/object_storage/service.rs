@@ -1,0 +1,50 @@
+//! Sends the requests of `object_store` through the broker's HTTP client.
+//!
+//! Every unsuccessful answer becomes a [`Failure`] here, so the library never sees an error document and cannot put one
+//! into its own errors.
+
+use backup::BucketError;
+use http_body_util::BodyExt as _;
+use hyper::{Method, Request};
+use object_store::ClientOptions;
+use object_store::client::{
+    self, HttpConnector, HttpError, HttpErrorKind, HttpRequest, HttpResponse, HttpService,
+};
+
+use super::failure::Failure;
+use crate::transport::http_client::{HttpClient, Pool};
+
+/// The library connects once for the bucket, and once for the token service.
+#[derive(Debug)]
+pub(super) struct Connector(pub(super) HttpClient);
+
+impl HttpConnector for Connector {
+    fn connect(&self, _: &ClientOptions) -> object_store::Result<client::HttpClient> {
+        Ok(client::HttpClient::new(Service(Pool::new(self.0.clone()))))
+    }
+}
+
+#[derive(Debug)]
+struct Service(Pool);
+
+#[async_trait::async_trait]
+impl HttpService for Service {
+    async fn call(&self, request: HttpRequest) -> Result<HttpResponse, HttpError> {
+        let (head, body) = request.into_parts();
+        let host = head.uri.authority().map(ToString::to_string).unwrap_or_default();
+        let is_listing = head.uri.query().is_some_and(|query| query.contains("list-type=2"));
+        let is_document = head.method == Method::POST;
+        let request = Request::from_parts(head, body.collect().await?.to_bytes());
+        let response =
+            self.0.send(request).await.map_err(|error| wrap(Failure::of_transport(&host, &error)))?;
+        let failure = Failure::of_response(&host, &response, is_document)
+            .or_else(|| is_listing.then(|| Failure::of_listing(&host, response.body()))?);
+        failure.map_or_else(|| Ok(response.map(Into::into)), |failure| Err(wrap(failure)))
+    }
+}
+
+/// The kind decides whether the library retries. Every request of a backup is safe to repeat.
+fn wrap(failure: Failure) -> HttpError {
+    let may_pass = matches!(failure, Failure::Bucket(BucketError::Unavailable(_)));
+    HttpError::new(if may_pass { HttpErrorKind::Request } else { HttpErrorKind::Unknown }, failure)
+}
