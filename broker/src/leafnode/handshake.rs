@@ -7,8 +7,8 @@
 
 use std::time::Duration;
 
+use codec::s2::Effort;
 use config::options::{Compression, LeafCompression};
-use jetstream::snapshot::Effort;
 use protocol::error::{self, CloseReason};
 use protocol::info::{Info, LeafConnect};
 

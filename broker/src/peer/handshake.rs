@@ -7,8 +7,8 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use codec::s2::Effort;
 use config::options::{self, Options};
-use jetstream::snapshot::Effort;
 use protocol::client::encode;
 use protocol::error::{self, CloseReason};
 use protocol::info::Info;

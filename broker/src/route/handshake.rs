@@ -4,9 +4,9 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use codec::s2::Effort;
 use config::Secret;
 use config::options::{Cluster, Compression, RouteUrl};
-use jetstream::snapshot::Effort;
 use protocol::error::{self, CloseReason};
 use protocol::info::{ConnectOptions, Info};
 use protocol::peer::{Link as LinkKind, encode};

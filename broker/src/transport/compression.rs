@@ -5,8 +5,8 @@
 
 use std::time::Duration;
 
+use codec::s2::Effort;
 use config::options::Compression;
-use jetstream::snapshot::Effort;
 
 /// The levels in the order of `rtt_thresholds`.
 const LEVELS: [Compression; 4] =

@@ -12,7 +12,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
 
-use jetstream::snapshot::Effort;
+use codec::s2::Effort;
 use parking_lot::Mutex;
 use protocol::error::CloseReason;
 use protocol::websocket::upgrade::Framing;

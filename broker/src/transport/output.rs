@@ -9,7 +9,7 @@ use std::io::{self, IoSlice};
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 
-use jetstream::snapshot::Effort;
+use codec::s2::Effort;
 use parking_lot::{Mutex, MutexGuard};
 use protocol::websocket::upgrade::Framing;
 

@@ -4,7 +4,7 @@ use std::cell::RefCell;
 use std::io::{self, IoSlice};
 use std::task::Poll;
 
-use jetstream::snapshot::{Effort, Error, Packer, Unpacker};
+use codec::s2::{Effort, Error, Packer, Unpacker};
 
 use super::held::{Held, prefix};
 use super::stream::WriteHalf;

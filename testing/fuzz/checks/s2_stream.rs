@@ -1,6 +1,6 @@
 //! Invariants of S2 streams, as routes and stream backups use them.
 
-use jetstream::snapshot::{Effort, Packer, Unpacker};
+use codec::s2::{Effort, Packer, Unpacker};
 
 /// Most content of one block.
 const BLOCK_BYTES_MAX: usize = 4 << 20;

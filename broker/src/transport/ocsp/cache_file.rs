@@ -11,8 +11,8 @@ use std::time::Duration;
 use api::Time;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
+use codec::s2::{Packer, Unpacker};
 use config::options::OcspCache;
-use jetstream::snapshot::{Packer, Unpacker};
 use pki::ocsp::Status;
 use serde::{Deserialize, Serialize};
 

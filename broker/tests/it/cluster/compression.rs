@@ -184,7 +184,7 @@ async fn compressed_bytes_may_follow_info_at_once_and_damage_closes_the_route() 
     subscriber.subscribe("a", "1").await;
     let info = info_line(json!({"compression": "s2_fast"}));
     let mut bytes = (connect_line(json!({})) + &info).into_bytes();
-    let mut packer = jetstream::snapshot::Packer::default();
+    let mut packer = codec::s2::Packer::default();
     packer.write((info + "RMSG $G a 2\r\nhi\r\n").as_bytes(), &mut bytes);
     packer.flush(&mut bytes);
     let mut peer = Peer::dial(server.cluster_addr()).await;

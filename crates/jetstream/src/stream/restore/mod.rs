@@ -208,7 +208,7 @@ impl Restore {
     /// Stores the contents of the next buffered block. Returns false if more input is needed.
     pub fn advance(&mut self, outside: &mut dyn Outside) -> Result<bool, RestoreError> {
         self.content.clear();
-        if self.stage == Stage::Done || !self.unpacker.next(&mut self.content)? {
+        if self.stage == Stage::Done || !self.unpacker.next(&mut self.content).map_err(snapshot::Error::S2)? {
             return Ok(false);
         }
         if self.unpacked == 0 && snapshot::legacy::is_tar(&self.content) {

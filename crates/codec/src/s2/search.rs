@@ -123,7 +123,7 @@ fn put_copy(Match { length, distance }: Match, out: &mut Vec<u8>) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::snapshot::block;
+    use crate::s2::block;
 
     fn round_trip(content: &[u8], depth: usize) -> usize {
         let (mut encoded, mut decoded) = (Vec::new(), Vec::new());
