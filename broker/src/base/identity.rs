@@ -3,6 +3,8 @@
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::Instant;
 
+use codec::base62;
+
 use super::clock;
 
 /// Version of this server.
@@ -60,22 +62,10 @@ impl Identity {
 
     /// A unique event ID of 22 characters.
     pub fn event_id(&self) -> String {
-        let mut id = String::with_capacity(22);
-        base62(self.seed, &mut id);
-        base62(self.events.fetch_add(1, Relaxed), &mut id);
-        id
+        let numbers = [self.seed, self.events.fetch_add(1, Relaxed)];
+        let digits = numbers.into_iter().flat_map(|number| base62::digits::<11>(number).into_iter().rev());
+        digits.map(char::from).collect()
     }
-}
-
-/// Eleven digits, enough for every number.
-fn base62(mut number: u64, out: &mut String) {
-    const DIGITS: &[u8; 62] = b"0123456789ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz";
-    let mut digits = [b'0'; 11];
-    for digit in digits.iter_mut().rev() {
-        *digit = DIGITS[(number % 62) as usize];
-        number /= 62;
-    }
-    out.extend(digits.iter().map(|digit| char::from(*digit)));
 }
 
 #[cfg(test)]

@@ -3,7 +3,7 @@
 use std::iter::Peekable;
 use std::ops::RangeInclusive;
 
-use jetstream::snapshot::archive::{put_number, read_number};
+use codec::{Put, Reader};
 
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct Sequences {
@@ -17,13 +17,13 @@ impl Sequences {
     pub(crate) fn push(&mut self, range: &RangeInclusive<u64>) {
         let (first, last) = (*range.start(), *range.end());
         assert!(self.last < first && first <= last, "range {range:?} after {}", self.last);
-        put_number(&mut self.encoded, first - self.last - 1);
-        put_number(&mut self.encoded, last - first);
+        self.encoded.put_varint(first - self.last - 1);
+        self.encoded.put_varint(last - first);
         (self.last, self.count) = (last, self.count + (last - first) + 1);
     }
 
     pub(crate) fn decode(encoded: &[u8]) -> Option<Self> {
-        let (mut set, mut ranges) = (Self::default(), Ranges { rest: encoded, last: 0 });
+        let (mut set, mut ranges) = (Self::default(), Ranges { reader: Reader::new(encoded), last: 0 });
         ranges.by_ref().for_each(|range| set.push(&range));
         (set.encoded == encoded).then_some(set)
     }
@@ -41,7 +41,7 @@ impl Sequences {
     }
 
     pub(crate) fn ranges(&self) -> Ranges<'_> {
-        Ranges { rest: &self.encoded, last: 0 }
+        Ranges { reader: Reader::new(&self.encoded), last: 0 }
     }
 
     pub(crate) fn cursor(&self) -> Cursor<'_> {
@@ -59,24 +59,16 @@ impl Sequences {
 }
 
 pub(crate) struct Ranges<'a> {
-    rest: &'a [u8],
+    reader: Reader<'a>,
     last: u64,
-}
-
-impl Ranges<'_> {
-    fn number(&mut self) -> Option<u64> {
-        let (number, length) = read_number(self.rest).ok()??;
-        self.rest = &self.rest[length..];
-        Some(number)
-    }
 }
 
 impl Iterator for Ranges<'_> {
     type Item = RangeInclusive<u64>;
 
     fn next(&mut self) -> Option<Self::Item> {
-        let first = self.last.checked_add(self.number()?)?.checked_add(1)?;
-        self.last = first.checked_add(self.number()?)?;
+        let first = self.last.checked_add(self.reader.varint().ok()?)?.checked_add(1)?;
+        self.last = first.checked_add(self.reader.varint().ok()?)?;
         Some(first..=self.last)
     }
 }

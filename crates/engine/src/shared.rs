@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use arc_swap::ArcSwap;
 use bytes::Bytes;
+use codec::base62;
 use jetstream::limits::ServerUsage;
 use multiraft::{GroupId, NodeId};
 use parking_lot::Mutex;
@@ -181,9 +182,8 @@ impl Shared {
 
     /// A random token of 22 letters and digits.
     pub(crate) fn unique_id(&self) -> String {
-        const DIGITS: &[u8; 62] = b"0123456789ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz";
         let number = u128::from(self.host.random()) << 64 | u128::from(self.host.random());
-        (0..22).map(|place| char::from(DIGITS[(number / 62u128.pow(place) % 62) as usize])).collect()
+        base62::text((0..22).map(|place| (number / 62u128.pow(place) % 62) as u64))
     }
 
     /// Locks the mailbox of the group's shard, for one push.

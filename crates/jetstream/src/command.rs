@@ -5,6 +5,7 @@
 
 use api::jetstream::stream::SEQUENCE_MAX;
 use bytes::{BufMut, BytesMut};
+use codec::{ReadError, Reader};
 use store::Timestamp;
 use store::stream::Expiry;
 
@@ -213,6 +214,15 @@ pub enum CommandError {
     },
 }
 
+impl From<ReadError> for CommandError {
+    fn from(error: ReadError) -> Self {
+        match error {
+            ReadError::Short { missing } => Self::Short { missing },
+            ReadError::OutOfRange => unreachable!("a command has only fixed-width numbers"),
+        }
+    }
+}
+
 impl Command<'_> {
     /// Appends the command to an entry.
     pub fn encode(&self, out: &mut BytesMut) {
@@ -412,51 +422,59 @@ pub fn commands(entry: &[u8]) -> impl Iterator<Item = Result<Command<'_>, Comman
         if rest.is_empty() {
             return None;
         }
-        let mut reader = Reader { rest, kind: 0 };
-        let command = reader.u32().and_then(|length| reader.take(length as usize)).and_then(decode);
-        rest = if command.is_ok() { reader.rest } else { &[] };
+        let mut reader = Reader::new(rest);
+        let command = take_command(&mut reader).and_then(decode);
+        rest = if command.is_ok() { reader.rest() } else { &[] };
         Some(command)
     })
 }
 
 /// Where the commands after the first `count` begin in an entry.
 pub(crate) fn offset_after(entry: &[u8], count: usize) -> usize {
-    let mut reader = Reader { rest: entry, kind: 0 };
+    let mut reader = Reader::new(entry);
     for _ in 0..count {
-        if reader.u32().and_then(|length| reader.take(length as usize)).is_err() {
+        if take_command(&mut reader).is_err() {
             break;
         }
     }
-    entry.len() - reader.rest.len()
+    entry.len() - reader.rest().len()
+}
+
+fn take_command<'a>(reader: &mut Reader<'a>) -> Result<&'a [u8], CommandError> {
+    let length = reader.u32()?;
+    Ok(reader.take(length as usize)?)
 }
 
 fn decode(bytes: &[u8]) -> Result<Command<'_>, CommandError> {
-    let mut reader = Reader { rest: bytes, kind: 0 };
-    reader.kind = reader.u8()?;
-    Ok(match reader.kind {
+    let mut reader = Reader::new(bytes);
+    let kind = reader.u8()?;
+    let invalid = |field| CommandError::Invalid { kind, field };
+    Ok(match kind {
         STORE => Command::Store(decode_store(&mut reader)?),
-        SKIP => Command::Skip { sequence: reader.u64()?, timestamp: reader.time()? },
+        SKIP => Command::Skip { sequence: reader.u64()?, timestamp: Timestamp(reader.i64()?) },
         REMOVE => Command::Remove { sequence: reader.u64()?, erase: reader.u8()? != 0 },
-        EXPIRE if reader.rest.len().is_multiple_of(8) => Command::Expire(Sequences(reader.rest)),
-        EXPIRE => return Err(reader.invalid("sequence")),
-        PURGE => Command::Purge { below: reader.u64()?, keep: reader.u64()?, filter: reader.rest },
-        UPDATE => Command::Update { version: 0, config: reader.rest },
-        UPDATE_VERSIONED => Command::Update { version: reader.u64()?, config: reader.rest },
+        EXPIRE if reader.rest().len().is_multiple_of(8) => Command::Expire(Sequences(reader.rest())),
+        EXPIRE => return Err(invalid("sequence")),
+        PURGE => Command::Purge { below: reader.u64()?, keep: reader.u64()?, filter: reader.rest() },
+        UPDATE => Command::Update { version: 0, config: reader.rest() },
+        UPDATE_VERSIONED => Command::Update { version: reader.u64()?, config: reader.rest() },
         CREATE_CONSUMER => {
-            let (id, created) = (reader.u64()?, reader.time()?);
+            let (id, created) = (reader.u64()?, Timestamp(reader.i64()?));
             let length = reader.u32()? as usize;
-            let name = std::str::from_utf8(reader.take(length)?).map_err(|_| reader.invalid("name"))?;
-            Command::CreateConsumer { id, created, name, config: reader.rest }
+            let name = std::str::from_utf8(reader.take(length)?).map_err(|_| invalid("name"))?;
+            Command::CreateConsumer { id, created, name, config: reader.rest() }
         }
-        UPDATE_CONSUMER => {
-            Command::UpdateConsumer { id: reader.u64()?, time: reader.time()?, config: reader.rest }
-        }
+        UPDATE_CONSUMER => Command::UpdateConsumer {
+            id: reader.u64()?,
+            time: Timestamp(reader.i64()?),
+            config: reader.rest(),
+        },
         REMOVE_UNNEEDED => Command::RemoveUnneeded,
         FORGET_CONSUMER => Command::ForgetConsumer { id: reader.u64()? },
         DELETE_CONSUMER => Command::DeleteConsumer { id: reader.u64()? },
         RESET_CONSUMER => Command::ResetConsumer { id: reader.u64()?, sequence: reader.u64()? },
-        CONSUMER => Command::Consumer { id: reader.u64()?, bytes: reader.rest },
-        IMPORT => Command::Import { change: reader.rest },
+        CONSUMER => Command::Consumer { id: reader.u64()?, bytes: reader.rest() },
+        IMPORT => Command::Import { change: reader.rest() },
         kind => return Err(CommandError::UnknownKind(kind)),
     })
 }
@@ -464,64 +482,18 @@ fn decode(bytes: &[u8]) -> Result<Command<'_>, CommandError> {
 fn decode_store<'a>(reader: &mut Reader<'a>) -> Result<Store<'a>, CommandError> {
     let traits = Traits::from_bits(reader.u8()?);
     let expiry_kind = reader.u8()?;
-    let (sequence, timestamp) = (reader.u64()?, reader.time()?);
+    let (sequence, timestamp) = (reader.u64()?, Timestamp(reader.i64()?));
     let expiry = match expiry_kind {
         EXPIRY_MAX_AGE => Expiry::MaxAge,
-        EXPIRY_AT => Expiry::At(reader.time()?),
+        EXPIRY_AT => Expiry::At(Timestamp(reader.i64()?)),
         EXPIRY_NEVER => Expiry::Never,
-        _ => return Err(reader.invalid("expiry")),
+        _ => return Err(CommandError::Invalid { kind: STORE, field: "expiry" }),
     };
     let subject_length = usize::from(reader.u16()?);
     let headers_length = reader.u32()? as usize;
     let subject = reader.take(subject_length)?;
     let headers = reader.take(headers_length)?;
-    Ok(Store { sequence, timestamp, expiry, traits, subject, headers, payload: reader.rest })
-}
-
-/// Reads the fields of a command in order.
-struct Reader<'a> {
-    rest: &'a [u8],
-    kind: u8,
-}
-
-impl<'a> Reader<'a> {
-    #[inline]
-    fn take(&mut self, length: usize) -> Result<&'a [u8], CommandError> {
-        let missing = length.saturating_sub(self.rest.len());
-        let (taken, rest) = self.rest.split_at_checked(length).ok_or(CommandError::Short { missing })?;
-        self.rest = rest;
-        Ok(taken)
-    }
-
-    #[inline]
-    fn array<const N: usize>(&mut self) -> Result<[u8; N], CommandError> {
-        let missing = N.saturating_sub(self.rest.len());
-        self.take(N)?.try_into().map_err(|_| CommandError::Short { missing })
-    }
-
-    fn u8(&mut self) -> Result<u8, CommandError> {
-        Ok(u8::from_le_bytes(self.array()?))
-    }
-
-    fn u16(&mut self) -> Result<u16, CommandError> {
-        Ok(u16::from_le_bytes(self.array()?))
-    }
-
-    fn u32(&mut self) -> Result<u32, CommandError> {
-        Ok(u32::from_le_bytes(self.array()?))
-    }
-
-    fn u64(&mut self) -> Result<u64, CommandError> {
-        Ok(u64::from_le_bytes(self.array()?))
-    }
-
-    fn time(&mut self) -> Result<Timestamp, CommandError> {
-        Ok(Timestamp(i64::from_le_bytes(self.array()?)))
-    }
-
-    fn invalid(&self, field: &'static str) -> CommandError {
-        CommandError::Invalid { kind: self.kind, field }
-    }
+    Ok(Store { sequence, timestamp, expiry, traits, subject, headers, payload: reader.rest() })
 }
 
 #[cfg(test)]

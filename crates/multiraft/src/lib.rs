@@ -38,8 +38,8 @@
 //! calls [`Node::peer_down`], [`Node::peer_up`] and [`Node::wake_followers_of`]. A follower that restarted or
 //! missed the order asks the leader for a heartbeat. Safety does not depend on any of these reports.
 
-mod codec;
 mod config;
+mod decode;
 mod group;
 mod log;
 mod membership;
@@ -56,8 +56,8 @@ mod start;
 mod tests;
 mod types;
 
-pub use codec::DecodeError;
 pub use config::{Limits, NodeConfig};
+pub use decode::DecodeError;
 pub use membership::{MEMBERS_MAX, Membership, SnapshotMeta};
 pub use message::{Append, separate_appends, split_batch, without_appends};
 pub use network::{Network, SlowPeer};

@@ -7,8 +7,9 @@
 //! ```
 
 use bytes::{BufMut, Bytes, BytesMut};
+use codec::Put;
 
-use crate::codec::{DecodeError, NUMBER_MAX, put_number, take_number, take_version};
+use crate::decode::{DecodeError, NUMBER_MAX, take_number, take_version};
 use crate::types::{PeerId, Position};
 
 /// The most members that a target may name.
@@ -76,11 +77,11 @@ impl Membership {
     pub fn encode(&self) -> Bytes {
         let mut out = BytesMut::new();
         out.put_u8(FORMAT);
-        put_number(&mut out, self.version);
-        put_number(&mut out, self.index);
+        out.put_varint(self.version);
+        out.put_varint(self.index);
         for list in [&self.voters, &self.outgoing, &self.learners] {
-            put_number(&mut out, list.len() as u64);
-            list.iter().for_each(|peer| put_number(&mut out, peer.0));
+            out.put_varint(list.len() as u64);
+            list.iter().for_each(|peer| out.put_varint(peer.0));
         }
         out.freeze()
     }

@@ -11,8 +11,9 @@
 //! zero. Only appends have entries. Frames are self-contained, so a batch can be split without decoding them.
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
+use codec::Put;
 
-use crate::codec::{DecodeError, NUMBER_MAX, put_number, take_byte, take_bytes, take_number, take_version};
+use crate::decode::{DecodeError, NUMBER_MAX, take_byte, take_bytes, take_number, take_version};
 use crate::membership::Membership;
 use crate::types::{Entry, GroupId, PeerId};
 
@@ -120,17 +121,17 @@ impl Message {
         }
         let header = out.len();
         out.put_bytes(0, FRAME_HEADER_LEN);
-        [self.group.0, self.from.0, self.to.0].into_iter().for_each(|id| put_number(out, id));
+        [self.group.0, self.from.0, self.to.0].into_iter().for_each(|id| out.put_varint(id));
         let numbers =
             [self.term, self.log_term, self.index, self.commit, self.commit_term, self.hint, self.round];
         let fields = numbers.iter().rev().fold(0, |fields, number| fields << 1 | u8::from(*number != 0));
         out.put_slice(&[self.kind as u8, self.flags, fields]);
-        numbers.into_iter().filter(|number| *number != 0).for_each(|number| put_number(out, number));
+        numbers.into_iter().filter(|number| *number != 0).for_each(|number| out.put_varint(number));
         if self.kind == Kind::Append {
-            put_number(out, self.entries.len() as u64);
+            out.put_varint(self.entries.len() as u64);
             for entry in &self.entries {
-                put_number(out, entry.term);
-                put_number(out, (entry.payload.len() as u64) << 1 | u64::from(entry.is_membership));
+                out.put_varint(entry.term);
+                out.put_varint((entry.payload.len() as u64) << 1 | u64::from(entry.is_membership));
                 out.put_slice(&entry.payload);
             }
         }

@@ -5,8 +5,8 @@ use std::collections::{BTreeSet, VecDeque};
 use bytes::Bytes;
 use hashbrown::HashMap;
 
-use crate::codec::DecodeError;
 use crate::config::{NodeConfig, Shared};
+use crate::decode::DecodeError;
 use crate::group::{Group, Stepped};
 use crate::membership::{MEMBERS_MAX, Membership, SnapshotMeta};
 use crate::message::{Kind, Message, decode_batch};

@@ -4,9 +4,12 @@
 //! distance.
 
 use super::Error;
+use crate::varint;
 
 /// Largest uncompressed block in S2.
 pub(super) const CONTENT_BYTES_MAX: usize = 4 << 20;
+/// Longest varint for that length.
+const LENGTH_BYTES_MAX: usize = 4;
 
 /// Appends a block with this content.
 pub(super) fn encode(content: &[u8], out: &mut Vec<u8>) {
@@ -41,16 +44,14 @@ impl Source<'_> {
 
     /// Reads the uncompressed length at the start of the block.
     fn content_length(&mut self) -> Result<usize, Error> {
-        let mut value = 0usize;
-        for shift in [0, 7, 14, 21] {
-            let byte = self.number(1)?;
-            value |= (byte & 0x7f) << shift;
-            if byte & 0x80 == 0 {
-                let fits = value <= CONTENT_BYTES_MAX;
-                return if fits { Ok(value) } else { Err(self.error("its content is too long")) };
+        match varint::decode(&self.bytes[..self.bytes.len().min(LENGTH_BYTES_MAX)]) {
+            Ok((value, length)) if value <= CONTENT_BYTES_MAX as u64 => {
+                self.bytes = &self.bytes[length..];
+                Ok(value as usize)
             }
+            Err(_) if self.bytes.len() < LENGTH_BYTES_MAX => Err(self.error("truncated integer")),
+            _ => Err(self.error("its content is too long")),
         }
-        Err(self.error("its content is too long"))
     }
 
     /// Length of a literal, whose tag's upper bits are `code`.

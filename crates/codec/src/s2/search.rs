@@ -2,6 +2,8 @@
 //!
 //! Positions with the same four bytes form a chain, of which it tries a limited number of links.
 
+use crate::Put;
+
 /// Shortest match that pays for its encoding.
 const MATCH_MIN: usize = 4;
 /// A match of this length ends the search for a longer one.
@@ -64,12 +66,7 @@ impl Chains<'_> {
 /// Appends a block with this content, trying up to `depth` earlier positions for each match.
 pub(super) fn encode(content: &[u8], depth: usize, out: &mut Vec<u8>) {
     assert!(content.len() <= CONTENT_BYTES_MAX, "a block of {} bytes", content.len());
-    let mut length = content.len();
-    while length >= 0x80 {
-        out.push(length as u8 | 0x80);
-        length >>= 7;
-    }
-    out.push(length as u8);
+    out.put_varint(content.len() as u64);
     let heads = vec![0; content.len().next_power_of_two()];
     let mut chains = Chains { content, heads, links: Vec::with_capacity(content.len()), depth };
     let (mut position, mut literal_start) = (0, 0);

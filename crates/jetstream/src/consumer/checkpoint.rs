@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use api::jetstream::consumer::ConsumerConfig;
 use api::jetstream::decode::{DecodeError, Mode, decode};
+use codec::{Put, Reader};
 use store::Timestamp;
 
 use super::Consumer;
@@ -13,7 +14,6 @@ use super::command::{put_cause, read_cause};
 use super::floor::AckFloor;
 use super::settings::Settings;
 use super::state::{DeadLetterLog, InitialValues, Pending, Position, State};
-use super::wire::{Put, Reader};
 
 /// The version of a state without dead letters.
 const VERSION: u8 = 1;
@@ -42,27 +42,27 @@ pub enum StateError {
 
 /// Writes ascending numbers as differences.
 fn put_ascending(out: &mut Vec<u8>, count: usize, numbers: impl Iterator<Item = u64>) {
-    out.put_number(count as u64);
+    out.put_varint(count as u64);
     let mut previous = 0;
     for number in numbers {
-        out.put_number(number - previous);
+        out.put_varint(number - previous);
         previous = number;
     }
 }
 
 fn ascending(reader: &mut Reader<'_>) -> Option<Vec<u64>> {
-    let count = reader.count()?;
+    let count = reader.count(1).ok()?;
     let mut previous = 0u64;
     let mut numbers = Vec::with_capacity(count);
     for _ in 0..count {
-        previous = previous.checked_add(reader.number()?)?;
+        previous = previous.checked_add(reader.varint().ok()?)?;
         numbers.push(previous);
     }
     Some(numbers)
 }
 
 fn dead_letters(reader: &mut Reader<'_>) -> Option<DeadLetterLog> {
-    let stored = reader.number()?;
+    let stored = reader.varint().ok()?;
     let mut open = BTreeMap::new();
     for sequence in ascending(reader)? {
         open.insert(sequence, read_cause(reader)?);
@@ -85,31 +85,31 @@ impl State {
             redelivered: _,
         } = self;
         for number in [delivered.consumer, delivered.stream, *applied, *generation] {
-            out.put_number(number);
+            out.put_varint(number);
         }
         put_ascending(out, pending.len(), pending.keys().copied());
         let (mut last_position, mut last_at) = (0u64, 0i64);
         for pending in pending.values() {
             out.put_signed(pending.position.wrapping_sub(last_position) as i64);
             out.put_signed(pending.at.0.wrapping_sub(last_at));
-            out.put_number(u64::from(pending.count));
+            out.put_varint(u64::from(pending.count));
             (last_position, last_at) = (pending.position, pending.at.0);
         }
         put_ascending(out, exhausted.len(), exhausted.keys().copied());
-        exhausted.values().for_each(|count| out.put_number(u64::from(*count)));
+        exhausted.values().for_each(|count| out.put_varint(u64::from(*count)));
         put_ascending(out, parked.len(), parked.iter().copied());
         put_ascending(out, unapplied.len(), unapplied.iter().copied());
         match initial {
             Some(initial) => {
-                out.put_number(initial.up_to);
+                out.put_varint(initial.up_to);
                 put_ascending(out, initial.sequences.len(), initial.sequences.after(0));
             }
-            None => out.put_number(0),
+            None => out.put_varint(0),
         }
         if let Some(dead_letters) = dead_letters
             && self.version() == VERSION_DEAD_LETTERS
         {
-            out.put_number(dead_letters.stored);
+            out.put_varint(dead_letters.stored);
             put_ascending(out, dead_letters.open.len(), dead_letters.open.keys().copied());
             dead_letters.open.values().for_each(|cause| put_cause(out, cause));
         }
@@ -121,14 +121,14 @@ impl State {
     }
 
     pub(super) fn decode(reader: &mut Reader<'_>, version: u8) -> Option<Self> {
-        let delivered = Position { consumer: reader.number()?, stream: reader.number()? };
-        let (applied, generation) = (reader.number()?, reader.number()?);
+        let delivered = Position { consumer: reader.varint().ok()?, stream: reader.varint().ok()? };
+        let (applied, generation) = (reader.varint().ok()?, reader.varint().ok()?);
         let mut pending = BTreeMap::new();
         let (mut last_position, mut last_at) = (0u64, 0i64);
         for sequence in ascending(reader)? {
-            last_position = last_position.wrapping_add(reader.signed()? as u64);
-            last_at = last_at.wrapping_add(reader.signed()?);
-            let count = u32::try_from(reader.number()?).ok()?;
+            last_position = last_position.wrapping_add(reader.signed().ok()? as u64);
+            last_at = last_at.wrapping_add(reader.signed().ok()?);
+            let count = reader.varint_u32().ok()?;
             pending.insert(sequence, Pending { position: last_position, at: Timestamp(last_at), count });
         }
         let mut exhausted = BTreeMap::new();
@@ -136,11 +136,11 @@ impl State {
             exhausted.insert(sequence, 0);
         }
         for count in exhausted.values_mut() {
-            *count = u32::try_from(reader.number()?).ok()?;
+            *count = reader.varint_u32().ok()?;
         }
         let parked: BTreeSet<u64> = ascending(reader)?.into_iter().collect();
         let unapplied: BTreeSet<u64> = ascending(reader)?.into_iter().collect();
-        let initial = match reader.number()? {
+        let initial = match reader.varint().ok()? {
             0 => None,
             up_to => Some(Box::new(InitialValues { sequences: ascending(reader)?.into(), up_to })),
         };
@@ -186,15 +186,15 @@ impl Consumer {
     /// Reads what `encode_state` wrote. The consumer does not lead.
     pub fn restore(bytes: &[u8]) -> Result<Self, StateError> {
         let damaged = || StateError::Damaged { size: bytes.len() };
-        let mut reader = Reader(bytes);
-        let version = match reader.byte().ok_or_else(damaged)? {
+        let mut reader = Reader::new(bytes);
+        let version = match reader.u8().map_err(|_| damaged())? {
             known @ (VERSION | VERSION_DEAD_LETTERS) => known,
             found => return Err(StateError::Version { found }),
         };
-        let name = reader.string().ok_or_else(damaged)?;
+        let name = reader.string().map_err(|_| damaged())?;
         let name: Arc<str> = std::str::from_utf8(name).map_err(|_| damaged())?.into();
-        let created = Timestamp(reader.signed().ok_or_else(damaged)?);
-        let config = reader.string().ok_or_else(damaged)?;
+        let created = Timestamp(reader.signed().map_err(|_| damaged())?);
+        let config = reader.string().map_err(|_| damaged())?;
         let config: ConsumerConfig = decode(config, Mode::Lenient)?;
         let state = State::decode(&mut reader, version).ok_or_else(damaged)?;
         let settings = Settings::new(&config);

@@ -4,10 +4,10 @@
 //! one operation.
 
 use bytes::BytesMut;
+use codec::{Put, Reader};
 use store::Timestamp;
 
 use super::state::Cause;
-use super::wire::{Put, Reader};
 use crate::effect::Effect;
 
 /// The version of a command without dead letters.
@@ -122,7 +122,7 @@ impl Batch {
         self.close();
         self.dead_letters = true;
         self.bytes.put_byte(GIVEN_UP);
-        self.bytes.put_number(sequence);
+        self.bytes.put_varint(sequence);
         put_cause(&mut self.bytes, cause);
     }
 
@@ -141,7 +141,7 @@ impl Batch {
         self.close();
         let dead_letters = std::mem::take(&mut self.dead_letters);
         out.put_byte(if dead_letters { VERSION_DEAD_LETTERS } else { VERSION });
-        out.put_number(generation);
+        out.put_varint(generation);
         out.put_signed(self.at.0);
         out.extend_from_slice(&self.bytes);
         self.bytes.clear();
@@ -178,60 +178,60 @@ pub(super) fn put_cause(out: &mut impl Put, cause: &Cause) {
 
 /// Reads what `put_cause` wrote.
 pub(super) fn read_cause(reader: &mut Reader<'_>) -> Option<Cause> {
-    match reader.byte()? {
+    match reader.u8().ok()? {
         MAX_DELIVER => Some(Cause::MaxDeliver),
-        TERMINATED => Some(Cause::Terminated(std::str::from_utf8(reader.string()?).ok()?.into())),
+        TERMINATED => Some(Cause::Terminated(std::str::from_utf8(reader.string().ok()?).ok()?.into())),
         _ => None,
     }
 }
 
-fn put_numbers(out: &mut BytesMut, numbers: &[u64]) {
-    numbers.iter().for_each(|number| out.put_number(*number));
+fn put_varints(out: &mut BytesMut, numbers: &[u64]) {
+    numbers.iter().for_each(|number| out.put_varint(*number));
 }
 
 fn encode(operation: &Operation, out: &mut BytesMut) {
     match *operation {
         Operation::Delivered { first, count, position } => {
             out.put_byte(DELIVERED);
-            put_numbers(out, &[first, count, position]);
+            put_varints(out, &[first, count, position]);
         }
         Operation::Redelivered { sequence, position, deliveries } => {
             out.put_byte(REDELIVERED);
-            put_numbers(out, &[sequence, position, u64::from(deliveries)]);
+            put_varints(out, &[sequence, position, u64::from(deliveries)]);
         }
         Operation::Acked { first, count } => {
             out.put_byte(ACKED);
-            put_numbers(out, &[first, count]);
+            put_varints(out, &[first, count]);
         }
         Operation::AckedUpTo { sequence } => {
             out.put_byte(ACKED_UP_TO);
-            out.put_number(sequence);
+            out.put_varint(sequence);
         }
         Operation::Postponed { sequence, at } => {
             out.put_byte(POSTPONED);
-            out.put_number(sequence);
+            out.put_varint(sequence);
             out.put_signed(at.0);
         }
         Operation::Exhausted { sequence } => {
             out.put_byte(EXHAUSTED);
-            out.put_number(sequence);
+            out.put_varint(sequence);
         }
         Operation::Parked { sequence } => {
             out.put_byte(PARKED);
-            out.put_number(sequence);
+            out.put_varint(sequence);
         }
         Operation::GivenUp { sequence } => {
             out.put_byte(GIVEN_UP);
-            out.put_number(sequence);
+            out.put_varint(sequence);
             put_cause(out, &Cause::MaxDeliver);
         }
         Operation::DeadLettered { sequence } => {
             out.put_byte(DEAD_LETTERED);
-            out.put_number(sequence);
+            out.put_varint(sequence);
         }
         Operation::Skipped { delivered, ack_floor } => {
             out.put_byte(SKIPPED);
-            put_numbers(out, &[delivered, ack_floor]);
+            put_varints(out, &[delivered, ack_floor]);
         }
     }
 }
@@ -253,41 +253,45 @@ impl<'a> Operations<'a> {
     pub(super) fn read(command: &'a [u8]) -> Result<Self, CommandError> {
         let size = command.len();
         let damaged = CommandError::Damaged { size };
-        let mut reader = Reader(command);
-        match reader.byte().ok_or(damaged)? {
+        let mut reader = Reader::new(command);
+        match reader.u8().map_err(|_| damaged)? {
             VERSION | VERSION_DEAD_LETTERS => {}
             found => return Err(CommandError::Version { found }),
         }
-        let generation = reader.number().ok_or(damaged)?;
-        let at = Timestamp(reader.signed().ok_or(damaged)?);
+        let generation = reader.varint().map_err(|_| damaged)?;
+        let at = Timestamp(reader.signed().map_err(|_| damaged)?);
         Ok(Self { generation, at, cause: None, reader, size })
     }
 
     fn operation(&mut self) -> Option<Operation> {
         let reader = &mut self.reader;
-        let operation = match reader.byte()? {
+        let operation = match reader.u8().ok()? {
             DELIVERED => Operation::Delivered {
-                first: reader.number()?,
-                count: reader.number()?,
-                position: reader.number()?,
+                first: reader.varint().ok()?,
+                count: reader.varint().ok()?,
+                position: reader.varint().ok()?,
             },
             REDELIVERED => Operation::Redelivered {
-                sequence: reader.number()?,
-                position: reader.number()?,
-                deliveries: u32::try_from(reader.number()?).ok()?,
+                sequence: reader.varint().ok()?,
+                position: reader.varint().ok()?,
+                deliveries: reader.varint_u32().ok()?,
             },
-            ACKED => Operation::Acked { first: reader.number()?, count: reader.number()? },
-            ACKED_UP_TO => Operation::AckedUpTo { sequence: reader.number()? },
-            POSTPONED => Operation::Postponed { sequence: reader.number()?, at: Timestamp(reader.signed()?) },
-            EXHAUSTED => Operation::Exhausted { sequence: reader.number()? },
-            PARKED => Operation::Parked { sequence: reader.number()? },
+            ACKED => Operation::Acked { first: reader.varint().ok()?, count: reader.varint().ok()? },
+            ACKED_UP_TO => Operation::AckedUpTo { sequence: reader.varint().ok()? },
+            POSTPONED => {
+                Operation::Postponed { sequence: reader.varint().ok()?, at: Timestamp(reader.signed().ok()?) }
+            }
+            EXHAUSTED => Operation::Exhausted { sequence: reader.varint().ok()? },
+            PARKED => Operation::Parked { sequence: reader.varint().ok()? },
             GIVEN_UP => {
-                let sequence = reader.number()?;
+                let sequence = reader.varint().ok()?;
                 self.cause = Some(read_cause(reader)?);
                 Operation::GivenUp { sequence }
             }
-            DEAD_LETTERED => Operation::DeadLettered { sequence: reader.number()? },
-            SKIPPED => Operation::Skipped { delivered: reader.number()?, ack_floor: reader.number()? },
+            DEAD_LETTERED => Operation::DeadLettered { sequence: reader.varint().ok()? },
+            SKIPPED => {
+                Operation::Skipped { delivered: reader.varint().ok()?, ack_floor: reader.varint().ok()? }
+            }
             _ => return None,
         };
         let sound = match operation {
@@ -310,7 +314,7 @@ impl Iterator for Operations<'_> {
         }
         let operation = self.operation();
         if operation.is_none() {
-            self.reader = Reader(&[]);
+            self.reader = Reader::new(&[]);
         }
         Some(operation.ok_or(CommandError::Damaged { size: self.size }))
     }

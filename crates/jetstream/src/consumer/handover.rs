@@ -16,13 +16,13 @@
 use std::time::Duration;
 
 use bytes::Bytes;
+use codec::{Put, Reader};
 use store::Timestamp;
 
 use super::activity::Activity;
 use super::leader::{CONSUMER_DELETED, LEADERSHIP_CHANGE};
 use super::priority::Pin;
 use super::pull_queue::Pull;
-use super::wire::{Put, Reader};
 use super::{Consumer, Context};
 use crate::effect::{Effect, Effects, Send};
 
@@ -89,7 +89,7 @@ impl HandoverWriter {
             out.put_byte(fails_on_gap.into());
             [received, acknowledged, stored, flow, group]
                 .into_iter()
-                .for_each(|number| out.put_number(number));
+                .for_each(|number| out.put_varint(number));
         });
     }
 
@@ -165,20 +165,20 @@ impl Handover {
     /// Decodes a handover at the stream's time `now`. Empty bytes are an empty handover.
     pub fn decode(bytes: &[u8], now: Timestamp) -> Result<Self, HandoverError> {
         let damaged = HandoverError::Damaged { size: bytes.len() };
-        let mut reader = Reader(bytes);
-        match reader.byte() {
+        let mut reader = Reader::new(bytes);
+        match reader.u8().ok() {
             None => return Ok(Self::default()),
             Some(VERSION) if bytes.len() <= HANDOVER_BYTES_MAX => {}
             Some(VERSION) => return Err(damaged),
             Some(found) => return Err(HandoverError::Version { found }),
         }
-        let exported_at = Timestamp(reader.signed().ok_or(damaged)?);
+        let exported_at = Timestamp(reader.signed().map_err(|_| damaged)?);
         // If the two clocks disagree, deadlines keep the time that they had left.
         let is_plausible = (exported_at..=exported_at.saturating_add(TRANSFER_MAX)).contains(&now);
         let skew = if is_plausible { 0 } else { now.0.saturating_sub(exported_at.0) };
         let mut decoder = Decoder { reader, skew };
         let mut handover = Self::default();
-        while let Some(tag) = decoder.reader.byte() {
+        while let Ok(tag) = decoder.reader.u8() {
             if tag == FAST_BATCH {
                 handover.batches.push(decoder.batch().ok_or(damaged)?);
             } else {
@@ -220,7 +220,7 @@ impl Consumer {
         self.prepare_transfer(ctx);
         let Some(leader) = &mut self.leader else { return };
         let fits = out.record(CONSUMER, |out| {
-            out.put_number(id);
+            out.put_varint(id);
             put_time(out, self.activity.delivered_at);
             put_time(out, self.activity.acked_at);
         });
@@ -230,14 +230,14 @@ impl Consumer {
         if let Some(push) = &leader.push {
             out.record(PUSH, |out| {
                 put_time(out, push.heartbeat_at);
-                out.put_number(push.flow.as_ref().map_or(0, |flow| flow.window_bytes()));
+                out.put_varint(push.flow.as_ref().map_or(0, |flow| flow.window_bytes()));
             });
         }
         if leader.hands_over_pulls {
             leader.pulls.remove_while(|pull| out.record(PULL, |out| put_pull(out, pull)));
         }
         for sequence in leader.queue.iter().take(REDELIVERIES_MAX) {
-            out.record(REDELIVERY, |out| out.put_number(sequence));
+            out.record(REDELIVERY, |out| out.put_varint(sequence));
         }
         leader.account(&self.state);
     }
@@ -288,7 +288,7 @@ fn put_pull(out: &mut Vec<u8>, pull: &Pull) {
     out.put_string(&pull.reply);
     out.put_string(pull.id.as_bytes());
     out.put_byte(pull.no_wait.into());
-    out.put_number(pull.delivered);
+    out.put_varint(pull.delivered);
     put_time(out, pull.expires);
     put_time(out, pull.heartbeat_at);
     for number in
@@ -308,7 +308,7 @@ struct Decoder<'a> {
 impl Decoder<'_> {
     fn record(&mut self, tag: u8, consumers: &mut Vec<(u64, Clients)>) -> Option<()> {
         if tag == CONSUMER {
-            let id = self.reader.number()?;
+            let id = self.reader.varint().ok()?;
             let activity =
                 Activity { delivered_at: self.time()?, acked_at: self.time()?, ..Activity::default() };
             consumers.push((id, Clients { activity, ..Clients::default() }));
@@ -322,10 +322,10 @@ impl Decoder<'_> {
             }
             PUSH => {
                 let heartbeat_at = self.deadline()?;
-                clients.push = Some(PushTimers { heartbeat_at, window_bytes: self.reader.number()? });
+                clients.push = Some(PushTimers { heartbeat_at, window_bytes: self.reader.varint().ok()? });
             }
             PULL => clients.pulls.push(self.pull()?),
-            REDELIVERY => clients.redeliveries.push(self.reader.number()?),
+            REDELIVERY => clients.redeliveries.push(self.reader.varint().ok()?),
             _ => return None,
         }
         Some(())
@@ -333,18 +333,18 @@ impl Decoder<'_> {
 
     fn pull(&mut self) -> Option<Pull> {
         let pull = Pull {
-            reply: Bytes::copy_from_slice(self.reader.string()?),
+            reply: Bytes::copy_from_slice(self.reader.string().ok()?),
             id: self.text()?,
             no_wait: self.flag()?,
-            delivered: self.reader.number()?,
+            delivered: self.reader.varint().ok()?,
             expires: self.deadline()?,
             heartbeat_at: self.deadline()?,
-            batch: self.reader.signed()?,
-            bytes: self.reader.signed()?,
-            heartbeat: self.reader.signed()?,
-            min_pending: self.reader.signed()?,
-            min_ack_pending: self.reader.signed()?,
-            priority: self.reader.signed()?,
+            batch: self.reader.signed().ok()?,
+            bytes: self.reader.signed().ok()?,
+            heartbeat: self.reader.signed().ok()?,
+            min_pending: self.reader.signed().ok()?,
+            min_ack_pending: self.reader.signed().ok()?,
+            priority: self.reader.signed().ok()?,
             seen: 0,
         };
         // A heartbeat without an interval would be due for ever.
@@ -352,29 +352,29 @@ impl Decoder<'_> {
     }
 
     fn batch(&mut self) -> Option<(Bytes, BatchProgress)> {
-        let id = Bytes::copy_from_slice(self.reader.string()?);
+        let id = Bytes::copy_from_slice(self.reader.string().ok()?);
         let progress = BatchProgress {
             fails_on_gap: self.flag()?,
-            received: self.reader.number()?,
-            acknowledged: self.reader.number()?,
-            stored: self.reader.number()?,
-            flow: self.reader.number()?,
-            group: self.reader.number()?,
+            received: self.reader.varint().ok()?,
+            acknowledged: self.reader.varint().ok()?,
+            stored: self.reader.varint().ok()?,
+            flow: self.reader.varint().ok()?,
+            group: self.reader.varint().ok()?,
         };
         let is_sound = progress.received < u64::MAX && (1..=u64::from(u16::MAX)).contains(&progress.group);
         is_sound.then_some((id, progress))
     }
 
     fn flag(&mut self) -> Option<bool> {
-        self.reader.byte().filter(|byte| *byte <= 1).map(|byte| byte == 1)
+        self.reader.u8().ok().filter(|byte| *byte <= 1).map(|byte| byte == 1)
     }
 
     fn text(&mut self) -> Option<Box<str>> {
-        std::str::from_utf8(self.reader.string()?).ok().map(Box::from)
+        std::str::from_utf8(self.reader.string().ok()?).ok().map(Box::from)
     }
 
     fn time(&mut self) -> Option<Option<Timestamp>> {
-        Some(if self.flag()? { Some(Timestamp(self.reader.signed()?)) } else { None })
+        Some(if self.flag()? { Some(Timestamp(self.reader.signed().ok()?)) } else { None })
     }
 
     fn deadline(&mut self) -> Option<Option<Timestamp>> {

@@ -41,7 +41,6 @@ mod start;
 mod state;
 mod subjects;
 mod update;
-mod wire;
 
 use std::collections::VecDeque;
 use std::ops::RangeInclusive;

@@ -6,6 +6,7 @@ use api::ApiError;
 use api::error::jetstream::ErrorCode;
 use api::jetstream::advisory::{ConsumerGroupPinned, ConsumerGroupUnpinned};
 use api::jetstream::consumer::PriorityPolicy;
+use codec::base62;
 use store::Timestamp;
 
 use super::{Consumer, Context};
@@ -26,8 +27,7 @@ pub(super) struct Pin {
 
 /// Random letters and digits.
 pub(super) fn random_text(ctx: &mut Context<'_>, length: usize) -> String {
-    const DIGITS: &[u8; 62] = b"0123456789ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz";
-    (0..length).map(|_| char::from(DIGITS[(ctx.outside.random() % DIGITS.len() as u64) as usize])).collect()
+    base62::text((0..length).map(|_| ctx.outside.random()))
 }
 
 impl Consumer {

@@ -5,6 +5,7 @@
 //! archive.
 
 use bytes::{Buf, Bytes, BytesMut};
+use codec::{Put, ReadError, varint};
 
 use super::Error;
 
@@ -16,9 +17,6 @@ pub const STATE: &[u8] = b"state.json";
 pub const CONSUMER: &[u8] = b"consumers/";
 /// Longest entry name, which is that of the longest subject.
 pub const NAME_BYTES_MAX: usize = crate::command::SUBJECT_BYTES_MAX;
-
-/// Longest varint.
-const NUMBER_BYTES_MAX: usize = 10;
 
 /// The fixed fields of an entry.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -43,11 +41,11 @@ impl Header {
 
     /// Appends the fields. The name and the body follow them.
     pub fn encode(&self, out: &mut Vec<u8>) {
-        put_number(out, self.name as u64);
-        put_number(out, (self.timestamp.wrapping_shl(1) ^ (self.timestamp >> 63)) as u64);
-        put_number(out, self.sequence);
-        put_number(out, self.headers as u64);
-        put_number(out, self.payload as u64);
+        out.put_varint(self.name as u64);
+        out.put_signed(self.timestamp);
+        out.put_varint(self.sequence);
+        out.put_varint(self.headers as u64);
+        out.put_varint(self.payload as u64);
     }
 }
 
@@ -74,15 +72,6 @@ impl Entry {
         Header { timestamp: self.timestamp, sequence: self.sequence, headers, payload, name }.encode(out);
         out.extend_from_slice(&self.name);
     }
-}
-
-/// Appends a varint.
-pub fn put_number(out: &mut Vec<u8>, mut value: u64) {
-    while value >= 0x80 {
-        out.push(value as u8 | 0x80);
-        value >>= 7;
-    }
-    out.push(value as u8);
 }
 
 /// Reads entries from chunks of any size.
@@ -126,17 +115,15 @@ impl Reader {
 
     fn read_header(&mut self) -> Result<Option<Header>, Error> {
         let mut numbers = [0u64; 5];
-        let mut rest = &self.input[..];
+        let mut reader = codec::Reader::new(&self.input);
         for number in &mut numbers {
-            match read_number(rest)? {
-                Some((value, length)) => {
-                    *number = value;
-                    rest = &rest[length..];
-                }
-                None => return Ok(None),
-            }
+            *number = match reader.varint() {
+                Ok(value) => value,
+                Err(ReadError::Short { .. }) => return Ok(None),
+                Err(ReadError::OutOfRange) => return Err(Error::Entry),
+            };
         }
-        let used = self.input.len() - rest.len();
+        let used = self.input.len() - reader.rest().len();
         self.input.advance(used);
         let [name, timestamp, sequence, headers, payload] = numbers;
         let size = |number: u64| usize::try_from(i64::try_from(number).ok()?).ok();
@@ -148,7 +135,7 @@ impl Reader {
         {
             return Err(Error::Entry);
         }
-        let timestamp = (timestamp >> 1) as i64 ^ -((timestamp & 1) as i64);
+        let timestamp = varint::unzigzag(timestamp);
         Ok(Some(Header { timestamp, sequence, headers, payload, name }))
     }
 
@@ -165,23 +152,6 @@ impl Reader {
         let headers = body.split_to(headers);
         Ok(Some(Entry { name, timestamp, sequence, headers, payload: body }))
     }
-}
-
-/// Decodes a varint, and returns it with its length.
-pub fn read_number(bytes: &[u8]) -> Result<Option<(u64, usize)>, Error> {
-    let mut value = 0u64;
-    for (position, byte) in bytes.iter().take(NUMBER_BYTES_MAX).enumerate() {
-        let bits = u64::from(byte & 0x7f);
-        let shifted = bits << (7 * position);
-        if shifted >> (7 * position) != bits {
-            return Err(Error::Entry);
-        }
-        value |= shifted;
-        if byte & 0x80 == 0 {
-            return Ok(Some((value, position + 1)));
-        }
-    }
-    if bytes.len() >= NUMBER_BYTES_MAX { Err(Error::Entry) } else { Ok(None) }
 }
 
 #[cfg(test)]

@@ -1,10 +1,10 @@
 //! A source's view of its stream and server during one call.
 
 use bytes::Bytes;
+use codec::base62;
 use store::Timestamp;
 use store::stream::State;
 
-use super::hash::ALPHABET;
 use crate::effect::{Effect, Effects, Send};
 use crate::facts::StreamFacts;
 use crate::outside::Outside;
@@ -29,8 +29,7 @@ impl Context<'_> {
     }
 
     pub(super) fn random_name(&mut self) -> String {
-        let mut letter = || ALPHABET[(self.outside.random() % ALPHABET.len() as u64) as usize];
-        (0..NAME_LENGTH).map(|_| char::from(letter())).collect()
+        base62::text((0..NAME_LENGTH).map(|_| self.outside.random()))
     }
 
     /// A new subject for the response to an API request.

@@ -1,18 +1,17 @@
 //! Short hashes of names. They appear in stored headers, so they must equal those of nats-server.
 
 use api::Time;
+use codec::base62;
 use sha2::{Digest, Sha256};
 use store::Timestamp;
 
-/// The characters of hashes and generated names.
-pub(super) const ALPHABET: &[u8; 62] = b"0123456789ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz";
 /// Length of a hash.
 const LENGTH: usize = 8;
 
 /// Hashes a text to eight characters.
 pub fn short(text: &str) -> String {
     let digest = Sha256::digest(text.as_bytes());
-    digest.iter().take(LENGTH).map(|byte| char::from(ALPHABET[usize::from(*byte) % ALPHABET.len()])).collect()
+    base62::text(digest.iter().take(LENGTH).map(|byte| u64::from(*byte)))
 }
 
 /// Tells a stream from earlier ones of the same name, by its creation time.

@@ -3,8 +3,8 @@
 use raft::eraftpb::MessageType;
 
 use super::state::{EarlyElection, Replica};
-use crate::codec::NUMBER_MAX;
 use crate::config::Shared;
+use crate::decode::NUMBER_MAX;
 use crate::log::Log;
 use crate::membership::SnapshotMeta;
 use crate::message::{Kind, Message, flag};

@@ -7,6 +7,7 @@ use std::collections::VecDeque;
 use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
+use codec::base62;
 use hashbrown::HashMap;
 use parking_lot::Mutex;
 
@@ -259,11 +260,5 @@ impl<S: Clone + PartialEq> Table<S> {
 }
 
 fn token(random: &mut Random) -> Token {
-    const DIGITS: &[u8; 62] = b"0123456789ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz";
-    let mut number = random.next_u64();
-    std::array::from_fn(|_| {
-        let digit = DIGITS[(number % 62) as usize];
-        number /= 62;
-        digit
-    })
+    base62::digits(random.next_u64())
 }

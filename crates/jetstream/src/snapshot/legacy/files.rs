@@ -3,10 +3,10 @@
 use std::ops::RangeInclusive;
 
 use bytes::{Buf, Bytes};
+use codec::varint;
 
 use super::Event;
 use crate::snapshot::Entry;
-use crate::snapshot::archive::read_number;
 use crate::snapshot::document::{ConsumerState, Pair, PendingMessage};
 
 /// In the length of a record: it has headers.
@@ -21,13 +21,13 @@ const STATE_V2: &[u8] = &[22, 2];
 const NODE_WORDS: u64 = 32;
 
 fn unsigned(input: &mut &[u8]) -> Option<u64> {
-    let (value, length) = read_number(input).ok()??;
+    let (value, length) = varint::decode(input).ok()?;
     input.advance(length);
     Some(value)
 }
 
 fn signed(input: &mut &[u8]) -> Option<i64> {
-    unsigned(input).map(|value| (value >> 1).cast_signed() ^ -(value & 1).cast_signed())
+    unsigned(input).map(varint::unzigzag)
 }
 
 fn skip(input: &mut &[u8], numbers: u8) -> Option<()> {

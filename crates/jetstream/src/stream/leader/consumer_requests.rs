@@ -10,6 +10,7 @@ use api::jetstream::consumer::{
 use api::jetstream::limits::{AccountLimits, ServerLimits, tier_name};
 use api::jetstream::stream::{Retention, StreamConfig};
 use api::jetstream::{account, metadata};
+use codec::base62;
 
 use super::pending::PendingCommand;
 use super::proposer::Proposer;
@@ -21,7 +22,6 @@ use crate::stream::context::Context;
 use crate::stream::read::{consumer_info, find_consumer};
 use crate::stream::state::Consumers;
 
-const NAME_ALPHABET: &[u8; 62] = b"0123456789ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz";
 /// Length of a generated name.
 const NAME_LENGTH: usize = 8;
 
@@ -169,11 +169,9 @@ fn encode(config: &ConsumerConfig) -> Result<Vec<u8>, ApiError> {
 }
 
 fn unused_name(ctx: &mut Context<'_>) -> String {
-    let base = NAME_ALPHABET.len() as u64;
     loop {
-        let digits = std::iter::successors(Some(ctx.env.outside.random()), |rest| Some(rest / base));
-        let letters = digits.take(NAME_LENGTH).map(|rest| char::from(NAME_ALPHABET[(rest % base) as usize]));
-        let name: String = letters.collect();
+        let digits = base62::digits::<NAME_LENGTH>(ctx.env.outside.random());
+        let name = String::from_iter(digits.map(char::from));
         if ctx.state.consumers.find(&name).is_none() {
             return name;
         }

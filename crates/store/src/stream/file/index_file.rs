@@ -9,8 +9,10 @@
 //! checksum covers everything before it and is seeded with the stream and block. The checkpoint repeats it,
 //! so a stale index file is rejected. If the file is missing or damaged, the block is scanned instead.
 
+use codec::{Put, Reader};
+
 use super::block::BlockMeta;
-use super::codec::{Malformed, Reader, put_bytes, put_u32s, put_varint};
+use super::encoding::{Malformed, put_u32s, take_u32s};
 use super::index::{ChunkRef, Index, Parts, UNKNOWN};
 use super::names::Names;
 use super::shared::{Shared, index_name};
@@ -35,8 +37,8 @@ pub(super) fn encode(identity: Identity, block: u64, index: &Index) -> (Vec<u8>,
     out.push(VERSION);
     out.extend_from_slice(&block.to_le_bytes());
     out.extend_from_slice(&index.base.to_le_bytes());
-    put_varint(&mut out, slots as u64);
-    put_varint(&mut out, u64::from(index.end()));
+    out.put_varint(slots as u64);
+    out.put_varint(u64::from(index.end()));
     let (relative, positions) = index.parts();
     out.push(u8::from(!relative.is_empty()));
     put_u32s(&mut out, relative.iter().copied());
@@ -48,9 +50,9 @@ pub(super) fn encode(identity: Identity, block: u64, index: &Index) -> (Vec<u8>,
     }
     let ranked = index.subject_ids().iter().map(|id| rank.get(*id as usize).copied().unwrap_or(UNKNOWN));
     put_u32s(&mut out, ranked);
-    put_varint(&mut out, order.len() as u64);
+    out.put_varint(order.len() as u64);
     for id in order {
-        put_bytes(&mut out, index.names.get(id));
+        out.put_string(index.names.get(id));
     }
     put_chunks(&mut out, index);
     let sum = checksum(identity, block, &out);
@@ -59,13 +61,13 @@ pub(super) fn encode(identity: Identity, block: u64, index: &Index) -> (Vec<u8>,
 }
 
 fn put_chunks(out: &mut Vec<u8>, index: &Index) {
-    put_varint(out, index.chunks.len() as u64);
+    out.put_varint(index.chunks.len() as u64);
     for chunk in &index.chunks {
         put_u32s(out, [chunk.at, chunk.stored, chunk.raw, chunk.slot]);
         out.extend_from_slice(&chunk.oldest.0.to_le_bytes());
         out.extend_from_slice(&chunk.newest.0.to_le_bytes());
     }
-    put_varint(out, index.own().len() as u64);
+    out.put_varint(index.own().len() as u64);
     for (slot, expiry) in index.own() {
         let time = match expiry {
             Expiry::At(time) => time.0,
@@ -126,11 +128,11 @@ fn read(block: u64, body: &[u8]) -> Result<Index, Malformed> {
     let slots = reader.count(8)?;
     let end = reader.varint_u32()?;
     let sparse = reader.u8()? == 1;
-    let relative = reader.u32s(if sparse { slots } else { 0 })?;
-    let positions = reader.u32s(slots)?;
-    let subjects = reader.u32s(slots)?;
+    let relative = take_u32s(&mut reader, if sparse { slots } else { 0 })?;
+    let positions = take_u32s(&mut reader, slots)?;
+    let subjects = take_u32s(&mut reader, slots)?;
     let count = reader.count(1)?;
-    let names: Names = (0..count).map(|_| reader.bytes()).collect::<Result<_, _>>()?;
+    let names: Names = (0..count).map(|_| reader.string()).collect::<Result<_, _>>()?;
     let parts = Parts { base, relative, positions, end, subjects };
     if !parts.is_valid(count as u32) {
         return Err(Malformed);

@@ -14,10 +14,11 @@
 use std::ops::RangeInclusive;
 
 use bytes::Bytes;
+use codec::{Put, Reader};
 
 use super::block::BlockMeta;
 use super::checkpoint::Garbage;
-use super::codec::{Malformed, Reader, put_bytes, put_varint};
+use super::encoding::Malformed;
 use super::record::{u32_at, u64_at};
 use crate::Timestamp;
 use crate::record::{Identity, checksum};
@@ -166,26 +167,26 @@ impl Record {
     pub(super) fn encode(&self) -> Vec<u8> {
         let mut out = vec![VERSION, if self.base { BASE } else { 0 }];
         for number in [self.applied, self.last_sequence, self.next_block] {
-            put_varint(&mut out, number);
+            out.put_varint(number);
         }
         out.push(u8::from(self.last_timestamp.is_some()));
         if let Some(time) = self.last_timestamp {
             out.extend_from_slice(&time.0.to_le_bytes());
         }
-        put_varint(&mut out, self.dropped.len() as u64);
+        out.put_varint(self.dropped.len() as u64);
         for Garbage { number, wipe } in &self.dropped {
-            put_varint(&mut out, *number);
+            out.put_varint(*number);
             out.push(u8::from(*wipe));
         }
-        put_varint(&mut out, self.blocks.len() as u64);
+        out.put_varint(self.blocks.len() as u64);
         self.blocks.iter().for_each(|meta| put_meta(&mut out, meta));
         put_sequences(&mut out, &self.dead);
         put_sequences(&mut out, &self.erase);
-        put_varint(&mut out, self.items.len() as u64);
+        out.put_varint(self.items.len() as u64);
         for (name, value) in &self.items {
-            put_bytes(&mut out, name.as_bytes());
+            out.put_string(name.as_bytes());
             out.push(u8::from(value.is_some()));
-            put_bytes(&mut out, value.as_deref().unwrap_or_default());
+            out.put_string(value.as_deref().unwrap_or_default());
         }
         out
     }
@@ -212,9 +213,9 @@ impl Record {
         record.dead = sequences(&mut reader)?;
         record.erase = sequences(&mut reader)?;
         for _ in 0..reader.count(3)? {
-            let name = std::str::from_utf8(reader.bytes()?).map_err(|_| Malformed)?.into();
+            let name = std::str::from_utf8(reader.string()?).map_err(|_| Malformed)?.into();
             let is_some = reader.u8()? != 0;
-            let value = reader.bytes()?;
+            let value = reader.string()?;
             record.items.push((name, is_some.then(|| Bytes::copy_from_slice(value))));
         }
         if reader.is_empty() { Ok(record) } else { Err(Malformed) }
@@ -224,7 +225,7 @@ impl Record {
 fn put_meta(out: &mut Vec<u8>, meta: &BlockMeta) {
     let span = meta.last - meta.base;
     for number in [meta.number, meta.base, span, u64::from(meta.slots), u64::from(meta.len)] {
-        put_varint(out, number);
+        out.put_varint(number);
     }
     out.extend_from_slice(&meta.oldest.0.to_le_bytes());
     out.extend_from_slice(&meta.newest.0.to_le_bytes());
@@ -244,14 +245,14 @@ fn meta(reader: &mut Reader<'_>) -> Result<BlockMeta, Malformed> {
 }
 
 fn put_sequences(out: &mut Vec<u8>, sequences: &Sequences) {
-    put_varint(out, sequences.len() as u64);
+    out.put_varint(sequences.len() as u64);
     for (block, runs) in sequences {
-        put_varint(out, *block);
-        put_varint(out, runs.len() as u64);
+        out.put_varint(*block);
+        out.put_varint(runs.len() as u64);
         let mut from = 0;
         for run in runs {
-            put_varint(out, run.start() - from);
-            put_varint(out, run.end() - run.start());
+            out.put_varint(run.start() - from);
+            out.put_varint(run.end() - run.start());
             from = *run.end();
         }
     }

@@ -5,6 +5,8 @@
 //! a multiple of [`UNIT`]. An address is the segment's number followed by [`SEGMENT_BITS`] bits of offset,
 //! counted in units.
 
+use codec::{Put, varint};
+
 /// The alignment of records.
 const UNIT: usize = 4;
 /// The bits of an address that hold the offset.
@@ -42,7 +44,7 @@ impl Tails {
         let segment = &mut self.segments[number as usize];
         let start = segment.bytes.len();
         segment.bytes.extend_from_slice(&owner.to_le_bytes());
-        put_length(&mut segment.bytes, tail.len());
+        segment.bytes.put_varint(tail.len() as u64);
         segment.bytes.extend_from_slice(tail);
         segment.bytes.resize(segment.bytes.len().next_multiple_of(UNIT), 0);
         segment.live += segment.bytes.len() - start;
@@ -151,26 +153,11 @@ fn record_size(record: &[u8]) -> usize {
     (size_of::<u32>() + at + length).next_multiple_of(UNIT)
 }
 
-fn put_length(bytes: &mut Vec<u8>, length: usize) {
-    let mut rest = length;
-    while rest >= 0x80 {
-        bytes.push((rest & 0x7f) as u8 | 0x80);
-        rest >>= 7;
-    }
-    bytes.push(rest as u8);
-}
-
-/// Decodes a varint, and returns it with its length.
+/// The length of a record's bytes, and the size of that varint.
 #[inline]
 fn take_length(record: &[u8]) -> (usize, usize) {
-    let mut length = 0;
-    for (at, byte) in record.iter().enumerate() {
-        length |= usize::from(byte & 0x7f) << (7 * at);
-        if byte & 0x80 == 0 {
-            return (length, at + 1);
-        }
-    }
-    (length, record.len())
+    let Ok((length, size)) = varint::decode(record) else { unreachable!("every record has a length") };
+    (length as usize, size)
 }
 
 #[cfg(test)]

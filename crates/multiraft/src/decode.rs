@@ -1,6 +1,7 @@
-//! Variable-length integers (LEB128) and decoding errors.
+//! Reads the fields of messages and memberships, with limits on their values.
 
-use bytes::{Buf, BufMut, Bytes, BytesMut};
+use bytes::{Buf, Bytes};
+use codec::{ReadError, varint};
 
 /// The largest index or term accepted from outside, so that arithmetic on them cannot overflow.
 pub(crate) const NUMBER_MAX: u64 = 1 << 62;
@@ -57,14 +58,6 @@ pub enum DecodeError {
     Membership,
 }
 
-pub(crate) fn put_number(out: &mut BytesMut, mut number: u64) {
-    while number >= 0x80 {
-        out.put_u8(number as u8 | 0x80);
-        number >>= 7;
-    }
-    out.put_u8(number as u8);
-}
-
 pub(crate) fn take_byte(input: &mut impl Buf) -> Result<u8, DecodeError> {
     if input.has_remaining() { Ok(input.get_u8()) } else { Err(DecodeError::Short { missing: 1 }) }
 }
@@ -81,18 +74,11 @@ pub(crate) fn take_version(input: &mut impl Buf, expected: u8) -> Result<(), Dec
     if version == expected { Ok(()) } else { Err(DecodeError::Version { version }) }
 }
 
-pub(crate) fn take_number(input: &mut impl Buf, max: u64) -> Result<u64, DecodeError> {
-    let mut number = 0;
-    for shift in (0..64).step_by(7) {
-        let byte = take_byte(input)?;
-        let part = u64::from(byte & 0x7f);
-        if shift == 63 && part > 1 {
-            break;
-        }
-        number |= part << shift;
-        if byte & 0x80 == 0 {
-            return if number > max { Err(DecodeError::Number { number }) } else { Ok(number) };
-        }
-    }
-    Err(DecodeError::Number { number: u64::MAX })
+pub(crate) fn take_number(input: &mut (impl Buf + AsRef<[u8]>), max: u64) -> Result<u64, DecodeError> {
+    let (number, length) = varint::decode(input.as_ref()).map_err(|error| match error {
+        ReadError::Short { missing } => DecodeError::Short { missing },
+        ReadError::OutOfRange => DecodeError::Number { number: u64::MAX },
+    })?;
+    input.advance(length);
+    if number > max { Err(DecodeError::Number { number }) } else { Ok(number) }
 }
