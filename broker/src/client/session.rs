@@ -7,10 +7,10 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::{Duration, Instant};
 
+use codec::header;
 use config::options::{ConnectionType, Options};
 use protocol::client::{Limits, Op, Publish, encode};
 use protocol::error::{self, CloseReason};
-use protocol::header;
 use protocol::info::{ConnectOptions, Info};
 use routing::account::{Mapped, Mappings};
 

@@ -1,6 +1,7 @@
 //! Encodings that several crates share. They are stored and sent to other servers, so their bytes must not change.
 
 pub mod base62;
+pub mod header;
 mod put;
 mod reader;
 pub mod s2;

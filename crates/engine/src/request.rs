@@ -127,7 +127,7 @@ impl ApiRequest {
 
     /// The stream that it asks about, if it is the liveness probe of a mirror or source.
     pub(crate) fn probed_stream(&self) -> Option<&str> {
-        protocol::header::find(&self.message.headers, jetstream::source::PROBE_HEADER)?;
+        codec::header::find(&self.message.headers, jetstream::source::PROBE_HEADER)?;
         self.itinerary.path.strip_prefix("CONSUMER.")?.split('.').nth(1)
     }
 

@@ -1,11 +1,6 @@
-//! Parses the JetStream headers of a message, and builds header blocks.
-//!
-//! A block is `NATS/1.0`, lines of name and value, and an empty line. Names are case-sensitive, and the first
-//! of equal names counts. A malformed block yields the lines that can be found in it.
+//! The message headers that JetStream interprets. [`codec::header`] has the rules for parsing a block.
 
-const VERSION: &[u8] = b"NATS/1.0\r\n";
-const VERSION_NAME: &[u8] = b"NATS/1.0";
-const END: &[u8] = b"\r\n";
+use codec::header::fields;
 
 /// The headers that JetStream interprets. An empty value counts as absent, except where noted.
 #[derive(Debug, Clone)]
@@ -88,7 +83,7 @@ impl<'a> Known<'a> {
     pub(crate) fn parse(block: &'a [u8]) -> Self {
         let mut known = Self::NONE;
         let mut has_empty = false;
-        for (name, value) in lines(block) {
+        for (name, value) in fields(block) {
             if let Some(field) = known.field(name) {
                 field.get_or_insert(value);
                 has_empty |= value.is_empty();
@@ -102,7 +97,7 @@ impl<'a> Known<'a> {
 
     /// An empty value hides later headers of the same name, and then counts as absent.
     fn forget_empty(&mut self, block: &[u8]) {
-        for (name, value) in lines(block) {
+        for (name, value) in fields(block) {
             if value.is_empty()
                 && !EMPTY_IS_INVALID.contains(&name)
                 && let Some(field) = self.field(name)
@@ -144,141 +139,6 @@ impl<'a> Known<'a> {
     }
 }
 
-/// Names and values of a block, in order. Spaces before a value are not part of it.
-pub(crate) fn lines(block: &[u8]) -> impl Iterator<Item = (&[u8], &[u8])> {
-    whole_lines(block).filter_map(split_line)
-}
-
-/// Splits a block after its first line.
-fn split_version(block: &[u8]) -> (&[u8], &[u8]) {
-    block.split_at(memchr::memmem::find(block, END).map_or(block.len(), |at| at + END.len()))
-}
-
-/// The non-empty lines after the first, with their line ends.
-fn whole_lines(block: &[u8]) -> impl Iterator<Item = &[u8]> {
-    let (_, mut rest) = split_version(block);
-    std::iter::from_fn(move || {
-        loop {
-            let (line, after) = rest.split_at(memchr::memmem::find(rest, END)? + END.len());
-            rest = after;
-            if line != END {
-                return Some(line);
-            }
-        }
-    })
-}
-
-/// Splits a line into name and value.
-fn split_line(line: &[u8]) -> Option<(&[u8], &[u8])> {
-    let colon = memchr::memchr(b':', line)?;
-    let value = &line[colon + 1..line.len() - END.len()];
-    let spaces = value.iter().take_while(|byte| **byte == b' ').count();
-    Some((&line[..colon], &value[spaces..]))
-}
-
-/// The value of the first header with this name.
-pub(crate) fn find<'a>(block: &'a [u8], wanted: &[u8]) -> Option<&'a [u8]> {
-    lines(block).find(|(name, _)| *name == wanted).map(|(_, value)| value)
-}
-
-/// A copy of the block without the headers that `drop` selects, or `None` if it has none of them.
-pub(crate) fn without(block: &[u8], drop: impl Fn(&[u8]) -> bool) -> Option<Vec<u8>> {
-    let has_match = lines(block).any(|(name, _)| drop(name));
-    has_match.then(|| Builder::filtered(block, 0, |name| !drop(name)).finish())
-}
-
-/// Builds a block.
-#[derive(Debug)]
-pub(crate) struct Builder {
-    block: Vec<u8>,
-}
-
-impl Builder {
-    /// An empty block with capacity for `size` more bytes.
-    pub(crate) fn new(size: usize) -> Self {
-        let mut block = Vec::with_capacity(size + VERSION.len() + END.len());
-        block.extend_from_slice(VERSION);
-        Self { block }
-    }
-
-    /// Starts a block with the first line of another.
-    fn begin(block: &[u8], more: usize) -> Self {
-        let (version, _) = split_version(block);
-        let mut built = Self::new(block.len() + more);
-        if version.starts_with(VERSION_NAME) && version.ends_with(END) {
-            built.block.clear();
-            built.block.extend_from_slice(version);
-        }
-        built
-    }
-
-    /// Copies a block, keeping the headers that `keep` selects and the lines without a name.
-    pub(crate) fn filtered(block: &[u8], more: usize, keep: impl Fn(&[u8]) -> bool) -> Self {
-        let mut built = Self::begin(block, more);
-        for line in whole_lines(block) {
-            if split_line(line).is_none_or(|(name, _)| keep(name)) {
-                built.block.extend_from_slice(line);
-            }
-        }
-        built
-    }
-
-    /// Copies a block.
-    pub(crate) fn from(block: &[u8], more: usize) -> Self {
-        if !block.starts_with(VERSION) || !block.ends_with(END) {
-            return Self::filtered(block, more, |_| true);
-        }
-        let mut built = Vec::with_capacity(block.len() + more);
-        built.extend_from_slice(&block[..block.len() - END.len()]);
-        Self { block: built }
-    }
-
-    /// Copies a block and sets one header, which is added if it is missing.
-    pub(crate) fn with(block: &[u8], name: &[u8], value: &[u8]) -> Self {
-        let mut built = Self::begin(block, name.len() + value.len() + 4);
-        let mut found = false;
-        for line in whole_lines(block) {
-            if found || split_line(line).is_none_or(|(known, _)| known != name) {
-                built.block.extend_from_slice(line);
-                continue;
-            }
-            found = true;
-            // Keep the original spacing after the colon.
-            let spaces = usize::from(line[name.len() + 1] == b' ');
-            built.block.extend_from_slice(&line[..name.len() + 1 + spaces]);
-            built.block.extend_from_slice(value);
-            built.block.extend_from_slice(END);
-        }
-        if !found {
-            built.line(name, value);
-        }
-        built
-    }
-
-    /// Adds a line.
-    pub(crate) fn line(&mut self, name: &[u8], value: &[u8]) -> &mut Self {
-        self.block.extend_from_slice(name);
-        self.block.extend_from_slice(b": ");
-        self.block.extend_from_slice(value);
-        self.block.extend_from_slice(END);
-        self
-    }
-
-    /// Adds a line with a number.
-    pub(crate) fn number(&mut self, name: &[u8], value: u64) -> &mut Self {
-        self.line(name, itoa::Buffer::new().format(value).as_bytes())
-    }
-
-    /// Returns the block. A block without headers is empty.
-    pub(crate) fn finish(mut self) -> Vec<u8> {
-        if self.block.len() == VERSION.len() {
-            return Vec::new();
-        }
-        self.block.extend_from_slice(END);
-        self.block
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -287,7 +147,6 @@ mod tests {
     fn exact_names_and_first_values_count() {
         let block = b"NATS/1.0\r\nX-Nats-Msg-Id: a\r\nNats-Msg-Id-X: c\r\nnats-msg-id: d\r\nNats-Msg-Id:  b\r\nNats-Msg-Id: e\r\n\r\n";
         assert_eq!(Known::parse(block).message_id, Some(&b"b"[..]));
-        assert_eq!(find(block, b"X-Nats-Msg-Id"), Some(&b"a"[..]));
     }
 
     #[test]
@@ -324,45 +183,9 @@ mod tests {
             b"KV-Operation",
         ];
         for name in names {
-            let block = [VERSION, name, b":\r\n", name, b": 5\r\n\r\n"].concat();
+            let block = [b"NATS/1.0\r\n", name, b":\r\n", name, b": 5\r\n\r\n"].concat();
             let mut known = Known::parse(&block);
             assert_eq!(known.field(name), Some(&mut None), "{}", name.escape_ascii());
         }
-    }
-
-    #[test]
-    fn status_lines_and_malformed_blocks_are_parsed() {
-        assert_eq!(lines(b"").count() + lines(b"NATS/1.0").count() + lines(b"NATS/1.0\r\nabc").count(), 0);
-        assert_eq!(find(b"NATS/1.0 503\r\nA: 1\r\n\r\n", b"A"), Some(&b"1"[..]));
-        assert_eq!(find(b"NATS/1.0\r\nno colon\r\nA:1\r\n", b"A"), Some(&b"1"[..]));
-    }
-
-    #[test]
-    fn removing_a_header_keeps_the_other_lines_unchanged() {
-        let without = |block: &[u8]| without(block, |name| name == b"A");
-        assert_eq!(
-            without(b"NATS/1.0 100 x\r\nA: 1\r\nB:A:\r\nno colon\r\nA:2\r\nAA:  3 \r\n\r\n").unwrap(),
-            b"NATS/1.0 100 x\r\nB:A:\r\nno colon\r\nAA:  3 \r\n\r\n"
-        );
-        assert_eq!(without(b"NATS/1.0\r\nA: 1\r\n\r\n").unwrap(), b"");
-        assert_eq!((without(b"NATS/1.0\r\n\r\n"), without(b"")), (None, None));
-    }
-
-    #[test]
-    fn built_block_has_lines_in_order() {
-        let mut built = Builder::filtered(b"NATS/1.0\r\nA: 1\r\nB: 2\r\n\r\n", 10, |name| name != b"A");
-        built.number(b"C", 3);
-        assert_eq!(built.finish(), b"NATS/1.0\r\nB: 2\r\nC: 3\r\n\r\n");
-        let mut built = Builder::from(b"NATS/1.0\r\nA:1\r\n\r\n", 10);
-        built.line(b"B", b"x");
-        assert_eq!(built.finish(), b"NATS/1.0\r\nA:1\r\nB: x\r\n\r\n");
-        assert_eq!(Builder::new(0).finish(), b"");
-        let with = |block: &[u8]| Builder::with(block, b"A", b"9").finish();
-        assert_eq!(
-            with(b"NATS/1.0\r\nB:1\r\nA:  2\r\nA: 3\r\n\r\n"),
-            b"NATS/1.0\r\nB:1\r\nA: 9\r\nA: 3\r\n\r\n"
-        );
-        assert_eq!(with(b"NATS/1.0\r\nA:2\r\n\r\n"), b"NATS/1.0\r\nA:9\r\n\r\n");
-        assert_eq!(with(b""), b"NATS/1.0\r\nA: 9\r\n\r\n");
     }
 }

@@ -5,7 +5,6 @@
 
 pub mod client;
 pub mod error;
-pub mod header;
 pub mod info;
 pub mod mqtt;
 pub mod peer;
@@ -13,4 +12,5 @@ pub mod proxy;
 mod scan;
 pub mod websocket;
 
+pub use codec::header;
 pub use scan::Step;

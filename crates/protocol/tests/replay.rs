@@ -4,8 +4,6 @@
 
 #[path = "../../../testing/fuzz/checks/client_parser.rs"]
 mod client_parser;
-#[path = "../../../testing/fuzz/checks/header.rs"]
-mod header;
 #[path = "../../../testing/fuzz/checks/mqtt_packets.rs"]
 mod mqtt_packets;
 #[path = "../../../testing/fuzz/checks/mutate.rs"]
@@ -68,12 +66,6 @@ fn peer_parser_survives_its_corpus_and_changes_of_it() {
         b"$G ",
     ];
     mutate::replay("peer_parser", words, peer_parser::check);
-}
-
-#[test]
-fn header_block_survives_its_corpus_and_changes_of_it() {
-    let words: &[&[u8]] = &[b"NATS/1.0", b"\r\n", b"\n", b"\r", b":", b": ", b" 503", b"Nats-Msg-Id", b"X-"];
-    mutate::replay("header", words, header::check);
 }
 
 #[test]

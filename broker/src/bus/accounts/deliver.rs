@@ -8,11 +8,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use api::event::ClientInfo;
+use codec::header;
 use protocol::peer::server_reply;
 use routing::deliver::{self, Deliver, Plan, Source};
 use routing::imports::{Import as RoutingImport, Response, Shadow};
 use routing::random::Random;
-use routing::trace::{DESTINATION, headers};
+use routing::trace::DESTINATION;
 
 use super::{mqtt_copy, request_info};
 use crate::base::clock;
@@ -412,7 +413,7 @@ fn deliver_traced(
     let many = (Response::Many, TRACE_THRESHOLD);
     let subject = exporter.responses.open_with(exporter, service, from, many, clock::now());
     let (payload, header_len) =
-        headers::set(there.message.payload, there.message.header_len, DESTINATION, &subject);
+        header::trace::set(there.message.payload, there.message.header_len, DESTINATION, &subject);
     let (outer_subject, hops) = (std::mem::replace(&mut trace.return_subject, subject), trace.hops());
     let source = request_source(there.origin);
     let dispatch = &mut there.with_payload(&payload, header_len);

@@ -3,9 +3,8 @@
 //! The publisher's acknowledgement does not wait for that copy, so the exporter's stream cannot hold it up. If the
 //! stream takes no copy, the subscriptions get the live message with QoS 0.
 
-use protocol::header;
+use codec::header;
 use protocol::mqtt::Qos;
-use routing::trace::headers;
 
 use crate::bus::dispatch::Dispatch;
 use crate::bus::{Account, Message, MqttClient};
@@ -33,7 +32,7 @@ pub(super) fn store(
         let payload = &[headers, &message.payload[message.header_len..]].concat();
         dispatch.send_in(exporter, Message { subject, reply: None, header_len: headers.len(), payload })
     };
-    Some(headers::set(message.payload, message.header_len, STORED, if has_copy { b"1" } else { b"0" }))
+    Some(header::trace::set(message.payload, message.header_len, STORED, if has_copy { b"1" } else { b"0" }))
 }
 
 /// Whether the last service import that a message crossed has stored a copy.

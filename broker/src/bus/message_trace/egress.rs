@@ -2,8 +2,9 @@
 
 use std::sync::Arc;
 
+use codec::header;
 use routing::deliver::Deliver;
-use routing::trace::{HOP, headers};
+use routing::trace::HOP;
 
 use super::document::{CLIENT, Egress, Step, kind_of};
 use super::trace::{Trace, short};
@@ -108,7 +109,8 @@ pub(in crate::bus) fn route(
         (false, String::new(), NOT_PERMITTED)
     } else if link.agreement.traces {
         let hop = trace.next_hop();
-        let (payload, header_len) = headers::set(message.payload, message.header_len, HOP, hop.as_bytes());
+        let (payload, header_len) =
+            header::trace::set(message.payload, message.header_len, HOP, hop.as_bytes());
         if dispatch.with_payload(&payload, header_len).forward(link, queues) {
             trace.document.hops += 1;
             (true, hop, "")

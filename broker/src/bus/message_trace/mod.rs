@@ -10,11 +10,12 @@ mod trace;
 
 use std::sync::Arc;
 
+use codec::header;
 use config::options::MessageTrace;
 pub(super) use egress::{local, route};
 pub use report::Traces;
 pub(super) use report::finish;
-use routing::trace::{self as settings, DESTINATION, DISABLED, Request, headers};
+use routing::trace::{self as settings, DESTINATION, DISABLED, Request};
 pub use trace::Trace;
 
 pub use super::handler::{Accepted, StreamCheck, StreamVerdict};
@@ -96,7 +97,7 @@ pub fn start(bus: &Bus, account: &Arc<Account>, origin: Origin<'_>, message: &Me
 
 /// Copies a message's payload with tracing disabled. Returns the payload and its header length.
 pub fn disable(message: &Message<'_>) -> (Vec<u8>, usize) {
-    headers::set(message.payload, message.header_len, DESTINATION, DISABLED)
+    header::trace::set(message.payload, message.header_len, DESTINATION, DISABLED)
 }
 
 /// Whether a peer could trace a message with this header block.

@@ -2,7 +2,8 @@
 
 use std::sync::Arc;
 
-use routing::trace::{Encoding, HOP, Request, headers};
+use codec::header;
+use routing::trace::{Encoding, HOP, Request};
 use tokio::sync::oneshot;
 
 use super::document::{CLIENT, Document, Event, Step, json_len, kind_of};
@@ -82,7 +83,7 @@ impl Trace {
         let request = &mut self.document.request;
         request.size = message.payload.len();
         let mut room = self.bytes_max / 4;
-        for field in headers::fields(message.headers()) {
+        for field in header::trace::fields(message.headers()) {
             let (name, value) = (text(field.name), text(field.value));
             let bytes = json_len(&name) + json_len(&value) + HEADER_SYNTAX_BYTES;
             if let Some(left) = room.checked_sub(bytes) {

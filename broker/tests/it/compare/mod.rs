@@ -2,6 +2,7 @@
 //!
 //! These tests need the reference; against the reference alone they check that the scripts are deterministic.
 
+mod headers;
 mod info;
 mod malformed;
 mod random;

@@ -99,7 +99,7 @@ fn identify(ctx: &mut Ctx, request: &CreateConsumerRequest, stream: &StreamEntry
         return Ok(());
     }
     let identity = ctx.identify(stream);
-    let expected = protocol::header::find(&ctx.request.message.headers, IDENTITY);
+    let expected = codec::header::find(&ctx.request.message.headers, IDENTITY);
     match expected.filter(|expected| !expected.is_empty() && *expected != identity.as_bytes()) {
         Some(_) => Err(ErrorCode::CONSUMER_STREAM_IDENTITY_MISMATCH.because(&identity)),
         None => Ok(()),
@@ -260,7 +260,7 @@ pub(super) fn reset(mut ctx: Ctx, outgoing: &mut Outgoing, stream: &str, name: &
     match asked {
         Err(error) => ctx.answer::<response::ConsumerReset>(outgoing, Err(error)),
         Ok((reset, stream)) => {
-            if protocol::header::find(&ctx.request.message.headers, IDENTITY).is_some() {
+            if codec::header::find(&ctx.request.message.headers, IDENTITY).is_some() {
                 ctx.identify(&stream);
             }
             let request = Request::ResetConsumer { consumer: name.into(), sequence: reset.seq };

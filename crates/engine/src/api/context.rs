@@ -118,7 +118,7 @@ impl Ctx {
 
     /// Whether this server has the API level that the request requires.
     pub(super) fn meets_level(&self) -> bool {
-        let wanted = protocol::header::find(&self.request.message.headers, b"Nats-Required-Api-Level");
+        let wanted = codec::header::find(&self.request.message.headers, b"Nats-Required-Api-Level");
         let Some(wanted) = wanted.filter(|wanted| !wanted.is_empty()) else { return true };
         let level = std::str::from_utf8(wanted).ok().and_then(|text| text.parse::<i64>().ok());
         level.is_some_and(|level| level <= API_LEVEL)

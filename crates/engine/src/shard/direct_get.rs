@@ -13,7 +13,7 @@ const LEVEL: &str = "412 Required Api Level";
 
 /// Returns the request, or the status to answer with.
 pub(super) fn read(message: &Inbound) -> Result<MsgGet, &'static str> {
-    let level = protocol::header::find(&message.headers, b"Nats-Required-Api-Level");
+    let level = codec::header::find(&message.headers, b"Nats-Required-Api-Level");
     if let Some(level) = level.and_then(|level| std::str::from_utf8(level).ok())
         && !metadata::is_supported_level(level)
     {

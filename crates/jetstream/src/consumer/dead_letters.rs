@@ -12,6 +12,7 @@ use std::time::Duration;
 use api::ApiError;
 use api::jetstream::advisory::DeadLetterFailed;
 use bytes::Bytes;
+use codec::header::{self, Builder};
 use serde::Deserialize;
 use store::Timestamp;
 use store::stream::Message;
@@ -20,7 +21,7 @@ use super::command::Operation;
 use super::state::Cause;
 use super::{Consumer, Context};
 use crate::effect::{Advisory, Effect, Send};
-use crate::headers::{self, Builder};
+use crate::headers;
 
 /// The timeout for a confirmation, and the pause after a refusal.
 const RETRY: Duration = Duration::from_secs(5);
@@ -245,7 +246,7 @@ impl Consumer {
         built.number(b"Nats-Dead-Letter-Deliveries", u64::from(deliveries));
         let time = api::Time::from_unix_nanos(i128::from(message.timestamp.0)).to_string();
         built.line(b"Nats-Dead-Letter-Time-Stamp", time.as_bytes());
-        if let Some(original) = headers::find(&message.headers, headers::MESSAGE_ID) {
+        if let Some(original) = header::find(&message.headers, headers::MESSAGE_ID) {
             built.line(b"Nats-Dead-Letter-Msg-Id", original);
         }
         built.finish().into()

@@ -3,6 +3,7 @@
 use std::hash::{DefaultHasher, Hash, Hasher};
 
 use api::jetstream::consumer::{OrderingKey, SubjectsAckPending};
+use codec::header;
 use store::stream::{Error, Message, StreamStore};
 
 use super::command::Operation;
@@ -11,7 +12,6 @@ use super::leader::Idle;
 use super::redelivery::READ_AGAIN;
 use super::{Budget, Consumer, Context};
 use crate::effect::Effect;
-use crate::headers;
 
 /// Deliveries stop while this many messages are parked.
 const PARKED_MAX: usize = 65_536;
@@ -26,7 +26,7 @@ pub(super) fn key_of(ordering: &OrderingKey, subject: &[u8], header_block: &[u8]
             positions.iter().filter_map(token).for_each(|token| token.hash(&mut hasher));
         }
         OrderingKey::Header(name) => {
-            headers::find(header_block, name.as_bytes()).unwrap_or(subject).hash(&mut hasher);
+            header::find(header_block, name.as_bytes()).unwrap_or(subject).hash(&mut hasher);
         }
         OrderingKey::Subject | OrderingKey::Tokens(_) => subject.hash(&mut hasher),
     }

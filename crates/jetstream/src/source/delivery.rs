@@ -2,9 +2,8 @@
 
 use api::jetstream::stream::SEQUENCE_MAX;
 use bytes::Bytes;
+use codec::header;
 use store::Timestamp;
-
-use crate::headers;
 
 const ACK: &[u8] = b"$JS.ACK.";
 const STATUS: &[u8] = b"NATS/1.0 100 ";
@@ -85,8 +84,8 @@ impl<'a> Status<'a> {
         if let Some(reply) = reply {
             return Some(Self::FlowControl { reply });
         }
-        let last = headers::find(block, LAST_CONSUMER).and_then(decimal).unwrap_or(0);
-        let stalled = headers::find(block, STALLED).filter(|subject| !subject.is_empty());
+        let last = header::find(block, LAST_CONSUMER).and_then(decimal).unwrap_or(0);
+        let stalled = header::find(block, STALLED).filter(|subject| !subject.is_empty());
         Some(Self::Heartbeat { last, stalled })
     }
 }

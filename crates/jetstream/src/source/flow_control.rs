@@ -1,10 +1,10 @@
 //! Responses to the flow control requests of the origin's consumer.
 
 use bytes::Bytes;
+use codec::header;
 
 use super::cursor::Cursor;
 use crate::effect::{Effect, Effects, Send};
-use crate::headers;
 
 /// Heartbeats that name an answered request before the response is suspected to be lost.
 const STALLED_HEARTBEATS: u32 = 3;
@@ -62,7 +62,7 @@ impl FlowControl {
     /// Responds if the messages before the request are among those up to `sequence`.
     pub(super) fn handle_stored(&mut self, effects: &mut Effects, sequence: u64) {
         let Some(request) = self.request.take_if(|request| request.stored_min <= sequence) else { return };
-        let mut built = headers::Builder::new(64);
+        let mut built = header::Builder::new(64);
         built.number(b"Nats-Last-Consumer", request.delivered).number(b"Nats-Last-Stream", request.sequence);
         respond(effects, request.reply, built.finish().into());
     }

@@ -8,6 +8,7 @@ use api::error::jetstream::ErrorCode;
 use api::jetstream::consumer::{AckPolicy, ConsumerConfig, SequenceInfo};
 use api::jetstream::stream::{SEQUENCE_MAX, StreamSource, StreamSourceInfo};
 use bytes::Bytes;
+use codec::header;
 use serde::Deserialize;
 use store::Timestamp;
 
@@ -23,7 +24,6 @@ use super::retry::Retry;
 use super::rewrite::Rewriter;
 use crate::effect::{Effect, Effects, Send};
 use crate::facts::StreamFacts;
-use crate::headers;
 
 /// Bytes of deliveries that may arrive before the response. The origin's first window is smaller.
 const EARLY_BYTES_MAX: usize = 8 << 20;
@@ -368,7 +368,7 @@ impl Source {
         match self.kind {
             Kind::Mirror => self.cursor.sequence = skipped.max(ctx.last_sequence),
             Kind::Source => {
-                let identity = headers::find(&message.headers, origin::IDENTITY).unwrap_or_default();
+                let identity = header::find(&message.headers, origin::IDENTITY).unwrap_or_default();
                 self.cursor.identify(&String::from_utf8_lossy(identity));
                 self.cursor.sequence = self.cursor.sequence.max(skipped);
                 self.heard_at = Some(now);

@@ -6,13 +6,13 @@ use api::jetstream::consumer::{AckPolicy, ConsumerConfig, DeliverPolicy};
 use api::jetstream::request::CreateConsumerRequest;
 use api::jetstream::stream::{StreamConfig, StreamSource};
 use bytes::Bytes;
+use codec::header::Builder;
 
 use super::context::Context;
 use super::hash;
 use super::message::Kind;
 use crate::effect::Send;
 use crate::facts::StreamFacts;
-use crate::headers::Builder;
 
 const API: &str = "$JS.API";
 const API_LEVEL: &[u8] = b"Nats-Required-Api-Level";

@@ -2,12 +2,12 @@
 
 use api::jetstream::stream::{StreamSource, SubjectTransform};
 use bytes::Bytes;
+use codec::header;
 use subject::Transform;
 
 use super::mark;
 use super::message::Kind;
 use super::origin::index_name;
-use crate::headers;
 
 /// Rewrites the messages of one source.
 #[derive(Debug)]
@@ -40,7 +40,7 @@ impl Rewriter {
     /// Removes the headers that were instructions to the origin. A source also records where the message came from.
     pub(super) fn headers(&self, block: &Bytes, subject: &[u8], sequence: u64, identity: &str) -> Bytes {
         let is_source = self.kind == Kind::Source;
-        let kept = headers::without(block, |name| {
+        let kept = header::without(block, |name| {
             name.starts_with(b"Nats-Expected-")
                 || name.starts_with(b"Nats-Batch-")
                 || (is_source && name == mark::SOURCE)
@@ -50,7 +50,7 @@ impl Rewriter {
             return kept;
         }
         let value = mark::value(&self.index, sequence, subject, identity);
-        let mut built = headers::Builder::from(&kept, value.len() + 24);
+        let mut built = header::Builder::from(&kept, value.len() + 24);
         built.line(mark::SOURCE, &value);
         built.finish().into()
     }

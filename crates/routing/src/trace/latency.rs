@@ -2,7 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use super::headers::fields;
+use codec::header::trace::fields;
+
 use super::request::{TRACEPARENT, has_lowest_bit, is_sampled};
 use crate::random::Random;
 

@@ -1,6 +1,5 @@
 //! Settings and header handling for message tracing and service latency tracking.
 
-pub mod headers;
 mod latency;
 mod request;
 #[cfg(test)]

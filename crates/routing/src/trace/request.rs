@@ -1,6 +1,6 @@
 //! The headers with which a message requests a trace.
 
-use super::headers::fields;
+use codec::header::trace::fields;
 
 /// Header with the subject that receives the trace.
 pub const DESTINATION: &[u8] = b"Nats-Trace-Dest";

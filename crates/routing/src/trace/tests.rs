@@ -57,16 +57,6 @@ fn snappy_is_preferred_to_gzip() {
     }
 }
 
-#[test]
-fn set_replaces_every_field_of_that_name() {
-    let mut payload = block("A: 1\r\nEmpty:\r\nA:2\r\nAB:  3");
-    let header_len = payload.len();
-    payload.extend_from_slice(b"A: body\r\n");
-    let expected = block("Empty:\r\nAB:  3\r\nA: new");
-    let (copy, copy_len) = headers::set(&payload, header_len, b"A", b"new");
-    assert_eq!(copy.split_at(copy_len), (&expected[..], &b"A: body\r\n"[..]));
-}
-
 fn selected(lines: &str) -> Option<String> {
     let headers = Sampling::Headers.select(&block(lines), &mut Random::new(1))?;
     Some(headers.keys().cloned().collect::<Vec<_>>().join(" "))

@@ -4,10 +4,11 @@ use std::collections::BTreeMap;
 
 use api::error::jetstream::ErrorCode;
 use bytes::Bytes;
+use codec::header;
 use num_bigint::BigInt;
 use serde::{Deserialize, Serialize};
 
-use crate::headers::{self, Known};
+use crate::headers::Known;
 use crate::source::mark::Mark;
 
 /// The header with the last value of each sourced counter.
@@ -36,7 +37,7 @@ impl Counter {
     /// Reads a counter from its stored message.
     pub(super) fn of(message: &store::stream::Message) -> Result<Self, ErrorCode> {
         let sources =
-            headers::find(&message.headers, SOURCES).map(|sources| message.headers.slice_ref(sources));
+            header::find(&message.headers, SOURCES).map(|sources| message.headers.slice_ref(sources));
         Ok(Self { value: value(&message.payload)?, sources })
     }
 

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use api::duration::short_text;
 use bytes::Bytes;
+use codec::header::Builder;
 use hashbrown::HashMap;
 use store::Timestamp;
 use store::stream::Expiry;
@@ -15,7 +16,7 @@ use super::pending::PendingCommands;
 use super::proposer::Proposer;
 use super::pub_ack::Ack;
 use super::validate::Accepted;
-use crate::headers::{self, Builder, Known};
+use crate::headers::{self, Known};
 use crate::stream::context::Context;
 use crate::stream::state::ReplicatedState;
 

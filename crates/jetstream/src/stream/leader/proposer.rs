@@ -9,6 +9,7 @@ use api::ApiError;
 use api::error::jetstream::ErrorCode;
 use api::jetstream::stream::{PersistMode, Retention};
 use bytes::Bytes;
+use codec::header;
 
 use super::message::Publish;
 use super::pending::{PendingCommand, PendingCommands, PendingMessage};
@@ -175,7 +176,7 @@ impl Proposer {
         store.traits.cancels_schedule = cancels_schedule(ctx, &store);
         self.last_id.clear();
         if accepted.traits.id {
-            self.last_id.extend(headers::find(store.headers, headers::MESSAGE_ID).unwrap_or_default());
+            self.last_id.extend(header::find(store.headers, headers::MESSAGE_ID).unwrap_or_default());
         }
         encode_store(&store, &mut ctx.env.effects.proposal);
         let (size, removes) = (stored_size(&ctx.state, &store), removes_others(&store));
@@ -303,7 +304,7 @@ pub(super) fn acks_early(state: &ReplicatedState) -> bool {
 pub(super) fn cancels_schedule(ctx: &Context<'_>, store: &Store<'_>) -> bool {
     ctx.state.config().allow_msg_schedules
         && !store.traits.schedule
-        && headers::find(store.headers, headers::SCHEDULER).is_none()
+        && header::find(store.headers, headers::SCHEDULER).is_none()
         && ctx.env.outside.are_peers_current()
 }
 

@@ -7,11 +7,11 @@ use std::sync::LazyLock;
 
 use api::event::ClientInfo;
 use bytes::Bytes;
+use codec::header;
 use memchr::memmem::Finder;
 
 use super::batch::is_fast_reply;
 use super::message::Publish;
-use crate::headers;
 
 /// The header that identifies the publisher.
 const REQUEST_INFO: &[u8] = b"Nats-Request-Info";
@@ -27,9 +27,9 @@ pub(super) fn strip(publish: &Publish) -> Option<(Publish, Option<Bytes>)> {
     if publish.headers.is_empty() || FINDER.find(&publish.headers).is_none() {
         return None;
     }
-    let block = headers::without(&publish.headers, |name| name == REQUEST_INFO)?;
+    let block = header::without(&publish.headers, |name| name == REQUEST_INFO)?;
     let is_import = publish.reply.as_ref().is_some_and(|reply| reply.starts_with(IMPORT_REPLY));
-    let info = headers::find(&publish.headers, REQUEST_INFO).filter(|_| is_import);
+    let info = header::find(&publish.headers, REQUEST_INFO).filter(|_| is_import);
     let reply = info.and_then(|info| serde_json::from_slice(info).ok()).map(|info: ClientInfo| info.reply);
     let reply = reply.filter(|reply| is_fast_reply(reply.as_bytes())).map(Bytes::from);
     Some((Publish { headers: block.into(), ..publish.clone() }, reply))

@@ -9,6 +9,7 @@ use std::time::Duration;
 use api::ApiError;
 use api::error::jetstream::ErrorCode;
 use bytes::Bytes;
+use codec::header::Builder;
 use store::Timestamp;
 use store::stream::{Error as StoreError, Expiry, Message};
 
@@ -18,7 +19,7 @@ use super::pub_ack::Ack;
 use super::validate::{self, Accepted, View};
 use crate::clock::api_time;
 use crate::command::{Rollup, Store, Traits};
-use crate::headers::{self, Builder, Known};
+use crate::headers::{self, Known};
 use crate::stream::context::Context;
 use crate::stream::cron::Pattern;
 use crate::stream::state::{Firing, ReplicatedState};

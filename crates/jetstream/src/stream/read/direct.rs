@@ -8,6 +8,7 @@ use std::collections::VecDeque;
 use api::jetstream::request::MsgGet;
 use api::jetstream::stream::Storage;
 use bytes::Bytes;
+use codec::header::Builder;
 use store::Timestamp;
 use store::stream::{Error as StoreError, Filter, Message, StreamStore};
 
@@ -15,7 +16,6 @@ use super::get;
 use crate::clock::{api_time, timestamp};
 use crate::consumer::Budget;
 use crate::effect::{Effect, Effects, Send};
-use crate::headers::Builder;
 use crate::stream::state::ReplicatedState;
 
 /// Most subjects that a `multi_last` request may match.

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use api::jetstream::stream::{Retention, StreamConfig};
+use codec::header;
 use store::stream::{Append, Error as StoreError, Filter};
 
 use super::rules::{Rules, compression};
@@ -140,7 +141,7 @@ impl ReplicatedState {
             self.discarded = self.discarded.map(|count| count + u64::from(is_wanted));
             self.store.skip_to(sequence, timestamp)?;
         }
-        let id = if traits.id { headers::find(headers, headers::MESSAGE_ID) } else { None };
+        let id = if traits.id { header::find(headers, headers::MESSAGE_ID) } else { None };
         self.latest.note_message(sequence, id);
         if let Some(id) = id
             && sequence > self.dedupe.newest()
@@ -177,7 +178,7 @@ impl ReplicatedState {
     #[inline]
     pub(crate) fn note_source(&mut self, headers: &[u8]) {
         if !self.positions.is_empty()
-            && let Some(value) = headers::find(headers, mark::SOURCE)
+            && let Some(value) = header::find(headers, mark::SOURCE)
         {
             self.positions.note(value);
         }

@@ -4,10 +4,10 @@
 //! steps.
 
 use api::jetstream::stream::{StreamConfig, StreamSource};
+use codec::header;
 use store::stream::{Error as StoreError, Filter, StreamStore};
 
 use super::steps::{Progress, Steps};
-use crate::headers;
 use crate::source::index_name;
 use crate::source::mark::{self, Mark, Positions};
 
@@ -89,7 +89,7 @@ impl SourceScan {
         sequence: u64,
     ) -> Result<u64, StoreError> {
         let Some(message) = store.load(sequence)? else { return Ok(0) };
-        if let Some(mark) = headers::find(&message.headers, mark::SOURCE).and_then(Mark::parse)
+        if let Some(mark) = header::find(&message.headers, mark::SOURCE).and_then(Mark::parse)
             && let Some(at) = self
                 .missing
                 .iter()

@@ -8,12 +8,13 @@ use api::ApiError;
 use api::error::jetstream::ErrorCode;
 use api::jetstream::advisory::{BatchAbandonReason, StreamBatchAbandoned};
 use bytes::Bytes;
+use codec::header::Builder;
 use hashbrown::HashMap;
 use store::Timestamp;
 
 use super::{ID_BYTES_MAX, Permit, arm, supports_level, without_level};
 use crate::effect::{Advisory, Effect};
-use crate::headers::{BATCH_COMMIT, Builder, Known};
+use crate::headers::{BATCH_COMMIT, Known};
 use crate::stream::context::Context;
 use crate::stream::leader::message::{Publish, PublishRequest, parse_number};
 use crate::stream::leader::proposer::{Proposer, ack_subject};

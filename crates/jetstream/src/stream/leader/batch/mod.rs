@@ -9,6 +9,7 @@ use std::sync::atomic::AtomicI64;
 use std::sync::atomic::Ordering::Relaxed;
 
 use api::jetstream::API_LEVEL;
+use codec::header;
 use store::Timestamp;
 
 pub(super) use atomic::AtomicBatches;
@@ -55,7 +56,7 @@ fn supports_level(known: &Known<'_>) -> bool {
 
 /// Removes the required API level, which is not stored.
 fn without_level(publish: Publish) -> Publish {
-    match headers::without(&publish.headers, |name| name == headers::API_LEVEL) {
+    match header::without(&publish.headers, |name| name == headers::API_LEVEL) {
         Some(headers) => Publish { headers: headers.into(), ..publish },
         None => publish,
     }
