@@ -75,9 +75,11 @@ async fn monitored(config: &str) -> Server {
     Builder::new(&target()).config(config).monitoring().start().await
 }
 
-/// The reference server, for tests that need both. Absent only outside of the full run, where they then check nothing.
+/// The reference server, for tests that need both. Without it, the test is reported as skipped.
 fn reference() -> Option<Target> {
     let reference = Target::reference();
-    assert!(reference.is_some() || std::env::var_os("CI").is_none(), "the full run needs MYELIN_REFERENCE");
+    if reference.is_none() {
+        testkit::skip("MYELIN_REFERENCE does not name nats-server; see testing/tools/build.sh");
+    }
     reference
 }

@@ -3,7 +3,7 @@
 //! Every [`Client`](crate::Client) hands over what it receives, so each document that names its schema (`"type":
 //! "io.nats..."`) and each acknowledgement of a publish is checked, in every test and for both servers. The schemas are
 //! those that the official command line tool carries; each is read and compiled once in a process, when the first
-//! document of its kind comes. Without the tool nothing is checked ([`crate::tools::nats`]).
+//! document of its kind comes. Without the tool, the checks are reported as skipped.
 //!
 //! A schema in two alternatives, of which one is the error, is split: the document says which half it must satisfy, and
 //! complaints then name a place instead of "no alternative fits".
@@ -56,7 +56,13 @@ struct Schema {
 
 type Slot = Arc<OnceLock<Option<Schema>>>;
 
-static TOOL: LazyLock<Option<PathBuf>> = LazyLock::new(tools::nats);
+static TOOL: LazyLock<Option<PathBuf>> = LazyLock::new(|| {
+    let path = tools::find_nats();
+    if path.is_none() {
+        crate::skip::report("JSON schema checks", tools::NO_NATS);
+    }
+    path
+});
 static SCHEMAS: LazyLock<Mutex<HashMap<String, Slot>>> = LazyLock::new(Mutex::default);
 
 /// Panics when a payload names a schema, or is an acknowledgement of a publish, and does not satisfy it.

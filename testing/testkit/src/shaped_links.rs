@@ -5,7 +5,7 @@
 
 #![allow(clippy::unwrap_used, clippy::expect_used, reason = "a failure here fails the test")]
 
-use std::io::{Read, Write};
+use std::io::Read;
 use std::net::Ipv4Addr;
 use std::process::{Child, Command, Stdio};
 
@@ -28,8 +28,7 @@ pub fn enter_namespace() -> bool {
         .status()
         .is_ok_and(|status| status.success())
     {
-        let reason = "needs root, iproute2, veth and tbf";
-        writeln!(std::io::stdout().lock(), "\ntest {test} ... ignored, skipped: {reason}").unwrap();
+        crate::skip("needs root, iproute2, veth and tbf");
         return false;
     }
     let mut command = Command::new("unshare");

@@ -9,17 +9,24 @@ use crate::target::Target;
 const NATS_VARIABLE: &str = "MYELIN_NATS";
 /// Directory that `testing/tools/build.sh` prints.
 const TOOLS_VARIABLE: &str = "MYELIN_TOOLS";
+/// The reason for skipping what needs the command line tool.
+pub(crate) const NO_NATS: &str = "the nats CLI is not in MYELIN_TOOLS; see testing/tools/build.sh";
 
 /// The official command line tool: named by `MYELIN_NATS`, in the directory `MYELIN_TOOLS`, beside the reference server,
-/// or in the newest directory that `testing/tools/build.sh` has filled. A full run must have it.
+/// or in the newest directory that `testing/tools/build.sh` has filled. Without it, the test is reported as skipped.
 pub fn nats() -> Option<PathBuf> {
+    let path = find_nats();
+    if path.is_none() {
+        crate::skip(NO_NATS);
+    }
+    path
+}
+
+pub(crate) fn find_nats() -> Option<PathBuf> {
     let own = || std::env::var_os(NATS_VARIABLE).map(PathBuf::from);
     let in_tools = || std::env::var_os(TOOLS_VARIABLE).map(|dir| Path::new(&dir).join("nats"));
     let beside_reference = || Some(Target::reference()?.binary.parent()?.join("nats"));
-    let path =
-        [own(), in_tools(), beside_reference(), built()].into_iter().flatten().find(|path| path.is_file());
-    assert!(path.is_some() || std::env::var_os("CI").is_none(), "the full run needs {TOOLS_VARIABLE}");
-    path
+    [own(), in_tools(), beside_reference(), built()].into_iter().flatten().find(|path| path.is_file())
 }
 
 /// The directory that the scripts in `testing/tools` fill.

@@ -3,7 +3,7 @@
 #![allow(clippy::unwrap_used, clippy::expect_used, reason = "a failure here fails the test")]
 
 use std::fs::{self, File};
-use std::io::{ErrorKind, Read, Write};
+use std::io::{ErrorKind, Read};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 
@@ -39,9 +39,7 @@ impl Volume {
         let is_mounted = holder.stdout.as_mut().unwrap().read_exact(&mut [0]).is_ok();
         let path = format!("/proc/{}/root{}", holder.id(), mount_point.path().display()).into();
         if !is_mounted {
-            let test = std::thread::current().name().unwrap_or_default().to_owned();
-            writeln!(std::io::stdout().lock(), "\ntest {test} ... ignored, skipped: cannot mount a tmpfs")
-                .unwrap();
+            crate::skip("cannot mount a tmpfs");
         }
         Some(Self { holder, path, _mount_point: mount_point }).filter(|_| is_mounted)
     }

@@ -1,7 +1,5 @@
 //! Hot streams spread over the shards.
 
-use std::io::Write;
-
 use serde_json::{Value, json};
 use testkit::jetstream_cluster::{CONFIG, RECOVERY};
 use testkit::{Builder, Server, Target, Wire};
@@ -22,9 +20,7 @@ async fn two_hot_streams_on_one_shard_are_separated_and_keep_their_order() {
         Builder::new(&Target::myelin(env!("CARGO_BIN_EXE_myelin"))).config(CONFIG).monitoring().start().await;
     let shards = metric(&server, "myelin_jetstream_shard_busy_seconds_total").await.len();
     if shards == 1 {
-        let test = "jetstream::shards::two_hot_streams_on_one_shard_are_separated_and_keep_their_order";
-        return writeln!(std::io::stdout().lock(), "\ntest {test} ... ignored, skipped: needs two cores")
-            .unwrap();
+        return testkit::skip("needs two cores");
     }
     // New streams go to the shards in turn, so the first and the last share one.
     let mut wire = Wire::login(server.client_addr(), None).await.unwrap();

@@ -135,7 +135,7 @@ async fn a_destination_that_the_first_server_did_not_check_is_not_used() {
 
 #[tokio::test]
 async fn the_nats_cli_shows_a_trace() {
-    let Some(nats) = tools::nats() else { return eprintln!("skipped: the nats CLI is not built") };
+    let Some(nats) = tools::nats() else { return };
     let cluster = cluster(&[target(), target()], imports::CONFIG).await;
     let mut service = remote(&cluster, (1, 0), "b", "open").await;
     let mut command = tools::nats_command(&nats, cluster[0].dir());

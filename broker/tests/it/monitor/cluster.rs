@@ -139,9 +139,7 @@ async fn health_and_metrics_follow_the_loss_and_return_of_a_quorum() {
 
 #[tokio::test]
 async fn the_official_cli_reports_and_steps_down() {
-    let Some(tool) = tools::nats() else {
-        return println!("test the_official_cli_reports_and_steps_down ... ignored, skipped: no nats CLI");
-    };
+    let Some(tool) = tools::nats() else { return };
     let cluster = populated(&target()).await;
     for (user, line, expected) in [
         (

@@ -3,7 +3,7 @@
 use serde_json::{Value, json};
 use testkit::jetstream::JetStream;
 use testkit::jetstream_cluster::{ACCOUNTS, CONFIG, JetStreamCluster, recovers};
-use testkit::{Client, Target};
+use testkit::Client;
 
 use super::api::{await_holders, myelin, publish};
 
@@ -176,9 +176,7 @@ async fn a_pinned_server_founds_no_cluster() {
 
 #[tokio::test]
 async fn a_nats_server_with_jetstream_in_the_domain_is_named() {
-    let Some(reference) = Target::reference() else {
-        return println!("test foreign_jetstream ... ignored, skipped: MYELIN_REFERENCE is not set");
-    };
+    let Some(reference) = crate::reference() else { return };
     let mut cluster = JetStreamCluster::plan(2).await;
     cluster.add(&reference, CONFIG).await;
     cluster.add(&myelin(), CONFIG).await;

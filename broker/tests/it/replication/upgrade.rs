@@ -3,7 +3,6 @@
 //! `MYELIN_PREVIOUS` names the release's program, which `testing/tools/previous.sh` builds.
 
 use std::collections::BTreeMap;
-use std::io::Write;
 use std::net::SocketAddr;
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
@@ -77,9 +76,7 @@ async fn upgrade_in_turn(storage: &'static str) {
 fn previous_release() -> Option<Target> {
     let path = std::env::var(PREVIOUS_VARIABLE).ok().filter(|path| !path.is_empty());
     if path.is_none() {
-        let test = std::thread::current().name().unwrap_or_default().to_owned();
-        let reason = format!("{PREVIOUS_VARIABLE} is not set; see testing/tools/previous.sh");
-        writeln!(std::io::stdout().lock(), "\ntest {test} ... ignored, skipped: {reason}").unwrap();
+        testkit::skip(&format!("{PREVIOUS_VARIABLE} is not set; see testing/tools/previous.sh"));
     }
     path.map(|path| Target::myelin(&path))
 }

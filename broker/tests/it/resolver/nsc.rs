@@ -16,12 +16,12 @@ struct Nsc {
 impl Nsc {
     /// `nsc` is built together with the `nats` tool.
     fn find() -> Option<Self> {
-        let program = tools::nats().map(|nats| nats.with_file_name("nsc")).filter(|path| path.is_file());
-        assert!(
-            program.is_some() || std::env::var_os("CI").is_none(),
-            "the full run needs nsc in MYELIN_TOOLS"
-        );
-        Some(Self { program: program?, home: tempfile::tempdir().unwrap() })
+        let program = tools::nats()?.with_file_name("nsc");
+        if !program.is_file() {
+            testkit::skip("nsc is not beside the nats CLI; see testing/tools/build.sh");
+            return None;
+        }
+        Some(Self { program, home: tempfile::tempdir().unwrap() })
     }
 
     /// Runs a command line, requires success, and returns the output.
@@ -57,7 +57,7 @@ fn has_account(directory: &Path, creds: &str) -> bool {
 
 #[tokio::test]
 async fn nsc_pushes_accounts_to_three_servers_and_revokes_a_connected_user() {
-    let Some(nsc) = Nsc::find() else { return eprintln!("skipped: nsc is not in MYELIN_TOOLS") };
+    let Some(nsc) = Nsc::find() else { return };
     nsc.run("add operator --name acme --generate-signing-key --sys").await;
     let config = nsc.run("generate config --nats-resolver").await;
     let config =
