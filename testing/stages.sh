@@ -1,25 +1,32 @@
 # The stages of testing/test.sh, which sources this file. A stage fails by returning non-zero.
 # shellcheck shell=bash
-: "${cargo:?}" "${target:?}" "${logs:?}" "${hang_limit:?}" "${long?}" "${selection[*]-}"
+: "${cargo:?}" "${target:?}" "${logs:?}" "${hang_limit:?}" "${long?}" "${selection[*]-}" "${stages[*]:?}"
 
 export MYELIN_BROKER=$target/debug/myelin
 # Packages whose tests start broker processes.
 broker_packages='broker|bench|lossyfs|testkit'
 # Tests that start servers mostly wait, so more of them run at once than there are cores.
 waiting_threads=${RUST_TEST_THREADS:-$(($(nproc) + 2))}
-# Why the API server or the whole node cannot run here; empty if it can.
-no_apiserver=$(testing/kubernetes/build.sh --check 2>&1)
-no_node=$no_apiserver
-[ "$(id -u)" = 0 ] || no_node=${no_node:-the one-node Kubernetes needs root}
+# Why the API server or the whole node cannot run here; empty if it can. `stage_tools` sets them.
+no_apiserver=
+no_node=
 
 # skipped WHAT REASON: reports a skip and succeeds, unless REASON is empty.
 skipped() {
   [ -n "$2" ] && echo "test $1 ... ignored, skipped: $2"
 }
 
-# Prints a reason for `skipped` if a program is not installed.
+# Prints a reason for `skipped` if one of the programs is not installed.
 missing() {
-  command -v "$1" > /dev/null || echo "$1 is not installed"
+  local program
+  for program; do
+    command -v "$program" > /dev/null || { echo "$program is not installed"; return; }
+  done
+}
+
+# Prints a reason for `skipped` if Node.js is missing or too old.
+no_javascript() {
+  has_node || echo "needs npm and Node.js 20.19, 22.12 or later"
 }
 
 # Runs a command with a time limit. A failure is recorded in the caller's `status`.
@@ -46,6 +53,10 @@ run_tests() {
 }
 
 stage_tools() {
+  install_for "${stages[@]}"
+  no_apiserver=$(testing/kubernetes/build.sh --check 2>&1)
+  no_node=$no_apiserver
+  [ "$(id -u)" = 0 ] || no_node=${no_node:-the one-node Kubernetes needs root}
   if ! skipped "installation of MinIO" "$(testing/tools/minio.sh --check 2>&1)"; then
     MYELIN_MINIO=$(testing/tools/minio.sh) || return
     export MYELIN_MINIO
@@ -70,8 +81,8 @@ stage_lint() {
   local status=0 checks=(tidy lint-format lint-rust)
   skipped "Go and chart lints" "$(missing go)" || checks+=(lint-go lint-charts)
   skipped "dependency lint" "$(missing cargo-deny)" || checks+=(lint-dependencies)
-  skipped "Python lint" "$(missing flake8)$(missing mypy)" || checks+=(lint-python)
-  skipped "JavaScript lint" "$(missing npm)" || checks+=(lint-javascript)
+  skipped "Python lint" "$(missing flake8 mypy)" || checks+=(lint-python)
+  skipped "JavaScript lint" "$(no_javascript)" || checks+=(lint-javascript)
   skipped "shell lint" "$(missing shellcheck)" || checks+=(lint-shell)
   attempt make --no-print-directory --keep-going "${checks[@]}" CARGO="$cargo" \
     XTASK="CARGO=cargo CARGO_MANIFEST_DIR='$PWD/xtask' '$target/debug/xtask'"
@@ -101,13 +112,14 @@ stage_broker() {
 
 stage_local() {
   local status=0
-  skipped "make run" "$(missing go)" || attempt testing/demo/check-local.sh
+  skipped "make run" "$(missing go curl)" || attempt testing/demo/check-local.sh
   return $status
 }
 
 stage_console() {
-  local status=0
-  skipped "web console in Chromium" "$(missing npm)$(missing "${MYELIN_CHROMIUM:-chromium}")" ||
+  local status=0 reason
+  reason=$(no_javascript)
+  skipped "web console in Chromium" "${reason:-$(missing "${MYELIN_CHROMIUM:-chromium}")}" ||
     attempt testing/browser/npm.sh test
   return $status
 }
@@ -117,7 +129,7 @@ stage_operator() {
   local arguments=() threads=${RUST_TEST_THREADS:-$(($(nproc) * 2 + 8))} excluded=
   if skipped "operator integration tests" "$no_apiserver"; then
     excluded=it
-  elif skipped "dashboard and alert rules" "$(missing promtool)"; then
+  elif skipped "dashboard and alert rules" "$(missing prometheus promtool)"; then
     arguments=(--skip monitoring::)
   fi
   [ -z "$long" ] || threads=1

@@ -27,6 +27,8 @@ for name; do
 done
 [ $# = 0 ] || stages=("$@")
 
+# shellcheck source=testing/install.sh
+. testing/install.sh
 # shellcheck source=testing/stages.sh
 . testing/stages.sh
 
@@ -70,7 +72,7 @@ report() {
     grep -l FAILED "$logs"/*.result | sed 's/result$/log/' |
       xargs -d '\n' grep -ahE -A2 -m5 "^(thread '.* panicked at |--- .* failed: )" | cut -c1-300
   fi
-  skips=$(sed -n 's/.*test \(.*\) \.\.\. ignored, skipped: /  \1: /p' "$logs"/*.log)
+  skips=$(sed -n 's/.*test \(.*\) \.\.\. ignored, skipped: /  \1: /p' "$logs"/*.log | awk '!seen[$0]++')
   if [ -n "$skips" ]; then
     printf '\nSkipped:\n%s\n' "$skips"
     if [ -n "${CI:-}" ]; then

@@ -1,0 +1,90 @@
+# Installs the programs that tests need and the machine lacks into the cache, without root, and puts them on PATH.
+# testing/test.sh sources this file. What cannot be installed stays missing, and its stage then reports a skip.
+# shellcheck shell=bash
+
+cache=${XDG_CACHE_HOME:-$HOME/.cache}/myelin
+
+# install_once DIRECTORY COMMAND...: runs a command that fills the directory, unless an earlier run has finished it.
+install_once() (
+  mkdir -p "${1%/*}" && exec 9> "$1.lock" && flock 9 || exit
+  [ ! -e "$1/.complete" ] || exit 0
+  echo "Installing into $1"
+  rm -rf "$1"
+  "${@:2}" && touch "$1/.complete"
+)
+
+# from_conda PACKAGE=VERSION PROGRAM...: installs a package of conda-forge, and puts only these programs on PATH. The
+# rest of its environment, such as python or openssl, must not hide the machine's programs.
+from_conda() {
+  local prefix=$cache/conda/${1/=/-} installer program
+  installer=$(type -P micromamba || type -P mamba || type -P conda) || installer=no_installer
+  install_once "$prefix" \
+    "$installer" create --yes --quiet --prefix "$prefix" --override-channels --channel conda-forge "$1" || return
+  mkdir -p "$prefix/links"
+  for program in "${@:2}"; do
+    [ -L "$prefix/links/$program" ] || ln -s "../bin/$program" "$prefix/links/"
+  done
+  PATH=$prefix/links:$PATH
+}
+
+no_installer() {
+  echo "Cannot install ${*: -1}: micromamba, mamba or conda is needed"
+  return 1
+}
+
+# provide PACKAGE=VERSION PROGRAM...: installs the package if one of the programs is missing.
+provide() {
+  type -P "${@:2}" > /dev/null || from_conda "$@"
+}
+
+# The console's linter loads ES modules with `require`, which older versions of Node.js cannot do.
+has_node() {
+  type -P npm > /dev/null && node -e 'process.exit(process.features.require_module ? 0 : 1)' 2> /dev/null
+}
+
+# The tests use the API of Paho 1, which conda-forge does not have.
+provide_paho() {
+  local version=1.6.1 python=3.11
+  local directory=$cache/python/paho-mqtt-$version
+  if [ ! -x /usr/bin/python3 ] || /usr/bin/python3 -c 'import paho.mqtt' 2> /dev/null; then return; fi
+  from_conda python=$python &&
+    install_once "$directory" "$cache/conda/python-$python/bin/python" -m pip install --quiet --target "$directory" \
+      paho-mqtt==$version &&
+    export PYTHONPATH=$directory${PYTHONPATH:+:$PYTHONPATH}
+}
+
+unpack_prometheus() (
+  mkdir "$1" && cd "$1" && apt-get download -qq prometheus || exit
+  # Since Debian 13, promtool is a package of its own.
+  if apt-cache show promtool &> /dev/null; then apt-get download -qq promtool || exit; fi
+  for package in *.deb; do dpkg-deb --extract "$package" . && rm "$package" || exit; done
+)
+
+# conda-forge's Prometheus has no promtool, so this unpacks the packages of Debian or Ubuntu.
+provide_prometheus() {
+  if type -P prometheus promtool > /dev/null || ! type -P apt-get > /dev/null; then return; fi
+  install_once "$cache/prometheus" unpack_prometheus "$cache/prometheus" && PATH=$cache/prometheus/usr/bin:$PATH
+}
+
+# install_for STAGE...: installs what these stages need.
+install_for() {
+  local stage
+  provide go-nocgo=1.26 go gofmt
+  for stage; do
+    case $stage in
+      lint)
+        provide cargo-deny=0.19.0 cargo-deny
+        provide shellcheck=0.9.0 shellcheck
+        provide flake8=7.3.0 flake8
+        provide mypy=1.19.1 mypy
+        has_node || from_conda nodejs=22 node npm npx
+        ;;
+      console) has_node || from_conda nodejs=22 node npm npx ;;
+      broker | r3)
+        provide mosquitto=2.0.20 mosquitto_pub mosquitto_sub
+        provide_paho
+        ;;
+      operator) provide_prometheus ;;
+    esac
+  done
+}
