@@ -1,9 +1,9 @@
 //! How servers form a cluster, and the setups that must not form one.
 
 use serde_json::{Value, json};
+use testkit::Client;
 use testkit::jetstream::JetStream;
 use testkit::jetstream_cluster::{ACCOUNTS, CONFIG, JetStreamCluster, recovers};
-use testkit::Client;
 
 use super::api::{await_holders, myelin, publish};
 
