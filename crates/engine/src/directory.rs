@@ -54,7 +54,7 @@ pub struct StreamEntry {
     pub(crate) asset: ArcSwap<Asset>,
     /// The leader as the local replica knows it; zero for none.
     leader: AtomicU32,
-    leader_changes: AtomicU32,
+    tenure: AtomicU32,
     /// Whether the catalogue assigns a replica to this server.
     pub(crate) is_local: AtomicBool,
     /// Whether the local replica takes part in its group, and so learns about new leaders.
@@ -84,13 +84,17 @@ impl StreamEntry {
     pub(crate) fn set_leader(&self, leader: Option<NodeId>) {
         let leader = leader.map_or(0, |node| node.0);
         if self.leader.swap(leader, SeqCst) != leader {
-            self.leader_changes.fetch_add(1, SeqCst);
+            self.end_tenure();
         }
     }
 
-    /// Tells two leaderships of one server apart.
-    pub(crate) fn leader_changes(&self) -> u32 {
-        self.leader_changes.load(SeqCst)
+    /// Changes with the leader, and whenever the local replica is opened.
+    pub(crate) fn tenure(&self) -> u32 {
+        self.tenure.load(SeqCst)
+    }
+
+    pub(crate) fn end_tenure(&self) {
+        self.tenure.fetch_add(1, SeqCst);
     }
 
     pub(crate) fn put_consumer(&self, name: Box<str>, entry: ConsumerEntry) {
@@ -214,7 +218,7 @@ impl AccountEntry {
             reported_consumers: Mutex::default(),
             asset: ArcSwap::new(Arc::clone(asset)),
             leader: AtomicU32::new(0),
-            leader_changes: AtomicU32::new(0),
+            tenure: AtomicU32::new(0),
             is_local: is_local.into(),
             is_running: is_local.into(),
             answers_for_origin: false.into(),

@@ -10,7 +10,7 @@ use sim::{Drill, Scenario};
 use tracing::Level;
 
 const USAGE: &str = "usage: sim [--seeds FROM..TO | --seed SEED] [--servers 1|3|5|6|7|9 | --drill NAME|all] \
-                     [--log info|debug|trace]";
+                     [--backups on] [--log info|debug|trace]";
 /// Seeds between progress lines.
 const PROGRESS_INTERVAL: u64 = 1000;
 
@@ -18,6 +18,7 @@ struct Arguments {
     seeds: Range<u64>,
     servers: Option<usize>,
     drills: Vec<Drill>,
+    has_backups: bool,
     log: Option<Level>,
 }
 
@@ -38,6 +39,7 @@ impl Arguments {
             }
             "--drill" if value == "all" => self.drills.extend(Drill::ALL),
             "--drill" => self.drills.push(Drill::named(value)?),
+            "--backups" if value == "on" => self.has_backups = true,
             "--log" => self.log = Some(value.parse().ok()?),
             _ => return None,
         }
@@ -46,7 +48,8 @@ impl Arguments {
 }
 
 fn main() -> ExitCode {
-    let mut arguments = Arguments { seeds: 0..1000, servers: None, drills: Vec::new(), log: None };
+    let mut arguments =
+        Arguments { seeds: 0..1000, servers: None, drills: Vec::new(), has_backups: false, log: None };
     let mut words = std::env::args().skip(1);
     while let Some(flag) = words.next() {
         let value = words.next().unwrap_or_default();
@@ -69,11 +72,12 @@ fn run_scenarios(arguments: &Arguments) -> u64 {
     for seed in arguments.seeds.clone() {
         let mut scenario = Scenario::new(seed);
         scenario.servers = arguments.servers.unwrap_or(scenario.servers);
-        let outcome = scenario.run();
+        let outcome = if arguments.has_backups { scenario.run_with_backups() } else { scenario.run() };
         outcome.counts.into_iter().for_each(|(what, count)| *totals.entry(what).or_default() += count);
         if let Some(violation) = outcome.violation {
             failed += 1;
-            println!("--seed {seed} --servers {}: {violation}", scenario.servers);
+            let backups = if arguments.has_backups { " --backups on" } else { "" };
+            println!("--seed {seed} --servers {}{backups}: {violation}", scenario.servers);
         }
         done += 1;
         if done.is_multiple_of(PROGRESS_INTERVAL) {

@@ -48,6 +48,8 @@ pub enum Rule {
     Stuck,
     /// A backup fails, or cannot be restored.
     Backup,
+    /// A restore point that should be kept is gone, or does not restore to the state at its log index.
+    RestorePoint,
     /// An account has more streams than its limit allows.
     OverLimit,
     /// A leader changed although nothing had failed.

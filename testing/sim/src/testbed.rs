@@ -64,6 +64,22 @@ impl Testbed {
         seed: u64,
         configure: impl Fn(&mut Config, &mut Settings) + 'static,
     ) -> Self {
+        Self::form(Cluster::new(Random::new(seed), Planted::default()), servers, configure)
+    }
+
+    /// A formed cluster that backs up continuously.
+    #[cfg(test)]
+    pub(crate) fn with_backups(servers: usize, seed: u64, backups: &crate::cluster::Backups) -> Self {
+        let mut cluster = Cluster::new(Random::new(seed), Planted::default());
+        cluster.backups = Some(backups.clone());
+        Self::form(cluster, servers, |_, _| {})
+    }
+
+    fn form(
+        mut cluster: Cluster,
+        servers: usize,
+        configure: impl Fn(&mut Config, &mut Settings) + 'static,
+    ) -> Self {
         if let Some(level) =
             std::env::var("SIM_LOG").ok().and_then(|level| level.parse::<tracing::Level>().ok())
         {
@@ -75,7 +91,6 @@ impl Testbed {
             use_production_sizes(config, settings);
             configure(config, settings);
         });
-        let mut cluster = Cluster::new(Random::new(seed), Planted::default());
         (0..servers).for_each(|_| cluster.add_server(false));
         for server in &mut cluster.servers {
             server.keys = None;

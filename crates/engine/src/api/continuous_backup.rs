@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use api::ApiError;
+use api::error::jetstream::ErrorCode;
 use api::jetstream::response::Body;
 
 use super::context::Ctx;
@@ -31,6 +32,13 @@ fn submit<B, T: Body>(
     request: impl FnOnce(B, Respond<T>) -> BackupRequest,
 ) {
     match body {
+        _ if ctx.shared.settings.load().backup.is_none() => {
+            let error = ErrorCode::STREAM_GENERAL.because(format!(
+                "backups are not configured on server {:?}; add a backup block to its jetstream block",
+                ctx.shared.config.server_name
+            ));
+            ctx.answer::<T>(outgoing, Err(error));
+        }
         Ok(body) => {
             let mailbox = Arc::clone(&ctx.shared.backups);
             let respond = ctx.then(|ctx, outgoing, result| ctx.answer(outgoing, result));

@@ -12,6 +12,9 @@ use super::context::{Context, stream_id};
 use super::engine_calls::change;
 use crate::input::Change;
 
+/// The longest time for which a change of the streams waits for further ones.
+const WRITE_PAUSE_MAX: Duration = Duration::from_secs(60);
+
 pub(super) struct Lists {
     cx: Rc<Context>,
     /// Locked during a write, so that lists follow each other in time. `None` until the bucket has been listed.
@@ -62,40 +65,34 @@ impl Lists {
 
     /// Writes a list whenever the streams have changed. It never returns.
     pub(super) async fn keep_current(&self) {
-        let mut failures = 0;
+        let (mut failures, mut next_write) = (0, Duration::ZERO);
         loop {
-            let delay = match self.update().await {
-                Ok(true) => self.cx.settings.interval / 4,
-                Ok(false) => self.cx.scan_period(),
-                Err(error) => {
-                    failures += 1;
-                    self.set_problem(0, Some(&error));
-                    self.cx.sleep(self.cx.retry_delay(failures)).await;
-                    continue;
-                }
-            };
-            failures = 0;
-            self.set_problem(0, None);
-            self.cx.sleep(delay).await;
+            let result = self.update(&mut next_write).await;
+            self.set_problem(0, result.as_ref().err());
+            failures = if result.is_ok() { 0 } else { failures + 1 };
+            self.cx
+                .sleep(if failures == 0 { self.cx.scan_period() } else { self.cx.retry_delay(failures) })
+                .await;
         }
     }
 
-    /// Returns whether it has written a list.
-    async fn update(&self) -> Result<bool, Error> {
+    /// `next_write` is the monotonic time before which a change waits for further ones.
+    async fn update(&self, next_write: &mut Duration) -> Result<(), Error> {
         let mut guard = self.newest.lock().await;
-        let (newest, began) = (self.loaded(&mut guard).await?, self.cx.now().wall);
+        let (newest, began) = (self.loaded(&mut guard).await?, self.cx.now());
         let streams = self.current_streams();
         // A cluster that never had a stream leaves no trace, so a bootstrap does not take it for a source.
         let is_right =
             newest.streams.as_ref() == Some(&streams) || newest.time.is_none() && streams.is_empty();
         if !is_right {
-            if change(&self.cx.shared, Change::Barrier).await.is_err() {
-                return Ok(false);
+            if began.monotonic < *next_write || change(&self.cx.shared, Change::Barrier).await.is_err() {
+                return Ok(());
             }
+            *next_write = began.monotonic + (self.cx.settings.interval / 4).min(WRITE_PAUSE_MAX);
             self.write_next(newest, self.cx.now().wall, self.current_streams()).await?;
         }
-        self.current_at.set(Some(began));
-        Ok(!is_right)
+        self.current_at.set(Some(began.wall));
+        Ok(())
     }
 
     /// Writes the list of a named backup, at `time` or later. Returns its time.

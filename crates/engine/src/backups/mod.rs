@@ -144,10 +144,6 @@ impl Backups {
 
     fn unavailable(&self) -> ApiError {
         match &self.problem {
-            _ if self.shared.settings.load().backup.is_none() => ErrorCode::STREAM_GENERAL.because(format!(
-                "backups are not configured on server {:?}; add a backup block to its jetstream block",
-                self.shared.config.server_name
-            )),
             Some(problem) => ErrorCode::STREAM_GENERAL.because(problem),
             None => ErrorCode::CLUSTER_NOT_LEADER.into(),
         }

@@ -19,14 +19,14 @@ const SEGMENTS_PER_TURN: usize = 16;
 /// The part of a replica's circumstances that a [`History`] depends on.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Tenure {
-    leader_changes: u32,
+    number: u32,
     epoch: Epoch,
 }
 
 impl Tenure {
     pub(super) fn of(entry: &StreamEntry) -> Self {
         let assignment = &entry.asset.load().assignment;
-        Self { leader_changes: entry.leader_changes(), epoch: Epoch(assignment.epoch, assignment.emptied) }
+        Self { number: entry.tenure(), epoch: Epoch(assignment.epoch, assignment.emptied) }
     }
 }
 

@@ -1,5 +1,7 @@
 //! Simulated servers that run the production engine, and the event loop that drives them.
 
+mod backups;
+mod bucket;
 mod hardware;
 mod host;
 mod image;
@@ -22,6 +24,8 @@ use crate::plant::Planted;
 use crate::random::Random;
 use crate::rule::{Checked, ensure};
 use crate::time::Clock;
+pub(crate) use backups::{Backups, State};
+pub(crate) use bucket::{BucketConditions, LATE_EFFECT_MAX, ObjectStore};
 pub(crate) use hardware::{CpuCost, DiskSpeed};
 pub(crate) use image::{Contents, Image};
 pub(crate) use link::LinkSpeed;
@@ -37,16 +41,23 @@ pub(crate) struct Cluster {
     pub(crate) world: Arc<Mutex<World>>,
     pub(crate) servers: Vec<Server>,
     pub(crate) events: u64,
+    /// The servers that are added from now on back up with these settings.
+    pub(crate) backups: Option<Backups>,
 }
 
 impl Cluster {
     pub(crate) fn new(random: Random, planted: Planted) -> Self {
-        Self { world: Arc::new(Mutex::new(World::new(random, planted))), servers: Vec::new(), events: 0 }
+        Self {
+            world: Arc::new(Mutex::new(World::new(random, planted))),
+            servers: Vec::new(),
+            events: 0,
+            backups: None,
+        }
     }
 
     /// Adds a stopped server with an empty disk.
     pub(crate) fn add_server(&mut self, syncs_lazily: bool) {
-        self.servers.push(Server::new(Arc::clone(&self.world), syncs_lazily));
+        self.servers.push(Server::new(Arc::clone(&self.world), syncs_lazily, self.backups.clone()));
     }
 
     pub(crate) fn clock(&self) -> Clock {

@@ -34,6 +34,7 @@ enum Phase {
 struct Thread {
     machine: Box<dyn Machine>,
     is_shard: bool,
+    is_backup: bool,
     is_woken: Arc<AtomicBool>,
     due: u64,
     /// When its latest turn ends.
@@ -69,6 +70,7 @@ impl Process {
             threads.push(Thread {
                 machine,
                 is_shard: name.starts_with("shard"),
+                is_backup: name == "backup",
                 is_woken,
                 due: NEVER,
                 busy_until: 0,
@@ -88,6 +90,10 @@ impl Process {
 
     pub(crate) fn is_serving(&self) -> bool {
         self.phase == Phase::Serving
+    }
+
+    pub(super) fn is_backup_turn(&self, task: Task) -> bool {
+        matches!(task, Task::Machine(number) if self.threads[number].is_backup)
     }
 
     /// Begins an orderly shutdown.
@@ -224,6 +230,7 @@ impl Process {
                     .filter(|(own, _)| *own == account)
                     .for_each(|(_, observer)| observer(&subject));
             }
+            Event::BucketAnswer(sender) => drop(sender),
             Event::RoutesChanged => self.engine.routes_changed(),
             Event::Output(output) => self.host.world.lock().emit(self.host.server, output),
             Event::Job(began, job) => drop(self.host.time_task(began, job)),

@@ -14,6 +14,7 @@ use store::disk::fault::{FaultDisk, Loss};
 use store::disk::reserve::ReserveDisk;
 use store::wal;
 
+use super::backups::Backups;
 use super::hardware::Hardware;
 use super::host::SimHost;
 use super::keys::Keys;
@@ -46,6 +47,7 @@ pub(crate) struct Server {
     pub(crate) configure: Option<Configure>,
     account_limits: TierLimits,
     rebalance: Option<RebalanceSettings>,
+    pub(crate) backups: Option<Backups>,
     /// The reports of ended processes, for [`Self::take_reports`].
     reports: Vec<(Report, bool)>,
     syncs_lazily: bool,
@@ -53,7 +55,7 @@ pub(crate) struct Server {
 }
 
 impl Server {
-    pub(super) fn new(world: Arc<Mutex<World>>, syncs_lazily: bool) -> Self {
+    pub(super) fn new(world: Arc<Mutex<World>>, syncs_lazily: bool, backups: Option<Backups>) -> Self {
         let mut state = world.lock();
         let index = state.endpoints.len();
         state.endpoints.push(Endpoint::default());
@@ -79,6 +81,7 @@ impl Server {
             configure: None,
             account_limits: TierLimits::default(),
             rebalance: None,
+            backups,
             reports: Vec::new(),
             syncs_lazily,
             world,
@@ -189,6 +192,7 @@ impl Server {
                 ..ServerLimits::default()
             },
             rebalance: self.rebalance,
+            backup: self.backups.as_ref().map(|own| own.settings(&self.world, self.index, &self.disk).into()),
             ..Settings::default()
         };
         self.configure.iter().for_each(|configure| configure(&mut config, &mut settings));
@@ -214,10 +218,16 @@ impl Server {
     }
 
     pub(super) fn run(&mut self, task: Task) {
+        let is_backup_turn = self.process.as_ref().is_some_and(|process| process.is_backup_turn(task));
         let is_running = self.process.as_mut().is_some_and(|process| process.run(task));
         if let Some(Process { engine, .. }) = self.process.as_ref().filter(|_| !self.expects_quarantines) {
             let quarantines = engine.counters().quarantines.load(Relaxed);
             assert!(quarantines == 0, "n{} has panicked: {:?}", self.index, engine.health().faults());
+        }
+        if let Some((backups, process)) =
+            self.backups.as_ref().zip(self.process.as_ref()).filter(|_| is_backup_turn)
+        {
+            backups.record_states(&process.engine);
         }
         if self.disk.is_down() {
             self.cut_power();

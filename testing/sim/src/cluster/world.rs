@@ -60,6 +60,8 @@ pub(super) enum Event {
         subject: Vec<u8>,
     },
     RoutesChanged,
+    /// Dropping the sender completes a request.
+    BucketAnswer(futures::channel::oneshot::Sender<()>),
     /// With the time at which it began.
     Job(u64, Job),
 }

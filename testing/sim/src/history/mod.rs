@@ -10,9 +10,11 @@ mod digests;
 mod ordering;
 mod register;
 mod removal;
+mod restore_points;
 mod stream;
 
 pub(crate) use consumer::{ConsumerHistory, ConsumerKind, Existence};
 pub(crate) use digests::Digests;
 pub(crate) use ordering::{KEY_HEADER, KeyOrder};
+pub(crate) use restore_points::{Promise, RestorePoints};
 pub(crate) use stream::{Batch, FIRED, Published, Purge, StreamHistory, operation_of};

@@ -56,6 +56,10 @@ pub enum Plant {
     AppendsAwaitAllServers,
     /// The host makes a shard wait for the sync of each batch that it gives to the WAL thread.
     ShardsAwaitSyncs,
+    /// Deleting a restore point also deletes the segments that were written for it.
+    SegmentsExpireWithTheirPoint,
+    /// The listing of named backups is always empty.
+    HoldsUnlisted,
     /// The host replaces the first text by the second in all message bodies.
     BodyAltered(&'static str, &'static str),
 }

@@ -112,6 +112,7 @@ impl Run {
             }
         }
         self.audit_servers()?;
+        self.check_restore_points(true)?;
         self.clients.end_round();
         self.round = Round::default();
         self.note("audits", 0);

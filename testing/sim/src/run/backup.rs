@@ -59,7 +59,7 @@ impl Run {
         }
     }
 
-    fn call_api(&mut self, path: &str, body: Value) -> Checked<Value> {
+    pub(super) fn call_api(&mut self, path: &str, body: Value) -> Checked<Value> {
         let body = if body.is_null() { String::new() } else { body.to_string() };
         self.exchange(Message::new(format!("$JS.API.{path}"), body))
     }

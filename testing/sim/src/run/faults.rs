@@ -6,7 +6,7 @@ use serde_json::json;
 use store::disk::fault::{EIO, ENOSPC, Effect, Operation, Rule as DiskFault};
 
 use super::state::Run;
-use crate::cluster::{Conditions, Outage, server_name};
+use crate::cluster::{BucketConditions, Conditions, Outage, server_name};
 use crate::message::{ACCOUNT, SYSTEM_ACCOUNT};
 use crate::rule::{Checked, violation};
 use crate::time::{MILLISECOND, SECOND};
@@ -16,6 +16,7 @@ impl Run {
         let index = self.random.index(self.size());
         let choice = self.random.below(if self.size() == 1 { 12 } else { 24 });
         let what = match choice {
+            _ if self.restore_points.is_some() && self.random.one_in(4) => self.change_bucket_conditions(),
             _ if self.random.one_in(6) => self.limit_a_resource(index),
             0..=5 => self.stop_server(index),
             6 | 7 => self.break_disk(index),
@@ -244,6 +245,7 @@ impl Run {
         world.repair_links();
         world.conditions = Conditions::CALM;
         drop(world);
+        self.set_bucket_conditions(BucketConditions::CALM);
         self.lift_resource_limits();
         for server in &mut self.cluster.servers {
             // This postpones a planned power loss beyond the run.

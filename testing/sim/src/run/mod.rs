@@ -2,6 +2,7 @@
 
 mod audit;
 mod backup;
+mod continuous_backup;
 mod data_loss;
 mod faults;
 mod rebalancing;
@@ -54,7 +55,18 @@ impl Scenario {
     /// Runs the scenario.
     #[must_use]
     pub fn run(self) -> Outcome {
+        self.execute(Run::new(self.seed, self.plant))
+    }
+
+    /// Runs the scenario with continuous backup to a bucket that has faults of its own.
+    #[must_use]
+    pub fn run_with_backups(self) -> Outcome {
         let mut run = Run::new(self.seed, self.plant);
+        run.enable_backups(self.plant);
+        self.execute(run)
+    }
+
+    fn execute(self, mut run: Run) -> Outcome {
         if self.servers > 1 && self.seed % 5 == 3 {
             run.enable_rebalancing();
         }
@@ -65,6 +77,8 @@ impl Scenario {
         run.counts
             .extend([("acknowledged publishes", run.clients.acknowledged), ("events", run.cluster.events)]);
         run.counts.insert("deliveries in key order", run.clients.key_successors);
+        run.counts.extend(run.restore_points.iter().flat_map(|points| points.counts()));
+        run.counts.extend(run.cluster.backups.iter().flat_map(|own| own.store.lock().counts.clone()));
         let traffic = run.cluster.world.lock().traffic.clone().finalize();
         Outcome { violation: result.err(), counts: run.counts, traffic }
     }

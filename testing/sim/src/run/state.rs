@@ -9,6 +9,7 @@ use api::jetstream::stream::Storage;
 use jetstream::limits::TierLimits;
 
 use crate::cluster::{Cluster, Image};
+use crate::history::RestorePoints;
 use crate::plant::{Plant, Planted};
 use crate::random::Random;
 use crate::rule::{Checked, ensure};
@@ -54,6 +55,8 @@ pub(super) struct Run {
     pub(super) rebalance_interval: Option<Duration>,
     /// Set if replicas are moved between shards at random.
     pub(super) shard_moves: Option<Random>,
+    /// Set if the servers back up continuously.
+    pub(super) restore_points: Option<RestorePoints>,
     samples: (Sender<Image>, Receiver<Image>),
 }
 
@@ -73,6 +76,7 @@ impl Run {
             last_excused: 0,
             rebalance_interval: None,
             shard_moves: None,
+            restore_points: None,
             samples: channel(),
             random,
         }
@@ -96,6 +100,9 @@ impl Run {
             self.clients.create_streams();
             self.play_round()?;
             self.recover_and_audit()?;
+            if self.restore_points.is_some() {
+                self.use_backups()?;
+            }
             match self.random.below(12) {
                 0 | 1 => self.restore_a_stream()?,
                 2 if servers > 1 && self.clients.sites.is_empty() => self.rescue_from_a_minority()?,
@@ -199,6 +206,7 @@ impl Run {
             let has_messages = self.cluster.run_until(deadline)?;
             self.clients.clock = self.cluster.clock();
             self.check_reports()?;
+            self.check_restore_points(false)?;
             self.permit_losses();
             while let Ok(image) = self.samples.1.try_recv() {
                 self.check_digest(&image)?;

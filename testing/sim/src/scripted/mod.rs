@@ -2,6 +2,7 @@
 
 mod administration;
 mod api_queues;
+mod backups;
 mod bad_disks;
 mod handover;
 mod lost_history;

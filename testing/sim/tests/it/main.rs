@@ -6,20 +6,24 @@ mod planted;
 use std::collections::BTreeSet;
 use std::ops::Range;
 
-use sim::Scenario;
+use sim::{Outcome, Scenario};
 
 /// The seeds after which a campaign gives up waiting for an event.
 const SEEDS_MAX: u64 = 1000;
 
 /// Runs `seeds`, and then further ones until all `expected` faults and events have occurred.
 fn assert_pass(seeds: Range<u64>, expected: &[&str]) {
+    assert_pass_with(Scenario::run, "", seeds, expected);
+}
+
+fn assert_pass_with(run: fn(Scenario) -> Outcome, flags: &str, seeds: Range<u64>, expected: &[&str]) {
     let mut missing = BTreeSet::from_iter(expected.iter().copied());
     for seed in seeds.start..SEEDS_MAX {
         if seed >= seeds.end && missing.is_empty() {
             return;
         }
-        let outcome = Scenario::new(seed).run();
-        assert_eq!(outcome.violation, None, "repeat with: cargo run -p sim -- --seed {seed}");
+        let outcome = run(Scenario::new(seed));
+        assert_eq!(outcome.violation, None, "repeat with: cargo run -p sim -- --seed {seed}{flags}");
         missing.retain(|what| outcome.counts.get(what).is_none_or(|count| *count == 0));
     }
     panic!("no {missing:?} within {SEEDS_MAX} seeds");
@@ -63,6 +67,25 @@ fn long_the_engine_keeps_its_promises() {
     );
 }
 
+const BACKUP_EVENTS: [&str; 5] = [
+    "compared restore points",
+    "deleted objects",
+    "failed bucket requests",
+    "late bucket writes",
+    "restores from the bucket",
+];
+
+#[test]
+fn every_kept_restore_point_restores() {
+    assert_pass_with(Scenario::run_with_backups, " --backups on", 0..3, &BACKUP_EVENTS);
+}
+
+#[test]
+#[ignore = "long"]
+fn long_every_kept_restore_point_restores() {
+    assert_pass_with(Scenario::run_with_backups, " --backups on", 3..200, &["rescues", "rollbacks"]);
+}
+
 fn assert_super_cluster_passes(seeds: Range<u64>) {
     let mut counts = [("cut clusters", 0), ("streams placed by cluster", 0)];
     for seed in seeds {
@@ -100,4 +123,5 @@ fn a_seed_determines_the_run() {
     for scenario in [0, 1, 4].map(Scenario::new) {
         assert_eq!(scenario.run(), scenario.run());
     }
+    assert_eq!(Scenario::new(4).run_with_backups(), Scenario::new(4).run_with_backups());
 }

@@ -202,3 +202,14 @@ fn waiting_for_all_servers_stops_a_majority() {
 fn a_shard_that_waits_for_syncs_delays_a_memory_stream() {
     assert_found_by_drill("syncing-neighbour", Plant::ShardsAwaitSyncs, Rule::Interference);
 }
+
+#[test]
+fn wrong_retention_loses_restore_points() {
+    for plant in [Plant::SegmentsExpireWithTheirPoint, Plant::HoldsUnlisted] {
+        let broken_rule = |seed, plant| {
+            Scenario { seed, servers: 1, plant }.run_with_backups().violation.map(|violation| violation.rule)
+        };
+        let seed = (0..SEEDS_MAX).find(|seed| broken_rule(*seed, Some(plant)) == Some(Rule::RestorePoint));
+        assert_eq!(seed.map(|seed| broken_rule(seed, None)), Some(None), "{plant:?}");
+    }
+}

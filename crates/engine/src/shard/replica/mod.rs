@@ -154,6 +154,7 @@ impl Outside for Surroundings<'_> {
 
 impl Replica {
     fn new(stream: Stream, descriptor: Descriptor, assign: &Assign) -> Self {
+        assign.entry.end_tenure();
         Self {
             group: assign.asset.group,
             stream,

@@ -1,0 +1,349 @@
+//! Continuous backup, and restores from the bucket.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use serde_json::{Value, json};
+use store::stream::Message as Stored;
+
+use super::testbed::{KIB, Testbed};
+use crate::cluster::{Backups, BucketConditions, ObjectStore};
+use crate::message::{ACCOUNT, Message, SYSTEM_ACCOUNT};
+use crate::random::Random;
+use crate::time::{MILLISECOND, SECOND, api_time};
+
+const INTERVAL: u64 = 10 * SECOND;
+const RETENTION: u64 = 60 * SECOND;
+
+fn backups() -> Backups {
+    Backups {
+        store: Arc::new(Mutex::new(ObjectStore::new(Random::new(1), None))),
+        states: None,
+        interval: Duration::from_nanos(INTERVAL),
+        retention: Duration::from_nanos(RETENTION),
+        segment_bytes: 4 * KIB as u64,
+        is_encrypted: false,
+    }
+}
+
+fn objects(backups: &Backups) -> BTreeMap<String, bytes::Bytes> {
+    backups.store.lock().contents.objects.lock().clone()
+}
+
+fn has_text(backups: &Backups, text: &str) -> bool {
+    objects(backups).values().any(|body| body.windows(text.len()).any(|bytes| bytes == text.as_bytes()))
+}
+
+fn set_conditions(backups: &Backups, delay: u64, failures: u64) {
+    backups.store.lock().conditions = BucketConditions { delay, failures, repetitions: 0 };
+}
+
+/// Returns the latency.
+fn publish(bed: &mut Testbed, stream: &str, body: &str) -> u64 {
+    let ticket = bed.send(0, ACCOUNT, Message::new(format!("{stream}.data"), body));
+    bed.wait(ticket);
+    bed.acked(ticket).expect("an acknowledgement")
+}
+
+fn messages(bed: &mut Testbed, stream: &str) -> Vec<Stored> {
+    let leader = bed.replicas(stream).into_values().find(|image| image.is_leading).expect("a leader");
+    leader.contents.unwrap().messages.into_values().collect()
+}
+
+fn info(bed: &mut Testbed) -> Value {
+    bed.api(0, SYSTEM_ACCOUNT, "BACKUP.INFO", "")
+}
+
+/// Repeats a request while its job runs.
+fn finish(bed: &mut Testbed, verb: &str, body: &Value) -> Value {
+    let mut answer = Value::Null;
+    let has_ended = bed.run_until(300 * SECOND, |bed| {
+        answer = bed.api(0, SYSTEM_ACCOUNT, &format!("BACKUP.{verb}"), body);
+        answer["state"] != "running" || answer["error"].is_object()
+    });
+    assert!(has_ended, "{answer}");
+    answer
+}
+
+fn restore_of(id: &str, stream: &str) -> Value {
+    json!({"id": id, "streams": [{"account": ACCOUNT, "name": stream}]})
+}
+
+#[test]
+fn idle_streams_cause_no_requests() {
+    let backups = backups();
+    let mut bed = Testbed::with_backups(3, 1, &backups);
+    for name in (0..40).map(|number| format!("S{number}")) {
+        bed.create_stream(&name, 3, json!({}));
+        publish(&mut bed, &name, "once");
+    }
+    bed.run_for(2 * RETENTION);
+    let requests = backups.store.lock().requests();
+    bed.run_for(3 * RETENTION);
+    assert_eq!(backups.store.lock().requests(), requests);
+    let info = info(&mut bed);
+    assert_eq!((&info["streams"], &info["streams_behind"]), (&json!(40), &json!(0)));
+    let until: api::Time = serde_json::from_value(info["recoverable_until"].clone()).unwrap();
+    assert!(until > api_time(bed.now() - INTERVAL - SECOND), "{info}");
+}
+
+#[test]
+fn the_recoverable_window_does_not_wait_for_the_second_interval() {
+    let backups =
+        Backups { interval: Duration::from_secs(3600), retention: Duration::from_secs(7200), ..backups() };
+    set_conditions(&backups, MILLISECOND, 100);
+    let mut bed = Testbed::with_backups(3, 1, &backups);
+    for name in ["A", "B", "C"] {
+        bed.create_stream(name, 1, json!({}));
+    }
+    bed.run_for(6 * SECOND);
+    assert!(info(&mut bed)["recoverable_until"].is_null());
+    set_conditions(&backups, MILLISECOND, 0);
+    assert!(bed.run_until(40 * SECOND, |bed| info(bed)["recoverable_from"].is_string()));
+}
+
+#[test]
+fn publishes_do_not_notice_an_outage_and_the_backup_catches_up() {
+    let backups = backups();
+    let mut bed = Testbed::with_backups(3, 1, &backups);
+    bed.create_stream("S", 3, json!({}));
+    let slowest = |bed: &mut Testbed, count| {
+        let latencies = (0..count).map(|_| (publish(bed, "S", &"x".repeat(KIB)), bed.run_for(3 * SECOND)).0);
+        latencies.max().unwrap()
+    };
+    let before = slowest(&mut bed, 20);
+    set_conditions(&backups, 20 * SECOND, 100);
+    let requests = backups.store.lock().requests();
+    assert!(slowest(&mut bed, 100) < 2 * before);
+    // At most four segments are sent at a time, and never more often than the interval.
+    assert!(backups.store.lock().requests() - requests <= 5 * 300 * SECOND / INTERVAL);
+    let down = info(&mut bed);
+    assert_eq!(down["streams_behind"], 1);
+    assert!(down["errors"].to_string().contains("stream APP/S: cannot write sim://bucket/"), "{down}");
+
+    set_conditions(&backups, MILLISECOND, 0);
+    bed.run_for(60 * SECOND);
+    assert_eq!((&info(&mut bed)["streams_behind"], &info(&mut bed)["errors"]), (&json!(0), &Value::Null));
+    let expected = messages(&mut bed, "S");
+    bed.api(0, ACCOUNT, "STREAM.DELETE.S", "");
+    assert_eq!(finish(&mut bed, "RESTORE", &restore_of("r", "S"))["state"], "completed");
+    assert_eq!(messages(&mut bed, "S"), expected);
+}
+
+#[test]
+fn an_erased_message_leaves_the_bucket_although_the_stream_is_idle() {
+    let backups = backups();
+    let mut bed = Testbed::with_backups(1, 1, &backups);
+    bed.create_stream("S", 1, json!({}));
+    for body in ["first", "qwertyuiop", "last"] {
+        publish(&mut bed, "S", body);
+    }
+    bed.run_for(2 * INTERVAL);
+    assert!(has_text(&backups, "qwertyuiop"));
+    assert_eq!(bed.api(0, ACCOUNT, "STREAM.MSG.DELETE.S", json!({"seq": 2}))["success"], true);
+    bed.run_for(2 * RETENTION + 3 * INTERVAL);
+    assert!(!has_text(&backups, "qwertyuiop") && has_text(&backups, "first"));
+}
+
+#[test]
+fn a_deleted_stream_expires_unless_a_backup_holds_it_and_foreign_objects_stay() {
+    let backups = backups();
+    let mut bed = Testbed::with_backups(3, 1, &backups);
+    bed.create_stream("HELD", 3, json!({}));
+    publish(&mut bed, "HELD", "qwertyuiop");
+    let created = finish(&mut bed, "CREATE", &json!({"name": "b", "keep_for": 4 * RETENTION}));
+    bed.create_stream("GONE", 3, json!({}));
+    publish(&mut bed, "GONE", "asdfghjkl");
+    bed.run_for(2 * INTERVAL);
+    let id = created["cluster_id"].as_str().unwrap();
+    let mut foreign: BTreeMap<_, _> = objects(&backups)
+        .into_iter()
+        .map(|(key, body)| (key.replace(id, "00000000000000aa"), body.slice(..9)))
+        .collect();
+    foreign.extend(objects(&backups).keys().map(|key| (format!("{key}.bak"), "copy".into())));
+    backups.store.lock().contents.objects.lock().extend(foreign.clone());
+
+    for name in ["HELD", "GONE"] {
+        bed.api(0, ACCOUNT, &format!("STREAM.DELETE.{name}"), "");
+    }
+    bed.run_for(RETENTION - INTERVAL);
+    assert!(has_text(&backups, "asdfghjkl"));
+    bed.run_for(RETENTION);
+    assert_eq!([has_text(&backups, "qwertyuiop"), has_text(&backups, "asdfghjkl")], [true, false]);
+    bed.run_for(3 * RETENTION);
+    let mut left = objects(&backups);
+    assert!(foreign.iter().all(|(key, body)| left.remove(key).as_ref() == Some(body)));
+    assert!(left.len() == 1 && left.keys().all(|key| key.contains("/lists/")), "{:?}", left.keys());
+}
+
+#[test]
+fn a_new_cluster_is_restored_to_a_time() {
+    let backups = backups();
+    let mut old = Testbed::with_backups(3, 1, &backups);
+    for name in ["A", "B", "DELETED"] {
+        old.create_stream(name, 3, json!({}));
+        publish(&mut old, name, name);
+    }
+    old.create_stream("MEMORY", 1, json!({"storage": "memory"}));
+    old.api(0, ACCOUNT, "STREAM.DELETE.DELETED", "");
+    old.run_for(2 * INTERVAL);
+    let (time, expected) = (api_time(old.now()), ["A", "B"].map(|name| messages(&mut old, name)));
+    old.api(0, ACCOUNT, "STREAM.PURGE.A", "");
+    old.create_stream("LATER", 3, json!({}));
+    old.run_for(2 * INTERVAL);
+    let before = objects(&backups);
+
+    let mut new = Testbed::with_backups(3, 2, &backups);
+    let answer = finish(&mut new, "RESTORE", &json!({"id": "r", "bootstrap": true, "time": time}));
+    assert_eq!((&answer["state"], &answer["streams_done"]), (&json!("completed"), &json!(2)), "{answer}");
+    assert_eq!(new.api(0, ACCOUNT, "STREAM.NAMES", "")["streams"], json!(["A", "B"]));
+    assert_eq!(["A", "B"].map(|name| messages(&mut new, name)), expected);
+    assert_eq!(new.replicas("A").len(), 3);
+    // The request may be repeated, and the old cluster's objects never expire.
+    let again = json!({"id": "r", "source_cluster_id": answer["source_cluster_id"], "time": time});
+    assert_eq!(finish(&mut new, "RESTORE", &again)["state"], "completed");
+    new.run_for(4 * RETENTION);
+    let after = objects(&backups);
+    assert!(before.iter().all(|(key, body)| after.get(key) == Some(body)));
+}
+
+#[test]
+fn a_restore_waits_for_an_existing_stream_and_can_copy_it_meanwhile() {
+    let backups = backups();
+    let mut bed = Testbed::with_backups(3, 1, &backups);
+    bed.create_stream("S", 3, json!({"retention": "workqueue", "max_age": 3600 * SECOND}));
+    publish(&mut bed, "S", "job");
+    let expected = messages(&mut bed, "S");
+    assert_eq!(finish(&mut bed, "CREATE", &json!({"name": "b"}))["streams_done"], 1);
+    bed.api(0, ACCOUNT, "STREAM.PURGE.S", "");
+    let streams = json!([{"account": ACCOUNT, "name": "S"}, {"account": ACCOUNT, "name": "S", "as": "COPY"}]);
+    let request = json!({"id": "r", "backup": "b", "streams": streams});
+    let answer = finish(&mut bed, "RESTORE", &request);
+    assert_eq!((&answer["state"], &answer["existing"]), (&json!("waiting"), &json!(["APP/S"])), "{answer}");
+    assert_eq!((messages(&mut bed, "S"), &messages(&mut bed, "COPY")), (Vec::new(), &expected));
+
+    // Without a further request, the deletion starts nothing.
+    bed.api(0, ACCOUNT, "STREAM.DELETE.S", "");
+    bed.run_for(INTERVAL);
+    assert!(bed.replicas("S").is_empty());
+    assert_eq!(finish(&mut bed, "RESTORE", &request)["streams_done"], 2);
+    assert_eq!(messages(&mut bed, "S"), expected);
+}
+
+#[test]
+fn a_new_leader_continues_a_long_upload() {
+    let backups = backups();
+    let mut bed = Testbed::with_backups(3, 1, &backups);
+    bed.create_stream("S", 3, json!({}));
+    set_conditions(&backups, MILLISECOND, 100);
+    (0..200).for_each(|_| _ = publish(&mut bed, "S", &"x".repeat(4 * KIB)));
+    set_conditions(&backups, 200 * MILLISECOND, 0);
+    let segments = |backups: &Backups| {
+        backups.store.lock().written.iter().filter(|key| key.contains("/segment.")).count()
+    };
+    assert!(bed.run_until(60 * SECOND, |_| segments(&backups) >= 120));
+    let leader = bed.leader("S").unwrap();
+    bed.move_leader("S", (leader + 1) % 3);
+    assert_eq!(finish(&mut bed, "CREATE", &json!({"name": "b"}))["state"], "completed");
+    assert!((200..250).contains(&segments(&backups)), "{} segments", segments(&backups));
+}
+
+#[test]
+fn sequences_that_are_used_again_after_a_rollback_are_uploaded_again() {
+    let backups = backups();
+    let mut bed = Testbed::with_backups(1, 1, &backups);
+    bed.create_stream("S", 1, json!({}));
+    publish(&mut bed, "S", "kept");
+    bed.stop(0);
+    let copy = bed.cluster.servers[0].disk.fork(1);
+    bed.start(0);
+    for body in ["lost 2", "lost 3"] {
+        publish(&mut bed, "S", body);
+    }
+    bed.run_for(2 * INTERVAL);
+
+    bed.kill(0);
+    bed.cluster.servers[0].disk = copy;
+    set_conditions(&backups, MILLISECOND, 100);
+    bed.start(0);
+    for body in ["new 2", "new 3", "new 4"] {
+        publish(&mut bed, "S", body);
+    }
+    bed.api(0, ACCOUNT, "STREAM.MSG.DELETE.S", json!({"seq": 3}));
+    set_conditions(&backups, MILLISECOND, 0);
+    bed.run_for(2 * INTERVAL);
+    bed.api(0, ACCOUNT, "STREAM.DELETE.S", "");
+    assert_eq!(finish(&mut bed, "RESTORE", &restore_of("r", "S"))["state"], "completed");
+    assert_eq!(
+        Vec::from_iter(messages(&mut bed, "S").into_iter().map(|own| own.payload)),
+        ["kept", "new 2", "new 4"]
+    );
+}
+
+#[test]
+fn a_bad_object_fails_only_its_stream_and_leaves_nothing() {
+    let backups = backups();
+    let mut bed = Testbed::with_backups(1, 1, &backups);
+    for name in ["BAD", "GOOD"] {
+        bed.create_stream(name, 1, json!({}));
+        (0..100).for_each(|_| _ = publish(&mut bed, name, &"x".repeat(4 * KIB)));
+    }
+    finish(&mut bed, "CREATE", &json!({"name": "b"}));
+    for name in ["BAD", "GOOD"] {
+        bed.api(0, ACCOUNT, &format!("STREAM.DELETE.{name}"), "");
+    }
+    let (key, body) = objects(&backups)
+        .into_iter()
+        .find(|(key, _)| key.contains(".BAD.") && key.ends_with(".90.90"))
+        .unwrap();
+    let contents = Arc::clone(&backups.store.lock().contents);
+    let request = json!({"id": "r", "backup": "b"});
+    for (replacement, expected) in [(Some(body.slice(..body.len() - 1)), "is damaged"), (None, "is missing")]
+    {
+        contents.objects.lock().remove(&key);
+        contents.objects.lock().extend(replacement.map(|body| (key.clone(), body)));
+        let answer = finish(&mut bed, "RESTORE", &request);
+        assert_eq!((&answer["state"], &answer["streams_done"]), (&json!("failed"), &json!(1)));
+        assert!(
+            answer["message"].as_str().unwrap().contains(&format!("sim://bucket/{key} {expected}")),
+            "{answer}"
+        );
+        let (account, good) = (bed.api(0, ACCOUNT, "INFO", ""), bed.api(0, ACCOUNT, "STREAM.INFO.GOOD", ""));
+        assert_eq!((&account["streams"], &account["storage"]), (&json!(1), &good["state"]["bytes"]));
+    }
+    contents.objects.lock().insert(key, body);
+    assert_eq!(finish(&mut bed, "RESTORE", &request)["state"], "completed");
+    assert_eq!(messages(&mut bed, "BAD").len(), 100);
+}
+
+#[test]
+fn bad_requests_name_the_value() {
+    let mut bed = Testbed::with_backups(1, 1, &backups());
+    bed.create_stream("S", 1, json!({}));
+    bed.run_for(INTERVAL);
+    for (verb, body, expected) in [
+        ("CREATE", json!({"name": "../x"}), r#"backup name "../x" must be 1 to 253 letters"#),
+        (
+            "RESTORE",
+            json!({"id": "r", "source_cluster_id": "../x"}),
+            r#"cluster id "../x" is not 16 hex digits"#,
+        ),
+        ("RESTORE", json!({"id": "r", "backup": "b"}), r#"has no backup "b""#),
+        ("RESTORE", json!({"id": "r", "bootstrap": true}), "has no backup of another cluster"),
+        (
+            "RESTORE",
+            json!({"id": "r", "time": "2020-01-01T00:00:00Z"}),
+            "no backup at 2020-01-01T00:00:00Z; it begins at",
+        ),
+        ("RESTORE", restore_of("r", "T"), r#"has no stream "T" of account "APP""#),
+    ] {
+        let answer = finish(&mut bed, verb, &body);
+        let text = answer["error"]["description"].as_str().or_else(|| answer["message"].as_str());
+        assert!(text.is_some_and(|text| text.contains(expected)), "{body}: {answer}");
+    }
+    assert!(bed.api(0, ACCOUNT, "BACKUP.INFO", "")["cluster_id"].is_null());
+    let error = info(&mut Testbed::new(3))["error"]["description"].clone();
+    assert!(error.as_str().unwrap().starts_with("backups are not configured on server"), "{error}");
+}
