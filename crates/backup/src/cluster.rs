@@ -4,7 +4,7 @@ use serde::{Deserialize, Serialize};
 use store::Timestamp;
 
 use crate::error::Error;
-use crate::names::{ClusterId, Hold, StreamDir, StreamId};
+use crate::names::{ClusterId, Hold, ListName, StreamDir, StreamId};
 use crate::repository::Repository;
 use crate::segment::{compress, decompress};
 
@@ -35,30 +35,26 @@ fn parse_sorted<T: Ord>(names: &[String], parse: impl Fn(&str) -> Option<T>) -> 
 }
 
 impl Cluster {
-    /// The times of the stream lists, ascending.
-    pub async fn lists(&self) -> Result<Vec<Timestamp>, Error> {
+    /// The stream lists, ascending.
+    pub async fn lists(&self) -> Result<Vec<ListName>, Error> {
         let names = self.repository.objects(&format!("{}/lists", self.id)).await?;
-        Ok(parse_sorted(&names, |name| name.parse().ok().map(Timestamp)))
-    }
-
-    pub(crate) fn list_key(&self, time: Timestamp) -> String {
-        format!("{}/lists/{}", self.id, time.0)
+        Ok(parse_sorted(&names, ListName::parse))
     }
 
     /// Reads a stream list.
-    pub async fn read_list(&self, time: Timestamp) -> Result<Vec<StreamId>, Error> {
-        let key = self.list_key(time);
+    pub async fn read_list(&self, list: ListName) -> Result<Vec<StreamId>, Error> {
+        let key = list.key(self.id);
         let (frames, _) = self.repository.get(key.clone()).await?;
         let list = decompress(&frames)
             .and_then(|content| serde_json::from_slice::<List>(&content).map_err(|error| error.to_string()));
         Ok(list.map_err(|reason| self.repository.damaged(&key, reason))?.streams)
     }
 
-    /// Records the streams that exist at `time`.
-    pub async fn write_list(&self, time: Timestamp, streams: Vec<StreamId>) -> Result<(), Error> {
+    /// Records the streams that exist at the list's time.
+    pub async fn write_list(&self, list: ListName, streams: Vec<StreamId>) -> Result<(), Error> {
         let document =
             serde_json::to_vec(&List { streams }).map_err(|error| Error::Stream(error.to_string()))?;
-        self.repository.put(&self.list_key(time), compress(&[&document])).await
+        self.repository.put(&list.key(self.id), compress(&[&document])).await
     }
 
     /// The named backups, oldest first. Expired ones may be among them.

@@ -73,6 +73,8 @@ pub struct History {
     basis: Option<Basis>,
     /// The digest of the newest point, if all its segments exist.
     digest: Option<u64>,
+    /// The time of that point.
+    point_time: Timestamp,
     /// Segments uploaded since the last point or progress record.
     unrecorded: usize,
     /// The time of the oldest point, when it was last known.
@@ -105,6 +107,7 @@ impl History {
             segments: Vec::new(),
             basis: None,
             digest: None,
+            point_time: listing.points.last().map(|point| point.time).unwrap_or_default(),
             unrecorded: 0,
             first_point: listing.points.iter().map(|point| point.time).min(),
             rewrite_at: None,
@@ -153,7 +156,8 @@ impl History {
         let plan = plan::plan(&self.segments, &manifest.live, rules);
         self.rewrite_at = plan.rewrite_at;
         if self.digest == Some(manifest.digest) {
-            if plan.kept == self.segments {
+            // A restore to the present would miss a point that a clock has dated into the future.
+            if plan.kept == self.segments && self.point_time <= name.time {
                 return Ok(Outcome::Unchanged);
             }
             self.has_garbage = true;
@@ -164,7 +168,7 @@ impl History {
         }
         drop(capture);
         self.record(upload.repository, Object::Point(name), &mut manifest).await?;
-        (self.serial, self.digest) = (self.serial + 1, Some(manifest.digest));
+        (self.serial, self.digest, self.point_time) = (self.serial + 1, Some(manifest.digest), name.time);
         self.first_point.get_or_insert(name.time);
         Ok(Outcome::Written)
     }

@@ -35,7 +35,7 @@ pub use envelope::Keys;
 pub use error::Error;
 pub use history::{History, Outcome, Upload};
 pub use manifest::{Epoch, Manifest};
-pub use names::{ClusterId, Hold, PointName, StreamDir, StreamId};
+pub use names::{ClusterId, Hold, ListName, PointName, StreamDir, StreamId};
 pub use repository::{Listing, Repository, Stats};
 pub use retention::{Policy, prune, sweep};
 pub use selection::{Point, Selection, copy_config, source_cluster};

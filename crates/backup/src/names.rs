@@ -167,6 +167,32 @@ impl fmt::Display for Object {
     }
 }
 
+/// The name of a list of streams. Later lists sort higher, whatever the clocks say.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub struct ListName {
+    /// One more than that of the previous list.
+    pub serial: u64,
+    /// When the streams existed.
+    pub time: Timestamp,
+}
+
+impl ListName {
+    /// Parses the last component of a key.
+    pub fn parse(name: &str) -> Option<Self> {
+        let (serial, time) = name.split_once('.')?;
+        Some(Self { serial: serial.parse().ok()?, time: Timestamp(time.parse().ok()?) })
+    }
+
+    /// The one of the ascending `lists` that a restore to `time` uses.
+    pub fn at(lists: &[Self], time: Timestamp) -> Option<Self> {
+        lists.iter().rfind(|list| list.time <= time).copied()
+    }
+
+    pub(crate) fn key(self, cluster: ClusterId) -> String {
+        format!("{cluster}/lists/{}.{}", self.serial, self.time.0)
+    }
+}
+
 /// A named backup. It keeps the newest restore points at or before its time.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Hold {

@@ -11,7 +11,7 @@ use store::Timestamp;
 use crate::cluster::Cluster;
 use crate::error::Error;
 use crate::manifest::Manifest;
-use crate::names::{Hold, Object, PointName, StreamDir};
+use crate::names::{Hold, ListName, Object, PointName, StreamDir};
 use crate::repository::{Listing, Repository};
 
 /// What has to be kept.
@@ -96,23 +96,20 @@ pub async fn sweep(
     let (holds, lists) = (cluster.holds().await?, cluster.lists().await?);
     let policy = Policy::new(now, retention, &holds);
     let mut due: Vec<_> = policy.holds.iter().map(|hold| hold.until).collect();
-    let expired = lists.partition_point(|time| policy.is_expired(*time));
-    due.extend(lists.get(expired).map(|time| policy.expiry(*time)));
-    let Some(floor) = expired.checked_sub(1) else { return Ok(due.into_iter().min()) };
-    let held = policy.holds.iter().filter_map(|hold| lists.iter().rfind(|time| **time <= hold.time));
+    let floor = lists.iter().rposition(|list| policy.is_expired(list.time));
+    due.extend(lists[floor.map_or(0, |floor| floor + 1)..].iter().map(|list| policy.expiry(list.time)));
+    let Some(floor) = floor else { return Ok(due.into_iter().min()) };
+    let held = policy.holds.iter().filter_map(|hold| ListName::at(&lists, hold.time));
     // A stream that appears in a later list than these has objects that have not expired.
-    let decisive: BTreeSet<_> = lists[floor..].iter().take(2).chain(held).copied().collect();
-    let old_lists = lists[..floor].iter().filter(|time| !decisive.contains(time));
+    let decisive: BTreeSet<_> = lists[floor..].iter().take(2).copied().chain(held).collect();
+    let old_lists = lists[..floor].iter().filter(|list| !decisive.contains(list));
     let old_holds = holds.iter().filter(|hold| hold.until <= now).map(|hold| hold.key(cluster.id));
-    cluster
-        .repository
-        .delete(old_holds.chain(old_lists.map(|time| cluster.list_key(*time))).collect())
-        .await?;
+    cluster.repository.delete(old_holds.chain(old_lists.map(|list| list.key(cluster.id))).collect()).await?;
     let mut deleted = cluster.stream_dirs().await?;
     deleted.retain(|dir| !current.contains(dir));
     let mut named = BTreeSet::new();
-    for time in decisive.into_iter().filter(|_| !deleted.is_empty()) {
-        named.extend(cluster.read_list(time).await?.iter().map(|stream| StreamDir::new(cluster.id, stream)));
+    for list in decisive.into_iter().filter(|_| !deleted.is_empty()) {
+        named.extend(cluster.read_list(list).await?.iter().map(|stream| StreamDir::new(cluster.id, stream)));
     }
     for dir in deleted {
         let listing = cluster.repository.list(&dir).await?;

@@ -1,5 +1,7 @@
 //! Finds the restore points that a restore or export asks for.
 
+use std::collections::BTreeSet;
+
 use api::duration::Nanos;
 use api::jetstream::stream::{Retention, StreamConfig};
 use futures::{StreamExt as _, TryStreamExt as _, stream};
@@ -7,7 +9,7 @@ use store::Timestamp;
 
 use crate::cluster::{Cluster, clusters};
 use crate::error::Error;
-use crate::names::{ClusterId, PointName, StreamDir, StreamId, show};
+use crate::names::{ClusterId, ListName, PointName, StreamDir, StreamId, show};
 use crate::repository::Repository;
 
 const PARALLEL_LISTINGS: usize = 16;
@@ -30,17 +32,26 @@ pub struct Selection {
     pub points: Vec<(String, String, Point)>,
     /// Streams that existed, but had no point yet.
     pub skipped: Vec<StreamId>,
+    listed_at: Option<Timestamp>,
 }
 
 impl Selection {
+    /// The time that selects the newest points, also those of a server whose clock was ahead.
+    pub const LATEST: Timestamp = Timestamp(i64::MAX);
+
+    /// The earliest time that gives this selection.
+    pub fn time(&self) -> Option<Timestamp> {
+        self.points.iter().map(|(.., point)| point.name.time).chain(self.listed_at).max()
+    }
+
     /// All streams that existed at `time`.
     pub async fn all(cluster: &Cluster, time: Timestamp) -> Result<Self, Error> {
         let lists = cluster.lists().await?;
-        let Some(list) = lists.iter().rfind(|own| **own <= time) else {
+        let Some(list) = ListName::at(&lists, time) else {
             let url = cluster.repository.url(&cluster.id.to_string());
             return Err(Error::NotFound(match lists.first() {
                 Some(first) => {
-                    format!("{url} has no backup at {}; it begins at {}", show(time), show(*first))
+                    format!("{url} has no backup at {}; it begins at {}", show(time), show(first.time))
                 }
                 None => format!("{url} has no backup; check the URL and the cluster id"),
             }));
@@ -50,9 +61,9 @@ impl Selection {
             let listing = cluster.repository.list(&dir).await?;
             Ok::<_, Error>((stream, dir, listing.point_at(time), listing.points.first().copied()))
         };
-        let streams = cluster.read_list(*list).await?;
+        let streams = cluster.read_list(list).await?;
         let mut found = stream::iter(streams).map(&find).buffered(PARALLEL_LISTINGS);
-        let mut selection = Self::default();
+        let mut selection = Self { listed_at: Some(list.time), ..Self::default() };
         while let Some((stream, dir, point, first)) = found.try_next().await? {
             match (point, first) {
                 (Some(name), _) => selection.points.push((stream.account, stream.name, Point { dir, name })),
@@ -68,7 +79,17 @@ impl Selection {
 
     /// The newest points up to `time` of the streams with these accounts and names, even if they were deleted by then.
     pub async fn named(cluster: &Cluster, time: Timestamp, names: &[(&str, &str)]) -> Result<Self, Error> {
-        let (dirs, mut selection) = (cluster.stream_dirs().await?, Self::default());
+        let (dirs, list) = (cluster.stream_dirs().await?, ListName::at(&cluster.lists().await?, time));
+        let mut selection = Self { listed_at: list.map(|list| list.time), ..Self::default() };
+        let mut listed = BTreeSet::new();
+        if let Some(list) = list {
+            match cluster.read_list(list).await {
+                Ok(streams) => listed.extend(streams.iter().map(|own| StreamDir::new(cluster.id, own))),
+                // Naming the streams is the way around a bad list.
+                Err(error) if error.is_unreadable() => {}
+                Err(error) => return Err(error),
+            }
+        }
         for (account, name) in names {
             let (mut points, mut first) = (Vec::new(), None);
             for dir in dirs.iter().filter(|dir| dir.is_named(account, name)) {
@@ -76,7 +97,9 @@ impl Selection {
                 points.extend(listing.point_at(time).map(|name| Point { dir: dir.clone(), name }));
                 first = listing.points.iter().map(|point| point.time).chain(first).min();
             }
-            let Some(point) = points.into_iter().max_by_key(|point| point.name.time) else {
+            // If several streams have had the name, the one that existed at the time comes first.
+            let rank = |point: &Point| (listed.contains(&point.dir), point.name.time);
+            let Some(point) = points.into_iter().max_by_key(rank) else {
                 return Err(first.map_or_else(
                     || not_backed_up(cluster, account, name),
                     |first| too_early(account, name, time, first),
@@ -116,7 +139,7 @@ pub async fn source_cluster(repository: &Repository, except: Option<ClusterId>) 
             let mut shown = Vec::new();
             for id in ids.iter().take(SHOWN_MAX) {
                 let lists = Cluster { repository: repository.clone(), id: *id }.lists().await?;
-                let changed = lists.last().map(|time| format!(" (streams listed at {})", show(*time)));
+                let changed = lists.last().map(|list| format!(" (streams listed at {})", show(list.time)));
                 shown.push(format!("{id}{}", changed.unwrap_or_default()));
             }
             Err(Error::NotFound(format!(

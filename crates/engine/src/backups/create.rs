@@ -51,7 +51,7 @@ impl Creation<'_> {
         let (groups, time) = self.flush().await;
         let mut streams = self.lists.current_streams();
         streams.retain(|stream| groups.contains(&stream.group));
-        let time = self.lists.write(time, streams).await?;
+        self.lists.write(time, streams).await?;
         let until = time.saturating_add(keep_for.duration().max(cx.settings.retention));
         self.lists.sweep_by(until);
         let hold = cx.cluster.write_hold(name, time, until).await?;

@@ -4,7 +4,7 @@ use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 use std::time::Duration;
 
-use backup::{Error, StreamDir, StreamId};
+use backup::{Error, ListName, StreamDir, StreamId};
 use futures::lock::Mutex;
 use store::Timestamp;
 
@@ -17,7 +17,7 @@ const WRITE_PAUSE_MAX: Duration = Duration::from_secs(60);
 
 pub(super) struct Lists {
     cx: Rc<Context>,
-    /// Locked during a write, so that lists follow each other in time. `None` until the bucket has been listed.
+    /// Locked during a write, so that lists follow each other. `None` until the bucket has been listed.
     newest: Mutex<Option<Newest>>,
     first: Cell<Option<Timestamp>>,
     /// The last time at which the newest list was known to be right.
@@ -29,7 +29,8 @@ pub(super) struct Lists {
 
 #[derive(Default)]
 struct Newest {
-    time: Option<Timestamp>,
+    /// Zero if there is none.
+    serial: u64,
     /// `None` unless this leader has written it.
     streams: Option<Vec<StreamId>>,
 }
@@ -82,8 +83,7 @@ impl Lists {
         let (newest, began) = (self.loaded(&mut guard).await?, self.cx.now());
         let streams = self.current_streams();
         // A cluster that never had a stream leaves no trace, so a bootstrap does not take it for a source.
-        let is_right =
-            newest.streams.as_ref() == Some(&streams) || newest.time.is_none() && streams.is_empty();
+        let is_right = newest.streams.as_ref() == Some(&streams) || newest.serial == 0 && streams.is_empty();
         if !is_right {
             if began.monotonic < *next_write || change(&self.cx.shared, Change::Barrier).await.is_err() {
                 return Ok(());
@@ -95,8 +95,8 @@ impl Lists {
         Ok(())
     }
 
-    /// Writes the list of a named backup, at `time` or later. Returns its time.
-    pub(super) async fn write(&self, time: Timestamp, streams: Vec<StreamId>) -> Result<Timestamp, Error> {
+    /// Writes the list of a named backup.
+    pub(super) async fn write(&self, time: Timestamp, streams: Vec<StreamId>) -> Result<(), Error> {
         let mut guard = self.newest.lock().await;
         self.write_next(self.loaded(&mut guard).await?, time, streams).await
     }
@@ -104,12 +104,11 @@ impl Lists {
     async fn loaded<'a>(&self, newest: &'a mut Option<Newest>) -> Result<&'a mut Newest, Error> {
         if newest.is_none() {
             let lists = self.cx.cluster.lists().await?;
-            self.first.set(lists.first().copied());
-            lists
-                .first()
-                .into_iter()
-                .for_each(|first| self.sweep_by(first.saturating_add(self.cx.settings.retention)));
-            *newest = Some(Newest { time: lists.last().copied(), streams: None });
+            self.first.set(lists.iter().map(|list| list.time).min());
+            if let Some(first) = self.first.get() {
+                self.sweep_by(first.saturating_add(self.cx.settings.retention));
+            }
+            *newest = Some(Newest { serial: lists.last().map_or(0, |list| list.serial), streams: None });
         }
         Ok(newest.get_or_insert_default())
     }
@@ -119,15 +118,14 @@ impl Lists {
         newest: &mut Newest,
         time: Timestamp,
         streams: Vec<StreamId>,
-    ) -> Result<Timestamp, Error> {
-        let time = newest.time.map_or(time, |last| time.max(last.saturating_add(Duration::from_nanos(1))));
+    ) -> Result<(), Error> {
         // A failed request may still take effect.
-        *newest = Newest { time: Some(time), streams: None };
+        *newest = Newest { serial: newest.serial + 1, streams: None };
         self.sweep_by(time.saturating_add(self.cx.settings.retention));
-        self.cx.cluster.write_list(time, streams.clone()).await?;
+        self.cx.cluster.write_list(ListName { serial: newest.serial, time }, streams.clone()).await?;
         newest.streams = Some(streams);
         self.first.set(self.first.get().or(Some(time)));
-        Ok(time)
+        Ok(())
     }
 
     /// Makes a sweep due at `time` at the latest.

@@ -95,15 +95,18 @@ impl RestoreJob {
         let cluster = Cluster { repository: repository.clone(), id };
         let time = match request.time {
             Some(time) => Timestamp(time.unix_nanos().clamp(i64::MIN.into(), i64::MAX.into()) as i64),
-            None if request.backup.is_empty() => now,
+            None if request.backup.is_empty() => Selection::LATEST,
             None => cluster.time_of(&request.backup, now).await?,
         };
         let names: Vec<_> =
             request.streams.iter().map(|own| (own.account.as_str(), own.name.as_str())).collect();
-        let Selection { points, skipped } = match names.is_empty() {
+        let selection = match names.is_empty() {
             true => Selection::all(&cluster, time).await?,
             false => Selection::named(&cluster, time, &names).await?,
         };
+        let time =
+            if time == Selection::LATEST { selection.time().map_or(now, |own| own.max(now)) } else { time };
+        let Selection { points, skipped, .. } = selection;
         *self.status.borrow_mut() = Restored {
             source_cluster_id: id.to_string(),
             time: Some(api_time(time)),

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use backup::{Archive, Cluster, ClusterId, Listing, Point, PointName, Repository, StreamDir};
+use backup::{Archive, Cluster, ClusterId, ListName, Listing, Point, PointName, Repository, StreamDir};
 use futures::FutureExt as _;
 use jetstream::snapshot::archive::{CONSUMER, STATE};
 use jetstream::snapshot::{Reader, Unpacker};
@@ -116,7 +116,7 @@ impl RestorePoints {
         let (cluster, prefix) = (Cluster { repository: self.repository.clone(), id }, format!("{id}/lists/"));
         let store = self.backups.store.lock();
         let names = store.written.range(prefix.clone()..).map_while(|key| key.strip_prefix(&prefix));
-        let list = names.filter_map(|name| name.parse().ok().map(Timestamp)).filter(|own| *own <= time).max();
+        let list = names.filter_map(ListName::parse).filter(|list| list.time <= time).max();
         drop(store);
         let streams = list.map(|list| now(cluster.read_list(list))).transpose()?;
         Ok(streams.iter().flatten().any(|stream| StreamDir::new(id, stream) == *dir))

@@ -347,3 +347,27 @@ fn bad_requests_name_the_value() {
     let error = info(&mut Testbed::new(3))["error"]["description"].clone();
     assert!(error.as_str().unwrap().starts_with("backups are not configured on server"), "{error}");
 }
+
+#[test]
+fn points_from_a_clock_that_was_ahead_are_found() {
+    let backups = backups();
+    let mut bed = Testbed::with_backups(1, 1, &backups);
+    bed.world().step_clock(0, 3600 * SECOND.cast_signed());
+    for body in ["deleted", "current"] {
+        bed.api(0, ACCOUNT, "STREAM.DELETE.S", "");
+        bed.create_stream("S", 1, json!({}));
+        publish(&mut bed, "S", body);
+        bed.run_for(2 * INTERVAL);
+    }
+    bed.stop(0);
+    bed.world().step_clock(0, -3600 * SECOND.cast_signed());
+    let mut new = Testbed::with_backups(1, 2, &backups);
+    assert_eq!(finish(&mut new, "RESTORE", &json!({"id": "r", "bootstrap": true}))["state"], "completed");
+    assert_eq!(messages(&mut new, "S")[0].payload, "current");
+
+    bed.start(0);
+    finish(&mut bed, "CREATE", &json!({"name": "b"}));
+    bed.api(0, ACCOUNT, "STREAM.DELETE.S", "");
+    assert_eq!(finish(&mut bed, "RESTORE", &json!({"id": "r", "backup": "b"}))["streams_done"], 1);
+    assert_eq!(messages(&mut bed, "S")[0].payload, "current");
+}
