@@ -8,6 +8,7 @@ pub mod auth;
 pub mod base;
 pub mod bus;
 pub mod client;
+mod command;
 pub mod gateway;
 pub mod http;
 pub mod jetstream;

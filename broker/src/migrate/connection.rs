@@ -1,132 +1,64 @@
-//! JetStream API requests to one side of a migration. Only this module uses `async-nats`.
+//! JetStream API requests to one side of a migration.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::path::Path;
-use std::time::Duration;
 
-use api::ApiError;
 use api::error::jetstream::ErrorCode;
 use api::jetstream::account::AccountStats;
 use api::jetstream::response::{MsgGet, StreamNames};
 use api::jetstream::staging::{Import, Imported};
 use api::jetstream::stream::{StoredMessage, StreamState};
-use async_nats::{Client, ConnectOptions, Event, ServerAddr, ServerError};
 use bytes::Bytes;
-use config::options::{Certificate, Tls};
-use percent_encoding::percent_decode_str;
-use serde::Deserialize;
-use serde::de::DeserializeOwned;
+use serde::de::{DeserializeOwned, IgnoredAny};
 use serde_json::{Value, json};
-use tokio::sync::{Semaphore, broadcast};
+use tokio::sync::Semaphore;
 
-use super::error::{Error, print, unless};
-use super::options::Endpoint;
+use super::error::{Error, unless};
 use super::snapshot::Snapshot;
-use crate::base::text_file;
-use crate::transport::tls;
+use crate::command::{ApiClient, Endpoint, RequestError};
 
-/// Each further attempt waits twice as long, so that large answers get through a slow link.
-const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
-/// Attempts and the pause between them cover an election or a reconnect.
-const ATTEMPTS: u32 = 4;
-const RETRY_PAUSE: Duration = Duration::from_secs(1);
 /// Expected bytes of the messages that are being read. It stays well below a server's `max_pending`.
 const READ_BYTES_MAX: u32 = 16 << 20;
 /// What a read counts at least, which limits the requests in a server's API queue to 128.
 const READ_BYTES_MIN: u32 = 128 << 10;
 /// Room for the fields around the text of a part.
 const PART_FIELDS_BYTES: usize = 128;
-/// Permission errors that a waiting request may be behind with.
-const VIOLATIONS_MAX: usize = 1024;
 
 pub(super) struct Connection {
-    client: Client,
+    client: ApiClient,
     /// `source` or `target`.
     side: &'static str,
-    prefix: String,
     reads: Semaphore,
-    /// The server's permission errors. It sends them in place of an answer.
-    violations: broadcast::Sender<String>,
-}
-
-#[derive(Deserialize)]
-struct Envelope {
-    error: Option<ApiError>,
 }
 
 impl Connection {
     pub(super) async fn open(endpoint: &Endpoint, side: &'static str) -> Result<Self, Error> {
-        let failed = |reason: String| Error::Failed(format!("{side} (--{}): {reason}", endpoint.flag));
-        let urls = endpoint.urls.iter().flat_map(|urls| urls.split(','));
-        let addresses: Result<Vec<ServerAddr>, _> = urls.map(|url| url.trim().parse()).collect();
-        let addresses = addresses.map_err(|error| failed(error.to_string()))?;
-        if addresses.iter().any(ServerAddr::is_websocket) {
-            return Err(failed("WebSocket URLs are not supported; use nats:// or tls://".to_owned()));
-        }
-        let options = connect_options(endpoint, &addresses).map_err(failed)?;
-        let violations = broadcast::Sender::new(VIOLATIONS_MAX);
-        let reported = violations.clone();
-        let options = options.event_callback(move |event| {
-            match &event {
-                Event::ServerError(ServerError::Other(text)) if text.starts_with("Permissions Violation") => {
-                    // The request may have ended already.
-                    let _ = reported.send(text.clone());
-                }
-                Event::ServerError(_) | Event::Disconnected => print(&format!("{side}: {event}")),
-                _ => {}
-            }
-            async {}
-        });
-        let client = Box::pin(options.connect(addresses)).await;
-        let client = client.map_err(|error| failed(format!("cannot connect: {error}")))?;
-        let prefix = endpoint.domain.as_ref().map_or_else(|| "$JS".to_owned(), |name| format!("$JS.{name}"));
-        Ok(Self { client, side, prefix, reads: Semaphore::new(READ_BYTES_MAX as usize), violations })
+        let client = ApiClient::open(endpoint, "myelin migrate", side).await;
+        let client =
+            client.map_err(|reason| Error::Failed(format!("{side} (--{}): {reason}", endpoint.flag)))?;
+        Ok(Self { client, side, reads: Semaphore::new(READ_BYTES_MAX as usize) })
     }
 
     pub(super) fn is_myelin(&self) -> bool {
-        self.client.server_info().go.starts_with("myelin")
+        self.client.is_myelin()
     }
 
     /// The name of the connected server's cluster.
     pub(super) fn cluster(&self) -> Option<String> {
-        self.client.server_info().cluster
+        self.client.cluster()
     }
 
     pub(super) fn payload_max(&self) -> usize {
-        self.client.max_payload()
+        self.client.payload_max()
     }
 
     /// Every request of the migration is safe to repeat.
     async fn send<T: DeserializeOwned>(&self, path: &str, body: Bytes) -> Result<T, Error> {
         let side = self.side;
-        let failed = |reason: &dyn std::fmt::Display| Error::Failed(format!("{side}: {path}: {reason}"));
-        let (subject, mut attempts) = (format!("{}.API.{path}", self.prefix), 0);
-        loop {
-            attempts += 1;
-            let denial = await_denial(self.violations.subscribe(), &subject);
-            let request = self.client.request(subject.clone(), body.clone());
-            let result = tokio::select! {
-                result = tokio::time::timeout(REQUEST_TIMEOUT * (1 << (attempts - 1)), request) => result,
-                text = denial => return Err(Error::Permanent(format!("{side}: {text}; grant that to its user"))),
-            };
-            let error = match result {
-                Err(_) => failed(&"no answer in time; check the servers and the user's permissions"),
-                Ok(Err(error)) => failed(&error),
-                Ok(Ok(answer)) => {
-                    let envelope: Envelope =
-                        serde_json::from_slice(&answer.payload).map_err(|e| failed(&e))?;
-                    let Some(error) = envelope.error else {
-                        return serde_json::from_slice(&answer.payload).map_err(|error| failed(&error));
-                    };
-                    Error::Api { side, request: path.to_owned(), error }
-                }
-            };
-            let is_transient = matches!(error, Error::Failed(_)) || error.is(ErrorCode::CLUSTER_NOT_AVAIL);
-            if !is_transient || attempts == ATTEMPTS {
-                return Err(error);
-            }
-            tokio::time::sleep(RETRY_PAUSE).await;
-        }
+        self.client.request(path, body).await.map_err(|error| match error {
+            RequestError::Api(error) => Error::Api { side, request: path.to_owned(), error },
+            RequestError::Denied(text) => Error::Permanent(format!("{side}: {text}; grant that to its user")),
+            RequestError::Failed(reason) => Error::Failed(format!("{side}: {path}: {reason}")),
+        })
     }
 
     pub(super) async fn request<T: DeserializeOwned>(&self, path: &str, body: &Value) -> Result<T, Error> {
@@ -135,7 +67,7 @@ impl Connection {
 
     /// Sends a request of whose answer only the success matters.
     pub(super) async fn command(&self, path: &str, body: &Value) -> Result<(), Error> {
-        self.request::<Envelope>(path, body).await.map(drop)
+        self.request::<IgnoredAny>(path, body).await.map(drop)
     }
 
     pub(super) async fn account(&self) -> Result<AccountStats, Error> {
@@ -232,60 +164,6 @@ impl Connection {
             offset = end;
         }
     }
-}
-
-/// Waits for the server to deny a request to this subject, or the subscription for its answer.
-async fn await_denial(mut violations: broadcast::Receiver<String>, subject: &str) -> String {
-    // A server removes the prefix of its own domain.
-    let path = subject.split_once(".API.").map_or(subject, |(_, path)| path);
-    loop {
-        match violations.recv().await {
-            Ok(text) if text.contains("for Subscription") || text.contains(&format!(".API.{path}\"")) => {
-                return text;
-            }
-            Ok(_) | Err(broadcast::error::RecvError::Lagged(_)) => {}
-            Err(broadcast::error::RecvError::Closed) => std::future::pending().await,
-        }
-    }
-}
-
-/// Errors name files, never their content.
-fn connect_options(endpoint: &Endpoint, addresses: &[ServerAddr]) -> Result<ConnectOptions, String> {
-    let read = |path: &Path| text_file::read(path).map_err(|e| format!("{}: {e}", path.display()));
-    let decode = |text: &str| percent_decode_str(text).decode_utf8_lossy().into_owned();
-    // Credentials go only to the servers that the user named.
-    let mut options = ConnectOptions::new().name("myelin migrate").ignore_discovered_servers();
-    match addresses.iter().find_map(|address| Some((address.username()?, address.password()))) {
-        Some((user, Some(password))) => options = options.user_and_password(decode(user), decode(password)),
-        Some((token, None)) => options = options.token(decode(token)),
-        None => {}
-    }
-    if let Some(path) = &endpoint.creds {
-        let invalid = |_| format!("{} does not hold a user JWT and its seed", path.display());
-        options = options.credentials(&read(path)?).map_err(invalid)?;
-    }
-    if let Some(path) = &endpoint.nkey {
-        let text = read(path)?;
-        let seed = text.lines().map(str::trim).find(|line| line.starts_with("SU"));
-        let seed = seed.ok_or_else(|| format!("{} does not hold a user's NKey seed", path.display()))?;
-        options = options.nkey(seed.to_owned());
-    }
-    let name = |path: &Path| path.to_string_lossy().into_owned();
-    let certificates = match (&endpoint.cert, &endpoint.key) {
-        (Some(cert), Some(key)) => vec![Certificate { cert_file: name(cert), key_file: name(key) }],
-        (None, None) => Vec::new(),
-        _ => return Err(format!("--{0}-cert and --{0}-key must be given together", endpoint.flag)),
-    };
-    if endpoint.ca.is_some() || !certificates.is_empty() {
-        // The server's own loader accepts more encodings of these files than that of `async-nats`.
-        let settings = Tls { ca_file: endpoint.ca.as_deref().map(name), certificates, ..Tls::default() };
-        let connector = tls::Connector::new(&settings, &[]).map_err(|error| error.to_string())?;
-        options = options.tls_client_config(connector.client_config()).require_tls(true);
-    }
-    if endpoint.tls_first {
-        options = options.tls_first();
-    }
-    Ok(options.request_timeout(None))
 }
 
 fn encode(import: &Import) -> String {

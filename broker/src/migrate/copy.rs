@@ -9,10 +9,11 @@ use futures::future::try_join_all;
 use serde_json::json;
 
 use super::connection::Connection;
-use super::error::{Error, print};
+use super::error::Error;
 use super::reader::{self, Reader};
 use super::snapshot::Snapshot;
 use super::{plan, verify};
+use crate::command::print;
 
 /// Message bytes per import. With the encoding, an import fits into the default `max_payload`.
 const APPEND_BYTES: usize = 512 << 10;

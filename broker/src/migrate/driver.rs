@@ -11,11 +11,12 @@ use serde_json::{Value, json};
 
 use super::connection::Connection;
 use super::copy::Pair;
-use super::error::{Error, print, report};
+use super::error::{Error, report};
 use super::options::{Mode, Options, Selection};
 use super::plan::{self, Renames, Step};
 use super::snapshot::Snapshot;
 use super::{fence, verify};
+use crate::command::print;
 
 /// Streams that are worked on at the same time.
 const STREAMS_AT_ONCE: usize = 8;

@@ -1,6 +1,4 @@
-//! Errors and output of the migration.
-
-use std::io::Write as _;
+//! Errors of the migration.
 
 use api::ApiError;
 use api::error::jetstream::ErrorCode;
@@ -78,9 +76,4 @@ pub(super) fn unless<T>(code: ErrorCode, result: Result<T, Error>) -> Result<Opt
         Err(error) if error.is(code) => Ok(None),
         result => result.map(Some),
     }
-}
-
-/// Prints progress. A closed terminal does not stop the migration.
-pub(super) fn print(text: &str) {
-    let _ = writeln!(std::io::stdout(), "{text}");
 }

@@ -1,24 +1,20 @@
 //! The command line of `myelin migrate`.
 
-use std::path::PathBuf;
 use std::time::Duration;
 
-use clap::{Arg, ArgAction, ArgGroup, ArgMatches, Command, value_parser};
+use clap::{Arg, ArgAction, ArgGroup, Command, value_parser};
+
+use crate::command::{Endpoint, EndpointFlags, Usage, parse_arguments};
 
 const ABOUT: &str = "Copies an account's streams, buckets and consumers from a running NATS system into Myelin, \
 and follows it until it is stopped. Run it again with --cutover to finish.";
+const FROM: EndpointFlags = EndpointFlags { urls: "from", prefix: "from-", variable: "MYELIN_MIGRATE_FROM" };
+const TO: EndpointFlags = EndpointFlags { urls: "to", prefix: "to-", variable: "MYELIN_MIGRATE_TO" };
 const MODES: [(&str, Mode, &str); 4] = [
     ("dry-run", Mode::DryRun, "Show what would be copied and what prevents it; change nothing"),
     ("cutover", Mode::Cutover, "Catch up, stop publishes to the source, verify, and activate the copies"),
     ("verify", Mode::Verify, "Compare both sides; change nothing"),
     ("rollback", Mode::Rollback, "Let the source's streams take publishes again"),
-];
-const FILES: [(&str, &str); 5] = [
-    ("creds", "Credentials file with a user JWT"),
-    ("nkey", "File with an NKey seed"),
-    ("ca", "CA certificates; requires TLS"),
-    ("cert", "Client certificate; requires TLS"),
-    ("key", "Private key of the client certificate"),
 ];
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -28,21 +24,6 @@ pub(super) enum Mode {
     Cutover,
     Verify,
     Rollback,
-}
-
-/// How to reach one side. It has no `Debug`, because URLs may hold secrets.
-pub(super) struct Endpoint {
-    /// `from` or `to`.
-    pub(super) flag: &'static str,
-    /// Comma-separated URLs.
-    pub(super) urls: Option<String>,
-    pub(super) creds: Option<PathBuf>,
-    pub(super) nkey: Option<PathBuf>,
-    pub(super) ca: Option<PathBuf>,
-    pub(super) cert: Option<PathBuf>,
-    pub(super) key: Option<PathBuf>,
-    pub(super) tls_first: bool,
-    pub(super) domain: Option<String>,
 }
 
 /// Which streams are copied, and how the copies differ from them.
@@ -73,27 +54,15 @@ pub(super) struct Options {
     pub(super) timeout: Duration,
 }
 
-/// The help text, or a usage error.
-#[derive(Debug)]
-pub(super) struct Usage {
-    pub(super) text: String,
-    pub(super) is_error: bool,
-}
-
 impl Options {
     pub(super) fn parse(arguments: &[String], env: impl Fn(&str) -> Option<String>) -> Result<Self, Usage> {
-        let matches =
-            command().try_get_matches_from(arguments).map_err(|error| match error.use_stderr() {
-                true => Usage { text: hide_secrets(error.to_string(), arguments), is_error: true },
-                false => Usage { text: error.to_string(), is_error: false },
-            })?;
+        let matches = parse_arguments(command(), arguments)?;
         let mode =
             MODES.iter().find(|(name, ..)| matches.get_flag(name)).map_or(Mode::Follow, |found| found.1);
-        let (from, to) = (endpoint(&matches, "from", &env), endpoint(&matches, "to", &env));
-        let needed = [Some(&from), (mode != Mode::Rollback).then_some(&to)];
-        if let Some(Endpoint { flag, .. }) = needed.into_iter().flatten().find(|side| side.urls.is_none()) {
-            let text = format!("error: name the servers with --{flag} or {}", variable(flag));
-            return Err(Usage { text, is_error: true });
+        let (from, to) = (FROM.read(&matches, &env), TO.read(&matches, &env));
+        FROM.require(&from)?;
+        if mode != Mode::Rollback {
+            TO.require(&to)?;
         }
         let selection = Selection {
             exclude: matches.get_many::<String>("exclude").unwrap_or_default().cloned().collect(),
@@ -112,41 +81,9 @@ impl Options {
     }
 }
 
-fn variable(flag: &str) -> String {
-    format!("MYELIN_MIGRATE_{}", flag.to_uppercase())
-}
-
-/// A usage error repeats the offending argument, which may be a URL with a password.
-fn hide_secrets(text: String, arguments: &[String]) -> String {
-    let secrets = arguments.iter().filter_map(|argument| Some(argument.rsplit_once('@')?.0));
-    let secrets = secrets.map(|start| start.split_once("://").map_or(start, |(_, rest)| rest));
-    secrets.filter(|secret| !secret.is_empty()).fold(text, |text, secret| text.replace(secret, "[hidden]"))
-}
-
-fn endpoint(matches: &ArgMatches, flag: &'static str, env: &impl Fn(&str) -> Option<String>) -> Endpoint {
-    let file = |name: &str| matches.get_one::<PathBuf>(&format!("{flag}-{name}")).cloned();
-    Endpoint {
-        flag,
-        urls: matches.get_one::<String>(flag).cloned().or_else(|| env(&variable(flag))),
-        creds: file("creds"),
-        nkey: file("nkey"),
-        ca: file("ca"),
-        cert: file("cert"),
-        key: file("key"),
-        tls_first: matches.get_flag(&format!("{flag}-tls-first")),
-        domain: matches.get_one::<String>(&format!("{flag}-domain")).cloned(),
-    }
-}
-
-/// Names of options must be static, and the command is built once.
-fn option(name: String) -> Arg {
-    let name: &'static str = name.leak();
-    Arg::new(name).long(name)
-}
-
 fn command() -> Command {
     let plain = |name: &'static str| Arg::new(name).long(name);
-    let mut command = Command::new("myelin migrate")
+    Command::new("myelin migrate")
         .no_binary_name(true)
         .about(ABOUT)
         .args(MODES.map(|(name, _, help)| plain(name).action(ArgAction::SetTrue).help(help)))
@@ -167,23 +104,11 @@ fn command() -> Command {
             plain("timeout").value_name("SECONDS").value_parser(value_parser!(u32)).default_value("60").help(
                 "How long to retry errors at the start and in the cutover, and to wait for a quiet source",
             ),
-        ]);
-    for (flag, heading) in [("from", "Source"), ("to", "Target")] {
-        let urls = "Comma-separated server URLs, with user:password@ or token@ if needed";
-        let file = |(name, help)| {
-            option(format!("{flag}-{name}"))
-                .value_name("FILE")
-                .value_parser(value_parser!(PathBuf))
-                .help(help)
-        };
-        command = command
-            .next_help_heading(heading)
-            .arg(plain(flag).value_name("URLS").help(format!("{urls} [env: {}]", variable(flag))))
-            .args(FILES.map(file))
-            .arg(option(format!("{flag}-tls-first")).action(ArgAction::SetTrue).help("Start TLS before INFO"))
-            .arg(option(format!("{flag}-domain")).value_name("NAME").help("JetStream domain"));
-    }
-    command
+        ])
+        .next_help_heading("Source")
+        .args(FROM.arguments())
+        .next_help_heading("Target")
+        .args(TO.arguments())
 }
 
 #[cfg(test)]

@@ -11,7 +11,7 @@ use super::{Files, Finding};
 const BROKER_LAYERS: &[&[&str]] = &[
     &["allocator", "base"],
     &["transport"],
-    &["bus", "object_storage"],
+    &["bus", "command", "object_storage"],
     &["auth", "peer"],
     &["client", "route", "gateway", "leafnode", "jetstream"],
     &["mqtt"],

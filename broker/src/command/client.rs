@@ -1,0 +1,138 @@
+//! JetStream API requests of a command. Only this module and `endpoint` use `async-nats`.
+
+use std::time::Duration;
+
+use api::ApiError;
+use api::error::jetstream::ErrorCode;
+use async_nats::{Client, Event, ServerAddr, ServerError};
+use bytes::Bytes;
+use serde::Deserialize;
+use serde::de::DeserializeOwned;
+use tokio::sync::broadcast;
+
+use super::endpoint::{Endpoint, connect_options};
+use super::terminal::print;
+
+/// Each further attempt waits twice as long, so that large answers get through a slow link.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
+/// Attempts and the pause between them cover an election or a reconnect.
+const ATTEMPTS: u32 = 4;
+const RETRY_PAUSE: Duration = Duration::from_secs(1);
+/// Permission errors that a waiting request may be behind with.
+const VIOLATIONS_MAX: usize = 1024;
+
+pub(crate) struct ApiClient {
+    client: Client,
+    prefix: String,
+    /// The server's permission errors. It sends them in place of an answer.
+    violations: broadcast::Sender<String>,
+}
+
+pub(crate) enum RequestError {
+    /// A server answered with an error.
+    Api(ApiError),
+    /// The user lacks a permission. It holds the server's text.
+    Denied(String),
+    /// There was no usable answer.
+    Failed(String),
+}
+
+#[derive(Deserialize)]
+struct Envelope {
+    error: Option<ApiError>,
+}
+
+impl ApiClient {
+    /// Connects as `name`. Connection events are printed after `label`.
+    pub(crate) async fn open(endpoint: &Endpoint, name: &str, label: &'static str) -> Result<Self, String> {
+        let urls = endpoint.urls.iter().flat_map(|urls| urls.split(','));
+        let addresses: Result<Vec<ServerAddr>, _> = urls.map(|url| url.trim().parse()).collect();
+        let addresses = addresses.map_err(|error| error.to_string())?;
+        if addresses.iter().any(ServerAddr::is_websocket) {
+            return Err("WebSocket URLs are not supported; use nats:// or tls://".to_owned());
+        }
+        let options = connect_options(endpoint, &addresses)?.name(name);
+        let violations = broadcast::Sender::new(VIOLATIONS_MAX);
+        let reported = violations.clone();
+        let options = options.event_callback(move |event| {
+            match &event {
+                Event::ServerError(ServerError::Other(text)) if text.starts_with("Permissions Violation") => {
+                    // The request may have ended already.
+                    let _ = reported.send(text.clone());
+                }
+                Event::ServerError(_) | Event::Disconnected => print(&format!("{label}: {event}")),
+                _ => {}
+            }
+            async {}
+        });
+        let client = Box::pin(options.connect(addresses)).await;
+        let client = client.map_err(|error| format!("cannot connect: {error}"))?;
+        let prefix = endpoint.domain.as_ref().map_or_else(|| "$JS".to_owned(), |name| format!("$JS.{name}"));
+        Ok(Self { client, prefix, violations })
+    }
+
+    pub(crate) fn is_myelin(&self) -> bool {
+        self.client.server_info().go.starts_with("myelin")
+    }
+
+    /// The name of the connected server's cluster.
+    pub(crate) fn cluster(&self) -> Option<String> {
+        self.client.server_info().cluster
+    }
+
+    pub(crate) fn payload_max(&self) -> usize {
+        self.client.max_payload()
+    }
+
+    /// Sends `$JS.API.<path>`, which must be safe to repeat.
+    pub(crate) async fn request<T: DeserializeOwned>(
+        &self,
+        path: &str,
+        body: Bytes,
+    ) -> Result<T, RequestError> {
+        let failed = |reason: &dyn std::fmt::Display| RequestError::Failed(reason.to_string());
+        let (subject, mut attempts) = (format!("{}.API.{path}", self.prefix), 0);
+        loop {
+            attempts += 1;
+            let denial = await_denial(self.violations.subscribe(), &subject);
+            let request = self.client.request(subject.clone(), body.clone());
+            let result = tokio::select! {
+                result = tokio::time::timeout(REQUEST_TIMEOUT * (1 << (attempts - 1)), request) => result,
+                text = denial => return Err(RequestError::Denied(text)),
+            };
+            let error = match result {
+                Err(_) => failed(&"no answer in time; check the servers and the user's permissions"),
+                Ok(Err(error)) => failed(&error),
+                Ok(Ok(answer)) => {
+                    let envelope: Envelope =
+                        serde_json::from_slice(&answer.payload).map_err(|e| failed(&e))?;
+                    let Some(error) = envelope.error else {
+                        return serde_json::from_slice(&answer.payload).map_err(|error| failed(&error));
+                    };
+                    RequestError::Api(error)
+                }
+            };
+            let is_transient =
+                !matches!(&error, RequestError::Api(error) if !ErrorCode::CLUSTER_NOT_AVAIL.is(error));
+            if !is_transient || attempts == ATTEMPTS {
+                return Err(error);
+            }
+            tokio::time::sleep(RETRY_PAUSE).await;
+        }
+    }
+}
+
+/// Waits for the server to deny a request to this subject, or the subscription for its answer.
+async fn await_denial(mut violations: broadcast::Receiver<String>, subject: &str) -> String {
+    // A server removes the prefix of its own domain.
+    let path = subject.split_once(".API.").map_or(subject, |(_, path)| path);
+    loop {
+        match violations.recv().await {
+            Ok(text) if text.contains("for Subscription") || text.contains(&format!(".API.{path}\"")) => {
+                return text;
+            }
+            Ok(_) | Err(broadcast::error::RecvError::Lagged(_)) => {}
+            Err(broadcast::error::RecvError::Closed) => std::future::pending().await,
+        }
+    }
+}

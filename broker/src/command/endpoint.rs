@@ -1,0 +1,130 @@
+//! The flags that say how a command reaches its servers.
+
+use std::path::{Path, PathBuf};
+
+use async_nats::{ConnectOptions, ServerAddr};
+use clap::{Arg, ArgAction, ArgMatches, value_parser};
+use config::options::{Certificate, Tls};
+use percent_encoding::percent_decode_str;
+
+use super::terminal::Usage;
+use crate::base::text_file;
+use crate::transport::tls;
+
+const FILES: [(&str, &str); 5] = [
+    ("creds", "Credentials file with a user JWT"),
+    ("nkey", "File with an NKey seed"),
+    ("ca", "CA certificates; requires TLS"),
+    ("cert", "Client certificate; requires TLS"),
+    ("key", "Private key of the client certificate"),
+];
+
+/// The names of one set of flags.
+pub(crate) struct EndpointFlags {
+    /// The flag with the URLs.
+    pub(crate) urls: &'static str,
+    /// The start of the other flags.
+    pub(crate) prefix: &'static str,
+    /// The environment variable with the URLs.
+    pub(crate) variable: &'static str,
+}
+
+/// Their values. It has no `Debug`, because URLs may hold secrets.
+pub(crate) struct Endpoint {
+    /// The flag with the URLs.
+    pub(crate) flag: &'static str,
+    prefix: &'static str,
+    /// Comma-separated URLs.
+    pub(crate) urls: Option<String>,
+    creds: Option<PathBuf>,
+    nkey: Option<PathBuf>,
+    pub(crate) ca: Option<PathBuf>,
+    cert: Option<PathBuf>,
+    key: Option<PathBuf>,
+    tls_first: bool,
+    pub(super) domain: Option<String>,
+}
+
+impl EndpointFlags {
+    pub(crate) fn arguments(&self) -> Vec<Arg> {
+        // Names of options must be static, and a command is built once.
+        let option = |name: &str| {
+            let name: &'static str = format!("{}{name}", self.prefix).leak();
+            Arg::new(name).long(name)
+        };
+        let file =
+            |(name, help)| option(name).value_name("FILE").value_parser(value_parser!(PathBuf)).help(help);
+        let help = "Comma-separated server URLs, with user:password@ or token@ if needed";
+        let urls = Arg::new(self.urls).long(self.urls).value_name("URLS");
+        let mut arguments = vec![urls.help(format!("{help} [env: {}]", self.variable))];
+        arguments.extend(FILES.map(file));
+        arguments.push(option("tls-first").action(ArgAction::SetTrue).help("Start TLS before INFO"));
+        arguments.push(option("domain").value_name("NAME").help("JetStream domain"));
+        arguments
+    }
+
+    pub(crate) fn read(&self, matches: &ArgMatches, env: &impl Fn(&str) -> Option<String>) -> Endpoint {
+        let prefix = self.prefix;
+        let file = |name: &str| matches.get_one::<PathBuf>(&format!("{prefix}{name}")).cloned();
+        Endpoint {
+            flag: self.urls,
+            prefix,
+            urls: matches.get_one::<String>(self.urls).cloned().or_else(|| env(self.variable)),
+            creds: file("creds"),
+            nkey: file("nkey"),
+            ca: file("ca"),
+            cert: file("cert"),
+            key: file("key"),
+            tls_first: matches.get_flag(&format!("{prefix}tls-first")),
+            domain: matches.get_one::<String>(&format!("{prefix}domain")).cloned(),
+        }
+    }
+
+    /// Fails if the endpoint has no URLs.
+    pub(crate) fn require(&self, endpoint: &Endpoint) -> Result<(), Usage> {
+        let missing = || Usage::error(&format!("name the servers with --{} or {}", self.urls, self.variable));
+        endpoint.urls.as_ref().map(drop).ok_or_else(missing)
+    }
+}
+
+/// Errors name files, never their content.
+pub(super) fn connect_options(
+    endpoint: &Endpoint,
+    addresses: &[ServerAddr],
+) -> Result<ConnectOptions, String> {
+    let read = |path: &Path| text_file::read(path).map_err(|e| format!("{}: {e}", path.display()));
+    let decode = |text: &str| percent_decode_str(text).decode_utf8_lossy().into_owned();
+    // Credentials go only to the servers that the user named.
+    let mut options = ConnectOptions::new().ignore_discovered_servers();
+    match addresses.iter().find_map(|address| Some((address.username()?, address.password()))) {
+        Some((user, Some(password))) => options = options.user_and_password(decode(user), decode(password)),
+        Some((token, None)) => options = options.token(decode(token)),
+        None => {}
+    }
+    if let Some(path) = &endpoint.creds {
+        let invalid = |_| format!("{} does not hold a user JWT and its seed", path.display());
+        options = options.credentials(&read(path)?).map_err(invalid)?;
+    }
+    if let Some(path) = &endpoint.nkey {
+        let text = read(path)?;
+        let seed = text.lines().map(str::trim).find(|line| line.starts_with("SU"));
+        let seed = seed.ok_or_else(|| format!("{} does not hold a user's NKey seed", path.display()))?;
+        options = options.nkey(seed.to_owned());
+    }
+    let name = |path: &Path| path.to_string_lossy().into_owned();
+    let certificates = match (&endpoint.cert, &endpoint.key) {
+        (Some(cert), Some(key)) => vec![Certificate { cert_file: name(cert), key_file: name(key) }],
+        (None, None) => Vec::new(),
+        _ => return Err(format!("--{0}cert and --{0}key must be given together", endpoint.prefix)),
+    };
+    if endpoint.ca.is_some() || !certificates.is_empty() {
+        // The server's own loader accepts more encodings of these files than that of `async-nats`.
+        let settings = Tls { ca_file: endpoint.ca.as_deref().map(name), certificates, ..Tls::default() };
+        let connector = tls::Connector::new(&settings, &[]).map_err(|error| error.to_string())?;
+        options = options.tls_client_config(connector.client_config()).require_tls(true);
+    }
+    if endpoint.tls_first {
+        options = options.tls_first();
+    }
+    Ok(options.request_timeout(None))
+}

@@ -1,0 +1,9 @@
+//! The shared parts of the program's subcommands: arguments, output, and a connection to running servers.
+
+mod client;
+mod endpoint;
+mod terminal;
+
+pub(crate) use client::{ApiClient, RequestError};
+pub(crate) use endpoint::{Endpoint, EndpointFlags};
+pub(crate) use terminal::{Usage, parse_arguments, print, run};
