@@ -5,6 +5,7 @@
 //! this.
 
 pub mod auth;
+pub mod backup_command;
 pub mod base;
 pub mod bus;
 pub mod client;

@@ -16,8 +16,10 @@ mod allocator;
 
 fn main() -> ExitCode {
     let arguments: Vec<String> = std::env::args().skip(1).collect();
-    if arguments.first().is_some_and(|first| first == "migrate") {
-        return broker::migrate::run(&arguments[1..]);
+    match arguments.first().map(String::as_str) {
+        Some("backup") => return broker::backup_command::run(&arguments[1..]),
+        Some("migrate") => return broker::migrate::run(&arguments[1..]),
+        _ => {}
     }
     let program = files::program();
     let command = match flags::parse_args(&arguments) {

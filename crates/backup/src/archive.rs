@@ -75,6 +75,12 @@ impl Archive {
         self.manifest.state.consumer_count = 0;
     }
 
+    /// Leaves out the remaining segments whose URLs `keep` rejects. It must precede the first chunk or follow an error.
+    pub fn retain_segments(&mut self, mut keep: impl FnMut(String) -> bool) {
+        let url = |own: &Segment| self.repository.url(&self.point.dir.key(Object::Segment(own.name)));
+        self.segments.retain(|(segment, _)| keep(url(segment)));
+    }
+
     /// The next chunk, or `None` after the last. After an error, the next call tries the same chunk again.
     pub async fn next(&mut self) -> Result<Option<Bytes>, Error> {
         while self.downloads.len() < PARALLEL_SEGMENTS.min(self.segments.len()) {

@@ -17,7 +17,8 @@ const BROKER_LAYERS: &[&[&str]] = &[
     &["mqtt"],
     &["report"],
     &["http", "system"],
-    &["server", "migrate"],
+    &["server"],
+    &["backup_command", "migrate"],
 ];
 
 /// The layers of a stream, lowest first. They keep the leader out of reach of `state`, which applies commands.

@@ -1,14 +1,20 @@
 //! Continuous backup to MinIO, and `myelin backup`.
 
 mod bucket;
+mod command;
+mod damage;
+mod export;
 mod mock;
 mod outage;
+mod restore;
 
 use serde_json::{Value, json};
-use testkit::jetstream::JetStream;
+use testkit::jetstream::{JetStream, delivery};
 use testkit::jetstream_cluster::{ACCOUNTS, recovers};
 use testkit::s3::{ACCESS_KEY_ID, BUCKET, S3, SECRET_ACCESS_KEY};
-use testkit::{Builder, Server, Target};
+use testkit::{Builder, Server, Target, tools};
+
+use self::command::Run;
 
 const PROGRAM: &str = env!("CARGO_BIN_EXE_myelin");
 
@@ -26,6 +32,10 @@ fn config(endpoint: &str, more: &str) -> String {
 
 fn builder(endpoint: &str, more: &str) -> Builder {
     Builder::new(&myelin()).config(config(endpoint, more)).args(["-D"]).monitoring()
+}
+
+async fn server(s3: &S3) -> Server {
+    builder(&s3.endpoint(), "").start().await
 }
 
 /// Repeats a request of the backup API until its answer satisfies a condition.
@@ -81,6 +91,58 @@ async fn messages(js: &mut JetStream, stream: &str) -> Vec<Value> {
         }
         assert!(answer["message"].is_object(), "{answer}");
         found.push(answer["message"].take());
+    }
+}
+
+/// Creates the consumer `worker`, receives `count` messages and acknowledges those with these sequences.
+async fn consume(js: &mut JetStream, stream: &str, count: usize, acks: &[u64]) {
+    let config =
+        json!({"durable_name": "worker", "ack_policy": "explicit", "ack_wait": 3_600_000_000_000_u64});
+    js.consumer(stream, config).await;
+    let batch = js.fetch_wait(stream, "worker", count).await;
+    assert_eq!(batch.len(), count);
+    for message in batch.iter().filter(|message| acks.contains(&delivery(message).stream_sequence)) {
+        js.ack(message).await;
+    }
+}
+
+/// A stream's messages, and the position of its consumer `worker`.
+async fn content(js: &mut JetStream, stream: &str) -> (Vec<Value>, [Value; 5]) {
+    let info = js.ok(&format!("CONSUMER.INFO.{stream}.worker"), Value::Null).await;
+    let fields = [
+        "/delivered/stream_seq",
+        "/delivered/consumer_seq",
+        "/ack_floor/stream_seq",
+        "/num_ack_pending",
+        "/num_pending",
+    ];
+    (messages(js, stream).await, fields.map(|field| info.pointer(field).unwrap().clone()))
+}
+
+async fn is_absent(js: &mut JetStream, stream: &str) -> bool {
+    js.api(&format!("STREAM.INFO.{stream}"), &Value::Null).await["error"]["err_code"] == 10059
+}
+
+fn now() -> api::Time {
+    api::Time::from_unix_nanos(broker::base::clock::unix_nanos().into())
+}
+
+/// The `nats` CLI, in a server's directory.
+struct Nats<'a>(std::path::PathBuf, &'a Server);
+
+impl<'a> Nats<'a> {
+    fn new(server: &'a Server) -> Option<Self> {
+        Some(Self(tools::nats()?, server))
+    }
+
+    async fn run(&self, line: &str) -> String {
+        let mut command = tokio::process::Command::from(tools::nats_command(&self.0, self.1.dir()));
+        command
+            .args(["--timeout", "30s", "--server", &self.1.client_addr().to_string()])
+            .args(line.split(' '));
+        let output = command.current_dir(self.1.dir()).kill_on_drop(true).output().await.unwrap();
+        assert!(output.status.success(), "nats {line}: {output:?}");
+        String::from_utf8(output.stdout).unwrap()
     }
 }
 

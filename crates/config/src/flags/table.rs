@@ -133,8 +133,10 @@ const NAMES_WIDTH: usize = 44;
 /// The usage text of a program of that name.
 pub fn usage(program: &str) -> String {
     let mut text = format!(
-        "Usage: {program} [flags]\n       {program} healthcheck [url]\n       {program} migrate --help\n\n\
+        "Usage: {program} [flags]\n       {program} healthcheck [url]\n       {program} backup --help\n       \
+         {program} migrate --help\n\n\
          healthcheck exits with 0 if the URL answers 200 (default {HEALTH_URL_DEFAULT}).\n\
+         backup creates, restores, lists, verifies and exports backups in object storage.\n\
          migrate copies JetStream data from a running nats-server cluster.\n\
          Flags take one dash or two, and their value after a space or '='.\n"
     );

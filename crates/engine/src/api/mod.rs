@@ -176,6 +176,10 @@ impl Api {
         let tokens: Vec<&str> = path.split('.').collect();
         let refused = if ctx.request.account.is_system {
             return cluster::system_request(ctx, outgoing, &tokens);
+        } else if let ["BACKUP", _] = *tokens {
+            let error =
+                ErrorCode::STREAM_GENERAL.because("backup requests need a user of the system account");
+            return ctx.answer::<api::jetstream::response::System>(outgoing, Err(error));
         } else if refusal::needs_cluster(&tokens) && !self.shared.config.clustered {
             ErrorCode::CLUSTER_REQUIRED
         } else if !ctx.request.account.is_enabled() {

@@ -1,0 +1,21 @@
+//! The failures of `myelin backup`.
+
+use std::io;
+use std::path::PathBuf;
+
+use crate::object_storage::OpenError;
+
+#[derive(Debug, thiserror::Error)]
+pub(super) enum Error {
+    #[error(transparent)]
+    Open(#[from] OpenError),
+    #[error(transparent)]
+    Backup(#[from] backup::Error),
+    #[error("cannot write {0:?}: {1}")]
+    Write(PathBuf, io::Error),
+    #[error("interrupted")]
+    Interrupted,
+    /// The text includes the remedy.
+    #[error("{0}")]
+    Failed(String),
+}
