@@ -138,6 +138,7 @@
  * @property {MetaGroup} [meta_cluster]
  * @property {boolean} [volume_low]
  * @property {boolean} [volume_full]
+ * @property {{age: number, interval: number, streams: number, uploaded_bytes: number, error?: string}} [backup]
  * @property {{quarantined: string[], clock_skew_millis: number, slow_disk: boolean}} [faults]
  * @property {{stream_detail?: {cluster?: Cluster}[]}[]} [account_details]
  */

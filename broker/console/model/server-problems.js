@@ -6,6 +6,7 @@ import { bytes, count, duration, sentence, some } from './format.js';
 import { NEARLY_FULL, evaluate, worstFirst } from './problems.js';
 
 const CLOCK_SKEW_MS_MAX = 2000;
+const BACKUP_GRACE_MS = 60_000;
 
 /** @param {Server} server */
 export function serverProblems({ name, healthError, jetstream, groups = [] }) {
@@ -14,6 +15,7 @@ export function serverProblems({ name, healthError, jetstream, groups = [] }) {
   const behind = groups.flatMap(({ replicas = [] }) =>
     replicas.filter((peer) => !peer.offline && !peer.current && peer.lag),
   );
+  const { age = 0, interval = 0, error: backupError } = jetstream?.backup ?? {};
   return evaluate(name, undefined, [
     [
       quarantined.length,
@@ -30,6 +32,13 @@ export function serverProblems({ name, healthError, jetstream, groups = [] }) {
       'Expand the volume, or lower the limits of streams.',
     ],
     [limit > 0 && used >= limit * NEARLY_FULL, 'warn', 'Storage limit', `${bytes(used)} of ${bytes(limit)} used.`],
+    [backupError, 'warn', 'Backup failing', sentence(backupError ?? '')],
+    [
+      (age - 2 * interval) / 1e6 > BACKUP_GRACE_MS,
+      'bad',
+      'Backup behind',
+      `Changes of the last ${duration(age / 1e6)} may not be in the bucket.`,
+    ],
     [isSlow, 'warn', 'Slow disk', 'Several recent syncs took more than a second.'],
     [
       Math.abs(skew) > CLOCK_SKEW_MS_MAX,

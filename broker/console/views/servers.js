@@ -1,4 +1,4 @@
-// The first screen of the system account: servers, their links, the meta group and rebalancing.
+// The first screen of the system account: servers, their links, the meta group, rebalancing and the backup.
 
 /** @import { Server } from '../api/system.js' */
 /** @import { MetaGroup } from '../api/types.js' */
@@ -103,7 +103,7 @@ export const servers = {
         'div.columns',
         { class: nodes.length > COLUMN_NODES_MAX && 'stacked' },
         picture,
-        h('div.view', {}, chart('Messages', traffic, rate, redraw), meta && metaCard(meta)),
+        h('div.view', {}, chart('Messages', traffic, rate, redraw), meta && metaCard(meta), backupCard(all)),
       ),
       card(
         plural(all.length, 'server'),
@@ -155,6 +155,27 @@ function metaCard({ leader, cluster_size: size, replicas = [], rebalance }) {
         ],
       ]),
     ),
+  );
+}
+
+/** @param {Server[]} all */
+function backupCard(all) {
+  const parts = all.flatMap(({ jetstream }) => jetstream?.backup ?? []);
+  const longest = (/** @type {'age' | 'interval'} */ field) =>
+    duration(Math.max(...parts.map((part) => part[field])) / 1e6);
+  return (
+    parts.length > 0 &&
+    card(
+      'Backup',
+      undefined,
+      padded(
+        facts([
+          ['Age', `${longest('age')}, at an interval of ${longest('interval')}`],
+          ['Streams', count(sum(parts, (part) => part.streams))],
+          ['Uploaded', `${bytes(sum(parts, (part) => part.uploaded_bytes))} since the servers started`],
+        ]),
+      ),
+    )
   );
 }
 

@@ -10,6 +10,7 @@ import { natsCommand } from '../../../broker/console/model/command.js';
 import { History, recordConsumers } from '../../../broker/console/model/history.js';
 import { formatsOf, indentJson } from '../../../broker/console/model/payload.js';
 import { consumerProblems, streamProblems } from '../../../broker/console/model/problems.js';
+import { serverProblems } from '../../../broker/console/model/server-problems.js';
 import { toYaml } from '../../../broker/console/model/yaml.js';
 import { toBytes, toText } from '../../../broker/console/nats/bytes.js';
 import { Parser, encodePublish } from '../../../broker/console/nats/protocol.js';
@@ -244,4 +245,12 @@ test('payloads and configurations keep their values', () => {
     toYaml({ a: ['x.>', { b: 'no', c: 1 }], d: {}, max_age: 3e11 }),
     'a:\n  - "x.>"\n  - b: "no"\n    c: 1\nd: {}\nmax_age: 300000000000 # 5 min\n',
   );
+});
+
+test('a backup is behind after two intervals and a minute', () => {
+  const labels = (/** @type {number} */ seconds) => {
+    const jetstream = { config: {}, backup: { age: seconds * 1e9, interval: 600e9 } };
+    return serverProblems(/** @type {any} */ ({ name: 'a', jetstream })).map(({ label }) => label);
+  };
+  assert.deepEqual([labels(1260), labels(1261)], [[], ['Backup behind']]);
 });
