@@ -48,6 +48,10 @@ spec:
       name: JetStream
       priority: 1
       type: string
+    - jsonPath: .status.conditions[?(@.type=="BackupHealthy")].reason
+      name: Backup
+      priority: 1
+      type: string
     - jsonPath: .status.metaGroup.leader
       name: Meta Leader
       priority: 1
@@ -1142,6 +1146,202 @@ spec:
                   rule: '!has(self.serviceAccounts) || self.mode in [''Config'', ''Callout'']'
                 - message: 'the system account cannot be listed in auth.accounts: use auth.systemUsers, or give the account in auth.accounts another name'
                   rule: '!has(self.accounts) || self.accounts.all(a, a.name != self.systemAccount)'
+              backup:
+                description: |-
+                  Continuous backup of the file streams to S3-compatible storage. Adding or removing this section restarts the
+                  servers.
+                nullable: true
+                properties:
+                  caFrom:
+                    description: The CA certificates that verify the endpoint, if the public ones do not.
+                    nullable: true
+                    properties:
+                      configMap:
+                        description: The ConfigMap.
+                        nullable: true
+                        properties:
+                          name:
+                            description: Name of the object.
+                            maxLength: 253
+                            minLength: 1
+                            type: string
+                        required:
+                        - name
+                        type: object
+                      key:
+                        default: ca.crt
+                        description: Key that holds the CA certificates.
+                        maxLength: 253
+                        minLength: 1
+                        type: string
+                      secret:
+                        description: The Secret.
+                        nullable: true
+                        properties:
+                          name:
+                            description: Name of the object.
+                            maxLength: 253
+                            minLength: 1
+                            type: string
+                        required:
+                        - name
+                        type: object
+                    type: object
+                    x-kubernetes-validations:
+                    - message: name either a configMap or a secret in caFrom
+                      rule: has(self.configMap) != has(self.secret)
+                  credentials:
+                    description: Static credentials. A change of their Secret is reloaded.
+                    nullable: true
+                    properties:
+                      secretName:
+                        description: A Secret with the keys ACCESS_KEY_ID and SECRET_ACCESS_KEY, and optionally SESSION_TOKEN.
+                        maxLength: 253
+                        minLength: 1
+                        type: string
+                    required:
+                    - secretName
+                    type: object
+                  endpoint:
+                    description: The URL of the S3 server. Defaults to AWS.
+                    maxLength: 512
+                    nullable: true
+                    type: string
+                    x-kubernetes-validations:
+                    - message: write backup.endpoint as https://host or http://host:port, without credentials
+                      rule: self.matches('^https?://[^/@?# ]+(/[^@?#]*)?$')
+                  exclude:
+                    description: Streams to leave out, as `account/stream`. `*` matches any characters.
+                    items:
+                      maxLength: 512
+                      minLength: 1
+                      type: string
+                    maxItems: 64
+                    type: array
+                  interval:
+                    default: 1m
+                    description: The time between two restore points of a changing stream, from 10s to 24h.
+                    maxLength: 32
+                    pattern: ^([0-9]+(\.[0-9]+)?(ns|us|ms|s|m|h|d|w))+$
+                    type: string
+                  keySecretRef:
+                    description: 'The keys that encrypt the backup: one per line, newest first. Required with jetstream.encryption.'
+                    nullable: true
+                    properties:
+                      key:
+                        default: key
+                        description: Key inside the Secret.
+                        maxLength: 253
+                        minLength: 1
+                        type: string
+                      name:
+                        description: Name of the Secret.
+                        maxLength: 253
+                        minLength: 1
+                        type: string
+                    required:
+                    - name
+                    type: object
+                  region:
+                    description: The bucket's region.
+                    maxLength: 64
+                    minLength: 1
+                    nullable: true
+                    type: string
+                  retention:
+                    default: 7d
+                    description: 'How long restore points are kept: at least 1h, and at least two intervals.'
+                    maxLength: 32
+                    pattern: ^([0-9]+(\.[0-9]+)?(ns|us|ms|s|m|h|d|w))+$
+                    type: string
+                  url:
+                    description: The bucket and an optional prefix, as `s3://bucket/prefix`. The bucket must exist.
+                    maxLength: 512
+                    type: string
+                    x-kubernetes-validations:
+                    - message: write backup.url as s3://bucket/prefix, and put the server's address in backup.endpoint
+                      rule: self.matches('^s3://[^/@:?# ]+(/[^?#]*)?$')
+                  workloadIdentity:
+                    description: |-
+                      Uses the pods' web identity, which the platform provides in AWS_ROLE_ARN and AWS_WEB_IDENTITY_TOKEN_FILE.
+                      Write `workloadIdentity: {}`.
+                    nullable: true
+                    type: object
+                required:
+                - url
+                type: object
+                x-kubernetes-validations:
+                - message: set exactly one of backup.credentials and backup.workloadIdentity
+                  rule: has(self.credentials) != has(self.workloadIdentity)
+              bootstrap:
+                description: |-
+                  Fills a new cluster from a backup. Its client Services and streams wait until that completes. It is skipped if
+                  the cluster has run before, or starts on existing volumes.
+                nullable: true
+                properties:
+                  restore:
+                    description: 'Restores streams from backup.url. `restore: {}` selects the latest state of the only other cluster there.'
+                    properties:
+                      backupName:
+                        description: Uses the backup that a NatsBackup of this name made, instead of a time. That resource need not exist any more.
+                        maxLength: 253
+                        minLength: 1
+                        nullable: true
+                        pattern: ^[A-Za-z0-9._-]+$
+                        type: string
+                      sourceClusterId:
+                        description: |-
+                          The status.backup.clusterId of the cluster that wrote the backup. Defaults to this cluster, and in a bootstrap
+                          to the only other cluster under backup.url.
+                        maxLength: 16
+                        pattern: ^([0-9a-f]{16})?$
+                        type: string
+                      streams:
+                        description: The streams to restore. Defaults to all that existed at the time.
+                        items:
+                          description: A stream to restore.
+                          properties:
+                            account:
+                              description: |-
+                                The NATS account: one of auth.accounts, the status.accountName of a NatsAccount, an account's public key in
+                                mode Jwt, or `$G` in modes None and Token.
+                              maxLength: 255
+                              minLength: 1
+                              type: string
+                            as:
+                              description: |-
+                                Restores only the messages, into a new stream of this name without the original's subjects, sources,
+                                consumers or maxAge.
+                              maxLength: 255
+                              minLength: 1
+                              nullable: true
+                              pattern: ^[^\s.*>/\\]+$
+                              type: string
+                            name:
+                              description: The stream's name in the backup. A bucket's stream is `KV_<bucket>` or `OBJ_<bucket>`.
+                              maxLength: 255
+                              minLength: 1
+                              pattern: ^[^\s.*>/\\]+$
+                              type: string
+                          required:
+                          - account
+                          - name
+                          type: object
+                        maxItems: 256
+                        type: array
+                      time:
+                        description: Uses the newest restore points at or before this time, such as `2026-12-26T14:03:00Z`. Defaults to the latest.
+                        format: date-time
+                        maxLength: 40
+                        nullable: true
+                        type: string
+                    type: object
+                    x-kubernetes-validations:
+                    - message: set only one of time and backupName
+                      rule: '!has(self.time) || !has(self.backupName)'
+                required:
+                - restore
+                type: object
               caRotation:
                 description: |-
                   Replacement of the built-in CA, which starts a year before it expires or when the annotation
@@ -1356,6 +1556,12 @@ spec:
                   Labels for the objects that the operator creates. An object's own labels take precedence. A change restarts
                   the servers.
                 maxProperties: 64
+                type: object
+              console:
+                description: |-
+                  Serves the web console at /console/ on the WebSocket listener. Without websocket, it listens on port 8080 of
+                  each pod's loopback address, for `kubectl port-forward`. Write `console: {}`. A change restarts the servers.
+                nullable: true
                 type: object
               containerSecurityContext:
                 description: Replaces the restricted security context of the container.
@@ -4342,6 +4548,16 @@ spec:
               rule: '!has(self.mqtt) || !has(self.mqtt.streamReplicas) || self.mqtt.streamReplicas <= self.replicas'
             - message: 'mqtt.noAuthUser lets clients in without a password: set auth.allowAnonymous to true as well, or remove noAuthUser'
               rule: '!has(self.mqtt) || !has(self.mqtt.noAuthUser) || self.auth.allowAnonymous'
+            - message: 'backup copies JetStream''s streams: set jetstream: {}, or remove backup'
+              rule: '!has(self.backup) || (has(self.jetstream) && self.jetstream.enabled)'
+            - message: 'the store is encrypted, so its backup must be too: set backup.keySecretRef'
+              rule: '!has(self.backup) || has(self.backup.keySecretRef) || !has(self.jetstream) || !has(self.jetstream.encryption)'
+            - message: 'bootstrap.restore reads the bucket in backup.url: set backup, or remove bootstrap'
+              rule: '!has(self.bootstrap) || has(self.backup)'
+            - message: 'the console would log in without the certificate that clients.tls.verify requires: confirm with a websocket section, or remove console'
+              rule: '!has(self.console) || has(self.websocket) || !has(self.clients.tls) || !self.clients.tls.verify'
+            - message: 'the console needs port 8080: give the other listener another number, or set websocket.port'
+              rule: '!has(self.console) || has(self.websocket) || !(8080 in [self.clients.port, self.routes.port, self.monitoring.port, has(self.gateway) ? self.gateway.port : 0, has(self.mqtt) ? self.mqtt.port : 0, has(self.leafnodes) && has(self.leafnodes.listener) ? self.leafnodes.listener.port : 0])'
             - message: 'externalAccess gives each server its own advertised address: remove clients.advertise'
               rule: '!has(self.externalAccess) || !has(self.clients.advertise)'
             - message: 'clients.noAuthUser lets clients in without a password: set auth.allowAnonymous to true as well, or remove noAuthUser'
@@ -4360,6 +4576,114 @@ spec:
                 additionalProperties:
                   type: string
                 description: 'The NatsAccounts in the configuration: `<namespace>/<name>` by NATS account name.'
+                type: object
+              backup:
+                description: The recoverable window of spec.backup.
+                nullable: true
+                properties:
+                  clusterId:
+                    description: This cluster's directory under backup.url. Another cluster restores from it with sourceClusterId.
+                    nullable: true
+                    type: string
+                  recoverableFrom:
+                    description: The earliest time that every stream can be restored to.
+                    format: date-time
+                    nullable: true
+                    type: string
+                  recoverableUntil:
+                    description: Every change before this time is in the bucket.
+                    format: date-time
+                    nullable: true
+                    type: string
+                  streams:
+                    default: 0
+                    description: Number of streams that are backed up.
+                    format: int64
+                    type: integer
+                  streamsBehind:
+                    default: 0
+                    description: How many of them have no restore point yet, or are more than two intervals and a minute behind.
+                    format: int64
+                    type: integer
+                  updatedAt:
+                    description: When these values were read. They are refreshed about every 30 seconds.
+                    format: date-time
+                    nullable: true
+                    type: string
+                  uploadedBytes:
+                    default: 0
+                    description: Bytes that the servers have uploaded since they started.
+                    format: int64
+                    type: integer
+                  waitingSince:
+                    description: Since when the operator has been waiting for an answer, or for a first upload to make progress.
+                    format: date-time
+                    nullable: true
+                    type: string
+                type: object
+              bootstrap:
+                description: Progress of spec.bootstrap.restore.
+                nullable: true
+                properties:
+                  current:
+                    description: The stream in progress, as `account/name`.
+                    type: string
+                  currentPercent:
+                    description: How much of that stream has been read, in percent.
+                    format: int64
+                    nullable: true
+                    type: integer
+                  existing:
+                    description: The first 100 streams that exist and have to be deleted before they can be restored.
+                    items:
+                      type: string
+                    maxItems: 100
+                    type: array
+                  id:
+                    description: The value of `_myelin.restore` in the metadata of the restored streams.
+                    type: string
+                  message:
+                    description: The cause of a delay or failure.
+                    type: string
+                  phase:
+                    default: Pending
+                    description: Pending, Running, Waiting, Completed or Failed. A bootstrap is Skipped if the cluster is not new.
+                    enum:
+                    - Pending
+                    - Running
+                    - Waiting
+                    - Completed
+                    - Failed
+                    - Skipped
+                    type: string
+                  skipped:
+                    description: The first 100 streams that existed at the time but had no restore point yet. They are not restored.
+                    items:
+                      type: string
+                    maxItems: 100
+                    type: array
+                  sourceClusterId:
+                    description: The cluster whose backup is read.
+                    type: string
+                  streams:
+                    default: 0
+                    description: Number of streams to restore.
+                    format: int64
+                    type: integer
+                  streamsDone:
+                    default: 0
+                    description: How many of them are restored.
+                    format: int64
+                    type: integer
+                  time:
+                    description: The time that is restored.
+                    nullable: true
+                    type: string
+                  updatedAt:
+                    description: When this progress last changed.
+                    format: date-time
+                    nullable: true
+                    type: string
                 type: object
               caRotation:
                 description: 'The step of a running replacement of the built-in CA: Announcing or Switching.'

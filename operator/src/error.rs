@@ -70,6 +70,14 @@ pub enum Error {
         /// What is wrong with it.
         problem: String,
     },
+    /// A ConfigMap that the spec names is missing or invalid.
+    #[error("ConfigMap `{name}` cannot be used: {problem}: correct it or the reference")]
+    ConfigMap {
+        /// Name of the ConfigMap.
+        name: String,
+        /// What is wrong with it.
+        problem: String,
+    },
     /// An object with a required name has another owner.
     #[error("{kind} `{name}` exists and belongs to {owner}: rename the cluster or remove that object")]
     OwnedByOther {
@@ -141,6 +149,7 @@ impl Error {
             | Self::Password { .. } => Some(Reason::InvalidSpec),
             Self::Secret { .. } => Some(Reason::SecretMissing),
             Self::BadSecret { .. } => Some(Reason::SecretInvalid),
+            Self::ConfigMap { .. } => Some(Reason::ConfigMapMissing),
             Self::OwnedByOther { .. } => Some(Reason::OwnedByOther),
             Self::CertManagerMissing => Some(Reason::CertManagerMissing),
             Self::Kube(_)

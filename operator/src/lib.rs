@@ -1,9 +1,10 @@
-//! The Kubernetes operator: controllers for NatsClusters, JetStream resources and autoscalers.
+//! The Kubernetes operator: controllers for NatsClusters, JetStream resources, backups and autoscalers.
 //!
 //! A reconcile observes, plans in pure functions, applies the plan and reports. It never sleeps: a wait is recorded in
 //! the status and ends with a requeue. `docs/architecture.md` describes the layers.
 
 pub mod autoscaler;
+pub mod backup;
 pub mod cluster;
 pub mod config_history;
 pub mod connection;
@@ -22,6 +23,7 @@ pub mod live;
 pub mod metrics;
 pub mod nats;
 pub mod objects;
+pub mod restore;
 pub mod settings;
 pub mod sources;
 pub mod telemetry;

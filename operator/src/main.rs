@@ -17,7 +17,7 @@ use operator::kubernetes::election::Election;
 use operator::kubernetes::leader::Elector;
 use operator::metrics::Metrics;
 use operator::settings::{self, Command, Settings};
-use operator::{autoscaler, convert, external_metrics, jetstream, telemetry, uninstall};
+use operator::{autoscaler, backup, convert, external_metrics, jetstream, telemetry, uninstall};
 use tokio::signal::unix::{SignalKind, signal};
 
 /// Pause between attempts to reach the API server at the start.
@@ -136,7 +136,8 @@ where
         }
     };
     let workers = autoscaler::controller::run(Arc::clone(&context), stop.clone());
-    tokio::join!(controller::run(Arc::clone(&context), stop.clone()), streams, workers);
+    let backups = backup::controller::run(Arc::clone(&context), stop.clone());
+    tokio::join!(controller::run(Arc::clone(&context), stop.clone()), streams, workers, backups);
 }
 
 /// Waits until the API server answers. Returns whether it is OpenShift's.

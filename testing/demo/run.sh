@@ -177,9 +177,12 @@ scale_workers() {
 }
 
 explain() {
+  local console="http://localhost:8080/console/ (user app, password change-me-please)"
   step "Done. The cluster keeps running."
   if [ -n "$context" ]; then
     echo "Look around:   kubectl --context $context get nats,pods"
+    echo "Web console:   kubectl --context $context port-forward pod/demo-0 8080 &"
+    echo "               $console"
     echo "Remove it:     make demo-down CONTEXT=$context"
     return
   fi
@@ -187,6 +190,8 @@ explain() {
   echo "               ${kubectl[*]} get nats,pods"
   echo "Use it:        ${kubectl[*]} port-forward service/demo 4222 &"
   echo "               $tools_directory/nats --server nats://app:change-me-please@127.0.0.1:4222 sub '>'"
+  echo "Web console:   ${kubectl[*]} port-forward pod/demo-0 8080 &"
+  echo "               $console"
   echo "Remove it:     make demo-down"
 }
 

@@ -63,6 +63,12 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "{{ $labels.namespace }}/{{ $labels.pod }} uses over 85% of its file storage. Grow the volume."
+      - alert: MyelinBackupLagging
+        expr: myelin_backup_age_seconds - 2 * myelin_backup_interval_seconds > 60
+        for: 15m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.namespace }}/{{ $labels.pod }} leads streams whose backup is behind. See the NatsCluster's BackupHealthy condition."
       - alert: MyelinSlowDisk
         expr: increase(myelin_jetstream_slow_syncs_total[10m]) > 5
         labels: { severity: warning }

@@ -173,6 +173,22 @@
   verbs:
   - patch
 - apiGroups:
+  - myelin.dev
+  resources:
+  - natsbackups
+  - natsrestores
+  verbs:
+  - get
+  - list
+  - watch
+- apiGroups:
+  - myelin.dev
+  resources:
+  - natsbackups/status
+  - natsrestores/status
+  verbs:
+  - patch
+- apiGroups:
   - apps
   resources:
   - deployments/scale

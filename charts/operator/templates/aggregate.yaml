@@ -17,8 +17,12 @@ rules:
       - natsaccounts/status
       - natsautoscalers
       - natsautoscalers/status
+      - natsbackups
+      - natsbackups/status
       - natsclusters
       - natsclusters/status
+      - natsrestores
+      - natsrestores/status
       - natsusers
       - natsusers/status
     verbs: [get, list, watch]
@@ -55,6 +59,7 @@ rules:
 # An Account sends what a Secret holds to servers of its choice, so changing one is as good as reading the Secrets.
 # A NatsCluster may name any image and service account, so changing one is for admins of a namespace.
 # A NatsAccount sets its own limits and grants access to other namespaces.
+# A NatsBackup keeps the messages of every account, and a NatsRestore creates streams in any account.
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRole
 metadata:
@@ -64,7 +69,7 @@ metadata:
     rbac.authorization.k8s.io/aggregate-to-admin: "true"
 rules:
   - apiGroups: [myelin.dev]
-    resources: [natsaccounts, natsclusters, natsclusters/scale]
+    resources: [natsaccounts, natsbackups, natsclusters, natsclusters/scale, natsrestores]
     verbs: [create, delete, deletecollection, get, list, patch, update, watch]
   - apiGroups: [jetstream.nats.io]
     resources: [accounts]

@@ -13,7 +13,9 @@ pub mod jetstream;
 pub mod limits;
 pub mod nats_account;
 pub mod nats_autoscaler;
+pub mod nats_backup;
 pub mod nats_cluster;
+pub mod nats_restore;
 pub mod nats_user;
 pub mod rbac;
 
@@ -22,7 +24,9 @@ use kube::CustomResourceExt;
 
 pub use nats_account::NatsAccount;
 pub use nats_autoscaler::{NatsAutoscaler, NatsAutoscalerSpec, NatsAutoscalerStatus};
+pub use nats_backup::NatsBackup;
 pub use nats_cluster::{NatsCluster, NatsClusterSpec, NatsClusterStatus};
+pub use nats_restore::NatsRestore;
 pub use nats_user::NatsUser;
 
 /// API group of every kind of ours.
@@ -34,6 +38,9 @@ pub const FIELD_MANAGER: &str = "myelin.dev/natscluster";
 /// Field manager of what the autoscaler controller writes.
 pub const AUTOSCALER_MANAGER: &str = "myelin.dev/natsautoscaler";
 
+/// Field manager of the statuses of NatsBackups and NatsRestores.
+pub const BACKUP_MANAGER: &str = "myelin.dev/backup";
+
 /// Finalizer on a cluster: child objects that must not outlive it are removed before it goes.
 pub const CLUSTER_FINALIZER: &str = "myelin.dev/cluster";
 
@@ -43,7 +50,14 @@ pub const CLUSTER_LABEL: &str = "myelin.dev/cluster";
 /// The CRDs of [`GROUP`].
 #[must_use]
 pub fn definitions() -> Vec<CustomResourceDefinition> {
-    vec![NatsCluster::crd(), NatsAutoscaler::crd(), NatsAccount::crd(), NatsUser::crd()]
+    vec![
+        NatsCluster::crd(),
+        NatsAutoscaler::crd(),
+        NatsAccount::crd(),
+        NatsUser::crd(),
+        NatsBackup::crd(),
+        NatsRestore::crd(),
+    ]
 }
 
 /// Annotations that a person sets on an object of ours, and those that we set on children.

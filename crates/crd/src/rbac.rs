@@ -91,6 +91,16 @@ pub const WATCHED: &[Access] = &[
     },
     Access { group: crate::GROUP, resources: &["natsautoscalers"], verbs: &["get", "list", "watch"] },
     Access { group: crate::GROUP, resources: &["natsautoscalers/status"], verbs: &["patch"] },
+    Access {
+        group: crate::GROUP,
+        resources: &["natsbackups", "natsrestores"],
+        verbs: &["get", "list", "watch"],
+    },
+    Access {
+        group: crate::GROUP,
+        resources: &["natsbackups/status", "natsrestores/status"],
+        verbs: &["patch"],
+    },
     // Workloads are scaled by this subresource alone; nothing else of them is read or written. Further kinds come from the chart's values.
     Access {
         group: "apps",

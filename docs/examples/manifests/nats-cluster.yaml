@@ -14,6 +14,8 @@ metadata:
 spec:
   replicas: 3
   jetstream: {}
+  # kubectl port-forward pod/demo-0 8080, then open http://localhost:8080/console/
+  console: {}
   storage:
     volume:
       size: 10Gi

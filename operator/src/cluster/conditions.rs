@@ -3,6 +3,7 @@
 use crd::conditions::{ConditionType, Finding, Reason, Status, finding};
 use crd::nats_cluster::status as report;
 
+use super::backup::bootstrap;
 use super::defaults::Defaults;
 use super::observed::Observed;
 use super::outcome::Outcome;
@@ -67,6 +68,7 @@ pub fn phase(observed: &Observed<'_>, findings: &[Finding]) -> String {
         reason(ConditionType::JetStreamHealthy, Status::False),
         reason(ConditionType::DataLost, Status::True).map(|_| Reason::DataLost),
         reason(ConditionType::ClocksSynchronized, Status::False),
+        reason(ConditionType::Ready, Status::False).filter(|reason| *reason == Reason::Restoring),
         reason(ConditionType::Ready, Status::True).filter(|reason| *reason == Reason::Hibernating),
         reason(ConditionType::Progressing, Status::False),
     ];
@@ -97,9 +99,10 @@ fn stalled(observed: &Observed<'_>, outcome: &Outcome) -> Finding {
             membership::conditions::stalled(observed, &outcome.membership, outcome.workload.revision.as_ref())
         }
     };
-    blocker.or_else(|| rollout::conditions::stalled(outcome.rollout.as_ref())).unwrap_or_else(|| {
-        finding(ConditionType::Stalled, false, Reason::Progressing, "reconciliation is not blocked")
-    })
+    let blocker = blocker.or_else(|| rollout::conditions::stalled(outcome.rollout.as_ref()));
+    blocker.or_else(|| bootstrap::stalled(observed.cluster, outcome.bootstrap.as_ref())).unwrap_or_else(
+        || finding(ConditionType::Stalled, false, Reason::Progressing, "reconciliation is not blocked"),
+    )
 }
 
 fn progressing(observed: &Observed<'_>, outcome: &Outcome) -> Finding {
@@ -190,12 +193,9 @@ fn ready(
     }) {
         return finding(ConditionType::Ready, false, Reason::Degraded, unhealthy.message.clone());
     }
-    finding(
-        ConditionType::Ready,
-        true,
-        Reason::Ready,
-        format!("{wanted} of {wanted} servers are ready and run the configuration"),
-    )
+    let message = format!("{wanted} of {wanted} servers are ready and run the configuration");
+    bootstrap::not_ready(observed.cluster, outcome.bootstrap.as_ref())
+        .unwrap_or_else(|| finding(ConditionType::Ready, true, Reason::Ready, message))
 }
 
 #[cfg(test)]

@@ -160,6 +160,11 @@ fn named_secrets(cluster: &NatsCluster) -> BTreeSet<&str> {
         names.insert(&encryption.key_secret_ref.name);
         names.extend(encryption.previous_key_secret_ref.as_ref().map(|reference| reference.name.as_str()));
     }
+    if let Some(backup) = &spec.backup {
+        names.extend(backup.credentials.as_ref().map(|credentials| credentials.secret_name.as_str()));
+        names.extend(backup.key_secret_ref.as_ref().map(|reference| reference.name.as_str()));
+        names.extend(backup.ca_from.as_ref().and_then(|from| Some(from.secret.as_ref()?.name.as_str())));
+    }
     if let Some(gateway) = &spec.gateway {
         let logins =
             gateway.remotes.iter().map(|remote| &remote.auth_secret_ref).chain([&gateway.auth_secret_ref]);

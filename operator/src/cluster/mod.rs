@@ -3,6 +3,7 @@
 //! [`observe`] reads the cluster's state. Each area then has a pure `plan`, an `apply` that makes the writes, and its
 //! own conditions. [`reconcile`] runs them in order.
 
+pub mod backup;
 pub mod conditions;
 pub mod config;
 pub mod controller;

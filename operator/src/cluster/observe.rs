@@ -18,7 +18,7 @@ use crate::live::access::Access;
 use crate::live::resources;
 use crate::live::server::Server;
 use crate::metrics::Metrics;
-use crate::nats::{links, system};
+use crate::nats::{backup, links, system};
 use crate::objects::identity::Identity;
 
 /// Observes a cluster. A server that does not answer has no report.
@@ -47,6 +47,10 @@ pub async fn observe<'a>(
     match observed.access() {
         Ok(Some(access)) => {
             query_servers(&mut observed.live.servers, cluster.spec.replicas, &access, &context.metrics).await;
+            let informed = observed.informed_server().filter(|_| cluster.spec.backup.is_some());
+            if let Some(target) = informed.and_then(|server| access.target(server)) {
+                observed.backup = Some(backup::info(&target).await.map_err(|error| error.public()));
+            }
             if cluster.spec.is_linked() {
                 query_links(&mut observed, &access).await;
                 foreign_leader = query_foreign_leader(&observed.live.servers, &access).await;

@@ -1,5 +1,7 @@
 //! The results of one reconcile, by area, as far as it got.
 
+use crd::nats_restore::Progress;
+
 use super::rollout::plan::Step;
 use super::{config, membership, rebalance, storage, tenancy, workload};
 use crate::error::Error;
@@ -21,6 +23,8 @@ pub struct Outcome {
     pub rollout: Option<Step>,
     /// The accounts and users.
     pub tenancy: tenancy::Outcome,
+    /// The progress of the bootstrap.
+    pub bootstrap: Option<Progress>,
     /// Why the reconcile ended early.
     pub error: Option<Error>,
 }

@@ -13,6 +13,7 @@ use kube::runtime::controller::Action;
 use kube::runtime::events::EventType;
 use kube::{Api, ResourceExt};
 
+use super::backup::bootstrap;
 use super::config::{self, material, reload, rollback, zones};
 use super::membership::{self, changes::Change};
 use super::observe::observe;
@@ -37,7 +38,7 @@ const BUSY: Duration = Duration::from_secs(2);
 const ROTATION_STEP: Duration = Duration::from_millis(500);
 /// Interval at which a blocked scale-down checks whether the streams fit now.
 const BLOCKED: Duration = Duration::from_secs(10);
-/// Interval at which rebalancing and a link that is down are checked. No watch reports their progress.
+/// Interval at which rebalancing, a backup that is not healthy and a link that is down are checked. No watch reports their progress.
 const UNWATCHED: Duration = Duration::from_secs(5);
 
 /// Reconciles one object.
@@ -162,6 +163,8 @@ async fn advance(
     }
     reload::apply(context, observed, &config.mounted, &mut outcome.config).await?;
     rollback::record(context, observed, &config, &outcome.config).await?;
+    let restore = bootstrap::plan(observed, outcome.config.is_confirmed(&observed.live.servers));
+    outcome.bootstrap = Box::pin(bootstrap::apply(context, observed, restore)).await?;
     ca::apply(context, observed, ca::plan(observed, &wanted.hash)?).await
 }
 
@@ -225,8 +228,11 @@ fn next_action(
     let links = conditions::find(&status.conditions, ConditionType::LinksConnected);
     let is_rebalancing =
         !observed.live.servers.is_empty() && status.rebalance.as_ref().is_some_and(rebalance::is_in_progress);
-    let longest =
-        if is_rebalancing || links.is_some_and(|it| it.status == "False") { UNWATCHED } else { IDLE };
+    let backup = conditions::find(&status.conditions, ConditionType::BackupHealthy);
+    let is_backup_unsettled =
+        !observed.live.servers.is_empty() && backup.is_some_and(|it| it.status != "True");
+    let is_unwatched = is_rebalancing || is_backup_unsettled || links.is_some_and(|it| it.status == "False");
+    let longest = if is_unwatched { UNWATCHED } else { IDLE };
     let idle = outcome.tenancy.wake_at.map_or(longest, |at| {
         Duration::try_from(at.duration_since(observed.now)).unwrap_or_default().clamp(ROTATION_STEP, longest)
     });

@@ -8,6 +8,7 @@ use crd::nats_account::Key;
 use crd::nats_cluster::status as report;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 
+use super::backup::{bootstrap, health};
 use super::membership::changes::Change;
 use super::membership::outage;
 use super::observed::Observed;
@@ -44,7 +45,10 @@ pub fn build(observed: &Observed<'_>, outcome: &Outcome, image: &str) -> (NatsCl
     let (mut volumes, data_lost) = losses::assess(observed);
     volumes.truncate(SERVERS_MAX);
     findings.extend(data_lost);
+    let (backup, backup_healthy) = health::assess(observed).unzip();
+    findings.extend(backup_healthy);
     let mut conditions = old.conditions.clone();
+    conditions.retain(|it| backup.is_some() || it.type_ != ConditionType::BackupHealthy.as_str());
     let now = Time(observed.now);
     let transitions = conditions::merge(&mut conditions, &findings, generation, &now);
     let servers: Vec<report::Server> = observed
@@ -73,6 +77,8 @@ pub fn build(observed: &Observed<'_>, outcome: &Outcome, image: &str) -> (NatsCl
             None => old.meta_group.clone().filter(|_| observed.cluster.jetstream().is_none()),
         },
         rebalance: rebalance::status(observed, outcome.rebalance),
+        backup,
+        bootstrap: bootstrap::status(observed.cluster, outcome.bootstrap.as_ref()),
         jetstream: jetstream(observed, &observed.live.servers),
         volumes,
         certificates,
@@ -99,6 +105,7 @@ pub fn is_settled(status: &NatsClusterStatus) -> bool {
     holds(ConditionType::Progressing, "False")
         && holds(ConditionType::ConfigApplied, "True")
         && jetstream != Some(Reason::CatchingUp)
+        && (status.replicas == 0 || status.bootstrap.as_ref().is_none_or(|it| it.phase.is_final()))
 }
 
 /// Updates the cluster's gauges from its status.

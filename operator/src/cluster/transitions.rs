@@ -2,11 +2,12 @@
 
 use crd::NatsClusterStatus;
 use crd::conditions::{self, ConditionType, Finding, Reason, Status};
+use crd::nats_backup::Phase;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
 use kube::runtime::events::{Event, EventType};
 
 use super::links;
-use crate::events;
+use crate::{events, restore};
 
 /// The events for the conditions that `changed` between two statuses, and for the links.
 #[must_use]
@@ -20,7 +21,25 @@ pub fn events(old: &NatsClusterStatus, new: &NatsClusterStatus, changed: &[Findi
     let changed = changed.iter().filter(|finding| !is_quiet(finding));
     let events =
         changed.filter_map(|finding| event(conditions::find(&old.conditions, finding.type_), finding));
-    events.chain(data_loss(old, new)).chain(links::status::transitions(&old.links, &new.links)).collect()
+    events
+        .chain(data_loss(old, new))
+        .chain(bootstrap_end(old, new))
+        .chain(links::status::transitions(&old.links, &new.links))
+        .collect()
+}
+
+/// A failed bootstrap is reported through `Stalled`.
+fn bootstrap_end(old: &NatsClusterStatus, new: &NatsClusterStatus) -> Option<Event> {
+    let progress = new
+        .bootstrap
+        .as_ref()
+        .filter(|new| old.bootstrap.as_ref().is_none_or(|old| old.phase != new.phase))?;
+    let (type_, reason) = match progress.phase {
+        Phase::Completed => (EventType::Normal, "Restored"),
+        Phase::Skipped => (EventType::Warning, "BootstrapSkipped"),
+        _ => return None,
+    };
+    Some(events::event(type_, reason, "Bootstrap", restore::describe(progress).1))
 }
 
 /// A second loss changes only the message of the condition.
@@ -47,11 +66,15 @@ fn event(old: Option<&Condition>, finding: &Finding) -> Option<Event> {
             | ConditionType::FaultTolerant
             | ConditionType::SafeDefaults
             | ConditionType::ClocksSynchronized
+            | ConditionType::BackupHealthy
             | ConditionType::DisksResponsive,
             Status::False,
         ) => warning,
         (ConditionType::JetStreamHealthy, Status::True) if old.is_some_and(|old| old.status == "False") => {
             normal("JetStreamHealthy")
+        }
+        (ConditionType::BackupHealthy, Status::True) if old.is_none_or(|old| old.status != "True") => {
+            normal("BackupHealthy")
         }
         (ConditionType::StorageExpanded, _) => match (was, finding.reason) {
             (_, Reason::NotSupported | Reason::ShrinkRefused) => warning,

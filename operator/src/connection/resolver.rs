@@ -70,6 +70,17 @@ pub struct Connection {
     pub request_timeout: Duration,
     /// The objects that it was resolved from.
     pub depends: Vec<Dependency>,
+    /// Its NatsCluster and account, if streams can be restored there.
+    pub backed_up: Option<BackedUp>,
+}
+
+/// An account of a NatsCluster that has `spec.backup`.
+#[derive(Clone)]
+pub struct BackedUp {
+    /// The NatsCluster.
+    pub cluster: crd::nats_account::Key,
+    /// The account's name on the servers; `None` if it is unknown.
+    pub account: Option<String>,
 }
 
 /// Resolves connections for one namespace.
@@ -82,6 +93,7 @@ pub struct Resolver<'a> {
     pub namespace: &'a str,
     /// The objects read so far. After a failure, a change to one of them triggers the retry.
     pub depends: Vec<Dependency>,
+    backed_up: Option<BackedUp>,
 }
 
 /// The addresses and credentials from one spec, Account or NatsCluster.
@@ -110,7 +122,7 @@ impl<'a> Resolver<'a> {
     /// A resolver for an object of a namespace.
     #[must_use]
     pub const fn new(client: &'a Client, settings: &'a Settings, namespace: &'a str) -> Self {
-        Self { client, settings, namespace, depends: Vec::new() }
+        Self { client, settings, namespace, depends: Vec::new(), backed_up: None }
     }
 
     /// Resolves the connection of a stream, consumer or bucket.
@@ -118,7 +130,7 @@ impl<'a> Resolver<'a> {
     /// # Errors
     /// If a referenced object is missing, invalid or not granted.
     pub async fn resolve(&mut self, options: &AssetOptions) -> Result<Connection, Problem> {
-        let source = self.source(options).await?;
+        let source = Box::pin(self.source(options)).await?;
         let source = self.with_inline(source, options).await?;
         self.check_named_cluster(&source.addresses).await?;
         let timeouts = (&options.connect_timeout, &options.request_timeout);
@@ -153,7 +165,16 @@ impl<'a> Resolver<'a> {
         }
         self.depends.push(Dependency::cluster(namespace, name));
         let cluster = Api::<NatsCluster>::namespaced(self.client.clone(), namespace).get_opt(name).await?;
-        cluster.as_ref().map_or(Ok(()), check_formed)
+        cluster.map_or(Ok(()), |cluster| self.check_cluster(&cluster, None))
+    }
+
+    /// Checks that a cluster accepts streams, and records whether they can be restored.
+    fn check_cluster(&mut self, cluster: &NatsCluster, account: Option<&str>) -> Result<(), Problem> {
+        // In mode Jwt, the servers know an account by its public key.
+        let account = account.filter(|_| cluster.spec.auth.jwt.is_none()).map(str::to_owned);
+        let place = BackedUp { cluster: crd::nats_account::Key::of(cluster), account };
+        self.backed_up = cluster.spec.backup.is_some().then_some(place);
+        check_formed(cluster)
     }
 
     /// Resolves the resource's reference to a NatsCluster or an account, if it has one.
@@ -482,7 +503,7 @@ impl<'a> Resolver<'a> {
 
     /// The ready servers of a cluster, and the operator's login to an account that the object may use.
     async fn connect_to(&mut self, cluster: &NatsCluster, account: Option<&str>) -> Result<Source, Problem> {
-        check_formed(cluster)?;
+        self.check_cluster(cluster, account)?;
         let identity = Identity::of(cluster).map_err(Problem::Operator)?;
         let operator = identity.operator();
         let jwts = cluster.spec.auth.jwt.as_ref().map(|jwt| jwt.secret_name.as_str());
@@ -585,6 +606,7 @@ impl<'a> Resolver<'a> {
             prefix: api_prefix(&source.domain),
             request_timeout,
             depends: self.depends.clone(),
+            backed_up: self.backed_up.clone(),
         })
     }
 }
@@ -607,8 +629,13 @@ fn check_name(kind: &str, namespace: &str, name: &str) -> Result<(), Problem> {
     }
 }
 
-/// The first server of a new cluster runs alone for a while, and would get every unreplicated stream.
+/// The first server of a new cluster runs alone for a while, and would get every unreplicated stream. An empty
+/// stream would also block its own restore.
 fn check_formed(cluster: &NatsCluster) -> Result<(), Problem> {
+    if cluster.is_bootstrapping() {
+        let text = format!("waiting for NatsCluster `{}` to restore its streams", cluster.name_any());
+        return Err(Problem::transient(Reason::ClusterNotReady, text));
+    }
     if !cluster.is_forming() {
         return Ok(());
     }

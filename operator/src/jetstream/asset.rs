@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use api::jetstream::backup::RESTORE_ID;
 use api::jetstream::cluster::ClusterInfo;
 use api::jetstream::consumer::ConsumerInfo;
 use api::jetstream::stream::StreamInfo;
@@ -312,6 +313,7 @@ impl Status for StreamStatus {
             consumers: state.consumer_count,
             deleted: state.num_deleted,
             lost: state.lost.as_ref().map_or(0, |lost| count(lost.msgs.len() as u64)),
+            restore_id: config.metadata.get(RESTORE_ID).cloned().unwrap_or_default(),
         });
         self.cluster = info.cluster.as_ref().map(replication);
         self.mirror = info.mirror.as_ref().map(source);

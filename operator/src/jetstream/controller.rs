@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crd::jetstream::{Account, Consumer, FIELD_MANAGER, KeyValue, ObjectStore, Stream};
-use crd::{NatsAccount, NatsCluster};
+use crd::{NatsAccount, NatsCluster, NatsRestore};
 use futures::future::{BoxFuture, Shared, join_all};
 use futures::stream::{self, BoxStream};
 use futures::{FutureExt, StreamExt, TryStreamExt};
@@ -306,7 +306,26 @@ async fn dependencies(state: Arc<State>, scope: Option<String>) {
     let config_maps = changes(&state, config_maps, Dependency::config_map, ResourceExt::resource_version);
     let accounts = changes(&state, accounts, Dependency::account, generation);
     let clusters = changes(&state, clusters, Dependency::cluster, servers);
-    tokio::join!(secrets, config_maps, accounts, tenants, clusters);
+    tokio::join!(secrets, config_maps, accounts, tenants, clusters, restore_ends(&state, scope));
+}
+
+/// Wakes the resources of a cluster when one of its restores ends, because they may have waited for it.
+async fn restore_ends(state: &State, scope: Option<&str>) {
+    let restores = api::<DeserializeGuard<NatsRestore>>(&state.context.client, scope);
+    let mut events = watcher(restores, watcher::Config::default()).default_backoff().boxed();
+    while let Some(event) = events.next().await {
+        let ended = match event {
+            Ok(Event::Apply(DeserializeGuard(Ok(restore)))) if restore.phase().is_final() => restore,
+            Ok(Event::Delete(DeserializeGuard(Ok(restore)))) if !restore.phase().is_final() => restore,
+            Ok(_) => continue,
+            Err(error) => {
+                tracing::debug!(%error, "restarting a watch");
+                continue;
+            }
+        };
+        let namespace = ended.namespace().unwrap_or_default();
+        state.changed(&Dependency::cluster(&namespace, &ended.spec.cluster_ref.name));
+    }
 }
 
 /// Statuses change all the time and say nothing about how to connect.
@@ -326,7 +345,7 @@ fn servers(cluster: &DeserializeGuard<NatsCluster>) -> Option<String> {
     let ready = cluster.status.iter().flat_map(|status| &status.servers).filter(|server| server.ready);
     let ready: Vec<_> = ready.map(|server| (&server.pod, &server.server_id)).collect();
     let losses: Vec<_> = volume_losses::reported(cluster).collect();
-    let activity = (cluster.is_forming(), outage::is_in_progress(cluster));
+    let activity = (cluster.is_forming(), cluster.is_bootstrapping(), outage::is_in_progress(cluster));
     generation(cluster).map(|generation| {
         format!("{generation} {activity:?} {ready:?} {applied:?} {meta:?} {accounts:?} {losses:?}")
     })

@@ -93,6 +93,10 @@ fn replaced_volume<K: Asset>(
 /// The reason and the description of a loss between two states of a stream.
 fn loss(old: &StreamState, new: Option<&StreamState>) -> Option<(Reason, &'static str)> {
     let Some(new) = new else { return Some((Reason::StreamVanished, "has vanished from the server")) };
+    // A restore goes back in time on purpose.
+    if !new.restore_id.is_empty() && new.restore_id != old.restore_id {
+        return None;
+    }
     // Publishers may already have passed the old last sequence. A sequence then belongs to a later message.
     let first_time =
         |state: &StreamState| state.first_time.parse::<Timestamp>().ok().filter(|_| state.messages > 0);
@@ -175,5 +179,8 @@ mod tests {
         for intact in [grown, expired, purged, slower_replica] {
             assert_eq!(reason(Some(intact)), None);
         }
+        let restored = |last_seq| StreamState { restore_id: "r".to_owned(), ..state(1, last_seq, 0) };
+        assert_eq!(reason(Some(restored(3))), None);
+        assert!(loss(&restored(3), Some(&restored(2))).is_some());
     }
 }

@@ -20,6 +20,7 @@ pub mod reconcile;
 pub mod reconciler;
 pub mod removal;
 pub mod report;
+mod restores;
 pub mod state;
 pub mod versions;
 mod volume_losses;

@@ -105,6 +105,7 @@ fn connection(port: u16) -> Connection {
         prefix: api_prefix(""),
         request_timeout: PATIENCE,
         depends: Vec::new(),
+        backed_up: None,
     }
 }
 

@@ -26,9 +26,9 @@ use super::desired::{Desired, DesiredConsumer};
 use super::index::ObjectKey;
 use super::plan::{self, ConsumerFacts, Rules};
 use super::reconciler::{NEXT_STEP, RECREATED, Reconciler, is_converging};
-use super::removal;
 use super::report::{self, Decision, ReadOnly};
 use super::state::{State, label};
+use super::{removal, restores};
 use crate::connection::problem::Problem;
 use crate::error::Error;
 
@@ -169,6 +169,9 @@ async fn compare<K: Asset>(
         Desired::Stream(config) => {
             check_level(level::stream_level(config), account.api.level)?;
             *found = stream;
+            if found.is_none() {
+                Box::pin(await_restore(reconciler, site, target, found)).await?;
+            }
             Box::pin(data_loss::check(
                 reconciler,
                 site,
@@ -190,6 +193,22 @@ async fn compare<K: Asset>(
             advance_consumer(reconciler, site, (target, &goal), (found, status)).await
         }
     }
+}
+
+/// Fails while a restore wants a stream that is missing, before that counts as a loss or the stream is created.
+async fn await_restore<K: Asset>(
+    reconciler: &Reconciler<'_, K>,
+    site: &Site<'_>,
+    target: &Target,
+    found: &mut Option<Found>,
+) -> Result<(), Problem> {
+    let state = reconciler.state;
+    let (connection, _) = state.resolve(&reconciler.key.namespace, reconciler.object.options()).await;
+    let Some(place) = connection?.backed_up else { return Ok(()) };
+    let result = restores::check_unwanted(&state.context.client, &place, &target.stream).await;
+    // A restore may have created the stream since the cached listing was read.
+    *found = site.shared.fetch(&site.js, &state.index, target, true).await?;
+    if found.is_some() { Ok(()) } else { result }
 }
 
 /// Plans and applies one step for a stream, then checks whether the response leaves anything to do.

@@ -214,6 +214,9 @@ pub fn keep_data_loss(findings: &mut Vec<Finding>, old: &[Condition], acknowledg
 /// `Ready`, as in NACK. Its reason is the `STATE` column.
 fn ready(result: &Result<Decision, Problem>, found: Option<&Found>) -> Finding {
     match result {
+        Err(Problem::Transient { reason: Reason::Restoring, message }) => {
+            finding(ConditionType::Ready, false, Reason::Restoring, message)
+        }
         Err(problem) => finding(ConditionType::Ready, false, Reason::Errored, problem.to_string()),
         Ok(decision) => match &decision.outcome {
             Outcome::Refused(_) | Outcome::Left(false) => {

@@ -1,6 +1,7 @@
 //! A small NATS client, and the requests that the operator sends with it.
 
 pub mod address;
+pub mod backup;
 pub mod client;
 pub mod document;
 mod error;

@@ -180,6 +180,13 @@ fn listener(
     }
 }
 
+/// Whether pods mount the whole configuration Secret. The files of remotes and of the backup come and go, and listing
+/// them would restart the pods at every change.
+#[must_use]
+pub const fn mounts_all_keys(cluster: &NatsCluster) -> bool {
+    cluster.spec.is_linked() || cluster.spec.backup.is_some()
+}
+
 /// Describes the mounted files. A change of this text needs new pods.
 #[must_use]
 pub fn layout(tls: &[TlsFiles]) -> String {

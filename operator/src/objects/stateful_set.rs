@@ -264,8 +264,7 @@ fn volumes(identity: &Identity, cluster: &NatsCluster, tls: &[TlsFiles]) -> Vec<
     let keys = [CONFIG_KEY].into_iter().chain(cluster.token_audience().map(|_| files::TOKEN_KEYS));
     let mut sources =
         vec![secret(identity.config(), keys.map(|key| (key.to_owned(), key.to_owned())).collect())];
-    // The files of remotes come and go. Listing them would restart the pods at every change.
-    if let Some(config) = sources[0].secret.as_mut().filter(|_| cluster.spec.is_linked()) {
+    if let Some(config) = sources[0].secret.as_mut().filter(|_| files::mounts_all_keys(cluster)) {
         config.items = None;
     }
     sources.extend(tls.iter().map(|listener| secret(listener.secret.clone(), listener.items())));

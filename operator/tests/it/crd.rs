@@ -72,6 +72,36 @@ async fn a_wrong_spec_is_refused_with_a_sentence_that_says_what_to_do() {
 }
 
 #[tokio::test]
+async fn wrong_backup_and_console_settings_are_refused() {
+    let world = World::empty().await;
+    let backup = |changes| with(json!({ "url": "s3://b", "credentials": { "secretName": "s3" } }), changes);
+    let stored = |changes| json!({ "jetstream": {}, "backup": backup(changes) });
+    for (changes, part) in [
+        (json!({ "backup": backup(json!({})) }), "set jetstream: {}, or remove backup"),
+        (stored(json!({ "workloadIdentity": {} })), "exactly one of backup.credentials"),
+        (json!({ "jetstream": {}, "backup": { "url": "s3://b" } }), "exactly one of backup.credentials"),
+        (stored(json!({ "url": "https://b" })), "write backup.url as s3://bucket/prefix"),
+        (stored(json!({ "endpoint": "https://user:password@host" })), "without credentials"),
+        (
+            with(
+                stored(json!({})),
+                json!({ "jetstream": { "encryption": { "keySecretRef": { "name": "k" } } } }),
+            ),
+            "set backup.keySecretRef",
+        ),
+        (json!({ "bootstrap": { "restore": {} } }), "set backup, or remove bootstrap"),
+        (json!({ "console": {}, "monitoring": { "port": 8080 } }), "the console needs port 8080"),
+        (
+            json!({ "console": {}, "clients": { "tls": { "builtin": {}, "verify": true } } }),
+            "or remove console",
+        ),
+    ] {
+        let text = refusal(&world, "demo", with(spec(3), changes.clone())).await;
+        assert!(text.contains(part), "{changes} -> {text}");
+    }
+}
+
+#[tokio::test]
 async fn the_cluster_name_never_changes() {
     let world = World::empty().await;
     world.apply("demo", with(spec(1), json!({ "clusterName": "one" }))).await.unwrap();

@@ -123,6 +123,10 @@ fn check(name: &str) {
         key: Some("the \"key\"".to_owned()),
         cluster_id: (cluster.spec.replicas > 1).then(|| "00000000000000a1".to_owned()),
         rebalance_paused: None,
+        backup_files: (cluster.spec.backup.iter())
+            .flat_map(|_| ["access_key_id_file", "secret_access_key_file", "key_file", "ca_file"])
+            .map(|option| (option, format!("content of {option}")))
+            .collect(),
         previous_key: Some("the key before".to_owned()),
     });
     let tls = files::tls(&identity, &cluster);
@@ -199,6 +203,11 @@ fn a_small_cluster() {
 #[test]
 fn a_cluster_that_sets_everything() {
     check("everything");
+}
+
+#[test]
+fn a_backup_and_the_console() {
+    check("backup");
 }
 
 #[test]

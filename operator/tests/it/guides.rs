@@ -54,7 +54,8 @@ async fn kubernetes_and_helm_accept_every_example() {
 #[tokio::test]
 #[ignore = "long"]
 async fn long_every_step_of_every_guide_becomes_ready() {
-    for (page, examples) in guides() {
+    // The backup guide needs a bucket and commands between its examples, so an end-to-end scenario follows it.
+    for (page, examples) in guides().into_iter().filter(|(page, _)| !page.ends_with("/backup.md")) {
         eprintln!("following {page}");
         let world = World::with_servers().await;
         cert_manager::install(&world).await;

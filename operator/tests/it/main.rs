@@ -15,6 +15,7 @@ mod autoscaler_idle;
 mod autoscaler_lists;
 mod autoscaler_slow;
 mod autoscaler_targets;
+mod backup;
 mod chart;
 mod convert;
 mod crd;

@@ -4,7 +4,7 @@
 //! would have stored is read into the operator's types.
 
 use ::crd::jetstream::{Account, Consumer, KeyValue, ObjectStore, Stream};
-use ::crd::{NatsAutoscaler, NatsCluster};
+use ::crd::{NatsAutoscaler, NatsBackup, NatsCluster, NatsRestore};
 use futures::{StreamExt, stream};
 use kube::api::{ApiResource, DynamicObject, PostParams};
 use kube::{Api, CustomResourceExt};
@@ -191,6 +191,8 @@ async fn check_every(stride: usize) {
         try_all::<Account>(&world, json!({ "name": "a" }), stride).await,
         try_all::<NatsCluster>(&world, spec(1), stride).await,
         try_all::<NatsAutoscaler>(&world, scaler, stride).await,
+        try_all::<NatsBackup>(&world, json!({ "clusterRef": { "name": "c" } }), 1).await,
+        try_all::<NatsRestore>(&world, json!({ "clusterRef": { "name": "c" } }), 1).await,
     ];
     let unreadable: Vec<&String> = all.iter().flat_map(|tally| &tally.unreadable).collect();
     assert!(unreadable.is_empty(), "{} cannot be read:\n{unreadable:#?}", unreadable.len());

@@ -99,7 +99,8 @@ async fn an_operator_with_rights_in_two_namespaces_does_all_its_work_there() {
 async fn a_role_from_before_accounts_and_network_policies_runs_clusters_and_uninstalls() {
     let mut world = World::empty().await;
     let mut rules = ::crd::rbac::rules(::crd::rbac::WATCHED);
-    let newer = ["natsaccounts", "natsusers", "networkpolicies", "certificates"];
+    let newer =
+        ["natsaccounts", "natsusers", "natsbackups", "natsrestores", "networkpolicies", "certificates"];
     rules.retain(|rule| {
         !rule.resources.iter().flatten().any(|it| newer.iter().any(|kind| it.starts_with(kind)))
     });
@@ -183,12 +184,13 @@ async fn users_get_rights_through_the_aggregated_roles() {
     .await;
     let all = ["streams", "consumers", "keyvalues", "objectstores", "accounts"]
         .map(|kind| format!("{kind}.jetstream.nats.io"));
-    let own = ["natsclusters", "natsautoscalers", "natsaccounts", "natsusers"]
+    let own = ["natsclusters", "natsautoscalers", "natsaccounts", "natsusers", "natsbackups", "natsrestores"]
         .map(|kind| format!("{kind}.myelin.dev"));
     for resource in all.iter().chain(&own) {
         // Who changes an Account can send what a Secret holds anywhere, and who changes a NatsCluster can run any image.
-        let for_admins =
-            ["accounts", "natsaccounts", "natsclusters"].iter().any(|kind| resource.starts_with(kind));
+        let for_admins = ["accounts", "natsaccounts", "natsclusters", "natsbackups", "natsrestores"]
+            .iter()
+            .any(|kind| resource.starts_with(kind));
         for (user, verb, expected) in [
             ("viewer", "list", true),
             ("viewer", "create", false),

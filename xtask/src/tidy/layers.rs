@@ -34,7 +34,7 @@ const STREAM_LAYERS: &[&[&str]] = &[
 
 /// The operator's layers, lowest first.
 const OPERATOR_LAYERS: &[&[&str]] = &[
-    &["config_history", "digest", "error", "lag", "listener", "settings"],
+    &["config_history", "digest", "error", "lag", "listener", "restore", "settings"],
     &["credentials", "objects", "x509"],
     &["kubernetes", "metrics", "nats"],
     &["live", "telemetry"],
@@ -42,14 +42,14 @@ const OPERATOR_LAYERS: &[&[&str]] = &[
     &["sources"],
     &["context"],
     &["events", "undecodable"],
-    &["autoscaler", "cluster", "external_metrics", "jetstream", "uninstall"],
+    &["autoscaler", "backup", "cluster", "external_metrics", "jetstream", "uninstall"],
     &["convert"],
 ];
 
 /// The layers of the NatsCluster controller, lowest first. No area can see the summary conditions or the status.
 const CLUSTER_LAYERS: &[&[&str]] = &[
     &["defaults", "observed"],
-    &["links", "membership", "pki", "rollout", "storage"],
+    &["backup", "links", "membership", "pki", "rollout", "storage"],
     &["config", "workload"],
     &["rebalance", "tenancy"],
     &["outcome"],

@@ -42,7 +42,7 @@ names! {
         Ready, Reconciled, Stalled, Paused, Available, Progressing, ConfigApplied, CertificatesValid,
         JetStreamHealthy, StorageExpanded, LinksConnected, Synced, Healthy, Connected, ScalingActive,
         MetricsAvailable, Active, DataLost, FaultTolerant, SafeDefaults, ClocksSynchronized,
-        DisksResponsive,
+        DisksResponsive, BackupHealthy,
     }
 }
 
@@ -67,6 +67,9 @@ names! {
         AllCurrent, Disabled, NotEnabled, Unhealthy, StorageLow, GroupsLagging, QuorumAtRisk,
         MetaGroupDrift, MetaLeaderMissing, QuorumLost, DataLost, ScaleDownBlocked, ReplicationUnsupported,
         TwoServers, EnoughServers, StreamQuarantined, ClockSkew, SlowDisk, CatchingUp,
+        // Backup and restore
+        Uploading, BackupFailing, BackupLagging, BackupNotConfigured, Restoring, StreamExists, Completed,
+        RestoreFailed,
         // NatsCluster links
         Connected, PartiallyConnected, Disconnected, Incompatible, NoLinks,
         // Connections to NATS

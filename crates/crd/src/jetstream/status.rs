@@ -139,6 +139,9 @@ pub struct StreamState {
     /// Number of messages lost to storage corruption.
     #[serde(default)]
     pub lost: i64,
+    /// The id of the restore that created the stream, if one did.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub restore_id: String,
 }
 
 /// Progress of a mirror or source.

@@ -4,6 +4,7 @@
 //! Kubernetes refuses it today.
 
 pub mod auth;
+pub mod backup;
 pub mod jetstream;
 pub mod links;
 pub mod listeners;
@@ -25,9 +26,11 @@ use schemars::{JsonSchema, Schema, SchemaGenerator};
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
-use crate::common::Resources;
+use crate::common::{Empty, Resources};
 use crate::jetstream::account::AllowedNamespaces;
+use crate::nats_backup::Phase;
 use auth::Auth;
+use backup::{Backup, Bootstrap};
 use jetstream::{JetStream, Storage, ZoneTag};
 use links::{Gateway, GatewayRemote, LeafnodeListener, LeafnodeRemote, Leafnodes, ListenerTls};
 use listeners::{CaRotation, CertificateSource, Clients, Monitoring, Routes, Service};
@@ -67,6 +70,7 @@ pub const REPLICAS_MAX: i32 = 35;
     printcolumn(name = "Config", type_ = "string", json_path = ".status.config.appliedHash", priority = 1),
     printcolumn(name = "Image", type_ = "string", json_path = ".status.image.desired", priority = 1),
     printcolumn(name = "JetStream", type_ = "string", json_path = r#".status.conditions[?(@.type=="JetStreamHealthy")].reason"#, priority = 1),
+    printcolumn(name = "Backup", type_ = "string", json_path = r#".status.conditions[?(@.type=="BackupHealthy")].reason"#, priority = 1),
     printcolumn(name = "Meta Leader", type_ = "string", json_path = ".status.metaGroup.leader", priority = 1),
     validation = Rule::new("(has(oldSelf.status) && has(oldSelf.status.volumes) && oldSelf.status.volumes.all(v, has(v.state) && v.state == 'Pending')) || !has(oldSelf.spec.jetstream) || !has(self.spec.jetstream) || has(self.spec.storage.ephemeral) || has(oldSelf.spec.storage.ephemeral) || (has(self.spec.storage.volume) && has(self.spec.storage.volume.storageClassName) ? self.spec.storage.volume.storageClassName : '') == (has(oldSelf.spec.storage.volume) && has(oldSelf.spec.storage.volume.storageClassName) ? oldSelf.spec.storage.volume.storageClassName : '')")
         .message("storage.volume.storageClassName cannot change unless all PVCs are still Pending: restore the old value, or create a NatsCluster with another name"),
@@ -107,6 +111,16 @@ pub const REPLICAS_MAX: i32 = 35;
         .message("mqtt.streamReplicas exceeds the number of servers: lower it, or raise replicas"),
     validation = Rule::new("!has(self.mqtt) || !has(self.mqtt.noAuthUser) || self.auth.allowAnonymous")
         .message("mqtt.noAuthUser lets clients in without a password: set auth.allowAnonymous to true as well, or remove noAuthUser"),
+    validation = Rule::new("!has(self.backup) || (has(self.jetstream) && self.jetstream.enabled)")
+        .message("backup copies JetStream's streams: set jetstream: {}, or remove backup"),
+    validation = Rule::new("!has(self.backup) || has(self.backup.keySecretRef) || !has(self.jetstream) || !has(self.jetstream.encryption)")
+        .message("the store is encrypted, so its backup must be too: set backup.keySecretRef"),
+    validation = Rule::new("!has(self.bootstrap) || has(self.backup)")
+        .message("bootstrap.restore reads the bucket in backup.url: set backup, or remove bootstrap"),
+    validation = Rule::new("!has(self.console) || has(self.websocket) || !has(self.clients.tls) || !self.clients.tls.verify")
+        .message("the console would log in without the certificate that clients.tls.verify requires: confirm with a websocket section, or remove console"),
+    validation = Rule::new("!has(self.console) || has(self.websocket) || !(8080 in [self.clients.port, self.routes.port, self.monitoring.port, has(self.gateway) ? self.gateway.port : 0, has(self.mqtt) ? self.mqtt.port : 0, has(self.leafnodes) && has(self.leafnodes.listener) ? self.leafnodes.listener.port : 0])")
+        .message("the console needs port 8080: give the other listener another number, or set websocket.port"),
     validation = Rule::new("!has(self.externalAccess) || !has(self.clients.advertise)")
         .message("externalAccess gives each server its own advertised address: remove clients.advertise"),
     validation = Rule::new("!has(self.clients.noAuthUser) || self.auth.allowAnonymous")
@@ -153,6 +167,11 @@ pub struct NatsClusterSpec {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub websocket: Option<WebSocket>,
 
+    /// Serves the web console at /console/ on the WebSocket listener. Without websocket, it listens on port 8080 of
+    /// each pod's loopback address, for `kubectl port-forward`. Write `console: {}`. A change restarts the servers.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub console: Option<Empty>,
+
     /// MQTT listener. Requires JetStream. Disabled if omitted.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub mqtt: Option<Box<Mqtt>>,
@@ -183,6 +202,16 @@ pub struct NatsClusterSpec {
     /// Storage for JetStream data.
     #[serde(default)]
     pub storage: Storage,
+
+    /// Continuous backup of the file streams to S3-compatible storage. Adding or removing this section restarts the
+    /// servers.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub backup: Option<Box<Backup>>,
+
+    /// Fills a new cluster from a backup. Its client Services and streams wait until that completes. It is skipped if
+    /// the cluster has run before, or starts on existing volumes.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub bootstrap: Option<Box<Bootstrap>>,
 
     /// Authentication, accounts and users.
     #[serde(default)]
@@ -413,6 +442,17 @@ impl NatsCluster {
         self.jetstream().is_some()
             && self.spec.replicas > 1
             && matches!(progressing, None | Some(Reason::Creating))
+    }
+
+    /// Whether clients and streams have to wait for `spec.bootstrap`.
+    #[must_use]
+    pub fn is_bootstrapping(&self) -> bool {
+        let is_unfinished = |status: &NatsClusterStatus| match &status.bootstrap {
+            Some(progress) => !matches!(progress.phase, Phase::Completed | Phase::Skipped),
+            // A cluster that was configured without a bootstrap is not new.
+            None => status.config.is_none(),
+        };
+        self.spec.bootstrap.is_some() && self.status.as_ref().is_none_or(is_unfinished)
     }
 
     /// The gateway remotes, without an entry for the cluster itself.

@@ -52,8 +52,11 @@ pub struct WebSocket {
     pub advertise: Option<String>,
 }
 
+/// The default WebSocket port, which the console uses on loopback if there is no WebSocket listener.
+pub const WEBSOCKET_PORT_DEFAULT: i32 = 8080;
+
 const fn default_port() -> i32 {
-    8080
+    WEBSOCKET_PORT_DEFAULT
 }
 
 /// TLS for WebSocket connections.

@@ -7,6 +7,9 @@ use kube::KubeSchema;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+use super::backup::BackupStatus;
+use crate::nats_restore::Progress;
+
 /// Observed state of the cluster.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, KubeSchema)]
 #[serde(rename_all = "camelCase")]
@@ -57,6 +60,12 @@ pub struct NatsClusterStatus {
     /// Progress of rebalancing.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub rebalance: Option<RebalanceStatus>,
+    /// The recoverable window of spec.backup.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub backup: Option<BackupStatus>,
+    /// Progress of spec.bootstrap.restore.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub bootstrap: Option<Progress>,
     /// The gateways and leafnode remotes.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = 64))]

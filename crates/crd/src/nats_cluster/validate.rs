@@ -5,6 +5,7 @@
 use std::collections::BTreeSet;
 
 use super::auth::{AuthMode, Permissions, SubjectRules};
+use super::backup::Backup;
 use super::{NatsClusterSpec, links, overlay, sizes};
 use crate::common::{Duration, DurationError, Size};
 
@@ -137,6 +138,18 @@ pub enum SpecError {
         /// The listener's field.
         listener: &'static str,
     },
+    /// The backup interval is out of range.
+    #[error("backup.interval is {text}: choose a value from 10s to 24h")]
+    BackupInterval {
+        /// The text as written.
+        text: String,
+    },
+    /// Restore points would expire too early.
+    #[error("backup.retention is {text}: choose at least 1h, and at least twice backup.interval")]
+    BackupRetention {
+        /// The text as written.
+        text: String,
+    },
     /// The operator has users of its own.
     #[error(
         "auth.accounts: `{user}`: names that begin with {RESERVED_USER} are reserved: choose another name"
@@ -168,6 +181,7 @@ pub fn validate(spec: &NatsClusterSpec) -> Result<(), SpecError> {
     check_users(spec)?;
     check_certificates(spec)?;
     sizes::validate(spec)?;
+    spec.backup.as_deref().map(Backup::validate).transpose()?;
     spec.pod_template.spec.as_ref().map(overlay::parse).transpose()?;
     if let Some(key) = spec.common_labels.keys().find(|key| key.starts_with("myelin.dev/")) {
         return Err(SpecError::ReservedLabel { key: key.clone() });
@@ -362,6 +376,8 @@ mod tests {
     #[test]
     fn each_rule_says_what_to_do() {
         let user = |name: &str| serde_json::json!({"name": name, "passwordSecretRef": {"name": "s"}});
+        let backup = |interval: &str, retention: &str| serde_json::json!({"allowedNamespaces": {}, "backup": {"url": "s3://b", "interval": interval, "retention": retention}});
+        assert_eq!(validate(&spec(backup("1d", "2d"))), Ok(()));
         for (spec, part) in [
             (serde_json::json!({"lameDuck": {"duration": "20s"}}), "at least 30s"),
             (serde_json::json!({"lameDuck": {"duration": "1d", "gracePeriod": "1d"}}), "shorter"),
@@ -378,6 +394,10 @@ mod tests {
                 serde_json::json!({"allowedNamespaces": {}, "commonLabels": {"myelin.dev/external": "x"}}),
                 "reserved",
             ),
+            (backup("9s", "7d"), "backup.interval is 9s"),
+            (backup("2d", "7d"), "backup.interval is 2d"),
+            (backup("10s", "59m"), "backup.retention is 59m"),
+            (backup("1d", "47h"), "backup.retention is 47h"),
             (serde_json::json!({"clients": {"maxPayload": "lots"}}), "write a whole number"),
             (
                 serde_json::json!({"allowedNamespaces": {}, "mqtt": {"noAuthUser": "x"}}),

@@ -125,6 +125,7 @@ const OWNED: &[&str] = &[
     "jetstream.max_outstanding_catchup",
     "jetstream.request_queue_limit",
     "jetstream.rebalance",
+    "jetstream.backup",
     "jetstream.limits",
 ];
 

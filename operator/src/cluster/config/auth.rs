@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use api::jetstream::backup;
 use config::lang::{Kind, Value};
 use crd::NatsCluster;
 use crd::nats_cluster::auth::{Account, Callout, Jwt, Resolver, User};
@@ -71,7 +72,7 @@ pub fn render(root: &mut Value, cluster: &NatsCluster, inputs: &Inputs<'_>) -> R
     }
     root.insert("system_account", &auth.system_account);
     let mut accounts = Value::map();
-    accounts.insert(auth.system_account.clone(), system_account(&auth.system_users, inputs)?);
+    accounts.insert(auth.system_account.clone(), system_account(cluster, &auth.system_users, inputs)?);
     for name in inline_accounts(cluster) {
         let block = match auth.accounts.iter().find(|account| account.name == name) {
             Some(account) => self::account(cluster, account, inputs)?,
@@ -166,10 +167,13 @@ fn manager(account: &str, inputs: &Inputs<'_>) -> Result<Value, Error> {
 }
 
 /// The system account, with the operator's restricted user and the users from the spec.
-fn system_account(others: &[User], inputs: &Inputs<'_>) -> Result<Value, Error> {
+fn system_account(cluster: &NatsCluster, others: &[User], inputs: &Inputs<'_>) -> Result<Value, Error> {
     let mut requests = vec![SYSTEM_REQUESTS];
     if inputs.is_replicated {
         requests.extend([system::EVACUATE, system::REMOVE, system::STEP_DOWN, system::RESCUE]);
+    }
+    if cluster.spec.backup.is_some() {
+        requests.extend([backup::INFO, backup::CREATE, backup::RESTORE]);
     }
     let mut permissions = Value::map();
     permissions.insert("publish", Value::from([("allow", requests)]));

@@ -6,6 +6,7 @@ use crd::common::Size;
 use crd::nats_cluster::jetstream::{AccountJetStream, Limits, Rebalance};
 use crd::nats_cluster::sizes::{Sizes, bytes};
 
+use super::backup;
 use super::entries::duration;
 use crate::error::Error;
 use crate::objects::storage::FOLDER;
@@ -23,6 +24,8 @@ pub struct Inputs {
     pub cluster_id: Option<String>,
     /// Whether rebalancing is paused; `None` to omit its option.
     pub rebalance_paused: Option<bool>,
+    /// The files that the backup needs.
+    pub backup_files: backup::Files,
 }
 
 /// The block of a server; `None` without JetStream.
@@ -76,6 +79,9 @@ pub fn block(cluster: &NatsCluster, inputs: Option<&Inputs>) -> Result<Option<Va
     }
     if let Some(is_paused) = inputs.rebalance_paused {
         block.insert("rebalance", rebalance(settings.rebalance.as_ref(), is_paused)?);
+    }
+    if let Some(settings) = &cluster.spec.backup {
+        block.insert("backup", backup::block(settings, &inputs.backup_files)?);
     }
     Ok(Some(block))
 }

@@ -8,7 +8,7 @@ use k8s_openapi::api::core::v1::Secret;
 use kube::{Api, ResourceExt};
 
 use super::render::{Login, RouteLogin};
-use super::{auth, token_keys};
+use super::{auth, backup, token_keys};
 use crate::cluster::links;
 use crate::cluster::observed::Observed;
 use crate::context::Context;
@@ -46,6 +46,8 @@ pub struct Material {
     pub certificates_hash: String,
     /// The current and the previous key for encryption at rest.
     pub store_keys: (Option<String>, Option<String>),
+    /// The credentials, keys and CA certificates of the backup.
+    pub backup_files: backup::Files,
 }
 
 impl Material {
@@ -112,6 +114,7 @@ pub async fn gather(context: &Context, observed: &Observed<'_>) -> Result<Materi
         tls: observed.live.certificates.iter().map(|(files, _)| files.clone()).collect(),
         certificates_hash,
         store_keys: store_keys(context, identity, cluster).await?,
+        backup_files: backup::read(&context.client, &identity.namespace, cluster).await?,
     })
 }
 

@@ -2,6 +2,7 @@
 
 pub mod additional;
 pub mod auth;
+pub mod backup;
 pub mod check;
 pub mod conditions;
 pub mod entries;
@@ -138,7 +139,10 @@ pub fn plan(
     let mut layout = files::layout(&material.tls);
     layout.extend(observed.cluster.zone_tag().map(|_| files::SERVER_CONFIG));
     layout.extend(material.token_keys.as_ref().map(|_| files::TOKEN_KEYS));
-    layout.extend(observed.cluster.spec.is_linked().then_some("links"));
+    layout.extend(files::mounts_all_keys(observed.cluster).then_some("links"));
+    // The platform adds a workload identity only to new pods.
+    let backup = observed.cluster.spec.backup.as_ref();
+    layout.extend(backup.and_then(|it| it.workload_identity.as_ref()).map(|_| "identity"));
     let (restart_fields, base) = match &observed.live.config {
         // The restart hash is stored with the text, so a crash between two writes cannot lose a pending restart.
         Some(stored) => {
@@ -219,6 +223,7 @@ fn jetstream_inputs(
         sizes: limits::current(observed.cluster, settings, &observed.live)?,
         key,
         previous_key,
+        backup_files: material.backup_files.clone(),
         rebalance_paused,
         cluster_id: observed.raft.as_ref().and_then(|health| health.meta.cluster_id.clone()),
     }))

@@ -5,10 +5,11 @@ use std::collections::BTreeMap;
 use config::lang::{self, Value};
 use crd::NatsCluster;
 use crd::common::Size;
+use crd::nats_cluster::network::WEBSOCKET_PORT_DEFAULT;
 use crd::nats_cluster::validate::bytes;
 
 use super::entries::duration;
-use super::{additional, auth, jetstream, mqtt};
+use super::{additional, auth, backup, jetstream, mqtt};
 use crate::cluster::links;
 use crate::credentials::percent_encode;
 use crate::digest::hash;
@@ -93,7 +94,9 @@ pub fn render(identity: &Identity, cluster: &NatsCluster, inputs: &Inputs<'_>) -
     if let Some(block) = mqtt::block(cluster, inputs.tls)? {
         root.insert("mqtt", block);
     }
-    let files = links::render::blocks(&mut root, cluster, inputs.tls, inputs.links);
+    let mut files = links::render::blocks(&mut root, cluster, inputs.tls, inputs.links);
+    let backup_files = inputs.jetstream.iter().flat_map(|jetstream| &jetstream.backup_files);
+    files.extend(backup_files.map(|(option, text)| (backup::file_name(option), text.clone())));
     lame_duck(&mut root, cluster)?;
     if let Some(extra) = &cluster.spec.additional_config {
         additional::merge(&mut root, extra, cluster.spec.allow_overrides)?;
@@ -140,13 +143,23 @@ fn listeners(root: &mut Value, cluster: &NatsCluster, inputs: &Inputs<'_>) -> Re
 }
 
 fn websocket(root: &mut Value, cluster: &NatsCluster, inputs: &Inputs<'_>) -> Result<(), Error> {
-    let Some(settings) = &cluster.spec.websocket else { return Ok(()) };
+    let has_console = cluster.spec.console.is_some();
+    let Some(settings) = &cluster.spec.websocket else {
+        if has_console {
+            root.insert("websocket", loopback_console());
+        }
+        return Ok(());
+    };
     let mut block = Value::from([("port", settings.port)]);
     match find(inputs.tls, WEBSOCKET) {
         Some(files) => block.insert("tls", files.block()),
         None => block.insert("no_tls", true),
     };
-    for (name, is_set) in [("same_origin", settings.same_origin), ("compression", settings.compression)] {
+    for (name, is_set) in [
+        ("same_origin", settings.same_origin),
+        ("compression", settings.compression),
+        ("console", has_console),
+    ] {
         if is_set {
             block.insert(name, true);
         }
@@ -168,6 +181,16 @@ fn websocket(root: &mut Value, cluster: &NatsCluster, inputs: &Inputs<'_>) -> Re
     }
     root.insert("websocket", block);
     Ok(())
+}
+
+/// A listener that only `kubectl port-forward` reaches. The origins keep other sites in that browser from using it.
+fn loopback_console() -> Value {
+    let mut block = Value::from([("console", true), ("no_tls", true)]);
+    block.insert("host", "127.0.0.1");
+    block.insert("port", WEBSOCKET_PORT_DEFAULT);
+    let origins = ["localhost", "127.0.0.1"].map(|host| format!("http://{host}:{WEBSOCKET_PORT_DEFAULT}"));
+    block.insert("allowed_origins", origins.to_vec());
+    block
 }
 
 fn limits(root: &mut Value, cluster: &NatsCluster) -> Result<(), Error> {

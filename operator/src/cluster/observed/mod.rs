@@ -4,6 +4,7 @@ pub mod health;
 pub mod rejection;
 pub mod remote;
 
+use api::jetstream::backup::Info;
 use crd::NatsCluster;
 use crd::conditions::{self, ConditionType, Reason};
 use crd::nats_cluster::jetstream::Volume;
@@ -15,6 +16,7 @@ use remote::Remotes;
 use crate::error::Error;
 use crate::live::access::Access;
 use crate::live::resources::{Resources, StoredConfig};
+use crate::live::server::Server;
 use crate::objects::identity::Identity;
 
 /// The spec and the state of a cluster.
@@ -35,6 +37,8 @@ pub struct Observed<'a> {
     pub remotes: Remotes,
     /// Why the StatefulSet controller cannot create a missing pod.
     pub rejection: Option<String>,
+    /// The meta leader's report on the backup, or why there is none; `None` if it was not asked.
+    pub backup: Option<Result<Info, String>>,
 }
 
 impl<'a> Observed<'a> {
@@ -50,6 +54,7 @@ impl<'a> Observed<'a> {
             accepted_config: None,
             remotes: Remotes::default(),
             rejection: None,
+            backup: None,
         }
     }
 
@@ -66,6 +71,17 @@ impl<'a> Observed<'a> {
     /// If a certificate is invalid.
     pub fn access(&self) -> Result<Option<Access>, Error> {
         Access::new(self.identity, self.cluster, &self.live)
+    }
+
+    /// A server that can pass a request to the meta leader, preferably the leader itself.
+    #[must_use]
+    pub fn informed_server(&self) -> Option<&Server> {
+        let sees_leader = |server: &&Server| {
+            server.jetstream().is_some()
+                && server.meta().is_none_or(|meta| meta.cluster_size <= 1 || !meta.leader.is_empty())
+        };
+        let servers = self.live.servers.iter().filter(sees_leader);
+        servers.max_by_key(|server| server.meta().is_some_and(|meta| meta.leader == server.name))
     }
 
     /// The reason that the previous reconcile gave a condition.

@@ -25,7 +25,7 @@ use crate::settings::Settings;
 /// The objects to write.
 pub struct Plan {
     service_account: Option<ServiceAccount>,
-    services: [Service; 2],
+    services: Vec<Service>,
     stateful_set: Step,
 }
 
@@ -70,9 +70,11 @@ pub fn plan(observed: &Observed<'_>, settings: &Settings, replicas: i32, restart
         openshift: settings.openshift == Some(true),
     };
     let wanted = stateful_set::build(identity, cluster, &inputs);
+    // Applications must not create empty streams before a bootstrap has restored them.
+    let client = (!cluster.is_bootstrapping()).then(|| services::client(identity, cluster));
     Box::new(Plan {
         service_account: services::service_account(identity, cluster),
-        services: [services::headless(identity, cluster), services::client(identity, cluster)],
+        services: [services::headless(identity, cluster)].into_iter().chain(client).collect(),
         stateful_set: match &observed.live.stateful_set {
             Some(live) if live.metadata.deletion_timestamp.is_some() => Step::Wait,
             Some(live) if templates(live) != templates(&wanted) => Step::Orphan(live.clone()),

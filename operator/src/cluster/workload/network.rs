@@ -8,12 +8,14 @@ use kube::{Api, ResourceExt};
 use crate::cluster::observed::Observed;
 use crate::context::Context;
 use crate::error::Error;
-use crate::objects::network_policy;
 use crate::objects::services::{self, EXTERNAL_LABEL, LISTENER_LABEL};
+use crate::objects::{files, network_policy};
 
 /// The optional network objects that should exist.
 pub struct Plan {
     services: Vec<Service>,
+    /// The Services for clients, which are neither created nor deleted during a bootstrap.
+    withheld: Vec<Service>,
     policy: Option<NetworkPolicy>,
 }
 
@@ -22,10 +24,12 @@ pub struct Plan {
 pub fn plan(observed: &Observed<'_>, replicas: i32, operator_namespace: &str) -> Plan {
     let Observed { cluster, identity, .. } = *observed;
     let external = services::external(identity, cluster, cluster.spec.replicas.max(replicas));
-    Plan {
-        services: [external, services::listeners(identity, cluster)].concat(),
-        policy: network_policy::build(identity, cluster, operator_namespace),
-    }
+    let is_withheld = |service: &Service| {
+        cluster.is_bootstrapping() && service.labels().get(LISTENER_LABEL).is_none_or(|it| it == files::MQTT)
+    };
+    let (withheld, services) =
+        external.into_iter().chain(services::listeners(identity, cluster)).partition(is_withheld);
+    Plan { services, withheld, policy: network_policy::build(identity, cluster, operator_namespace) }
 }
 
 /// Writes the planned objects and deletes the others.
@@ -41,7 +45,9 @@ pub async fn apply(context: &Context, observed: &Observed<'_>, plan: &Plan) -> R
     let selector = format!("{}={}", crd::CLUSTER_LABEL, identity.name);
     for live in api.list_metadata(&ListParams::default().labels(&selector)).await? {
         let is_optional = [EXTERNAL_LABEL, LISTENER_LABEL].iter().any(|key| live.labels().contains_key(*key));
-        if is_optional && !wanted.iter().any(|service| service.metadata.name == live.metadata.name) {
+        if is_optional
+            && !wanted.iter().chain(&plan.withheld).any(|service| service.metadata.name == live.metadata.name)
+        {
             writer.delete::<Service>(identity, &live.name_any()).await?;
         }
     }

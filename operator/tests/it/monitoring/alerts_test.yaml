@@ -22,6 +22,8 @@ tests:
       - { series: 'jetstream_consumer_is_blocked{nats_cluster="demo"}', values: 0x30 1x90 }
       - { series: 'myelin_gateway_connected{nats_cluster="demo"}', values: 1x30 0x90 }
       - { series: 'myelin_leafnode_remote_connected{nats_cluster="demo"}', values: 1x30 0x90 }
+      - { series: 'myelin_backup_age_seconds{nats_cluster="demo"}', values: 3700x30 7300+60x90 }
+      - { series: 'myelin_backup_interval_seconds{nats_cluster="demo"}', values: 3600x121 }
     promql_expr_test:
       - expr: ALERTS
         eval_time: 30m
@@ -34,6 +36,7 @@ tests:
           - { labels: '{alertname="MyelinWalFailed"}', value: 1 }
           - { labels: '{alertname="MyelinStreamFault"}', value: 1 }
           - { labels: '{alertname="MyelinStorageAlmostFull"}', value: 1 }
+          - { labels: '{alertname="MyelinBackupLagging"}', value: 1 }
           - { labels: '{alertname="MyelinSlowDisk"}', value: 1 }
           - { labels: '{alertname="MyelinSlowConsumers"}', value: 1 }
           - { labels: '{alertname="MyelinResourceNotReady"}', value: 1 }

@@ -13,6 +13,7 @@ use serde_json::{Value, json};
 
 use self::scraper::{Prometheus, get, promtool};
 use crate::chart::rendered;
+use crate::support::bucket::Bucket;
 use crate::support::manual::{Example, INSTALL_GUIDE, examples, repository};
 use crate::support::objects::{spec, with};
 use crate::support::world::{World, context};
@@ -78,8 +79,9 @@ async fn nats(pod: &Pod, command: &str) {
     assert!(output.status.success(), "nats {command}: {}", String::from_utf8_lossy(&output.stderr));
 }
 
-/// The cluster of the install guide with MQTT, a gateway and a hub, so that it exports every metric.
-async fn create_linked_cluster(world: &World) {
+/// The cluster of the install guide with MQTT, a gateway, a hub and a backup, so that it exports every metric.
+async fn create_linked_cluster(world: &World, bucket: &Bucket) {
+    bucket.create_secret(world).await;
     let gateway = |name: &str| json!({ "remotes": [{ "name": name, "clusterRef": { "name": name } }] });
     let open =
         |more| with(with(spec(1), json!({ "auth": { "mode": "None", "allowAnonymous": true } })), more);
@@ -93,8 +95,7 @@ async fn create_linked_cluster(world: &World) {
             && object["kind"] == "NatsCluster"
         {
             let remote = json!({ "name": "hub", "account": "APP", "clusterRef": { "name": "hub" } });
-            let links =
-                json!({ "mqtt": {}, "gateway": gateway("west"), "leafnodes": { "remotes": [remote] } });
+            let links = json!({ "mqtt": {}, "gateway": gateway("west"), "leafnodes": { "remotes": [remote] }, "backup": bucket.spec() });
             object["spec"] = with(object["spec"].take(), links);
         }
         example.apply(world).await.unwrap();
@@ -104,12 +105,13 @@ async fn create_linked_cluster(world: &World) {
 
 #[tokio::test]
 async fn the_dashboard_alerts_and_reference_match_a_running_cluster() {
+    let Some(bucket) = Bucket::start().await else { return };
     let [dashboard, _, server_monitor, rules] = chart_objects();
     let mut world = World::with_node().await;
     let context = context(&world.namespace, None).await;
     let metrics = context.metrics.clone();
     world.run_operator(context);
-    create_linked_cluster(&world).await;
+    create_linked_cluster(&world, &bucket).await;
     let mut pods = world.pods().await;
     pods.retain(|pod| pod.name_any().starts_with("demo-"));
     let any_port = "127.0.0.1:0".parse().unwrap();

@@ -420,7 +420,8 @@ fn localised(text: &str, folder: &Path, data: &Path, ip: &str) -> String {
     let text = text.replace("/etc/nats", &folder).replace("/var/run/nats", &folder);
     let text = text.replace("\"/data\"", &format!("{:?}", data.display().to_string()));
     let text = text.replace("\"/data/jwt\"", &format!("{:?}", data.join("jwt").display().to_string()));
-    let mut text = text;
+    // Pods share this machine's 127.0.0.1, so the console listens on the pod's own loopback address.
+    let mut text = text.replace("  host: \"127.0.0.1\"\n", "");
     let has_listener =
         text.contains("\nleafnodes: {\n  advertise") || text.contains("\nleafnodes: {\n  no_advertise");
     for block in ["websocket", "gateway", "mqtt"].into_iter().chain(has_listener.then_some("leafnodes")) {

@@ -2,6 +2,7 @@
 
 pub(crate) mod apiserver;
 pub(crate) mod broker;
+pub(crate) mod bucket;
 pub(crate) mod gate;
 pub(crate) mod kubelet;
 pub(crate) mod manual;

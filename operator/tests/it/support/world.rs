@@ -128,7 +128,8 @@ impl World {
         let task = tokio::spawn(async move {
             let streams = operator::jetstream::controller::run(Arc::clone(&context), stopped.clone());
             let workers = operator::autoscaler::controller::run(Arc::clone(&context), stopped.clone());
-            tokio::join!(controller::run(context, stopped), streams, workers);
+            let backups = operator::backup::controller::run(Arc::clone(&context), stopped.clone());
+            tokio::join!(controller::run(context, stopped), streams, workers, backups);
         });
         self.operator = Some((stop, task));
     }

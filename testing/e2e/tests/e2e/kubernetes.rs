@@ -114,7 +114,7 @@ impl Kubernetes {
     }
 
     /// A command that runs inside the cluster's network, where pods have addresses and names.
-    fn inside(&self, program: &Path) -> Command {
+    pub(crate) fn inside(&self, program: &Path) -> Command {
         let mut command = Command::new(&self.programs.kubenode);
         command.arg("exec").arg("-dir").arg(self.directory.join("cluster")).arg(program);
         command
@@ -238,8 +238,7 @@ impl Kubernetes {
 
     /// Prints what helps to understand a failure.
     pub(crate) fn explain(&self) {
-        let ours =
-            "natsclusters,natsaccounts,natsusers,streams,consumers,keyvalues,objectstores,natsautoscalers";
+        let ours = "natsclusters,natsaccounts,natsusers,streams,consumers,keyvalues,objectstores,natsautoscalers,natsbackups,natsrestores";
         let everything = format!("{ours},statefulsets,pods,deployments,jobs,leases");
         for arguments in [
             &["get", &everything, "--all-namespaces", "--output=wide"][..],

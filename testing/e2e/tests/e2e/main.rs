@@ -3,6 +3,7 @@
 //! All scenarios share one Kubernetes, which must be stopped after the last, so this binary is its own
 //! harness. Arguments select scenarios by part of their name; `--ignored` selects the long ones.
 
+mod bucket;
 mod client;
 mod cluster;
 mod command;

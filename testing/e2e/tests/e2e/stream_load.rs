@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc::{self, Receiver, Sender};
 use std::thread::{self, JoinHandle};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, anyhow, ensure};
 use serde_json::{Value, json};
@@ -31,6 +31,7 @@ const BATCH: usize = 500;
 struct Ack {
     sequence: usize,
     payload: String,
+    received: Instant,
 }
 
 /// A running publisher. Dropping it stops the publisher.
@@ -97,6 +98,12 @@ impl<'a> StreamLoad<'a> {
     /// Stops publishing, then makes each replica the leader in turn and compares its messages with the acks.
     pub(crate) fn verify(mut self, replicas: usize) -> Result<()> {
         self.await_progress()?;
+        self.stop()?;
+        self.verify_until(replicas, Instant::now())
+    }
+
+    /// Stops publishing.
+    pub(crate) fn stop(&mut self) -> Result<()> {
         self.stopping.store(true, Ordering::SeqCst);
         self.publisher
             .take()
@@ -104,10 +111,17 @@ impl<'a> StreamLoad<'a> {
             .transpose()
             .map_err(|_| anyhow!("the publisher panicked"))?;
         self.acks.extend(self.incoming.try_iter());
+        Ok(())
+    }
+
+    /// Compares every replica with the acks that had arrived at a time.
+    pub(crate) fn verify_until(&self, replicas: usize, time: Instant) -> Result<()> {
+        let acks = &self.acks[..self.acks.partition_point(|ack| ack.received <= time)];
+        ensure!(acks.len() >= PROGRESS, "only {} messages were acknowledged", acks.len());
         for server in self.await_replicas(replicas)? {
             let stored =
                 wait::until(&format!("{server} serves the stream"), LIMIT, || self.read_from(&server))?;
-            for Ack { sequence, payload } in &self.acks {
+            for Ack { sequence, payload, .. } in acks {
                 let found = stored.get(sequence - 1);
                 ensure!(
                     found == Some(payload),
@@ -194,7 +208,7 @@ fn publish(connect: impl Fn() -> Result<Client>, acks: &Sender<Ack>, stopping: &
         let attempt = connection.take().map_or_else(&connect, Ok).and_then(|mut client| {
             let payload = number.to_string();
             let sequence = serde_json::from_value(client.request(STREAM, &payload)?["seq"].take())?;
-            acks.send(Ack { sequence, payload })?;
+            acks.send(Ack { sequence, payload, received: Instant::now() })?;
             Ok(client)
         });
         connection = attempt.ok();

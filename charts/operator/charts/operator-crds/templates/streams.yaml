@@ -802,6 +802,9 @@ spec:
                     description: Number of messages.
                     format: int64
                     type: integer
+                  restoreId:
+                    description: The id of the restore that created the stream, if one did.
+                    type: string
                   subjects:
                     default: 0
                     description: Number of distinct subjects.

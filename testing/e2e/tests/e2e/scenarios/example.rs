@@ -1,11 +1,14 @@
 //! The example of the documentation, and messages through it.
 
+use std::io::Write;
+use std::net::TcpStream;
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 
 use super::{World, example};
 use crate::cluster::NatsCluster;
+use crate::command::Background;
 use crate::wait;
 
 pub(super) fn becomes_ready(world: &World) -> Result<()> {
@@ -31,13 +34,40 @@ fn check_columns(cluster: &NatsCluster<'_>) -> Result<()> {
     let row = lines.next().context("a table without a row")?;
     let expected =
         ["NAME", "READY", "RUNNING", "DESIRED", "VERSION", "STATUS", "AGE", "CONFIG", "IMAGE", "JETSTREAM"];
-    ensure!(header == [&expected[..], &["META", "LEADER"]].concat(), "{table}");
+    ensure!(header == [&expected[..], &["BACKUP", "META", "LEADER"]].concat(), "{table}");
     let varz = cluster.monitoring(0, "varz")?;
     let version = varz["version"].as_str().context("varz without a version")?;
     let config = varz["metadata"]["k8s-config-hash"].as_str().context("varz without the hash")?;
     ensure!(row.len() == expected.len() + 1 && row[10].starts_with("demo-"), "{table}");
     ensure!(row[..6] == ["demo", "True", "3", "3", version, "Idle"], "{table}");
     ensure!(row[7..9] == [config, super::BROKER_IMAGE], "{table} does not have {config}");
+    Ok(())
+}
+
+pub(super) fn serves_the_console(world: &World) -> Result<()> {
+    let cluster = example(world)?;
+    let mut kubectl = cluster.kubernetes.kubectl_command();
+    let mut forward = Background::start(kubectl.args([
+        "port-forward",
+        "--namespace",
+        cluster.namespace,
+        "pod/demo-0",
+        ":8080",
+    ]))?;
+    let page = wait::until("the console answers", super::READY_LIMIT, || {
+        forward.check_running()?;
+        let lines = forward.lines();
+        let address = lines.iter().find_map(|line| line.strip_prefix("Forwarding from ")?.split(' ').next());
+        let mut stream = TcpStream::connect(address.context("no port is forwarded")?)?;
+        stream.set_read_timeout(Some(Duration::from_secs(20)))?;
+        stream.write_all(b"GET /console/ HTTP/1.1\r\nHost: localhost:8080\r\n\r\n")?;
+        Ok(std::io::read_to_string(stream)?)
+    })?;
+    ensure!(page.starts_with("HTTP/1.1 200") && page.contains("<html"), "{page}");
+    // The API server's proxy dials the pod's address, as another pod would.
+    let url = format!("/api/v1/namespaces/{}/pods/demo-0:8080/proxy/console/", cluster.namespace);
+    let refusal = cluster.kubernetes.try_kubectl(&["get", "--raw", &url], "")?.failure()?;
+    ensure!(refusal.contains("connection refused"), "{refusal}");
     Ok(())
 }
 

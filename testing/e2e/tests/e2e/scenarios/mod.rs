@@ -34,11 +34,13 @@ use crate::kubernetes::Kubernetes;
 /// Where the operator is installed.
 pub(crate) const OPERATOR_NAMESPACE: &str = "myelin-system";
 /// The definitions that the charts bring.
-pub(crate) const DEFINITIONS: [&str; 9] = [
+pub(crate) const DEFINITIONS: [&str; 11] = [
     "natsclusters.myelin.dev",
     "natsautoscalers.myelin.dev",
     "natsaccounts.myelin.dev",
     "natsusers.myelin.dev",
+    "natsbackups.myelin.dev",
+    "natsrestores.myelin.dev",
     "streams.jetstream.nats.io",
     "consumers.jetstream.nats.io",
     "keyvalues.jetstream.nats.io",
@@ -71,6 +73,7 @@ pub(crate) const LANES: [&[Scenario]; 4] = [
     &[
         Scenario { name: "a_wrong_spec_is_refused_with_a_sentence", run: refuse::by_the_api_server },
         Scenario { name: "the_example_becomes_ready_and_shows_true_columns", run: example::becomes_ready },
+        Scenario { name: "the_console_is_reached_by_port_forward_only", run: example::serves_the_console },
         Scenario { name: "a_message_crosses_pods", run: example::message_crosses },
         Scenario { name: "a_request_is_answered_across_pods", run: example::request_is_answered },
         Scenario { name: "a_bad_value_stalls_and_touches_nothing", run: refuse::by_the_operator },
@@ -131,8 +134,8 @@ pub(crate) const SERIAL: &[Scenario] = &[
         run: |world| memory::survives(world, "e2e-memory-3x256", 3, "256Mi"),
     },
     Scenario {
-        name: "long_the_backup_cronjob_restores_a_deleted_stream",
-        run: backup::restores_a_deleted_stream,
+        name: "long_the_backup_guide_restores_a_stream_and_a_cluster_lost_under_load",
+        run: backup::as_documented,
     },
     Scenario { name: "long_ordered_workers_scale_0_10_0_while_a_leader_is_deleted", run: ordered::many_keys },
     Scenario { name: "long_ordered_workers_settle_at_two_for_one_key", run: ordered::one_key },

@@ -1,0 +1,69 @@
+//! One reconcile of a NatsRestore, and its cancellation.
+
+use std::sync::Arc;
+
+use api::jetstream::backup::{Restore, Restored};
+use crd::NatsRestore;
+use crd::nats_backup::Phase;
+use k8s_openapi::jiff::Timestamp;
+use kube::ResourceExt;
+use kube::runtime::controller::Action;
+
+use super::report::{self, Summary};
+use super::servers;
+use crate::connection::problem::Problem;
+use crate::context::Context;
+use crate::error::Error;
+use crate::nats::backup;
+use crate::restore;
+
+/// Polls an unfinished restore once, and reports the answer.
+pub(super) async fn reconcile(cached: Arc<NatsRestore>, context: Arc<Context>) -> Result<Action, Error> {
+    if cached.phase().is_final() {
+        return Ok(Action::await_change());
+    }
+    let Some(object) = report::current(&context, cached.as_ref()).await?.filter(|it| !it.phase().is_final())
+    else {
+        return Ok(Action::await_change());
+    };
+    let mut status = object.status.clone().unwrap_or_default();
+    status.progress.id = object.uid().ok_or(Error::Incomplete("uid"))?;
+    let (old, now) = (&status.progress, Timestamp::now());
+    let result = match restore::request(&object.spec.selection, old) {
+        Ok(request) => {
+            send(&context, &object, &request).await.map(|answer| restore::answered(old, answer, now))
+        }
+        Err(message) => Ok(restore::noted(old, Phase::Failed, message, now)),
+    };
+    let summary = match result {
+        Ok(progress) => {
+            status.progress = progress;
+            Summary::new(status.progress.phase, restore::describe(&status.progress))
+        }
+        Err(Problem::Operator(error)) => return Err(error),
+        Err(problem) => Summary::delayed(old.phase, &problem),
+    };
+    status.observed_generation = object.metadata.generation;
+    let event = summary.merge(&mut status.conditions, object.metadata.generation, now);
+    report::write(&context, &object, (object.status.as_ref(), &status), event).await?;
+    Ok(summary.next_action())
+}
+
+/// Stops the restore of a deleted resource. This needs no finalizer, because the servers also stop it once the polls end.
+pub(super) async fn cancel(context: &Context, deleted: &NatsRestore) {
+    if deleted.phase().is_final() || !report::is_ours(context, deleted) {
+        return;
+    }
+    if let Err(problem) =
+        send(context, deleted, &restore::cancellation(&deleted.uid().unwrap_or_default())).await
+    {
+        tracing::info!(name = deleted.name_any(), %problem, "failed to cancel a restore; it stops within five minutes");
+    }
+}
+
+async fn send(context: &Context, object: &NatsRestore, request: &Restore) -> Result<Restored, Problem> {
+    let target =
+        servers::target(context, &object.namespace().unwrap_or_default(), &object.spec.cluster_ref).await?;
+    context.writer.checkpoint()?;
+    backup::restore(&target, request).await.map_err(servers::problem)
+}

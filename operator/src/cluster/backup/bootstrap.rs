@@ -1,0 +1,254 @@
+//! Restores `spec.bootstrap` into a new cluster, once.
+//!
+//! Until the status says that it has completed or was skipped, the client Services and the JetStream resources wait.
+
+use api::jetstream::backup::Restore;
+use crd::NatsCluster;
+use crd::annotation::RECONCILE_AT;
+use crd::conditions::{ConditionType, Finding, Reason, finding};
+use crd::nats_backup::Phase;
+use crd::nats_restore::{Progress, Selection};
+
+use crate::cluster::observed::Observed;
+use crate::context::Context;
+use crate::error::Error;
+use crate::nats::backup;
+use crate::{digest, restore};
+
+/// The next step of a bootstrap.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Plan {
+    /// The id of an unfinished restore that the spec no longer asks for.
+    cancel: Option<String>,
+    /// The progress before the request; `None` without `spec.bootstrap`.
+    progress: Option<Progress>,
+    request: Option<Restore>,
+}
+
+/// Plans the next step. `is_configured` says whether the servers run the wanted configuration, with all accounts.
+#[must_use]
+pub fn plan(observed: &Observed<'_>, is_configured: bool) -> Plan {
+    let (cluster, now) = (observed.cluster, observed.now);
+    let Some((bootstrap, mut progress)) = cluster.spec.bootstrap.as_ref().zip(status(cluster, None)) else {
+        return Plan { cancel: unfinished(cluster), ..Plan::default() };
+    };
+    if !cluster.is_bootstrapping() {
+        return Plan { progress: Some(progress), ..Plan::default() };
+    }
+    let id = id(&observed.identity.uid, &bootstrap.restore);
+    let cancel = unfinished(cluster).filter(|old| *old != id);
+    if progress.id != id {
+        progress = Progress { id, ..Progress::default() };
+    }
+    let mut request = None;
+    if let Some(object) = older_storage(observed) {
+        let message =
+            format!("{object} is older than this NatsCluster, so it may hold streams: use a NatsRestore");
+        progress = restore::noted(&progress, Phase::Skipped, message, now);
+    } else if progress.phase == Phase::Pending && !(is_configured && is_formed(observed)) {
+        progress = restore::noted(&progress, Phase::Pending, "waiting for all servers".to_owned(), now);
+    } else if !progress.phase.is_final() {
+        match restore::request(&bootstrap.restore, &progress) {
+            Ok(next) => request = Some(Restore { bootstrap: true, ..next }),
+            Err(message) => progress = restore::noted(&progress, Phase::Failed, message, now),
+        }
+    }
+    Plan { cancel, progress: Some(progress), request }
+}
+
+/// Sends the planned requests, and returns the new progress. A request without an answer is repeated by the next
+/// reconcile.
+///
+/// # Errors
+/// If a certificate is invalid, or a test stopped the operator.
+pub async fn apply(
+    context: &Context,
+    observed: &Observed<'_>,
+    plan: Plan,
+) -> Result<Option<Progress>, Error> {
+    if plan.cancel.is_none() && plan.request.is_none() {
+        return Ok(plan.progress);
+    }
+    let Some(target) = observed.access()?.and_then(|access| access.target(observed.informed_server()?))
+    else {
+        return Ok(plan.progress);
+    };
+    context.writer.checkpoint()?;
+    if let Some(id) = &plan.cancel
+        && let Err(error) = backup::restore(&target, &restore::cancellation(id)).await
+    {
+        tracing::info!(cluster = observed.identity.name, %error, "failed to cancel a restore; it stops within five minutes");
+    }
+    let Some((request, old)) = plan.request.as_ref().zip(plan.progress.as_ref()) else {
+        return Ok(plan.progress);
+    };
+    Ok(Some(match backup::restore(&target, request).await {
+        Ok(answer) => restore::answered(old, answer, observed.now),
+        Err(error) => restore::noted(old, old.phase, error.public(), observed.now),
+    }))
+}
+
+/// The value of `status.bootstrap`, given the `progress` of a reconcile that got that far.
+#[must_use]
+pub fn status(cluster: &NatsCluster, progress: Option<&Progress>) -> Option<Progress> {
+    cluster.spec.bootstrap.as_ref()?;
+    let first = || match cluster.is_bootstrapping() {
+        true => Progress::default(),
+        false => Progress {
+            phase: Phase::Skipped,
+            message: "the cluster ran before spec.bootstrap was set: use a NatsRestore".to_owned(),
+            ..Progress::default()
+        },
+    };
+    Some(progress.cloned().or_else(|| stored(cluster)).unwrap_or_else(first))
+}
+
+/// The progress in the status. A failed one is pending again once the user asks for a retry.
+fn stored(cluster: &NatsCluster) -> Option<Progress> {
+    let progress = cluster.status.as_ref()?.bootstrap.clone()?;
+    Some(match progress.phase == Phase::Failed && is_retry_requested(cluster) {
+        false => progress,
+        true if progress.streams_done == 0 => Progress::default(),
+        // The remaining streams get the same time and source.
+        true => Progress { phase: Phase::Pending, message: String::new(), ..progress },
+    })
+}
+
+/// `Ready` while the client Service is withheld, which includes the reconcile that sees the restore complete.
+#[must_use]
+pub fn not_ready(cluster: &NatsCluster, progress: Option<&Progress>) -> Option<Finding> {
+    let (_, message) = restore::describe(&status(cluster, progress).filter(|_| cluster.is_bootstrapping())?);
+    Some(finding(ConditionType::Ready, false, Reason::Restoring, format!("bootstrap.restore: {message}")))
+}
+
+/// `Stalled`, if the bootstrap needs the user.
+#[must_use]
+pub fn stalled(cluster: &NatsCluster, progress: Option<&Progress>) -> Option<Finding> {
+    let progress = status(cluster, progress)?;
+    let remedy = match progress.phase {
+        Phase::Failed => format!("to try again, change the spec or the annotation {RECONCILE_AT}"),
+        Phase::Waiting => "connect through a pod".to_owned(),
+        _ => return None,
+    };
+    let (reason, message) = restore::describe(&progress);
+    let message =
+        format!("bootstrap.restore: {message}; {remedy}; to go on without it, remove spec.bootstrap");
+    Some(finding(ConditionType::Stalled, true, reason, message))
+}
+
+/// Another selection is another restore, so streams of an earlier one do not count as restored.
+fn id(uid: &str, selection: &Selection) -> String {
+    format!("{uid}-{}", digest::hash(&[&serde_json::json!(selection).to_string()]))
+}
+
+fn unfinished(cluster: &NatsCluster) -> Option<String> {
+    let progress = cluster.status.as_ref()?.bootstrap.as_ref()?;
+    matches!(progress.phase, Phase::Running | Phase::Waiting).then(|| progress.id.clone())
+}
+
+fn is_retry_requested(cluster: &NatsCluster) -> bool {
+    cluster.status.as_ref().is_some_and(|status| {
+        status.observed_generation != cluster.metadata.generation
+            || status.last_handled_reconcile_at.as_deref() != cluster.annotation(RECONCILE_AT)
+    })
+}
+
+/// Restored streams need all servers for their replicas.
+fn is_formed(observed: &Observed<'_>) -> bool {
+    let servers = &observed.live.servers;
+    !observed.cluster.is_forming() && !servers.is_empty() && servers.iter().all(|server| server.is_ready())
+}
+
+/// A pod or PVC in use that an earlier NatsCluster of this name left. Only a server that answers counts, because
+/// leftovers may still be about to be deleted.
+fn older_storage(observed: &Observed<'_>) -> Option<String> {
+    let created = observed.cluster.metadata.creation_timestamp.as_ref()?.0;
+    observed.live.servers.iter().filter(|server| server.report.is_some()).find_map(|server| {
+        let claim = observed.live.claims.iter().find(|claim| claim.ordinal() == Some(server.ordinal));
+        match claim.filter(|claim| claim.created.is_some_and(|time| time < created)) {
+            Some(claim) => Some(format!("PVC {}", claim.name)),
+            None => server.created.is_some_and(|time| time < created).then(|| format!("pod {}", server.pod)),
+        }
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use k8s_openapi::jiff::Timestamp;
+    use serde_json::{Value, json};
+
+    use super::*;
+    use crate::live::pvc::Pvc;
+    use crate::live::resources::Resources;
+    use crate::live::server::Server;
+    use crate::objects::identity::Identity;
+
+    /// The plan for one ready server whose PVC was created at `claim_second`, and its cluster at second 100.
+    fn planned(spec: &Value, status: &Value, claim_second: i64, is_configured: bool) -> Plan {
+        let cluster: NatsCluster = serde_json::from_value(json!({
+            "apiVersion": "myelin.dev/v1alpha1", "kind": "NatsCluster", "spec": spec, "status": status,
+            "metadata": { "name": "demo", "namespace": "ns", "uid": "u", "generation": 2, "creationTimestamp": "1970-01-01T00:01:40Z" },
+        }))
+        .unwrap();
+        let identity = Identity::of(&cluster).unwrap();
+        let now = Timestamp::from_second(200).unwrap();
+        let created = Timestamp::from_second(claim_second).ok();
+        let live = Resources {
+            servers: vec![Server {
+                ready_since: Some(now),
+                report: Some(Default::default()),
+                ..Server::default()
+            }],
+            claims: vec![Pvc { name: "js-demo-0".to_owned(), created, ..Pvc::default() }],
+            ..Resources::default()
+        };
+        plan(&Observed::new(&cluster, &identity, live, now), is_configured)
+    }
+
+    fn spec() -> Value {
+        json!({ "replicas": 1, "jetstream": {}, "bootstrap": { "restore": {} } })
+    }
+
+    fn in_phase(phase: &str, generation: i64) -> Value {
+        let progress = json!({ "phase": phase, "id": id("u", &Selection::default()) });
+        json!({ "config": { "hash": "h" }, "observedGeneration": generation, "bootstrap": progress })
+    }
+
+    #[test]
+    fn a_new_cluster_restores_once_it_is_configured_and_keeps_polling() {
+        assert_eq!(planned(&spec(), &Value::Null, 100, false).request, None);
+        assert!(planned(&spec(), &Value::Null, 100, true).request.unwrap().bootstrap);
+        assert!(planned(&spec(), &in_phase("Running", 2), 100, false).request.is_some());
+    }
+
+    #[test]
+    fn a_cluster_that_has_run_or_has_old_volumes_restores_nothing() {
+        for (status, claim_second, phase) in [
+            (json!({ "config": { "hash": "h" } }), 100, Phase::Skipped),
+            (Value::Null, 99, Phase::Skipped),
+            (in_phase("Completed", 1), 100, Phase::Completed),
+        ] {
+            let plan = planned(&spec(), &status, claim_second, true);
+            assert_eq!((plan.request, plan.progress.unwrap().phase), (None, phase), "{status}");
+        }
+    }
+
+    #[test]
+    fn a_failed_bootstrap_is_repeated_only_after_a_change() {
+        assert_eq!(planned(&spec(), &in_phase("Failed", 2), 100, true).request, None);
+        assert!(planned(&spec(), &in_phase("Failed", 1), 100, true).request.is_some());
+    }
+
+    #[test]
+    fn a_changed_or_removed_bootstrap_cancels_the_running_restore() {
+        let old = Some(id("u", &Selection::default()));
+        let other = json!({ "replicas": 1, "bootstrap": { "restore": { "backupName": "b" } } });
+        let plan = planned(&other, &in_phase("Running", 1), 100, true);
+        assert_eq!(plan.cancel, old);
+        assert_ne!(Some(plan.request.unwrap().id), old);
+        assert_eq!(
+            planned(&json!({}), &in_phase("Running", 1), 100, true),
+            Plan { cancel: old, ..Plan::default() }
+        );
+    }
+}

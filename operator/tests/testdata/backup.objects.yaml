@@ -1,0 +1,314 @@
+---
+apiVersion: apps/v1
+kind: StatefulSet
+metadata:
+  labels:
+    app.kubernetes.io/component: server
+    app.kubernetes.io/instance: saved
+    app.kubernetes.io/managed-by: myelin-operator
+    app.kubernetes.io/name: nats
+    myelin.dev/cluster: saved
+  name: saved
+  namespace: prod
+  ownerReferences:
+  - apiVersion: myelin.dev/v1alpha1
+    blockOwnerDeletion: true
+    controller: true
+    kind: NatsCluster
+    name: saved
+    uid: uid-1
+spec:
+  persistentVolumeClaimRetentionPolicy:
+    whenDeleted: Retain
+    whenScaled: Retain
+  podManagementPolicy: Parallel
+  replicas: 1
+  revisionHistoryLimit: 5
+  selector:
+    matchLabels:
+      app.kubernetes.io/component: server
+      app.kubernetes.io/instance: saved
+      app.kubernetes.io/name: nats
+  serviceName: saved-headless
+  template:
+    metadata:
+      annotations:
+        myelin.dev/restart-hash: r
+      labels:
+        app.kubernetes.io/component: server
+        app.kubernetes.io/instance: saved
+        app.kubernetes.io/managed-by: myelin-operator
+        app.kubernetes.io/name: nats
+        myelin.dev/cluster: saved
+    spec:
+      automountServiceAccountToken: false
+      containers:
+      - args:
+        - --config
+        - /etc/nats/nats.conf
+        - --name
+        - $(POD_NAME)
+        env:
+        - name: POD_NAME
+          valueFrom:
+            fieldRef:
+              apiVersion: v1
+              fieldPath: metadata.name
+        - name: POD_NAMESPACE
+          valueFrom:
+            fieldRef:
+              apiVersion: v1
+              fieldPath: metadata.namespace
+        - name: POD_IP
+          valueFrom:
+            fieldRef:
+              apiVersion: v1
+              fieldPath: status.podIP
+        image: myelin/broker:test
+        imagePullPolicy: IfNotPresent
+        livenessProbe:
+          failureThreshold: 6
+          httpGet:
+            path: /healthz?js-server-only=true
+            port: monitor
+            scheme: HTTP
+          periodSeconds: 30
+          timeoutSeconds: 5
+        name: nats
+        ports:
+        - containerPort: 4222
+          name: client
+          protocol: TCP
+        - containerPort: 6222
+          name: cluster
+          protocol: TCP
+        - containerPort: 8222
+          name: monitor
+          protocol: TCP
+        readinessProbe:
+          failureThreshold: 3
+          httpGet:
+            path: /healthz?js-enabled-only=true
+            port: monitor
+            scheme: HTTP
+          periodSeconds: 5
+          timeoutSeconds: 3
+        resources:
+          limits:
+            cpu: '1'
+            memory: 1Gi
+          requests:
+            cpu: '1'
+            memory: 1Gi
+        securityContext:
+          allowPrivilegeEscalation: false
+          capabilities:
+            drop:
+            - ALL
+          readOnlyRootFilesystem: true
+        startupProbe:
+          failureThreshold: 720
+          httpGet:
+            path: /healthz?js-server-only=true
+            port: monitor
+            scheme: HTTP
+          periodSeconds: 5
+          timeoutSeconds: 3
+        volumeMounts:
+        - mountPath: /etc/nats
+          name: config
+          readOnly: true
+        - mountPath: /var/run/nats
+          name: run
+        - mountPath: /tmp
+          name: tmp
+        - mountPath: /data
+          name: js
+      enableServiceLinks: false
+      securityContext:
+        fsGroup: 65532
+        fsGroupChangePolicy: OnRootMismatch
+        runAsGroup: 65532
+        runAsNonRoot: true
+        runAsUser: 65532
+        seccompProfile:
+          type: RuntimeDefault
+      serviceAccountName: saved
+      terminationGracePeriodSeconds: 60
+      topologySpreadConstraints:
+      - labelSelector:
+          matchLabels:
+            app.kubernetes.io/component: server
+            app.kubernetes.io/instance: saved
+            app.kubernetes.io/name: nats
+        maxSkew: 1
+        topologyKey: kubernetes.io/hostname
+        whenUnsatisfiable: ScheduleAnyway
+      - labelSelector:
+          matchLabels:
+            app.kubernetes.io/component: server
+            app.kubernetes.io/instance: saved
+            app.kubernetes.io/name: nats
+        maxSkew: 1
+        topologyKey: topology.kubernetes.io/zone
+        whenUnsatisfiable: ScheduleAnyway
+      volumes:
+      - name: config
+        projected:
+          defaultMode: 288
+          sources:
+          - secret:
+              name: saved-config
+          - secret:
+              items:
+              - key: tls.crt
+                path: tls/routes/tls.crt
+              - key: tls.key
+                path: tls/routes/tls.key
+              - key: ca.crt
+                path: tls/routes/ca.crt
+              name: saved-routes-tls
+      - emptyDir: {}
+        name: run
+      - emptyDir: {}
+        name: tmp
+  updateStrategy:
+    type: OnDelete
+  volumeClaimTemplates:
+  - apiVersion: v1
+    kind: PersistentVolumeClaim
+    metadata:
+      labels:
+        app.kubernetes.io/component: server
+        app.kubernetes.io/instance: saved
+        app.kubernetes.io/managed-by: myelin-operator
+        app.kubernetes.io/name: nats
+        myelin.dev/cluster: saved
+      name: js
+    spec:
+      accessModes:
+      - ReadWriteOnce
+      resources:
+        requests:
+          storage: 10Gi
+      volumeMode: Filesystem
+---
+apiVersion: v1
+kind: Service
+metadata:
+  labels:
+    app.kubernetes.io/component: server
+    app.kubernetes.io/instance: saved
+    app.kubernetes.io/managed-by: myelin-operator
+    app.kubernetes.io/name: nats
+    myelin.dev/cluster: saved
+  name: saved-headless
+  namespace: prod
+  ownerReferences:
+  - apiVersion: myelin.dev/v1alpha1
+    blockOwnerDeletion: true
+    controller: true
+    kind: NatsCluster
+    name: saved
+    uid: uid-1
+spec:
+  clusterIP: None
+  ports:
+  - appProtocol: tcp
+    name: client
+    port: 4222
+    protocol: TCP
+    targetPort: client
+  - appProtocol: tcp
+    name: cluster
+    port: 6222
+    protocol: TCP
+    targetPort: cluster
+  - appProtocol: http
+    name: monitor
+    port: 8222
+    protocol: TCP
+    targetPort: monitor
+  publishNotReadyAddresses: true
+  selector:
+    app.kubernetes.io/component: server
+    app.kubernetes.io/instance: saved
+    app.kubernetes.io/name: nats
+---
+apiVersion: v1
+kind: Service
+metadata:
+  labels:
+    app.kubernetes.io/component: server
+    app.kubernetes.io/instance: saved
+    app.kubernetes.io/managed-by: myelin-operator
+    app.kubernetes.io/name: nats
+    myelin.dev/cluster: saved
+  name: saved
+  namespace: prod
+  ownerReferences:
+  - apiVersion: myelin.dev/v1alpha1
+    blockOwnerDeletion: true
+    controller: true
+    kind: NatsCluster
+    name: saved
+    uid: uid-1
+spec:
+  ports:
+  - appProtocol: tcp
+    name: client
+    port: 4222
+    protocol: TCP
+    targetPort: client
+  selector:
+    app.kubernetes.io/component: server
+    app.kubernetes.io/instance: saved
+    app.kubernetes.io/name: nats
+  type: ClusterIP
+---
+apiVersion: v1
+kind: ServiceAccount
+automountServiceAccountToken: false
+metadata:
+  labels:
+    app.kubernetes.io/component: server
+    app.kubernetes.io/instance: saved
+    app.kubernetes.io/managed-by: myelin-operator
+    app.kubernetes.io/name: nats
+    myelin.dev/cluster: saved
+  name: saved
+  namespace: prod
+  ownerReferences:
+  - apiVersion: myelin.dev/v1alpha1
+    blockOwnerDeletion: true
+    controller: true
+    kind: NatsCluster
+    name: saved
+    uid: uid-1
+---
+apiVersion: policy/v1
+kind: PodDisruptionBudget
+metadata:
+  labels:
+    app.kubernetes.io/component: server
+    app.kubernetes.io/instance: saved
+    app.kubernetes.io/managed-by: myelin-operator
+    app.kubernetes.io/name: nats
+    myelin.dev/cluster: saved
+  name: saved
+  namespace: prod
+  ownerReferences:
+  - apiVersion: myelin.dev/v1alpha1
+    blockOwnerDeletion: true
+    controller: true
+    kind: NatsCluster
+    name: saved
+    uid: uid-1
+spec:
+  maxUnavailable: 1
+  selector:
+    matchLabels:
+      app.kubernetes.io/component: server
+      app.kubernetes.io/instance: saved
+      app.kubernetes.io/name: nats
+  unhealthyPodEvictionPolicy: AlwaysAllow
