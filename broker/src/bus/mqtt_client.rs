@@ -1,17 +1,13 @@
 //! The part of an MQTT connection that publishers use: they write QoS 0 deliveries straight into its buffer.
 
-use std::borrow::Cow;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 
 use hashbrown::HashSet;
 use parking_lot::Mutex;
 use protocol::error::CloseReason;
-use protocol::header;
-use protocol::mqtt::Qos;
-use protocol::mqtt::encode::{self, Flags, Refusal};
-use protocol::mqtt::sparkplug::{self, Kind};
-use protocol::mqtt::topic::{self, Topic};
+use protocol::mqtt::encode::{self, Flags, Prepared, Refusal};
+use protocol::mqtt::{Qos, headers, topic};
 use protocol::peer::ack_reply;
 
 use super::Message;
@@ -52,47 +48,15 @@ struct State {
 }
 
 impl MqttClient {
-    /// The header that marks a message from an MQTT client. Its value starts with the QoS.
-    pub const QOS_HEADER: &str = "Nmqtt-Pub";
     /// The subject prefix of the stored copies of QoS 1 and 2 messages.
     pub const STORED_PREFIX: &str = "$MQTT.msgs.";
 
-    /// The header block of a message that an MQTT client published.
-    #[inline]
-    pub const fn headers(qos: Qos) -> &'static [u8] {
-        match qos {
-            Qos::AtMostOnce => b"NATS/1.0\r\nNmqtt-Pub:0\r\n\r\n",
-            Qos::AtLeastOnce => b"NATS/1.0\r\nNmqtt-Pub:1\r\n\r\n",
-            Qos::ExactlyOnce => b"NATS/1.0\r\nNmqtt-Pub:2\r\n\r\n",
-        }
-    }
-
-    /// The QoS with which a message was published.
-    #[inline]
-    pub fn qos(headers: &[u8]) -> Qos {
-        if headers.is_empty() || headers == Self::headers(Qos::AtMostOnce) {
-            return Qos::AtMostOnce;
-        }
-        let digit = header::find(headers, Self::QOS_HEADER.as_bytes()).and_then(|value| value.first());
-        digit.and_then(|digit| Qos::new(digit.wrapping_sub(b'0'))).unwrap_or(Qos::AtMostOnce)
-    }
-
     /// Appends a PUBLISH. Returns `None` if MQTT cannot carry the message.
     #[inline]
-    pub fn append(out: &Outbound, subject: &[u8], mut flags: Flags, payload: &[u8]) -> Option<Appended> {
-        let topic = Topic::new(subject)?;
-        let mut payload = Cow::Borrowed(payload);
-        match sparkplug::kind(subject) {
-            Some(Kind::Certificate) => flags.retain |= flags.qos == Qos::AtMostOnce,
-            Some(Kind::Death) => {
-                let now = u64::try_from(clock::unix_nanos() / 1_000_000).unwrap_or_default();
-                payload = sparkplug::with_timestamp(&payload, now).map_or(payload, Cow::Owned);
-            }
-            Some(Kind::Birth) | None => {}
-        }
-        encode::fits(&topic, payload.len()).then(|| {
-            out.append_packet(&payload, |buffer| encode::publish_header(buffer, &topic, flags, payload.len()))
-        })
+    pub fn append(out: &Outbound, subject: &[u8], flags: Flags, payload: &[u8]) -> Option<Appended> {
+        let now = || u64::try_from(clock::unix_nanos() / 1_000_000).unwrap_or_default();
+        let packet = Prepared::new(subject, flags, payload, now)?;
+        Some(out.append_packet(&packet.payload, |buffer| packet.write_header(buffer)))
     }
 
     /// Delivers a message with QoS 0. A SID starts with its subscription's subject. Returns `None` if the
@@ -105,7 +69,7 @@ impl MqttClient {
             return None;
         }
         // A message that crossed a service import may have no stored copy in this account.
-        if Self::qos(message.headers()) != Qos::AtMostOnce
+        if headers::qos(message.headers()) != Qos::AtMostOnce
             && self.state.lock().with_consumer.contains(sid)
             && (!request_info::is_present(message) || mqtt_copy::is_stored(message))
         {

@@ -4,13 +4,13 @@ use std::sync::Arc;
 
 use jetstream::consumer::AckSubject;
 use parking_lot::Mutex;
-use protocol::mqtt::Qos;
+use protocol::mqtt::{Qos, headers};
 use tokio::sync::Notify;
 
 use super::message::{MESSAGES, Owned};
 use super::outbox::{Outgoing, Source};
 use crate::bus::mqtt_memory::{Memory, Share};
-use crate::bus::{Client, Delivery, Handler, MqttClient};
+use crate::bus::{Client, Delivery, Handler};
 
 /// Unsent bytes from which a session's consumers pause.
 const CONGESTED_BYTES: usize = 1 << 20;
@@ -83,7 +83,7 @@ impl Inbox {
         Some(Outgoing {
             message: Owned::new(&[subject], b"", &message.payload[message.header_len..]),
             // A message that a NATS client stored has no other way to the subscription.
-            qos: MqttClient::qos(message.headers()).max(Qos::AtLeastOnce),
+            qos: headers::qos(message.headers()).max(Qos::AtLeastOnce),
             is_duplicate: tokens.deliveries > 1,
             origin: Some((source, reply.into())),
         })

@@ -4,7 +4,7 @@ use api::jetstream::stream::StoredMessage;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use protocol::header;
-use protocol::mqtt::Qos;
+use protocol::mqtt::{Qos, headers};
 
 use crate::bus::{Message, MqttClient};
 
@@ -91,17 +91,17 @@ impl<'a> Publication<'a> {
 
     /// The copy for NATS subscribers and QoS 0 subscriptions.
     pub(super) fn live(&self) -> Owned {
-        Owned::new(&[self.subject], MqttClient::headers(self.qos), self.payload)
+        Owned::new(&[self.subject], headers::plain(self.qos), self.payload)
     }
 
     /// The copy for QoS 1 and 2 subscriptions. The stream drops a second one with the same non-empty `id`.
     pub(super) fn stored(&self, id: &str) -> Owned {
         let subject = [MESSAGES.as_bytes(), self.subject];
         if id.is_empty() {
-            return Owned::new(&subject, MqttClient::headers(self.qos), self.payload);
+            return Owned::new(&subject, headers::plain(self.qos), self.payload);
         }
         let qos = [b'0' + self.qos as u8];
-        let headers = header_block(&[(MqttClient::QOS_HEADER, &qos), (MESSAGE_ID, id.as_bytes())]);
+        let headers = header_block(&[(headers::QOS, &qos), (MESSAGE_ID, id.as_bytes())]);
         Owned::new(&subject, &headers, self.payload)
     }
 
@@ -126,13 +126,13 @@ impl<'a> Publication<'a> {
     /// The copy of a QoS 2 message that waits for PUBREL under `subject`.
     pub(super) fn unreleased(&self, subject: &str) -> Owned {
         let value = format!("2{:x}", self.flags());
-        let headers = header_block(&[(MqttClient::QOS_HEADER, value.as_bytes()), (SUBJECT, self.subject)]);
+        let headers = header_block(&[(headers::QOS, value.as_bytes()), (SUBJECT, self.subject)]);
         Owned::new(&[subject.as_bytes()], &headers, self.payload)
     }
 
     /// The inverse of [`Self::unreleased`].
     pub(super) fn from_unreleased(stored: &'a StoredMessage) -> Option<Self> {
-        let value = header::find(&stored.hdrs, MqttClient::QOS_HEADER.as_bytes())?.strip_prefix(b"2")?;
+        let value = header::find(&stored.hdrs, headers::QOS.as_bytes())?.strip_prefix(b"2")?;
         let flags = value.first().and_then(|digit| char::from(*digit).to_digit(16)).unwrap_or_default();
         let subject =
             header::find(&stored.hdrs, SUBJECT.as_bytes()).filter(|name| subject::is_literal(name))?;

@@ -4,7 +4,7 @@
 //! stream takes no copy, the subscriptions get the live message with QoS 0.
 
 use codec::header;
-use protocol::mqtt::Qos;
+use protocol::mqtt::{self, Qos};
 
 use crate::bus::dispatch::Dispatch;
 use crate::bus::{Account, Message, MqttClient};
@@ -21,13 +21,13 @@ pub(super) fn store(
     subject: &[u8],
     message: &Message<'_>,
 ) -> Option<(Vec<u8>, usize)> {
-    let qos = Some(MqttClient::qos(message.headers())).filter(|qos| *qos != Qos::AtMostOnce)?;
+    let qos = Some(mqtt::headers::qos(message.headers())).filter(|qos| *qos != Qos::AtMostOnce)?;
     let is_from_mqtt = dispatch.origin.client().is_some_and(|client| client.mqtt.is_some());
     if !is_from_mqtt && !is_stored(message) {
         return None;
     }
     let has_copy = is_from_mqtt && {
-        let headers = MqttClient::headers(qos);
+        let headers = mqtt::headers::plain(qos);
         let subject = &[MqttClient::STORED_PREFIX.as_bytes(), subject].concat();
         let payload = &[headers, &message.payload[message.header_len..]].concat();
         dispatch.send_in(exporter, Message { subject, reply: None, header_len: headers.len(), payload })

@@ -10,12 +10,12 @@ use std::collections::VecDeque;
 use api::jetstream::stream::StoredMessage;
 use protocol::error::CloseReason;
 use protocol::mqtt::sparkplug::{self, Kind};
-use protocol::mqtt::{Ack, Publish, Qos, encode, topic};
+use protocol::mqtt::{Ack, Publish, Qos, encode, headers, topic};
 use routing::account::Mapped;
 
 use super::{Session, lookahead};
 use crate::base::clock;
-use crate::bus::{Message, MqttClient};
+use crate::bus::Message;
 use crate::mqtt::close::{Close, quoted};
 use crate::mqtt::message::{Owned, Publication, UNRELEASED, is_reserved};
 use crate::mqtt::pipeline::{Entry, Purpose, Reply, Sender, Step};
@@ -51,7 +51,7 @@ impl Session {
         let is_allowed = self.admit(publish, scratch)?;
         let is_plain = qos == Qos::AtMostOnce && !retain && sparkplug::kind(scratch) != Some(Kind::Birth);
         if is_allowed && is_plain && !self.pipeline.holds_deliveries() {
-            let (subject_len, headers) = (scratch.len(), MqttClient::headers(qos));
+            let (subject_len, headers) = (scratch.len(), headers::plain(qos));
             scratch.extend_from_slice(headers);
             scratch.extend_from_slice(payload);
             let (subject, payload) = scratch.split_at(subject_len);
@@ -82,7 +82,7 @@ impl Session {
         topic::to_subject(publish.topic, subject).map_err(|error| {
             Close::violation(format_args!("invalid topic {}: {error}", quoted(publish.topic)))
         })?;
-        let size = MqttClient::headers(publish.qos).len() + publish.payload.len();
+        let size = headers::plain(publish.qos).len() + publish.payload.len();
         let is_rejected = publish.qos == Qos::ExactlyOnce && self.settings.rejects_qos_2;
         if size > self.settings.payload_max || subject.len() > self.settings.subject_max || is_rejected {
             return Err(self.explain_refusal(publish, size, subject.len()));

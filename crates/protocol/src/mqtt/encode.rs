@@ -1,5 +1,8 @@
 //! Encodes the packets that the server sends.
 
+use std::borrow::Cow;
+
+use super::sparkplug::{self, Kind};
 use super::topic::Topic;
 use super::{Ack, Qos};
 
@@ -80,13 +83,44 @@ impl Flags {
     pub const PLAIN: Self = Self { qos: Qos::AtMostOnce, id: 0, is_duplicate: false, retain: false };
 }
 
-/// Whether a PUBLISH can carry this topic and payload.
-#[inline]
-pub fn fits(topic: &Topic<'_>, payload_len: usize) -> bool {
-    4 + topic.size() + payload_len <= REMAINING_MAX
+/// A PUBLISH that is ready to be written.
+#[derive(Debug)]
+pub struct Prepared<'a> {
+    topic: Topic<'a>,
+    flags: Flags,
+    /// The bytes that follow the header.
+    pub payload: Cow<'a, [u8]>,
 }
 
-/// Appends a PUBLISH without its payload, which must [fit](fits).
+impl<'a> Prepared<'a> {
+    /// `None` if MQTT cannot carry the message. `now` gives the Unix time in milliseconds.
+    #[inline]
+    pub fn new(
+        subject: &'a [u8],
+        mut flags: Flags,
+        payload: &'a [u8],
+        now: impl Fn() -> u64,
+    ) -> Option<Self> {
+        let topic = Topic::new(subject)?;
+        let mut payload = Cow::Borrowed(payload);
+        match sparkplug::kind(subject) {
+            Some(Kind::Certificate) => flags.retain |= flags.qos == Qos::AtMostOnce,
+            Some(Kind::Death) => {
+                payload = sparkplug::with_timestamp(&payload, now()).map_or(payload, Cow::Owned)
+            }
+            Some(Kind::Birth) | None => {}
+        }
+        (4 + topic.size() + payload.len() <= REMAINING_MAX).then_some(Self { topic, flags, payload })
+    }
+
+    /// Appends everything but the payload.
+    #[inline]
+    pub fn write_header(&self, out: &mut Vec<u8>) {
+        publish_header(out, &self.topic, self.flags, self.payload.len());
+    }
+}
+
+/// Appends a PUBLISH without its payload.
 #[inline]
 pub fn publish_header(out: &mut Vec<u8>, topic: &Topic<'_>, flags: Flags, payload_len: usize) {
     let id_len = if flags.qos == Qos::AtMostOnce { 0 } else { 2 };

@@ -4,6 +4,7 @@
 //! topic and payload.
 
 pub mod encode;
+pub mod headers;
 mod packet;
 pub mod sparkplug;
 pub mod topic;
