@@ -18,3 +18,8 @@ pub fn unix_nanos() -> i64 {
 pub fn unix_seconds() -> i64 {
     unix_nanos() / 1_000_000_000
 }
+
+/// The Unix time in milliseconds; zero before 1970.
+pub fn unix_millis() -> u64 {
+    u64::try_from(unix_nanos() / 1_000_000).unwrap_or_default()
+}

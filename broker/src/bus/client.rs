@@ -282,7 +282,13 @@ impl Client {
     pub fn refuse(&self, text: &str, reason: CloseReason) {
         match &self.mqtt {
             None => self.out.finish(&protocol::client::encode::err(text), reason),
-            Some(mqtt) => self.out.finish(mqtt.refusal(reason).as_ref().map_or(&[], |packet| packet), reason),
+            Some(mqtt) => self.out.finish(&mqtt.refusal(text, reason), reason),
         }
+    }
+
+    /// Closes once everything is written. Only a client of MQTT 5 is told the reason.
+    pub fn close(&self, reason: CloseReason) {
+        let last = self.mqtt.as_ref().map(|mqtt| mqtt.last_packet(None, reason, ""));
+        self.out.finish(&last.unwrap_or_default(), reason);
     }
 }

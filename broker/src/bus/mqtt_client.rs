@@ -3,12 +3,14 @@
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 
-use hashbrown::HashSet;
+use hashbrown::{HashMap, HashSet};
 use parking_lot::Mutex;
 use protocol::error::CloseReason;
-use protocol::mqtt::encode::{self, Flags, Prepared, Refusal};
-use protocol::mqtt::{Qos, headers, topic};
+use protocol::mqtt::encode::{Content, Encoder, Flags, Prepared, Terms};
+use protocol::mqtt::headers::{self, Exchange};
+use protocol::mqtt::{Qos, Reason, Version, topic};
 use protocol::peer::ack_reply;
+use serde::{Deserialize, Serialize};
 
 use super::Message;
 use super::accounts::{mqtt_copy, request_info};
@@ -26,15 +28,40 @@ const HELD_BYTES_FREE: usize = 16 << 10;
 pub struct MqttClient {
     /// The client identifier, once CONNECT has arrived.
     pub id: OnceLock<Box<str>>,
+    /// Set once the client's version is known.
+    pub encoder: OnceLock<Encoder>,
     is_accepted: AtomicBool,
     is_logged_out: AtomicBool,
     /// Whether `State::holding` has entries. Changed under the lock.
     is_holding: AtomicBool,
+    /// Whether `State::options` has entries. Changed under the lock.
+    has_options: AtomicBool,
     state: Mutex<State>,
 }
 
-/// A subject and a payload.
-type Held = (Box<[u8]>, Box<[u8]>);
+/// The options of an MQTT 5 subscription that apply to each delivery. They are part of the session record.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct MqttOptions {
+    /// Leave out the session's own messages.
+    pub no_local: bool,
+    /// Keep the RETAIN flag.
+    pub retain_as_published: bool,
+    /// The subscription identifier; zero for none.
+    pub id: u32,
+}
+
+impl MqttOptions {
+    /// The flags for a message with these headers, or `None` if the session with this name does not get it.
+    pub fn flags(self, headers: &[u8], session: &str) -> Option<Flags> {
+        let retain = self.retain_as_published && headers::is_retained(headers);
+        let is_own = self.no_local && headers::is_from(headers, session);
+        (!is_own).then_some(Flags { retain, subscription: self.id, ..Flags::PLAIN })
+    }
+}
+
+/// A PUBLISH, and the size of its payload.
+type Held = (Vec<u8>, usize);
 
 #[derive(Debug, Default)]
 struct State {
@@ -42,6 +69,10 @@ struct State {
     with_consumer: HashSet<Box<[u8]>>,
     /// SIDs of the subscriptions whose messages must wait for SUBACK or retained messages.
     holding: HashSet<Box<[u8]>>,
+    /// The options that differ from the default, by SID.
+    options: HashMap<Box<[u8]>, MqttOptions>,
+    /// The name of the session. Set with the first options.
+    session: Box<str>,
     held: Vec<Held>,
     /// Their size. Present while subscriptions are held.
     held_bytes: Option<Share>,
@@ -51,12 +82,15 @@ impl MqttClient {
     /// The subject prefix of the stored copies of QoS 1 and 2 messages.
     pub const STORED_PREFIX: &str = "$MQTT.msgs.";
 
-    /// Appends a PUBLISH. Returns `None` if MQTT cannot carry the message.
+    /// The encoder of the client's version, or of 3.1.1 while that is unknown.
     #[inline]
-    pub fn append(out: &Outbound, subject: &[u8], flags: Flags, payload: &[u8]) -> Option<Appended> {
-        let now = || u64::try_from(clock::unix_nanos() / 1_000_000).unwrap_or_default();
-        let packet = Prepared::new(subject, flags, payload, now)?;
-        Some(out.append_packet(&packet.payload, |buffer| packet.write_header(buffer)))
+    pub fn encoder(&self) -> Encoder {
+        self.encoder.get().copied().unwrap_or(const { Encoder::new(Version::V311) })
+    }
+
+    /// Appends a PUBLISH. Returns `None` if the subject has no topic or the client accepts no packet of this size.
+    pub fn append(&self, out: &Outbound, content: &Content<'_>, flags: Flags) -> Option<Appended> {
+        Some(append(out, &self.encoder().publish(content, flags, clock::unix_millis)?))
     }
 
     /// Delivers a message with QoS 0. A SID starts with its subscription's subject. Returns `None` if the
@@ -75,29 +109,44 @@ impl MqttClient {
         {
             return None;
         }
-        let payload = &message.payload[message.header_len..];
+        let flags =
+            if self.has_options.load(Ordering::Acquire) { self.flags(sid, message)? } else { Flags::PLAIN };
+        let exchange = match message.reply {
+            None => Exchange::None,
+            Some(reply) if request_info::is_present(message) => Exchange::ImportedRequest(reply),
+            Some(reply) => Exchange::Request(reply),
+        };
+        let (headers, payload) = message.payload.split_at(message.header_len);
+        let content = Content { subject: message.subject, headers, payload, exchange };
+        let packet = self.encoder().publish(&content, flags, clock::unix_millis)?;
         if self.is_holding.load(Ordering::Acquire)
-            && let Some(appended) = self.try_hold(out, sid, message.subject, payload)
+            && let Some(appended) = self.try_hold(out, sid, &packet)
         {
             return Some(appended);
         }
-        Self::append(out, message.subject, Flags::PLAIN, payload)
+        Some(append(out, &packet))
+    }
+
+    fn flags(&self, sid: &[u8], message: &Message<'_>) -> Option<Flags> {
+        let state = self.state.lock();
+        state.options.get(sid).copied().unwrap_or_default().flags(message.headers(), &state.session)
     }
 
     #[cold]
-    fn try_hold(&self, out: &Outbound, sid: &[u8], subject: &[u8], payload: &[u8]) -> Option<Appended> {
+    fn try_hold(&self, out: &Outbound, sid: &[u8], packet: &Prepared<'_>) -> Option<Appended> {
         let mut state = self.state.lock();
         let State { holding, held, held_bytes, .. } = &mut *state;
         let bytes = held_bytes.as_ref().filter(|_| holding.contains(sid))?;
         let is_over_budget = bytes.is_exhausted() && bytes.get() > HELD_BYTES_FREE;
-        bytes.set(bytes.get() + size_of::<Held>() + subject.len() + payload.len());
+        let encoded = packet.to_vec();
+        bytes.set(bytes.get() + size_of::<Held>() + encoded.len());
         if bytes.get() > out.limits().pending_max || is_over_budget {
             *held = Vec::new();
             bytes.set(0);
             out.abort(CloseReason::SlowConsumerPendingBytes);
             return Some(Appended::Overflow);
         }
-        held.push((subject.into(), payload.into()));
+        held.push((encoded, packet.payload.len()));
         Some(if bytes.get() > HELD_STALL_BYTES || bytes.is_scarce() { Appended::Stall } else { Appended::Ok })
     }
 
@@ -112,8 +161,9 @@ impl MqttClient {
     /// Appends the held messages and ends all holds. The caller must flush.
     pub fn release(&self, out: &Outbound) {
         let mut state = self.state.lock();
-        for (subject, payload) in std::mem::take(&mut state.held) {
-            Self::append(out, &subject, Flags::PLAIN, &payload);
+        for (packet, payload_len) in std::mem::take(&mut state.held) {
+            let (head, payload) = packet.split_at(packet.len() - payload_len);
+            out.append_packet(head, payload, |_| {});
         }
         (state.holding, state.held_bytes) = (HashSet::new(), None);
         self.is_holding.store(false, Ordering::Release);
@@ -129,10 +179,22 @@ impl MqttClient {
         }
     }
 
+    /// Sets the options of a subscription in the session with this name.
+    pub fn set_options(&self, sid: &[u8], options: MqttOptions, session: &str) {
+        let mut state = self.state.lock();
+        if options == MqttOptions::default() {
+            state.options.remove(sid);
+        } else {
+            state.options.insert(sid.into(), options);
+            state.session = session.into();
+        }
+        self.has_options.store(!state.options.is_empty(), Ordering::Release);
+    }
+
     /// Appends the CONNACK that accepts the connection.
-    pub fn accept(&self, out: &Outbound, session_present: bool) {
+    pub fn accept(&self, out: &Outbound, terms: &Terms<'_>) {
         self.is_accepted.store(true, Ordering::Release);
-        out.append(&encode::accepted(session_present));
+        out.append(&self.encoder().accepted(terms));
     }
 
     /// Records that the client's login is no longer valid, so that its will is not published.
@@ -145,14 +207,30 @@ impl MqttClient {
         self.is_logged_out.load(Ordering::Acquire)
     }
 
-    /// The CONNACK for a client that is closed while it waits for one. MQTT 3.1.1 has no other error packet.
-    pub(super) fn refusal(&self, reason: CloseReason) -> Option<[u8; 4]> {
-        use CloseReason::{MaximumAccountConnectionsExceeded, MaximumConnectionsExceeded};
-        let refusal = match reason {
-            MaximumConnectionsExceeded | MaximumAccountConnectionsExceeded => Refusal::Unavailable,
-            _ => Refusal::NotAuthorized,
-        };
-        (self.id.get().is_some() && !self.is_accepted.load(Ordering::Acquire))
-            .then(|| encode::refused(refusal))
+    /// The packet that ends the connection, if the version has one: CONNACK, or DISCONNECT after that. Without a
+    /// `code`, MQTT 5 derives one from `reason`.
+    pub fn last_packet(&self, code: Option<Reason>, reason: CloseReason, explanation: &str) -> Vec<u8> {
+        let encoder = self.encoder();
+        match code.or_else(|| Reason::of_close(reason).filter(|_| encoder.is_5())) {
+            None => Vec::new(),
+            Some(code) if self.is_accepted.load(Ordering::Acquire) => encoder.disconnect(code, explanation),
+            Some(code) => encoder.refused(code, explanation),
+        }
     }
+
+    /// The equivalent of an `-ERR` that closes the connection.
+    pub(super) fn refusal(&self, text: &str, reason: CloseReason) -> Vec<u8> {
+        use CloseReason::{MaximumAccountConnectionsExceeded, MaximumConnectionsExceeded};
+        let code = match reason {
+            _ if self.encoder().is_5() || self.id.get().is_none() => None,
+            MaximumConnectionsExceeded | MaximumAccountConnectionsExceeded => Some(Reason::ServerUnavailable),
+            _ => Some(Reason::NotAuthorized),
+        };
+        self.last_packet(code, reason, text)
+    }
+}
+
+#[inline]
+fn append(out: &Outbound, packet: &Prepared<'_>) -> Appended {
+    out.append_packet(&packet.properties, &packet.payload, |buffer| packet.write_header(buffer))
 }

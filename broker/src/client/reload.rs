@@ -93,10 +93,10 @@ fn apply(
                 retain_permitted(service, client);
             }
         }
-        Renewal::Gone => client.out.finish(b"", CloseReason::ClientClosed),
+        Renewal::Gone => client.close(CloseReason::ClientClosed),
         // Without an error, so that client libraries reconnect under the new scope.
-        Renewal::SignerChanged => client.out.finish(b"", CloseReason::AuthenticationFailure),
-        Renewal::Unpinned => client.out.finish(b"", CloseReason::TlsHandshakeFailure),
+        Renewal::SignerChanged => client.close(CloseReason::AuthenticationFailure),
+        Renewal::Unpinned => client.close(CloseReason::TlsHandshakeFailure),
         Renewal::Refused(refusal) => service.refuse_login(client, &refusal),
     }
     true

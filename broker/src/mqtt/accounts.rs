@@ -5,6 +5,7 @@ use std::sync::Arc;
 use hashbrown::HashMap;
 use parking_lot::Mutex;
 
+use super::delayed_wills::DelayedWills;
 use super::registry::Registry;
 use super::store::Store;
 use super::sweeper::Sweeper;
@@ -19,6 +20,8 @@ pub(super) struct AccountState {
     pub(super) sweeper: Sweeper,
     /// Shared by all accounts.
     pub(super) memory: Arc<Memory>,
+    /// Shared by all accounts.
+    pub(super) wills: Arc<DelayedWills>,
 }
 
 /// The state of all accounts.
@@ -27,11 +30,12 @@ pub(super) struct Accounts {
     /// Accounts live as long as the bus.
     by_address: Mutex<HashMap<usize, Arc<AccountState>>>,
     memory: Arc<Memory>,
+    wills: Arc<DelayedWills>,
 }
 
 impl Accounts {
-    pub(super) fn new(bus: &Bus) -> Self {
-        Self { by_address: Mutex::default(), memory: Memory::new(&bus.chunks) }
+    pub(super) fn new(bus: &Bus, wills: &Arc<DelayedWills>) -> Self {
+        Self { by_address: Mutex::default(), memory: Memory::new(&bus.chunks), wills: Arc::clone(wills) }
     }
 
     pub(super) fn get(&self, bus: &Arc<Bus>, account: &Arc<Account>) -> Arc<AccountState> {
@@ -44,6 +48,7 @@ impl Accounts {
                 registry,
                 sweeper: Sweeper::default(),
                 memory: Arc::clone(&self.memory),
+                wills: Arc::clone(&self.wills),
             })
         });
         Arc::clone(state)

@@ -1,8 +1,7 @@
 //! Why a connection ends.
 
 use protocol::error::CloseReason;
-use protocol::mqtt::PacketError;
-use protocol::mqtt::encode::Refusal;
+use protocol::mqtt::{PacketError, Reason};
 
 use super::requests::StoreError;
 
@@ -12,37 +11,36 @@ pub(super) struct Close {
     pub(super) reason: CloseReason,
     /// The error to log, if any.
     pub(super) error: Option<Box<str>>,
-    /// The CONNACK for a client that has not been accepted.
-    pub(super) refusal: Option<Refusal>,
+    /// The code for CONNACK or DISCONNECT. Without one, only a client of MQTT 5 gets a packet.
+    pub(super) code: Option<Reason>,
 }
 
 impl Close {
     #[cold]
     pub(super) fn error(reason: CloseReason, error: impl std::fmt::Display) -> Self {
-        Self { reason, error: Some(error.to_string().into()), refusal: None }
+        Self { reason, error: Some(error.to_string().into()), code: None }
     }
 
     pub(super) fn violation(error: impl std::fmt::Display) -> Self {
         Self::error(CloseReason::ProtocolViolation, error)
     }
 
-    pub(super) fn refuse(refusal: Refusal, error: impl std::fmt::Display) -> Self {
-        Self { refusal: Some(refusal), ..Self::violation(error) }
+    pub(super) fn refuse(code: Reason, error: impl std::fmt::Display) -> Self {
+        Self { code: Some(code), ..Self::violation(error) }
     }
 }
 
 impl From<CloseReason> for Close {
     fn from(reason: CloseReason) -> Self {
-        Self { reason, error: None, refusal: None }
+        Self { reason, error: None, code: None }
     }
 }
 
 impl From<PacketError> for Close {
     fn from(error: PacketError) -> Self {
         match error {
-            PacketError::Version(_) => Self::refuse(Refusal::Version, error),
             PacketError::TooLarge { .. } => Self::error(CloseReason::MaximumMessagePayloadExceeded, error),
-            _ => Self::violation(error),
+            _ => Self::refuse(error.reason(), error),
         }
     }
 }
@@ -50,7 +48,7 @@ impl From<PacketError> for Close {
 impl From<StoreError> for Close {
     /// nats-server reports storage failures as protocol violations too.
     fn from(error: StoreError) -> Self {
-        Self::refuse(Refusal::Unavailable, error)
+        Self::refuse(Reason::ServerUnavailable, error)
     }
 }
 

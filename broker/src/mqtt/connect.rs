@@ -5,11 +5,13 @@ use std::sync::Arc;
 use config::Secret;
 use protocol::Step;
 use protocol::error::{self, CloseReason};
-use protocol::mqtt::encode::Refusal;
-use protocol::mqtt::{Connect, Limits, Packet, Qos, parse, topic};
+use protocol::mqtt::encode::Encoder;
+use protocol::mqtt::headers::PROPERTIES_BYTES_MAX;
+use protocol::mqtt::{Connect, Limits, Packet, Qos, Reason, Version, connect_version, parse, topic};
 
 use super::accounts::Accounts;
 use super::close::{Close, quoted};
+use super::record;
 use super::registry::{Conflict, TAKEOVER_INTERVAL};
 use super::session::{self, Session};
 use crate::bus::{Client, Presented};
@@ -28,14 +30,21 @@ pub(super) async fn admit(
     buffer: &mut ReadBuffer,
 ) -> Result<Box<Session>, Close> {
     let options = clients.bus().options();
-    let limits = Limits { is_connected: false, payload_max: options.limits.max_payload as usize };
+    let limits = Limits { version: None, payload_max: options.limits.max_payload as usize };
     let reading = tokio::time::timeout(clients.connect_timeout(client), read(client, input, buffer, limits));
     let late = |_| Close::error(CloseReason::AuthenticationTimeout, error::AUTHENTICATION_TIMEOUT);
     let mut connect = reading.await.map_err(late)??;
-    if connect.client_id.is_empty() && connect.clean_session {
+    let Connect { version, packet_max, .. } = *connect;
+    session::shared(client).encoder.get_or_init(|| Encoder { version, packet_max });
+    if connect.has_authentication_method {
+        let error = "enhanced authentication is not supported; send a password, token or JWT as the password";
+        return Err(Close::refuse(Reason::BadAuthenticationMethod, error));
+    }
+    let is_id_assigned = connect.client_id.is_empty() && (connect.clean_start || version == Version::V5);
+    if is_id_assigned {
         connect.client_id = clients.bus().event_id();
     }
-    check_client_id(&connect.client_id)?;
+    check_client_id(&connect.client_id, version)?;
     session::shared(client).id.get_or_init(|| connect.client_id.as_str().into());
     check_will(&connect, super::settings(&options).reject_qos2_publish)?;
     let login = clients.log_in(client, credentials(&connect)?).await;
@@ -43,7 +52,9 @@ pub(super) async fn admit(
     let account = accounts.get(clients.bus(), &login.binding.account);
     let hash = jetstream::source::short_hash(&connect.client_id);
     match account.registry.enter(&hash, client).await {
-        Ok(seat) => Ok(Box::new(Session::new(clients, client, (login, account, seat), *connect))),
+        Ok(seat) => {
+            Ok(Box::new(Session::new(clients, client, (login, account, seat), *connect, is_id_assigned)))
+        }
         Err(Conflict::Collision) => Err(session::collision()),
         Err(Conflict::Flapping) => {
             tokio::time::sleep(TAKEOVER_INTERVAL).await;
@@ -62,7 +73,12 @@ async fn read(
     limits: Limits,
 ) -> Result<Box<Connect>, Close> {
     loop {
-        if let Step::Op { op, consumed } = parse(buffer.filled(), limits)? {
+        let step = parse(buffer.filled(), limits).inspect_err(|_| {
+            if let Some(version) = connect_version(buffer.filled()) {
+                session::shared(client).encoder.get_or_init(|| Encoder::new(version));
+            }
+        });
+        if let Step::Op { op, consumed } = step? {
             session::trace(client, &op);
             let Packet::Connect(connect) = op else { unreachable!("the parser allows only CONNECT") };
             buffer.consume(consumed);
@@ -72,19 +88,19 @@ async fn read(
     }
 }
 
-fn check_client_id(id: &str) -> Result<(), Close> {
-    let is_forbidden = |char: char| char.is_ascii_whitespace() || matches!(char, '\0' | '.' | '*' | '>');
+/// MQTT 3.1.1 keeps the restrictions of nats-server, which uses the identifier as a token.
+fn check_client_id(id: &str, version: Version) -> Result<(), Close> {
     let problem = if id.is_empty() {
         "an empty one needs a clean session".to_owned()
     } else if id.len() > CLIENT_ID_BYTES_MAX {
         format!("it is longer than {CLIENT_ID_BYTES_MAX} bytes")
-    } else if id.contains(is_forbidden) {
+    } else if version == Version::V311 && !record::is_token(id) {
         "it contains white space, NUL, '.', '*' or '>'".to_owned()
     } else {
         return Ok(());
     };
     Err(Close::refuse(
-        Refusal::Identifier,
+        Reason::InvalidClientId,
         format_args!("invalid client ID {}: {problem}", quoted(id.as_bytes())),
     ))
 }
@@ -92,20 +108,27 @@ fn check_client_id(id: &str) -> Result<(), Close> {
 fn check_will(connect: &Connect, rejects_qos_2: bool) -> Result<(), Close> {
     let Some(will) = &connect.will else { return Ok(()) };
     if will.qos == Qos::ExactlyOnce && rejects_qos_2 {
-        return Err(Close::refuse(Refusal::WillQos, "reject_qos2_publish forbids a will with QoS 2"));
+        return Err(Close::refuse(Reason::QosNotSupported, "reject_qos2_publish forbids a will with QoS 2"));
+    }
+    let size = will.properties.get().as_bytes().len();
+    if size > PROPERTIES_BYTES_MAX {
+        let error =
+            format_args!("the will has {size} bytes of properties; the limit is {PROPERTIES_BYTES_MAX}");
+        return Err(Close::refuse(Reason::ImplementationSpecific, error));
     }
     let name = will.topic.as_bytes();
-    topic::to_subject(name, &mut Vec::new())
-        .map_err(|error| Close::violation(format_args!("invalid will topic {}: {error}", quoted(name))))
+    topic::to_subject(name, &mut Vec::new()).map_err(|error| {
+        Close::refuse(Reason::InvalidTopicName, format_args!("invalid will topic {}: {error}", quoted(name)))
+    })
 }
 
 /// The password also serves as a token or, in operator mode, as a user JWT.
 fn credentials(connect: &Connect) -> Result<Presented, Close> {
     if connect.user.as_ref().is_some_and(|user| user.is_empty() || user.contains('\0')) {
-        return Err(Close::refuse(Refusal::Credentials, "the user name is empty or contains NUL"));
+        return Err(Close::refuse(Reason::BadCredentials, "the user name is empty or contains NUL"));
     }
     let password = str::from_utf8(connect.password.as_deref().unwrap_or_default())
-        .map_err(|_| Close::refuse(Refusal::Credentials, "the password is not UTF-8"))?;
+        .map_err(|_| Close::refuse(Reason::BadCredentials, "the password is not UTF-8"))?;
     let password = (!password.is_empty()).then(|| Secret::new(password));
     Ok(Presented { user: connect.user.clone(), token: password.clone(), password, ..Presented::default() })
 }

@@ -1,10 +1,12 @@
-//! Receives the deliveries of a session's consumers, on JetStream's thread or a route's task.
+//! Receives the deliveries of a session's consumers and the responses to its requests, on the sender's thread.
 
 use std::sync::Arc;
 
 use jetstream::consumer::AckSubject;
 use parking_lot::Mutex;
+use protocol::mqtt::encode::Flags;
 use protocol::mqtt::{Qos, headers};
+use protocol::peer::ack_reply;
 use tokio::sync::Notify;
 
 use super::message::{MESSAGES, Owned};
@@ -17,12 +19,21 @@ const CONGESTED_BYTES: usize = 1 << 20;
 /// Deliveries are dropped beyond `max_pending`, but not below this: several MiB arrive before a consumer pauses.
 const DROP_BYTES_MIN: usize = 16 << 20;
 
-/// Deliveries that wait for the connection's task, with the SID of their subscription.
+/// A message for the connection's task.
+#[derive(Debug)]
+pub(super) enum Arrival {
+    /// From a consumer, with the SID or the group of its subscription.
+    Stored(Arc<str>, Outgoing),
+    /// A response, with the number of its request.
+    Response(u64, Owned),
+}
+
+/// Messages that wait for the connection's task.
 #[derive(Debug)]
 pub(super) struct Mailbox {
     /// Wakes the connection's task.
     pub(super) wake: Arc<Notify>,
-    deliveries: Mutex<Vec<(Arc<str>, Outgoing)>>,
+    deliveries: Mutex<Vec<Arrival>>,
     /// Their size. Changed under the lock.
     bytes: Share,
     /// Bytes that the task has taken but not sent.
@@ -39,11 +50,19 @@ impl Mailbox {
         }
     }
 
-    pub(super) fn take(&self) -> Vec<(Arc<str>, Outgoing)> {
+    pub(super) fn take(&self) -> Vec<Arrival> {
         let mut deliveries = self.deliveries.lock();
         self.queued_bytes.set(self.backlog());
         self.bytes.set(0);
         std::mem::take(&mut *deliveries)
+    }
+
+    fn put(&self, arrival: Arrival, size: usize) {
+        let mut deliveries = self.deliveries.lock();
+        self.bytes.set(self.bytes.get() + size);
+        deliveries.push(arrival);
+        drop(deliveries);
+        self.wake.notify_one();
     }
 
     pub(super) fn set_queued_bytes(&self, bytes: usize) {
@@ -80,11 +99,12 @@ impl Inbox {
         let tokens = AckSubject::parse(reply).filter(|ack| *ack.consumer == *self.consumer)?.tokens?;
         let subject = message.subject.strip_prefix(MESSAGES.as_bytes())?;
         let source = Source { consumer: Arc::clone(&self.consumer), sequence: tokens.stream_sequence };
+        let (block, payload) = message.payload.split_at(message.header_len);
+        // A message that a NATS client stored has no other way to the subscription.
+        let qos = headers::qos(block).max(Qos::AtLeastOnce);
         Some(Outgoing {
-            message: Owned::new(&[subject], b"", &message.payload[message.header_len..]),
-            // A message that a NATS client stored has no other way to the subscription.
-            qos: headers::qos(message.headers()).max(Qos::AtLeastOnce),
-            is_duplicate: tokens.deliveries > 1,
+            message: Owned::new(&[subject], block, payload),
+            flags: Flags { qos, is_duplicate: tokens.deliveries > 1, ..Flags::PLAIN },
             origin: Some((source, reply.into())),
         })
     }
@@ -101,16 +121,43 @@ impl Handler for Inbox {
             return false;
         }
         let Some(outgoing) = self.read(delivery) else { return false };
-        let mut deliveries = self.mailbox.deliveries.lock();
-        self.mailbox.bytes.set(self.mailbox.bytes.get() + outgoing.size());
-        deliveries.push((Arc::clone(&self.sid), outgoing));
-        drop(deliveries);
-        self.mailbox.wake.notify_one();
+        let size = outgoing.size();
+        self.mailbox.put(Arrival::Stored(Arc::clone(&self.sid), outgoing), size);
         true
     }
 
     fn is_congested(&self) -> bool {
         let out = &self.client.out;
         !out.is_closing() && (self.mailbox.is_congested() || out.is_backlogged())
+    }
+}
+
+/// The subscriber on the reply subjects of a connection's requests. Their last token is the request's number.
+#[derive(Debug)]
+pub(super) struct ResponseInbox {
+    pub(super) client: Arc<Client>,
+    pub(super) mailbox: Arc<Mailbox>,
+}
+
+impl Handler for ResponseInbox {
+    fn id(&self) -> u64 {
+        self.client.id
+    }
+
+    fn deliver(&self, delivery: &Delivery<'_>) -> bool {
+        let message = &delivery.message;
+        let last = subject::tokens(delivery.routed_by).next_back().unwrap_or_default();
+        let Some(number) = str::from_utf8(last).ok().and_then(|token| token.parse().ok()) else {
+            return false;
+        };
+        // The delivery of a consumer shows another subject, which the user may not be allowed to read.
+        let is_from_consumer = message.reply.is_some_and(|reply| reply.starts_with(ack_reply::PREFIX));
+        if is_from_consumer || self.mailbox.is_full(self.client.out.limits().pending_max) {
+            return false;
+        }
+        let response = Owned::new(&[], message.headers(), &message.payload[message.header_len..]);
+        let size = size_of::<Arrival>() + response.size();
+        self.mailbox.put(Arrival::Response(number, response), size);
+        true
     }
 }

@@ -1,15 +1,20 @@
-//! MQTT 3.1.1.
+//! MQTT 3.1.1 and 5.
 //!
 //! An MQTT connection is a client of the bus, with the same login, permissions and limits. QoS 0 is a plain
 //! publish. Sessions, retained messages and QoS 1 and 2 use the account's JetStream through `$JS.API`, in the
 //! streams and record formats of nats-server.
 
 mod accounts;
+mod aliases;
 mod close;
 mod connect;
 mod connection;
+mod delayed_wills;
+mod forward;
+mod group;
 mod mailbox;
 mod message;
+mod open_requests;
 mod outbox;
 mod pipeline;
 mod reader;
@@ -26,12 +31,14 @@ use std::sync::Arc;
 
 use config::options::{Credentials, Options};
 
+pub use self::delayed_wills::DelayedWills;
 use crate::client::ClientService;
 
 /// Serves the MQTT connections that `clients` accepts, if MQTT is configured. Call it before that starts.
-pub fn install(clients: &Arc<ClientService>) {
+pub fn install(clients: &Arc<ClientService>) -> Arc<DelayedWills> {
+    let wills = Arc::<DelayedWills>::default();
     if clients.bus().options().mqtt.is_none() {
-        return;
+        return wills;
     }
     if let Some(gap) = websocket_gap(&clients.bus().options()) {
         tracing::warn!(
@@ -39,10 +46,11 @@ pub fn install(clients: &Arc<ClientService>) {
              decides how they log in; set the same there"
         );
     }
-    let accounts = Arc::new(accounts::Accounts::new(clients.bus()));
+    let accounts = Arc::new(accounts::Accounts::new(clients.bus(), &wills));
     clients.serve_mqtt(Box::new(move |clients, client, input| {
         tokio::spawn(connection::serve(clients, Arc::clone(&accounts), client, input));
     }));
+    wills
 }
 
 /// The restriction of the `websocket` block that does not apply to MQTT clients on its port.

@@ -11,7 +11,7 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use hashbrown::HashMap;
+use hashbrown::{HashMap, HashSet};
 use protocol::mqtt::encode::Flags;
 use protocol::mqtt::{Ack, Qos};
 
@@ -36,8 +36,8 @@ type Origin = (Source, Box<[u8]>);
 #[derive(Debug)]
 pub(super) struct Outgoing {
     pub(super) message: Owned,
-    pub(super) qos: Qos,
-    pub(super) is_duplicate: bool,
+    /// The outbox sets the packet identifier.
+    pub(super) flags: Flags,
     /// `None` for a retained message.
     pub(super) origin: Option<Origin>,
 }
@@ -206,7 +206,7 @@ impl Outbox {
         match sent.stage {
             Stage::Published if !may_repeat => {}
             Stage::Parked | Stage::Published => {
-                let flags = Flags { qos: sent.qos, id, is_duplicate: true, retain: false };
+                let flags = Flags { qos: sent.qos, id, is_duplicate: true, ..outgoing.flags };
                 self.actions.push(Action::Publish(flags, outgoing.message));
                 self.set_stage(id, Stage::Published);
             }
@@ -234,21 +234,30 @@ impl Outbox {
             self.queued_bytes -= outgoing.size();
             self.start(outgoing);
         }
+    }
+
+    /// Marks the messages that wait for room as duplicates. nats-server leaves them to a redelivery, so its clients
+    /// get them with DUP.
+    pub(super) fn mark_waiting(&mut self, window: usize) {
         if !self.has_room(window) {
-            // nats-server leaves these to a redelivery, so its clients get them with DUP.
-            let unmarked = self.queue.iter_mut().rev().take_while(|outgoing| !outgoing.is_duplicate);
-            unmarked.for_each(|outgoing| outgoing.is_duplicate = true);
+            let unmarked = self.queue.iter_mut().rev().take_while(|outgoing| !outgoing.flags.is_duplicate);
+            unmarked.for_each(|outgoing| outgoing.flags.is_duplicate = true);
         }
     }
 
     /// Sends a message ahead of the queue. There must be [room](Self::has_room).
-    pub(super) fn start(&mut self, Outgoing { message, qos, is_duplicate, origin }: Outgoing) {
-        let mut flags = Flags { qos, id: 0, is_duplicate, retain: origin.is_none() };
-        if qos != Qos::AtMostOnce {
-            flags.id = self.free_id();
-            self.insert(flags.id, qos, Stage::Published, origin);
-            self.must_save |= qos == Qos::ExactlyOnce;
+    pub(super) fn start(&mut self, Outgoing { message, mut flags, origin }: Outgoing) {
+        if flags.qos == Qos::AtMostOnce {
+            self.actions.push(Action::Publish(flags, message));
+            if let Some((source, ack)) = origin {
+                self.ids.remove(&source);
+                self.actions.push(Action::Acknowledge(ack));
+            }
+            return;
         }
+        flags.id = self.free_id();
+        self.insert(flags.id, flags.qos, Stage::Published, origin);
+        self.must_save |= flags.qos == Qos::ExactlyOnce;
         self.actions.push(Action::Publish(flags, message));
     }
 
@@ -298,6 +307,38 @@ impl Outbox {
             }
             _ => {}
         }
+    }
+
+    /// Ends an exchange whose PUBLISH was not sent, or was refused by the client. The message is not repeated.
+    pub(super) fn discard(&mut self, id: u16) {
+        match self.in_flight.get(&id) {
+            Some(InFlight {
+                qos: Qos::ExactlyOnce, stage: Stage::Parked | Stage::Published, origin, ..
+            }) => {
+                self.actions.extend(origin.clone().map(|(source, ack)| Action::Confirm(source, ack)));
+                self.must_save = true;
+                self.set_stage(id, Stage::Completed);
+            }
+            _ => self.acknowledge(Ack::Accepted, id),
+        }
+    }
+
+    /// Removes the messages of some consumers when the connection ends. Returns the subjects that acknowledge them.
+    pub(super) fn withdraw(&mut self, is_selected: impl Fn(&str) -> bool) -> Vec<Box<[u8]>> {
+        let in_flight = self.in_flight.values().map(|sent| &sent.origin);
+        let origins = in_flight.chain(self.queue.iter().map(|outgoing| &outgoing.origin)).flatten();
+        let (mut consumers, mut acks) = (HashSet::new(), Vec::new());
+        for (source, ack) in origins.filter(|(source, _)| is_selected(&source.consumer)) {
+            consumers.insert(Arc::clone(&source.consumer));
+            acks.push(ack.clone());
+        }
+        consumers.iter().for_each(|consumer| self.forget(consumer));
+        acks
+    }
+
+    /// Removes the pending [`Action::Acknowledge`]s, which do not depend on the stored exchanges.
+    pub(super) fn take_acknowledgements(&mut self) -> Vec<Action> {
+        self.actions.extract_if(.., |action| matches!(action, Action::Acknowledge(_))).collect()
     }
 
     /// Records that PUBREL was sent, so that it is repeated after `ack_wait`.

@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 
 use api::error::jetstream::ErrorCode;
 use api::jetstream::stream::PubAck;
-use protocol::mqtt::Ack;
+use protocol::mqtt::{Ack, Reason};
 use tokio::sync::Notify;
 
 use super::close::quoted;
@@ -22,7 +22,7 @@ use crate::bus::Publisher;
 use crate::bus::mqtt_memory::Share;
 
 /// Packets in the pipeline at which the connection stops reading.
-const ENTRIES_MAX: usize = 1024;
+pub(super) const ENTRIES_MAX: u16 = 1024;
 /// The same for the bytes of their messages.
 const BYTES_MAX: usize = 1 << 20;
 
@@ -37,6 +37,8 @@ pub(super) struct Sender<'a> {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Reply {
     Ack(Ack, u16),
+    /// PUBACK or PUBREC for a message that was not accepted.
+    Rejection(Ack, u16, Reason),
     Ping,
 }
 
@@ -61,6 +63,9 @@ struct Write {
     pending: Vec<Pending>,
     attempts: u32,
     ack: Option<(u64, bool)>,
+    /// Whether a refusal ends only this write, and not the connection.
+    may_fail: bool,
+    refusal: Option<Box<StoreError>>,
 }
 
 impl Write {
@@ -89,6 +94,13 @@ impl Write {
             Ok(ack) => Some((ack.seq, ack.duplicate && self.attempts == 1)),
             Err(error) if self.is_harmless(&error) => Some((0, false)),
             Err(error) if error.is_transient() => None,
+            // A missing TTL setting is not the client's fault, and its next connection restores it.
+            Err(error @ StoreError::Refused { .. })
+                if self.may_fail && !error.is(&[ErrorCode::MESSAGE_TTL_DISABLED]) =>
+            {
+                self.refusal = Some(Box::new(error));
+                Some((0, false))
+            }
             Err(error) => return Err(error),
         };
         Ok(self.ack.is_some())
@@ -113,6 +125,9 @@ pub(super) struct Entry {
     pub(super) deliveries: Vec<Owned>,
     /// The sequence of the released QoS 2 message, which is deleted after the writes.
     pub(super) released: Option<u64>,
+    /// Whether the reply can report that a stream has refused the message.
+    pub(super) may_fail: bool,
+    refusal: Option<Box<StoreError>>,
     writes: Vec<Write>,
     bytes: usize,
 }
@@ -124,7 +139,16 @@ impl Entry {
 
     pub(super) fn write(&mut self, purpose: Purpose, request: Owned) {
         self.writes.reserve_exact(1);
-        self.writes.push(Write { request, purpose, pending: Vec::new(), attempts: 0, ack: None });
+        let may_fail = self.may_fail && purpose != Purpose::Delete;
+        self.writes.push(Write {
+            request,
+            purpose,
+            pending: Vec::new(),
+            attempts: 0,
+            ack: None,
+            may_fail,
+            refusal: None,
+        });
     }
 
     fn poll(&mut self) -> Result<bool, StoreError> {
@@ -136,7 +160,8 @@ impl Entry {
 #[derive(Debug)]
 pub(super) enum Step {
     Deliver(Vec<Owned>),
-    Reply(Reply),
+    /// The answer to a packet, and the error if a stream has refused its message.
+    Reply(Reply, Option<Box<StoreError>>),
 }
 
 /// The packets in progress, oldest first.
@@ -168,7 +193,8 @@ impl Pipeline {
     #[inline]
     pub(super) fn is_full(&self) -> bool {
         let entries = self.storing.len() + self.deleting.len();
-        entries > 0 && (entries >= ENTRIES_MAX || self.bytes.get() >= BYTES_MAX || self.bytes.is_scarce())
+        entries > 0
+            && (entries >= ENTRIES_MAX.into() || self.bytes.get() >= BYTES_MAX || self.bytes.is_scarce())
     }
 
     /// Whether a message that is delivered now would overtake an earlier one.
@@ -203,12 +229,16 @@ impl Pipeline {
 
     /// The next step that JetStream's replies allow.
     pub(super) fn next(&mut self, sender: &mut Sender<'_>) -> Result<Option<Step>, StoreError> {
+        self.step(sender).inspect_err(|error| sender.store.note_failure(error))
+    }
+
+    fn step(&mut self, sender: &mut Sender<'_>) -> Result<Option<Step>, StoreError> {
         loop {
             if let Some(entry) = pop_done(&mut self.deleting)? {
                 self.waiting = None;
                 self.bytes.set(self.bytes.get() - entry.bytes);
                 if let Some(reply) = entry.reply {
-                    return Ok(Some(Step::Reply(reply)));
+                    return Ok(Some(Step::Reply(reply, entry.refusal)));
                 }
             } else if let Some(entry) = pop_done(&mut self.storing)? {
                 if let Some(deliveries) = self.finish_storing(entry, sender) {
@@ -222,8 +252,10 @@ impl Pipeline {
 
     /// Starts the deletions of an entry, and returns its deliveries.
     fn finish_storing(&mut self, mut entry: Entry, sender: &mut Sender<'_>) -> Option<Vec<Owned>> {
-        let writes = std::mem::take(&mut entry.writes);
-        for write in writes.iter().filter(|write| write.purpose == Purpose::ClearRetained) {
+        let mut writes = std::mem::take(&mut entry.writes);
+        for write in
+            writes.iter().filter(|write| write.purpose == Purpose::ClearRetained && write.refusal.is_none())
+        {
             let sequence = write.ack.unwrap_or_default().0;
             entry.write(Purpose::Delete, sender.store.deletion(store::RETAINED, sequence));
         }
@@ -232,10 +264,12 @@ impl Pipeline {
         }
         let deliveries = std::mem::take(&mut entry.deliveries);
         self.undelivered -= usize::from(!deliveries.is_empty());
+        entry.refusal = writes.iter_mut().find_map(|write| write.refusal.take());
+        let is_refused = entry.refusal.is_some();
         self.start(&mut entry, sender);
         self.deleting.push_back(entry);
         let is_duplicate = writes.first().is_some_and(|write| write.ack.unwrap_or_default().1);
-        Some(deliveries).filter(|deliveries| !deliveries.is_empty() && !is_duplicate)
+        Some(deliveries).filter(|deliveries| !deliveries.is_empty() && !is_duplicate && !is_refused)
     }
 
     /// Repeats writes that are due, and gives up after `js_api_timeout` without progress.

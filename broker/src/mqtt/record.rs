@@ -1,21 +1,30 @@
-//! The stored record of a session: nats-server's JSON document, with three fields that it ignores.
+//! The stored record of a session: nats-server's JSON document, with `myelin_*` fields that it ignores.
 
+use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 use config::options::Mqtt;
+use jetstream::source::short_hash;
 use protocol::mqtt::{Qos, topic};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
+use super::group::Group;
 use super::message::{MESSAGES, is_reserved};
+use crate::bus::MqttOptions;
 
 /// The prefix of the subjects on which consumers deliver.
-const INBOXES: &str = "$MQTT.sub.";
+pub(super) const INBOXES: &str = "$MQTT.sub.";
 /// The end of the SID for the parent of a filter that ends in `/#`.
 const PARENT_SUFFIX: &str = " fwc";
-/// Removes the consumers of a clean session whose server has failed, which would otherwise keep messages forever.
-const CLEAN_INACTIVE_THRESHOLD: Duration = Duration::from_secs(3600);
+/// The shortest `inactive_threshold` of a session that expires. The threshold removes its consumers even if its server
+/// has failed, but a short partition must spare those of a connected client.
+const INACTIVE_THRESHOLD_MIN: Duration = Duration::from_secs(3600);
+/// The most shared subscriptions of a session.
+pub(super) const GROUPS_MAX: usize = 64;
+/// The highest subscription identifier.
+const SUBSCRIPTION_ID_MAX: u32 = 0x0fff_ffff;
 
 /// A session.
 #[derive(Debug, Default, Serialize, Deserialize)]
@@ -25,6 +34,7 @@ pub(super) struct Record {
     pub(super) origin: String,
     /// The client identifier.
     pub(super) id: String,
+    /// The session began with its connection, and ends with it.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub(super) clean: bool,
     /// The granted QoS, by the subject of the filter.
@@ -45,6 +55,30 @@ pub(super) struct Record {
     /// Written only by a connection that ends, and removed by the next one.
     #[serde(rename = "myelin_unacknowledged", skip_serializing_if = "BTreeMap::is_empty")]
     pub(super) unacknowledged: Unacknowledged,
+    /// The seconds by which the session outlives a connection; `None` for no limit.
+    #[serde(rename = "myelin_expiry", skip_serializing_if = "Option::is_none")]
+    pub(super) expiry: Option<u32>,
+    /// When the session ends, in Unix milliseconds. Written only by a connection that ends.
+    #[serde(rename = "myelin_expires_at", skip_serializing_if = "Option::is_none")]
+    pub(super) expires_at: Option<u64>,
+    /// The owner with which MQTT 5 first used the session. It tells a resumed session from a new one.
+    #[serde(rename = "myelin_lineage", skip_serializing_if = "String::is_empty")]
+    pub(super) lineage: String,
+    /// The options that differ from the default, by the subject of the filter.
+    #[serde(rename = "myelin_options", skip_serializing_if = "BTreeMap::is_empty")]
+    pub(super) options: BTreeMap<String, MqttOptions>,
+    /// The shared subscriptions, by the key of their group.
+    #[serde(rename = "myelin_groups", skip_serializing_if = "BTreeMap::is_empty")]
+    pub(super) groups: BTreeMap<String, Membership>,
+}
+
+/// A shared subscription of a session.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub(super) struct Membership {
+    /// Whether the granted QoS is 1, and not 0.
+    pub(super) acknowledges: bool,
+    pub(super) options: MqttOptions,
 }
 
 /// The packet identifier and the stream sequence of the QoS 1 messages in flight, by the name of their consumer.
@@ -67,15 +101,20 @@ pub(super) struct Consumer {
     ack_wait: u64,
     pub(super) max_ack_pending: u32,
     mem_storage: bool,
-    inactive_threshold: u64,
+    pub(super) inactive_threshold: u64,
+    /// Whether the threshold follows a session expiry interval that may have changed.
+    #[serde(skip)]
+    pub(super) follows_expiry: bool,
 }
 
 impl Consumer {
     /// A consumer for `subject` in the session with this `hash`. `unique` is a token that was never used.
-    pub(super) fn new(settings: &Mqtt, (hash, is_clean): (&str, bool), subject: &str, unique: &str) -> Self {
-        let nanos = |duration: Duration| u64::try_from(duration.as_nanos()).unwrap_or(i64::MAX as u64);
-        let threshold =
-            settings.consumer_inactive_threshold.or_else(|| is_clean.then_some(CLEAN_INACTIVE_THRESHOLD));
+    pub(super) fn new(
+        settings: &Mqtt,
+        (hash, expiry): (&str, Option<u32>),
+        subject: &str,
+        unique: &str,
+    ) -> Self {
         Self {
             durable_name: format!("{hash}_{unique}"),
             deliver_subject: format!("{INBOXES}{unique}"),
@@ -85,7 +124,8 @@ impl Consumer {
             ack_wait: nanos(settings.ack_wait),
             max_ack_pending: settings.max_ack_pending.into(),
             mem_storage: settings.consumer_memory_storage,
-            inactive_threshold: threshold.map_or(0, nanos),
+            inactive_threshold: inactive_threshold(settings, expiry).map_or(0, nanos),
+            follows_expiry: false,
         }
     }
 }
@@ -99,7 +139,7 @@ impl Record {
             remove_nulls(&mut document);
             serde_json::from_value(document)
         })?;
-        let is_token = |name: &str| subject::is_literal(name.as_bytes()) && !name.contains('.');
+        let is_name = |name: &str| subject::is_literal(name.as_bytes()) && !name.contains('.');
         record.subs.retain(|subject, qos| {
             subject::is_valid(subject.as_bytes()) && !is_reserved(subject.as_bytes()) && *qos <= 2
         });
@@ -107,19 +147,49 @@ impl Record {
         let with_consumers = record.subs.iter().filter(|(_, qos)| **qos > 0);
         for (sid, subject) in with_consumers.flat_map(|(subject, _)| sids(subject)) {
             let consumer = stored.remove(&sid).filter(|consumer| {
-                is_token(&consumer.durable_name)
-                    && consumer.deliver_subject.strip_prefix(INBOXES).is_some_and(is_token)
+                is_name(&consumer.durable_name)
+                    && consumer.deliver_subject.strip_prefix(INBOXES).is_some_and(is_name)
                     && consumer.filter_subject.strip_prefix(MESSAGES) == Some(subject)
             });
             record.cons.extend(consumer.map(|consumer| (sid, consumer)));
         }
-        record.pubrel.take_if(|consumer| !is_token(&consumer.durable_name));
+        record.pubrel.take_if(|consumer| !is_name(&consumer.durable_name));
         let is_own = |name: &str| record.cons.values().any(|consumer| consumer.durable_name == name);
         for Exchange(_, _, source) in &mut record.exchanges {
             source.take_if(|(name, _)| !is_own(name));
         }
         record.unacknowledged.retain(|name, _| is_own(name));
+        record
+            .options
+            .retain(|subject, own| record.subs.contains_key(subject) && own.id <= SUBSCRIPTION_ID_MAX);
+        let groups = std::mem::take(&mut record.groups).into_iter();
+        let groups =
+            groups.filter(|(key, own)| Group::of_key(key).is_some() && own.options.id <= SUBSCRIPTION_ID_MAX);
+        record.groups = groups.take(GROUPS_MAX).collect();
         Ok(record)
+    }
+
+    /// Whether the session is over at `now`, in Unix milliseconds, provided that its connection is.
+    pub(super) fn has_ended(&self, now: u64) -> bool {
+        self.clean || self.expiry == Some(0) || self.expires_at.is_some_and(|at| at <= now)
+    }
+
+    /// Derives the thresholds of the consumers from the expiry interval.
+    pub(super) fn follow_expiry(&mut self, settings: &Mqtt) {
+        let threshold = inactive_threshold(settings, self.expiry).map_or(0, nanos);
+        for consumer in self.cons.values_mut() {
+            (consumer.inactive_threshold, consumer.follows_expiry) = (threshold, true);
+        }
+    }
+
+    /// The client identifier as a token of subjects.
+    pub(super) fn token(&self) -> Cow<'_, str> {
+        if is_token(&self.id) { self.id.as_str().into() } else { format!("#{}", short_hash(&self.id)).into() }
+    }
+
+    /// The options of the subscription with this SID.
+    pub(super) fn options(&self, sid: &str) -> MqttOptions {
+        by_sid(&self.options, sid).unwrap_or_default()
     }
 
     /// The record of a clean session serves only to delete its consumers, so it leaves out the other filters.
@@ -148,12 +218,39 @@ impl Record {
 
     /// The QoS granted to the subscription with this SID, if it exists.
     pub(super) fn qos(&self, sid: &str) -> Option<Qos> {
-        let level = match sid.strip_suffix(PARENT_SUFFIX) {
-            Some(parent) => self.subs.get(&format!("{parent}.>")),
-            None => self.subs.get(sid),
-        };
-        Qos::new(*level?)
+        Qos::new(by_sid(&self.subs, sid)?)
     }
+}
+
+/// Looks a subscription up in a map by the subjects of filters.
+fn by_sid<T: Copy>(filters: &BTreeMap<String, T>, sid: &str) -> Option<T> {
+    match sid.strip_suffix(PARENT_SUFFIX) {
+        _ if filters.is_empty() => None,
+        Some(parent) => filters.get(&format!("{parent}.>")).copied(),
+        None => filters.get(sid).copied(),
+    }
+}
+
+/// Whether a client identifier can be a token of a subject.
+pub(super) fn is_token(id: &str) -> bool {
+    !id.contains(|char: char| char.is_ascii_whitespace() || matches!(char, '\0' | '.' | '*' | '>'))
+}
+
+/// The expiry interval that a client gets if it asks for `seconds`. No session outlives its consumers.
+pub(super) fn granted_expiry(settings: &Mqtt, seconds: u32) -> Option<u32> {
+    let max = settings.consumer_inactive_threshold.and_then(|max| u32::try_from(max.as_secs().max(1)).ok());
+    Some(seconds.min(max.unwrap_or(u32::MAX))).filter(|seconds| *seconds != u32::MAX)
+}
+
+/// The time after which JetStream deletes the unused consumers and the record of a session.
+pub(super) fn inactive_threshold(settings: &Mqtt, expiry: Option<u32>) -> Option<Duration> {
+    let of_expiry = expiry.map(|seconds| Duration::from_secs(seconds.into()).max(INACTIVE_THRESHOLD_MIN));
+    settings.consumer_inactive_threshold.or(of_expiry)
+}
+
+/// A duration as JetStream's API has it.
+pub(super) fn nanos(duration: Duration) -> u64 {
+    u64::try_from(duration.as_nanos()).unwrap_or(i64::MAX as u64)
 }
 
 /// nats-server reads a member that is `null` as absent.
@@ -201,11 +298,15 @@ mod tests {
                 "d": consumer(own, "$MQTT.sub.x", "$MQTT.msgs.>"),
             },
             "myelin_exchanges": [[1, true, ["other.x", 5]]],
+            "myelin_options": {"b": {"id": 7}, "c": {"id": 268_435_456}, "g": {"id": 1}},
+            "myelin_groups": {"g/a.>": {}, "g.*/a": {}, "g/$MQTT.>": {}, "g/a b": {}, "g": {}},
         });
         let record = Record::decode(forged.to_string().as_bytes()).unwrap();
         assert_eq!(record.subs.keys().collect::<Vec<_>>(), ["a.>", "b", "c", "d"]);
         assert_eq!(record.cons.keys().collect::<Vec<_>>(), ["a fwc"]);
         assert_eq!(record.qos("a fwc"), Some(Qos::ExactlyOnce));
+        assert_eq!(record.options.keys().collect::<Vec<_>>(), ["b"]);
+        assert_eq!(record.groups.keys().collect::<Vec<_>>(), ["g/a.>"]);
         assert_eq!(record.exchanges, [Exchange(1, true, None)]);
     }
 }

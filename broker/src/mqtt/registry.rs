@@ -10,7 +10,7 @@ use api::jetstream::stream::PubAck;
 use hashbrown::HashMap;
 use parking_lot::Mutex;
 use protocol::error::CloseReason;
-use tokio::sync::OwnedMutexGuard;
+use tokio::sync::{Notify, OwnedMutexGuard};
 
 use crate::base::clock;
 use crate::bus::{Account, Bus, Client, Delivery, Handler};
@@ -38,6 +38,8 @@ pub(super) struct Registry {
     /// so it follows the replies to this server's claims.
     domain: Mutex<String>,
     slots: Mutex<HashMap<Box<str>, Slot>>,
+    /// The sessions whose will waits for its delay.
+    watches: Mutex<HashMap<Box<str>, Arc<Notify>>>,
 }
 
 #[derive(Debug)]
@@ -60,6 +62,10 @@ impl Slot {
                 "{peer} - cid:{id} - Closing because another connection uses the same MQTT client ID"
             );
             self.taken_over = Some(clock::now());
+            // The new connection waits for this one, which therefore cannot wait for its backlog to be read.
+            if self.client.mqtt.as_ref().is_some_and(|mqtt| mqtt.encoder().is_5()) {
+                self.client.close(CloseReason::DuplicateClientId);
+            }
             self.client.out.abort(CloseReason::DuplicateClientId);
         }
     }
@@ -79,7 +85,13 @@ impl Registry {
     /// Subscribes to the claims of all servers.
     pub(super) fn start(bus: &Bus, account: &Account, server: &str, domain: &str) -> Arc<Self> {
         let (server, domain) = (server.to_owned(), Mutex::new(domain.to_owned()));
-        let registry = Arc::new(Self { id: bus.next_id(), server, domain, slots: Mutex::default() });
+        let registry = Arc::new(Self {
+            id: bus.next_id(),
+            server,
+            domain,
+            slots: Mutex::default(),
+            watches: Mutex::default(),
+        });
         let subscribed = bus.subscribe(account, b"$MQTT.JSA.*.SP.*.*", None, Arc::clone(&registry) as _);
         assert!(subscribed.is_ok(), "the subject is valid");
         registry
@@ -91,6 +103,15 @@ impl Registry {
         let mut seat = Seat { registry: Arc::clone(self), hash: hash.into(), client: client.id, turn: None };
         seat.turn = Some(turn.lock_owned().await);
         Ok(seat)
+    }
+
+    /// Reports the claims of a session from now on. An earlier watch of it gets a last notification.
+    pub(super) fn watch(self: &Arc<Self>, hash: &str) -> Watch {
+        let claimed = Arc::new(Notify::new());
+        if let Some(earlier) = self.watches.lock().insert(hash.into(), Arc::clone(&claimed)) {
+            earlier.notify_one();
+        }
+        Watch { registry: Arc::clone(self), hash: hash.into(), claimed }
     }
 
     fn replace(&self, hash: &str, client: &Arc<Client>) -> Result<Arc<tokio::sync::Mutex<()>>, Conflict> {
@@ -122,6 +143,9 @@ impl Handler for Registry {
     fn deliver(&self, delivery: &Delivery<'_>) -> bool {
         let hash = subject::tokens(delivery.routed_by).nth(4).and_then(|hash| str::from_utf8(hash).ok());
         let Some(hash) = hash.filter(|_| delivery.origin.client().is_none()) else { return false };
+        if let Some(claimed) = self.watches.lock().get(hash) {
+            claimed.notify_one();
+        }
         let mut slots = self.slots.lock();
         let Some(slot) = slots.get_mut(hash) else { return true };
         let ack = serde_json::from_slice::<PubAck>(&delivery.message.payload[delivery.message.header_len..]);
@@ -137,6 +161,24 @@ impl Handler for Registry {
             }
         }
         true
+    }
+}
+
+/// The interest in the claims of one session.
+#[derive(Debug)]
+pub(super) struct Watch {
+    registry: Arc<Registry>,
+    pub(super) hash: Box<str>,
+    /// Notified when a connection may have claimed the session. Only the record says whether one has.
+    pub(super) claimed: Arc<Notify>,
+}
+
+impl Drop for Watch {
+    fn drop(&mut self) {
+        let mut watches = self.registry.watches.lock();
+        if watches.get(&self.hash).is_some_and(|own| Arc::ptr_eq(own, &self.claimed)) {
+            watches.remove(&self.hash);
+        }
     }
 }
 

@@ -143,8 +143,19 @@ impl Requests {
 
     /// Sends a message that needs no reply.
     pub(super) fn notify(&self, publisher: &mut Publisher, subject: &[u8], payload: &[u8]) {
-        let Some(subject) = &self.map(subject) else { return };
-        publisher.send(&self.account, &Envelope { to: subject, subject, reply: None, headers: b"", payload });
+        self.post(publisher, subject, None, payload);
+    }
+
+    /// Sends a message whose replies the caller receives itself. Returns whether it has a receiver.
+    pub(super) fn post(
+        &self,
+        publisher: &mut Publisher,
+        subject: &[u8],
+        reply: Option<&[u8]>,
+        payload: &[u8],
+    ) -> bool {
+        let Some(subject) = &self.map(subject) else { return false };
+        publisher.send(&self.account, &Envelope { to: subject, subject, reply, headers: b"", payload }) > 0
     }
 
     /// Sends a request, whose reply notifies `wake`. Returns `None` if it has no receiver. The caller must flush.

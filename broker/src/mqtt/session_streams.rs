@@ -6,7 +6,7 @@ use jetstream::source::short_hash;
 
 use super::record::Record;
 use super::requests::StoreError;
-use super::store::{Query, Store};
+use super::store::{Query, Save, Store};
 
 /// The start of such a stream's name and subject. The hash of the client identifier follows.
 const PREFIX: &str = "$MQTT_sess_";
@@ -27,7 +27,7 @@ async fn convert_one(store: &Store, name: &str) -> Result<(), StoreError> {
         return Ok(());
     };
     // A record that exists already is newer.
-    store.save_session(hash, &stored.data, 0, false).await?;
+    store.save_session(hash, &stored.data, 0, Save::Update).await?;
     store.delete_stream(name).await?;
     tracing::info!("Moved the MQTT session in the stream {name:?} to $MQTT_sess");
     Ok(())

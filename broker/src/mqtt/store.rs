@@ -2,18 +2,18 @@
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use std::time::Duration;
 
 use api::error::jetstream::ErrorCode;
 use api::jetstream::stream::{PubAck, StoredMessage};
 use jetstream::source::short_hash;
-use serde::Deserialize;
 use serde::de::{DeserializeOwned, IgnoredAny};
+use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
 use super::message::{self, Owned};
-use super::record::Consumer;
 use super::requests::{PLAIN, Requests, StoreError};
-use crate::bus::{Account, Bus};
+use crate::bus::{Account, Bus, Publisher};
 
 /// One record per session.
 pub(super) const SESSIONS: &str = "$MQTT_sess";
@@ -35,6 +35,18 @@ pub(super) struct Progress {
     pub(super) delivered: Position,
     pub(super) ack_floor: Position,
     pub(super) num_ack_pending: u64,
+    pub(super) config: Value,
+}
+
+/// The kind of a write to a session's record.
+#[derive(Debug, Clone, Copy)]
+pub(super) enum Save {
+    /// The first of a connection, which is announced to the other servers through its reply subject.
+    Claim,
+    /// A later one.
+    Update,
+    /// The last of a connection. The stream deletes the record after this time, if it allows TTLs.
+    Expiring(Duration),
 }
 
 /// A stream sequence in consumer info.
@@ -90,6 +102,9 @@ pub(super) struct Store {
     domain: String,
     /// Whether the streams are known to exist.
     is_ready: AtomicBool,
+    /// Whether enabling TTLs was tried since then, and whether the streams accept them.
+    is_ttl_settled: AtomicBool,
+    allows_ttl: AtomicBool,
     preparing: tokio::sync::Mutex<()>,
 }
 
@@ -108,6 +123,8 @@ impl Store {
             api_prefix: named.map_or_else(|| "$JS.API.".to_owned(), |domain| format!("$JS.{domain}.API.")),
             domain: named.or(of_account).or(options.jetstream.domain.as_ref()).cloned().unwrap_or_default(),
             is_ready: AtomicBool::new(false),
+            is_ttl_settled: AtomicBool::new(false),
+            allows_ttl: AtomicBool::new(false),
             preparing: tokio::sync::Mutex::new(()),
         }
     }
@@ -117,7 +134,7 @@ impl Store {
     }
 
     /// The subject under which a session's record is stored, after the account's mappings.
-    pub(super) fn stored_session_subject(&self, hash: &str) -> String {
+    fn stored_session_subject(&self, hash: &str) -> String {
         let subject = self.session_subject(hash);
         let mapped = self.requests.map(subject.as_bytes());
         mapped.map(|mapped| String::from_utf8_lossy(&mapped).into_owned()).unwrap_or(subject)
@@ -171,6 +188,51 @@ impl Store {
     /// Makes the next connection look for missing streams.
     pub(super) fn invalidate(&self) {
         self.is_ready.store(false, Relaxed);
+        self.is_ttl_settled.store(false, Relaxed);
+    }
+
+    /// Stops using TTLs if a stream has refused one, as after it was recreated.
+    pub(super) fn note_failure(&self, error: &StoreError) {
+        if error.is(&[ErrorCode::MESSAGE_TTL_DISABLED]) {
+            self.allows_ttl.store(false, Relaxed);
+            self.invalidate();
+        }
+    }
+
+    pub(super) fn allows_ttl(&self) -> bool {
+        self.allows_ttl.load(Relaxed)
+    }
+
+    /// Sets `allow_msg_ttl` on the streams whose contents expire. MQTT works without, but keeps them for longer.
+    pub(super) async fn enable_ttl(&self) {
+        if self.is_ttl_settled.load(Relaxed) {
+            return;
+        }
+        let Ok(_turn) = tokio::time::timeout(self.requests.timeout(), self.preparing.lock()).await else {
+            return;
+        };
+        if self.is_ttl_settled.load(Relaxed) {
+            return;
+        }
+        let enable = async |name: &str| {
+            let mut config = self.summary(name).await?.config;
+            if config.is_object() && config["allow_msg_ttl"] != true {
+                config["allow_msg_ttl"] = true.into();
+                let updated = self.api(format_args!("STREAM.UPDATE.{name}"), &config);
+                let IgnoredAny = updated.await?;
+            }
+            Ok::<_, StoreError>(())
+        };
+        let outcome = tokio::try_join!(enable(SESSIONS), enable(MESSAGES), enable(RETAINED));
+        if let Err(error) = &outcome {
+            tracing::warn!(
+                "Cannot set allow_msg_ttl on the MQTT streams of account {:?}, so they keep expired messages and \
+                 sessions: {error}",
+                self.account
+            );
+        }
+        self.allows_ttl.store(outcome.is_ok(), Relaxed);
+        self.is_ttl_settled.store(!matches!(outcome, Err(StoreError::Unavailable(_))), Relaxed);
     }
 
     /// Returns `None` if the stream was missing.
@@ -313,8 +375,8 @@ impl Store {
     }
 
     /// Deletes a client's QoS 2 messages that wait for PUBREL.
-    pub(super) async fn purge_unreleased(&self, client_id: &str) -> Result<(), StoreError> {
-        let filter = format!("{}{client_id}.*", message::UNRELEASED);
+    pub(super) async fn purge_unreleased(&self, client: &str) -> Result<(), StoreError> {
+        let filter = format!("{}{client}.*", message::UNRELEASED);
         // Reading first spares most sessions a synced write.
         if self.get(UNRELEASED, Query::Last(&filter)).await?.is_some() {
             let purge = self.api(format_args!("STREAM.PURGE.{UNRELEASED}"), &json!({"filter": filter}));
@@ -324,26 +386,72 @@ impl Store {
     }
 
     /// Replaces the record at `previous`, which is zero for none. Returns the new sequence, or `None` if the
-    /// record has changed. A claim is announced to the other servers through its reply subject.
+    /// record has changed.
     pub(super) async fn save_session(
         &self,
         hash: &str,
         record: &[u8],
         previous: u64,
-        is_claim: bool,
+        save: Save,
     ) -> Result<Option<u64>, StoreError> {
         let previous = previous.to_string();
-        let headers = message::header_block(&[("Nats-Expected-Last-Subject-Sequence", previous.as_bytes())]);
+        let ttl = match save {
+            Save::Expiring(ttl) if self.allows_ttl() => (ttl.as_secs() + 1).to_string(),
+            _ => String::new(),
+        };
+        let headers = message::header_block(&[
+            ("Nats-Expected-Last-Subject-Sequence", previous.as_bytes()),
+            (message::TTL, ttl.as_bytes()),
+        ]);
         let request = Owned::new(&[self.session_subject(hash).as_bytes()], &headers, record);
-        let kind = if is_claim { format!("SP.{hash}") } else { PLAIN.to_owned() };
-        let ack = self.requests.call(&request, &kind).await;
+        let kind = if matches!(save, Save::Claim) { format!("SP.{hash}") } else { PLAIN.to_owned() };
+        let ack = self.requests.call(&request, &kind).await.inspect_err(|error| self.note_failure(error));
         Ok(optional::<PubAck>(ack, &[ErrorCode::STREAM_WRONG_LAST_SEQUENCE])?.map(|ack| ack.seq))
     }
 
-    pub(super) async fn create_consumer(&self, consumer: &Consumer) -> Result<(), StoreError> {
-        let (name, body) = (&consumer.durable_name, json!({"stream_name": MESSAGES, "config": consumer}));
+    /// Creates a consumer of the messages, or updates it.
+    pub(super) async fn put_consumer(
+        &self,
+        name: &str,
+        config: &(impl Serialize + Sync),
+    ) -> Result<(), StoreError> {
+        let body = json!({"stream_name": MESSAGES, "config": config});
         let created = self.api(format_args!("CONSUMER.DURABLE.CREATE.{MESSAGES}.{name}"), &body);
         created.await.map(|IgnoredAny| ())
+    }
+
+    /// Changes the threshold, in nanoseconds, of a consumer that has this configuration.
+    pub(super) async fn set_inactive_threshold(
+        &self,
+        name: &str,
+        config: &Value,
+        threshold: u64,
+    ) -> Result<(), StoreError> {
+        let Some(mut config) = config.as_object().cloned() else { return Ok(()) };
+        let before = config.insert("inactive_threshold".to_owned(), threshold.into());
+        if before.and_then(|before| before.as_u64()).unwrap_or(0) == threshold {
+            return Ok(());
+        }
+        self.put_consumer(name, &config).await
+    }
+
+    /// Asks a pull consumer to send up to `batch` messages to `inbox` within `wait`. Returns whether the request has a
+    /// receiver. The caller must flush.
+    pub(super) fn pull(
+        &self,
+        publisher: &mut Publisher,
+        (name, inbox): (&str, &str),
+        batch: usize,
+        wait: Duration,
+    ) -> bool {
+        let subject = format!("{}CONSUMER.MSG.NEXT.{MESSAGES}.{name}", self.api_prefix);
+        let body = format!(r#"{{"batch":{batch},"expires":{}}}"#, wait.as_nanos());
+        self.requests.post(publisher, subject.as_bytes(), Some(inbox.as_bytes()), body.as_bytes())
+    }
+
+    /// The stored record of a session.
+    pub(super) async fn session(&self, hash: &str) -> Result<Option<StoredMessage>, StoreError> {
+        self.get(SESSIONS, Query::Last(&self.stored_session_subject(hash))).await
     }
 
     /// `None` if the consumer does not exist.

@@ -46,7 +46,7 @@ async fn close_clients(server: &Arc<Server>, duration: Duration) {
     let mut random = Random::new(server.bus.seed());
     tracing::info!("Closing existing clients");
     for client in clients {
-        client.out.finish(b"", CloseReason::ServerShutdown);
+        client.close(CloseReason::ServerShutdown);
         let part = f64::from(500 + random.below(500)) / 1000.0;
         sleep(share.mul_f64(part)).await;
     }

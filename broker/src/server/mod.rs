@@ -70,6 +70,7 @@ pub struct Server {
     pub files: Mutex<files::Written>,
     bus: Arc<Bus>,
     client_service: Arc<ClientService>,
+    delayed_wills: Arc<crate::mqtt::DelayedWills>,
     route_service: Arc<RouteService>,
     gateway_service: Arc<GatewayService>,
     leaf_service: Arc<LeafService>,
@@ -134,7 +135,7 @@ impl Server {
         ));
         let http = Arc::new(HttpService::new(Arc::clone(&reporter))?);
         let system = Arc::new(SystemService::new(Arc::clone(&reporter), reloads));
-        crate::mqtt::install(&client_service);
+        let delayed_wills = crate::mqtt::install(&client_service);
         client_service.set_observer(Arc::clone(&system) as _);
         leaf_service.set_observer(Arc::clone(&system) as _);
         if bus.options().leafnodes.listen.is_some() {
@@ -148,6 +149,7 @@ impl Server {
             files: Mutex::default(),
             bus,
             client_service,
+            delayed_wills,
             route_service,
             gateway_service,
             leaf_service,
@@ -209,9 +211,11 @@ impl Server {
         self.http.close();
         self.with_jetstream(JetStream::take_leave).await;
         for client in self.bus.clients.all() {
-            client.out.finish(b"", CloseReason::ServerShutdown);
+            client.close(CloseReason::ServerShutdown);
         }
         drain(|| self.bus.clients.count()).await;
+        self.delayed_wills.end_delays();
+        drain(|| self.delayed_wills.bytes()).await;
         self.with_jetstream(JetStream::stop).await;
         self.leaf_service.shut_down().await;
         drain(|| self.bus.leafnodes.count()).await;

@@ -30,9 +30,10 @@ pub(super) async fn reload(service: &Arc<SystemService>, body: &[u8]) -> Option<
 /// Closes one client or leafnode.
 pub(super) fn kick(service: &SystemService, body: &[u8]) -> Option<Answer> {
     to_connection(service, body, "no such client or leafnode id", |id| {
-        let client = service.bus.clients.get(id).map(|client| Arc::clone(&client.out));
-        let out = client.or_else(|| Some(Arc::clone(&service.bus.leafnodes.get(id)?.link.out)))?;
-        out.finish(b"", CloseReason::Kicked);
+        match service.bus.clients.get(id) {
+            Some(client) => client.close(CloseReason::Kicked),
+            None => service.bus.leafnodes.get(id)?.link.out.finish(b"", CloseReason::Kicked),
+        }
         Some(())
     })
 }

@@ -198,9 +198,17 @@ impl Outbound {
 
     /// Appends a message without a trailing CR LF, as MQTT frames it.
     #[inline]
-    pub fn append_packet(&self, payload: &[u8], header: impl FnOnce(&mut Vec<u8>)) -> Appended {
+    pub fn append_packet(
+        &self,
+        properties: &[u8],
+        payload: &[u8],
+        header: impl FnOnce(&mut Vec<u8>),
+    ) -> Appended {
         self.append_with(|state| {
             state.queue.push_line(&self.lease, header);
+            if !properties.is_empty() {
+                state.queue.push(&self.lease, properties);
+            }
             state.queue.push(&self.lease, payload);
             state.sent.messages += 1;
             state.sent.bytes += payload.len() as u64;

@@ -63,9 +63,13 @@ impl Client {
     }
 
     /// Connects as an MQTT client with a clean session.
-    pub(crate) fn mqtt(address: SocketAddr, id: &str) -> Result<Self> {
+    pub(crate) fn mqtt(address: SocketAddr, version: mqtt::Version, id: &str) -> Result<Self> {
         let mut client = Self { is_mqtt: true, ..Self::new(Stream::Tcp(dial(address)?)) };
-        client.exchange(&mqtt::connect(id), &mqtt::CONNACK).context("handshake")?;
+        client.send(&version.connect(id))?;
+        // The properties of version 5 differ between servers, but take less than 128 bytes.
+        let header = client.bytes(2).context("handshake")?.to_vec();
+        let body = client.bytes(header[1].into()).context("handshake")?;
+        ensure!(header[0] == 0x20 && body.starts_with(&[0, 0]), "the server refuses CONNECT with {body:?}");
         Ok(client)
     }
 

@@ -56,6 +56,7 @@ fn compare(options: &Options, programs: &[PathBuf; 2], rounds: usize) -> Result<
     let pinning = options.pin.then(Pinning::choose).transpose()?;
     let setup = setup(options, pinning);
     let versions = [server::version(&programs[0])?, server::version(&programs[1])?];
+    let peer = if server::is_mosquitto(&programs[1]) { "Mosquitto" } else { "nats-server" };
     let mut comparisons =
         Vec::from_iter(options.cases.iter().map(|(case, _)| Comparison { case, rounds: Vec::new() }));
     // Each round runs all cases. The speed of a shared disk drifts over minutes, and would otherwise favour some.
@@ -64,7 +65,7 @@ fn compare(options: &Options, programs: &[PathBuf; 2], rounds: usize) -> Result<
             progress(&format!("{name}, round {} of {rounds}", round + 1))?;
             comparison.rounds.push(one_round(options, programs, pinning, (name, *case), round)?);
             // Shown at once, so that a later case that fails does not cost these results.
-            progress(&format!("{name}\n{}", report::markdown(&comparison.rows())))?;
+            progress(&format!("{name}\n{}", report::markdown(&comparison.rows(), peer)))?;
         }
     }
     let rows = Vec::from_iter(comparisons.iter().flat_map(Comparison::rows));
@@ -75,9 +76,9 @@ fn compare(options: &Options, programs: &[PathBuf; 2], rounds: usize) -> Result<
         });
         return Ok(format!("{document:#}\n"));
     }
-    let table = report::markdown(&rows);
+    let table = report::markdown(&rows, peer);
     let [ours, reference] = versions;
-    Ok(format!("Myelin: {ours}. nats-server: {reference}.\n{setup}, {rounds} rounds.\n\n{table}"))
+    Ok(format!("Myelin: {ours}. {peer}: {reference}.\n{setup}, {rounds} rounds.\n\n{table}"))
 }
 
 /// Both servers once. Who is first changes from round to round, so that a drift of the machine favours neither.

@@ -1,25 +1,38 @@
-//! The few MQTT 3.1.1 packets that the cases send and expect.
+//! The few MQTT packets that the cases send and expect.
 
-/// CONNACK that accepts a new session.
-pub(crate) const CONNACK: [u8; 4] = [0x20, 2, 0, 0];
 pub(crate) const PINGREQ: [u8; 2] = [0xC0, 0];
 pub(crate) const PINGRESP: [u8; 2] = [0xD0, 0];
 
-/// CONNECT with a clean session and no keep-alive.
-pub(crate) fn connect(id: &str) -> Vec<u8> {
-    packet(0x10, &[&string("MQTT"), &[4, 2, 0, 0], &string(id)])
+/// A version of the protocol, by its level in CONNECT.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Version {
+    V311 = 4,
+    V5 = 5,
 }
 
-/// SUBSCRIBE, and the SUBACK that grants it.
-pub(crate) fn subscribe(filter: &str, qos: u8) -> (Vec<u8>, [u8; 5]) {
-    (packet(0x82, &[&[0, 1], &string(filter), &[qos]]), [0x90, 3, 0, 1, qos])
-}
+impl Version {
+    /// CONNECT with a clean session and no keep-alive.
+    pub(crate) fn connect(self, id: &str) -> Vec<u8> {
+        packet(0x10, &[&string("MQTT"), &[self as u8, 2, 0, 0], self.no_properties(), &string(id)])
+    }
 
-/// PUBLISH, with QoS 1 if it has a packet identifier.
-pub(crate) fn publish(topic: &str, id: Option<u16>, payload: &[u8]) -> Vec<u8> {
-    match id {
-        Some(id) => packet(0x32, &[&string(topic), &id.to_be_bytes(), payload]),
-        None => packet(0x30, &[&string(topic), payload]),
+    /// SUBSCRIBE, and the SUBACK that grants it.
+    pub(crate) fn subscribe(self, filter: &str, qos: u8) -> (Vec<u8>, Vec<u8>) {
+        let head = [&[0, 1], self.no_properties()].concat();
+        (packet(0x82, &[&head, &string(filter), &[qos]]), packet(0x90, &[&head, &[qos]]))
+    }
+
+    /// PUBLISH, with QoS 1 if it has a packet identifier.
+    pub(crate) fn publish(self, topic: &str, id: Option<u16>, payload: &[u8]) -> Vec<u8> {
+        match id {
+            Some(id) => packet(0x32, &[&string(topic), &id.to_be_bytes(), self.no_properties(), payload]),
+            None => packet(0x30, &[&string(topic), self.no_properties(), payload]),
+        }
+    }
+
+    /// The bytes that say that a packet has no properties.
+    pub(crate) fn no_properties(self) -> &'static [u8] {
+        if self == Self::V5 { &[0] } else { &[] }
     }
 }
 

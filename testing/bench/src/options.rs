@@ -7,6 +7,7 @@ use std::time::Duration;
 use anyhow::{Context, Result, bail, ensure};
 
 use crate::cases::{Case, Settings, Sizes, defaults, find};
+use crate::server::is_mosquitto;
 
 /// What is printed for `--help` and no arguments.
 pub(crate) const HELP: &str = "\
@@ -14,6 +15,7 @@ Load generator for NATS servers.
 
   bench compare --ours PROGRAM --reference PROGRAM [--cases NAME,NAME] [--rounds 3] [options]
       Starts both servers alternately, a fresh process for each case and round, and prints the figures side by side.
+      The reference is nats-server or, for the mqtt and mqtt5 cases, a program named mosquitto.
   bench run --server ADDRESS:PORT [--pid PID] [options] [CASE ...]
       Runs cases against a server that is running; with its process id also CPU and memory.
   bench sync [--directory DIRECTORY] [--seconds N]
@@ -49,7 +51,7 @@ Sizes of the workloads and scale groups:
   --replay-mib N          stream that is replayed from a cold cache (default 20480)
   --replay-memory-mib N   the server's cgroup limit meanwhile, which needs root; 0 for none (default 512)
 
-Groups and their cases (default: all but scale; run leaves out cases that start or stop servers):
+Groups and their cases (default: all but mqtt5 and scale; run leaves out cases that start or stop servers):
   core       publish-16 publish-128 publish-1024 deliver-16 deliver-128 deliver-1024 deliver-16k deliver-256k
              lagging-1k lagging-16k lagging-256k cli-1k cli-16k cli-256k fan-out-5 fan-out-100 queue-8
              request connections subscriptions
@@ -65,6 +67,7 @@ Groups and their cases (default: all but scale; run leaves out cases that start 
              r3-catch-up r3-keys-fetch r3-keys-workers r3-keys-election
   workloads  large-r1 large-r3 object-r3 latency-alone latency-mixed publishers-48 kv-watches events
              kv-overwrite json-s2 service, and deliver-16k js-acks js-interior from above
+  mqtt5      mqtt5-qos0 mqtt5-qos1-100 mqtt5-connections
   scale      scale-connections scale-subjects scale-replay
 
 Stores are created in TMPDIR: point it at the disk you want to measure. The cli cases run `nats` from PATH,
@@ -181,6 +184,12 @@ pub(crate) fn parse(mut arguments: impl Iterator<Item = String>) -> Result<Optio
     options.command = match verb.as_str() {
         "compare" => {
             let programs = [ours.context("--ours is missing")?, reference.context("--reference is missing")?];
+            let other = options.cases.iter().find(|(_, case)| !matches!(case, Case::Mqtt(..)));
+            if let Some((name, _)) = other.filter(|_| is_mosquitto(&programs[1])) {
+                bail!(
+                    "Mosquitto cannot run the case {name}; choose MQTT cases, as in --cases mqtt5,mqtt-qos0"
+                );
+            }
             Command::Compare { programs, rounds }
         }
         "run" => Command::Run { server: server.context("--server is missing")?, process },

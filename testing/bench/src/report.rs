@@ -46,10 +46,9 @@ impl Comparison {
 }
 
 /// The rows of a comparison as a Markdown table.
-pub(crate) fn markdown(rows: &[Row]) -> String {
-    let mut text = String::from(
-        "| Case | Figure | Myelin | nats-server | Ratio | Spread |\n|---|---|--:|--:|--:|--:|\n",
-    );
+pub(crate) fn markdown(rows: &[Row], peer: &str) -> String {
+    let mut text =
+        format!("| Case | Figure | Myelin | {peer} | Ratio | Spread |\n|---|---|--:|--:|--:|--:|\n",);
     for row in rows {
         let (ratio, spread) = row.ratio.map_or_else(
             || ("-".to_owned(), "-".to_owned()),
@@ -128,7 +127,7 @@ mod tests {
 
     #[test]
     fn table_has_one_line_per_figure() {
-        let text = markdown(&sample());
+        let text = markdown(&sample(), "nats-server");
         let lines: Vec<&str> = text.lines().collect();
         assert_eq!(lines.len(), 4);
         assert_eq!(lines[2], "| publish-16 | rate | 4.00 M/s | 2.00 M/s | 2.50 | 2.00-3.00 |");

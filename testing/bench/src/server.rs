@@ -15,6 +15,7 @@ use tempfile::TempDir;
 use crate::cgroup::Cgroup;
 use crate::client::{Client, PATIENCE, STORE_PATIENCE};
 use crate::measure::Target;
+use crate::mqtt::Version;
 use crate::ports::free_addresses;
 use crate::store::evict;
 
@@ -115,6 +116,28 @@ impl Server {
             let sync = if setup == Setup::Synced { "sync_interval: always" } else { "" };
             config.push_str(&format!("jetstream {{\n  store_dir: {store:?}\n  {sync}\n}}\n"));
         }
+        Self::launch(Launcher { program, pinning }, directory, address, &config)
+    }
+
+    /// Starts Mosquitto with Myelin's window and without a limit on queues. It keeps messages only in memory, since it
+    /// cannot sync them before it acknowledges.
+    pub(crate) fn start_mosquitto(launcher: Launcher<'_>, address: SocketAddr) -> Result<Self> {
+        // A change of user would undo `ending_with_us`. The setting has no effect unless root starts it.
+        let config = format!(
+            "listener {} {}\nallow_anonymous true\nuser root\nconnection_messages false\nset_tcp_nodelay true\n\
+             max_inflight_messages 1024\nmax_queued_messages 0\n",
+            address.port(),
+            address.ip()
+        );
+        Self::launch(launcher, tempfile::Builder::new().prefix("bench-").tempdir()?, address, &config)
+    }
+
+    fn launch(
+        Launcher { program, pinning }: Launcher<'_>,
+        directory: TempDir,
+        address: SocketAddr,
+        config: &str,
+    ) -> Result<Self> {
         fs::write(directory.path().join("server.conf"), config)?;
         let child = spawn(ending_with_us(program), directory.path(), pinning)?;
         let mut server = Self { child, address, program: program.to_owned(), pinning, directory };
@@ -185,7 +208,12 @@ impl Server {
             if let Some(status) = self.child.try_wait()? {
                 bail!("ended with {status}; its log: {}", self.log_tail());
             }
-            let Err(error) = Client::connect(self.address) else { return Ok(()) };
+            let connected = if is_mosquitto(&self.program) {
+                Client::mqtt(self.address, Version::V311, "probe")
+            } else {
+                Client::connect(self.address)
+            };
+            let Err(error) = connected else { return Ok(()) };
             // A refused login is an answer too.
             if format!("{error:#}").contains("Authorization Violation") {
                 return Ok(());
@@ -271,10 +299,15 @@ fn in_cgroup(cgroup: &Cgroup, program: &Path) -> Command {
     command
 }
 
+/// Whether the program is Mosquitto, which has another configuration and speaks only MQTT.
+pub(crate) fn is_mosquitto(program: &Path) -> bool {
+    program.file_name().is_some_and(|name| name == "mosquitto")
+}
+
 /// The first line of what the program says about its version.
 pub(crate) fn version(program: &Path) -> Result<String> {
     let output = Command::new(program)
-        .arg("--version")
+        .arg(if is_mosquitto(program) { "-h" } else { "--version" })
         .stdin(Stdio::null())
         .output()
         .with_context(|| format!("cannot run {}", program.display()))?;

@@ -168,6 +168,20 @@ fn compare_measures_leafnodes_gateways_and_mqtt() {
 }
 
 #[test]
+fn compare_measures_both_versions_of_mqtt_against_mosquitto() {
+    // Debian installs it outside the `PATH` of most users.
+    let mut command = program();
+    command.env("PATH", format!("{}:/usr/sbin", std::env::var("PATH").unwrap_or_default()));
+    // nats-server cannot stand in for our server here.
+    let ours = std::env::var("MYELIN_BROKER").unwrap_or_else(|_| "mosquitto".to_owned());
+    let results = compare_with(command, "mqtt5,mqtt-qos0", &format!("--ours {ours} --reference mosquitto"));
+    for case in ["mqtt5-qos0", "mqtt5-qos1-100", "mqtt-qos0"] {
+        assert!(figure(&results, case, "rate") > 0.0, "rate of {case}");
+    }
+    assert!(figure(&results, "mqtt5-connections", "RSS per connection") >= 0.0);
+}
+
+#[test]
 fn compare_measures_every_case_with_streams() {
     let results = compare("jetstream");
     let rates = [

@@ -1,23 +1,30 @@
 //! Invariants of the MQTT parser and of the conversions that its output goes through.
 
 use protocol::Step;
-use protocol::mqtt::encode::{self, Flags};
+use protocol::mqtt::encode::{Content, Encoder, Flags};
+use protocol::mqtt::headers::{Exchange, Metadata, PROPERTIES_BYTES_MAX};
+use protocol::mqtt::properties::Properties;
 use protocol::mqtt::topic::{self, Topic};
-use protocol::mqtt::{Limits, Packet, Publish, parse, sparkplug};
+use protocol::mqtt::{Limits, Packet, Publish, Qos, Version, connect_version, parse, sparkplug};
 
-/// No prefix of a packet is a packet or an error, and accepted topics survive the way to a subscriber.
+/// No prefix of a packet is a packet or an error, and accepted messages survive the way to a subscriber.
 pub(crate) fn check(data: &[u8]) {
-    for is_connected in [false, true] {
-        let (limits, mut rest) = (Limits { is_connected, payload_max: 4096 }, data);
+    for version in [None, Some(Version::V311), Some(Version::V5)] {
+        let (limits, mut rest) = (Limits { version, payload_max: 4096 }, data);
         while let Ok(Step::Op { op, consumed }) = parse(rest, limits) {
             for length in [0, 1, consumed / 2, consumed - 1] {
                 let early = parse(&rest[..length], limits);
                 assert!(matches!(early, Ok(Step::NeedMore { hint }) if hint == 0 || hint == consumed));
             }
             match op {
-                Packet::Publish(publish) => check_publish(&publish),
+                Packet::Connect(connect) => {
+                    assert_eq!(connect_version(rest), Some(connect.version));
+                    connect.will.iter().for_each(|will| check_properties(will.properties.get()));
+                }
+                Packet::Publish(publish) => check_publish(&publish, version.unwrap()),
                 Packet::Subscribe(_, filters) => {
-                    for subject in filters.iter().filter_map(|(name, _)| topic::filter_to_subject(name).ok())
+                    for subject in
+                        filters.iter().filter_map(|filter| topic::filter_to_subject(&filter.name).ok())
                     {
                         assert!(subject::is_valid(subject.as_bytes()));
                     }
@@ -27,6 +34,11 @@ pub(crate) fn check(data: &[u8]) {
             rest = &rest[consumed..];
         }
     }
+    connect_version(data);
+    if let Ok(properties) = Properties::of_message(data) {
+        check_properties(properties);
+    }
+    check_headers(data);
     if let Some(topic) = Topic::new(data) {
         let mut name = Vec::new();
         topic.write(&mut name);
@@ -34,7 +46,7 @@ pub(crate) fn check(data: &[u8]) {
     }
 }
 
-fn check_publish(publish: &Publish<'_>) {
+fn check_publish(publish: &Publish<'_>, version: Version) {
     if let Some(stamped) = sparkplug::with_timestamp(publish.payload, 1 << 40) {
         assert_eq!(sparkplug::with_timestamp(&stamped, 1 << 40).as_ref(), Some(&stamped));
     }
@@ -43,11 +55,44 @@ fn check_publish(publish: &Publish<'_>) {
         return;
     }
     assert!(subject::is_literal(&subject));
-    let topic = Topic::new(&subject).unwrap();
-    let flags = Flags { qos: publish.qos, id: publish.id, is_duplicate: false, retain: publish.retain };
-    let mut bytes = Vec::new();
-    encode::publish_header(&mut bytes, &topic, flags, publish.payload.len());
-    bytes.extend_from_slice(publish.payload);
-    let read = parse(&bytes, Limits { is_connected: true, payload_max: usize::MAX });
-    assert_eq!(read, Ok(Step::Op { op: Packet::Publish(*publish), consumed: bytes.len() }));
+    check_properties(publish.properties);
+    let metadata = Metadata { properties: publish.properties.forwarded(), ..Metadata::default() };
+    let (qos, id, retain) = (publish.qos, publish.id, publish.retain);
+    let headers = &metadata.live_block(qos, retain);
+    let content = Content { subject: &subject, headers, payload: publish.payload, exchange: Exchange::None };
+    let bytes = Encoder::new(version)
+        .publish(&content, Flags { qos, id, retain, ..Flags::PLAIN }, || 0)
+        .unwrap()
+        .to_vec();
+    let read = parse(&bytes, Limits { version: Some(version), payload_max: usize::MAX });
+    let Ok(Step::Op { op: Packet::Publish(read), consumed }) = read else { panic!("{read:?}") };
+    assert_eq!(consumed, bytes.len());
+    // Sparkplug changes the flags or the payload on purpose.
+    if sparkplug::kind(&subject).is_none() {
+        assert_eq!(read, Publish { properties: metadata.properties.get(), ..*publish });
+    }
+}
+
+/// Properties survive in headers, and add none that a server acts on.
+fn check_properties(properties: Properties<'_>) {
+    let metadata = Metadata { properties: properties.forwarded(), ..Metadata::default() };
+    let block = metadata.live_block(Qos::AtMostOnce, false);
+    if properties.as_bytes().len() <= PROPERTIES_BYTES_MAX {
+        assert_eq!(Metadata::read(&block), metadata);
+    }
+    let text = str::from_utf8(&block).unwrap().to_ascii_lowercase();
+    for line in text.split(['\r', '\n']).skip(1) {
+        assert!(!line.starts_with("nats-") && !line.starts_with("kv-"), "{line}");
+    }
+    assert!(text.matches("\nnmqtt-").count() <= 2);
+}
+
+/// Whatever a NATS client sends as headers or as its reply subject, the subscriber gets a valid packet.
+fn check_headers(data: &[u8]) {
+    for exchange in [Exchange::None, Exchange::ImportedRequest(data), Exchange::Response(Some(b"1"))] {
+        let content = Content { subject: b"a", headers: data, payload: b"", exchange };
+        let bytes = Encoder::new(Version::V5).publish(&content, Flags::PLAIN, || 1 << 40).unwrap().to_vec();
+        let read = parse(&bytes, Limits { version: Some(Version::V5), payload_max: usize::MAX });
+        assert!(matches!(read, Ok(Step::Op { consumed, .. }) if consumed == bytes.len()), "{read:?}");
+    }
 }

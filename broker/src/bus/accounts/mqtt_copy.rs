@@ -4,6 +4,7 @@
 //! stream takes no copy, the subscriptions get the live message with QoS 0.
 
 use codec::header;
+use protocol::mqtt::headers::Metadata;
 use protocol::mqtt::{self, Qos};
 
 use crate::bus::dispatch::Dispatch;
@@ -26,8 +27,10 @@ pub(super) fn store(
     if !is_from_mqtt && !is_stored(message) {
         return None;
     }
-    let has_copy = is_from_mqtt && {
-        let headers = mqtt::headers::plain(qos);
+    // The copy of a request would lack the reply subject, which is the only way back to the importing account.
+    let has_copy = is_from_mqtt && message.reply.is_none() && {
+        let retain = mqtt::headers::is_retained(message.headers());
+        let headers = &*Metadata::read(message.headers()).live_block(qos, retain);
         let subject = &[MqttClient::STORED_PREFIX.as_bytes(), subject].concat();
         let payload = &[headers, &message.payload[message.header_len..]].concat();
         dispatch.send_in(exporter, Message { subject, reply: None, header_len: headers.len(), payload })

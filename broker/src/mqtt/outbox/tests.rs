@@ -12,7 +12,11 @@ fn source(sequence: u64) -> Source {
 
 fn delivery(sequence: u64, qos: Qos) -> Outgoing {
     let message = Owned::new(&[b"t"], b"", &sequence.to_be_bytes());
-    Outgoing { message, qos, is_duplicate: false, origin: Some((source(sequence), Box::default())) }
+    Outgoing {
+        message,
+        flags: Flags { qos, ..Flags::PLAIN },
+        origin: Some((source(sequence), Box::default())),
+    }
 }
 
 fn published(outbox: &mut Outbox, window: usize) -> Vec<u16> {
@@ -38,6 +42,7 @@ fn a_message_that_waited_for_the_window_is_marked_as_a_duplicate() {
     (1..3).for_each(|sequence| outbox.offer(delivery(sequence, Qos::AtLeastOnce), true));
     for id in 1..3 {
         outbox.promote(1, usize::MAX);
+        outbox.mark_waiting(1);
         for action in outbox.take_actions().0 {
             if let Action::Publish(flags, _) = action {
                 marks.push(flags.is_duplicate);

@@ -4,13 +4,16 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::{Duration, Instant};
 
 use hashbrown::HashMap;
+use protocol::mqtt::encode::{self, Content, Flags};
 use protocol::mqtt::topic::{self, Topic};
-use protocol::mqtt::{Ack, encode};
+use protocol::mqtt::{Ack, Qos};
 
 use super::{Session, shared};
 use crate::base::{Tally, clock};
-use crate::bus::{MqttClient, trace};
+use crate::bus::trace;
 use crate::mqtt::close::Close;
+use crate::mqtt::group::is_shared;
+use crate::mqtt::mailbox::Arrival;
 use crate::mqtt::message::Owned;
 use crate::mqtt::outbox::{Action, Outgoing, Source};
 use crate::mqtt::requests::{PLAIN, Pending};
@@ -38,6 +41,9 @@ impl Session {
         }
         if may_send && self.replays.is_empty() {
             self.outbox.promote(self.settings.window, TURN_BYTES);
+            if !self.encoder.is_5() {
+                self.outbox.mark_waiting(self.settings.window);
+            }
         }
         if self.outbox.repeat_at().is_some() {
             self.outbox.repeat_releases(clock::now(), self.settings.ack_wait, may_send);
@@ -53,7 +59,12 @@ impl Session {
             self.publisher.mark_dirty(&self.client.out);
         }
         self.mailbox.set_queued_bytes(self.outbox.queued_bytes());
-        let has_more = self.outbox.queued_bytes() > 0 || !self.replays.is_empty();
+        let mut has_more = self.outbox.queued_bytes() > 0 || !self.replays.is_empty();
+        if !self.members.is_empty() {
+            let room = if may_send && !has_more { self.outbox.room(self.settings.window) } else { 0 };
+            Box::pin(self.pull(room)).await;
+            has_more |= !may_send;
+        }
         let pause = if may_send { Duration::ZERO } else { BACKLOG_POLL };
         self.backlog_poll =
             (has_more && self.outbox.has_room(self.settings.window)).then(|| clock::now() + pause);
@@ -70,9 +81,18 @@ impl Session {
             pending.as_mut().and_then(Pending::try_reply).is_some()
         };
         let confirmed: Vec<_> = open.extract_if(is_answered).map(|(source, _)| source).collect();
-        for (sid, outgoing) in self.mailbox.take() {
-            self.offer(&sid, outgoing);
+        for arrival in self.mailbox.take() {
+            match arrival {
+                Arrival::Stored(key, outgoing)
+                    if outgoing.origin.as_ref().is_some_and(|(own, _)| is_shared(&own.consumer)) =>
+                {
+                    self.offer_shared(&key, outgoing);
+                }
+                Arrival::Stored(sid, outgoing) => self.offer(&sid, outgoing),
+                Arrival::Response(number, response) => self.respond(number, &response),
+            }
         }
+        self.expire_requests();
         for source in &confirmed {
             self.outbox.confirmed(source);
         }
@@ -85,18 +105,29 @@ impl Session {
         }
     }
 
-    fn offer(&mut self, sid: &str, mut outgoing: Outgoing) {
-        let Some((source, ack)) = &outgoing.origin else { return };
+    fn offer(&mut self, sid: &str, outgoing: Outgoing) {
+        let Some((source, _)) = &outgoing.origin else { return };
         let is_current = self.record.cons.get(sid).is_some_and(|own| *own.durable_name == *source.consumer);
         let Some(granted) = self.record.qos(sid).filter(|_| is_current && self.inboxes.contains_key(sid))
         else {
             return;
         };
-        if self.may_receive(sid, outgoing.message.subject()) {
-            outgoing.qos = outgoing.qos.min(granted);
-            self.outbox.offer(outgoing, !self.client.out.is_backlogged());
-        } else {
-            self.account.store.requests.notify(&mut self.publisher, ack, b"");
+        let flags = self.record.options(sid).flags(outgoing.message.headers(), &self.seat.hash);
+        let flags = flags.filter(|_| self.may_receive(sid, outgoing.message.subject()));
+        let (qos, is_duplicate) = (outgoing.flags.qos.min(granted), outgoing.flags.is_duplicate);
+        self.enqueue(outgoing, flags.map(|flags| Flags { qos, is_duplicate, ..flags }));
+    }
+
+    /// Queues a consumer's message with these flags. Without flags, or if it has expired, it is only acknowledged.
+    pub(super) fn enqueue(&mut self, outgoing: Outgoing, flags: Option<Flags>) {
+        let Some((source, ack)) = &outgoing.origin else { return };
+        match flags.filter(|_| !outgoing.message.is_expired() || self.outbox.contains(source)) {
+            // MQTT 5 allows a repetition only on a new connection.
+            Some(flags) => {
+                let may_repeat = !self.encoder.is_5() && !self.client.out.is_backlogged();
+                self.outbox.offer(Outgoing { flags, ..outgoing }, may_repeat);
+            }
+            None => self.account.store.requests.notify(&mut self.publisher, ack, b""),
         }
     }
 
@@ -113,23 +144,19 @@ impl Session {
         for action in actions {
             match action {
                 Action::Publish(flags, message) => {
-                    let (subject, payload) = (message.subject(), message.body());
-                    if trace::is_on() {
-                        trace::sent(
-                            &self.client,
-                            subject,
-                            flags.id.to_string().as_bytes(),
-                            None,
-                            payload.len(),
-                        );
+                    // The client may already have a repeated QoS 2 message, and then waits for the rest of the exchange.
+                    let is_due =
+                        !message.is_expired() || (flags.is_duplicate && flags.qos == Qos::ExactlyOnce);
+                    if !(is_due && self.send_message(&message.content(), flags, &mut tally)) {
+                        self.outbox.discard(flags.id);
+                        self.mailbox.wake.notify_one();
                     }
-                    MqttClient::append(&self.client.out, subject, flags, payload);
-                    self.publisher.mark_dirty(&self.client.out);
-                    tally.sent.add(payload.len());
                 }
                 Action::Release(id) => {
                     self.send(&encode::ack(Ack::Release, id));
-                    self.outbox.note_release(id, clock::now(), self.settings.ack_wait);
+                    if !self.encoder.is_5() {
+                        self.outbox.note_release(id, clock::now(), self.settings.ack_wait);
+                    }
                 }
                 Action::Acknowledge(ack) => {
                     self.account.store.requests.notify(&mut self.publisher, &ack, b"")
@@ -137,9 +164,27 @@ impl Session {
                 Action::Confirm(source, ack) => self.confirm(source, Owned::new(&[&ack], b"", b"")),
             }
         }
+        self.count_sent(&tally);
+    }
+
+    /// Appends a PUBLISH. Returns false if the client accepts no packet of its size.
+    pub(super) fn send_message(&mut self, content: &Content<'_>, flags: Flags, tally: &mut Tally) -> bool {
+        if shared(&self.client).append(&self.client.out, content, flags).is_none() {
+            return false;
+        }
+        if trace::is_on() {
+            let id = flags.id.to_string();
+            trace::sent(&self.client, content.subject, id.as_bytes(), None, content.payload.len());
+        }
+        self.publisher.mark_dirty(&self.client.out);
+        tally.sent.add(content.payload.len());
+        true
+    }
+
+    pub(super) fn count_sent(&self, tally: &Tally) {
         if tally.sent.messages > 0 {
             self.client.touch();
-            self.clients.bus().stats.add(&tally, false);
+            self.clients.bus().stats.add(tally, false);
             let traffic = &self.binding.account.traffic;
             traffic.sent_messages.fetch_add(tally.sent.messages, Relaxed);
             traffic.sent_bytes.fetch_add(tally.sent.bytes, Relaxed);

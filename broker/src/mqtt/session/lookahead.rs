@@ -4,7 +4,7 @@
 
 use hashbrown::HashSet;
 use protocol::Step;
-use protocol::mqtt::{Ack, Limits, Packet, Qos, parse};
+use protocol::mqtt::{Ack, Filter, Limits, Packet, parse};
 
 /// The whole packets at the start of `input`, with their sizes.
 fn packets(mut input: &[u8], limits: Limits) -> impl Iterator<Item = (Packet<'_>, usize)> {
@@ -24,19 +24,15 @@ pub(super) struct Run<F> {
 }
 
 /// The SUBSCRIBE packets before the first that repeats a filter, which is due its retained messages again.
-pub(super) fn subscribes(
-    input: &[u8],
-    limits: Limits,
-    mut trace: impl FnMut(&Packet<'_>),
-) -> Run<(String, Qos)> {
+pub(super) fn subscribes(input: &[u8], limits: Limits, mut trace: impl FnMut(&Packet<'_>)) -> Run<Filter> {
     let (mut run, mut seen) = (Run { packets: Vec::new(), bytes: 0 }, HashSet::new());
     for (packet, size) in packets(input, limits) {
         let Packet::Subscribe(id, filters) = &packet else { break };
-        if filters.iter().any(|(filter, _)| seen.contains(filter)) {
+        if filters.iter().any(|filter| seen.contains(&filter.name)) {
             break;
         }
         trace(&packet);
-        seen.extend(filters.iter().map(|(filter, _)| filter.clone()));
+        seen.extend(filters.iter().map(|filter| filter.name.clone()));
         run.packets.push((*id, filters.clone()));
         run.bytes += size;
     }
@@ -63,7 +59,7 @@ pub(super) fn releases(input: &[u8], limits: Limits) -> impl Iterator<Item = u16
             seen.insert(publish.id);
             Some(None)
         }
-        Packet::Ack(..) | Packet::Ping => Some(None),
+        Packet::Ack(..) | Packet::Rejection(_) | Packet::Ping => Some(None),
         _ => None,
     };
     packets(input, limits).map_while(release).flatten()

@@ -1,35 +1,41 @@
 //! The session of an authenticated MQTT client. It is owned by the connection's task.
 
 mod deliver;
+mod groups;
 mod lookahead;
 mod publish;
+mod responses;
 mod resume;
 mod retained;
 mod state;
 mod subscribe;
+mod will;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::{Duration, Instant};
 
-use hashbrown::{HashMap, HashSet};
+use hashbrown::HashMap;
 use protocol::Step;
 use protocol::error::CloseReason;
-use protocol::mqtt::encode::{self, Refusal};
-use protocol::mqtt::{Ack, Connect, Limits, Packet, Will, parse};
+use protocol::mqtt::encode::Encoder;
+use protocol::mqtt::{Ack, Connect, Disconnect, Limits, Packet, Reason, Will, parse};
 use routing::account::Mappings;
 use routing::session::client::PublishGuard;
 use tokio::sync::Notify;
 
 use self::deliver::Confirmations;
-use self::publish::Prefetched;
+use self::groups::Member;
+use self::publish::{Prefetched, Unreleased};
+use self::responses::Requester;
 use super::accounts::AccountState;
+use super::aliases::Aliases;
 use super::close::{Close, quoted};
 use super::mailbox::Mailbox;
 use super::outbox::Outbox;
 use super::pipeline::{Pipeline, Reply};
-use super::record::Record;
+use super::record::{Record, granted_expiry};
 use super::registry::Seat;
 use super::scan::Cursor;
 use crate::base::{Volume, clock};
@@ -70,6 +76,8 @@ pub(super) struct Session {
     /// When to ask the throttle again.
     paused_until: Option<Instant>,
     settings: Settings,
+    encoder: Encoder,
+    wishes: Wishes,
 
     /// The time without input after which the connection is closed.
     silence_max: Option<Duration>,
@@ -87,14 +95,21 @@ pub(super) struct Session {
     /// Messages received since the last flush.
     received: Volume,
     pipeline: Pipeline,
-    /// The identifiers of a clean session's incoming QoS 2 messages that wait for PUBREL.
-    unreleased: HashSet<u16>,
+    aliases: Aliases,
+    /// Whether a subscription has No Local, so that messages must name their session.
+    marks_messages: bool,
+    /// Present while the client has open requests.
+    requester: Option<Box<Requester>>,
+    /// The incoming QoS 2 messages that wait for PUBREL. For MQTT 3.1.1, it lacks the stored ones.
+    unreleased: HashMap<u16, Unreleased>,
     /// The stored messages of the PUBREL packets in the read buffer.
     prefetched: Option<Box<Prefetched>>,
 
     mailbox: Arc<Mailbox>,
     /// The subscriptions on the consumers' deliver subjects, by SID.
     inboxes: HashMap<String, Arc<Subscription>>,
+    /// The active shared subscriptions, by the key of their group.
+    members: BTreeMap<String, Member>,
     outbox: Outbox,
     confirmations: Confirmations,
     /// The subscriptions that are still due retained messages, by SID. They have received the messages after
@@ -104,13 +119,22 @@ pub(super) struct Session {
     backlog_poll: Option<Instant>,
 }
 
+/// The parts of CONNECT that the session's record does not hold.
+#[derive(Debug, Clone, Copy)]
+struct Wishes {
+    clean_start: bool,
+    is_id_assigned: bool,
+    session_expiry: u32,
+    receive_max: u16,
+}
+
 /// The options that the message path needs.
 #[derive(Debug, Default)]
 struct Settings {
     payload_max: usize,
     subject_max: usize,
     rejects_qos_2: bool,
-    /// `max_ack_pending`.
+    /// `max_ack_pending`, or the client's Receive Maximum if that is lower.
     window: usize,
     ack_wait: Duration,
     /// `js_api_timeout`.
@@ -123,12 +147,17 @@ impl Session {
         client: &Arc<Client>,
         (login, account, seat): (Login, Arc<AccountState>, Seat),
         connect: Connect,
+        is_id_assigned: bool,
     ) -> Self {
+        let Connect { clean_start, session_expiry, receive_max, .. } = connect;
+        let encoder = shared(client).encoder();
+        let expiry = granted_expiry(super::settings(&clients.bus().options()), session_expiry);
         let silence_max = Duration::from_millis(1500 * u64::from(connect.keep_alive));
         let record = Record {
             origin: account.store.server.clone(),
             id: connect.client_id,
-            clean: connect.clean_session,
+            // A persistent session of MQTT 3.1.1 cannot be told of a limit, and outlives its consumers.
+            expiry: expiry.filter(|seconds| encoder.is_5() || *seconds == 0),
             owner: clients.bus().event_id(),
             ..Record::default()
         };
@@ -146,6 +175,8 @@ impl Session {
             throttle: None,
             paused_until: None,
             settings: Settings::default(),
+            encoder,
+            wishes: Wishes { clean_start, is_id_assigned, session_expiry, receive_max },
             silence_max: Some(silence_max).filter(|max| !max.is_zero()),
             last_input: clock::now(),
             is_accepted: false,
@@ -156,10 +187,14 @@ impl Session {
             scratch: Vec::new(),
             received: Volume::default(),
             pipeline: Pipeline::new(account.memory.share()),
-            unreleased: HashSet::new(),
+            aliases: Aliases::default(),
+            marks_messages: false,
+            requester: None,
+            unreleased: HashMap::new(),
             prefetched: None,
             mailbox: Arc::new(Mailbox::new(&account.memory)),
             inboxes: HashMap::new(),
+            members: BTreeMap::new(),
             outbox: Outbox::default(),
             confirmations: Confirmations::default(),
             replays: BTreeMap::new(),
@@ -198,7 +233,7 @@ impl Session {
                 .min(options.limits.max_payload as usize),
             subject_max: options.limits.max_control_line as usize,
             rejects_qos_2: mqtt.reject_qos2_publish,
-            window: mqtt.max_ack_pending.into(),
+            window: mqtt.max_ack_pending.min(self.wishes.receive_max).into(),
             ack_wait: mqtt.ack_wait,
             timeout: mqtt.js_api_timeout,
         };
@@ -236,7 +271,7 @@ impl Session {
                 }
             };
             if let (Packet::Publish(publish), Some(throttle)) = (&packet, &mut self.throttle)
-                && !throttle.admit(publish.payload.len())
+                && !throttle.admit(publish.properties.as_bytes().len() + publish.payload.len())
             {
                 continue;
             }
@@ -248,6 +283,7 @@ impl Session {
                 Packet::Unsubscribe(..) => consumed = Box::pin(self.unsubscribe(buffer.filled())).await?,
                 Packet::Publish(publish) if !self.must_wait(&publish) => self.publish(&publish)?,
                 Packet::Ack(ack, id) if ack != Ack::Release => self.outbox.acknowledge(ack, id),
+                Packet::Rejection(id) => self.outbox.discard(id),
                 Packet::Ping => self.reply_in_order(Reply::Ping),
                 packet => Box::pin(self.handle_with_storage(packet, buffer.filled())).await?,
             }
@@ -259,7 +295,7 @@ impl Session {
     }
 
     const fn limits(&self) -> Limits {
-        Limits { is_connected: true, payload_max: self.settings.payload_max }
+        Limits { version: Some(self.encoder.version), payload_max: self.settings.payload_max }
     }
 
     /// Handles a packet that may have to wait for JetStream before the next one is read. `input` starts with it.
@@ -271,15 +307,27 @@ impl Session {
                 self.publish(&publish)?;
             }
             Packet::Ack(_, id) => self.release(id, input).await?,
-            Packet::Disconnect => {
-                self.will = None;
-                return Err(CloseReason::ClientClosed.into());
-            }
-            Packet::Connect(_) | Packet::Ping | Packet::Subscribe(..) | Packet::Unsubscribe(..) => {
+            Packet::Disconnect(disconnect) => return Err(self.disconnect(disconnect)),
+            Packet::Connect(_)
+            | Packet::Ping
+            | Packet::Rejection(_)
+            | Packet::Subscribe(..)
+            | Packet::Unsubscribe(..) => {
                 unreachable!("the parser refuses CONNECT, and the caller handles the others")
             }
         }
         Ok(())
+    }
+
+    fn disconnect(&mut self, Disconnect { keeps_will, session_expiry }: Disconnect) -> Close {
+        if let Some(seconds) = session_expiry {
+            if seconds > 0 && self.wishes.session_expiry == 0 {
+                return Close::violation("DISCONNECT has a session expiry interval, but CONNECT had none");
+            }
+            self.record.expiry = granted_expiry(super::settings(&self.clients.bus().options()), seconds);
+        }
+        self.will.take_if(|_| !keeps_will);
+        CloseReason::ClientClosed.into()
     }
 
     /// Whether a rate limit holds the next message.
@@ -334,6 +382,8 @@ impl Session {
             self.confirmations.repeat_at,
             self.outbox.repeat_at(),
             self.backlog_poll,
+            self.members.values().filter_map(Member::deadline).min(),
+            self.requester.as_ref().and_then(|requester| requester.deadline()),
         ];
         deadlines.into_iter().flatten().min()
     }
@@ -357,13 +407,13 @@ impl Session {
 
     /// Closes the connection, finishes its stored work and publishes its will.
     pub(super) async fn end(mut self: Box<Self>, close: Close) {
-        let refusal = close.refusal.filter(|_| !self.is_accepted);
-        close_socket(&self.clients, &self.client, &Close { refusal, ..close });
+        close_socket(&self.clients, &self.client, &close);
         let lost = client_snapshot::lost(&self.client);
         self.client.subscriptions.lock().clear(&self.binding.account, true);
         for (_, inbox) in self.inboxes.drain() {
             self.publisher.unsubscribe(&self.binding.account, &inbox);
         }
+        self.leave_groups();
         self.flush();
         self.login = None;
         self.refresh_binding();
@@ -374,10 +424,12 @@ impl Session {
         }
         let is_logged_out = shared(&self.client).is_logged_out()
             || self.client.out.close_reason() == Some(CloseReason::AuthenticationExpired);
-        if self.is_accepted && !is_replaced && !is_logged_out {
-            let outcome = self.publish_will().await;
+        // nats-server drops the will of a replaced connection, which MQTT 5 does not allow.
+        if self.is_accepted && (!is_replaced || self.encoder.is_5()) && !is_logged_out {
+            let outcome = self.publish_will(is_replaced).await;
             self.log_failure("Cannot publish the will", outcome);
         }
+        self.end_requests();
         if self.sequence > 0 && !is_replaced {
             let outcome = self.leave().await;
             self.log_failure("Cannot update the session", outcome);
@@ -400,7 +452,7 @@ impl Session {
         self.clients.log_client_error(&self.client, &error.to_string());
     }
 
-    /// Logs a permissions violation. MQTT 3.1.1 cannot tell the client.
+    /// Logs a permissions violation, of which MQTT 3.1.1 cannot tell the client.
     #[cold]
     fn log_violation(&self, kind: &str, subject: &[u8]) {
         let user = self.binding.user.as_deref().unwrap_or_default();
@@ -416,18 +468,20 @@ pub(super) fn shared(client: &Client) -> &MqttClient {
 /// The refusal of a client whose identifier has the hash of another.
 pub(super) fn collision() -> Close {
     Close::refuse(
-        Refusal::Identifier,
+        Reason::InvalidClientId,
         "the session of another client ID has the same hash; use a different ID",
     )
 }
 
-/// Logs the error of `close`, and closes the socket after its CONNACK.
+/// Logs the error of `close`, and closes the socket after its CONNACK or DISCONNECT.
 pub(super) fn close_socket(clients: &ClientService, client: &Client, close: &Close) {
     if let Some(error) = &close.error {
         clients.log_client_error(client, error);
     }
-    let connack = close.refusal.map(encode::refused);
-    client.out.finish(connack.as_ref().map_or(&[], |packet| packet), close.reason);
+    // The state of JetStream is for the operator's log only.
+    let explanation = close.error.as_deref().filter(|_| close.code != Some(Reason::ServerUnavailable));
+    let last = shared(client).last_packet(close.code, close.reason, explanation.unwrap_or_default());
+    client.out.finish(&last, close.reason);
 }
 
 /// Writes a packet to the protocol trace, without credentials.
@@ -442,7 +496,7 @@ pub(super) fn trace(client: &Client, packet: &Packet<'_>) {
 fn describe(packet: &Packet<'_>) -> String {
     match packet {
         Packet::Connect(connect) => {
-            let (id, clean) = (quoted(connect.client_id.as_bytes()), connect.clean_session);
+            let (id, clean) = (quoted(connect.client_id.as_bytes()), connect.clean_start);
             format!("CONNECT clientID={id} clean={clean} keepAlive={}s", connect.keep_alive)
         }
         Packet::Publish(publish) => {
@@ -451,11 +505,12 @@ fn describe(packet: &Packet<'_>) -> String {
         }
         Packet::Ack(Ack::Accepted, id) => format!("PUBACK pi={id}"),
         Packet::Ack(Ack::Received, id) => format!("PUBREC pi={id}"),
+        Packet::Rejection(id) => format!("PUBREC pi={id} refused"),
         Packet::Ack(Ack::Release, id) => format!("PUBREL pi={id}"),
         Packet::Ack(Ack::Complete, id) => format!("PUBCOMP pi={id}"),
         Packet::Subscribe(id, filters) => {
             let shown =
-                filters.iter().map(|(name, qos)| format!("{} QoS={}", quoted(name.as_bytes()), *qos as u8));
+                filters.iter().map(|own| format!("{} QoS={}", quoted(own.name.as_bytes()), own.qos as u8));
             format!("SUBSCRIBE {} pi={id}", shown.collect::<Vec<_>>().join(", "))
         }
         Packet::Unsubscribe(id, filters) => {
@@ -463,6 +518,6 @@ fn describe(packet: &Packet<'_>) -> String {
             format!("UNSUBSCRIBE {} pi={id}", shown.join(", "))
         }
         Packet::Ping => "PINGREQ".to_owned(),
-        Packet::Disconnect => "DISCONNECT".to_owned(),
+        Packet::Disconnect(_) => "DISCONNECT".to_owned(),
     }
 }

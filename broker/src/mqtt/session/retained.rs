@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use protocol::header;
 use protocol::mqtt::Qos;
+use protocol::mqtt::encode::Flags;
 
 use super::{Session, shared};
 use crate::mqtt::close::Close;
@@ -63,15 +64,13 @@ impl Session {
             let sid = &sids[*index];
             if let (Some((qos, message)), Some(granted)) =
                 (message::decode_retained(stored), self.record.qos(sid))
+                && !message.is_expired()
                 && self.may_receive(sid, message.subject())
                 && !(self.settings.rejects_qos_2 && qos.min(granted) == Qos::ExactlyOnce)
             {
-                self.outbox.start(Outgoing {
-                    message,
-                    qos: qos.min(granted),
-                    is_duplicate: false,
-                    origin: None,
-                });
+                let (qos, subscription) = (qos.min(granted), self.record.options(sid).id);
+                let flags = Flags { qos, retain: true, subscription, ..Flags::PLAIN };
+                self.outbox.start(Outgoing { message, flags, origin: None });
             }
         }
         let Some(next) = page.next else { return Ok(()) };

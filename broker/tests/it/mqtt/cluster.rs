@@ -13,9 +13,14 @@ const STREAMS: [&str; 4] = ["$MQTT_sess", "$MQTT_msgs", "$MQTT_rmsgs", "$MQTT_qo
 
 /// Three servers whose MQTT streams exist and have three replicas.
 pub(super) async fn start(target: &Target) -> JetStreamCluster {
+    start_with(target, "").await
+}
+
+/// The same with further options in the `mqtt` block.
+pub(super) async fn start_with(target: &Target, options: &str) -> JetStreamCluster {
     // nats-server would count the two configured routes.
     let replicas = if target.is_myelin() { "" } else { "stream_replicas: 3" };
-    let config = format!("{CONFIG}{ACCOUNTS}{}", block(replicas));
+    let config = format!("{CONFIG}{ACCOUNTS}{}", block(&format!("{replicas}\n{options}")));
     let cluster = JetStreamCluster::start_with(target, 3, |_| config.clone()).await;
     Connect::clean("first").eventually_to(&cluster[0]).await.disconnect().await;
     for stream in STREAMS {

@@ -16,7 +16,6 @@ async fn a_refused_connect_gets_its_return_code() {
     let server = server("reject_qos2_publish: true", "").await;
     let version_5 = packet(0x10, &[&field("MQTT")[..], &[5, 2, 0, 0, 0], &field("c")].concat());
     let mut cases = vec![
-        (version_5, 1),
         (raw_connect("MQTT", 9, 2, b""), 1),
         (Connect::persistent("").encode(), 2),
         (Connect::user("", "password").encode(), 4),
@@ -25,6 +24,8 @@ async fn a_refused_connect_gets_its_return_code() {
     cases.extend(["a.b", "a b", "*", "a>", "a\r\nPUB", "a\0"].map(|id| (Connect::clean(id).encode(), 2)));
     if target().is_myelin() {
         cases.push((Connect::clean(&"x".repeat(1025)).encode(), 2));
+    } else {
+        cases.push((version_5, 1));
     }
     for (bytes, code) in cases {
         let mut client = Mqtt::dial(server.mqtt_addr()).await;

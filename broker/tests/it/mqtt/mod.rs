@@ -1,4 +1,4 @@
-//! MQTT 3.1.1.
+//! MQTT 3.1.1, and version 5 in its own module.
 
 mod access;
 pub(crate) mod client;
@@ -11,6 +11,7 @@ mod qos;
 mod retained;
 mod round_trips;
 mod sessions;
+mod version_5;
 
 use serde_json::Value;
 use testkit::{Builder, Server, Wire, eventually_ok};

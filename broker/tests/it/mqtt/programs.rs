@@ -8,7 +8,7 @@ use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader, Lines};
 use tokio::process::{Child, ChildStdout, Command};
 
 use super::cluster::{self, await_drained, lead_all};
-use super::{await_state, server};
+use super::{await_state, myelin, server};
 
 const PYTHON: &str = "/usr/bin/python3";
 const PAHO_CLIENT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/it/mqtt/paho_client.py");
@@ -107,11 +107,11 @@ async fn each_library_exchanges_messages() {
 }
 
 #[tokio::test]
-async fn mosquitto_reads_a_retained_message_and_understands_the_refusal_of_version_5() {
+async fn mosquitto_reads_a_retained_message_with_either_version() {
     if !Library::Mosquitto.is_installed() {
         return;
     }
-    let server = server("", "").await;
+    let server = myelin("", "").await;
     let run = async |program: &str, arguments: &[&str]| {
         let mut command = Command::new(program);
         command.args(["-h", "127.0.0.1", "-p", &server.mqtt_addr().port().to_string(), "-t", "a/b"]);
@@ -122,8 +122,11 @@ async fn mosquitto_reads_a_retained_message_and_understands_the_refusal_of_versi
     assert_eq!(run("mosquitto_pub", &["-r", "-m", "kept"]).await, "");
     await_state(&server, "$MQTT_rmsgs", "messages", 1).await;
     assert_eq!(run("mosquitto_sub", &["-C", "1"]).await, "kept\n");
-    let refusal = run("mosquitto_pub", &["-V", "5", "-m", "x"]).await;
-    assert!(refusal.contains("Unsupported Protocol Version"), "{refusal}");
+    let with_property =
+        ["-V", "5", "-q", "1", "-r", "-m", "new", "-D", "publish", "user-property", "site", "berlin"];
+    assert_eq!(run("mosquitto_pub", &with_property).await, "");
+    assert_eq!(run("mosquitto_sub", &["-V", "5", "-C", "1", "-F", "%p %P"]).await, "new site:berlin\n");
+    assert_eq!(run("mosquitto_sub", &["-C", "1"]).await, "new\n");
 }
 
 /// Kills the server that holds both connections and leads every stream, while messages are under way.

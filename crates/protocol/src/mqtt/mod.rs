@@ -1,12 +1,21 @@
-//! MQTT 3.1.1: packets, the conversion between topics and subjects, and Sparkplug B.
+//! MQTT 3.1.1 and 5: packets, their properties, the conversion to and from NATS subjects and headers, and Sparkplug B.
 //!
-//! The `mqtt-proto` codec is used only here. PUBLISH is read and written in place, because the codec copies its
-//! topic and payload.
+//! The `mqtt-proto` codec is used only here. PUBLISH and properties are read and written in place, because the codec
+//! copies them.
 
+mod connect;
 pub mod encode;
+mod error;
+mod fields;
 pub mod headers;
 mod packet;
+pub mod properties;
+mod reason;
 pub mod sparkplug;
 pub mod topic;
 
-pub use packet::{Ack, Connect, Limits, Packet, PacketError, Publish, Qos, Will, parse};
+pub use connect::{Connect, Will, connect_version};
+pub use error::PacketError;
+pub use fields::{Qos, Version};
+pub use packet::{Ack, Disconnect, Filter, Limits, Packet, Publish, RetainHandling, SHARED_PREFIX, parse};
+pub use reason::Reason;

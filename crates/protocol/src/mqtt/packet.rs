@@ -1,51 +1,28 @@
 //! Decodes the packets that a client sends.
 
-use mqtt_proto::v3::{self, Header, PacketType};
-use mqtt_proto::{Error, PollHeader, Protocol, QoS};
+use mqtt_proto::Error;
+use mqtt_proto::v3::{Header, PacketType};
 
+use super::connect::{self, Connect};
+use super::error::{PacketError, forbidden, malformed};
+use super::fields::{self, Fields, Qos, Version};
+use super::properties::{Id, Properties, allowed};
 use crate::Step;
 
+/// The start of a shared subscription's filter in MQTT 5.
+pub const SHARED_PREFIX: &str = "$share/";
 /// The first byte of CONNECT.
 const CONNECT: u8 = 0x10;
 /// The longest string or binary field, with its length.
 const FIELD_BYTES_MAX: usize = 2 + u16::MAX as usize;
 /// The longest CONNECT, which arrives before authentication. It has room for the largest will message.
 const CONNECT_BYTES_MAX: usize = 100 * 1024;
-/// The "will retain" flag of CONNECT.
-const WILL_RETAIN: u8 = 0x20;
+/// The first byte of AUTH, which is never expected.
+const AUTH: u8 = 0xf0;
+/// The lowest reason code that reports a failure.
+const FAILURE: u8 = 0x80;
 
-/// Quality of service.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Qos {
-    /// QoS 0.
-    AtMostOnce = 0,
-    /// QoS 1.
-    AtLeastOnce = 1,
-    /// QoS 2.
-    ExactlyOnce = 2,
-}
-
-impl Qos {
-    /// The level with this number.
-    pub const fn new(level: u8) -> Option<Self> {
-        match level {
-            0 => Some(Self::AtMostOnce),
-            1 => Some(Self::AtLeastOnce),
-            2 => Some(Self::ExactlyOnce),
-            _ => None,
-        }
-    }
-
-    const fn from_codec(qos: QoS) -> Self {
-        match qos {
-            QoS::Level0 => Self::AtMostOnce,
-            QoS::Level1 => Self::AtLeastOnce,
-            QoS::Level2 => Self::ExactlyOnce,
-        }
-    }
-}
-
-/// The packets that hold only a packet identifier.
+/// The packets that acknowledge a step of a PUBLISH.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Ack {
     /// PUBACK.
@@ -69,44 +46,47 @@ pub struct Publish<'a> {
     pub qos: Qos,
     /// The RETAIN flag.
     pub retain: bool,
+    /// The properties; none in MQTT 3.1.1.
+    pub properties: Properties<'a>,
     /// The application message.
     pub payload: &'a [u8],
 }
 
-/// The message to publish if a connection ends without DISCONNECT.
+/// When a subscription gets the retained messages.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum RetainHandling {
+    /// With every SUBSCRIBE.
+    Always,
+    /// Only if the subscription is new.
+    IfNew,
+    /// Not at all.
+    Never,
+}
+
+/// A filter of SUBSCRIBE, with its options.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Will {
-    /// The topic name.
-    pub topic: String,
-    /// The quality of service.
+pub struct Filter {
+    /// The topic filter.
+    pub name: String,
+    /// The highest quality of service.
     pub qos: Qos,
-    /// The RETAIN flag.
-    pub retain: bool,
-    /// The application message.
-    pub payload: Vec<u8>,
+    /// Whether the client's own messages are left out.
+    pub no_local: bool,
+    /// Whether messages keep their RETAIN flag.
+    pub retain_as_published: bool,
+    /// When retained messages are sent.
+    pub retain_handling: RetainHandling,
+    /// The subscription identifier of the packet; zero for none.
+    pub id: u32,
 }
 
-/// A CONNECT packet.
-#[derive(Clone, PartialEq, Eq)]
-pub struct Connect {
-    /// The client identifier, which may be empty.
-    pub client_id: String,
-    /// Whether the session ends with the connection.
-    pub clean_session: bool,
-    /// The keep-alive interval in seconds; zero for none.
-    pub keep_alive: u16,
-    /// The will message.
-    pub will: Option<Will>,
-    /// The user name.
-    pub user: Option<String>,
-    /// The password.
-    pub password: Option<Vec<u8>>,
-}
-
-impl std::fmt::Debug for Connect {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Connect").field("client_id", &self.client_id).finish_non_exhaustive()
-    }
+/// A DISCONNECT packet.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct Disconnect {
+    /// Whether the will is still published, as with every reason code but zero.
+    pub keeps_will: bool,
+    /// A new session expiry interval.
+    pub session_expiry: Option<u32>,
 }
 
 /// A packet from a client.
@@ -118,220 +98,166 @@ pub enum Packet<'a> {
     Publish(Publish<'a>),
     /// PUBACK, PUBREC, PUBREL or PUBCOMP, with its identifier.
     Ack(Ack, u16),
+    /// A PUBREC that refuses its message, and so ends the exchange.
+    Rejection(u16),
     /// SUBSCRIBE, with its identifier and at least one filter.
-    Subscribe(u16, Vec<(String, Qos)>),
+    Subscribe(u16, Vec<Filter>),
     /// UNSUBSCRIBE, with its identifier and at least one filter.
     Unsubscribe(u16, Vec<String>),
     /// PINGREQ.
     Ping,
     /// DISCONNECT.
-    Disconnect,
+    Disconnect(Disconnect),
 }
 
 /// What the parser accepts.
 #[derive(Debug, Clone, Copy)]
 pub struct Limits {
-    /// Whether CONNECT was received. It must be the first packet, and only that.
-    pub is_connected: bool,
-    /// `max_payload`. After CONNECT, a packet may exceed it by the size of a topic.
+    /// The version of the CONNECT that was received. That must be the first packet, and only that.
+    pub version: Option<Version>,
+    /// `max_payload`. It limits a whole packet of version 5. One of 3.1.1 may exceed it by the size of a topic.
     pub payload_max: usize,
-}
-
-/// A protocol violation. It ends the connection.
-#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[allow(missing_docs, reason = "the error texts describe the variants")]
-pub enum PacketError {
-    #[error("the first packet must be CONNECT, but it starts with byte {0:#04x}")]
-    NotConnect(u8),
-    #[error("received an HTTP request; MQTT over WebSocket uses the websocket port and the path /mqtt")]
-    Http,
-    #[error("protocol level {0} is not supported; use MQTT 3.1.1")]
-    Version(u8),
-    #[error("packet of {size} bytes exceeds the limit of {max}")]
-    TooLarge { size: usize, max: usize },
-    #[error("unexpected packet of type {0}")]
-    Unexpected(u8),
-    #[error("malformed packet: {0}")]
-    Malformed(String),
-}
-
-impl From<Error> for PacketError {
-    #[cold]
-    fn from(error: Error) -> Self {
-        const CHARS_MAX: usize = 200;
-        if error.is_eof() {
-            return malformed("a field extends beyond the remaining length");
-        }
-        // The text may quote the packet.
-        Self::Malformed(error.to_string().chars().take(CHARS_MAX).flat_map(char::escape_debug).collect())
-    }
-}
-
-#[cold]
-fn malformed(text: &str) -> PacketError {
-    PacketError::Malformed(text.to_owned())
 }
 
 /// Decodes the packet at the start of `bytes`. Its type and size are checked before its body arrives.
 #[inline]
 pub fn parse(bytes: &[u8], limits: Limits) -> Result<Step<Packet<'_>>, PacketError> {
     let Some(&first) = bytes.first() else { return Ok(Step::NeedMore { hint: 0 }) };
-    if !limits.is_connected && first != CONNECT {
+    if limits.version.is_none() && first != CONNECT {
         return Err(if first == b'G' { PacketError::Http } else { PacketError::NotConnect(first) });
+    } else if first == AUTH && limits.version == Some(Version::V5) {
+        return Err(PacketError::Unexpected(first >> 4));
     }
-    let Some((length, start)) = remaining_length(bytes)? else { return Ok(Step::NeedMore { hint: 0 }) };
+    let Some((length, width)) = fields::varint(&bytes[1..])? else { return Ok(Step::NeedMore { hint: 0 }) };
     let header = Header::new_with(first, length, 0)?;
-    let size = length as usize;
-    check_size(header, limits, first)?;
-    let consumed = start + size;
-    let Some(body) = bytes.get(start..consumed) else { return Ok(Step::NeedMore { hint: consumed }) };
+    let consumed = 1 + width + length as usize;
+    check_size(header, limits, first, consumed)?;
+    let Some(body) = bytes.get(1 + width..consumed) else { return Ok(Step::NeedMore { hint: consumed }) };
+    let (fields, is_5) = (Fields(body), limits.version == Some(Version::V5));
     let op = match header.typ {
-        PacketType::Publish => Packet::Publish(publish(header, body)?),
-        PacketType::Connect => Packet::Connect(Box::new(connect(body)?)),
-        PacketType::Subscribe => subscribe(body)?,
-        PacketType::Unsubscribe => {
-            let (id, filters) = filters(body, 0)?;
-            Packet::Unsubscribe(id, filters.into_iter().map(|(filter, _)| filter).collect())
-        }
-        _ => control(header, body)?,
+        PacketType::Publish => Packet::Publish(publish(header, fields, is_5)?),
+        PacketType::Puback => ack(Ack::Accepted, fields)?,
+        PacketType::Pubrec => ack(Ack::Received, fields)?,
+        PacketType::Pubrel => ack(Ack::Release, fields)?,
+        PacketType::Pubcomp => ack(Ack::Complete, fields)?,
+        PacketType::Connect => Packet::Connect(Box::new(connect::decode(body)?)),
+        PacketType::Subscribe => subscribe(fields, is_5)?,
+        PacketType::Unsubscribe => unsubscribe(fields, is_5)?,
+        PacketType::Pingreq => Packet::Ping,
+        PacketType::Disconnect => disconnect(fields)?,
+        _ => unreachable!("check_size refuses the other types"),
     };
     Ok(Step::Op { op, consumed })
 }
 
-/// The remaining length and the offset of the body, once both are known (MQTT 3.1.1, section 2.2.3).
 #[inline]
-fn remaining_length(bytes: &[u8]) -> Result<Option<(u32, usize)>, PacketError> {
-    let mut length = 0;
-    for (index, byte) in bytes[1..].iter().take(4).enumerate() {
-        length |= u32::from(byte & 0x7f) << (7 * index);
-        if byte & 0x80 == 0 {
-            return Ok(Some((length, index + 2)));
-        }
-    }
-    if bytes.len() > 4 { Err(Error::InvalidVarByteInt.into()) } else { Ok(None) }
-}
-
-#[inline]
-fn check_size(header: Header, limits: Limits, first: u8) -> Result<(), PacketError> {
+fn check_size(header: Header, limits: Limits, first: u8, total: usize) -> Result<(), PacketError> {
+    use PacketType::{Disconnect, Puback, Pubcomp, Publish, Pubrec, Pubrel, Subscribe, Unsubscribe};
     let size = header.remaining_len as usize;
     let exactly = |wanted| if size == wanted { Ok(()) } else { Err(Error::InvalidRemainingLength.into()) };
-    let at_most = |max| if size <= max { Ok(()) } else { Err(PacketError::TooLarge { size, max }) };
-    match header.typ {
-        PacketType::Publish | PacketType::Subscribe | PacketType::Unsubscribe => {
-            at_most(limits.payload_max.saturating_add(FIELD_BYTES_MAX + 2))
+    let at_most = |size, max| if size <= max { Ok(()) } else { Err(PacketError::TooLarge { size, max }) };
+    match (header.typ, limits.version) {
+        (
+            Publish | Subscribe | Unsubscribe | Puback | Pubrec | Pubrel | Pubcomp | Disconnect,
+            Some(Version::V5),
+        ) => at_most(total, limits.payload_max),
+        (Publish | Subscribe | Unsubscribe, _) => {
+            at_most(size, limits.payload_max.saturating_add(FIELD_BYTES_MAX + 2))
         }
-        PacketType::Connect if !limits.is_connected => at_most(limits.payload_max.min(CONNECT_BYTES_MAX)),
-        PacketType::Puback | PacketType::Pubrec | PacketType::Pubrel | PacketType::Pubcomp => exactly(2),
-        PacketType::Pingreq | PacketType::Disconnect => exactly(0),
+        (PacketType::Connect, None) => at_most(size, limits.payload_max.min(CONNECT_BYTES_MAX)),
+        (Puback | Pubrec | Pubrel | Pubcomp, _) => exactly(2),
+        (PacketType::Pingreq | Disconnect, _) => exactly(0),
         _ => Err(PacketError::Unexpected(first >> 4)),
     }
 }
 
 #[inline]
-fn publish(header: Header, body: &[u8]) -> Result<Publish<'_>, PacketError> {
-    let short = || malformed("PUBLISH is shorter than its topic and identifier");
-    let (length, rest) = body.split_first_chunk().ok_or_else(short)?;
-    let (topic, rest) = rest.split_at_checked(usize::from(u16::from_be_bytes(*length))).ok_or_else(short)?;
-    let qos = Qos::from_codec(header.qos);
-    let (id, payload) = match (qos, rest.split_first_chunk()) {
-        (Qos::AtMostOnce, _) => (0, rest),
-        (_, Some(([0, 0], _))) => return Err(Error::ZeroPid.into()),
-        (_, Some((id, payload))) => (u16::from_be_bytes(*id), payload),
-        (_, None) => return Err(short()),
-    };
-    Ok(Publish { topic, id, qos, retain: header.retain, payload })
+fn properties<'a>(
+    fields: &mut Fields<'a>,
+    is_5: bool,
+    allowed: &[Id],
+) -> Result<Properties<'a>, PacketError> {
+    if is_5 { Properties::read(fields, allowed) } else { Ok(Properties::default()) }
 }
 
-fn connect(body: &[u8]) -> Result<Connect, PacketError> {
-    let mut offset = 0;
-    match Protocol::decode(body, &mut offset) {
-        Ok(Protocol::V311) => {}
-        Ok(Protocol::V500) => return Err(PacketError::Version(5)),
-        Ok(Protocol::V310) => return Err(malformed("MQTT 3.1 is not supported; use MQTT 3.1.1")),
-        Err(Error::InvalidProtocol(name, level)) if &*name == "MQTT" => {
-            return Err(PacketError::Version(level));
+#[inline]
+fn publish(header: Header, mut fields: Fields<'_>, is_5: bool) -> Result<Publish<'_>, PacketError> {
+    let (topic, qos) = (fields.binary()?, Qos::from_codec(header.qos));
+    let id = if qos == Qos::AtMostOnce { 0 } else { fields.packet_id()? };
+    let properties = properties(&mut fields, is_5, allowed::PUBLISH)?;
+    Ok(Publish { topic, id, qos, retain: header.retain, properties, payload: fields.0 })
+}
+
+/// The reason code and the properties at the end of a packet. MQTT 5 may omit them, and 3.1.1 has neither.
+fn outcome<'a>(mut fields: Fields<'a>, allowed: &[Id]) -> Result<(u8, Properties<'a>), PacketError> {
+    let code = if fields.0.is_empty() { 0 } else { fields.byte()? };
+    let is_present = !fields.0.is_empty();
+    let properties = properties(&mut fields, is_present, allowed)?;
+    fields.end().map(|()| (code, properties))
+}
+
+fn ack(ack: Ack, mut fields: Fields<'_>) -> Result<Packet<'static>, PacketError> {
+    let id = fields.packet_id()?;
+    let (code, _) = outcome(fields, allowed::ACK)?;
+    Ok(if ack == Ack::Received && code >= FAILURE { Packet::Rejection(id) } else { Packet::Ack(ack, id) })
+}
+
+fn disconnect(fields: Fields<'_>) -> Result<Packet<'static>, PacketError> {
+    let (code, properties) = outcome(fields, allowed::DISCONNECT)?;
+    let session_expiry = properties.number(Id::SessionExpiry);
+    Ok(Packet::Disconnect(Disconnect { keeps_will: code != 0, session_expiry }))
+}
+
+/// The codec would refuse the whole packet for one misplaced wildcard, whereas nats-server refuses that filter alone.
+fn subscribe(mut fields: Fields<'_>, is_5: bool) -> Result<Packet<'static>, PacketError> {
+    let packet_id = fields.packet_id()?;
+    let id = properties(&mut fields, is_5, allowed::SUBSCRIBE)?.number(Id::SubscriptionId).unwrap_or(0);
+    let filters = filters(fields, |name, fields| {
+        let options = fields.byte()?;
+        let qos = Qos::new(if is_5 { options & 3 } else { options }).ok_or(Error::InvalidQos(options))?;
+        let retain_handling = match options >> 4 {
+            0 => RetainHandling::Always,
+            1 => RetainHandling::IfNew,
+            2 => RetainHandling::Never,
+            3 => return Err(forbidden("Retain Handling is 3")),
+            _ => return Err(malformed("reserved bits of the subscription options are set")),
+        };
+        let (no_local, retain_as_published) = (options & 4 != 0, options & 8 != 0);
+        if no_local && name.starts_with(SHARED_PREFIX) {
+            return Err(forbidden("a shared subscription cannot have No Local"));
         }
-        Err(error) => return Err(error.into()),
-    }
-    let flags = body.get(offset).copied().unwrap_or_default();
-    let connect = v3::Connect::decode_buffer_with_protocol(body, &mut offset, Protocol::V311)?;
-    let is_will_invalid = connect.last_will.is_none() && flags & WILL_RETAIN != 0;
-    if is_will_invalid || (connect.password.is_some() && connect.username.is_none()) {
-        return Err(Error::InvalidConnectFlags(flags).into());
-    }
-    if offset != body.len() {
-        return Err(Error::InvalidRemainingLength.into());
-    }
-    Ok(Connect {
-        client_id: connect.client_id.to_string(),
-        clean_session: connect.clean_session,
-        keep_alive: connect.keep_alive,
-        will: connect.last_will.map(|will| Will {
-            topic: will.topic_name.to_string(),
-            qos: Qos::from_codec(will.qos),
-            retain: will.retain,
-            payload: will.message.into(),
-        }),
-        user: connect.username.map(|user| user.to_string()),
-        password: connect.password.map(Into::into),
-    })
+        Ok(Filter { name, qos, no_local, retain_as_published, retain_handling, id })
+    });
+    Ok(Packet::Subscribe(packet_id, filters?))
 }
 
-fn subscribe(body: &[u8]) -> Result<Packet<'static>, PacketError> {
-    let (id, filters) = filters(body, 1)?;
-    let with_qos =
-        |(filter, qos): (String, &[u8])| Ok((filter, Qos::new(qos[0]).ok_or(Error::InvalidQos(qos[0]))?));
-    Ok(Packet::Subscribe(id, filters.into_iter().map(with_qos).collect::<Result<_, Error>>()?))
+fn unsubscribe(mut fields: Fields<'_>, is_5: bool) -> Result<Packet<'static>, PacketError> {
+    let id = fields.packet_id()?;
+    properties(&mut fields, is_5, allowed::UNSUBSCRIBE)?;
+    Ok(Packet::Unsubscribe(id, filters(fields, |name, _| Ok(name))?))
 }
 
-/// The filters of a packet, each with the option bytes that follow it.
-type Filters<'a> = Vec<(String, &'a [u8])>;
-
-/// The identifier and the filters of SUBSCRIBE or UNSUBSCRIBE. The codec would refuse the whole packet for one
-/// misplaced wildcard, whereas nats-server refuses that filter alone.
-fn filters(body: &[u8], option_bytes: usize) -> Result<(u16, Filters<'_>), PacketError> {
-    let short = || malformed("a field extends beyond the remaining length");
-    let (id, mut rest) = body.split_first_chunk().ok_or_else(short)?;
+/// The filters of a packet. `complete` reads the options that follow each.
+fn filters<T>(
+    mut fields: Fields<'_>,
+    complete: impl Fn(String, &mut Fields<'_>) -> Result<T, PacketError>,
+) -> Result<Vec<T>, PacketError> {
     let mut filters = Vec::new();
-    while !rest.is_empty() {
-        let (length, after) = rest.split_first_chunk().ok_or_else(short)?;
-        let (filter, after) = after.split_at_checked(u16::from_be_bytes(*length).into()).ok_or_else(short)?;
-        let (options, after) = after.split_at_checked(option_bytes).ok_or_else(short)?;
-        let filter = str::from_utf8(filter).ok().filter(|text| !text.is_empty() && !text.contains('\0'));
-        let filter =
-            filter.ok_or_else(|| malformed("a topic filter is empty, contains NUL or is not UTF-8"))?;
-        filters.push((filter.to_owned(), options));
-        rest = after;
+    while !fields.0.is_empty() {
+        let name = fields::string(fields.binary()?).filter(|name| !name.is_empty());
+        let name = name.ok_or_else(|| malformed("a topic filter is empty, contains NUL or is not UTF-8"))?;
+        filters.push(complete(name.to_owned(), &mut fields)?);
     }
-    match u16::from_be_bytes(*id) {
-        0 => Err(Error::ZeroPid.into()),
-        _ if filters.is_empty() => Err(Error::EmptySubscription.into()),
-        id => Ok((id, filters)),
-    }
-}
-
-fn control(header: Header, body: &[u8]) -> Result<Packet<'static>, PacketError> {
-    let packet = match header.build_empty_packet() {
-        Some(packet) => packet,
-        None => header.decode_buffer(body, &mut 0)?,
-    };
-    Ok(match packet {
-        v3::Packet::Puback(id) => Packet::Ack(Ack::Accepted, id.value()),
-        v3::Packet::Pubrec(id) => Packet::Ack(Ack::Received, id.value()),
-        v3::Packet::Pubrel(id) => Packet::Ack(Ack::Release, id.value()),
-        v3::Packet::Pubcomp(id) => Packet::Ack(Ack::Complete, id.value()),
-        v3::Packet::Pingreq => Packet::Ping,
-        v3::Packet::Disconnect => Packet::Disconnect,
-        _ => unreachable!("check_size refuses the other types"),
-    })
+    if filters.is_empty() { Err(Error::EmptySubscription.into()) } else { Ok(filters) }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    const NEW: Limits = Limits { is_connected: false, payload_max: 1024 };
-    const CONNECTED: Limits = Limits { is_connected: true, ..NEW };
+    const NEW: Limits = Limits { version: None, payload_max: 1024 };
+    const CONNECTED: Limits = Limits { version: Some(Version::V311), ..NEW };
+    const VERSION_5: Limits = Limits { version: Some(Version::V5), ..NEW };
 
     #[test]
     fn a_publish_is_complete_only_with_its_last_byte() {
@@ -339,7 +265,14 @@ mod tests {
         for end in 0..bytes.len() {
             assert!(matches!(parse(&bytes[..end], CONNECTED), Ok(Step::NeedMore { .. })), "{end}");
         }
-        let publish = Publish { topic: b"a/b", id: 7, qos: Qos::AtLeastOnce, retain: true, payload: b"hi" };
+        let publish = Publish {
+            topic: b"a/b",
+            id: 7,
+            qos: Qos::AtLeastOnce,
+            retain: true,
+            properties: Properties::default(),
+            payload: b"hi",
+        };
         assert_eq!(parse(bytes, CONNECTED), Ok(Step::Op { op: Packet::Publish(publish), consumed: 11 }));
     }
 
@@ -352,6 +285,28 @@ mod tests {
         let huge = parse(b"\x30\xff\xff\xff\x7f", CONNECTED);
         assert_eq!(huge, Err(PacketError::TooLarge { size: 268_435_455, max: 66_563 }));
         assert!(matches!(parse(b"\x30\xff\xff\xff\xff", CONNECTED), Err(PacketError::Malformed(_))));
+    }
+
+    #[test]
+    fn version_5_may_omit_reason_codes_and_properties() {
+        let stays = Disconnect { keeps_will: true, session_expiry: Some(5) };
+        for (bytes, op) in [
+            (&b"\x50\x02\0\x07"[..], Packet::Ack(Ack::Received, 7)),
+            (b"\x50\x03\0\x07\x10", Packet::Ack(Ack::Received, 7)),
+            (b"\x50\x08\0\x07\x97\x04\x1f\0\x01x", Packet::Rejection(7)),
+            (b"\x40\x04\0\x07\x80\0", Packet::Ack(Ack::Accepted, 7)),
+            (b"\xe0\0", Packet::Disconnect(Disconnect::default())),
+            (b"\xe0\x07\x04\x05\x11\0\0\0\x05", Packet::Disconnect(stays)),
+        ] {
+            assert_eq!(parse(bytes, VERSION_5), Ok(Step::Op { op, consumed: bytes.len() }));
+        }
+        assert!(parse(b"\x50\x03\0\x07\x10", CONNECTED).is_err());
+    }
+
+    #[test]
+    fn the_limit_of_version_5_includes_the_fixed_header() {
+        assert_eq!(parse(b"\x30\xfd\x07", VERSION_5), Ok(Step::NeedMore { hint: 1024 }));
+        assert_eq!(parse(b"\x40\xfe\x07", VERSION_5), Err(PacketError::TooLarge { size: 1025, max: 1024 }));
     }
 
     #[test]

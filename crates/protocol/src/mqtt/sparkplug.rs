@@ -1,6 +1,6 @@
 //! The duties of a Sparkplug B aware server: birth certificates and death timestamps.
 
-use super::encode::varint;
+use codec::Put;
 
 /// The subject prefix of stored birth messages, `$sparkplug/certificates/`.
 pub const CERTIFICATES: &[u8] = b"$sparkplug.certificates.";
@@ -52,8 +52,8 @@ pub fn with_timestamp(payload: &[u8], unix_millis: u64) -> Option<Vec<u8>> {
         }
     };
     let mut out = before.to_vec();
-    varint(&mut out, TIMESTAMP_KEY);
-    varint(&mut out, unix_millis);
+    out.put_varint(TIMESTAMP_KEY);
+    out.put_varint(unix_millis);
     out.extend_from_slice(rest);
     Some(out)
 }

@@ -28,6 +28,7 @@ use self::workloads::Workload;
 use crate::client::Client;
 use crate::cluster::Cluster;
 use crate::measure::{Measure, Target};
+use crate::mqtt::Version;
 use crate::server::{Launcher, Pinning, Server, Setup, Stop};
 
 /// The subject of the plain cases: three tokens, as applications have them.
@@ -91,7 +92,7 @@ pub(crate) enum Case {
     /// Another transport than plain TCP to one server.
     Transport(Transport),
     /// MQTT clients.
-    Mqtt(Mqtt),
+    Mqtt(Mqtt, Version),
     /// JWT users and accounts.
     OperatorMode(OperatorMode),
     /// Something with streams.
@@ -150,10 +151,10 @@ pub(crate) const ACCESS: [(&str, Case); 6] = [
 pub(crate) const EDGE: [(&str, Case); 6] = [
     ("leafnode-128", Case::Transport(Transport::Leafnode)),
     ("gateway-128", Case::Transport(Transport::Gateway)),
-    ("mqtt-qos0", Case::Mqtt(Mqtt::Qos0)),
-    ("mqtt-qos1-100", Case::Mqtt(Mqtt::Qos1)),
+    ("mqtt-qos0", Case::Mqtt(Mqtt::Qos0, Version::V311)),
+    ("mqtt-qos1-100", Case::Mqtt(Mqtt::Qos1, Version::V311)),
     ("leafnode-connections", Case::Transport(Transport::LeafnodeConnections)),
-    ("mqtt-connections", Case::Mqtt(Mqtt::Connections)),
+    ("mqtt-connections", Case::Mqtt(Mqtt::Connections, Version::V311)),
 ];
 
 /// Cases with streams, by name, in the order of the table.
@@ -245,6 +246,13 @@ const SCALE: [(&str, Case); 3] = [
     ("scale-replay", Case::Workload(Workload::ScaleReplay)),
 ];
 
+/// MQTT 5 cases. nats-server cannot run them, so they run only when named.
+const MQTT_5: [(&str, Case); 3] = [
+    ("mqtt5-qos0", Case::Mqtt(Mqtt::Qos0, Version::V5)),
+    ("mqtt5-qos1-100", Case::Mqtt(Mqtt::Qos1, Version::V5)),
+    ("mqtt5-connections", Case::Mqtt(Mqtt::Connections, Version::V5)),
+];
+
 /// The cases that run when none is named.
 pub(crate) fn defaults() -> impl Iterator<Item = (&'static str, Case)> {
     CORE.into_iter().chain(ACCESS).chain(EDGE).chain(JETSTREAM).chain(CLUSTER).chain(WORKLOADS)
@@ -252,7 +260,7 @@ pub(crate) fn defaults() -> impl Iterator<Item = (&'static str, Case)> {
 
 /// All cases.
 pub(crate) fn all() -> impl Iterator<Item = (&'static str, Case)> {
-    defaults().chain(SCALE)
+    defaults().chain(MQTT_5).chain(SCALE)
 }
 
 /// The case or the group of cases with this name.
@@ -267,6 +275,7 @@ pub(crate) fn find(name: &str) -> Result<Vec<(&'static str, Case)>> {
             let shared = all().filter(|(name, _)| WORKLOADS_SHARED.contains(name));
             return Ok(WORKLOADS.into_iter().chain(shared).collect());
         }
+        "mqtt5" => return Ok(MQTT_5.to_vec()),
         "scale" => return Ok(SCALE.to_vec()),
         _ => {}
     }
@@ -274,7 +283,7 @@ pub(crate) fn find(name: &str) -> Result<Vec<(&'static str, Case)>> {
     let found = all().find(|(known, _)| *known == name);
     Ok(vec![found.with_context(|| {
         format!(
-            "unknown case {name}; known: core, access, edge, jetstream, cluster, workloads, scale, {}",
+            "unknown case {name}; known: core, access, edge, jetstream, cluster, workloads, mqtt5, scale, {}",
             names()
         )
     })?])
@@ -283,7 +292,7 @@ pub(crate) fn find(name: &str) -> Result<Vec<(&'static str, Case)>> {
 impl Case {
     /// Whether the case starts or stops servers, and so cannot use one that is already running.
     pub(crate) fn controls_servers(self) -> bool {
-        matches!(self, Self::Replicated(_) | Self::Transport(_) | Self::Mqtt(_) | Self::OperatorMode(_))
+        matches!(self, Self::Replicated(_) | Self::Transport(_) | Self::Mqtt(..) | Self::OperatorMode(_))
             || matches!(self, Self::Workload(_))
             || matches!(self, Self::JetStream(case) if case.restarts())
     }
@@ -294,7 +303,7 @@ impl Case {
             self,
             Self::Connections
                 | Self::Transport(Transport::WebSocketConnections | Transport::LeafnodeConnections)
-                | Self::Mqtt(Mqtt::Connections)
+                | Self::Mqtt(Mqtt::Connections, _)
         )
     }
 
@@ -311,7 +320,7 @@ impl Case {
                 return case.run(&mut cluster, settings).with_context(|| cluster.log_tails());
             }
             Self::Transport(case) => return case.run(Launcher { program, pinning }, settings),
-            Self::Mqtt(case) => return case.run(Launcher { program, pinning }, settings),
+            Self::Mqtt(case, version) => return case.run(version, Launcher { program, pinning }, settings),
             Self::OperatorMode(case) => return case.run(Launcher { program, pinning }, settings),
             Self::Workload(case) => return case.run(Launcher { program, pinning }, settings),
             Self::JetStream(case) => case.setup(),
@@ -335,7 +344,7 @@ impl Case {
             Self::Cli { size } => cli::run(target, settings, size),
             Self::Replicated(_)
             | Self::Transport(_)
-            | Self::Mqtt(_)
+            | Self::Mqtt(..)
             | Self::OperatorMode(_)
             | Self::Workload(_) => {
                 anyhow::bail!("the case starts its own servers: use bench compare")

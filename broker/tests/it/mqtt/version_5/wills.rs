@@ -1,0 +1,87 @@
+//! Wills, with and without a delay.
+
+use std::time::{Duration, Instant};
+
+use super::client::{Connect, WILL_DELAY, long, user};
+use super::three_servers;
+use crate::mqtt::client::{QOS_1, RETAIN};
+use crate::mqtt::myelin;
+
+fn delayed(id: &str, expiry: u32, delay: u32) -> Connect {
+    Connect::lasting(id, expiry).will(QOS_1, "will", &long(WILL_DELAY, delay))
+}
+
+#[tokio::test]
+async fn only_a_normal_disconnect_drops_the_will() {
+    let server = myelin("", "").await;
+    let mut watcher = Connect::new("watcher").to(&server).await;
+    watcher.subscribe("will", 0).await;
+    let with_will = |id| Connect::new(id).will(0, "will", &user("k", "v"));
+    with_will("normal").to(&server).await.disconnect(0, &[]).await;
+    with_will("asked").to(&server).await.disconnect(4, &[]).await;
+    watcher.expect(0, "will", &user("k", "v"), "asked").await;
+    let _replaced = with_will("replaced").to(&server).await;
+    Connect::new("replaced").to(&server).await;
+    watcher.expect(0, "will", &user("k", "v"), "replaced").await;
+}
+
+#[tokio::test]
+async fn a_will_waits_for_its_delay_or_the_end_of_its_session() {
+    let server = myelin("", "").await;
+    let mut watcher = Connect::new("watcher").to(&server).await;
+    watcher.subscribe("will", 1).await;
+    let retained = Connect::lasting("delay", 3600).will(QOS_1 | RETAIN, "will", &long(WILL_DELAY, 1));
+    for (id, connect) in [("delay", retained), ("expiry", delayed("expiry", 1, 3600))] {
+        let client = connect.to(&server).await;
+        let lost_at = Instant::now();
+        drop(client);
+        watcher.consume(QOS_1, "will", &[], id).await;
+        assert!(lost_at.elapsed() >= Duration::from_secs(1));
+    }
+    watcher.subscribe("will", 0).await;
+    watcher.expect(RETAIN, "will", &[], "delay").await;
+}
+
+#[tokio::test]
+async fn a_delayed_will_needs_the_permission_to_publish() {
+    let users = "authorization { users: [{user: u, password: p, permissions: {publish: {deny: will}}}] }";
+    let server = myelin("", users).await;
+    drop(delayed("c", 3600, 3600).user("u").to(&server).await);
+    server.await_log("Publish Violation - User \"u\", Subject \"will\"").await;
+}
+
+#[tokio::test]
+async fn a_return_to_any_server_cancels_the_will_and_a_clean_start_publishes_it() {
+    let mut cluster = three_servers("").await;
+    let mut watcher = Connect::new("watcher").eventually_to(&cluster[2]).await;
+    watcher.subscribe("will", 1).await;
+    let mut lost = Vec::new();
+    for id in ["returns", "moves", "restarts", "stays away"] {
+        lost.push(delayed(id, 3600, 3600).eventually_to(&cluster[0]).await);
+    }
+    let mut moves = lost.remove(1);
+    for client in lost {
+        client.disconnect(4, &[]).await;
+    }
+    let mut returned = Vec::new();
+    for id in ["returns", "moves"] {
+        returned.push(Connect::lasting(id, 3600).eventually_to(&cluster[1]).await);
+    }
+    assert_eq!(moves.disconnection().await.0, 0x8e);
+    Connect::new("restarts").eventually_to(&cluster[1]).await;
+    watcher.consume(QOS_1, "will", &[], "restarts").await;
+    // A server that stops publishes the wills that still wait.
+    for stream in ["$MQTT_sess", "$MQTT_msgs"] {
+        cluster.move_leader(stream, 2).await;
+    }
+    cluster[0].stop().await;
+    returned[0].publish(QOS_1, "will", &[], "end").await;
+    let mut payloads = vec![watcher.receive().await.payload];
+    while payloads.last().unwrap() != "end" {
+        payloads.push(watcher.receive().await.payload);
+    }
+    // The watcher's consumer may have lost an acknowledgement with its leader.
+    payloads.retain(|payload| payload != "restarts");
+    payloads.dedup();
+    assert_eq!(payloads, ["stays away", "end"]);
+}
