@@ -240,11 +240,6 @@ impl Plain {
         }
     }
 
-    /// Reads whatever comes, for as long as it comes.
-    pub(super) async fn drain(mut self) {
-        tokio::io::copy(&mut self.stream, &mut tokio::io::sink()).await.unwrap();
-    }
-
     /// Answers every request.
     pub(super) async fn reply(mut self) {
         loop {

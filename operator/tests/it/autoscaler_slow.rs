@@ -15,13 +15,14 @@ const LENGTH: usize = 1_000_000;
 /// Messages of a flood, above `max_pending` and all that a kernel keeps.
 const MESSAGES: usize = 200;
 
-/// Makes a member of `crew` that reads nothing, and floods it until the server has cut it off.
+/// Makes a member of `crew` that reads nothing, and floods it until the server has cut it off. The flood has a subject
+/// of its own, so that it cannot cut off the other members too.
 async fn cut_off_a_member(address: &str, (user, password): (&str, &str)) {
     let mut slow = Plain::connect_as(address, user, password).await;
-    slow.write("SUB work.* crew 7\r\n").await;
+    slow.write("SUB work.* crew 7\r\nSUB flood 8\r\n").await;
     slow.settle().await;
     let mut publisher = Plain::connect_as(address, user, password).await;
-    let message = format!("PUB work.x {LENGTH}\r\n{}\r\n", "x".repeat(LENGTH));
+    let message = format!("PUB flood {LENGTH}\r\n{}\r\n", "x".repeat(LENGTH));
     for _ in 0..MESSAGES {
         publisher.write(&message).await;
     }
@@ -44,8 +45,9 @@ async fn who_was_cut_off_is_told(broker: Broker) {
     .await;
     assert!(slow.1 < minute);
     let lost = &slow.0.subscriptions_list_detail;
-    assert_eq!(lost.len(), 1);
-    assert_eq!((lost[0].subject.as_str(), lost[0].queue.as_str()), ("work.*", "crew"));
+    let mut lost: Vec<_> = lost.iter().map(|sub| (sub.subject.as_str(), sub.queue.as_str())).collect();
+    lost.sort_unstable();
+    assert_eq!(lost, [("flood", ""), ("work.*", "crew")]);
     assert!(gone("B", minute).await.is_empty(), "another account");
     until("it to be longer ago", async || {
         let latest = gone("A", Duration::from_secs(1)).await;
@@ -71,7 +73,6 @@ async fn a_slow_consumer_adds_a_replica_and_a_quiet_window_removes_one() {
     let mut member = Plain::connect_as(&address, "app", "x").await;
     member.write("SUB work.* crew 1\r\n").await;
     member.settle().await;
-    let member = tokio::spawn(member.drain());
     deploy(&world, 2).await;
     let group = json!({ "subject": "work.*", "queue": "crew", "slowConsumers": { "window": "10s" } });
     let source = json!({ "clusterRef": { "name": "demo" }, "queueGroup": group });
@@ -85,5 +86,5 @@ async fn a_slow_consumer_adds_a_replica_and_a_quiet_window_removes_one() {
     until_replicas(&world, 2).await;
     let quiet = Timestamp::now().duration_since(before).as_secs();
     assert!(quiet >= 9, "one fewer after {quiet} s: it was to wait for the window");
-    member.abort();
+    member.settle().await;
 }
