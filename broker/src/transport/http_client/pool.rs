@@ -186,30 +186,35 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for Watched<S> {
 
 #[cfg(test)]
 mod tests {
+    use std::future::poll_fn;
+
     use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 
     use super::*;
 
-    const PATIENCE: Duration = Duration::from_secs(2);
+    const PATIENCE: Duration = Duration::from_millis(200);
 
-    /// Reads five bytes, of which the peer sends `count`, a quarter of the patience apart.
-    async fn read_slowly(count: usize) -> Result<usize, HttpError> {
-        let ((stream, mut peer), has_progressed) = (tokio::io::duplex(1), Arc::default());
-        let mut watched = Watched { stream, has_progressed: Arc::clone(&has_progressed) };
-        let send = async {
-            for _ in 0..count {
-                tokio::time::sleep(PATIENCE / 4).await;
-                peer.write_all(b"x").await.unwrap();
-            }
-        };
-        let read = async { watched.read_exact(&mut [0; 5]).await.map_err(HttpError::Connect) };
-        tokio::join!(send, unless_stalled(read, &has_progressed, PATIENCE)).1
+    #[tokio::test]
+    async fn a_slow_transfer_outlasts_the_timeout() {
+        let (has_progressed, started) = (AtomicBool::new(false), tokio::time::Instant::now());
+        // Only the timer of each check wakes this, so it makes progress once per check.
+        let transfer = poll_fn(|_| {
+            has_progressed.store(true, Relaxed);
+            if started.elapsed() > PATIENCE * 2 { Poll::Ready(Ok(5)) } else { Poll::Pending }
+        });
+        assert_eq!(unless_stalled(transfer, &has_progressed, PATIENCE).await.unwrap(), 5);
     }
 
     #[tokio::test]
-    async fn a_slow_transfer_outlasts_the_timeout_and_a_stalled_one_does_not() {
-        let (slow, stalled) = tokio::join!(read_slowly(5), read_slowly(1));
-        assert_eq!(slow.unwrap(), 5);
-        assert_eq!(stalled.unwrap_err().to_string(), "no progress for 2 s");
+    async fn a_transfer_that_stalls_times_out() {
+        let ((stream, mut peer), has_progressed) = (tokio::io::duplex(1), Arc::<AtomicBool>::default());
+        let mut watched = Watched { stream, has_progressed: Arc::clone(&has_progressed) };
+        peer.write_all(b"x").await.unwrap();
+        watched.read_u8().await.unwrap();
+        assert!(has_progressed.load(Relaxed));
+
+        let read = async { watched.read_u8().await.map_err(HttpError::Connect) };
+        let result = unless_stalled(read, &has_progressed, PATIENCE).await;
+        assert!(matches!(result, Err(HttpError::Stalled(PATIENCE))), "{result:?}");
     }
 }
