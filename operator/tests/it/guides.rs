@@ -54,8 +54,10 @@ async fn kubernetes_and_helm_accept_every_example() {
 #[tokio::test]
 #[ignore = "long"]
 async fn long_every_step_of_every_guide_becomes_ready() {
-    // The backup guide needs a bucket and commands between its examples, so an end-to-end scenario follows it.
-    for (page, examples) in guides().into_iter().filter(|(page, _)| !page.ends_with("/backup.md")) {
+    // These guides need a bucket, or clients between their examples, so end-to-end scenarios follow them.
+    let is_end_to_end =
+        |page: &str| ["/backup.md", "/autoscaling-mqtt.md"].iter().any(|it| page.ends_with(it));
+    for (page, examples) in guides().into_iter().filter(|(page, _)| !is_end_to_end(page)) {
         eprintln!("following {page}");
         let world = World::with_servers().await;
         cert_manager::install(&world).await;

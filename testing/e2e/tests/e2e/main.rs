@@ -8,8 +8,10 @@ mod client;
 mod cluster;
 mod command;
 mod document;
+mod guide;
 mod kubernetes;
 mod load;
+mod mqtt;
 mod scenarios;
 mod session;
 mod stream_load;
@@ -42,10 +44,10 @@ fn main() -> ExitCode {
 /// Runs the chosen scenarios. False when one of them failed.
 fn run() -> Result<bool> {
     let arguments: Vec<String> = std::env::args().skip(1).collect();
-    if let [first, address, user, password] = &arguments[..]
+    if let [first, protocol, address, user, password] = &arguments[..]
         && first == worker::ARGUMENT
     {
-        worker::run(address, user, password);
+        worker::run(protocol, address, user, password);
     }
     let parts: Vec<&String> = arguments.iter().filter(|argument| !argument.starts_with('-')).collect();
     let long = arguments.iter().any(|argument| argument == "--ignored");

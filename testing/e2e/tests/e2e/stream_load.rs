@@ -99,7 +99,7 @@ impl<'a> StreamLoad<'a> {
     pub(crate) fn verify(mut self, replicas: usize) -> Result<()> {
         self.await_progress()?;
         self.stop()?;
-        self.verify_until(replicas, Instant::now())
+        self.verify_until(replicas, Instant::now()).map(drop)
     }
 
     /// Stops publishing.
@@ -114,13 +114,14 @@ impl<'a> StreamLoad<'a> {
         Ok(())
     }
 
-    /// Compares every replica with the acks that had arrived at a time.
-    pub(crate) fn verify_until(&self, replicas: usize, time: Instant) -> Result<()> {
+    /// Compares every replica with the acks that had arrived at a time. Returns the number of acknowledged
+    /// messages that the stream has, and the ack times of the later ones that it lacks.
+    pub(crate) fn verify_until(&self, replicas: usize, time: Instant) -> Result<(usize, Vec<Instant>)> {
         let acks = &self.acks[..self.acks.partition_point(|ack| ack.received <= time)];
         ensure!(acks.len() >= PROGRESS, "only {} messages were acknowledged", acks.len());
+        let mut stored = Vec::new();
         for server in self.await_replicas(replicas)? {
-            let stored =
-                wait::until(&format!("{server} serves the stream"), LIMIT, || self.read_from(&server))?;
+            stored = wait::until(&format!("{server} serves the stream"), LIMIT, || self.read_from(&server))?;
             for Ack { sequence, payload, .. } in acks {
                 let found = stored.get(sequence - 1);
                 ensure!(
@@ -129,7 +130,9 @@ impl<'a> StreamLoad<'a> {
                 );
             }
         }
-        Ok(())
+        let is_lost = |ack: &&Ack| stored.get(ack.sequence - 1) != Some(&ack.payload);
+        let lost: Vec<_> = self.acks.iter().filter(is_lost).map(|ack| ack.received).collect();
+        Ok((self.acks.len() - lost.len(), lost))
     }
 
     fn connect(&self) -> Result<Client> {

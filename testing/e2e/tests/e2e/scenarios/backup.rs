@@ -6,24 +6,19 @@ use anyhow::{Context, Result, ensure};
 
 use super::{READY_LIMIT, World};
 use crate::bucket::Bucket;
-use crate::cluster::NatsCluster;
+use crate::guide::Reader;
 use crate::stream_load::StreamLoad;
 use crate::wait;
 
-const INSTALL_GUIDE: &str = include_str!("../../../../../docs/guides/install.md");
 const GUIDE: &str = include_str!("../../../../../docs/guides/backup.md");
 /// With an interval of 10 s, messages that were acknowledged this long before the disaster must come back.
 const LOSS_MAX: Duration = Duration::from_secs(15);
 
 pub(super) fn as_documented(world: &World) -> Result<()> {
     let (kubernetes, namespace) = (&world.kubernetes, "e2e-backup");
-    let (user, password) = ("app".to_owned(), "change-me-please".to_owned());
-    let cluster = NatsCluster { kubernetes, namespace, name: "demo", user, password };
-    let (_bucket, reader) = (Bucket::start(kubernetes)?, Reader { cluster: &cluster });
-    kubernetes.create_namespace(namespace)?;
-    let (_, manifest) = blocks(INSTALL_GUIDE, "Create a cluster")?.remove(0);
-    reader.apply(manifest)?;
-    reader.run("kubectl wait natscluster/demo stream/orders --for=condition=Ready --timeout=5m")?;
+    let _bucket = Bucket::start(kubernetes)?;
+    let reader = Reader::start(kubernetes, namespace, GUIDE)?;
+    let cluster = &reader.cluster;
     let orders = |stream: &str| -> Result<u64> {
         let info = cluster.nats(0, &["stream", "info", stream, "--json"])?;
         serde_json::from_str::<serde_json::Value>(&info)?["state"]["messages"].as_u64().context(info)
@@ -38,7 +33,7 @@ pub(super) fn as_documented(world: &World) -> Result<()> {
     reader.follow("Restore a stream")?;
     ensure!(orders("orders")? == 3, "the purge was not undone");
 
-    let mut load = StreamLoad::start(&cluster, 3)?;
+    let mut load = StreamLoad::start(cluster, 3)?;
     let started = Instant::now();
     while started.elapsed() < 3 * LOSS_MAX {
         load.await_progress()?;
@@ -52,8 +47,15 @@ pub(super) fn as_documented(world: &World) -> Result<()> {
         Ok(())
     })?;
     load.stop()?;
+    let recreated = Instant::now();
     reader.follow("Restore a whole cluster")?;
-    load.verify_until(3, disaster - LOSS_MAX)?;
+    let recovery = recreated.elapsed();
+    let (kept, lost) = load.verify_until(3, disaster - LOSS_MAX)?;
+    let gap = lost.first().map(|first| disaster.saturating_duration_since(*first)).unwrap_or_default();
+    eprintln!(
+        "bootstrapped in {recovery:.0?}: {kept} acknowledged messages are back, and {} of the last {gap:.1?} are lost",
+        lost.len()
+    );
     ensure!(orders("orders")? == 3, "the bootstrap lost orders");
 
     let warnings = cluster.kubectl(&[
@@ -66,55 +68,4 @@ pub(super) fn as_documented(world: &World) -> Result<()> {
         ensure!(!warnings.contains(alarm), "a false alarm: {warnings}");
     }
     kubernetes.kubectl(&["delete", "namespace", namespace, "--timeout=240s"]).map(drop)
-}
-
-/// Applies the guide's examples with the endpoint of the test's bucket.
-struct Reader<'a> {
-    cluster: &'a NatsCluster<'a>,
-}
-
-impl Reader<'_> {
-    fn follow(&self, heading: &str) -> Result<()> {
-        for (language, block) in blocks(GUIDE, heading)? {
-            match language {
-                "yaml" => self.apply(block)?,
-                _ => block.lines().try_for_each(|line| self.run(line))?,
-            }
-        }
-        Ok(())
-    }
-
-    fn apply(&self, block: &str) -> Result<()> {
-        let text = block
-            .replace("https://s3.example.com", &Bucket::endpoint())
-            .replace("interval: 1m", "interval: 10s");
-        if text.starts_with("# Merge into NatsCluster demo") {
-            return self
-                .cluster
-                .kubectl(&["patch", "natscluster", "demo", "--type=merge", "--patch", &text])
-                .map(drop);
-        }
-        let arguments = ["apply", "--namespace", self.cluster.namespace, "--filename=-"];
-        self.cluster.kubernetes.try_kubectl(&arguments, &text)?.success().map(drop)
-    }
-
-    fn run(&self, line: &str) -> Result<()> {
-        let line = line.replace('\'', "");
-        match &line.split_whitespace().collect::<Vec<_>>()[..] {
-            // The cluster has been deleted already, more abruptly.
-            ["kubectl", "delete", "natscluster", ..] => Ok(()),
-            ["kubectl", arguments @ ..] => self.cluster.kubectl(arguments).map(drop),
-            ["nats", arguments @ ..] => self.cluster.nats(0, arguments).map(drop),
-            _ => anyhow::bail!("unknown command: {line}"),
-        }
-    }
-}
-
-/// The language and the text of each code block in a section.
-fn blocks<'a>(page: &'a str, heading: &str) -> Result<Vec<(&'a str, &'a str)>> {
-    let section = page.split("\n## ").find(|section| section.lines().next() == Some(heading));
-    let fenced = section.with_context(|| format!("no section {heading:?}"))?.split("```").skip(1).step_by(2);
-    let blocks: Vec<_> = fenced.filter_map(|block| block.split_once('\n')).collect();
-    ensure!(!blocks.is_empty(), "the section {heading:?} has no examples");
-    Ok(blocks)
 }

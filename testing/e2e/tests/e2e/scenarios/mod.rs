@@ -16,10 +16,12 @@ mod remove;
 mod replicated;
 mod roll;
 mod scale;
+mod shared_subscription;
 mod stored;
 mod tenants;
 mod upgrade;
 mod walkthrough;
+mod workers;
 
 use std::collections::BTreeSet;
 use std::sync::OnceLock;
@@ -139,6 +141,10 @@ pub(crate) const SERIAL: &[Scenario] = &[
     },
     Scenario { name: "long_ordered_workers_scale_0_10_0_while_a_leader_is_deleted", run: ordered::many_keys },
     Scenario { name: "long_ordered_workers_settle_at_two_for_one_key", run: ordered::one_key },
+    Scenario {
+        name: "long_mqtt_shared_subscribers_scale_from_zero_and_back",
+        run: shared_subscription::as_documented,
+    },
     Scenario {
         name: "long_rebalancing_evens_out_sixty_streams_on_five_servers",
         run: rebalance::three_to_five,

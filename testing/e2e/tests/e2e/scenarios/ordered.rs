@@ -6,14 +6,14 @@ use std::time::Duration;
 use anyhow::{Context, Result, ensure};
 use serde_json::{Value, json};
 
+use super::workers::{IMAGE, await_workers, deployment};
 use super::{World, with_jetstream_cluster};
 use crate::cluster::{NatsCluster, condition};
 use crate::session::Session;
 use crate::stream_load::stream_resource;
 use crate::wait;
-use crate::worker::{self, DONE, WORK};
+use crate::worker::{DONE, WORK};
 
-const IMAGE: &str = "myelin/e2e-worker:dev";
 const KEYS: usize = 1000;
 /// Messages per key.
 const ROUNDS: usize = 4;
@@ -29,13 +29,13 @@ pub(super) fn many_keys(world: &World) -> Result<()> {
         };
         publish(session, 0..KEYS * 3 / 4)?;
         resume(cluster)?;
-        await_workers(cluster, 10)?;
+        await_workers(cluster, WORK, 10)?;
         let info = consumer(session)?;
         ensure!(info["num_pending"] != 0, "the work was done before the leader could be deleted");
         let leader = info["cluster"]["leader"].as_str().context("the consumer has no leader")?;
         cluster.kubectl(&["delete", "pod", leader, "--now", "--wait=false"])?;
         publish(session, KEYS * 3 / 4..KEYS)?;
-        await_workers(cluster, 0)?;
+        await_workers(cluster, WORK, 0)?;
 
         let mut processed = BTreeMap::<String, Vec<usize>>::new();
         let results = session.read(DONE)?;
@@ -61,7 +61,7 @@ pub(super) fn one_key(world: &World) -> Result<()> {
             session.request(&format!("{WORK}.busy.{number}"), "x")?;
         }
         resume(cluster)?;
-        await_workers(cluster, 2)?;
+        await_workers(cluster, WORK, 2)?;
         let acknowledged = |session: &mut Session<'_>| {
             consumer(session)?["ack_floor"]["stream_seq"].as_u64().context("no ack floor")
         };
@@ -97,16 +97,6 @@ fn resume(cluster: &NatsCluster<'_>) -> Result<()> {
     cluster.kubectl(&["patch", "natsautoscaler", WORK, "--type=merge", "--patch", &patch]).map(drop)
 }
 
-fn await_workers(cluster: &NatsCluster<'_>, count: u64) -> Result<()> {
-    wait::until(&format!("{count} workers run"), LIMIT, || {
-        let object =
-            cluster.kubernetes.json(&["get", "deployment", WORK, "--namespace", cluster.namespace])?;
-        let ready = object["status"]["readyReplicas"].as_u64().unwrap_or(0);
-        ensure!(object["spec"]["replicas"] == count && ready == count, "{}", object["status"]);
-        Ok(())
-    })
-}
-
 /// Runs a test on three servers with both streams, the consumer, no workers yet and a paused autoscaler.
 fn with_workers(
     world: &World,
@@ -132,8 +122,9 @@ fn with_workers(
                 "pollInterval": "2s", "cooldown": "10s", "behavior": {"scaleDown": {"stabilizationWindow": "10s"}},
             },
         });
+        let workers = deployment(cluster, WORK, "nats", &format!("{}:4222", cluster.service()));
         let streams = [stream_resource(cluster, WORK, "work.>", 3), stream_resource(cluster, DONE, DONE, 3)];
-        for object in streams.into_iter().chain([consumer, deployment(cluster), scaler]) {
+        for object in streams.into_iter().chain([consumer, workers, scaler]) {
             world.kubernetes.apply(namespace, &object)?;
         }
         cluster.kubectl(&[
@@ -145,23 +136,5 @@ fn with_workers(
         ])?;
         test(cluster, &mut Session::new(cluster)?)?;
         cluster.kubectl(&["delete", "deployment", WORK, "--cascade=foreground"]).map(drop)
-    })
-}
-
-/// The workers ignore SIGTERM, so a scale-down kills them in the middle of a message.
-fn deployment(cluster: &NatsCluster<'_>) -> Value {
-    let labels = json!({"app": WORK});
-    let container = json!({
-        "name": "worker", "image": IMAGE,
-        "args": [worker::ARGUMENT, format!("{}:4222", cluster.service()), cluster.user, cluster.password],
-        "securityContext": {"allowPrivilegeEscalation": false, "capabilities": {"drop": ["ALL"]}},
-    });
-    let pod = json!({
-        "containers": [container], "terminationGracePeriodSeconds": 1,
-        "securityContext": {"runAsNonRoot": true, "seccompProfile": {"type": "RuntimeDefault"}},
-    });
-    json!({
-        "apiVersion": "apps/v1", "kind": "Deployment", "metadata": {"name": WORK},
-        "spec": {"replicas": 0, "selector": {"matchLabels": labels}, "template": {"metadata": {"labels": labels}, "spec": pod}},
     })
 }

@@ -1,0 +1,42 @@
+//! The Deployment that autoscaling scenarios scale.
+
+use std::time::Duration;
+
+use anyhow::{Result, ensure};
+use serde_json::{Value, json};
+
+use crate::cluster::NatsCluster;
+use crate::{wait, worker};
+
+/// The name under which a scenario loads this program.
+pub(super) const IMAGE: &str = "myelin/e2e-worker:dev";
+const LIMIT: Duration = Duration::from_secs(600);
+
+/// Waits until a Deployment wants this many pods, and they are ready.
+pub(super) fn await_workers(cluster: &NatsCluster<'_>, name: &str, count: u64) -> Result<()> {
+    wait::until(&format!("{count} workers run"), LIMIT, || {
+        let object =
+            cluster.kubernetes.json(&["get", "deployment", name, "--namespace", cluster.namespace])?;
+        let ready = object["status"]["readyReplicas"].as_u64().unwrap_or(0);
+        ensure!(object["spec"]["replicas"] == count && ready == count, "{}", object["status"]);
+        Ok(())
+    })
+}
+
+/// The workers ignore SIGTERM, so a scale-down kills them in the middle of a message.
+pub(super) fn deployment(cluster: &NatsCluster<'_>, name: &str, protocol: &str, address: &str) -> Value {
+    let labels = json!({"app": name});
+    let container = json!({
+        "name": "worker", "image": IMAGE,
+        "args": [worker::ARGUMENT, protocol, address, cluster.user, cluster.password],
+        "securityContext": {"allowPrivilegeEscalation": false, "capabilities": {"drop": ["ALL"]}},
+    });
+    let pod = json!({
+        "containers": [container], "terminationGracePeriodSeconds": 1,
+        "securityContext": {"runAsNonRoot": true, "seccompProfile": {"type": "RuntimeDefault"}},
+    });
+    json!({
+        "apiVersion": "apps/v1", "kind": "Deployment", "metadata": {"name": name},
+        "spec": {"replicas": 0, "selector": {"matchLabels": labels}, "template": {"metadata": {"labels": labels}, "spec": pod}},
+    })
+}
