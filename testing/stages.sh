@@ -151,6 +151,7 @@ stage_e2e() {
 stage_seeds() {
   local status=0 selection=()
   attempt "$target/debug/sim" --seeds "0..${SIM_SEEDS:-10000}"
+  attempt "$target/debug/sim" --seeds "0..${SIM_SEEDS:-10000}" --backups on
   MYELIN_WAL_SEEDS=${MYELIN_WAL_SEEDS:-2000} run_tests store || status=1
   MYELIN_LOSSY_ROUNDS=${MYELIN_LOSSY_ROUNDS:-100} run_tests lossyfs nothing_acknowledged || status=1
   return $status
