@@ -5,13 +5,13 @@ use std::io::{self, Write as _};
 use std::os::unix::fs::DirBuilderExt as _;
 use std::path::{Path, PathBuf};
 
-use backup::{Archive, Cluster, Point};
+use backup::{Archive, Cluster, Manifest, Point, Selection};
 use serde_json::json;
 use sha2::{Digest as _, Sha256};
 
 use super::error::Error;
 use super::options::Export;
-use super::output::{Progress, counted, size};
+use super::output::{Progress, counted, printable, size};
 use super::reader;
 use crate::command::print;
 
@@ -26,7 +26,10 @@ pub(super) async fn run(options: &Export) -> Result<(), Error> {
     let name = directory.file_name().filter(|_| directory.symlink_metadata().is_err());
     let name = name.ok_or_else(|| Error::Failed(format!("{directory:?} exists; name a new directory")))?;
     let cluster = reader::open_cluster(&options.source).await?;
-    let points = reader::select(&cluster, &options.source).await?.points;
+    let (Selection { points, .. }, lost) = reader::select(&cluster, &options.source).await?;
+    if let Some(error) = lost.into_iter().next() {
+        return Err(error.into());
+    }
     let partial =
         directory.with_file_name(format!("{}.partial-{:08x}", name.display(), rand::random::<u32>()));
     // The messages are not encrypted here.
@@ -56,6 +59,9 @@ async fn write_stream(
     mut show: impl FnMut(&Archive),
 ) -> Result<(), Error> {
     let mut archive = Archive::open(&cluster.repository, point).await?;
+    if archive.manifest.config.max_msg_size > 0 {
+        archive.measure_messages();
+    }
     let dir = account_dir.join(component(name));
     fs::create_dir_all(account_dir).and_then(|()| fs::create_dir(&dir)).map_err(writing(&dir))?;
     let path = dir.join("stream.arc.s2");
@@ -65,11 +71,30 @@ async fn write_stream(
         show(&archive);
     }
     file.sync_all().map_err(writing(&path))?;
+    raise_limits(&mut archive);
     let path = dir.join("backup.json");
     let document =
         format!("{:#}\n", json!({"config": archive.manifest.config, "state": archive.manifest.state}));
     let mut file = File::create_new(&path).map_err(writing(&path))?;
     file.write_all(document.as_bytes()).and_then(|()| file.sync_all()).map_err(writing(&path))
+}
+
+/// Raises the limits that were lowered below the stream's content, because nats-server refuses such an archive.
+fn raise_limits(archive: &mut Archive) {
+    let largest = archive.largest_message().try_into().unwrap_or(i32::MAX);
+    let Manifest { stream, config, state, .. } = &mut archive.manifest;
+    let report = |field: &str, old: i64, new: i64| {
+        let stream = printable(&stream.to_string());
+        print(&format!("Raised {field} of {stream} from {old} to {new}; lower it again after the restore."));
+    };
+    if (1..largest).contains(&config.max_msg_size) {
+        report("max_msg_size", config.max_msg_size.into(), largest.into());
+        config.max_msg_size = largest;
+    }
+    if (1..state.consumer_count).contains(&config.max_consumers) {
+        report("max_consumers", config.max_consumers, state.consumer_count);
+        config.max_consumers = state.consumer_count;
+    }
 }
 
 fn writing(path: &Path) -> impl FnOnce(io::Error) -> Error {

@@ -25,8 +25,8 @@ pub(super) async fn open_cluster(source: &Source) -> Result<Cluster, super::erro
     Ok(Cluster { repository, id })
 }
 
-/// The restore points that the flags ask for.
-pub(super) async fn select(cluster: &Cluster, source: &Source) -> Result<Selection, Error> {
+/// The restore points that the flags ask for, and an error for each stream that a named backup has lost.
+pub(super) async fn select(cluster: &Cluster, source: &Source) -> Result<(Selection, Vec<Error>), Error> {
     let now = Timestamp(clock::unix_nanos());
     let moment = match (source.moment.time, &source.moment.backup) {
         (Some(time), _) => Timestamp(time.unix_nanos().clamp(i64::MIN.into(), i64::MAX.into()) as i64),
@@ -38,15 +38,16 @@ pub(super) async fn select(cluster: &Cluster, source: &Source) -> Result<Selecti
         source.streams.iter().map(|own| (own.account.as_str(), own.name.as_str())).collect();
     names.sort_unstable();
     names.dedup();
-    let selection = match names.is_empty() {
+    let mut selection = match names.is_empty() {
         true => Selection::all(cluster, moment).await?,
         false => Selection::named(cluster, moment, &names).await?,
     };
+    let lost = if source.moment.backup.is_some() { selection.take_lost(cluster) } else { Vec::new() };
     print(&format!("Cluster {} as of {}", cluster.id, time(moment.min(now))));
     for stream in &selection.skipped {
         print(&format!("Skipped, with no restore point yet: {}", printable(&stream.to_string())));
     }
-    Ok(selection)
+    Ok((selection, lost))
 }
 
 /// The directories of the named streams, or of all if none is named.

@@ -30,14 +30,16 @@ struct Verifier {
 
 pub(super) async fn run(options: &Verify) -> Result<(), Error> {
     let (cluster, names) = (reader::open_cluster(&options.source).await?, &options.source.streams);
+    let mut lost = Vec::new();
     // Each stream's directory, with its one chosen point or `None` for all.
     let streams: Vec<_> = if options.all_points {
         let dirs = reader::stream_dirs(&cluster, names).await?;
         reader::require_all(names, &dirs)?;
         dirs.into_iter().map(|dir| (dir, None)).collect()
     } else {
-        let points = reader::select(&cluster, &options.source).await?.points;
-        points.into_iter().map(|(_, _, point)| (point.dir.clone(), Some(point))).collect()
+        let selection;
+        (selection, lost) = reader::select(&cluster, &options.source).await?;
+        selection.points.into_iter().map(|(_, _, point)| (point.dir.clone(), Some(point))).collect()
     };
     let verifier = Verifier {
         cluster,
@@ -49,6 +51,9 @@ pub(super) async fn run(options: &Verify) -> Result<(), Error> {
         progress: RefCell::new(Progress::new()),
         large: Mutex::default(),
     };
+    for error in lost {
+        verifier.report(error, async || Ok(true)).await?;
+    }
     if options.all_points && names.is_empty() {
         verifier.check_cluster().await?;
     }

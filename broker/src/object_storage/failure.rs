@@ -87,6 +87,9 @@ fn unreachable_host(host: &str, error: &HttpError) -> Failure {
 /// `None` if the same request may succeed later.
 fn remedy(status: StatusCode, code: &str, region: Option<&str>) -> Option<String> {
     let remedy = match (code, status.as_u16()) {
+        ("QuotaExceeded" | "XMinioAdminBucketQuotaExceeded", _) | (_, 507) => {
+            "the bucket is full, so enlarge it or shorten the retention"
+        }
         ("SlowDown" | "Throttling" | "RequestTimeout" | "InternalError" | "ServiceUnavailable", _)
         | ("OperationAborted" | "IncompleteBody" | "IDPCommunicationError", _)
         | (_, 408 | 429 | 500 | 502..) => return None,
@@ -169,6 +172,9 @@ mod tests {
             (400, "ExpiredToken", "renew the session token"),
             (400, "AuthorizationHeaderMalformed", "set region to \"eu-west-1\""),
             (301, "PermanentRedirect", "set region to \"eu-west-1\""),
+            (507, "XMinioStorageFull", "the bucket is full"),
+            (400, "XMinioAdminBucketQuotaExceeded", "the bucket is full"),
+            (403, "QuotaExceeded", "the bucket is full"),
             (404, "NoSuchBucket", "create the bucket"),
             (404, "", "endpoint is an S3 server"),
             (400, "key AKIDECHO", "endpoint is an S3 server"),

@@ -31,6 +31,8 @@ pub struct Archive {
     pub manifest: Manifest,
     /// The part of [`Manifest::segment_bytes`] that has been returned.
     pub bytes_done: u64,
+    /// The most bytes of headers and payload in a returned message, after [`Self::measure_messages`].
+    largest_message: Option<usize>,
     repository: Repository,
     point: Point,
     is_begun: bool,
@@ -61,6 +63,7 @@ impl Archive {
             segments: manifest.segments.iter().map(split).collect(),
             manifest,
             bytes_done: 0,
+            largest_message: None,
             repository: repository.clone(),
             point: point.clone(),
             is_begun: false,
@@ -73,6 +76,16 @@ impl Archive {
     pub fn omit_consumers(&mut self) {
         self.manifest.consumers.clear();
         self.manifest.state.consumer_count = 0;
+    }
+
+    /// Unpacks every segment to find [`Self::largest_message`]. It must precede the first chunk.
+    pub fn measure_messages(&mut self) {
+        self.largest_message = Some(0);
+    }
+
+    /// The size of the largest message so far, as `max_msg_size` counts it; zero if messages are not measured.
+    pub fn largest_message(&self) -> usize {
+        self.largest_message.unwrap_or(0)
     }
 
     /// Leaves out the remaining segments whose URLs `keep` rejects. It must precede the first chunk or follow an error.
@@ -102,6 +115,10 @@ impl Archive {
             } else {
                 Err("it is not encrypted with the key of its restore point".to_owned())
             };
+            let chunk = chunk.and_then(|chunk| match &mut self.largest_message {
+                Some(largest) => measure(&chunk, largest).map(|()| chunk),
+                None => Ok(chunk),
+            });
             chunk.map_err(|reason| self.repository.damaged(&self.key(segment), reason))
         });
         if chunk.is_ok() {
@@ -143,6 +160,10 @@ impl std::fmt::Debug for Archive {
 
 fn sequences(segment: &Segment) -> RangeInclusive<u64> {
     segment.name.first..=segment.name.last
+}
+
+fn measure(frames: &[u8], largest: &mut usize) -> Result<(), String> {
+    segment::unpack(frames, |entry| *largest = (entry.headers.len() + entry.payload.len()).max(*largest))
 }
 
 /// Drops the messages that were deleted between the segment's upload and the point.

@@ -4,6 +4,7 @@
 use api::jetstream::stream::{StreamConfig, StreamState};
 use jetstream::Stream;
 use jetstream::consumer::Consumer;
+use jetstream::snapshot::document::SourcePosition;
 use store::Timestamp;
 use store::stream::{Filter, Snapshot};
 
@@ -27,6 +28,7 @@ pub struct Capture {
     digest: u64,
     config: StreamConfig,
     state: StreamState,
+    sources: Vec<SourcePosition>,
     /// Encoded as in checkpoints, which is much faster than JSON.
     consumers: Vec<Vec<u8>>,
 }
@@ -52,6 +54,7 @@ impl Capture {
             digest: stream.digest(),
             config: (**stream.config()).clone(),
             state: stream.committed_api_state(),
+            sources: stream.source_positions(),
             consumers: consumers.collect(),
         })
     }
@@ -82,6 +85,7 @@ impl Capture {
             stream: stream.clone(),
             config: self.config.clone(),
             state: StreamState { consumer_count: consumers.len() as i64, ..self.state.clone() },
+            sources: std::mem::take(&mut self.sources),
             epoch,
             digest: self.digest,
             consumers,

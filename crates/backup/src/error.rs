@@ -67,8 +67,13 @@ impl Error {
         matches!(self, Self::Request { cause: BucketError::Unavailable(_), .. })
     }
 
+    /// Whether a request to store an object has failed.
+    pub fn is_write(&self) -> bool {
+        matches!(self, Self::Request { operation: "write", .. })
+    }
+
     /// Whether the bucket has answered, and the object is missing or unusable.
-    pub(crate) fn is_unreadable(&self) -> bool {
+    pub fn is_unreadable(&self) -> bool {
         matches!(self, Self::Missing { .. } | Self::Damaged { .. } | Self::Key { .. } | Self::Version { .. })
     }
 }

@@ -73,8 +73,8 @@ pub struct History {
     basis: Option<Basis>,
     /// The digest of the newest point, if all its segments exist.
     digest: Option<u64>,
-    /// The time of that point.
-    point_time: Timestamp,
+    /// That point.
+    point: Option<PointName>,
     /// Segments uploaded since the last point or progress record.
     unrecorded: usize,
     /// The time of the oldest point, when it was last known.
@@ -107,7 +107,7 @@ impl History {
             segments: Vec::new(),
             basis: None,
             digest: None,
-            point_time: listing.points.last().map(|point| point.time).unwrap_or_default(),
+            point: listing.points.last().copied(),
             unrecorded: 0,
             first_point: listing.points.iter().map(|point| point.time).min(),
             rewrite_at: None,
@@ -141,6 +141,25 @@ impl History {
         self.basis.as_ref().filter(|basis| basis.live.is_some()).map(|basis| basis.last_sequence)
     }
 
+    /// The serial of the point that the last upload has not finished.
+    pub fn unfinished(&self) -> Option<u64> {
+        self.digest.is_none().then_some(self.serial)
+    }
+
+    /// Checks after a finished upload that its point and segments are in the bucket. If not, it returns the URL of a
+    /// missing object, and the next upload replaces them.
+    pub async fn find_loss(&mut self, repository: &Repository) -> Result<Option<String>, Error> {
+        let listing = repository.list(&self.dir).await?;
+        let is_lost = |segment: &mut Segment| listing.segments.binary_search(&segment.name).is_err();
+        let segments: Vec<_> = self.segments.extract_if(.., is_lost).collect();
+        let point = self.point.filter(|point| !listing.points.contains(point)).map(Object::Point);
+        let lost = point.or_else(|| segments.first().map(|segment| Object::Segment(segment.name)));
+        if lost.is_some() {
+            (self.digest, self.first_point) = (None, None);
+        }
+        Ok(lost.map(|object| repository.url(&self.dir.key(object))))
+    }
+
     /// Uploads the messages that the bucket lacks, then a point. A failed or cancelled call keeps its progress.
     pub async fn upload(&mut self, upload: &Upload<'_>, mut capture: Capture) -> Result<Outcome, Error> {
         let mut manifest = capture.manifest(&self.stream, self.epoch)?;
@@ -157,7 +176,7 @@ impl History {
         self.rewrite_at = plan.rewrite_at;
         if self.digest == Some(manifest.digest) {
             // A restore to the present would miss a point that a clock has dated into the future.
-            if plan.kept == self.segments && self.point_time <= name.time {
+            if plan.kept == self.segments && self.point.is_none_or(|point| point.time <= name.time) {
                 return Ok(Outcome::Unchanged);
             }
             self.has_garbage = true;
@@ -168,7 +187,7 @@ impl History {
         }
         drop(capture);
         self.record(upload.repository, Object::Point(name), &mut manifest).await?;
-        (self.serial, self.digest, self.point_time) = (self.serial + 1, Some(manifest.digest), name.time);
+        (self.serial, self.digest, self.point) = (self.serial + 1, Some(manifest.digest), Some(name));
         self.first_point.get_or_insert(name.time);
         Ok(Outcome::Written)
     }

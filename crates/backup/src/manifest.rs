@@ -1,7 +1,7 @@
 //! The content of a restore point: S2 frames of a JSON document, a newline and the live sequences.
 
 use api::jetstream::stream::{StreamConfig, StreamState};
-use jetstream::snapshot::document::ConsumerDocument;
+use jetstream::snapshot::document::{ConsumerDocument, SourcePosition};
 use serde::{Deserialize, Serialize};
 use store::crypt::KeyId;
 
@@ -34,6 +34,9 @@ pub struct Manifest {
     pub config: StreamConfig,
     /// Its totals.
     pub state: StreamState,
+    /// The positions of its configured sources.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub sources: Vec<SourcePosition>,
     pub(crate) epoch: Epoch,
     /// `Stream::digest`, which shows whether anything has changed.
     pub(crate) digest: u64,

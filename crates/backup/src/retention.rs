@@ -43,12 +43,20 @@ impl Policy {
 /// The newest expired point sets the *floor*. A point uses only its own segments and those of a point with the
 /// previous serial. Points above the floor therefore use only segments above it and those of the points at it, and
 /// need not be read.
+///
+/// `unfinished` is [`crate::History::unfinished`]. If a failed request has written that point after all, it could set
+/// the floor and lacks the segments of later attempts, so nothing is deleted.
 pub async fn prune(
     repository: &Repository,
     dir: &StreamDir,
     policy: &Policy,
+    unfinished: Option<u64>,
 ) -> Result<Option<Timestamp>, Error> {
-    prune_listed(repository, dir, &repository.list(dir).await?, policy).await
+    let listing = repository.list(dir).await?;
+    if listing.points.last().zip(unfinished).is_some_and(|(point, serial)| point.serial >= serial) {
+        return Ok(Some(policy.now));
+    }
+    prune_listed(repository, dir, &listing, policy).await
 }
 
 async fn prune_listed(

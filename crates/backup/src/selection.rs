@@ -44,6 +44,15 @@ impl Selection {
         self.points.iter().map(|(.., point)| point.name.time).chain(self.listed_at).max()
     }
 
+    /// Turns the skipped streams into errors. That is right for a named backup, which lists only saved streams.
+    pub fn take_lost(&mut self, cluster: &Cluster) -> Vec<Error> {
+        let missing = |stream: StreamId| {
+            let dir = cluster.repository.url(StreamDir::new(cluster.id, &stream).as_str());
+            Error::Missing { object: format!("the restore point of stream {stream} in {dir}") }
+        };
+        self.skipped.drain(..).map(missing).collect()
+    }
+
     /// All streams that existed at `time`.
     pub async fn all(cluster: &Cluster, time: Timestamp) -> Result<Self, Error> {
         let lists = cluster.lists().await?;
@@ -53,7 +62,9 @@ impl Selection {
                 Some(first) => {
                     format!("{url} has no backup at {}; it begins at {}", show(time), show(first.time))
                 }
-                None => format!("{url} has no backup; check the URL and the cluster id"),
+                None => format!(
+                    "{url} has no backup; check the URL, or choose another cluster from `myelin backup list`"
+                ),
             }));
         };
         let find = async |stream: StreamId| {

@@ -44,6 +44,30 @@ async fn nats_server_restores_an_export() {
 }
 
 #[tokio::test]
+async fn nats_server_restores_a_stream_whose_limits_were_lowered_below_its_content() {
+    let Some((s3, reference)) = S3::start().await.zip(crate::reference()) else { return };
+    let server = server(&s3).await;
+    let mut js = JetStream::connect(&server).await;
+    stream(&mut js, "orders", 2).await;
+    js.publish_with("orders", &[("Key", "value")], &"x".repeat(1000)).await;
+    consume(&mut js, "orders", 2, &[1]).await;
+    js.consumer("orders", json!({"durable_name": "other", "ack_policy": "explicit"})).await;
+    js.ok("STREAM.UPDATE.orders", json!({"name": "orders", "max_msg_size": 100, "max_consumers": 1})).await;
+    create(&server, "first").await;
+    let out = server.dir().join("out").display().to_string();
+    let output = Run::offline(&s3.endpoint(), &["export", &out]).expect(0).await;
+    assert_has(&output, "Raised max_msg_size of $G/orders from 100 to 1024;");
+    assert_has(&output, "Raised max_consumers of $G/orders from 1 to 2;");
+
+    let other = testkit::jetstream::server(&reference).await;
+    let Some(cli) = Nats::new(&other) else { return };
+    cli.run(&format!("backup restore stream {out}/$G/orders")).await;
+    let mut restored = JetStream::connect(&other).await;
+    assert_eq!(content(&mut restored, "orders").await, content(&mut js, "orders").await);
+    restored.ok("CONSUMER.INFO.orders.other", Value::Null).await;
+}
+
+#[tokio::test]
 async fn odd_names_stay_text_in_keys_and_paths() {
     let Some(s3) = S3::start().await else { return };
     let (account, long) = ("../ü&<a/b", "é".repeat(120));

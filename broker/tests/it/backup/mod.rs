@@ -4,9 +4,12 @@ mod bucket;
 mod command;
 mod damage;
 mod export;
+mod format;
+mod loss;
 mod mock;
 mod outage;
 mod restore;
+mod sources;
 
 use serde_json::{Value, json};
 use testkit::jetstream::{JetStream, delivery};

@@ -23,10 +23,11 @@ async fn a_new_cluster_restores_the_replicated_streams_of_a_lost_one() {
     old.move_leader("orders", 2).await;
     fill(&mut js, "orders", 5).await;
     Run::online(&old[1], &["create", "second", "--keep-for", "90d"]).expect(0).await;
+    let info = poll(&old[0], "INFO", Value::Null, |info| info["cluster_id"].is_string()).await;
     let expected = (content(&mut js, "orders").await, messages(&mut js, "events").await);
     old.kill_all().await;
 
-    let new = start().await;
+    let mut new = start().await;
     assert_has(
         &Run::online(&new[1], &["restore", "--from-other-cluster"]).expect(0).await,
         "Restored 2 streams.",
@@ -45,6 +46,12 @@ async fn a_new_cluster_restores_the_replicated_streams_of_a_lost_one() {
     let listing = Run::offline(&s3.endpoint(), &["list"]).expect(0).await;
     assert_eq!([listing.matches("Cluster ").count(), listing.matches("$G/orders").count()], [2, 2]);
     ["first", "second", "third"].iter().for_each(|name| assert_has(&listing, name));
+    new.kill_all().await;
+
+    let small = JetStreamCluster::start_with(&myelin(), 2, |_| config(&s3.endpoint(), "")).await;
+    let mut restore =
+        Run::online(&small[0], &["restore", "--cluster-id", info["cluster_id"].as_str().unwrap()]);
+    restore.await_output("it has num_replicas 3, so start that many servers").await;
 }
 
 #[tokio::test]
@@ -138,6 +145,27 @@ async fn an_existing_stream_is_never_replaced() {
     ] {
         assert_has(&Run::online(&server, &["restore", flags[0], flags[1]]).expect(1).await, error);
     }
+}
+
+#[tokio::test]
+async fn a_restore_that_the_account_refuses_names_the_remedy() {
+    let Some(s3) = S3::start().await else { return };
+    let mut server = server(&s3).await;
+    let mut js = JetStream::connect(&server).await;
+    stream(&mut js, "orders", 100).await;
+    create(&server, "first").await;
+    js.ok("STREAM.DELETE.orders", Value::Null).await;
+    js.stream(json!({"name": "other", "subjects": ["orders"]})).await;
+    let restore = ["restore", "--backup", "first"];
+    assert_has(&Run::online(&server, &restore).expect(1).await, "change that stream's subjects");
+    js.ok("STREAM.DELETE.other", Value::Null).await;
+
+    server.kill().await;
+    let small = config(&s3.endpoint(), "").replace("store_dir", "max_file_store: 1KB, store_dir");
+    server = Builder::new(&myelin()).config(small).start().await;
+    let output = Run::online(&server, &[&restore[..], &["--from-other-cluster"]].concat()).expect(1).await;
+    assert_has(&output, "the server's max_file_store");
+    assert!(is_absent(&mut JetStream::connect(&server).await, "orders").await);
 }
 
 #[tokio::test]

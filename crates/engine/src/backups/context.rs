@@ -1,6 +1,6 @@
 //! What all backup work shares.
 
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::SeqCst;
@@ -33,6 +33,7 @@ pub(super) struct Context {
     pub(super) timers: Timers,
     /// The named backups, with the monotonic time of their listing.
     holds: RefCell<Option<(Duration, Vec<Hold>)>>,
+    losses: Cell<u64>,
 }
 
 impl Context {
@@ -50,6 +51,7 @@ impl Context {
             budget: Budget::new(memory),
             timers: Timers::default(),
             holds: RefCell::default(),
+            losses: Cell::new(0),
             shared,
             outgoing,
             settings,
@@ -117,6 +119,26 @@ impl Context {
         let policy = Policy::new(now.wall, self.settings.retention, &holds);
         *self.holds.borrow_mut() = Some((listed, holds));
         Ok(policy)
+    }
+
+    /// How often a server has reported lost objects. After each time, all streams and the list are checked.
+    pub(super) fn losses(&self) -> u64 {
+        self.losses.get()
+    }
+
+    pub(super) fn count_loss(&self) {
+        self.losses.update(|count| count + 1);
+    }
+
+    /// Sends a frame to this server and the others that are online, and returns their number.
+    pub(super) fn broadcast(&self, frame: impl Fn() -> BackupFrame) -> usize {
+        let view = self.shared.cluster.load_full();
+        let others = view.servers.keys().copied().filter(|node| *node != view.node && view.is_online(*node));
+        let nodes: Vec<_> = others.chain([view.node]).collect();
+        for node in &nodes {
+            self.send(*node, frame());
+        }
+        nodes.len()
     }
 
     pub(super) fn send(&self, to: NodeId, frame: BackupFrame) {

@@ -19,6 +19,8 @@ pub(super) struct Lists {
     cx: Rc<Context>,
     /// Locked during a write, so that lists follow each other. `None` until the bucket has been listed.
     newest: Mutex<Option<Newest>>,
+    /// [`Context::losses`] at that listing.
+    losses: Cell<u64>,
     first: Cell<Option<Timestamp>>,
     /// The last time at which the newest list was known to be right.
     current_at: Cell<Option<Timestamp>>,
@@ -40,6 +42,7 @@ impl Lists {
         Self {
             cx,
             newest: Mutex::default(),
+            losses: Cell::default(),
             first: Cell::default(),
             current_at: Cell::default(),
             sweep_at: Cell::default(),
@@ -102,13 +105,17 @@ impl Lists {
     }
 
     async fn loaded<'a>(&self, newest: &'a mut Option<Newest>) -> Result<&'a mut Newest, Error> {
-        if newest.is_none() {
+        let losses = self.cx.losses();
+        if newest.is_none() || self.losses.get() != losses {
             let lists = self.cx.cluster.lists().await?;
+            self.losses.set(losses);
             self.first.set(lists.iter().map(|list| list.time).min());
             if let Some(first) = self.first.get() {
                 self.sweep_by(first.saturating_add(self.cx.settings.retention));
             }
-            *newest = Some(Newest { serial: lists.last().map_or(0, |list| list.serial), streams: None });
+            let serial =
+                newest.iter().map(|own| own.serial).chain(lists.last().map(|list| list.serial)).max();
+            *newest = Some(Newest { serial: serial.unwrap_or(0), streams: None });
         }
         Ok(newest.get_or_insert_default())
     }

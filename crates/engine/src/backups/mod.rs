@@ -8,6 +8,7 @@ mod coordinator;
 mod create;
 mod engine_calls;
 mod lists;
+mod origins;
 mod restore;
 mod restores;
 mod standalone_id;
@@ -162,6 +163,7 @@ impl Service {
     fn receive(&mut self, from: multiraft::NodeId, frame: BackupFrame) {
         match frame {
             BackupFrame::Poll(poll) => self.cx.send(from, BackupFrame::Report(self.uploader.report(poll))),
+            BackupFrame::Loss => self.cx.count_loss(),
             BackupFrame::Report(report) => {
                 if let Some(coordinator) = &self.coordinator {
                     coordinator.receive(report);

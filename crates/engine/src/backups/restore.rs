@@ -10,18 +10,26 @@ use api::jetstream::backup::{RESTORE_ID, Restored};
 use api::jetstream::request::StreamRequest;
 use backup::{Archive, Point};
 use futures::lock::Mutex;
+use jetstream::snapshot::document::SourcePosition;
 
 use super::context::Context;
 use super::engine_calls::{change, in_background};
+use super::origins::Origins;
 use crate::catalogue::Asset;
 use crate::dead_letter_cycles;
-use crate::directory::AccountEntry;
+use crate::directory::{AccountEntry, StreamEntry};
 use crate::draft::Draft;
 use crate::input::{Change, StreamChange};
 
 /// Larger streams are restored one at a time, which bounds memory and the meta leader's disk space.
 const SMALL_BYTES_MAX: u64 = 1 << 20;
 const SETTLE_POLL: Duration = Duration::from_millis(50);
+/// For the errors whose texts are those of nats-server, and name no remedy.
+const REMEDIES: [(ErrorCode, &str); 3] = [
+    (ErrorCode::STORAGE_RESOURCES_EXCEEDED, "raise the account's max_file or the server's max_file_store"),
+    (ErrorCode::MAXIMUM_STREAMS_LIMIT, "raise the account's max_streams"),
+    (ErrorCode::STREAM_SUBJECT_OVERLAP, "change that stream's subjects, or restore a copy"),
+];
 
 /// A stream to restore.
 pub(super) struct Target {
@@ -40,6 +48,20 @@ pub(super) enum Obstacle {
     Failed(String),
 }
 
+impl Obstacle {
+    /// A lack of servers is only a delay, because those of a new cluster may still be joining.
+    fn of_reservation(error: ApiError, replicas: i64) -> Self {
+        if !ErrorCode::CLUSTER_NO_PEERS.is(&error) {
+            return error.into();
+        }
+        Self::Delayed(format!(
+            "{}; it has num_replicas {replicas}, so start that many servers that match its placement and have space \
+             for it, or restore it on a server without a cluster",
+            error.description
+        ))
+    }
+}
+
 impl From<ApiError> for Obstacle {
     fn from(error: ApiError) -> Self {
         let delays =
@@ -48,6 +70,8 @@ impl From<ApiError> for Obstacle {
             Self::Exists
         } else if delays.iter().any(|code| code.is(&error)) {
             Self::Delayed(error.description)
+        } else if let Some((_, remedy)) = REMEDIES.iter().find(|(code, _)| code.is(&error)) {
+            Self::Failed(format!("{}; {remedy}", error.description))
         } else {
             Self::Failed(error.description)
         }
@@ -64,6 +88,7 @@ pub(super) struct StreamRestore<'a> {
     pub(super) cx: &'a Context,
     pub(super) id: &'a str,
     pub(super) target: &'a Target,
+    pub(super) origins: &'a Origins,
     pub(super) status: &'a RefCell<Restored>,
     /// Held while a large stream is restored.
     pub(super) large: &'a Mutex<()>,
@@ -80,7 +105,7 @@ impl StreamRestore<'_> {
             ));
         };
         if let Some(existing) = account.stream(name.as_bytes()) {
-            if existing.config().metadata.get(RESTORE_ID).is_none_or(|id| id != self.id) {
+            if !self.has_created(&existing) {
                 return Err(Obstacle::Exists);
             }
             self.await_replicas(&account).await;
@@ -90,20 +115,39 @@ impl StreamRestore<'_> {
         let is_large = archive.manifest.segment_bytes() > SMALL_BYTES_MAX;
         let _turn = if is_large { Some(self.large.lock().await) } else { None };
         let request = self.request(&mut archive);
+        let positions = self.source_positions(&archive).await?;
         let origin = self.cx.shared.cluster.load().node;
-        let reserved = self.change(&account, StreamChange::Reserve(request.clone(), origin)).await?;
+        let reserved = self.change(&account, StreamChange::Reserve(request.clone(), origin)).await;
+        let reserved =
+            reserved.map_err(|error| Obstacle::of_reservation(error, request.config.num_replicas))?;
         let asset = reserved.ok_or_else(|| ApiError::from(ErrorCode::CLUSTER_NOT_AVAIL))?;
         let (storage, outside) = (Arc::clone(&self.cx.shared.storage), self.cx.shared.isolated(&account));
         // The limit guards against clients' archives. These messages were stored before.
         let open = move || Draft::open(storage, outside, asset, i32::MAX as usize, Vec::new()).map(Box::new);
         let draft = in_background(&self.cx.shared, open).await?;
-        let mut draft = self.fill(draft, archive, is_large).await?;
+        let mut draft = self.fill(draft, archive, positions, is_large).await?;
         let consumers = draft.consumer_configs();
         let _guards = dead_letter_cycles::check_restored(&account, &draft.asset.config, &consumers)?;
         self.change(&account, StreamChange::Adopt(request, draft, origin)).await?;
         tracing::info!("JetStream restored stream '{} > {name}' from {}", account.name, point.dir.as_str());
         self.await_replicas(&account).await;
         Ok(())
+    }
+
+    fn has_created(&self, stream: &StreamEntry) -> bool {
+        stream.config().metadata.get(RESTORE_ID).is_some_and(|id| id == self.id)
+    }
+
+    async fn source_positions(&self, archive: &Archive) -> Result<Vec<SourcePosition>, backup::Error> {
+        if self.target.is_copy {
+            return Ok(Vec::new());
+        }
+        let is_taken = |account: &str, name: &str| {
+            let stream =
+                self.cx.shared.directory.account(account).and_then(|own| own.stream(name.as_bytes()));
+            stream.is_some_and(|stream| !self.has_created(&stream))
+        };
+        self.origins.positions(self.cx, &archive.manifest, is_taken).await
     }
 
     fn request(&self, archive: &mut Archive) -> Box<StreamRequest> {
@@ -133,6 +177,7 @@ impl StreamRestore<'_> {
         &self,
         mut draft: Box<Draft>,
         mut archive: Archive,
+        positions: Vec<SourcePosition>,
         is_large: bool,
     ) -> Result<Box<Draft>, Obstacle> {
         let (shared, mut failures) = (&self.cx.shared, 0);
@@ -151,6 +196,7 @@ impl StreamRestore<'_> {
                     draft = in_background(shared, push).await?;
                 }
                 Ok(None) => {
+                    draft.set_source_positions(positions);
                     let finish = move || draft.finish().map(|()| draft).map_err(|error| error.answer());
                     return Ok(in_background(shared, finish).await?);
                 }

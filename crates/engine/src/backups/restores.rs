@@ -1,6 +1,6 @@
 //! `BACKUP.RESTORE`: finds the restore points, and restores the streams that do not exist.
 
-use std::cell::RefCell;
+use std::cell::{OnceCell, RefCell};
 use std::collections::BTreeSet;
 
 use api::jetstream::backup::{LISTED_MAX, Restore, Restored, State};
@@ -10,6 +10,7 @@ use futures::{StreamExt as _, stream};
 use store::Timestamp;
 
 use super::context::Context;
+use super::origins::Origins;
 use super::restore::{Obstacle, StreamRestore, Target};
 use crate::clock::api_time;
 
@@ -21,11 +22,20 @@ pub(super) struct RestoreJob {
     pub(super) status: RefCell<Restored>,
     /// `None` until the restore points have been found.
     remaining: RefCell<Option<Vec<Target>>>,
+    origins: OnceCell<Origins>,
+    /// The errors about streams that the named backup has lost.
+    lost: RefCell<Vec<String>>,
 }
 
 impl RestoreJob {
     pub(super) fn new(request: Restore) -> Self {
-        Self { request, status: RefCell::default(), remaining: RefCell::default() }
+        Self {
+            request,
+            status: RefCell::default(),
+            remaining: RefCell::default(),
+            origins: OnceCell::new(),
+            lost: RefCell::default(),
+        }
     }
 
     /// Checks the parts of a request that need no bucket.
@@ -74,9 +84,14 @@ impl RestoreJob {
                 }
             },
         };
+        let origins = self.origins.get_or_init(|| {
+            let (mut origins, originals) = (Origins::default(), targets.iter().filter(|own| !own.is_copy));
+            originals.for_each(|own| origins.insert(&own.account, &own.name, &own.point));
+            origins
+        });
         let restore = async |target: Target| {
-            let restore =
-                StreamRestore { cx, id: &self.request.id, target: &target, status: &self.status, large };
+            let (id, status) = (&self.request.id, &self.status);
+            let restore = StreamRestore { cx, id, target: &target, origins, status, large };
             let result = restore.run().await;
             self.status.borrow_mut().streams_done += u64::from(result.is_ok());
             result.err().map(|obstacle| (target, obstacle))
@@ -100,17 +115,19 @@ impl RestoreJob {
         };
         let names: Vec<_> =
             request.streams.iter().map(|own| (own.account.as_str(), own.name.as_str())).collect();
-        let selection = match names.is_empty() {
+        let mut selection = match names.is_empty() {
             true => Selection::all(&cluster, time).await?,
             false => Selection::named(&cluster, time, &names).await?,
         };
         let time =
             if time == Selection::LATEST { selection.time().map_or(now, |own| own.max(now)) } else { time };
+        let lost = if request.backup.is_empty() { Vec::new() } else { selection.take_lost(&cluster) };
+        *self.lost.borrow_mut() = lost.iter().map(ToString::to_string).collect();
         let Selection { points, skipped, .. } = selection;
         *self.status.borrow_mut() = Restored {
             source_cluster_id: id.to_string(),
             time: Some(api_time(time)),
-            streams: points.len() as u64,
+            streams: (points.len() + lost.len()) as u64,
             skipped: skipped.iter().take(LISTED_MAX).map(ToString::to_string).collect(),
             ..Restored::default()
         };
@@ -123,7 +140,7 @@ impl RestoreJob {
 
     /// Sets the state after a pass. A stream that fails does not keep the others from being restored.
     fn conclude(&self, left: Vec<(Target, Obstacle)>) {
-        let (mut existing, mut delays, mut failures) = (Vec::new(), Vec::new(), Vec::new());
+        let (mut existing, mut delays, mut failures) = (Vec::new(), Vec::new(), self.lost.borrow().clone());
         for (Target { account, name, .. }, obstacle) in &left {
             match obstacle {
                 Obstacle::Exists => existing.push(format!("{account}/{name}")),

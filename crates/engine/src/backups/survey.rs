@@ -59,18 +59,14 @@ impl Surveys {
     }
 
     pub(super) async fn run(&self) -> Vec<BackupReport> {
-        let (survey, view) = (self.cx.shared.host.random(), self.cx.shared.cluster.load_full());
+        let survey = self.cx.shared.host.random();
         let (sender, receiver) = mpsc::unbounded();
         self.open.borrow_mut().retain(|_, sender| !sender.is_closed());
         self.open.borrow_mut().insert(survey, sender);
         let first_list = self.lists.first().map_or(i64::MAX, |time| time.0);
         let poll = BackupPoll { survey, flush: self.flush.get(), first_list, wanted: self.wanted.get().0 };
-        let others = view.servers.keys().copied().filter(|node| *node != view.node && view.is_online(*node));
-        let nodes: Vec<_> = others.chain([view.node]).collect();
-        for node in &nodes {
-            self.cx.send(*node, BackupFrame::Poll(poll));
-        }
-        receiver.take(nodes.len()).take_until(self.cx.sleep(ANSWER_WITHIN).boxed_local()).collect().await
+        let servers = self.cx.broadcast(|| BackupFrame::Poll(poll));
+        receiver.take(servers).take_until(self.cx.sleep(ANSWER_WITHIN).boxed_local()).collect().await
     }
 
     /// The failures in the reports, and the meta leader's own.

@@ -160,12 +160,14 @@ impl Uploader {
         let (run, handle) = abortable(async move {
             let began = cx.now();
             let work = async {
-                worker.save(&cx, is_flush, &others_wait).await?;
-                Ok(worker.prune(&cx).await.err().map(|error| error.to_string()))
+                let saved = worker.save(&cx, is_flush, &others_wait).await;
+                // Only the retention makes room in a full bucket.
+                let may_prune = matches!(saved, Ok(()) | Err(Incomplete::Unwritten(_)));
+                let pruned = if may_prune { worker.prune(&cx).await } else { Ok(()) };
+                (saved, pruned.err().map(|error| error.to_string()))
             };
             let (saved, prune_error) = match AssertUnwindSafe(work).catch_unwind().await {
-                Ok(Ok(prune_error)) => (Ok(()), prune_error),
-                Ok(Err(incomplete)) => (Err(incomplete), None),
+                Ok(results) => results,
                 Err(_) => {
                     *worker = Worker::new(entry, tenure);
                     (Err(Incomplete::Failed("internal server error".to_owned())), None)
@@ -192,7 +194,7 @@ impl Uploader {
                 now
             }
             Err(Incomplete::NotLeading) => now + cx.scan_period(),
-            Err(Incomplete::Failed(error)) => {
+            Err(Incomplete::Unwritten(error) | Incomplete::Failed(error)) => {
                 (tracked.failures, tracked.error) = (tracked.failures.saturating_add(1), Some(error));
                 now + cx.retry_delay(tracked.failures)
             }

@@ -3,6 +3,7 @@
 use std::cell::Cell;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
+use std::time::Duration;
 
 use api::error::jetstream::ErrorCode;
 use backup::{Capture, Epoch, Error, History, Outcome, Upload};
@@ -12,6 +13,7 @@ use store::stream::Error as StoreError;
 use super::context::{Context, stream_id};
 use super::engine_calls::{on_leader, stream_barrier};
 use crate::directory::StreamEntry;
+use crate::frame::BackupFrame;
 
 /// While other streams wait for their turn, an upload pauses after this many segments.
 const SEGMENTS_PER_TURN: usize = 16;
@@ -36,12 +38,14 @@ pub(super) enum Incomplete {
     Paused,
     /// The replica does not serve, perhaps only for a moment.
     NotLeading,
+    /// The bucket has not stored an object. It may be full.
+    Unwritten(String),
     Failed(String),
 }
 
 impl From<Error> for Incomplete {
     fn from(error: Error) -> Self {
-        Self::Failed(error.to_string())
+        if error.is_write() { Self::Unwritten(error.to_string()) } else { Self::Failed(error.to_string()) }
     }
 }
 
@@ -54,11 +58,23 @@ pub(super) struct Worker {
     saved_index: Option<u64>,
     /// When the retention may have something to delete.
     prune_at: Option<Timestamp>,
+    /// The monotonic time from which an upload is followed by a check that the bucket still has its objects.
+    check_at: Duration,
+    /// [`Context::losses`] at the last check.
+    losses: u64,
 }
 
 impl Worker {
     pub(super) fn new(entry: Arc<StreamEntry>, tenure: Tenure) -> Self {
-        Self { entry, tenure, history: None, saved_index: None, prune_at: None }
+        Self {
+            entry,
+            tenure,
+            history: None,
+            saved_index: None,
+            prune_at: None,
+            check_at: Duration::ZERO,
+            losses: 0,
+        }
     }
 
     /// The time of a restore point, at least as old as the oldest within the retention.
@@ -75,14 +91,17 @@ impl Worker {
         others_wait: &Cell<bool>,
     ) -> Result<(), Incomplete> {
         let (shared, group, repository) = (&cx.shared, self.entry.group, &cx.cluster.repository);
+        let must_check = self.history.is_some() && (is_flush || self.losses != cx.losses());
         let history = match &mut self.history {
             Some(history) => history,
             none => {
                 let stream = stream_id(&self.entry.asset.load());
+                (self.check_at, self.losses) = (cx.now().monotonic + cx.prune_period(), cx.losses());
                 none.insert(History::load(repository, cx.cluster.id, stream, self.tenure.epoch).await?)
             }
         };
-        if !is_flush && self.saved_index.is_some() && history.rewrite_at.is_none_or(|at| cx.now().wall < at) {
+        if !must_check && self.saved_index.is_some() && history.rewrite_at.is_none_or(|at| cx.now().wall < at)
+        {
             let index = on_leader(shared, group, |stream, _| stream.applied()).await;
             if index == self.saved_index {
                 return Ok(());
@@ -114,8 +133,16 @@ impl Worker {
             let at = history.first_point.filter(|_| self.saved_index.is_none()).unwrap_or(time);
             self.prune_at = self.prune_at.into_iter().chain([at.saturating_add(retention)]).min();
         }
+        // A bucket that has failed may come back empty.
+        if must_check || matches!(result, Err(Error::Request { .. })) {
+            self.check_at = Duration::ZERO;
+        }
         match result {
-            Ok(Outcome::Written | Outcome::Unchanged) => self.saved_index = Some(index),
+            Ok(Outcome::Written | Outcome::Unchanged) => {
+                self.saved_index = None;
+                self.check(cx).await?;
+                self.saved_index = Some(index);
+            }
             Ok(Outcome::Paused) | Err(Error::Store(StoreError::Cancelled)) => return Err(Incomplete::Paused),
             Err(Error::Store(StoreError::Damaged(damage))) => {
                 // The store then fetches the messages from a replica, or gives them up if it has none.
@@ -128,14 +155,34 @@ impl Worker {
         Ok(())
     }
 
-    /// Deletes what has expired, if that is due. It follows a successful [`Self::save`].
+    /// Fails if the check is due, and the bucket lacks a part of the newest point.
+    async fn check(&mut self, cx: &Context) -> Result<(), Incomplete> {
+        let (now, losses) = (cx.now().monotonic, cx.losses());
+        let Some(history) = self.history.as_mut().filter(|_| self.check_at <= now) else { return Ok(()) };
+        let lost = history.find_loss(&cx.cluster.repository).await?;
+        let is_news = std::mem::replace(&mut self.losses, losses) == cx.losses();
+        let Some(object) = lost else {
+            self.check_at = now + cx.prune_period();
+            return Ok(());
+        };
+        if is_news {
+            cx.broadcast(|| BackupFrame::Loss);
+        }
+        Err(Incomplete::Failed(format!(
+            "{object} has disappeared, and is uploaded again; make sure that no lifecycle rule expires backup objects"
+        )))
+    }
+
+    /// Deletes what has expired, if that is due.
     pub(super) async fn prune(&mut self, cx: &Context) -> Result<(), Error> {
         let now = cx.now().wall;
         let Some(history) = self.history.as_ref().filter(|_| self.prune_at.is_some_and(|at| at <= now))
         else {
             return Ok(());
         };
-        let next = backup::prune(&cx.cluster.repository, history.dir(), &cx.policy().await?).await?;
+        let policy = cx.policy().await?;
+        let next =
+            backup::prune(&cx.cluster.repository, history.dir(), &policy, history.unfinished()).await?;
         self.prune_at = next.map(|at| at.max(now.saturating_add(cx.prune_period())));
         Ok(())
     }

@@ -7,6 +7,8 @@ use serde::{Deserialize, Serialize};
 pub(crate) enum BackupFrame {
     Poll(BackupPoll),
     Report(BackupReport),
+    /// The sender has found that the bucket has lost objects, so the receiver should check its own.
+    Loss,
 }
 
 /// The meta leader's request for a report. Times are Unix nanoseconds.

@@ -7,7 +7,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use api::jetstream::consumer::{AckPolicy, ConsumerConfig};
+use api::jetstream::consumer::{AckPolicy, ConsumerConfig, DeliverPolicy};
 use api::jetstream::stream::SEQUENCE_MAX;
 use store::Timestamp;
 
@@ -76,7 +76,11 @@ impl Consumer {
         if ack_floor.consumer_seq > delivered.consumer_seq || ack_floor.stream_seq > delivered.stream_seq {
             return Err(DocumentError::Floor);
         }
-        let position = Position { consumer: delivered.consumer_seq, stream: delivered.stream_seq.min(last) };
+        // A start beyond the end still waits for that sequence.
+        let before_start = config.opt_start_seq.saturating_sub(1);
+        let is_waiting = config.deliver_policy == DeliverPolicy::ByStartSequence && before_start > last;
+        let stream = if is_waiting { before_start } else { delivered.stream_seq.min(last) };
+        let position = Position { consumer: delivered.consumer_seq, stream };
         let mut state = State { delivered: position, applied: position.stream, ..State::default() };
         let deliveries = |sequence: &u64| {
             redelivered
@@ -203,6 +207,16 @@ mod tests {
         let state = consumer().document(Position { consumer: 2, stream: 11 }, 13).state.unwrap();
         assert_eq!((state.delivered.stream_seq, state.pending.len()), (13, 1));
         assert_eq!(state.redelivered, [(13, 2)].into());
+    }
+
+    #[test]
+    fn a_start_beyond_the_end_of_the_backup_is_kept() {
+        let config =
+            ConsumerConfig { deliver_policy: DeliverPolicy::ByStartSequence, opt_start_seq: 500, ..config() };
+        let end = Pair { consumer_seq: 0, stream_seq: 30 };
+        let document = ConsumerState { delivered: end, ack_floor: end, ..ConsumerState::default() };
+        let consumer = Consumer::from_document(config, &document, (10, 30), Timestamp(5)).unwrap();
+        assert_eq!(consumer.state, State::starting_at(500, None));
     }
 
     #[test]

@@ -1,10 +1,19 @@
-//! The JSON documents of consumers in a backup archive.
+//! The JSON documents of consumers and sources in a backup.
 
 use std::collections::BTreeMap;
 
 use api::jetstream::consumer::ConsumerConfig;
 use serde::de::Error;
 use serde::{Deserialize, Deserializer, Serialize};
+
+/// How far a source has read. Only the continuous backup stores it; an archive has just the messages' headers.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SourcePosition {
+    /// The origin's sequence of the last stored message; zero for none.
+    pub sequence: u64,
+    /// The origin's identity. If it is empty, the source accepts the origin that it finds.
+    pub identity: String,
+}
 
 /// A consumer.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]

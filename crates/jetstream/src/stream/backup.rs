@@ -6,6 +6,8 @@ use store::stream::{Error as StoreError, Snapshot};
 
 use crate::consumer::{Consumer, Position, StateError};
 use crate::snapshot::archive::{CONSUMER, Entry, STATE};
+use crate::snapshot::document::SourcePosition;
+use crate::source::index_name;
 use crate::stream::Stream;
 use crate::stream::transfer::ExportError;
 
@@ -34,6 +36,17 @@ pub enum WriteError {
     /// It cannot be encoded as JSON.
     #[error(transparent)]
     Document(#[from] serde_json::Error),
+}
+
+impl Stream {
+    /// The committed position of each source, in the order of the configuration.
+    pub fn source_positions(&self) -> Vec<SourcePosition> {
+        let position = |source| {
+            let own = self.state.positions.get(&index_name(source)).cloned().unwrap_or_default();
+            SourcePosition { sequence: own.sequence, identity: own.identity.into() }
+        };
+        self.config().sources.iter().map(position).collect()
+    }
 }
 
 impl Image {

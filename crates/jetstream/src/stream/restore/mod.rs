@@ -30,8 +30,10 @@ use crate::effect::Effects;
 use crate::headers::Known;
 use crate::outside::Outside;
 use crate::snapshot::archive::{CONSUMER, Header, STATE};
-use crate::snapshot::document::{ConsumerDocument, ConsumerState};
+use crate::snapshot::document::{ConsumerDocument, ConsumerState, SourcePosition};
 use crate::snapshot::{self, Entry, Reader, Unpacker};
+use crate::source::index_name;
+use crate::source::mark::Position;
 
 /// Largest JSON document in an archive. A consumer with a million pending acks needs this much.
 const DOCUMENT_BYTES_MAX: usize = 64 << 20;
@@ -230,6 +232,17 @@ impl Restore {
     /// The uncompressed bytes read so far.
     pub fn unpacked(&self) -> u64 {
         self.unpacked
+    }
+
+    /// Replaces the positions that the messages' headers have given, in the order of the configured sources. It follows
+    /// the last chunk.
+    pub fn set_source_positions(&mut self, positions: Vec<SourcePosition>) {
+        let state = &mut self.stream.state;
+        for (source, SourcePosition { sequence, identity }) in
+            state.facts.config.sources.iter().zip(positions)
+        {
+            state.positions.set(&index_name(source), Position { sequence, identity: identity.into() });
+        }
     }
 
     /// Completes the stream after the last chunk.

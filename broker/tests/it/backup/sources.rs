@@ -1,0 +1,73 @@
+//! Restored streams that source other streams.
+
+use super::*;
+
+/// Creates `orders` with three messages, and `all`, which sources it.
+async fn create_pair(js: &mut JetStream) {
+    stream(js, "orders", 3).await;
+    js.stream(json!({"name": "all", "sources": [{"name": "orders"}]})).await;
+    js.until("STREAM.INFO.all", "it has caught up", |info| info["state"]["last_seq"] == 3).await;
+}
+
+/// Publishes a message to `orders`, and returns the sequence that it gets in `all`.
+pub(super) async fn next_sourced(js: &mut JetStream) -> u64 {
+    let marker = now().to_string();
+    js.publish_with("orders", &[], &marker).await;
+    let expected = messages(js, "orders").await.pop().unwrap()["data"].take();
+    recovers("the source has the new message", async || {
+        let found = messages(js, "all").await.into_iter().find(|message| message["data"] == expected);
+        found.and_then(|message| message["seq"].as_u64()).ok_or_else(|| "not yet".to_owned())
+    })
+    .await
+}
+
+async fn restore(server: &Server, js: &mut JetStream, backup: &str, deleted: &[&str]) {
+    let mut arguments = vec!["restore".to_owned(), format!("--backup={backup}")];
+    for name in deleted {
+        js.ok(&format!("STREAM.DELETE.{name}"), Value::Null).await;
+        arguments.push(format!("--stream=$G/{name}"));
+    }
+    Run::online(server, &Vec::from_iter(arguments.iter().map(String::as_str))).expect(0).await;
+}
+
+#[tokio::test]
+async fn a_source_that_is_restored_with_its_origin_stores_no_message_twice() {
+    let Some(s3) = S3::start().await else { return };
+    let server = server(&s3).await;
+    let mut js = JetStream::connect(&server).await;
+    create_pair(&mut js).await;
+    // The second backup has only headers that name the first origin.
+    for backup in ["first", "second"] {
+        create(&server, backup).await;
+        restore(&server, &mut js, backup, &["all", "orders"]).await;
+    }
+    assert_eq!(next_sourced(&mut js).await, 4);
+}
+
+#[tokio::test]
+async fn a_restored_source_does_not_take_the_messages_again_that_it_had_removed() {
+    let Some(s3) = S3::start().await else { return };
+    let server = server(&s3).await;
+    let mut js = JetStream::connect(&server).await;
+    create_pair(&mut js).await;
+    js.ok("STREAM.MSG.DELETE.all", json!({"seq": 3})).await;
+    create(&server, "first").await;
+    restore(&server, &mut js, "first", &["all"]).await;
+    assert_eq!(next_sourced(&mut js).await, 4);
+}
+
+#[tokio::test]
+async fn a_source_that_was_ahead_of_its_origins_point_misses_no_new_message() {
+    let Some(s3) = S3::start().await else { return };
+    let mut server = server(&s3).await;
+    let mut js = JetStream::connect(&server).await;
+    create_pair(&mut js).await;
+    create(&server, "first").await;
+    server.reload(&config(&s3.endpoint(), "exclude: [\"*/orders\"]")).await.unwrap();
+    poll(&server, "INFO", Value::Null, |info| info["streams"] == 1).await;
+    assert_eq!(next_sourced(&mut js).await, 4);
+    create(&server, "second").await;
+    restore(&server, &mut js, "second", &["all", "orders"]).await;
+    assert_eq!(messages(&mut js, "orders").await.len(), 3);
+    assert_eq!(next_sourced(&mut js).await, 5);
+}
