@@ -12,6 +12,8 @@ use k8s_openapi::jiff::{SignedDuration, Timestamp};
 
 /// The shortest time between two status writes that change only counters. Each write triggers another poll.
 const COUNTERS_PAUSE: SignedDuration = SignedDuration::from_secs(5);
+/// How far the user's clock may be ahead of the operator's.
+const CLOCK_SKEW_MAX: SignedDuration = SignedDuration::from_mins(1);
 /// The most streams that a message names.
 const NAMED_MAX: usize = 5;
 
@@ -19,8 +21,13 @@ const NAMED_MAX: usize = 5;
 /// continues with them.
 ///
 /// # Errors
-/// If the time is invalid, or two streams would get one name.
-pub fn request(selection: &Selection, progress: &Progress) -> Result<Restore, String> {
+/// If the time is invalid or in the future, or two streams would get one name.
+pub fn request(selection: &Selection, progress: &Progress, now: Timestamp) -> Result<Restore, String> {
+    // The servers would restore the latest state, which may include the mistake that the user wants to undo.
+    let asked = selection.time.as_ref().and_then(|text| text.parse::<Timestamp>().ok());
+    if let Some(time) = asked.filter(|time| time.duration_since(now) > CLOCK_SKEW_MAX) {
+        return Err(format!("time: {time} is in the future: check its time zone, since it is now {now:.0}"));
+    }
     let mut names = BTreeSet::new();
     for stream in &selection.streams {
         let name = format!("{}/{}", stream.account, stream.copy_as.as_ref().unwrap_or(&stream.name));
@@ -162,15 +169,29 @@ mod tests {
     fn later_requests_repeat_the_time_and_source_of_the_first_answer() {
         let first = answered(&Progress::default(), running(0), at(0));
         let forgetful = answered(&first, Restored::default(), at(9));
-        let next = request(&Selection::default(), &forgetful).unwrap();
+        let next = request(&Selection::default(), &forgetful, at(9)).unwrap();
         assert_eq!((next.time, next.source_cluster_id), (running(0).time, running(0).source_cluster_id));
         let by_name = Selection { backup_name: Some("b".to_owned()), ..Selection::default() };
-        assert_eq!(request(&by_name, &first).unwrap().time, None);
+        assert_eq!(request(&by_name, &first, at(9)).unwrap().time, None);
         let invalid = Selection { time: Some("noon".to_owned()), ..Selection::default() };
-        assert!(request(&invalid, &first).unwrap_err().contains("noon"));
+        assert!(request(&invalid, &first, at(9)).unwrap_err().contains("noon"));
         let stream = SelectedStream { account: "A".to_owned(), name: "a".to_owned(), copy_as: None };
         let twice = Selection { streams: vec![stream; 2], ..Selection::default() };
-        assert!(request(&twice, &first).unwrap_err().contains("A/a would be restored twice"));
+        assert!(request(&twice, &first, at(9)).unwrap_err().contains("A/a would be restored twice"));
+    }
+
+    #[test]
+    fn a_time_in_the_future_is_refused() {
+        let ask = |time: &str| {
+            let selection = Selection { time: Some(time.to_owned()), ..Selection::default() };
+            request(&selection, &Progress::default(), TIME.parse().unwrap())
+        };
+        assert_eq!(
+            ask("2026-12-26T15:00:00Z").unwrap_err(),
+            "time: 2026-12-26T15:00:00Z is in the future: check its time zone, since it is now 2026-12-26T14:03:00Z"
+        );
+        assert_eq!(ask("2026-12-26T15:00:00+01:00").unwrap().time, "2026-12-26T14:00:00Z".parse().ok());
+        assert_eq!(ask("2026-12-26T14:03:30Z").unwrap().time, "2026-12-26T14:03:30Z".parse().ok());
     }
 
     #[test]

@@ -29,7 +29,7 @@ pub(super) async fn reconcile(cached: Arc<NatsRestore>, context: Arc<Context>) -
     let mut status = object.status.clone().unwrap_or_default();
     status.progress.id = object.uid().ok_or(Error::Incomplete("uid"))?;
     let (old, now) = (&status.progress, Timestamp::now());
-    let result = match restore::request(&object.spec.selection, old) {
+    let result = match restore::request(&object.spec.selection, old, now) {
         Ok(request) => {
             send(&context, &object, &request).await.map(|answer| restore::answered(old, answer, now))
         }

@@ -48,7 +48,7 @@ pub fn plan(observed: &Observed<'_>, is_configured: bool) -> Plan {
     } else if progress.phase == Phase::Pending && !(is_configured && is_formed(observed)) {
         progress = restore::noted(&progress, Phase::Pending, "waiting for all servers".to_owned(), now);
     } else if !progress.phase.is_final() {
-        match restore::request(&bootstrap.restore, &progress) {
+        match restore::request(&bootstrap.restore, &progress, now) {
             Ok(next) => request = Some(Restore { bootstrap: true, ..next }),
             Err(message) => progress = restore::noted(&progress, Phase::Failed, message, now),
         }
