@@ -116,6 +116,11 @@ fn check_will(connect: &Connect, rejects_qos_2: bool) -> Result<(), Close> {
             format_args!("the will has {size} bytes of properties; the limit is {PROPERTIES_BYTES_MAX}");
         return Err(Close::refuse(Reason::ImplementationSpecific, error));
     }
+    if let Some(character) = will.properties.get().disallowed() {
+        let error =
+            format_args!("the will has the character {character:?} in a property; remove or escape it");
+        return Err(Close::refuse(Reason::ImplementationSpecific, error));
+    }
     let name = will.topic.as_bytes();
     topic::to_subject(name, &mut Vec::new()).map_err(|error| {
         Close::refuse(Reason::InvalidTopicName, format_args!("invalid will topic {}: {error}", quoted(name)))

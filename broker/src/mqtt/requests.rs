@@ -59,6 +59,16 @@ impl StoreError {
         matches!(self, Self::Refused { error, .. } if error.description.contains(text))
     }
 
+    /// The limit that a consumer's `max_ack_pending` exceeds. Only the end of the description has it.
+    pub(super) fn ack_pending_limit(&self) -> Option<u64> {
+        match self {
+            Self::Refused { error, .. } if ErrorCode::CONSUMER_MAX_PENDING_ACK_EXCESS.is(error) => {
+                error.description.rsplit(' ').next()?.parse().ok()
+            }
+            _ => None,
+        }
+    }
+
     /// Whether the same request may succeed shortly.
     pub(super) fn is_transient(&self) -> bool {
         const TOO_MANY_REQUESTS: u16 = 429;

@@ -415,9 +415,30 @@ impl Store {
         name: &str,
         config: &(impl Serialize + Sync),
     ) -> Result<(), StoreError> {
+        self.write_consumer(name, config).await.map(|IgnoredAny| ())
+    }
+
+    /// The same, but lowers `max_ack_pending` to JetStream's limits. Returns the configuration with its defaults.
+    pub(super) async fn put_within_limits(&self, name: &str, mut config: Value) -> Result<Value, StoreError> {
+        // The server, the account and the stream each have a limit, and an error names only one.
+        for _ in 0..3 {
+            let outcome = self.write_consumer::<Progress>(name, &config).await;
+            match outcome.as_ref().err().and_then(StoreError::ack_pending_limit) {
+                Some(limit) => config["max_ack_pending"] = limit.into(),
+                None => return Ok(outcome?.config),
+            }
+        }
+        Ok(self.write_consumer::<Progress>(name, &config).await?.config)
+    }
+
+    async fn write_consumer<T: DeserializeOwned>(
+        &self,
+        name: &str,
+        config: &(impl Serialize + Sync),
+    ) -> Result<T, StoreError> {
         let body = json!({"stream_name": MESSAGES, "config": config});
         let created = self.api(format_args!("CONSUMER.DURABLE.CREATE.{MESSAGES}.{name}"), &body);
-        created.await.map(|IgnoredAny| ())
+        created.await
     }
 
     /// Changes the threshold, in nanoseconds, of a consumer that has this configuration.

@@ -69,7 +69,16 @@ fn check_publish(publish: &Publish<'_>, version: Version) {
     assert_eq!(consumed, bytes.len());
     // Sparkplug changes the flags or the payload on purpose.
     if sparkplug::kind(&subject).is_none() {
-        assert_eq!(read, Publish { properties: metadata.properties.get(), ..*publish });
+        assert_eq!(read, Publish { properties: read.properties, ..*publish });
+        let forwarded = metadata.properties.get();
+        if forwarded.disallowed().is_none() {
+            assert_eq!(read.properties, forwarded);
+        } else {
+            // Properties with control characters are left out, and the rest keep their order.
+            let mut sent = forwarded.iter();
+            assert!(read.properties.iter().all(|property| sent.any(|other| other == property)));
+            assert_eq!(read.properties.disallowed(), None);
+        }
     }
 }
 

@@ -10,6 +10,7 @@ use std::time::{Duration, Instant};
 use protocol::mqtt::encode::Flags;
 use protocol::mqtt::topic::{self, Topic};
 use protocol::mqtt::{Filter, Qos, Reason};
+use serde_json::Value;
 
 use super::subscribe::{Refusals, Refused, bus_subscriptions, options_of};
 use super::{Session, shared};
@@ -22,6 +23,7 @@ use crate::mqtt::outbox::Outgoing;
 use crate::mqtt::record::{GROUPS_MAX, INBOXES, Membership, nanos};
 use crate::mqtt::requests::{RETRY_PAUSE, StoreError};
 use crate::mqtt::settings;
+use crate::mqtt::store::ack_subject;
 
 /// The most messages that one pull asks for.
 const BATCH_MAX: usize = 256;
@@ -30,6 +32,7 @@ const PULL_WAIT: Duration = Duration::from_secs(5);
 /// The time without messages after which a member checks that the consumer still exists.
 const CHECK_AFTER: Duration = Duration::from_secs(60);
 const NAK: &[u8] = b"-NAK";
+const IN_PROGRESS: &[u8] = b"+WPI";
 
 /// A connection's part in a group.
 #[derive(Debug)]
@@ -41,13 +44,17 @@ pub(super) struct Member {
     subscription: Arc<Subscription>,
     /// The messages that the open pull may still bring, and when it ends.
     pull: Option<(usize, Instant)>,
+    /// The most messages that the consumer allows in one pull.
+    batch_max: usize,
+    /// When the member must next show the consumer that it is in use.
+    keep_alive_at: Instant,
     /// When the consumer was last known to exist.
     seen_at: Instant,
 }
 
 impl Member {
-    pub(super) fn deadline(&self) -> Option<Instant> {
-        self.pull.map(|(_, ends)| ends)
+    pub(super) fn deadline(&self) -> Instant {
+        self.pull.map_or(self.keep_alive_at, |(_, ends)| ends)
     }
 }
 
@@ -100,18 +107,20 @@ impl Session {
     pub(super) async fn attach_groups(&mut self, groups: Vec<Group>) -> Result<Vec<(Group, Refused)>, Close> {
         let calls = groups.iter().map(|group| self.ensure_consumer(group)).collect();
         let (outcomes, mut refusals) = (self.account.store.requests.join(calls).await?, Vec::new());
-        for (group, refusal) in groups.into_iter().zip(outcomes) {
-            if let Some(refused) = refusal {
-                self.remove_group(&group);
-                refusals.push((group, refused));
-            } else if !self.members.contains_key(group.key()) {
-                self.attach_group(group);
+        for (group, outcome) in groups.into_iter().zip(outcomes) {
+            match (outcome, self.members.get_mut(group.key())) {
+                (Ok(batch_max), Some(member)) => member.batch_max = batch_max,
+                (Ok(batch_max), None) => self.attach_group(group, batch_max),
+                (Err(refused), _) => {
+                    self.remove_group(&group);
+                    refusals.push((group, refused));
+                }
             }
         }
         Ok(refusals)
     }
 
-    fn attach_group(&mut self, group: Group) {
+    fn attach_group(&mut self, group: Group, batch_max: usize) {
         let (consumer, inbox) = (group.consumer(), format!("{INBOXES}{}", self.clients.bus().event_id()));
         let handler = Arc::new(Inbox {
             client: Arc::clone(&self.client),
@@ -122,26 +131,33 @@ impl Session {
         let subscribed = self.publisher.subscribe(&self.binding.account, inbox.as_bytes(), None, handler);
         let subscription = subscribed.unwrap_or_else(|_| unreachable!("an event ID is a valid token"));
         let (key, seen_at) = (group.key().to_owned(), clock::now());
-        self.members.insert(key, Member { group, consumer, inbox, subscription, pull: None, seen_at });
+        let keep_alive_at = seen_at;
+        let member =
+            Member { group, consumer, inbox, subscription, pull: None, batch_max, keep_alive_at, seen_at };
+        self.members.insert(key, member);
     }
 
-    /// Creates a group's consumer, or makes it last as long as this session.
-    pub(super) async fn ensure_consumer(&self, group: &Group) -> Result<Option<Refused>, StoreError> {
+    /// Creates a group's consumer, or makes it last as long as this session. Returns the size of its largest pull.
+    pub(super) async fn ensure_consumer(&self, group: &Group) -> Result<Result<usize, Refused>, StoreError> {
         let (store, name, options) = (&self.account.store, group.consumer(), self.clients.bus().options());
         let lifetime = |seconds: u32| nanos(Duration::from_secs(seconds.into()).max(INACTIVE_THRESHOLD_MIN));
         let wanted = self.record.expiry.map_or(0, lifetime);
         let outcome = match store.progress(&name).await?.map(|progress| progress.config) {
-            None => store.put_consumer(&name, &group.consumer_config(settings(&options), wanted)).await,
+            None => store.put_within_limits(&name, group.consumer_config(settings(&options), wanted)).await,
             Some(config) if !group.is_served_by(&config) => {
                 let error = format!("the consumer {name:?} has another filter; use a different group name");
-                return Ok(Some(Refused(Reason::ImplementationSpecific, error)));
+                return Ok(Err(Refused(Reason::ImplementationSpecific, error)));
             }
-            Some(config) => match config["inactive_threshold"].as_u64().unwrap_or(0) {
-                current if current == 0 || (1..=current).contains(&wanted) => Ok(()),
-                _ => store.set_inactive_threshold(&name, &config, wanted).await,
+            Some(mut config) => match config["inactive_threshold"].as_u64().unwrap_or(0) {
+                current if current == 0 || (1..=current).contains(&wanted) => Ok(config),
+                _ => {
+                    config["inactive_threshold"] = wanted.into();
+                    store.put_within_limits(&name, config).await
+                }
             },
         };
-        Refused::of_storage(outcome)
+        let batch_max = outcome.as_ref().map_or(BATCH_MAX, batch_max);
+        Ok(Refused::of_storage(outcome.map(drop))?.map_or(Ok(batch_max), Err))
     }
 
     /// Ends a shared subscription, and returns whether it existed. The client still gets its queued messages.
@@ -187,12 +203,20 @@ impl Session {
         self.enqueue(outgoing, flags.filter(|_| is_visible).map(|flags| Flags { qos, ..flags }));
     }
 
-    /// Asks each group without an open pull for up to `room` messages.
+    /// Asks each group without an open pull for up to `room` messages. Without room, keeps its consumer in use.
     pub(super) async fn pull(&mut self, room: usize) {
-        let (now, batch, mut silent) = (clock::now(), room.min(BATCH_MAX), Vec::new());
+        let (now, mut silent) = (clock::now(), Vec::new());
         for member in self.members.values_mut() {
             member.pull.take_if(|(_, ends)| *ends <= now);
-            if member.pull.is_some() || batch == 0 {
+            let batch = room.min(member.batch_max);
+            if member.pull.is_some() || (batch == 0 && now < member.keep_alive_at) {
+                continue;
+            }
+            member.keep_alive_at = now + PULL_WAIT;
+            if batch == 0 {
+                // No message has sequence zero, so this restarts the inactive threshold and extends no `ack_wait`.
+                let subject = ack_subject(&member.consumer, 0);
+                self.account.store.requests.notify(&mut self.publisher, subject.as_bytes(), IN_PROGRESS);
                 continue;
             }
             let is_sent = self.account.store.pull(
@@ -211,8 +235,13 @@ impl Session {
         for group in silent {
             self.flush();
             let error = match self.ensure_consumer(&group).await {
-                Ok(None) => continue,
-                Ok(Some(Refused(_, error))) => error,
+                Ok(Ok(batch_max)) => {
+                    if let Some(member) = self.members.get_mut(group.key()) {
+                        member.batch_max = batch_max;
+                    }
+                    continue;
+                }
+                Ok(Err(Refused(_, error))) => error,
                 Err(error) => error.to_string(),
             };
             self.last_input = clock::now();
@@ -243,4 +272,10 @@ impl Session {
             self.account.store.requests.notify(&mut self.publisher, &ack, NAK);
         }
     }
+}
+
+/// The size of the largest pull from a consumer with this configuration.
+fn batch_max(config: &Value) -> usize {
+    let limit = config["max_batch"].as_u64().and_then(|limit| usize::try_from(limit).ok());
+    limit.filter(|limit| (1..BATCH_MAX).contains(limit)).unwrap_or(BATCH_MAX)
 }

@@ -382,7 +382,7 @@ impl Session {
             self.confirmations.repeat_at,
             self.outbox.repeat_at(),
             self.backlog_poll,
-            self.members.values().filter_map(Member::deadline).min(),
+            self.members.values().map(Member::deadline).min(),
             self.requester.as_ref().and_then(|requester| requester.deadline()),
         ];
         deadlines.into_iter().flatten().min()

@@ -161,6 +161,7 @@ impl Session {
         if size > self.settings.payload_max
             || subject.len() > self.settings.subject_max
             || publish.properties.as_bytes().len() > PROPERTIES_BYTES_MAX
+            || publish.properties.disallowed().is_some()
             || (publish.qos == Qos::ExactlyOnce && self.settings.rejects_qos_2)
         {
             return self.refuse(publish, size, subject.len());
@@ -182,6 +183,8 @@ impl Session {
         let (topic, max) = (quoted(publish.topic), self.settings.payload_max);
         let error = if size > max {
             format!("message on {topic} has {size} bytes with its header; max_payload is {max}")
+        } else if let Some(character) = publish.properties.disallowed() {
+            format!("message on {topic} has the character {character:?} in a property; remove or escape it")
         } else {
             let size = publish.properties.as_bytes().len();
             format!("message on {topic} has {size} bytes of properties; the limit is {PROPERTIES_BYTES_MAX}")

@@ -336,7 +336,7 @@ impl Session {
         }
         store.requests.join(calls).await?;
         for group in self.record.groups.keys().filter_map(|key| Group::of_key(key)) {
-            if let Some(refused) = self.ensure_consumer(&group).await? {
+            if let Err(refused) = self.ensure_consumer(&group).await? {
                 self.log_error(format_args!(
                     "Cannot extend the shared subscription {:?}: {}",
                     group.key(),

@@ -108,6 +108,12 @@ pub(super) fn string(bytes: &[u8]) -> Option<&str> {
     str::from_utf8(bytes).ok().filter(|text| !text.contains('\0'))
 }
 
+/// The first control character or noncharacter. A receiver may treat it as a malformed packet (section 1.5.4).
+pub(super) fn disallowed(text: &str) -> Option<char> {
+    text.chars()
+        .find(|&c| c.is_control() || matches!(c, '\u{fdd0}'..='\u{fdef}') || u32::from(c) & 0xfffe == 0xfffe)
+}
+
 /// The variable byte integer at the start of `bytes` and its length, once it is complete.
 #[inline]
 pub(super) fn varint(bytes: &[u8]) -> Result<Option<(u32, usize)>, PacketError> {

@@ -212,6 +212,7 @@ pub(super) fn put_properties(out: &mut Vec<u8>, block: &[u8], exchange: Exchange
             }
             (Id::ResponseTopic, _) if response_topic.is_some() => {}
             (Id::CorrelationData, _) if is_response => {}
+            _ if properties::disallowed(id, value).is_some() => {}
             _ => properties::put(out, id, value),
         }
     }
@@ -226,11 +227,12 @@ pub(super) fn put_properties(out: &mut Vec<u8>, block: &[u8], exchange: Exchange
     }
 }
 
-/// Appends the headers of a NATS client's message, as far as they are text and fit.
+/// Appends the headers of a NATS client's message, as far as they are allowed text and fit.
 fn put_user_properties(out: &mut Vec<u8>, block: &[u8]) {
     for (name, value) in header::fields(block) {
         if let (Some(name), Some(value)) = (fields::string(name), fields::string(value))
             && !has_prefix(name, "Nmqtt-")
+            && properties::disallowed(Id::User, Value::Pair(name, value)).is_none()
             && out.len() + "&0000".len() + name.len() + value.len() <= PROPERTIES_BYTES_MAX
         {
             properties::put(out, Id::User, Value::Pair(name, value));
@@ -243,7 +245,8 @@ fn reversible_topic(subject: &[u8]) -> Option<Vec<u8>> {
     let (mut name, mut back) = (Vec::new(), Vec::new());
     Topic::new(subject)?.write(&mut name);
     name.drain(..2);
-    (topic::to_subject(&name, &mut back).is_ok() && back == subject).then_some(name)
+    let is_allowed = properties::disallowed(Id::ResponseTopic, Value::Bytes(&name)).is_none();
+    (is_allowed && topic::to_subject(&name, &mut back).is_ok() && back == subject).then_some(name)
 }
 
 #[cfg(test)]
@@ -281,7 +284,10 @@ mod tests {
         let block = metadata.live_block(Qos::AtMostOnce, false);
         let names: Vec<_> = header::fields(&block).map(|(name, _)| name).collect();
         assert_eq!(names, [&b"Nmqtt-Pub"[..], b"Nmqtt-Props", b"site"]);
-        assert_eq!(delivered(&block, Exchange::None, 0), metadata.properties.get().as_bytes());
+        let bytes = delivered(&block, Exchange::None, 0);
+        let expected =
+            metadata.properties.get().iter().filter(|(_, value)| !matches!(value, Value::Pair("a", _)));
+        assert!(Properties::of_message(&bytes).unwrap().iter().eq(expected));
     }
 
     #[test]

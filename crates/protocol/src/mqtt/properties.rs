@@ -3,7 +3,7 @@
 use codec::Put;
 
 use super::error::{PacketError, forbidden};
-use super::fields::Fields;
+use super::fields::{self, Fields};
 
 /// The identifier of a property.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -187,6 +187,12 @@ impl<'a> Properties<'a> {
         })
     }
 
+    /// The first character in a string for which a subscriber may close its connection.
+    #[inline]
+    pub fn disallowed(self) -> Option<char> {
+        if self.is_empty() { None } else { self.iter().find_map(|(id, value)| disallowed(id, value)) }
+    }
+
     /// The properties that go to subscribers.
     pub fn forwarded(self) -> Forwarded {
         let mut bytes = Vec::with_capacity(self.0.len());
@@ -229,6 +235,15 @@ fn next<'a>(fields: &mut Fields<'a>, allowed: &[Id]) -> Result<(Id, Value<'a>), 
         Kind::Pair => Value::Pair(fields.string()?, fields.string()?),
     };
     Ok((id, value))
+}
+
+/// The first character of a property that [`fields::disallowed`] finds.
+pub(super) fn disallowed(id: Id, value: Value<'_>) -> Option<char> {
+    match value {
+        Value::Pair(name, text) => fields::disallowed(name).or_else(|| fields::disallowed(text)),
+        Value::Bytes(bytes) if id.kind() == Kind::String => fields::disallowed(str::from_utf8(bytes).ok()?),
+        Value::Bytes(_) | Value::Number(_) => None,
+    }
 }
 
 /// Appends a property.

@@ -16,7 +16,7 @@ async fn properties_cross_a_cluster_unchanged_on_every_path() {
         user("z", "1"),
         vec![1, 1],
         text(CONTENT_TYPE, "text/plain"),
-        user("a b", "line\r\nbreak"),
+        user("a b", "no header"),
         text(RESPONSE_TOPIC, "back/here"),
         text(CORRELATION, [0, 255, 13, 10]),
         user("z", ""),
@@ -55,6 +55,30 @@ async fn user_properties_and_headers_convert_both_ways() {
     mqtt.expect(0, "down", &[user("A", "1"), user("A", "2")].concat(), "y").await;
 }
 
+/// Mosquitto's clients treat such a packet as malformed.
+#[tokio::test]
+async fn no_property_with_a_control_character_reaches_a_subscriber() {
+    let server = myelin("", "").await;
+    let (mut nats, mut mqtt) = (Client::ready(&server).await, Connect::new("").to(&server).await);
+    mqtt.subscribe("a", 1).await;
+    for properties in [
+        user("a", "b\r\nNats-Rollup: all"),
+        user("\u{85}", "b"),
+        user("a", "\u{ffff}"),
+        text(CONTENT_TYPE, "a\tb"),
+        text(RESPONSE_TOPIC, "a\x7f"),
+    ] {
+        mqtt.publish(0, "a", &properties, "x").await;
+        assert_eq!(mqtt.refusal(QOS_1, "a", &properties, "x").await, 0x83);
+        assert_eq!(Connect::new("w").will(0, "a", &properties).refusal(&server).await, Some(0x83));
+    }
+    nats.publish_with_headers("a", "NATS/1.0\r\nA: b\tc\r\nB: é\r\n\r\n", "header").await;
+    mqtt.expect(0, "a", &user("B", "é"), "header").await;
+    // A user property whose value is a line feed.
+    nats.publish_with_headers("a", "NATS/1.0\r\nNmqtt-Props: JgABYQABCg==\r\n\r\n", "forged").await;
+    mqtt.expect(0, "a", &[], "forged").await;
+}
+
 #[tokio::test]
 async fn a_user_property_cannot_instruct_a_stream() {
     let server = myelin("", "").await;
@@ -65,7 +89,7 @@ async fn a_user_property_cannot_instruct_a_stream() {
         user("Nats-Msg-Id", "same"),
         user("Nats-Msg-Id", "same"),
         user("Nats-Rollup", "all"),
-        user("a", "b\r\nNats-Rollup: all"),
+        user(" Nats-Rollup", "all"),
         user("Nats-Expected-Stream", "other"),
     ] {
         client.publish(QOS_1 | RETAIN, "s", &properties, "x").await;

@@ -1,16 +1,18 @@
 //! Shared subscriptions.
 
 use std::collections::BTreeSet;
+use std::time::Duration;
 
+use serde_json::json;
 use testkit::jetstream_cluster::RECOVERY;
-use testkit::{Client, eventually, within};
+use testkit::{Client, Server, Target, eventually, within};
 use tokio::sync::mpsc;
 
 use super::client::{Connect, Mqtt5, RECEIVE_MAX, publish, short};
 use super::{consumers, three_servers};
 use crate::mqtt::client::{self as old, PUBACK, QOS_1, QOS_2, RETAIN};
 use crate::mqtt::cluster::lead_all;
-use crate::mqtt::{await_state, config, myelin};
+use crate::mqtt::{api, await_state, block, config, myelin};
 
 /// Acknowledges every message and reports its payload, until the connection ends.
 fn work(mut member: Mqtt5, done: mpsc::UnboundedSender<String>) {
@@ -101,6 +103,71 @@ async fn a_group_keeps_its_backlog_for_the_longest_expiry_of_its_members() {
     })
     .await;
     Connect::lasting("b", 600).to(&server).await.consume(QOS_1, "jobs/1", &[], "x").await;
+}
+
+#[tokio::test]
+async fn a_client_with_a_full_window_keeps_its_consumer() {
+    const THRESHOLD: Duration = Duration::from_secs(12);
+    let server = myelin("ack_wait: 1s, consumer_inactive_threshold: 12s", "").await;
+    let mut clients = Vec::new();
+    for filter in ["$share/g/a", "a"] {
+        let mut client = Connect::new("").with(short(RECEIVE_MAX, 1)).to(&server).await;
+        client.subscribe(filter, 1).await;
+        clients.push(client);
+    }
+    let is_group = |info: &serde_json::Value| info["name"].as_str().unwrap().starts_with("share_");
+    let mut group = consumers(&server).await.into_iter().find(is_group).unwrap();
+    group["config"]["inactive_threshold"] = json!(THRESHOLD.as_secs() * 1_000_000_000);
+    let path = format!("CONSUMER.DURABLE.CREATE.$MQTT_msgs.{}", group["name"].as_str().unwrap());
+    let request = json!({"stream_name": "$MQTT_msgs", "config": group["config"]});
+    let updated = api(&server, &path, &request.to_string()).await;
+    assert_eq!(updated["config"]["inactive_threshold"], group["config"]["inactive_threshold"]);
+    let mut publisher = Connect::new("p").to(&server).await;
+    for payload in ["1", "2"] {
+        publisher.publish(QOS_1, "a", &[], payload).await;
+    }
+    // The deletion would follow the threshold by `ack_wait` and up to a second.
+    let deletion = async {
+        let mut polls = tokio::time::interval(Duration::from_secs(1));
+        while consumers(&server).await.len() == 2 {
+            polls.tick().await;
+        }
+    };
+    let deleted = tokio::time::timeout(THRESHOLD + Duration::from_secs(4), deletion).await;
+    assert!(deleted.is_err(), "a consumer was deleted");
+    assert_eq!(consumers(&server).await.len(), 2);
+    for mut client in clients {
+        let mut missing = BTreeSet::from(["1", "2"]);
+        while !missing.is_empty() {
+            let message = client.receive().await;
+            missing.remove(&*message.payload);
+            client.ack(PUBACK, message.id).await;
+        }
+    }
+}
+
+#[tokio::test]
+async fn a_group_works_within_the_limits_of_jetstream() {
+    let limits = "limits { max_ack_pending: 5000, max_request_batch: 2 }";
+    let accounts = "accounts { A { jetstream { max_ack_pending: 300 }, users: [{user: u, password: p}] } }";
+    let config = format!(
+        "server_name: m\njetstream {{ store_dir: \"%DIR%/js\", {limits} }}\n{accounts}\nno_auth_user: u\n{}",
+        block("")
+    );
+    let server = Server::start(&Target::myelin(env!("CARGO_BIN_EXE_myelin")), &config).await;
+    let mut publisher = Connect::new("p").to(&server).await;
+    // The members create, find and update the consumer.
+    for (id, expiry) in [("a", 0), ("b", 0), ("c", 600)] {
+        let mut member = Connect::lasting(id, expiry).to(&server).await;
+        member.subscribe("$share/g/a", 1).await;
+        for payload in ["1", "2", "3"] {
+            publisher.publish(QOS_1, "a", &[], payload).await;
+            member.consume(QOS_1, "a", &[], payload).await;
+        }
+        await_state(&server, "$MQTT_msgs", "messages", 0).await;
+        member.disconnect(0, &[]).await;
+    }
+    assert_eq!(consumers(&server).await[0]["config"]["max_ack_pending"], 300);
 }
 
 #[tokio::test]
