@@ -26,6 +26,7 @@ pub mod objects;
 pub mod restore;
 pub mod settings;
 pub mod sources;
+pub mod status_value;
 pub mod telemetry;
 pub mod undecodable;
 pub mod uninstall;

@@ -3,17 +3,17 @@
 use std::collections::BTreeSet;
 
 use api::Time as NatsTime;
-use api::jetstream::backup::{LISTED_MAX, Restore, Restored, State, StreamSelection};
+use api::jetstream::backup::{CLOCK_SKEW_MAX, LISTED_MAX, Restore, Restored, State, StreamSelection};
 use crd::conditions::Reason;
 use crd::nats_backup::Phase;
 use crd::nats_restore::{Progress, SelectedStream, Selection};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use k8s_openapi::jiff::{SignedDuration, Timestamp};
 
+use crate::status_value::count;
+
 /// The shortest time between two status writes that change only counters. Each write triggers another poll.
 const COUNTERS_PAUSE: SignedDuration = SignedDuration::from_secs(5);
-/// How far the user's clock may be ahead of the operator's.
-const CLOCK_SKEW_MAX: SignedDuration = SignedDuration::from_mins(1);
 /// The most streams that a message names.
 const NAMED_MAX: usize = 5;
 
@@ -25,7 +25,7 @@ const NAMED_MAX: usize = 5;
 pub fn request(selection: &Selection, progress: &Progress, now: Timestamp) -> Result<Restore, String> {
     // The servers would restore the latest state, which may include the mistake that the user wants to undo.
     let asked = selection.time.as_ref().and_then(|text| text.parse::<Timestamp>().ok());
-    if let Some(time) = asked.filter(|time| time.duration_since(now) > CLOCK_SKEW_MAX) {
+    if let Some(time) = asked.filter(|time| *time > now + CLOCK_SKEW_MAX) {
         return Err(format!("time: {time} is in the future: check its time zone, since it is now {now:.0}"));
     }
     let mut names = BTreeSet::new();
@@ -64,7 +64,6 @@ pub fn cancellation(id: &str) -> Restore {
 /// The progress after an answer.
 #[must_use]
 pub fn answered(old: &Progress, answer: Restored, now: Timestamp) -> Progress {
-    let count = |number: u64| i64::try_from(number).unwrap_or(i64::MAX);
     let listed = |names: Vec<String>| names.into_iter().take(LISTED_MAX).collect();
     let source =
         if old.source_cluster_id.is_empty() { &answer.source_cluster_id } else { &old.source_cluster_id };
@@ -137,12 +136,6 @@ pub fn describe(progress: &Progress) -> (Reason, String) {
         Phase::Skipped => (Reason::Completed, "nothing was restored".to_owned()),
     };
     (reason, if progress.message.is_empty() { summary } else { format!("{summary}: {}", progress.message) })
-}
-
-/// A server's time at the precision of a Kubernetes status.
-#[must_use]
-pub fn whole_seconds(time: NatsTime) -> Option<Time> {
-    Timestamp::from_second(i64::try_from(time.unix_nanos() / 1_000_000_000).ok()?).ok().map(Time)
 }
 
 fn named(streams: &[String]) -> String {

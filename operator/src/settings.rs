@@ -5,8 +5,10 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::{ArgAction, Args, Parser, ValueEnum};
+use crd::annotation::CONTROLLER_CLASS;
 use crd::common::Duration as Span;
 use crd::jetstream::options::DeletionPolicy;
+use kube::ResourceExt;
 
 /// The bcrypt cost that nats-server's tools use.
 const PASSWORD_COST_DEFAULT: u32 = 11;
@@ -135,6 +137,14 @@ pub enum Command {
         /// Remove the finalizers instead of failing.
         release_finalizers: bool,
     },
+}
+
+impl Settings {
+    /// Whether the object's controller class is that of this operator.
+    #[must_use]
+    pub fn manages(&self, object: &impl ResourceExt) -> bool {
+        object.annotations().get(CONTROLLER_CLASS).map_or("", String::as_str) == self.controller_class
+    }
 }
 
 fn account(text: &str) -> Result<(String, String), &'static str> {

@@ -6,7 +6,6 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use crd::annotation;
 use crd::conditions::{self, ConditionType, Reason, finding};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{Condition, Time};
 use k8s_openapi::jiff::Timestamp;
@@ -51,8 +50,7 @@ async fn report(context: &Context, resource: &ApiResource, invalid: &InvalidObje
     let name = invalid.metadata.name.as_deref().ok_or(Error::Incomplete("name"))?;
     let api: Api<DynamicObject> = Api::namespaced_with(context.client.clone(), namespace, resource);
     let is_ours = |live: &DynamicObject| {
-        let class = live.annotations().get(annotation::CONTROLLER_CLASS).map_or("", String::as_str);
-        class == context.settings.controller_class && live.metadata.generation == invalid.metadata.generation
+        context.settings.manages(live) && live.metadata.generation == invalid.metadata.generation
     };
     let Some(live) = api.get_opt(name).await?.filter(is_ours) else { return Ok(Action::await_change()) };
     let message = format!("the resource cannot be decoded: {:.500}; correct that value", invalid.error);

@@ -1,7 +1,7 @@
 //! What Helm runs before it removes the operator: stop while objects wait for it, or let them go.
 
 use crd::jetstream::{Account, Consumer, KeyValue, ObjectStore, Stream, finalizer};
-use crd::{CLUSTER_FINALIZER, NatsAccount, NatsCluster, annotation, nats_account};
+use crd::{CLUSTER_FINALIZER, NatsAccount, NatsCluster, nats_account};
 use kube::api::{ListParams, PartialObjectMeta};
 use kube::{Api, Client, Resource, ResourceExt};
 
@@ -57,9 +57,8 @@ impl Work<'_> {
         let mut names = Vec::new();
         // Metadata is enough, and can be read even if a spec cannot.
         for object in self.objects::<PartialObjectMeta<K>>().await? {
-            let class = object.annotations().get(annotation::CONTROLLER_CLASS).map_or("", String::as_str);
             let held = object.finalizers().iter().any(|held| held == finalizer);
-            if !held || class != self.settings.controller_class {
+            if !held || !self.settings.manages(&object) {
                 continue;
             }
             if self.release {

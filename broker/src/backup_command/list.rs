@@ -4,11 +4,12 @@ use std::collections::BTreeSet;
 
 use backup::{Archive, Cluster, Manifest, Point, PointName, StreamDir};
 use futures::{StreamExt as _, TryStreamExt as _, stream};
+use jetstream::api_time;
 use store::Timestamp;
 
 use super::error::Error;
 use super::options::List;
-use super::output::{Progress, size, table, time};
+use super::output::{Progress, size, table};
 use super::reader;
 use crate::base::clock;
 use crate::command::print;
@@ -55,7 +56,7 @@ impl Lister {
         let (now, mut rows) = (Timestamp(clock::unix_nanos()), Vec::new());
         for hold in cluster.holds().await?.iter().filter(|hold| hold.until > now) {
             let name = self.readable(cluster.hold_name(hold).await).unwrap_or_else(|| "?".to_owned());
-            rows.push([name, time(hold.time).to_string(), time(hold.until).to_string()]);
+            rows.push([name, api_time(hold.time).to_string(), api_time(hold.until).to_string()]);
         }
         table(["BACKUP", "TIME", "KEPT UNTIL"], rows);
         Ok(())
@@ -84,9 +85,10 @@ impl Lister {
                 None => [dir.as_str(), "?", "?", "unreadable"].map(str::to_owned),
             };
             if !options.streams.is_empty() {
-                all_points.extend(points.iter().map(|point| [name.clone(), time(point.time).to_string()]));
+                all_points
+                    .extend(points.iter().map(|point| [name.clone(), api_time(point.time).to_string()]));
             }
-            let [first, last] = [first, last].map(|point| time(point.time).to_string());
+            let [first, last] = [first, last].map(|point| api_time(point.time).to_string());
             streams.push([name, messages, bytes, points.len().to_string(), first, last, note]);
         }
         drop(found);

@@ -4,7 +4,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use api::Time;
-use api::jetstream::backup::{NAME_BYTES_MAX, StreamSelection, is_valid_name};
+use api::jetstream::backup::{CLOCK_SKEW_MAX, NAME_BYTES_MAX, StreamSelection, is_valid_name};
 use backup::ClusterId;
 use clap::{Args, Command, FromArgMatches as _, Subcommand};
 
@@ -13,8 +13,6 @@ use crate::base::clock;
 use crate::command::{Endpoint, EndpointFlags, Usage, parse_arguments};
 
 const SERVERS: EndpointFlags = EndpointFlags { urls: "server", prefix: "", variable: "MYELIN_BACKUP_SERVER" };
-/// A time further ahead than this is a mistake, typically of the time zone.
-const CLOCK_SKEW_MAX: Duration = Duration::from_secs(60);
 
 const EXAMPLES: &str = "\
 Examples:

@@ -2,9 +2,6 @@
 
 use std::time::{Duration, Instant};
 
-use api::Time;
-use store::Timestamp;
-
 use crate::base::clock;
 use crate::command::print;
 
@@ -34,11 +31,6 @@ pub(super) fn printable(text: &str) -> String {
     text.chars()
         .map(|own| if own.is_control() { own.escape_default().to_string() } else { own.into() })
         .collect()
-}
-
-/// Exact, so that it selects the same restore point as a value of `--time`.
-pub(super) fn time(time: Timestamp) -> Time {
-    Time::from_unix_nanos(time.0.into())
 }
 
 pub(super) fn size(bytes: u64) -> String {

@@ -5,10 +5,11 @@ use std::time::Duration;
 use api::jetstream::backup::StreamSelection;
 use backup::{Archive, Cluster, Error, Selection, StreamDir};
 use bytes::Bytes;
+use jetstream::{api_time, timestamp};
 use store::Timestamp;
 
 use super::options::Source;
-use super::output::{printable, time};
+use super::output::printable;
 use crate::base::clock;
 use crate::command::print;
 
@@ -29,10 +30,9 @@ pub(super) async fn open_cluster(source: &Source) -> Result<Cluster, super::erro
 pub(super) async fn select(cluster: &Cluster, source: &Source) -> Result<(Selection, Vec<Error>), Error> {
     let now = Timestamp(clock::unix_nanos());
     let moment = match (source.moment.time, &source.moment.backup) {
-        (Some(time), _) => Timestamp(time.unix_nanos().clamp(i64::MIN.into(), i64::MAX.into()) as i64),
+        (Some(time), _) => timestamp(time),
         (None, Some(name)) => cluster.time_of(name, now).await?,
-        // The servers' clocks may be ahead of this one.
-        (None, None) => Timestamp(i64::MAX),
+        (None, None) => Selection::LATEST,
     };
     let mut names: Vec<_> =
         source.streams.iter().map(|own| (own.account.as_str(), own.name.as_str())).collect();
@@ -43,7 +43,7 @@ pub(super) async fn select(cluster: &Cluster, source: &Source) -> Result<(Select
         false => Selection::named(cluster, moment, &names).await?,
     };
     let lost = if source.moment.backup.is_some() { selection.take_lost(cluster) } else { Vec::new() };
-    print(&format!("Cluster {} as of {}", cluster.id, time(moment.min(now))));
+    print(&format!("Cluster {} as of {}", cluster.id, api_time(moment.min(now))));
     for stream in &selection.skipped {
         print(&format!("Skipped, with no restore point yet: {}", printable(&stream.to_string())));
     }

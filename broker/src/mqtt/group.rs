@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use api::duration::Nanos;
 use config::options::Mqtt;
 use jetstream::source::short_hash;
 use protocol::mqtt::topic;
@@ -73,7 +74,7 @@ impl Group {
             "filter_subjects": self.filter_subjects(),
             "deliver_policy": "new",
             "ack_policy": "explicit",
-            "ack_wait": u64::try_from(settings.ack_wait.as_nanos()).unwrap_or(i64::MAX as u64),
+            "ack_wait": Nanos::from(settings.ack_wait),
             "max_ack_pending": u16::MAX,
             "max_waiting": WAITING_MAX,
             "mem_storage": settings.consumer_memory_storage,

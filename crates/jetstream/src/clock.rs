@@ -49,12 +49,12 @@ impl Clock {
 }
 
 /// Converts a stored time for an API document.
-pub(crate) fn api_time(time: Timestamp) -> Time {
+pub fn api_time(time: Timestamp) -> Time {
     Time::from_unix_nanos(i128::from(time.0))
 }
 
 /// Converts the time of an API document, clamped to the range of stored times.
-pub(crate) fn timestamp(time: Time) -> Timestamp {
+pub fn timestamp(time: Time) -> Timestamp {
     Timestamp(time.unix_nanos().clamp(i64::MIN.into(), i64::MAX.into()) as i64)
 }
 

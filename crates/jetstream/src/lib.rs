@@ -19,6 +19,7 @@ pub mod source;
 pub mod stream;
 mod waiting;
 
+pub use clock::{api_time, timestamp};
 pub use outside::Outside;
 pub use request::{Request, Response, Token};
 pub use stream::{Publish, Stream};

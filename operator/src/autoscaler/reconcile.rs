@@ -122,9 +122,7 @@ fn key(object: &NatsAutoscaler) -> String {
 async fn run(cached: &NatsAutoscaler, state: &State) -> Result<Action, Error> {
     let context = &*state.context;
     let namespace = cached.namespace().ok_or(Error::Incomplete("namespace"))?;
-    if cached.annotation(crd::annotation::CONTROLLER_CLASS).unwrap_or_default()
-        != context.settings.controller_class
-    {
+    if !context.settings.manages(cached) {
         return Ok(Action::await_change());
     }
     let uid = cached.uid().ok_or(Error::Incomplete("uid"))?;

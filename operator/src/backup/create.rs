@@ -16,7 +16,7 @@ use crate::connection::problem::Problem;
 use crate::context::Context;
 use crate::error::Error;
 use crate::nats::backup;
-use crate::restore::whole_seconds;
+use crate::status_value::whole_seconds;
 
 /// Polls an unfinished backup once, and reports the answer.
 pub(super) async fn reconcile(cached: Arc<NatsBackup>, context: Arc<Context>) -> Result<Action, Error> {

@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
+use crd::BACKUP_MANAGER;
 use crd::conditions::{self, ConditionType, Finding, Reason, Status, finding};
 use crd::nats_backup::Phase;
-use crd::{BACKUP_MANAGER, annotation};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{Condition, Time};
 use k8s_openapi::jiff::Timestamp;
 use kube::runtime::controller::Action;
@@ -73,18 +73,12 @@ impl Summary {
     }
 }
 
-/// Whether this operator is responsible for the object.
-pub(super) fn is_ours(context: &Context, object: &impl ResourceExt) -> bool {
-    let class = object.annotations().get(annotation::CONTROLLER_CLASS).map_or("", String::as_str);
-    class == context.settings.controller_class
-}
-
 /// The object as the API server has it, if it is ours. The cache may not show yet that it has ended, and another
 /// request would start it again.
 pub(super) async fn current<K: Object>(context: &Context, cached: &K) -> Result<Option<K>, Error> {
     let namespace = cached.namespace().ok_or(Error::Incomplete("namespace"))?;
     let live = Api::<K>::namespaced(context.client.clone(), &namespace).get_opt(&cached.name_any()).await?;
-    Ok(live.filter(|live| is_ours(context, live)))
+    Ok(live.filter(|live| context.settings.manages(live)))
 }
 
 /// Writes a changed status, then publishes its event.

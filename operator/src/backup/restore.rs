@@ -51,7 +51,7 @@ pub(super) async fn reconcile(cached: Arc<NatsRestore>, context: Arc<Context>) -
 
 /// Stops the restore of a deleted resource. This needs no finalizer, because the servers also stop it once the polls end.
 pub(super) async fn cancel(context: &Context, deleted: &NatsRestore) {
-    if deleted.phase().is_final() || !report::is_ours(context, deleted) {
+    if deleted.phase().is_final() || !context.settings.manages(deleted) {
         return;
     }
     if let Err(problem) =

@@ -8,7 +8,7 @@ use std::time::Duration;
 use crd::conditions;
 use crd::conditions::ConditionType;
 use crd::nats_cluster::validate;
-use crd::{NatsCluster, NatsClusterStatus, annotation};
+use crd::{NatsCluster, NatsClusterStatus};
 use kube::runtime::controller::Action;
 use kube::runtime::events::EventType;
 use kube::{Api, ResourceExt};
@@ -75,8 +75,7 @@ async fn run(cached: &NatsCluster, context: &Context) -> Result<Action, Error> {
     let Some(cluster) = &clusters.get_opt(&cached.name_any()).await? else {
         return Ok(Action::await_change());
     };
-    let class = cluster.annotation(annotation::CONTROLLER_CLASS).unwrap_or_default();
-    if class != context.settings.controller_class {
+    if !context.settings.manages(cluster) {
         return Ok(Action::await_change());
     }
     let identity = Identity::of(cluster)?;

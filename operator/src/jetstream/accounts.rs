@@ -19,6 +19,7 @@ use super::state::{State, label};
 use crate::connection::problem::Problem;
 use crate::connection::resolver::Resolver;
 use crate::error::Error;
+use crate::status_value::count;
 
 /// Name of the kind.
 pub const KIND: &str = "Account";
@@ -59,8 +60,7 @@ struct Login {
 }
 
 async fn run(account: &Account, state: &State) -> Result<Action, Error> {
-    let class = account.annotations().get(annotation::CONTROLLER_CLASS).map_or("", String::as_str);
-    if class != state.context.settings.controller_class {
+    if !state.context.settings.manages(account) {
         return Ok(Action::await_change());
     }
     let key = key_of(account);
@@ -135,7 +135,6 @@ async fn log_in(account: &Account, key: &ObjectKey, state: &State) -> Result<Log
 }
 
 fn fill(status: &mut AccountStatus, result: &Result<Login, Problem>) {
-    let count = |number: u64| i64::try_from(number).unwrap_or(i64::MAX);
     match result {
         Ok(Login { server, stats }) => {
             status.report.last_error.clear();

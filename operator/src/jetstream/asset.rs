@@ -14,8 +14,6 @@ use crd::jetstream::status::{
     StreamState, StreamStatus,
 };
 use crd::jetstream::{Consumer, KeyValue, ObjectStore, Stream, finalizer};
-use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
-use k8s_openapi::jiff::Timestamp;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
@@ -23,6 +21,7 @@ use super::desired::{self, Desired, SpecProblem, is_token};
 use crate::connection::jetstream::Js;
 use crate::connection::problem::Problem;
 use crate::kubernetes::writer::Object;
+use crate::status_value::{count, whole_seconds};
 
 /// What was found on the server.
 #[derive(Clone, Debug)]
@@ -211,17 +210,6 @@ asset!(
     )
 );
 
-fn count(number: u64) -> i64 {
-    i64::try_from(number).unwrap_or(i64::MAX)
-}
-
-/// Truncates a time to seconds, as the API server stores it. Otherwise the status would differ at every reconcile.
-fn instant(time: api::Time) -> Option<Time> {
-    const SECOND: i128 = 1_000_000_000;
-    let seconds = i64::try_from(time.unix_nanos().div_euclid(SECOND)).ok()?;
-    Timestamp::from_second(seconds).ok().map(Time)
-}
-
 /// Formats a time. The zero time, as of an empty stream, gives an empty string.
 fn time_text(time: api::Time) -> String {
     if time.is_zero() { String::new() } else { time.to_string() }
@@ -301,7 +289,7 @@ impl Status for StreamStatus {
             return;
         };
         let (config, state) = (&info.config, &info.state);
-        self.created = instant(info.created);
+        self.created = whole_seconds(info.created);
         self.state = Some(StreamState {
             messages: count(state.messages),
             bytes: count(state.bytes),
@@ -357,7 +345,7 @@ impl Status for ConsumerStatus {
             self.cluster = None;
             return;
         };
-        self.created = instant(info.created);
+        self.created = whole_seconds(info.created);
         self.state = Some(ConsumerState {
             pending: count(info.num_pending),
             ack_pending: info.num_ack_pending,
@@ -455,7 +443,7 @@ mod tests {
 
     #[test]
     fn times_of_before_1970_are_cut_to_the_second_in_which_they_are() {
-        let at = |nanos| instant(api::Time::from_unix_nanos(nanos)).unwrap().0.as_second();
+        let at = |nanos| whole_seconds(api::Time::from_unix_nanos(nanos)).unwrap().0.as_second();
         assert_eq!((at(-1), at(0), at(1_999_999_999)), (-1, 0, 1));
     }
 }

@@ -8,7 +8,6 @@ use api::jetstream::account::AccountStats;
 use api::jetstream::consumer::ConsumerConfig;
 use api::jetstream::metadata as level;
 use api::jetstream::stream::{StreamConfig, StreamInfo};
-use crd::annotation;
 use crd::conditions;
 use crd::conditions::{ConditionType, Reason};
 use crd::jetstream::FIELD_MANAGER;
@@ -64,8 +63,7 @@ fn object_key<K: Asset>(object: &K) -> ObjectKey {
 
 async fn run<K: Asset>(object: &K, state: &State) -> Result<Action, Error> {
     let annotations = object.annotations();
-    let class = annotations.get(annotation::CONTROLLER_CLASS).map_or("", String::as_str);
-    if class != state.context.settings.controller_class {
+    if !state.context.settings.manages(object) {
         return Ok(Action::await_change());
     }
     let mut reconciler = Reconciler {

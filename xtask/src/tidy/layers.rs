@@ -34,6 +34,7 @@ const STREAM_LAYERS: &[&[&str]] = &[
 
 /// The operator's layers, lowest first.
 const OPERATOR_LAYERS: &[&[&str]] = &[
+    &["status_value"],
     &["config_history", "digest", "error", "lag", "listener", "restore", "settings"],
     &["credentials", "objects", "x509"],
     &["kubernetes", "metrics", "nats"],

@@ -3,6 +3,8 @@
 //! The meta leader answers. `CREATE` and `RESTORE` answer within seconds with their progress, and the caller
 //! repeats the same request until the state is final. Repeating is safe, also after a leader change.
 
+use std::time::Duration;
+
 use serde::{Deserialize, Serialize};
 
 use super::response::Body;
@@ -23,6 +25,8 @@ pub const RESTORE_ID: &str = "_myelin.restore";
 pub const NAME_BYTES_MAX: usize = 253;
 /// The most entries in each list of a response.
 pub const LISTED_MAX: usize = 100;
+/// Callers refuse to restore to a time further ahead than this, which is typically in the wrong time zone.
+pub const CLOCK_SKEW_MAX: Duration = Duration::from_secs(60);
 
 /// Whether the text can be a backup name or restore id: letters, digits, `-`, `_` and `.`.
 pub fn is_valid_name(name: &str) -> bool {

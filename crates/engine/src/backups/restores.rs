@@ -7,7 +7,6 @@ use api::jetstream::backup::{LISTED_MAX, Restore, Restored, State};
 use backup::{Cluster, ClusterId, Error, Selection};
 use futures::lock::Mutex;
 use futures::{StreamExt as _, stream};
-use store::Timestamp;
 
 use super::context::Context;
 use super::origins::Origins;
@@ -109,7 +108,7 @@ impl RestoreJob {
         };
         let cluster = Cluster { repository: repository.clone(), id };
         let time = match request.time {
-            Some(time) => Timestamp(time.unix_nanos().clamp(i64::MIN.into(), i64::MAX.into()) as i64),
+            Some(time) => jetstream::timestamp(time),
             None if request.backup.is_empty() => Selection::LATEST,
             None => cluster.time_of(&request.backup, now).await?,
         };

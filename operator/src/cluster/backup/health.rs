@@ -10,7 +10,7 @@ use k8s_openapi::jiff::{SignedDuration, Timestamp};
 
 use crate::cluster::observed::Observed;
 use crate::connection::outage::PlannedOutage;
-use crate::restore::whole_seconds;
+use crate::status_value::{count, whole_seconds};
 
 /// The shortest time between two refreshes of the status. Each write triggers another reconcile.
 const REFRESH: SignedDuration = SignedDuration::from_secs(20);
@@ -63,7 +63,6 @@ fn judge(input: &Input<'_>) -> (BackupStatus, Finding) {
 }
 
 fn read(info: &Info, old: &BackupStatus, now: Timestamp) -> BackupStatus {
-    let count = |number: u64| i64::try_from(number).unwrap_or(i64::MAX);
     let cluster_id = Some(info.cluster_id.clone()).filter(|id| !id.is_empty());
     // A new stream hides the window until it has a restore point, but the earlier window remains restorable.
     let earlier = Some(old).filter(|old| old.cluster_id == cluster_id);

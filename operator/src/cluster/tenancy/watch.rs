@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crd::nats_account::Key;
-use crd::{NatsAccount, NatsCluster, NatsUser, annotation};
+use crd::{NatsAccount, NatsCluster, NatsUser};
 use futures::StreamExt;
 use futures::stream::{self, BoxStream};
 use kube::ResourceExt;
@@ -129,7 +129,7 @@ async fn sweep(context: &Arc<Context>, changed: &BTreeSet<Key>, wake: &impl Fn(&
         if changed.contains(&key) {
             wake(&cluster);
         }
-        if !clusters.contains(&cluster) && is_ours(context, account) {
+        if !clusters.contains(&cluster) && context.settings.manages(account) {
             let failure = Failure::unavailable("NatsCluster", &cluster, &key.namespace);
             let old = account.status.clone().unwrap_or_default().conditions;
             status::contain(match account.metadata.deletion_timestamp {
@@ -146,7 +146,7 @@ async fn sweep(context: &Arc<Context>, changed: &BTreeSet<Key>, wake: &impl Fn(&
             Some(false) if account.namespace == namespace => Failure::account_not_ready(&account),
             _ => Failure::unavailable("NatsAccount", &account, &namespace),
         };
-        if is_ours(context, user) {
+        if context.settings.manages(user) {
             let old = user.status.clone().unwrap_or_default().conditions;
             status::contain(status::fail(context, user, &old, &failure).await)?;
         }
@@ -168,9 +168,4 @@ async fn decoded<K: Object>(context: &Arc<Context>) -> Result<Vec<K>, Error> {
         )?;
     }
     Ok(objects)
-}
-
-fn is_ours(context: &Context, object: &impl ResourceExt) -> bool {
-    let class = object.annotations().get(annotation::CONTROLLER_CLASS).map_or("", String::as_str);
-    class == context.settings.controller_class
 }
