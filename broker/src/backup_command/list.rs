@@ -64,7 +64,7 @@ impl Lister {
 
     async fn show_streams(&mut self, cluster: &Cluster, options: &List) -> Result<(), Error> {
         let current = match cluster.lists().await?.last() {
-            Some(time) => self.readable(cluster.read_list(*time).await),
+            Some(list) => self.readable(cluster.read_list(*list).await),
             None => None,
         };
         let current: Option<BTreeSet<_>> = current.map(|streams| streams.into_iter().collect());

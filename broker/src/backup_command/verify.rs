@@ -79,9 +79,9 @@ impl Verifier {
                 "{url} has no backup; check the URL and the cluster id"
             )));
         }
-        for time in lists {
-            if let Err(error) = cluster.read_list(time).await {
-                self.report(error, async || Ok(cluster.lists().await?.contains(&time))).await?;
+        for list in lists {
+            if let Err(error) = cluster.read_list(list).await {
+                self.report(error, async || Ok(cluster.lists().await?.contains(&list))).await?;
             }
         }
         for hold in cluster.holds().await? {

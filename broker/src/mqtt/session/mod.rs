@@ -77,7 +77,7 @@ pub(super) struct Session {
     paused_until: Option<Instant>,
     settings: Settings,
     encoder: Encoder,
-    wishes: Wishes,
+    connect_options: ConnectOptions,
 
     /// The time without input after which the connection is closed.
     silence_max: Option<Duration>,
@@ -121,7 +121,7 @@ pub(super) struct Session {
 
 /// The parts of CONNECT that the session's record does not hold.
 #[derive(Debug, Clone, Copy)]
-struct Wishes {
+struct ConnectOptions {
     clean_start: bool,
     is_id_assigned: bool,
     session_expiry: u32,
@@ -176,7 +176,7 @@ impl Session {
             paused_until: None,
             settings: Settings::default(),
             encoder,
-            wishes: Wishes { clean_start, is_id_assigned, session_expiry, receive_max },
+            connect_options: ConnectOptions { clean_start, is_id_assigned, session_expiry, receive_max },
             silence_max: Some(silence_max).filter(|max| !max.is_zero()),
             last_input: clock::now(),
             is_accepted: false,
@@ -233,7 +233,7 @@ impl Session {
                 .min(options.limits.max_payload as usize),
             subject_max: options.limits.max_control_line as usize,
             rejects_qos_2: mqtt.reject_qos2_publish,
-            window: mqtt.max_ack_pending.min(self.wishes.receive_max).into(),
+            window: mqtt.max_ack_pending.min(self.connect_options.receive_max).into(),
             ack_wait: mqtt.ack_wait,
             timeout: mqtt.js_api_timeout,
         };
@@ -321,7 +321,7 @@ impl Session {
 
     fn disconnect(&mut self, Disconnect { keeps_will, session_expiry }: Disconnect) -> Close {
         if let Some(seconds) = session_expiry {
-            if seconds > 0 && self.wishes.session_expiry == 0 {
+            if seconds > 0 && self.connect_options.session_expiry == 0 {
                 return Close::violation("DISCONNECT has a session expiry interval, but CONNECT had none");
             }
             self.record.expiry = granted_expiry(super::settings(&self.clients.bus().options()), seconds);

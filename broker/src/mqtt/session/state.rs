@@ -87,8 +87,8 @@ impl Session {
             packet_max: u32::try_from(self.settings.payload_max).unwrap_or(u32::MAX).max(1),
             alias_max: ALIAS_MAX,
             rejects_qos_2: self.settings.rejects_qos_2,
-            session_expiry: Some(expiry).filter(|expiry| *expiry != self.wishes.session_expiry),
-            assigned_id: self.wishes.is_id_assigned.then_some(&self.record.id),
+            session_expiry: Some(expiry).filter(|expiry| *expiry != self.connect_options.session_expiry),
+            assigned_id: self.connect_options.is_id_assigned.then_some(&self.record.id),
         };
         shared(&self.client).accept(&self.client.out, &terms);
         self.is_accepted = true;
@@ -103,7 +103,7 @@ impl Session {
             // An attempt whose reply was lost has done its work, but is repeated for the announcement.
             if stored.as_ref().is_none_or(|stored| stored.owner != self.record.owner) {
                 let continues = match &stored {
-                    Some(stored) if !self.wishes.clean_start => self.is_alive(stored).await?,
+                    Some(stored) if !self.connect_options.clean_start => self.is_alive(stored).await?,
                     _ => false,
                 };
                 let mut resumed = stored.take_if(|_| continues);
@@ -154,7 +154,7 @@ impl Session {
         match Record::decode(&stored.data) {
             Ok(record) if record.id == self.record.id => Ok((sequence, Some(record))),
             Ok(_) => Err(collision()),
-            Err(error) if self.wishes.clean_start => {
+            Err(error) if self.connect_options.clean_start => {
                 self.log_error(format_args!(
                     "Replacing the invalid message {sequence} of $MQTT_sess: {error}"
                 ));
@@ -301,8 +301,8 @@ impl Session {
         let (mut actions, must_save) = self.outbox.take_actions();
         self.record.unacknowledged = self.outbox.unacknowledged();
         let (options, expiry) = (self.clients.bus().options(), self.record.expiry);
-        let is_changed =
-            self.encoder.is_5() && expiry != granted_expiry(settings(&options), self.wishes.session_expiry);
+        let is_changed = self.encoder.is_5()
+            && expiry != granted_expiry(settings(&options), self.connect_options.session_expiry);
         if is_changed {
             self.record.follow_expiry(settings(&options));
         }
