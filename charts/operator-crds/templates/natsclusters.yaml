@@ -1324,7 +1324,7 @@ spec:
                               pattern: ^[^\s.*>/\\]+$
                               type: string
                             name:
-                              description: The stream's name in the backup. A bucket's stream is `KV_<bucket>` or `OBJ_<bucket>`.
+                              description: The stream's name in the backup. That of a KV bucket or object store is `KV_<name>` or `OBJ_<name>`.
                               maxLength: 255
                               minLength: 1
                               pattern: ^[^\s.*>/\\]+$

@@ -77,7 +77,7 @@ pub struct SelectedStream {
     /// mode Jwt, or `$G` in modes None and Token.
     #[schemars(length(min = 1, max = 255))]
     pub account: String,
-    /// The stream's name in the backup. A bucket's stream is `KV_<bucket>` or `OBJ_<bucket>`.
+    /// The stream's name in the backup. That of a KV bucket or object store is `KV_<name>` or `OBJ_<name>`.
     #[schemars(length(min = 1, max = 255), regex(pattern = r"^[^\s.*>/\\]+$"))]
     pub name: String,
     /// Restores only the messages, into a new stream of this name without the original's subjects, sources,

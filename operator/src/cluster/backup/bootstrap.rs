@@ -127,7 +127,9 @@ pub fn stalled(cluster: &NatsCluster, progress: Option<&Progress>) -> Option<Fin
     let progress = status(cluster, progress)?;
     let remedy = match progress.phase {
         Phase::Failed => format!("to try again, change the spec or the annotation {RECONCILE_AT}"),
-        Phase::Waiting => "connect through a pod".to_owned(),
+        Phase::Waiting => {
+            "there is no client Service yet, so connect with kubectl port-forward to a pod".to_owned()
+        }
         _ => return None,
     };
     let (reason, message) = restore::describe(&progress);

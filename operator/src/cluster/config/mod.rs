@@ -139,6 +139,7 @@ pub fn plan(
     let mut layout = files::layout(&material.tls);
     layout.extend(observed.cluster.zone_tag().map(|_| files::SERVER_CONFIG));
     layout.extend(material.token_keys.as_ref().map(|_| files::TOKEN_KEYS));
+    // The label also covers backups. Renaming it would restart the pods of every linked cluster.
     layout.extend(files::mounts_all_keys(observed.cluster).then_some("links"));
     // The platform adds a workload identity only to new pods.
     let backup = observed.cluster.spec.backup.as_ref();
