@@ -55,6 +55,18 @@ async fn user_properties_and_headers_convert_both_ways() {
     mqtt.expect(0, "down", &[user("A", "1"), user("A", "2")].concat(), "y").await;
 }
 
+#[tokio::test]
+async fn version_3_keeps_its_header_and_retain_only_adds_one() {
+    let server = myelin("", "").await;
+    let (mut nats, mut mqtt) = (Client::ready(&server).await, old::Connect::clean("c").to(&server).await);
+    nats.subscribe("up", "1").await;
+    nats.flush().await;
+    mqtt.publish(0, "up", "x").await;
+    assert_eq!(nats.message().await.headers, "NATS/1.0\r\nNmqtt-Pub:0\r\n\r\n");
+    mqtt.publish(RETAIN, "up", "x").await;
+    assert_eq!(nats.message().await.headers, "NATS/1.0\r\nNmqtt-Pub:0\r\nNmqtt-Retain:1\r\n\r\n");
+}
+
 /// Mosquitto's clients treat such a packet as malformed.
 #[tokio::test]
 async fn no_property_with_a_control_character_reaches_a_subscriber() {
