@@ -275,7 +275,7 @@ mod tests {
         );
         assert_eq!(
             read("compare --ours a --reference b").unwrap().cases.len(),
-            all().count() - find("scale").unwrap().len()
+            all().count() - find("scale").unwrap().len() - find("mqtt5").unwrap().len()
         );
         assert!(matches!(read("sync --directory /x").unwrap().command, Command::Sync { .. }));
     }
