@@ -407,13 +407,14 @@ impl Session {
 
     /// Closes the connection, finishes its stored work and publishes its will.
     pub(super) async fn end(mut self: Box<Self>, close: Close) {
-        close_socket(&self.clients, &self.client, &close);
-        let lost = client_snapshot::lost(&self.client);
-        self.client.subscriptions.lock().clear(&self.binding.account, true);
+        // The consumers stop first, so that a message published after the close is not spent on this connection.
         for (_, inbox) in self.inboxes.drain() {
             self.publisher.unsubscribe(&self.binding.account, &inbox);
         }
         self.leave_groups();
+        close_socket(&self.clients, &self.client, &close);
+        let lost = client_snapshot::lost(&self.client);
+        self.client.subscriptions.lock().clear(&self.binding.account, true);
         self.flush();
         self.login = None;
         self.refresh_binding();

@@ -79,3 +79,17 @@ async fn every_delivery_has_the_identifier_of_its_subscription() {
         client.expect(0, "a", identifier, "live").await;
     }
 }
+
+#[tokio::test]
+async fn a_message_that_follows_a_disconnect_is_not_marked_as_a_duplicate() {
+    let server = myelin("", "").await;
+    let mut publisher = Connect::new("p").to(&server).await;
+    let mut client = Connect::lasting("c", 3600).to(&server).await;
+    // Removing many subscriptions keeps the server busy with the old connection.
+    let filters: Vec<_> = (0..5000).map(|number| format!("other/{number}")).collect();
+    client.subscribe_all(&[], &Vec::from_iter(filters.iter().map(|filter| (filter.as_str(), 0)))).await;
+    client.subscribe("a", 1).await;
+    client.disconnect(0, &[]).await;
+    publisher.publish(QOS_1, "a", &[], "stored").await;
+    Connect::lasting("c", 3600).to(&server).await.consume(QOS_1, "a", &[], "stored").await;
+}
