@@ -41,6 +41,8 @@ pub struct Stats {
     pub stalled_clients: AtomicU64,
     /// Client connections since the start.
     pub total_connections: AtomicU64,
+    /// Messages that an MQTT subscriber did not get because of their size or topic.
+    pub mqtt_undeliverable: AtomicU64,
 }
 
 impl Stats {
@@ -67,6 +69,7 @@ impl Stats {
         );
         add(&self.out_client_messages, tally.sent.messages);
         add(&self.out_client_bytes, tally.sent.bytes);
+        add(&self.mqtt_undeliverable, tally.mqtt_undeliverable);
     }
 }
 
@@ -79,6 +82,8 @@ pub struct Tally {
     pub sent: Volume,
     /// Sent to routes, gateways and leafnodes, in the order of [`protocol::peer::Link`].
     pub forwarded: [Volume; 3],
+    /// See [`Stats::mqtt_undeliverable`].
+    pub mqtt_undeliverable: u64,
 }
 
 /// Messages and bytes.

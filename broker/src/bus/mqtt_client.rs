@@ -15,7 +15,7 @@ use serde::{Deserialize, Serialize};
 use super::Message;
 use super::accounts::{mqtt_copy, request_info};
 use super::mqtt_memory::{Memory, Share};
-use crate::base::clock;
+use crate::base::{Tally, clock};
 use crate::transport::outbound::{Appended, Outbound};
 
 /// Bytes of held messages from which publishers are slowed down.
@@ -96,7 +96,13 @@ impl MqttClient {
     /// Delivers a message with QoS 0. A SID starts with its subscription's subject. Returns `None` if the
     /// subscription does not get the message this way.
     #[inline(never)]
-    pub(super) fn deliver(&self, out: &Outbound, sid: &[u8], message: &Message<'_>) -> Option<Appended> {
+    pub(super) fn deliver(
+        &self,
+        out: &Outbound,
+        sid: &[u8],
+        message: &Message<'_>,
+        tally: &mut Tally,
+    ) -> Option<Appended> {
         // An MQTT client could not acknowledge the delivery of a consumer.
         let is_from_consumer = message.reply.is_some_and(|reply| reply.starts_with(ack_reply::PREFIX));
         if is_from_consumer || topic::is_hidden(sid, message.subject) {
@@ -118,7 +124,10 @@ impl MqttClient {
         };
         let (headers, payload) = message.payload.split_at(message.header_len);
         let content = Content { subject: message.subject, headers, payload, exchange };
-        let packet = self.encoder().publish(&content, flags, clock::unix_millis)?;
+        let Some(packet) = self.encoder().publish(&content, flags, clock::unix_millis) else {
+            tally.mqtt_undeliverable += 1;
+            return None;
+        };
         if self.is_holding.load(Ordering::Acquire)
             && let Some(appended) = self.try_hold(out, sid, &packet)
         {

@@ -122,6 +122,11 @@ fn check_will(connect: &Connect, rejects_qos_2: bool) -> Result<(), Close> {
         return Err(Close::refuse(Reason::ImplementationSpecific, error));
     }
     let name = will.topic.as_bytes();
+    if let Some(character) = topic::disallowed(name).filter(|_| connect.version == Version::V5) {
+        let error =
+            format_args!("the will topic {} has the character {character:?}; remove it", quoted(name));
+        return Err(Close::refuse(Reason::InvalidTopicName, error));
+    }
     topic::to_subject(name, &mut Vec::new()).map_err(|error| {
         Close::refuse(Reason::InvalidTopicName, format_args!("invalid will topic {}: {error}", quoted(name)))
     })

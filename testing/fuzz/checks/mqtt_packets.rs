@@ -60,10 +60,9 @@ fn check_publish(publish: &Publish<'_>, version: Version) {
     let (qos, id, retain) = (publish.qos, publish.id, publish.retain);
     let headers = &metadata.live_block(qos, retain);
     let content = Content { subject: &subject, headers, payload: publish.payload, exchange: Exchange::None };
-    let bytes = Encoder::new(version)
-        .publish(&content, Flags { qos, id, retain, ..Flags::PLAIN }, || 0)
-        .unwrap()
-        .to_vec();
+    let packet = Encoder::new(version).publish(&content, Flags { qos, id, retain, ..Flags::PLAIN }, || 0);
+    assert_eq!(packet.is_none(), version == Version::V5 && topic::disallowed(publish.topic).is_some());
+    let Some(bytes) = packet.map(|packet| packet.to_vec()) else { return };
     let read = parse(&bytes, Limits { version: Some(version), payload_max: usize::MAX });
     let Ok(Step::Op { op: Packet::Publish(read), consumed }) = read else { panic!("{read:?}") };
     assert_eq!(consumed, bytes.len());

@@ -167,9 +167,10 @@ impl Session {
         self.count_sent(&tally);
     }
 
-    /// Appends a PUBLISH. Returns false if the client accepts no packet of its size.
+    /// Appends a PUBLISH. Returns false if the client cannot take its size or its topic.
     pub(super) fn send_message(&mut self, content: &Content<'_>, flags: Flags, tally: &mut Tally) -> bool {
         if shared(&self.client).append(&self.client.out, content, flags).is_none() {
+            self.clients.bus().stats.mqtt_undeliverable.fetch_add(1, Relaxed);
             return false;
         }
         if trace::is_on() {

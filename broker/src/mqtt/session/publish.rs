@@ -12,7 +12,7 @@ use api::jetstream::stream::StoredMessage;
 use protocol::error::CloseReason;
 use protocol::mqtt::headers::{self, Metadata, PROPERTIES_BYTES_MAX};
 use protocol::mqtt::sparkplug::{self, Kind};
-use protocol::mqtt::{Ack, Publish, Qos, Reason, encode};
+use protocol::mqtt::{Ack, Publish, Qos, Reason, encode, topic};
 use routing::account::Mapped;
 
 use super::{Session, lookahead};
@@ -165,6 +165,13 @@ impl Session {
             || (publish.qos == Qos::ExactlyOnce && self.settings.rejects_qos_2)
         {
             return self.refuse(publish, size, subject.len());
+        }
+        if self.encoder.is_5()
+            && let Some(character) = topic::disallowed(subject)
+        {
+            let subject = quoted(subject);
+            self.log_error(format_args!("the topic of {subject} has the character {character:?}; remove it"));
+            return Ok(Verdict::Refused(Reason::InvalidTopicName));
         }
         self.received.add(size);
         self.publisher.count_received(&self.binding.account, size);

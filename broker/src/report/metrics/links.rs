@@ -41,6 +41,11 @@ pub(super) fn show(text: &mut Exposition, bus: &Bus) {
     if bus.options().mqtt.is_some() {
         let count = bus.clients.all().iter().filter(|client| client.mqtt.is_some()).count();
         text.gauge("myelin_mqtt_connections", "Open MQTT connections", count as f64);
+        text.counter(
+            "myelin_mqtt_undeliverable_total",
+            "Messages dropped for an MQTT subscriber because of its Maximum Packet Size or an invalid topic",
+            bus.stats.mqtt_undeliverable.load(Relaxed) as f64,
+        );
     }
 }
 

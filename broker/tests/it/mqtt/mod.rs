@@ -33,7 +33,8 @@ async fn server(options: &str, top: &str) -> Server {
 
 /// A server for behaviour that only Myelin has.
 async fn myelin(options: &str, top: &str) -> Server {
-    Server::start(&testkit::Target::myelin(env!("CARGO_BIN_EXE_myelin")), &config(options, top)).await
+    let target = testkit::Target::myelin(env!("CARGO_BIN_EXE_myelin"));
+    Builder::new(&target).config(config(options, top)).monitoring().start().await
 }
 
 /// Sends `$JS.API.<path>` in the global account.

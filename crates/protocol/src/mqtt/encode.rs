@@ -10,7 +10,7 @@ use super::packet::Ack;
 use super::properties::{self, Id, Value};
 use super::reason::Reason;
 use super::sparkplug::{self, Kind};
-use super::topic::Topic;
+use super::topic::{self, Topic};
 
 /// PINGRESP.
 pub const PING_RESPONSE: [u8; 2] = [0xd0, 0];
@@ -181,8 +181,8 @@ impl Encoder {
         [&packet, &body, tail].concat()
     }
 
-    /// A PUBLISH, or `None` if the subject has no topic or the packet is too large. `now` gives the Unix time in
-    /// milliseconds.
+    /// A PUBLISH, or `None` if the subject has no topic in this version or the packet is too large. `now` gives the
+    /// Unix time in milliseconds.
     #[inline]
     pub fn publish<'a>(
         self,
@@ -202,6 +202,9 @@ impl Encoder {
         let id_len = if flags.qos == Qos::AtMostOnce { 0 } else { 2 };
         let (mut remaining, mut list) = (2 + topic.size() + id_len + payload.len(), Vec::new());
         if self.is_5() {
+            if topic::disallowed(content.subject).is_some() {
+                return None;
+            }
             if !headers::is_plain(content.headers) || !matches!(content.exchange, Exchange::None) {
                 headers::put_properties(&mut list, content.headers, content.exchange, now);
             }

@@ -70,6 +70,15 @@ pub fn is_hidden(filter: &[u8], subject: &[u8]) -> bool {
     subject.first() == Some(&b'$') && filter.first() != Some(&b'$')
 }
 
+/// The first control character or noncharacter of a topic name or subject. Some clients disconnect at one.
+#[inline]
+pub fn disallowed(name: &[u8]) -> Option<char> {
+    if name.iter().all(u8::is_ascii_graphic) {
+        return None;
+    }
+    super::fields::disallowed(std::str::from_utf8(name).ok()?)
+}
+
 fn convert(topic: &[u8], is_filter: bool, out: &mut Vec<u8>) -> Result<(), TopicError> {
     if topic.is_empty() {
         return Err(TopicError::Empty);

@@ -154,6 +154,26 @@ async fn the_clients_limits_hold_back_and_drop_messages() {
     subscriber.send(packet(PUBREC, &[high, low, 0x80])).await;
     subscriber.consume(QOS_1, "a", &[], "3").await;
     await_state(&server, "$MQTT_msgs", "messages", 0).await;
+    let metrics = server.get("/metrics").await.body;
+    let dropped = metrics.lines().find(|line| line.starts_with("myelin_mqtt_undeliverable_total"));
+    assert!(dropped.is_some_and(|line| line.ends_with(" 3")), "{dropped:?}");
+}
+
+#[tokio::test]
+async fn no_topic_with_a_control_character_reaches_a_client_of_version_5() {
+    let server = myelin("", "").await;
+    let (mut new, mut old) =
+        (Connect::new("new").to(&server).await, crate::mqtt::client::Connect::clean("old").to(&server).await);
+    new.subscribe("#", 1).await;
+    for topic in ["a\x01", "a/\u{85}", "\u{ffff}"] {
+        assert_eq!(new.refusal(QOS_1, topic, &[], "x").await, 0x90);
+        assert_eq!(Connect::new("w").will(0, topic, &[]).refusal(&server).await, Some(0x90));
+        old.publish(0, topic, "x").await;
+        old.publish(QOS_1, topic, "x").await;
+    }
+    old.publish(QOS_1, "é", "last").await;
+    new.consume(QOS_1, "é", &[], "last").await;
+    await_state(&server, "$MQTT_msgs", "messages", 0).await;
 }
 
 #[tokio::test]
