@@ -2,7 +2,9 @@
 
 use api::jetstream::stream::{StreamConfig, StreamState};
 use jetstream::snapshot::document::{ConsumerDocument, SourcePosition};
+use jetstream::source::{Lineage, identity};
 use serde::{Deserialize, Serialize};
+use store::Timestamp;
 use store::crypt::KeyId;
 
 use crate::error::Error;
@@ -54,6 +56,15 @@ impl Manifest {
     /// The size of its segments before compression.
     pub fn segment_bytes(&self) -> u64 {
         self.segments.iter().map(|segment| segment.bytes).sum()
+    }
+
+    /// The lineage of a stream that is restored from this point `now`.
+    pub fn lineage(&self, now: Timestamp) -> Lineage {
+        let (mut config, Epoch(_, emptied)) = (self.config.clone(), self.epoch);
+        // A stream that has lost all its messages has a new identity, and nothing in common with its ancestors.
+        config.metadata.retain(|_, _| emptied == 0);
+        let began = Timestamp(if emptied == 0 { self.stream.created } else { emptied });
+        Lineage::of_restore(&config, &identity(began), self.state.last_seq, now)
     }
 
     pub(crate) fn encode(&self) -> Result<Vec<u8>, Error> {

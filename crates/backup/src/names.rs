@@ -71,11 +71,6 @@ impl StreamDir {
         self.0.rsplit('/').next().is_some_and(|last| last.starts_with(&stem(account, name)))
     }
 
-    /// Its stream's creation time.
-    pub fn created(&self) -> Option<Timestamp> {
-        self.0.rsplit('.').nth(1)?.parse().ok().map(Timestamp)
-    }
-
     /// The key.
     pub fn as_str(&self) -> &str {
         &self.0

@@ -2,9 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use api::jetstream::backup::RESTORE_ID;
 use api::jetstream::cluster::ClusterInfo;
 use api::jetstream::consumer::ConsumerInfo;
+use api::jetstream::metadata::RESTORE_ID;
 use api::jetstream::stream::StreamInfo;
 use crd::conditions;
 use crd::conditions::ConditionType;

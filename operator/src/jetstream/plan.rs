@@ -3,7 +3,6 @@
 use std::collections::BTreeMap;
 
 use api::Time;
-use api::jetstream::backup::RESTORE_ID;
 use api::jetstream::consumer::{self, ConsumerConfig, ConsumerInfo, DeliverPolicy};
 use api::jetstream::limits::AccountView;
 use api::jetstream::metadata as level;
@@ -146,7 +145,7 @@ impl<C> Plan<C> {
 /// Removes the metadata that servers add.
 fn without_server_entries(metadata: &mut BTreeMap<String, String>) {
     level::remove_all(metadata);
-    metadata.retain(|key, _| !key.starts_with("_nats.") && key != RESTORE_ID);
+    metadata.retain(|key, _| !key.starts_with("_nats."));
 }
 
 /// The server's configuration, normalized for comparison with a spec.
@@ -191,12 +190,6 @@ pub fn stream(desired: &StreamConfig, observed: Option<&StreamInfo>, rules: &Rul
     }
     let found = Found { present: &present, wanted, is_empty: info.state.messages == 0 };
     let mut plan = existing(found, rules, validate);
-    if let Step::Update(next) = &mut plan.step
-        && let Some(id) = info.config.metadata.get(RESTORE_ID)
-    {
-        // An unfinished restore recognizes its streams by this entry.
-        next.metadata.insert(RESTORE_ID.to_owned(), id.clone());
-    }
     if let Step::Update(next) = &mut plan.step
         && next.num_replicas != present.num_replicas
         && next.placement != present.placement

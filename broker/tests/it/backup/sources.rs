@@ -1,4 +1,4 @@
-//! Restored streams that source other streams.
+//! Restored streams, as their sources, mirrors and applications see them.
 
 use super::*;
 
@@ -28,6 +28,15 @@ async fn restore(server: &Server, js: &mut JetStream, backup: &str, deleted: &[&
         arguments.push(format!("--stream=$G/{name}"));
     }
     Run::online(server, &Vec::from_iter(arguments.iter().map(String::as_str))).expect(0).await;
+}
+
+/// Creates the backup `second`, in which `orders` has three messages and `all` has four.
+async fn back_up_ahead_of_origin(s3: &S3, server: &mut Server, js: &mut JetStream) {
+    create(server, "first").await;
+    server.reload(&config(&s3.endpoint(), "exclude: [\"*/orders\"]")).await.unwrap();
+    poll(server, "INFO", Value::Null, |info| info["streams"] == 1).await;
+    assert_eq!(next_sourced(js).await, 4);
+    create(server, "second").await;
 }
 
 #[tokio::test]
@@ -62,12 +71,97 @@ async fn a_source_that_was_ahead_of_its_origins_point_misses_no_new_message() {
     let mut server = server(&s3).await;
     let mut js = JetStream::connect(&server).await;
     create_pair(&mut js).await;
-    create(&server, "first").await;
-    server.reload(&config(&s3.endpoint(), "exclude: [\"*/orders\"]")).await.unwrap();
-    poll(&server, "INFO", Value::Null, |info| info["streams"] == 1).await;
-    assert_eq!(next_sourced(&mut js).await, 4);
-    create(&server, "second").await;
+    back_up_ahead_of_origin(&s3, &mut server, &mut js).await;
     restore(&server, &mut js, "second", &["all", "orders"]).await;
     assert_eq!(messages(&mut js, "orders").await.len(), 3);
     assert_eq!(next_sourced(&mut js).await, 5);
+}
+
+#[tokio::test]
+async fn a_source_continues_when_only_its_origin_is_restored() {
+    let Some(s3) = S3::start().await else { return };
+    let server = server(&s3).await;
+    let mut js = JetStream::connect(&server).await;
+    create_pair(&mut js).await;
+    create(&server, "first").await;
+    assert_eq!(next_sourced(&mut js).await, 4);
+    // The second time, the source has followed a stream from which the new origin does not descend.
+    for expected in [5, 6] {
+        restore(&server, &mut js, "first", &["orders"]).await;
+        assert_eq!(next_sourced(&mut js).await, expected);
+    }
+}
+
+#[tokio::test]
+async fn a_source_that_is_restored_after_its_origin_stores_no_message_twice() {
+    let Some(s3) = S3::start().await else { return };
+    let server = server(&s3).await;
+    let mut js = JetStream::connect(&server).await;
+    create_pair(&mut js).await;
+    create(&server, "first").await;
+    restore(&server, &mut js, "first", &["orders"]).await;
+    js.ok("STREAM.UPDATE.orders", json!({"name": "orders", "description": "updated"})).await;
+    restore(&server, &mut js, "first", &["all"]).await;
+    assert_eq!(next_sourced(&mut js).await, 4);
+}
+
+/// Creates `orders` with three messages, and its mirror `all`.
+async fn create_mirror(js: &mut JetStream) {
+    stream(js, "orders", 3).await;
+    js.stream(json!({"name": "all", "mirror": {"name": "orders"}})).await;
+    js.until("STREAM.INFO.all", "it has caught up", |info| info["state"]["last_seq"] == 3).await;
+}
+
+#[tokio::test]
+async fn a_mirror_that_was_ahead_of_its_origins_point_misses_no_new_message() {
+    let Some(s3) = S3::start().await else { return };
+    let mut server = server(&s3).await;
+    let mut js = JetStream::connect(&server).await;
+    create_mirror(&mut js).await;
+    back_up_ahead_of_origin(&s3, &mut server, &mut js).await;
+    restore(&server, &mut js, "second", &["all", "orders"]).await;
+    assert_eq!(next_sourced(&mut js).await, 5);
+    assert_eq!((messages(&mut js, "orders").await.len(), messages(&mut js, "all").await.len()), (4, 5));
+}
+
+#[tokio::test]
+async fn a_mirror_stops_with_an_error_only_if_it_is_ahead_of_its_restored_origin() {
+    let Some(s3) = S3::start().await else { return };
+    let server = server(&s3).await;
+    let mut js = JetStream::connect(&server).await;
+    create_mirror(&mut js).await;
+    create(&server, "first").await;
+    restore(&server, &mut js, "first", &["orders"]).await;
+    assert_eq!(next_sourced(&mut js).await, 4);
+    // The mirror asks for a new consumer, and its message 4 is the restored origin's own.
+    create(&server, "second").await;
+    restore(&server, &mut js, "second", &["all"]).await;
+    assert_eq!(next_sourced(&mut js).await, 5);
+
+    restore(&server, &mut js, "first", &["orders"]).await;
+    fill(&mut js, "orders", 4).await;
+    let error = recovers("the mirror reports an error", async || {
+        let info = js.ok("STREAM.INFO.all", Value::Null).await;
+        let error = info["mirror"]["error"]["description"].as_str().filter(|text| text.contains("restored"));
+        error.map(str::to_owned).ok_or_else(|| info.to_string())
+    })
+    .await;
+    assert_has(&error, "was restored to sequence 3, but this mirror has messages up to 5");
+    assert_eq!(messages(&mut js, "all").await.len(), 5);
+}
+
+#[tokio::test]
+async fn an_application_can_declare_its_restored_stream_again() {
+    let Some(s3) = S3::start().await else { return };
+    let server = server(&s3).await;
+    let mut js = JetStream::connect(&server).await;
+    stream(&mut js, "orders", 3).await;
+    create(&server, "first").await;
+    restore(&server, &mut js, "first", &["orders"]).await;
+    let mut config = js.ok("STREAM.CREATE.orders", json!({"name": "orders"})).await["config"].take();
+    assert!(config["metadata"]["_myelin.restore"].is_string(), "{config}");
+    // A new stream with the same configuration is not a restored one.
+    js.ok("STREAM.DELETE.orders", Value::Null).await;
+    config = js.ok("STREAM.CREATE.orders", config).await["config"].take();
+    assert!(!config["metadata"].to_string().contains("_myelin."), "{config}");
 }

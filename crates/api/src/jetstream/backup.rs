@@ -19,8 +19,6 @@ pub const CREATE: &str = "$JS.API.BACKUP.CREATE";
 /// The subject for [`Restore`].
 pub const RESTORE: &str = "$JS.API.BACKUP.RESTORE";
 
-/// The metadata key that holds [`Restore::id`] in a restored stream.
-pub const RESTORE_ID: &str = "_myelin.restore";
 /// The longest backup name or restore id, in bytes.
 pub const NAME_BYTES_MAX: usize = 253;
 /// The most entries in each list of a response.

@@ -23,6 +23,11 @@ pub const SYNC_INTERVAL: &str = "_myelin.sync_interval";
 /// In the metadata of a consumer with an ordering key, so that a client can see that the server applies it.
 pub const ORDERING_KEY: &str = "_myelin.ordering_key";
 
+/// In the metadata of a stream that was restored from a continuous backup: the id of the restore.
+pub const RESTORE_ID: &str = "_myelin.restore";
+/// In the same streams: the earlier streams whose messages they have, for their sources and mirrors.
+pub const LINEAGE: &str = "_myelin.lineage";
+
 /// Metadata of a stream or consumer.
 pub type Metadata = BTreeMap<String, String>;
 
@@ -76,6 +81,17 @@ pub fn remove_dynamic(metadata: &mut Metadata) {
 pub fn remove_all(metadata: &mut Metadata) {
     remove_dynamic(metadata);
     metadata.remove(REQUIRED_LEVEL);
+    copy_restore_entries(metadata, None);
+}
+
+/// Replaces the entries that a restore writes with those of `from`. A create or update request cannot change them.
+pub fn copy_restore_entries(metadata: &mut Metadata, from: Option<&Metadata>) {
+    for key in [RESTORE_ID, LINEAGE] {
+        match from.and_then(|from| from.get(key)) {
+            Some(value) => metadata.insert(key.to_owned(), value.clone()),
+            None => metadata.remove(key),
+        };
+    }
 }
 
 /// Whether this server can run a stream or consumer with this metadata.

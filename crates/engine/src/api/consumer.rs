@@ -260,7 +260,10 @@ pub(super) fn reset(mut ctx: Ctx, outgoing: &mut Outgoing, stream: &str, name: &
     match asked {
         Err(error) => ctx.answer::<response::ConsumerReset>(outgoing, Err(error)),
         Ok((reset, stream)) => {
-            if codec::header::find(&ctx.request.message.headers, IDENTITY).is_some() {
+            // A mirror does not ask for the identity, but needs the lineage of a restored stream.
+            if codec::header::find(&ctx.request.message.headers, IDENTITY).is_some()
+                || stream.config().metadata.contains_key(api::jetstream::metadata::LINEAGE)
+            {
                 ctx.identify(&stream);
             }
             let request = Request::ResetConsumer { consumer: name.into(), sequence: reset.seq };

@@ -12,6 +12,7 @@ use api::jetstream::request::{StreamInfoDetails, StreamRequest};
 use api::jetstream::response::{Body, Response as Document};
 use api::jetstream::stream::Storage;
 use api::jetstream::{API_LEVEL, metadata};
+use jetstream::source::{LINEAGE_HEADER, Lineage};
 use jetstream::{Request, Response};
 use multiraft::{GroupId, NodeId};
 use serde::de::DeserializeOwned;
@@ -103,7 +104,7 @@ impl Ctx {
         shared.api.push(ApiInput::Request(request));
     }
 
-    /// Adds the stream's identity to the answer, and returns it. It changes when sequences start again.
+    /// Adds the stream's identity and lineage to the answer. Returns the identity, which changes when sequences start again.
     pub(super) fn identify(&mut self, stream: &StreamEntry) -> String {
         let asset = stream.asset.load();
         let emptied = asset.assignment.emptied;
@@ -112,7 +113,12 @@ impl Ctx {
             began = began.max(self.shared.started.0);
         }
         let identity = jetstream::source::identity(store::Timestamp(began));
-        self.headers = format!("NATS/1.0\r\nNats-Stream-Identity: {identity}\r\n\r\n").into_bytes();
+        let mut headers = codec::header::Builder::new(64);
+        headers.line(b"Nats-Stream-Identity", identity.as_bytes());
+        if let Some(lineage) = Lineage::of_stream(&asset.config).filter(|_| emptied == 0) {
+            headers.line(LINEAGE_HEADER.as_bytes(), lineage.to_string().as_bytes());
+        }
+        self.headers = headers.finish();
         identity
     }
 
@@ -308,7 +314,10 @@ impl Ctx {
             account.api.errors.fetch_add(is_error.into(), Relaxed);
             self.shared.api_totals.mark_changed(&account.name);
         }
-        let headers = if is_error { &[] } else { self.headers.as_slice() };
+        // nats-server's errors have no headers, but a source needs the lineage when its identity is refused.
+        let has_headers =
+            !is_error || codec::header::find(&self.headers, LINEAGE_HEADER.as_bytes()).is_some();
+        let headers = if has_headers { self.headers.as_slice() } else { &[] };
         let answer = Outbound::new(message.reply.as_deref().unwrap_or_default(), headers, payload);
         if !self.relay(outgoing, &answer, if is_error { &[] } else { &self.awaited }) {
             outgoing.send(&account.name, &answer);

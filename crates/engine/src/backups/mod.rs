@@ -8,7 +8,7 @@ mod coordinator;
 mod create;
 mod engine_calls;
 mod lists;
-mod origins;
+mod mirrors;
 mod restore;
 mod restores;
 mod standalone_id;

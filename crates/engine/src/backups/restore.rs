@@ -6,15 +6,14 @@ use std::time::Duration;
 
 use api::ApiError;
 use api::error::jetstream::ErrorCode;
-use api::jetstream::backup::{RESTORE_ID, Restored};
+use api::jetstream::backup::Restored;
+use api::jetstream::metadata::{LINEAGE, RESTORE_ID};
 use api::jetstream::request::StreamRequest;
 use backup::{Archive, Point};
 use futures::lock::Mutex;
-use jetstream::snapshot::document::SourcePosition;
 
 use super::context::Context;
-use super::engine_calls::{change, in_background};
-use super::origins::Origins;
+use super::engine_calls::{change, in_background, stream_barrier};
 use crate::catalogue::Asset;
 use crate::dead_letter_cycles;
 use crate::directory::{AccountEntry, StreamEntry};
@@ -38,6 +37,8 @@ pub(super) struct Target {
     pub(super) name: String,
     pub(super) is_copy: bool,
     pub(super) point: Point,
+    /// The last sequence of its mirrors in this restore. New messages get later ones.
+    pub(super) mirrored: u64,
 }
 
 /// Why a stream is not restored.
@@ -88,14 +89,13 @@ pub(super) struct StreamRestore<'a> {
     pub(super) cx: &'a Context,
     pub(super) id: &'a str,
     pub(super) target: &'a Target,
-    pub(super) origins: &'a Origins,
     pub(super) status: &'a RefCell<Restored>,
     /// Held while a large stream is restored.
     pub(super) large: &'a Mutex<()>,
 }
 
 impl StreamRestore<'_> {
-    /// Succeeds once all replicas have the stream.
+    /// Succeeds once all replicas have the stream, and it accepts messages.
     pub(super) async fn run(&self) -> Result<(), Obstacle> {
         let Target { account, name, point, .. } = self.target;
         self.cx.shared.host.load_account(account);
@@ -115,7 +115,6 @@ impl StreamRestore<'_> {
         let is_large = archive.manifest.segment_bytes() > SMALL_BYTES_MAX;
         let _turn = if is_large { Some(self.large.lock().await) } else { None };
         let request = self.request(&mut archive);
-        let positions = self.source_positions(&archive).await?;
         let origin = self.cx.shared.cluster.load().node;
         let reserved = self.change(&account, StreamChange::Reserve(request.clone(), origin)).await;
         let reserved =
@@ -125,7 +124,7 @@ impl StreamRestore<'_> {
         // The limit guards against clients' archives. These messages were stored before.
         let open = move || Draft::open(storage, outside, asset, i32::MAX as usize, Vec::new()).map(Box::new);
         let draft = in_background(&self.cx.shared, open).await?;
-        let mut draft = self.fill(draft, archive, positions, is_large).await?;
+        let mut draft = self.fill(draft, archive, is_large).await?;
         let consumers = draft.consumer_configs();
         let _guards = dead_letter_cycles::check_restored(&account, &draft.asset.config, &consumers)?;
         self.change(&account, StreamChange::Adopt(request, draft, origin)).await?;
@@ -138,23 +137,18 @@ impl StreamRestore<'_> {
         stream.config().metadata.get(RESTORE_ID).is_some_and(|id| id == self.id)
     }
 
-    async fn source_positions(&self, archive: &Archive) -> Result<Vec<SourcePosition>, backup::Error> {
-        if self.target.is_copy {
-            return Ok(Vec::new());
-        }
-        let is_taken = |account: &str, name: &str| {
-            let stream =
-                self.cx.shared.directory.account(account).and_then(|own| own.stream(name.as_bytes()));
-            stream.is_some_and(|stream| !self.has_created(&stream))
-        };
-        self.origins.positions(self.cx, &archive.manifest, is_taken).await
-    }
-
     fn request(&self, archive: &mut Archive) -> Box<StreamRequest> {
         let mut config = archive.manifest.config.clone();
         if self.target.is_copy {
             config = backup::copy_config(&config, &self.target.name);
+            config.metadata.remove(LINEAGE);
             archive.omit_consumers();
+        } else {
+            let manifest = &mut archive.manifest;
+            if config.mirror.is_none() {
+                manifest.state.last_seq = manifest.state.last_seq.max(self.target.mirrored);
+            }
+            config.metadata.insert(LINEAGE.to_owned(), manifest.lineage(self.cx.now().wall).to_string());
         }
         if !self.cx.shared.config.clustered {
             (config.num_replicas, config.placement) = (1, None);
@@ -177,7 +171,6 @@ impl StreamRestore<'_> {
         &self,
         mut draft: Box<Draft>,
         mut archive: Archive,
-        positions: Vec<SourcePosition>,
         is_large: bool,
     ) -> Result<Box<Draft>, Obstacle> {
         let (shared, mut failures) = (&self.cx.shared, 0);
@@ -196,7 +189,7 @@ impl StreamRestore<'_> {
                     draft = in_background(shared, push).await?;
                 }
                 Ok(None) => {
-                    draft.set_source_positions(positions);
+                    draft.set_source_positions(std::mem::take(&mut archive.manifest.sources));
                     let finish = move || draft.finish().map(|()| draft).map_err(|error| error.answer());
                     return Ok(in_background(shared, finish).await?);
                 }
@@ -214,6 +207,18 @@ impl StreamRestore<'_> {
         let name = self.target.name.as_bytes();
         while account.stream(name).is_some_and(|stream| !stream.asset.load().assignment.is_settled) {
             self.cx.sleep(SETTLE_POLL).await;
+        }
+        // A stream that stays on this server alone is settled before its shard has subscribed to its subjects.
+        if let Some(stream) =
+            account.stream(name).filter(|own| own.is_local() && own.config().num_replicas == 1)
+            && let Err(error) = stream_barrier(&self.cx.shared, stream.group).await
+        {
+            tracing::warn!(
+                "JetStream cannot query the restored stream '{} > {}': {}",
+                account.name,
+                stream.name,
+                error.description
+            );
         }
     }
 }

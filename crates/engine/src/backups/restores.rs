@@ -1,6 +1,6 @@
 //! `BACKUP.RESTORE`: finds the restore points, and restores the streams that do not exist.
 
-use std::cell::{OnceCell, RefCell};
+use std::cell::RefCell;
 use std::collections::BTreeSet;
 
 use api::jetstream::backup::{LISTED_MAX, Restore, Restored, State};
@@ -9,7 +9,7 @@ use futures::lock::Mutex;
 use futures::{StreamExt as _, stream};
 
 use super::context::Context;
-use super::origins::Origins;
+use super::mirrors::find_mirrored;
 use super::restore::{Obstacle, StreamRestore, Target};
 use crate::clock::api_time;
 
@@ -21,20 +21,13 @@ pub(super) struct RestoreJob {
     pub(super) status: RefCell<Restored>,
     /// `None` until the restore points have been found.
     remaining: RefCell<Option<Vec<Target>>>,
-    origins: OnceCell<Origins>,
     /// The errors about streams that the named backup has lost.
     lost: RefCell<Vec<String>>,
 }
 
 impl RestoreJob {
     pub(super) fn new(request: Restore) -> Self {
-        Self {
-            request,
-            status: RefCell::default(),
-            remaining: RefCell::default(),
-            origins: OnceCell::new(),
-            lost: RefCell::default(),
-        }
+        Self { request, status: RefCell::default(), remaining: RefCell::default(), lost: RefCell::default() }
     }
 
     /// Checks the parts of a request that need no bucket.
@@ -83,14 +76,9 @@ impl RestoreJob {
                 }
             },
         };
-        let origins = self.origins.get_or_init(|| {
-            let (mut origins, originals) = (Origins::default(), targets.iter().filter(|own| !own.is_copy));
-            originals.for_each(|own| origins.insert(&own.account, &own.name, &own.point));
-            origins
-        });
         let restore = async |target: Target| {
             let (id, status) = (&self.request.id, &self.status);
-            let restore = StreamRestore { cx, id, target: &target, origins, status, large };
+            let restore = StreamRestore { cx, id, target: &target, status, large };
             let result = restore.run().await;
             self.status.borrow_mut().streams_done += u64::from(result.is_ok());
             result.err().map(|obstacle| (target, obstacle))
@@ -132,9 +120,17 @@ impl RestoreJob {
         };
         let target = |(number, (account, name, point)): (usize, (String, String, _))| {
             let copy = request.streams.get(number).map(|own| &own.copy_as).filter(|name| !name.is_empty());
-            Target { account, name: copy.cloned().unwrap_or(name), is_copy: copy.is_some(), point }
+            Target {
+                account,
+                name: copy.cloned().unwrap_or(name),
+                is_copy: copy.is_some(),
+                point,
+                mirrored: 0,
+            }
         };
-        Ok(points.into_iter().enumerate().map(target).collect())
+        let mut targets: Vec<_> = points.into_iter().enumerate().map(target).collect();
+        find_mirrored(repository, &mut targets).await?;
+        Ok(targets)
     }
 
     /// Sets the state after a pass. A stream that fails does not keep the others from being restored.

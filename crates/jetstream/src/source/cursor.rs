@@ -1,12 +1,14 @@
 //! How far a source has read its origin, and which delivery it expects next.
 
 use api::jetstream::stream::StreamSource;
+use codec::header;
 
 use super::context::Context;
 use super::delivery::Delivery;
+use super::lineage::{ANCESTORS_MAX, Lineage};
 use super::mark::Position;
 use super::message::Kind;
-use super::origin::Start;
+use super::origin::{self, Start};
 use crate::clock::api_time;
 
 /// How a delivery relates to those before it.
@@ -34,6 +36,8 @@ pub(super) struct Cursor {
     identity: Box<str>,
     /// The origin was recreated, and no consumer exists on the new stream yet.
     is_recreated: bool,
+    /// The last positions in earlier streams of the origin's name, newest first. A restore may bring one back.
+    earlier: Vec<Position>,
 }
 
 impl Cursor {
@@ -50,21 +54,35 @@ impl Cursor {
         !self.is_recreated && (position.identity.is_empty() || position.identity == self.identity)
     }
 
-    /// Records the identity that the origin has reported. Another stream is read from its start.
-    pub(super) fn identify(&mut self, identity: &str) {
-        let is_other = !identity.is_empty() && !self.identity.is_empty() && *self.identity != *identity;
-        if self.is_recreated || is_other {
+    /// Records the identity in the headers of the origin's response. Another stream is read from its start, unless it
+    /// was restored from a known one.
+    pub(super) fn identify(&mut self, headers: &[u8]) {
+        let identity = reported_identity(headers);
+        if !identity.is_empty() && !self.identity.is_empty() && self.identity != identity {
+            self.leave_origin(headers);
+        } else if self.is_recreated {
             self.sequence = 0;
         }
-        self.identity = identity.into();
-        self.is_recreated = false;
+        (self.identity, self.is_recreated) = (identity, false);
     }
 
-    /// The origin has refused the known identity.
-    pub(super) fn forget_origin(&mut self) {
-        (self.sequence, self.delivered) = (0, 0);
-        self.identity = Box::default();
-        self.is_recreated = true;
+    /// The origin has refused the known identity, in a response with these headers.
+    pub(super) fn replace_origin(&mut self, headers: &[u8]) {
+        self.leave_origin(headers);
+        (self.delivered, self.is_recreated) = (0, self.sequence == 0);
+        if !self.is_recreated {
+            self.identity = reported_identity(headers);
+        }
+    }
+
+    /// Moves behind the messages that the new origin has in common with those read so far.
+    fn leave_origin(&mut self, headers: &[u8]) {
+        let identity = std::mem::take(&mut self.identity);
+        self.earlier.insert(0, Position { sequence: self.sequence, identity });
+        self.earlier.truncate(ANCESTORS_MAX);
+        let lineage = Lineage::of_response(headers);
+        self.sequence =
+            self.earlier.iter().filter_map(|position| lineage.translate(position)).max().unwrap_or(0);
     }
 
     /// Moves past a delivery if it is the next one.
@@ -112,4 +130,8 @@ impl Cursor {
             (None, _) => Start::First,
         }
     }
+}
+
+fn reported_identity(headers: &[u8]) -> Box<str> {
+    String::from_utf8_lossy(header::find(headers, origin::IDENTITY).unwrap_or_default()).into()
 }

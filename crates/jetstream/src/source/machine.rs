@@ -8,7 +8,6 @@ use api::error::jetstream::ErrorCode;
 use api::jetstream::consumer::{AckPolicy, ConsumerConfig, SequenceInfo};
 use api::jetstream::stream::{SEQUENCE_MAX, StreamSource, StreamSourceInfo};
 use bytes::Bytes;
-use codec::header;
 use serde::Deserialize;
 use store::Timestamp;
 
@@ -16,6 +15,7 @@ use super::context::{Context, Inboxes};
 use super::cursor::{Cursor, Order};
 use super::delivery::{Delivery, Status};
 use super::flow_control::FlowControl;
+use super::lineage::Lineage;
 use super::mark::Position;
 use super::message::{Kind, Outcome, Sourced, Taken};
 use super::origin::{self, ConsumerRequest, Level};
@@ -349,7 +349,7 @@ impl Source {
         // on its way here, and must not be taken for messages before the start.
         let skipped = if response.delivered.consumer_seq == 0 { response.delivered.stream_seq } else { 0 };
         let (Some(config), None, ..=SEQUENCE_MAX) = (&response.config, &response.error, skipped) else {
-            self.handle_failure(ctx, level, response.error);
+            self.handle_failure(ctx, level, response.error, &message.headers);
             return Outcome::Nothing;
         };
         if self.config.consumer.is_some() && config.ack_policy != AckPolicy::FlowControl {
@@ -360,6 +360,12 @@ impl Source {
             self.fail(ctx, code.into());
             return Outcome::Nothing;
         }
+        if self.kind == Kind::Mirror
+            && let Some(restored) = Lineage::of_response(&message.headers).fork_behind(&ctx.state)
+        {
+            self.fail_as_diverged(ctx, restored);
+            return Outcome::Nothing;
+        }
         let now = ctx.now();
         ctx.unsubscribe(inbox);
         self.handle_heard(ctx);
@@ -368,8 +374,7 @@ impl Source {
         match self.kind {
             Kind::Mirror => self.cursor.sequence = skipped.max(ctx.last_sequence),
             Kind::Source => {
-                let identity = header::find(&message.headers, origin::IDENTITY).unwrap_or_default();
-                self.cursor.identify(&String::from_utf8_lossy(identity));
+                self.cursor.identify(&message.headers);
                 self.cursor.sequence = self.cursor.sequence.max(skipped);
                 self.heard_at = Some(now);
             }
@@ -387,7 +392,13 @@ impl Source {
     }
 
     /// The response is an error, or cannot be read.
-    fn handle_failure(&mut self, ctx: &mut Context<'_>, level: Level, error: Option<ApiError>) {
+    fn handle_failure(
+        &mut self,
+        ctx: &mut Context<'_>,
+        level: Level,
+        error: Option<ApiError>,
+        headers: &[u8],
+    ) {
         let Some(error) = error else {
             let code = match self.kind {
                 Kind::Mirror => ErrorCode::MIRROR_CONSUMER_SETUP_FAILED,
@@ -396,7 +407,7 @@ impl Source {
             return self.fail(ctx, code.because("invalid consumer create response"));
         };
         if self.kind == Kind::Source && ErrorCode::CONSUMER_STREAM_IDENTITY_MISMATCH.is(&error) {
-            self.cursor.forget_origin();
+            self.cursor.replace_origin(headers);
             return self.restart(ctx);
         }
         let is_too_new = ErrorCode::REQUIRED_API_LEVEL.is(&error) || ErrorCode::INVALID_JSON.is(&error);
@@ -410,6 +421,17 @@ impl Source {
                 self.fail(ctx, error);
             }
         }
+    }
+
+    /// Continuing would skip the origin's new messages up to the mirror's last sequence.
+    fn fail_as_diverged(&mut self, ctx: &mut Context<'_>, restored: u64) {
+        let reason = format!(
+            "stream {:?} was restored to sequence {restored}, but this mirror has messages up to {}; copy those that \
+             you need, then delete the mirror and create it again",
+            self.config.name, ctx.state.last_sequence
+        );
+        self.set_direct_gets(ctx, DirectGets::No);
+        self.fail(ctx, ErrorCode::MIRROR_CONSUMER_SETUP_FAILED.because(reason));
     }
 
     fn fail(&mut self, ctx: &mut Context<'_>, error: ApiError) {

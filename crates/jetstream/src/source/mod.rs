@@ -13,6 +13,7 @@ mod cursor;
 mod delivery;
 mod flow_control;
 pub(crate) mod hash;
+mod lineage;
 mod machine;
 pub(crate) mod mark;
 mod message;
@@ -23,6 +24,7 @@ mod rewrite;
 
 pub(crate) use context::Context;
 pub use hash::{identity, short as short_hash};
+pub use lineage::{LINEAGE_HEADER, Lineage};
 pub(crate) use machine::Source;
 pub use message::Sourced;
 pub(crate) use message::{Kind, Outcome, Taken};
