@@ -8,6 +8,7 @@ import { headerFlags, natsCommand } from '../model/command.js';
 import { randomId } from '../nats/bytes.js';
 import { Failure } from '../nats/failure.js';
 import { header } from '../nats/protocol.js';
+import { isPublishAck } from '../nats/session.js';
 import { checkLiteral } from '../nats/subjects.js';
 import { h } from '../ui/dom.js';
 import { field, input, notice } from '../ui/widgets.js';
@@ -79,8 +80,7 @@ export function replayButton(context, stream, message, original) {
           throw new Failure('invalid', `${subject} is a request to the server, not a subject of a stream.`);
         if (!(await streamOf(context.session, subject)))
           throw new Failure('invalid', `No stream stores ${subject}, so nothing was sent.`);
-        const ack = checked(await context.session.write(subject, message.data, headers));
-        if (!ack.stream) return `Sent to ${subject}. A subscriber answered before the stream did.`;
+        const ack = checked(await context.session.write(subject, message.data, headers, isPublishAck));
         return `${ack.duplicate ? 'Already replayed' : 'Replayed'} to ${ack.stream} as message ${ack.seq}.`;
       },
     },

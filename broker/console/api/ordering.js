@@ -3,7 +3,7 @@
 // Consumer info names only the oldest message that waits for each busy key. The message in flight is the one
 // before it with the same key.
 
-/** @import { Reader, Stored } from './messages.js' */
+/** @import { Range, Reader, Stored } from './messages.js' */
 /** @import { BusyKey, Consumer } from './types.js' */
 import { header } from '../nats/protocol.js';
 import { matches } from '../nats/subjects.js';
@@ -21,7 +21,7 @@ export function filtersOf({ config }) {
 }
 
 /**
- * A message's key, and a subject filter that covers the messages with that key.
+ * A message's key, and the subject filters that cover the messages with that key.
  * @param {string} rule The consumer's `ordering_key`.
  * @param {Pick<Stored, 'subject' | 'headers'>} message
  */
@@ -29,17 +29,20 @@ export function keyOf(rule, message) {
   const { subject } = message;
   if (rule.startsWith('header:')) {
     const value = header(message, rule.slice('header:'.length));
-    if (value !== undefined) return { key: value, filter: '>' };
+    if (value !== undefined) return { key: value, filters: ['>'] };
   } else if (rule.startsWith('tokens:')) {
     const positions = rule.slice('tokens:'.length).split(',').map(Number);
     const [tokens, length] = [subject.split('.'), Math.max(...positions)];
     if (length <= tokens.length) {
-      const filter = tokens.slice(0, length).map((token, index) => (positions.includes(index + 1) ? token : '*'));
+      const filter = tokens
+        .slice(0, length)
+        .map((token, index) => (positions.includes(index + 1) ? token : '*'))
+        .join('.');
       const key = positions.map((position) => tokens[position - 1]).join('.');
-      return { key, filter: [...filter, ...(length < tokens.length ? ['>'] : [])].join('.') };
+      return { key, filters: [filter, `${filter}.>`] };
     }
   }
-  return { key: subject, filter: subject };
+  return { key: subject, filters: [subject] };
 }
 
 /**
@@ -67,20 +70,29 @@ async function findBlocker(get, consumer, waitingSeq) {
   const waiting = await get({ seq: waitingSeq });
   if (!waiting) return {};
   const rule = consumer.config.ordering_key ?? 'subject';
-  const { key, filter } = keyOf(rule, waiting);
+  const { key, filters } = keyOf(rule, waiting);
   /** @param {Stored} message */
   const hasKey = (message) =>
     keyOf(rule, message).key === key && filtersOf(consumer).some((own) => matches(own, message.subject));
-  /** @type {number | undefined} */
-  let last = waitingSeq - 1;
-  for (let page = 0; page < SEARCH_PAGES_MAX && last !== undefined; page++) {
-    const range = { filter, first: consumer.ack_floor.stream_seq + 1, last };
-    const { messages, next } = await readBackward(get, range, filter === '>' ? SEARCH_PAGE_MESSAGES : 1);
-    const blocker = messages.find(hasKey);
-    if (blocker) return { key, blocker };
+  const range = { first: consumer.ack_floor.stream_seq + 1, last: waitingSeq - 1 };
+  const found = await Promise.all(filters.map((filter) => findLast(get, { ...range, filter }, hasKey)));
+  return { key, blocker: found.filter((message) => message !== undefined).toSorted((a, b) => b.seq - a.seq)[0] };
+}
+
+/**
+ * @param {Reader} get
+ * @param {Range} range
+ * @param {(message: Stored) => boolean} isWanted
+ */
+async function findLast(get, range, isWanted) {
+  const count = range.filter === '>' ? SEARCH_PAGE_MESSAGES : 1;
+  for (let page = 0, last = range.last; page < SEARCH_PAGES_MAX; page++) {
+    const { messages, next } = await readBackward(get, { ...range, last }, count);
+    const found = messages.find(isWanted);
+    if (found || next === undefined) return found;
     last = next;
   }
-  return { key };
+  return undefined;
 }
 
 /**

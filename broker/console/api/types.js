@@ -58,6 +58,7 @@
  * @property {string[]} [filter_subjects]
  * @property {number} [max_ack_pending]
  * @property {number} [max_deliver]
+ * @property {number} [ack_wait]
  * @property {string} [dead_letter_subject]
  * @property {string} [ordering_key]
  * @property {number} [max_ack_pending_per_subject]

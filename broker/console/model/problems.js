@@ -1,14 +1,14 @@
 // Decides what is wrong with an account's streams and consumers.
 
 /** @import { ConsumerList, StreamList } from '../api/jetstream.js' */
-/** @import { Account, Consumer, Stream, Unavailable } from '../api/types.js' */
+/** @import { Account, Consumer, Source, Stream, Unavailable } from '../api/types.js' */
 /** @import { History } from './history.js' */
 import { bytes, count, duration, plural, sentence, some } from './format.js';
 import { consumerSeries } from './history.js';
 
 /** The share of a limit from which it is reported. */
 export const NEARLY_FULL = 0.9;
-/** How long a consumer may make no progress before it is reported. */
+/** How long a consumer may make no progress, or a source be silent, before it is reported. */
 const STALL_MS = 30_000;
 /** A backlog is growing if it rose at each of this many polls, to at least this size. */
 const GROWTH_POLLS = 4;
@@ -44,6 +44,28 @@ export function evaluate(where, path, rules) {
   );
 }
 
+/** The signs that a consumer's clients have stopped working. @param {Consumer} consumer */
+function inactivity(consumer) {
+  const { config, num_ack_pending: unacked } = consumer;
+  /** Measured on the server's clock. @param {string | undefined} time */
+  const isLongAgo = (time, graceMs = 0) =>
+    Date.parse(consumer.ts) - Date.parse(time ?? consumer.created) > STALL_MS + graceMs;
+  const hasNoReader = config.deliver_subject
+    ? !consumer.push_bound
+    : consumer.num_waiting + unacked === 0 &&
+      (!consumer.delivered.last_active || isLongAgo(consumer.delivered.last_active));
+  const isAtLimit = unacked > 0 && unacked === config.max_ack_pending && isLongAgo(consumer.ack_floor.last_active);
+  // The messages of a worker that has died stay unacknowledged until another worker pulls.
+  const isAbandoned =
+    !config.deliver_subject &&
+    unacked > 0 &&
+    consumer.num_waiting === 0 &&
+    [consumer.delivered, consumer.ack_floor].every(({ last_active }) =>
+      isLongAgo(last_active, (config.ack_wait ?? 0) / 1e6),
+    );
+  return { hasNoReader, isAtLimit, isAbandoned };
+}
+
 /**
  * @param {Consumer} consumer
  * @param {History} history
@@ -52,74 +74,83 @@ export function consumerProblems(consumer, history) {
   const { config, num_pending: backlog, num_ack_pending: unacked, dead_letters: dead, paused } = consumer;
   const keys = consumer.subjects_ack_pending;
   const busiest = keys?.busiest?.[0]?.held_back ?? 0;
-  /** Measured on the server's clock. @param {string | undefined} time */
-  const isLongAgo = (time) => Date.parse(consumer.ts) - Date.parse(time ?? consumer.created) > STALL_MS;
   // A redelivery is a sign at first sight, but not once the key has been seen to advance.
   const head = consumerSeries(consumer, 'waiting');
   const isAdvancing = history.unchangedFor(head) === 0 && history.values(head).length > 1;
   const isKeyStuck = (consumer.num_redelivered > 0 && !isAdvancing) || history.unchangedFor(head) > STALL_MS;
-  const hasNoReader = config.deliver_subject
-    ? !consumer.push_bound
-    : consumer.num_waiting + unacked === 0 &&
-      (!consumer.delivered.last_active || isLongAgo(consumer.delivered.last_active));
-  const isAtLimit = unacked > 0 && unacked === config.max_ack_pending && isLongAgo(consumer.ack_floor.last_active);
+  const { hasNoReader, isAtLimit, isAbandoned } = inactivity(consumer);
+  const isMqtt = consumer.stream_name.startsWith('$MQTT_');
   const recent = history.values(consumerSeries(consumer, 'backlog')).slice(-GROWTH_POLLS - 1);
   const isGrowing =
     recent.length > GROWTH_POLLS && recent.every(({ value }, at) => value > (recent[at - 1]?.value ?? -1));
   const waiting = `${plural(backlog, 'message')} waiting`;
-  return evaluate(
-    `${consumer.stream_name} › ${consumer.name}`,
-    ['streams', consumer.stream_name, 'consumers', consumer.name],
+  const path = ['streams', consumer.stream_name, 'consumers', consumer.name];
+  return evaluate(`${consumer.stream_name} › ${consumer.name}`, path, [
     [
-      [
-        keys?.is_blocked,
-        'bad',
-        'Blocked',
-        `${plural(keys?.held_back ?? 0, 'message')} are held back, which is the limit. New keys wait too.`,
-      ],
-      [
-        dead?.pending,
-        'bad',
-        'Dead letters pending',
-        `${plural(dead?.pending ?? 0, 'dead letter')} not stored yet. ` +
-          sentence(dead?.last_error ?? `a stream must store ${config.dead_letter_subject}`),
-      ],
-      [
-        busiest > 0 && isKeyStuck && !keys?.is_blocked && !paused,
-        'warn',
-        'Key blocked',
-        `${plural(busiest, 'message')} of one key waiting behind an unacknowledged one.`,
-      ],
-      [backlog > 0 && hasNoReader && !paused, 'warn', 'No readers', `${waiting}, and no client is asking for them.`],
-      [
-        backlog > 0 && isAtLimit,
-        'warn',
-        'Ack limit reached',
-        `${waiting}, because ${count(unacked)} are unacknowledged (max_ack_pending).`,
-      ],
-      [
-        backlog >= GROWTH_BACKLOG_MIN && isGrowing && !paused,
-        'warn',
-        'Backlog growing',
-        `${waiting}, up from ${count(recent[0]?.value ?? 0)}.`,
-      ],
-      [paused, 'info', 'Paused', `Resumes in ${duration((consumer.pause_remaining ?? 0) / 1e6)}, with ${waiting}.`],
-      [
-        dead?.stored,
-        'info',
-        'Dead letters',
-        `${plural(dead?.stored ?? 0, 'message')} sent to ${config.dead_letter_subject}.`,
-      ],
+      keys?.is_blocked,
+      'bad',
+      'Blocked',
+      `${plural(keys?.held_back ?? 0, 'message')} are held back, which is the limit. New keys wait too.`,
     ],
-  );
+    [
+      dead?.pending,
+      'bad',
+      'Dead letters pending',
+      `${plural(dead?.pending ?? 0, 'dead letter')} not stored yet. ` +
+        sentence(dead?.last_error ?? `a stream must store ${config.dead_letter_subject}`),
+    ],
+    [
+      busiest > 0 && isKeyStuck && !keys?.is_blocked && !paused,
+      'warn',
+      'Key blocked',
+      `${plural(busiest, 'message')} of one key waiting behind an unacknowledged one.`,
+    ],
+    [
+      backlog > 0 && hasNoReader && !isMqtt && !paused,
+      'warn',
+      'No readers',
+      `${waiting}, and no client is asking for them.`,
+    ],
+    [backlog > 0 && hasNoReader && isMqtt, 'info', 'Client offline', `${waiting} for an MQTT client to reconnect.`],
+    [
+      backlog > 0 && isAbandoned && !isAtLimit && !paused,
+      'warn',
+      'Stalled',
+      `${waiting} and ${count(unacked)} unacknowledged, with no pull or ack for longer than ack_wait.`,
+    ],
+    [
+      backlog > 0 && isAtLimit,
+      'warn',
+      'Ack limit reached',
+      `${waiting}, because ${count(unacked)} ${unacked === 1 ? 'is' : 'are'} unacknowledged (max_ack_pending).`,
+    ],
+    [
+      backlog >= GROWTH_BACKLOG_MIN && isGrowing && !paused,
+      'warn',
+      'Backlog growing',
+      `${waiting}, up from ${count(recent[0]?.value ?? 0)}.`,
+    ],
+    [paused, 'info', 'Paused', `Resumes in ${duration((consumer.pause_remaining ?? 0) / 1e6)}, with ${waiting}.`],
+    [
+      dead?.stored,
+      'info',
+      'Dead letters',
+      `${plural(dead?.stored ?? 0, 'message')} sent to ${config.dead_letter_subject}.`,
+    ],
+  ]);
 }
+
+/** An unreachable origin causes no error; only its heartbeats are missing. @param {Source} source */
+export const isSilent = ({ error, active }) => !error && (active < 0 || active / 1e6 > STALL_MS);
 
 /** @param {Stream} stream */
 export function streamProblems({ config, state, cluster, mirror, sources = [] }) {
   const peers = cluster?.replicas ?? [];
   const offline = peers.filter((peer) => peer.offline).map((peer) => peer.name);
   const behind = peers.filter((peer) => !peer.offline && !peer.current && peer.lag);
-  const failed = [...(mirror ? [mirror] : []), ...sources].find((source) => source.error);
+  const origins = [...(mirror ? [mirror] : []), ...sources];
+  const failed = origins.find((source) => source.error);
+  const silent = origins.filter(isSilent).map((source) => source.name);
   const fill = Math.max(state.bytes / config.max_bytes || 0, state.messages / config.max_msgs || 0);
   return evaluate(
     config.name,
@@ -139,6 +170,7 @@ export function streamProblems({ config, state, cluster, mirror, sources = [] })
         fill >= 1 ? 'Full' : 'Nearly full',
         `At ${Math.floor(fill * 100)}% of its limit. A full stream rejects new messages.`,
       ],
+      [silent.length, 'warn', 'No contact', `No messages or heartbeats arrive from ${some(silent)}.`],
       [offline.length, 'warn', 'Replica offline', `No contact with ${some(offline)}.`],
       [
         behind.length,

@@ -111,7 +111,12 @@ function setProp(node, name, value) {
   } else {
     node.setAttribute(name, value === true ? '' : String(value));
   }
-  if (name === 'value' && node instanceof HTMLInputElement && node !== document.activeElement)
+  // A search box changes the URL while the user types, so its text can be newer than its value.
+  if (
+    name === 'value' &&
+    node instanceof HTMLInputElement &&
+    (node.type !== 'search' || node !== document.activeElement)
+  )
     node.value = node.defaultValue;
 }
 

@@ -1,6 +1,7 @@
 // A table whose order and page are in the URL.
 
 /** @import { Child } from './dom.js' */
+/** @import { Changes } from './location.js' */
 import { count } from '../model/format.js';
 import { h } from './dom.js';
 import { hrefWith, numberParam, param, setParams } from './location.js';
@@ -26,7 +27,7 @@ const collator = new Intl.Collator('en', { numeric: true });
  * @property {T[]} rows
  * @property {Child} [empty] Shown if there are no rows and no search.
  * @property {string} [order] The title of the column that sorts by default.
- * @property {{total: number, size: number}} [window] The rows are one page of a longer list.
+ * @property {{total: number, size: number, isWhole?: boolean}} [window] The rows are one page of a list, or all of it.
  * @property {(row: T) => boolean} [isSelected]
  */
 
@@ -76,7 +77,7 @@ export function table({ label, columns, rows, order = '', window, isSelected, em
       ),
     ),
     window
-      ? pager(offset, window.size, window.total, sorter ? '; sorted within this page' : '')
+      ? !window.isWhole && pager(offset, window.size, window.total, sorter ? '; sorted within this page' : '')
       : isPaged && pager(offset, PAGE_ROWS, rows.length, ''),
   ];
 }
@@ -97,6 +98,10 @@ function sortRows(rows, key, isReversed) {
   return keyed.map(({ row }) => row);
 }
 
+/** A link to the top of another page of a list. @type {(changes: Changes, label: string) => Child} */
+export const pageLink = (changes, label) =>
+  h('a.button', { href: hrefWith(changes), onclick: () => scrollTo(0, 0) }, label);
+
 /**
  * @param {number} offset
  * @param {number} size
@@ -113,7 +118,7 @@ function pager(offset, size, total, remark) {
       {},
       `${count(Math.min(offset + 1, total))}–${count(Math.min(offset + size, total))} of ${count(total)}${remark}`,
     ),
-    offset > 0 && h('a.button', { href: hrefWith({ offset: Math.max(0, offset - size) || undefined }) }, 'Previous'),
-    offset + size < total && h('a.button', { href: hrefWith({ offset: offset + size }) }, 'Next'),
+    offset > 0 && pageLink({ offset: Math.max(0, offset - size) || undefined }, 'Previous'),
+    offset + size < total && pageLink({ offset: offset + size }, 'Next'),
   );
 }

@@ -14,7 +14,7 @@ import { checkFilter } from '../nats/subjects.js';
 import { h, submitting } from '../ui/dom.js';
 import { hrefWith, numberParam, param } from '../ui/location.js';
 import { messageBody } from '../ui/message.js';
-import { table } from '../ui/table.js';
+import { pageLink, table } from '../ui/table.js';
 import { empty, facts, field, input, link, mono, muted, notice, select } from '../ui/widgets.js';
 import { opener, split, streamHeading } from './parts.js';
 
@@ -162,9 +162,8 @@ function list({ state }, page) {
       'footer.pager',
       {},
       h('span', {}, `${plural(page.messages.length, 'message')}. Reading here consumes nothing.`),
-      param('from') && h('a.button', { href: hrefWith({ from: undefined }) }, isOldestFirst() ? 'Oldest' : 'Newest'),
-      page.next !== undefined &&
-        h('a.button', { href: hrefWith({ from: page.next }) }, isOldestFirst() ? 'Newer' : 'Older'),
+      param('from') && pageLink({ from: undefined }, isOldestFirst() ? 'Oldest' : 'Newest'),
+      page.next !== undefined && pageLink({ from: page.next }, isOldestFirst() ? 'Newer' : 'Older'),
     ),
   ];
 }

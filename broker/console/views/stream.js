@@ -9,7 +9,7 @@ import { natsCommand } from '../model/command.js';
 import { ago, bytes, count, duration, rate, timestamp } from '../model/format.js';
 import { replicaGraph } from '../model/graph.js';
 import { recordConsumers, recordStreams, streamSeries } from '../model/history.js';
-import { streamProblems, unavailableConsumer } from '../model/problems.js';
+import { isSilent, streamProblems, unavailableConsumer } from '../model/problems.js';
 import { chart } from '../ui/chart.js';
 import { h } from '../ui/dom.js';
 import { table } from '../ui/table.js';
@@ -106,6 +106,13 @@ function details({ config, state, created }) {
   );
 }
 
+/** @param {Source} source */
+function sourceState(source) {
+  if (source.error) return badge('bad', 'Failing');
+  if (isSilent(source)) return badge('warn', 'No contact');
+  return source.lag ? badge('info', 'Copying') : badge('good', 'Current');
+}
+
 /** @param {Source[]} rows */
 function sourceTable(rows) {
   return table({
@@ -113,11 +120,7 @@ function sourceTable(rows) {
     rows,
     columns: [
       { title: 'Origin', class: 'fill', cell: ({ name, filter_subject }) => [name, h('small', {}, filter_subject)] },
-      {
-        title: 'State',
-        cell: ({ error, lag }) =>
-          error ? badge('bad', 'Failing') : badge(lag ? 'info' : 'good', lag ? 'Copying' : 'Current'),
-      },
+      { title: 'State', cell: sourceState },
       { title: 'Lag', class: 'number', cell: ({ lag }) => figure(lag) },
       {
         title: 'Last contact',

@@ -38,7 +38,9 @@ export const streams = {
 
   async load({ session, history }, previous) {
     const [text, offset] = [param('q').trim(), numberParam('offset')];
-    const page = text && previous?.isLarge ? undefined : await listStreams(session, { offset, count: LIST_PAGE });
+    let page = text && previous?.isLarge ? undefined : await listStreams(session, { offset, count: LIST_PAGE });
+    // The account has shrunk to one page since the link was made.
+    if (page && offset > 0 && page.total <= LIST_PAGE) page = await listStreams(session, { count: LIST_PAGE });
     const isLarge = !page || page.total > LIST_PAGE;
     const list = page && !(text && isLarge) ? page : await searchStreams(session, text, offset);
     recordStreams(history, list.streams);
@@ -59,7 +61,7 @@ export const streams = {
         label: 'streams',
         rows,
         order: 'Stream',
-        window: { total: list.isLarge ? list.total : rows.length, size: LIST_PAGE },
+        window: { total: list.isLarge ? list.total : rows.length, size: LIST_PAGE, isWhole: !list.isLarge },
         empty: noStreams(),
         columns: columns(history),
       }),

@@ -279,3 +279,55 @@ scenario(
   },
   'newcomer',
 );
+
+scenario('a replay reports the ack of the stream, although a subscriber answers too', async (page) => {
+  await api(client, 'STREAM.CREATE.REFUNDS', { name: 'REFUNDS', subjects: ['refunds'] });
+  const seq = await store(client, 'dead.orders', '', { 'Nats-Dead-Letter-Subject': 'refunds' });
+  // A real subscriber would race the stream, so its answers are inserted before the message is sent.
+  await page.evaluate(() => {
+    const send = WebSocket.prototype.send;
+    WebSocket.prototype.send = function (/** @type {Uint8Array<ArrayBuffer>} */ frame) {
+      const [, reply] = /^HPUB refunds (\S+)/.exec(new TextDecoder().decode(frame)) ?? [];
+      for (const answer of reply ? ['ok', 'null', '{"error":"busy"}'] : [])
+        send.call(this, new TextEncoder().encode(`PUB ${reply} ${answer.length}\r\n${answer}\r\n`));
+      send.call(this, frame);
+    };
+  });
+  await go(page, `streams/DEAD/messages?seq=${seq}`, 'Replay');
+  await button(page, 'Replay').click();
+  // The page watches for the toast, which could expire between two polls on a busy machine.
+  const outcome = page.evaluate(
+    () =>
+      new Promise((resolve) => {
+        new MutationObserver(() => {
+          const text = document.querySelector('.toast, dialog .notice.bad')?.textContent;
+          if (text) resolve(text);
+        }).observe(document.body, { childList: true, subtree: true });
+      }),
+  );
+  await button(page.getByRole('dialog'), 'Replay').click();
+  assert.equal(await outcome, 'Replayed to REFUNDS as message 1.');
+});
+
+scenario('the back button restores a filter that has the focus', async (page) => {
+  await go(page, 'streams/ORDERS/messages', '50 messages.');
+  const subject = page.getByLabel('Subject', { exact: true });
+  await subject.fill('absent');
+  await subject.press('Enter');
+  await see(page, 'No message matches');
+  await page.goBack();
+  await see(page, '50 messages.');
+  assert.equal(await subject.inputValue(), '');
+});
+
+scenario('the next page starts at its top', async (page) => {
+  await go(page, 'streams/ORDERS/messages', '50 messages.');
+  await page.getByRole('link', { name: 'Older' }).click();
+  await page.getByRole('link', { name: '30', exact: true }).waitFor();
+  assert.equal(await page.evaluate(() => scrollY), 0);
+});
+
+scenario('a link to a page of streams that no longer exists shows the first page', async (page) => {
+  await go(page, 'streams?offset=256', /^\d+ streams$/);
+  assert.ok((await cells(page)).includes('ORDERS'));
+});

@@ -130,8 +130,8 @@ test('pages in both directions have each match once, within their limits', async
 });
 
 test('the blocking message is the last before the waiting one with the same key', async () => {
-  assert.deepEqual(keyOf('tokens:3,2', stored(1, 'a.b.c.d')), { key: 'c.b', filter: '*.b.c.>' });
-  assert.deepEqual(keyOf('tokens:5', stored(1, 'a.b')), { key: 'a.b', filter: 'a.b' });
+  assert.deepEqual(keyOf('tokens:3,2', stored(1, 'a.b.c.d')), { key: 'c.b', filters: ['*.b.c', '*.b.c.>'] });
+  assert.deepEqual(keyOf('tokens:5', stored(1, 'a.b')), { key: 'a.b', filters: ['a.b'] });
   const rows = [
     ['o.7.new', 'x'],
     ['o.7.paid', 'y'],
@@ -253,4 +253,51 @@ test('a backup is behind after two intervals and a minute', () => {
     return serverProblems(/** @type {any} */ ({ name: 'a', jetstream })).map(({ label }) => label);
   };
   assert.deepEqual([labels(1260), labels(1261)], [[], ['Backup behind']]);
+});
+
+test('a consumer whose worker died with a message in flight is reported once the ack is overdue', () => {
+  const delivered = { last_active: '2026-01-01T00:58:00Z' };
+  const abandoned = { num_pending: 300, num_ack_pending: 1, num_waiting: 0, delivered, config: { ack_wait: 30e9 } };
+  const labels = (/** @type {object} */ changes) =>
+    consumerProblems(consumer({ ...abandoned, ...changes }), new History()).map(({ label }) => label);
+  assert.deepEqual(labels({}), ['Stalled']);
+  assert.deepEqual(labels({ config: { ack_wait: 600e9 } }), []);
+  assert.deepEqual(labels({ ack_floor: { last_active: '2026-01-01T00:59:50Z' } }), []);
+  assert.deepEqual(labels({ num_waiting: 1 }), []);
+  assert.deepEqual(labels({ paused: true }), ['Paused']);
+});
+
+test('an ack limit of one is described in the singular', () => {
+  const info = consumer({ num_pending: 2, num_ack_pending: 1, config: { max_ack_pending: 1 } });
+  assert.match(consumerProblems(info, new History())[0]?.detail ?? '', /1 is unacknowledged/);
+});
+
+test('the session of an offline MQTT client needs no repair', () => {
+  const info = consumer({ stream_name: '$MQTT_msgs', num_pending: 1, config: { deliver_subject: '$MQTT.sub.a' } });
+  assert.deepEqual(
+    consumerProblems(info, new History()).map(({ tone, label }) => [tone, label]),
+    [['info', 'Client offline']],
+  );
+});
+
+test('a source that is silent without an error is reported', () => {
+  const labels = (/** @type {number} */ active) =>
+    streamProblems(/** @type {any} */ ({ config: {}, state: {}, sources: [{ name: 'far', lag: 0, active }] })).map(
+      ({ label }) => label,
+    );
+  assert.deepEqual([-1, 1e9, 31e9].map(labels), [['No contact'], [], ['No contact']]);
+});
+
+test('the blocking message is found if only one of the subjects ends with the key', async () => {
+  for (const subjects of [
+    ['o.7.new', 'o.7', 'o.7.paid'],
+    ['o.7', 'o.7.paid', 'o.7'],
+  ]) {
+    const { get } = fakeStream(subjects.map((subject, at) => stored(at + 1, subject)));
+    const info = consumer({
+      config: { ordering_key: 'tokens:2' },
+      subjects_ack_pending: { busiest: [{ held_back: 1, first_seq: 3 }] },
+    });
+    assert.equal((await blockedKeys(get, info, []))[0]?.blocker?.seq, 2);
+  }
 });
