@@ -93,6 +93,10 @@ fn apply(
                 retain_permitted(service, client);
             }
         }
+        // MQTT 5 derives its reason code from the close reason.
+        Renewal::Gone if client.mqtt.as_ref().is_some_and(|mqtt| mqtt.encoder().is_5()) => {
+            client.close(CloseReason::AuthenticationFailure);
+        }
         Renewal::Gone => client.close(CloseReason::ClientClosed),
         // Without an error, so that client libraries reconnect under the new scope.
         Renewal::SignerChanged => client.close(CloseReason::AuthenticationFailure),

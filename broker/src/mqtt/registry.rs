@@ -18,6 +18,8 @@ use crate::bus::{Account, Bus, Client, Delivery, Handler};
 /// After a takeover, the time in which the session cannot be taken again. It slows down two clients that share
 /// an identifier.
 pub(super) const TAKEOVER_INTERVAL: Duration = Duration::from_secs(1);
+/// The time to write DISCONNECT to a connection that is taken over, behind a write that is in progress.
+const DISCONNECT_WITHIN: Duration = Duration::from_secs(1);
 
 /// Why a connection cannot have its session.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -63,10 +65,15 @@ impl Slot {
             );
             self.taken_over = Some(clock::now());
             // The new connection waits for this one, which therefore cannot wait for its backlog to be read.
-            if self.client.mqtt.as_ref().is_some_and(|mqtt| mqtt.encoder().is_5()) {
-                self.client.close(CloseReason::DuplicateClientId);
+            let out = Arc::clone(&self.client.out);
+            if out.is_backlogged() || !self.client.mqtt.as_ref().is_some_and(|mqtt| mqtt.encoder().is_5()) {
+                return out.abort(CloseReason::DuplicateClientId);
             }
-            self.client.out.abort(CloseReason::DuplicateClientId);
+            self.client.close(CloseReason::DuplicateClientId);
+            tokio::spawn(async move {
+                tokio::time::sleep(DISCONNECT_WITHIN).await;
+                out.abort(CloseReason::DuplicateClientId);
+            });
         }
     }
 

@@ -112,7 +112,7 @@ impl Session {
         else {
             return;
         };
-        let flags = self.record.options(sid).flags(outgoing.message.headers(), &self.seat.hash);
+        let flags = self.record.options(sid).flags(outgoing.message.headers(), &self.mark);
         let flags = flags.filter(|_| self.may_receive(sid, outgoing.message.subject()));
         let (qos, is_duplicate) = (outgoing.flags.qos.min(granted), outgoing.flags.is_duplicate);
         self.enqueue(outgoing, flags.map(|flags| Flags { qos, is_duplicate, ..flags }));

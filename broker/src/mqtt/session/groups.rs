@@ -199,7 +199,7 @@ impl Session {
                 .is_some_and(|parent| subject::matches(subject, parent));
         let is_visible = is_covered && !topic::is_hidden(filter, subject) && Topic::new(subject).is_some();
         let qos = if membership.acknowledges { Qos::AtLeastOnce } else { Qos::AtMostOnce };
-        let flags = membership.options.flags(outgoing.message.headers(), &self.seat.hash);
+        let flags = membership.options.flags(outgoing.message.headers(), &self.mark);
         self.enqueue(outgoing, flags.filter(|_| is_visible).map(|flags| Flags { qos, ..flags }));
     }
 

@@ -17,6 +17,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::{Duration, Instant};
 
 use hashbrown::HashMap;
+use jetstream::source::short_hash;
 use protocol::Step;
 use protocol::error::CloseReason;
 use protocol::mqtt::encode::Encoder;
@@ -98,6 +99,8 @@ pub(super) struct Session {
     aliases: Aliases,
     /// Whether a subscription has No Local, so that messages must name their session.
     marks_messages: bool,
+    /// That name. It includes the account, because an import can bring messages of the same client ID.
+    mark: Box<str>,
     /// Present while the client has open requests.
     requester: Option<Box<Requester>>,
     /// The incoming QoS 2 messages that wait for PUBREL. For MQTT 3.1.1, it lacks the stored ones.
@@ -161,6 +164,7 @@ impl Session {
             owner: clients.bus().event_id(),
             ..Record::default()
         };
+        let mark = short_hash(&format!("{} {}", seat.hash, login.binding.account.name())).into();
         let mut session = Self {
             clients: Arc::clone(clients),
             client: Arc::clone(client),
@@ -189,6 +193,7 @@ impl Session {
             pipeline: Pipeline::new(account.memory.share()),
             aliases: Aliases::default(),
             marks_messages: false,
+            mark,
             requester: None,
             unreleased: HashMap::new(),
             prefetched: None,
@@ -307,7 +312,7 @@ impl Session {
                 self.publish(&publish)?;
             }
             Packet::Ack(_, id) => self.release(id, input).await?,
-            Packet::Disconnect(disconnect) => return Err(self.disconnect(disconnect)),
+            Packet::Disconnect(disconnect) => return Err(self.disconnect(disconnect).await),
             Packet::Connect(_)
             | Packet::Ping
             | Packet::Rejection(_)
@@ -319,7 +324,8 @@ impl Session {
         Ok(())
     }
 
-    fn disconnect(&mut self, Disconnect { keeps_will, session_expiry }: Disconnect) -> Close {
+    async fn disconnect(&mut self, Disconnect { keeps_will, session_expiry }: Disconnect) -> Close {
+        let stored_expiry = self.record.expiry;
         if let Some(seconds) = session_expiry {
             if seconds > 0 && self.connect_options.session_expiry == 0 {
                 return Close::violation("DISCONNECT has a session expiry interval, but CONNECT had none");
@@ -327,6 +333,14 @@ impl Session {
             self.record.expiry = granted_expiry(super::settings(&self.clients.bus().options()), seconds);
         }
         self.will.take_if(|_| !keeps_will);
+        // The end is stored first, or another server could resume the session while this one deletes its consumers.
+        if self.record.expiry == Some(0)
+            && stored_expiry != Some(0)
+            && let Err(close) = self.save().await
+        {
+            self.record.expiry = stored_expiry;
+            return close;
+        }
         CloseReason::ClientClosed.into()
     }
 

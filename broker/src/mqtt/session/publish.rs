@@ -140,7 +140,7 @@ impl Session {
             metadata.start_expiry(clock::unix_millis());
         }
         if self.marks_messages {
-            metadata.sender.push_str(&self.seat.hash);
+            metadata.sender.push_str(&self.mark);
         }
         metadata
     }

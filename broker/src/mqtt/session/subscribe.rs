@@ -306,7 +306,7 @@ impl Session {
         let limits = (count_max, server.max_sub_tokens.map(usize::from));
         let (queue, mut added) = (group.map(Group::queue), Vec::new());
         for (sid, own) in bus_subscriptions(subject, group) {
-            shared(&client).set_options(sid.as_bytes(), options, &self.seat.hash);
+            shared(&client).set_options(sid.as_bytes(), options, &self.mark);
             if has_consumer {
                 shared(&client).set_has_consumer(sid.as_bytes(), true);
             }

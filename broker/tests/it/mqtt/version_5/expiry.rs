@@ -4,7 +4,7 @@ use serde_json::{Value, json};
 use testkit::{Server, Wire, eventually};
 
 use super::client::{Connect, MESSAGE_EXPIRY, SESSION_EXPIRY, long, publish};
-use super::consumers;
+use super::{consumers, three_servers};
 use crate::mqtt::client::{self as old, DUP, PUBCOMP, PUBREC, PUBREL, QOS_1, QOS_2, RETAIN};
 use crate::mqtt::{api, await_state, myelin};
 
@@ -124,7 +124,7 @@ async fn an_expired_message_is_not_delivered_although_the_stream_has_it() {
     let mut wire = Wire::login(server.client_addr(), None).await.unwrap();
     for subject in ["$MQTT.msgs.a", "$MQTT.rmsgs.a"] {
         let headers = "NATS/1.0\r\nNmqtt-Pub:1\r\nNmqtt-RFlags:3\r\nNmqtt-Expires:1000\r\n\r\n";
-        assert_eq!(wire.request(subject, headers, "expired").await.unwrap()["seq"], 1);
+        assert_eq!(wire.ask(subject, "ack", headers, "expired").await.unwrap()["seq"], 1);
     }
     await_state(&server, "$MQTT_msgs", "messages", 0).await;
     subscriber.subscribe("a", 1).await;
@@ -138,7 +138,7 @@ async fn a_record_of_the_previous_release_resumes_with_either_version() {
     let mut wire = Wire::login(server.client_addr(), None).await.unwrap();
     let record = include_str!("session_3_1_1.json");
     let subject = format!("$MQTT.sess.{}", jetstream::source::short_hash("c"));
-    assert_eq!(wire.request(&subject, "", record).await.unwrap()["stream"], json!("$MQTT_sess"));
+    assert_eq!(wire.ask(&subject, "ack", "", record).await.unwrap()["stream"], json!("$MQTT_sess"));
     let mut client = Connect::lasting("c", 3600).to(&server).await;
     assert!(client.session_present);
     assert_eq!(client.subscribe_all(&[0x0b, 5], &[("$share/g/b", 0)]).await, [0]);
@@ -154,4 +154,17 @@ async fn a_record_of_the_previous_release_resumes_with_either_version() {
     let all = consumers(&server).await;
     let own = all.iter().find(|info| info["config"]["filter_subject"] == "$MQTT.msgs.a").unwrap();
     assert!(own["config"]["inactive_threshold"].is_null());
+}
+
+#[tokio::test]
+async fn a_session_that_disconnect_ends_cannot_be_resumed_on_another_server() {
+    let cluster = three_servers("").await;
+    for number in 0..6 {
+        let connect = Connect::lasting(&format!("c{number}"), 3600).will(QOS_1, "will", &[]);
+        let mut client = connect.eventually_to(&cluster[number % 3]).await;
+        // The old connection deletes its session only after these writes and its will.
+        client.send(Vec::from_iter((1..=50).flat_map(|id| publish(QOS_1, id, "a", &[], "x")))).await;
+        client.disconnect(4, &long(SESSION_EXPIRY, 0)).await;
+        assert!(!connect.to(&cluster[(number + 1) % 3]).await.session_present);
+    }
 }

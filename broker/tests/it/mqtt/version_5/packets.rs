@@ -206,3 +206,13 @@ async fn tls_and_websocket_carry_version_5() {
     socket.send(&frame(BINARY, &publish(0, 0, "a", &user("k", "v"), "framed"))).await;
     secure.expect(0, "a", &user("k", "v"), "framed").await;
 }
+
+#[tokio::test]
+async fn a_user_that_a_reload_removes_gets_the_reason() {
+    let users =
+        |name: &str| format!("accounts {{ A {{ jetstream: on, users: [{{user: {name}, password: p}}] }} }}");
+    let mut server = myelin("", &users("a")).await;
+    let mut client = Connect::new("c").user("a").to(&server).await;
+    server.reload(&config("", &users("b"))).await.unwrap();
+    assert_eq!(client.disconnection().await.0, 0x87);
+}

@@ -93,3 +93,17 @@ async fn a_message_that_follows_a_disconnect_is_not_marked_as_a_duplicate() {
     publisher.publish(QOS_1, "a", &[], "stored").await;
     Connect::lasting("c", 3600).to(&server).await.consume(QOS_1, "a", &[], "stored").await;
 }
+
+#[tokio::test]
+async fn no_local_keeps_the_messages_of_the_same_client_id_in_another_account() {
+    let accounts = "accounts {
+        A { jetstream: on, users: [{user: a, password: p}], exports: [{stream: t}] }
+        B { jetstream: on, users: [{user: b, password: p}], imports: [{stream: {account: A, subject: t}}] } }";
+    let server = myelin("", accounts).await;
+    let mut exporter = Connect::new("c").user("a").to(&server).await;
+    let mut importer = Connect::new("c").user("b").to(&server).await;
+    exporter.subscribe("t", NO_LOCAL).await;
+    importer.subscribe("t", NO_LOCAL).await;
+    exporter.publish(0, "t", &[], "imported").await;
+    importer.expect(0, "t", &[], "imported").await;
+}
