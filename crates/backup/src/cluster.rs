@@ -72,7 +72,8 @@ impl Cluster {
         self.hold(name, now).await?.map(|hold| hold.time).ok_or_else(|| {
             let url = self.repository.url(&self.id.to_string());
             Error::NotFound(format!(
-                "{url} has no backup {name:?}, or it has expired; `myelin backup list` shows the names"
+                "{url} has no backup {name:?}, or it has expired; `myelin backup list` shows the names. For the \
+                 backup of an earlier cluster, set --cluster-id or sourceClusterId"
             ))
         })
     }

@@ -2,7 +2,7 @@
 
 use api::jetstream::stream::{StreamConfig, StreamState};
 use jetstream::snapshot::document::{ConsumerDocument, SourcePosition};
-use jetstream::source::{Lineage, identity};
+use jetstream::source::{Ancestor, Lineage, identity};
 use serde::{Deserialize, Serialize};
 use store::Timestamp;
 use store::crypt::KeyId;
@@ -58,13 +58,21 @@ impl Manifest {
         self.segments.iter().map(|segment| segment.bytes).sum()
     }
 
-    /// The lineage of a stream that is restored from this point `now`.
-    pub fn lineage(&self, now: Timestamp) -> Lineage {
-        let (mut config, Epoch(_, emptied)) = (self.config.clone(), self.epoch);
+    /// The lineage of a stream that is restored `now` from this point, which was taken at `taken`.
+    pub fn lineage(&self, taken: Timestamp, now: Timestamp) -> Lineage {
         // A stream that has lost all its messages has a new identity, and nothing in common with its ancestors.
-        config.metadata.retain(|_, _| emptied == 0);
-        let began = Timestamp(if emptied == 0 { self.stream.created } else { emptied });
-        Lineage::of_restore(&config, &identity(began), self.state.last_seq, now)
+        let (began, earlier) = match self.epoch {
+            Epoch(_, 0) => (self.stream.created, Lineage::of_stream(&self.config)),
+            Epoch(_, emptied) => (emptied, None),
+        };
+        // A mirror fetches its later messages again.
+        let undone = match self.config.mirror {
+            Some(_) => Timestamp(0)..Timestamp(0),
+            None => taken.max(jetstream::timestamp(self.state.last_ts))..now,
+        };
+        let ancestor =
+            Ancestor { identity: identity(Timestamp(began)), sequence: self.state.last_seq, undone };
+        earlier.unwrap_or_default().with(ancestor)
     }
 
     pub(crate) fn encode(&self) -> Result<Vec<u8>, Error> {

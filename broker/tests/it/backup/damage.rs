@@ -22,8 +22,11 @@ async fn every_damaged_or_missing_object_is_named() {
     let Some(s3) = S3::start().await else { return };
     let server = server(&s3).await;
     let mut js = JetStream::connect(&server).await;
-    stream(&mut js, "orders", 0).await;
-    for name in ["first", "second", "third", "fourth"] {
+    stream(&mut js, "orders", 3).await;
+    create(&server, "first").await;
+    // A periodic upload may have split the first messages over several segments.
+    let of_first = s3.keys("").await.iter().filter(|key| key.contains("/segment.")).count();
+    for name in ["second", "third", "fourth"] {
         fill(&mut js, "orders", 3).await;
         create(&server, name).await;
     }
@@ -34,7 +37,7 @@ async fn every_damaged_or_missing_object_is_named() {
     let keys = s3.keys("").await;
     let of_kind = |kind: &str| Vec::from_iter(keys.iter().filter(|key| key.contains(kind)));
     let (segments, point) = (of_kind("/segment."), of_kind("/point.")[0]);
-    let (damaged, missing) = (segments[1], segments[segments.len() - 1]);
+    let (damaged, missing) = (segments[of_first], segments[segments.len() - 1]);
     let mut bytes = s3.get(damaged).await;
     *bytes.last_mut().unwrap() ^= 1;
     s3.put(damaged, &bytes).await;

@@ -105,6 +105,16 @@ async fn a_source_that_is_restored_after_its_origin_stores_no_message_twice() {
     assert_eq!(next_sourced(&mut js).await, 4);
 }
 
+/// Waits until the mirror `all` has stopped because of a restore, and returns its error.
+async fn await_divergence(js: &mut JetStream) -> String {
+    recovers("the mirror reports an error", async || {
+        let info = js.ok("STREAM.INFO.all", Value::Null).await;
+        let error = info["mirror"]["error"]["description"].as_str().filter(|text| text.contains("restored"));
+        error.map(str::to_owned).ok_or_else(|| info.to_string())
+    })
+    .await
+}
+
 /// Creates `orders` with three messages, and its mirror `all`.
 async fn create_mirror(js: &mut JetStream) {
     stream(js, "orders", 3).await;
@@ -140,13 +150,8 @@ async fn a_mirror_stops_with_an_error_only_if_it_is_ahead_of_its_restored_origin
 
     restore(&server, &mut js, "first", &["orders"]).await;
     fill(&mut js, "orders", 4).await;
-    let error = recovers("the mirror reports an error", async || {
-        let info = js.ok("STREAM.INFO.all", Value::Null).await;
-        let error = info["mirror"]["error"]["description"].as_str().filter(|text| text.contains("restored"));
-        error.map(str::to_owned).ok_or_else(|| info.to_string())
-    })
-    .await;
-    assert_has(&error, "was restored to sequence 3, but this mirror has messages up to 5");
+    let error = await_divergence(&mut js).await;
+    assert_has(&error, "was restored to sequence 3, without this mirror's message 5");
     assert_eq!(messages(&mut js, "all").await.len(), 5);
 }
 
@@ -164,4 +169,27 @@ async fn an_application_can_declare_its_restored_stream_again() {
     js.ok("STREAM.DELETE.orders", Value::Null).await;
     config = js.ok("STREAM.CREATE.orders", config).await["config"].take();
     assert!(!config["metadata"].to_string().contains("_myelin."), "{config}");
+}
+
+#[tokio::test]
+async fn a_mirror_stops_if_a_second_restore_replaces_its_messages() {
+    let Some(s3) = S3::start().await else { return };
+    let server = server(&s3).await;
+    let mut js = JetStream::connect(&server).await;
+    stream(&mut js, "orders", 3).await;
+    create(&server, "first").await;
+    fill(&mut js, "orders", 2).await;
+    create(&server, "second").await;
+    restore(&server, &mut js, "first", &["orders"]).await;
+    js.stream(json!({"name": "all", "mirror": {"name": "orders"}})).await;
+    assert_eq!(next_sourced(&mut js).await, 4);
+    restore(&server, &mut js, "second", &["orders"]).await;
+    assert_has(&await_divergence(&mut js).await, "was restored to sequence 5");
+    // A later restore does not hide that.
+    create(&server, "third").await;
+    js.ok("STREAM.DELETE.all", Value::Null).await;
+    restore(&server, &mut js, "third", &["orders"]).await;
+    Run::online(&server, &["restore", "--backup=third", "--stream=$G/all"]).expect(0).await;
+    await_divergence(&mut js).await;
+    assert_eq!(messages(&mut js, "all").await.len(), 4);
 }

@@ -29,16 +29,17 @@ pub(super) async fn find_mirrored(repository: &Repository, targets: &mut [Target
         };
         let mirror = manifest.config.mirror.filter(|mirror| mirror.external.is_none());
         let origin = mirror.and_then(|mirror| numbers.get(&(account, &mirror.name)).copied());
-        Ok(origin.map(|origin| (number, (origin, manifest.state.last_seq))))
+        let last = (manifest.state.last_seq, jetstream::timestamp(manifest.state.last_ts));
+        Ok(origin.map(|origin| (number, (origin, last))))
     };
     let found: Vec<_> =
         stream::iter(numbers.values()).map(&read).buffered(PARALLEL_READS).try_collect().await?;
-    let mirrors: BTreeMap<usize, (usize, u64)> = found.into_iter().flatten().collect();
-    for &(origin, last_sequence) in mirrors.values() {
+    let mirrors: BTreeMap<usize, (usize, _)> = found.into_iter().flatten().collect();
+    for &(origin, last) in mirrors.values() {
         let chain = std::iter::successors(Some(origin), |own| Some(mirrors.get(own)?.0));
         // The bound ends a cycle.
         let root = chain.take(mirrors.len()).last().unwrap_or(origin);
-        targets[root].mirrored = targets[root].mirrored.max(last_sequence);
+        targets[root].mirrored = targets[root].mirrored.max(last);
     }
     Ok(())
 }

@@ -11,6 +11,7 @@ use api::jetstream::metadata::{LINEAGE, RESTORE_ID};
 use api::jetstream::request::StreamRequest;
 use backup::{Archive, Point};
 use futures::lock::Mutex;
+use store::Timestamp;
 
 use super::context::Context;
 use super::engine_calls::{change, in_background, stream_barrier};
@@ -37,8 +38,8 @@ pub(super) struct Target {
     pub(super) name: String,
     pub(super) is_copy: bool,
     pub(super) point: Point,
-    /// The last sequence of its mirrors in this restore. New messages get later ones.
-    pub(super) mirrored: u64,
+    /// The last sequence and timestamp of its mirrors in this restore. New messages get later sequences.
+    pub(super) mirrored: (u64, Timestamp),
 }
 
 /// Why a stream is not restored.
@@ -144,11 +145,13 @@ impl StreamRestore<'_> {
             config.metadata.remove(LINEAGE);
             archive.omit_consumers();
         } else {
-            let manifest = &mut archive.manifest;
-            if config.mirror.is_none() {
-                manifest.state.last_seq = manifest.state.last_seq.max(self.target.mirrored);
+            let (manifest, mut taken) = (&mut archive.manifest, self.target.point.name.time);
+            let (sequence, time) = self.target.mirrored;
+            if config.mirror.is_none() && sequence > manifest.state.last_seq {
+                (manifest.state.last_seq, taken) = (sequence, taken.max(time));
             }
-            config.metadata.insert(LINEAGE.to_owned(), manifest.lineage(self.cx.now().wall).to_string());
+            let lineage = manifest.lineage(taken, self.cx.now().wall);
+            config.metadata.insert(LINEAGE.to_owned(), lineage.to_string());
         }
         if !self.cx.shared.config.clustered {
             (config.num_replicas, config.placement) = (1, None);

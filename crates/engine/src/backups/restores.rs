@@ -125,7 +125,7 @@ impl RestoreJob {
                 name: copy.cloned().unwrap_or(name),
                 is_copy: copy.is_some(),
                 point,
-                mirrored: 0,
+                mirrored: Default::default(),
             }
         };
         let mut targets: Vec<_> = points.into_iter().enumerate().map(target).collect();

@@ -5,6 +5,7 @@
 //! messages that the restore has undone.
 
 use std::fmt;
+use std::ops::Range;
 
 use api::jetstream::metadata::LINEAGE;
 use api::jetstream::stream::StreamConfig;
@@ -19,14 +20,20 @@ pub const LINEAGE_HEADER: &str = "Myelin-Stream-Lineage";
 /// The most earlier streams that a lineage or a source remembers.
 pub(super) const ANCESTORS_MAX: usize = 8;
 
-/// As text: `<time> <identity>:<sequence>...`.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Lineage {
-    /// When the stream began to reuse sequences. Zero for a mirror, which keeps those of its origin.
-    forked_at: Timestamp,
-    /// Newest first, each with the last sequence that it has in common with this stream.
-    ancestors: Vec<Position>,
+/// One restore. As text: `<identity>:<sequence>:<from>:<until>`.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Ancestor {
+    /// The identity of the stream that was backed up.
+    pub identity: String,
+    /// The last sequence of the restore point.
+    pub sequence: u64,
+    /// From the restore point to the restore: no message with such a timestamp was kept.
+    pub undone: Range<Timestamp>,
 }
+
+/// The ancestors, newest first. As text they are separated by spaces.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Lineage(Vec<Ancestor>);
 
 impl Lineage {
     /// The lineage in a stream's metadata.
@@ -34,12 +41,12 @@ impl Lineage {
         Self::parse(config.metadata.get(LINEAGE)?)
     }
 
-    /// The lineage of a stream that is restored `now` from the one with this configuration and identity.
-    pub fn of_restore(config: &StreamConfig, identity: &str, last_sequence: u64, now: Timestamp) -> Self {
-        let mut ancestors = Self::of_stream(config).unwrap_or_default().ancestors;
-        ancestors.insert(0, Position { sequence: last_sequence, identity: identity.into() });
-        ancestors.truncate(ANCESTORS_MAX);
-        Self { forked_at: if config.mirror.is_some() { Timestamp(0) } else { now }, ancestors }
+    /// The lineage after one more restore.
+    #[must_use]
+    pub fn with(mut self, ancestor: Ancestor) -> Self {
+        self.0.insert(0, ancestor);
+        self.0.truncate(ANCESTORS_MAX);
+        self
     }
 
     /// The lineage in the headers of a response; empty if there is none.
@@ -49,36 +56,40 @@ impl Lineage {
     }
 
     fn parse(text: &str) -> Option<Self> {
-        let ancestor = |field: &str| {
-            let (identity, sequence) = field.split_once(':')?;
-            let position = Position { sequence: sequence.parse().ok()?, identity: identity.into() };
-            identity.bytes().all(|byte| byte.is_ascii_alphanumeric()).then_some(position)
+        let ancestor = |text: &str| {
+            let [identity, sequence, from, until] = *Vec::from_iter(text.splitn(4, ':')) else { return None };
+            let undone = Timestamp(from.parse().ok()?)..Timestamp(until.parse().ok()?);
+            let ancestor =
+                Ancestor { identity: identity.to_owned(), sequence: sequence.parse().ok()?, undone };
+            identity.bytes().all(|byte| byte.is_ascii_alphanumeric()).then_some(ancestor)
         };
-        let mut fields = text.split(' ');
-        let forked_at = Timestamp(fields.next()?.parse().ok()?);
-        Some(Self { forked_at, ancestors: fields.take(ANCESTORS_MAX).map(ancestor).collect::<Option<_>>()? })
+        text.split(' ').take(ANCESTORS_MAX).map(ancestor).collect::<Option<_>>().map(Self)
     }
 
     /// The sequence in this stream that corresponds to a position in an ancestor.
     pub(super) fn translate(&self, position: &Position) -> Option<u64> {
-        let ancestor = self.ancestors.iter().find(|ancestor| ancestor.identity == position.identity)?;
+        let ancestor = self.0.iter().find(|ancestor| *ancestor.identity == *position.identity)?;
         Some(position.sequence.min(ancestor.sequence))
     }
 
-    /// The restored last sequence, if a mirror has later messages that are older than the restore. A mirror stores no
-    /// identity, but keeps its origin's timestamps.
-    pub(super) fn fork_behind(&self, mirror: &State) -> Option<u64> {
-        let restored = self.ancestors.first()?.sequence;
-        (mirror.last_sequence > restored && mirror.last_timestamp? < self.forked_at).then_some(restored)
+    /// The restore that has undone a mirror's last message. A mirror stores no identity, but keeps the timestamps of
+    /// its origin's messages. Without messages, its timestamp may be that of a skipped range.
+    pub(super) fn find_divergence(&self, mirror: &State) -> Option<&Ancestor> {
+        let last = mirror.last_timestamp?;
+        self.0.iter().find(|Ancestor { sequence, undone, .. }| {
+            last < undone.end
+                && (mirror.last_sequence > *sequence || (mirror.messages > 0 && last > undone.start))
+        })
     }
 }
 
 impl fmt::Display for Lineage {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}", self.forked_at.0)?;
-        self.ancestors
-            .iter()
-            .try_for_each(|ancestor| write!(f, " {}:{}", ancestor.identity, ancestor.sequence))
+        for (number, Ancestor { identity, sequence, undone }) in self.0.iter().enumerate() {
+            let separator = if number == 0 { "" } else { " " };
+            write!(f, "{separator}{identity}:{sequence}:{}:{}", undone.start.0, undone.end.0)?;
+        }
+        Ok(())
     }
 }
 
@@ -90,10 +101,12 @@ mod tests {
     fn repeated_restores_keep_the_newest_ancestors() {
         let mut config = StreamConfig::default();
         for number in 1..=10 {
-            let lineage = Lineage::of_restore(&config, &format!("s{number}"), 10 * number, Timestamp(7));
+            let (identity, undone) = (format!("s{number}"), Timestamp(6)..Timestamp(7));
+            let ancestor = Ancestor { identity, sequence: 10 * number, undone };
+            let lineage = Lineage::of_stream(&config).unwrap_or_default().with(ancestor);
             config.metadata.insert(LINEAGE.to_owned(), lineage.to_string());
         }
-        assert_eq!(config.metadata[LINEAGE], "7 s10:100 s9:90 s8:80 s7:70 s6:60 s5:50 s4:40 s3:30");
+        assert!(config.metadata[LINEAGE].starts_with("s10:100:6:7 s9:90:6:7 "));
         let lineage = Lineage::of_stream(&config).unwrap();
         let at_45 = |identity: &str| lineage.translate(&Position { sequence: 45, identity: identity.into() });
         assert_eq!(["s9", "s3", "s2"].map(at_45), [Some(45), Some(30), None]);
@@ -101,7 +114,7 @@ mod tests {
 
     #[test]
     fn text_that_could_add_a_header_is_no_lineage() {
-        for text in ["", "x", "1 a", "1 a:b", "1 a\r\nStatus:503"] {
+        for text in ["", "x", "a:1:2", "a:b:2:3", "a\r\nStatus:503:1:2"] {
             assert_eq!(Lineage::parse(text), None, "{text}");
         }
     }

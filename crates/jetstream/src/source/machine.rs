@@ -361,9 +361,9 @@ impl Source {
             return Outcome::Nothing;
         }
         if self.kind == Kind::Mirror
-            && let Some(restored) = Lineage::of_response(&message.headers).fork_behind(&ctx.state)
+            && let Some(ancestor) = Lineage::of_response(&message.headers).find_divergence(&ctx.state)
         {
-            self.fail_as_diverged(ctx, restored);
+            self.fail_as_diverged(ctx, ancestor.sequence);
             return Outcome::Nothing;
         }
         let now = ctx.now();
@@ -426,7 +426,7 @@ impl Source {
     /// Continuing would skip the origin's new messages up to the mirror's last sequence.
     fn fail_as_diverged(&mut self, ctx: &mut Context<'_>, restored: u64) {
         let reason = format!(
-            "stream {:?} was restored to sequence {restored}, but this mirror has messages up to {}; copy those that \
+            "stream {:?} was restored to sequence {restored}, without this mirror's message {}; copy the messages that \
              you need, then delete the mirror and create it again",
             self.config.name, ctx.state.last_sequence
         );
