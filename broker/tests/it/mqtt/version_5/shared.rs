@@ -52,13 +52,14 @@ async fn each_group_gets_each_message_once_whatever_the_qos_of_its_members() {
         expected.extend(vec![payload; 3]);
     }
     nats.flush().await;
-    await_state(&server, "$MQTT_msgs", "messages", 0).await;
     let mut received = Vec::new();
     while received.len() < expected.len() {
         received.push(within(RECOVERY, "a delivery", results.recv()).await.unwrap());
     }
     received.sort_by_key(|payload| payload.parse::<u32>().unwrap());
     assert_eq!(received, expected);
+    // This comes last, because the filter `#` also matches the inbox of the API's responses.
+    await_state(&server, "$MQTT_msgs", "messages", 0).await;
 }
 
 #[tokio::test]
