@@ -189,6 +189,14 @@ impl GroupLog {
         self.entries.iter().any(|entry| entry.index > index && stub::is_stub(entry))
     }
 
+    /// The index after which the log of a replica that waits for a snapshot starts. A checkpoint at `applied` deletes
+    /// blocks before the release of their stubs is durable, so those stubs count as released.
+    pub(crate) fn base_for_snapshot(&self, applied: u64) -> u64 {
+        let covered = applied.min(self.hard_state.commit);
+        let last_stub = self.entries.iter().rfind(|entry| entry.index <= covered && stub::is_stub(entry));
+        last_stub.map_or(self.released.index, |entry| entry.index)
+    }
+
     /// Replaces stubs by their entries. A stub whose payloads are gone stays, which matters only if no checkpoint
     /// covers it. Fails if another attempt may succeed.
     pub(crate) fn expand_stubs(&mut self, reader: &mut PayloadReader) -> Result<(), StoreError> {

@@ -125,3 +125,9 @@ fn a_seed_determines_the_run() {
     }
     assert_eq!(Scenario::new(4).run_with_backups(), Scenario::new(4).run_with_backups());
 }
+
+/// A checkpoint has deleted the block of an unreleased WAL entry, and the replica restarts while it installs a snapshot.
+#[test]
+fn a_replica_keeps_its_vote_without_the_payloads_that_its_checkpoint_covers() {
+    assert_eq!(Scenario::new(169).run_with_backups().violation, None);
+}

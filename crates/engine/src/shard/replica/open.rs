@@ -158,7 +158,8 @@ impl Replica {
         }
         let descriptor = &self.descriptor;
         let needs_snapshot = is_installing || self.condition.needs_wipe();
-        let needed_after = if needs_snapshot { log.released.index } else { tail.base.index };
+        let needed_after =
+            if needs_snapshot { log.base_for_snapshot(tail.base.index) } else { tail.base.index };
         let lacks_payloads = log.has_stub_after(needed_after);
         if lacks_payloads && !needs_snapshot && is_usable {
             let reason = format!("payloads of WAL entries after index {needed_after} cannot be read");
@@ -174,7 +175,7 @@ impl Replica {
             let start = descriptor.start_at(Position::default(), log.hard_state);
             self.join_group(cx, start, Stage::Installing);
         } else if needs_snapshot {
-            let start = log.tail(log.released.index, 0).start(descriptor, log.hard_state);
+            let start = log.tail(needed_after, 0).start(descriptor, log.hard_state);
             self.join_group(cx, start, Stage::Installing);
         } else {
             let is_first = log.descriptor.is_none();
