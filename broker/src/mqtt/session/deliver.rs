@@ -1,21 +1,25 @@
 //! Messages to the client that come from JetStream: QoS 1 and 2, and in turn with them retained messages.
 
-use std::sync::atomic::Ordering::Relaxed;
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use hashbrown::HashMap;
-use protocol::mqtt::encode::{self, Content, Flags};
-use protocol::mqtt::topic::{self, Topic};
+use hashbrown::{HashMap, HashSet};
+use protocol::mqtt::encode::{self, Flags};
 use protocol::mqtt::{Ack, Qos};
 
-use super::{Session, shared};
+use super::context::{Context, shared};
+use super::groups::Groups;
+use super::responses::Responses;
+use super::retained::Replays;
+use super::state::StoredSession;
 use crate::base::{Tally, clock};
-use crate::bus::trace;
+use crate::bus::Subscription;
 use crate::mqtt::close::Close;
 use crate::mqtt::group::is_shared;
-use crate::mqtt::mailbox::Arrival;
+use crate::mqtt::mailbox::{Arrival, Inbox};
 use crate::mqtt::message::Owned;
-use crate::mqtt::outbox::{Action, Outgoing, Source};
+use crate::mqtt::outbox::{Action, Outbox, Outgoing, Source};
+use crate::mqtt::record::subject_of;
 use crate::mqtt::requests::{PLAIN, Pending};
 
 /// Bytes that one turn sends before it looks at the client's backlog again.
@@ -25,55 +29,139 @@ const BACKLOG_POLL: Duration = Duration::from_millis(5);
 
 /// The acknowledgements of QoS 2 messages that their consumers have not confirmed.
 #[derive(Debug, Default)]
-pub(super) struct Confirmations {
+struct Confirmations {
     open: HashMap<Source, (Owned, Option<Pending>)>,
-    pub(super) repeat_at: Option<Instant>,
+    repeat_at: Option<Instant>,
 }
 
-impl Session {
+/// The messages for the client, and their sources.
+#[derive(Debug, Default)]
+pub(super) struct Deliveries {
+    pub(super) outbox: Outbox,
+    pub(super) groups: Groups,
+    pub(super) replays: Replays,
+    /// The subscriptions on the consumers' deliver subjects, by SID.
+    inboxes: HashMap<String, Arc<Subscription>>,
+    /// The binding whose permissions the inboxes were checked against.
+    checked_binding: Option<u32>,
+    confirmations: Confirmations,
+    /// When to look whether a slow client has room again.
+    backlog_poll: Option<Instant>,
+}
+
+impl Deliveries {
+    /// Subscribes to the deliveries of a subscription's consumer, if it has one.
+    pub(super) fn attach_consumer(&mut self, cx: &mut Context, sid: &str) {
+        let Some(consumer) = cx.record.cons.get(sid) else { return };
+        shared(&cx.client).set_has_consumer(sid.as_bytes(), true);
+        if self.inboxes.contains_key(sid) {
+            return;
+        }
+        let inbox = Arc::new(Inbox {
+            client: Arc::clone(&cx.client),
+            mailbox: Arc::clone(&cx.mailbox),
+            sid: sid.into(),
+            consumer: consumer.durable_name.as_str().into(),
+        });
+        let subscribed =
+            cx.publisher.subscribe(&cx.binding.account, consumer.deliver_subject.as_bytes(), None, inbox);
+        let subscription = subscribed.unwrap_or_else(|_| unreachable!("records hold valid deliver subjects"));
+        self.inboxes.insert(sid.to_owned(), subscription);
+    }
+
+    /// Stops the deliveries of a subscription's consumer.
+    pub(super) fn detach_consumer(&mut self, cx: &mut Context, sid: &str) {
+        shared(&cx.client).set_has_consumer(sid.as_bytes(), false);
+        if let Some(inbox) = self.inboxes.remove(sid) {
+            cx.publisher.unsubscribe(&cx.binding.account, &inbox);
+        }
+    }
+
+    /// Stops the deliveries of subscriptions that a change of permissions has ended. Their consumers keep the
+    /// messages until the client reconnects or subscribes again.
+    fn detach_forbidden(&mut self, cx: &mut Context) {
+        self.groups.detach_forbidden(cx);
+        let subscriptions = cx.client.subscriptions.lock();
+        let active: HashSet<&[u8]> = subscriptions.iter().map(|subscription| &*subscription.sid).collect();
+        let rules = cx.binding.permissions.as_deref();
+        let is_ended = |sid: &String, _: &mut Arc<Subscription>| {
+            !active.contains(sid.as_bytes())
+                || rules.is_some_and(|rules| !rules.can_subscribe(subject_of(sid).as_bytes(), None))
+        };
+        for (_, inbox) in self.inboxes.extract_if(is_ended) {
+            cx.publisher.unsubscribe(&cx.binding.account, &inbox);
+        }
+    }
+
+    /// Stops all deliveries to an ending connection.
+    pub(super) fn detach_all(&mut self, cx: &mut Context) {
+        for (_, inbox) in self.inboxes.drain() {
+            cx.publisher.unsubscribe(&cx.binding.account, &inbox);
+        }
+        let acknowledgements = self.outbox.take_acknowledgements();
+        self.perform(cx, acknowledgements);
+        self.groups.leave(cx, &mut self.outbox);
+    }
+
+    /// When [`Self::deliver`] is due without a notification.
+    pub(super) fn deadline(&self) -> Option<Instant> {
+        let deadlines = [
+            self.confirmations.repeat_at,
+            self.outbox.repeat_at(),
+            self.backlog_poll,
+            self.groups.deadline(),
+        ];
+        deadlines.into_iter().flatten().min()
+    }
+
     /// Moves deliveries and acknowledgements along, as far as the client takes them.
-    pub(super) async fn deliver(&mut self) -> Result<(), Close> {
-        self.take_deliveries();
-        let may_send = !self.client.out.is_backlogged();
+    pub(super) async fn deliver(
+        &mut self,
+        cx: &mut Context,
+        stored: &mut StoredSession,
+        responses: &mut Responses,
+    ) -> Result<(), Close> {
+        self.take_deliveries(cx, responses);
+        let may_send = !cx.client.out.is_backlogged();
         let is_replaying = may_send && !self.replays.is_empty();
         if is_replaying {
-            Box::pin(self.replay()).await?;
+            Box::pin(self.replays.replay(cx, &mut self.outbox)).await?;
         }
         if may_send && self.replays.is_empty() {
-            self.outbox.promote(self.settings.window, TURN_BYTES);
-            if !self.encoder.is_5() {
-                self.outbox.mark_waiting(self.settings.window);
+            self.outbox.promote(cx.settings.window, TURN_BYTES);
+            if !cx.encoder.is_5() {
+                self.outbox.mark_waiting(cx.settings.window);
             }
         }
         if self.outbox.repeat_at().is_some() {
-            self.outbox.repeat_releases(clock::now(), self.settings.ack_wait, may_send);
+            self.outbox.repeat_releases(clock::now(), cx.settings.ack_wait, may_send);
         }
         let (actions, must_save) = self.outbox.take_actions();
-        if must_save && !self.record.clean {
-            self.flush();
-            Box::pin(self.save()).await?;
+        if must_save && !cx.record.clean {
+            cx.flush();
+            Box::pin(stored.save(cx, &self.outbox)).await?;
         }
-        self.perform(actions);
+        self.perform(cx, actions);
         if is_replaying {
-            shared(&self.client).release(&self.client.out);
-            self.publisher.mark_dirty(&self.client.out);
+            shared(&cx.client).release(&cx.client.out);
+            cx.publisher.mark_dirty(&cx.client.out);
         }
-        self.mailbox.set_queued_bytes(self.outbox.queued_bytes());
+        cx.mailbox.set_queued_bytes(self.outbox.queued_bytes());
         let mut has_more = self.outbox.queued_bytes() > 0 || !self.replays.is_empty();
-        if !self.members.is_empty() {
-            let room = if may_send && !has_more { self.outbox.room(self.settings.window) } else { 0 };
-            Box::pin(self.pull(room)).await;
+        if !self.groups.is_empty() {
+            let room = if may_send && !has_more { self.outbox.room(cx.settings.window) } else { 0 };
+            Box::pin(self.groups.pull(cx, room)).await;
             has_more |= !may_send;
         }
         let pause = if may_send { Duration::ZERO } else { BACKLOG_POLL };
         self.backlog_poll =
-            (has_more && self.outbox.has_room(self.settings.window)).then(|| clock::now() + pause);
+            (has_more && self.outbox.has_room(cx.settings.window)).then(|| clock::now() + pause);
         Ok(())
     }
 
-    fn take_deliveries(&mut self) {
-        if !std::mem::replace(&mut self.are_inboxes_checked, true) {
-            self.detach_forbidden();
+    fn take_deliveries(&mut self, cx: &mut Context, responses: &mut Responses) {
+        if self.checked_binding.replace(cx.binding_epoch) != Some(cx.binding_epoch) {
+            self.detach_forbidden(cx);
         }
         // A repeated delivery may precede its confirmation, and must still find the exchange.
         let open = &mut self.confirmations.open;
@@ -81,18 +169,20 @@ impl Session {
             pending.as_mut().and_then(Pending::try_reply).is_some()
         };
         let confirmed: Vec<_> = open.extract_if(is_answered).map(|(source, _)| source).collect();
-        for arrival in self.mailbox.take() {
+        for arrival in cx.mailbox.take() {
             match arrival {
                 Arrival::Stored(key, outgoing)
                     if outgoing.origin.as_ref().is_some_and(|(own, _)| is_shared(&own.consumer)) =>
                 {
-                    self.offer_shared(&key, outgoing);
+                    if let Some((outgoing, flags)) = self.groups.accept(cx, &key, outgoing) {
+                        self.enqueue(cx, outgoing, flags);
+                    }
                 }
-                Arrival::Stored(sid, outgoing) => self.offer(&sid, outgoing),
-                Arrival::Response(number, response) => self.respond(number, &response),
+                Arrival::Stored(sid, outgoing) => self.offer(cx, &sid, outgoing),
+                Arrival::Response(number, response) => responses.respond(cx, number, &response),
             }
         }
-        self.expire_requests();
+        responses.expire_requests(cx);
         for source in &confirmed {
             self.outbox.confirmed(source);
         }
@@ -100,46 +190,39 @@ impl Session {
             self.confirmations = Confirmations::default();
         } else if self.confirmations.repeat_at.is_some_and(|at| at <= clock::now()) {
             for (source, (request, _)) in std::mem::take(&mut self.confirmations).open {
-                self.confirm(source, request);
+                self.confirm(cx, source, request);
             }
         }
     }
 
-    fn offer(&mut self, sid: &str, outgoing: Outgoing) {
+    fn offer(&mut self, cx: &mut Context, sid: &str, outgoing: Outgoing) {
         let Some((source, _)) = &outgoing.origin else { return };
-        let is_current = self.record.cons.get(sid).is_some_and(|own| *own.durable_name == *source.consumer);
-        let Some(granted) = self.record.qos(sid).filter(|_| is_current && self.inboxes.contains_key(sid))
+        let is_current = cx.record.cons.get(sid).is_some_and(|own| *own.durable_name == *source.consumer);
+        let Some(granted) = cx.record.qos(sid).filter(|_| is_current && self.inboxes.contains_key(sid))
         else {
             return;
         };
-        let flags = self.record.options(sid).flags(outgoing.message.headers(), &self.mark);
-        let flags = flags.filter(|_| self.may_receive(sid, outgoing.message.subject()));
+        let flags = cx.record.options(sid).flags(outgoing.message.headers(), &cx.mark);
+        let flags = flags.filter(|_| cx.may_receive(sid, outgoing.message.subject()));
         let (qos, is_duplicate) = (outgoing.flags.qos.min(granted), outgoing.flags.is_duplicate);
-        self.enqueue(outgoing, flags.map(|flags| Flags { qos, is_duplicate, ..flags }));
+        self.enqueue(cx, outgoing, flags.map(|flags| Flags { qos, is_duplicate, ..flags }));
     }
 
     /// Queues a consumer's message with these flags. Without flags, or if it has expired, it is only acknowledged.
-    pub(super) fn enqueue(&mut self, outgoing: Outgoing, flags: Option<Flags>) {
+    fn enqueue(&mut self, cx: &mut Context, outgoing: Outgoing, flags: Option<Flags>) {
         let Some((source, ack)) = &outgoing.origin else { return };
         match flags.filter(|_| !outgoing.message.is_expired() || self.outbox.contains(source)) {
             // MQTT 5 allows a repetition only on a new connection.
             Some(flags) => {
-                let may_repeat = !self.encoder.is_5() && !self.client.out.is_backlogged();
+                let may_repeat = !cx.encoder.is_5() && !cx.client.out.is_backlogged();
                 self.outbox.offer(Outgoing { flags, ..outgoing }, may_repeat);
             }
-            None => self.account.store.requests.notify(&mut self.publisher, ack, b""),
+            None => cx.notify(ack, b""),
         }
     }
 
-    /// Whether a stored message may go to a subscription.
-    pub(super) fn may_receive(&self, sid: &str, subject: &[u8]) -> bool {
-        !topic::is_hidden(sid.as_bytes(), subject)
-            && Topic::new(subject).is_some()
-            && self.binding.permissions.as_ref().is_none_or(|rules| rules.can_subscribe(subject, None))
-    }
-
     /// Sends the packets and acknowledgements of the outbox. The caller must flush.
-    pub(super) fn perform(&mut self, actions: Vec<Action>) {
+    pub(super) fn perform(&mut self, cx: &mut Context, actions: Vec<Action>) {
         let mut tally = Tally::default();
         for action in actions {
             match action {
@@ -147,58 +230,31 @@ impl Session {
                     // The client may already have a repeated QoS 2 message, and then waits for the rest of the exchange.
                     let is_due =
                         !message.is_expired() || (flags.is_duplicate && flags.qos == Qos::ExactlyOnce);
-                    if !(is_due && self.send_message(&message.content(), flags, &mut tally)) {
+                    if !(is_due && cx.send_message(&message.content(), flags, &mut tally)) {
                         self.outbox.discard(flags.id);
-                        self.mailbox.wake.notify_one();
+                        cx.mailbox.wake.notify_one();
                     }
                 }
                 Action::Release(id) => {
-                    self.send(&encode::ack(Ack::Release, id));
-                    if !self.encoder.is_5() {
-                        self.outbox.note_release(id, clock::now(), self.settings.ack_wait);
+                    cx.send(&encode::ack(Ack::Release, id));
+                    if !cx.encoder.is_5() {
+                        self.outbox.note_release(id, clock::now(), cx.settings.ack_wait);
                     }
                 }
-                Action::Acknowledge(ack) => {
-                    self.account.store.requests.notify(&mut self.publisher, &ack, b"")
-                }
-                Action::Confirm(source, ack) => self.confirm(source, Owned::new(&[&ack], b"", b"")),
+                Action::Acknowledge(ack) => cx.notify(&ack, b""),
+                Action::Confirm(source, ack) => self.confirm(cx, source, Owned::new(&[&ack], b"", b"")),
             }
         }
-        self.count_sent(&tally);
+        cx.count_sent(&tally);
     }
 
-    /// Appends a PUBLISH. Returns false if the client cannot take its size or its topic.
-    pub(super) fn send_message(&mut self, content: &Content<'_>, flags: Flags, tally: &mut Tally) -> bool {
-        if shared(&self.client).append(&self.client.out, content, flags).is_none() {
-            self.clients.bus().stats.mqtt_undeliverable.fetch_add(1, Relaxed);
-            return false;
-        }
-        if trace::is_on() {
-            let id = flags.id.to_string();
-            trace::sent(&self.client, content.subject, id.as_bytes(), None, content.payload.len());
-        }
-        self.publisher.mark_dirty(&self.client.out);
-        tally.sent.add(content.payload.len());
-        true
-    }
-
-    pub(super) fn count_sent(&self, tally: &Tally) {
-        if tally.sent.messages > 0 {
-            self.client.touch();
-            self.clients.bus().stats.add(tally, false);
-            let traffic = &self.binding.account.traffic;
-            traffic.sent_messages.fetch_add(tally.sent.messages, Relaxed);
-            traffic.sent_bytes.fetch_add(tally.sent.bytes, Relaxed);
-        }
-    }
-
-    fn confirm(&mut self, source: Source, request: Owned) {
+    fn confirm(&mut self, cx: &mut Context, source: Source, request: Owned) {
         if !self.outbox.contains(&source) {
             return;
         }
-        let requests = &self.account.store.requests;
-        let pending = requests.send(&mut self.publisher, &request, PLAIN, Some(&self.mailbox.wake));
+        let requests = &cx.account.store.requests;
+        let pending = requests.send(&mut cx.publisher, &request, PLAIN, Some(&cx.mailbox.wake));
         self.confirmations.open.insert(source, (request, pending));
-        self.confirmations.repeat_at.get_or_insert_with(|| clock::now() + self.settings.timeout / 2);
+        self.confirmations.repeat_at.get_or_insert_with(|| clock::now() + cx.settings.timeout / 2);
     }
 }

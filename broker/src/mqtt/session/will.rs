@@ -11,63 +11,68 @@ use protocol::mqtt::{Publish, Will};
 use tokio::sync::Notify;
 use tokio::time::{Instant, sleep_until, timeout_at};
 
-use super::Session;
-use super::publish::Verdict;
+use super::admission::{Verdict, admit, metadata};
+use super::context::Context;
+use super::publish::Inbound;
 use crate::base::clock;
 use crate::bus::{Account, Bus, Envelope, Publisher};
 use crate::mqtt::accounts::AccountState;
+use crate::mqtt::aliases::Aliases;
 use crate::mqtt::close::{Close, quoted};
 use crate::mqtt::delayed_wills::Counted;
 use crate::mqtt::forward;
 use crate::mqtt::message::{Owned, Publication, Stamp};
 use crate::mqtt::pipeline::{Entry, Pipeline, Sender, Step};
 use crate::mqtt::record::Record;
-use crate::mqtt::registry::Watch;
+use crate::mqtt::registry::{Seat, Watch};
 use crate::mqtt::requests::StoreError;
 
 /// The approximate size of a waiting will's task.
 const TASK_BYTES: usize = 2048;
 
-impl Session {
-    /// Publishes the will, or starts its delay. `is_replaced` says that another connection has the session.
-    pub(super) async fn publish_will(&mut self, is_replaced: bool) -> Result<(), Close> {
-        let Some(will) = self.will.take() else { return Ok(()) };
-        let Will { qos, retain, .. } = *will;
-        let (topic, properties) = (will.topic.as_bytes(), will.properties.get());
-        let publish = Publish { topic, id: 0, qos, retain, properties, payload: &will.payload };
-        let delay = will.delay.min(self.record.expiry.unwrap_or(u32::MAX));
-        if delay == 0 {
-            self.publish(&publish)?;
-            return self.drain_pipeline().await;
-        }
-        let (metadata, mut subject) = (self.metadata(&publish), Vec::new());
-        let header_len = metadata.live_block(qos, retain).len();
-        if !matches!(self.admit(&publish, header_len, &mut subject)?, Verdict::Permitted | Verdict::Response)
-        {
-            return Ok(());
-        }
-        let bytes =
-            TASK_BYTES + subject.len() + topic.len() + 2 * properties.as_bytes().len() + will.payload.len();
-        let delayed = Box::new(Delayed {
-            bus: Arc::clone(self.clients.bus()),
-            account: Arc::clone(&self.binding.account),
-            state: Arc::clone(&self.account),
-            counted: self.account.wills.add(bytes),
-            watch: self.account.registry.watch(&self.seat.hash),
-            owner: self.record.owner.clone(),
-            lineage: self.record.lineage.clone(),
-            user: self.binding.user.clone().unwrap_or_default(),
-            login_expires: self.binding.expires,
-            subject,
-            metadata,
-            will,
-        });
-        if is_replaced {
-            delayed.watch.claimed.notify_one();
-        }
-        tokio::spawn(delayed.run(Instant::now() + Duration::from_secs(delay.into())));
-        Ok(())
+/// Publishes the will, or starts its delay. `is_replaced` says that another connection has the session.
+pub(super) async fn publish_will(
+    cx: &mut Context,
+    inbound: &mut Inbound,
+    seat: &Seat,
+    will: Box<Will>,
+    is_replaced: bool,
+) -> Result<(), Close> {
+    let Will { qos, retain, .. } = *will;
+    let (topic, properties) = (will.topic.as_bytes(), will.properties.get());
+    let publish = Publish { topic, id: 0, qos, retain, properties, payload: &will.payload };
+    let delay = will.delay.min(cx.record.expiry.unwrap_or(u32::MAX));
+    if delay == 0 {
+        inbound.publish(cx, &publish)?;
+        return inbound.drain_pipeline(cx).await;
     }
+    let (metadata, mut subject) = (metadata(cx, &publish), Vec::new());
+    let header_len = metadata.live_block(qos, retain).len();
+    let verdict = admit(cx, &mut Aliases::default(), &publish, header_len, &mut subject)?;
+    if !matches!(verdict, Verdict::Permitted | Verdict::Response) {
+        return Ok(());
+    }
+    let bytes =
+        TASK_BYTES + subject.len() + topic.len() + 2 * properties.as_bytes().len() + will.payload.len();
+    let delayed = Box::new(Delayed {
+        bus: Arc::clone(cx.clients.bus()),
+        account: Arc::clone(&cx.binding.account),
+        state: Arc::clone(&cx.account),
+        counted: cx.account.wills.add(bytes),
+        watch: cx.account.registry.watch(&seat.hash),
+        owner: cx.record.owner.clone(),
+        lineage: cx.record.lineage.clone(),
+        user: cx.binding.user.clone().unwrap_or_default(),
+        login_expires: cx.binding.expires,
+        subject,
+        metadata,
+        will,
+    });
+    if is_replaced {
+        delayed.watch.claimed.notify_one();
+    }
+    tokio::spawn(delayed.run(Instant::now() + Duration::from_secs(delay.into())));
+    Ok(())
 }
 
 /// The state of a will's session, according to its record.
