@@ -5,16 +5,14 @@
 //! this.
 
 pub mod auth;
-pub mod backup_command;
 pub mod base;
 pub mod bus;
+pub mod cli_loader;
 pub mod client;
-mod command;
 pub mod gateway;
 pub mod http;
 pub mod jetstream;
 pub mod leafnode;
-pub mod migrate;
 pub mod mqtt;
 pub mod object_storage;
 pub mod peer;

@@ -5,6 +5,7 @@ use std::process::ExitCode;
 use std::sync::Arc;
 
 use broker::base::{COMPATIBLE_VERSION, VERSION, logging};
+use broker::cli_loader::FileLoader;
 use broker::jetstream::Backup;
 use broker::server::signals::Signals;
 use broker::server::{Loaded, Server, files, health_check, signal_sender};
@@ -17,8 +18,8 @@ mod allocator;
 fn main() -> ExitCode {
     let arguments: Vec<String> = std::env::args().skip(1).collect();
     match arguments.first().map(String::as_str) {
-        Some("backup") => return broker::backup_command::run(&arguments[1..]),
-        Some("migrate") => return broker::migrate::run(&arguments[1..]),
+        Some("backup") => return cli::backup_command::run(&arguments[1..], &FileLoader),
+        Some("migrate") => return cli::migrate::run(&arguments[1..], &FileLoader),
         _ => {}
     }
     let program = files::program();

@@ -11,14 +11,14 @@ use super::{Files, Finding};
 const BROKER_LAYERS: &[&[&str]] = &[
     &["allocator", "base"],
     &["transport"],
-    &["bus", "command", "object_storage"],
+    &["bus", "object_storage"],
     &["auth", "peer"],
     &["client", "route", "gateway", "leafnode", "jetstream"],
     &["mqtt"],
     &["report"],
     &["http", "system"],
     &["server"],
-    &["backup_command", "migrate"],
+    &["cli_loader"],
 ];
 
 /// The layers of a stream, lowest first. They keep the leader out of reach of `state`, which applies commands.
@@ -62,6 +62,7 @@ const CLUSTER_LAYERS: &[&[&str]] = &[
 
 /// Source directories whose top-level modules must not form a cycle.
 const ACYCLIC: &[&str] = &[
+    "broker/cli/src/",
     "crates/engine/src/",
     "crates/jetstream/src/",
     "operator/src/autoscaler/",

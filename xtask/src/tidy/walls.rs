@@ -37,6 +37,7 @@ const ROOMS: &[Room] = &[
         tests_use: &[],
     },
     Room { name: "crd", uses: &["subject", "api"], tests_use: &[] },
+    Room { name: "cli", uses: &["subject", "api", "config", "store", "jetstream", "backup"], tests_use: &[] },
     Room {
         name: "broker",
         uses: &[
@@ -53,6 +54,7 @@ const ROOMS: &[Room] = &[
             "backup",
             "engine",
             "routing",
+            "cli",
         ],
         tests_use: &["testkit"],
     },

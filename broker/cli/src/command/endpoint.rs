@@ -8,8 +8,7 @@ use config::options::{Certificate, Tls};
 use percent_encoding::percent_decode_str;
 
 use super::terminal::Usage;
-use crate::base::text_file;
-use crate::transport::tls;
+use crate::loader::Loader;
 
 const FILES: [(&str, &str); 5] = [
     ("creds", "Credentials file with a user JWT"),
@@ -89,10 +88,11 @@ impl EndpointFlags {
 
 /// Errors name files, never their content.
 pub(super) fn connect_options(
+    loader: &dyn Loader,
     endpoint: &Endpoint,
     addresses: &[ServerAddr],
 ) -> Result<ConnectOptions, String> {
-    let read = |path: &Path| text_file::read(path).map_err(|e| format!("{}: {e}", path.display()));
+    let read = |path: &Path| loader.text(path).map_err(|e| format!("{}: {e}", path.display()));
     let decode = |text: &str| percent_decode_str(text).decode_utf8_lossy().into_owned();
     // Credentials go only to the servers that the user named.
     let mut options = ConnectOptions::new().ignore_discovered_servers();
@@ -120,8 +120,7 @@ pub(super) fn connect_options(
     if endpoint.ca.is_some() || !certificates.is_empty() {
         // The server's own loader accepts more encodings of these files than that of `async-nats`.
         let settings = Tls { ca_file: endpoint.ca.as_deref().map(name), certificates, ..Tls::default() };
-        let connector = tls::Connector::new(&settings, &[]).map_err(|error| error.to_string())?;
-        options = options.tls_client_config(connector.client_config()).require_tls(true);
+        options = options.tls_client_config(loader.tls_client(&settings)?).require_tls(true);
     }
     if endpoint.tls_first {
         options = options.tls_first();

@@ -14,6 +14,7 @@ use super::options::Export;
 use super::output::{Progress, counted, printable, size};
 use super::reader;
 use crate::command::print;
+use crate::loader::Loader;
 
 /// File systems allow 255 bytes, and a shortened name gets a hash.
 const NAME_BYTES_MAX: usize = 200;
@@ -21,11 +22,11 @@ const NAME_BYTES_MAX: usize = 200;
 /// A directory that is removed when it is dropped, unless it has been renamed.
 struct Partial(PathBuf);
 
-pub(super) async fn run(options: &Export) -> Result<(), Error> {
+pub(super) async fn run(loader: &dyn Loader, options: &Export) -> Result<(), Error> {
     let directory = &options.directory;
     let name = directory.file_name().filter(|_| directory.symlink_metadata().is_err());
     let name = name.ok_or_else(|| Error::Failed(format!("{directory:?} exists; name a new directory")))?;
-    let cluster = reader::open_cluster(&options.source).await?;
+    let cluster = reader::open_cluster(loader, &options.source).await?;
     let (Selection { points, .. }, lost) = reader::select(&cluster, &options.source).await?;
     if let Some(error) = lost.into_iter().next() {
         return Err(error.into());

@@ -3,12 +3,8 @@
 use std::io;
 use std::path::PathBuf;
 
-use crate::object_storage::OpenError;
-
 #[derive(Debug, thiserror::Error)]
 pub(super) enum Error {
-    #[error(transparent)]
-    Open(#[from] OpenError),
     #[error(transparent)]
     Backup(#[from] backup::Error),
     #[error("cannot write {0:?}: {1}")]

@@ -7,12 +7,13 @@ use futures::{StreamExt as _, TryStreamExt as _, stream};
 use jetstream::api_time;
 use store::Timestamp;
 
+use super::clock;
 use super::error::Error;
 use super::options::List;
 use super::output::{Progress, size, table};
 use super::reader;
-use crate::base::clock;
 use crate::command::print;
+use crate::loader::Loader;
 
 const PARALLEL_STREAMS: usize = 16;
 
@@ -23,8 +24,8 @@ struct Lister {
     dirs: Vec<StreamDir>,
 }
 
-pub(super) async fn run(options: &List) -> Result<(), Error> {
-    let repository = options.storage.open()?;
+pub(super) async fn run(loader: &dyn Loader, options: &List) -> Result<(), Error> {
+    let repository = options.storage.open(loader)?;
     let mut ids = backup::clusters(&repository).await?;
     ids.retain(|id| options.cluster_id.is_none_or(|wanted| wanted == *id));
     if ids.is_empty() {

@@ -8,17 +8,21 @@ use bytes::Bytes;
 use jetstream::{api_time, timestamp};
 use store::Timestamp;
 
+use super::clock;
 use super::options::Source;
 use super::output::printable;
-use crate::base::clock;
 use crate::command::print;
+use crate::loader::Loader;
 
 /// A long download survives an outage of this many pauses.
 const RETRIES_MAX: u32 = 12;
 const RETRY_PAUSE: Duration = Duration::from_secs(5);
 
-pub(super) async fn open_cluster(source: &Source) -> Result<Cluster, super::error::Error> {
-    let repository = source.storage.open()?;
+pub(super) async fn open_cluster(
+    loader: &dyn Loader,
+    source: &Source,
+) -> Result<Cluster, super::error::Error> {
+    let repository = source.storage.open(loader)?;
     let id = match source.cluster_id {
         Some(id) => id,
         None => backup::source_cluster(&repository, None).await?,

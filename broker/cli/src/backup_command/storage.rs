@@ -1,16 +1,12 @@
 //! The flags that say where the bucket is. The comments on them are their help texts.
 
-use std::sync::Arc;
-
 use backup::Repository;
 use clap::{ArgGroup, Args};
 use config::Secret;
-use config::flags::Overrides;
 use config::options::{ObjectStorage, SecretSource, StorageCredentials};
 
 use super::error::Error;
-use crate::object_storage::{self, Material};
-use crate::server::Loaded;
+use crate::loader::Loader;
 
 const KEY_FLAGS: [&str; 3] = ["access_key_id_file", "secret_access_key_file", "session_token_file"];
 
@@ -53,15 +49,14 @@ pub(super) struct Storage {
 
 impl Storage {
     /// Reads the files and creates the client.
-    pub(super) fn open(&self) -> Result<Repository, Error> {
+    pub(super) fn open(&self, loader: &dyn Loader) -> Result<Repository, Error> {
         let env = |name: &str| std::env::var(name).ok().filter(|value| !value.is_empty());
         let described = match &self.config {
-            Some(path) => configured(path),
+            Some(path) => configured(loader, path),
             None => self.flags(env).map(|storage| (storage, None)),
         };
         let (storage, key_file) = described.map_err(Error::Failed)?;
-        let material = Material::read(&storage, self.key_file.as_deref().or(key_file.as_deref()), env)?;
-        Ok(Repository::new(object_storage::open(&material)?, material.keys(), Arc::default()))
+        loader.repository(&storage, self.key_file.as_deref().or(key_file.as_deref())).map_err(Error::Failed)
     }
 
     fn flags(&self, env: impl Fn(&str) -> Option<String>) -> Result<ObjectStorage, String> {
@@ -92,10 +87,9 @@ impl Storage {
 }
 
 /// The bucket and the key file in a server's configuration.
-fn configured(path: &str) -> Result<(ObjectStorage, Option<String>), String> {
-    let (loaded, _) = Loaded::read(Some(path.to_owned()), Overrides::default())
-        .map_err(|errors| errors.iter().map(ToString::to_string).collect::<Vec<_>>().join("\n"))?;
-    let backup = loaded.options.jetstream.backup.map(|backup| (backup.storage, backup.key_file));
+fn configured(loader: &dyn Loader, path: &str) -> Result<(ObjectStorage, Option<String>), String> {
+    let backup =
+        loader.server_options(path)?.jetstream.backup.map(|backup| (backup.storage, backup.key_file));
     backup.ok_or_else(|| format!("{path} has no backup block in its jetstream block; add one, or use --url"))
 }
 

@@ -20,9 +20,11 @@ mod verify;
 
 use std::process::ExitCode;
 
-use options::Options;
+use self::options::Options;
+use crate::loader::Loader;
 
 /// Runs the command with the arguments after `migrate`.
-pub fn run(arguments: &[String]) -> ExitCode {
-    crate::command::run(Options::parse(arguments, |name| std::env::var(name).ok()), driver::run)
+pub fn run(arguments: &[String], loader: &dyn Loader) -> ExitCode {
+    let options = Options::parse(arguments, |name| std::env::var(name).ok());
+    crate::command::run(options, async |options| driver::run(loader, options).await)
 }

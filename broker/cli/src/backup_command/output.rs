@@ -2,7 +2,6 @@
 
 use std::time::{Duration, Instant};
 
-use crate::base::clock;
 use crate::command::print;
 
 const PROGRESS_EVERY: Duration = Duration::from_secs(2);
@@ -15,13 +14,13 @@ pub(super) struct Progress {
 
 impl Progress {
     pub(super) fn new() -> Self {
-        Self { printed: clock::now(), line: String::new() }
+        Self { printed: Instant::now(), line: String::new() }
     }
 
     pub(super) fn show(&mut self, line: String) {
         if self.printed.elapsed() >= PROGRESS_EVERY && line != self.line {
             print(&printable(&line));
-            (self.printed, self.line) = (clock::now(), line);
+            (self.printed, self.line) = (Instant::now(), line);
         }
     }
 }

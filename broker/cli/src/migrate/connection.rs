@@ -15,6 +15,7 @@ use tokio::sync::Semaphore;
 use super::error::{Error, unless};
 use super::snapshot::Snapshot;
 use crate::command::{ApiClient, Endpoint, RequestError};
+use crate::loader::Loader;
 
 /// Expected bytes of the messages that are being read. It stays well below a server's `max_pending`.
 const READ_BYTES_MAX: u32 = 16 << 20;
@@ -31,8 +32,12 @@ pub(super) struct Connection {
 }
 
 impl Connection {
-    pub(super) async fn open(endpoint: &Endpoint, side: &'static str) -> Result<Self, Error> {
-        let client = ApiClient::open(endpoint, "myelin migrate", side).await;
+    pub(super) async fn open(
+        loader: &dyn Loader,
+        endpoint: &Endpoint,
+        side: &'static str,
+    ) -> Result<Self, Error> {
+        let client = ApiClient::open(loader, endpoint, "myelin migrate", side).await;
         let client =
             client.map_err(|reason| Error::Failed(format!("{side} (--{}): {reason}", endpoint.flag)))?;
         Ok(Self { client, side, reads: Semaphore::new(READ_BYTES_MAX as usize) })

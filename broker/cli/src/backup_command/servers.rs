@@ -1,6 +1,6 @@
 //! Requests to the backup API.
 
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use api::error::jetstream::ErrorCode;
 use serde::Serialize;
@@ -9,8 +9,8 @@ use serde::de::DeserializeOwned;
 use super::error::Error;
 use super::options::Options;
 use super::output::printable;
-use crate::base::clock;
 use crate::command::{ApiClient, RequestError, print};
+use crate::loader::Loader;
 
 /// The pause between two polls. A server delays its answer for up to a second more.
 pub(super) const POLL_PAUSE: Duration = Duration::from_millis(250);
@@ -20,9 +20,9 @@ const UNAVAILABLE_MAX: Duration = Duration::from_secs(120);
 pub(super) struct Servers(ApiClient);
 
 impl Servers {
-    pub(super) async fn open(options: &Options) -> Result<Self, Error> {
+    pub(super) async fn open(loader: &dyn Loader, options: &Options) -> Result<Self, Error> {
         let Some(endpoint) = &options.endpoint else { unreachable!("parsing requires it for this action") };
-        let client = ApiClient::open(endpoint, "myelin backup", "server").await;
+        let client = ApiClient::open(loader, endpoint, "myelin backup", "server").await;
         let client = client.map_err(|reason| Error::Failed(format!("--server: {reason}")))?;
         if !client.is_myelin() {
             return Err(Error::Failed(
@@ -39,7 +39,7 @@ impl Servers {
         body: &impl Serialize,
     ) -> Result<T, Error> {
         let Ok(body) = serde_json::to_string(body) else { unreachable!("plain data has a JSON form") };
-        let (path, began) = (format!("BACKUP.{verb}"), clock::now());
+        let (path, began) = (format!("BACKUP.{verb}"), Instant::now());
         loop {
             let reason = match self.0.request(&path, body.clone().into()).await {
                 Ok(answer) => return Ok(answer),

@@ -12,6 +12,7 @@ use tokio::sync::broadcast;
 
 use super::endpoint::{Endpoint, connect_options};
 use super::terminal::print;
+use crate::loader::Loader;
 
 /// Each further attempt waits twice as long, so that large answers get through a slow link.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
@@ -44,14 +45,19 @@ struct Envelope {
 
 impl ApiClient {
     /// Connects as `name`. Connection events are printed after `label`.
-    pub(crate) async fn open(endpoint: &Endpoint, name: &str, label: &'static str) -> Result<Self, String> {
+    pub(crate) async fn open(
+        loader: &dyn Loader,
+        endpoint: &Endpoint,
+        name: &str,
+        label: &'static str,
+    ) -> Result<Self, String> {
         let urls = endpoint.urls.iter().flat_map(|urls| urls.split(','));
         let addresses: Result<Vec<ServerAddr>, _> = urls.map(|url| url.trim().parse()).collect();
         let addresses = addresses.map_err(|error| error.to_string())?;
         if addresses.iter().any(ServerAddr::is_websocket) {
             return Err("WebSocket URLs are not supported; use nats:// or tls://".to_owned());
         }
-        let options = connect_options(endpoint, &addresses)?.name(name);
+        let options = connect_options(loader, endpoint, &addresses)?.name(name);
         let violations = broadcast::Sender::new(VIOLATIONS_MAX);
         let reported = violations.clone();
         let options = options.event_callback(move |event| {

@@ -8,8 +8,8 @@ use api::jetstream::backup::{CLOCK_SKEW_MAX, NAME_BYTES_MAX, StreamSelection, is
 use backup::ClusterId;
 use clap::{Args, Command, FromArgMatches as _, Subcommand};
 
+use super::clock;
 use super::storage::Storage;
-use crate::base::clock;
 use crate::command::{Endpoint, EndpointFlags, Usage, parse_arguments};
 
 const SERVERS: EndpointFlags = EndpointFlags { urls: "server", prefix: "", variable: "MYELIN_BACKUP_SERVER" };

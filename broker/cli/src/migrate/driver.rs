@@ -17,6 +17,7 @@ use super::plan::{self, Renames, Step};
 use super::snapshot::Snapshot;
 use super::{fence, verify};
 use crate::command::print;
+use crate::loader::Loader;
 
 /// Streams that are worked on at the same time.
 const STREAMS_AT_ONCE: usize = 8;
@@ -69,14 +70,14 @@ struct Migration<'a> {
     reset: Mutex<BTreeSet<String>>,
 }
 
-pub(super) async fn run(options: &Options) -> Result<(), Error> {
-    let source = Connection::open(&options.from, "source").await?;
+pub(super) async fn run(loader: &dyn Loader, options: &Options) -> Result<(), Error> {
+    let source = Connection::open(loader, &options.from, "source").await?;
     if options.mode == Mode::Rollback {
         rollback(&source, selected(&source, &options.selection).await?).await?;
         print("The source takes publishes again. Messages published to the target are not copied back.");
         return Ok(());
     }
-    let target = Connection::open(&options.to, "target").await?;
+    let target = Connection::open(loader, &options.to, "target").await?;
     if !target.is_myelin() {
         return Err(Error::Failed("the target (--to) is not a Myelin server".to_owned()));
     }

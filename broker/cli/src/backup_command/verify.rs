@@ -12,6 +12,7 @@ use super::options::Verify;
 use super::output::{Progress, counted, printable, size};
 use super::reader;
 use crate::command::print;
+use crate::loader::Loader;
 
 const PARALLEL_STREAMS: usize = 8;
 /// Larger points are read one at a time, which bounds memory.
@@ -28,8 +29,8 @@ struct Verifier {
     large: Mutex<()>,
 }
 
-pub(super) async fn run(options: &Verify) -> Result<(), Error> {
-    let (cluster, names) = (reader::open_cluster(&options.source).await?, &options.source.streams);
+pub(super) async fn run(loader: &dyn Loader, options: &Verify) -> Result<(), Error> {
+    let (cluster, names) = (reader::open_cluster(loader, &options.source).await?, &options.source.streams);
     let mut lost = Vec::new();
     // Each stream's directory, with its one chosen point or `None` for all.
     let streams: Vec<_> = if options.all_points {

@@ -1,5 +1,6 @@
 //! `myelin backup`: `create` and `restore` poll the servers' API, while `list`, `verify` and `export` read the bucket.
 
+mod clock;
 mod create;
 mod error;
 mod export;
@@ -20,26 +21,28 @@ use self::error::Error;
 use self::options::{Action, Options};
 use self::restore::Restoration;
 use self::servers::Servers;
+use crate::loader::Loader;
 
 /// Runs the command with the arguments after `backup`.
-pub fn run(arguments: &[String]) -> ExitCode {
-    crate::command::run(Options::parse(arguments, |name| std::env::var(name).ok()), execute)
+pub fn run(arguments: &[String], loader: &dyn Loader) -> ExitCode {
+    let options = Options::parse(arguments, |name| std::env::var(name).ok());
+    crate::command::run(options, async |options| execute(loader, options).await)
 }
 
-async fn execute(options: &Options) -> Result<(), Error> {
+async fn execute(loader: &dyn Loader, options: &Options) -> Result<(), Error> {
     match &options.action {
-        Action::Create(create) => create::run(&Servers::open(options).await?, create).await,
+        Action::Create(create) => create::run(&Servers::open(loader, options).await?, create).await,
         Action::Restore(restore) => {
-            let servers = Servers::open(options).await?;
+            let servers = Servers::open(loader, options).await?;
             let mut restoration = Restoration::new(&servers, restore);
             match until_interrupted(restoration.run()).await {
                 Err(Error::Interrupted) => restoration.cancel("interrupted").await,
                 result => result,
             }
         }
-        Action::List(list) => list::run(list).await,
-        Action::Verify(verify) => verify::run(verify).await,
-        Action::Export(export) => until_interrupted(export::run(export)).await,
+        Action::List(list) => list::run(loader, list).await,
+        Action::Verify(verify) => verify::run(loader, verify).await,
+        Action::Export(export) => until_interrupted(export::run(loader, export)).await,
     }
 }
 
