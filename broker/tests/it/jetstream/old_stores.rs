@@ -14,8 +14,9 @@ use std::path::Path;
 use std::process::Command;
 
 use serde_json::{Value, json};
-use testkit::Builder;
+use tempfile::TempDir;
 use testkit::jetstream::JetStream;
+use testkit::{Builder, Server};
 
 use crate::target;
 
@@ -29,15 +30,32 @@ async fn an_encrypted_store_with_wal_version_2_opens_whole() {
     opens_whole("wal2-encrypted.tar.gz", "key: fixture").await;
 }
 
-async fn opens_whole(fixture: &str, options: &str) {
+/// Commit de450b00 wrote the fixture: `all` has sourced the three messages of `orders`, and has deleted the last one.
+#[tokio::test]
+async fn a_source_position_without_earlier_origins_is_kept() {
     if !target().is_myelin() {
         return;
     }
+    let (_store, server) = start_on("source-position.tar.gz", "").await;
+    let mut js = JetStream::connect(&server).await;
+    assert_eq!(js.publish("orders", "new").await, 4);
+    js.until("STREAM.INFO.all", "it has a new message", |info| info["state"]["last_seq"] != 3).await;
+    assert_eq!(get(&mut js, "all", json!({"seq": 4})).await, "new");
+}
+
+async fn start_on(fixture: &str, options: &str) -> (TempDir, Server) {
     let store = tempfile::tempdir().unwrap();
     let archive = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/it/jetstream/fixtures").join(fixture);
     assert!(Command::new("tar").arg("-xzf").arg(archive).current_dir(&store).status().unwrap().success());
     let config = format!("jetstream {{ store_dir: \"{}\"\n{options} }}\n", store.path().display());
-    let mut server = Builder::new(&target()).config(config).monitoring().start().await;
+    (store, Builder::new(&target()).config(config).monitoring().start().await)
+}
+
+async fn opens_whole(fixture: &str, options: &str) {
+    if !target().is_myelin() {
+        return;
+    }
+    let (_store, mut server) = start_on(fixture, options).await;
     for start in 0..3 {
         let mut js = JetStream::connect(&server).await;
         check_streams(&mut js).await;
