@@ -36,6 +36,6 @@ pub use error::Error;
 pub use history::{History, Outcome, Upload};
 pub use manifest::{Epoch, Manifest};
 pub use names::{ClusterId, Hold, ListName, PointName, StreamDir, StreamId};
-pub use repository::{Listing, Repository, Stats};
+pub use repository::{Listing, Repository, Retry, Stats};
 pub use retention::{Policy, prune, sweep};
 pub use selection::{Point, Selection, copy_config, source_cluster};

@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
 use bytes::Bytes;
+use futures::channel::{mpsc, oneshot};
 use store::Timestamp;
 use store::crypt::KeyId;
 
@@ -32,6 +33,17 @@ pub struct Repository {
     bucket: Arc<dyn Bucket>,
     keys: Arc<Keys>,
     stats: Arc<Stats>,
+    retries: Option<mpsc::UnboundedSender<Retry>>,
+}
+
+/// A read that has failed with a transient error. It is repeated when this is dropped.
+#[derive(Debug)]
+pub struct Retry {
+    /// The last error.
+    pub error: Error,
+    /// How often this read has failed.
+    pub failures: u32,
+    _resume: oneshot::Sender<()>,
 }
 
 /// The objects of one stream, each kind in ascending order.
@@ -53,7 +65,14 @@ impl Listing {
 impl Repository {
     /// A repository that counts its requests in `stats`.
     pub fn new(bucket: Arc<dyn Bucket>, keys: Arc<Keys>, stats: Arc<Stats>) -> Self {
-        Self { bucket, keys, stats }
+        Self { bucket, keys, stats, retries: None }
+    }
+
+    /// A repository whose reads and listings wait out transient errors, so that a long search need not start again.
+    /// The receiver paces them, and holds at most one item per open request.
+    pub fn with_retries(&self) -> (Self, mpsc::UnboundedReceiver<Retry>) {
+        let (sender, receiver) = mpsc::unbounded();
+        (Self { retries: Some(sender), ..self.clone() }, receiver)
     }
 
     /// The URL of an object or directory.
@@ -76,6 +95,30 @@ impl Repository {
         result.map_err(|cause| Error::Request { operation, object: self.url(key), cause })
     }
 
+    /// Finishes a request that `repeat` can start again.
+    async fn read<T>(
+        &self,
+        operation: &'static str,
+        key: &str,
+        mut request: Pending<T>,
+        repeat: impl Fn() -> Pending<T>,
+    ) -> Result<T, Error> {
+        let mut failures = 0;
+        loop {
+            let (error, retries) = match (self.finish(operation, key, request).await, &self.retries) {
+                (Err(error), Some(retries)) if error.is_transient() => (error, retries),
+                (result, _) => return result,
+            };
+            failures += 1;
+            let (sender, resumed) = oneshot::channel();
+            let retry = Retry { error, failures, _resume: sender };
+            retries.unbounded_send(retry).map_err(|unsent| unsent.into_inner().error)?;
+            // The sender is only ever dropped.
+            let _ = resumed.await;
+            request = repeat();
+        }
+    }
+
     pub(crate) async fn put(&self, key: &str, content: Vec<u8>) -> Result<(), Error> {
         let body = self.keys.seal(key, content).map_err(|error| Error::Stream(error.to_string()))?;
         let bytes = body.len() as u64;
@@ -91,7 +134,8 @@ impl Repository {
     ) -> impl Future<Output = Result<(Bytes, Option<KeyId>), Error>> + Send + use<> {
         let (this, request) = (self.clone(), self.bucket.get(&key));
         async move {
-            let (body, object) = (this.finish("read", &key, request).await?, this.url(&key));
+            let body = this.read("read", &key, request, || this.bucket.get(&key)).await?;
+            let object = this.url(&key);
             match body {
                 Some(body) => this.keys.open(&key, &object, &body),
                 None => Err(Error::Missing { object }),
@@ -100,11 +144,13 @@ impl Repository {
     }
 
     pub(crate) async fn objects(&self, directory: &str) -> Result<Vec<String>, Error> {
-        self.finish("list", directory, self.bucket.objects(directory)).await
+        let start = || self.bucket.objects(directory);
+        self.read("list", directory, start(), start).await
     }
 
     pub(crate) async fn directories(&self, directory: &str) -> Result<Vec<String>, Error> {
-        self.finish("list", directory, self.bucket.directories(directory)).await
+        let start = || self.bucket.directories(directory);
+        self.read("list", directory, start(), start).await
     }
 
     pub(crate) async fn delete(&self, keys: Vec<String>) -> Result<(), Error> {

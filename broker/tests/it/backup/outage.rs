@@ -1,5 +1,8 @@
 //! A server whose bucket is down, or refuses it.
 
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
+
 use super::*;
 
 async fn metric(server: &Server, name: &str) -> f64 {
@@ -38,6 +41,36 @@ async fn publishes_continue_while_the_bucket_is_down_and_the_backup_catches_up()
     let request = json!({"id": "after", "streams": [{"account": "$G", "name": "orders"}]});
     poll(&server, "RESTORE", request, |answer| answer["state"] == "completed").await;
     assert_eq!(messages(&mut js, "orders").await, expected);
+}
+
+#[tokio::test]
+async fn a_restore_repeats_only_the_read_that_has_failed() {
+    let Some(s3) = S3::start().await else { return };
+    let mock = mock::Mock::start(s3.address()).await;
+    let server = builder(&mock.endpoint, "").start().await;
+    let (mut js, names) = (JetStream::connect(&server).await, ["healthy", "throttled"]);
+    for name in names {
+        stream(&mut js, name, 1).await;
+    }
+    create(&server, "first").await;
+    for name in names {
+        js.ok(&format!("STREAM.DELETE.{name}"), Value::Null).await;
+    }
+    // The S3 client makes four attempts itself, so the restore sees two failures.
+    let (reads, mut refusals) = (Arc::new(AtomicUsize::new(0)), 0..8);
+    let counted = Arc::clone(&reads);
+    mock.answer(move |head| {
+        let reads_point = |name| head.starts_with("GET") && head.contains("/point.") && head.contains(name);
+        counted.fetch_add(reads_point("healthy").into(), Relaxed);
+        mock::error(503, "SlowDown", "").filter(|_| reads_point("throttled") && refusals.next().is_some())
+    });
+    let request = json!({"id": "r", "backup": "first"});
+    poll(&server, "RESTORE", request.clone(), |answer| answer["message"].to_string().contains("SlowDown"))
+        .await;
+    let answer = poll(&server, "RESTORE", request, |answer| answer["state"] == "completed").await;
+    assert_eq!(answer["streams_done"], 2);
+    // One read looks for mirrors, and one restores the stream.
+    assert_eq!(reads.load(Relaxed), 2);
 }
 
 #[tokio::test]

@@ -26,7 +26,10 @@ const SMALL_BYTES_MAX: u64 = 1 << 20;
 const SETTLE_POLL: Duration = Duration::from_millis(50);
 /// For the errors whose texts are those of nats-server, and name no remedy.
 const REMEDIES: [(ErrorCode, &str); 3] = [
-    (ErrorCode::STORAGE_RESOURCES_EXCEEDED, "raise the account's max_file or the server's max_file_store"),
+    (
+        ErrorCode::STORAGE_RESOURCES_EXCEEDED,
+        "raise the account's max_file (disk_storage in a JWT) or the server's max_file_store",
+    ),
     (ErrorCode::MAXIMUM_STREAMS_LIMIT, "raise the account's max_streams"),
     (ErrorCode::STREAM_SUBJECT_OVERLAP, "change that stream's subjects, or restore a copy"),
 ];

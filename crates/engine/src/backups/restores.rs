@@ -4,7 +4,7 @@ use std::cell::RefCell;
 use std::collections::BTreeSet;
 
 use api::jetstream::backup::{LISTED_MAX, Restore, Restored, State};
-use backup::{Cluster, ClusterId, Error, Selection};
+use backup::{Cluster, ClusterId, Error, Repository, Retry, Selection};
 use futures::lock::Mutex;
 use futures::{StreamExt as _, stream};
 
@@ -71,7 +71,7 @@ impl RestoreJob {
                 Ok(targets) => targets,
                 Err(error) => {
                     let mut status = self.status.borrow_mut();
-                    status.state = if error.is_transient() { State::Running } else { State::Failed };
+                    status.state = State::Failed;
                     return status.message = error.to_string();
                 }
             },
@@ -87,8 +87,23 @@ impl RestoreJob {
         self.conclude(results.filter_map(std::future::ready).collect().await);
     }
 
+    /// The search reads objects of every stream, so it repeats only the requests that fail.
     async fn find_targets(&self, cx: &Context) -> Result<Vec<Target>, Error> {
-        let (request, repository, now) = (&self.request, &cx.cluster.repository, cx.now().wall);
+        let (repository, retries) = cx.cluster.repository.with_retries();
+        let pause = async |retry: Retry| {
+            self.status.borrow_mut().message = retry.error.to_string();
+            cx.sleep(cx.retry_delay(retry.failures) / 10).await;
+            drop(retry);
+        };
+        // Dropping the repository ends `retries`.
+        let search = async move { self.select_points(cx, &repository).await };
+        let (targets, ()) = futures::future::join(search, retries.for_each_concurrent(None, &pause)).await;
+        self.status.borrow_mut().message.clear();
+        targets
+    }
+
+    async fn select_points(&self, cx: &Context, repository: &Repository) -> Result<Vec<Target>, Error> {
+        let (request, now) = (&self.request, cx.now().wall);
         let id = match request.source_cluster_id.parse() {
             Ok(id) => id,
             Err(_) if request.bootstrap => backup::source_cluster(repository, Some(cx.cluster.id)).await?,
@@ -129,7 +144,7 @@ impl RestoreJob {
             }
         };
         let mut targets: Vec<_> = points.into_iter().enumerate().map(target).collect();
-        find_mirrored(repository, &mut targets).await?;
+        find_mirrored(repository, &mut targets).await;
         Ok(targets)
     }
 
