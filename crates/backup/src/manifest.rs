@@ -60,18 +60,14 @@ impl Manifest {
 
     /// The lineage of a stream that is restored `now` from this point, which was taken at `taken`.
     pub fn lineage(&self, taken: Timestamp, now: Timestamp) -> Lineage {
-        // A stream that has lost all its messages has a new identity, and nothing in common with its ancestors.
-        let (began, earlier) = match self.epoch {
-            Epoch(_, 0) => (self.stream.created, Lineage::of_stream(&self.config)),
-            Epoch(_, emptied) => (emptied, None),
-        };
+        let Epoch(_, emptied) = self.epoch;
+        let (began, earlier) = Lineage::identify(&self.config, self.stream.created, emptied);
         // A mirror fetches its later messages again.
         let undone = match self.config.mirror {
             Some(_) => Timestamp(0)..Timestamp(0),
             None => taken.max(jetstream::timestamp(self.state.last_ts))..now,
         };
-        let ancestor =
-            Ancestor { identity: identity(Timestamp(began)), sequence: self.state.last_seq, undone };
+        let ancestor = Ancestor { identity: identity(began), sequence: self.state.last_seq, undone };
         earlier.unwrap_or_default().with(ancestor)
     }
 

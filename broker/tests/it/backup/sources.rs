@@ -33,7 +33,7 @@ async fn restore(server: &Server, js: &mut JetStream, backup: &str, deleted: &[&
 /// Creates the backup `second`, in which `orders` has three messages and `all` has four.
 async fn back_up_ahead_of_origin(s3: &S3, server: &mut Server, js: &mut JetStream) {
     create(server, "first").await;
-    server.reload(&config(&s3.endpoint(), "exclude: [\"*/orders\"]")).await.unwrap();
+    server.reload(&config(&s3.endpoint(), "exclude: [\"*/orders*\"]")).await.unwrap();
     poll(server, "INFO", Value::Null, |info| info["streams"] == 1).await;
     assert_eq!(next_sourced(js).await, 4);
     create(server, "second").await;
@@ -93,6 +93,26 @@ async fn a_source_continues_when_only_its_origin_is_restored() {
 }
 
 #[tokio::test]
+async fn a_source_remembers_its_earlier_origins_across_a_restart_and_its_own_restore() {
+    let Some(s3) = S3::start().await else { return };
+    let mut server = server(&s3).await;
+    let mut js = JetStream::connect(&server).await;
+    create_pair(&mut js).await;
+    create(&server, "first").await;
+    restore(&server, &mut js, "first", &["orders"]).await;
+    assert_eq!(next_sourced(&mut js).await, 4);
+    server.stop().await;
+    server.restart().await;
+    js = JetStream::connect(&server).await;
+    // Without the messages, their headers cannot supply the positions.
+    js.ok("STREAM.PURGE.all", Value::Null).await;
+    create(&server, "second").await;
+    restore(&server, &mut js, "second", &["all"]).await;
+    restore(&server, &mut js, "first", &["orders"]).await;
+    assert_eq!(next_sourced(&mut js).await, 5);
+}
+
+#[tokio::test]
 async fn a_source_that_is_restored_after_its_origin_stores_no_message_twice() {
     let Some(s3) = S3::start().await else { return };
     let server = server(&s3).await;
@@ -132,6 +152,20 @@ async fn a_mirror_that_was_ahead_of_its_origins_point_misses_no_new_message() {
     restore(&server, &mut js, "second", &["all", "orders"]).await;
     assert_eq!(next_sourced(&mut js).await, 5);
     assert_eq!((messages(&mut js, "orders").await.len(), messages(&mut js, "all").await.len()), (4, 5));
+}
+
+#[tokio::test]
+async fn the_last_mirror_of_a_chain_misses_no_new_message() {
+    let Some(s3) = S3::start().await else { return };
+    let mut server = server(&s3).await;
+    let mut js = JetStream::connect(&server).await;
+    stream(&mut js, "orders", 3).await;
+    js.stream(json!({"name": "orders-mirror", "mirror": {"name": "orders"}})).await;
+    js.stream(json!({"name": "all", "mirror": {"name": "orders-mirror"}})).await;
+    js.until("STREAM.INFO.all", "it has caught up", |info| info["state"]["last_seq"] == 3).await;
+    back_up_ahead_of_origin(&s3, &mut server, &mut js).await;
+    restore(&server, &mut js, "second", &["all", "orders-mirror", "orders"]).await;
+    assert_eq!(next_sourced(&mut js).await, 5);
 }
 
 #[tokio::test]

@@ -107,15 +107,14 @@ impl Ctx {
     /// Adds the stream's identity and lineage to the answer. Returns the identity, which changes when sequences start again.
     pub(super) fn identify(&mut self, stream: &StreamEntry) -> String {
         let asset = stream.asset.load();
-        let emptied = asset.assignment.emptied;
-        let mut began = if emptied == 0 { asset.created } else { emptied };
+        let (mut began, lineage) = Lineage::identify(&asset.config, asset.created, asset.assignment.emptied);
         if asset.config.storage == Storage::Memory && !self.shared.cluster.load().is_registered {
-            began = began.max(self.shared.started.0);
+            began = began.max(self.shared.started);
         }
-        let identity = jetstream::source::identity(store::Timestamp(began));
+        let identity = jetstream::source::identity(began);
         let mut headers = codec::header::Builder::new(64);
         headers.line(b"Nats-Stream-Identity", identity.as_bytes());
-        if let Some(lineage) = Lineage::of_stream(&asset.config).filter(|_| emptied == 0) {
+        if let Some(lineage) = lineage {
             headers.line(LINEAGE_HEADER.as_bytes(), lineage.to_string().as_bytes());
         }
         self.headers = headers.finish();

@@ -13,6 +13,9 @@ pub struct SourcePosition {
     pub sequence: u64,
     /// The origin's identity. If it is empty, the source accepts the origin that it finds.
     pub identity: String,
+    /// The identity and last sequence of earlier streams of the origin's name, newest first.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub earlier: Vec<(Box<str>, u64)>,
 }
 
 /// A consumer.

@@ -5,8 +5,8 @@ use codec::header;
 
 use super::context::Context;
 use super::delivery::Delivery;
-use super::lineage::{ANCESTORS_MAX, Lineage};
-use super::mark::Position;
+use super::lineage::Lineage;
+use super::mark::{EarlierOrigins, Position};
 use super::message::Kind;
 use super::origin::{self, Start};
 use crate::clock::api_time;
@@ -36,13 +36,12 @@ pub(super) struct Cursor {
     identity: Box<str>,
     /// The origin was recreated, and no consumer exists on the new stream yet.
     is_recreated: bool,
-    /// The last positions in earlier streams of the origin's name, newest first. A restore may bring one back.
-    earlier: Vec<Position>,
+    earlier: EarlierOrigins,
 }
 
 impl Cursor {
-    pub(super) fn new(position: Position) -> Self {
-        Self { sequence: position.sequence, identity: position.identity, ..Self::default() }
+    pub(super) fn new(Position { sequence, identity, earlier }: Position) -> Self {
+        Self { sequence, identity, earlier, ..Self::default() }
     }
 
     pub(super) fn identity(&self) -> &str {
@@ -77,12 +76,10 @@ impl Cursor {
 
     /// Moves behind the messages that the new origin has in common with those read so far.
     fn leave_origin(&mut self, headers: &[u8]) {
-        let identity = std::mem::take(&mut self.identity);
-        self.earlier.insert(0, Position { sequence: self.sequence, identity });
-        self.earlier.truncate(ANCESTORS_MAX);
+        self.earlier.add(std::mem::take(&mut self.identity), self.sequence);
         let lineage = Lineage::of_response(headers);
-        self.sequence =
-            self.earlier.iter().filter_map(|position| lineage.translate(position)).max().unwrap_or(0);
+        let common = self.earlier.0.iter().filter_map(|(identity, last)| lineage.translate(identity, *last));
+        self.sequence = common.max().unwrap_or(0);
     }
 
     /// Moves past a delivery if it is the next one.

@@ -13,12 +13,10 @@ use codec::header;
 use store::Timestamp;
 use store::stream::State;
 
-use super::mark::Position;
+use super::mark::ANCESTORS_MAX;
 
 /// The header with the origin's lineage, in the response to a source or mirror.
 pub const LINEAGE_HEADER: &str = "Myelin-Stream-Lineage";
-/// The most earlier streams that a lineage or a source remembers.
-pub(super) const ANCESTORS_MAX: usize = 8;
 
 /// One restore. As text: `<identity>:<sequence>:<from>:<until>`.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -36,8 +34,14 @@ pub struct Ancestor {
 pub struct Lineage(Vec<Ancestor>);
 
 impl Lineage {
+    /// The time that gives a stream its identity, and its lineage. `emptied` is when it lost all its messages, or zero.
+    /// After such a loss it has nothing in common with its ancestors.
+    pub fn identify(config: &StreamConfig, created: i64, emptied: i64) -> (Timestamp, Option<Self>) {
+        if emptied == 0 { (Timestamp(created), Self::of_stream(config)) } else { (Timestamp(emptied), None) }
+    }
+
     /// The lineage in a stream's metadata.
-    pub fn of_stream(config: &StreamConfig) -> Option<Self> {
+    fn of_stream(config: &StreamConfig) -> Option<Self> {
         Self::parse(config.metadata.get(LINEAGE)?)
     }
 
@@ -67,9 +71,9 @@ impl Lineage {
     }
 
     /// The sequence in this stream that corresponds to a position in an ancestor.
-    pub(super) fn translate(&self, position: &Position) -> Option<u64> {
-        let ancestor = self.0.iter().find(|ancestor| *ancestor.identity == *position.identity)?;
-        Some(position.sequence.min(ancestor.sequence))
+    pub(super) fn translate(&self, identity: &str, sequence: u64) -> Option<u64> {
+        let ancestor = self.0.iter().find(|ancestor| ancestor.identity == identity)?;
+        Some(sequence.min(ancestor.sequence))
     }
 
     /// The restore that has undone a mirror's last message. A mirror stores no identity, but keeps the timestamps of
@@ -108,7 +112,7 @@ mod tests {
         }
         assert!(config.metadata[LINEAGE].starts_with("s10:100:6:7 s9:90:6:7 "));
         let lineage = Lineage::of_stream(&config).unwrap();
-        let at_45 = |identity: &str| lineage.translate(&Position { sequence: 45, identity: identity.into() });
+        let at_45 = |identity: &str| lineage.translate(identity, 45);
         assert_eq!(["s9", "s3", "s2"].map(at_45), [Some(45), Some(30), None]);
     }
 

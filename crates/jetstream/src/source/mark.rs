@@ -15,6 +15,8 @@ pub(crate) const SOURCE: &[u8] = b"Nats-Stream-Source";
 
 /// Version of the item in a checkpoint.
 const VERSION: u8 = 1;
+/// The most earlier streams that a lineage or a source remembers.
+pub(super) const ANCESTORS_MAX: usize = 8;
 
 /// The parsed header: `<stream> <sequence> <filters> <destinations> <subject> [<identity>]`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -76,11 +78,27 @@ pub(crate) struct Position {
     pub(crate) sequence: u64,
     /// Identity of the origin; empty if unknown.
     pub(crate) identity: Box<str>,
+    pub(crate) earlier: EarlierOrigins,
+}
+
+/// The identities of earlier streams of the origin's name, newest first, each with the last sequence that was read from
+/// it. A restore may bring one back.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub(crate) struct EarlierOrigins(pub(crate) Vec<(Box<str>, u64)>);
+
+impl EarlierOrigins {
+    pub(super) fn add(&mut self, identity: Box<str>, sequence: u64) {
+        if !identity.is_empty() {
+            self.0.insert(0, (identity, sequence));
+            self.0.truncate(ANCESTORS_MAX);
+        }
+    }
 }
 
 impl From<Mark<'_>> for Position {
     fn from(mark: Mark<'_>) -> Self {
-        Self { sequence: mark.sequence, identity: String::from_utf8_lossy(mark.identity).into() }
+        let identity = String::from_utf8_lossy(mark.identity).into();
+        Self { sequence: mark.sequence, identity, ..Self::default() }
     }
 }
 
@@ -113,10 +131,11 @@ impl Positions {
         }
         let Ok(index) = std::str::from_utf8(&self.scratch) else { return };
         let Some(position) = self.known.get_mut(index) else { return };
-        position.sequence = mark.sequence;
         if position.identity.as_bytes() != mark.identity {
-            position.identity = String::from_utf8_lossy(mark.identity).into();
+            let identity = String::from_utf8_lossy(mark.identity).into();
+            position.earlier.add(std::mem::replace(&mut position.identity, identity), position.sequence);
         }
+        position.sequence = mark.sequence;
         self.dirty = true;
     }
 
@@ -144,8 +163,19 @@ impl Positions {
         std::mem::take(&mut self.dirty).then(|| self.encode())
     }
 
-    /// The checkpoint item; `None` without sources.
+    /// The checkpoint item; `None` without sources. The earlier origins come last, where older releases ignore them.
     pub(crate) fn encode(&self) -> Option<Bytes> {
+        let mut item = self.encode_current()?;
+        for (index, position) in &self.known {
+            for (identity, sequence) in position.earlier.0.iter().rev() {
+                put_entry(&mut item, index, *sequence, identity);
+            }
+        }
+        Some(item.freeze())
+    }
+
+    /// The item without the earlier origins, which is equal on replicas of different releases.
+    pub(crate) fn encode_current(&self) -> Option<BytesMut> {
         if self.known.is_empty() {
             return None;
         }
@@ -153,11 +183,9 @@ impl Positions {
         item.put_u8(VERSION);
         item.put_u32_le(self.known.len() as u32);
         for (index, position) in &self.known {
-            put_text(&mut item, index);
-            item.put_u64_le(position.sequence);
-            put_text(&mut item, &position.identity);
+            put_entry(&mut item, index, position.sequence, &position.identity);
         }
-        Some(item.freeze())
+        Some(item)
     }
 
     /// Reads the item of a checkpoint. False if it cannot be read.
@@ -166,16 +194,26 @@ impl Positions {
             return false;
         }
         for _ in 0..item.get_u32_le() {
-            let Some(index) = take_text(&mut item) else { return false };
-            if item.len() < 8 {
-                return false;
-            }
-            let sequence = item.get_u64_le();
-            let Some(identity) = take_text(&mut item) else { return false };
-            self.known.insert(index, Position { sequence, identity });
+            let Some((index, sequence, identity)) = take_entry(&mut item) else { return false };
+            self.known.insert(index, Position { sequence, identity, ..Position::default() });
+        }
+        while !item.is_empty() {
+            let Some((index, sequence, identity)) = take_entry(&mut item) else { return false };
+            let Some(position) = self.known.get_mut(&index) else { return false };
+            position.earlier.add(identity, sequence);
         }
         true
     }
+}
+
+fn put_entry(out: &mut BytesMut, index: &str, sequence: u64, identity: &str) {
+    put_text(out, index);
+    out.put_u64_le(sequence);
+    put_text(out, identity);
+}
+
+fn take_entry(item: &mut Bytes) -> Option<(Box<str>, u64, Box<str>)> {
+    Some((take_text(item)?, item.try_get_u64_le().ok()?, take_text(item)?))
 }
 
 fn put_text(out: &mut BytesMut, text: &str) {
@@ -219,14 +257,22 @@ mod tests {
         positions.note(b"O 5 > > o id1");
         positions.note(b"Q 9 > > o");
         positions.note(b"O 3 > > o id2");
-        assert_eq!(positions.get("O > >"), Some(&Position { sequence: 3, identity: "id2".into() }));
+        positions.note(b"O 4 > > o id3");
+        let earlier = EarlierOrigins(vec![("id2".into(), 3), ("id1".into(), 5)]);
+        assert_eq!(positions.get("O > >"), Some(&Position { sequence: 4, identity: "id3".into(), earlier }));
         let item = positions.changes().unwrap().unwrap();
         assert_eq!(positions.changes(), None);
         let mut restored = Positions::default();
         assert!(restored.restore(item.clone()));
         assert_eq!(restored.known, positions.known);
+        let current = positions.encode_current().unwrap().len();
+        let entry_ends = [current, current.midpoint(item.len())];
         for length in 0..item.len() {
-            assert!(!Positions::default().restore(item.slice(..length)), "{length}");
+            assert_eq!(
+                Positions::default().restore(item.slice(..length)),
+                entry_ends.contains(&length),
+                "{length}"
+            );
         }
         assert_eq!(positions.configure(&["P > >".into(), "R > >".into()]), ["R > >".into()]);
         assert_eq!(positions.get("O > >"), None);

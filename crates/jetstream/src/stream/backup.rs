@@ -43,7 +43,7 @@ impl Stream {
     pub fn source_positions(&self) -> Vec<SourcePosition> {
         let position = |source| {
             let own = self.state.positions.get(&index_name(source)).cloned().unwrap_or_default();
-            SourcePosition { sequence: own.sequence, identity: own.identity.into() }
+            SourcePosition { sequence: own.sequence, identity: own.identity.into(), earlier: own.earlier.0 }
         };
         self.config().sources.iter().map(position).collect()
     }

@@ -33,7 +33,7 @@ use crate::snapshot::archive::{CONSUMER, Header, STATE};
 use crate::snapshot::document::{ConsumerDocument, ConsumerState, SourcePosition};
 use crate::snapshot::{self, Entry, Reader, Unpacker};
 use crate::source::index_name;
-use crate::source::mark::Position;
+use crate::source::mark::{EarlierOrigins, Position};
 
 /// Largest JSON document in an archive. A consumer with a million pending acks needs this much.
 const DOCUMENT_BYTES_MAX: usize = 64 << 20;
@@ -238,10 +238,11 @@ impl Restore {
     /// the last chunk.
     pub fn set_source_positions(&mut self, positions: Vec<SourcePosition>) {
         let state = &mut self.stream.state;
-        for (source, SourcePosition { sequence, identity }) in
+        for (source, SourcePosition { sequence, identity, earlier }) in
             state.facts.config.sources.iter().zip(positions)
         {
-            state.positions.set(&index_name(source), Position { sequence, identity: identity.into() });
+            let position = Position { sequence, identity: identity.into(), earlier: EarlierOrigins(earlier) };
+            state.positions.set(&index_name(source), position);
         }
     }
 

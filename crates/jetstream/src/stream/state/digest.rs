@@ -29,7 +29,7 @@ impl ReplicatedState {
         // Until the first entry is applied, the configuration is the local catalogue's.
         if !self.history.is_before_first_entry() {
             digest.bytes(&self.encode_config().unwrap_or_default());
-            digest.bytes(&self.positions.encode().unwrap_or_default());
+            digest.bytes(&self.positions.encode_current().unwrap_or_default());
         }
         let state = self.store.state();
         digest.numbers(&[

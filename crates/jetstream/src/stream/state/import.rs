@@ -40,7 +40,7 @@ impl ReplicatedState {
         let is_current = adjust.last_seq == self.store.state().last_sequence;
         for (source, sequence) in adjust.sources.into_iter().filter(|_| is_current) {
             // Without an identity, the source accepts the origin that it finds after the cutover.
-            self.positions.set(&index_name(&source), Position { sequence, identity: Box::default() });
+            self.positions.set(&index_name(&source), Position { sequence, ..Position::default() });
         }
         if adjust.first_seq > 1 {
             self.purge_up_to(env, Filter::All, adjust.first_seq - 1, RemoveReason::Purged)?;
