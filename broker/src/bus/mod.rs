@@ -61,7 +61,7 @@ pub use link::{Agreement, InterestKey, Link, RemoteInterest};
 pub use link_interest::{CONTROL_LINE_FACTOR, Rejected, Remote};
 pub use link_kind::{Direction, Gateway, GatewayFilter, Kind, Leafnode, Role};
 pub use links::{ClusterName, Conflict, Links};
-pub use mqtt_client::{MqttClient, MqttOptions};
+pub use mqtt_client::{MqttClient, MqttEvent, MqttOptions};
 pub use protocol::peer::FRAME_BYTES_MAX;
 pub use publisher::{DeniedSubject, Envelope, Publisher};
 pub use routing::interest::{Announce, InterestObserver, Side};

@@ -1,6 +1,6 @@
 //! The part of an MQTT connection that publishers use: they write QoS 0 deliveries straight into its buffer.
 
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU8, Ordering};
 use std::sync::{Arc, OnceLock};
 
 use hashbrown::{HashMap, HashSet};
@@ -11,6 +11,7 @@ use protocol::mqtt::headers::{self, Exchange};
 use protocol::mqtt::{Qos, Reason, Version, topic};
 use protocol::peer::ack_reply;
 use serde::{Deserialize, Serialize};
+use tokio::sync::Notify;
 
 use super::Message;
 use super::accounts::{mqtt_copy, request_info};
@@ -30,6 +31,10 @@ pub struct MqttClient {
     pub id: OnceLock<Box<str>>,
     /// Set once the client's version is known.
     pub encoder: OnceLock<Encoder>,
+    /// Wakes the connection's task.
+    pub wake: Arc<Notify>,
+    /// The bits of the [`MqttEvent`]s that the task has not seen.
+    events: AtomicU8,
     is_accepted: AtomicBool,
     is_logged_out: AtomicBool,
     /// Whether `State::holding` has entries. Changed under the lock.
@@ -37,6 +42,15 @@ pub struct MqttClient {
     /// Whether `State::options` has entries. Changed under the lock.
     has_options: AtomicBool,
     state: Mutex<State>,
+}
+
+/// A change that affects a connection's subscriptions.
+#[derive(Debug, Clone, Copy)]
+pub enum MqttEvent {
+    /// The user has new permissions.
+    PermissionsChanged = 1,
+    /// `$MQTT_msgs` was created or restored, so consumers may be missing.
+    StreamCreated = 2,
 }
 
 /// The options of an MQTT 5 subscription that apply to each delivery. They are part of the session record.
@@ -108,10 +122,10 @@ impl MqttClient {
         if is_from_consumer || topic::is_hidden(sid, message.subject) {
             return None;
         }
-        // A message that crossed a service import may have no stored copy in this account.
+        // A message that crossed an import may have no stored copy in this account.
         if headers::qos(message.headers()) != Qos::AtMostOnce
             && self.state.lock().with_consumer.contains(sid)
-            && (!request_info::is_present(message) || mqtt_copy::is_stored(message))
+            && mqtt_copy::has_copy(message)
         {
             return None;
         }
@@ -204,6 +218,20 @@ impl MqttClient {
     pub fn accept(&self, out: &Outbound, terms: &Terms<'_>) {
         self.is_accepted.store(true, Ordering::Release);
         out.append(&self.encoder().accepted(terms));
+    }
+
+    /// Reports an event to the connection's task.
+    pub fn notify(&self, event: MqttEvent) {
+        self.events.fetch_or(event as u8, Ordering::AcqRel);
+        self.wake.notify_one();
+    }
+
+    /// Whether the event has occurred since the last call.
+    #[inline]
+    pub fn take_event(&self, event: MqttEvent) -> bool {
+        let bit = event as u8;
+        self.events.load(Ordering::Acquire) & bit != 0
+            && self.events.fetch_and(!bit, Ordering::AcqRel) & bit != 0
     }
 
     /// Records that the client's login is no longer valid, so that its will is not published.

@@ -9,7 +9,7 @@ use routing::permission::Permissions;
 
 use super::login;
 use crate::auth::{AccountSource, AccountUpdates, Authenticator, Renewal};
-use crate::bus::{Account, Binding, Client};
+use crate::bus::{Account, Binding, Client, MqttEvent};
 use crate::client::ClientService;
 use crate::transport::flush::DirtySet;
 
@@ -115,6 +115,9 @@ fn retain_permitted(service: &Arc<ClientService>, client: &Arc<Client>) {
     let permissions = binding.permissions.as_deref().unwrap_or(&everything);
     let lost = subscriptions.retain_permitted(&binding.account, permissions);
     drop(subscriptions);
+    if let Some(mqtt) = &client.mqtt {
+        mqtt.notify(MqttEvent::PermissionsChanged);
+    }
     let mut dirty = DirtySet::default();
     for text in &lost {
         if client.mqtt.is_none() {

@@ -41,9 +41,9 @@ pub(super) struct Mailbox {
 }
 
 impl Mailbox {
-    pub(super) fn new(memory: &Arc<Memory>) -> Self {
+    pub(super) fn new(memory: &Arc<Memory>, wake: &Arc<Notify>) -> Self {
         Self {
-            wake: Arc::default(),
+            wake: Arc::clone(wake),
             deliveries: Mutex::default(),
             bytes: memory.share(),
             queued_bytes: memory.share(),

@@ -278,6 +278,12 @@ impl<'c, 'd> Crossing<'c, 'd> {
         let original = shadow.original();
         let message = self.dispatch.message;
         let Some(mapped) = shadow.local_subject(self.dispatch.routed_by, &original) else { return false };
+        let marked = mqtt_copy::mark_unstored(&original.sink, &message);
+        let message = marked.as_ref().map_or(message, |(payload, header_len)| Message {
+            header_len: *header_len,
+            payload,
+            ..message
+        });
         let mut there = within(self.dispatch, &importer, &mapped, message);
         let Some(trace) = self.trace.as_deref_mut() else { return there.local(&original) };
         trace.record_stream_export(&importer, &mapped);

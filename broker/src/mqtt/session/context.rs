@@ -94,7 +94,7 @@ impl Context {
             clients: Arc::clone(clients),
             client: Arc::clone(client),
             publisher: Publisher::new(Arc::clone(clients.bus())),
-            mailbox: Arc::new(Mailbox::new(&account.memory)),
+            mailbox: Arc::new(Mailbox::new(&account.memory, &shared(client).wake)),
             account,
             encoder,
             connect_options: ConnectOptions { clean_start, is_id_assigned, session_expiry, receive_max },

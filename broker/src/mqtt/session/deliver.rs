@@ -69,6 +69,10 @@ impl Deliveries {
         self.inboxes.insert(sid.to_owned(), subscription);
     }
 
+    pub(super) fn is_attached(&self, sid: &str) -> bool {
+        self.inboxes.contains_key(sid)
+    }
+
     /// Stops the deliveries of a subscription's consumer.
     pub(super) fn detach_consumer(&mut self, cx: &mut Context, sid: &str) {
         shared(&cx.client).set_has_consumer(sid.as_bytes(), false);
@@ -78,8 +82,8 @@ impl Deliveries {
     }
 
     /// Stops the deliveries of subscriptions that a change of permissions has ended. Their consumers keep the
-    /// messages until the client reconnects or subscribes again.
-    fn detach_forbidden(&mut self, cx: &mut Context) {
+    /// messages until they are permitted again.
+    pub(super) fn detach_forbidden(&mut self, cx: &mut Context) {
         self.groups.detach_forbidden(cx);
         let subscriptions = cx.client.subscriptions.lock();
         let active: HashSet<&[u8]> = subscriptions.iter().map(|subscription| &*subscription.sid).collect();

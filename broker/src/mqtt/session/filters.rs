@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use api::error::jetstream::ErrorCode;
 use protocol::mqtt::{Filter, Reason};
 use routing::session::client::{SubscribeError, Subscribed};
 
@@ -20,7 +21,9 @@ impl Refused {
     /// Separates JetStream's refusal of a consumer, as at the account's `max_consumers`, from its failure.
     pub(super) fn of_storage(outcome: Result<(), StoreError>) -> Result<Option<Self>, StoreError> {
         match outcome {
-            Err(error @ StoreError::Refused { .. }) if !error.is_transient() => {
+            Err(error @ StoreError::Refused { .. })
+                if !error.is_transient() && !error.is(&[ErrorCode::STREAM_NOT_FOUND]) =>
+            {
                 Ok(Some(Self(Reason::QuotaExceeded, error.to_string())))
             }
             outcome => outcome.map(|()| None),

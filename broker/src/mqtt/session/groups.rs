@@ -14,7 +14,7 @@ use protocol::mqtt::{Filter, Qos, Reason};
 use serde_json::Value;
 
 use super::context::{Context, shared};
-use super::filters::{Refusals, Refused, bus_subscriptions, listen, options_of, stop_listening};
+use super::filters::{Refused, bus_subscriptions, listen, options_of, stop_listening};
 use crate::base::clock;
 use crate::bus::{MqttOptions, Subscription};
 use crate::mqtt::close::Close;
@@ -63,6 +63,16 @@ pub(super) struct Groups {
 impl Groups {
     pub(super) fn is_empty(&self) -> bool {
         self.members.is_empty()
+    }
+
+    pub(super) fn contains(&self, group: &Group) -> bool {
+        self.members.contains_key(group.key())
+    }
+
+    /// Forgets the open pulls, which have ended with their stream. Returns the groups for [`Self::attach`].
+    pub(super) fn reset(&mut self) -> Vec<Group> {
+        self.members.values_mut().for_each(|member| member.pull = None);
+        self.members.values().map(|member| member.group.clone()).collect()
     }
 
     /// When [`Self::pull`] is due without a delivery.
@@ -233,7 +243,7 @@ pub(super) fn add_group(cx: &mut Context, group: &Group, filter: &Filter) -> Res
     Ok(filter.qos.min(Qos::AtLeastOnce))
 }
 
-fn listen_in_group(cx: &mut Context, group: &Group, options: MqttOptions) -> Result<(), Refused> {
+pub(super) fn listen_in_group(cx: &mut Context, group: &Group, options: MqttOptions) -> Result<(), Refused> {
     cx.refresh_binding();
     if !may_join(cx, group) {
         let error = format!("the user may not receive all of it in the queue group {:?}", group.queue());
@@ -243,25 +253,12 @@ fn listen_in_group(cx: &mut Context, group: &Group, options: MqttOptions) -> Res
 }
 
 /// A member that is denied a part of the filter would take those messages from the group and discard them.
-fn may_join(cx: &Context, group: &Group) -> bool {
+pub(super) fn may_join(cx: &Context, group: &Group) -> bool {
     let (Some(rules), queue) = (&cx.binding.permissions, group.queue()) else { return true };
     bus_subscriptions(group.subject(), Some(group)).all(|(_, subject)| {
         let (subject, queue) = (subject.as_bytes(), Some(queue.as_bytes()));
         rules.can_subscribe(subject, queue) && rules.delivery_filter(subject, queue).is_none()
     })
-}
-
-/// Joins the queue groups of a resumed session, and returns the groups for [`Groups::attach`].
-pub(super) fn resume_groups(cx: &mut Context, refusals: &mut Refusals) -> Vec<Group> {
-    let mut groups = Vec::new();
-    for (key, Membership { options, .. }) in cx.record.groups.clone() {
-        let Some(group) = Group::of_key(&key) else { continue };
-        match listen_in_group(cx, &group, options) {
-            Ok(()) => groups.push(group),
-            Err(refused) => refusals.add(&key, &refused),
-        }
-    }
-    groups
 }
 
 /// Creates a group's consumer, or makes it last as long as this session. Returns the size of its largest pull.

@@ -42,7 +42,7 @@ use super::record::granted_expiry;
 use super::registry::Seat;
 use super::{session_streams, sweeper};
 use crate::base::clock;
-use crate::bus::{Client, Congestion, client_snapshot};
+use crate::bus::{Client, Congestion, MqttEvent, client_snapshot};
 use crate::client::{ClientService, Login};
 use crate::transport::buffer::{ReadBuffer, SIZE_MAX};
 
@@ -113,6 +113,8 @@ impl Session {
         }
         let resumed = self.stored.claim(&mut self.cx).await?;
         let is_present = resumed.is_some();
+        // The inspection covers a stream that was created until now.
+        shared(&self.cx.client).take_event(MqttEvent::StreamCreated);
         let progress = resume::inspect_consumers(&self.cx).await?;
         let is_pending = |source: &Source| {
             progress.get(&*source.consumer).is_some_and(|own| source.sequence > own.ack_floor.stream_seq)
@@ -278,6 +280,12 @@ impl Session {
     /// Acts on JetStream's replies and deliveries, and writes everything out.
     pub(super) async fn advance(&mut self) -> Result<(), Close> {
         self.inbound.advance_pipeline(&mut self.cx)?;
+        if shared(&self.cx.client).take_event(MqttEvent::StreamCreated) {
+            Box::pin(resume::recreate_consumers(&mut self.cx, &mut self.deliveries)).await?;
+        }
+        if shared(&self.cx.client).take_event(MqttEvent::PermissionsChanged) {
+            Box::pin(resume::resume_permitted(&mut self.cx, &mut self.deliveries)).await?;
+        }
         self.deliveries.deliver(&mut self.cx, &mut self.stored, &mut self.inbound.responses).await?;
         self.cx.flush();
         if self.cx.client.out.is_closing() { Err(CloseReason::ClientClosed.into()) } else { Ok(()) }

@@ -1,15 +1,16 @@
-//! Resumes the subscriptions of a stored session.
+//! Resumes the subscriptions of a session: after CONNECT, a change of permissions, or the loss of their consumers.
 
 use std::collections::BTreeSet;
 
-use hashbrown::HashMap;
+use hashbrown::{HashMap, HashSet};
 
 use super::context::Context;
 use super::deliver::Deliveries;
 use super::filters::{Refusals, listen};
-use super::groups::resume_groups;
+use super::groups::{listen_in_group, may_join};
 use crate::base::clock;
 use crate::mqtt::close::Close;
+use crate::mqtt::group::Group;
 use crate::mqtt::outbox::Outbox;
 use crate::mqtt::reader::Reader;
 use crate::mqtt::record::sids;
@@ -50,8 +51,57 @@ pub(super) async fn resume_subscriptions(
     deliveries: &mut Deliveries,
     progress: &HashMap<String, Progress>,
 ) -> Result<(), Close> {
+    let subjects = cx.record.subs.keys().cloned().collect();
+    let groups = cx.record.groups.keys().filter_map(|key| Group::of_key(key)).collect();
+    resume(cx, deliveries, subjects, groups, progress).await
+}
+
+/// Restarts the subscriptions that earlier permissions have ended. MQTT cannot tell a client to subscribe again.
+pub(super) async fn resume_permitted(cx: &mut Context, deliveries: &mut Deliveries) -> Result<(), Close> {
+    cx.refresh_binding();
+    deliveries.detach_forbidden(cx);
+    let listening: HashSet<_> = cx.client.subscriptions.lock().iter().map(|own| own.sid.to_vec()).collect();
+    let is_ended = |(sid, _): (String, _)| {
+        !listening.contains(sid.as_bytes())
+            || (cx.record.cons.contains_key(&sid) && !deliveries.is_attached(&sid))
+    };
+    let rules = cx.binding.permissions.as_deref();
+    let is_permitted =
+        |(_, subject): (_, &str)| rules.is_none_or(|rules| rules.can_subscribe(subject.as_bytes(), None));
+    let ended = cx.record.subs.keys().filter(|subject| sids(subject).any(is_ended));
+    let subjects: Vec<_> = ended.filter(|subject| sids(subject).all(is_permitted)).cloned().collect();
+    let groups = cx.record.groups.keys().filter_map(|key| Group::of_key(key));
+    let groups: Vec<_> =
+        groups.filter(|group| !deliveries.groups.contains(group) && may_join(cx, group)).collect();
+    if subjects.is_empty() && groups.is_empty() {
+        return Ok(());
+    }
+    cx.flush();
+    let progress = inspect_consumers(cx).await?;
+    resume(cx, deliveries, subjects, groups, &progress).await
+}
+
+/// Creates the consumers that a new or restored `$MQTT_msgs` lacks.
+pub(super) async fn recreate_consumers(cx: &mut Context, deliveries: &mut Deliveries) -> Result<(), Close> {
+    cx.flush();
+    let progress = inspect_consumers(cx).await?;
+    // The stream uses the sequences of their messages again.
+    for consumer in cx.record.cons.values().filter(|own| !progress.contains_key(&own.durable_name)) {
+        deliveries.outbox.forget(&consumer.durable_name);
+    }
+    let groups = deliveries.groups.reset();
+    resume(cx, deliveries, Vec::new(), groups, &progress).await
+}
+
+async fn resume(
+    cx: &mut Context,
+    deliveries: &mut Deliveries,
+    subjects: Vec<String>,
+    mut groups: Vec<Group>,
+    progress: &HashMap<String, Progress>,
+) -> Result<(), Close> {
     let (mut active, mut refusals) = (Vec::new(), Refusals::default());
-    for subject in cx.record.subs.clone().into_keys() {
+    for subject in subjects {
         let has_consumers = sids(&subject).all(|(sid, _)| cx.record.cons.contains_key(&sid));
         let options = cx.record.options(&subject);
         match listen(cx, &subject, None, has_consumers, options) {
@@ -60,7 +110,10 @@ pub(super) async fn resume_subscriptions(
             Err(error) => refusals.add(&subject, &error),
         }
     }
-    let groups = resume_groups(cx, &mut refusals);
+    groups.retain(|group| {
+        let options = cx.record.groups.get(group.key()).map(|own| own.options).unwrap_or_default();
+        listen_in_group(cx, group, options).inspect_err(|refused| refusals.add(group.key(), refused)).is_ok()
+    });
     cx.flush();
     cx.client.out.flush();
     for (group, refused) in deliveries.groups.attach(cx, groups).await? {

@@ -228,7 +228,7 @@ async fn a_reload_narrows_permissions_and_removes_users() {
 
 #[tokio::test]
 async fn a_session_keeps_its_messages_while_its_filter_is_forbidden() {
-    let mut server = myelin("", &users("")).await;
+    let mut server = myelin("ack_wait: 1h", &users("")).await;
     let connect = Connect { id: "l", is_persistent: true, ..Connect::user("limited", "p") };
     let (mut limited, mut all) = (connect.to(&server).await, Connect::user("all", "p").to(&server).await);
     assert_eq!(limited.subscribe_all(&[("a", 1), ("b", 1)]).await, [1, 1]);
@@ -237,9 +237,9 @@ async fn a_session_keeps_its_messages_while_its_filter_is_forbidden() {
     all.publish(QOS_1, "b", "").await;
     limited.consume(QOS_1, "b", "").await;
     server.reload(&config("", &users(""))).await.unwrap();
-    limited.unsubscribe("b").await;
-    limited.disconnect().await;
-    assert_eq!(connect.to(&server).await.receive().await.payload, b"kept");
+    assert_eq!(limited.receive().await.payload, b"kept");
+    all.publish(0, "a", "live").await;
+    limited.expect(0, "a", "live").await;
 }
 
 #[tokio::test]

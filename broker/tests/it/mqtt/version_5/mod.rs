@@ -2,8 +2,10 @@
 
 mod client;
 mod expiry;
+mod imports;
 mod packets;
 mod properties;
+mod recovery;
 mod requests;
 mod shared;
 mod subscriptions;

@@ -189,6 +189,11 @@ async fn a_member_needs_permission_for_the_whole_filter() {
     root.subscribe("$share/g/a/+", 1).await;
     root.consume(QOS_1, "a/secret", &[], "x").await;
     member.expect_silence().await;
+    // It takes part again once a reload permits that.
+    assert_eq!(root.unsubscribe("$share/g/a/+").await, 0);
+    root.publish(QOS_1, "a/open", &[], "y").await;
+    server.reload(&config("", &users("{deny: b.secret}"))).await.unwrap();
+    member.consume(QOS_1, "a/open", &[], "y").await;
 }
 
 #[tokio::test]

@@ -1,0 +1,39 @@
+//! Messages that cross accounts.
+
+use super::client::{Connect, WILL_DELAY, long};
+use crate::mqtt::client::{QOS_1, QOS_2};
+use crate::mqtt::myelin;
+
+const ACCOUNTS: &str = "accounts {
+    A { jetstream: true, users: [{user: a, password: p}], exports: [{stream: news}]
+        imports: [{service: {account: B, subject: will}}] }
+    B { jetstream: true, users: [{user: b, password: p}], exports: [{service: will}]
+        imports: [{stream: {account: A, subject: news}}] } }";
+
+#[tokio::test]
+async fn a_stream_import_reaches_every_subscription_once_with_qos_0() {
+    let server = myelin("", ACCOUNTS).await;
+    let mut publisher = Connect::new("").user("a").to(&server).await;
+    for (filter, qos) in [("news", 0), ("news", 2), ("$share/g/news", 0), ("$share/h/news", 1)] {
+        let mut subscriber = Connect::new("").user("b").to(&server).await;
+        subscriber.subscribe(filter, qos).await;
+        for flags in [0, QOS_1, QOS_2] {
+            publisher.publish(flags, "news", &[], filter).await;
+            subscriber.expect(0, "news", &[], filter).await;
+        }
+        subscriber.expect_silence().await;
+    }
+}
+
+#[tokio::test]
+async fn a_will_keeps_its_qos_across_a_service_import() {
+    let server = myelin("", ACCOUNTS).await;
+    let mut watcher = Connect::new("").user("b").to(&server).await;
+    watcher.subscribe("will", 1).await;
+    for (id, delay) in [("immediate", 0), ("delayed", 1)] {
+        let connect = Connect::lasting(id, 3600).will(QOS_1, "will", &long(WILL_DELAY, delay));
+        drop(connect.user("a").to(&server).await);
+        watcher.consume(QOS_1, "will", &[], id).await;
+    }
+    watcher.expect_silence().await;
+}
