@@ -8,6 +8,7 @@ use parking_lot::Mutex;
 use super::delayed_wills::DelayedWills;
 use super::registry::Registry;
 use super::store::Store;
+use super::stream_watch::StreamWatch;
 use super::sweeper::Sweeper;
 use crate::bus::mqtt_memory::Memory;
 use crate::bus::{Account, Bus};
@@ -43,13 +44,16 @@ impl Accounts {
         let state = accounts.entry(Arc::as_ptr(account).addr()).or_insert_with(|| {
             let store = Store::new(bus, account);
             let registry = Registry::start(bus, account, &store.server, store.domain());
-            Arc::new(AccountState {
+            let state = Arc::new(AccountState {
                 store,
                 registry,
                 sweeper: Sweeper::default(),
                 memory: Arc::clone(&self.memory),
                 wills: Arc::clone(&self.wills),
-            })
+            });
+            let (watch, watched) = (StreamWatch::subscribe(bus, account), Arc::clone(&state));
+            tokio::spawn(async move { watch.run(&watched.store, &watched.registry).await });
+            state
         });
         Arc::clone(state)
     }

@@ -106,8 +106,16 @@ impl Inbox {
             message: Owned::new(&[subject], block, payload),
             flags: Flags { qos, is_duplicate: tokens.deliveries > 1, ..Flags::PLAIN },
             origin: Some((source, reply.into())),
+            time: stored_at(reply).unwrap_or_default(),
         })
     }
+}
+
+/// The message's timestamp in an ack subject. The longer form has a domain and an account hash before it.
+fn stored_at(ack: &[u8]) -> Option<u64> {
+    let mut tokens = subject::tokens(ack).skip(7);
+    let short_form = tokens.next()?;
+    str::from_utf8(tokens.nth(1).unwrap_or(short_form)).ok()?.parse().ok()
 }
 
 impl Handler for Inbox {
@@ -159,5 +167,19 @@ impl Handler for ResponseInbox {
         let size = size_of::<Arrival>() + response.size();
         self.mailbox.put(Arrival::Response(number, response), size);
         true
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn every_form_of_ack_subject_has_a_timestamp() {
+        for ack in
+            ["$JS.ACK.s.c.1.2.3.44.5", "$JS.ACK._.hash.s.c.1.2.3.44.5", "$JS.ACK.hub.hash.s.c.1.2.3.44.5.x"]
+        {
+            assert_eq!(stored_at(ack.as_bytes()), Some(44), "{ack}");
+        }
     }
 }

@@ -25,6 +25,7 @@ mod scan;
 mod session;
 mod session_streams;
 mod store;
+mod stream_watch;
 mod sweeper;
 
 use std::sync::Arc;

@@ -6,6 +6,8 @@
 //! - Before PUBLISH, the message's packet identifier is stored, so it is repeated under the same one.
 //! - Before PUBREL, the release is stored, so the message is never published again.
 //! - An exchange is forgotten only after PUBCOMP and after its consumer has confirmed the acknowledgement.
+//!
+//! A restored or recreated stream uses sequences again. Only its later timestamp tells such a message from a redelivery.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -21,6 +23,8 @@ use super::store::ack_subject;
 
 /// The most QoS 1 identifiers that a record keeps. Later messages get new ones.
 const UNACKNOWLEDGED_MAX: usize = 4096;
+/// Stands for the timestamp of a message that an earlier connection has not recorded.
+const UNKNOWN_TIME: u64 = u64::MAX;
 
 /// A message of a consumer.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
@@ -40,6 +44,8 @@ pub(super) struct Outgoing {
     pub(super) flags: Flags,
     /// `None` for a retained message.
     pub(super) origin: Option<Origin>,
+    /// Its timestamp in the stream, in Unix nanoseconds; zero without an origin.
+    pub(super) time: u64,
 }
 
 impl Outgoing {
@@ -95,14 +101,22 @@ struct InFlight {
     released_at: Option<Instant>,
 }
 
+/// A consumer's message that is queued or in flight.
+#[derive(Debug, Clone, Copy)]
+struct Known {
+    /// The packet identifier; `None` while it is queued.
+    id: Option<u16>,
+    /// Its timestamp is no later than this.
+    time: u64,
+}
+
 /// The messages that are queued for the client or in flight.
 #[derive(Debug, Default)]
 pub(super) struct Outbox {
     queue: VecDeque<Outgoing>,
     queued_bytes: usize,
     in_flight: HashMap<u16, InFlight>,
-    /// The packet identifier of each known message; `None` while it is queued.
-    ids: HashMap<Source, Option<u16>>,
+    known: HashMap<Source, Known>,
     open: usize,
     started: u64,
     last_id: u16,
@@ -114,8 +128,12 @@ pub(super) struct Outbox {
 
 impl Outbox {
     /// Resumes the exchanges of an earlier connection. `is_pending` says whether a consumer will deliver a
-    /// message again.
-    pub(super) fn recover(exchanges: Vec<Exchange>, is_pending: impl Fn(&Source) -> bool) -> Self {
+    /// message again, and `newest` is from [`Self::newest_exchange`].
+    pub(super) fn recover(
+        exchanges: Vec<Exchange>,
+        newest: Option<u64>,
+        is_pending: impl Fn(&Source) -> bool,
+    ) -> Self {
         let mut outbox = Self::default();
         for Exchange(id, is_released, source) in exchanges {
             if id == 0 || outbox.in_flight.contains_key(&id) {
@@ -128,7 +146,7 @@ impl Outbox {
             });
             // A message that cannot be repeated is released, which frees the identifier in the client too.
             let must_release = is_released || origin.is_none();
-            outbox.insert(id, Qos::ExactlyOnce, Stage::Parked, origin);
+            outbox.insert(id, Qos::ExactlyOnce, Stage::Parked, origin, newest.unwrap_or(UNKNOWN_TIME));
             if must_release {
                 outbox.acknowledge(Ack::Received, id);
             }
@@ -149,7 +167,7 @@ impl Outbox {
                     && is_pending(&source)
                 {
                     let ack = ack_subject(&consumer, sequence).into_bytes().into();
-                    self.insert(id, Qos::AtLeastOnce, Stage::Parked, Some((source, ack)));
+                    self.insert(id, Qos::AtLeastOnce, Stage::Parked, Some((source, ack)), UNKNOWN_TIME);
                 }
             }
         }
@@ -194,15 +212,28 @@ impl Outbox {
         all.into_iter().map(exchange).collect()
     }
 
+    /// The latest timestamp among the messages of [`Self::exchanges`], if all are known.
+    pub(super) fn newest_exchange(&self) -> Option<u64> {
+        let exchanges = self.in_flight.values().filter(|sent| sent.qos == Qos::ExactlyOnce);
+        let times = exchanges.filter_map(|sent| Some(self.known.get(&sent.origin.as_ref()?.0)?.time));
+        times.max().filter(|time| *time != UNKNOWN_TIME)
+    }
+
     /// Takes a consumer's delivery. A message that the client already has is repeated only if `may_repeat`.
     pub(super) fn offer(&mut self, outgoing: Outgoing, may_repeat: bool) {
         let Some((source, ack)) = &outgoing.origin else { return self.start(outgoing) };
-        let Some(known) = self.ids.get(source) else {
-            self.ids.insert(source.clone(), None);
+        let known = self.known.get_mut(source);
+        let is_reused = known.as_ref().is_some_and(|known| known.time < outgoing.time);
+        let Some(known) = known.filter(|_| !is_reused) else {
+            if is_reused {
+                self.disown(source);
+            }
+            self.known.insert(source.clone(), Known { id: None, time: outgoing.time });
             self.queued_bytes += outgoing.size();
             return self.queue.push_back(outgoing);
         };
-        let Some((id, sent)) = known.and_then(|id| Some((id, self.in_flight.get(&id)?))) else { return };
+        known.time = outgoing.time;
+        let Some((id, sent)) = known.id.and_then(|id| Some((id, self.in_flight.get(&id)?))) else { return };
         match sent.stage {
             Stage::Published if !may_repeat => {}
             Stage::Parked | Stage::Published => {
@@ -213,6 +244,17 @@ impl Outbox {
             Stage::Released | Stage::Completed => {
                 self.actions.push(Action::Confirm(source.clone(), ack.clone()))
             }
+        }
+    }
+
+    /// Lets the client finish a message that its stream no longer has, without acknowledging the sequence's new message.
+    #[cold]
+    fn disown(&mut self, source: &Source) {
+        self.confirmed(source);
+        if self.known.remove(source).is_some() {
+            let origin =
+                self.queue.iter_mut().find_map(|queued| queued.origin.take_if(|(own, _)| own == source));
+            self.queued_bytes -= origin.map_or(0, |(_, ack)| ack.len());
         }
     }
 
@@ -246,17 +288,17 @@ impl Outbox {
     }
 
     /// Sends a message ahead of the queue. There must be [room](Self::has_room).
-    pub(super) fn start(&mut self, Outgoing { message, mut flags, origin }: Outgoing) {
+    pub(super) fn start(&mut self, Outgoing { message, mut flags, origin, time }: Outgoing) {
         if flags.qos == Qos::AtMostOnce {
             self.actions.push(Action::Publish(flags, message));
             if let Some((source, ack)) = origin {
-                self.ids.remove(&source);
+                self.known.remove(&source);
                 self.actions.push(Action::Acknowledge(ack));
             }
             return;
         }
         flags.id = self.free_id();
-        self.insert(flags.id, flags.qos, Stage::Published, origin);
+        self.insert(flags.id, flags.qos, Stage::Published, origin, time);
         self.must_save |= flags.qos == Qos::ExactlyOnce;
         self.actions.push(Action::Publish(flags, message));
     }
@@ -269,9 +311,9 @@ impl Outbox {
             .unwrap_or_else(|| unreachable!("there is room"))
     }
 
-    fn insert(&mut self, id: u16, qos: Qos, stage: Stage, origin: Option<Origin>) {
+    fn insert(&mut self, id: u16, qos: Qos, stage: Stage, origin: Option<Origin>, time: u64) {
         if let Some((source, _)) = &origin {
-            self.ids.insert(source.clone(), Some(id));
+            self.known.insert(source.clone(), Known { id: Some(id), time });
         }
         (self.last_id, self.started) = (id, self.started + 1);
         self.open += usize::from(stage.is_open());
@@ -284,7 +326,7 @@ impl Outbox {
         match (ack, sent) {
             (Ack::Accepted, Some(sent)) if sent.qos == Qos::AtLeastOnce => {
                 if let Some((source, ack)) = sent.origin.take() {
-                    self.ids.remove(&source);
+                    self.known.remove(&source);
                     self.actions.push(Action::Acknowledge(ack));
                 }
                 self.set_stage(id, Stage::Completed);
@@ -371,8 +413,8 @@ impl Outbox {
 
     /// The consumer will not deliver this message again.
     pub(super) fn confirmed(&mut self, source: &Source) {
-        let Some(&Some(id)) = self.ids.get(source) else { return };
-        self.ids.remove(source);
+        let Some(&Known { id: Some(id), .. }) = self.known.get(source) else { return };
+        self.known.remove(source);
         let Some(sent) = self.in_flight.get_mut(&id) else { return };
         sent.origin = None;
         match sent.stage {
@@ -383,7 +425,7 @@ impl Outbox {
 
     /// Whether this message is queued or in flight.
     pub(super) fn contains(&self, source: &Source) -> bool {
-        self.ids.contains_key(source)
+        self.known.contains_key(source)
     }
 
     /// Drops the messages of a deleted consumer and frees their part of the window. The client may still finish
@@ -404,7 +446,7 @@ impl Outbox {
                 self.set_stage(id, Stage::Parked);
             }
         }
-        self.ids.retain(|source, _| &*source.consumer != consumer);
+        self.known.retain(|source, _| &*source.consumer != consumer);
     }
 
     fn set_stage(&mut self, id: u16, stage: Stage) {

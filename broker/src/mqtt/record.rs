@@ -52,6 +52,9 @@ pub(super) struct Record {
     /// Outgoing QoS 2 exchanges, oldest first. Filled only while the record is read or written.
     #[serde(rename = "myelin_exchanges", skip_serializing_if = "Vec::is_empty")]
     pub(super) exchanges: Vec<Exchange>,
+    /// The latest timestamp of their messages, in Unix nanoseconds. Older releases do not write it.
+    #[serde(rename = "myelin_newest_exchange", skip_serializing_if = "Option::is_none")]
+    pub(super) newest_exchange: Option<u64>,
     /// Written only by a connection that ends, and removed by the next one.
     #[serde(rename = "myelin_unacknowledged", skip_serializing_if = "BTreeMap::is_empty")]
     pub(super) unacknowledged: Unacknowledged,

@@ -20,10 +20,6 @@ use crate::bus::{Account, Bus, Client, Delivery, Handler, MqttEvent};
 pub(super) const TAKEOVER_INTERVAL: Duration = Duration::from_secs(1);
 /// The time to write DISCONNECT to a connection that is taken over, behind a write that is in progress.
 const DISCONNECT_WITHIN: Duration = Duration::from_secs(1);
-/// The replies to the claims of all servers.
-const CLAIMS: &[u8] = b"$MQTT.JSA.*.SP.*.*";
-/// The advisory about a new or restored stream of messages.
-const STREAM_CREATED: &[u8] = b"$JS.EVENT.ADVISORY.STREAM.CREATED.$MQTT_msgs";
 
 /// Why a connection cannot have its session.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -93,7 +89,7 @@ impl Slot {
 }
 
 impl Registry {
-    /// Subscribes to the claims of all servers, and to the creation of the stream of messages.
+    /// Subscribes to the claims of all servers.
     pub(super) fn start(bus: &Bus, account: &Account, server: &str, domain: &str) -> Arc<Self> {
         let (server, domain) = (server.to_owned(), Mutex::new(domain.to_owned()));
         let registry = Arc::new(Self {
@@ -103,10 +99,8 @@ impl Registry {
             slots: Mutex::default(),
             watches: Mutex::default(),
         });
-        for subject in [CLAIMS, STREAM_CREATED] {
-            let subscribed = bus.subscribe(account, subject, None, Arc::clone(&registry) as _);
-            assert!(subscribed.is_ok(), "the subject is valid");
-        }
+        let subscribed = bus.subscribe(account, b"$MQTT.JSA.*.SP.*.*", None, Arc::clone(&registry) as _);
+        assert!(subscribed.is_ok(), "the subject is valid");
         registry
     }
 
@@ -127,14 +121,14 @@ impl Registry {
         Watch { registry: Arc::clone(self), hash: hash.into(), claimed }
     }
 
-    /// Makes every connection check its consumers, unless the advisory is from another domain.
-    fn announce_stream(&self, advisory: &[u8]) {
-        let Ok(advisory) = serde_json::from_slice::<serde_json::Value>(advisory) else { return };
-        if advisory["domain"].as_str().unwrap_or_default() != *self.domain.lock() {
-            return;
-        }
+    pub(super) fn is_empty(&self) -> bool {
+        self.slots.lock().is_empty()
+    }
+
+    /// Reports an event to every connection.
+    pub(super) fn notify_all(&self, event: MqttEvent) {
         for mqtt in self.slots.lock().values().filter_map(|slot| slot.client.mqtt.as_ref()) {
-            mqtt.notify(MqttEvent::StreamCreated);
+            mqtt.notify(event);
         }
     }
 
@@ -165,21 +159,14 @@ impl Handler for Registry {
     }
 
     fn deliver(&self, delivery: &Delivery<'_>) -> bool {
-        let body = &delivery.message.payload[delivery.message.header_len..];
-        if delivery.origin.client().is_some() {
-            return false;
-        } else if delivery.routed_by == STREAM_CREATED {
-            self.announce_stream(body);
-            return true;
-        }
         let hash = subject::tokens(delivery.routed_by).nth(4).and_then(|hash| str::from_utf8(hash).ok());
-        let Some(hash) = hash else { return false };
+        let Some(hash) = hash.filter(|_| delivery.origin.client().is_none()) else { return false };
         if let Some(claimed) = self.watches.lock().get(hash) {
             claimed.notify_one();
         }
         let mut slots = self.slots.lock();
         let Some(slot) = slots.get_mut(hash) else { return true };
-        let ack = serde_json::from_slice::<PubAck>(body);
+        let ack = serde_json::from_slice::<PubAck>(&delivery.message.payload[delivery.message.header_len..]);
         let Some(ack) = ack.ok().filter(|ack| ack.error.is_none()) else { return true };
         let mut domain = self.domain.lock();
         if subject::tokens(delivery.routed_by).nth(2) == Some(self.server.as_bytes()) {

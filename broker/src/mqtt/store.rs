@@ -7,6 +7,7 @@ use std::time::Duration;
 use api::error::jetstream::ErrorCode;
 use api::jetstream::stream::{PubAck, StoredMessage};
 use jetstream::source::short_hash;
+use parking_lot::Mutex;
 use serde::de::{DeserializeOwned, IgnoredAny};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
@@ -61,6 +62,7 @@ pub(super) struct Position {
 #[serde(default)]
 pub(super) struct Summary {
     pub(super) state: Contents,
+    created: String,
     config: Value,
     sources: Option<Vec<IgnoredAny>>,
     cluster: Value,
@@ -106,6 +108,8 @@ pub(super) struct Store {
     is_ttl_settled: AtomicBool,
     allows_ttl: AtomicBool,
     preparing: tokio::sync::Mutex<()>,
+    /// The creation time of the stream of messages for which the sessions have made their consumers.
+    messages_created: Mutex<Option<String>>,
 }
 
 impl Store {
@@ -126,6 +130,7 @@ impl Store {
             is_ttl_settled: AtomicBool::new(false),
             allows_ttl: AtomicBool::new(false),
             preparing: tokio::sync::Mutex::new(()),
+            messages_created: Mutex::default(),
         }
     }
 
@@ -244,6 +249,7 @@ impl Store {
     ) -> Result<Option<Summary>, StoreError> {
         if let Some(summary) = optional(self.summary(name).await, &[ErrorCode::STREAM_NOT_FOUND])? {
             self.check_replicas(name, &summary);
+            self.note_creation(name, &summary);
             return Ok(Some(summary));
         }
         let replicas = self.replicas();
@@ -252,10 +258,23 @@ impl Store {
         config["storage"] = "file".into();
         config["num_replicas"] = replicas.into();
         let created = self.api(format_args!("STREAM.CREATE.{name}"), &config);
-        if optional::<IgnoredAny>(created.await, &[ErrorCode::STREAM_NAME_EXIST])?.is_some() {
+        if let Some(summary) = optional(created.await, &[ErrorCode::STREAM_NAME_EXIST])? {
+            self.note_creation(name, &summary);
             tracing::info!("Created the MQTT stream {name:?} with {replicas} replicas");
         }
         Ok(None)
+    }
+
+    fn note_creation(&self, name: &str, summary: &Summary) {
+        if name == MESSAGES {
+            self.messages_created.lock().get_or_insert_with(|| summary.created.clone());
+        }
+    }
+
+    /// Whether the stream of messages was replaced since the last call, or since its first use.
+    pub(super) async fn is_message_stream_new(&self) -> Result<bool, StoreError> {
+        let created = self.summary(MESSAGES).await?.created;
+        Ok(self.messages_created.lock().replace(created.clone()).is_some_and(|known| known != created))
     }
 
     /// Warns if `stream_replicas` has no effect, because the stream exists with another number.

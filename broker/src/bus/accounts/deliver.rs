@@ -278,7 +278,7 @@ impl<'c, 'd> Crossing<'c, 'd> {
         let original = shadow.original();
         let message = self.dispatch.message;
         let Some(mapped) = shadow.local_subject(self.dispatch.routed_by, &original) else { return false };
-        let marked = mqtt_copy::mark_unstored(&original.sink, &message);
+        let marked = mqtt_copy::mark_unstored(shadow, &original.sink, &message, &mapped);
         let message = marked.as_ref().map_or(message, |(payload, header_len)| Message {
             header_len: *header_len,
             payload,

@@ -7,6 +7,7 @@
 use codec::header;
 use protocol::mqtt::headers::Metadata;
 use protocol::mqtt::{self, Qos};
+use routing::imports::Shadow;
 
 use super::request_info;
 use crate::bus::dispatch::Dispatch;
@@ -41,20 +42,32 @@ pub(super) fn store(
     let is_copied = is_from_mqtt && message.reply.is_none() && {
         let retain = mqtt::headers::is_retained(message.headers());
         let headers = &*Metadata::read(message.headers()).live_block(qos, retain);
-        let subject = &[MqttClient::STORED_PREFIX.as_bytes(), subject].concat();
+        let subject = &stored_subject(subject);
         let payload = &[headers, &message.payload[message.header_len..]].concat();
         dispatch.send_in(exporter, Message { subject, reply: None, header_len: headers.len(), payload })
     };
     Some(header::trace::set(message.payload, message.header_len, STORED, if is_copied { b"1" } else { b"0" }))
 }
 
-/// The payload and header length of a message that crosses a stream import, if the receiver would wait for a copy.
+/// The payload and header length of a message that crosses a stream import as `local`, if no copy follows it.
 /// Subscriptions of MQTT 3.1.1 with QoS 1 or 2 do not get such a message, as on nats-server.
 #[inline]
-pub(super) fn mark_unstored(receiver: &Sink, message: &Message<'_>) -> Option<(Vec<u8>, usize)> {
+pub(super) fn mark_unstored(
+    shadow: &Shadow<Sink>,
+    receiver: &Sink,
+    message: &Message<'_>,
+    local: &[u8],
+) -> Option<(Vec<u8>, usize)> {
     let Sink::Client(client) = receiver else { return None };
-    (client.mqtt.as_ref()?.encoder().is_5() && mqtt::headers::qos(message.headers()) != Qos::AtMostOnce)
+    let waits =
+        client.mqtt.as_ref()?.encoder().is_5() && mqtt::headers::qos(message.headers()) != Qos::AtMostOnce;
+    // An import of `>` brings the copy too.
+    (waits && !shadow.also_imports(&stored_subject(message.subject), &stored_subject(local)))
         .then(|| header::trace::set(message.payload, message.header_len, STORED, b"0"))
+}
+
+fn stored_subject(subject: &[u8]) -> Vec<u8> {
+    [MqttClient::STORED_PREFIX.as_bytes(), subject].concat()
 }
 
 /// Whether the account that a live QoS 1 or 2 message has reached also stores it.

@@ -16,6 +16,7 @@ fn delivery(sequence: u64, qos: Qos) -> Outgoing {
         message,
         flags: Flags { qos, ..Flags::PLAIN },
         origin: Some((source(sequence), Box::default())),
+        time: sequence,
     }
 }
 
@@ -60,7 +61,24 @@ fn a_deleted_consumer_frees_the_window() {
     assert_eq!(published(&mut outbox, 2), [1, 2]);
     outbox.forget("c");
     assert!(outbox.is_idle() && outbox.has_room(1));
-    assert_eq!((outbox.queued_bytes(), outbox.ids.len()), (0, 0));
+    assert_eq!((outbox.queued_bytes(), outbox.known.len()), (0, 0));
+}
+
+#[test]
+fn reused_sequences_are_delivered_and_acknowledged_only_for_their_new_messages() {
+    let mut outbox = Outbox::default();
+    (1..3).for_each(|sequence| outbox.offer(delivery(sequence, Qos::AtLeastOnce), false));
+    assert_eq!(published(&mut outbox, 1), [1]);
+    (1..3).for_each(|sequence| {
+        outbox.offer(Outgoing { time: 9, ..delivery(sequence, Qos::AtLeastOnce) }, false)
+    });
+    assert_eq!(published(&mut outbox, 9), [2, 3, 4]);
+    let acknowledgements = [1, 2, 3, 4].map(|id| {
+        outbox.acknowledge(Ack::Accepted, id);
+        outbox.take_acknowledgements().len()
+    });
+    assert_eq!(acknowledgements, [0, 0, 1, 1]);
+    assert!(outbox.is_idle() && outbox.known.is_empty());
 }
 
 /// A consumer, the stored record, the packets under way, and a client that delivers on PUBLISH.
@@ -131,7 +149,8 @@ fn qos_2_is_exactly_once_whenever_the_server_fails() {
             world.step(&mut outbox, &mut random);
             if step < 1500 && random.below(30) == 0 {
                 (world.to_client, world.to_server, world.to_consumer) = Default::default();
-                outbox = Outbox::recover(world.stored.clone(), |own| world.pending.contains(&own.sequence));
+                outbox =
+                    Outbox::recover(world.stored.clone(), None, |own| world.pending.contains(&own.sequence));
             }
         }
         world.received.sort_unstable();

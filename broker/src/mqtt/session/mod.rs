@@ -119,7 +119,8 @@ impl Session {
         let is_pending = |source: &Source| {
             progress.get(&*source.consumer).is_some_and(|own| source.sequence > own.ack_floor.stream_seq)
         };
-        self.deliveries.outbox = Outbox::recover(std::mem::take(&mut self.cx.record.exchanges), is_pending);
+        let exchanges = std::mem::take(&mut self.cx.record.exchanges);
+        self.deliveries.outbox = Outbox::recover(exchanges, self.cx.record.newest_exchange, is_pending);
         self.deliveries.outbox.park(resumed.unwrap_or_default(), is_pending);
         if is_present && self.deliveries.outbox.is_idle() {
             self.deliveries.outbox.skip_to(rand::random());

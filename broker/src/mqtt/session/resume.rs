@@ -85,10 +85,6 @@ pub(super) async fn resume_permitted(cx: &mut Context, deliveries: &mut Deliveri
 pub(super) async fn recreate_consumers(cx: &mut Context, deliveries: &mut Deliveries) -> Result<(), Close> {
     cx.flush();
     let progress = inspect_consumers(cx).await?;
-    // The stream uses the sequences of their messages again.
-    for consumer in cx.record.cons.values().filter(|own| !progress.contains_key(&own.durable_name)) {
-        deliveries.outbox.forget(&consumer.durable_name);
-    }
     let groups = deliveries.groups.reset();
     resume(cx, deliveries, Vec::new(), groups, &progress).await
 }

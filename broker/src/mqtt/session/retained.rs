@@ -85,7 +85,7 @@ impl Replays {
             {
                 let (qos, subscription) = (qos.min(granted), cx.record.options(sid).id);
                 let flags = Flags { qos, retain: true, subscription, ..Flags::PLAIN };
-                outbox.start(Outgoing { message, flags, origin: None });
+                outbox.start(Outgoing { message, flags, origin: None, time: 0 });
             }
         }
         let Some(next) = page.next else { return Ok(()) };

@@ -107,7 +107,18 @@ impl StoredSession {
     async fn adopt(
         &self,
         cx: &mut Context,
-        Record { mut subs, cons, pubrel, mut exchanges, expiry, lineage, options, groups, .. }: Record,
+        Record {
+            mut subs,
+            cons,
+            pubrel,
+            mut exchanges,
+            newest_exchange,
+            expiry,
+            lineage,
+            options,
+            groups,
+            ..
+        }: Record,
     ) -> Result<(), Close> {
         let server_options = cx.clients.bus().options();
         if settings(&server_options).downgrade_qos2_subscribe {
@@ -118,6 +129,7 @@ impl StoredSession {
         }
         let record = &mut cx.record;
         (record.subs, record.cons, record.pubrel, record.exchanges) = (subs, cons, pubrel, exchanges);
+        record.newest_exchange = newest_exchange;
         record.lineage = if lineage.is_empty() && cx.encoder.is_5() { record.owner.clone() } else { lineage };
         // A client of MQTT 3.1.1 could not end the subscriptions and options of version 5.
         if cx.encoder.is_5() {
@@ -160,6 +172,7 @@ impl StoredSession {
 
     async fn save_as(&mut self, cx: &mut Context, outbox: &Outbox, save: Save) -> Result<(), Close> {
         cx.record.exchanges = if cx.record.clean { Vec::new() } else { outbox.exchanges() };
+        cx.record.newest_exchange = outbox.newest_exchange();
         let mut previous = self.sequence;
         for _ in 0..ATTEMPTS_MAX {
             if self.write(cx, previous, save).await? {
@@ -221,6 +234,7 @@ impl StoredSession {
         cx.record.unacknowledged = outbox.unacknowledged();
         if !cx.record.unacknowledged.is_empty() {
             cx.record.exchanges = outbox.exchanges();
+            cx.record.newest_exchange = outbox.newest_exchange();
             self.write(cx, self.sequence, Save::Update).await?;
         }
         Ok(())

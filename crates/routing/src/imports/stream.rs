@@ -86,6 +86,16 @@ impl<S: Clone + PartialEq> Shadow<S> {
         self.import.importer.upgrade()
     }
 
+    /// Whether any import between the same two accounts brings the subject `literal` as `local`.
+    pub fn also_imports(&self, literal: &[u8], local: &[u8]) -> bool {
+        let Some(importer) = self.importer() else { return false };
+        importer.interest.streams.inner.lock().imports.iter().any(|import| {
+            import.exporter.ptr_eq(&self.import.exporter)
+                && subject::matches(literal, &import.subject)
+                && import.here.apply(literal).is_some_and(|renamed| renamed == local)
+        })
+    }
+
     /// Whether message traces continue in the importing account.
     pub fn allows_trace(&self) -> bool {
         self.import.allow_trace

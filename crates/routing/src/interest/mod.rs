@@ -249,7 +249,7 @@ pub struct Deferred<S> {
 /// Interest of one account.
 pub struct Interest<S> {
     generation: AtomicU64,
-    streams: Streams<S>,
+    pub(crate) streams: Streams<S>,
     epochs: Epochs,
     inner: RwLock<Inner<S>>,
 }

@@ -37,3 +37,17 @@ async fn a_will_keeps_its_qos_across_a_service_import() {
     }
     watcher.expect_silence().await;
 }
+
+#[tokio::test]
+async fn a_stream_import_of_everything_keeps_the_qos_and_makes_no_duplicate() {
+    let accounts = "accounts {
+        A { jetstream: true, users: [{user: a, password: p}], exports: [{stream: '>'}] }
+        B { jetstream: true, users: [{user: b, password: p}], imports: [{stream: {account: A, subject: '>'}}] } }";
+    let server = myelin("", accounts).await;
+    let mut publisher = Connect::new("").user("a").to(&server).await;
+    let mut subscriber = Connect::new("").user("b").to(&server).await;
+    subscriber.subscribe("news", 1).await;
+    publisher.publish(QOS_1, "news", &[], "x").await;
+    subscriber.consume(QOS_1, "news", &[], "x").await;
+    subscriber.expect_silence().await;
+}
