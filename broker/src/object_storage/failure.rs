@@ -17,7 +17,7 @@ const NO_SUCH_KEY: &str = "NoSuchKey";
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub(super) enum Failure {
     /// The bucket exists, but not the object.
-    #[error("the server answered {NO_SUCH_KEY}")]
+    #[error("the server answered {NO_SUCH_KEY}; check that the endpoint does not include the bucket")]
     NoSuchKey,
     #[error(transparent)]
     Bucket(#[from] BucketError),

@@ -33,6 +33,7 @@ pub(super) async fn run(loader: &dyn Loader, options: &Export) -> Result<(), Err
     }
     let partial =
         directory.with_file_name(format!("{}.partial-{:08x}", name.display(), rand::random::<u32>()));
+    directory.parent().map_or(Ok(()), fs::create_dir_all).map_err(writing(directory))?;
     // The messages are not encrypted here.
     DirBuilder::new().mode(0o700).create(&partial).map_err(writing(directory))?;
     let (partial, mut progress) = (Partial(partial), Progress::new());

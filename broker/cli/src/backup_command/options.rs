@@ -264,6 +264,7 @@ mod tests {
             ("restore --server x --time 1h --backup first", "cannot be used with"),
             ("restore --server x --cluster-id 12", "16 hex digits"),
             ("restore nats://sys:s3cret@host", "[hidden]@host"),
+            ("create first --server x --domain *", "without spaces or wildcards"),
             ("list", "--config <FILE>|--url <URL>"),
             ("list -c file --region eu", "cannot be used with"),
         ] {

@@ -23,7 +23,7 @@ impl Servers {
     pub(super) async fn open(loader: &dyn Loader, options: &Options) -> Result<Self, Error> {
         let Some(endpoint) = &options.endpoint else { unreachable!("parsing requires it for this action") };
         let client = ApiClient::open(loader, endpoint, "myelin backup", "server").await;
-        let client = client.map_err(|reason| Error::Failed(format!("--server: {reason}")))?;
+        let client = client.map_err(Error::Failed)?;
         if !client.is_myelin() {
             return Err(Error::Failed(
                 "--server is not a Myelin server; use `nats backup` for it".to_owned(),

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use api::ApiError;
 use api::error::jetstream::ErrorCode;
-use async_nats::{Client, Event, ServerAddr, ServerError};
+use async_nats::{Client, ConnectErrorKind, Event, RequestErrorKind, ServerAddr, ServerError};
 use bytes::Bytes;
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
@@ -53,7 +53,7 @@ impl ApiClient {
     ) -> Result<Self, String> {
         let urls = endpoint.urls.iter().flat_map(|urls| urls.split(','));
         let addresses: Result<Vec<ServerAddr>, _> = urls.map(|url| url.trim().parse()).collect();
-        let addresses = addresses.map_err(|error| error.to_string())?;
+        let addresses = addresses.map_err(|error| format!("invalid server URL: {error}"))?;
         if addresses.iter().any(ServerAddr::is_websocket) {
             return Err("WebSocket URLs are not supported; use nats:// or tls://".to_owned());
         }
@@ -72,7 +72,12 @@ impl ApiClient {
             async {}
         });
         let client = Box::pin(options.connect(addresses)).await;
-        let client = client.map_err(|error| format!("cannot connect: {error}"))?;
+        let client = client.map_err(|error| match error.kind() {
+            kind @ ConnectErrorKind::AuthorizationViolation => {
+                format!("cannot connect: {kind}; check the login in the URL, or the credentials file")
+            }
+            _ => format!("cannot connect: {error}"),
+        })?;
         let prefix = endpoint.domain.as_ref().map_or_else(|| "$JS".to_owned(), |name| format!("$JS.{name}"));
         Ok(Self { client, prefix, violations })
     }
@@ -108,6 +113,9 @@ impl ApiClient {
             };
             let error = match result {
                 Err(_) => failed(&"no answer in time; check the servers and the user's permissions"),
+                Ok(Err(error)) if error.kind() == RequestErrorKind::NoResponders => failed(&format_args!(
+                    "no responders on {subject}; check the domain and the user's account"
+                )),
                 Ok(Err(error)) => failed(&error),
                 Ok(Ok(answer)) => {
                     let envelope: Envelope =

@@ -58,7 +58,7 @@ impl EndpointFlags {
         let mut arguments = vec![urls.help(format!("{help} [env: {}]", self.variable))];
         arguments.extend(FILES.map(file));
         arguments.push(option("tls-first").action(ArgAction::SetTrue).help("Start TLS before INFO"));
-        arguments.push(option("domain").value_name("NAME").help("JetStream domain"));
+        arguments.push(option("domain").value_name("NAME").value_parser(domain).help("JetStream domain"));
         arguments
     }
 
@@ -86,13 +86,20 @@ impl EndpointFlags {
     }
 }
 
+fn domain(name: &str) -> Result<String, &'static str> {
+    let is_valid = subject::is_literal(name.as_bytes()) && !name.contains(char::is_whitespace);
+    is_valid.then(|| name.to_owned()).ok_or("use the server's jetstream.domain, without spaces or wildcards")
+}
+
 /// Errors name files, never their content.
 pub(super) fn connect_options(
     loader: &dyn Loader,
     endpoint: &Endpoint,
     addresses: &[ServerAddr],
 ) -> Result<ConnectOptions, String> {
-    let read = |path: &Path| loader.text(path).map_err(|e| format!("{}: {e}", path.display()));
+    let read = |flag: &str, path: &Path| {
+        loader.text(path).map_err(|error| format!("--{}{flag} {}: {error}", endpoint.prefix, path.display()))
+    };
     let decode = |text: &str| percent_decode_str(text).decode_utf8_lossy().into_owned();
     // Credentials go only to the servers that the user named.
     let mut options = ConnectOptions::new().ignore_discovered_servers();
@@ -103,10 +110,10 @@ pub(super) fn connect_options(
     }
     if let Some(path) = &endpoint.creds {
         let invalid = |_| format!("{} does not hold a user JWT and its seed", path.display());
-        options = options.credentials(&read(path)?).map_err(invalid)?;
+        options = options.credentials(&read("creds", path)?).map_err(invalid)?;
     }
     if let Some(path) = &endpoint.nkey {
-        let text = read(path)?;
+        let text = read("nkey", path)?;
         let seed = text.lines().map(str::trim).find(|line| line.starts_with("SU"));
         let seed = seed.ok_or_else(|| format!("{} does not hold a user's NKey seed", path.display()))?;
         options = options.nkey(seed.to_owned());

@@ -163,6 +163,7 @@ fn read_chain(what: &'static str, file: &str) -> Result<Vec<CertificateDer<'stat
 
 fn bad_pem(what: &'static str, file: &str, error: &pem::Error) -> TlsError {
     let problem = match error {
+        pem::Error::NoItemsFound if what == AUTHORITIES => "no PEM block of a certificate in it".to_owned(),
         pem::Error::NoItemsFound => format!("no PEM block of a {what} in it"),
         other => other.to_string(),
     };

@@ -44,7 +44,8 @@ impl RestoreJob {
                 (&stream.account, if stream.copy_as.is_empty() { &stream.name } else { &stream.copy_as });
             if account.is_empty() || stream.name.is_empty() || !api::jetstream::name::is_valid(name) {
                 return Err(format!(
-                    "stream {name:?} of account {account:?} needs an account and a valid stream name"
+                    "cannot restore stream {name:?} of account {account:?}; give both names, and leave white space, \
+                     slashes, '.', '*' and '>' out of the stream's"
                 ));
             }
             if !names.insert((account, name)) {
