@@ -7,7 +7,7 @@ WORKDIR /src
 COPY . .
 # With an explicit --target, RUSTFLAGS does not apply to build scripts and proc macros.
 RUN host=$(rustc -vV | sed -n 's/^host: //p') \
- && RUSTFLAGS="-C target-feature=+crt-static" \
+ && RUSTFLAGS="-C target-feature=+crt-static -C link-arg=-Wl,-z,pack-relative-relocs" \
     cargo build --release --locked --target "$host" -p broker -p operator \
  && mkdir /out \
  && cp "target/$host/release/myelin" "target/$host/release/myelin-operator" /out/

@@ -17,7 +17,9 @@ image dist bench: PROFILE ?= release
 run: PROFILE ?= dev
 IS_DEV = $(filter dev,$(PROFILE))
 OUTPUT = $(TARGET)/$(if $(IS_DEV),debug,$(HOST)/$(PROFILE))
-STATIC_BUILD = RUSTFLAGS="-C target-feature=+crt-static" $(CARGO) build --profile $(PROFILE) --target $(HOST)
+# Packed relocations save 0.7 MB, but a program that is linked with a glibc before 2.36 cannot start with them.
+PACK_RELOCATIONS = $(shell getconf GNU_LIBC_VERSION 2>/dev/null | awk -F. '$$2 >= 36 { print "-C link-arg=-Wl,-z,pack-relative-relocs" }')
+STATIC_BUILD = RUSTFLAGS="-C target-feature=+crt-static $(PACK_RELOCATIONS)" $(CARGO) build --profile $(PROFILE) --target $(HOST)
 BUILD = $(if $(IS_DEV),$(CARGO) build,$(STATIC_BUILD)) --locked
 
 .PHONY: help
