@@ -267,7 +267,7 @@ impl MqttClient {
     }
 }
 
-#[inline]
+#[inline(always)]
 fn append(out: &Outbound, packet: &Prepared<'_>) -> Appended {
     out.append_packet(&packet.properties, &packet.payload, |buffer| packet.write_header(buffer))
 }

@@ -14,7 +14,7 @@ pub(super) struct Aliases(Vec<Box<[u8]>>);
 
 impl Aliases {
     /// Writes the subject of a PUBLISH to the empty `subject`, and records its alias.
-    #[inline]
+    #[inline(always)]
     pub(super) fn resolve(&mut self, publish: &Publish<'_>, subject: &mut Vec<u8>) -> Result<(), Close> {
         let alias =
             if publish.properties.is_empty() { None } else { publish.properties.number(Id::TopicAlias) };
@@ -43,7 +43,7 @@ impl Aliases {
     }
 }
 
-#[inline]
+#[inline(always)]
 fn convert(name: &[u8], subject: &mut Vec<u8>) -> Result<(), Close> {
     topic::to_subject(name, subject).map_err(|error| {
         let code = if name.is_empty() { Reason::ProtocolError } else { Reason::InvalidTopicName };

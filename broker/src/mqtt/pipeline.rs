@@ -9,7 +9,6 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use api::error::jetstream::ErrorCode;
-use api::jetstream::stream::PubAck;
 use protocol::mqtt::{Ack, Reason};
 use tokio::sync::Notify;
 
@@ -89,7 +88,7 @@ impl Write {
             return Ok(self.ack.is_some());
         };
         self.pending.clear();
-        self.ack = match requests::decode::<PubAck>(&self.request, &reply) {
+        self.ack = match requests::decode_ack(&self.request, &reply) {
             // The duplicate of an earlier attempt on this connection is not the client's.
             Ok(ack) => Some((ack.seq, ack.duplicate && self.attempts == 1)),
             Err(error) if self.is_harmless(&error) => Some((0, false)),

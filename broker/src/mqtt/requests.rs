@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use api::ApiError;
 use api::error::jetstream::ErrorCode;
+use api::jetstream::stream::PubAck;
 use futures::{StreamExt, TryStreamExt};
 use hashbrown::HashMap;
 use parking_lot::Mutex;
@@ -94,6 +95,14 @@ pub(super) fn decode<T: DeserializeOwned>(request: &Owned, reply: &[u8]) -> Resu
     match serde_json::from_slice::<Outcome>(reply).map_err(invalid)?.error {
         Some(error) => Err(StoreError::Refused { subject: subject(), error }),
         None => serde_json::from_slice(reply).map_err(invalid),
+    }
+}
+
+/// Like [`decode`], but parses a successful acknowledgement only once.
+pub(super) fn decode_ack(request: &Owned, reply: &[u8]) -> Result<PubAck, StoreError> {
+    match serde_json::from_slice(reply) {
+        Ok(ack @ PubAck { error: None, .. }) => Ok(ack),
+        _ => decode(request, reply),
     }
 }
 

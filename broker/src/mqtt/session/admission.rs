@@ -24,7 +24,7 @@ pub(super) enum Verdict {
 }
 
 /// The parts of a message that travel in headers.
-#[inline]
+#[inline(always)]
 pub(super) fn metadata(cx: &Context, publish: &Publish<'_>) -> Metadata {
     let mut metadata = Metadata::default();
     if !publish.properties.is_empty() {
@@ -38,7 +38,7 @@ pub(super) fn metadata(cx: &Context, publish: &Publish<'_>) -> Metadata {
 }
 
 /// Checks and counts a message whose headers have `header_len` bytes, and leaves its mapped subject in `subject`.
-#[inline]
+#[inline(always)]
 pub(super) fn admit(
     cx: &mut Context,
     aliases: &mut Aliases,
@@ -54,7 +54,7 @@ pub(super) fn admit(
     if size > cx.settings.payload_max
         || subject.len() > cx.settings.subject_max
         || publish.properties.as_bytes().len() > PROPERTIES_BYTES_MAX
-        || publish.properties.disallowed().is_some()
+        || (!publish.properties.is_empty() && publish.properties.disallowed().is_some())
         || (publish.qos == Qos::ExactlyOnce && cx.settings.rejects_qos_2)
     {
         return refuse(cx, publish, size, subject.len());
@@ -105,7 +105,7 @@ fn refuse(cx: &Context, publish: &Publish<'_>, size: usize, subject_len: usize) 
     }
 }
 
-#[inline]
+#[inline(always)]
 pub(super) fn check_permission(cx: &mut Context, subject: &[u8]) -> Verdict {
     let Binding { account, permissions, responses, .. } = &*cx.binding;
     let mut allows = |responses| {

@@ -82,7 +82,7 @@ impl Inbound {
     }
 
     /// PUBLISH.
-    #[inline]
+    #[inline(always)]
     pub(super) fn publish(&mut self, cx: &mut Context, publish: &Publish<'_>) -> Result<(), Close> {
         let mut scratch = std::mem::take(&mut self.scratch);
         let outcome = self.publish_with(cx, publish, &mut scratch);
@@ -90,7 +90,7 @@ impl Inbound {
         outcome
     }
 
-    #[inline]
+    #[inline(always)]
     fn publish_with(
         &mut self,
         cx: &mut Context,

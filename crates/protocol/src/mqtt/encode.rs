@@ -10,7 +10,7 @@ use super::packet::Ack;
 use super::properties::{self, Id, Value};
 use super::reason::Reason;
 use super::sparkplug::{self, Kind};
-use super::topic::{self, Topic};
+use super::topic::Topic;
 
 /// PINGRESP.
 pub const PING_RESPONSE: [u8; 2] = [0xd0, 0];
@@ -183,7 +183,7 @@ impl Encoder {
 
     /// A PUBLISH, or `None` if the subject has no topic in this version or the packet is too large. `now` gives the
     /// Unix time in milliseconds.
-    #[inline]
+    #[inline(always)]
     pub fn publish<'a>(
         self,
         content: &Content<'a>,
@@ -202,7 +202,7 @@ impl Encoder {
         let id_len = if flags.qos == Qos::AtMostOnce { 0 } else { 2 };
         let (mut remaining, mut list) = (2 + topic.size() + id_len + payload.len(), Vec::new());
         if self.is_5() {
-            if topic::disallowed(content.subject).is_some() {
+            if topic.has_disallowed() {
                 return None;
             }
             if !headers::is_plain(content.headers) || !matches!(content.exchange, Exchange::None) {
@@ -241,7 +241,7 @@ pub struct Prepared<'a> {
 
 impl Prepared<'_> {
     /// Appends the bytes before the properties.
-    #[inline]
+    #[inline(always)]
     pub fn write_header(&self, out: &mut Vec<u8>) {
         let Flags { qos, id, is_duplicate, retain, .. } = self.flags;
         out.push(0x30 | u8::from(is_duplicate) << 3 | (qos as u8) << 1 | u8::from(retain));

@@ -120,7 +120,8 @@ pub struct Limits {
 }
 
 /// Decodes the packet at the start of `bytes`. Its type and size are checked before its body arrives.
-#[inline]
+// Inlined, because returning a packet through memory is a large part of the cost of a small PUBLISH.
+#[inline(always)]
 pub fn parse(bytes: &[u8], limits: Limits) -> Result<Step<Packet<'_>>, PacketError> {
     let Some(&first) = bytes.first() else { return Ok(Step::NeedMore { hint: 0 }) };
     if limits.version.is_none() && first != CONNECT {
@@ -150,7 +151,7 @@ pub fn parse(bytes: &[u8], limits: Limits) -> Result<Step<Packet<'_>>, PacketErr
     Ok(Step::Op { op, consumed })
 }
 
-#[inline]
+#[inline(always)]
 fn check_size(header: Header, limits: Limits, first: u8, total: usize) -> Result<(), PacketError> {
     use PacketType::{Disconnect, Puback, Pubcomp, Publish, Pubrec, Pubrel, Subscribe, Unsubscribe};
     let size = header.remaining_len as usize;
@@ -180,7 +181,7 @@ fn properties<'a>(
     if is_5 { Properties::read(fields, allowed) } else { Ok(Properties::default()) }
 }
 
-#[inline]
+#[inline(always)]
 fn publish(header: Header, mut fields: Fields<'_>, is_5: bool) -> Result<Publish<'_>, PacketError> {
     let (topic, qos) = (fields.binary()?, Qos::from_codec(header.qos));
     let id = if qos == Qos::AtMostOnce { 0 } else { fields.packet_id()? };

@@ -43,7 +43,7 @@ fn is_simple(text: &[u8], separator: u8) -> bool {
 }
 
 /// Appends the literal subject of a topic name.
-#[inline]
+#[inline(always)]
 pub fn to_subject(topic: &[u8], out: &mut Vec<u8>) -> Result<(), TopicError> {
     if is_simple(topic, b'/') {
         out.extend(topic.iter().map(|&byte| if byte == b'/' { b'.' } else { byte }));
@@ -116,14 +116,22 @@ fn convert(topic: &[u8], is_filter: bool, out: &mut Vec<u8>) -> Result<(), Topic
 pub struct Topic<'a> {
     subject: &'a [u8],
     size: u16,
+    is_simple: bool,
 }
 
 impl<'a> Topic<'a> {
     /// `None` if the result is not a valid topic name, on which clients would disconnect.
-    #[inline]
+    #[inline(always)]
     pub fn new(subject: &'a [u8]) -> Option<Self> {
-        let size = if is_simple(subject, b'.') { subject.len() } else { checked_size(subject)? };
-        Some(Self { subject, size: u16::try_from(size).ok()? })
+        let is_simple = is_simple(subject, b'.');
+        let size = if is_simple { subject.len() } else { checked_size(subject)? };
+        Some(Self { subject, size: u16::try_from(size).ok()?, is_simple })
+    }
+
+    /// Whether it has a [disallowed] character.
+    #[inline]
+    pub(super) fn has_disallowed(&self) -> bool {
+        !self.is_simple && disallowed(self.subject).is_some()
     }
 
     /// The length in bytes.
@@ -133,7 +141,7 @@ impl<'a> Topic<'a> {
     }
 
     /// Appends the length and the name.
-    #[inline]
+    #[inline(always)]
     pub fn write(&self, out: &mut Vec<u8>) {
         out.extend_from_slice(&self.size.to_be_bytes());
         // Only a slash makes a topic shorter than its subject.
