@@ -3,12 +3,16 @@
 use std::env;
 use std::path::PathBuf;
 
+use crate::skip::skip;
+
 /// Names the server under test: `myelin` (the default) or `reference`.
 const TARGET_VARIABLE: &str = "MYELIN_TEST_TARGET";
 /// Selects the [`Topology`] of the JetStream suite.
 const TOPOLOGY_VARIABLE: &str = "MYELIN_TEST_TOPOLOGY";
 /// Path of the reference server's binary.
 const REFERENCE_VARIABLE: &str = "MYELIN_REFERENCE";
+/// Path of the last release's binary.
+const PREVIOUS_VARIABLE: &str = "MYELIN_PREVIOUS";
 
 /// The two servers that a test can run against.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -77,6 +81,15 @@ impl Target {
         let binary = PathBuf::from(path);
         assert!(binary.is_file(), "{REFERENCE_VARIABLE}={}: no such file", binary.display());
         Some(Self { kind: Kind::Reference, binary, topology: Topology::Single })
+    }
+
+    /// The last release of our broker. Reports a skip if the environment does not name it.
+    pub fn previous_release() -> Option<Self> {
+        let path = env::var(PREVIOUS_VARIABLE).ok().filter(|path| !path.is_empty());
+        if path.is_none() {
+            skip(&format!("{PREVIOUS_VARIABLE} is not set; see testing/tools/previous.sh"));
+        }
+        path.map(|path| Self::myelin(&path))
     }
 
     /// Whether this is our broker.

@@ -15,7 +15,6 @@ use testkit::{Target, Wire};
 use tokio::task::JoinHandle;
 use tokio::time::{MissedTickBehavior, interval, timeout};
 
-const PREVIOUS_VARIABLE: &str = "MYELIN_PREVIOUS";
 /// Key-value buckets, named after their storage.
 const BUCKETS: [&str; 2] = ["file", "memory"];
 /// The longest time for which a bucket may take no write. This is the default timeout of JetStream clients.
@@ -36,7 +35,7 @@ async fn long_memory_streams_stay_whole_and_available() {
 }
 
 async fn upgrade_in_turn(storage: &'static str) {
-    let Some(previous) = previous_release() else { return };
+    let Some(previous) = Target::previous_release() else { return };
     let mut cluster = JetStreamCluster::start(&previous, 3).await;
     let load = Workload::start(&cluster, storage, 3).await;
     let mut writers = Vec::new();
@@ -71,14 +70,6 @@ async fn upgrade_in_turn(storage: &'static str) {
     for (bucket, history) in BUCKETS.iter().zip(&histories) {
         history.verify(&cluster, bucket).await;
     }
-}
-
-fn previous_release() -> Option<Target> {
-    let path = std::env::var(PREVIOUS_VARIABLE).ok().filter(|path| !path.is_empty());
-    if path.is_none() {
-        testkit::skip(&format!("{PREVIOUS_VARIABLE} is not set; see testing/tools/previous.sh"));
-    }
-    path.map(|path| Target::myelin(&path))
 }
 
 /// Waits until all replicas are current, and makes one server their leader.
