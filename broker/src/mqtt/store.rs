@@ -258,10 +258,15 @@ impl Store {
         config["storage"] = "file".into();
         config["num_replicas"] = replicas.into();
         let created = self.api(format_args!("STREAM.CREATE.{name}"), &config);
-        if let Some(summary) = optional(created.await, &[ErrorCode::STREAM_NAME_EXIST])? {
-            self.note_creation(name, &summary);
-            tracing::info!("Created the MQTT stream {name:?} with {replicas} replicas");
-        }
+        let summary = match optional(created.await, &[ErrorCode::STREAM_NAME_EXIST])? {
+            Some(summary) => {
+                tracing::info!("Created the MQTT stream {name:?} with {replicas} replicas");
+                summary
+            }
+            // Another server has just created it, with a different configuration.
+            None => self.summary(name).await?,
+        };
+        self.note_creation(name, &summary);
         Ok(None)
     }
 

@@ -1,12 +1,12 @@
 //! Sessions that continue while `$MQTT_msgs` is replaced.
 
 use testkit::jetstream_cluster::recovers;
-use testkit::{Network, Server, Site, Target};
+use testkit::{Client, Network, Server, Site, Target};
 
 use super::client::{Connect, subscribe};
 use super::consumers;
 use crate::mqtt::client::{self as old, PUBREL, QOS_1, QOS_2};
-use crate::mqtt::{api, await_state, block, myelin};
+use crate::mqtt::{api, await_state, block, config, myelin};
 
 async fn replace_stream(server: &Server) {
     let config = api(server, "STREAM.INFO.$MQTT_msgs", "").await["config"].to_string();
@@ -25,6 +25,29 @@ async fn connected_subscribers_get_new_consumers_when_the_stream_returns() {
     await_state(&server, "$MQTT_msgs", "consumer_count", 2).await;
     Connect::new("p").to(&server).await.publish(QOS_1, "a", &[], "x").await;
     member.consume(QOS_1, "a", &[], "x").await;
+    subscriber.consume(QOS_1, "a", "x").await;
+}
+
+#[tokio::test]
+async fn a_server_that_lost_the_race_to_create_the_stream_notices_its_replacement() {
+    // The mapping hands the server's request to the test, which creates the stream first.
+    let mut server = myelin("", "mappings { '$JS.API.STREAM.CREATE.$MQTT_msgs': create }").await;
+    let mut rival = Client::ready(&server).await;
+    rival.subscribe("create", "1").await;
+    let mut subscriber = old::Mqtt::dial(server.mqtt_addr()).await;
+    let win_race = async {
+        let reply = rival.message().await.reply.unwrap();
+        server.reload(&config("", "")).await.unwrap();
+        let stream = r#"{"name": "$MQTT_msgs", "subjects": ["$MQTT.msgs.>"], "retention": "interest"}"#;
+        assert_eq!(api(&server, "STREAM.CREATE.$MQTT_msgs", stream).await["config"]["name"], "$MQTT_msgs");
+        rival.publish(&reply, r#"{"error": {"code": 400, "err_code": 10058}}"#).await;
+    };
+    let (code, ()) = tokio::join!(subscriber.connect(old::Connect::clean("c")), win_race);
+    assert_eq!(code, Some(0));
+    subscriber.subscribe("a", 1).await;
+    replace_stream(&server).await;
+    await_state(&server, "$MQTT_msgs", "consumer_count", 1).await;
+    Connect::new("p").to(&server).await.publish(QOS_1, "a", &[], "x").await;
     subscriber.consume(QOS_1, "a", "x").await;
 }
 
