@@ -42,10 +42,16 @@ impl RestoreJob {
         for stream in &request.streams {
             let (account, name) =
                 (&stream.account, if stream.copy_as.is_empty() { &stream.name } else { &stream.copy_as });
-            if account.is_empty() || stream.name.is_empty() || !api::jetstream::name::is_valid(name) {
+            if account.is_empty() || stream.name.is_empty() {
                 return Err(format!(
-                    "cannot restore stream {name:?} of account {account:?}; give both names, and leave white space, \
-                     slashes, '.', '*' and '>' out of the stream's"
+                    "cannot restore stream {:?} of account {account:?}; name both the stream and its account",
+                    stream.name
+                ));
+            }
+            if !api::jetstream::name::is_valid(name) {
+                return Err(format!(
+                    "invalid stream name {name:?} in account {account:?}; use a name without white space, slashes, \
+                     '.', '*' or '>'"
                 ));
             }
             if !names.insert((account, name)) {
@@ -177,5 +183,27 @@ impl RestoreJob {
         existing.truncate(LISTED_MAX);
         (status.existing, status.current, status.bytes, status.bytes_done) = (existing, String::new(), 0, 0);
         *self.remaining.borrow_mut() = Some(left.into_iter().map(|(target, _)| target).collect());
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use api::jetstream::backup::StreamSelection;
+
+    use super::*;
+
+    #[test]
+    fn an_error_quotes_the_name_that_is_missing_or_invalid() {
+        for (account, name, copy_as, start) in [
+            ("A", "", "COPY", r#"cannot restore stream "" of account "A"; name both"#),
+            ("", "S", "", r#"cannot restore stream "S" of account ""; name both"#),
+            ("A", "S", "a.b", r#"invalid stream name "a.b" in account "A"; use a name without"#),
+        ] {
+            let stream =
+                StreamSelection { account: account.into(), name: name.into(), copy_as: copy_as.into() };
+            let error =
+                RestoreJob::validate(&Restore { streams: vec![stream], ..Restore::default() }).unwrap_err();
+            assert!(error.starts_with(start), "{error}");
+        }
     }
 }
