@@ -45,6 +45,7 @@
  * @property {StreamConfig} config
  * @property {StreamState} state
  * @property {string} created
+ * @property {string} ts
  * @property {Cluster} [cluster]
  * @property {Source} [mirror]
  * @property {Source[]} [sources]

@@ -116,7 +116,8 @@ export function consumerProblems(consumer, history) {
       backlog > 0 && isAbandoned && !isAtLimit && !paused,
       'warn',
       'Stalled',
-      `${waiting} and ${count(unacked)} unacknowledged, with no pull or ack for longer than ack_wait.`,
+      `${waiting} and ${count(unacked)} unacknowledged, with no pull or ack for longer than ack_wait. ` +
+        'Its workers have stopped, or are still busy with those messages.',
     ],
     [
       backlog > 0 && isAtLimit,
@@ -140,17 +141,25 @@ export function consumerProblems(consumer, history) {
   ]);
 }
 
-/** An unreachable origin causes no error; only its heartbeats are missing. @param {Source} source */
-export const isSilent = ({ error, active }) => !error && (active < 0 || active / 1e6 > STALL_MS);
+/**
+ * An unreachable origin causes no error; only its heartbeats are missing. `active` is negative before the first one.
+ * @param {Stream} stream
+ * @param {Source} source
+ */
+export function isSilent({ created, ts }, { error, active }) {
+  const silenceMs = active < 0 ? Date.parse(ts) - Date.parse(created) : active / 1e6;
+  return !error && silenceMs > STALL_MS;
+}
 
 /** @param {Stream} stream */
-export function streamProblems({ config, state, cluster, mirror, sources = [] }) {
+export function streamProblems(stream) {
+  const { config, state, cluster, mirror, sources = [] } = stream;
   const peers = cluster?.replicas ?? [];
   const offline = peers.filter((peer) => peer.offline).map((peer) => peer.name);
   const behind = peers.filter((peer) => !peer.offline && !peer.current && peer.lag);
   const origins = [...(mirror ? [mirror] : []), ...sources];
   const failed = origins.find((source) => source.error);
-  const silent = origins.filter(isSilent).map((source) => source.name);
+  const silent = origins.filter((source) => isSilent(stream, source)).map((source) => source.name);
   const fill = Math.max(state.bytes / config.max_bytes || 0, state.messages / config.max_msgs || 0);
   return evaluate(
     config.name,

@@ -65,7 +65,7 @@ export const stream = {
           redraw,
         ),
       ),
-      sources.length > 0 && card(info.mirror ? 'Mirror' : 'Sources', undefined, sourceTable(sources)),
+      sources.length > 0 && card(info.mirror ? 'Mirror' : 'Sources', undefined, sourceTable(info, sources)),
       card(
         'Consumers',
         undefined,
@@ -106,21 +106,28 @@ function details({ config, state, created }) {
   );
 }
 
-/** @param {Source} source */
-function sourceState(source) {
+/**
+ * @param {Stream} stream
+ * @param {Source} source
+ */
+function sourceState(stream, source) {
   if (source.error) return badge('bad', 'Failing');
-  if (isSilent(source)) return badge('warn', 'No contact');
+  if (isSilent(stream, source)) return badge('warn', 'No contact');
+  if (source.active < 0) return badge('info', 'Connecting');
   return source.lag ? badge('info', 'Copying') : badge('good', 'Current');
 }
 
-/** @param {Source[]} rows */
-function sourceTable(rows) {
+/**
+ * @param {Stream} stream
+ * @param {Source[]} rows
+ */
+function sourceTable(stream, rows) {
   return table({
     label: 'sources',
     rows,
     columns: [
       { title: 'Origin', class: 'fill', cell: ({ name, filter_subject }) => [name, h('small', {}, filter_subject)] },
-      { title: 'State', cell: sourceState },
+      { title: 'State', cell: (source) => sourceState(stream, source) },
       { title: 'Lag', class: 'number', cell: ({ lag }) => figure(lag) },
       {
         title: 'Last contact',

@@ -280,12 +280,14 @@ test('the session of an offline MQTT client needs no repair', () => {
   );
 });
 
-test('a source that is silent without an error is reported', () => {
-  const labels = (/** @type {number} */ active) =>
-    streamProblems(/** @type {any} */ ({ config: {}, state: {}, sources: [{ name: 'far', lag: 0, active }] })).map(
-      ({ label }) => label,
-    );
-  assert.deepEqual([-1, 1e9, 31e9].map(labels), [['No contact'], [], ['No contact']]);
+test('a source that is silent without an error is reported, unless its stream is new', () => {
+  const labels = (/** @type {number} */ active, ts = '2026-01-01T00:00:31Z') => {
+    const sources = [{ name: 'far', lag: 0, active }];
+    const stream = { config: {}, state: {}, created: '2026-01-01T00:00:00Z', ts, sources };
+    return streamProblems(/** @type {any} */ (stream)).map(({ label }) => label);
+  };
+  assert.deepEqual([labels(-1), labels(1e9), labels(31e9)], [['No contact'], [], ['No contact']]);
+  assert.deepEqual(labels(-1, '2026-01-01T00:00:30Z'), []);
 });
 
 test('the blocking message is found if only one of the subjects ends with the key', async () => {
