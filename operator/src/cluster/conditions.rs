@@ -200,6 +200,7 @@ fn ready(
 
 #[cfg(test)]
 mod tests {
+    use api::monitor::JetStreamFault;
     use crd::NatsCluster;
     use k8s_openapi::jiff::Timestamp;
     use serde_json::json;
@@ -340,6 +341,27 @@ mod tests {
             done(),
             &[("JetStreamHealthy", "False StorageLow"), ("Ready", "False Degraded")],
         );
+    }
+
+    #[test]
+    fn a_server_that_has_just_started_is_unhealthy_only_with_a_lasting_fault() {
+        let (account, stream) = ("A", "S");
+        for (fault, ready_seconds, expected) in [
+            (JetStreamFault::MetaLeaderless, 1, "False CatchingUp"),
+            (JetStreamFault::MetaBehind, 1, "False CatchingUp"),
+            (JetStreamFault::StreamBehind { account, stream, reason: "no leader" }, 1, "False CatchingUp"),
+            (JetStreamFault::StreamLost { account, stream }, 1, "False Unhealthy"),
+            (JetStreamFault::MetaLeaderless, 30, "False Unhealthy"),
+        ] {
+            let jetstream =
+                Some(JetStreamReport { health_error: Some(fault.to_string()), ..Default::default() });
+            let started = Server {
+                report: Some(Report { jetstream, ..Report::default() }),
+                ready_since: Some(Timestamp::from_second(-ready_seconds).unwrap()),
+                ..server(0, "new")
+            };
+            expect(None, vec![started], waiting(), &[("JetStreamHealthy", expected)]);
+        }
     }
 
     #[test]

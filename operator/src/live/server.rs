@@ -2,12 +2,12 @@
 
 use std::collections::BTreeSet;
 
-use api::monitor::MetaClusterInfo;
+use api::monitor::{JetStreamFault, MetaClusterInfo};
 use crd::annotation;
 use crd::common::quantity_bytes;
 use crd::nats_cluster::overlay::CONTAINER;
 use k8s_openapi::api::core::v1::{Container, ContainerStatus, Pod, PodSpec, ResourceRequirements};
-use k8s_openapi::jiff::Timestamp;
+use k8s_openapi::jiff::{SignedDuration, Timestamp};
 
 use crate::nats::links::Connections;
 use crate::nats::system::{JetStreamReport, Replica, Report};
@@ -25,6 +25,8 @@ const FAILURES: [&str; 8] = [
     "CreateContainerConfigError",
     "CreateContainerError",
 ];
+/// The readiness probe does not wait for the first elections. They may take this much longer.
+const STARTUP_GRACE: SignedDuration = SignedDuration::from_secs(30);
 
 /// A pod, and its server's report.
 #[derive(Clone, Debug, Default)]
@@ -119,6 +121,14 @@ impl Server {
     #[must_use]
     pub fn jetstream(&self) -> Option<&JetStreamReport> {
         self.report.as_ref()?.jetstream.as_ref()
+    }
+
+    /// Whether the health check fails only because the server has just started.
+    #[must_use]
+    pub fn is_jetstream_starting(&self, now: Timestamp) -> bool {
+        let error = self.jetstream().and_then(|jetstream| jetstream.health_error.as_deref());
+        error.is_some_and(JetStreamFault::is_transient)
+            && self.ready_since.is_none_or(|since| now.duration_since(since) < STARTUP_GRACE)
     }
 
     /// The server's view of the meta group.

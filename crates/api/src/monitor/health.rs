@@ -151,6 +151,14 @@ pub enum JetStreamFault<'a> {
 }
 
 impl JetStreamFault<'_> {
+    /// Whether the error text of a health check names a fault that an election or catching up ends.
+    pub fn is_transient(error: &str) -> bool {
+        [Self::MetaRecovering, Self::MetaLeaderless, Self::MetaBehind]
+            .iter()
+            .any(|fault| error.starts_with(&fault.to_string()))
+            || error.contains("' is not current: ")
+    }
+
     /// HTTP status of a check that ends with this.
     pub fn status_code(&self) -> u16 {
         match self {

@@ -67,7 +67,12 @@ fn healthy(observed: &Observed<'_>) -> Option<Finding> {
             return condition(Status::False, Reason::NotEnabled, message);
         };
         if let Some(health_error) = &jetstream.health_error {
-            return condition(Status::False, Reason::Unhealthy, format!("{pod}: {health_error}"));
+            let reason = if server.is_jetstream_starting(observed.now) {
+                Reason::CatchingUp
+            } else {
+                Reason::Unhealthy
+            };
+            return condition(Status::False, reason, format!("{pod}: {health_error}"));
         }
     }
     if let Some(message) =

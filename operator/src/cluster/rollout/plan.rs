@@ -97,7 +97,7 @@ pub fn next(rollout: &Rollout<'_>) -> Step {
     }
     if rollout.jetstream
         && let Some(waiting_for) =
-            fresh.iter().find_map(|server| unrecovered(server, rollout.raft.is_none() && !stale.is_empty()))
+            fresh.iter().find_map(|server| unrecovered(server, rollout, !stale.is_empty()))
     {
         return Step::Wait { waiting_for };
     }
@@ -136,13 +136,14 @@ fn restart(server: &Server, forced: bool) -> Step {
     Step::Restart { pod: server.pod.clone(), uid: server.uid.clone(), forced }
 }
 
-/// Why an updated server has not recovered its streams. An unhealthy stream counts only while other pods wait for their
-/// restart.
-fn unrecovered(server: &Server, others_wait: bool) -> Option<String> {
+/// Why an updated server has not recovered its streams. A lasting fault counts only while other pods wait for their
+/// restart. In a replicated cluster, Raft health covers the health checks.
+fn unrecovered(server: &Server, rollout: &Rollout<'_>, others_wait: bool) -> Option<String> {
     let Some(jetstream) = server.report.as_ref().and_then(|report| report.jetstream.as_ref()) else {
         return Some(format!("{} to recover its streams", server.pod));
     };
-    let health_error = jetstream.health_error.as_ref().filter(|_| others_wait)?;
+    let must_wait = rollout.raft.is_none() && (others_wait || server.is_jetstream_starting(rollout.now));
+    let health_error = jetstream.health_error.as_ref().filter(|_| must_wait)?;
     Some(format!("the streams of {}: {health_error}", server.pod))
 }
 
@@ -205,6 +206,8 @@ fn stalled(server: &Server, rollout: &Rollout<'_>) -> Option<Step> {
 
 #[cfg(test)]
 mod tests {
+    use api::monitor::JetStreamFault;
+
     use super::*;
     use crate::nats::system::{JetStreamReport, Report};
 
@@ -363,6 +366,24 @@ mod tests {
         };
         assert_eq!(alone(ill()), Step::Done);
         assert!(matches!(alone(None), Step::Wait { .. }));
+    }
+
+    #[test]
+    fn the_start_of_a_single_server_includes_its_first_election() {
+        let step = |ready_seconds: i64| {
+            let health_error = Some(JetStreamFault::MetaLeaderless.to_string());
+            let jetstream = Some(JetStreamReport { health_error, ..JetStreamReport::default() });
+            let report = Some(Report { jetstream, ..Report::default() });
+            decide(
+                &[Server { report, ready_since: Some(at(NOW - ready_seconds)), ..server(0, "new") }],
+                |rollout| {
+                    rollout.jetstream = true;
+                    rollout.expected = &rollout.expected[..1];
+                },
+            )
+        };
+        assert!(matches!(step(29), Step::Wait { .. }));
+        assert_eq!(step(30), Step::Done);
     }
 
     #[test]
