@@ -72,7 +72,7 @@ stage_tools() {
 # Writes the package directory and path of each test binary to $logs/binaries. Cargo leaves test binaries in
 # deps/ and links ordinary programs one level up.
 stage_build() {
-  "$cargo" build --workspace --bins --tests --keep-going --message-format=json-render-diagnostics |
+  "$cargo" build --profile test --workspace --bins --tests --keep-going --message-format=json-render-diagnostics |
     sed -n 's|.*"manifest_path":"\([^"]*\)/Cargo.toml".*"executable":"\([^"]*/deps/[^"/]*\)".*|\1\t\2|p' |
     sort > "$logs/binaries"
 }
