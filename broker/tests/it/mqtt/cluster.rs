@@ -64,7 +64,27 @@ async fn a_session_moves_between_servers() {
 /// nats-server forgets the identifier of an outgoing message with its server, so this runs only against Myelin.
 #[tokio::test]
 async fn every_stage_of_qos_2_survives_the_loss_of_the_server() {
-    let mut cluster = start(&myelin()).await;
+    assert_qos_2_resumes(start(&myelin()).await).await;
+}
+
+#[tokio::test]
+#[ignore = "long"]
+async fn long_every_stage_of_qos_2_moves_between_releases_during_an_upgrade() {
+    let Some(previous) = Target::previous_release() else { return };
+    // From a new server to old ones, and then from an old server to new ones.
+    for upgraded in [0..1, 1..3] {
+        let mut cluster = start(&previous).await;
+        for at in upgraded {
+            cluster[at].stop().await;
+            cluster[at].restart_as(&myelin()).await;
+            cluster.await_healthy().await;
+        }
+        assert_qos_2_resumes(cluster).await;
+    }
+}
+
+/// Kills the first server during each stage of QoS 2, and completes the exchanges on the others.
+async fn assert_qos_2_resumes(mut cluster: JetStreamCluster) {
     lead_all(&cluster, 0).await;
     let mut client = Connect::persistent("c").eventually_to(&cluster[0]).await;
     let mut publisher = Connect::persistent("p").eventually_to(&cluster[0]).await;

@@ -34,6 +34,47 @@ async fn long_memory_streams_stay_whole_and_available() {
     upgrade_in_turn("memory").await;
 }
 
+/// The checkpoint of a source whose origin was recreated has entries that the last release does not know.
+#[tokio::test]
+#[ignore = "long"]
+async fn long_an_old_server_continues_a_source_from_the_snapshot_of_a_new_one() {
+    let Some(previous) = Target::previous_release() else { return };
+    let mut cluster = JetStreamCluster::start(&previous, 3).await;
+    for at in 0..2 {
+        cluster[at].stop().await;
+        cluster[at].restart_as(&Target::myelin(env!("CARGO_BIN_EXE_myelin"))).await;
+        cluster.await_healthy().await;
+    }
+    let origin = json!({"name": "ORIGIN", "num_replicas": 3});
+    cluster.api(0, "STREAM.CREATE.ORIGIN", &origin).await;
+    let copy =
+        json!({"name": "COPY", "storage": "memory", "num_replicas": 3, "sources": [{"name": "ORIGIN"}]});
+    cluster.api(0, "STREAM.CREATE.COPY", &copy).await;
+    cluster.move_leader("COPY", 0).await;
+    assert_sourced_as(&cluster, 1).await;
+    cluster.api(0, "STREAM.DELETE.ORIGIN", &Value::Null).await;
+    cluster.api(0, "STREAM.CREATE.ORIGIN", &origin).await;
+    assert_sourced_as(&cluster, 2).await;
+
+    // The replica of a memory stream restarts empty.
+    cluster[2].kill().await;
+    cluster[2].restart().await;
+    cluster.await_healthy().await;
+    for (leader, sequence) in [(2, 3), (1, 4)] {
+        lead_all(&cluster, &["ORIGIN".to_owned(), "COPY".to_owned()], leader).await;
+        assert_sourced_as(&cluster, sequence).await;
+    }
+}
+
+/// Publishes a message to `ORIGIN`, and requires that it gets this sequence in `COPY`.
+async fn assert_sourced_as(cluster: &JetStreamCluster, sequence: u64) {
+    cluster.await_replicas(0, "ORIGIN").await;
+    let published = JetStream::connect(&cluster[0]).await.publish("ORIGIN", &sequence.to_string()).await;
+    let original = cluster.api(0, "STREAM.MSG.GET.ORIGIN", &json!({"seq": published})).await;
+    let copy = cluster.api(0, "STREAM.MSG.GET.COPY", &json!({"seq": sequence})).await;
+    assert_eq!(copy["message"]["data"], original["message"]["data"]);
+}
+
 async fn upgrade_in_turn(storage: &'static str) {
     let Some(previous) = Target::previous_release() else { return };
     let mut cluster = JetStreamCluster::start(&previous, 3).await;
