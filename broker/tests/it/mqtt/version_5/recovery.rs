@@ -30,19 +30,19 @@ async fn connected_subscribers_get_new_consumers_when_the_stream_returns() {
 
 #[tokio::test]
 async fn a_server_that_lost_the_race_to_create_the_stream_notices_its_replacement() {
-    // The mapping hands the server's request to the test, which creates the stream first.
-    let mut server = myelin("", "mappings { '$JS.API.STREAM.CREATE.$MQTT_msgs': create }").await;
-    let mut rival = Client::ready(&server).await;
-    rival.subscribe("create", "1").await;
+    // The stream exists, but the server misses its advisory, and its first lookup is diverted to another name.
+    let mut server = myelin("", "mappings { '$JS.API.STREAM.INFO.$MQTT_msgs': lookup }").await;
+    let stream = r#"{"name": "$MQTT_msgs", "subjects": ["$MQTT.msgs.>"], "max_msgs": 9}"#;
+    assert_eq!(api(&server, "STREAM.CREATE.$MQTT_msgs", stream).await["config"]["name"], "$MQTT_msgs");
+    let mut relay = Client::ready(&server).await;
+    relay.subscribe("lookup", "1").await;
     let mut subscriber = old::Mqtt::dial(server.mqtt_addr()).await;
-    let win_race = async {
-        let reply = rival.message().await.reply.unwrap();
+    let divert = async {
+        let reply = relay.message().await.reply.unwrap();
         server.reload(&config("", "")).await.unwrap();
-        let stream = r#"{"name": "$MQTT_msgs", "subjects": ["$MQTT.msgs.>"], "retention": "interest"}"#;
-        assert_eq!(api(&server, "STREAM.CREATE.$MQTT_msgs", stream).await["config"]["name"], "$MQTT_msgs");
-        rival.publish(&reply, r#"{"error": {"code": 400, "err_code": 10058}}"#).await;
+        relay.request("$JS.API.STREAM.INFO.missing", &reply, "").await;
     };
-    let (code, ()) = tokio::join!(subscriber.connect(old::Connect::clean("c")), win_race);
+    let (code, ()) = tokio::join!(subscriber.connect(old::Connect::clean("c")), divert);
     assert_eq!(code, Some(0));
     subscriber.subscribe("a", 1).await;
     replace_stream(&server).await;
