@@ -116,13 +116,20 @@ impl<'a> Layout<'a> {
         self.streams.binary_search_by_key(&group, |stream| stream.group).ok()
     }
 
-    /// Whether a replica move that was planned earlier is still allowed.
+    /// Whether a move that was planned earlier is still allowed.
     pub(crate) fn allows(&self, planned: &Move) -> bool {
         let (Some(stream), Some(to)) = (self.position(planned.group), self.index(planned.to)) else {
             return false;
         };
         let stream = &self.streams[stream];
-        stream.nodes.contains(&planned.from) && self.may_move(stream, planned.from, to)
+        match planned.kind {
+            Kind::Replica => stream.nodes.contains(&planned.from) && self.may_move(stream, planned.from, to),
+            Kind::Leader => {
+                stream.leader == planned.from
+                    && stream.nodes.contains(&planned.to)
+                    && self.may_lead(stream, to)
+            }
+        }
     }
 
     /// Whether the stream's replica on `from` may move to the server with the index `to`.

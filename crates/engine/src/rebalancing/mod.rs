@@ -48,7 +48,7 @@ pub(crate) struct Move {
     pub(crate) bytes: u64,
 }
 
-/// One move, or the two moves of a swap, which lower the imbalance only together.
+/// One move, or two that lower the imbalance only together: a swap of replicas or a chain of handovers.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Step {
     pub(crate) first: Move,

@@ -39,7 +39,7 @@ fn settle(mut layout: Layout<'_>) -> (Layout<'_>, Vec<Move>) {
     let mut moves: Vec<Move> = Vec::new();
     while let Some(step) = plan(layout.clone(), moves.last().map(|last| last.kind)).next {
         for one in step.moves() {
-            assert!(one.kind == Kind::Leader || layout.allows(&one), "{one:?}");
+            assert!(layout.allows(&one), "{one:?}");
             layout.apply(&one);
             moves.push(one);
         }
@@ -199,6 +199,17 @@ fn leaders_even_out_without_a_copy_and_avoid_a_bad_disk() {
     assert_eq!((leaders(&layout), moves.len()), (vec![4; 3], 8));
     servers[2].has_bad_disk = true;
     assert_eq!(leaders(&settle(Layout::new(servers, streams(&[0, 1, 2], [MIB; 12]), false)).0), [6, 6, 0]);
+}
+
+#[test]
+fn leaders_even_out_between_servers_that_share_no_stream() {
+    let mut streams = streams(&[0, 1], [MIB; 3]);
+    add(&mut streams, &[1, 2], [MIB; 2]);
+    add(&mut streams, &[2, 1], [MIB]);
+    // No replica can move.
+    let servers = servers(3).into_iter().map(|server| Server { room: [0; 2], ..server }).collect();
+    let (layout, moves) = settle(Layout::new(servers, streams, false));
+    assert_eq!((leaders(&layout), moves.len()), (vec![2; 3], 2));
 }
 
 #[test]

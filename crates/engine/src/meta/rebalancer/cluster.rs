@@ -55,7 +55,7 @@ pub(super) struct ClusterDriver {
     history: History,
     /// The kind of the last move, until a plan is empty.
     running: Option<Kind>,
-    /// The second move of a swap whose first one has started.
+    /// The second move of a step whose first one has started.
     second: Option<Move>,
     /// The handover whose result the next survey shows.
     handover: Option<Move>,
