@@ -53,6 +53,8 @@ impl Cluster {
             ensure!(health["status"] == "ok", "{name}: {health}");
         }
         let mut session = Session::connect(self.target().address)?;
+        // nats-server reports itself healthy shortly before its meta leader takes requests, and drops those in between.
+        session.set_timeout(PATIENCE)?;
         let config = json!({"name": "PROBE", "num_replicas": NAMES.len()});
         session.request("$JS.API.STREAM.CREATE.PROBE", &config.to_string())?;
         session.request("$JS.API.STREAM.DELETE.PROBE", "").map(drop)

@@ -46,6 +46,7 @@ impl std::fmt::Display for TimedOut {
 /// A connection with one wildcard subscription below its own inbox.
 pub(crate) struct Session {
     stream: TcpStream,
+    timeout: Duration,
     inbox: String,
     buffer: Box<[u8]>,
     start: usize,
@@ -71,6 +72,7 @@ impl Session {
         let buffer = vec![0; READ_BYTES].into_boxed_slice();
         Ok(Self {
             stream: client.into_stream(),
+            timeout: STORE_PATIENCE,
             inbox,
             buffer,
             start: 0,
@@ -97,7 +99,8 @@ impl Session {
     }
 
     /// Sets how long a read waits before it fails with [`TimedOut`].
-    pub(crate) fn set_timeout(&self, timeout: Duration) -> Result<()> {
+    pub(crate) fn set_timeout(&mut self, timeout: Duration) -> Result<()> {
+        self.timeout = timeout;
         Ok(self.stream.set_read_timeout(Some(timeout))?)
     }
 
@@ -108,24 +111,24 @@ impl Session {
 
     /// Waits until there is at least one message and hands over all that are whole; returns their number.
     pub(crate) fn read(&mut self, visit: impl FnMut(Frame<'_>) -> Result<()>) -> Result<u64> {
-        let mut visit = visit;
+        let (mut visit, started) = (visit, Instant::now());
         loop {
             let seen = self.drain(&mut visit)?;
             if seen > 0 {
                 return Ok(seen);
             }
-            self.fill()?;
+            self.fill(started)?;
         }
     }
 
     /// Sends PING and waits for its PONG: the server has then read all that was sent before. Messages are skipped.
     pub(crate) fn round_trip(&mut self) -> Result<()> {
-        let before = self.pongs;
+        let (before, started) = (self.pongs, Instant::now());
         self.send(b"PING\r\n")?;
         while self.pongs == before {
             self.drain(&mut |_| Ok(()))?;
             if self.pongs == before {
-                self.fill()?;
+                self.fill(started)?;
             }
         }
         Ok(())
@@ -187,7 +190,10 @@ impl Session {
         Ok(seen)
     }
 
-    fn fill(&mut self) -> Result<()> {
+    /// Reads more input for a wait that began at `started`.
+    fn fill(&mut self, started: Instant) -> Result<()> {
+        // The server's PINGs restart the timeout of the socket.
+        ensure!(started.elapsed() < self.timeout, TimedOut(self.timeout));
         self.buffer.copy_within(self.start..self.end, 0);
         self.end -= self.start;
         self.start = 0;
@@ -196,7 +202,7 @@ impl Session {
             Ok(0) => bail!("connection closed by the server"),
             Ok(read) => self.end += read,
             Err(error) if matches!(error.kind(), ErrorKind::WouldBlock | ErrorKind::TimedOut) => {
-                bail!(TimedOut(self.stream.read_timeout()?.unwrap_or(STORE_PATIENCE)))
+                bail!(TimedOut(self.timeout))
             }
             Err(error) => return Err(error).context("cannot read"),
         }
@@ -260,8 +266,8 @@ mod tests {
 
     use super::*;
 
-    #[test]
-    fn a_session_waits_as_long_as_a_window_of_syncs_may_take() {
+    /// A session, and the server's end of its connection.
+    fn connected() -> (Session, TcpStream) {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let address = listener.local_addr().unwrap();
         let server = std::thread::spawn(move || {
@@ -271,9 +277,30 @@ mod tests {
             for _ in lines.filter(|line| line.as_ref().unwrap() == "PING").take(2) {
                 socket.write_all(b"PONG\r\n").unwrap();
             }
+            socket
         });
-        let session = Session::connect(address).unwrap();
-        server.join().unwrap();
+        (Session::connect(address).unwrap(), server.join().unwrap())
+    }
+
+    #[test]
+    fn pings_do_not_extend_a_wait() {
+        let (mut session, mut socket) = connected();
+        let server = std::thread::spawn(move || {
+            (0..3000).try_for_each(|_| {
+                std::thread::sleep(Duration::from_millis(10));
+                socket.write_all(b"PING\r\n")
+            })
+        });
+        session.set_timeout(Duration::from_millis(300)).unwrap();
+        let error = session.ask("unanswered", "").unwrap_err();
+        assert!(error.is::<TimedOut>(), "{error:#}");
+        drop(session);
+        server.join().unwrap().unwrap_err();
+    }
+
+    #[test]
+    fn a_session_waits_as_long_as_a_window_of_syncs_may_take() {
+        let (session, _) = connected();
         assert_eq!(session.stream.read_timeout().unwrap(), Some(STORE_PATIENCE));
         assert_eq!(session.stream.write_timeout().unwrap(), Some(STORE_PATIENCE));
     }
