@@ -115,7 +115,7 @@ pub(super) fn statistics_subject(service: &SystemService) -> String {
 
 /// The number of connections of an account. Other servers listen on one subject, tools on the other.
 pub(super) fn account_connections(service: &SystemService, system: &Arc<Account>, account: &Account) {
-    let name = account.name();
+    let (name, _order) = (account.name(), service.connection_reports.lock());
     for subject in [format!("$SYS.SERVER.ACCOUNT.{name}.CONNS"), format!("$SYS.ACCOUNT.{name}.SERVER.CONNS")]
     {
         send(service, system, &subject, || {

@@ -16,6 +16,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
 use api::event::{ServerInfo, capability};
+use parking_lot::Mutex;
 use tokio::sync::{Semaphore, mpsc, oneshot};
 
 use crate::auth::Refusal;
@@ -46,6 +47,9 @@ pub struct SystemService {
     demand: demand::Demand,
     sequence: AtomicU64,
     counts: Arc<Semaphore>,
+    /// Held from reading an account's number of connections until it is published. Peers enforce the account's limit
+    /// with the last number that they have received, so an older one must not overtake it.
+    connection_reports: Mutex<()>,
 }
 
 impl SystemService {
@@ -58,6 +62,7 @@ impl SystemService {
             demand: demand::Demand::default(),
             sequence: AtomicU64::new(0),
             counts: Arc::new(Semaphore::new(COUNTS_MAX)),
+            connection_reports: Mutex::new(()),
         }
     }
 

@@ -167,6 +167,8 @@ pub(super) async fn serve(service: Arc<SystemService>, queue: Arc<Queue>) {
                 let service = Arc::clone(&service);
                 // Large documents are slow to build, so they use a blocking thread.
                 let made = tokio::task::spawn_blocking(move || {
+                    let _order =
+                        message.subject.ends_with(b".CONNS").then(|| service.connection_reports.lock());
                     let answer = answer(&service, &request, &message);
                     reply(&service, &message, answer);
                 });

@@ -130,3 +130,27 @@ async fn events_stay_in_the_system_account() {
     drop(Client::user(&server, "a", "a").await);
     client.expect_silence().await;
 }
+
+#[tokio::test]
+async fn an_older_connection_count_never_overtakes_a_newer_one() {
+    const COUNTS: &str = "$SYS.SERVER.ACCOUNT.A.CONNS";
+    let server = server(CONFIG).await;
+    for _ in 0..5 {
+        let mut clients = Vec::new();
+        for _ in 0..60 {
+            clients.push(Client::ready_with(&server, json!({"user": "a", "pass": "a"})).await);
+        }
+        let mut system = system_client(&server).await;
+        system.subscribe(COUNTS, "1").await;
+        let mut last = clients.len() as u64;
+        for client in clients {
+            system.request("$SYS.REQ.ACCOUNT.A.CONNS", COUNTS, "").await;
+            drop(client);
+        }
+        while last > 0 {
+            let count = number(&await_event(&mut system, COUNTS).await["conns"]);
+            assert!(count <= last, "{count} follows {last}");
+            last = count;
+        }
+    }
+}
