@@ -114,6 +114,22 @@ impl JetStream {
         self.ok(&format!("STREAM.CREATE.{name}"), config).await
     }
 
+    /// Creates a sealed stream with one message for each feature that conflicts with sealing. Returns their names.
+    pub async fn sealed_streams(&mut self) -> [&'static str; 3] {
+        let streams = [
+            ("counters", "allow_msg_counter", json!(true), &[("Nats-Incr", "+1")][..]),
+            ("schedules", "allow_msg_schedules", json!(true), &[]),
+            ("markers", "subject_delete_marker_ttl", json!(60_000_000_000_u64), &[]),
+        ];
+        for &(name, feature, ref value, headers) in &streams {
+            self.stream(json!({"name": name, feature: value})).await;
+            assert_eq!(self.publish_with(name, headers, "").await["seq"], 1);
+            self.ok(&format!("STREAM.UPDATE.{name}"), json!({"name": name, feature: value, "sealed": true}))
+                .await;
+        }
+        streams.map(|(name, ..)| name)
+    }
+
     /// Creates a durable consumer.
     pub async fn consumer(&mut self, stream: &str, config: Value) -> Value {
         let name = config["durable_name"].as_str().unwrap_or_default().to_owned();

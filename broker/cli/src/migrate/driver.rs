@@ -300,7 +300,7 @@ impl Migration<'_> {
         let config = plan::staged_config(&source, &self.options.selection);
         let mut copy = self.stage(&config, copy, step).await?;
         let lag = source.info.state.last_seq.saturating_sub(copy.info.state.last_seq);
-        if is_exact && !source.is_fenced {
+        if is_exact && !source.is_closed() {
             reconfigure(&self.source, name, fence::fenced).await?;
         }
         copy.info.state = pair.copy_messages(&mut source.info, copy.info.state, is_exact).await?;
@@ -401,7 +401,7 @@ impl Migration<'_> {
                 |outcome: &Outcome| !outcome.is_active && outcome.source.has_origins() == has_origins;
             let names = settled.iter().filter(|(_, outcome)| is_due(outcome)).map(|(name, _)| name.clone());
             let activate = async |name: &str| {
-                let config = plan::active_config(&settled[name].source, &self.options.selection);
+                let config = plan::activation(&settled[name].source, &self.options.selection);
                 self.target.command(&format!("STREAM.UPDATE.{name}"), &json!(config)).await.map(Some)
             };
             let title = "some copies are not active yet; run --cutover again";
@@ -437,7 +437,7 @@ impl Migration<'_> {
             }
             let staged = round.done.iter().filter(|(_, outcome)| !outcome.is_active);
             let seen = staged.map(|(name, outcome)| {
-                (name.clone(), outcome.source.is_fenced.then(|| verify::activity(&outcome.source)))
+                (name.clone(), outcome.source.is_closed().then(|| verify::activity(&outcome.source)))
             });
             let seen = BTreeMap::from_iter(seen);
             let busy = seen.iter().filter(|(name, now)| now.is_none() || before.get(*name) != Some(*now));
@@ -462,7 +462,8 @@ impl Migration<'_> {
             self.retry("the copies are active, but the source cannot be read; run --verify", read).await?;
         let is_changed = |(name, now): &(&String, &Snapshot)| {
             let last = settled.get(*name).map(|outcome| outcome.source.info.state.last_seq);
-            !now.is_fenced || last.is_none_or(|last| last != now.info.state.last_seq && !now.writes_itself())
+            !now.is_closed()
+                || last.is_none_or(|last| last != now.info.state.last_seq && !now.writes_itself())
         };
         let changed = round.done.iter().filter(is_changed);
         let lines = changed.map(|(name, _)| format!("{name}: it may hold messages that the target lacks"));

@@ -7,7 +7,7 @@ use api::jetstream::consumer::{ConsumerConfig, ConsumerInfo, SequenceInfo};
 use api::jetstream::limits::tier_name;
 use api::jetstream::staging::{ImportedConsumer, STAGED};
 use api::jetstream::stream::{
-    Storage, StreamConfig, StreamInfo, StreamSource, StreamSourceInfo, StreamState,
+    Storage, StreamConfig, StreamInfo, StreamSource, StreamSourceInfo, StreamState, unsealed,
 };
 
 use super::options::Selection;
@@ -50,7 +50,7 @@ pub(super) fn step(source: &Snapshot, copy: Option<&Snapshot>, may_prune: bool) 
         (true, true) if held.last_seq <= offered.last_seq && !is_reset(offered, held) => Ok(Step::Resume),
         (true, _) if may_prune => Ok(Step::Recreate),
         (true, _) => Err(WAS_RESET.to_owned()),
-        (false, true) if source.is_fenced => Ok(Step::Done),
+        (false, true) if source.is_closed() => Ok(Step::Done),
         (false, true) => Err(format!(
             "its copy is active, but the source is in use again; add --exclude {name}, or, if --from and --to \
              are different systems, delete the copy with everything published to it"
@@ -78,10 +78,15 @@ pub(super) fn active_config(source: &Snapshot, selection: &Selection) -> StreamC
     config
 }
 
+/// The update that gives a staged copy its [`active_config`].
+pub(super) fn activation(source: &Snapshot, selection: &Selection) -> StreamConfig {
+    StreamConfig { sealed: source.info.config.sealed, ..unsealed(active_config(source, selection)) }
+}
+
 /// The configuration of the copy until the cutover.
 pub(super) fn staged_config(source: &Snapshot, selection: &Selection) -> StreamConfig {
     // A stream cannot be created sealed, and imports set the first sequence.
-    let mut config = StreamConfig { sealed: false, first_seq: 0, ..active_config(source, selection) };
+    let mut config = StreamConfig { first_seq: 0, ..unsealed(active_config(source, selection)) };
     config.metadata.insert(STAGED.to_owned(), source.info.created.to_string());
     config
 }

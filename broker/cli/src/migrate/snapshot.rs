@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use api::jetstream::consumer::{AckPolicy, ConsumerConfig, ConsumerInfo};
 use api::jetstream::decode::{self, Mode};
-use api::jetstream::stream::{StreamConfig, StreamInfo};
+use api::jetstream::stream::{StreamConfig, StreamInfo, unsealed};
 use api::jetstream::{metadata, staging};
 use serde::de::DeserializeOwned;
 use serde_json::Value;
@@ -52,6 +52,13 @@ impl Snapshot {
 
     pub(super) fn is_staged(&self) -> bool {
         staging::is_staged(&self.info.config)
+    }
+
+    /// Whether the stream is ready for the cutover. A sealed one with counters, schedules or delete markers needs no
+    /// fence, and servers would refuse that update.
+    pub(super) fn is_closed(&self) -> bool {
+        let config = &self.info.config;
+        self.is_fenced || *config != StreamConfig { sealed: config.sealed, ..unsealed(config.clone()) }
     }
 
     /// Whether the stream gets messages without a publish.

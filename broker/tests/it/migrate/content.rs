@@ -247,3 +247,15 @@ async fn a_last_per_subject_consumer_still_skips_superseded_values() {
     assert_eq!(fetched(&mut sides.new, "L", "UNREAD").await, [1, 6, 7, 8]);
     assert_eq!(fetched(&mut sides.new, "L", "BEGUN").await, [6, 7, 8]);
 }
+
+#[tokio::test]
+async fn sealed_streams_that_refuse_updates_are_copied() {
+    let mut sides = Sides::with(CONFIG, CONFIG).await;
+    let names = sides.old.sealed_streams().await;
+    sides.cut_over().await;
+    for name in names {
+        assert_same(&mut sides, name).await;
+        assert_eq!(sides.new.publish_with(name, &[], "x").await["error"]["err_code"], 10109);
+    }
+    sides.migrate(&["--verify"]).expect(0).await;
+}

@@ -7,7 +7,7 @@ use api::error::jetstream::ErrorCode;
 use api::jetstream::advisory::Action;
 use api::jetstream::metadata::{REQUIRED_LEVEL, copy_restore_entries};
 use api::jetstream::request::{StreamMove, StreamRequest};
-use api::jetstream::stream::{Storage, StreamConfig};
+use api::jetstream::stream::{Storage, StreamConfig, seal, unsealed};
 use multiraft::NodeId;
 
 use crate::catalogue::{
@@ -217,7 +217,8 @@ impl Planner<'_> {
         name: &str,
         mut request: StreamRequest,
     ) -> Result<(StreamConfig, PendingGuard), ApiError> {
-        let sealed = std::mem::take(&mut request.config.sealed);
+        let is_sealed = request.config.sealed;
+        request.config = unsealed(request.config);
         let mut config = match validate::create(self.catalogue, account, name, &request) {
             Ok(config) if self.catalogue.get(&account.name, name).is_none() => config,
             Err(error) if !ErrorCode::STREAM_NAME_EXIST.is(&error) => return Err(error),
@@ -227,7 +228,10 @@ impl Planner<'_> {
         config.metadata.retain(|key, _| key != REQUIRED_LEVEL || request.config.metadata.contains_key(key));
         copy_restore_entries(&mut config.metadata, Some(&request.config.metadata));
         let guard = dead_letter_cycles::check_stream(account, &config)?;
-        Ok((StreamConfig { sealed, ..config }, guard))
+        if is_sealed {
+            seal(&mut config);
+        }
+        Ok((config, guard))
     }
 
     pub(super) fn server(&self, name: &str) -> Option<&Server> {

@@ -2,6 +2,7 @@
 
 mod direct_gets;
 mod origin;
+mod sealing;
 mod update;
 mod validate;
 
@@ -18,6 +19,7 @@ use crate::optional::{is_zero, null_is_zero};
 use crate::time::Time;
 
 pub use direct_gets::DIRECT_GETS;
+pub use sealing::{seal, unsealed};
 pub use update::{update_request, validate_update};
 pub use validate::{
     DUPLICATE_WINDOW_DEFAULT, REPLICAS_MAX, SEQUENCE_MAX, create_request, validate_create, with_defaults,

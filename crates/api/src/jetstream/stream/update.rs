@@ -1,9 +1,9 @@
 //! What of a stream may change.
 
+use super::sealing::seal;
 use super::validate::{Context, check, check_overlap, check_stream_count, invalid};
-use super::{Discard, Retention, StreamConfig};
+use super::{Retention, StreamConfig};
 use crate::ApiError;
-use crate::duration::Nanos;
 use crate::error::jetstream::ErrorCode;
 use crate::jetstream::consumer::ConsumerConfig;
 use crate::jetstream::limits::{AccountView, ServerLimits, check_room};
@@ -101,15 +101,6 @@ fn check_changes(old: &StreamConfig, new: &StreamConfig, server: &ServerLimits) 
         Some((_, text)) => Err(invalid(text)),
         None => Ok(()),
     }
-}
-
-/// A sealed stream keeps its messages for ever and takes no more.
-fn seal(config: &mut StreamConfig) {
-    config.max_age = Nanos::ZERO;
-    config.discard = Discard::New;
-    config.deny_delete = true;
-    config.deny_purge = true;
-    config.allow_rollup_hdrs = false;
 }
 
 /// A stream that grows needs room for the difference.
