@@ -1,8 +1,8 @@
 //! A consumer in a stream backup, in the JSON format of nats-server.
 //!
 //! That format holds less than a checkpoint. Parked messages are written as pending but never delivered, so
-//! nats-server delivers them too. The initial values of a `last_per_subject` consumer are lost, as they are when
-//! nats-server restarts.
+//! nats-server delivers them too. The initial values of a `last_per_subject` consumer can be millions, so a restore
+//! lists them again.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -10,13 +10,15 @@ use std::sync::Arc;
 use api::jetstream::consumer::{AckPolicy, ConsumerConfig, DeliverPolicy};
 use api::jetstream::stream::SEQUENCE_MAX;
 use store::Timestamp;
+use store::stream::{Error as StoreError, StreamStore};
 
 use super::Consumer;
 use super::activity::Activity;
 use super::dead_letters::clean;
 use super::floor::AckFloor;
+use super::listing::Listing;
 use super::settings::Settings;
-use super::state::{Cause, DeadLetterLog, Pending, Position, State};
+use super::state::{Cause, DeadLetterLog, InitialValues, Pending, Position, State};
 use crate::snapshot::document::{
     ConsumerDocument, ConsumerState, DeadLetters, Pair, PendingDeadLetter, PendingMessage,
 };
@@ -61,7 +63,15 @@ impl Consumer {
         let redelivered = again.map(|(sequence, count)| (sequence, u64::from(count) - 1)).collect();
         let dead_letters = state.dead_letters.as_ref().map(|log| log.document(last));
         let (delivered, ack_floor) = (pair(state.delivered), pair(floor));
-        let state = ConsumerState { delivered, ack_floor, pending, redelivered, dead_letters };
+        let last_per_subject_up_to = state.initial.as_ref().map(|initial| initial.up_to.min(last));
+        let state = ConsumerState {
+            delivered,
+            ack_floor,
+            pending,
+            redelivered,
+            dead_letters,
+            last_per_subject_up_to,
+        };
         ConsumerDocument { config: Some((*self.config).clone()), state: Some(state) }
     }
 
@@ -72,7 +82,7 @@ impl Consumer {
         (first, last): (u64, u64),
         created: Timestamp,
     ) -> Result<Self, DocumentError> {
-        let ConsumerState { delivered, ack_floor, pending, redelivered, dead_letters } = document;
+        let ConsumerState { delivered, ack_floor, pending, redelivered, dead_letters, .. } = document;
         if ack_floor.consumer_seq > delivered.consumer_seq || ack_floor.stream_seq > delivered.stream_seq {
             return Err(DocumentError::Floor);
         }
@@ -116,6 +126,26 @@ impl Consumer {
             activity: Activity::default(),
             leader: None,
         })
+    }
+
+    /// Lists the initial values that are left, once the stream has its messages again.
+    pub(crate) fn restore_initial_values(
+        &mut self,
+        store: &dyn StreamStore,
+        up_to: u64,
+    ) -> Result<(), StoreError> {
+        let (next, up_to) =
+            (self.state.delivered.stream.saturating_add(1), up_to.min(store.state().last_sequence));
+        if self.config.deliver_policy != DeliverPolicy::LastPerSubject || next > up_to {
+            return Ok(());
+        }
+        let (mut listing, mut allowance) = (Listing::new(&self.settings.filter, next..=up_to), u64::MAX);
+        listing.step(store, &mut allowance)?;
+        let (sequences, up_to) = listing.finish();
+        self.state.initial =
+            (!sequences.is_empty()).then(|| Box::new(InitialValues { sequences: sequences.into(), up_to }));
+        self.dirty = true;
+        Ok(())
     }
 
     /// Parks the messages again that were parked at the time of the backup. As pending messages they would all be
@@ -180,7 +210,7 @@ mod tests {
                 })
                 .into(),
             redelivered: [(15, 1), (13, 2), (3, 7)].into(),
-            dead_letters: None,
+            ..ConsumerState::default()
         };
         Consumer::from_document(config(), &document, (10, 30), Timestamp(5)).unwrap()
     }

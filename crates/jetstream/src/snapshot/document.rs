@@ -45,6 +45,9 @@ pub struct ConsumerState {
     /// A Myelin extension, which nats-server ignores.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub dead_letters: Option<DeadLetters>,
+    /// A `last_per_subject` consumer skips superseded messages up to this sequence. Also a Myelin extension.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub last_per_subject_up_to: Option<u64>,
 }
 
 /// The state of a consumer's dead letters.

@@ -166,6 +166,8 @@ pub struct Restore {
     last: u64,
     /// The messages still to come that wait for a dead letter, with the ids of the consumers that hold them.
     held: BTreeMap<u64, Vec<u64>>,
+    /// The consumers with initial values left, by id, with the last sequence that can be one.
+    initial_values: BTreeMap<u64, u64>,
     /// Bytes reserved for the messages still to come.
     reserved: u64,
     /// The server's `max_payload`.
@@ -188,6 +190,7 @@ impl Restore {
             state: StreamState::default(),
             last: 0,
             held: BTreeMap::new(),
+            initial_values: BTreeMap::new(),
             reserved: 0,
             payload_max,
             scopes: Vec::new(),
@@ -256,6 +259,13 @@ impl Restore {
             let time = timestamp(self.state.last_ts);
             self.stream.state.store.skip_to(self.state.last_seq, time)?;
         }
+        let mut env = Env { outside, effects: &mut Effects::default() };
+        let (consumers, mut ctx) = self.stream.state.consumers_mut(&mut env);
+        for (&id, &up_to) in &self.initial_values {
+            consumers
+                .call(&mut ctx, id, |consumer, ctx| consumer.restore_initial_values(ctx.store, up_to))
+                .transpose()?;
+        }
         self.stream.state.read_ids()?;
         self.stream.state.read_last_id()?;
         self.stream.state.set_first_sequence();
@@ -320,6 +330,9 @@ impl Restore {
         self.reserve(outside, bytes);
         self.check_resources(outside)?;
         let below = first_seq.saturating_sub(1);
+        if below == last_seq && self.state.last_ts != api::Time::default() {
+            self.stream.state.store.skip_to(last_seq, timestamp(self.state.last_ts))?;
+        }
         if below > 0 {
             self.stream.state.store.purge(below, &mut |_| {})?;
         }
@@ -384,6 +397,7 @@ impl Restore {
         consumer.restore_parked();
         let id = self.stream.state.consumers.next_id();
         consumer.open_letters().for_each(|sequence| self.held.entry(sequence).or_default().push(id));
+        self.initial_values.extend(state.last_per_subject_up_to.map(|up_to| (id, up_to)));
         self.stream.state.consumers.insert_restored(id, consumer);
         self.stream.settle(outside);
         Ok(())
@@ -439,8 +453,10 @@ impl Restore {
             stream.state.schedules.cancel(subject);
         }
         let holders = self.held.remove(&sequence).unwrap_or_default();
+        // With delete markers, the leader has to expire the message.
         if let Expiry::At(time) = expiry
             && time <= outside.now()
+            && stream.state.rules.marker_ttl.is_none()
             && holders.is_empty()
         {
             stream.state.store.skip_to(sequence, timestamp)?;
