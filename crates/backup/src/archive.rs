@@ -11,6 +11,7 @@ use jetstream::snapshot::Entry;
 use jetstream::snapshot::archive::{CONSUMER, MAGIC, STATE};
 use store::crypt::KeyId;
 
+use crate::copy::{self, BucketRename};
 use crate::error::Error;
 use crate::manifest::{Manifest, Segment};
 use crate::names::Object;
@@ -33,6 +34,7 @@ pub struct Archive {
     pub bytes_done: u64,
     /// The most bytes of headers and payload in a returned message, after [`Self::measure_messages`].
     largest_message: Option<usize>,
+    rename: Option<BucketRename>,
     repository: Repository,
     point: Point,
     is_begun: bool,
@@ -64,6 +66,7 @@ impl Archive {
             manifest,
             bytes_done: 0,
             largest_message: None,
+            rename: None,
             repository: repository.clone(),
             point: point.clone(),
             is_begun: false,
@@ -72,10 +75,9 @@ impl Archive {
         })
     }
 
-    /// Leaves the consumers out. It must precede the first chunk.
-    pub fn omit_consumers(&mut self) {
-        self.manifest.consumers.clear();
-        self.manifest.state.consumer_count = 0;
+    /// Changes the manifest and the messages to those of a copy with this name. It must precede the first chunk.
+    pub fn make_copy(&mut self, name: &str) {
+        self.rename = copy::convert(&mut self.manifest, name);
     }
 
     /// Unpacks every segment to find [`Self::largest_message`]. It must precede the first chunk.
@@ -117,6 +119,10 @@ impl Archive {
             };
             let chunk = chunk.and_then(|chunk| match &mut self.largest_message {
                 Some(largest) => measure(&chunk, largest).map(|()| chunk),
+                None => Ok(chunk),
+            });
+            let chunk = chunk.and_then(|chunk| match &self.rename {
+                Some(rename) => rename.apply(&chunk).map(Bytes::from),
                 None => Ok(chunk),
             });
             chunk.map_err(|reason| self.repository.damaged(&self.key(segment), reason))

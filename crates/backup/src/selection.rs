@@ -2,8 +2,6 @@
 
 use std::collections::BTreeSet;
 
-use api::duration::Nanos;
-use api::jetstream::stream::{Retention, StreamConfig};
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 use store::Timestamp;
 
@@ -159,26 +157,5 @@ pub async fn source_cluster(repository: &Repository, except: Option<ClusterId>) 
                 shown.join(", ")
             )))
         }
-    }
-}
-
-/// The configuration of a copy that only holds the messages: nothing enters it, leaves it or is sent from it.
-pub fn copy_config(original: &StreamConfig, name: &str) -> StreamConfig {
-    StreamConfig {
-        name: name.to_owned(),
-        // A stream without subjects listens on its name, which could be an application's subject.
-        subjects: vec![format!("_MYELIN.COPY.{name}")],
-        retention: Retention::Limits,
-        max_age: Nanos::ZERO,
-        mirror: None,
-        mirror_direct: false,
-        sources: Vec::new(),
-        subject_transform: None,
-        republish: None,
-        allow_msg_ttl: false,
-        subject_delete_marker_ttl: Nanos::ZERO,
-        allow_msg_schedules: false,
-        sealed: false,
-        ..original.clone()
     }
 }

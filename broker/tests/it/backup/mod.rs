@@ -4,6 +4,7 @@ mod bucket;
 mod command;
 mod damage;
 mod export;
+mod features;
 mod format;
 mod loss;
 mod mock;

@@ -142,20 +142,19 @@ impl StreamRestore<'_> {
     }
 
     fn request(&self, archive: &mut Archive) -> Box<StreamRequest> {
-        let mut config = archive.manifest.config.clone();
         if self.target.is_copy {
-            config = backup::copy_config(&config, &self.target.name);
-            config.metadata.remove(LINEAGE);
-            archive.omit_consumers();
+            archive.make_copy(&self.target.name);
+            archive.manifest.config.metadata.remove(LINEAGE);
         } else {
             let (manifest, mut taken) = (&mut archive.manifest, self.target.point.name.time);
             let (sequence, time) = self.target.mirrored;
-            if config.mirror.is_none() && sequence > manifest.state.last_seq {
+            if manifest.config.mirror.is_none() && sequence > manifest.state.last_seq {
                 (manifest.state.last_seq, taken) = (sequence, taken.max(time));
             }
             let lineage = manifest.lineage(taken, self.cx.now().wall);
-            config.metadata.insert(LINEAGE.to_owned(), lineage.to_string());
+            manifest.config.metadata.insert(LINEAGE.to_owned(), lineage.to_string());
         }
+        let mut config = archive.manifest.config.clone();
         if !self.cx.shared.config.clustered {
             (config.num_replicas, config.placement) = (1, None);
         }

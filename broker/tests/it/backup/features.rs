@@ -1,0 +1,134 @@
+//! Restores and copies of streams with special settings.
+
+use super::*;
+
+/// Restores one stream of the backup `first`. `stream` is its name, or `name=copy`.
+async fn restore(server: &Server, stream: &str) {
+    Run::online(server, &["restore", "--backup", "first", "--stream", &format!("$G/{stream}")])
+        .expect(0)
+        .await;
+}
+
+async fn replace(server: &Server, js: &mut JetStream, stream: &str) {
+    js.ok(&format!("STREAM.DELETE.{stream}"), Value::Null).await;
+    restore(server, stream).await;
+}
+
+/// A stream's configuration without the metadata, and its state.
+async fn describe(js: &mut JetStream, stream: &str) -> [Value; 2] {
+    let mut info = js.ok(&format!("STREAM.INFO.{stream}"), Value::Null).await;
+    info["config"]["metadata"].take();
+    ["config", "state"].map(|part| info[part].take())
+}
+
+#[tokio::test]
+async fn sealed_and_emptied_streams_return_unchanged() {
+    let Some(s3) = S3::start().await else { return };
+    let server = server(&s3).await;
+    let mut js = JetStream::connect(&server).await;
+    let sealed = js.sealed_streams().await;
+    stream(&mut js, "emptied", 2).await;
+    js.ok("STREAM.PURGE.emptied", Value::Null).await;
+    create(&server, "first").await;
+    for name in sealed.into_iter().chain(["emptied"]) {
+        let (expected, copy) = (describe(&mut js, name).await, format!("{name}-copy"));
+        restore(&server, &format!("{name}={copy}")).await;
+        assert_eq!(messages(&mut js, &copy).await, messages(&mut js, name).await);
+        replace(&server, &mut js, name).await;
+        assert_eq!(describe(&mut js, name).await, expected);
+    }
+}
+
+#[tokio::test]
+async fn a_last_per_subject_consumer_still_skips_superseded_values() {
+    let Some(s3) = S3::start().await else { return };
+    let server = server(&s3).await;
+    let mut js = JetStream::connect(&server).await;
+    js.stream(json!({"name": "prices", "subjects": ["price.*"]})).await;
+    for subject in ["price.a", "price.b", "price.c"] {
+        fill(&mut js, subject, 3).await;
+    }
+    let config = json!({"durable_name": "worker", "ack_policy": "explicit", "deliver_policy": "last_per_subject", "filter_subject": "price.*"});
+    js.consumer("prices", config).await;
+    let first = js.fetch_wait("prices", "worker", 1).await;
+    js.ack(&first[0]).await;
+    fill(&mut js, "price.b", 2).await;
+    let expected = content(&mut js, "prices").await;
+    create(&server, "first").await;
+    replace(&server, &mut js, "prices").await;
+    assert_eq!(content(&mut js, "prices").await, expected);
+    let rest = js.fetch("prices", "worker", 10).await;
+    assert_eq!(Vec::from_iter(rest.iter().map(|own| delivery(own).stream_sequence)), [6, 9, 10, 11]);
+}
+
+#[tokio::test]
+async fn a_message_that_has_expired_since_the_backup_leaves_a_delete_marker() {
+    let Some(s3) = S3::start().await else { return };
+    let server = server(&s3).await;
+    let mut js = JetStream::connect(&server).await;
+    js.stream(json!({"name": "locks", "max_msgs_per_subject": 1, "subject_delete_marker_ttl": 3_600_000_000_000_u64})).await;
+    js.publish_with("locks", &[("Nats-TTL", "3s")], "holder").await;
+    create(&server, "first").await;
+    let has_marker = |info: &Value| info["state"]["messages"] == 1 && info["state"]["last_seq"] == 2;
+    js.until("STREAM.INFO.locks", "the original has a marker", has_marker).await;
+    let marker = messages(&mut js, "locks").await[0]["hdrs"].take();
+    replace(&server, &mut js, "locks").await;
+    js.until("STREAM.INFO.locks", "the restored stream has a marker", has_marker).await;
+    assert_eq!(messages(&mut js, "locks").await[0]["hdrs"], marker);
+}
+
+#[tokio::test]
+async fn a_copy_keeps_the_messages_that_dead_letters_hold_beyond_the_limits() {
+    let Some(s3) = S3::start().await else { return };
+    let server = server(&s3).await;
+    let mut js = JetStream::connect(&server).await;
+    let limits = [("max_msgs", 2), ("max_msgs_per_subject", 2), ("max_bytes", 160)];
+    for (name, limit) in limits {
+        js.stream(json!({"name": name, name: limit})).await;
+        js.consumer(
+            name,
+            json!({"durable_name": "worker", "ack_policy": "explicit", "dead_letter_subject": "nowhere"}),
+        )
+        .await;
+        fill(&mut js, name, 1).await;
+        let message = js.fetch_wait(name, "worker", 1).await.remove(0);
+        js.send(testkit::jetstream::ack_subject(&message), "unused", "", "+TERM").await;
+        let is_held = |info: &Value| info["dead_letters"]["pending"] == 1;
+        js.until(&format!("CONSUMER.INFO.{name}.worker"), "the dead letter is pending", is_held).await;
+        fill(&mut js, name, 4).await;
+    }
+    create(&server, "first").await;
+    for (name, _) in limits {
+        restore(&server, &format!("{name}={name}-copy")).await;
+        let copied = messages(&mut js, &format!("{name}-copy")).await;
+        assert_eq!((&copied[0]["seq"], &copied), (&json!(1), &messages(&mut js, name).await), "{name}");
+    }
+}
+
+#[tokio::test]
+async fn clients_read_the_copy_of_a_bucket_under_its_new_name() {
+    let Some(s3) = S3::start().await else { return };
+    let server = server(&s3).await;
+    let Some(cli) = Nats::new(&server) else { return };
+    std::fs::write(server.dir().join("report"), "figures").unwrap();
+    // The longer name takes the copy over this size.
+    for line in [
+        "kv add a --history 5 --max-bucket-size 100",
+        "kv put a color red",
+        "kv put a size 9",
+        "object add b",
+        "object put b report --no-progress",
+    ] {
+        cli.run(line).await;
+    }
+    create(&server, "first").await;
+    restore(&server, "KV_a=KV_yesterday").await;
+    restore(&server, "OBJ_b=OBJ_yesterday").await;
+    cli.run("object rm b --force").await;
+    assert_eq!(cli.run("kv get yesterday color --raw").await.trim(), "red");
+    assert_has(&cli.run("kv ls yesterday").await, "size");
+    assert_has(&cli.run("kv ls").await, "yesterday");
+    assert_has(&cli.run("object ls").await, "yesterday");
+    cli.run("object get yesterday report --output restored --no-progress").await;
+    assert_eq!(std::fs::read_to_string(server.dir().join("restored")).unwrap(), "figures");
+}
