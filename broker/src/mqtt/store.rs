@@ -258,15 +258,15 @@ impl Store {
         config["storage"] = "file".into();
         config["num_replicas"] = replicas.into();
         let created = self.api(format_args!("STREAM.CREATE.{name}"), &config);
-        let summary = match optional(created.await, &[ErrorCode::STREAM_NAME_EXIST])? {
+        match optional(created.await, &[ErrorCode::STREAM_NAME_EXIST])? {
             Some(summary) => {
                 tracing::info!("Created the MQTT stream {name:?} with {replicas} replicas");
-                summary
+                self.note_creation(name, &summary);
             }
             // Another server has just created it, with a different configuration.
-            None => self.summary(name).await?,
-        };
-        self.note_creation(name, &summary);
+            None if name == MESSAGES => self.note_creation(name, &self.summary(name).await?),
+            None => {}
+        }
         Ok(None)
     }
 
