@@ -11,8 +11,9 @@ import { natsCommand } from '../model/command.js';
 import { RENDERED_BYTES_MAX, asText } from '../model/payload.js';
 import { toBytes } from '../nats/bytes.js';
 import { Failure } from '../nats/failure.js';
+import { header } from '../nats/protocol.js';
 import { h } from '../ui/dom.js';
-import { field, input } from '../ui/widgets.js';
+import { field, input, notice } from '../ui/widgets.js';
 import { actionButton } from './button.js';
 
 const WRONG_LAST_SEQUENCE = [10_071, 10_164];
@@ -87,6 +88,7 @@ export function keyButtons(context, bucket, key, latest) {
   const obstacle =
     (text === undefined || text.includes('\r')) &&
     'The value is binary, has carriage returns, or is too large to edit here.';
+  const ttl = !removal(latest) && header(latest, 'Nats-TTL');
   return [
     actionButton(
       context,
@@ -97,6 +99,7 @@ export function keyButtons(context, bucket, key, latest) {
         body: [
           h('p', {}, `The value is saved only if the key is still at revision ${latest.seq}.`),
           valueField(text ?? ''),
+          ttl && notice('warn', `This value has a TTL of its own (${ttl}). The new value will have none.`),
         ],
         command: (value) => natsCommand('kv update', [bucket.name, key, value('value'), String(latest.seq)]),
         run: async (value) => `Saved ${key} as revision ${await write(context, subject, latest.seq, value('value'))}.`,

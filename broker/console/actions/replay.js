@@ -3,13 +3,13 @@
 /** @import { Stored } from '../api/messages.js' */
 /** @import { Context } from '../app/page.js' */
 /** @import { Headers } from '../nats/protocol.js' */
-import { checked, streamOf } from '../api/jetstream.js';
+import { apiSubject, checked, streamInfo, streamOf } from '../api/jetstream.js';
 import { headerFlags, natsCommand } from '../model/command.js';
 import { randomId } from '../nats/bytes.js';
 import { Failure } from '../nats/failure.js';
 import { header } from '../nats/protocol.js';
 import { isPublishAck } from '../nats/session.js';
-import { checkLiteral } from '../nats/subjects.js';
+import { checkLiteral, matches } from '../nats/subjects.js';
 import { h } from '../ui/dom.js';
 import { field, input, notice } from '../ui/widgets.js';
 import { actionButton } from './button.js';
@@ -39,6 +39,31 @@ export function deadLetter(message) {
 }
 
 /**
+ * Refuses a subject that takes no replay. Resolves with the transform that its stream would apply.
+ * @param {Context} context
+ * @param {string} subject
+ */
+async function checkTarget({ session }, subject) {
+  checkLiteral(subject);
+  if (SERVER_SUBJECT.test(subject))
+    throw new Failure('invalid', `${subject} is a request to the server, not a subject of a stream.`);
+  const name = await streamOf(session, subject);
+  if (!name)
+    throw new Failure(
+      'invalid',
+      `No stream stores ${subject}, so nothing was sent. Enter the subject that the publisher used.`,
+    );
+  if (!session.mayPublish(apiSubject('STREAM.INFO', name))) return undefined;
+  const { allow_msg_counter, subject_transform } = (await streamInfo(session, name)).config;
+  if (allow_msg_counter)
+    throw new Failure(
+      'invalid',
+      `${name} holds counters, and a replay would count the increment twice. Nothing was sent.`,
+    );
+  return matches(subject_transform?.src || '>', subject) ? subject_transform : undefined;
+}
+
+/**
  * @param {Context} context
  * @param {string} stream
  * @param {Stored} message
@@ -50,6 +75,7 @@ export function replayButton(context, stream, message, original) {
   /** @type {Headers} */
   const headers = [...message.headers.filter(([name]) => !/^nats-/i.test(name)), ['Nats-Msg-Id', randomId()]];
   const flags = ['--jetstream', ...headerFlags(headers), '--no-templates', '--force-stdin'];
+  let hasWarned = false;
   return actionButton(
     context,
     { icon: 'replay', label: 'Replay', subject: original, isPrimary: true },
@@ -75,11 +101,16 @@ export function replayButton(context, stream, message, original) {
       command: (value) => `${natsCommand('publish', [value('subject')], flags)} < ${payloadFile(stream, message.seq)}`,
       run: async (value) => {
         const subject = value('subject');
-        checkLiteral(subject);
-        if (SERVER_SUBJECT.test(subject))
-          throw new Failure('invalid', `${subject} is a request to the server, not a subject of a stream.`);
-        if (!(await streamOf(context.session, subject)))
-          throw new Failure('invalid', `No stream stores ${subject}, so nothing was sent.`);
+        const transform = await checkTarget(context, subject);
+        // The header has the stored subject, and a transform cannot be reversed in general.
+        if (transform && subject === original && !hasWarned) {
+          hasWarned = true;
+          throw new Failure(
+            'invalid',
+            `Nothing was sent: the stream would transform this subject again, to ${transform.dest}. ` +
+              'Enter the subject that the publisher used, or click Replay again to send it anyway.',
+          );
+        }
         const ack = checked(await context.session.write(subject, message.data, headers, isPublishAck));
         return `${ack.duplicate ? 'Already replayed' : 'Replayed'} to ${ack.stream} as message ${ack.seq}.`;
       },

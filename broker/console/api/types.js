@@ -20,6 +20,8 @@
  * @property {number} max_bytes
  * @property {number} max_age
  * @property {number} max_msgs_per_subject
+ * @property {{src?: string, dest: string}} [subject_transform]
+ * @property {boolean} [allow_msg_counter]
  * @property {boolean} [sealed]
  * @property {boolean} [deny_delete]
  * @property {boolean} [deny_purge]

@@ -174,7 +174,7 @@ export function streamProblems(stream) {
       [state.lost, 'bad', 'Messages lost', `${bytes(state.lost?.bytes ?? 0)} could not be read from disk.`],
       [failed, 'bad', 'Source failing', `Cannot read from ${failed?.name}: ${failed?.error?.description}.`],
       [
-        config.discard === 'new' && fill >= NEARLY_FULL,
+        config.discard === 'new' && !config.sealed && fill >= NEARLY_FULL,
         fill >= 1 ? 'bad' : 'warn',
         fill >= 1 ? 'Full' : 'Nearly full',
         `At ${Math.floor(fill * 100)}% of its limit. A full stream rejects new messages.`,

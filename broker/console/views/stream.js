@@ -96,7 +96,10 @@ function details({ config, state, created }) {
         ['Description', config.description],
         ['Managed by', owner(config)],
         ['Subjects', config.subjects && mono(config.subjects.join(', '))],
-        ['Retention', RETENTION[config.retention] ?? config.retention],
+        [
+          'Retention',
+          config.sealed ? 'Sealed: takes no new messages' : (RETENTION[config.retention] ?? config.retention),
+        ],
         ['Size limit', config.max_bytes > 0 && meter(state.bytes, config.max_bytes, bytes)],
         ['Message limit', config.max_msgs > 0 && meter(state.messages, config.max_msgs, count)],
         ['Age limit', config.max_age > 0 && duration(config.max_age / 1e6)],

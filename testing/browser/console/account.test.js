@@ -331,3 +331,34 @@ scenario('a link to a page of streams that no longer exists shows the first page
   await go(page, 'streams?offset=256', /^\d+ streams$/);
   assert.ok((await cells(page)).includes('ORDERS'));
 });
+
+scenario('a replay neither transforms a subject twice nor adds to a counter', async (page) => {
+  const subject_transform = { src: 'visits.>', dest: 'visits.v1.>' };
+  await api(client, 'STREAM.CREATE.VISITS', { name: 'VISITS', subjects: ['visits.>'], subject_transform });
+  await api(client, 'STREAM.CREATE.HITS', { name: 'HITS', allow_msg_counter: true });
+  const replay = async (/** @type {string} */ subject) => {
+    const seq = await store(client, 'dead.orders', '', { 'Nats-Dead-Letter-Subject': subject });
+    await open(page, `streams/DEAD/messages?seq=${seq}`, 'Replay');
+    return act(page, 'Replay');
+  };
+  await see(await replay('HITS'), 'HITS holds counters');
+  const dialog = await replay('visits.v1.home');
+  await see(dialog, 'would transform this subject again');
+  await dialog.getByLabel('Target subject').fill('visits.home');
+  await button(dialog, 'Replay').click();
+  await see(page, 'Replayed to VISITS as message 1');
+  assert.equal((await api(client, 'STREAM.MSG.GET.VISITS', { seq: 1 })).message.subject, 'visits.v1.home');
+});
+
+scenario('an edit warns that the key loses its TTL, and a sealed bucket is not full', async (page) => {
+  const config = { name: 'KV_locks', subjects: ['$KV.locks.>'], max_msgs: 1, allow_msg_ttl: true };
+  await api(client, 'STREAM.CREATE.KV_locks', config);
+  await store(client, '$KV.locks.import', 'worker-1', { 'Nats-TTL': '1h' });
+  await go(page, 'buckets/kv/locks?key=import', 'Edit');
+  await button(page, 'Edit').click();
+  await see(page.getByRole('dialog'), 'TTL of its own (1h)');
+
+  await api(client, 'STREAM.UPDATE.KV_locks', { ...config, sealed: true });
+  await go(page, 'streams/KV_locks', 'Sealed: takes no new messages');
+  assert.doesNotMatch(await page.locator('main').innerText(), /Full/);
+});
