@@ -138,6 +138,15 @@ impl JetStreamCluster {
         }
     }
 
+    /// Restarts these servers as another program, one at a time.
+    pub async fn upgrade(&mut self, servers: impl IntoIterator<Item = usize>, target: &Target) {
+        for at in servers {
+            self[at].stop().await;
+            self[at].restart_as(target).await;
+            self.await_healthy().await;
+        }
+    }
+
     /// Cuts a server off from the others. Its clients stay connected.
     pub fn isolate(&self, at: usize) {
         for (_, link) in self.links.iter().filter(|((from, to), _)| *from == at || *to == at) {

@@ -74,11 +74,7 @@ async fn long_every_stage_of_qos_2_moves_between_releases_during_an_upgrade() {
     // From a new server to old ones, and then from an old server to new ones.
     for upgraded in [0..1, 1..3] {
         let mut cluster = start(&previous).await;
-        for at in upgraded {
-            cluster[at].stop().await;
-            cluster[at].restart_as(&myelin()).await;
-            cluster.await_healthy().await;
-        }
+        cluster.upgrade(upgraded, &myelin()).await;
         assert_qos_2_resumes(cluster).await;
     }
 }

@@ -40,11 +40,7 @@ async fn long_memory_streams_stay_whole_and_available() {
 async fn long_an_old_server_continues_a_source_from_the_snapshot_of_a_new_one() {
     let Some(previous) = Target::previous_release() else { return };
     let mut cluster = JetStreamCluster::start(&previous, 3).await;
-    for at in 0..2 {
-        cluster[at].stop().await;
-        cluster[at].restart_as(&Target::myelin(env!("CARGO_BIN_EXE_myelin"))).await;
-        cluster.await_healthy().await;
-    }
+    cluster.upgrade(0..2, &Target::myelin(env!("CARGO_BIN_EXE_myelin"))).await;
     let origin = json!({"name": "ORIGIN", "num_replicas": 3});
     cluster.api(0, "STREAM.CREATE.ORIGIN", &origin).await;
     let copy =
