@@ -286,10 +286,12 @@ mod tests {
     fn pings_do_not_extend_a_wait() {
         let (mut session, mut socket) = connected();
         let server = std::thread::spawn(move || {
-            (0..3000).try_for_each(|_| {
-                std::thread::sleep(Duration::from_millis(10));
-                socket.write_all(b"PING\r\n")
-            })
+            let started = Instant::now();
+            while started.elapsed() < Duration::from_secs(30) {
+                socket.write_all(b"PING\r\n")?;
+                socket.read_exact(&mut [0; b"PONG\r\n".len()])?;
+            }
+            std::io::Result::Ok(())
         });
         session.set_timeout(Duration::from_millis(300)).unwrap();
         let error = session.ask("unanswered", "").unwrap_err();
