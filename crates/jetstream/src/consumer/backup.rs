@@ -128,6 +128,17 @@ impl Consumer {
         })
     }
 
+    /// Forgets the messages that the restore has left out, such as expired ones.
+    pub(crate) fn forget_missing(&mut self, store: &dyn StreamStore) -> Result<(), StoreError> {
+        for sequence in Vec::from_iter(self.state.held(0..=u64::MAX)) {
+            if store.subject_of(sequence)?.is_none() {
+                self.state.remove(sequence);
+                (self.floor, self.dirty) = (AckFloor::of(&self.state), true);
+            }
+        }
+        Ok(())
+    }
+
     /// Lists the initial values that are left, once the stream has its messages again.
     pub(crate) fn restore_initial_values(
         &mut self,

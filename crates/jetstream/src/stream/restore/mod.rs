@@ -165,19 +165,28 @@ impl Restore {
             let time = timestamp(self.state.last_ts);
             self.stream.state.store.skip_to(self.state.last_seq, time)?;
         }
-        let mut env = Env { outside, effects: &mut Effects::default() };
-        let (consumers, mut ctx) = self.stream.state.consumers_mut(&mut env);
-        for (&id, &up_to) in &self.initial_values {
-            consumers
-                .call(&mut ctx, id, |consumer, ctx| consumer.restore_initial_values(ctx.store, up_to))
-                .transpose()?;
-        }
+        self.finish_consumers(outside)?;
         self.stream.state.read_ids()?;
         self.stream.state.read_last_id()?;
         self.stream.state.set_first_sequence();
         self.stream.state.history.note_content();
         self.stream.settle(outside);
         self.reserve(outside, 0);
+        Ok(())
+    }
+
+    /// Completes the parts of the consumers' state that depend on the messages.
+    fn finish_consumers(&mut self, outside: &mut dyn Outside) -> Result<(), RestoreError> {
+        let mut env = Env { outside, effects: &mut Effects::default() };
+        let (consumers, mut ctx) = self.stream.state.consumers_mut(&mut env);
+        for id in Vec::from_iter(consumers.iter_with_ids().map(|(id, _)| id)) {
+            let finished = consumers.call(&mut ctx, id, |consumer, ctx| {
+                consumer.forget_missing(ctx.store)?;
+                let up_to = self.initial_values.get(&id);
+                up_to.map_or(Ok(()), |up_to| consumer.restore_initial_values(ctx.store, *up_to))
+            });
+            finished.transpose()?;
+        }
         Ok(())
     }
 
