@@ -11,11 +11,12 @@ use jetstream::snapshot::Entry;
 use jetstream::snapshot::archive::{CONSUMER, MAGIC, STATE};
 use store::crypt::KeyId;
 
-use crate::copy::{self, BucketRename};
+use crate::copy;
 use crate::error::Error;
 use crate::manifest::{Manifest, Segment};
 use crate::names::Object;
 use crate::plan;
+use crate::rename::BucketRename;
 use crate::repository::Repository;
 use crate::segment::{self, Writer};
 use crate::selection::Point;
@@ -121,7 +122,7 @@ impl Archive {
                 Some(largest) => measure(&chunk, largest).map(|()| chunk),
                 None => Ok(chunk),
             });
-            let chunk = chunk.and_then(|chunk| match &self.rename {
+            let chunk = chunk.and_then(|chunk| match &mut self.rename {
                 Some(rename) => rename.apply(&chunk).map(Bytes::from),
                 None => Ok(chunk),
             });

@@ -2,62 +2,21 @@
 
 use api::duration::Nanos;
 use api::jetstream::stream::{Retention, StreamConfig, unsealed};
-use jetstream::snapshot::Entry;
 
 use crate::manifest::Manifest;
-use crate::segment::{self, Writer};
-
-/// The prefixes of the stream names and subjects of key-value buckets and object stores.
-const BUCKET_KINDS: [(&str, &str); 2] = [("KV_", "$KV"), ("OBJ_", "$O")];
-
-/// The subject prefixes of a bucket and its copy. Clients derive them from the bucket's name.
-pub(crate) struct BucketRename {
-    from: String,
-    to: String,
-}
-
-impl BucketRename {
-    /// `None` unless both streams are named like buckets of the same kind.
-    fn new(original: &StreamConfig, copy: &str) -> Option<Self> {
-        // A mirror keeps the subjects of its origin, unless it transforms them.
-        let origin = original.mirror.as_ref().filter(|mirror| mirror.subject_transforms.is_empty());
-        let original = origin.map_or(&original.name, |origin| &origin.name);
-        BUCKET_KINDS.iter().find_map(|(kind, token)| {
-            let prefix = |stream: &str| {
-                stream
-                    .strip_prefix(kind)
-                    .filter(|name| !name.is_empty())
-                    .map(|name| format!("{token}.{name}."))
-            };
-            Some(Self { from: prefix(original)?, to: prefix(copy)? })
-        })
-    }
-
-    /// Rewrites the subjects in a segment.
-    pub(crate) fn apply(&self, frames: &[u8]) -> Result<Vec<u8>, String> {
-        let mut writer = Writer::default();
-        segment::unpack(frames, |entry| match entry.name.strip_prefix(self.from.as_bytes()) {
-            Some(key) => {
-                writer.put_entry(&Entry { name: [self.to.as_bytes(), key].concat().into(), ..entry })
-            }
-            None => writer.put_entry(&entry),
-        })?;
-        Ok(writer.finish())
-    }
-}
+use crate::rename::BucketRename;
 
 /// Removes the consumers, and the settings by which messages would arrive, expire or be sent on.
 pub(crate) fn convert(manifest: &mut Manifest, name: &str) -> Option<BucketRename> {
     let rename = BucketRename::new(&manifest.config, name);
-    let growth = rename.as_ref().map_or(0, |rename| rename.to.len().saturating_sub(rename.from.len()));
+    let growth = rename.as_ref().map_or(0, BucketRename::growth_max);
     manifest.state.bytes =
         manifest.state.bytes.saturating_add(manifest.state.messages.saturating_mul(growth as u64));
     raise_limits(manifest);
     manifest.consumers.clear();
     manifest.state.consumer_count = 0;
     // A stream without subjects listens on its name, which could be an application's subject.
-    let subject =
-        rename.as_ref().map_or_else(|| format!("_MYELIN.COPY.{name}"), |rename| format!("{}>", rename.to));
+    let subject = rename.as_ref().map_or_else(|| format!("_MYELIN.COPY.{name}"), BucketRename::subjects);
     manifest.config = StreamConfig {
         name: name.to_owned(),
         subjects: vec![subject],
@@ -73,6 +32,10 @@ pub(crate) fn convert(manifest: &mut Manifest, name: &str) -> Option<BucketRenam
         allow_msg_schedules: false,
         ..unsealed(manifest.config.clone())
     };
+    if rename.is_some() {
+        // Clients replace objects and purge keys with rollups.
+        (manifest.config.allow_rollup_hdrs, manifest.config.deny_purge) = (true, false);
+    }
     rename
 }
 

@@ -21,6 +21,7 @@ mod manifest;
 pub mod memory;
 mod names;
 mod plan;
+mod rename;
 mod repository;
 mod retention;
 mod segment;

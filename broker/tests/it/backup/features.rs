@@ -124,11 +124,67 @@ async fn clients_read_the_copy_of_a_bucket_under_its_new_name() {
     create(&server, "first").await;
     restore(&server, "KV_a=KV_yesterday").await;
     restore(&server, "OBJ_b=OBJ_yesterday").await;
-    cli.run("object rm b --force").await;
     assert_eq!(cli.run("kv get yesterday color --raw").await.trim(), "red");
     assert_has(&cli.run("kv ls yesterday").await, "size");
     assert_has(&cli.run("kv ls").await, "yesterday");
     assert_has(&cli.run("object ls").await, "yesterday");
     cli.run("object get yesterday report --output restored --no-progress").await;
     assert_eq!(std::fs::read_to_string(server.dir().join("restored")).unwrap(), "figures");
+}
+
+#[tokio::test]
+async fn changes_to_the_copy_of_an_object_store_leave_the_original_alone() {
+    let Some(s3) = S3::start().await else { return };
+    let server = server(&s3).await;
+    let Some(cli) = Nats::new(&server) else { return };
+    let mut js = JetStream::connect(&server).await;
+    std::fs::write(server.dir().join("report"), "figures").unwrap();
+    for name in ["open", "sealed"] {
+        cli.run(&format!("object add {name}")).await;
+        cli.run(&format!("object put {name} report --no-progress")).await;
+    }
+    cli.run("object seal sealed --force").await;
+    create(&server, "first").await;
+    for name in ["open", "sealed"] {
+        let original = messages(&mut js, &format!("OBJ_{name}")).await;
+        restore(&server, &format!("OBJ_{name}=OBJ_{name}-copy")).await;
+        cli.run(&format!("object rm {name}-copy report --force")).await;
+        cli.run(&format!("object put {name}-copy report --name other --no-progress")).await;
+        assert_eq!(messages(&mut js, &format!("OBJ_{name}")).await, original);
+        assert_eq!(cli.run(&format!("object ls {name}-copy --names")).await.trim(), "other");
+    }
+}
+
+#[tokio::test]
+async fn the_copy_of_a_mirrored_bucket_has_its_own_subjects() {
+    let Some(s3) = S3::start().await else { return };
+    let server = server(&s3).await;
+    let mut js = JetStream::connect(&server).await;
+    js.stream(json!({"name": "KV_a", "subjects": ["$KV.a.>"]})).await;
+    js.publish("$KV.a.color", "red").await;
+    for (name, origin) in [("KV_b", "KV_a"), ("KV_c", "KV_b")] {
+        js.stream(json!({"name": name, "mirror": {"name": origin}})).await;
+    }
+    js.until("STREAM.INFO.KV_c", "the key is mirrored", |info| info["state"]["messages"] == 1).await;
+    create(&server, "first").await;
+    restore(&server, "KV_c=KV_copy").await;
+    assert_eq!(messages(&mut js, "KV_copy").await[0]["subject"], "$KV.copy.color");
+}
+
+#[tokio::test]
+async fn a_message_that_has_expired_since_the_backup_is_no_longer_pending() {
+    let Some(s3) = S3::start().await else { return };
+    let server = server(&s3).await;
+    let mut js = JetStream::connect(&server).await;
+    js.stream(json!({"name": "jobs", "allow_msg_ttl": true})).await;
+    let config = json!({"durable_name": "worker", "ack_policy": "explicit", "max_ack_pending": 1, "ack_wait": 3_600_000_000_000_u64});
+    js.consumer("jobs", config).await;
+    js.publish_with("jobs", &[("Nats-TTL", "3s")], "urgent").await;
+    js.fetch("jobs", "worker", 1).await;
+    js.publish("jobs", "later").await;
+    create(&server, "first").await;
+    js.until("STREAM.INFO.jobs", "the message expires", |info| info["state"]["messages"] == 1).await;
+    replace(&server, &mut js, "jobs").await;
+    assert_eq!(js.ok("CONSUMER.INFO.jobs.worker", Value::Null).await["num_ack_pending"], 0);
+    assert_eq!(delivery(&js.fetch_wait("jobs", "worker", 1).await[0]).stream_sequence, 2);
 }

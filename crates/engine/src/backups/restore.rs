@@ -31,7 +31,10 @@ const REMEDIES: [(ErrorCode, &str); 3] = [
         "raise the account's max_file (disk_storage in a JWT) or the server's max_file_store",
     ),
     (ErrorCode::MAXIMUM_STREAMS_LIMIT, "raise the account's max_streams"),
-    (ErrorCode::STREAM_SUBJECT_OVERLAP, "change that stream's subjects, or restore a copy"),
+    (
+        ErrorCode::STREAM_SUBJECT_OVERLAP,
+        "change that stream's subjects, or restore a copy under another name",
+    ),
 ];
 
 /// A stream to restore.
