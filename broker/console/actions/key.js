@@ -99,7 +99,7 @@ export function keyButtons(context, bucket, key, latest) {
         body: [
           h('p', {}, `The value is saved only if the key is still at revision ${latest.seq}.`),
           valueField(text ?? ''),
-          ttl && notice('warn', `This value has a TTL of its own (${ttl}). The new value will have none.`),
+          ttl && notice('warn', `This value was written with a TTL of its own (${ttl}). The new value will have none.`),
         ],
         command: (value) => natsCommand('kv update', [bucket.name, key, value('value'), String(latest.seq)]),
         run: async (value) => `Saved ${key} as revision ${await write(context, subject, latest.seq, value('value'))}.`,

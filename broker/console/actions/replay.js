@@ -16,6 +16,7 @@ import { actionButton } from './button.js';
 import { payloadFile } from './stream.js';
 
 const SERVER_SUBJECT = /^\$(JS|SYS)\./;
+const BUCKET_SUBJECT = /^\$(KV|O)\./;
 
 /**
  * The origin of a dead letter, or `undefined` for another message.
@@ -47,6 +48,11 @@ async function checkTarget({ session }, subject) {
   checkLiteral(subject);
   if (SERVER_SUBJECT.test(subject))
     throw new Failure('invalid', `${subject} is a request to the server, not a subject of a stream.`);
+  if (BUCKET_SUBJECT.test(subject))
+    throw new Failure(
+      'invalid',
+      `${subject} belongs to a bucket, and a replay would overwrite its current value. Nothing was sent.`,
+    );
   const name = await streamOf(session, subject);
   if (!name)
     throw new Failure(

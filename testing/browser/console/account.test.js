@@ -332,7 +332,7 @@ scenario('a link to a page of streams that no longer exists shows the first page
   assert.ok((await cells(page)).includes('ORDERS'));
 });
 
-scenario('a replay neither transforms a subject twice nor adds to a counter', async (page) => {
+scenario('a replay neither transforms a subject twice nor changes a counter or a bucket', async (page) => {
   const subject_transform = { src: 'visits.>', dest: 'visits.v1.>' };
   await api(client, 'STREAM.CREATE.VISITS', { name: 'VISITS', subjects: ['visits.>'], subject_transform });
   await api(client, 'STREAM.CREATE.HITS', { name: 'HITS', allow_msg_counter: true });
@@ -342,6 +342,8 @@ scenario('a replay neither transforms a subject twice nor adds to a counter', as
     return act(page, 'Replay');
   };
   await see(await replay('HITS'), 'HITS holds counters');
+  for (const subject of ['$KV.settings.banner', '$O.invoices.M.YQ=='])
+    await see(await replay(subject), 'belongs to a bucket');
   const dialog = await replay('visits.v1.home');
   await see(dialog, 'would transform this subject again');
   await dialog.getByLabel('Target subject').fill('visits.home');
