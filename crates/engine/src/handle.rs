@@ -10,23 +10,25 @@ use jetstream::{Request, Response};
 use parking_lot::Mutex;
 use store::stream::Cache;
 
-use crate::accounts::{self, Accounts};
-use crate::advisory;
-use crate::api::Api;
-use crate::backups::Backups;
-use crate::cluster::ClusterView;
+use crate::base::health::{Health, Progress};
+use crate::base::host::{Host, Machine};
+use crate::base::settings::{AccountSettings, Config, Settings};
+use crate::base::wal_batch::WalStats;
 use crate::directory::{Directory, StreamEntry};
-use crate::health::{Health, Progress};
-use crate::host::{Host, Machine};
-use crate::input::{ApiInput, BackupInput, LinkInput, MetaInput, ShardInput, ShardView, StreamInput};
-use crate::link_driver::LinkDriver;
-use crate::meta::Meta;
-use crate::recovery::{self, StartError};
-use crate::settings::{AccountSettings, Config, Settings};
-use crate::shard::Shard;
-use crate::shared::{Counters, Shared};
-use crate::wal_batch::WalStats;
-use crate::wal_writer::WalWriter;
+use crate::machines::api::Api;
+use crate::machines::backups::Backups;
+use crate::machines::link_driver::LinkDriver;
+use crate::machines::meta::Meta;
+use crate::machines::shard::Shard;
+use crate::machines::wal_writer::WalWriter;
+use crate::peer::cluster::ClusterView;
+use crate::runtime::accounts::{self, Accounts};
+use crate::runtime::advisory;
+use crate::runtime::input::{
+    ApiInput, BackupInput, LinkInput, MetaInput, ShardInput, ShardView, StreamInput,
+};
+use crate::runtime::shared::{Counters, Shared};
+use crate::storage::recovery::{self, StartError};
 
 /// Creates a machine on the thread that will run it.
 pub type MachineBuilder = Box<dyn FnOnce() -> Box<dyn Machine> + Send>;

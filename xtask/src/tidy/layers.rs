@@ -60,10 +60,25 @@ const CLUSTER_LAYERS: &[&[&str]] = &[
     &["controller"],
 ];
 
+const ENGINE_LAYERS: &[&[&str]] = &[
+    &["base", "catalogue"],
+    &["directory"],
+    &["planning"],
+    &["peer", "storage"],
+    &["runtime"],
+    &["machines"],
+    &["handle"],
+];
+
 /// Source directories whose top-level modules must not form a cycle.
 const ACYCLIC: &[&str] = &[
     "broker/cli/src/",
-    "crates/engine/src/",
+    "crates/engine/src/base/",
+    "crates/engine/src/machines/",
+    "crates/engine/src/peer/",
+    "crates/engine/src/planning/",
+    "crates/engine/src/runtime/",
+    "crates/engine/src/storage/",
     "crates/jetstream/src/",
     "operator/src/autoscaler/",
     "operator/src/cluster/config/",
@@ -86,6 +101,7 @@ type Token<'a> = (&'a str, usize);
 
 pub(crate) fn check(files: &Files) -> Vec<Finding> {
     let mut findings = check_layers(files, "broker/src/", BROKER_LAYERS);
+    findings.extend(check_layers(files, "crates/engine/src/", ENGINE_LAYERS));
     findings.extend(check_layers(files, "crates/jetstream/src/stream/", STREAM_LAYERS));
     findings.extend(check_layers(files, "operator/src/", OPERATOR_LAYERS));
     findings.extend(check_layers(files, "operator/src/cluster/", CLUSTER_LAYERS));

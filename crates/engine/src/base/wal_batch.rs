@@ -1,0 +1,160 @@
+//! What machines hand to the WAL writer, and the writer's counters.
+
+use std::ops::Range;
+use std::sync::OnceLock;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
+use std::time::Duration;
+
+use bytes::Bytes;
+use multiraft::{Entry, GroupId, HardState, Position, Ticket};
+use parking_lot::Mutex;
+use store::stream::WrittenAhead;
+
+use crate::base::disk_state::SyncTimes;
+use crate::base::slow::SlowWatch;
+
+/// Upper bounds of the sync latency histogram, in microseconds. The last bucket is unbounded.
+pub const SYNC_BUCKETS: [u64; 10] = [100, 250, 500, 1_000, 2_500, 5_000, 10_000, 50_000, 250_000, 1_000_000];
+
+/// No group has this id. In a request to reclaim space, it leaves the choice of streams to the shard.
+pub(crate) const ANY_GROUP: GroupId = GroupId(0);
+
+/// An operation on one group's part of the WAL.
+#[derive(Debug, Clone)]
+pub(crate) enum Record {
+    Entry(Entry),
+    /// An entry with payloads that are in the stream's blocks already. The WAL writer may log a stub of it.
+    WrittenAhead(Entry, Payloads),
+    HardState(HardState),
+    /// An encoded `raft_log::Descriptor`.
+    Descriptor(Bytes),
+    /// The named checkpoint covers the entries up to this position.
+    Released(Position, u64),
+    /// The named checkpoint replaces all entries; the log continues after this position.
+    Reset(Position, u64),
+    Removed,
+    /// The group cannot checkpoint before the next start: move its entries out of the WAL.
+    SetAside,
+    /// The group cannot commit its entries yet: copy them to the newest segment.
+    Relocate,
+    /// Read the whole log back, for a stream that reopens.
+    Reload,
+    /// A message was erased, so the WAL's copy must be destroyed.
+    Erased,
+    /// Read entries back, up to this many bytes.
+    Read(Range<u64>, usize),
+}
+
+/// The payloads of one entry that were written ahead, in order.
+#[derive(Debug, Clone)]
+pub(crate) struct Payloads {
+    pub(crate) written: Vec<WrittenAhead>,
+    /// Their total length.
+    pub(crate) bytes: usize,
+}
+
+impl Payloads {
+    /// `None` if there are none.
+    pub(crate) fn new(written: Vec<WrittenAhead>) -> Option<Self> {
+        let bytes = written.iter().map(|own| own.payload.len()).sum();
+        (!written.is_empty()).then_some(Self { written, bytes })
+    }
+}
+
+/// The machine that wrote a batch.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub(crate) enum Owner {
+    #[default]
+    Meta,
+    Shard(usize),
+}
+
+/// Returned to the owner once its batch is durable.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct Receipt {
+    pub(crate) tickets: Vec<(GroupId, Ticket)>,
+    /// Groups and catch-up sessions that wait for their descriptor.
+    pub(crate) sessions: Vec<(GroupId, u64)>,
+    /// Groups whose files were set aside, and whose log the batch removes.
+    pub(crate) set_aside: Vec<GroupId>,
+    /// Payload bytes of the batch.
+    pub(crate) bytes: u64,
+}
+
+/// The WAL operations of one machine's turn.
+#[derive(Debug, Clone, Default)]
+pub struct Batch {
+    pub(crate) owner: Owner,
+    pub(crate) records: Vec<(GroupId, Record)>,
+    /// A replicated group wrote to it, so it is synced under every policy.
+    pub(crate) must_sync: bool,
+    /// Bytes of the payloads that are in blocks already.
+    pub(crate) bytes_written_ahead: usize,
+    pub(crate) receipt: Receipt,
+}
+
+impl Batch {
+    pub(crate) fn push(&mut self, group: GroupId, record: Record) {
+        if let Record::Entry(entry) = &record {
+            self.receipt.bytes += entry.payload.len() as u64;
+        }
+        self.records.push((group, record));
+    }
+
+    /// Takes the contents and leaves an empty batch of the same owner.
+    pub(crate) fn take(&mut self) -> Self {
+        std::mem::replace(self, Self { owner: self.owner, ..Self::default() })
+    }
+}
+
+/// WAL counters.
+#[derive(Debug, Default)]
+pub struct WalStats {
+    /// Number of syncs.
+    pub syncs: AtomicU64,
+    /// Their total duration, in microseconds.
+    pub sync_micros: AtomicU64,
+    /// Syncs by latency.
+    pub histogram: [AtomicU64; SYNC_BUCKETS.len() + 1],
+    /// Payload bytes written.
+    pub bytes: AtomicU64,
+    /// The part of those bytes that was written to blocks only.
+    pub bytes_in_blocks: AtomicU64,
+    /// Current size of the WAL.
+    pub held: AtomicU64,
+    /// Slow syncs.
+    pub slow: SlowWatch,
+    /// Why the WAL accepts no more writes.
+    pub failure: OnceLock<String>,
+    /// Why writes are waiting to be retried.
+    pub stall: Mutex<Option<String>>,
+    pub(crate) sync_times: SyncTimes,
+    /// The engine is stopping, and must not wait for a stalled WAL.
+    pub(crate) is_stopping: AtomicBool,
+    /// Checkpoints are not keeping up with the writes.
+    pub(crate) is_overfull: AtomicBool,
+    /// The value of `bytes` at which messages will have used up the volume. Zero while that is unknown.
+    pub(crate) bytes_max: AtomicU64,
+    /// Free bytes on the store's volume at the last check.
+    pub(crate) volume_free: AtomicU64,
+    /// The synced position, which peers remember to detect a rollback.
+    pub(crate) position: AtomicU64,
+    /// Incremented before and after each write, so it is odd during one.
+    pub(crate) activity: AtomicU64,
+}
+
+impl WalStats {
+    /// Whether recent syncs were so brief that a shard may wait for one.
+    pub fn are_syncs_brief(&self) -> bool {
+        self.sync_times.are_brief()
+    }
+
+    pub(crate) fn record_sync(&self, began: Duration, ended: Duration) {
+        let micros = u64::try_from(ended.saturating_sub(began).as_micros()).unwrap_or(u64::MAX);
+        self.syncs.fetch_add(1, Relaxed);
+        self.sync_micros.fetch_add(micros, Relaxed);
+        self.histogram[SYNC_BUCKETS.partition_point(|bound| *bound < micros)].fetch_add(1, Relaxed);
+        self.sync_times.record(micros);
+        self.slow.record("a WAL sync", began, ended);
+    }
+}

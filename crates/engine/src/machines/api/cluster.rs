@@ -1,0 +1,272 @@
+//! Cluster administration: stepdown, peer removal, moves and evacuation.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use api::ApiError;
+use api::error::jetstream::ErrorCode;
+use api::jetstream::advisory::ServerRemoved;
+use api::jetstream::request::{self, EvacuatePeer, LeaderStepdown, RemovePeer, ServerEvacuate, ServerRemove};
+use api::jetstream::response::{self, Body};
+use jetstream::Stream;
+use multiraft::NodeId;
+
+use super::context::Ctx;
+use super::{continuous_backup, refusal, rescue};
+use crate::base::host::{Now, Outgoing};
+use crate::peer::cluster::{consumer_replicas, peer_id};
+use crate::peer::request::{Stage, UpdateKind};
+use crate::runtime::advisory;
+use crate::runtime::input::{Change, Join, ShardInput, StepDown, StreamChange, StreamInput, Task};
+
+/// Sends a change to the meta leader, and answers with `done` once it has committed.
+fn submit<T: Body + Send + 'static>(
+    ctx: Ctx,
+    outgoing: &mut Outgoing,
+    change: Result<Change, ApiError>,
+    done: T,
+) {
+    match change {
+        Ok(change) => ctx.change(change, |ctx, outgoing, result| ctx.answer(outgoing, result.map(|_| done))),
+        Err(error) => ctx.answer::<T>(outgoing, Err(error)),
+    }
+}
+
+/// Requests about one stream.
+pub(super) fn stream_request(ctx: Ctx, outgoing: &mut Outgoing, tokens: &[&str]) {
+    let remove = |name, peer: String, change: fn(String) -> StreamChange| match peer.is_empty() {
+        true => Err(ErrorCode::BAD_REQUEST.into()),
+        false => Ok(ctx.stream_change(name, change(peer))),
+    };
+    match *tokens {
+        ["STREAM", "LEADER", "STEPDOWN", name] => {
+            step_down(ctx, outgoing, name, None, response::StreamLeaderStepdown::done())
+        }
+        ["CONSUMER", "LEADER", "STEPDOWN", name, consumer] => {
+            step_down(ctx, outgoing, name, Some(consumer), response::ConsumerLeaderStepdown::done());
+        }
+        ["STREAM", "PEER", "REMOVE", name] => {
+            let change = ctx
+                .required_body()
+                .and_then(|RemovePeer { peer }| remove(name, peer, StreamChange::RemovePeer));
+            submit(ctx, outgoing, change, response::StreamRemovePeer::done());
+        }
+        ["STREAM", "PEER", "EVACUATE", name] => {
+            let change = ctx
+                .required_body()
+                .and_then(|EvacuatePeer { peer }| remove(name, peer, StreamChange::EvacuatePeer));
+            submit(ctx, outgoing, change, response::StreamEvacuatePeer::done());
+        }
+        ["CONSUMER", "PEER", "REMOVE", name, consumer] => {
+            let peer = ctx.required_body().map(|request::ConsumerRemovePeer { peer }| peer);
+            let result = peer.and_then(|peer| remap_consumer(&ctx, name, consumer, &peer));
+            ctx.answer::<response::ConsumerRemovePeer>(outgoing, result);
+        }
+        ["CONSUMER", "PEER", "EVACUATE", name, consumer] => {
+            let peer = ctx.required_body().map(|request::ConsumerEvacuatePeer { peer }| peer);
+            let result = peer.and_then(|peer| remap_consumer(&ctx, name, consumer, &peer));
+            ctx.answer::<response::ConsumerEvacuatePeer>(outgoing, result);
+        }
+        ["STREAM", "CANCEL_MOVE", name] => {
+            let account = Arc::clone(&ctx.request.account.name);
+            move_stream(ctx, outgoing, &account, name, Ok(StreamChange::CancelMove));
+        }
+        ["ACCOUNT", "STREAM", "MOVE", account, name] if ctx.may_move(account) => {
+            let change = ctx.body().map(StreamChange::Move);
+            move_stream(ctx, outgoing, account, name, change);
+        }
+        ["ACCOUNT", "STREAM", "CANCEL_MOVE", account, name] if ctx.may_move(account) => {
+            move_stream(ctx, outgoing, account, name, Ok(StreamChange::CancelMove))
+        }
+        ["STREAM", "RESCUE", name] => {
+            let change = ctx.stream_change(name, StreamChange::Rescue);
+            submit(ctx, outgoing, Ok(change), response::StreamRemovePeer::done());
+        }
+        _ => ctx.ignore(),
+    }
+}
+
+/// Every replica of a stream holds its consumers, so a consumer has no other server to move to.
+fn remap_consumer<T>(ctx: &Ctx, name: &str, consumer: &str, peer: &str) -> Result<T, ApiError> {
+    if peer.is_empty() {
+        return Err(ErrorCode::BAD_REQUEST.into());
+    }
+    let (stream, view) = (ctx.stream(name)?, ctx.shared.cluster.load());
+    let consumer = stream.consumers.read().get(consumer).cloned().ok_or(ErrorCode::CONSUMER_NOT_FOUND)?;
+    let asset = stream.asset.load();
+    let servers = view.consumer_servers(&asset, view.node, &consumer.config);
+    let is_member = servers.into_iter().any(|server| server == peer || peer_id(server) == peer);
+    Err(if is_member { ErrorCode::PEER_REMAP } else { ErrorCode::CLUSTER_PEER_NOT_MEMBER }.into())
+}
+
+/// A consumer's leader is its stream's, so both requests move the stream.
+fn step_down<T: Body + Send + 'static>(
+    ctx: Ctx,
+    outgoing: &mut Outgoing,
+    name: &str,
+    consumer: Option<&str>,
+    done: T,
+) {
+    let asked = ctx.stream(name).and_then(|stream| Ok((stream, ctx.lax_body::<LeaderStepdown>()?)));
+    let (stream, body) = match asked {
+        Ok(asked) => asked,
+        Err(error) => return ctx.answer::<T>(outgoing, Err(error)),
+    };
+    match consumer.map(|name| stream.consumers.read().get(name).cloned()) {
+        Some(None) => ctx.answer::<T>(outgoing, Err(ErrorCode::CONSUMER_NOT_FOUND.into())),
+        Some(Some(consumer)) if consumer_replicas(&consumer.config, &stream.config()) == 1 => {
+            ctx.answer(outgoing, Ok(done))
+        }
+        _ => {
+            let shared = Arc::clone(&ctx.shared);
+            let respond = ctx.then(|ctx, outgoing, result| ctx.answer(outgoing, result.map(|()| done)));
+            let request = StepDown { placement: body.placement, consumer: consumer.map(Box::from) };
+            shared.post(stream.group, StreamInput::StepDown(Box::new(request), respond));
+        }
+    }
+}
+
+/// Requests in the system account, which has no streams of its own.
+pub(super) fn system_request(ctx: Ctx, outgoing: &mut Outgoing, tokens: &[&str]) {
+    let refused = ErrorCode::NOT_ENABLED_FOR_ACCOUNT.into();
+    let either = |name: String, id: String| if id.is_empty() { name } else { id };
+    let is_administration = matches!(
+        tokens,
+        ["ACCOUNT", _, ..]
+            | ["META", "LEADER", "STEPDOWN"]
+            | ["META", "RESCUE"]
+            | ["SERVER", "REMOVE" | "EVACUATE"]
+    );
+    match *tokens {
+        ["INFO"] => ctx.answer::<response::AccountInfo>(outgoing, Err(refused)),
+        ["ACCOUNT", "PURGE", account] if ctx.meets_level() => purge_account(ctx, account),
+        ["SERVER", "DIGEST", account, name] => digest(ctx, outgoing, account, name),
+        ["BACKUP", verb] => continuous_backup::request(ctx, outgoing, verb),
+        _ if !is_administration => ctx.answer::<response::System>(outgoing, Err(refused)),
+        _ if !ctx.shared.config.clustered => ctx.ignore(),
+        _ if !ctx.meets_level() => {
+            refusal::refuse(ctx, outgoing, tokens, ErrorCode::REQUIRED_API_LEVEL.into())
+        }
+        ["META", "LEADER", "STEPDOWN"] => {
+            let change = ctx.lax_body().map(|LeaderStepdown { placement }| Change::StepDown(placement));
+            submit(ctx, outgoing, change, response::MetaLeaderStepdown::done());
+        }
+        ["META", "RESCUE"] => rescue::request(ctx, outgoing),
+        ["SERVER", "REMOVE"] => match ctx.required_body() {
+            Ok(ServerRemove { server, peer_id }) => remove_server(ctx, either(server, peer_id)),
+            Err(error) => ctx.answer::<response::MetaServerRemove>(outgoing, Err(error)),
+        },
+        ["SERVER", "EVACUATE"] => {
+            let change = ctx.required_body().map(|ServerEvacuate { server, peer_id, temporary }| {
+                Change::EvacuateServer { server: either(server, peer_id), is_temporary: temporary }
+            });
+            submit(ctx, outgoing, change, response::MetaServerEvacuate::done());
+        }
+        ["ACCOUNT", "STREAM", ..] => stream_request(ctx, outgoing, tokens),
+        _ => ctx.ignore(),
+    }
+}
+
+/// Deletes all streams of an account, even one that is disabled or no longer configured.
+fn purge_account(ctx: Ctx, account: &str) {
+    ctx.change(Change::PurgeAccount(account.to_owned()), |ctx, outgoing, result| {
+        let shared = Arc::clone(&ctx.shared);
+        let result = result.map(|_| response::AccountPurge { initiated: true });
+        let join = Join::new(ctx.then(|ctx, outgoing, _| ctx.answer(outgoing, result)));
+        shared.post_to_shards(|| ShardInput::Settle(None, join.part()));
+        join.finish(outgoing);
+    });
+}
+
+fn remove_server(ctx: Ctx, name: String) {
+    ctx.change(Change::RemoveServer(name.clone()), move |ctx, outgoing, result| {
+        let view = ctx.shared.cluster.load();
+        let found =
+            view.servers.iter().rfind(|(_, server)| server.name == name || peer_id(&server.name) == name);
+        match (found.map(|(node, _)| *node), result) {
+            (Some(node), Ok(_)) => announce_removal(ctx, outgoing, node),
+            // The next leader may still commit it.
+            (Some(node), Err(error)) if ErrorCode::CLUSTER_NOT_AVAIL.is(&error) => {
+                ctx.advance(Stage::RemovalProposed(node))
+            }
+            (_, result) => ctx.answer(outgoing, result.map(|_| response::MetaServerRemove::done())),
+        }
+    });
+}
+
+/// Logs and publishes a removal that has committed.
+pub(super) fn announce_removal(ctx: Ctx, outgoing: &mut Outgoing, node: NodeId) {
+    let view = ctx.shared.cluster.load();
+    if let Some(server) = view.servers.get(&node) {
+        tracing::info!("JetStream removed server {:?} from the cluster", server.name);
+        let own_id = (node == view.node).then_some(ctx.shared.config.server_id.as_str());
+        let server_id =
+            server.contact.as_ref().map(|contact| &*contact.server_id).or(own_id).unwrap_or_default();
+        let body = ServerRemoved {
+            server: server.name.clone(),
+            server_id: server_id.to_owned(),
+            cluster: server.cluster.clone(),
+            domain: ctx.shared.domain(),
+        };
+        advisory::publish_system(&ctx.shared, outgoing, "ADVISORY.SERVER.REMOVED", body);
+    }
+    ctx.advance(Stage::ServerRemoved(node));
+}
+
+fn move_stream(
+    ctx: Ctx,
+    outgoing: &mut Outgoing,
+    account: &str,
+    name: &str,
+    change: Result<StreamChange, ApiError>,
+) {
+    let kind = match change {
+        Ok(StreamChange::CancelMove) => UpdateKind::CancelMove,
+        _ => UpdateKind::Update,
+    };
+    let change = change.and_then(|change| {
+        let account = ctx.shared.directory.entry(account).ok_or(ErrorCode::NO_ACCOUNT)?;
+        Ok(Change::Stream { account, name: name.to_owned(), change })
+    });
+    let name = name.to_owned();
+    match change {
+        Err(error) => refusal::refuse_path(ctx, outgoing, error),
+        Ok(change) => ctx.change(change, move |ctx, outgoing, result| match result {
+            Ok(_) => ctx.advance(Stage::Updated { name, kind }),
+            Err(error) => refusal::refuse_path(ctx, outgoing, error),
+        }),
+    }
+}
+
+/// Answers with a digest of the local replica, for comparing replicas. It reads every message.
+fn digest(ctx: Ctx, outgoing: &mut Outgoing, account: &str, name: &str) {
+    let stream = ctx.shared.directory.entry(account).and_then(|account| account.stream(name.as_bytes()));
+    match stream.filter(|stream| stream.is_local()) {
+        Some(stream) => {
+            Arc::clone(&ctx.shared).post(stream.group, StreamInput::Task(Box::new(Digest(Some(ctx)))))
+        }
+        None => ctx.answer::<response::System>(outgoing, Err(ErrorCode::STREAM_NOT_FOUND.into())),
+    }
+}
+
+struct Digest(Option<Ctx>);
+
+impl Task for Digest {
+    fn poll(&mut self, stream: Option<&mut Stream>, outgoing: &mut Outgoing, _now: Now) -> Option<Duration> {
+        let ctx = self.0.take()?;
+        let result = stream.ok_or_else(|| ErrorCode::STREAM_OFFLINE.into()).and_then(|stream| {
+            let content =
+                stream.content_digest().map_err(|error| ErrorCode::STREAM_OFFLINE_REASON.because(error))?;
+            Ok(format!(
+                r#"{{"applied":{},"digest":"{:016x}{content:016x}"}}"#,
+                stream.applied(),
+                stream.digest()
+            ))
+        });
+        match result {
+            Ok(document) => ctx.answer_raw(outgoing, document.as_bytes(), false),
+            Err(error) => ctx.answer::<response::System>(outgoing, Err(error)),
+        }
+        None
+    }
+}

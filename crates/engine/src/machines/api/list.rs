@@ -1,0 +1,181 @@
+//! Requests about a whole account: its usage, its stream names, and infos gathered from all stream leaders.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use api::ApiError;
+use api::error::jetstream::ErrorCode;
+use api::jetstream::request::{StreamList, StreamNames};
+use api::jetstream::response::{self, LIST_LIMIT, NAMES_LIMIT, Paged};
+use api::jetstream::stream::StreamInfo;
+
+use super::context::{Ctx, plain_info};
+use super::stream::info_of;
+use crate::base::host::{Lane, Now, Outgoing};
+use crate::base::message::Inbound;
+use crate::peer::frame::{ApiFrame, Body};
+use crate::peer::request::{ApiRequest, Itinerary, Stage};
+use crate::runtime::input::{Join, ShardInput};
+
+/// Streams that have not answered by then are listed as missing.
+const GATHER_WITHIN: Duration = Duration::from_secs(4);
+/// Lists that are gathered at a time. Each makes up to 256 requests.
+const LISTS_MAX: usize = 1024;
+/// Unanswered requests of an account's lists at which its next list waits. Lists that all began at once would
+/// share the shards until each had run out of time.
+const ITEMS_MAX: usize = 2048;
+
+/// Answers once the local shards have applied what the account sent before.
+pub(super) fn account_info(ctx: Ctx, outgoing: &mut Outgoing) {
+    let (shared, account) = (Arc::clone(&ctx.shared), Arc::clone(&ctx.request.account));
+    let join = Join::new(ctx.then(|ctx, outgoing, _| {
+        let mut stats = ctx.request.account.stats(ctx.shared.domain());
+        let (total, errors) = ctx.shared.api_totals.remote(&ctx.request.account.name);
+        stats.api.total += total;
+        stats.api.errors += errors;
+        ctx.answer(outgoing, Ok(response::AccountInfo { stats: Some(stats) }));
+    }));
+    shared.shards.broadcast(|shard| {
+        shard.lock().push_request(ShardInput::Settle(Some(Arc::clone(&account)), join.part()));
+    });
+    join.finish(outgoing);
+}
+
+pub(super) fn stream_names(ctx: Ctx, outgoing: &mut Outgoing) {
+    let result = ctx.lax_body::<StreamNames>().map(|body| {
+        let (page, streams) = select(&ctx, body.offset, NAMES_LIMIT, &body.subject);
+        response::StreamNames { page, streams }
+    });
+    ctx.answer(outgoing, result);
+}
+
+/// One page of stream names, limited to streams that overlap `subject` if it is given.
+fn select(ctx: &Ctx, offset: i64, limit: i64, subject: &str) -> (Paged, Vec<String>) {
+    let mut streams = ctx.request.account.sorted();
+    if !subject.is_empty() {
+        let overlaps = |own: &String| subject::overlaps(own.as_bytes(), subject.as_bytes());
+        streams.retain(|stream| stream.config().subjects.iter().any(overlaps));
+    }
+    let total = streams.len() as i64;
+    let offset = offset.clamp(0, total);
+    let page = streams.iter().skip(offset as usize).take(limit as usize);
+    (Paged { total, offset, limit }, page.map(|stream| stream.name.to_string()).collect())
+}
+
+/// The `STREAM.LIST` requests in progress, oldest first.
+#[derive(Default)]
+pub(super) struct Lists {
+    open: BTreeMap<u64, List>,
+    last_id: u64,
+}
+
+struct List {
+    ctx: Ctx,
+    deadline: Duration,
+    waiting: BTreeSet<String>,
+    answer: response::StreamList,
+}
+
+impl List {
+    fn finish(mut self, outgoing: &mut Outgoing) {
+        self.waiting.extend(self.answer.offline.keys().cloned());
+        self.answer.missing = self.waiting.into_iter().collect();
+        self.answer.streams.sort_by(|a, b| a.config.name.cmp(&b.config.name));
+        self.ctx.answer(outgoing, Ok(self.answer));
+    }
+}
+
+impl Lists {
+    pub(super) fn begin(&mut self, ctx: Ctx, outgoing: &mut Outgoing, now: Now) {
+        if self.open.len() >= LISTS_MAX || self.unanswered_items(&ctx) >= ITEMS_MAX {
+            return ctx.retry();
+        }
+        let (page, names) = match ctx.lax_body::<StreamList>() {
+            Ok(body) => select(&ctx, body.offset, LIST_LIMIT, &body.subject),
+            Err(error) => return ctx.answer::<response::StreamList>(outgoing, Err(error)),
+        };
+        // Ids follow the clock, so that late answers to an earlier process match nothing.
+        self.last_id = (self.last_id + 1).max(now.wall.0.unsigned_abs());
+        let node = ctx.shared.cluster.load().node;
+        for name in &names {
+            let stage = Stage::ListItem { name: name.clone(), node, list: self.last_id };
+            let itinerary = Itinerary { stage: stage.clone(), ..Itinerary::default() };
+            let request = ApiRequest::new(
+                Arc::clone(&ctx.request.account),
+                itinerary,
+                Inbound::default(),
+                now.monotonic,
+            );
+            Ctx::new(Arc::clone(&ctx.shared), request).advance(stage);
+        }
+        let answer = response::StreamList { page, ..response::StreamList::default() };
+        let list = List {
+            ctx,
+            deadline: now.monotonic + GATHER_WITHIN,
+            waiting: names.into_iter().collect(),
+            answer,
+        };
+        if list.waiting.is_empty() {
+            list.finish(outgoing);
+        } else {
+            self.open.insert(self.last_id, list);
+        }
+    }
+
+    fn unanswered_items(&self, ctx: &Ctx) -> usize {
+        let is_own = |list: &&List| Arc::ptr_eq(&list.ctx.request.account, &ctx.request.account);
+        self.open.values().filter(is_own).map(|list| list.waiting.len()).sum()
+    }
+
+    pub(super) fn receive(
+        &mut self,
+        outgoing: &mut Outgoing,
+        id: u64,
+        name: String,
+        info: Result<Box<StreamInfo>, ApiError>,
+    ) {
+        let Some(list) = self.open.get_mut(&id) else { return };
+        if !list.waiting.remove(&name) {
+            return;
+        }
+        match info {
+            Ok(info) => list.answer.streams.push(*info),
+            Err(error) if ErrorCode::STREAM_NOT_FOUND.is(&error) => {}
+            Err(error) => drop(list.answer.offline.insert(name, error.description)),
+        }
+        if list.waiting.is_empty()
+            && let Some(list) = self.open.remove(&id)
+        {
+            list.finish(outgoing);
+        }
+    }
+
+    pub(super) fn deadline(&self) -> Option<Duration> {
+        self.open.first_key_value().map(|(_, list)| list.deadline)
+    }
+
+    pub(super) fn expire(&mut self, outgoing: &mut Outgoing, now: Now) {
+        while let Some(oldest) = self.open.first_entry().filter(|entry| entry.get().deadline <= now.monotonic)
+        {
+            oldest.remove().finish(outgoing);
+        }
+    }
+}
+
+/// Answers a `Stage::ListItem` on the stream's leader.
+pub(super) fn item(ctx: Ctx, outgoing: &mut Outgoing, name: &str) {
+    match ctx.stream(name) {
+        Err(error) => send_item(ctx, outgoing, Err(error)),
+        Ok(stream) => ctx.ask_then(&stream, plain_info(), |ctx, outgoing, result| {
+            send_item(ctx, outgoing, result.map(|response| Box::new(info_of(response).unwrap_or_default())));
+        }),
+    }
+}
+
+pub(super) fn send_item(ctx: Ctx, outgoing: &mut Outgoing, info: Result<Box<StreamInfo>, ApiError>) {
+    if let Stage::ListItem { name, node, list } = ctx.request.itinerary.stage {
+        let frame = Body::Api(Box::new(ApiFrame::ListItem { list, name, info }));
+        ctx.shared.send(outgoing, node, Lane::Account(&ctx.request.account.name), frame, b"");
+    }
+}

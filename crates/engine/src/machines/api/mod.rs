@@ -1,0 +1,292 @@
+//! The API machine: finds the server that owns each request, and there passes it to a shard or the meta machine.
+//!
+//! A request goes to exactly one server at a time, so it can be routed again when a leader has changed. The
+//! owner answers the client directly.
+
+mod backup;
+mod cluster;
+mod consumer;
+mod context;
+mod continuous_backup;
+mod list;
+mod refusal;
+mod removal;
+mod rescue;
+mod restore;
+mod route;
+mod stream;
+mod transfers;
+mod watchers;
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+use std::sync::atomic::Ordering::{Relaxed, SeqCst};
+use std::time::Duration;
+
+use api::ApiError;
+use api::error::jetstream::ErrorCode;
+use api::jetstream::advisory::ApiLimitReached;
+use api::jetstream::response::{ConsumerList, LIST_LIMIT, MetaServerRemove, Paged};
+
+use crate::base::host::{Machine, Now, Outgoing, Wait, Waker};
+use crate::peer::request::{ApiRequest, Stage};
+use crate::runtime::advisory;
+use crate::runtime::input::{ApiInput, Change, Task};
+use crate::runtime::shared::Shared;
+use context::Ctx;
+use route::Route;
+
+/// How often waiting requests are routed again without a reason to.
+const RETRY_EVERY: Duration = Duration::from_millis(25);
+/// After this many hops the servers disagree about the leader, and each delays the request.
+const PROMPT_HOPS: u8 = 3;
+
+pub(crate) struct Api {
+    shared: Arc<Shared>,
+    outgoing: Box<Outgoing>,
+    /// Requests that wait for a leader or for the catalogue. They keep their memory permits.
+    waiting: Vec<ApiRequest>,
+    retry_at: Duration,
+    lists: list::Lists,
+    removal: removal::Removal,
+    transfers: transfers::Transfers,
+    tasks: Vec<(Duration, Box<dyn Task>)>,
+    /// Dropped requests that an advisory has reported.
+    reported_drops: u64,
+    now: Now,
+    is_finished: bool,
+}
+
+impl Api {
+    pub(crate) fn new(shared: Arc<Shared>) -> Self {
+        Self {
+            outgoing: shared.host.publisher(),
+            waiting: Vec::new(),
+            retry_at: Duration::ZERO,
+            lists: list::Lists::default(),
+            removal: removal::Removal::default(),
+            transfers: transfers::Transfers::default(),
+            tasks: Vec::new(),
+            reported_drops: 0,
+            now: shared.now(),
+            is_finished: false,
+            shared,
+        }
+    }
+
+    fn handle(&mut self, input: ApiInput) {
+        match input {
+            ApiInput::Request(request) => self.receive(*request),
+            ApiInput::Retry(request) => self.delay(*request, ErrorCode::CLUSTER_NOT_AVAIL),
+            ApiInput::ListItem { list, name, info } => {
+                self.lists.receive(&mut *self.outgoing, list, name, info)
+            }
+            ApiInput::Watched(copy) => watchers::show(&self.shared, &mut *self.outgoing, &copy.0),
+            ApiInput::Task(task) => self.tasks.push((Duration::ZERO, task)),
+            ApiInput::Wake => self.retry_waiting(),
+            ApiInput::Stop => self.is_finished = true,
+        }
+    }
+
+    fn receive(&mut self, mut request: ApiRequest) {
+        watchers::announce(&self.shared, &mut *self.outgoing, &request);
+        if !self.removal.admit(&mut request, self.now.monotonic) {
+            let error = ErrorCode::CLUSTER_SERVER_MEMBER_CHANGE_INFLIGHT.into();
+            refusal::refuse_path(Ctx::new(Arc::clone(&self.shared), request), &mut *self.outgoing, error);
+        } else if request.itinerary.hops <= PROMPT_HOPS {
+            self.route(request);
+        } else {
+            self.delay(request, ErrorCode::CLUSTER_NOT_AVAIL);
+        }
+    }
+
+    fn retry_waiting(&mut self) {
+        for request in std::mem::take(&mut self.waiting) {
+            self.route(request);
+        }
+    }
+
+    fn route(&mut self, mut request: ApiRequest) {
+        // A change is still carried out, because its client need not wait for the answer.
+        if route::is_overdue(&self.shared, &request, self.now.monotonic) && request.is_read() {
+            self.shared.counters.dropped_requests.fetch_add(1, Relaxed);
+            return;
+        }
+        // Set before looking, so that no change is missed.
+        self.shared.is_api_waiting.store(self.shared.config.clustered, SeqCst);
+        let route = route::route(&self.shared, &mut request);
+        request.is_leaderless = matches!(route, Route::Leaderless);
+        match route {
+            Route::Here | Route::Leaderless => self.dispatch(Ctx::new(Arc::clone(&self.shared), request)),
+            Route::Confirm => {
+                Ctx::new(Arc::clone(&self.shared), request).change(Change::Barrier, |ctx, _, result| {
+                    match result {
+                        Ok(_) => ctx.advance(Stage::Confirmed),
+                        Err(_) => ctx.retry(),
+                    }
+                })
+            }
+            Route::To(node) if route::forward(&self.shared, &mut *self.outgoing, &request, node) => {}
+            Route::To(_) => self.delay(request, ErrorCode::CLUSTER_NOT_AVAIL),
+            Route::Wait(code) => self.delay(request, code),
+        }
+    }
+
+    /// Lets a request wait, or refuses it with `code` if it has waited long enough, here or on its whole way.
+    fn delay(&mut self, mut request: ApiRequest, code: ErrorCode) {
+        let since = *request.waiting_since.get_or_insert(self.now.monotonic);
+        if self.now.monotonic < since + route::patience(&self.shared, &request, code)
+            && !route::is_overdue(&self.shared, &request, self.now.monotonic)
+        {
+            if self.waiting.is_empty() {
+                self.retry_at = self.now.monotonic + RETRY_EVERY;
+            }
+            return self.waiting.push(request);
+        }
+        let mut error = ApiError::from(code);
+        if let Some(problem) = self.shared.cluster.load().problems.first() {
+            error.description = format!("{}: {problem}", error.description);
+        }
+        let stage = request.itinerary.stage.clone();
+        let (ctx, outgoing) = (Ctx::new(Arc::clone(&self.shared), request), &mut *self.outgoing);
+        match stage {
+            Stage::ListItem { .. } => list::send_item(ctx, outgoing, Err(error)),
+            // The deletion has committed, and the replica will follow.
+            Stage::Deleted { name, .. } => stream::confirm_delete(ctx, outgoing, &name),
+            _ => refusal::refuse_path(ctx, outgoing, error),
+        }
+    }
+
+    fn dispatch(&mut self, ctx: Ctx) {
+        let outgoing = &mut *self.outgoing;
+        match ctx.request.itinerary.stage.clone() {
+            Stage::Created { name } => return stream::finish_create(ctx, outgoing, &name, false),
+            Stage::Restored { name } => return stream::finish_create(ctx, outgoing, &name, true),
+            Stage::Updated { name, kind } => return stream::finish_update(ctx, outgoing, &name, kind),
+            Stage::Deleted { name, group, remaining } => {
+                return stream::finish_delete(ctx, name, group, remaining);
+            }
+            Stage::RemovalProposed(node) => return cluster::announce_removal(ctx, outgoing, node),
+            Stage::ServerRemoved(_) => return ctx.answer(outgoing, Ok(MetaServerRemove::done())),
+            Stage::RescueRefused(error) => return rescue::refuse(ctx, outgoing, error),
+            Stage::ListItem { name, .. } => return list::item(ctx, outgoing, &name),
+            _ => {}
+        }
+        let path = ctx.request.itinerary.path.clone();
+        let tokens: Vec<&str> = path.split('.').collect();
+        let refused = if ctx.request.account.is_system {
+            return cluster::system_request(ctx, outgoing, &tokens);
+        } else if let ["BACKUP", _] = *tokens {
+            let error =
+                ErrorCode::STREAM_GENERAL.because("backup requests need a user of the system account");
+            return ctx.answer::<api::jetstream::response::System>(outgoing, Err(error));
+        } else if refusal::needs_cluster(&tokens) && !self.shared.config.clustered {
+            ErrorCode::CLUSTER_REQUIRED
+        } else if !ctx.request.account.is_enabled() {
+            if self.shared.host.has_leafnodes(&ctx.request.account.name) {
+                // JetStream on the other side may be answering.
+                return ctx.ignore();
+            }
+            ErrorCode::NOT_ENABLED_FOR_ACCOUNT
+        } else if let Some(name) = ctx.request.probed_stream().map(str::to_owned) {
+            return stream::answer_probe(ctx, outgoing, &name);
+        } else if !ctx.meets_level() {
+            let error = consumer::unreadable_create(&ctx, &tokens);
+            return refusal::refuse(
+                ctx,
+                outgoing,
+                &tokens,
+                error.unwrap_or_else(|| ErrorCode::REQUIRED_API_LEVEL.into()),
+            );
+        } else {
+            return self.account_request(ctx, &tokens);
+        };
+        refusal::refuse(ctx, outgoing, &tokens, refused.into());
+    }
+
+    fn account_request(&mut self, ctx: Ctx, tokens: &[&str]) {
+        let outgoing = &mut *self.outgoing;
+        match *tokens {
+            ["INFO"] => list::account_info(ctx, outgoing),
+            ["STREAM", "CREATE", name] => stream::create(ctx, outgoing, name),
+            ["STREAM", "UPDATE", name] => stream::update(ctx, outgoing, name),
+            ["STREAM", "NAMES"] => list::stream_names(ctx, outgoing),
+            ["STREAM", "LIST"] => self.lists.begin(ctx, outgoing, self.now),
+            ["STREAM", "INFO", name] => stream::info(ctx, outgoing, name),
+            ["STREAM", "DELETE", name] => stream::delete(ctx, outgoing, name),
+            ["STREAM", "PURGE", name] => stream::purge(ctx, outgoing, name),
+            ["STREAM", "MSG", "GET", name] => stream::get_message(ctx, outgoing, name),
+            ["STREAM", "MSG", "DELETE", name] => stream::delete_message(ctx, outgoing, name),
+            ["STREAM", "IMPORT", name] => stream::import(ctx, outgoing, name),
+            ["STREAM", "SNAPSHOT", name] => backup::begin(ctx, outgoing, name, &mut self.transfers),
+            ["STREAM", "RESTORE", name] => restore::begin(ctx, outgoing, name, &mut self.transfers),
+            ["CONSUMER", "CREATE", stream] => consumer::create(ctx, outgoing, stream, None, None),
+            ["CONSUMER", "CREATE", stream, name] => consumer::create(ctx, outgoing, stream, Some(name), None),
+            ["CONSUMER", "CREATE", stream, name, ref filter @ ..] => {
+                consumer::create(ctx, outgoing, stream, Some(name), Some(&filter.join(".")));
+            }
+            ["CONSUMER", "DURABLE", "CREATE", stream, name] => {
+                consumer::create_durable(ctx, outgoing, stream, name)
+            }
+            ["CONSUMER", "NAMES", stream] => consumer::names(ctx, outgoing, stream),
+            // Unlike a single nats-server, its cluster has an empty list for an unknown stream.
+            ["CONSUMER", "LIST", stream] if self.shared.config.clustered && ctx.stream(stream).is_err() => {
+                let page = Paged { total: 0, offset: 0, limit: LIST_LIMIT };
+                ctx.answer(outgoing, Ok(ConsumerList { page, ..ConsumerList::default() }));
+            }
+            ["CONSUMER", "LIST", stream] => consumer::list(ctx, outgoing, stream),
+            ["CONSUMER", "INFO", stream, name] => consumer::info(ctx, outgoing, stream, name),
+            ["CONSUMER", "DELETE", stream, name] => consumer::delete(ctx, outgoing, stream, name),
+            ["CONSUMER", "PAUSE", stream, name] => consumer::pause(ctx, outgoing, stream, name),
+            ["CONSUMER", "UNPIN", stream, name] => consumer::unpin(ctx, outgoing, stream, name),
+            ["CONSUMER", "RESET", stream, name] => consumer::reset(ctx, outgoing, stream, name),
+            _ => cluster::stream_request(ctx, outgoing, tokens),
+        }
+    }
+
+    fn report_drops(&mut self) {
+        let total = self.shared.counters.dropped_requests.load(Relaxed);
+        let dropped = (total - std::mem::replace(&mut self.reported_drops, total)) as i64;
+        if dropped > 0 {
+            let body = ApiLimitReached {
+                server: self.shared.config.server_name.clone(),
+                domain: self.shared.domain(),
+                dropped,
+            };
+            advisory::publish_system(&self.shared, &mut *self.outgoing, "ADVISORY.API.LIMIT_REACHED", body);
+        }
+    }
+}
+
+impl Machine for Api {
+    fn turn(&mut self) {
+        let mut inputs = VecDeque::new();
+        self.shared.api.take(&mut inputs, false);
+        self.now = self.shared.now();
+        if self.retry_at <= self.now.monotonic {
+            self.retry_waiting();
+        }
+        for input in inputs {
+            self.handle(input);
+        }
+        self.tasks.retain_mut(|(due, task)| {
+            task.poll(None, &mut *self.outgoing, self.now).map(|next| *due = next).is_some()
+        });
+        self.lists.expire(&mut *self.outgoing, self.now);
+        self.report_drops();
+        self.outgoing.flush();
+    }
+
+    fn wait(&mut self) -> Wait {
+        if self.is_finished {
+            return Wait::Finished;
+        }
+        let retry = (!self.waiting.is_empty()).then_some(self.retry_at);
+        let tasks = self.tasks.iter().map(|(due, _)| *due);
+        self.shared.api.wait(tasks.chain(retry).chain(self.lists.deadline()).min(), false)
+    }
+
+    fn set_waker(&self, waker: Waker) {
+        self.shared.api.set_waker(waker);
+    }
+}

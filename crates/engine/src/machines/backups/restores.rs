@@ -1,0 +1,209 @@
+//! `BACKUP.RESTORE`: finds the restore points, and restores the streams that do not exist.
+
+use std::cell::RefCell;
+use std::collections::BTreeSet;
+
+use api::jetstream::backup::{LISTED_MAX, Restore, Restored, State};
+use backup::{Cluster, ClusterId, Error, Repository, Retry, Selection};
+use futures::lock::Mutex;
+use futures::{StreamExt as _, stream};
+
+use super::context::Context;
+use super::mirrors::find_mirrored;
+use super::restore::{Obstacle, StreamRestore, Target};
+use crate::base::clock::api_time;
+
+const PARALLEL_STREAMS: usize = 8;
+
+/// One restore request. It makes one pass over the remaining streams each time that it is run.
+pub(super) struct RestoreJob {
+    pub(super) request: Restore,
+    pub(super) status: RefCell<Restored>,
+    /// `None` until the restore points have been found.
+    remaining: RefCell<Option<Vec<Target>>>,
+    /// The errors about streams that the named backup has lost.
+    lost: RefCell<Vec<String>>,
+}
+
+impl RestoreJob {
+    pub(super) fn new(request: Restore) -> Self {
+        Self { request, status: RefCell::default(), remaining: RefCell::default(), lost: RefCell::default() }
+    }
+
+    /// Checks the parts of a request that need no bucket.
+    pub(super) fn validate(request: &Restore) -> Result<(), String> {
+        if request.time.is_some() && !request.backup.is_empty() {
+            return Err(format!("the restore names both a time and backup {:?}; remove one", request.backup));
+        }
+        if !request.source_cluster_id.is_empty() {
+            request.source_cluster_id.parse::<ClusterId>()?;
+        }
+        let mut names = BTreeSet::new();
+        for stream in &request.streams {
+            let (account, name) =
+                (&stream.account, if stream.copy_as.is_empty() { &stream.name } else { &stream.copy_as });
+            if account.is_empty() || stream.name.is_empty() {
+                return Err(format!(
+                    "cannot restore stream {:?} of account {account:?}; name both the stream and its account",
+                    stream.name
+                ));
+            }
+            if !api::jetstream::name::is_valid(name) {
+                return Err(format!(
+                    "invalid stream name {name:?} in account {account:?}; use a name without white space, slashes, \
+                     '.', '*' or '>'"
+                ));
+            }
+            if !names.insert((account, name)) {
+                return Err(format!(
+                    "stream {name:?} of account {account:?} would be restored twice; remove one"
+                ));
+            }
+        }
+        Ok(())
+    }
+
+    /// Whether a later request with the same id asks for the same, perhaps with the defaults filled in.
+    pub(super) fn matches(&self, request: &Restore) -> bool {
+        let (own, status) = (&self.request, self.status.borrow());
+        (&own.streams, &own.backup) == (&request.streams, &request.backup)
+            && (request.time == own.time || request.time == status.time)
+            && [&own.source_cluster_id, &status.source_cluster_id].contains(&&request.source_cluster_id)
+    }
+
+    pub(super) async fn run(&self, cx: &Context, large: &Mutex<()>) {
+        let targets = match self.remaining.take() {
+            Some(targets) => targets,
+            None => match self.find_targets(cx).await {
+                Ok(targets) => targets,
+                Err(error) => {
+                    let mut status = self.status.borrow_mut();
+                    status.state = State::Failed;
+                    return status.message = error.to_string();
+                }
+            },
+        };
+        let restore = async |target: Target| {
+            let (id, status) = (&self.request.id, &self.status);
+            let restore = StreamRestore { cx, id, target: &target, status, large };
+            let result = restore.run().await;
+            self.status.borrow_mut().streams_done += u64::from(result.is_ok());
+            result.err().map(|obstacle| (target, obstacle))
+        };
+        let results = stream::iter(targets).map(&restore).buffer_unordered(PARALLEL_STREAMS);
+        self.conclude(results.filter_map(std::future::ready).collect().await);
+    }
+
+    /// The search reads objects of every stream, so it repeats only the requests that fail.
+    async fn find_targets(&self, cx: &Context) -> Result<Vec<Target>, Error> {
+        let (repository, retries) = cx.cluster.repository.with_retries();
+        let pause = async |retry: Retry| {
+            self.status.borrow_mut().message = retry.error.to_string();
+            cx.sleep(cx.retry_delay(retry.failures) / 10).await;
+            drop(retry);
+        };
+        // Dropping the repository ends `retries`.
+        let search = async move { self.select_points(cx, &repository).await };
+        let (targets, ()) = futures::future::join(search, retries.for_each_concurrent(None, &pause)).await;
+        self.status.borrow_mut().message.clear();
+        targets
+    }
+
+    async fn select_points(&self, cx: &Context, repository: &Repository) -> Result<Vec<Target>, Error> {
+        let (request, now) = (&self.request, cx.now().wall);
+        let id = match request.source_cluster_id.parse() {
+            Ok(id) => id,
+            Err(_) if request.bootstrap => backup::source_cluster(repository, Some(cx.cluster.id)).await?,
+            Err(_) => cx.cluster.id,
+        };
+        let cluster = Cluster { repository: repository.clone(), id };
+        let time = match request.time {
+            Some(time) => jetstream::timestamp(time),
+            None if request.backup.is_empty() => Selection::LATEST,
+            None => cluster.time_of(&request.backup, now).await?,
+        };
+        let names: Vec<_> =
+            request.streams.iter().map(|own| (own.account.as_str(), own.name.as_str())).collect();
+        let mut selection = match names.is_empty() {
+            true => Selection::all(&cluster, time).await?,
+            false => Selection::named(&cluster, time, &names).await?,
+        };
+        let time =
+            if time == Selection::LATEST { selection.time().map_or(now, |own| own.max(now)) } else { time };
+        let lost = if request.backup.is_empty() { Vec::new() } else { selection.take_lost(&cluster) };
+        *self.lost.borrow_mut() = lost.iter().map(ToString::to_string).collect();
+        let Selection { points, skipped, .. } = selection;
+        *self.status.borrow_mut() = Restored {
+            source_cluster_id: id.to_string(),
+            time: Some(api_time(time)),
+            streams: (points.len() + lost.len()) as u64,
+            skipped: skipped.iter().take(LISTED_MAX).map(ToString::to_string).collect(),
+            ..Restored::default()
+        };
+        let target = |(number, (account, name, point)): (usize, (String, String, _))| {
+            let copy = request.streams.get(number).map(|own| &own.copy_as).filter(|name| !name.is_empty());
+            Target {
+                account,
+                name: copy.cloned().unwrap_or(name),
+                is_copy: copy.is_some(),
+                point,
+                mirrored: Default::default(),
+            }
+        };
+        let mut targets: Vec<_> = points.into_iter().enumerate().map(target).collect();
+        find_mirrored(repository, &mut targets).await;
+        Ok(targets)
+    }
+
+    /// Sets the state after a pass. A stream that fails does not keep the others from being restored.
+    fn conclude(&self, left: Vec<(Target, Obstacle)>) {
+        let (mut existing, mut delays, mut failures) = (Vec::new(), Vec::new(), self.lost.borrow().clone());
+        for (Target { account, name, .. }, obstacle) in &left {
+            match obstacle {
+                Obstacle::Exists => existing.push(format!("{account}/{name}")),
+                Obstacle::Delayed(reason) => delays.push(format!("stream {account}/{name}: {reason}")),
+                Obstacle::Failed(reason) => failures.push(format!("stream {account}/{name}: {reason}")),
+            }
+        }
+        let summary = |mut reasons: Vec<String>| {
+            reasons.sort();
+            match reasons.len() {
+                1 => reasons.swap_remove(0),
+                count => format!("{} (and {} more)", reasons[0], count - 1),
+            }
+        };
+        let mut status = self.status.borrow_mut();
+        (status.state, status.message) = match () {
+            () if !delays.is_empty() => (State::Running, summary(delays)),
+            () if !failures.is_empty() => (State::Failed, summary(failures)),
+            () if !existing.is_empty() => (State::Waiting, String::new()),
+            () => (State::Completed, String::new()),
+        };
+        existing.sort();
+        existing.truncate(LISTED_MAX);
+        (status.existing, status.current, status.bytes, status.bytes_done) = (existing, String::new(), 0, 0);
+        *self.remaining.borrow_mut() = Some(left.into_iter().map(|(target, _)| target).collect());
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use api::jetstream::backup::StreamSelection;
+
+    use super::*;
+
+    #[test]
+    fn an_error_quotes_the_name_that_is_missing_or_invalid() {
+        for (account, name, copy_as, start) in [
+            ("A", "", "COPY", r#"cannot restore stream "" of account "A"; name both"#),
+            ("", "S", "", r#"cannot restore stream "S" of account ""; name both"#),
+            ("A", "S", "a.b", r#"invalid stream name "a.b" in account "A"; use a name without"#),
+        ] {
+            let stream =
+                StreamSelection { account: account.into(), name: name.into(), copy_as: copy_as.into() };
+            let error =
+                RestoreJob::validate(&Restore { streams: vec![stream], ..Restore::default() }).unwrap_err();
+            assert!(error.starts_with(start), "{error}");
+        }
+    }
+}

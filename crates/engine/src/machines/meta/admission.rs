@@ -1,0 +1,211 @@
+//! The meta leader admits servers, and keeps the catalogue's record of them current.
+
+use multiraft::NodeId;
+
+use super::context::Context;
+use super::epochs::renew_memory_streams;
+use super::leader::Leader;
+use super::peers::{Peer, Peers};
+use super::raft::MetaGroup;
+use super::super_cluster::Links;
+use crate::catalogue::{Amnesia, Command, FORK_VERSION, Server, ServerState, Servers};
+use crate::peer::frame::{Admission, Hello, SUPER_CLUSTER_VERSION};
+use crate::storage::identity::Identity;
+
+/// A removed server that keeps running rejoins after this many nanoseconds.
+const READMIT_AFTER: i64 = 300_000_000_000;
+/// Active servers per cluster.
+const SERVERS_MAX: usize = 200;
+/// Ticks for which an ended process may look online beside its successor.
+const OVERLAP_TICKS: u64 = 50;
+
+/// The node of a server, and the node that it replaces.
+type Seat = (NodeId, Option<NodeId>);
+
+/// The facts that decide whether a peer may be a member.
+pub(super) struct Admissions<'a> {
+    identity: &'a Identity,
+    peers: &'a Peers,
+    links: Links<'a>,
+    /// A member that would ignore what the catalogue says about clusters and leafnodes.
+    outdated: Option<&'a Server>,
+}
+
+impl<'a> Admissions<'a> {
+    pub(super) fn new(
+        cx: &Context,
+        identity: &'a Identity,
+        meta: &'a MetaGroup,
+        leader: &'a Leader,
+        peers: &'a Peers,
+    ) -> Self {
+        let links = Links::new(peers, identity, &meta.catalogue, cx.ticks);
+        Self { identity, peers, links, outdated: leader.server_below(cx, meta, SUPER_CLUSTER_VERSION) }
+    }
+
+    /// Whether a peer belongs to this cluster or may join it.
+    fn is_applicant(&self, peer: &Peer) -> bool {
+        let (hello, own) = (&peer.hello, self.identity.cluster);
+        let may_join =
+            hello.cluster == 0 && !hello.is_populated && hello.pinned_cluster.is_none_or(|id| id == own);
+        peer.is_verified() && (hello.cluster == own || may_join && self.links.may_adopt(peer))
+    }
+
+    /// The seat of a peer, or why it cannot be a member.
+    fn seat(&self, servers: &Servers, peer: &Peer) -> Result<Seat, String> {
+        let profile = &peer.hello.profile;
+        let name = &profile.name;
+        let is_older_twin = |other: &Peer| {
+            other.hello.profile.store == profile.store
+                && (other.first_tick, &other.contact.server_id) < (peer.first_tick, &peer.contact.server_id)
+        };
+        if profile.store == self.identity.store || self.peers.heard().any(is_older_twin) {
+            return Err(
+                "another running server has a copy of the same store; start this one with an empty store"
+                    .to_owned(),
+            );
+        }
+        let mut members = servers.iter().filter(|server| server.state != ServerState::Replaced);
+        let known = servers.iter().find(|server| server.profile.store == profile.store);
+        let namesake =
+            members.find(|server| server.profile.name == *name && server.profile.store != profile.store);
+        let is_running = |store| {
+            store == self.identity.store || self.peers.heard().any(|own| own.hello.profile.store == store)
+        };
+        // Clusters are often named by the same scheme, and one must not take over the replicas of another.
+        let is_elsewhere = |server: &Server| server.is_active() && server.profile.is_elsewhere(profile);
+        let is_hub_namesake =
+            |server: &Server| !server.profile.is_extension && server.profile.cluster == profile.cluster;
+        let is_new_leaf = known.is_none() && profile.is_extension && peer.remote_cluster.is_some();
+        let outdated = self.outdated.filter(|_| known.is_none() && peer.remote_cluster.is_some());
+        let replaced = known.filter(|server| server.state == ServerState::Replaced);
+        // A store that has run beside its replacement does not take over when that restarts.
+        let has_overlapped = |server: &Server| {
+            self.peers
+                .last_heard
+                .get(&server.node)
+                .is_some_and(|tick| *tick > peer.first_tick + OVERLAP_TICKS)
+        };
+        let may_return = |own: &Server| match namesake {
+            Some(other) => !is_running(other.profile.store) && !is_elsewhere(other) && !has_overlapped(other),
+            // An earlier leader has begun to take it back.
+            None => own.profile.boot == profile.boot,
+        };
+        if let Some(server) = replaced.filter(|server| may_return(server)) {
+            Ok((server.node, namesake.map(|server| server.node)))
+        } else if replaced.is_some() && namesake.is_some() {
+            Err(format!(
+                "another store has replaced this one as server {name:?}; to return to this one, stop that server \
+                 and then restart this one. Otherwise move this store away and start with an empty one"
+            ))
+        } else if replaced.is_some() || known.is_none() && peer.hello.cluster != 0 {
+            Err("the cluster has replaced or forgotten this store; move it away and start with an empty one"
+                .to_owned())
+        } else if let Some(Server { profile, .. }) = outdated {
+            Err(format!("server {:?} does not support super-clusters; upgrade or remove it", profile.name))
+        } else if is_new_leaf && servers.active().any(is_hub_namesake) {
+            Err(format!("another cluster is named {:?}; give each cluster its own name", profile.cluster))
+        } else if namesake
+            .is_some_and(|own| known.is_some() || is_running(own.profile.store) || is_elsewhere(own))
+        {
+            Err(format!("another server is named {name:?}; give each server its own server_name"))
+        } else if let Some(server) = known {
+            Ok((server.node, None))
+        } else if namesake.is_none() && servers.active().count() >= SERVERS_MAX {
+            Err(format!("the cluster has reached its limit of {SERVERS_MAX} JetStream servers"))
+        } else {
+            Ok((NodeId(servers.last_node.0 + 1), namesake.map(|server| server.node)))
+        }
+    }
+
+    /// What the meta leader tells a peer about its membership. `servers` are the committed records.
+    pub(super) fn answer(&self, servers: &Servers, peer: &Peer) -> Option<Result<Admission, String>> {
+        if !self.is_applicant(peer) {
+            return None;
+        }
+        let record = |(node, _)| servers.get(node).filter(|server| server.state != ServerState::Replaced);
+        let server = self.seat(servers, peer).map(record).transpose()?;
+        Some(server.map(|server| Admission {
+            meta_replica: server.meta_replica,
+            incarnation: server.profile.incarnation,
+        }))
+    }
+}
+
+/// Brings the records of this server, whose heartbeat is `own`, and of its peers up to date.
+pub(super) fn admit_servers(
+    leader: &mut Leader,
+    cx: &Context,
+    meta: &mut MetaGroup,
+    identity: &Identity,
+    peers: &Peers,
+    own: &Hello,
+) {
+    register(leader, cx, meta, own, (identity.node, None));
+    for peer in peers.all.values().filter(|peer| peer.is_online()) {
+        let admissions = Admissions::new(cx, identity, meta, leader, peers);
+        if admissions.is_applicant(peer)
+            && let Ok(seat @ (_, replaces)) = admissions.seat(&leader.overlay().servers, peer)
+            // A process that has just ended still looks online, and must not replace its successor.
+            && (replaces.is_none() || peer.greeted_at == cx.now.monotonic)
+        {
+            register(leader, cx, meta, &peer.hello, seat);
+        }
+    }
+}
+
+fn register(leader: &mut Leader, cx: &Context, meta: &mut MetaGroup, hello: &Hello, (node, replaces): Seat) {
+    let known = leader.overlay().servers.get(node);
+    if known.is_some_and(|server| server.state == ServerState::Replaced) {
+        return take_back(leader, cx, meta, hello, (node, replaces));
+    }
+    let command = match known.filter(|server| server.profile == hello.profile) {
+        None => {
+            if known.is_some_and(|server| server.profile.boot != hello.profile.boot) {
+                renew_memory_streams(leader, meta, node);
+            }
+            if replaces.is_some() {
+                tracing::warn!("JetStream: server {:?} has returned with an empty store", hello.profile.name);
+            }
+            registration(hello, node, replaces, leader.server_below(cx, meta, FORK_VERSION).is_none())
+        }
+        Some(server) if hello.retired_meta_replica == Some(server.meta_replica) => {
+            Command::ReplaceMetaReplica { node }
+        }
+        Some(server) => match server.state {
+            ServerState::Removed(at) if cx.now.wall.0.saturating_sub(at) > READMIT_AFTER => {
+                Command::ReadmitServer { node }
+            }
+            _ => return,
+        },
+    };
+    leader.propose(meta, command);
+}
+
+/// Gives a replaced store the replicas of its replacement, under new ids. Its unreplicated streams then start
+/// a new epoch from its own copies. The record becomes active last, so an interrupted attempt is repeated.
+fn take_back(leader: &mut Leader, cx: &Context, meta: &mut MetaGroup, hello: &Hello, (node, replaces): Seat) {
+    tracing::warn!("JetStream: server {:?} has returned with an earlier store", hello.profile.name);
+    let registration =
+        registration(hello, node, replaces, leader.server_below(cx, meta, FORK_VERSION).is_none());
+    for command in [registration, Command::ReplaceMetaReplica { node }, Command::ReadmitServer { node }] {
+        leader.propose(meta, command);
+    }
+}
+
+/// `knows_forks` says whether all members can apply a forked amnesia.
+pub(super) fn registration(
+    hello: &Hello,
+    node: NodeId,
+    replaces: Option<NodeId>,
+    knows_forks: bool,
+) -> Command {
+    let is_forked = hello.amnesia.is_forked && knows_forks;
+    Command::Register {
+        node,
+        profile: Box::new(hello.profile.clone()),
+        amnesia: Amnesia { is_forked, ..hello.amnesia.clone() },
+        replaces,
+        lineage: hello.lineage.clone(),
+    }
+}

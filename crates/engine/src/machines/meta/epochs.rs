@@ -1,0 +1,230 @@
+//! Decides whether a stream without a quorum starts a new epoch, and from which replica.
+//!
+//! A new epoch may lose acknowledged messages. It starts by itself only if nothing can be lost, if the stream never
+//! promised to survive what has happened, or if an administrator has removed the missing servers.
+
+use std::time::Duration;
+
+use api::jetstream::stream::Storage;
+use multiraft::NodeId;
+use store::Timestamp;
+use store::stream::Damage;
+
+use super::context::Context;
+use super::decide::assign;
+use super::leader::Leader;
+use super::raft::MetaGroup;
+use crate::base::health::{Fault, Report};
+use crate::catalogue::{Asset, Assignment, ReplicaId, Rescue, ServerState};
+use crate::peer::frame::Survivor;
+use crate::runtime::advisory;
+
+/// How long a memory stream with an intact copy waits for an offline replica, which may have more messages.
+const INTACT_COPY_WAIT: Duration = Duration::from_secs(10);
+/// How long it waits without an intact copy. A stream with two histories waits as long.
+const LAST_COPY_WAIT: Duration = Duration::from_secs(30);
+/// How long streams wait for a server that was offline when it was removed.
+const DEAD_SERVER_WAIT: Duration = Duration::from_secs(3);
+/// How long they wait for one that went offline afterwards. It may be restarting while its streams move away.
+const LEAVING_SERVER_WAIT: Duration = Duration::from_secs(60);
+
+/// The state of a leaderless stream's replicas.
+#[derive(Default)]
+struct Census<'a> {
+    reports: Vec<(ReplicaId, &'a Survivor)>,
+    /// Replicas on offline members of the cluster, and for how long each has been offline.
+    offline: Vec<(ReplicaId, Duration)>,
+    /// For each replica on a removed, offline server: whether the wait for it is over.
+    removed: Vec<bool>,
+}
+
+impl<'a> Census<'a> {
+    /// Returns `None` while the report of an online replica is missing.
+    fn take(leader: &'a Leader, asset: &Asset, now: Timestamp) -> Option<Self> {
+        let mut census = Self::default();
+        for id in asset.assignment.replicas.iter().copied() {
+            let state = leader.overlay().servers.get(id.node()).map(|server| server.state);
+            match (state, leader.presence.offline_for(id.node())) {
+                (Some(ServerState::Active), Some(time)) => census.offline.push((id, time)),
+                (Some(ServerState::Removed(at)), Some(time)) => {
+                    let was_dead = now.saturating_sub(time).0 <= at;
+                    census
+                        .removed
+                        .push(time >= if was_dead { DEAD_SERVER_WAIT } else { LEAVING_SERVER_WAIT });
+                }
+                (Some(ServerState::Replaced) | None, _) => {}
+                (_, None) => census.reports.push((id, leader.stranded.get(asset, id)?)),
+            }
+        }
+        Some(census)
+    }
+
+    /// Whether the stream may continue without its offline replicas.
+    fn may_skip_offline(&self, asset: &Asset) -> bool {
+        let Some(shortest) = self.offline.iter().map(|(_, time)| *time).min() else { return true };
+        let is_offline = |id: &&ReplicaId| self.offline.iter().any(|(own, _)| own == *id);
+        // A server that another replica still hears is only cut off from the meta leader, and keeps its messages.
+        if self.reports.iter().flat_map(|(_, survivor)| &survivor.reachable).any(|id| is_offline(&id)) {
+            return false;
+        }
+        // A majority that is only cut off from the meta leader still serves.
+        let lacks_majority =
+            |voters: &Vec<ReplicaId>| 2 * voters.iter().filter(is_offline).count() < voters.len();
+        let (assignment, voter_sets) = (&asset.assignment, voter_sets(&self.reports));
+        let wait = if assignment.is_forked {
+            Some(LAST_COPY_WAIT)
+        } else if voter_sets.is_empty() {
+            // Replicas that have not joined for another reason than a restart say nothing about the voters.
+            let newest = self.offline.iter().map(|(id, _)| id.peer().serial()).max();
+            let have_restarted = self.reports.iter().all(|(id, _)| Some(id.peer().serial()) > newest);
+            (have_restarted && assignment.origin.is_none()).then_some(LAST_COPY_WAIT)
+        } else {
+            let has_intact_copy = self.reports.iter().any(|(_, survivor)| survivor.is_intact);
+            Some(if has_intact_copy { INTACT_COPY_WAIT } else { LAST_COPY_WAIT })
+        };
+        (asset.config.storage == Storage::Memory || assignment.is_forked)
+            && voter_sets.iter().chain([&assignment.replicas]).all(lacks_majority)
+            && wait.is_some_and(|wait| shortest >= wait)
+    }
+
+    fn allowed(&self, asset: &Asset) -> Rescue {
+        let is_given_up = self.removed.iter().all(|is_over| *is_over);
+        let may_lose = asset.config.storage == Storage::Memory
+            || is_given_up && (asset.config.num_replicas <= 1 || !self.removed.is_empty());
+        match asset.assignment.rescue {
+            Rescue::No if may_lose => Rescue::IfMajorityLost,
+            rescue => rescue,
+        }
+    }
+}
+
+/// Starts a new epoch if every replica that is waited for has reported, and the rules allow it.
+pub(super) fn refound(leader: &Leader, cx: &mut Context, asset: &Asset) -> Option<Assignment> {
+    let census = Census::take(leader, asset, cx.now.wall);
+    let census = census.filter(|census| census.may_skip_offline(asset))?;
+    let is_forked = asset.assignment.is_forked;
+    let (id, survivor) = if is_forked {
+        // The terms of two histories cannot be compared.
+        let length = |survivor: &Survivor| survivor.log.map(|(epoch, term, index)| (epoch, index, term));
+        census.reports.iter().copied().max_by_key(|(_, survivor)| length(survivor))?
+    } else {
+        choose_survivor(&census.reports, census.allowed(asset))?
+    };
+    let mut next = asset.assignment.refound(id.node());
+    let server = cx.shared.cluster.load().server_name(id.node()).to_owned();
+    let (outcome, is_new_history) = match survivor.log {
+        None => ("restarts empty".to_owned(), true),
+        Some((epoch, ..)) if epoch < asset.assignment.epoch => (
+            format!("continues from an older copy on server {server:?}; messages stored since then are lost"),
+            true,
+        ),
+        // A memory replica without its id has restarted, and has only the messages from after that.
+        Some(_) => (
+            format!("continues from the copy on server {server:?}"),
+            asset.config.storage == Storage::Memory && !survivor.is_intact && !is_forked,
+        ),
+    };
+    if is_new_history {
+        next.emptied = cx.now.wall.0;
+    }
+    let cause = if is_forked {
+        "an old copy of a store may have split its history, of which the shorter part is lost; it"
+    } else {
+        "it has permanently lost its quorum, and"
+    };
+    let damage = Damage::somewhere(format!("{cause} {outcome}"));
+    let report = Report::new(&asset.account, &asset.config.name, Fault::Damaged(damage));
+    tracing::warn!("{report}");
+    advisory::fault(&cx.shared, &mut *cx.outgoing, report);
+    Some(next)
+}
+
+/// Gives the unreplicated memory streams of a restarted server a new epoch, if they ever had other replicas.
+/// One of those may have missed its removal, and would offer its messages as the basis of a snapshot.
+pub(super) fn renew_memory_streams(leader: &mut Leader, meta: &mut MetaGroup, node: NodeId) {
+    let is_affected = |asset: &&std::sync::Arc<Asset>| {
+        let assignment = &asset.assignment;
+        asset.config.storage == Storage::Memory
+            && assignment.is_sole()
+            && assignment.version > 0
+            && assignment.replica_on(node).is_some()
+    };
+    let assets = leader.overlay().all().filter(is_affected);
+    let commands = assets.map(|asset| assign(asset, asset.assignment.refound(node).settle()));
+    for command in commands.collect::<Vec<_>>() {
+        leader.propose(meta, command);
+    }
+}
+
+/// The newest voter sets that a replica knows. Empty if none has joined the group.
+fn voter_sets<'a>(reports: &[(ReplicaId, &'a Survivor)]) -> &'a [Vec<ReplicaId>] {
+    let members =
+        reports.iter().map(|(_, survivor)| *survivor).filter(|survivor| !survivor.voters.is_empty());
+    members.max_by_key(|survivor| survivor.membership_index).map_or(&[], |own| &own.voters)
+}
+
+/// The replica that a new epoch starts from, or `None` if the group has to wait.
+fn choose_survivor<'a>(
+    reports: &[(ReplicaId, &'a Survivor)],
+    allowed: Rescue,
+) -> Option<(ReplicaId, &'a Survivor)> {
+    let voter_sets = voter_sets(reports);
+    let has_share = |counts: fn(&Survivor) -> bool, is_enough: fn(usize, usize) -> bool| {
+        let count = |voters: &[ReplicaId]| {
+            reports.iter().filter(|(id, own)| voters.contains(id) && counts(own)).count()
+        };
+        !voter_sets.is_empty() && voter_sets.iter().all(|voters| is_enough(count(voters), voters.len()))
+    };
+    let is_majority = |count, voters| 2 * count > voters;
+    let can_elect = has_share(|_| true, is_majority);
+    // Half of the voters are no majority, but they share a member with every majority.
+    let is_lossless = has_share(|own| own.is_intact, |count, voters| 2 * count >= voters);
+    let may_refound = match allowed {
+        Rescue::No => !can_elect && is_lossless,
+        Rescue::IfMajorityLost => !can_elect,
+        // The reports may date from an election that has ended since.
+        Rescue::Forced => !has_share(|own| own.is_sound, is_majority),
+    };
+    let candidates =
+        reports.iter().filter(|(_, survivor)| may_refound && (survivor.is_intact || !is_lossless));
+    candidates.max_by_key(|(_, survivor)| (survivor.log, survivor.is_intact)).copied()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Replicas 1 to `voters` were the voters. Those in `intact` remain, with these last indexes.
+    fn choose(voters: u64, intact: &[u64], allowed: Rescue) -> Option<u64> {
+        let voter = |index: &u64| Survivor {
+            log: Some((0, 1, *index)),
+            is_intact: true,
+            is_sound: true,
+            voters: vec![(1..=voters).map(ReplicaId).collect()],
+            ..Survivor::default()
+        };
+        let (survivors, wiped): (Vec<_>, _) = (intact.iter().map(voter).collect(), Survivor::default());
+        let reports: Vec<_> = (1..).map(ReplicaId).zip(&survivors).chain([(ReplicaId(99), &wiped)]).collect();
+        choose_survivor(&reports, allowed).map(|(id, _)| id.0)
+    }
+
+    #[test]
+    fn a_group_that_can_elect_is_left_alone() {
+        assert_eq!(choose(3, &[5, 7], Rescue::IfMajorityLost), None);
+        assert_eq!(choose(3, &[5, 7], Rescue::Forced), None);
+    }
+
+    #[test]
+    fn a_possible_loss_needs_permission() {
+        assert_eq!(choose(5, &[7, 5], Rescue::No), None);
+        assert_eq!(choose(5, &[7, 5], Rescue::IfMajorityLost), Some(1));
+        assert_eq!(choose(3, &[], Rescue::No), None);
+        assert_eq!(choose(3, &[], Rescue::IfMajorityLost), Some(99));
+    }
+
+    #[test]
+    fn half_of_the_voters_continue_without_permission() {
+        assert_eq!(choose(2, &[5], Rescue::No), Some(1));
+        assert_eq!(choose(4, &[5, 7], Rescue::No), Some(2));
+    }
+}

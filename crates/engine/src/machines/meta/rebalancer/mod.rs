@@ -1,0 +1,56 @@
+//! The meta leader's driver of automatic rebalancing. Each cluster of a super-cluster is evened out on its own.
+//!
+//! The driver keeps nothing that a successor needs. A move is an ordinary assignment in the catalogue, and a new meta
+//! leader waits for it and then plans from the layout that it finds.
+
+mod cluster;
+mod facts;
+mod history;
+mod survey;
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use api::monitor::RebalanceInfo;
+use multiraft::NodeId;
+
+use crate::peer::cluster::ClusterView;
+use crate::peer::frame::StreamSample;
+pub(super) use cluster::Action;
+use cluster::ClusterDriver;
+pub(super) use facts::Facts;
+
+#[derive(Default)]
+pub(super) struct Rebalancer {
+    /// The clusters in which a server has rebalancing enabled.
+    clusters: BTreeMap<String, ClusterDriver>,
+}
+
+impl Rebalancer {
+    pub(super) fn tick(&mut self, facts: &Facts<'_>) -> Vec<Action> {
+        let servers = facts.planner.view.servers.values();
+        let enabled: BTreeSet<_> =
+            servers.filter(|own| own.rebalancing.is_some()).map(|own| &own.cluster).collect();
+        self.clusters.retain(|name, _| enabled.contains(name));
+        let mut actions = Vec::new();
+        for name in enabled {
+            actions.extend(self.clusters.entry(name.clone()).or_default().tick(facts, name));
+        }
+        actions
+    }
+
+    pub(super) fn receive(
+        &mut self,
+        view: &ClusterView,
+        round: u64,
+        leader: NodeId,
+        samples: Vec<StreamSample>,
+    ) {
+        if let Some(cluster) = self.clusters.get_mut(view.cluster_of(leader)) {
+            cluster.receive(round, leader, samples);
+        }
+    }
+
+    pub(super) fn progress(&self, cluster: &str) -> Option<&RebalanceInfo> {
+        self.clusters.get(cluster).map(ClusterDriver::progress)
+    }
+}

@@ -1,0 +1,122 @@
+//! Shares a shard's memory for uncommitted and waiting messages between its streams.
+//!
+//! Both budgets use a dynamic threshold: a stream may hold a multiple of what is still free. One stream alone gets
+//! a fixed part of the budget, several get equal parts, and some is always left for a stream that holds nothing.
+//! A stream that commits slowly therefore never delays the others.
+
+use std::collections::VecDeque;
+
+use multiraft::GroupId;
+
+use crate::base::settings::Config;
+
+/// A backlog may be this many times as large as the free part of the budget.
+const BACKLOG_FACTOR: usize = 4;
+/// Publishers slow down once it is this many times smaller than the free part.
+const CONGESTION_DIVISOR: usize = 3;
+
+pub(super) struct Admission {
+    /// Bytes proposed to replicated groups and not yet committed.
+    pub(super) uncommitted_bytes: u64,
+    /// Bytes in the backlogs of all leaders.
+    pub(super) backlog_bytes: usize,
+    /// The leaders that have a backlog, in the order of their next chance. May name others too.
+    pub(super) waiting: VecDeque<GroupId>,
+    uncommitted_bytes_max: u64,
+    backlog_bytes_max: usize,
+    backlog_messages_max: usize,
+}
+
+impl Admission {
+    pub(super) fn new(config: &Config) -> Self {
+        Self {
+            uncommitted_bytes: 0,
+            backlog_bytes: 0,
+            waiting: VecDeque::new(),
+            uncommitted_bytes_max: config.inflight_bytes_max,
+            backlog_bytes_max: config.buffered_bytes_max,
+            backlog_messages_max: config.buffered_messages_max,
+        }
+    }
+
+    /// Whether a replicated leader may take another message. It has `proposed` bytes in Raft, and `pending` more
+    /// for its next entry.
+    #[inline]
+    pub(super) fn may_propose(&self, proposed: u64, pending: u64) -> bool {
+        let (own, total) = (proposed + pending, self.uncommitted_bytes + pending);
+        // Each stream can exceed its threshold by one message, which must not lock the others out.
+        own + total < self.uncommitted_bytes_max || own == 0 && total < 2 * self.uncommitted_bytes_max
+    }
+
+    /// Whether so much is uncommitted that some stream has to wait.
+    pub(super) fn is_contended(&self) -> bool {
+        self.uncommitted_bytes >= self.uncommitted_bytes_max / 2
+    }
+
+    /// Whether acknowledgements and requests, which never wait in a backlog, have used up the budget as well.
+    pub(super) fn is_exhausted(&self) -> bool {
+        self.uncommitted_bytes > 4 * self.uncommitted_bytes_max
+    }
+
+    /// Whether a backlog of this size has room for another message.
+    pub(super) fn may_queue(&self, messages: usize, bytes: usize) -> bool {
+        messages < self.backlog_messages_max
+            && bytes <= BACKLOG_FACTOR.saturating_mul(self.free_backlog_bytes())
+    }
+
+    /// Whether the publishers to a backlog of this size should slow down.
+    pub(super) fn is_congested(&self, bytes: usize) -> bool {
+        bytes > self.free_backlog_bytes() / CONGESTION_DIVISOR
+    }
+
+    fn free_backlog_bytes(&self) -> usize {
+        self.backlog_bytes_max.saturating_sub(self.backlog_bytes)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const MAX: u64 = 1200;
+
+    fn admission() -> Admission {
+        Admission {
+            uncommitted_bytes: 0,
+            backlog_bytes: 0,
+            waiting: VecDeque::new(),
+            uncommitted_bytes_max: MAX,
+            backlog_bytes_max: MAX as usize,
+            backlog_messages_max: 100,
+        }
+    }
+
+    /// What each of `streams` leaders has proposed, once none may propose another byte.
+    fn shares(streams: usize) -> Vec<u64> {
+        let (mut admission, mut shares) = (admission(), vec![0; streams]);
+        for _ in 0..MAX {
+            for share in &mut shares {
+                let step = u64::from(admission.may_propose(*share, 0));
+                (*share, admission.uncommitted_bytes) = (*share + step, admission.uncommitted_bytes + step);
+            }
+        }
+        assert!(admission.may_propose(0, 0));
+        shares
+    }
+
+    #[test]
+    fn streams_that_do_not_commit_get_equal_shares_and_leave_one() {
+        assert_eq!((shares(1), shares(2), shares(3)), (vec![600], vec![400; 2], vec![300; 3]));
+    }
+
+    #[test]
+    fn a_backlog_slows_its_publishers_long_before_it_refuses_them() {
+        let state = |bytes| {
+            let admission = Admission { backlog_bytes: bytes, ..admission() };
+            (admission.is_congested(bytes), admission.may_queue(1, bytes), admission.may_queue(0, 0))
+        };
+        assert_eq!([300, 301].map(state), [(false, true, true), (true, true, true)]);
+        assert_eq!([960, 961].map(state), [(true, true, true), (true, false, true)]);
+        assert!(!admission().may_queue(100, 100));
+    }
+}

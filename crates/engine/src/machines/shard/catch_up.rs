@@ -1,0 +1,204 @@
+//! The receiving side of a snapshot, for a replica that is new, damaged or behind the leader's log.
+//!
+//! The replica marks its descriptor, describes what it has, installs the missing data in place, takes a
+//! checkpoint, and only then tells Raft. An interrupted session starts again and keeps the received messages.
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use jetstream::stream::transfer::Installed;
+use multiraft::{GroupId, NodeId};
+
+use super::context::Context;
+use super::raft;
+use super::replica::Replica;
+use super::replicas::Replicas;
+use super::sessions::{CatchUp, WINDOW_CHUNKS};
+use crate::base::host::Lane;
+use crate::peer::frame::{FLOW_CONTROL_VERSION, SnapshotPoint, StreamFrame};
+use crate::runtime::timeouts::ticks;
+
+/// Sessions that one shard runs at a time.
+const SESSIONS_MAX: usize = 8;
+/// Election timeouts without progress after which a session is given up. The leader then offers another.
+const STALL_ELECTION_TIMEOUTS: u32 = 3;
+/// How often that time doubles while the sessions of a group receive nothing.
+const BACKOFF_DOUBLINGS_MAX: u32 = 2;
+/// Ticks between acknowledgements while a session waits for the disk.
+const KEEP_ALIVE_TICKS: u32 = 10;
+
+/// Starts sessions for waiting groups, up to the limit.
+pub(super) fn begin_sessions(replicas: &mut Replicas) {
+    while replicas.cx.catch_ups.sessions.len() < SESSIONS_MAX
+        && let Some(group) = replicas.cx.catch_ups.queue.pop_front()
+    {
+        if let Some(leader) = replicas.cx.catch_ups.leaders.remove(&group) {
+            replicas.with(group, |replica, cx| begin_session(replica, cx, leader));
+        }
+    }
+}
+
+fn begin_session(replica: &mut Replica, cx: &mut Context, leader: NodeId) {
+    if !replica.prepare_install(cx) {
+        return;
+    }
+    let id = cx.shared.host.random();
+    let session = CatchUp {
+        id,
+        leader,
+        point: None,
+        next: 0,
+        received: BTreeMap::new(),
+        is_complete: false,
+        is_requested: false,
+        idle_ticks: 0,
+        disk_ticks: 0,
+    };
+    cx.catch_ups.sessions.insert(replica.group, session);
+    if replica.is_durable() {
+        // The descriptor's mark has to be durable first.
+        cx.wal.batch.receipt.sessions.push((replica.group, id));
+    } else {
+        fetch(replica, cx, id);
+    }
+}
+
+/// Asks the leader for the snapshot of a session.
+pub(super) fn fetch(replica: &Replica, cx: &mut Context, id: u64) {
+    let group = replica.group;
+    let Some(session) = cx.catch_ups.sessions.get_mut(&group).filter(|session| session.id == id) else {
+        return;
+    };
+    session.is_requested = true;
+    let (leader, frame) =
+        (session.leader, StreamFrame::Fetch { replica: replica.descriptor.replica, session: id });
+    cx.send((group, leader), Lane::Bulk, frame, &replica.stream.basis());
+}
+
+pub(super) fn receive_chunk(
+    replicas: &mut Replicas,
+    group: GroupId,
+    (id, number): (u64, u64),
+    point: Option<SnapshotPoint>,
+    data: Bytes,
+) {
+    let Some(session) = replicas.cx.catch_ups.sessions.get_mut(&group).filter(|session| session.id == id)
+    else {
+        return;
+    };
+    if (session.next..session.next + WINDOW_CHUNKS).contains(&number) {
+        session.point = session.point.take().or(point);
+        session.received.insert(number, data);
+        let leader = session.leader;
+        note_progress(&mut replicas.cx, group, leader);
+        advance(replicas, group);
+    }
+}
+
+/// A leader without flow control does not report its waiting transfers. They share one connection, so a chunk
+/// of one is the only sign that the others wait their turn.
+fn note_progress(cx: &mut Context, group: GroupId, leader: NodeId) {
+    cx.catch_ups.stalls.remove(&group);
+    if !cx.shared.cluster.load().supports(leader, FLOW_CONTROL_VERSION) {
+        let waiting = cx.catch_ups.sessions.values_mut().filter(|session| session.leader == leader);
+        waiting.for_each(|session| session.idle_ticks = 0);
+    }
+}
+
+/// Installs the chunks that are next in order, and ends a complete session.
+pub(super) fn advance(replicas: &mut Replicas, group: GroupId) {
+    if replicas.with(group, install_chunks) == Some(true) {
+        finish_session(replicas, group);
+    }
+}
+
+/// Returns true if the whole snapshot is installed and durable.
+fn install_chunks(replica: &mut Replica, cx: &mut Context) -> bool {
+    let group = replica.group;
+    while let Some(session) = cx.catch_ups.sessions.get_mut(&group) {
+        if session.is_complete {
+            return !replica.is_checkpointing();
+        }
+        // Waiting for the disk withholds the acknowledgement, which slows the sender.
+        if replica.is_checkpointing() && replica.is_install_checkpoint_due(&cx.shared) {
+            break;
+        }
+        let Some(chunk) = session.received.remove(&session.next) else { break };
+        let Some(installed) = replica.install(cx, &chunk) else { break };
+        let Some(session) = cx.catch_ups.sessions.get_mut(&group) else { break };
+        if installed == Installed::Step {
+            session.received.insert(session.next, chunk);
+            cx.agenda.applying.insert(group);
+            break;
+        }
+        let is_complete = installed == Installed::Snapshot;
+        (session.next, session.idle_ticks, session.is_complete) = (session.next + 1, 0, is_complete);
+        let (leader, ack) =
+            (session.leader, StreamFrame::ChunkAck { session: session.id, next: session.next });
+        cx.send((group, leader), Lane::Control, ack, b"");
+        cx.outgoing.flush();
+        if is_complete || replica.is_install_checkpoint_due(&cx.shared) {
+            replica.begin_checkpoint(cx);
+        }
+        replica.check_health(cx);
+        replica.touch(cx);
+    }
+    false
+}
+
+fn finish_session(replicas: &mut Replicas, group: GroupId) {
+    // Earlier output must not write the descriptor without its mark.
+    raft::drain(replicas);
+    let Some(point) = replicas.cx.catch_ups.sessions.remove(&group).and_then(|session| session.point) else {
+        return;
+    };
+    if replicas.with(group, |replica, cx| replica.finish_install(cx, &point)) == Some(true) {
+        raft::drain(replicas);
+        replicas.with(group, |replica, cx| replica.release(cx, u64::MAX));
+    }
+}
+
+/// Gives up the sessions whose leader is offline or has stopped sending.
+pub(super) fn tick(replicas: &mut Replicas) {
+    let mut sessions = std::mem::take(&mut replicas.cx.catch_ups.sessions);
+    sessions.retain(|group, session| {
+        if replicas.get(*group).is_some_and(Replica::is_checkpointing)
+            || replicas.cx.agenda.applying.contains(group)
+        {
+            wait_for_disk(&mut replicas.cx, *group, session);
+        } else if session.is_requested
+            && !session.is_complete
+            && has_stalled(&mut replicas.cx, *group, session)
+        {
+            return false;
+        }
+        session.is_complete || replicas.cx.shared.cluster.load().is_online(session.leader)
+    });
+    replicas.cx.catch_ups.sessions = sessions;
+}
+
+/// Repeats the last acknowledgement, so that the leader keeps the session and the log that follows it.
+fn wait_for_disk(cx: &mut Context, group: GroupId, session: &mut CatchUp) {
+    session.disk_ticks += 1;
+    if session.disk_ticks.is_multiple_of(KEEP_ALIVE_TICKS) {
+        let ack = StreamFrame::ChunkAck { session: session.id, next: session.next };
+        cx.send((group, session.leader), Lane::Control, ack, b"");
+    }
+}
+
+/// A session is not idle while its request or a chunk waits for the link, however long that takes.
+fn has_stalled(cx: &mut Context, group: GroupId, session: &mut CatchUp) -> bool {
+    let (shared, leader) = (&cx.shared, session.leader);
+    if shared.expects_transfer(leader, group) || shared.is_sending_transfer(leader, group) {
+        session.idle_ticks = 0;
+        return false;
+    }
+    session.idle_ticks += u32::from(!shared.is_peer_busy(leader));
+    let stalls = cx.catch_ups.stalls.get(&group).copied().unwrap_or(0);
+    let timeout = shared.election_timeout(leader) * (STALL_ELECTION_TIMEOUTS << stalls);
+    let has_stalled = session.idle_ticks >= ticks(timeout);
+    if has_stalled {
+        cx.catch_ups.stalls.insert(group, BACKOFF_DOUBLINGS_MAX.min(stalls + 1));
+    }
+    has_stalled
+}

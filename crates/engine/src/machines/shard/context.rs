@@ -1,0 +1,159 @@
+//! The part of a shard that its replicas share.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
+
+use multiraft::{GroupId, NodeConfig, NodeId};
+
+use super::admission::Admission;
+use super::agenda::Agenda;
+use super::reopens::Reopens;
+use super::sessions::{CatchUps, Exports};
+use super::wal_queue::WalQueue;
+use crate::base::health::{Fault, Report};
+use crate::base::host::{Lane, Now, Outgoing};
+use crate::base::mailbox::Mailbox;
+use crate::catalogue::Asset;
+use crate::peer::frame::{Body, StreamFrame};
+use crate::runtime::advisory;
+use crate::runtime::input::{JobResult, ShardInput, StreamInput};
+use crate::runtime::raft_network::RaftNetwork;
+use crate::runtime::shared::Shared;
+
+/// Raft leaves the handover of a removed leader to the shard for this many ticks, longer than draining takes.
+const HANDOVER_TICKS: u32 = 7;
+
+/// Files that a shard deletes itself. Each block takes milliseconds, in which its other streams wait.
+const INLINE_DELETIONS_MAX: usize = 64;
+
+/// How far the shard is with shutting down.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Phase {
+    Running,
+    /// Waiting for the last proposals to be synced.
+    Flushing,
+    /// Waiting for the last checkpoints.
+    Checkpointing,
+    Finished,
+}
+
+/// Everything that a replica may use besides its own state. It gives no access to other replicas.
+pub(super) struct Context {
+    pub(super) shared: Arc<Shared>,
+    pub(super) mailbox: Arc<Mailbox<ShardInput>>,
+    pub(super) outgoing: Box<Outgoing>,
+    pub(super) raft: multiraft::Node,
+    pub(super) wal: WalQueue,
+    pub(super) agenda: Agenda,
+    pub(super) catch_ups: CatchUps,
+    pub(super) exports: Exports,
+    pub(super) reopens: Reopens,
+    pub(super) admission: Admission,
+    /// Leaders without a quorum that can append. They refuse messages, and do not count as uncommitted.
+    pub(super) blocked: BTreeSet<GroupId>,
+    /// The size of all retained logs of memory streams.
+    pub(super) retained_bytes: usize,
+    /// Running background jobs.
+    pub(super) jobs: usize,
+    /// The time at the start of the turn.
+    pub(super) now: Now,
+    pub(super) phase: Phase,
+}
+
+impl Context {
+    pub(super) fn new(number: usize, shared: Arc<Shared>) -> Self {
+        let mut config = NodeConfig::new(shared.host.random());
+        // The shard holds clients back instead: a refused proposal would lose assigned sequences.
+        config.limits.inflight_bytes_max = u64::MAX;
+        config.handover_ticks = HANDOVER_TICKS;
+        config.limits.cache_bytes_max = shared.config.inflight_bytes_max / 2;
+        Self {
+            mailbox: Arc::clone(&shared.shards[number]),
+            outgoing: shared.host.publisher(),
+            raft: multiraft::Node::new(config).with_network(RaftNetwork(Arc::clone(&shared))),
+            wal: WalQueue::new(number),
+            agenda: Agenda::default(),
+            catch_ups: CatchUps::default(),
+            exports: Exports::default(),
+            reopens: Reopens::default(),
+            admission: Admission::new(&shared.config),
+            blocked: BTreeSet::new(),
+            retained_bytes: 0,
+            jobs: 0,
+            now: shared.now(),
+            phase: Phase::Running,
+            shared,
+        }
+    }
+
+    /// Reports a fault in the server log, in `/healthz` and by advisory.
+    pub(super) fn report(&mut self, asset: &Asset, fault: Fault) {
+        self.shared.health.report(Report::new(&asset.account, &asset.config.name, fault));
+        advisory::new_faults(&self.shared, &mut *self.outgoing);
+    }
+
+    /// Sends a frame to the group's replica on another server. Returns false if it was not sent.
+    pub(super) fn send(
+        &mut self,
+        (group, to): (GroupId, NodeId),
+        lane: Lane<'_>,
+        frame: StreamFrame,
+        data: &[u8],
+    ) -> bool {
+        self.shared.send(&mut *self.outgoing, to, lane, Body::Stream(group, frame), data)
+    }
+
+    /// Whether the shard may delete the group's files on its own thread.
+    pub(super) fn is_deletion_brief(&self, group: GroupId) -> bool {
+        self.shared.wal.are_syncs_brief()
+            && self.shared.storage.stream_files(group).len() <= INLINE_DELETIONS_MAX
+    }
+
+    /// Deletes the group's files durably, in a job.
+    pub(super) fn spawn_deletion(&mut self, group: GroupId) {
+        self.spawn(group, move |shared| {
+            let result = shared.storage.wipe_stream(group);
+            JobResult::Deletion(result.inspect_err(|error| tracing::error!("JetStream: {error}")))
+        });
+    }
+
+    /// Runs the group's disk work on a worker. The result returns as input.
+    pub(super) fn spawn(&mut self, group: GroupId, work: impl FnOnce(&Shared) -> JobResult + Send + 'static) {
+        let shared = Arc::clone(&self.shared);
+        self.shared
+            .host
+            .spawn(Box::new(move || shared.post(group, StreamInput::JobDone(Box::new(work(&shared))))));
+        self.jobs += 1;
+    }
+
+    /// Ends the group's snapshot transfers in both directions.
+    pub(super) fn cancel_snapshots(&mut self, group: GroupId) {
+        self.catch_ups.cancel(group);
+        self.exports.cancel(group);
+    }
+
+    /// The index after which live followers and snapshot transfers need the group's log.
+    pub(super) fn retention_floor(&self, group: GroupId) -> u64 {
+        let view = self.shared.cluster.load();
+        let followers = self.raft.progress(group).into_iter().filter(|progress| {
+            let node = progress.peer.node();
+            node != view.node && view.is_online(node) && !progress.needs_snapshot
+        });
+        followers.map(|progress| progress.matched).chain(self.exports.pinned(group)).min().unwrap_or(u64::MAX)
+    }
+
+    /// Whether the volume has room for more entries of this size.
+    pub(super) fn has_room_for(&self, bytes: usize) -> bool {
+        let (stats, in_flight) = (&self.shared.wal, self.wal.unsynced_bytes() + self.wal.batch.receipt.bytes);
+        let bytes_max = stats.bytes_max.load(Relaxed);
+        bytes_max == 0 || stats.bytes.load(Relaxed) + in_flight + bytes as u64 <= bytes_max
+    }
+
+    /// Whether file streams have to wait for syncs or checkpoints before they take more messages.
+    #[inline]
+    pub(super) fn is_disk_behind(&self) -> bool {
+        self.wal.unsynced_bytes() > self.shared.config.inflight_bytes_max
+            || self.jobs > 0 && self.shared.wal.is_overfull.load(Relaxed)
+    }
+}

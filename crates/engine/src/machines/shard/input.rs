@@ -1,0 +1,137 @@
+//! Passes a stream's input to its replica, or to the code that opens, copies and destroys replicas.
+
+use api::jetstream::request::StreamInfoDetails;
+use bytes::Bytes;
+use jetstream::Request;
+use multiraft::{GroupId, NodeId};
+
+use super::replica::{EARLY_MAX, Replica};
+use super::replicas::Replicas;
+use super::sessions::Fetch;
+use super::tasks::Tasks;
+use super::{balance, catch_up, lifecycle, snapshot_source};
+use crate::directory::AccountEntry;
+use crate::peer::frame::StreamFrame;
+use crate::runtime::input::{Join, Respond, StreamInput};
+
+pub(super) fn handle(replicas: &mut Replicas, tasks: &mut Tasks, group: GroupId, input: StreamInput) {
+    if let Some(opening) = replicas.opening.get_mut(&group) {
+        match input {
+            StreamInput::Request(..) | StreamInput::Task(_) if opening.held.len() >= EARLY_MAX => {}
+            StreamInput::Request(..)
+            | StreamInput::Task(_)
+            | StreamInput::Assign(_)
+            | StreamInput::Destroy { .. } => return opening.held.push(input),
+            // The meta machine asks again.
+            StreamInput::SetAside(_) => return,
+            _ => {}
+        }
+    }
+    match input {
+        StreamInput::Persisted(ticket) => replicas.cx.raft.persisted(group, ticket),
+        StreamInput::Task(task) => tasks.push(group, task),
+        StreamInput::Reopen(log) => lifecycle::reopen(replicas, group, *log),
+        StreamInput::Assign(assign) => lifecycle::assign(replicas, assign),
+        StreamInput::Destroy { is_deleted } => lifecycle::destroy(replicas, group, is_deleted),
+        StreamInput::SetAside(asset) => lifecycle::set_aside(replicas, asset),
+        StreamInput::JobDone(result) => {
+            for held in lifecycle::job_done(replicas, group, *result) {
+                handle(replicas, tasks, group, held);
+            }
+        }
+        StreamInput::Frame(from, frame, data) => handle_frame(replicas, group, from, *frame, data),
+        input => {
+            if let Some(input) = replicas.deliver(group, input) {
+                refuse_absent(replicas, group, input);
+            }
+        }
+    }
+}
+
+/// Answers a request for a group that has no replica here. Messages are dropped.
+fn refuse_absent(replicas: &mut Replicas, group: GroupId, input: StreamInput) {
+    let error = replicas.absence_error(group);
+    let (reopens, outgoing) = (&mut replicas.cx.reopens, &mut *replicas.cx.outgoing);
+    match input {
+        StreamInput::Request(request, respond) => {
+            if let Some(respond) = reopens.divert_purge(outgoing, group, &request, respond) {
+                respond(outgoing, Err(error));
+            }
+        }
+        StreamInput::Glance(_, respond) => respond(outgoing, Err(error)),
+        StreamInput::StepDown(_, respond) => respond(outgoing, Err(error)),
+        _ => {}
+    }
+}
+
+fn handle_frame(replicas: &mut Replicas, group: GroupId, from: NodeId, frame: StreamFrame, data: Bytes) {
+    match frame {
+        StreamFrame::Fetch { replica, session } => {
+            snapshot_source::begin(replicas, group, Fetch { to: replica, id: session, basis: data })
+        }
+        StreamFrame::Chunk { session, number, point } => {
+            catch_up::receive_chunk(replicas, group, (session, number), point, data);
+        }
+        StreamFrame::ChunkAck { session, next } => {
+            replicas
+                .with(group, |replica, cx| snapshot_source::acknowledged(replica, cx, from, session, next));
+        }
+        StreamFrame::RepairRequest { epoch, first, last } => {
+            replicas.with(group, |replica, cx| replica.serve_repair(cx, from, epoch, first..=last));
+        }
+        StreamFrame::Repair { epoch } => {
+            replicas.with(group, |replica, cx| replica.apply_repair(cx, epoch, data));
+        }
+        StreamFrame::Handover(frame) => {
+            replicas.with(group, |replica, cx| replica.handle_handover_frame(cx, from, frame, data));
+        }
+        StreamFrame::Placed { term } => {
+            replicas.with(group, |replica, _| replica.placed_term = term);
+        }
+        StreamFrame::Rebalance { to } => {
+            replicas.with(group, |replica, cx| balance::hand_over_to(replica, cx, to));
+        }
+        StreamFrame::MirrorState { is_current } => {
+            replicas.with(group, |replica, cx| replica.handle_mirror_state(cx, from, is_current));
+        }
+        StreamFrame::DirectGet { .. } => unreachable!("it is queued as client input"),
+        StreamFrame::Check(frame) => {
+            replicas.with(group, |replica, cx| replica.handle_digest_frame(cx, from, frame));
+        }
+    }
+}
+
+/// Responds once the account's commands in flight are applied.
+pub(super) fn settle_account(replicas: &mut Replicas, account: Option<&AccountEntry>, respond: Respond<()>) {
+    let join = Join::new(respond);
+    if let Some(account) = account {
+        let is_busy = |replica: &Replica| {
+            replica.account.name == account.name && (replica.stream.is_unsettled() || replica.has_backlog())
+        };
+        replicas.for_each(is_busy, |replica, cx| {
+            let request = Box::new(Request::StreamInfo(StreamInfoDetails::default()));
+            replica.handle(cx, StreamInput::Request(request, join.part()));
+        });
+    }
+    join.finish(&mut *replicas.cx.outgoing);
+}
+
+/// Lets the leaders with a backlog take waiting input, up to one turn's bytes in all. They take turns to be first.
+pub(super) fn resume_backlogs(replicas: &mut Replicas) {
+    let mut bytes_left = replicas.cx.mailbox.turn_bytes();
+    let mut served = Vec::new();
+    for group in std::mem::take(&mut replicas.cx.admission.waiting) {
+        let before = bytes_left;
+        replicas.with(group, |replica, cx| replica.resume(cx, &mut bytes_left));
+        if !replicas.get(group).is_some_and(Replica::has_backlog) {
+            continue;
+        }
+        if bytes_left < before { served.push(group) } else { replicas.cx.admission.waiting.push_back(group) }
+    }
+    replicas.cx.admission.waiting.extend(served);
+}
+
+pub(super) fn can_resume_backlog(replicas: &Replicas) -> bool {
+    let mut waiting = replicas.cx.admission.waiting.iter().filter_map(|group| replicas.get(*group));
+    waiting.any(|replica| replica.can_resume(&replicas.cx))
+}

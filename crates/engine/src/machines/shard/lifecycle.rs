@@ -1,0 +1,274 @@
+//! Opens, reopens and destroys replicas as the catalogue says.
+
+use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
+
+use api::error::jetstream::ErrorCode;
+use multiraft::GroupId;
+use store::disk::Failure;
+use store::state_file;
+use store::stream::{CheckpointDone, Error as StoreError};
+
+use super::context::{Context, Phase};
+use super::reopens::Obstacles;
+use super::replica::{Replica, Stage, Unopened};
+use super::replicas::{Opening, Reopening, Replicas};
+use super::{catch_up, space};
+use crate::base::wal_batch::Record;
+use crate::catalogue::Asset;
+use crate::runtime::input::{Assign, JobResult, StreamInput};
+use crate::runtime::shared::Shared;
+use crate::storage::raft_log::GroupLog;
+use crate::storage::stream_files::Loaded;
+
+pub(super) fn assign(replicas: &mut Replicas, assign: Box<Assign>) {
+    let group = assign.asset.group;
+    replicas.cx.reopens.update(&assign);
+    if let Some(successor) = replicas.dying.get_mut(&group) {
+        *successor = Some(assign);
+    } else if replicas.get(group).is_some() {
+        replicas.with(group, |replica, cx| replica.reassign(cx, *assign));
+    } else if !replicas.unopened.contains_key(&group) {
+        open(replicas, assign, None);
+    }
+}
+
+/// Opening existing files syncs them, so a worker does it. Recovery has nothing else to do, and opens them itself.
+fn open(replicas: &mut Replicas, mut assign: Box<Assign>, reopening: Option<Reopening>) {
+    let (cx, group) = (&mut replicas.cx, assign.asset.group);
+    let load = |shared: &Shared, assign: &mut Assign| {
+        catch_unwind(AssertUnwindSafe(|| assign.load(&shared.storage, shared.cluster.load().node)))
+    };
+    if assign.is_recovering || !cx.shared.storage.may_have_files(&assign.asset) {
+        let loaded = load(&cx.shared, &mut assign);
+        return finish_opening(replicas, *assign, loaded, reopening);
+    }
+    cx.spawn(group, move |shared| {
+        let loaded = load(shared, &mut assign);
+        JobResult::Opening(assign, loaded)
+    });
+    replicas.opening.insert(group, Opening { reopening, ..Opening::default() });
+}
+
+fn finish_opening(
+    replicas: &mut Replicas,
+    assign: Assign,
+    loaded: std::thread::Result<Box<Loaded>>,
+    reopening: Option<Reopening>,
+) {
+    let (cx, group) = (&mut replicas.cx, assign.asset.group);
+    if reopening.is_some() {
+        cx.shared.health.forget_failures(&assign.account.name, &assign.entry.name);
+    }
+    match loaded.and_then(|loaded| catch_unwind(AssertUnwindSafe(|| Replica::open(cx, &assign, *loaded)))) {
+        Ok(Ok((replica, findings))) => {
+            replicas.insert(replica);
+            replicas.with(group, |replica, cx| replica.start(cx, &assign.log, findings));
+        }
+        Ok(Err(Unopened { error, is_only_copy, is_shortage })) => {
+            replicas.mark_unopened(&assign, is_only_copy, ErrorCode::STREAM_OFFLINE_REASON.because(error));
+            if is_shortage {
+                replicas.cx.reopens.add(assign, replicas.cx.now.monotonic);
+            }
+        }
+        Err(panic) => {
+            let is_only_copy = assign.asset.assignment.replicas.len() == 1;
+            replicas.quarantine(assign, is_only_copy, &*panic);
+        }
+    }
+    if replicas.cx.reopens.has_purge(group) {
+        // The replica would have taken them if it could carry them out.
+        let failure = replicas.get(group).and_then(Replica::failure);
+        let error = failure.map(|reason| ErrorCode::STREAM_OFFLINE_REASON.because(reason));
+        let error = error.unwrap_or_else(|| replicas.absence_error(group));
+        replicas.cx.reopens.refuse_purges(&mut *replicas.cx.outgoing, group, &error);
+    }
+    if reopening.is_some_and(|reopening| reopening.prefers_snapshot) {
+        replicas.with(group, |replica, cx| {
+            if replica.stage() == Stage::Following {
+                replica.await_snapshot(cx);
+                cx.reopens.ask_for_snapshot(group, cx.now.monotonic);
+            }
+        });
+    }
+}
+
+/// Deletes the local replica with its log and files. `is_deleted` is false if the stream lives on elsewhere.
+pub(super) fn destroy(replicas: &mut Replicas, group: GroupId, is_deleted: bool) {
+    replicas.dying.entry(group).and_modify(|successor| *successor = None);
+    // A stream that never opened has a log and files too.
+    let has_files = replicas.get(group).is_none_or(Replica::is_durable);
+    let asset = replicas
+        .get(group)
+        .map(|replica| &replica.asset)
+        .or_else(|| replicas.cx.reopens.asset(group))
+        .cloned();
+    if is_deleted {
+        replicas.with(group, Replica::delete);
+    }
+    let error = ErrorCode::STREAM_NOT_FOUND;
+    replicas.cx.reopens.refuse_purges(&mut *replicas.cx.outgoing, group, &error.into());
+    close(replicas, group, error);
+    let cx = &mut replicas.cx;
+    if let Some(asset) = asset {
+        cx.shared.health.forget(&asset.account, &asset.config.name);
+    }
+    if has_files {
+        cx.wal.push(group, Record::Removed);
+        // An empty server may join a cluster that uses the same group numbers.
+        cx.wal.lazy += usize::from(!cx.shared.config.clustered);
+        // With a job running, the files go when it has ended.
+        if !replicas.dying.contains_key(&group) && remove_files(cx, group) {
+            replicas.dying.insert(group, None);
+        }
+    }
+}
+
+/// Moves the data of a stream to a store of its own. Does nothing while its files are in use or lack a part of its
+/// log; the meta machine asks again.
+pub(super) fn set_aside(replicas: &mut Replicas, asset: Arc<Asset>) {
+    let group = asset.group;
+    let is_complete = replicas.with(group, Replica::checkpoint_whole_log).unwrap_or(true)
+        && replicas.cx.reopens.asset(group).is_none()
+        && !replicas.dying.contains_key(&group);
+    if !is_complete {
+        return;
+    }
+    close(replicas, group, ErrorCode::STREAM_NOT_FOUND);
+    let now = replicas.cx.now.wall;
+    replicas.cx.spawn(group, move |shared| {
+        let result = shared.storage.set_aside(&asset, now);
+        JobResult::SetAside(asset, result)
+    });
+    replicas.dying.insert(group, None);
+}
+
+fn finish_setting_aside(cx: &mut Context, asset: &Asset, result: Result<Option<PathBuf>, state_file::Error>) {
+    let (group, account, name) = (asset.group, &asset.account, &asset.config.name);
+    match result {
+        Ok(Some(dir)) => tracing::error!(
+            "JetStream stream '{account} > {name}' is not in the cluster's catalogue, and was set aside. To read \
+             it, start a standalone server with store_dir {}",
+            dir.display()
+        ),
+        Ok(None) => {}
+        Err(error) => {
+            return tracing::error!("JetStream stream '{account} > {name}' cannot be set aside: {error}");
+        }
+    }
+    cx.shared.health.forget(account, name);
+    cx.wal.push_synced(group, Record::Removed);
+    cx.wal.batch.receipt.set_aside.push(group);
+}
+
+/// Drops a replica and answers its open requests with `error`. Its log and files stay.
+fn close(replicas: &mut Replicas, group: GroupId, error: ErrorCode) {
+    replicas.with(group, |replica, cx| replica.close(cx, error));
+    let has_job = replicas.remove(group).is_some_and(|replica| replica.is_checkpointing());
+    replicas.unopened.remove(&group);
+    replicas.cx.reopens.remove(group);
+    if replicas.abandoned_jobs.remove(&group) || has_job {
+        replicas.dying.insert(group, None);
+    }
+}
+
+/// Deletes the files of a closed replica. Returns true if a job does it; the caller then has to list the
+/// group as dying.
+fn remove_files(cx: &mut Context, group: GroupId) -> bool {
+    let is_brief = cx.is_deletion_brief(group);
+    if is_brief {
+        cx.shared.storage.remove_stream(group);
+    } else {
+        cx.spawn_deletion(group);
+    }
+    !is_brief
+}
+
+/// Takes the result of a group's job. Returns the input that has waited for it.
+pub(super) fn job_done(replicas: &mut Replicas, group: GroupId, result: JobResult) -> Vec<StreamInput> {
+    replicas.cx.jobs -= 1;
+    if replicas.abandoned_jobs.remove(&group) {
+        return Vec::new();
+    }
+    let dying = replicas.dying.remove(&group);
+    match (result, dying.is_some()) {
+        (JobResult::Opening(assign, loaded), _) => {
+            let Opening { held, reopening } = replicas.opening.remove(&group).unwrap_or_default();
+            // A stopping shard drops its input, and the next start opens the stream.
+            if replicas.cx.phase == Phase::Running {
+                finish_opening(replicas, *assign, loaded, reopening);
+                return held;
+            }
+        }
+        (JobResult::SetAside(asset, result), _) => finish_setting_aside(&mut replicas.cx, &asset, result),
+        (JobResult::Checkpoint(result), false) => checkpoint_done(replicas, group, result),
+        (JobResult::Checkpoint(_), true) => {
+            if remove_files(&mut replicas.cx, group) {
+                replicas.dying.insert(group, None);
+            }
+        }
+        (JobResult::Deletion(result), false) => {
+            replicas.with(group, |replica, cx| replica.deletion_done(cx, result));
+        }
+        (JobResult::Deletion(_), true) => {}
+    }
+    Vec::from_iter(dying.flatten().map(StreamInput::Assign))
+}
+
+fn checkpoint_done(replicas: &mut Replicas, group: GroupId, result: Result<CheckpointDone, StoreError>) {
+    let Some(Some(finished)) = replicas.with(group, |replica, cx| replica.checkpoint_done(cx, result)) else {
+        return;
+    };
+    // A compaction that achieved nothing is repeated only at the next check of the volume.
+    if finished.has_garbage {
+        space::compact(replicas);
+    }
+    replicas.with(group, |replica, cx| replica.continue_after_checkpoint(cx, finished));
+    catch_up::advance(replicas, group);
+}
+
+/// Requests the logs of the streams that wait to be reopened, if it is time.
+pub(super) fn advance_reopens(replicas: &mut Replicas) {
+    let now = replicas.cx.now.monotonic;
+    let Some(overdue) = replicas.cx.reopens.begin_round(now) else { return };
+    for group in overdue {
+        replicas.with(group, stop_asking_for_snapshot);
+    }
+    let is_disk_full = replicas.cx.shared.usage.is_disk_full.load(Relaxed);
+    for group in replicas.cx.reopens.groups() {
+        let has_job = replicas.get(group).is_some_and(Replica::is_checkpointing)
+            || replicas.abandoned_jobs.contains(&group);
+        if replicas.cx.reopens.request_log(group, Obstacles { has_job, is_disk_full }, now) {
+            replicas.cx.wal.push_synced(group, Record::Reload);
+        }
+    }
+}
+
+/// A replica that waits for a snapshot cannot lead, so a group in which all wait would never recover.
+fn stop_asking_for_snapshot(replica: &mut Replica, cx: &mut Context) {
+    if replica.stage() == Stage::Installing && !replica.descriptor.is_installing {
+        let reason = "the disk was full and no leader offered a snapshot; the log is replayed instead".into();
+        cx.reopens.note_unanswered(replica.group);
+        replica.fail(cx, &Failure { reason, is_full: false, is_shortage: true, is_io: false });
+    }
+}
+
+/// Opens a stream again, with the log that the WAL has read back.
+pub(super) fn reopen(replicas: &mut Replicas, group: GroupId, mut log: GroupLog) {
+    let cx = &mut replicas.cx;
+    let Some(waiting) = cx.reopens.take_requested(group) else { return };
+    let (account, name) = (&waiting.account.name, &waiting.entry.name);
+    tracing::info!("JetStream stream '{account} > {name}' is being reopened");
+    let prefers_snapshot = cx.shared.usage.is_disk_full.load(Relaxed) && !cx.reopens.was_unanswered(group);
+    close(replicas, group, ErrorCode::CLUSTER_NOT_AVAIL);
+    // The WAL has nothing of a memory stream.
+    log.descriptor = log.descriptor.or_else(|| waiting.log.descriptor.clone());
+    let is_replayed = log.is_whole() && (waiting.is_replayed || log.end().index > 0);
+    let assign = Box::new(Assign { log, is_replayed, ..waiting });
+    match replicas.dying.get_mut(&group) {
+        Some(successor) => *successor = Some(assign),
+        None => open(replicas, assign, Some(Reopening { prefers_snapshot })),
+    }
+}

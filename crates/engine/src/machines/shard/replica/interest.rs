@@ -1,0 +1,185 @@
+//! A replica's subscriptions. Followers subscribe only to direct gets, so a stream without a leader has no other responders.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
+
+use api::jetstream::staging::is_staged;
+use jetstream::Stream;
+use multiraft::GroupId;
+
+use crate::base::host::{Outgoing, Subscription};
+use crate::catalogue::Asset;
+use crate::directory::{AccountEntry, StreamEntry};
+use crate::machines::shard::context::Context;
+use crate::peer::cluster::ClusterView;
+use crate::runtime::handlers::{
+    ApiHandler, BUCKETS, PublishHandler, Subscriptions, api_prefixes, takes_acks,
+};
+use crate::runtime::shared::Shared;
+
+/// The queue group of direct gets and pulls, which clients cannot join. Only the nearest subscriber takes each.
+const SYSTEM_QUEUE: Option<&[u8]> = Some(b"_sys_");
+
+/// A replica's subscriptions.
+#[derive(Default)]
+pub(super) struct Interest {
+    publishes: Subscriptions,
+    /// At the start of a handover: publishes that other servers have already sent.
+    pub(super) late_publishes: Subscriptions,
+    /// In a cluster: direct gets, and bucket subjects under the domain's prefix.
+    api: Subscriptions,
+    /// Direct gets on a follower.
+    standby: Subscriptions,
+    /// Direct gets for a mirror's origin.
+    origin: Subscriptions,
+    /// In a cluster, by consumer: pulls; and acks and flow control.
+    consumers: BTreeMap<Box<str>, [Subscriptions; 2]>,
+    pub(super) sources: BTreeMap<u64, Subscription>,
+}
+
+impl Interest {
+    /// Ends all subscriptions.
+    pub(super) fn clear(&mut self, outgoing: &mut Outgoing, account: &str) {
+        let Self { publishes, late_publishes, api, standby, origin, consumers, sources } =
+            std::mem::take(self);
+        for mut subscriptions in [publishes, late_publishes, api, standby, origin]
+            .into_iter()
+            .chain(consumers.into_values().flatten())
+        {
+            subscriptions.clear(outgoing, account);
+        }
+        sources.into_values().for_each(|subscription| outgoing.unsubscribe(account, subscription));
+    }
+}
+
+/// Whether a stream answers direct gets in this cluster, so that its mirrors need not. Without a majority it has no
+/// leader, and its remaining replicas answer only if they were current.
+fn answers_direct_gets(origin: &Asset, view: &ClusterView) -> bool {
+    let replicas = &origin.assignment.replicas;
+    let online = replicas.iter().filter(|id| view.is_online(id.node())).count();
+    origin.config.allow_direct
+        && view.cluster_of_stream(&origin.assignment) == view.name
+        && 2 * online > replicas.len()
+}
+
+fn direct_subjects(shared: &Shared, stream: Option<&str>) -> Vec<String> {
+    let Some(stream) = stream else { return Vec::new() };
+    let both = |prefix| [format!("{prefix}DIRECT.GET.{stream}"), format!("{prefix}DIRECT.GET.{stream}.>")];
+    api_prefixes(shared).flat_map(both).collect()
+}
+
+/// Brings a replica's subscriptions in line with its role and its stream.
+pub(super) struct Subscriber<'a> {
+    pub(super) interest: &'a mut Interest,
+    pub(super) group: GroupId,
+    pub(super) account: &'a Arc<AccountEntry>,
+    pub(super) entry: &'a Arc<StreamEntry>,
+    pub(super) stream: &'a Stream,
+    pub(super) is_serving: bool,
+    /// It finishes its work before a handover.
+    pub(super) is_draining: bool,
+    /// It takes pulls and acks for its successor.
+    pub(super) is_relaying: bool,
+    /// It is a current follower of a group that has had no leader for a while.
+    pub(super) is_standby: bool,
+    /// It is a follower that shares the direct gets with its leader.
+    pub(super) is_reading: bool,
+}
+
+impl Subscriber<'_> {
+    pub(super) fn update(&mut self, cx: &mut Context) {
+        let (shared, outgoing, account) = (&cx.shared, &mut *cx.outgoing, self.account);
+        let (config, is_serving) = (self.entry.config(), self.is_serving);
+        let subjects = if is_serving && !is_staged(&config) { &config.subjects[..] } else { &[] };
+        let Interest { publishes, late_publishes, .. } = self.interest;
+        if self.is_draining {
+            publishes.withdraw(outgoing, &account.name, late_publishes);
+        } else {
+            late_publishes.clear(outgoing, &account.name);
+        }
+        publishes.update(outgoing, &account.name, subjects.to_vec(), None, || {
+            Arc::new(PublishHandler {
+                shards: Arc::clone(&shared.shards),
+                group: self.group,
+                stream: Arc::clone(self.entry),
+            })
+        });
+        // A standalone server has catch-all subscriptions for the rest.
+        if !shared.config.clustered {
+            return;
+        }
+        let mut api = direct_subjects(shared, (is_serving && config.allow_direct).then_some(&config.name));
+        if let Some(prefix) = api_prefixes(shared).nth(1) {
+            let buckets =
+                subjects.iter().filter(|subject| BUCKETS.iter().any(|start| subject.starts_with(start)));
+            api.extend(buckets.map(|subject| format!("{prefix}{subject}")));
+        }
+        self.interest
+            .api
+            .update(outgoing, &account.name, api, SYSTEM_QUEUE, || ApiHandler::shared(shared, account));
+        let consumers: Vec<Box<str>> = if is_serving {
+            self.stream.consumers().map(|consumer| consumer.name().into()).collect()
+        } else {
+            self.interest.consumers.keys().cloned().collect()
+        };
+        for name in consumers {
+            self.update_consumer(cx, &name);
+        }
+        self.update_fallback(cx);
+    }
+
+    pub(super) fn update_consumer(&mut self, cx: &mut Context, name: &str) {
+        if !cx.shared.config.clustered {
+            return;
+        }
+        let takes_input = self.is_serving || self.is_relaying;
+        let (shared, outgoing, account) = (&cx.shared, &mut *cx.outgoing, self.account);
+        let Some(consumer) = self.stream.consumer(name).filter(|_| takes_input) else {
+            let ended = self.interest.consumers.remove(name).into_iter().flatten();
+            return ended.for_each(|mut subscriptions| subscriptions.clear(outgoing, &account.name));
+        };
+        let names = format!("{}.{name}", self.entry.name);
+        let pulls = api_prefixes(shared).map(|prefix| format!("{prefix}CONSUMER.MSG.NEXT.{names}")).collect();
+        let mut subjects = Vec::new();
+        // The long forms have a domain and an account hash in front.
+        if takes_acks(consumer.config()) {
+            subjects.extend([format!("$JS.ACK.{names}.*.*.*.*.*"), format!("$JS.ACK.*.*.{names}.*.*.*.*.>")]);
+        }
+        if consumer.config().flow_control {
+            subjects.extend([format!("$JS.FC.{names}.*"), format!("$JS.FC.*.*.{names}.*")]);
+        }
+        let [to_pulls, to_acks] = self.interest.consumers.entry(name.into()).or_default();
+        // Two leaders are subscribed during a handover. A repeated ack is harmless, and a queue group could take
+        // it to a consumer of the same name in another domain.
+        to_pulls.update(outgoing, &account.name, pulls, SYSTEM_QUEUE, || ApiHandler::shared(shared, account));
+        to_acks.update(outgoing, &account.name, subjects, None, || ApiHandler::shared(shared, account));
+    }
+
+    /// Direct gets besides those of the stream's leader: those that a follower takes, and those for a mirror's origin
+    /// that is offline, is in another cluster or domain, or does not allow them.
+    pub(super) fn update_fallback(&mut self, cx: &mut Context) {
+        if !cx.shared.config.clustered {
+            return;
+        }
+        let (shared, outgoing, account) = (&cx.shared, &mut *cx.outgoing, self.account);
+        let config = self.entry.config();
+        let own =
+            ((self.is_standby || self.is_reading) && config.allow_direct).then_some(config.name.as_str());
+        let answers_nearby =
+            |origin: Arc<StreamEntry>| answers_direct_gets(&origin.asset.load(), &shared.cluster.load());
+        let origin = config.mirror.as_ref().map(|mirror| mirror.name.as_str()).filter(|origin| {
+            (self.is_serving || self.is_reading)
+                && self.entry.answers_for_origin.load(Relaxed)
+                && account.stream(origin.as_bytes()).is_none_or(|origin| !answers_nearby(origin))
+        });
+        for (subscriptions, stream) in
+            [(&mut self.interest.standby, own), (&mut self.interest.origin, origin)]
+        {
+            let subjects = direct_subjects(shared, stream);
+            subscriptions.update(outgoing, &account.name, subjects, SYSTEM_QUEUE, || {
+                ApiHandler::shared(shared, account)
+            });
+        }
+    }
+}

@@ -1,0 +1,49 @@
+//! Takes a replica out of the shard after a panic in its code.
+//!
+//! Nothing of its state is used any more. To its group this is the same as a crash of the server, and the log and
+//! the files stay as a crash would leave them.
+
+use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::sync::atomic::Ordering::SeqCst;
+
+use api::ApiError;
+use jetstream::Stream;
+
+use super::{Replica, Stage};
+use crate::machines::shard::context::Context;
+use crate::runtime::input::Assign;
+use crate::storage::raft_log::Descriptor;
+
+impl Replica {
+    /// Releases everything that the replica holds in the shard, answers its requests with `error`, and drops it.
+    /// Returns what reopening it needs.
+    pub(in crate::machines::shard) fn abandon(
+        mut self: Box<Self>,
+        cx: &mut Context,
+        error: &ApiError,
+    ) -> Assign {
+        // This refunds the stream's memory. Its effects are discarded, and it may well panic again.
+        let _ = catch_unwind(AssertUnwindSafe(|| self.call(cx, Stream::close)));
+        self.refuse_backlog(cx, error);
+        self.stop_raft(cx);
+        self.enter_stage(cx, Stage::Abstaining);
+        cx.agenda.move_deadline(self.group, self.deadline.take(), None);
+        self.interest.clear(&mut *cx.outgoing, &self.account.name);
+        self.account.watched.lock().retain(|_, groups| {
+            groups.retain(|group| *group != self.group);
+            !groups.is_empty()
+        });
+        self.requests.refuse_taken(&mut *cx.outgoing, error);
+        self.refuse_early(cx, error);
+        self.entry.clear_consumers();
+        self.entry.answers_for_origin.store(false, SeqCst);
+        self.entry.is_running.store(false, SeqCst);
+        let mut assign = Assign { is_recovering: self.is_recovering, ..self.reopening() };
+        if !self.is_durable() && !self.asset.assignment.is_sole() {
+            // It has forgotten its log and its vote.
+            assign.log.descriptor = Some(Descriptor { is_retired: true, ..self.descriptor.clone() });
+        }
+        let _ = catch_unwind(AssertUnwindSafe(|| drop(self)));
+        assign
+    }
+}

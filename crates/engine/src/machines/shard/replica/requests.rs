@@ -1,0 +1,69 @@
+//! The unanswered requests of a replica.
+
+use std::collections::BTreeMap;
+
+use api::ApiError;
+use jetstream::Token;
+
+use crate::base::host::Outgoing;
+use crate::runtime::input::{Respond, StreamInput};
+
+/// Requests that may wait for a stream while its files are opened, and again while it starts.
+pub(in crate::machines::shard) const EARLY_MAX: usize = 4096;
+/// The token of a request whose reply has no receiver.
+pub(super) const NO_REPLY: Token = Token(0);
+
+#[derive(Default)]
+pub(super) struct Requests {
+    /// Requests that the stream has taken, by token.
+    responders: BTreeMap<u64, Respond>,
+    /// Requests that arrived while the replica was starting.
+    early: Vec<StreamInput>,
+    last_token: u64,
+}
+
+impl Requests {
+    /// A new token for a request or a read barrier. Never zero.
+    pub(super) fn next_token(&mut self) -> u64 {
+        self.last_token += 1;
+        self.last_token
+    }
+
+    pub(super) fn register(&mut self, respond: Respond) -> Token {
+        let token = self.next_token();
+        self.responders.insert(token, respond);
+        Token(token)
+    }
+
+    pub(super) fn has_responders(&self) -> bool {
+        !self.responders.is_empty()
+    }
+
+    pub(super) fn take_responder(&mut self, token: Token) -> Option<Respond> {
+        let respond = self.responders.remove(&token.0)?;
+        if self.responders.is_empty() {
+            // Frees the map's last node, which matters with many idle streams.
+            self.responders.clear();
+        }
+        Some(respond)
+    }
+
+    /// Answers the requests that the stream has taken with an error.
+    pub(super) fn refuse_taken(&mut self, outgoing: &mut Outgoing, error: &ApiError) {
+        for respond in std::mem::take(&mut self.responders).into_values() {
+            respond(outgoing, Err(error.clone()));
+        }
+    }
+
+    pub(super) fn has_room_for_early(&self) -> bool {
+        self.early.len() < EARLY_MAX
+    }
+
+    pub(super) fn push_early(&mut self, input: StreamInput) {
+        self.early.push(input);
+    }
+
+    pub(super) fn take_early(&mut self) -> Vec<StreamInput> {
+        std::mem::take(&mut self.early)
+    }
+}

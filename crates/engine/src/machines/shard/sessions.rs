@@ -1,0 +1,103 @@
+//! The state of a shard's snapshot transfers. `catch_up` drives the receiving side, `snapshot_source` the other.
+
+use std::collections::{BTreeMap, VecDeque};
+
+use bytes::Bytes;
+use jetstream::stream::transfer::Export;
+use multiraft::{GroupId, NodeId};
+
+use crate::catalogue::ReplicaId;
+use crate::peer::frame::SnapshotPoint;
+
+/// Unacknowledged chunks per session.
+pub(super) const WINDOW_CHUNKS: u64 = 8;
+
+/// The snapshots that the shard receives.
+#[derive(Default)]
+pub(super) struct CatchUps {
+    pub(super) sessions: BTreeMap<GroupId, CatchUp>,
+    /// Groups that wait for a session, and the leader of each.
+    pub(super) queue: VecDeque<GroupId>,
+    pub(super) leaders: BTreeMap<GroupId, NodeId>,
+    /// For each group, the sessions in a row that were given up for lack of progress.
+    pub(super) stalls: BTreeMap<GroupId, u32>,
+}
+
+pub(super) struct CatchUp {
+    pub(super) id: u64,
+    pub(super) leader: NodeId,
+    pub(super) point: Option<SnapshotPoint>,
+    /// The next chunk to install.
+    pub(super) next: u64,
+    /// Chunks that arrived early, at most one window.
+    pub(super) received: BTreeMap<u64, Bytes>,
+    /// All chunks are installed, and the checkpoint is running.
+    pub(super) is_complete: bool,
+    /// The leader has been asked for the snapshot.
+    pub(super) is_requested: bool,
+    /// Ticks since the session last made progress or had a reason to wait.
+    pub(super) idle_ticks: u32,
+    /// Ticks for which it has waited for this server's disk.
+    pub(super) disk_ticks: u32,
+}
+
+impl CatchUps {
+    pub(super) fn contains(&self, group: GroupId) -> bool {
+        self.sessions.contains_key(&group) || self.leaders.contains_key(&group)
+    }
+
+    pub(super) fn cancel(&mut self, group: GroupId) {
+        self.sessions.remove(&group);
+        self.leaders.remove(&group);
+        self.stalls.remove(&group);
+    }
+}
+
+/// The snapshots that the shard sends: at most one per group and peer.
+#[derive(Default)]
+pub(super) struct Exports {
+    pub(super) sending: BTreeMap<(GroupId, NodeId), Sending>,
+    /// The index and the idle ticks of each session. They outlive it, while the receiver checkpoints.
+    pub(super) pins: BTreeMap<(GroupId, NodeId), (u64, u32)>,
+    /// The latest request of each peer whose stream is in the middle of a long command.
+    pub(super) waiting: BTreeMap<(GroupId, NodeId), Fetch>,
+}
+
+/// A request for a snapshot.
+pub(super) struct Fetch {
+    pub(super) to: ReplicaId,
+    pub(super) id: u64,
+    /// What the receiver already has.
+    pub(super) basis: Bytes,
+}
+
+pub(super) struct Sending {
+    pub(super) id: u64,
+    pub(super) export: Export,
+    /// Sent with the first chunk.
+    pub(super) point: Option<SnapshotPoint>,
+    /// A chunk that the route had no room for.
+    pub(super) refused: Option<Bytes>,
+    pub(super) sent: u64,
+    pub(super) acknowledged: u64,
+}
+
+impl Exports {
+    pub(super) fn is_empty(&self) -> bool {
+        self.pins.is_empty()
+    }
+
+    pub(super) fn contains(&self, group: GroupId) -> bool {
+        self.pins.keys().chain(self.sending.keys()).chain(self.waiting.keys()).any(|(own, _)| *own == group)
+    }
+
+    /// The indexes after which receivers will need the group's log.
+    pub(super) fn pinned(&self, group: GroupId) -> impl Iterator<Item = u64> {
+        self.pins.range((group, NodeId(0))..=(group, NodeId(u32::MAX))).map(|(_, (index, _))| *index)
+    }
+
+    pub(super) fn cancel(&mut self, group: GroupId) {
+        self.sending.retain(|(own, _), _| *own != group);
+        self.waiting.retain(|(own, _), _| *own != group);
+    }
+}

@@ -1,0 +1,122 @@
+//! The sending side of a snapshot. The state is pinned at one log index while the stream keeps working.
+
+use multiraft::{GroupId, NodeId};
+
+use super::context::Context;
+use super::raft;
+use super::replica::Replica;
+use super::replicas::Replicas;
+use super::sessions::{Exports, Fetch, Sending, WINDOW_CHUNKS};
+use crate::base::host::Lane;
+use crate::peer::frame::{Body, Flow, SnapshotPoint, StreamFrame};
+use crate::runtime::timeouts::ticks;
+
+const CHUNK_BYTES: usize = 512 << 10;
+/// Election timeouts without an acknowledgement, and without a chunk on its way, after which a session ends and no
+/// longer pins the log.
+const IDLE_ELECTION_TIMEOUTS: u32 = 10;
+
+pub(super) fn begin(replicas: &mut Replicas, group: GroupId, fetch: Fetch) {
+    let to = fetch.to.node();
+    if replicas.cx.exports.sending.get(&(group, to)).is_some_and(|session| session.id == fetch.id) {
+        return;
+    }
+    // The receiver would ignore the chunks of its earlier session.
+    replicas.cx.shared.discard_transfer(to, group);
+    raft::drain(replicas);
+    replicas.with(group, |replica, cx| pin(replica, cx, fetch));
+}
+
+/// Begins the sessions that have waited for the end of a long command, if it has ended.
+pub(super) fn resume(replicas: &mut Replicas, group: GroupId) {
+    if replicas.get(group).is_some_and(|replica| replica.stream.is_applying()) {
+        return;
+    }
+    let waiting = replicas.cx.exports.waiting.extract_if(.., |(own, _), _| *own == group);
+    for (_, fetch) in Vec::from_iter(waiting) {
+        begin(replicas, group, fetch);
+    }
+}
+
+fn pin(replica: &mut Replica, cx: &mut Context, fetch: Fetch) {
+    let key = (replica.group, fetch.to.node());
+    cx.exports.waiting.remove(&key);
+    if replica.stream.is_applying() {
+        cx.exports.waiting.insert(key, fetch);
+        return replica.touch(cx);
+    }
+    let Fetch { to, id, basis } = fetch;
+    let Some(meta) = cx.raft.snapshot_meta(replica.group).filter(|_| replica.is_readable()) else { return };
+    let members = &meta.membership;
+    if !members.members().any(|peer| peer == to.peer()) {
+        return;
+    }
+    match replica.stream.pin(&basis) {
+        Ok(export) => {
+            let (index, term) = (meta.position.index, meta.position.term);
+            assert_eq!(export.index(), index, "{replica} and its Raft group disagree on the applied index");
+            let point = Some(SnapshotPoint { index, term, membership: members.encode().into() });
+            cx.exports
+                .sending
+                .insert(key, Sending { id, export, point, refused: None, sent: 0, acknowledged: 0 });
+            cx.exports.pins.insert(key, (index, 0));
+            send_chunks(replica, cx, to.node());
+        }
+        Err(error) => {
+            tracing::warn!("{replica} cannot send a snapshot: {error}");
+            replica.touch(cx);
+        }
+    }
+}
+
+pub(super) fn acknowledged(replica: &mut Replica, cx: &mut Context, from: NodeId, id: u64, next: u64) {
+    let key = (replica.group, from);
+    cx.exports.pins.entry(key).and_modify(|(_, idle_ticks)| *idle_ticks = 0);
+    if let Some(session) = cx.exports.sending.get_mut(&key).filter(|session| session.id == id) {
+        session.acknowledged = next.clamp(session.acknowledged, session.sent);
+        send_chunks(replica, cx, from);
+    }
+}
+
+/// Sends chunks while the receiver and the link to it have room.
+pub(super) fn send_chunks(replica: &mut Replica, cx: &mut Context, to: NodeId) {
+    // The sessions share `max_outstanding_catchup`, but each may always have one chunk in flight.
+    let share = CHUNK_BYTES * cx.shared.shards.len() * cx.exports.sending.len().max(1);
+    let window = (cx.shared.settings.load().catchup_bytes_max / share as u64).clamp(1, WINDOW_CHUNKS);
+    let key = (replica.group, to);
+    let Some(session) = cx.exports.sending.get_mut(&key) else { return };
+    while session.sent - session.acknowledged < window
+        && cx.shared.admit(to, Flow::Transfer(replica.group), CHUNK_BYTES)
+    {
+        let chunk = session.refused.take().or_else(|| {
+            let chunk = replica.stream.export(&mut session.export, CHUNK_BYTES);
+            chunk.inspect_err(|error| tracing::info!("{replica} cancels a snapshot: {error}")).ok()?
+        });
+        let Some(chunk) = chunk else {
+            cx.exports.sending.remove(&key);
+            cx.shared.discard_transfer(to, replica.group);
+            return replica.touch(cx);
+        };
+        let frame =
+            StreamFrame::Chunk { session: session.id, number: session.sent, point: session.point.clone() };
+        if !cx.shared.send(&mut *cx.outgoing, to, Lane::Bulk, Body::Stream(replica.group, frame), &chunk) {
+            session.refused = Some(chunk);
+            return;
+        }
+        (session.sent, session.point) = (session.sent + 1, None);
+    }
+}
+
+/// Ends idle sessions, and lets the others ask for room again.
+pub(super) fn tick(replicas: &mut Replicas) {
+    let (Exports { sending, pins, .. }, shared) = (&mut replicas.cx.exports, &replicas.cx.shared);
+    pins.retain(|(group, to), (_, idle_ticks)| {
+        let is_moving = shared.is_sending_transfer(*to, *group) && shared.cluster.load().is_online(*to);
+        *idle_ticks = if is_moving { 0 } else { *idle_ticks + 1 };
+        *idle_ticks < IDLE_ELECTION_TIMEOUTS * ticks(shared.election_timeout(*to))
+    });
+    sending.retain(|key, _| pins.contains_key(key));
+    for (group, to) in Vec::from_iter(sending.keys().copied()) {
+        replicas.with(group, |replica, cx| send_chunks(replica, cx, to));
+    }
+}

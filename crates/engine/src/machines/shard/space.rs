@@ -1,0 +1,58 @@
+//! Frees space in the WAL and on the volume.
+
+use std::sync::atomic::Ordering::Relaxed;
+
+use multiraft::GroupId;
+
+use super::context::Phase;
+use super::replica::Replica;
+use super::replicas::Replicas;
+use crate::base::health::Progress;
+use crate::base::wal_batch::{ANY_GROUP, Record};
+
+/// No compaction starts while the shard has this many jobs, because each needs space for a copy.
+const COMPACTION_JOBS_MAX: usize = 2;
+
+/// If the volume is short of space, checkpoints the streams that can free the most.
+pub(super) fn compact(replicas: &mut Replicas) {
+    let usage = &replicas.cx.shared.usage;
+    if !usage.is_disk_low.load(Relaxed) || replicas.cx.phase != Phase::Running {
+        return;
+    }
+    let is_urgent = usage.is_disk_full.load(Relaxed);
+    for _ in replicas.cx.jobs..COMPACTION_JOBS_MAX {
+        let idle = replicas.iter().filter(|replica| {
+            !replica.is_checkpointing()
+                && replica.failure().is_none()
+                && replica.is_readable()
+                && !replica.stream.is_applying()
+        });
+        let gains = idle.map(|replica| {
+            let store = replica.stream.store();
+            ((store.has_garbage(), store.reclaimable_bytes(is_urgent)), replica.group)
+        });
+        let Some((_, group)) = gains.max().filter(|(gain, _)| *gain > (false, 0)) else { return };
+        replicas.with(group, |replica, cx| {
+            replica.stream.request_compaction(is_urgent);
+            replica.begin_checkpoint(cx);
+        });
+    }
+}
+
+/// The WAL needs its oldest segment back. It asks again if that takes too long.
+pub(super) fn reclaim(replicas: &mut Replicas, group: GroupId) {
+    if group == ANY_GROUP {
+        return compact(replicas);
+    }
+    if replicas.cx.reopens.contains(group) || replicas.opening.contains_key(&group) {
+        // Setting entries aside needs a new file, which is what the stream could not get.
+        return replicas.cx.wal.push(group, Record::Relocate);
+    }
+    let is_open = replicas.with(group, Replica::reclaim).is_some();
+    let cx = &mut replicas.cx;
+    // During recovery it may still be opened.
+    if !is_open && cx.shared.health.progress() == Progress::Done {
+        let may_open = cx.shared.config.clustered && !replicas.unopened.contains_key(&group);
+        cx.wal.push(group, if may_open { Record::Relocate } else { Record::SetAside });
+    }
+}

@@ -1,0 +1,54 @@
+//! Decides for which groups a commit syncs the blocks and logs stubs, instead of logging whole entries.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use multiraft::GroupId;
+use store::stream::WrittenAhead;
+
+use crate::base::wal_batch::Record;
+
+/// The block files that a commit syncs, by group.
+pub(super) struct BlockSyncs<'a>(BTreeMap<GroupId, Files<'a>>);
+
+#[derive(Default)]
+struct Files<'a> {
+    payload_bytes: usize,
+    /// One payload of each file.
+    payloads: Vec<&'a WrittenAhead>,
+}
+
+impl<'a> BlockSyncs<'a> {
+    /// The files of each group that has written at least `bytes_min` ahead.
+    pub(super) fn of(records: impl Iterator<Item = &'a (GroupId, Record)>, bytes_min: usize) -> Self {
+        let mut groups: BTreeMap<GroupId, Files<'a>> = BTreeMap::new();
+        for (group, record) in records {
+            let Record::WrittenAhead(_, payloads) = record else { continue };
+            let files = groups.entry(*group).or_default();
+            files.payload_bytes += payloads.bytes;
+            for written in &payloads.written {
+                if files.payloads.last().is_none_or(|last| !last.shares_file(written)) {
+                    files.payloads.push(written);
+                }
+            }
+        }
+        groups.retain(|_, files| files.payload_bytes >= bytes_min);
+        Self(groups)
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    /// Syncs the files, and returns the groups for which that succeeded.
+    ///
+    /// A stub must never be durable before its payloads, so this comes before the WAL write. If a sync fails, the
+    /// group's entries are logged whole, and only its own next checkpoint fails.
+    pub(super) fn run(mut self) -> BTreeSet<GroupId> {
+        self.0.retain(|group, files| {
+            (files.payloads.iter().try_for_each(|payload| payload.sync()))
+                .inspect_err(|error| tracing::debug!("JetStream logs the payloads of group {group}: {error}"))
+                .is_ok()
+        });
+        self.0.into_keys().collect()
+    }
+}

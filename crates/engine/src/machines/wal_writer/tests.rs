@@ -1,0 +1,188 @@
+//! The writer's timers, and its handling of disk errors.
+
+use std::path::Path;
+use std::sync::OnceLock;
+
+use api::event::ClientInfo;
+use parking_lot::Mutex;
+use store::crypt::SeededEntropy;
+use store::disk::fault::{ENOSPC, Effect, FaultDisk, Operation, Rule};
+use store::stream::{Append, Cache, Expiry, FileOptions, FileStore, StreamStore};
+
+use super::*;
+use crate::base::host::{Host, InterestObserver, Job, Now, Publisher, Routes};
+use crate::base::settings::{Config, Settings};
+use crate::runtime::input::ShardInput;
+
+const GROUP: GroupId = GroupId(16);
+
+/// A host that only has a clock. With a disk, each change to that takes a millisecond.
+#[derive(Default)]
+struct Clock(Mutex<Now>, OnceLock<Arc<FaultDisk>>);
+
+impl Host for Clock {
+    fn now(&self) -> Now {
+        let mut now = *self.0.lock();
+        now.monotonic += Duration::from_millis(self.1.get().map_or(0, |disk| disk.changes()));
+        now
+    }
+    fn random(&self) -> u64 {
+        unreachable!()
+    }
+    fn publisher(&self) -> Box<dyn Publisher> {
+        unreachable!()
+    }
+    fn watch_interest(&self, _: &str, _: InterestObserver) {
+        unreachable!()
+    }
+    fn client(&self, _: u64) -> ClientInfo {
+        unreachable!()
+    }
+    fn routes(&self) -> Routes {
+        unreachable!()
+    }
+    fn write_wal(&self, _: Batch) {
+        unreachable!()
+    }
+    fn write_wal_in_place(&self, _: &Batch) -> Option<bool> {
+        unreachable!()
+    }
+    fn spawn(&self, _: Job) {
+        unreachable!()
+    }
+}
+
+fn start(sync: SyncPolicy) -> (WalWriter, Arc<Clock>, Arc<FaultDisk>) {
+    let (clock, disk) = (Arc::new(Clock::default()), Arc::new(FaultDisk::new(1)));
+    let options = wal::Options {
+        segment_bytes: wal::SEGMENT_BYTES_MIN,
+        ..wal::Options::new(Arc::new(SeededEntropy::new(1)))
+    };
+    let config = Config { sync, ..Config::new("server", disk.clone(), "/".into(), options.clone()) };
+    let (wal, _) = Wal::open(disk.clone(), Path::new("/log"), options, &mut |_| {}).unwrap();
+    let shared = Shared::new(clock.clone(), config, Settings::default(), Arc::default());
+    (WalWriter::new(wal, Arc::new(shared)), clock, disk)
+}
+
+fn batch(records: impl IntoIterator<Item = Record>) -> Batch {
+    let mut batch = Batch { owner: Owner::Shard(0), ..Batch::default() };
+    records.into_iter().for_each(|record| batch.push(GROUP, record));
+    batch
+}
+
+fn entry(index: u64) -> Record {
+    Record::Entry(Entry { index, term: 1, is_membership: false, payload: vec![1; 1000].into() })
+}
+
+fn run_next_timer(writer: &mut WalWriter, clock: &Clock) {
+    clock.0.lock().monotonic = writer.deadline().unwrap();
+    writer.handle_timeout();
+}
+
+fn events(writer: &WalWriter) -> Vec<WalEvent> {
+    let mut inputs = VecDeque::new();
+    writer.shared.shards[0].take(&mut inputs, true);
+    inputs
+        .into_iter()
+        .filter_map(|input| if let ShardInput::Wal(event) = input { Some(event) } else { None })
+        .collect()
+}
+
+#[test]
+fn an_interval_sync_happens_whether_the_wal_is_busy_or_idle() {
+    let interval = Duration::from_secs(2);
+    let (mut writer, clock, _) = start(SyncPolicy::Every(interval));
+    for (index, syncs) in [(1, 0), (2, 1), (3, 1)] {
+        assert!(writer.write_in_place(&batch([entry(index)])));
+        assert_eq!(writer.shared.wal.syncs.load(Relaxed), syncs);
+        clock.0.lock().monotonic += interval;
+    }
+    run_next_timer(&mut writer, &clock);
+    assert_eq!(writer.shared.wal.syncs.load(Relaxed), 2);
+}
+
+#[test]
+fn an_erasure_replaces_the_segment_without_further_writes() {
+    let (mut writer, clock, _) = start(SyncPolicy::BeforeAck);
+    assert!(writer.write_in_place(&batch([entry(1), Record::Erased])));
+    run_next_timer(&mut writer, &clock);
+    assert_eq!(writer.deadline(), Some(RENEW_WITHIN));
+    run_next_timer(&mut writer, &clock);
+    assert!(matches!(events(&writer)[..], [WalEvent::Reclaim { group: GROUP }]));
+    assert!(writer.write_in_place(&batch([Record::Released(Position { index: 1, term: 1 }, 1)])));
+    assert_eq!((writer.wal.oldest_segment(), writer.deadline()), (2, writer.mark_due));
+}
+
+#[test]
+fn stalled_batches_are_written_once_and_confirmed_in_order() {
+    let (mut writer, clock, disk) = start(SyncPolicy::BeforeAck);
+    disk.inject(Rule::new(Operation::Create, Effect::Fail(ENOSPC)));
+    // The WAL would refuse entry 1 a second time.
+    let first = [entry(1), Record::Released(Position { index: 1, term: 1 }, 1)];
+    assert!(!writer.write_in_place(&batch(first.into_iter().chain((2..=20).map(entry)))));
+    writer.write(vec![batch([entry(21)])]);
+    run_next_timer(&mut writer, &clock);
+    assert!(events(&writer).is_empty() && writer.shared.wal.stall.lock().is_some());
+    disk.clear_rules();
+    run_next_timer(&mut writer, &clock);
+    let [WalEvent::Persisted(first), WalEvent::Persisted(second)] = &events(&writer)[..] else {
+        panic!("expected two confirmations")
+    };
+    assert_eq!((first.bytes, second.bytes), (20_000, 1000));
+    assert_eq!(writer.wal.group(in_wal(GROUP)).unwrap().entries, 2..22);
+    assert!(writer.shared.wal.stall.lock().is_none() && writer.shared.health.restart_reason().is_none());
+}
+
+#[test]
+fn a_failed_sync_confirms_nothing_and_needs_a_restart() {
+    let (mut writer, _, disk) = start(SyncPolicy::BeforeAck);
+    disk.inject(Rule::new(Operation::Sync, Effect::Fail(ENOSPC)).once());
+    writer.write(vec![batch([entry(1)])]);
+    writer.write(vec![batch([entry(2)])]);
+    assert!(matches!(events(&writer)[..], [WalEvent::Failed(_)]));
+    assert!(writer.deadline().is_none() && writer.shared.health.restart_reason().is_some());
+}
+
+#[test]
+fn a_group_is_not_relocated_again_before_new_data_arrives() {
+    let (mut writer, _, _) = start(SyncPolicy::BeforeAck);
+    writer.write(vec![batch((1..=60).map(entry))]);
+    writer.write(vec![batch([Record::Relocate])]);
+    let position = writer.wal.position();
+    writer.write(vec![batch([Record::Relocate])]);
+    assert!(writer.wal.oldest_segment() > 1);
+    assert_eq!(writer.wal.position(), position);
+}
+
+#[test]
+fn the_sync_of_a_block_counts_towards_the_sync_time() {
+    let sync_micros = |is_written_ahead: bool| {
+        let (mut writer, clock, disk) = start(SyncPolicy::BeforeAck);
+        let options = FileOptions::new(1, Arc::new(Cache::new(0)));
+        let (mut store, _) = FileStore::open(disk.clone(), Path::new("/stream"), options).unwrap();
+        let payload = bytes::Bytes::from(vec![1; if is_written_ahead { 2 << 20 } else { 1 }]);
+        let message = Append {
+            sequence: 1,
+            timestamp: store::Timestamp(1),
+            subject: &payload[..1],
+            headers: b"",
+            payload: &payload[1..],
+            expiry: Expiry::MaxAge,
+        };
+        let written = Payloads::new(store.write_ahead(1, &payload, &mut [message].into_iter()));
+        let entry = Entry { index: 1, term: 1, is_membership: false, payload };
+        let record = match written {
+            Some(payloads) => Record::WrittenAhead(entry, payloads),
+            None => Record::Entry(entry),
+        };
+        assert!(clock.1.set(disk).is_ok() && writer.write_in_place(&batch([record])));
+        let stats = &writer.shared.wal;
+        assert_eq!(
+            (stats.syncs.load(Relaxed), stats.bytes_in_blocks.load(Relaxed) > 0),
+            (1, is_written_ahead)
+        );
+        stats.sync_micros.load(Relaxed)
+    };
+    // The block's file and the two directories above it.
+    assert_eq!(sync_micros(true) - sync_micros(false), 3000);
+}

@@ -1,0 +1,8 @@
+//! The protocol between JetStream servers, its transport, and this server's view of the others.
+
+pub(crate) mod api_totals;
+pub(crate) mod cluster;
+pub(crate) mod frame;
+pub(crate) mod link;
+pub(crate) mod request;
+pub mod tunnel;

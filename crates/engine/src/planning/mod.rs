@@ -1,0 +1,6 @@
+//! Decisions about streams that need no I/O: validation, placement and rebalancing.
+
+pub(crate) mod dead_letter_cycles;
+pub(crate) mod placement;
+pub(crate) mod rebalancing;
+pub(crate) mod validate;

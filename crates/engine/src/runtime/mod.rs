@@ -1,0 +1,12 @@
+//! The state that all machines share, and the paths on which input reaches them.
+
+pub(crate) mod accounts;
+pub(crate) mod advisory;
+pub(crate) mod flow_control;
+pub(crate) mod handlers;
+pub(crate) mod input;
+pub(crate) mod raft_network;
+pub(crate) mod relayed_answer;
+pub(crate) mod shards;
+pub(crate) mod shared;
+pub(crate) mod timeouts;

@@ -1,0 +1,227 @@
+//! The layout of the store directory.
+
+use std::collections::BTreeSet;
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use api::jetstream::stream::Storage as StorageType;
+use jetstream::stream::facts::Identity;
+use jetstream::stream::{OpenError, Stream};
+use multiraft::GroupId;
+use store::Timestamp;
+use store::crypt::Keyring;
+use store::disk::{self, Disk};
+use store::state_file::{self, Kind};
+use store::stream::{
+    Cache, ClosingDisk, Damage, FileOptions, FileStore, MemoryStore, PayloadReader, Recovered, References,
+    SharedDirSync, StreamStore, WriteBack,
+};
+
+use crate::base::settings::Config;
+use crate::catalogue::{Asset, Catalogue};
+
+/// The catalogue snapshot. Its content has its own version.
+pub(crate) const CATALOGUE: Kind<'static> = Kind { magic: *b"MYELNCAT", version: 1, name: "catalogue" };
+/// Holds one directory per stream, named by its group.
+pub(crate) const STREAMS: &str = "streams";
+/// Holds one `store_dir` for each stream that was set aside.
+const SET_ASIDE: &str = "set-aside";
+
+/// What the WAL knows about a stream that is being opened.
+#[derive(Debug, Clone)]
+pub(crate) struct OpenHints {
+    /// The checkpoint that is known to be durable.
+    pub(crate) confirmed: u64,
+    /// The WAL holds the stream's whole history.
+    pub(crate) is_replayed: bool,
+    pub(crate) is_replicated: bool,
+    /// The messages that stubs refer to.
+    pub(crate) referenced: References,
+}
+
+impl OpenHints {
+    pub(crate) fn empty(is_replicated: bool) -> Self {
+        Self { confirmed: 0, is_replayed: true, is_replicated, referenced: References::default() }
+    }
+}
+
+pub(crate) struct Storage {
+    pub(crate) disk: Arc<dyn Disk>,
+    pub(crate) dir: PathBuf,
+    pub(crate) cache: Arc<Cache>,
+    pub(crate) write_back: Arc<WriteBack>,
+    keyring: Option<Arc<Keyring>>,
+    block_bytes: u32,
+    large_message_bytes: usize,
+    is_clustered: bool,
+    domain: Option<Arc<str>>,
+    /// Lets streams share the syncs of their parent directory.
+    parent_syncs: Arc<SharedDirSync>,
+}
+
+impl Storage {
+    pub(crate) fn new(config: &Config, cache_bytes: usize) -> Self {
+        let (cache, write_back) = (Arc::new(Cache::new(cache_bytes)), Arc::default());
+        let disk = ClosingDisk::new(Arc::clone(&config.disk), Arc::clone(&cache), Arc::clone(&write_back));
+        Self {
+            disk: Arc::new(disk),
+            dir: config.dir.clone(),
+            cache,
+            write_back,
+            keyring: config.wal.crypt.clone(),
+            block_bytes: config.block_bytes,
+            large_message_bytes: config.large_message_bytes,
+            is_clustered: config.clustered,
+            domain: config.domain.as_deref().map(Arc::from),
+            parent_syncs: Arc::default(),
+        }
+    }
+
+    pub(crate) fn stream_dir(&self, group: GroupId) -> PathBuf {
+        self.dir.join(STREAMS).join(format!("{group}"))
+    }
+
+    pub(crate) fn payload_reader(&self, group: GroupId) -> PayloadReader {
+        PayloadReader::new(Arc::clone(&self.disk), &self.stream_dir(group), group.0)
+    }
+
+    /// The names of a stream's files; none if its directory cannot be listed.
+    pub(crate) fn stream_files(&self, group: GroupId) -> Vec<String> {
+        self.disk.list(&self.stream_dir(group)).unwrap_or_default()
+    }
+
+    /// False if the stream is known to have no directory.
+    pub(crate) fn may_have_files(&self, asset: &Asset) -> bool {
+        asset.config.storage == StorageType::File
+            && !self.disk.list(&self.stream_dir(asset.group)).is_err_and(|error| error.is_not_found())
+    }
+
+    /// The groups named in a subdirectory.
+    pub(crate) fn list_groups(&self, directory: &str) -> disk::Result<BTreeSet<GroupId>> {
+        match self.disk.list(&self.dir.join(directory)) {
+            Ok(names) => {
+                Ok(names.iter().filter_map(|name| u64::from_str_radix(name, 16).ok().map(GroupId)).collect())
+            }
+            Err(error) if error.is_not_found() => Ok(BTreeSet::new()),
+            Err(error) => Err(error),
+        }
+    }
+
+    /// Opens a stream at its last checkpoint, and returns the damage found on the way.
+    pub(crate) fn open_stream(
+        &self,
+        asset: &Asset,
+        hints: OpenHints,
+    ) -> Result<(Stream, Vec<Damage>), OpenError> {
+        let (store, recovered): (Box<dyn StreamStore>, _) = match asset.config.storage {
+            StorageType::Memory => (Box::new(MemoryStore::new()), Recovered::default()),
+            StorageType::File => {
+                let options = FileOptions {
+                    keyring: self.keyring.clone(),
+                    block_bytes: self.block_bytes,
+                    large_message_bytes: self.large_message_bytes,
+                    referenced: hints.referenced,
+                    confirmed: hints.confirmed,
+                    is_replayed: hints.is_replayed,
+                    is_replicated: hints.is_replicated,
+                    parent_sync: Arc::clone(&self.parent_syncs),
+                    write_back: Arc::clone(&self.write_back),
+                    ..FileOptions::new(asset.group.0, Arc::clone(&self.cache))
+                };
+                let dir = self.stream_dir(asset.group);
+                let (store, recovered) = FileStore::open(Arc::clone(&self.disk), &dir, options)?;
+                (Box::new(store), recovered)
+            }
+        };
+        let damage = recovered.damage.clone();
+        let mut stream = Stream::new(self.identity(asset), Arc::clone(&asset.config), store, recovered)?;
+        stream.set_replicated(hints.is_replicated);
+        Ok((stream, damage))
+    }
+
+    /// An empty stream without files, which stands in for one whose files cannot be used.
+    pub(crate) fn placeholder(&self, asset: &Asset) -> Result<Stream, OpenError> {
+        let store = Box::new(MemoryStore::new());
+        Stream::new(self.identity(asset), Arc::clone(&asset.config), store, Recovered::default())
+    }
+
+    fn identity(&self, asset: &Asset) -> Identity {
+        Identity {
+            account: Arc::clone(&asset.account),
+            name: asset.config.name.as_str().into(),
+            group: asset.group.0,
+            domain: self.domain.clone(),
+            created: Timestamp(asset.created),
+        }
+    }
+
+    /// Deletes a stream's files. The next start retries after a failure.
+    ///
+    /// In a cluster the stream may return to this server, so the deletion is synced. Otherwise a later power loss
+    /// could bring back some of the files.
+    pub(crate) fn remove_stream(&self, group: GroupId) {
+        let dir = self.stream_dir(group);
+        let must_sync = self.is_clustered && self.disk.list(&dir).is_ok();
+        if let Err(error) = if must_sync { self.wipe_stream(group) } else { self.disk.remove_dir_all(&dir) } {
+            tracing::error!("JetStream: {error}");
+        }
+    }
+
+    /// Deletes a stream's files durably, so that the group can start again from nothing.
+    pub(crate) fn wipe_stream(&self, group: GroupId) -> disk::Result<()> {
+        self.disk.remove_dir_all(&self.stream_dir(group))?;
+        self.disk.sync_dir(&self.dir.join(STREAMS))
+    }
+
+    /// Deletes a stream's checkpoint file durably.
+    pub(crate) fn remove_checkpoint(&self, group: GroupId) -> disk::Result<()> {
+        let dir = self.stream_dir(group);
+        match self.disk.remove_file(&dir.join(store::stream::CHECKPOINT)) {
+            Err(error) if !error.is_not_found() => Err(error),
+            _ => self.disk.sync_dir(&dir),
+        }
+    }
+
+    /// Moves a stream's files into a new store, which a standalone server can open. Returns its `store_dir`, or
+    /// `None` if the stream has no files.
+    pub(crate) fn set_aside(
+        &self,
+        asset: &Asset,
+        now: Timestamp,
+    ) -> Result<Option<PathBuf>, state_file::Error> {
+        let (from, name) = (self.stream_dir(asset.group), asset.group.to_string());
+        match self.disk.list(&from) {
+            Err(error) if error.is_not_found() => return Ok(None),
+            listed => listed?,
+        };
+        let store_dir = self.dir.join(SET_ASIDE).join(format!("{name}-{}", now.0));
+        let store = store_dir.join("jetstream");
+        let streams = store.join(STREAMS);
+        self.disk.create_dir_all(&streams)?;
+        let catalogue = Catalogue::of_one(asset).encode(None);
+        let path = store.join(CATALOGUE.name);
+        state_file::write(&*self.disk, &path, &CATALOGUE, &catalogue, self.keyring.as_deref())?;
+        let mut parents = store.ancestors().take_while(|dir| dir.starts_with(&self.dir));
+        parents.try_for_each(|dir| self.disk.sync_dir(dir))?;
+        self.disk.rename(&from, &streams.join(name))?;
+        self.disk.sync_dir(&streams)?;
+        self.disk.sync_dir(&self.dir.join(STREAMS))?;
+        Ok(Some(store_dir))
+    }
+
+    /// Replaces a state file atomically.
+    pub(crate) fn write_state(&self, kind: &Kind<'_>, bytes: &[u8]) -> Result<(), state_file::Error> {
+        state_file::write(&*self.disk, &self.dir.join(kind.name), kind, bytes, self.keyring.as_deref())
+    }
+
+    /// Reads a state file, and rewrites it if it is not encrypted with the current key.
+    pub(crate) fn read_state(&self, kind: &Kind<'_>) -> Result<Option<Vec<u8>>, state_file::Error> {
+        let content =
+            state_file::read(&*self.disk, &self.dir.join(kind.name), kind, self.keyring.as_deref())?;
+        let Some(content) = content else { return Ok(None) };
+        if content.is_stale {
+            self.write_state(kind, &content.bytes)?;
+        }
+        Ok(Some(content.bytes))
+    }
+}
