@@ -17,9 +17,11 @@ pub mod request;
 pub mod snapshot;
 pub mod source;
 pub mod stream;
+mod version;
 mod waiting;
 
 pub use clock::{api_time, timestamp};
 pub use outside::Outside;
 pub use request::{Request, Response, Token};
 pub use stream::{Publish, Stream};
+pub use version::{ActiveVersion, ClusterVersion};

@@ -11,6 +11,8 @@ use std::time::Duration;
 use api::jetstream::feature::Features;
 use api::jetstream::stream::Storage;
 
+use crate::version::ActiveVersion;
+
 /// Most replicas of a stream, hence the number of tiers.
 pub const REPLICAS_MAX: usize = 5;
 
@@ -41,6 +43,8 @@ pub struct Limits {
     pub server_usage: Arc<ServerUsage>,
     /// The account's usage.
     pub account_usage: Arc<AccountUsage>,
+    /// The active cluster version.
+    pub cluster_version: Arc<ActiveVersion>,
 }
 
 /// Limits of one server. `None` is no limit.

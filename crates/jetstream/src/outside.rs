@@ -3,6 +3,7 @@
 use store::Timestamp;
 
 use crate::limits::Limits;
+use crate::version::ClusterVersion;
 
 /// Time, interest, randomness and limits, as the driver sees them during one call.
 pub trait Outside {
@@ -20,6 +21,10 @@ pub trait Outside {
     /// Whether every server that may hold a replica understands the commands of this release.
     fn are_peers_current(&self) -> bool {
         true
+    }
+    /// The active cluster version. A leader proposes no command of a later one.
+    fn cluster_version(&self) -> ClusterVersion {
+        self.limits().cluster_version.get()
     }
     /// The next number of a seeded generator: for names, ids and jitter.
     fn random(&mut self) -> u64;

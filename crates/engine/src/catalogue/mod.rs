@@ -18,6 +18,7 @@ use std::sync::Arc;
 use api::jetstream::limits::Totals;
 use api::jetstream::stream::{Storage, StreamConfig};
 use bytes::Bytes;
+use jetstream::ClusterVersion;
 use multiraft::{GroupId, NodeId};
 
 use account::Account;
@@ -84,6 +85,10 @@ impl Catalogue {
             ..asset.clone()
         })));
         catalogue
+    }
+
+    pub(crate) fn cluster_version(&self) -> ClusterVersion {
+        ClusterVersion::LATEST
     }
 
     pub(crate) fn get(&self, account: &str, name: &str) -> Option<&Arc<Asset>> {

@@ -75,6 +75,7 @@ fn set_limits(shared: &Shared, entry: &AccountEntry, limits: Option<&AccountLimi
         account: limits.cloned().unwrap_or_default(),
         server_usage: Arc::clone(&shared.usage),
         account_usage: Arc::clone(&entry.usage),
+        cluster_version: Arc::clone(&shared.active_version),
     }));
 }
 

@@ -9,6 +9,7 @@ use arc_swap::ArcSwap;
 use bytes::Bytes;
 use codec::base62;
 use jetstream::limits::ServerUsage;
+use jetstream::{ActiveVersion, ClusterVersion};
 use multiraft::{GroupId, NodeId};
 use parking_lot::Mutex;
 use store::Timestamp;
@@ -80,6 +81,7 @@ pub(crate) struct Shared {
     pub(crate) storage: Arc<Storage>,
     pub(crate) directory: Directory,
     pub(crate) cluster: ArcSwap<ClusterView>,
+    pub(crate) active_version: Arc<ActiveVersion>,
     pub(crate) health: Arc<Health>,
     pub(crate) usage: Arc<ServerUsage>,
     pub(crate) memory: WorkingMemory,
@@ -136,6 +138,7 @@ impl Shared {
             settings: ArcSwap::from_pointee(settings),
             directory: Directory::default(),
             cluster: ArcSwap::default(),
+            active_version: Arc::default(),
             usage: Arc::default(),
             wal: WalStats::default(),
             counters: Counters::default(),
@@ -167,6 +170,11 @@ impl Shared {
         let timekeeper = Arc::clone(self);
         let clock = Box::new(move || timekeeper.now().wall);
         Isolated { host: Arc::clone(&self.host), clock, limits: account.limits.load_full() }
+    }
+
+    /// The active cluster version. No command, option or file format of a later one may be used.
+    pub(crate) fn cluster_version(&self) -> ClusterVersion {
+        self.active_version.get()
     }
 
     pub(crate) fn disk_state(&self) -> DiskState {

@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use api::jetstream::stream::StreamConfig;
 use bytes::Bytes;
+use jetstream::ClusterVersion;
 use jetstream::consumer::{AckSubject, Acknowledgement, Budget};
 use jetstream::effect::{Effect, Effects};
 use jetstream::facts::Identity;
@@ -59,6 +60,10 @@ impl Outside for World {
 
     fn is_congested(&self, _subject: &[u8]) -> bool {
         self.is_congested
+    }
+
+    fn cluster_version(&self) -> ClusterVersion {
+        if self.has_old_peer { ClusterVersion::V2 } else { self.limits.cluster_version.get() }
     }
 
     fn are_peers_current(&self) -> bool {
