@@ -29,6 +29,7 @@ use crate::runtime::input::{
 };
 use crate::runtime::shared::{Counters, Shared};
 use crate::storage::recovery::{self, StartError};
+use crate::storage::set_aside::{self, SetAsideCopy};
 
 /// Creates a machine on the thread that will run it.
 pub type MachineBuilder = Box<dyn FnOnce() -> Box<dyn Machine> + Send>;
@@ -61,6 +62,9 @@ impl Engine {
         let shared = Arc::new(Shared::new(host, config, settings, health));
         let (wal, recovered) =
             recovery::recover(&shared.config, &shared.storage, &*shared.host, &shared.health)?;
+        for copy in set_aside::list(&shared.storage)? {
+            shared.kept_copies.add(&shared.usage, copy);
+        }
         let accounts = Accounts::default();
         accounts.configure(&shared);
         let (for_meta, for_api) = (Arc::clone(&shared), Arc::clone(&shared));
@@ -213,6 +217,11 @@ impl Engine {
     /// Faults and recovery progress.
     pub fn health(&self) -> &Health {
         &self.shared.health
+    }
+
+    /// The copies that this server has set aside.
+    pub fn set_aside(&self) -> Vec<SetAsideCopy> {
+        self.shared.kept_copies.all()
     }
 
     /// What the local replicas use.

@@ -44,3 +44,4 @@ pub use peer::tunnel;
 pub use runtime::input::ShardView;
 pub use runtime::shared::Counters;
 pub use storage::recovery::StartError;
+pub use storage::set_aside::{SetAside, SetAsideCopy, SetAsideError};

@@ -13,7 +13,7 @@ use parking_lot::MutexGuard;
 use serde_json::{Value, json};
 use store::disk::fault::FaultDisk;
 
-use crate::cluster::{Cluster, Image, World, server_name};
+use crate::cluster::{Cluster, Contents, Image, World, server_name};
 use crate::message::{ACCOUNT, INBOX, Message};
 use crate::plant::Planted;
 use crate::random::Random;
@@ -68,7 +68,6 @@ impl Testbed {
     }
 
     /// A formed cluster that backs up continuously.
-    #[cfg(test)]
     pub(crate) fn with_backups(servers: usize, seed: u64, backups: &crate::cluster::Backups) -> Self {
         let mut cluster = Cluster::new(Random::new(seed), Planted::default());
         cluster.backups = Some(backups.clone());
@@ -265,6 +264,17 @@ impl Testbed {
     pub(crate) fn replicas(&mut self, stream: &str) -> BTreeMap<usize, Image> {
         let own = self.images(true).into_iter().filter(|image| image.config.name == stream);
         own.map(|image| (image.server, image)).collect()
+    }
+
+    /// The stream and the payloads of each copy that a server has set aside.
+    pub(crate) fn set_aside(&self, server: usize) -> Vec<(String, Vec<bytes::Bytes>)> {
+        let store = engine::SetAside::new(self.engine(server).config());
+        let read = |copy: engine::SetAsideCopy| {
+            let (stream, _) = store.open(&copy.id).unwrap_or_else(|error| panic!("{copy}: {error}"));
+            let messages = Contents::of(&stream).into_iter().flat_map(|own| own.messages.into_values());
+            (copy.stream, messages.map(|message| message.payload).collect())
+        };
+        self.engine(server).set_aside().into_iter().map(read).collect()
     }
 
     /// The server that leads a stream in the highest term. Some time passes.

@@ -9,6 +9,8 @@ use serde::{Deserialize, Serialize};
 
 /// The number of a standalone server, and of the server that founds a cluster.
 pub(crate) const FIRST_NODE: NodeId = NodeId(1);
+/// A rescue skips this many of every kind of number, because lost entries may have used them.
+pub(super) const RESCUE_GAP: u32 = 1 << 20;
 
 /// A member of one Raft group. A replica that may have forgotten a vote or an entry gets a new id.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -80,9 +82,13 @@ pub(crate) struct Assignment {
     pub(crate) origin: Option<Box<Origin>>,
     /// When the stream last restarted empty or from an older copy, in Unix nanoseconds. Mirrors then treat it as a new stream.
     pub(crate) emptied: i64,
-    /// The replicas may hold different histories. All have left the group, and the longest starts the next epoch.
+    /// The replicas may hold different histories. All have left the group, and the one with the most messages
+    /// starts the next epoch.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(crate) is_forked: bool,
+    /// The replicas whose copies from the previous epoch have no committed message that the founder's lacked.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(crate) contained: Vec<ReplicaId>,
     /// Evacuated servers for which the stream has no replacement yet. It does not return to them by itself.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(crate) evacuated: Vec<NodeId>,
@@ -115,6 +121,7 @@ impl Assignment {
             origin: None,
             emptied: 0,
             is_forked: false,
+            contained: Vec::new(),
             evacuated: Vec::new(),
             vacated: Vec::new(),
             requested_tags: Vec::new(),
@@ -149,6 +156,11 @@ impl Assignment {
     /// Whether the group has exactly one member and is not changing.
     pub(crate) fn is_sole(&self) -> bool {
         self.is_settled && self.replicas.len() == 1
+    }
+
+    /// Whether a rescue of the catalogue or a fork has skipped versions since this one, which may be among them.
+    pub(crate) fn has_skipped_since(&self, version: u64) -> bool {
+        u64::from(self.version).abs_diff(version) > u64::from(RESCUE_GAP / 2)
     }
 
     fn next(&self) -> Self {
@@ -206,7 +218,7 @@ impl Assignment {
     pub(crate) fn refound(&self, survivor: NodeId) -> Self {
         let mut next = self.fence();
         next.founders = vec![ReplicaId::new(survivor, next.version)];
-        Self { epoch: next.version, rescue: Rescue::No, is_forked: false, ..next }
+        Self { epoch: next.version, rescue: Rescue::No, is_forked: false, contained: Vec::new(), ..next }
     }
 }
 

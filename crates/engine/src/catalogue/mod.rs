@@ -22,6 +22,7 @@ use jetstream::ClusterVersion;
 use multiraft::{GroupId, NodeId};
 
 use account::Account;
+use assignment::RESCUE_GAP;
 pub(crate) use assignment::{Assignment, FIRST_NODE, Origin, ReplicaId, Rescue};
 use format::Snapshot;
 pub(crate) use format::{Asset, Command, DecodeError, RaftState, standalone};
@@ -30,8 +31,6 @@ pub(crate) use servers::{Amnesia, META_VOTERS_MAX, Profile, Ranking, Server, Ser
 
 pub(crate) const META_GROUP: GroupId = GroupId(1);
 const FIRST_STREAM_GROUP: GroupId = GroupId(16);
-/// A rescue skips this many of every kind of number, because lost entries may have used them.
-const RESCUE_GAP: u32 = 1 << 20;
 /// The protocol version that added [`Command::RankServers`].
 pub(crate) const RANKING_VERSION: u8 = 3;
 /// The protocol version that added [`Amnesia::is_forked`].
@@ -293,7 +292,7 @@ impl Catalogue {
         self.skip_numbers();
         let hosted = self.all().filter(|asset| asset.assignment.replica_on(node).is_some());
         for old in hosted.cloned().collect::<Vec<_>>() {
-            let mut asset = skip_versions(&old);
+            let mut asset = skip_versions(&old, Rescue::IfMajorityLost);
             let is_forked = asset.assignment.replicas.len() > 1;
             asset.assignment = Arc::new(Assignment { is_forked, ..asset.assignment.fence() });
             self.put(Arc::new(asset));
@@ -309,15 +308,16 @@ impl Catalogue {
         self.servers.last_node.0 += RESCUE_GAP;
     }
 
-    /// Makes this copy the start of a new meta group, after the old one has lost its majority.
-    pub(crate) fn rescue(&mut self) {
+    /// Makes this copy the start of a new meta group, after the old one has lost its majority. `streams` applies
+    /// to the streams that have lost theirs.
+    pub(crate) fn rescue(&mut self, streams: Rescue) {
         self.skip_numbers();
         self.servers.ranking = Ranking::default();
         for server in &mut self.servers.list {
             server.meta_replica = ReplicaId::new(server.node, self.servers.version);
         }
         for old in self.all().cloned().collect::<Vec<_>>() {
-            self.put(Arc::new(skip_versions(&old)));
+            self.put(Arc::new(skip_versions(&old, streams)));
         }
     }
 
@@ -382,12 +382,12 @@ impl Catalogue {
     }
 }
 
-/// Skips the versions of a stream that lost entries may have used, and lets it continue from its best replica.
-fn skip_versions(old: &Asset) -> Asset {
+/// Skips the versions of a stream that lost entries may have used.
+fn skip_versions(old: &Asset, rescue: Rescue) -> Asset {
     let assignment = Arc::new(Assignment {
         version: old.assignment.version + RESCUE_GAP,
         is_settled: false,
-        rescue: Rescue::IfMajorityLost,
+        rescue,
         ..Assignment::clone(&old.assignment)
     });
     Asset { assignment, config_version: old.config_version + u64::from(RESCUE_GAP), ..old.clone() }

@@ -184,6 +184,16 @@ impl Servers {
         self.get(node).is_some_and(Server::is_active)
     }
 
+    pub(crate) fn is_replaced(&self, node: NodeId) -> bool {
+        self.get(node).is_some_and(|server| server.state == ServerState::Replaced)
+    }
+
+    /// Whether the server has taken the name of an older store, which may yet return.
+    pub(crate) fn is_replacement(&self, server: &Server) -> bool {
+        let mut older = self.iter().filter(|other| other.node < server.node);
+        older.any(|other| other.state == ServerState::Replaced && other.profile.name == server.profile.name)
+    }
+
     /// The server's cluster. One without a name is in the cluster that founded the meta group.
     pub(crate) fn cluster_of<'a>(&'a self, server: &'a Server) -> &'a str {
         let hubs = self.active().filter(|own| !own.profile.is_extension);

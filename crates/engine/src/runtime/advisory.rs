@@ -12,6 +12,7 @@ use crate::base::health::{Fault, Report};
 use crate::base::host::Outgoing;
 use crate::base::message::Outbound;
 use crate::runtime::shared::Shared;
+use crate::storage::set_aside::SetAsideCopy;
 
 /// Publishes on `$JS.EVENT.<subject>`.
 pub(crate) fn publish<T: Kind + Serialize>(
@@ -140,6 +141,23 @@ pub(crate) fn fault(shared: &Shared, outgoing: &mut Outgoing, report: Report) {
     if is_full {
         out_of_space(shared, outgoing, &report.stream);
     }
+}
+
+/// Tells the stream's account and the system account about a copy that was set aside.
+pub(crate) fn set_aside(shared: &Shared, outgoing: &mut Outgoing, copy: SetAsideCopy) {
+    let subject = format!("ADVISORY.STREAM.SET_ASIDE.{}", copy.stream);
+    let body = advisory::StorageFault {
+        server: shared.config.server_name.clone(),
+        account: copy.account.clone(),
+        stream: copy.stream,
+        file: copy.id,
+        first_seq: 0,
+        last_seq: 0,
+        reason: copy.reason,
+        domain: shared.domain(),
+    };
+    publish(shared, outgoing, &copy.account, &subject, body.clone());
+    publish_system(shared, outgoing, &subject, body);
 }
 
 /// Announces that the volume is full, once per run. `stream` is empty if no stream has failed.

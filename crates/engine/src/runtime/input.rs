@@ -1,7 +1,6 @@
 //! The inputs of the machines.
 
 use std::any::Any;
-use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -13,8 +12,7 @@ use api::jetstream::stream::{Placement, StreamConfig, StreamInfo};
 use bytes::Bytes;
 use jetstream::{Request, Response, Stream};
 use multiraft::{Entry, GroupId, NodeId, Ticket};
-use store::disk::{self, Failure};
-use store::state_file;
+use store::disk::Failure;
 use store::stream::{CheckpointDone, Error as StoreError};
 
 use crate::base::host::{Now, Outgoing};
@@ -28,6 +26,7 @@ use crate::peer::cluster::GroupStatus;
 use crate::peer::frame::{BackupFrame, Flow, Hello, MetaFrame, StreamFrame, Survey};
 use crate::peer::link::Link;
 use crate::peer::request::ApiRequest;
+use crate::storage::discard::{Discarded, Evidence};
 use crate::storage::draft::Draft;
 use crate::storage::layout::Storage;
 use crate::storage::raft_log::GroupLog;
@@ -121,12 +120,8 @@ pub(crate) enum StreamInput {
     Assign(Box<Assign>),
     /// The answer to a `Record::Reload`.
     Reopen(Box<GroupLog>),
-    /// Delete the local replica. `is_deleted` is false if the stream lives on elsewhere.
-    Destroy {
-        is_deleted: bool,
-    },
-    /// Close the local replica and move its data to a store of its own. Repeated until `MetaInput::SetAside`.
-    SetAside(Arc<Asset>),
+    /// Close the local replica, and delete its files or set them aside.
+    Depart(Departure),
     JobDone(Box<JobResult>),
     /// The WAL has confirmed a write that the replica made on another shard.
     Persisted(Ticket),
@@ -135,15 +130,21 @@ pub(crate) enum StreamInput {
     Frame(NodeId, Box<StreamFrame>, Bytes),
 }
 
+/// Why a replica leaves this server.
+pub(crate) enum Departure {
+    /// The catalogue alone decides what happens to its files.
+    Judged(Evidence),
+    /// The stream has settled on other servers; see [`Evidence::after_move`].
+    Moved { asset: Arc<Asset>, has_forked: bool },
+}
+
 /// The end of a replica's background job.
 pub(crate) enum JobResult {
     Checkpoint(Result<CheckpointDone, StoreError>),
-    /// The deletion of its files.
-    Deletion(disk::Result<()>),
+    /// Its files were deleted or set aside.
+    Discard(Evidence, Discarded),
     /// The opening of its files, which may have panicked.
     Opening(Box<Assign>, std::thread::Result<Box<Loaded>>),
-    /// The move of its files to a store of their own. It has the directory, unless there were no files.
-    SetAside(Arc<Asset>, Result<Option<PathBuf>, state_file::Error>),
 }
 
 /// Tells a shard what the catalogue says about a stream that has, or should have, a local replica.

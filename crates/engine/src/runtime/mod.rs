@@ -5,6 +5,7 @@ pub(crate) mod advisory;
 pub(crate) mod flow_control;
 pub(crate) mod handlers;
 pub(crate) mod input;
+pub(crate) mod kept_copies;
 pub(crate) mod raft_network;
 pub(crate) mod relayed_answer;
 pub(crate) mod shards;

@@ -34,8 +34,10 @@ use crate::peer::frame::{self, ApiFrame, Body, Header, LinkFrame, StreamFrame};
 use crate::peer::link::Links;
 use crate::peer::request::{ApiRequest, Quota, Stage};
 use crate::runtime::input::{ApiInput, BackupInput, LinkInput, MetaInput, ShardInput, StreamInput, WalEvent};
+use crate::runtime::kept_copies::KeptCopies;
 use crate::runtime::relayed_answer::RelayedAnswer;
 use crate::runtime::shards::Shards;
+use crate::storage::discard::{Discarded, Evidence, discard};
 use crate::storage::draft::Isolated;
 use crate::storage::layout::Storage;
 
@@ -82,6 +84,7 @@ pub(crate) struct Shared {
     pub(crate) directory: Directory,
     pub(crate) cluster: ArcSwap<ClusterView>,
     pub(crate) active_version: Arc<ActiveVersion>,
+    pub(crate) kept_copies: KeptCopies,
     pub(crate) health: Arc<Health>,
     pub(crate) usage: Arc<ServerUsage>,
     pub(crate) memory: WorkingMemory,
@@ -156,6 +159,7 @@ impl Shared {
             host,
             config,
             health,
+            kept_copies: KeptCopies::default(),
             memory,
         }
     }
@@ -163,6 +167,17 @@ impl Shared {
     /// The time, with a steady wall clock.
     pub(crate) fn now(&self) -> Now {
         self.clock.advance(self.host.now())
+    }
+
+    /// Deletes the files of a closed replica or sets them aside, and logs the outcome.
+    pub(crate) fn discard(&self, group: GroupId, evidence: &Evidence) -> Discarded {
+        let result = discard(&self.storage, group, evidence, self.now().wall);
+        match &result {
+            Ok(Some(copy)) => self.kept_copies.add(&self.usage, copy.clone()),
+            Ok(None) => {}
+            Err(error) => tracing::error!("JetStream: {error}"),
+        }
+        result
     }
 
     /// The surroundings for a draft of this account.

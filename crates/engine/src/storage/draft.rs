@@ -18,9 +18,11 @@ use jetstream::{Outside, Stream};
 use multiraft::GroupId;
 use store::Timestamp;
 use store::disk::{self, Open};
+use store::state_file;
 
 use crate::base::host::Host;
 use crate::catalogue::Asset;
+use crate::storage::discard::{Evidence, discard};
 use crate::storage::layout::{OpenHints, Storage};
 
 /// Archive bytes between checkpoints, which bound memory and open files.
@@ -154,7 +156,7 @@ impl Drop for Draft {
         let group = self.asset.group;
         if self.is_durable()
             && !self.is_proposed
-            && let Err(error) = self.storage.wipe_stream(group).and_then(|()| unmark(&self.storage, group))
+            && let Err(error) = remove(&self.storage, group)
         {
             tracing::error!("JetStream: {error}");
         }
@@ -184,14 +186,20 @@ fn unmark(storage: &Storage, group: GroupId) -> disk::Result<()> {
     storage.disk.sync_dir(&storage.dir.join(MARKERS))
 }
 
+fn remove(storage: &Storage, group: GroupId) -> Result<(), state_file::Error> {
+    discard(storage, group, &Evidence::NothingAcknowledged, Timestamp(0))?;
+    Ok(unmark(storage, group)?)
+}
+
 /// Removes the markers of interrupted restores, and their files unless `keep` says otherwise.
-pub(crate) fn clean_up(storage: &Storage, keep: impl Fn(GroupId) -> bool) -> disk::Result<()> {
+pub(crate) fn clean_up(storage: &Storage, keep: impl Fn(GroupId) -> bool) -> Result<(), state_file::Error> {
     for group in storage.list_groups(MARKERS)? {
         if !keep(group) {
             tracing::info!("JetStream is removing the files of an interrupted restore: {group}");
-            storage.wipe_stream(group)?;
+            remove(storage, group)?;
+        } else {
+            unmark(storage, group)?;
         }
-        unmark(storage, group)?;
     }
     Ok(())
 }

@@ -18,14 +18,12 @@ use store::stream::{
 };
 
 use crate::base::settings::Config;
-use crate::catalogue::{Asset, Catalogue};
+use crate::catalogue::Asset;
 
 /// The catalogue snapshot. Its content has its own version.
 pub(crate) const CATALOGUE: Kind<'static> = Kind { magic: *b"MYELNCAT", version: 1, name: "catalogue" };
 /// Holds one directory per stream, named by its group.
 pub(crate) const STREAMS: &str = "streams";
-/// Holds one `store_dir` for each stream that was set aside.
-const SET_ASIDE: &str = "set-aside";
 
 /// What the WAL knows about a stream that is being opened.
 #[derive(Debug, Clone)]
@@ -45,6 +43,7 @@ impl OpenHints {
     }
 }
 
+#[derive(Clone)]
 pub(crate) struct Storage {
     pub(crate) disk: Arc<dyn Disk>,
     pub(crate) dir: PathBuf,
@@ -53,7 +52,7 @@ pub(crate) struct Storage {
     keyring: Option<Arc<Keyring>>,
     block_bytes: u32,
     large_message_bytes: usize,
-    is_clustered: bool,
+    pub(super) is_clustered: bool,
     domain: Option<Arc<str>>,
     /// Lets streams share the syncs of their parent directory.
     parent_syncs: Arc<SharedDirSync>,
@@ -75,6 +74,11 @@ impl Storage {
             domain: config.domain.as_deref().map(Arc::from),
             parent_syncs: Arc::default(),
         }
+    }
+
+    /// Another store on the same disk, with the same keys.
+    pub(super) fn at(&self, dir: PathBuf) -> Self {
+        Self { dir, parent_syncs: Arc::default(), ..self.clone() }
     }
 
     pub(crate) fn stream_dir(&self, group: GroupId) -> PathBuf {
@@ -155,24 +159,6 @@ impl Storage {
         }
     }
 
-    /// Deletes a stream's files. The next start retries after a failure.
-    ///
-    /// In a cluster the stream may return to this server, so the deletion is synced. Otherwise a later power loss
-    /// could bring back some of the files.
-    pub(crate) fn remove_stream(&self, group: GroupId) {
-        let dir = self.stream_dir(group);
-        let must_sync = self.is_clustered && self.disk.list(&dir).is_ok();
-        if let Err(error) = if must_sync { self.wipe_stream(group) } else { self.disk.remove_dir_all(&dir) } {
-            tracing::error!("JetStream: {error}");
-        }
-    }
-
-    /// Deletes a stream's files durably, so that the group can start again from nothing.
-    pub(crate) fn wipe_stream(&self, group: GroupId) -> disk::Result<()> {
-        self.disk.remove_dir_all(&self.stream_dir(group))?;
-        self.disk.sync_dir(&self.dir.join(STREAMS))
-    }
-
     /// Deletes a stream's checkpoint file durably.
     pub(crate) fn remove_checkpoint(&self, group: GroupId) -> disk::Result<()> {
         let dir = self.stream_dir(group);
@@ -182,43 +168,22 @@ impl Storage {
         }
     }
 
-    /// Moves a stream's files into a new store, which a standalone server can open. Returns its `store_dir`, or
-    /// `None` if the stream has no files.
-    pub(crate) fn set_aside(
-        &self,
-        asset: &Asset,
-        now: Timestamp,
-    ) -> Result<Option<PathBuf>, state_file::Error> {
-        let (from, name) = (self.stream_dir(asset.group), asset.group.to_string());
-        match self.disk.list(&from) {
-            Err(error) if error.is_not_found() => return Ok(None),
-            listed => listed?,
-        };
-        let store_dir = self.dir.join(SET_ASIDE).join(format!("{name}-{}", now.0));
-        let store = store_dir.join("jetstream");
-        let streams = store.join(STREAMS);
-        self.disk.create_dir_all(&streams)?;
-        let catalogue = Catalogue::of_one(asset).encode(None);
-        let path = store.join(CATALOGUE.name);
-        state_file::write(&*self.disk, &path, &CATALOGUE, &catalogue, self.keyring.as_deref())?;
-        let mut parents = store.ancestors().take_while(|dir| dir.starts_with(&self.dir));
-        parents.try_for_each(|dir| self.disk.sync_dir(dir))?;
-        self.disk.rename(&from, &streams.join(name))?;
-        self.disk.sync_dir(&streams)?;
-        self.disk.sync_dir(&self.dir.join(STREAMS))?;
-        Ok(Some(store_dir))
-    }
-
     /// Replaces a state file atomically.
     pub(crate) fn write_state(&self, kind: &Kind<'_>, bytes: &[u8]) -> Result<(), state_file::Error> {
         state_file::write(&*self.disk, &self.dir.join(kind.name), kind, bytes, self.keyring.as_deref())
     }
 
+    /// Reads a state file without changing it.
+    pub(super) fn peek_state(
+        &self,
+        kind: &Kind<'_>,
+    ) -> Result<Option<state_file::Content>, state_file::Error> {
+        state_file::read(&*self.disk, &self.dir.join(kind.name), kind, self.keyring.as_deref())
+    }
+
     /// Reads a state file, and rewrites it if it is not encrypted with the current key.
     pub(crate) fn read_state(&self, kind: &Kind<'_>) -> Result<Option<Vec<u8>>, state_file::Error> {
-        let content =
-            state_file::read(&*self.disk, &self.dir.join(kind.name), kind, self.keyring.as_deref())?;
-        let Some(content) = content else { return Ok(None) };
+        let Some(content) = self.peek_state(kind)? else { return Ok(None) };
         if content.is_stale {
             self.write_state(kind, &content.bytes)?;
         }

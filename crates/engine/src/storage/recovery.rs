@@ -27,6 +27,9 @@ pub enum StartError {
     /// A file operation failed.
     #[error("JetStream storage: {0}")]
     Disk(#[from] store::disk::Error),
+    /// The files of an interrupted restore cannot be removed.
+    #[error("JetStream storage: {0}")]
+    Restore(#[source] store::state_file::Error),
     /// The WAL cannot be opened.
     #[error("JetStream WAL in {}: {source}", path.display())]
     Log {
@@ -128,7 +131,8 @@ pub(crate) fn recover(
     }
     let is_recorded = identity.cluster != 0 && identity.save(storage).is_ok();
     // In a cluster, a restore's creation may still commit. Its files go once the catalogue is current.
-    draft::clean_up(storage, |group| has_peers || catalogue.group(group).is_some())?;
+    draft::clean_up(storage, |group| has_peers || catalogue.group(group).is_some())
+        .map_err(StartError::Restore)?;
     let directories = storage.list_groups(STREAMS)?;
     if !has_peers {
         damage.extend(quarantine(storage, &mut catalogue, &directories, &groups));

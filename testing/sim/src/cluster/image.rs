@@ -92,7 +92,7 @@ impl std::fmt::Display for Image {
 }
 
 impl Contents {
-    pub(super) fn of(stream: &Stream) -> Option<Self> {
+    pub(crate) fn of(stream: &Stream) -> Option<Self> {
         let (mut messages, mut next) = (BTreeMap::new(), 0);
         while let Some(message) = stream.store().next(&Filter::All, next).ok()? {
             next = message.sequence + 1;

@@ -6,7 +6,7 @@ use serde_json::json;
 use store::disk::fault::FaultDisk;
 
 use super::testbed::Testbed;
-use crate::message::ACCOUNT;
+use crate::message::{ACCOUNT, SYSTEM_ACCOUNT};
 use crate::time::SECOND;
 
 /// Stopped servers with a stream on all of them, the cluster's id, and the disks that the first `wiped` have lost.
@@ -31,16 +31,30 @@ fn assert_whole(bed: &mut Testbed, servers: usize, id: u64) {
     assert_eq!(Vec::from_iter(copies), vec![1; servers]);
 }
 
+/// Follows the advice of the last server, which has its store.
+fn rescue(bed: &mut Testbed) {
+    let via = bed.cluster.servers.len() - 1;
+    let view = bed.engine(via).cluster();
+    assert_eq!(view.meta_leader, None);
+    assert!(view.problems[0].contains("request $JS.API.META.RESCUE"), "{:?}", view.problems);
+    bed.api(via, SYSTEM_ACCOUNT, "META.RESCUE", json!({"quorum_needed": 1}));
+    bed.run_for(15 * SECOND);
+}
+
 #[test]
-fn empty_servers_wait_for_the_last_one_and_continue_from_the_remaining_stores() {
-    for (servers, wiped) in [(2, 1), (3, 2), (5, 3), (5, 4)] {
+fn the_remaining_stores_continue_by_themselves_only_if_they_are_half() {
+    for (servers, wiped) in [(2, 1), (4, 2), (3, 2), (5, 3), (5, 4)] {
         let (mut bed, id, _) = stopped(servers, wiped);
         (0..servers - 1).for_each(|server| bed.start(server));
         bed.run_for(30 * SECOND);
         assert_eq!(bed.api(0, ACCOUNT, "STREAM.CREATE.T", json!({"name": "T"}))["error"]["err_code"], 10008);
         bed.start(servers - 1);
         bed.run_for(15 * SECOND);
+        if 2 * wiped > servers {
+            rescue(&mut bed);
+        }
         assert_whole(&mut bed, servers, id);
+        assert!((0..servers).all(|server| bed.set_aside(server).is_empty()), "no copy has other messages");
     }
 }
 
@@ -65,6 +79,7 @@ fn the_real_stores_can_return_one_at_a_time_after_the_rescue() {
     let (mut bed, id, disks) = stopped(3, 2);
     (0..3).for_each(|server| bed.start(server));
     bed.run_for(15 * SECOND);
+    rescue(&mut bed);
     for (server, disk) in disks.into_iter().enumerate() {
         bed.kill(server);
         bed.cluster.servers[server].disk = disk;
@@ -72,4 +87,27 @@ fn the_real_stores_can_return_one_at_a_time_after_the_rescue() {
         bed.run_for(15 * SECOND);
     }
     assert_whole(&mut bed, 3, id);
+}
+
+#[test]
+fn a_stream_waits_for_its_missing_majority_and_continues_when_one_store_returns() {
+    let mut bed = Testbed::new(5);
+    bed.create_stream("S", 3, json!({}));
+    let [behind, first, second] = Vec::from_iter(bed.replicas("S").into_keys())[..] else { panic!() };
+    bed.move_leader("S", first);
+    bed.stop(behind);
+    let ticket = bed.publish(first, "S", 1);
+    assert_eq!(bed.wait(ticket)["seq"], 1);
+    let [volume, _] = [first, second].map(|server| bed.wipe(server));
+    [behind, first, second].into_iter().for_each(|server| bed.start(server));
+    bed.run_for(20 * SECOND);
+    let view = bed.engine(bed.meta_leader(behind).unwrap()).cluster();
+    assert!(view.problems[0].contains("request $JS.API.STREAM.RESCUE.S "), "{:?}", view.problems);
+
+    bed.kill(first);
+    bed.cluster.servers[first].disk = volume;
+    bed.start(first);
+    bed.run_for(20 * SECOND);
+    assert_eq!(Vec::from_iter(bed.replicas("S").into_values().map(|image| image.messages)), [1; 3]);
+    assert!((0..5).all(|server| bed.engine(server).cluster().problems.is_empty()));
 }

@@ -336,7 +336,8 @@ impl Planner<'_> {
         let replicas = asset.assignment.replicas.iter().map(|id| id.node());
         let online: Vec<NodeId> = replicas.filter(|node| self.view.is_online(*node)).collect();
         // The new replicas of an unfinished move may be empty, and must not replace the only copies.
-        let origin = asset.assignment.origin.as_deref();
+        let origin =
+            asset.assignment.origin.as_deref().filter(|_| online.len() < asset.assignment.replicas.len());
         if !online.iter().any(|node| origin.is_none_or(|origin| origin.nodes.contains(node))) {
             return Err(ErrorCode::STREAM_OFFLINE.into());
         }

@@ -6,6 +6,7 @@
 use std::time::Duration;
 
 use api::jetstream::stream::Storage;
+use jetstream::ClusterVersion;
 use multiraft::NodeId;
 use store::Timestamp;
 use store::stream::Damage;
@@ -21,12 +22,15 @@ use crate::runtime::advisory;
 
 /// How long a memory stream with an intact copy waits for an offline replica, which may have more messages.
 const INTACT_COPY_WAIT: Duration = Duration::from_secs(10);
-/// How long it waits without an intact copy. A stream with two histories waits as long.
+/// How long it waits without an intact copy.
 const LAST_COPY_WAIT: Duration = Duration::from_secs(30);
 /// How long streams wait for a server that was offline when it was removed.
 const DEAD_SERVER_WAIT: Duration = Duration::from_secs(3);
 /// How long they wait for one that went offline afterwards. It may be restarting while its streams move away.
 const LEAVING_SERVER_WAIT: Duration = Duration::from_secs(60);
+
+/// Waiting streams that the health check names.
+const PROBLEMS_MAX: usize = 16;
 
 /// The state of a leaderless stream's replicas.
 #[derive(Default)]
@@ -36,6 +40,8 @@ struct Census<'a> {
     offline: Vec<(ReplicaId, Duration)>,
     /// For each replica on a removed, offline server: whether the wait for it is over.
     removed: Vec<bool>,
+    /// The servers of voters whose stores were replaced, and may return.
+    missing: Vec<NodeId>,
 }
 
 impl<'a> Census<'a> {
@@ -56,6 +62,11 @@ impl<'a> Census<'a> {
                 (_, None) => census.reports.push((id, leader.stranded.get(asset, id)?)),
             }
         }
+        let voters = voter_sets(&census.reports).iter().flatten().map(|id| id.node());
+        let origin = asset.assignment.origin.iter().flat_map(|origin| origin.nodes.iter().copied());
+        census
+            .missing
+            .extend(voters.chain(origin).filter(|node| leader.overlay().servers.is_replaced(*node)));
         Some(census)
     }
 
@@ -82,15 +93,17 @@ impl<'a> Census<'a> {
             let has_intact_copy = self.reports.iter().any(|(_, survivor)| survivor.is_intact);
             Some(if has_intact_copy { INTACT_COPY_WAIT } else { LAST_COPY_WAIT })
         };
-        (asset.config.storage == Storage::Memory || assignment.is_forked)
+        asset.config.storage == Storage::Memory
             && voter_sets.iter().chain([&assignment.replicas]).all(lacks_majority)
             && wait.is_some_and(|wait| shortest >= wait)
     }
 
     fn allowed(&self, asset: &Asset) -> Rescue {
         let is_given_up = self.removed.iter().all(|is_over| *is_over);
+        // A stream that stays on one server continues from the missing store if that returns.
+        let awaits_store = !self.missing.is_empty() && asset.assignment.replicas.len() > 1;
         let may_lose = asset.config.storage == Storage::Memory
-            || is_given_up && (asset.config.num_replicas <= 1 || !self.removed.is_empty());
+            || is_given_up && !awaits_store && (asset.config.num_replicas <= 1 || !self.removed.is_empty());
         match asset.assignment.rescue {
             Rescue::No if may_lose => Rescue::IfMajorityLost,
             rescue => rescue,
@@ -104,18 +117,22 @@ pub(super) fn refound(leader: &Leader, cx: &mut Context, asset: &Asset) -> Optio
     let census = census.filter(|census| census.may_skip_offline(asset))?;
     let is_forked = asset.assignment.is_forked;
     let (id, survivor) = if is_forked {
-        // The terms of two histories cannot be compared.
-        let length = |survivor: &Survivor| survivor.log.map(|(epoch, term, index)| (epoch, index, term));
-        census.reports.iter().copied().max_by_key(|(_, survivor)| length(survivor))?
+        choose_history(&census.reports)?
     } else {
         choose_survivor(&census.reports, census.allowed(asset))?
     };
     let mut next = asset.assignment.refound(id.node());
+    if cx.shared.cluster_version() >= ClusterVersion::V4 {
+        let contained = census.reports.iter().filter(|(_, other)| contains(survivor, other, is_forked));
+        next.contained = contained.filter_map(|(id, _)| next.replica_on(id.node())).collect();
+    }
     let server = cx.shared.cluster.load().server_name(id.node()).to_owned();
     let (outcome, is_new_history) = match survivor.log {
         None => ("restarts empty".to_owned(), true),
         Some((epoch, ..)) if epoch < asset.assignment.epoch => (
-            format!("continues from an older copy on server {server:?}; messages stored since then are lost"),
+            format!(
+                "continues from an older copy on server {server:?}; it lacks the messages stored since then"
+            ),
             true,
         ),
         // A memory replica without its id has restarted, and has only the messages from after that.
@@ -128,7 +145,7 @@ pub(super) fn refound(leader: &Leader, cx: &mut Context, asset: &Asset) -> Optio
         next.emptied = cx.now.wall.0;
     }
     let cause = if is_forked {
-        "an old copy of a store may have split its history, of which the shorter part is lost; it"
+        "an old copy of a store may have split its history, of which the shorter part is set aside; it"
     } else {
         "it has permanently lost its quorum, and"
     };
@@ -137,6 +154,34 @@ pub(super) fn refound(leader: &Leader, cx: &mut Context, asset: &Asset) -> Optio
     tracing::warn!("{report}");
     advisory::fault(&cx.shared, &mut *cx.outgoing, report);
     Some(next)
+}
+
+/// Names the file streams that will not get a leader until an administrator acts.
+pub(super) fn problems(leader: &Leader, cx: &Context) -> Vec<String> {
+    let describe = |asset: &Asset| {
+        let census = Census::take(leader, asset, cx.now.wall)?;
+        let awaited = if asset.assignment.is_forked {
+            let (id, _) = census.offline.first()?;
+            format!("start server {:?}", cx.shared.cluster.load().server_name(id.node()))
+        } else if census.offline.is_empty()
+            && census.removed.iter().all(|is_over| *is_over)
+            && census.allowed(asset) == Rescue::No
+            && !can_elect(&census.reports)
+            && choose_survivor(&census.reports, Rescue::No).is_none()
+        {
+            "start its servers with their newest stores".to_owned()
+        } else {
+            return None;
+        };
+        let (account, name) = (&asset.account, &asset.config.name);
+        Some(format!(
+            "stream '{account} > {name}' waits for a copy that may have more messages; {awaited}. Only if that is \
+             impossible, request $JS.API.STREAM.RESCUE.{name} in its account, which can lose acknowledged messages"
+        ))
+    };
+    let stranded = leader.stranded.groups().filter_map(|group| leader.overlay().group(group));
+    let waiting = stranded.filter(|own| own.config.storage == Storage::File && !own.assignment.is_settled);
+    waiting.filter_map(|asset| describe(asset)).take(PROBLEMS_MAX).collect()
 }
 
 /// Gives the unreplicated memory streams of a restarted server a new epoch, if they ever had other replicas.
@@ -163,31 +208,60 @@ fn voter_sets<'a>(reports: &[(ReplicaId, &'a Survivor)]) -> &'a [Vec<ReplicaId>]
     members.max_by_key(|survivor| survivor.membership_index).map_or(&[], |own| &own.voters)
 }
 
+/// Whether enough of `ids` are in each voter set. `is_enough` compares twice their number with the size of the set.
+fn has_share(
+    reports: &[(ReplicaId, &Survivor)],
+    ids: impl Iterator<Item = ReplicaId> + Clone,
+    is_enough: fn(&usize, &usize) -> bool,
+) -> bool {
+    let (sets, count) =
+        (voter_sets(reports), |set: &[ReplicaId]| ids.clone().filter(|id| set.contains(id)).count());
+    !sets.is_empty() && sets.iter().all(|set| is_enough(&(2 * count(set)), &set.len()))
+}
+
+fn can_elect(reports: &[(ReplicaId, &Survivor)]) -> bool {
+    has_share(reports, reports.iter().map(|(id, _)| *id), usize::gt)
+}
+
 /// The replica that a new epoch starts from, or `None` if the group has to wait.
 fn choose_survivor<'a>(
     reports: &[(ReplicaId, &'a Survivor)],
     allowed: Rescue,
 ) -> Option<(ReplicaId, &'a Survivor)> {
-    let voter_sets = voter_sets(reports);
-    let has_share = |counts: fn(&Survivor) -> bool, is_enough: fn(usize, usize) -> bool| {
-        let count = |voters: &[ReplicaId]| {
-            reports.iter().filter(|(id, own)| voters.contains(id) && counts(own)).count()
-        };
-        !voter_sets.is_empty() && voter_sets.iter().all(|voters| is_enough(count(voters), voters.len()))
-    };
-    let is_majority = |count, voters| 2 * count > voters;
-    let can_elect = has_share(|_| true, is_majority);
+    let intact_id = |(id, own): &(ReplicaId, &Survivor)| own.is_intact.then_some(*id).or(own.former_id);
     // Half of the voters are no majority, but they share a member with every majority.
-    let is_lossless = has_share(|own| own.is_intact, |count, voters| 2 * count >= voters);
+    let is_lossless = has_share(reports, reports.iter().filter_map(intact_id), usize::ge);
+    let sound = reports.iter().filter(|(_, own)| own.is_sound).map(|(id, _)| *id);
     let may_refound = match allowed {
-        Rescue::No => !can_elect && is_lossless,
-        Rescue::IfMajorityLost => !can_elect,
+        Rescue::No => !can_elect(reports) && is_lossless,
+        Rescue::IfMajorityLost => !can_elect(reports),
         // The reports may date from an election that has ended since.
-        Rescue::Forced => !has_share(|own| own.is_sound, is_majority),
+        Rescue::Forced => !has_share(reports, sound, usize::gt),
     };
     let candidates =
-        reports.iter().filter(|(_, survivor)| may_refound && (survivor.is_intact || !is_lossless));
+        reports.iter().filter(|report| may_refound && (intact_id(report).is_some() || !is_lossless));
     candidates.max_by_key(|(_, survivor)| (survivor.log, survivor.is_intact)).copied()
+}
+
+/// The replica of a forked stream that has stored the most messages. The terms of two histories cannot be compared,
+/// and consumers lengthen a log too, so its length decides only a tie, or beside a release that reports nothing else.
+fn choose_history<'a>(reports: &[(ReplicaId, &'a Survivor)]) -> Option<(ReplicaId, &'a Survivor)> {
+    let are_counted = reports.iter().all(|(_, own)| own.log.is_none() || own.last_message.is_some());
+    reports.iter().copied().max_by_key(|(_, own)| {
+        let sequence = own.last_message.filter(|_| are_counted).map(|(sequence, _)| sequence);
+        own.log.map(|(epoch, term, index)| (epoch, sequence, index, term))
+    })
+}
+
+/// Whether the founder's copy is known to have every message that another one has committed.
+fn contains(founder: &Survivor, other: &Survivor, is_forked: bool) -> bool {
+    // A partial copy reports index zero.
+    let (Some((epoch, _, 1..)), Some((other_epoch, _, 1..))) = (founder.log, other.log) else { return false };
+    if is_forked {
+        founder.last_message.is_some() && founder.last_message == other.last_message
+    } else {
+        founder.is_sound && epoch == other_epoch && founder.log >= other.log
+    }
 }
 
 #[cfg(test)]

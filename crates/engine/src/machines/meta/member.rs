@@ -16,7 +16,7 @@ use super::leader::Leader;
 use super::own_identity::OwnIdentity;
 use super::raft::{MetaGroup, report_failure, write_catalogue};
 use super::reconcile::{Desired, Streams};
-use crate::catalogue::{Amnesia, Boot, FORK_VERSION};
+use crate::catalogue::{Amnesia, Boot, FORK_VERSION, Rescue};
 use crate::peer::frame::{Admission, Hello};
 use crate::runtime::input::LEADER_IS_KNOWN;
 use crate::runtime::shared::Shared;
@@ -188,7 +188,7 @@ impl Member {
     }
 
     /// Restarts the meta group from this server's log. Changes that only lost servers had are gone.
-    pub(super) fn rescue(&mut self, cx: &mut Context, own: &Hello) -> Result<(), ApiError> {
+    pub(super) fn rescue(&mut self, cx: &mut Context, own: &Hello, streams: Rescue) -> Result<(), ApiError> {
         let refuse = |reason: &str| ErrorCode::CLUSTER_RESCUE.because(reason);
         let (status, node) = (self.group.status(), self.identity.node);
         if status.is_some_and(|status| status.leader.is_some()) {
@@ -199,7 +199,7 @@ impl Member {
             return Err(refuse("raft: not a voting member"));
         }
         catalogue.apply(registration(own, node, None, self.all_support(&cx.shared, FORK_VERSION)));
-        catalogue.rescue();
+        catalogue.rescue(streams);
         let id = catalogue.servers.get(node).map(|server| server.meta_replica).unwrap_or_default();
         let take_id = |next: &mut Identity| (next.meta_replica, next.is_meta_retired) = (id, false);
         let unwritable = || refuse("the store cannot be written; see the server log");

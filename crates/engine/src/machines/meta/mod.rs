@@ -55,7 +55,7 @@ use multiraft::{Entry, Output, Position, Role};
 use crate::base::clock::TICK;
 use crate::base::host::{Lane, Machine, Wait, Waker};
 use crate::base::wal_batch::Record;
-use crate::catalogue::META_GROUP;
+use crate::catalogue::{META_GROUP, Rescue};
 use crate::peer::cluster::Succession;
 use crate::peer::frame::{ApiFrame, Body, Hello, MetaFrame};
 use crate::runtime::input::{Change, MetaInput, PeerEvent, ShardInput, WalEvent};
@@ -76,6 +76,9 @@ use view::ViewBuilder;
 use watchdog::Watchdog;
 use witnesses::WitnessFile;
 
+/// How often the server checks whether copies that were set aside have been removed.
+const REFRESH_INTERVAL: Duration = Duration::from_secs(1);
+
 pub(crate) struct Meta {
     cx: Context,
     member: Member,
@@ -89,6 +92,7 @@ pub(crate) struct Meta {
     /// The number of the last heartbeat.
     heartbeats: u64,
     next_tick: Duration,
+    next_refresh: Duration,
     is_finished: bool,
 }
 
@@ -106,6 +110,7 @@ impl Meta {
             quorum_loss: QuorumLoss::default(),
             heartbeats: 0,
             next_tick: Duration::ZERO,
+            next_refresh: Duration::ZERO,
             is_finished: false,
             cx: Context {
                 outgoing: shared.host.publisher(),
@@ -135,7 +140,7 @@ impl Meta {
                 }
             }
             MetaInput::Rescue(respond) => {
-                let result = self.rescue();
+                let result = self.rescue(Rescue::IfMajorityLost);
                 respond(&mut *self.cx.outgoing, result);
             }
             MetaInput::Hello { server_id, position, hello } => {
@@ -278,18 +283,18 @@ impl Meta {
         }
     }
 
-    fn rescue(&mut self) -> Result<(), ApiError> {
+    fn rescue(&mut self, streams: Rescue) -> Result<(), ApiError> {
         self.drain_raft();
         let own = self.hello();
-        self.member.rescue(&mut self.cx, &own)
+        self.member.rescue(&mut self.cx, &own, streams)
     }
 
     fn rescue_wiped_majority(&mut self) {
         if wiped_majority::must_rescue(&self.cx, &self.member, &self.peers) {
-            match self.rescue() {
+            match self.rescue(Rescue::No) {
                 Ok(()) => tracing::warn!(
-                    "JetStream: half or more of the meta group's voters have returned with empty stores; data that \
-                     only they had is lost"
+                    "JetStream: half of the meta group's voters have returned with empty stores; the others have the \
+                     whole catalogue"
                 ),
                 Err(error) => tracing::error!("JetStream cannot rescue the meta group: {error}"),
             }
@@ -465,6 +470,10 @@ impl Machine for Meta {
         if is_clustered && self.next_tick <= self.cx.now.monotonic {
             self.tick();
         }
+        if self.next_refresh <= self.cx.now.monotonic {
+            self.next_refresh = self.cx.now.monotonic + REFRESH_INTERVAL;
+            self.cx.shared.kept_copies.refresh(&self.cx.shared.usage, &self.cx.shared.storage);
+        }
         loop {
             if std::mem::take(&mut self.cx.has_news) && is_clustered {
                 self.handle_news();
@@ -489,7 +498,9 @@ impl Machine for Meta {
         if self.is_finished {
             return Wait::Finished;
         }
-        self.cx.shared.meta.wait(self.cx.shared.config.clustered.then_some(self.next_tick), false)
+        let shared = &self.cx.shared;
+        let refresh = || (!shared.kept_copies.is_empty()).then_some(self.next_refresh);
+        shared.meta.wait(shared.config.clustered.then_some(self.next_tick).or_else(refresh), false)
     }
 
     fn set_waker(&self, waker: Waker) {

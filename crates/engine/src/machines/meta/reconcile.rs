@@ -1,6 +1,6 @@
 //! Brings the directory and the local replicas in line with the committed catalogue.
 //!
-//! This works the same after a commit, a snapshot and a restart. Data is deleted only when the catalogue says
+//! This works the same after a commit, a snapshot and a restart. Data is discarded only when the catalogue says
 //! that its stream is deleted or has finished moving away. The recovered catalogue may be older than the data
 //! on disk, so data that it does not assign to this server stays until the catalogue is current.
 
@@ -19,8 +19,9 @@ use crate::catalogue::{Asset, Catalogue};
 use crate::directory::{AccountEntry, ConsumerEntry, StreamEntry, tier_index};
 use crate::peer::frame::StreamUsage;
 use crate::runtime::accounts;
-use crate::runtime::input::{Assign, ShardInput, StreamInput};
+use crate::runtime::input::{Assign, Departure, ShardInput, StreamInput};
 use crate::runtime::shared::Shared;
+use crate::storage::discard::{Doubt, Evidence};
 use crate::storage::draft::Draft;
 use crate::storage::raft_log::GroupLog;
 
@@ -43,6 +44,10 @@ pub(super) struct Desired<'a> {
 }
 
 impl Desired<'_> {
+    fn discard(&self, group: GroupId, evidence: Evidence) {
+        self.shared.post(group, StreamInput::Depart(Departure::Judged(evidence)));
+    }
+
     fn is_suspended(&self, asset: &Asset) -> bool {
         let (identity, catalogue) = (self.identity, &self.meta.catalogue);
         let has_lost_memory = asset.config.storage == Storage::Memory && !asset.assignment.is_sole();
@@ -182,7 +187,8 @@ impl Streams {
                     .push_in_order(ShardInput::Stream(group, StreamInput::Reconfigure));
             }
         } else if was_hosted {
-            desired.shared.post(group, StreamInput::Destroy { is_deleted: false });
+            let has_forked = desired.identity.amnesia.is_forked;
+            desired.shared.post(group, StreamInput::Depart(Departure::Moved { asset, has_forked }));
         }
         let remote_usage = known.map(|known| known.remote_usage).unwrap_or_default();
         self.is_usage_stale |= remote_usage != (0, 0);
@@ -199,10 +205,11 @@ impl Streams {
         for (group, known) in self.known.iter_mut().filter(|(_, known)| known.is_hosted) {
             let old = known.entry.asset.load_full();
             // After a fork, a missing stream may look deleted only because another one had its number.
-            let is_lost = next.group(*group).map_or(is_forked, |new| !new.is_same_stream(&old));
+            let is_unlisted = is_forked || !next.is_deleted(*group);
+            let is_lost = next.group(*group).map_or(is_unlisted, |new| !new.is_same_stream(&old));
             if is_lost && old.config.storage == Storage::File {
                 (known.is_leaving, is_done) = (true, false);
-                desired.shared.post(*group, StreamInput::SetAside(old));
+                desired.discard(*group, Evidence::Lacking(old, Doubt::Unlisted));
             }
         }
         is_done
@@ -232,7 +239,7 @@ impl Streams {
         );
         known.account.remove_stream(&known.entry);
         if known.is_hosted {
-            desired.shared.post(group, StreamInput::Destroy { is_deleted: false });
+            desired.discard(group, Evidence::Lacking(old, Doubt::Unlisted));
         }
         self.known.remove(&group);
         self.is_usage_stale = true;
@@ -249,31 +256,13 @@ impl Streams {
         if !is_hosted {
             self.is_usage_stale = true;
         } else if desired.meta.catalogue.is_deleted(group) {
-            desired.shared.post(group, StreamInput::Destroy { is_deleted: true });
+            desired.discard(group, Evidence::StreamDeleted);
         } else {
-            let dir = desired.shared.storage.stream_dir(group);
-            tracing::warn!(
-                "JetStream stream '{} > {}' is not in the rescued catalogue; its files in {} are kept and not used",
-                account.name,
-                entry.name,
-                dir.display()
-            );
-            let assign = Assign {
-                asset: entry.asset.load_full(),
-                is_suspended: true,
-                log: GroupLog::default(),
-                is_replayed: false,
-                draft: None,
-                is_recovering: false,
-                account,
-                entry,
-            };
-            assign.entry.is_local.store(false, SeqCst);
-            desired.shared.post(group, StreamInput::Assign(Box::new(assign)));
+            desired.discard(group, Evidence::Lacking(entry.asset.load_full(), Doubt::Unlisted));
         }
     }
 
-    /// Removes the leftovers of streams that were deleted or have moved away.
+    /// Discards the leftovers of streams that were deleted or have moved away.
     pub(super) fn sweep_orphans(&mut self, desired: &Desired<'_>) {
         let is_catalogue_complete =
             if desired.identity.has_peers { desired.meta.is_current() } else { self.is_wal_intact };
@@ -286,10 +275,25 @@ impl Streams {
             }
             None => desired.meta.catalogue.is_deleted(group),
         };
-        for (group, _) in self.orphans.extract_if(.., |group, _| is_obsolete(*group)) {
-            desired
-                .shared
-                .post(group, StreamInput::Destroy { is_deleted: desired.meta.catalogue.is_deleted(group) });
+        for (group, log) in self.orphans.extract_if(.., |group, _| is_obsolete(*group)) {
+            let evidence = desired.meta.catalogue.group(group).map_or(Evidence::StreamDeleted, |asset| {
+                Evidence::after_move(asset, log.descriptor.as_ref(), desired.identity.amnesia.is_forked)
+            });
+            // The newest messages may be only in the log, so the replica is opened before it is set aside.
+            if let (Evidence::Lacking(asset, _), Some(known)) = (&evidence, self.known.get(&group)) {
+                let assign = Assign {
+                    account: Arc::clone(&known.account),
+                    entry: Arc::clone(&known.entry),
+                    asset: Arc::clone(asset),
+                    is_suspended: true,
+                    is_replayed: log.end().index > 0 && log.is_whole(),
+                    log,
+                    draft: None,
+                    is_recovering: false,
+                };
+                desired.shared.post(group, StreamInput::Assign(Box::new(assign)));
+            }
+            desired.discard(group, evidence);
         }
     }
 

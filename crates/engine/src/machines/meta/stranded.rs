@@ -26,6 +26,12 @@ impl Stranded {
         (*version == asset.assignment.version).then_some(survivor)
     }
 
+    /// The groups that have reports, in order.
+    pub(super) fn groups(&self) -> impl Iterator<Item = GroupId> {
+        let mut last = None;
+        self.reports.keys().map(|(group, _)| *group).filter(move |group| last.replace(*group) != Some(*group))
+    }
+
     pub(super) fn expire(&mut self, now: u64) {
         self.reports.retain(|_, (tick, ..)| *tick + REPORT_TICKS > now);
     }

@@ -10,9 +10,9 @@ use multiraft::NodeId;
 use super::cluster_time::ClusterTime;
 use super::context::Context;
 use super::formation::Formation;
-use super::liveness;
 use super::member::Member;
 use super::peers::{Peer, Peers};
+use super::{epochs, liveness, wiped_majority};
 use crate::base::clock::TICK;
 use crate::catalogue::{Server, ServerState};
 use crate::peer::cluster::{ClusterView, GroupStatus, ServerView};
@@ -112,6 +112,14 @@ impl ViewBuilder<'_> {
         })
     }
 
+    /// The conditions that need an administrator.
+    fn problems(&self, formation: &Formation<'_>) -> Vec<String> {
+        let mut problems = formation.problems();
+        problems.extend(wiped_majority::problem(self.cx, self.member, self.peers));
+        problems.extend(self.member.leader.iter().flat_map(|leader| epochs::problems(leader, self.cx)));
+        problems
+    }
+
     fn build_view(&self, members: &BTreeMap<NodeId, &Peer>) -> ClusterView {
         let servers = self.describe_servers(members);
         let group = self.member.group.view();
@@ -133,7 +141,7 @@ impl ViewBuilder<'_> {
             meta_leader: if is_following { group.leader() } else { claimed },
             meta: GroupStatus::default(),
             is_meta_voter: group.status.is_some() && group.is_voter(self.member.identity.meta_replica),
-            problems: formation.problems(),
+            problems: self.problems(&formation),
             warnings: self.time.warning().into_iter().collect(),
             clock_skew_seconds: self.time.skew_seconds(),
             is_fenced: formation.is_outranked(&self.own),

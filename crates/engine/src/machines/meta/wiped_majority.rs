@@ -1,7 +1,9 @@
-//! Decides whether the meta group rescues itself, after half or more of its voters have returned with empty stores.
+//! A meta group that cannot elect a leader, because half or more of its voters run with empty stores.
 //!
-//! Those voters are gone for good, so the group can never elect a leader. Every other server has to be connected,
-//! because a missing one may have the best catalogue. With `cluster_id`, an administrator decides instead.
+//! The real stores may only be missing. So the group restarts by itself only if the other half is intact, which shares
+//! a member with every majority. Otherwise, and with `cluster_id`, it waits for the stores or for an administrator.
+
+use multiraft::{NodeId, PeerId};
 
 use super::context::Context;
 use super::member::Member;
@@ -11,7 +13,25 @@ use crate::catalogue::{Server, ServerState};
 /// Ticks for which all servers have to be connected.
 const CONNECTED_TICKS: u64 = 30;
 
-/// Whether this server has the best catalogue of such a group.
+/// What an administrator has to do about such a group.
+pub(super) fn problem(cx: &Context, member: &Member, peers: &Peers) -> Option<String> {
+    let (view, servers) = (member.group.view(), &member.group.catalogue.servers);
+    let voters = &view.membership.filter(|_| view.leader().is_none())?.voters;
+    let is_empty = |server: &&Server| {
+        only_process(cx, peers, server).is_some_and(|peer| peer.hello.profile.store != server.profile.store)
+    };
+    let empty = voters.iter().filter_map(|voter| servers.get(voter.node())).filter(is_empty);
+    let names = Vec::from_iter(empty.map(|server| server.profile.name.as_str()));
+    (!names.is_empty() && 2 * names.len() >= voters.len() && !must_rescue(cx, member, peers)).then(|| {
+        format!(
+            "the stores of servers {} are missing, and may have the newest data; start these servers with their \
+             volumes. Only if those are lost, request $JS.API.META.RESCUE, which can lose acknowledged messages",
+            names.join(", ")
+        )
+    })
+}
+
+/// Whether such a group can restart from this server's catalogue without any loss.
 pub(super) fn must_rescue(cx: &Context, member: &Member, peers: &Peers) -> bool {
     let Member { group, identity, .. } = member;
     let (view, servers) = (group.view(), &group.catalogue.servers);
@@ -26,22 +46,26 @@ pub(super) fn must_rescue(cx: &Context, member: &Member, peers: &Peers) -> bool 
     }
     let replaced = servers.iter().filter(|server| server.state == ServerState::Replaced);
     let mut lost = Vec::from_iter(replaced.map(|server| server.node));
+    // A replica that has given up its id reports term zero.
+    let mut intact = vec![identity.node];
     for server in electorate.into_iter().filter(|server| server.node != identity.node) {
         let Some(Peer { hello, .. }) = only_process(cx, peers, server) else { return false };
         if hello.profile.store == server.profile.store {
             if (hello.meta_log, server.node) > (group.log_end(), identity.node) {
                 return false;
             }
+            intact.extend((hello.meta_log.0 > 0).then_some(server.node));
         } else if hello.cluster == 0 && !hello.is_populated {
             lost.push(server.node);
         } else {
             return false;
         }
     }
-    [&membership.voters, &membership.outgoing].into_iter().any(|voters| {
-        let lost = voters.iter().filter(|voter| lost.contains(&voter.node())).count();
-        lost > 0 && 2 * lost >= voters.len()
-    })
+    let has_half = |nodes: &[NodeId], voters: &[PeerId]| {
+        2 * voters.iter().filter(|voter| nodes.contains(&voter.node())).count() >= voters.len()
+    };
+    let mut sets = [&membership.voters, &membership.outgoing].into_iter().filter(|voters| !voters.is_empty());
+    sets.clone().any(|voters| has_half(&lost, voters)) && sets.all(|voters| has_half(&intact, voters))
 }
 
 /// The process that runs under a server's name in its cluster, if there is just one and it has been connected for

@@ -20,6 +20,7 @@ use crate::runtime::advisory;
 use crate::runtime::input::{JobResult, ShardInput, StreamInput};
 use crate::runtime::raft_network::RaftNetwork;
 use crate::runtime::shared::Shared;
+use crate::storage::discard::Evidence;
 
 /// Raft leaves the handover of a removed leader to the shard for this many ticks, longer than draining takes.
 const HANDOVER_TICKS: u32 = 7;
@@ -104,17 +105,18 @@ impl Context {
         self.shared.send(&mut *self.outgoing, to, lane, Body::Stream(group, frame), data)
     }
 
-    /// Whether the shard may delete the group's files on its own thread.
-    pub(super) fn is_deletion_brief(&self, group: GroupId) -> bool {
-        self.shared.wal.are_syncs_brief()
+    /// Whether the shard may discard the group's files on its own thread.
+    pub(super) fn is_discard_brief(&self, group: GroupId, evidence: &Evidence) -> bool {
+        evidence.allows_deletion()
+            && self.shared.wal.are_syncs_brief()
             && self.shared.storage.stream_files(group).len() <= INLINE_DELETIONS_MAX
     }
 
-    /// Deletes the group's files durably, in a job.
-    pub(super) fn spawn_deletion(&mut self, group: GroupId) {
+    /// Discards the group's files in a job.
+    pub(super) fn spawn_discard(&mut self, group: GroupId, evidence: Evidence) {
         self.spawn(group, move |shared| {
-            let result = shared.storage.wipe_stream(group);
-            JobResult::Deletion(result.inspect_err(|error| tracing::error!("JetStream: {error}")))
+            let result = shared.discard(group, &evidence);
+            JobResult::Discard(evidence, result)
         });
     }
 

@@ -9,7 +9,7 @@ use super::replica::{EARLY_MAX, Replica};
 use super::replicas::Replicas;
 use super::sessions::Fetch;
 use super::tasks::Tasks;
-use super::{balance, catch_up, lifecycle, snapshot_source};
+use super::{balance, catch_up, departures, lifecycle, snapshot_source};
 use crate::directory::AccountEntry;
 use crate::peer::frame::StreamFrame;
 use crate::runtime::input::{Join, Respond, StreamInput};
@@ -21,9 +21,7 @@ pub(super) fn handle(replicas: &mut Replicas, tasks: &mut Tasks, group: GroupId,
             StreamInput::Request(..)
             | StreamInput::Task(_)
             | StreamInput::Assign(_)
-            | StreamInput::Destroy { .. } => return opening.held.push(input),
-            // The meta machine asks again.
-            StreamInput::SetAside(_) => return,
+            | StreamInput::Depart(_) => return opening.held.push(input),
             _ => {}
         }
     }
@@ -32,8 +30,7 @@ pub(super) fn handle(replicas: &mut Replicas, tasks: &mut Tasks, group: GroupId,
         StreamInput::Task(task) => tasks.push(group, task),
         StreamInput::Reopen(log) => lifecycle::reopen(replicas, group, *log),
         StreamInput::Assign(assign) => lifecycle::assign(replicas, assign),
-        StreamInput::Destroy { is_deleted } => lifecycle::destroy(replicas, group, is_deleted),
-        StreamInput::SetAside(asset) => lifecycle::set_aside(replicas, asset),
+        StreamInput::Depart(departure) => departures::begin(replicas, group, departure),
         StreamInput::JobDone(result) => {
             for held in lifecycle::job_done(replicas, group, *result) {
                 handle(replicas, tasks, group, held);

@@ -1,23 +1,20 @@
-//! Opens, reopens and destroys replicas as the catalogue says.
+//! Opens and reopens replicas as the catalogue says, and takes the results of their jobs.
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
-use std::path::PathBuf;
-use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
 use api::error::jetstream::ErrorCode;
 use multiraft::GroupId;
 use store::disk::Failure;
-use store::state_file;
 use store::stream::{CheckpointDone, Error as StoreError};
 
 use super::context::{Context, Phase};
 use super::reopens::Obstacles;
 use super::replica::{Replica, Stage, Unopened};
 use super::replicas::{Opening, Reopening, Replicas};
-use super::{catch_up, space};
+use super::{catch_up, departures, space};
 use crate::base::wal_batch::Record;
-use crate::catalogue::Asset;
+use crate::runtime::advisory;
 use crate::runtime::input::{Assign, JobResult, StreamInput};
 use crate::runtime::shared::Shared;
 use crate::storage::raft_log::GroupLog;
@@ -25,6 +22,10 @@ use crate::storage::stream_files::Loaded;
 
 pub(super) fn assign(replicas: &mut Replicas, assign: Box<Assign>) {
     let group = assign.asset.group;
+    if let Some(leaving) = replicas.leaving.get_mut(&group) {
+        leaving.successor = Some(assign);
+        return;
+    }
     replicas.cx.reopens.update(&assign);
     if let Some(successor) = replicas.dying.get_mut(&group) {
         *successor = Some(assign);
@@ -93,97 +94,7 @@ fn finish_opening(
             }
         });
     }
-}
-
-/// Deletes the local replica with its log and files. `is_deleted` is false if the stream lives on elsewhere.
-pub(super) fn destroy(replicas: &mut Replicas, group: GroupId, is_deleted: bool) {
-    replicas.dying.entry(group).and_modify(|successor| *successor = None);
-    // A stream that never opened has a log and files too.
-    let has_files = replicas.get(group).is_none_or(Replica::is_durable);
-    let asset = replicas
-        .get(group)
-        .map(|replica| &replica.asset)
-        .or_else(|| replicas.cx.reopens.asset(group))
-        .cloned();
-    if is_deleted {
-        replicas.with(group, Replica::delete);
-    }
-    let error = ErrorCode::STREAM_NOT_FOUND;
-    replicas.cx.reopens.refuse_purges(&mut *replicas.cx.outgoing, group, &error.into());
-    close(replicas, group, error);
-    let cx = &mut replicas.cx;
-    if let Some(asset) = asset {
-        cx.shared.health.forget(&asset.account, &asset.config.name);
-    }
-    if has_files {
-        cx.wal.push(group, Record::Removed);
-        // An empty server may join a cluster that uses the same group numbers.
-        cx.wal.lazy += usize::from(!cx.shared.config.clustered);
-        // With a job running, the files go when it has ended.
-        if !replicas.dying.contains_key(&group) && remove_files(cx, group) {
-            replicas.dying.insert(group, None);
-        }
-    }
-}
-
-/// Moves the data of a stream to a store of its own. Does nothing while its files are in use or lack a part of its
-/// log; the meta machine asks again.
-pub(super) fn set_aside(replicas: &mut Replicas, asset: Arc<Asset>) {
-    let group = asset.group;
-    let is_complete = replicas.with(group, Replica::checkpoint_whole_log).unwrap_or(true)
-        && replicas.cx.reopens.asset(group).is_none()
-        && !replicas.dying.contains_key(&group);
-    if !is_complete {
-        return;
-    }
-    close(replicas, group, ErrorCode::STREAM_NOT_FOUND);
-    let now = replicas.cx.now.wall;
-    replicas.cx.spawn(group, move |shared| {
-        let result = shared.storage.set_aside(&asset, now);
-        JobResult::SetAside(asset, result)
-    });
-    replicas.dying.insert(group, None);
-}
-
-fn finish_setting_aside(cx: &mut Context, asset: &Asset, result: Result<Option<PathBuf>, state_file::Error>) {
-    let (group, account, name) = (asset.group, &asset.account, &asset.config.name);
-    match result {
-        Ok(Some(dir)) => tracing::error!(
-            "JetStream stream '{account} > {name}' is not in the cluster's catalogue, and was set aside. To read \
-             it, start a standalone server with store_dir {}",
-            dir.display()
-        ),
-        Ok(None) => {}
-        Err(error) => {
-            return tracing::error!("JetStream stream '{account} > {name}' cannot be set aside: {error}");
-        }
-    }
-    cx.shared.health.forget(account, name);
-    cx.wal.push_synced(group, Record::Removed);
-    cx.wal.batch.receipt.set_aside.push(group);
-}
-
-/// Drops a replica and answers its open requests with `error`. Its log and files stay.
-fn close(replicas: &mut Replicas, group: GroupId, error: ErrorCode) {
-    replicas.with(group, |replica, cx| replica.close(cx, error));
-    let has_job = replicas.remove(group).is_some_and(|replica| replica.is_checkpointing());
-    replicas.unopened.remove(&group);
-    replicas.cx.reopens.remove(group);
-    if replicas.abandoned_jobs.remove(&group) || has_job {
-        replicas.dying.insert(group, None);
-    }
-}
-
-/// Deletes the files of a closed replica. Returns true if a job does it; the caller then has to list the
-/// group as dying.
-fn remove_files(cx: &mut Context, group: GroupId) -> bool {
-    let is_brief = cx.is_deletion_brief(group);
-    if is_brief {
-        cx.shared.storage.remove_stream(group);
-    } else {
-        cx.spawn_deletion(group);
-    }
-    !is_brief
+    departures::advance(replicas, group);
 }
 
 /// Takes the result of a group's job. Returns the input that has waited for it.
@@ -201,19 +112,22 @@ pub(super) fn job_done(replicas: &mut Replicas, group: GroupId, result: JobResul
                 finish_opening(replicas, *assign, loaded, reopening);
                 return held;
             }
+            return Vec::new();
         }
-        (JobResult::SetAside(asset, result), _) => finish_setting_aside(&mut replicas.cx, &asset, result),
         (JobResult::Checkpoint(result), false) => checkpoint_done(replicas, group, result),
-        (JobResult::Checkpoint(_), true) => {
-            if remove_files(&mut replicas.cx, group) {
-                replicas.dying.insert(group, None);
+        (JobResult::Checkpoint(_), true) => {}
+        (JobResult::Discard(evidence, mut result), is_closed) => {
+            if let Ok(Some(copy)) = result.as_mut().map(Option::take) {
+                advisory::set_aside(&replicas.cx.shared, &mut *replicas.cx.outgoing, copy);
+            }
+            if !is_closed {
+                replicas.with(group, |replica, cx| replica.discard_done(cx, result));
+            } else if result.is_ok() && !evidence.allows_deletion() {
+                departures::finish_setting_aside(&mut replicas.cx, group);
             }
         }
-        (JobResult::Deletion(result), false) => {
-            replicas.with(group, |replica, cx| replica.deletion_done(cx, result));
-        }
-        (JobResult::Deletion(_), true) => {}
     }
+    departures::advance(replicas, group);
     Vec::from_iter(dying.flatten().map(StreamInput::Assign))
 }
 
@@ -262,7 +176,7 @@ pub(super) fn reopen(replicas: &mut Replicas, group: GroupId, mut log: GroupLog)
     let (account, name) = (&waiting.account.name, &waiting.entry.name);
     tracing::info!("JetStream stream '{account} > {name}' is being reopened");
     let prefers_snapshot = cx.shared.usage.is_disk_full.load(Relaxed) && !cx.reopens.was_unanswered(group);
-    close(replicas, group, ErrorCode::CLUSTER_NOT_AVAIL);
+    replicas.close(group, ErrorCode::CLUSTER_NOT_AVAIL);
     // The WAL has nothing of a memory stream.
     log.descriptor = log.descriptor.or_else(|| waiting.log.descriptor.clone());
     let is_replayed = log.is_whole() && (waiting.is_replayed || log.end().index > 0);

@@ -12,6 +12,7 @@ mod backoff;
 mod balance;
 mod catch_up;
 mod context;
+mod departures;
 mod direct_get;
 mod disk_watch;
 mod input;

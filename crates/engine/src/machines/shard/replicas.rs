@@ -17,6 +17,7 @@ use super::context::Context;
 use super::replica::Replica;
 use crate::base::health::Fault;
 use crate::runtime::input::{Assign, StreamInput};
+use crate::storage::discard::Evidence;
 
 /// Characters of a panic message that are reported.
 const REASON_CHARS_MAX: usize = 256;
@@ -30,7 +31,9 @@ pub(super) struct Replicas {
     pub(super) unopened: HashMap<GroupId, ApiError>,
     /// Streams whose files a worker is opening.
     pub(super) opening: BTreeMap<GroupId, Opening>,
-    /// Destroyed replicas whose background job is still running, with a successor that waits for it.
+    /// Replicas whose files cannot be discarded yet.
+    pub(super) leaving: BTreeMap<GroupId, Leaving>,
+    /// Closed replicas whose background job is still running, with a successor that waits for it.
     pub(super) dying: BTreeMap<GroupId, Option<Box<Assign>>>,
     /// Quarantined replicas whose checkpoint is still running.
     pub(super) abandoned_jobs: BTreeSet<GroupId>,
@@ -41,6 +44,12 @@ pub(super) struct Opening {
     /// Requests and changes of the catalogue that wait for the replica.
     pub(super) held: Vec<StreamInput>,
     pub(super) reopening: Option<Reopening>,
+}
+
+pub(super) struct Leaving {
+    pub(super) evidence: Evidence,
+    /// A later assignment of the group to this server.
+    pub(super) successor: Option<Box<Assign>>,
 }
 
 /// A replica that is opened again after a failure.
@@ -58,6 +67,7 @@ impl Replicas {
             in_memory: 0,
             unopened: HashMap::new(),
             opening: BTreeMap::new(),
+            leaving: BTreeMap::new(),
             dying: BTreeMap::new(),
             abandoned_jobs: BTreeSet::new(),
         }
@@ -169,6 +179,17 @@ impl Replicas {
 
     pub(super) fn remove(&mut self, group: GroupId) -> Option<Box<Replica>> {
         self.open.remove(&group).inspect(|replica| self.in_memory -= usize::from(!replica.is_durable()))
+    }
+
+    /// Drops a replica and answers its open requests with `error`. Its log and files stay.
+    pub(super) fn close(&mut self, group: GroupId, error: ErrorCode) {
+        self.with(group, |replica, cx| replica.close(cx, error));
+        let has_job = self.remove(group).is_some_and(|replica| replica.is_checkpointing());
+        self.unopened.remove(&group);
+        self.cx.reopens.remove(group);
+        if self.abandoned_jobs.remove(&group) || has_job {
+            self.dying.insert(group, None);
+        }
     }
 
     pub(super) fn has_memory_stream(&self) -> bool {

@@ -184,6 +184,12 @@ pub(crate) struct Survivor {
     /// The replicas whose servers are online for its own.
     #[serde(default)]
     pub(crate) reachable: Vec<ReplicaId>,
+    /// Sequence and timestamp of its last message. `None` if it may have entries that it has not applied.
+    #[serde(default)]
+    pub(crate) last_message: Option<(u64, i64)>,
+    /// The id that it had before its store went missing. It still has every entry that it acknowledged under that id.
+    #[serde(default)]
+    pub(crate) former_id: Option<ReplicaId>,
 }
 
 /// Sent by a stream's leader to the servers that have no replica.

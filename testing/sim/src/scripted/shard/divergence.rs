@@ -71,6 +71,12 @@ fn a_leader_that_differs_from_both_followers_is_replaced() {
         let mut bed = diverged_cluster(storage, None);
         assert_heals_to(&mut bed, "S.k3");
         assert_eq!(mismatches(&bed), [1, 0, 0], "{storage}");
+        let kept = Vec::from_iter(bed.set_aside(0).into_iter().map(|(_, payloads)| payloads.len() as u64));
+        assert_eq!(
+            kept,
+            if storage == "file" { &[ALTERED][..] } else { &[] },
+            "only it has the published message"
+        );
     }
 }
 

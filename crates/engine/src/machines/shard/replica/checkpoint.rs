@@ -6,7 +6,7 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::atomic::Ordering::Relaxed;
 
 use multiraft::Position;
-use store::disk::{self, Failure};
+use store::disk::Failure;
 use store::stream::{CheckpointDone, CheckpointJob, Error as StoreError};
 
 use super::condition::StoreCondition;
@@ -15,6 +15,7 @@ use crate::base::wal_batch::Record;
 use crate::machines::shard::context::{Context, Phase};
 use crate::runtime::input::JobResult;
 use crate::runtime::shared::Shared;
+use crate::storage::discard::Discarded;
 
 /// A checkpoint that has succeeded.
 #[derive(Debug, Clone, Copy)]
@@ -72,11 +73,11 @@ impl Replica {
         Some(Finished { has_garbage: self.stream.store().has_garbage(), is_repeated: job.is_repeated })
     }
 
-    /// Takes the result of deleting the files. The leader's next offer starts the snapshot.
-    pub(in crate::machines::shard) fn deletion_done(&mut self, cx: &mut Context, result: disk::Result<()>) {
+    /// Takes the result of discarding the files. The leader's next offer starts the snapshot.
+    pub(in crate::machines::shard) fn discard_done(&mut self, cx: &mut Context, result: Discarded) {
         self.checkpoints.finish();
         match result {
-            Ok(()) => self.reconcile(cx),
+            Ok(_) => self.reconcile(cx),
             Err(error) => self.fail(cx, &Failure::of(&error)),
         }
     }

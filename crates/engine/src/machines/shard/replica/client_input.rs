@@ -77,8 +77,7 @@ impl Replica {
             StreamInput::Task(_)
             | StreamInput::Assign(_)
             | StreamInput::Reopen(_)
-            | StreamInput::Destroy { .. }
-            | StreamInput::SetAside(_)
+            | StreamInput::Depart(_)
             | StreamInput::JobDone(_)
             | StreamInput::Persisted(_)
             | StreamInput::MoveTo(_)

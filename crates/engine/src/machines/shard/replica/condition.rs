@@ -5,11 +5,13 @@ use std::sync::Arc;
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum StoreCondition {
     Intact,
-    /// The data cannot continue the log. The files are deleted once a leader offers a snapshot.
+    /// The data cannot continue the log. The files are discarded once a leader offers a snapshot.
     Unusable,
+    /// As `Unusable`, but the data is readable and differs from that of the other replicas.
+    Diverged,
     /// As `Unusable`, but the files could not be opened, so the stream is an empty placeholder.
     Missing,
-    /// As `Missing`, because a job deletes or has deleted the files.
+    /// As `Missing`, because a job discards or has discarded the files.
     Deleted,
     /// The replica accepts no more changes, for this reason. Only reopening it ends that.
     Failed(Arc<str>),
@@ -24,8 +26,9 @@ impl StoreCondition {
             (Self::Failed(_), _) => false,
             (_, Self::Intact | Self::Failed(_)) => true,
             (Self::Intact | Self::Unusable, Self::Unusable) => true,
-            (Self::Intact | Self::Unusable | Self::Missing, Self::Deleted) => true,
-            (_, Self::Unusable | Self::Missing | Self::Deleted) => false,
+            (Self::Intact, Self::Diverged) => true,
+            (Self::Intact | Self::Unusable | Self::Diverged | Self::Missing, Self::Deleted) => true,
+            (_, Self::Unusable | Self::Diverged | Self::Missing | Self::Deleted) => false,
         };
         assert!(is_legal, "a store cannot go from {self:?} to {next:?}");
         *self = next;
@@ -38,8 +41,15 @@ impl StoreCondition {
         }
     }
 
+    /// Makes sure that the data is set aside before a snapshot replaces it.
+    pub(super) fn mark_diverged(&mut self) {
+        if *self == Self::Intact {
+            self.enter(Self::Diverged);
+        }
+    }
+
     pub(super) fn needs_wipe(&self) -> bool {
-        *self == Self::Unusable || self.is_placeholder()
+        matches!(self, Self::Unusable | Self::Diverged) || self.is_placeholder()
     }
 
     pub(super) fn is_placeholder(&self) -> bool {

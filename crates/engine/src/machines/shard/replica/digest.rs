@@ -180,8 +180,8 @@ impl Replica {
         let damage =
             Damage::somewhere("it differs from the other replicas, and is replaced by their copy".to_owned());
         cx.report(&self.asset, Fault::Damaged(damage));
-        self.condition.require_wipe();
         self.retire(cx);
+        self.condition.mark_diverged();
     }
 
     /// The followers whose copy differs from this leader's.

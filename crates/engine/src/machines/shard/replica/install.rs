@@ -1,5 +1,6 @@
 //! Replaces a replica's data with a snapshot. `catch_up` fetches the chunks.
 
+use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
 use jetstream::Stream;
@@ -13,6 +14,7 @@ use super::{Replica, Stage};
 use crate::machines::shard::context::Context;
 use crate::peer::frame::SnapshotPoint;
 use crate::runtime::shared::Shared;
+use crate::storage::discard::{Doubt, Evidence};
 use crate::storage::layout::OpenHints;
 
 impl Replica {
@@ -38,7 +40,7 @@ impl Replica {
         }
     }
 
-    /// Drops data that cannot be a snapshot's basis, and marks the descriptor. After a crash, the mark shows that
+    /// Discards data that cannot be a snapshot's basis, and marks the descriptor. After a crash, the mark shows that
     /// the files no longer match the log. Returns false if the replica is not ready.
     pub(in crate::machines::shard) fn prepare_install(&mut self, cx: &mut Context) -> bool {
         let epoch = self.asset.assignment.epoch;
@@ -46,15 +48,8 @@ impl Replica {
         if self.is_checkpointing() {
             return false;
         }
-        let state = self.stream.state();
-        if self.descriptor.epoch != epoch && state.messages > 0 {
-            tracing::warn!(
-                "{self} has continued from another server's copy, so this server discards its own, which ends \
-                 at sequence {}. Messages that only this copy had are lost",
-                state.last_sequence
-            );
-        }
-        if must_wipe && (self.begin_deletion(cx) || !self.wipe(cx)) {
+        self.former = None;
+        if must_wipe && !self.wipe(cx, Evidence::before_snapshot(&self.asset, &self.descriptor)) {
             return false;
         }
         (self.descriptor.is_installing, self.descriptor.epoch) = (true, epoch);
@@ -62,47 +57,45 @@ impl Replica {
         true
     }
 
-    /// Lets a job delete the files if that would keep the shard waiting. Returns false if it does not.
-    pub(super) fn begin_deletion(&mut self, cx: &mut Context) -> bool {
-        if !self.is_durable() || self.condition == StoreCondition::Deleted || cx.is_deletion_brief(self.group)
-        {
-            return false;
+    /// The evidence that the copy itself gives, which overrides that of the catalogue.
+    pub(in crate::machines::shard) fn own_evidence(&self) -> Option<Evidence> {
+        let is_whole = matches!(self.condition, StoreCondition::Intact | StoreCondition::Diverged);
+        // A member of a group may have entries that it has not applied.
+        let is_applied = !self.is_readable() && self.salvage.end().is_none();
+        if is_whole && is_applied && self.stream.state().messages == 0 {
+            return Some(Evidence::NothingAcknowledged);
         }
-        self.drive(cx, Stream::close);
-        match cx.shared.storage.placeholder(&self.asset) {
-            Ok(placeholder) => {
-                self.stream = placeholder;
-                self.condition.enter(StoreCondition::Deleted);
-                (self.applied, self.salvage, self.effects) = Default::default();
-                self.checkpoints.start(None);
-                cx.spawn_deletion(self.group);
-            }
-            Err(error) => self.fail(cx, &Failure::of(&error)),
-        }
-        true
+        (self.condition == StoreCondition::Diverged)
+            .then(|| Evidence::Lacking(Arc::clone(&self.asset), Doubt::Diverged))
     }
 
-    /// Replaces the replica's data with an empty stream. No checkpoint may be running.
-    pub(super) fn wipe(&mut self, cx: &mut Context) -> bool {
-        self.drive(cx, Stream::close);
-        let storage = &cx.shared.storage;
-        let mut reopen = || -> Result<(), Box<dyn std::error::Error>> {
-            // This closes the old files first.
-            self.stream = storage.placeholder(&self.asset)?;
-            if self.is_durable() && self.condition != StoreCondition::Deleted {
-                storage.wipe_stream(self.group)?;
-            }
-            self.stream = storage.open_stream(&self.asset, OpenHints::empty(true))?.0;
-            Ok(())
-        };
-        if let Err(error) = reopen() {
-            self.fail(cx, &Failure::of(&*error));
+    /// Replaces the replica's data with an empty stream. No checkpoint may be running. Returns false if the replica
+    /// has failed, or if the call has to be repeated after a job.
+    pub(super) fn wipe(&mut self, cx: &mut Context, evidence: Evidence) -> bool {
+        let evidence = self.own_evidence().unwrap_or(evidence);
+        let has_files = self.is_durable() && self.condition != StoreCondition::Deleted;
+        if has_files && !evidence.allows_deletion() && !self.checkpoint_whole_log(cx) {
             return false;
         }
-        self.condition.enter(StoreCondition::Intact);
-        (self.applied, self.salvage, self.effects) = Default::default();
-        self.list_consumers();
-        true
+        self.drive(cx, Stream::close);
+        let replace = || -> Result<bool, Box<dyn std::error::Error>> {
+            // This closes the old files first.
+            self.stream = cx.shared.storage.placeholder(&self.asset)?;
+            (self.applied, self.salvage, self.effects) = Default::default();
+            if has_files && !cx.is_discard_brief(self.group, &evidence) {
+                self.condition.enter(StoreCondition::Deleted);
+                self.checkpoints.start(None);
+                cx.spawn_discard(self.group, evidence);
+                return Ok(false);
+            } else if has_files {
+                cx.shared.discard(self.group, &evidence)?;
+            }
+            self.stream = cx.shared.storage.open_stream(&self.asset, OpenHints::empty(true))?.0;
+            self.condition.enter(StoreCondition::Intact);
+            self.list_consumers();
+            Ok(true)
+        };
+        replace().inspect_err(|error| self.fail(cx, &Failure::of(&**error))).unwrap_or(false)
     }
 
     /// Installs one chunk, or a step of it. An error ends the session and returns `None`.
@@ -124,9 +117,10 @@ impl Replica {
         cx.catch_ups.sessions.remove(&self.group);
         tracing::info!("{self} is restarting its catch-up: {error}");
         match error {
-            InstallError::Diverged(_) => self.condition.require_wipe(),
+            InstallError::Diverged(_) if self.stream.needs_rebuild() => self.condition.require_wipe(),
+            InstallError::Diverged(_) => self.condition.mark_diverged(),
             // The entry that added a new replica is later than anything it can have applied.
-            InstallError::Outdated { .. } if !self.descriptor.has_joined() => self.condition.require_wipe(),
+            InstallError::Outdated { .. } if !self.descriptor.has_joined() => self.condition.mark_diverged(),
             InstallError::Store(_) if !self.stream.needs_rebuild() => self.fail(cx, &Failure::of(error)),
             _ => {}
         }

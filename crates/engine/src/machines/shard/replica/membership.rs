@@ -16,6 +16,7 @@ use crate::catalogue::{ReplicaId, Rescue};
 use crate::machines::shard::context::Context;
 use crate::peer::frame::{Condition, ReplicaReport, Survivor};
 use crate::runtime::input::Assign;
+use crate::storage::discard::{Doubt, Evidence};
 use crate::storage::raft_log::{Descriptor, Tail, is_command};
 
 impl Replica {
@@ -80,6 +81,12 @@ impl Replica {
         }
         let assignment = Arc::clone(&self.asset.assignment);
         let own = assignment.replica_on(cx.shared.cluster.load().node).filter(|_| !self.is_suspended);
+        if self.is_suspended {
+            self.former = None;
+        } else if own != Some(self.descriptor.replica) && self.is_readable() {
+            let former_id = Some(self.descriptor.replica);
+            self.former = Some(Box::new(Survivor { former_id, is_intact: false, ..self.survivor(cx) }));
+        }
         let Some(id) = own else { return self.retire(cx) };
         if id < self.descriptor.replica {
             // A rescued catalogue names an id that this replica has already given up.
@@ -88,7 +95,8 @@ impl Replica {
         }
         if id != self.descriptor.replica {
             self.retire(cx);
-            if self.is_checkpointing() {
+            // The sides of a fork are compared by their messages.
+            if self.is_checkpointing() || assignment.is_forked && !self.checkpoint_whole_log(cx) {
                 return;
             }
             if assignment.founders == [id] {
@@ -131,7 +139,9 @@ impl Replica {
             // An entry was applied in part. The reopened replica returns here with its log.
             return self.reopen_later(cx);
         }
-        if !self.has_usable_store() && (self.begin_deletion(cx) || !self.wipe(cx)) {
+        self.former = None;
+        let evidence = Evidence::Lacking(Arc::clone(&self.asset), Doubt::Unreadable);
+        if !self.has_usable_store() && !self.wipe(cx, evidence) {
             return;
         }
         let end = self.salvaged_end();
@@ -169,22 +179,28 @@ impl Replica {
         self.join_group(cx, start, Stage::Starting);
     }
 
-    /// Leaves the group for good, and brings the files up to the end of the log. Returns false if that has to wait.
-    pub(in crate::machines::shard) fn checkpoint_whole_log(&mut self, cx: &mut Context) -> bool {
+    /// Leaves the group for good, before the files are set aside. Returns false if those have to wait.
+    pub(in crate::machines::shard) fn prepare_departure(&mut self, cx: &mut Context) -> bool {
+        self.is_suspended = true;
         if self.failure().is_some() {
-            return true;
-        }
-        if self.salvage.is_saving() {
-            return false;
+            // After an I/O error, the next start can still apply the log.
+            return !self.is_checkpointing() && cx.shared.health.restart_reason().is_none();
         }
         self.retire(cx);
-        if self.is_checkpointing() {
-            return false;
-        }
-        if self.condition.needs_wipe() || self.stream.is_installing() {
+        !self.is_checkpointing() && self.checkpoint_whole_log(cx)
+    }
+
+    /// Brings the files up to the end of the log, unless they are damaged. No job may be running. Returns false if
+    /// the call has to be repeated after a checkpoint.
+    pub(super) fn checkpoint_whole_log(&mut self, cx: &mut Context) -> bool {
+        if self.condition.is_placeholder() || self.stream.needs_rebuild() {
             return true;
         }
         if !matches!(self.salvage, Salvage::Saved) {
+            if self.stream.is_installing() {
+                // The received messages are newer than these entries.
+                self.salvage = Salvage::default();
+            }
             let end = self.salvaged_end();
             self.apply_salvage(cx, end);
             self.save_salvage(cx, end, AfterSalvage::Wait);
@@ -278,7 +294,9 @@ impl Replica {
         } else if assignment.is_settled {
             return None;
         } else if cx.raft.status(self.group)?.leader.is_none() || is_beyond_repair {
-            Condition::Stranded(self.survivor(cx))
+            let is_same_group = self.descriptor.epoch == assignment.epoch && !assignment.is_forked;
+            let former = self.former.as_deref().filter(|_| is_same_group).cloned();
+            Condition::Stranded(former.unwrap_or_else(|| self.survivor(cx)))
         } else if self.stage().is_leader() && cx.raft.is_settled(self.group) {
             Condition::Settled
         } else {
@@ -300,7 +318,11 @@ impl Replica {
         let members = &self.descriptor.membership;
         let voters = [&members.voters, &members.outgoing].into_iter().filter(|ids| !ids.is_empty());
         let (view, replicas) = (cx.shared.cluster.load(), &self.asset.assignment.replicas);
+        let (state, is_applied) = (self.stream.state(), status.is_none() && self.salvage.end().is_none());
         Survivor {
+            last_message: is_applied
+                .then(|| (state.last_sequence, state.last_timestamp.map_or(0, |time| time.0))),
+            former_id: None,
             reachable: replicas.iter().copied().filter(|id| view.is_online(id.node())).collect(),
             log: has_data.then_some((self.descriptor.epoch, term, index)),
             is_intact: status.is_some(),

@@ -50,6 +50,7 @@ use crate::base::host::Outgoing;
 use crate::catalogue::Asset;
 use crate::directory::{AccountEntry, ConsumerEntry, StreamEntry};
 use crate::peer::frame::FLOW_CONTROL_VERSION;
+use crate::peer::frame::Survivor;
 use crate::runtime::input::Assign;
 use crate::runtime::shared::Shared;
 use crate::storage::raft_log::Descriptor;
@@ -98,6 +99,8 @@ pub(super) struct Replica {
     deadline: Option<Timestamp>,
     applied: Position,
     salvage: Salvage,
+    /// Its last report under an id that it lost although it had forgotten nothing.
+    former: Option<Box<Survivor>>,
     /// Repair requests sent for the current damage.
     repair_attempts: u32,
 }
@@ -181,6 +184,7 @@ impl Replica {
             deadline: None,
             applied: Position::default(),
             salvage: Salvage::default(),
+            former: None,
             repair_attempts: 0,
         }
     }

@@ -27,7 +27,7 @@ pub(super) enum AfterSalvage {
     Found { id: ReplicaId, epoch: u32 },
     /// Answers the requests of a purge that removed `purged` messages, and starts as the only copy.
     Start { hard_state: HardState, purges: Vec<Token>, purged: u64 },
-    /// Waits to be set aside.
+    /// Waits to be set aside, or to be compared with the other side of a fork.
     Wait,
 }
 
