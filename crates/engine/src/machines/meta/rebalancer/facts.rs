@@ -1,7 +1,9 @@
 //! What the meta leader knows about the servers of a cluster, and whether their state allows a move.
 
+use multiraft::NodeId;
 use std::sync::Arc;
 use std::time::Duration;
+use store::Timestamp;
 
 use api::jetstream::stream::Storage;
 use api::monitor::RebalanceMove;
@@ -16,6 +18,8 @@ use crate::planning::rebalancing::{self, Kind, Move};
 
 /// How long all servers of a cluster have to be online before a move starts.
 const ONLINE_MIN: Duration = Duration::from_secs(5);
+/// How long a server that has replaced another store has to run before it gets more file streams.
+const REPLACEMENT_UPTIME_MIN: Duration = Duration::from_secs(24 * 3600);
 
 pub(in crate::machines::meta) struct Facts<'a> {
     pub(in crate::machines::meta) planner: Planner<'a>,
@@ -61,6 +65,16 @@ impl Facts<'_> {
     pub(super) fn is_paused(&self, cluster: &str) -> bool {
         let mut offers = self.planner.servers_in(cluster).filter_map(|server| self.live(server)?.rebalancing);
         offers.any(|offer| offer.settings.is_paused)
+    }
+
+    /// The servers that may only be running without their volumes. Their stores go away when the volumes return.
+    pub(super) fn recent_replacements(&self, cluster: &str) -> Vec<NodeId> {
+        let (servers, now) = (&self.planner.catalogue.servers, self.planner.shared.now().wall);
+        let is_recent =
+            |own: &Server| now.saturating_since(Timestamp(own.profile.started)) < REPLACEMENT_UPTIME_MIN;
+        let recent =
+            self.planner.servers_in(cluster).filter(|own| servers.is_replacement(own) && is_recent(own));
+        recent.map(|server| server.node).collect()
     }
 
     fn live(&self, server: &Server) -> Option<&ServerView> {

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use api::jetstream::stream::Storage;
 use multiraft::{GroupId, NodeId};
 
 use super::facts::Facts;
@@ -58,6 +59,7 @@ impl Survey {
         cluster: &'a str,
         history: &History,
     ) -> Result<Vec<Stream<'a>>, String> {
+        let replacements = facts.recent_replacements(cluster);
         let describe = |asset: &'a Asset| {
             let (leader, sample) = self
                 .sample(asset)
@@ -67,6 +69,10 @@ impl Survey {
             // Healing has yet to bring such a stream to its replica count, or into one cluster.
             let is_misplaced = nodes.len() as i64 != config.num_replicas.max(1)
                 || nodes.iter().any(|node| facts.planner.view.cluster_of(*node) != cluster);
+            let is_file = config.storage == Storage::File;
+            // Only on its own server can it continue from the store that has its messages.
+            let is_emptied = is_file && assignment.emptied != 0;
+            let replacements = if is_file { &replacements[..] } else { &[] };
             Ok(Stream {
                 group: asset.group,
                 account: &asset.account,
@@ -75,9 +81,10 @@ impl Survey {
                 bytes: sample.bytes,
                 reserved: u64::try_from(config.max_bytes).unwrap_or(0),
                 tags: [placement.map_or(&[], |own| &own.tags), &assignment.requested_tags],
-                avoided: [&assignment.vacated[..], &history.banned(asset.group, Kind::Replica)].concat(),
+                avoided: [&assignment.vacated[..], replacements, &history.banned(asset.group, Kind::Replica)]
+                    .concat(),
                 avoided_leaders: history.banned(asset.group, Kind::Leader),
-                is_fixed: sample.is_unserved || is_misplaced,
+                is_fixed: sample.is_unserved || is_misplaced || is_emptied,
                 is_leader_placed: sample.is_leader_placed,
                 nodes,
             })
