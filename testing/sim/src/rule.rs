@@ -8,6 +8,8 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 pub enum Rule {
     /// An acknowledged message is gone, and no limit or request can have removed it.
     AckedLost,
+    /// Myelin has deleted the last copy of an acknowledged message, in a rescue, a fork or a move.
+    Erased,
     /// A sequence names two messages, a message has two sequences, or sequences went backwards.
     SequenceReused,
     /// A message differs from the one that was published.

@@ -5,10 +5,12 @@
 
 mod clocks;
 mod isolation;
+mod ledger;
 mod majority;
 mod probes;
 mod stores;
 mod transfers;
+mod volumes;
 
 use crate::plant::Plant;
 use crate::random::Random;
@@ -41,6 +43,8 @@ impl Drill {
         Self { name: "wrong-clock", play: clocks::wrong_clock },
         Self { name: "rollback", play: stores::rollback },
         Self { name: "missing-volume", play: stores::missing_volume },
+        Self { name: "missing-volumes", play: volumes::missing_volumes },
+        Self { name: "forked-volumes", play: volumes::forked_volumes },
     ];
 
     /// The drill with this name.
