@@ -7,6 +7,7 @@ mod features;
 mod formation;
 mod handover;
 mod leftovers;
+mod lost_pulls;
 mod offline_reads;
 mod rebalancing;
 mod replica_reads;

@@ -1,6 +1,6 @@
 //! The leader's state of a consumer: clients, timers and uncommitted changes.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeSet, VecDeque};
 use std::time::Duration;
 
 use bytes::{BufMut, Bytes, BytesMut};
@@ -265,7 +265,7 @@ impl Consumer {
     fn leave(&mut self, ctx: &mut Context<'_>, status: &'static [u8]) {
         let Some(mut leader) = self.leader.take() else { return };
         // A fully served request has left the queue, but its client has not received the held messages.
-        let mut served = leader.held_receivers();
+        let mut served: BTreeSet<Bytes> = leader.held_receivers().cloned().collect();
         for pull in leader.pulls.drain() {
             served.remove(&pull.reply);
             send_status(ctx, pull.reply, status);

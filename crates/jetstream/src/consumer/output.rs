@@ -4,8 +4,6 @@
 //! waits on an unreplicated stream, where a crash could otherwise undo the ack of the key's previous message. Status
 //! messages and heartbeats queue behind held deliveries, because clients end a fetch at the first status.
 
-use std::collections::BTreeSet;
-
 use bytes::Bytes;
 
 use super::leader::Leader;
@@ -69,9 +67,9 @@ impl Leader {
     }
 
     /// Subjects that held deliveries and status messages are addressed to.
-    pub(super) fn held_receivers(&self) -> BTreeSet<Bytes> {
+    pub(super) fn held_receivers(&self) -> impl Iterator<Item = &Bytes> {
         let output = self.in_flight.iter().flatten().chain(&self.batch.output);
-        output.filter_map(ordered).map(|(to, _)| to.clone()).collect()
+        output.filter_map(ordered).map(|(to, _)| to)
     }
 }
 

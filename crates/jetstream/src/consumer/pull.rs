@@ -72,6 +72,12 @@ impl Consumer {
         }
     }
 
+    /// The reply subjects of the pull requests that wait for a message or for its commit. They may repeat.
+    pub fn pull_replies(&self) -> impl Iterator<Item = &[u8]> {
+        let leader = self.leader.iter().filter(|leader| leader.push.is_none());
+        leader.flat_map(|leader| leader.pulls.replies().chain(leader.held_receivers())).map(|to| &to[..])
+    }
+
     /// Checks a request against the consumer's limits. The error is a status line.
     fn check_limits(&self, request: &Request) -> Result<(), String> {
         let config = &self.config;

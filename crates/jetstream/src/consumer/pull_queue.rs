@@ -123,6 +123,10 @@ impl Pulls {
         self.reply_bytes
     }
 
+    pub(super) fn replies(&self) -> impl Iterator<Item = &Bytes> {
+        self.waiting.iter().map(|pull| &pull.reply)
+    }
+
     pub(super) fn drain(&mut self) -> impl Iterator<Item = Pull> + use<> {
         std::mem::take(self).waiting.into_iter()
     }

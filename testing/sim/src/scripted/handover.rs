@@ -74,17 +74,15 @@ fn the_pull_ends_at_once_if_the_stopping_leader_leaves_no_quorum() {
 }
 
 #[test]
-fn the_pull_is_answered_at_most_once_whenever_the_successor_crashes() {
+fn the_pull_is_answered_once_whenever_the_successor_crashes() {
     let outcomes = Vec::from_iter((18..30).chain([35, 50, 1_000]).map(|millis| {
         let (mut bed, pull) = begin_handover();
         bed.run_for(millis * MILLISECOND);
         bed.kill(1);
         outcome(&mut bed, pull)
     }));
-    // A crash after the confirmation is an unplanned change, which loses the request. No earlier crash does.
-    let answered = outcomes.iter().take_while(|outcome| outcome.len() == 1).count();
-    assert!((1..outcomes.len()).contains(&answered), "{outcomes:?}");
-    assert!(outcomes[answered..].iter().all(Vec::is_empty), "{outcomes:?}");
+    assert!(outcomes.iter().all(|outcome| outcome.len() == 1), "{outcomes:?}");
+    assert_eq!(outcomes.last().unwrap(), &["NATS/1.0 409 Leadership Change"]);
 }
 
 #[test]

@@ -82,6 +82,9 @@ fn handle_frame(replicas: &mut Replicas, group: GroupId, from: NodeId, frame: St
         StreamFrame::Handover(frame) => {
             replicas.with(group, |replica, cx| replica.handle_handover_frame(cx, from, frame, data));
         }
+        StreamFrame::Inboxes(frame) => {
+            replicas.with(group, |replica, _| replica.pull_inboxes.receive(from, frame, &data));
+        }
         StreamFrame::Placed { term } => {
             replicas.with(group, |replica, _| replica.placed_term = term);
         }

@@ -30,6 +30,15 @@ pub(crate) enum StreamFrame {
     DirectGet { lengths: [usize; 2] },
     /// The leader of a mirror says whether it answers direct gets for its origin. Needs protocol version 3.
     MirrorState { is_current: bool },
+    /// The data is reply subjects of pull requests. A server that does not know this frame ignores it.
+    Inboxes(InboxesFrame),
+}
+
+/// Adds to the reply subjects that a follower has from the leader of `term`, or replaces them.
+#[derive(Debug, Clone, Copy, Serialize, Deserialize)]
+pub(crate) struct InboxesFrame {
+    pub(crate) term: u64,
+    pub(crate) replaces: bool,
 }
 
 /// The frames that move waiting pull requests to the leader of `term`.

@@ -44,10 +44,13 @@ impl Replica {
             StreamInput::Pull(_) | StreamInput::Ack(_) if !self.stream.is_leading() => {
                 self.courier().relay(cx, input)
             }
-            StreamInput::Pull(message) => self.drive_leader(cx, |stream, outside, effects| {
-                let name = message.subject.rsplit(|byte| *byte == b'.').next().unwrap_or_default();
-                stream.handle_pull(outside, effects, &String::from_utf8_lossy(name), incoming(&message));
-            }),
+            StreamInput::Pull(message) => {
+                self.pull_inboxes.add(message.reply.as_deref());
+                self.drive_leader(cx, |stream, outside, effects| {
+                    let name = message.subject.rsplit(|byte| *byte == b'.').next().unwrap_or_default();
+                    stream.handle_pull(outside, effects, &String::from_utf8_lossy(name), incoming(&message));
+                });
+            }
             StreamInput::Ack(ack) => self.drive_leader(cx, |stream, outside, effects| {
                 let (consumer, tokens, reply, body) =
                     (ack.consumer, ack.tokens, ack.reply.as_ref(), &ack.body);

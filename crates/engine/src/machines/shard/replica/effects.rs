@@ -37,7 +37,9 @@ impl Replica {
         self.run_effects(cx);
         self.count_replication(cx);
         release_if_small(&mut self.effects.queue);
-        let deadline = self.stream.poll_timeout().filter(|_| self.is_readable());
+        let inboxes_due = self.pull_inboxes.advance(cx, &self.asset, &self.stream);
+        let deadline = self.stream.poll_timeout().into_iter().chain(inboxes_due).min();
+        let deadline = deadline.filter(|_| self.is_readable());
         if deadline != self.deadline {
             cx.agenda.move_deadline(self.group, std::mem::replace(&mut self.deadline, deadline), deadline);
         }

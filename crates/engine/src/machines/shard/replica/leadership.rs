@@ -261,6 +261,7 @@ impl Replica {
             if !self.loses_quorum_with_this_server(cx) {
                 let clients = self.call(cx, Stream::export_handover);
                 self.courier().export(cx, clients);
+                self.pull_inboxes.hand_over(cx, &self.asset);
             }
             self.propose(cx);
             // Proposing may have failed the replica.
@@ -339,6 +340,7 @@ impl Replica {
     fn import_clients(&mut self, cx: &mut Context, clients: &[u8]) -> bool {
         let result =
             self.call(cx, |stream, outside, effects| stream.import_handover(outside, effects, clients));
+        self.pull_inboxes.take_over(&self.stream);
         self.touch(cx);
         result.inspect_err(|error| tracing::warn!("{self} cannot take over pull requests: {error}")).is_ok()
     }

@@ -22,6 +22,7 @@ mod log;
 mod lost_updates;
 mod membership;
 mod open;
+mod pull_inboxes;
 mod quarantine;
 mod read_barriers;
 mod relay;
@@ -61,6 +62,7 @@ use handover::{Courier, Handover};
 use interest::{Interest, Subscriber};
 use leader_watch::LeaderWatch;
 pub(super) use open::Unopened;
+use pull_inboxes::PullInboxes;
 use replica_reads::ReplicaReads;
 pub(super) use requests::EARLY_MAX;
 use requests::Requests;
@@ -79,6 +81,7 @@ pub(super) struct Replica {
     pub(super) placed_term: u64,
     /// Its work since the shard last looked, in the cost of copying a byte.
     pub(super) work: u64,
+    pub(super) pull_inboxes: PullInboxes,
     role: Role,
     condition: StoreCondition,
     replication: Replication,
@@ -167,6 +170,7 @@ impl Replica {
             descriptor,
             placed_term: 0,
             work: 0,
+            pull_inboxes: PullInboxes::default(),
             role: Role::INITIAL,
             condition: StoreCondition::Intact,
             replication: Replication::Quorum,
