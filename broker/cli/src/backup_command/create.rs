@@ -4,8 +4,8 @@ use api::jetstream::backup::{self, Created, Info, State};
 
 use super::error::Error;
 use super::options::Create;
-use super::output::{Progress, counted, size};
 use super::servers::{POLL_PAUSE, Servers};
+use crate::command::output::{Progress, counted, size};
 use crate::command::print;
 
 pub(super) async fn run(servers: &Servers, options: &Create) -> Result<(), Error> {

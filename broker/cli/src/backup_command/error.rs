@@ -1,14 +1,13 @@
 //! The failures of `myelin backup`.
 
-use std::io;
-use std::path::PathBuf;
+use crate::command::export::ExportError;
 
 #[derive(Debug, thiserror::Error)]
 pub(super) enum Error {
     #[error(transparent)]
     Backup(#[from] backup::Error),
-    #[error("cannot write {0:?}: {1}")]
-    Write(PathBuf, io::Error),
+    #[error(transparent)]
+    Export(#[from] ExportError),
     #[error("interrupted")]
     Interrupted,
     /// The text includes the remedy.

@@ -1,42 +1,32 @@
-//! `myelin backup export`. The directory is written under another name, and gets its own once it is complete.
+//! `myelin backup export`.
 
-use std::fs::{self, DirBuilder, File};
-use std::io::{self, Write as _};
-use std::os::unix::fs::DirBuilderExt as _;
-use std::path::{Path, PathBuf};
+use std::fs::{self, File};
+use std::io::Write as _;
+use std::path::Path;
 
 use backup::{Archive, Cluster, Manifest, Point, Selection};
-use serde_json::json;
 use sha2::{Digest as _, Sha256};
 
 use super::error::Error;
 use super::options::Export;
-use super::output::{Progress, counted, printable, size};
 use super::reader;
+use crate::command::export::{ARCHIVE, Partial, write_description, writing};
+use crate::command::output::{Progress, counted, size};
 use crate::command::print;
 use crate::loader::Loader;
 
 /// File systems allow 255 bytes, and a shortened name gets a hash.
 const NAME_BYTES_MAX: usize = 200;
 
-/// A directory that is removed when it is dropped, unless it has been renamed.
-struct Partial(PathBuf);
-
 pub(super) async fn run(loader: &dyn Loader, options: &Export) -> Result<(), Error> {
     let directory = &options.directory;
-    let name = directory.file_name().filter(|_| directory.symlink_metadata().is_err());
-    let name = name.ok_or_else(|| Error::Failed(format!("{directory:?} exists; name a new directory")))?;
+    let partial = Partial::create(directory)?;
     let cluster = reader::open_cluster(loader, &options.source).await?;
     let (Selection { points, .. }, lost) = reader::select(&cluster, &options.source).await?;
     if let Some(error) = lost.into_iter().next() {
         return Err(error.into());
     }
-    let partial =
-        directory.with_file_name(format!("{}.partial-{:08x}", name.display(), rand::random::<u32>()));
-    directory.parent().map_or(Ok(()), fs::create_dir_all).map_err(writing(directory))?;
-    // The messages are not encrypted here.
-    DirBuilder::new().mode(0o700).create(&partial).map_err(writing(directory))?;
-    let (partial, mut progress) = (Partial(partial), Progress::new());
+    let mut progress = Progress::new();
     for (done, (account, name, point)) in points.iter().enumerate() {
         let show = |archive: &Archive| {
             let (bytes_done, bytes) = (size(archive.bytes_done), size(archive.manifest.segment_bytes()));
@@ -45,10 +35,9 @@ pub(super) async fn run(loader: &dyn Loader, options: &Export) -> Result<(), Err
                 points.len()
             ));
         };
-        write_stream(&cluster, point, &partial.0.join(component(account)), name, show).await?;
+        write_stream(&cluster, point, &partial.path.join(component(account)), name, show).await?;
     }
-    // This replaces at most an empty directory that has appeared meanwhile.
-    fs::rename(&partial.0, directory).map_err(writing(directory))?;
+    partial.finish()?;
     print(&format!("Exported {} to {directory:?}.", counted(points.len() as u64, "stream")));
     Ok(())
 }
@@ -66,41 +55,16 @@ async fn write_stream(
     }
     let dir = account_dir.join(component(name));
     fs::create_dir_all(account_dir).and_then(|()| fs::create_dir(&dir)).map_err(writing(&dir))?;
-    let path = dir.join("stream.arc.s2");
+    let path = dir.join(ARCHIVE);
     let mut file = File::create_new(&path).map_err(writing(&path))?;
     while let Some(chunk) = reader::next_chunk(&mut archive).await? {
         file.write_all(&chunk).map_err(writing(&path))?;
         show(&archive);
     }
     file.sync_all().map_err(writing(&path))?;
-    raise_limits(&mut archive);
-    let path = dir.join("backup.json");
-    let document =
-        format!("{:#}\n", json!({"config": archive.manifest.config, "state": archive.manifest.state}));
-    let mut file = File::create_new(&path).map_err(writing(&path))?;
-    file.write_all(document.as_bytes()).and_then(|()| file.sync_all()).map_err(writing(&path))
-}
-
-/// Raises the limits that were lowered below the stream's content, because nats-server refuses such an archive.
-fn raise_limits(archive: &mut Archive) {
     let largest = archive.largest_message().try_into().unwrap_or(i32::MAX);
-    let Manifest { stream, config, state, .. } = &mut archive.manifest;
-    let report = |field: &str, old: i64, new: i64| {
-        let stream = printable(&stream.to_string());
-        print(&format!("Raised {field} of {stream} from {old} to {new}; lower it again after the restore."));
-    };
-    if (1..largest).contains(&config.max_msg_size) {
-        report("max_msg_size", config.max_msg_size.into(), largest.into());
-        config.max_msg_size = largest;
-    }
-    if (1..state.consumer_count).contains(&config.max_consumers) {
-        report("max_consumers", config.max_consumers, state.consumer_count);
-        config.max_consumers = state.consumer_count;
-    }
-}
-
-fn writing(path: &Path) -> impl FnOnce(io::Error) -> Error {
-    move |error| Error::Write(path.to_owned(), error)
+    let Manifest { stream, config, state, .. } = &archive.manifest;
+    Ok(write_description(&dir, &stream.to_string(), config.clone(), state, largest)?)
 }
 
 /// One path component for any name. Different names get different ones.
@@ -117,17 +81,6 @@ fn component(name: &str) -> String {
         }
     }
     if text.is_empty() { "%".to_owned() } else { text }
-}
-
-impl Drop for Partial {
-    fn drop(&mut self) {
-        match fs::remove_dir_all(&self.0) {
-            Err(error) if error.kind() != io::ErrorKind::NotFound => {
-                print(&format!("Cannot remove the incomplete {:?}: {error}", self.0));
-            }
-            _ => {}
-        }
-    }
 }
 
 #[cfg(test)]

@@ -10,8 +10,8 @@ use store::Timestamp;
 use super::clock;
 use super::error::Error;
 use super::options::List;
-use super::output::{Progress, size, table};
 use super::reader;
+use crate::command::output::{Progress, size, table};
 use crate::command::print;
 use crate::loader::Loader;
 

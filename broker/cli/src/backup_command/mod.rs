@@ -6,7 +6,6 @@ mod error;
 mod export;
 mod list;
 mod options;
-mod output;
 mod reader;
 mod restore;
 mod servers;

@@ -10,7 +10,7 @@ use store::Timestamp;
 
 use super::clock;
 use super::options::Source;
-use super::output::printable;
+use crate::command::output::printable;
 use crate::command::print;
 use crate::loader::Loader;
 

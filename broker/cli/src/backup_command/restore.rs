@@ -6,8 +6,8 @@ use api::jetstream::backup::{Restore, Restored, State};
 
 use super::error::Error;
 use super::options;
-use super::output::{Progress, counted, printable, size};
 use super::servers::{POLL_PAUSE, Servers};
+use crate::command::output::{Progress, counted, printable, size};
 use crate::command::print;
 
 const CANCEL_WITHIN: Duration = Duration::from_secs(10);

@@ -8,7 +8,7 @@ use serde::de::DeserializeOwned;
 
 use super::error::Error;
 use super::options::Options;
-use super::output::printable;
+use crate::command::output::printable;
 use crate::command::{ApiClient, RequestError, print};
 use crate::loader::Loader;
 

@@ -9,8 +9,8 @@ use futures::{StreamExt as _, TryStreamExt as _, stream};
 
 use super::error::Error;
 use super::options::Verify;
-use super::output::{Progress, counted, printable, size};
 use super::reader;
+use crate::command::output::{Progress, counted, printable, size};
 use crate::command::print;
 use crate::loader::Loader;
 

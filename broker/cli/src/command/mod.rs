@@ -2,6 +2,8 @@
 
 mod client;
 mod endpoint;
+pub(crate) mod export;
+pub(crate) mod output;
 mod terminal;
 
 pub(crate) use client::{ApiClient, RequestError};

@@ -2,22 +2,22 @@
 
 use std::time::{Duration, Instant};
 
-use crate::command::print;
+use super::terminal::print;
 
 const PROGRESS_EVERY: Duration = Duration::from_secs(2);
 
 /// Prints a line every few seconds, if it differs from the last.
-pub(super) struct Progress {
+pub(crate) struct Progress {
     printed: Instant,
     line: String,
 }
 
 impl Progress {
-    pub(super) fn new() -> Self {
+    pub(crate) fn new() -> Self {
         Self { printed: Instant::now(), line: String::new() }
     }
 
-    pub(super) fn show(&mut self, line: String) {
+    pub(crate) fn show(&mut self, line: String) {
         if self.printed.elapsed() >= PROGRESS_EVERY && line != self.line {
             print(&printable(&line));
             (self.printed, self.line) = (Instant::now(), line);
@@ -26,13 +26,13 @@ impl Progress {
 }
 
 /// Escapes control characters, which users' names could send to the terminal.
-pub(super) fn printable(text: &str) -> String {
+pub(crate) fn printable(text: &str) -> String {
     text.chars()
         .map(|own| if own.is_control() { own.escape_default().to_string() } else { own.into() })
         .collect()
 }
 
-pub(super) fn size(bytes: u64) -> String {
+pub(crate) fn size(bytes: u64) -> String {
     let units = [(40, "TiB"), (30, "GiB"), (20, "MiB"), (10, "KiB")];
     match units.into_iter().find(|(shift, _)| bytes >> shift > 0) {
         Some((shift, unit)) => format!("{:.1} {unit}", bytes as f64 / (1_u64 << shift) as f64),
@@ -40,12 +40,12 @@ pub(super) fn size(bytes: u64) -> String {
     }
 }
 
-pub(super) fn counted(count: u64, noun: &str) -> String {
+pub(crate) fn counted(count: u64, noun: &str) -> String {
     format!("{count} {noun}{}", if count == 1 { "" } else { "s" })
 }
 
 /// Prints nothing if there are no rows.
-pub(super) fn table<const COLUMNS: usize>(head: [&str; COLUMNS], rows: Vec<[String; COLUMNS]>) {
+pub(crate) fn table<const COLUMNS: usize>(head: [&str; COLUMNS], rows: Vec<[String; COLUMNS]>) {
     if rows.is_empty() {
         return;
     }
