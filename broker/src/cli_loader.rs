@@ -33,6 +33,10 @@ impl cli::Loader for FileLoader {
         Ok(Connector::new(settings, &[]).map_err(|error| error.to_string())?.client_config())
     }
 
+    fn set_aside(&self, store_dir: &Path, options: &Options) -> engine::SetAside {
+        crate::jetstream::open_set_aside(store_dir, options)
+    }
+
     fn repository(&self, storage: &ObjectStorage, key_file: Option<&str>) -> Result<Repository, String> {
         let env = |name: &str| std::env::var(name).ok().filter(|value| !value.is_empty());
         let material = Material::read(storage, key_file, env).map_err(|error| error.to_string())?;

@@ -20,6 +20,7 @@ fn main() -> ExitCode {
     match arguments.first().map(String::as_str) {
         Some("backup") => return cli::backup_command::run(&arguments[1..], &FileLoader),
         Some("migrate") => return cli::migrate::run(&arguments[1..], &FileLoader),
+        Some("set-aside") => return cli::set_aside::run(&arguments[1..], &FileLoader),
         _ => {}
     }
     let program = files::program();

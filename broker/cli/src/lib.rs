@@ -1,4 +1,4 @@
-//! The subcommands `myelin backup` and `myelin migrate`.
+//! The subcommands `myelin backup`, `myelin migrate` and `myelin set-aside`.
 //!
 //! They are a package of their own so that a release build can optimise them for size.
 
@@ -6,5 +6,6 @@ pub mod backup_command;
 mod command;
 mod loader;
 pub mod migrate;
+pub mod set_aside;
 
 pub use loader::Loader;

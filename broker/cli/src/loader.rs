@@ -15,6 +15,8 @@ pub trait Loader: Sync {
     fn server_options(&self, path: &str) -> Result<Options, String>;
     /// The certificates and keys of a TLS client.
     fn tls_client(&self, settings: &Tls) -> Result<ClientConfig, String>;
+    /// The copies that were set aside in a `store_dir`, with the server's encryption keys.
+    fn set_aside(&self, store_dir: &Path, options: &Options) -> engine::SetAside;
     /// A client of a bucket, with its credentials and encryption keys.
     fn repository(&self, storage: &ObjectStorage, key_file: Option<&str>) -> Result<Repository, String>;
 }

@@ -25,6 +25,7 @@ use crate::base::clock;
 pub use backup::Backup;
 use capacity::Capacity;
 use host::BrokerHost;
+pub(crate) use start::open_set_aside;
 pub use start::{StartError, start};
 
 /// Time for the shards to tell clients that the server is shutting down.

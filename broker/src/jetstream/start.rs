@@ -14,7 +14,7 @@ use store::wal;
 use super::backup::Backup;
 use super::capacity::Capacity;
 use super::host::{BrokerHost, Frames};
-use super::store_dir::{StoreDir, StoreDirError, WAL_DIR, os_disk};
+use super::store_dir::{DIRECTORY, StoreDir, StoreDirError, WAL_DIR, os_disk};
 use super::tunnel::TunnelDriver;
 use super::workers::Workers;
 use super::{JetStream, settings, threads};
@@ -182,6 +182,14 @@ fn announce(config: &Config, options: &Options, capacity: Capacity) {
     for name in settings::without_effect(options).into_iter().filter(|_| !config.clustered) {
         tracing::warn!("jetstream option {name:?} has no effect on a server without a cluster");
     }
+}
+
+/// The copies that were set aside in a store. This does not lock the store, because its server only lists them.
+pub(crate) fn open_set_aside(store_dir: &Path, options: &Options) -> engine::SetAside {
+    let crypt = keyring(options).map(Arc::new);
+    // The WAL is not opened.
+    let wal = wal::Options { segment_bytes: 0, crypt, entropy: Arc::new(SystemEntropy) };
+    engine::SetAside::new(&Config::new("", Arc::new(os_disk()), store_dir.join(DIRECTORY), wal))
 }
 
 fn keyring(options: &Options) -> Option<Keyring> {

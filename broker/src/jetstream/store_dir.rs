@@ -10,7 +10,7 @@ use store::disk::os::{Calls, FILE_MODE, OsDisk};
 use store::disk::{self, Disk};
 
 /// The store's directory inside `store_dir`.
-const DIRECTORY: &str = "jetstream";
+pub(super) const DIRECTORY: &str = "jetstream";
 /// The engine's WAL directory inside it.
 pub(super) const WAL_DIR: &str = "log";
 const LOCK: &str = "lock";

@@ -103,6 +103,7 @@ fn streams(engine: &Engine, options: &HealthzOptions) -> HealthStatus {
     let mut status = HealthStatus::of_jetstream(&faults, options.details);
     if options.details {
         status.errors.extend(damage.into_iter().map(damaged));
+        status.errors.extend(set_aside(engine, options));
         status.errors.extend(view.problems.iter().chain(&view.warnings).map(|problem| HealthError {
             kind: HealthErrorKind::JetStream,
             error: problem.clone(),
@@ -178,6 +179,21 @@ fn fault(Report { account, stream, fault }: &Report) -> Option<JetStreamFault<'_
         Fault::Quarantined(reason) => Some(JetStreamFault::StreamQuarantined { account, stream, reason }),
         Fault::Damaged(_) => None,
     }
+}
+
+/// The selected copies that were set aside.
+fn set_aside(engine: &Engine, options: &HealthzOptions) -> impl Iterator<Item = HealthError> {
+    let copies = if options.js_meta_only { Vec::new() } else { engine.set_aside() };
+    let selected = copies
+        .into_iter()
+        .filter(|own| selects(&options.account, &own.account) && selects(&options.stream, &own.stream));
+    selected.map(|copy| HealthError {
+        kind: HealthErrorKind::Stream,
+        error: copy.to_string(),
+        account: copy.account,
+        stream: copy.stream,
+        consumer: String::new(),
+    })
 }
 
 fn damaged(report: &Report) -> HealthError {

@@ -57,6 +57,12 @@ groups:
         labels: { severity: critical }
         annotations:
           summary: "{{ $labels.namespace }}/{{ $labels.pod }} has failed or damaged streams. See /healthz?details=1."
+      - alert: MyelinCopySetAside
+        expr: myelin_jetstream_set_aside_copies > 0
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.namespace }}/{{ $labels.pod }} may hold messages that their stream lacks. Run myelin set-aside list."
       - alert: MyelinStorageAlmostFull
         expr: gnatsd_varz_jetstream_stats_storage{nats_cluster!=""} / gnatsd_varz_jetstream_config_max_storage > 0.85
         for: 10m

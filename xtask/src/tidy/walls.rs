@@ -37,7 +37,11 @@ const ROOMS: &[Room] = &[
         tests_use: &[],
     },
     Room { name: "crd", uses: &["subject", "api"], tests_use: &[] },
-    Room { name: "cli", uses: &["subject", "api", "config", "store", "jetstream", "backup"], tests_use: &[] },
+    Room {
+        name: "cli",
+        uses: &["subject", "api", "config", "store", "jetstream", "backup", "engine"],
+        tests_use: &[],
+    },
     Room {
         name: "broker",
         uses: &[

@@ -303,6 +303,14 @@ fn own(text: &mut Exposition, engine: &Engine, (detail, wanted): (Detail, Detail
         failed as f64,
     );
     text.gauge("myelin_jetstream_damaged_streams", "Streams with unreadable data", damaged as f64);
+    let copies = engine.set_aside();
+    let bytes: u64 = copies.iter().map(|copy| copy.bytes).sum();
+    text.gauge(
+        "myelin_jetstream_set_aside_copies",
+        "Copies of streams that were set aside",
+        copies.len() as f64,
+    );
+    text.gauge("myelin_jetstream_set_aside_bytes", "Size of the copies that were set aside", bytes as f64);
     text.counter(
         "myelin_jetstream_quarantines_total",
         "Times that a replica was quarantined after an internal error",

@@ -132,14 +132,14 @@ fn now() -> api::Time {
 }
 
 /// The `nats` CLI, in a server's directory.
-struct Nats<'a>(std::path::PathBuf, &'a Server);
+pub(crate) struct Nats<'a>(std::path::PathBuf, &'a Server);
 
 impl<'a> Nats<'a> {
-    fn new(server: &'a Server) -> Option<Self> {
+    pub(crate) fn new(server: &'a Server) -> Option<Self> {
         Some(Self(tools::nats()?, server))
     }
 
-    async fn run(&self, line: &str) -> String {
+    pub(crate) async fn run(&self, line: &str) -> String {
         let mut command = tokio::process::Command::from(tools::nats_command(&self.0, self.1.dir()));
         command
             .args(["--timeout", "30s", "--server", &self.1.client_addr().to_string()])

@@ -65,6 +65,15 @@ pub struct Entry {
 }
 
 impl Entry {
+    /// Adds the entry to a compressed archive.
+    pub fn pack(&self, packer: &mut super::Packer, out: &mut Vec<u8>) {
+        let mut head = Vec::with_capacity(self.name.len() + 50);
+        self.encode_head(&mut head);
+        for part in [&head[..], &self.headers, &self.payload] {
+            packer.write(part, out);
+        }
+    }
+
     /// Appends the fixed fields and the name. The caller appends the body, and `MAGIC` before the first
     /// entry.
     pub fn encode_head(&self, out: &mut Vec<u8>) {

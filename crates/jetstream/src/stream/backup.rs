@@ -53,6 +53,16 @@ impl Image {
     /// Pins the current state of a stream.
     pub fn new(stream: &mut Stream, with_consumers: bool) -> Result<Self, ExportError> {
         let snapshot = stream.pin_messages()?;
+        Ok(Self::of_snapshot(stream, snapshot, with_consumers))
+    }
+
+    /// Pins whatever a copy has. If it is incomplete, its consumers do not match its messages and are left out.
+    pub fn of_remains(stream: &mut Stream) -> Result<Self, StoreError> {
+        let snapshot = stream.state.store.pin(0..=u64::MAX)?;
+        Ok(Self::of_snapshot(stream, snapshot, !stream.is_installing() && !stream.needs_rebuild()))
+    }
+
+    fn of_snapshot(stream: &Stream, snapshot: Box<dyn Snapshot>, with_consumers: bool) -> Self {
         let state = stream.state();
         // Mirrors and sources recreate their direct consumers, and nats-server cannot restore them.
         let is_included = |consumer: &&Consumer| with_consumers && !consumer.config().direct;
@@ -61,14 +71,14 @@ impl Image {
             consumer.encode_working_state(&mut bytes);
             (bytes, consumer.ack_floor())
         });
-        Ok(Self {
+        Self {
             config: (**stream.config()).clone(),
             state: stream.api_state(),
             snapshot,
             next: 0,
             last: state.last_sequence,
             consumers: consumers.collect(),
-        })
+        }
     }
 
     /// The number of consumers.

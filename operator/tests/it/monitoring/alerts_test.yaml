@@ -8,6 +8,7 @@ tests:
       - { series: 'myelin_jetstream_log_failed{nats_cluster="demo"}', values: 0x30 1x90 }
       - { series: 'myelin_jetstream_failed_streams{nats_cluster="demo"}', values: 0x121 }
       - { series: 'myelin_jetstream_damaged_streams{nats_cluster="demo"}', values: 0x30 1x90 }
+      - { series: 'myelin_jetstream_set_aside_copies{nats_cluster="demo"}', values: 0x30 1x90 }
       - { series: 'gnatsd_varz_jetstream_stats_storage{nats_cluster="demo"}', values: 80x30 90x90 }
       - { series: 'gnatsd_varz_jetstream_config_max_storage{nats_cluster="demo"}', values: 100x121 }
       - { series: 'myelin_jetstream_slow_syncs_total{nats_cluster="demo"}', values: 3x30 4+1x90 }
@@ -35,6 +36,7 @@ tests:
           - { labels: '{alertname="MyelinServerUnhealthy"}', value: 1 }
           - { labels: '{alertname="MyelinWalFailed"}', value: 1 }
           - { labels: '{alertname="MyelinStreamFault"}', value: 1 }
+          - { labels: '{alertname="MyelinCopySetAside"}', value: 1 }
           - { labels: '{alertname="MyelinStorageAlmostFull"}', value: 1 }
           - { labels: '{alertname="MyelinBackupLagging"}', value: 1 }
           - { labels: '{alertname="MyelinSlowDisk"}', value: 1 }

@@ -6,6 +6,7 @@
 
 mod membership;
 mod processes;
+mod set_aside;
 mod stores;
 
 use testkit::jetstream_cluster::{ACCOUNTS, JetStreamCluster};

@@ -302,11 +302,7 @@ impl Sender {
     }
 
     fn put(&mut self, entry: &Entry) {
-        let mut head = Vec::with_capacity(entry.name.len() + 50);
-        entry.encode_head(&mut head);
-        for part in [&head[..], &entry.headers, &entry.payload] {
-            self.packer.write(part, &mut self.packed);
-        }
+        entry.pack(&mut self.packer, &mut self.packed);
     }
 
     fn finish(mut self, outgoing: &mut Outgoing, failure: Option<Failure>, now: Now) {
