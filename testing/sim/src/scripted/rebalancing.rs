@@ -206,6 +206,29 @@ fn a_move_is_cancelled_if_its_destination_fills_up() {
 }
 
 #[test]
+fn a_destination_that_starts_without_its_volume_gets_no_stream() {
+    let mut bed = lopsided(3, 1, &plain(3, 1));
+    (0..10).for_each(|_| fill(&mut bed, 3, 100 * KIB));
+    let current = await_slow_copy(&mut bed);
+    let destination = if current.to == "n1" { 1 } else { 2 };
+    bed.wipe(destination);
+    bed.start(destination);
+    bed.run_for(3 * A_WHILE);
+    assert_eq!((counts(&mut bed).0[destination], progress(&bed, 0).state), (0, RebalanceState::Balanced));
+}
+
+#[test]
+fn a_stream_that_a_missing_volume_has_emptied_stays_on_its_server() {
+    let mut bed = lopsided(3, 1, &plain(3, 1));
+    fill(&mut bed, 3, KIB);
+    bed.wipe(0);
+    bed.start(0);
+    configure(&mut bed, RUNNING);
+    await_balance(&mut bed, 1);
+    assert_eq!(counts(&mut bed).0, [3, 0, 0]);
+}
+
+#[test]
 fn an_evacuated_server_stays_empty_under_a_new_meta_leader_until_it_restarts() {
     let mut bed = lopsided(3, 3, &plain(6, 1));
     configure(&mut bed, RUNNING);

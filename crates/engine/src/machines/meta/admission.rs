@@ -4,6 +4,7 @@ use multiraft::NodeId;
 
 use super::context::Context;
 use super::epochs::renew_memory_streams;
+use super::healing::cancel_automatic_moves;
 use super::leader::Leader;
 use super::peers::{Peer, Peers};
 use super::raft::MetaGroup;
@@ -164,7 +165,8 @@ fn register(leader: &mut Leader, cx: &Context, meta: &mut MetaGroup, hello: &Hel
             if known.is_some_and(|server| server.profile.boot != hello.profile.boot) {
                 renew_memory_streams(leader, meta, node);
             }
-            if replaces.is_some() {
+            if let Some(old) = replaces {
+                cancel_automatic_moves(leader, meta, old);
                 tracing::warn!("JetStream: server {:?} has returned with an empty store", hello.profile.name);
             }
             registration(hello, node, replaces, leader.server_below(cx, meta, FORK_VERSION).is_none())

@@ -71,6 +71,18 @@ fn cancel_lost_moves(leader: &mut Leader, cx: &mut Context, meta: &mut MetaGroup
     }
 }
 
+/// Cancels rebalancing's moves to a store that is being replaced, because its replacement may be temporary.
+pub(super) fn cancel_automatic_moves(leader: &mut Leader, meta: &mut MetaGroup, to: NodeId) {
+    let is_affected =
+        |asset: &&Arc<Asset>| asset.assignment.automatic_move().is_some_and(|(_, own)| own == to);
+    let affected = leader.overlay().all().filter(is_affected);
+    for command in
+        Vec::from_iter(affected.filter_map(|asset| Some(assign(asset, asset.assignment.revert()?))))
+    {
+        leader.propose(meta, command);
+    }
+}
+
 /// Lets a stream use an evacuated server again once it has all its replicas, or once that server was removed.
 fn end_evacuations(leader: &mut Leader, meta: &mut MetaGroup) {
     let catalogue = leader.overlay();
