@@ -15,6 +15,7 @@ use multiraft::GroupId;
 use multiraft::{Membership, NodeId, Progress, Status};
 
 use crate::base::disk_state::DiskState;
+use crate::base::room::Room;
 use crate::catalogue::{Asset, Assignment, ReplicaId};
 use crate::peer::frame::FLOW_CONTROL_VERSION;
 use crate::planning::placement;
@@ -84,6 +85,8 @@ pub struct ServerView {
     pub(crate) memory_used: u64,
     pub(crate) storage_used: u64,
     pub(crate) disk: DiskState,
+    /// The local usage at which it is full, if it has stored as much as this server since its last heartbeat.
+    pub(crate) full_at: Room,
     /// Present if it has rebalancing enabled.
     pub(crate) rebalancing: Option<Offer>,
     pub(crate) meta_log: (u64, u64),

@@ -15,6 +15,8 @@ pub(super) struct Health {
     pub(super) failure: Option<Failure>,
     /// Why proposals can no longer commit. The state can still be read.
     pub(super) stopped: Option<String>,
+    /// The usage of this server at which too few replicas have room.
+    pub(super) quorum_full_at: Option<u64>,
     /// Sequences that were found lost since the store was opened.
     lost: BTreeSet<u64>,
 }

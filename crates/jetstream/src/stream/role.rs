@@ -23,6 +23,11 @@ impl Stream {
         self.state.store.set_replicated(replicated);
     }
 
+    /// Makes the leader refuse messages that take the server's usage above `bytes`, because no quorum could store them.
+    pub fn set_quorum_full_at(&mut self, bytes: Option<u64>) {
+        self.health.quorum_full_at = bytes;
+    }
+
     /// Makes the next leadership keep the memory consumers, which a sole replica otherwise ends as after a restart.
     pub fn inherit_consumers(&mut self) {
         self.state.facts.inherits_consumers = true;

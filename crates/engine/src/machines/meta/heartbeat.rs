@@ -14,6 +14,7 @@ use super::store_check;
 use super::watchdog::Watchdog;
 use super::witnesses::WitnessFile;
 use crate::base::host::Lane;
+use crate::base::room::Room;
 use crate::catalogue::{Amnesia, Lineage, Profile};
 use crate::peer::frame::{Body, Echo, Hello, VERSIONS};
 use crate::planning::placement;
@@ -23,6 +24,20 @@ use crate::runtime::shared::Shared;
 pub(super) const HEARTBEAT_TICKS: u64 = 3;
 /// Rebalancing leaves one part in this many of a server's limits free, so that the streams can grow.
 const HEADROOM_PART: u64 = 5;
+/// Space for the WAL, unwritten blocks and the margin of a full volume, in WAL segments.
+const OVERHEAD_SEGMENTS: u64 = 12;
+
+/// The bytes that leaders may send to this server before its next heartbeat.
+fn room(shared: &Shared, storage: Storage) -> u64 {
+    let max = shared.settings.load().limits.bytes_max(storage);
+    let allowed = max.saturating_sub(shared.usage.used.get(storage));
+    if storage == Storage::Memory || shared.config.reserve.is_none() {
+        return allowed;
+    }
+    // The WAL takes a second copy of each message, until it has reached its size.
+    let free = shared.wal.volume_free.load(Relaxed);
+    allowed.min(free.saturating_sub(OVERHEAD_SEGMENTS * shared.config.wal.segment_bytes).max(free / 3))
+}
 
 /// The bytes that rebalancing may add to this server.
 fn rebalancing_room(shared: &Shared, storage: Storage) -> u64 {
@@ -91,6 +106,7 @@ pub(super) fn own_hello(cx: &Context, member: &Member, peers: &Peers, watchdog: 
         storage_used: shared.usage.used.get(Storage::File),
         clock: None,
         disk: shared.disk_state(),
+        room: Room::new(|storage| room(shared, storage)),
         rebalancing: settings.rebalance.map(|settings| Offer {
             settings,
             file_room: rebalancing_room(shared, Storage::File),

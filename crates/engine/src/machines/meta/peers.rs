@@ -9,6 +9,7 @@ use multiraft::NodeId;
 
 use super::context::Context;
 use crate::base::host::{GatewayState, Routes};
+use crate::base::room::Room;
 use crate::catalogue::{Catalogue, ServerState};
 use crate::peer::cluster::Contact;
 use crate::peer::frame::{Hello, VERSION};
@@ -28,6 +29,8 @@ pub(super) struct Peer {
     silent_ticks_max: u64,
     /// The turn in which its last heartbeat arrived, by monotonic time.
     pub(super) greeted_at: Duration,
+    /// Its room plus this server's usage at that time.
+    pub(super) full_at: Room,
     /// This store has been checked against the peer's witness.
     pub(super) is_self_verified: bool,
     /// The peer has checked its store against this server's witness.
@@ -66,6 +69,8 @@ impl Peer {
     /// Takes its newest heartbeat, whose frame had this WAL position.
     pub(super) fn greet(&mut self, cx: &Context, hello: Hello, position: u64) {
         self.silent_ticks_max = ticks(cx.shared.silence_timeout(hello.node)).into();
+        let used = &cx.shared.usage.used;
+        self.full_at = Room::new(|storage| hello.room.get(storage).saturating_add(used.get(storage)));
         (self.hello, self.silent_ticks, self.greeted_at) = (hello, 0, cx.now.monotonic);
         if self.is_verified() {
             self.contact.position.fetch_max(position, Relaxed);
@@ -159,6 +164,7 @@ impl Peers {
             silent_ticks: 1,
             silent_ticks_max: 1,
             greeted_at: Duration::ZERO,
+            full_at: Room::default(),
             is_self_verified: false,
             is_peer_verified: false,
         });

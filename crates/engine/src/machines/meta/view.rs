@@ -83,7 +83,15 @@ impl ViewBuilder<'_> {
             let cluster = peer.remote_cluster.clone().unwrap_or_default();
             servers.insert(
                 *node,
-                ServerView { is_online, is_remote, cluster, silent_for, contact, ..describe(&peer.hello) },
+                ServerView {
+                    is_online,
+                    is_remote,
+                    cluster,
+                    silent_for,
+                    contact,
+                    full_at: peer.full_at,
+                    ..describe(&peer.hello)
+                },
             );
         }
         servers.insert(self.member.identity.node, describe(&self.own));

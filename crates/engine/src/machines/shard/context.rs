@@ -4,7 +4,8 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
-use multiraft::{GroupId, NodeConfig, NodeId};
+use api::jetstream::stream::Storage;
+use multiraft::{GroupId, NodeConfig, NodeId, PeerId};
 
 use super::admission::Admission;
 use super::agenda::Agenda;
@@ -150,6 +151,19 @@ impl Context {
         let (stats, in_flight) = (&self.shared.wal, self.wal.unsynced_bytes() + self.wal.batch.receipt.bytes);
         let bytes_max = stats.bytes_max.load(Relaxed);
         bytes_max == 0 || stats.bytes.load(Relaxed) + in_flight + bytes as u64 <= bytes_max
+    }
+
+    /// The usage of this server up to which a quorum of the group has room. `None` if no quorum is online.
+    pub(super) fn quorum_full_at(&self, group: GroupId, storage: Storage) -> Option<u64> {
+        let (view, members) = (self.shared.cluster.load(), self.raft.membership(group)?);
+        let full_at = |peer: PeerId| {
+            let server = view.servers.get(&peer.node()).filter(|server| server.is_online)?;
+            // The stream checks this server's own disk.
+            let is_full = storage == Storage::File && server.disk.is_full && peer.node() != view.node;
+            Some(if is_full { 0 } else { server.full_at.get(storage) })
+        };
+        let limits = members.members().filter_map(full_at);
+        limits.filter(|limit| members.has_quorum(|peer| full_at(peer) >= Some(*limit))).max()
     }
 
     /// Whether file streams have to wait for syncs or checkpoints before they take more messages.

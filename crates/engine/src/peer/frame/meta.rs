@@ -8,6 +8,7 @@ use multiraft::{GroupId, NodeId};
 use serde::{Deserialize, Serialize};
 
 use crate::base::disk_state::DiskState;
+use crate::base::room::Room;
 use crate::catalogue::{Amnesia, Boot, Fork, Lineage, Profile, ReplicaId, Sighting};
 use crate::directory::ConsumersByTier;
 use crate::planning::rebalancing::Offer;
@@ -60,6 +61,7 @@ pub(crate) struct Hello {
     /// Absent from releases that do not compare clocks.
     pub(crate) clock: Option<ClockReport>,
     pub(crate) disk: DiskState,
+    pub(crate) room: Room,
     /// Present if it has rebalancing enabled.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) rebalancing: Option<Offer>,

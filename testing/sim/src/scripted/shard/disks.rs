@@ -111,6 +111,62 @@ fn a_follower_that_outgrows_its_volume_keeps_its_wal_writable_and_returns_after_
     assert!(bed.run_until(10 * SECOND, |bed| bed.engine(1).health().faults().is_empty()));
 }
 
+/// Publishes to S at up to 25 MB/s until the followers are full, and checks that removing messages ends that.
+/// Returns the number of accepted messages.
+fn fill_followers(bed: &mut Testbed) -> u64 {
+    let publish = |bed: &mut Testbed| {
+        let ticket = bed.publish(0, "S", 50 * KIB);
+        bed.run_for(2 * MILLISECOND);
+        bed.wait(ticket)
+    };
+    bed.run_for(3 * SECOND);
+    let mut answers = (0..200).map(|count| (count, publish(bed)));
+    let (count, refusal) = answers.find(|(_, answer)| !answer["error"].is_null()).expect("no refusal");
+    assert_eq!(refusal["error"]["err_code"], 10023);
+    assert!(refusal["error"]["description"].as_str().unwrap().contains("too few of the stream's replicas"));
+    assert_eq!(bed.engine(1).health().faults(), []);
+    assert_eq!(bed.api(0, ACCOUNT, "STREAM.PURGE.S", json!({"keep": 1}))["purged"], count - 1);
+    bed.run_for(10 * SECOND);
+    assert_eq!(publish(bed)["seq"], count + 1);
+    count
+}
+
+#[test]
+fn a_leader_refuses_messages_before_the_volumes_of_its_quorum_are_full() {
+    for is_other_offline in [false, true] {
+        let mut bed = Testbed::with(3, 1, |config, _| {
+            (config.wal.segment_bytes, config.block_bytes) = (256 << 10, 256 << 10);
+            config.checkpoint_bytes = 128 << 10;
+        });
+        bed.create_stream("S", 3, json!({}));
+        bed.move_leader("S", 0);
+        bed.leave_free(1, 6 * MIB);
+        if is_other_offline {
+            bed.kill(2)
+        } else {
+            bed.leave_free(2, 6 * MIB)
+        }
+        assert!(fill_followers(&mut bed) > 60);
+    }
+}
+
+#[test]
+fn a_leader_keeps_to_the_storage_limit_that_a_quorum_has() {
+    for storage in ["file", "memory"] {
+        let mut bed = Testbed::with(3, 1, |config, settings| {
+            let bytes = match config.server_name.as_str() {
+                "n0" => 64 << 20,
+                "n1" => 2 << 20,
+                _ => 1 << 20,
+            };
+            (settings.limits.storage_bytes_max, settings.limits.memory_bytes_max) = (bytes, bytes);
+        });
+        bed.create_stream("S", 3, json!({"storage": storage}));
+        bed.move_leader("S", 0);
+        assert_eq!(fill_followers(&mut bed), 40, "{storage}");
+    }
+}
+
 #[test]
 fn a_stream_grows_to_the_server_with_room_without_waiting_for_a_full_one() {
     let mut bed = Testbed::new(3);

@@ -219,6 +219,9 @@ impl Replica {
         cx: &mut Context,
         work: impl FnOnce(&mut Stream, &mut dyn Outside, &mut Effects),
     ) {
+        if !self.is_touched && cx.shared.config.clustered && self.stage().is_leader() {
+            self.stream.set_quorum_full_at(cx.quorum_full_at(self.group, self.asset.config.storage));
+        }
         self.call(cx, work);
         self.touch(cx);
     }

@@ -21,6 +21,8 @@ const NO_MEMORY: &str = "stream indexes and memory streams have used up the serv
                          lower max_bytes, use fewer subjects, or raise the memory limit";
 const NO_SPACE: &str = "messages, indexes and message ids have reached the storage limit; remove messages, \
                         lower max_bytes, shorten duplicate_window, or enlarge the volume";
+const NO_REPLICA_SPACE: &str = "too few of the stream's replicas have room; remove messages, or raise the \
+                                storage limits or enlarge the volumes of their servers";
 
 /// Runs all capacity checks.
 #[inline]
@@ -53,6 +55,9 @@ pub(in crate::stream::leader) fn check_resources(view: &View<'_>, size: u64) -> 
     let (storage, size) = (view.config().storage, view.pending.bytes() + size);
     if view.limits.server_exceeded(storage, size) {
         return Err(ErrorCode::INSUFFICIENT_RESOURCES.into());
+    }
+    if view.health.quorum_full_at.is_some_and(|max| view.limits.server_usage.used.get(storage) + size > max) {
+        return Err(insufficient(NO_REPLICA_SPACE));
     }
     if view.limits.account_exceeded(storage, view.state.replicas(), size) {
         let has_tier = view.limits.account.tier(view.state.replicas()).is_some();
@@ -87,8 +92,12 @@ pub(in crate::stream::leader) fn check_overhead(
     if replaces_a_message(view, subject, size) {
         return Ok(());
     }
+    Err(insufficient(reason))
+}
+
+fn insufficient(reason: &str) -> ApiError {
     let error = ApiError::from(ErrorCode::INSUFFICIENT_RESOURCES);
-    Err(ApiError { description: format!("{}: {reason}", error.description), ..error })
+    ApiError { description: format!("{}: {reason}", error.description), ..error }
 }
 
 /// In a file stream, only new subjects and TTLs take memory.
