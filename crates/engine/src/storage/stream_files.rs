@@ -25,7 +25,7 @@ pub(crate) struct Loaded {
     pub(crate) descriptor: Descriptor,
     /// The replica may continue under the id in its descriptor.
     pub(crate) is_usable: bool,
-    /// It is usable, and its group has no other member.
+    /// It is usable, and no other member of its group could repair it.
     pub(crate) is_alone: bool,
     /// The files from before the opening, if their replica was removed or was being replaced by a snapshot.
     pub(crate) old_files: Option<Vec<String>>,
@@ -38,8 +38,8 @@ pub(crate) fn load(storage: &Storage, node: NodeId, source: Source<'_>) -> Loade
     let descriptor = log.descriptor.clone().unwrap_or_else(|| initial_descriptor(&asset.assignment, own));
     let is_member = own == Some(descriptor.replica);
     let is_usable = is_member && !is_suspended && !descriptor.is_retired;
-    let is_alone = is_usable && descriptor.is_alone();
     let expanded = log.expand_stubs(&mut storage.payload_reader(asset.group));
+    let is_alone = is_usable && (descriptor.is_alone() || has_only_learners(&descriptor, log));
     let referenced = log.referenced.clone();
     let hints = OpenHints { confirmed: log.checkpoint, is_replayed, is_replicated: !is_alone, referenced };
     // Opening removes and creates files, so they are listed first.
@@ -51,6 +51,16 @@ pub(crate) fn load(storage: &Storage, node: NodeId, source: Source<'_>) -> Loade
         (None, Ok(())) => storage.open_stream(asset, hints),
     };
     Loaded { stream, descriptor, is_usable, is_alone, old_files }
+}
+
+/// Whether the log shows that no other member has become a voter, and has every entry that a learner may have.
+fn has_only_learners(descriptor: &Descriptor, log: &GroupLog) -> bool {
+    let mut later = log.entries.iter().filter(|entry| entry.index > descriptor.membership.index);
+    descriptor.is_sole_voter()
+        && !descriptor.is_installing
+        && !later.any(|entry| entry.is_membership)
+        && !log.has_hole()
+        && !log.has_stub_after(0)
 }
 
 /// Opens a stream without peers. If its checkpoint is lost and the log holds its whole history, its blocks are deleted:

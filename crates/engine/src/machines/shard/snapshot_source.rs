@@ -51,6 +51,16 @@ fn pin(replica: &mut Replica, cx: &mut Context, fetch: Fetch) {
     if !members.members().any(|peer| peer == to.peer()) {
         return;
     }
+    if replica.descriptor.is_sole_voter() {
+        let progress = cx.raft.progress(replica.group);
+        let copies =
+            progress.iter().filter(|own| !own.needs_snapshot && own.matched > 0 && own.peer != to.peer());
+        replica.stream.set_repairable(copies.count() > 1);
+        // After a crash it would wait for a repair of messages that no peer has received.
+        if replica.stream.record_losses() {
+            replica.begin_checkpoint(cx);
+        }
+    }
     match replica.stream.pin(&basis) {
         Ok(export) => {
             let (index, term) = (meta.position.index, meta.position.term);
@@ -93,6 +103,9 @@ pub(super) fn send_chunks(replica: &mut Replica, cx: &mut Context, to: NodeId) {
             chunk.inspect_err(|error| tracing::info!("{replica} cancels a snapshot: {error}")).ok()?
         });
         let Some(chunk) = chunk else {
+            if session.export.is_done() && replica.is_replicated() {
+                replica.stream.set_repairable(true);
+            }
             cx.exports.sending.remove(&key);
             cx.shared.discard_transfer(to, replica.group);
             return replica.touch(cx);

@@ -10,6 +10,8 @@ use crate::stream::Stream;
 /// Bounds on the chunk size that a caller can ask for.
 const CHUNK_BYTES_MIN: usize = 64;
 const CHUNK_BYTES_MAX: usize = 64 << 20;
+/// Bytes that are verified after a damaged message, so that its neighbours do not each cancel another export.
+const SCRUB_BYTES: usize = 8 << 20;
 /// Encoded size of a sequence range.
 const RANGE_BYTES: usize = 16;
 /// Most ranges per chunk. Each can cost the receiver a removal, so this bounds the time of one install step.
@@ -72,6 +74,9 @@ impl Stream {
         let next = export.next(bytes_max.clamp(CHUNK_BYTES_MIN, CHUNK_BYTES_MAX));
         if let Err(StoreError::Damaged(damage)) = &next {
             self.state.store.report_damage(damage.clone());
+            if let Some(lost) = &damage.sequences {
+                self.state.store.scrub(&mut lost.end().saturating_add(1), SCRUB_BYTES);
+            }
         }
         let Some(out) = next? else { return Ok(None) };
         let (chunk, checksum) = wire::finish(self.state.facts.identity.group, out);
@@ -84,6 +89,11 @@ impl Export {
     /// The log index of the pinned state.
     pub fn index(&self) -> u64 {
         self.header.index
+    }
+
+    /// Whether the last chunk has been read.
+    pub fn is_done(&self) -> bool {
+        matches!(self.stage, Stage::Done)
     }
 
     fn next(&mut self, bytes_max: usize) -> Result<Option<Vec<u8>>, StoreError> {

@@ -19,6 +19,21 @@ impl Stream {
         self.state.store.integrity().damaged
     }
 
+    /// Sets whether another replica has the messages. If none does, unreadable ones count as deleted instead of
+    /// waiting for a repair. [`set_replicated`](Self::set_replicated) sets it too.
+    pub fn set_repairable(&mut self, is_repairable: bool) {
+        self.state.store.set_replicated(is_repairable);
+    }
+
+    /// Makes the next checkpoint record the messages that were found lost. Returns false if there are none.
+    pub fn record_losses(&mut self) -> bool {
+        let has_losses = self.health.lost_messages().is_some();
+        if has_losses {
+            self.state.checkpoints.mark(Unsaved::Entries);
+        }
+        has_losses
+    }
+
     /// Whether opening the stream or applying an entry ran into damage that range repair cannot undo. Such
     /// a replica refuses checkpoints and exports. Wipe it and install a snapshot.
     pub fn needs_rebuild(&self) -> bool {

@@ -7,7 +7,7 @@ use serde_json::json;
 use store::disk::fault::{ENOSPC, Effect, Operation, Rule};
 
 use crate::cluster::{LinkSpeed, Outage};
-use crate::message::ACCOUNT;
+use crate::message::{ACCOUNT, Message};
 use crate::scripted::testbed::{KIB, MIB, Testbed};
 use crate::time::SECOND;
 
@@ -24,6 +24,68 @@ fn files(bed: &Testbed, server: usize, suffix: &str) -> Vec<PathBuf> {
     files.retain(|file| file.to_string_lossy().ends_with(suffix));
     files.sort();
     files
+}
+
+fn offset_of(sequence: u64, block: &[u8]) -> Option<usize> {
+    let mark = format!("<message {sequence}>");
+    block.windows(mark.len()).position(|window| window == mark.as_bytes())
+}
+
+/// Moves an R1 stream or scales it up. `damage` hits its blocks before that, or in a restart during the copy.
+fn copy_damaged(replicas: usize, is_interrupted: bool, damage: fn(&mut Vec<u8>)) {
+    let mut bed = Testbed::with(3, 1, |config, _| config.block_bytes = 256 << 10);
+    let mut config = bed.create_stream("S", 1, json!({"placement": {"tags": ["n0"]}}));
+    for sequence in 1..=40 {
+        let ticket =
+            bed.send(0, ACCOUNT, Message::new("S.data", format!("<message {sequence}>{:10000}", "")));
+        assert_eq!(bed.wait(ticket)["seq"], sequence);
+    }
+    config["placement"] = if replicas == 1 { json!({"tags": ["n1"]}) } else { json!(null) };
+    config["num_replicas"] = replicas.into();
+    if is_interrupted {
+        bed.world().set_links(LinkSpeed::megabits(1));
+        bed.send_api(0, ACCOUNT, "STREAM.UPDATE.S", &config);
+        bed.run_for(SECOND);
+    }
+    bed.stop(0);
+    let mut expected = Vec::from_iter(1..=40);
+    for block in files(&bed, 0, ".blk") {
+        assert!(bed.cluster.servers[0].disk.alter(&block, damage));
+        let bytes = bed.cluster.servers[0].disk.read(&block).unwrap();
+        expected.retain(|sequence| offset_of(*sequence, &bytes).is_none());
+    }
+    assert!((1..40).contains(&expected.len()));
+    bed.world().set_links(LinkSpeed::UNLIMITED);
+    bed.start(0);
+    if !is_interrupted {
+        bed.run_for(3 * SECOND);
+        bed.send_api(0, ACCOUNT, "STREAM.UPDATE.S", &config);
+    }
+    bed.run_for(15 * SECOND);
+    // The loss has to be as durable as the copies that lack the messages.
+    bed.kill(0);
+    bed.start(0);
+    bed.run_for(5 * SECOND);
+    let images = bed.replicas("S");
+    assert!(images.len() == replicas && images.contains_key(&1), "R{replicas}, {is_interrupted}");
+    for image in images.into_values() {
+        let messages = image.contents.expect("a replica is not intact").messages;
+        assert_eq!(Vec::from_iter((1..=40).filter(|sequence| !messages.contains_key(sequence))), expected);
+    }
+}
+
+#[test]
+fn a_damaged_only_copy_moves_and_grows_without_its_unreadable_messages() {
+    for (replicas, is_interrupted) in [(1, false), (3, false), (1, true), (3, true)] {
+        copy_damaged(replicas, is_interrupted, |bytes| {
+            for sequence in [3, 7, 11, 15, 19, 23, 27] {
+                offset_of(sequence, bytes).into_iter().for_each(|at| bytes[at] ^= 1);
+            }
+        });
+        copy_damaged(replicas, is_interrupted, |bytes| {
+            bytes.truncate(offset_of(11, bytes).unwrap_or(usize::MAX))
+        });
+    }
 }
 
 /// The damage is so far from both ends of the stream that no digest check reads it in the meantime.

@@ -168,6 +168,10 @@ impl Replica {
                 self.begin_checkpoint(cx);
             }
             Effect::Damaged(damage) => {
+                if damage.is_loss() {
+                    // They were pinned with the lost messages.
+                    cx.exports.cancel(self.group);
+                }
                 cx.report(&self.asset, Fault::Damaged(damage));
                 self.touch(cx);
             }

@@ -256,8 +256,14 @@ impl Replica {
         let own = self.descriptor.replica.peer();
         let is_outgoing = !members.voters.contains(&own);
         let is_replicated = members.members().any(|peer| peer != own);
+        let has_other_voters = members.members().any(|peer| peer != own && members.is_voter(peer));
+        if has_other_voters {
+            self.stream.set_repairable(true);
+        }
         if is_replicated != self.is_replicated() {
             self.set_replicated(is_replicated);
+            // Learners have no messages until they have received a snapshot.
+            self.stream.set_repairable(has_other_voters);
             if !is_replicated && !self.stream.is_leading() {
                 self.stream.inherit_consumers();
             }

@@ -146,6 +146,9 @@ impl Replica {
         // The WAL may end before the checkpoint, and has to know where the log continues.
         self.release(cx, u64::MAX);
         self.join_group(cx, start, Stage::Starting);
+        if !self.descriptor.is_alone() {
+            self.membership_changed(cx);
+        }
     }
 
     /// Starts a replica that has peers. Nothing is salvaged: what is missing comes from the leader.
