@@ -18,6 +18,7 @@ use crate::base::disk_state::DiskState;
 use crate::base::room::Room;
 use crate::catalogue::{Asset, Assignment, ReplicaId};
 use crate::peer::frame::FLOW_CONTROL_VERSION;
+use crate::planning::leadership::Candidate;
 use crate::planning::placement;
 use crate::planning::rebalancing::Offer;
 
@@ -375,24 +376,32 @@ impl ClusterView {
                 return Err(refuse(format!("preferred server {name:?} not known")));
             }
         }
+        let is_wanted =
+            |own: &Candidate| self.servers.get(&own.id.node()).is_some_and(|server| server.is_wanted(wanted));
+        let best = self.candidates(group, account).into_iter().filter(is_wanted).min_by_key(|own| {
+            own.rank(match succession {
+                Succession::Balanced => own.leaders,
+                Succession::Requested(_) => own.id.node().0.wrapping_sub(self.node.0).into(),
+            })
+        });
+        best.map(|own| own.id).ok_or_else(|| refuse("no replacement peer connected".to_owned()))
+    }
+
+    /// The voters that could take over a group that this server leads.
+    pub(crate) fn candidates(&self, group: &GroupView<'_>, account: &str) -> Vec<Candidate> {
         let candidates = group.progress.iter().filter_map(|progress| {
             let id = ReplicaId(progress.peer.0);
             let server = self.servers.get(&id.node()).filter(|_| id.node() != self.node)?;
             let is_able =
                 server.is_online && !server.is_leaving && group.is_voter(id) && !progress.needs_snapshot;
-            (is_able && server.is_wanted(wanted)).then(|| {
-                (
-                    server.is_unlinked(account),
-                    !group.is_current(progress),
-                    server.disk.rank(),
-                    match succession {
-                        Succession::Balanced => server.leaders,
-                        Succession::Requested(_) => id.node().0.wrapping_sub(self.node.0).into(),
-                    },
-                    id,
-                )
+            is_able.then(|| Candidate {
+                id,
+                is_unlinked: server.is_unlinked(account),
+                is_current: group.is_current(progress),
+                disk: server.disk,
+                leaders: server.leaders,
             })
         });
-        candidates.min().map(|(.., id)| id).ok_or_else(|| refuse("no replacement peer connected".to_owned()))
+        candidates.collect()
     }
 }

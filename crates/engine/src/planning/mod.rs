@@ -1,6 +1,7 @@
-//! Decisions about streams that need no I/O: validation, placement and rebalancing.
+//! Decisions about streams that need no I/O: validation, placement, leadership and rebalancing.
 
 pub(crate) mod dead_letter_cycles;
+pub(crate) mod leadership;
 pub(crate) mod placement;
 pub(crate) mod rebalancing;
 pub(crate) mod validate;

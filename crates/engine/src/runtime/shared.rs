@@ -3,7 +3,6 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering::{Relaxed, SeqCst};
 use std::sync::atomic::{AtomicBool, AtomicU64};
-use std::time::Duration;
 
 use arc_swap::ArcSwap;
 use bytes::Bytes;
@@ -11,7 +10,6 @@ use codec::base62;
 use jetstream::limits::ServerUsage;
 use jetstream::{ActiveVersion, ClusterVersion};
 use multiraft::{GroupId, NodeId};
-use parking_lot::Mutex;
 use store::Timestamp;
 
 use crate::base::backup_status::BackupStatus;
@@ -107,8 +105,6 @@ pub(crate) struct Shared {
     pub(crate) is_serving: AtomicBool,
     /// No stream may serve yet, because a wrong clock could expire its messages.
     pub(crate) is_time_doubtful: AtomicBool,
-    /// The monotonic time before which no shard moves leaders to even them out.
-    pub(crate) next_balancing: Mutex<Duration>,
     pub(crate) is_leaving: AtomicBool,
     /// The API machine has requests that wait for a leader or for the catalogue.
     pub(crate) is_api_waiting: AtomicBool,
@@ -150,7 +146,6 @@ impl Shared {
             meta_index: 0.into(),
             is_serving: false.into(),
             is_time_doubtful: false.into(),
-            next_balancing: Mutex::default(),
             is_leaving: false.into(),
             is_api_waiting: false.into(),
             request_memory: Quota::default(),

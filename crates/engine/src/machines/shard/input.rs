@@ -5,13 +5,14 @@ use bytes::Bytes;
 use jetstream::Request;
 use multiraft::{GroupId, NodeId};
 
-use super::replica::{EARLY_MAX, Replica};
+use super::replica::{EARLY_MAX, Occasion, Replica};
 use super::replicas::Replicas;
 use super::sessions::Fetch;
 use super::tasks::Tasks;
-use super::{balance, catch_up, departures, lifecycle, snapshot_source};
+use super::{catch_up, departures, lifecycle, snapshot_source};
 use crate::directory::AccountEntry;
 use crate::peer::frame::StreamFrame;
+use crate::planning::leadership::BalanceRequest;
 use crate::runtime::input::{Join, Respond, StreamInput};
 
 pub(super) fn handle(replicas: &mut Replicas, tasks: &mut Tasks, group: GroupId, input: StreamInput) {
@@ -88,8 +89,9 @@ fn handle_frame(replicas: &mut Replicas, group: GroupId, from: NodeId, frame: St
         StreamFrame::Placed { term } => {
             replicas.with(group, |replica, _| replica.placed_term = term);
         }
-        StreamFrame::Rebalance { to } => {
-            replicas.with(group, |replica, cx| balance::hand_over_to(replica, cx, to));
+        StreamFrame::Rebalance { to, only_if_idle } => {
+            let occasion = Occasion::Balance(BalanceRequest { to, only_if_idle });
+            replicas.with(group, |replica, cx| replica.review_leadership(cx, occasion));
         }
         StreamFrame::MirrorState { is_current } => {
             replicas.with(group, |replica, cx| replica.handle_mirror_state(cx, from, is_current));

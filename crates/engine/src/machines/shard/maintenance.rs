@@ -1,15 +1,14 @@
 //! A clustered shard's periodic work, in rounds of one second.
 
-use std::ops::Range;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
-use super::balance::{self, Balancer};
 use super::context::Context;
-use super::disk_watch::DiskWatch;
-use super::replica::{Replica, Stage};
+use super::replica::{Occasion, Replica, Stage};
 use super::replicas::Replicas;
 use super::scrub::Scrub;
+use crate::base::disk_state::DiskTrouble;
+use crate::planning::leadership::Reason;
 
 const ROUND: Duration = Duration::from_secs(1);
 /// Rounds between advisories about a stream without a quorum.
@@ -20,17 +19,14 @@ const STUCK_ROUNDS: u32 = 6;
 const USAGE_ROUNDS: u32 = 30;
 /// Streams per round that compare their replicas.
 const CHECKS_PER_ROUND: usize = 16;
-/// Leaders are balanced during these rounds after a server has come online. At other times they stay where
-/// an administrator has put them.
-const BALANCE_ROUNDS: Range<u32> = 10..300;
+const DISK_HANDOVERS_PER_ROUND: usize = 256;
 
 #[derive(Default)]
 pub(super) struct Maintenance {
     due: Duration,
     /// Rounds since a server came online.
     rounds: u32,
-    balancer: Balancer,
-    disk_watch: DiskWatch,
+    disk_trouble: DiskTrouble,
     scrub: Scrub,
 }
 
@@ -40,7 +36,7 @@ impl Maintenance {
     }
 
     pub(super) fn peer_came_online(&mut self) {
-        (self.rounds, self.balancer) = Default::default();
+        self.rounds = 0;
     }
 
     /// Runs a round if one is due. `shard` is the number of the shard.
@@ -57,34 +53,52 @@ impl Maintenance {
             let leaders = replicas.select(|replica| replica.stage().is_leader());
             replicas.cx.agenda.usage.extend(leaders);
         }
-        // The shards take turns to balance, so that each sees the effect of the others.
-        let has_turn = self.rounds as usize % replicas.cx.shared.shards.len() == shard;
-        if replicas.cx.shared.is_leaving.load(Relaxed) {
-            balance::hand_over_all(replicas);
-        } else if BALANCE_ROUNDS.contains(&self.rounds) && has_turn {
-            self.balancer.balance(replicas);
+        if self.rounds == 1 {
+            replicas.for_each(Replica::is_replicated, Replica::peer_came_online);
         }
-        balance::hand_over_unlinked(replicas);
-        self.disk_watch.run(replicas);
+        self.review_leaders(replicas);
         self.scrub.advance(replicas);
-        self.compare_replicas(replicas);
+        Self::compare_replicas(replicas);
     }
 
-    fn compare_replicas(&self, replicas: &mut Replicas) {
-        // A returning server may have an old or foreign history.
-        if self.rounds == 1 {
-            replicas.for_each(|replica| replica.stage().is_leader(), Replica::restart_comparison);
+    fn review_leaders(&mut self, replicas: &mut Replicas) {
+        let shared = &replicas.cx.shared;
+        let (disk, view) = (shared.disk_state(), shared.cluster.load());
+        let has_disk_trouble = self.disk_trouble.lasts(disk, shared.wal.syncs.load(Relaxed));
+        let concerns_all = has_disk_trouble
+            || shared.is_leaving.load(Relaxed)
+            || view.servers.get(&view.node).is_some_and(|own| !own.unlinked_accounts.is_empty());
+        let is_due = |replica: &Replica| {
+            replica.stage() == Stage::Leading && (concerns_all || replica.needs_maintenance())
+        };
+        let mut count = 0;
+        replicas.for_each(is_due, |replica, cx| {
+            let may_leave_disk = has_disk_trouble && count < DISK_HANDOVERS_PER_ROUND;
+            let occasion = if may_leave_disk { Occasion::DiskTrouble } else { Occasion::Change };
+            count += usize::from(replica.review_leadership(cx, occasion) == Some(Reason::BadDisk));
+        });
+        if count > 0 {
+            let reason = if disk.is_full {
+                "full or cannot open files"
+            } else {
+                "much slower than those of its peers"
+            };
+            tracing::warn!(
+                "JetStream is handing over {count} streams, because this server's disk is {reason}"
+            );
         }
+    }
+
+    fn compare_replicas(replicas: &mut Replicas) {
         let unchecked = &mut replicas.cx.agenda.unchecked;
         for group in Vec::from_iter(unchecked.drain(..unchecked.len().min(CHECKS_PER_ROUND))) {
             replicas.with(group, Replica::advance_comparison);
         }
     }
 
-    fn maintain(&mut self, replica: &mut Replica, cx: &mut Context) {
+    fn maintain(&self, replica: &mut Replica, cx: &mut Context) {
         let leaderless_rounds = replica.maintain(cx);
         match replica.stage() {
-            Stage::Leading => self.balancer.hand_over_unresolved(replica, cx),
             Stage::Following
                 if leaderless_rounds > 0 && leaderless_rounds.is_multiple_of(QUORUM_LOST_ROUNDS) =>
             {

@@ -9,12 +9,10 @@
 mod admission;
 mod agenda;
 mod backoff;
-mod balance;
 mod catch_up;
 mod context;
 mod departures;
 mod direct_get;
-mod disk_watch;
 mod input;
 mod lifecycle;
 mod maintenance;
@@ -54,7 +52,7 @@ use crate::runtime::shared::Shared;
 use context::{Context, Phase};
 use maintenance::Maintenance;
 use moves::{Move, Moves};
-use replica::{Replica, Stage};
+use replica::{Occasion, Replica, Stage};
 use replicas::Replicas;
 use spreading::Spreader;
 use tasks::Tasks;
@@ -146,7 +144,9 @@ impl Shard {
             }
             ShardInput::Survey(survey) => reports::send_samples(replicas, survey),
             ShardInput::Wake => self.tasks.wake(),
-            ShardInput::HandOver => balance::hand_over_all(replicas),
+            ShardInput::HandOver => replicas.for_each(Replica::is_replicated, |replica, cx| {
+                replica.review_leadership(cx, Occasion::Change);
+            }),
             ShardInput::TakeLeave(done) => {
                 let is_leading = |replica: &Replica| replica.stream.is_leading();
                 replicas.for_each(is_leading, |replica, cx| replica.drive(cx, Stream::take_leave));

@@ -141,6 +141,9 @@ pub(crate) struct StreamSample {
     /// A replica is behind, or differs from the leader.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub(crate) is_lagging: bool,
+    /// The group hibernates.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) is_idle: bool,
     /// A stepdown request has chosen the leader.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub(crate) is_leader_placed: bool,

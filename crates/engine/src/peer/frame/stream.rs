@@ -24,7 +24,11 @@ pub(crate) enum StreamFrame {
     /// A stepdown request has chosen the receiver as the leader of `term`. Needs protocol version 3.
     Placed { term: u64 },
     /// The meta leader asks for a handover, to even out leaders. Needs protocol version 3.
-    Rebalance { to: NodeId },
+    Rebalance {
+        to: NodeId,
+        #[serde(default)]
+        only_if_idle: bool,
+    },
     /// A direct get that a follower passes to its leader. The data is subject, reply subject and body, and `lengths`
     /// are those of the first two. Needs protocol version 3.
     DirectGet { lengths: [usize; 2] },

@@ -107,3 +107,16 @@ pub(crate) fn plan(mut layout: Layout<'_>, running: Option<Kind>) -> Plan {
     }
     plan
 }
+
+/// Up to `count_max` handovers of different streams, towards counts of leaders that differ by at most one.
+pub(crate) fn plan_handovers(mut layout: Layout<'_>, count_max: usize) -> Vec<Move> {
+    let (mut handovers, mut budget) = (Vec::<Move>::new(), Budget(CANDIDATES_MAX));
+    while handovers.len() < count_max
+        && let Some(Step { first, second: None }) = leaders::find_step(&layout, 0.0, &mut budget)
+        && handovers.iter().all(|earlier| earlier.group != first.group)
+    {
+        layout.apply(&first);
+        handovers.push(first);
+    }
+    handovers
+}

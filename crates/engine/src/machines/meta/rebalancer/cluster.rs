@@ -12,14 +12,14 @@ use super::history::History;
 use super::survey::Survey;
 use crate::base::settings::RebalanceSettings;
 use crate::catalogue::{Asset, Command, META_GROUP};
-use crate::peer::frame::{self, Body, MetaFrame, StreamFrame, StreamSample};
+use crate::peer::frame::{Body, StreamFrame, StreamSample};
 use crate::planning::rebalancing::{self, Kind, Layout, Move, Plan};
 
 /// The time between surveys while there is nothing to do, and while a condition prevents moves.
 const IDLE_TIME: Duration = Duration::from_secs(5);
 const RETRY_TIME: Duration = Duration::from_secs(1);
 /// The time that each stream of the catalogue adds to these, so that surveys take a bounded share of the CPU.
-const TIME_PER_STREAM: Duration = Duration::from_micros(500);
+pub(super) const TIME_PER_STREAM: Duration = Duration::from_micros(500);
 
 /// What the meta leader has to do for the driver.
 pub(in crate::machines::meta) enum Action {
@@ -67,10 +67,9 @@ impl ClusterDriver {
         &self.progress
     }
 
-    pub(super) fn receive(&mut self, round: u64, leader: NodeId, samples: Vec<StreamSample>) {
-        match &mut self.phase {
-            Phase::Surveying(survey) if survey.round == round => survey.receive(leader, samples),
-            _ => {}
+    pub(super) fn receive(&mut self, round: u64, leader: NodeId, samples: &[StreamSample]) {
+        if let Phase::Surveying(survey) = &mut self.phase {
+            survey.receive(round, leader, samples);
         }
     }
 
@@ -161,10 +160,10 @@ impl ClusterDriver {
             return Vec::new();
         }
         let survey = Survey::new(facts, cluster);
-        let request = frame::Survey { meta_leader: facts.planner.view.node, round: survey.round };
-        self.phase = Phase::Surveying(survey);
         let servers = facts.planner.servers_in(cluster);
-        servers.map(|server| Action::Send(server.node, Body::Meta(MetaFrame::Survey(request)))).collect()
+        let requests = servers.map(|server| Action::Send(server.node, survey.request(facts))).collect();
+        self.phase = Phase::Surveying(survey);
+        requests
     }
 
     fn idle(&mut self, facts: &Facts<'_>, time: Duration) {
@@ -251,7 +250,7 @@ impl ClusterDriver {
         if next.kind == Kind::Leader {
             return Some(Action::Send(
                 next.from,
-                Body::Stream(next.group, StreamFrame::Rebalance { to: next.to }),
+                Body::Stream(next.group, StreamFrame::Rebalance { to: next.to, only_if_idle: false }),
             ));
         }
         let nodes = asset.assignment.target_nodes().into_iter();

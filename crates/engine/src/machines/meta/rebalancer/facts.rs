@@ -77,7 +77,7 @@ impl Facts<'_> {
         recent.map(|server| server.node).collect()
     }
 
-    fn live(&self, server: &Server) -> Option<&ServerView> {
+    pub(super) fn live(&self, server: &Server) -> Option<&ServerView> {
         self.planner.view.servers.get(&server.node).filter(|live| live.is_online)
     }
 

@@ -6,6 +6,7 @@
 mod cluster;
 mod facts;
 mod history;
+mod idle_leaders;
 mod survey;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -18,11 +19,14 @@ use crate::peer::frame::StreamSample;
 pub(super) use cluster::Action;
 use cluster::ClusterDriver;
 pub(super) use facts::Facts;
+use idle_leaders::IdleLeaders;
 
 #[derive(Default)]
 pub(super) struct Rebalancer {
     /// The clusters in which a server has rebalancing enabled.
     clusters: BTreeMap<String, ClusterDriver>,
+    /// All clusters.
+    idle_leaders: BTreeMap<String, IdleLeaders>,
 }
 
 impl Rebalancer {
@@ -35,6 +39,11 @@ impl Rebalancer {
         for name in enabled {
             actions.extend(self.clusters.entry(name.clone()).or_default().tick(facts, name));
         }
+        let all = BTreeSet::from_iter(facts.planner.view.servers.values().map(|own| &own.cluster));
+        self.idle_leaders.retain(|name, _| all.contains(name));
+        for name in all {
+            actions.extend(self.idle_leaders.entry(name.clone()).or_default().tick(facts, name));
+        }
         actions
     }
 
@@ -46,7 +55,10 @@ impl Rebalancer {
         samples: Vec<StreamSample>,
     ) {
         if let Some(cluster) = self.clusters.get_mut(view.cluster_of(leader)) {
-            cluster.receive(round, leader, samples);
+            cluster.receive(round, leader, &samples);
+        }
+        if let Some(cluster) = self.idle_leaders.get_mut(view.cluster_of(leader)) {
+            cluster.receive(round, leader, &samples);
         }
     }
 

@@ -9,7 +9,7 @@ use multiraft::{GroupId, NodeId};
 use super::facts::Facts;
 use super::history::History;
 use crate::catalogue::Asset;
-use crate::peer::frame::StreamSample;
+use crate::peer::frame::{self, Body, MetaFrame, StreamSample};
 use crate::planning::rebalancing::{Kind, Stream};
 
 /// How long the leaders have to answer, on a fast network.
@@ -18,7 +18,7 @@ const ANSWER_TIME: Duration = Duration::from_secs(1);
 const ANSWER_TIME_PER_STREAM: Duration = Duration::from_micros(100);
 
 pub(super) struct Survey {
-    pub(super) round: u64,
+    round: u64,
     deadline: Duration,
     expected: usize,
     /// Streams from this group on were created after the survey began.
@@ -39,13 +39,24 @@ impl Survey {
         }
     }
 
-    pub(super) fn receive(&mut self, leader: NodeId, samples: Vec<StreamSample>) {
-        let old = samples.into_iter().filter(|sample| sample.group < self.first_new_group);
-        self.samples.extend(old.map(|sample| (sample.group, (leader, sample))));
+    pub(super) fn request(&self, facts: &Facts<'_>) -> Body {
+        Body::Meta(MetaFrame::Survey(frame::Survey {
+            meta_leader: facts.planner.view.node,
+            round: self.round,
+        }))
+    }
+
+    pub(super) fn receive(&mut self, round: u64, leader: NodeId, samples: &[StreamSample]) {
+        let old = samples.iter().filter(|sample| round == self.round && sample.group < self.first_new_group);
+        self.samples.extend(old.map(|sample| (sample.group, (leader, *sample))));
     }
 
     pub(super) fn is_over(&self, now: Duration) -> bool {
         self.samples.len() >= self.expected || now >= self.deadline
+    }
+
+    pub(super) fn answer(&self, group: GroupId) -> Option<(NodeId, StreamSample)> {
+        self.samples.get(&group).copied()
     }
 
     pub(super) fn leader(&self, group: GroupId) -> Option<NodeId> {

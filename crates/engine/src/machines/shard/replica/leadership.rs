@@ -16,13 +16,24 @@ use super::{Replica, Stage};
 use crate::base::host::Lane;
 use crate::catalogue::ReplicaId;
 use crate::machines::shard::context::Context;
-use crate::peer::cluster::Succession;
-use crate::peer::frame::{Body, FLOW_CONTROL_VERSION, HandoverFrame, StreamFrame};
+use crate::peer::cluster::{GroupView, Succession};
+use crate::planning::leadership::{BalanceRequest, Reason, Situation, plan};
+use crate::peer::frame::{FLOW_CONTROL_VERSION, HandoverFrame, StreamFrame};
 
 /// After withdrawing its interest, a leader serves this much longer: messages may be on their way from other servers.
 const DRAIN_MIN: Duration = Duration::from_millis(20);
 /// It hands over after this time even with work in flight.
 const DRAIN_MAX: Duration = Duration::from_millis(500);
+
+/// Why a leader reviews its leadership.
+#[derive(Debug, Clone, Copy)]
+pub(in crate::machines::shard) enum Occasion {
+    /// Its own state or that of its server may have changed.
+    Change,
+    /// The disk is full or has stayed slow.
+    DiskTrouble,
+    Balance(BalanceRequest),
+}
 
 impl Replica {
     pub(in crate::machines::shard) fn role_changed(&mut self, cx: &mut Context, role: multiraft::Role) {
@@ -191,14 +202,45 @@ impl Replica {
         }
     }
 
-    pub(in crate::machines::shard) fn successor(
-        &self,
-        cx: &Context,
-        succession: Succession<'_>,
-    ) -> Result<ReplicaId, ApiError> {
+    /// The group without the followers whose copy differs.
+    fn successors<'a>(&self, cx: &'a Context) -> GroupView<'a> {
         let mut group = self.group_view(cx);
         group.progress.retain(|progress| !self.differing_replicas().contains(&ReplicaId(progress.peer.0)));
-        cx.shared.cluster.load().successor(&group, &self.account.name, succession)
+        group
+    }
+
+    /// Starts a handover if the leadership plan calls for one.
+    pub(in crate::machines::shard) fn review_leadership(&mut self, cx: &mut Context, occasion: Occasion) -> Option<Reason> {
+        if self.stage() != Stage::Leading || !self.is_replicated() {
+            return None;
+        }
+        let (group, view, disk) = (self.successors(cx), cx.shared.cluster.load(), cx.shared.disk_state());
+        let (status, members) = (group.status?, group.membership?);
+        let situation = Situation {
+            is_shutting_down: cx.shared.is_leaving.load(Relaxed),
+            is_removed: !group.is_voter(self.descriptor.replica),
+            repair_attempts: self.repair_attempts,
+            is_unresolved: self.account.is_unresolved.load(Relaxed),
+            unresolved_handovers: self.unresolved_handovers,
+            is_unlinked: view.is_unlinked(view.node, &self.account.name),
+            disk,
+            has_bad_disk: matches!(occasion, Occasion::DiskTrouble)
+                && self.is_durable()
+                && members.has_quorum(|peer| view.has_much_better_disk(peer.node(), disk)),
+            balance: if let Occasion::Balance(request) = occasion { Some(request) } else { None },
+            is_idle: status.hibernates,
+            is_pinned: status.term == self.placed_term || !self.asset.assignment.is_settled,
+        };
+        let (reason, to) = plan(&situation, &view.candidates(&group, &self.account.name))?;
+        self.unresolved_handovers += u8::from(reason == Reason::UnresolvedAccount);
+        self.begin_handover(cx, to);
+        Some(reason)
+    }
+
+    /// The server may be able to load the account, and may have an old or foreign history.
+    pub(in crate::machines::shard) fn peer_came_online(&mut self, cx: &mut Context) {
+        self.unresolved_handovers = 0;
+        self.restart_comparison(cx);
     }
 
     /// Starts a handover. For an R1 stream it succeeds without effect.
@@ -218,25 +260,14 @@ impl Replica {
         if succession.wanted().is_some_and(|wanted| wanted.preferred == cx.shared.config.server_name) {
             self.placed_term = term;
         }
-        let to = self.successor(cx, succession)?;
-        if matches!(succession, Succession::Requested(_))
-            && cx.shared.cluster.load().supports(to.node(), FLOW_CONTROL_VERSION)
-        {
-            let frame = Body::Stream(self.group, StreamFrame::Placed { term: term + 1 });
-            cx.shared.send(&mut *cx.outgoing, to.node(), Lane::Control, frame, b"");
-        }
+        let to = cx.shared.cluster.load().successor(&self.successors(cx), &self.account.name, succession)?;
+        cx.send((self.group, to.node()), Lane::Control, StreamFrame::Placed { term: term + 1 }, b"");
         self.begin_handover(cx, to);
         Ok(())
     }
 
-    /// Hands over if there is a successor, and otherwise keeps leading.
-    pub(in crate::machines::shard) fn try_step_down(&mut self, cx: &mut Context) {
-        if let Err(error) = self.step_down(cx, Succession::Balanced) {
-            tracing::trace!("{self} keeps its role: {error}");
-        }
-    }
 
-    pub(in crate::machines::shard) fn begin_handover(&mut self, cx: &mut Context, to: ReplicaId) {
+    fn begin_handover(&mut self, cx: &mut Context, to: ReplicaId) {
         self.set_stage(cx, Stage::Draining { since: cx.now.monotonic, to });
     }
 

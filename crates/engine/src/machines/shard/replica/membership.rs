@@ -10,7 +10,7 @@ use store::disk::Failure;
 
 use super::condition::StoreCondition;
 use super::salvage::{AfterSalvage, Salvage, Saving};
-use super::{Replica, Replication, Stage};
+use super::{Occasion, Replica, Replication, Stage};
 use crate::base::wal_batch::Record;
 use crate::catalogue::{ReplicaId, Rescue};
 use crate::machines::shard::context::Context;
@@ -279,7 +279,7 @@ impl Replica {
             self.touch(cx);
         }
         if is_outgoing {
-            self.try_step_down(cx);
+            self.review_leadership(cx, Occasion::Change);
         }
         cx.agenda.reports.insert(self.group);
     }

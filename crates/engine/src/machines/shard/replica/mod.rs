@@ -61,6 +61,7 @@ use digest::PendingCheck;
 use handover::{Courier, Handover};
 use interest::{Interest, Subscriber};
 use leader_watch::LeaderWatch;
+pub(super) use leadership::Occasion;
 pub(super) use open::Unopened;
 use pull_inboxes::PullInboxes;
 use replica_reads::ReplicaReads;
@@ -82,6 +83,8 @@ pub(super) struct Replica {
     /// Its work since the shard last looked, in the cost of copying a byte.
     pub(super) work: u64,
     pub(super) pull_inboxes: PullInboxes,
+    /// Handovers because its account is not loaded here, since a server last came online.
+    unresolved_handovers: u8,
     role: Role,
     condition: StoreCondition,
     replication: Replication,
@@ -172,6 +175,7 @@ impl Replica {
             work: 0,
             pull_inboxes: PullInboxes::default(),
             role: Role::INITIAL,
+            unresolved_handovers: 0,
             condition: StoreCondition::Intact,
             replication: Replication::Quorum,
             is_suspended: assign.is_suspended,

@@ -10,12 +10,10 @@ use super::Replica;
 use crate::base::host::Lane;
 use crate::machines::shard::context::Context;
 use crate::peer::frame::{Flow, StreamFrame};
+use crate::planning::leadership::DAMAGED_ATTEMPTS;
 
 /// Bytes per repair. Each one rewrites a block.
 const REPAIR_BYTES: usize = 4 << 20;
-/// During these attempts, a damaged leader hands over. Before them a repair is quicker. After them all
-/// replicas may be damaged, and one has to lead.
-const HAND_OVER_ATTEMPTS: RangeInclusive<u32> = 3..=10;
 
 impl Replica {
     pub(super) fn has_data_of(&self, epoch: u32) -> bool {
@@ -53,13 +51,10 @@ impl Replica {
         };
         self.repair_attempts = self.repair_attempts.saturating_add(1);
         let (attempts, peers) = (self.repair_attempts, self.online_peers(cx));
-        cx.raft.set_eligible(self.group, attempts > *HAND_OVER_ATTEMPTS.end());
+        cx.raft.set_eligible(self.group, attempts > *DAMAGED_ATTEMPTS.end());
         if let Some(peer) = peers.get(attempts as usize % peers.len().max(1)) {
             let (epoch, (first, last)) = (self.descriptor.epoch, range.into_inner());
             cx.send((self.group, *peer), Lane::Bulk, StreamFrame::RepairRequest { epoch, first, last }, b"");
-        }
-        if HAND_OVER_ATTEMPTS.contains(&attempts) {
-            self.try_step_down(cx);
         }
     }
 

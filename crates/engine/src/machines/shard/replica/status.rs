@@ -53,6 +53,7 @@ impl Replica {
             bytes: self.stream.state().bytes,
             is_lagging: followers
                 .any(|id| !group.is_current_voter(*id) || self.differing_replicas().contains(id)),
+            is_idle: group.status.is_some_and(|status| status.hibernates),
             is_leader_placed: self.is_replicated() && is_placed,
             is_unserved: !self.is_serving() || self.failure().is_some(),
         })
