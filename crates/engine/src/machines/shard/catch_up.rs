@@ -15,7 +15,7 @@ use super::replica::Replica;
 use super::replicas::Replicas;
 use super::sessions::{CatchUp, WINDOW_CHUNKS};
 use crate::base::host::Lane;
-use crate::peer::frame::{FLOW_CONTROL_VERSION, SnapshotPoint, StreamFrame};
+use crate::peer::frame::{SnapshotPoint, StreamFrame};
 use crate::runtime::timeouts::ticks;
 
 /// Sessions that one shard runs at a time.
@@ -99,7 +99,7 @@ pub(super) fn receive_chunk(
 /// of one is the only sign that the others wait their turn.
 fn note_progress(cx: &mut Context, group: GroupId, leader: NodeId) {
     cx.catch_ups.stalls.remove(&group);
-    if !cx.shared.cluster.load().supports(leader, FLOW_CONTROL_VERSION) {
+    if cx.shared.link(&cx.shared.cluster.load(), leader).is_none() {
         let waiting = cx.catch_ups.sessions.values_mut().filter(|session| session.leader == leader);
         waiting.for_each(|session| session.idle_ticks = 0);
     }

@@ -7,6 +7,7 @@ use std::hash::Hasher as _;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
+use jetstream::ClusterVersion;
 use multiraft::NodeId;
 use store::stream::{Damage, Error as StoreError, Filter, StreamStore};
 use twox_hash::XxHash3_64;
@@ -17,7 +18,7 @@ use crate::base::health::Fault;
 use crate::base::host::Lane;
 use crate::catalogue::ReplicaId;
 use crate::machines::shard::context::Context;
-use crate::peer::frame::{Check, Checked, DigestFrame, FLOW_CONTROL_VERSION, StreamFrame};
+use crate::peer::frame::{Check, Checked, DigestFrame, StreamFrame};
 
 /// A digest that takes longer than this delays the next check by as many rounds.
 const TIME_PER_ROUND: Duration = Duration::from_millis(5);
@@ -81,7 +82,7 @@ impl Replica {
         let (view, own) = (cx.shared.cluster.load(), self.descriptor.replica);
         let peers = cx.raft.progress(self.group).into_iter().filter(|progress| !progress.needs_snapshot);
         let answers = |id: &ReplicaId| {
-            *id != own && view.is_online(id.node()) && view.supports(id.node(), FLOW_CONTROL_VERSION)
+            *id != own && view.is_online(id.node()) && cx.shared.cluster_version() >= ClusterVersion::V3
         };
         std::iter::once(own).chain(peers.map(|progress| ReplicaId(progress.peer.0)).filter(answers)).collect()
     }

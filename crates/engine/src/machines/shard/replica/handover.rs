@@ -12,6 +12,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use bytes::Bytes;
+use jetstream::ClusterVersion;
 use jetstream::consumer::{LEADERSHIP_CHANGE, cancel_handover};
 use jetstream::effect::{Effect, Effects};
 use multiraft::{GroupId, NodeId};
@@ -21,7 +22,7 @@ use crate::base::host::Lane;
 use crate::base::message::{Inbound, Outbound};
 use crate::catalogue::ReplicaId;
 use crate::machines::shard::context::{Context, Phase};
-use crate::peer::frame::{FLOW_CONTROL_VERSION, HandoverFrame, StreamFrame};
+use crate::peer::frame::{HandoverFrame, StreamFrame};
 use crate::runtime::input::StreamInput;
 
 /// How long clients wait for a new leader, and again for its confirmation.
@@ -215,7 +216,7 @@ impl Courier<'_> {
         let (to, term) = (leader.node(), status.term);
         (export.offer, export.deadline) = (Offer::Sent { term }, cx.now.monotonic + WAIT_MAX);
         let frame = StreamFrame::Handover(HandoverFrame::Offer { term });
-        let is_supported = cx.shared.cluster.load().supports(to, FLOW_CONTROL_VERSION);
+        let is_supported = cx.shared.cluster_version() >= ClusterVersion::V3;
         if !(is_supported && cx.send((self.group, to), Lane::Append, frame, &export.clients)) {
             self.cancel_export(cx);
         }

@@ -6,7 +6,7 @@ use std::time::Duration;
 use api::ApiError;
 use api::error::jetstream::ErrorCode;
 use bytes::{Bytes, BytesMut};
-use jetstream::{Request, Stream};
+use jetstream::{ClusterVersion, Request, Stream};
 use multiraft::NodeId;
 
 use super::read_barriers::{ReadBarriers, is_output};
@@ -17,8 +17,8 @@ use crate::base::host::Lane;
 use crate::catalogue::ReplicaId;
 use crate::machines::shard::context::Context;
 use crate::peer::cluster::{GroupView, Succession};
+use crate::peer::frame::{HandoverFrame, StreamFrame};
 use crate::planning::leadership::{BalanceRequest, Reason, Situation, plan};
-use crate::peer::frame::{FLOW_CONTROL_VERSION, HandoverFrame, StreamFrame};
 
 /// After withdrawing its interest, a leader serves this much longer: messages may be on their way from other servers.
 const DRAIN_MIN: Duration = Duration::from_millis(20);
@@ -210,7 +210,11 @@ impl Replica {
     }
 
     /// Starts a handover if the leadership plan calls for one.
-    pub(in crate::machines::shard) fn review_leadership(&mut self, cx: &mut Context, occasion: Occasion) -> Option<Reason> {
+    pub(in crate::machines::shard) fn review_leadership(
+        &mut self,
+        cx: &mut Context,
+        occasion: Occasion,
+    ) -> Option<Reason> {
         if self.stage() != Stage::Leading || !self.is_replicated() {
             return None;
         }
@@ -266,7 +270,6 @@ impl Replica {
         Ok(())
     }
 
-
     fn begin_handover(&mut self, cx: &mut Context, to: ReplicaId) {
         self.set_stage(cx, Stage::Draining { since: cx.now.monotonic, to });
     }
@@ -317,15 +320,8 @@ impl Replica {
     /// Whether it takes pulls and acks although it is handing over. A successor of an older version would not
     /// share their queue group.
     pub(super) fn takes_input_for_successor(&self, cx: &Context) -> bool {
-        let is_supported = |id: &ReplicaId| {
-            let view = cx.shared.cluster.load();
-            id.node() == view.node
-                || !view.is_online(id.node())
-                || view.supports(id.node(), FLOW_CONTROL_VERSION)
-        };
         let is_draining = matches!(self.stage(), Stage::Draining { .. }) && self.stream.is_leading();
-        (is_draining || self.handover.is_exporting())
-            && self.asset.assignment.replicas.iter().all(is_supported)
+        (is_draining || self.handover.is_exporting()) && cx.shared.cluster_version() >= ClusterVersion::V3
     }
 
     pub(in crate::machines::shard) fn handle_handover_frame(

@@ -50,10 +50,8 @@ use super::context::Context;
 use crate::base::host::Outgoing;
 use crate::catalogue::Asset;
 use crate::directory::{AccountEntry, ConsumerEntry, StreamEntry};
-use crate::peer::frame::FLOW_CONTROL_VERSION;
 use crate::peer::frame::Survivor;
 use crate::runtime::input::Assign;
-use crate::runtime::shared::Shared;
 use crate::storage::raft_log::Descriptor;
 use checkpointer::Checkpointer;
 use condition::StoreCondition;
@@ -128,7 +126,6 @@ struct Surroundings<'a> {
     outgoing: RefCell<&'a mut Outgoing>,
     account: &'a str,
     limits: &'a Limits,
-    shared: &'a Shared,
 }
 
 impl Outside for Surroundings<'_> {
@@ -146,10 +143,6 @@ impl Outside for Surroundings<'_> {
 
     fn is_congested(&self, subject: &[u8]) -> bool {
         self.outgoing.borrow_mut().is_congested(self.account, subject)
-    }
-
-    fn are_peers_current(&self) -> bool {
-        !self.shared.config.clustered || self.shared.cluster.load().oldest_version >= FLOW_CONTROL_VERSION
     }
 
     fn random(&mut self) -> u64 {
@@ -206,13 +199,8 @@ impl Replica {
     ) -> T {
         let limits = self.account.limits.load();
         let outgoing = RefCell::new(&mut *cx.outgoing);
-        let mut outside = Surroundings {
-            now: cx.now.wall,
-            outgoing,
-            account: &self.account.name,
-            limits: &limits,
-            shared: &cx.shared,
-        };
+        let mut outside =
+            Surroundings { now: cx.now.wall, outgoing, account: &self.account.name, limits: &limits };
         work(&mut self.stream, &mut outside, &mut self.effects)
     }
 

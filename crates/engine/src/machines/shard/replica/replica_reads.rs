@@ -5,6 +5,7 @@
 
 use std::sync::atomic::Ordering::Relaxed;
 
+use jetstream::ClusterVersion;
 use jetstream::effect::Effect;
 use multiraft::NodeId;
 
@@ -13,7 +14,7 @@ use super::{Replica, Stage};
 use crate::base::host::Lane;
 use crate::base::message::{Inbound, Outbound};
 use crate::machines::shard::context::Context;
-use crate::peer::frame::{FLOW_CONTROL_VERSION, StreamFrame};
+use crate::peer::frame::StreamFrame;
 
 /// A follower answers until its answers in one turn exceed this size. The leader queues further gets.
 const TURN_BYTES: usize = 1 << 20;
@@ -47,7 +48,7 @@ impl Replica {
     /// The leader's server, if it is reachable and takes the gets that this follower passes on.
     pub(super) fn reachable_leader(&self, cx: &Context) -> Option<NodeId> {
         let (view, node) = (cx.shared.cluster.load(), cx.raft.status(self.group)?.leader?.node());
-        (node != view.node && view.is_online(node) && view.supports(node, FLOW_CONTROL_VERSION))
+        (node != view.node && view.is_online(node) && cx.shared.cluster_version() >= ClusterVersion::V3)
             .then_some(node)
     }
 
@@ -89,7 +90,7 @@ impl Replica {
         }
         let (view, is_current) = (cx.shared.cluster.load_full(), self.entry.answers_for_origin.load(Relaxed));
         for node in self.asset.assignment.replicas.iter().map(|id| id.node()) {
-            if node != view.node && view.supports(node, FLOW_CONTROL_VERSION) {
+            if node != view.node {
                 cx.send((self.group, node), Lane::Control, StreamFrame::MirrorState { is_current }, b"");
             }
         }
