@@ -1,4 +1,4 @@
-// The client side of the `workloads` and `scale` benchmarks, on the official Go client. Usage: bench-driver STEP [FLAG...]
+// The client side of the `workloads`, `scale` and failover benchmarks, on the official Go client. Usage: bench-driver STEP [FLAG...]
 //
 // `bench compare` starts the servers, runs one step per process, and measures the servers meanwhile. A step
 // connects, prints "ready" and waits for a line. It then does its work, prints the result as JSON and waits
@@ -34,6 +34,7 @@ var steps = map[string]func(options) error{
 	"purge":         purgeEntities,
 	"service":       callService,
 	"connections":   holdConnections,
+	"worker":        runWorker,
 }
 
 // options holds the flags of all steps.

@@ -157,6 +157,11 @@ impl Outcome {
         self.bytes as f64 / self.elapsed.as_secs_f64()
     }
 
+    /// The longest of the step's latencies.
+    pub(crate) fn latency_max(&self) -> Result<Duration> {
+        self.latencies.last().copied().map(Duration::from_nanos).context("the step measured no latency")
+    }
+
     /// The percentiles of an open-loop step.
     pub(crate) fn latencies(&self) -> Result<Vec<Measure>> {
         let measure = |(name, share)| {

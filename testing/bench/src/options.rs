@@ -71,7 +71,7 @@ Groups and their cases (default: all but mqtt5 and scale; run leaves out cases t
   scale      scale-connections scale-subjects scale-replay
 
 Stores are created in TMPDIR: point it at the disk you want to measure. The cli cases run `nats` from PATH,
-and the workloads and scale groups `bench-driver`, which is built from testing/bench/driver.
+and the r3-leader cases and the workloads and scale groups `bench-driver`, which is built from testing/bench/driver.
 ";
 
 /// What to do.

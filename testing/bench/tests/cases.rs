@@ -251,7 +251,7 @@ fn compare_measures_a_replicated_stream() {
 #[test]
 #[ignore = "long"]
 fn long_compare_measures_every_cluster_case() {
-    let results = compare("cluster");
+    let results = compare_workloads("", "cluster", "");
     for (case, name) in [
         ("r3-publish-1-synced", "latency p50"),
         ("r3-publish-256", "rate"),
@@ -263,6 +263,8 @@ fn long_compare_measures_every_cluster_case() {
         ("r3-consumers-100", "rate"),
         ("r3-leader-killed", "elections"),
         ("r3-leader-paused", "elections"),
+        ("r3-leader-killed", "longest delivery gap"),
+        ("r3-leader-paused", "longest delivery gap"),
         ("r3-busy-cpu", "longest ack gap"),
         ("r3-streams", "create rate"),
         ("r3-catch-up", "catch-up"),

@@ -11,6 +11,7 @@ use super::{JetStream, SIZE, STREAM, SUBJECT, Storage, create_stream, keys, name
 use crate::cases::Settings;
 use crate::client::STORE_PATIENCE;
 use crate::cluster::{Cluster, ELECTION_TIMEOUT, poll};
+use crate::driver::Driver;
 use crate::frames::{payload, publish};
 use crate::measure::{Measure, Meter, Target, Unit, cpu_time, memory, memory_at_end, memory_growth};
 use crate::script::{Goal, Script};
@@ -140,9 +141,18 @@ fn failover(
     fault: fn(&mut Cluster) -> Result<()>,
 ) -> Result<Vec<Measure>> {
     let mut probe = Probe::start(cluster, settings)?;
+    let mut worker =
+        Driver::start(&[cluster.servers[1].target().address], &format!("worker -stream {STREAM}"))?;
+    // The worker's start is not a gap.
+    probe.last_ack = None;
+    probe.run("consuming", settings.warm_up())?;
     fault(cluster)?;
     probe.run("failover", settings.duration / 2)?;
-    probe.finish(cluster)
+    let mut measures = probe.finish(cluster)?;
+    worker.proceed()?;
+    measures.insert(1, time("longest delivery gap", worker.outcome()?.latency_max()?));
+    worker.finish()?;
+    Ok(measures)
 }
 
 fn busy_cpu(cluster: &Cluster, settings: &Settings) -> Result<Vec<Measure>> {
