@@ -25,7 +25,7 @@ use crate::peer::cluster::ClusterView;
 use crate::runtime::accounts::{self, Accounts};
 use crate::runtime::advisory;
 use crate::runtime::input::{
-    ApiInput, BackupInput, LinkInput, MetaInput, ShardInput, ShardView, StreamInput,
+    ApiInput, BackupInput, ClientInput, ControlInput, LinkInput, MetaInput, ShardInput, ShardView,
 };
 use crate::runtime::shared::{Counters, Shared};
 use crate::storage::recovery::{self, StartError};
@@ -185,13 +185,13 @@ impl Engine {
         request: Request,
         respond: impl FnOnce(Result<Response, ApiError>) + Send + 'static,
     ) {
-        let input = StreamInput::Glance(Box::new(request), Box::new(|_, result| respond(result)));
+        let input = ClientInput::Glance(Box::new(request), Box::new(|_, result| respond(result)));
         self.shared.post(stream.group, input);
     }
 
     /// Asks for the stream's replica to move to a shard, whatever the load. The move may not take place.
     pub fn move_to_shard(&self, stream: &StreamEntry, shard: usize) {
-        self.shared.post(stream.group, StreamInput::MoveTo(shard % self.shared.shards.len()));
+        self.shared.post(stream.group, ControlInput::MoveTo(shard % self.shared.shards.len()));
     }
 
     /// The fixed configuration.

@@ -14,7 +14,7 @@ use crate::base::host::Outgoing;
 use crate::base::settings::{AccountSettings, Settings};
 use crate::directory::AccountEntry;
 use crate::runtime::handlers::{ApiHandler, Subscriptions, api_prefixes};
-use crate::runtime::input::{ShardInput, StreamInput};
+use crate::runtime::input::{ClientInput, ShardInput};
 use crate::runtime::shared::Shared;
 
 /// In a cluster, one server takes each of these requests and forwards it. Leaders subscribe to the rest, so
@@ -57,7 +57,7 @@ pub(crate) fn entry(shared: &Arc<Shared>, name: &str) -> Arc<AccountEntry> {
         let watched = account.watched.lock();
         let notify = |(subject, groups): (&bytes::Bytes, &Vec<GroupId>)| {
             let Some(shared) = weak.upgrade() else { return };
-            groups.iter().for_each(|group| shared.post(*group, StreamInput::Interest(subject.clone())));
+            groups.iter().for_each(|group| shared.post(*group, ClientInput::Interest(subject.clone())));
         };
         if subject::has_wildcard(subject) {
             watched.iter().filter(|(own, _)| subject::matches(own, subject)).for_each(notify);

@@ -14,7 +14,7 @@ use crate::base::host::{Handler, Outgoing, Preview, PreviewReply, Subscription};
 use crate::base::message::{Ack, Inbound, Message};
 use crate::directory::{AccountEntry, StreamEntry};
 use crate::peer::request::{ApiRequest, Itinerary};
-use crate::runtime::input::{ShardInput, StreamInput};
+use crate::runtime::input::{ClientInput, ShardInput};
 use crate::runtime::shards::Shards;
 use crate::runtime::shared::Shared;
 
@@ -87,11 +87,11 @@ fn enqueue(
     shards: &Shards,
     group: GroupId,
     message: &Message<'_>,
-    input: impl FnOnce(Inbound) -> StreamInput,
+    input: impl FnOnce(Inbound) -> ClientInput,
 ) -> bool {
     shards
         .lock(group)
-        .push_message(message.size(), || ShardInput::Stream(group, input(Inbound::copy(message))))
+        .push_message(message.size(), || ShardInput::Stream(group, input(Inbound::copy(message)).into()))
 }
 
 /// Receives the messages published to a stream's subjects.
@@ -105,7 +105,7 @@ impl Handler for PublishHandler {
     fn preview(&self, message: &Message<'_>, done: PreviewReply) -> Option<String> {
         enqueue(&self.shards, self.group, message, |Inbound { subject, reply, headers, payload }| {
             let publish = Publish { subject, reply, headers, payload };
-            StreamInput::Probe(Box::new(move |stream, outside| {
+            ClientInput::Probe(Box::new(move |stream, outside| {
                 let result = stream.preview(outside, &publish);
                 done(result.map(|(subject, no_interest)| Preview { subject, no_interest }));
             }))
@@ -118,11 +118,11 @@ impl Handler for PublishHandler {
     }
 
     fn deliver(&self, message: &Message<'_>, _client: Option<u64>) -> bool {
-        if !enqueue(&self.shards, self.group, message, StreamInput::Publish)
+        if !enqueue(&self.shards, self.group, message, ClientInput::Publish)
             && let Some(reply) = message.reply
         {
-            let refusal = StreamInput::Refuse(Bytes::copy_from_slice(reply));
-            self.shards.lock(self.group).push_optional(ShardInput::Stream(self.group, refusal));
+            let refusal = ClientInput::Refuse(Bytes::copy_from_slice(reply));
+            self.shards.lock(self.group).push_optional(ShardInput::Stream(self.group, refusal.into()));
         }
         true
     }
@@ -146,7 +146,7 @@ impl Handler for SourceHandler {
 
     fn deliver(&self, message: &Message<'_>, _client: Option<u64>) -> bool {
         enqueue(&self.shards, self.stream.group, message, |message| {
-            StreamInput::Sourced(self.number, message)
+            ClientInput::Sourced(self.number, message)
         })
     }
 }
@@ -187,7 +187,7 @@ impl ApiHandler {
             // The long form starts with the domain and an account hash.
             let skip = if subject::tokens(rest).count() > 3 { 2 } else { 0 };
             let stream = self.account.stream(subject::tokens(rest).nth(skip)?)?;
-            return self.pass_reserved(&stream, message, StreamInput::FlowControl);
+            return self.pass_reserved(&stream, message, ClientInput::FlowControl);
         }
         let in_domain =
             self.domain_prefix.as_ref().and_then(|prefix| subject.strip_prefix(prefix.as_bytes()));
@@ -229,7 +229,7 @@ impl ApiHandler {
                 .any(|pattern| subject::matches(message.subject, pattern.as_bytes()))
         };
         let stream = self.account.streams.read().values().find(stores).cloned()?;
-        self.pass(&stream, message, StreamInput::Publish)
+        self.pass(&stream, message, ClientInput::Publish)
     }
 
     fn ack(&self, message: &Message<'_>) -> Option<()> {
@@ -241,7 +241,7 @@ impl ApiHandler {
             let (group, ack) = (stream.group, Ack::copy(consumer, tokens, message));
             self.shared
                 .shard(group)
-                .push_reserved(ack.size(), || ShardInput::Stream(group, StreamInput::Ack(ack)));
+                .push_reserved(ack.size(), || ShardInput::Stream(group, ClientInput::Ack(ack).into()));
         }
         Some(())
     }
@@ -250,7 +250,7 @@ impl ApiHandler {
         let (stream, consumer) = std::str::from_utf8(names).ok()?.split_once('.')?;
         let stream = self.account.stream(stream.as_bytes())?;
         stream.consumers.read().get(consumer)?;
-        self.pass_reserved(&stream, message, StreamInput::Pull)
+        self.pass_reserved(&stream, message, ClientInput::Pull)
     }
 
     fn direct_get(&self, rest: &[u8], message: &Message<'_>) -> Option<()> {
@@ -264,7 +264,7 @@ impl ApiHandler {
             Some(own) => own,
             None => self.account.mirror_of(name)?,
         };
-        self.pass(&stream, message, StreamInput::DirectGet)
+        self.pass(&stream, message, ClientInput::DirectGet)
     }
 
     /// Like `pass`, but may use the room that is reserved for consumers.
@@ -272,10 +272,10 @@ impl ApiHandler {
         &self,
         stream: &StreamEntry,
         message: &Message<'_>,
-        input: fn(Inbound) -> StreamInput,
+        input: fn(Inbound) -> ClientInput,
     ) -> Option<()> {
         self.account.is_enabled().then(|| {
-            let copy = || ShardInput::Stream(stream.group, input(Inbound::copy(message)));
+            let copy = || ShardInput::Stream(stream.group, input(Inbound::copy(message)).into());
             self.shared.shard(stream.group).push_reserved(message.size(), copy);
         })
     }
@@ -285,7 +285,7 @@ impl ApiHandler {
         &self,
         stream: &StreamEntry,
         message: &Message<'_>,
-        input: fn(Inbound) -> StreamInput,
+        input: fn(Inbound) -> ClientInput,
     ) -> Option<()> {
         self.account.is_enabled().then(|| {
             enqueue(&self.shared.shards, stream.group, message, input);

@@ -97,6 +97,24 @@ impl PeerEvent {
 
 /// Input for one stream.
 pub(crate) enum StreamInput {
+    Client(ClientInput),
+    Control(ControlInput),
+}
+
+impl From<ClientInput> for StreamInput {
+    fn from(input: ClientInput) -> Self {
+        Self::Client(input)
+    }
+}
+
+impl From<ControlInput> for StreamInput {
+    fn from(input: ControlInput) -> Self {
+        Self::Control(input)
+    }
+}
+
+/// Messages and requests, which a replica may hold back, relay or refuse.
+pub(crate) enum ClientInput {
     Publish(Inbound),
     /// Runs on the leader, in order with publishes. Dropped on any other replica.
     Probe(Probe),
@@ -114,9 +132,13 @@ pub(crate) enum StreamInput {
     /// A read of the local replica's current state, for monitoring.
     Glance(Box<Request>, Respond),
     StepDown(Box<StepDown>, Respond<()>),
-    Task(Box<dyn Task>),
     /// The catalogue has a new configuration.
     Reconfigure,
+}
+
+/// Input that the shard handles, also for a stream without an open replica.
+pub(crate) enum ControlInput {
+    Task(Box<dyn Task>),
     Assign(Box<Assign>),
     /// The answer to a `Record::Reload`.
     Reopen(Box<GroupLog>),
@@ -213,7 +235,7 @@ impl ShardInput {
     }
 }
 
-impl Weighted for StreamInput {
+impl Weighted for ClientInput {
     fn size(&self) -> usize {
         match self {
             Self::Publish(message)
@@ -229,7 +251,7 @@ impl Weighted for StreamInput {
 
 impl Weighted for ShardInput {
     fn size(&self) -> usize {
-        if let Self::Stream(_, input) = self { input.size() } else { 0 }
+        if let Self::Stream(_, StreamInput::Client(input)) = self { input.size() } else { 0 }
     }
 }
 

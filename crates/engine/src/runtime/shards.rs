@@ -126,7 +126,7 @@ mod tests {
     use bytes::Bytes;
 
     use super::*;
-    use crate::runtime::input::StreamInput;
+    use crate::runtime::input::{ClientInput, StreamInput};
 
     const GROUP: GroupId = GroupId(2);
 
@@ -138,14 +138,14 @@ mod tests {
     }
 
     fn numbered(group: GroupId, number: u64) -> ShardInput {
-        ShardInput::Stream(group, StreamInput::Interest(Bytes::copy_from_slice(&number.to_le_bytes())))
+        ShardInput::Stream(group, ClientInput::Interest(Bytes::copy_from_slice(&number.to_le_bytes())).into())
     }
 
     fn take(shards: &Shards, shard: usize) -> Vec<u64> {
         let mut inputs = VecDeque::new();
         shards[shard].take(&mut inputs, false);
         let number = |input| match input {
-            ShardInput::Stream(_, StreamInput::Interest(bytes)) => {
+            ShardInput::Stream(_, StreamInput::Client(ClientInput::Interest(bytes))) => {
                 Some(u64::from_le_bytes(bytes[..].try_into().unwrap()))
             }
             _ => None,

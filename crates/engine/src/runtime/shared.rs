@@ -31,7 +31,9 @@ use crate::peer::cluster::ClusterView;
 use crate::peer::frame::{self, ApiFrame, Body, Header, LinkFrame, StreamFrame};
 use crate::peer::link::Links;
 use crate::peer::request::{ApiRequest, Quota, Stage};
-use crate::runtime::input::{ApiInput, BackupInput, LinkInput, MetaInput, ShardInput, StreamInput, WalEvent};
+use crate::runtime::input::{
+    ApiInput, BackupInput, ClientInput, ControlInput, LinkInput, MetaInput, ShardInput, StreamInput, WalEvent,
+};
 use crate::runtime::kept_copies::KeptCopies;
 use crate::runtime::relayed_answer::RelayedAnswer;
 use crate::runtime::shards::Shards;
@@ -214,8 +216,8 @@ impl Shared {
     }
 
     /// Queues control input for a stream.
-    pub(crate) fn post(&self, group: GroupId, input: StreamInput) {
-        self.shard(group).push(ShardInput::Stream(group, input));
+    pub(crate) fn post(&self, group: GroupId, input: impl Into<StreamInput>) {
+        self.shard(group).push(ShardInput::Stream(group, input.into()));
     }
 
     pub(crate) fn post_to_shards(&self, input: impl Fn() -> ShardInput) {
@@ -394,10 +396,11 @@ impl Shared {
             Body::Stream(group, StreamFrame::DirectGet { lengths }) => {
                 let [subject, reply] = lengths.map(|length| data.split_to(length.min(data.len())));
                 let get = Inbound { subject, reply: Some(reply), headers: Bytes::new(), payload: data };
-                self.shard(group)
-                    .push_message(get.size(), || ShardInput::Stream(group, StreamInput::DirectGet(get)));
+                self.shard(group).push_message(get.size(), || {
+                    ShardInput::Stream(group, ClientInput::DirectGet(get).into())
+                });
             }
-            Body::Stream(group, frame) => self.post(group, StreamInput::Frame(from, Box::new(frame), data)),
+            Body::Stream(group, frame) => self.post(group, ControlInput::Frame(from, Box::new(frame), data)),
             Body::Api(frame) => match *frame {
                 ApiFrame::ListItem { list, name, info } => {
                     self.api.push(ApiInput::ListItem { list, name, info })

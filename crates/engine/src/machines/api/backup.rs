@@ -23,7 +23,7 @@ use crate::base::clock::api_time;
 use crate::base::host::{Handler, Now, Outgoing, Subscription};
 use crate::base::message::{Message, Outbound};
 use crate::runtime::advisory;
-use crate::runtime::input::{ShardInput, StreamInput, Task};
+use crate::runtime::input::{ControlInput, ShardInput, Task};
 use crate::runtime::shards::Shards;
 use crate::runtime::shared::Shared;
 
@@ -65,7 +65,7 @@ pub(super) fn begin(ctx: Ctx, outgoing: &mut Outgoing, name: &str, transfers: &m
             let shared = Arc::clone(&ctx.shared);
             shared.post(
                 group,
-                StreamInput::Task(Box::new(Backup {
+                ControlInput::Task(Box::new(Backup {
                     request: Some((ctx, request)),
                     sender: None,
                     _slot: slot,

@@ -17,7 +17,9 @@ use crate::base::host::{Now, Outgoing};
 use crate::peer::cluster::{consumer_replicas, peer_id};
 use crate::peer::request::{Stage, UpdateKind};
 use crate::runtime::advisory;
-use crate::runtime::input::{Change, Join, ShardInput, StepDown, StreamChange, StreamInput, Task};
+use crate::runtime::input::{
+    Change, ClientInput, ControlInput, Join, ShardInput, StepDown, StreamChange, Task,
+};
 
 /// Sends a change to the meta leader, and answers with `done` once it has committed.
 fn submit<T: Body + Send + 'static>(
@@ -121,7 +123,7 @@ fn step_down<T: Body + Send + 'static>(
             let shared = Arc::clone(&ctx.shared);
             let respond = ctx.then(|ctx, outgoing, result| ctx.answer(outgoing, result.map(|()| done)));
             let request = StepDown { placement: body.placement, consumer: consumer.map(Box::from) };
-            shared.post(stream.group, StreamInput::StepDown(Box::new(request), respond));
+            shared.post(stream.group, ClientInput::StepDown(Box::new(request), respond));
         }
     }
 }
@@ -243,7 +245,7 @@ fn digest(ctx: Ctx, outgoing: &mut Outgoing, account: &str, name: &str) {
     let stream = ctx.shared.directory.entry(account).and_then(|account| account.stream(name.as_bytes()));
     match stream.filter(|stream| stream.is_local()) {
         Some(stream) => {
-            Arc::clone(&ctx.shared).post(stream.group, StreamInput::Task(Box::new(Digest(Some(ctx)))))
+            Arc::clone(&ctx.shared).post(stream.group, ControlInput::Task(Box::new(Digest(Some(ctx)))))
         }
         None => ctx.answer::<response::System>(outgoing, Err(ErrorCode::STREAM_NOT_FOUND.into())),
     }

@@ -24,7 +24,7 @@ use crate::directory::StreamEntry;
 use crate::peer::frame::{self, ApiFrame};
 use crate::peer::request::{ApiRequest, Stage};
 use crate::runtime::advisory;
-use crate::runtime::input::{ApiInput, Change, MetaInput, Respond, ShardInput, StreamChange, StreamInput};
+use crate::runtime::input::{ApiInput, Change, ClientInput, MetaInput, Respond, ShardInput, StreamChange};
 use crate::runtime::relayed_answer::AWAITED_MAX;
 use crate::runtime::shared::Shared;
 
@@ -193,8 +193,8 @@ impl Ctx {
         next: impl FnOnce(Self, &mut Outgoing, Result<Response, ApiError>) + Send + 'static,
     ) {
         let shards = Arc::clone(&self.shared.shards);
-        let input = StreamInput::Request(Box::new(request), self.then(next));
-        shards.lock(stream.group).push_request(ShardInput::Stream(stream.group, input));
+        let input = ClientInput::Request(Box::new(request), self.then(next));
+        shards.lock(stream.group).push_request(ShardInput::Stream(stream.group, input.into()));
     }
 
     /// Reads the local replica's own state, whether it leads or not.
@@ -204,7 +204,7 @@ impl Ctx {
         request: Request,
         next: impl FnOnce(Self, &mut Outgoing, Result<Response, ApiError>) + Send + 'static,
     ) {
-        Arc::clone(&self.shared).post(group, StreamInput::Glance(Box::new(request), self.then(next)));
+        Arc::clone(&self.shared).post(group, ClientInput::Glance(Box::new(request), self.then(next)));
     }
 
     /// Sends a request to the local replica, and answers with the document made from its response.

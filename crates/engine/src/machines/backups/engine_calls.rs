@@ -13,7 +13,7 @@ use multiraft::GroupId;
 
 use crate::base::host::{Now, Outgoing};
 use crate::catalogue::Asset;
-use crate::runtime::input::{Change, MetaInput, Respond, ShardInput, StreamInput, Task};
+use crate::runtime::input::{Change, ClientInput, ControlInput, MetaInput, Respond, ShardInput, Task};
 use crate::runtime::shared::Shared;
 
 /// A request without an answer counts as one to a former leader.
@@ -26,7 +26,7 @@ async fn ask<T: Send + 'static>(send: impl FnOnce(Respond<T>)) -> Result<T, ApiE
 /// Succeeds once a quorum has confirmed the local replica's leadership, and it has applied all earlier changes.
 pub(super) async fn stream_barrier(shared: &Shared, group: GroupId) -> Result<(), ApiError> {
     let request = Box::new(Request::StreamInfo(StreamInfoDetails::default()));
-    let input = |respond| ShardInput::Stream(group, StreamInput::Request(request, respond));
+    let input = |respond| ShardInput::Stream(group, ClientInput::Request(request, respond).into());
     ask(|respond| shared.shard(group).push_request(input(respond))).await.map(drop)
 }
 
@@ -43,7 +43,7 @@ pub(super) async fn on_leader<T: Send + 'static>(
 ) -> Option<T> {
     let (sender, receiver) = oneshot::channel();
     let call = move |stream: &mut Stream, now| drop(sender.send(work(stream, now)));
-    shared.post(group, StreamInput::Task(Box::new(Once(Some(call)))));
+    shared.post(group, ControlInput::Task(Box::new(Once(Some(call)))));
     receiver.await.ok()
 }
 

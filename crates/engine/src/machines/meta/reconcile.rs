@@ -19,7 +19,7 @@ use crate::catalogue::{Asset, Catalogue};
 use crate::directory::{AccountEntry, ConsumerEntry, StreamEntry, tier_index};
 use crate::peer::frame::StreamUsage;
 use crate::runtime::accounts;
-use crate::runtime::input::{Assign, Departure, ShardInput, StreamInput};
+use crate::runtime::input::{Assign, ClientInput, ControlInput, Departure, ShardInput};
 use crate::runtime::shared::Shared;
 use crate::storage::discard::{Doubt, Evidence};
 use crate::storage::draft::Draft;
@@ -45,7 +45,7 @@ pub(super) struct Desired<'a> {
 
 impl Desired<'_> {
     fn discard(&self, group: GroupId, evidence: Evidence) {
-        self.shared.post(group, StreamInput::Depart(Departure::Judged(evidence)));
+        self.shared.post(group, ControlInput::Depart(Departure::Judged(evidence)));
     }
 
     fn is_suspended(&self, asset: &Asset) -> bool {
@@ -179,16 +179,16 @@ impl Streams {
                 is_replayed,
                 is_recovering,
             };
-            desired.shared.post(group, StreamInput::Assign(Box::new(assign)));
+            desired.shared.post(group, ControlInput::Assign(Box::new(assign)));
             if is_updated {
                 desired
                     .shared
                     .shard(group)
-                    .push_in_order(ShardInput::Stream(group, StreamInput::Reconfigure));
+                    .push_in_order(ShardInput::Stream(group, ClientInput::Reconfigure.into()));
             }
         } else if was_hosted {
             let has_forked = desired.identity.amnesia.is_forked;
-            desired.shared.post(group, StreamInput::Depart(Departure::Moved { asset, has_forked }));
+            desired.shared.post(group, ControlInput::Depart(Departure::Moved { asset, has_forked }));
         }
         let remote_usage = known.map(|known| known.remote_usage).unwrap_or_default();
         self.is_usage_stale |= remote_usage != (0, 0);
@@ -250,7 +250,7 @@ impl Streams {
         account.remove_stream(&entry);
         // Its mirrors now answer its direct gets.
         for mirror in account.mirrors(&entry.name).iter().filter(|mirror| mirror.is_local()) {
-            desired.shared.post(mirror.group, StreamInput::Reconfigure);
+            desired.shared.post(mirror.group, ClientInput::Reconfigure);
         }
         desired.shared.health.forget(&account.name, &entry.name);
         if !is_hosted {
@@ -291,7 +291,7 @@ impl Streams {
                     draft: None,
                     is_recovering: false,
                 };
-                desired.shared.post(group, StreamInput::Assign(Box::new(assign)));
+                desired.shared.post(group, ControlInput::Assign(Box::new(assign)));
             }
             desired.discard(group, evidence);
         }

@@ -18,7 +18,7 @@ use crate::base::mailbox::Mailbox;
 use crate::catalogue::Asset;
 use crate::peer::frame::{Body, StreamFrame};
 use crate::runtime::advisory;
-use crate::runtime::input::{JobResult, ShardInput, StreamInput};
+use crate::runtime::input::{ControlInput, JobResult, ShardInput};
 use crate::runtime::raft_network::RaftNetwork;
 use crate::runtime::shared::Shared;
 use crate::storage::discard::Evidence;
@@ -126,7 +126,7 @@ impl Context {
         let shared = Arc::clone(&self.shared);
         self.shared
             .host
-            .spawn(Box::new(move || shared.post(group, StreamInput::JobDone(Box::new(work(&shared))))));
+            .spawn(Box::new(move || shared.post(group, ControlInput::JobDone(Box::new(work(&shared))))));
         self.jobs += 1;
     }
 

@@ -13,51 +13,61 @@ use super::{catch_up, departures, lifecycle, snapshot_source};
 use crate::directory::AccountEntry;
 use crate::peer::frame::StreamFrame;
 use crate::planning::leadership::BalanceRequest;
-use crate::runtime::input::{Join, Respond, StreamInput};
+use crate::runtime::input::{ClientInput, ControlInput, Join, Respond, StreamInput};
 
 pub(super) fn handle(replicas: &mut Replicas, tasks: &mut Tasks, group: GroupId, input: StreamInput) {
     if let Some(opening) = replicas.opening.get_mut(&group) {
         match input {
-            StreamInput::Request(..) | StreamInput::Task(_) if opening.held.len() >= EARLY_MAX => {}
-            StreamInput::Request(..)
-            | StreamInput::Task(_)
-            | StreamInput::Assign(_)
-            | StreamInput::Depart(_) => return opening.held.push(input),
+            StreamInput::Client(ClientInput::Request(..)) | StreamInput::Control(ControlInput::Task(_))
+                if opening.held.len() < EARLY_MAX =>
+            {
+                return opening.held.push(input);
+            }
+            StreamInput::Control(ControlInput::Assign(_) | ControlInput::Depart(_)) => {
+                return opening.held.push(input);
+            }
             _ => {}
         }
     }
     match input {
-        StreamInput::Persisted(ticket) => replicas.cx.raft.persisted(group, ticket),
-        StreamInput::Task(task) => tasks.push(group, task),
-        StreamInput::Reopen(log) => lifecycle::reopen(replicas, group, *log),
-        StreamInput::Assign(assign) => lifecycle::assign(replicas, assign),
-        StreamInput::Depart(departure) => departures::begin(replicas, group, departure),
-        StreamInput::JobDone(result) => {
-            for held in lifecycle::job_done(replicas, group, *result) {
-                handle(replicas, tasks, group, held);
-            }
-        }
-        StreamInput::Frame(from, frame, data) => handle_frame(replicas, group, from, *frame, data),
-        input => {
+        StreamInput::Client(input) => {
             if let Some(input) = replicas.deliver(group, input) {
                 refuse_absent(replicas, group, input);
             }
         }
+        StreamInput::Control(input) => control(replicas, tasks, group, input),
+    }
+}
+
+fn control(replicas: &mut Replicas, tasks: &mut Tasks, group: GroupId, input: ControlInput) {
+    match input {
+        ControlInput::Persisted(ticket) => replicas.cx.raft.persisted(group, ticket),
+        ControlInput::Task(task) => tasks.push(group, task),
+        ControlInput::Reopen(log) => lifecycle::reopen(replicas, group, *log),
+        ControlInput::Assign(assign) => lifecycle::assign(replicas, assign),
+        ControlInput::Depart(departure) => departures::begin(replicas, group, departure),
+        ControlInput::JobDone(result) => {
+            for held in lifecycle::job_done(replicas, group, *result) {
+                handle(replicas, tasks, group, held);
+            }
+        }
+        ControlInput::Frame(from, frame, data) => handle_frame(replicas, group, from, *frame, data),
+        ControlInput::MoveTo(_) => unreachable!("it waits for the end of the turn"),
     }
 }
 
 /// Answers a request for a group that has no replica here. Messages are dropped.
-fn refuse_absent(replicas: &mut Replicas, group: GroupId, input: StreamInput) {
+fn refuse_absent(replicas: &mut Replicas, group: GroupId, input: ClientInput) {
     let error = replicas.absence_error(group);
     let (reopens, outgoing) = (&mut replicas.cx.reopens, &mut *replicas.cx.outgoing);
     match input {
-        StreamInput::Request(request, respond) => {
+        ClientInput::Request(request, respond) => {
             if let Some(respond) = reopens.divert_purge(outgoing, group, &request, respond) {
                 respond(outgoing, Err(error));
             }
         }
-        StreamInput::Glance(_, respond) => respond(outgoing, Err(error)),
-        StreamInput::StepDown(_, respond) => respond(outgoing, Err(error)),
+        ClientInput::Glance(_, respond) => respond(outgoing, Err(error)),
+        ClientInput::StepDown(_, respond) => respond(outgoing, Err(error)),
         _ => {}
     }
 }
@@ -112,7 +122,7 @@ pub(super) fn settle_account(replicas: &mut Replicas, account: Option<&AccountEn
         };
         replicas.for_each(is_busy, |replica, cx| {
             let request = Box::new(Request::StreamInfo(StreamInfoDetails::default()));
-            replica.handle(cx, StreamInput::Request(request, join.part()));
+            replica.handle(cx, ClientInput::Request(request, join.part()));
         });
     }
     join.finish(&mut *replicas.cx.outgoing);

@@ -15,7 +15,7 @@ use super::replicas::{Opening, Reopening, Replicas};
 use super::{catch_up, departures, space};
 use crate::base::wal_batch::Record;
 use crate::runtime::advisory;
-use crate::runtime::input::{Assign, JobResult, StreamInput};
+use crate::runtime::input::{Assign, ControlInput, JobResult, StreamInput};
 use crate::runtime::shared::Shared;
 use crate::storage::raft_log::GroupLog;
 use crate::storage::stream_files::Loaded;
@@ -128,7 +128,7 @@ pub(super) fn job_done(replicas: &mut Replicas, group: GroupId, result: JobResul
         }
     }
     departures::advance(replicas, group);
-    Vec::from_iter(dying.flatten().map(StreamInput::Assign))
+    Vec::from_iter(dying.flatten().map(|assign| ControlInput::Assign(assign).into()))
 }
 
 fn checkpoint_done(replicas: &mut Replicas, group: GroupId, result: Result<CheckpointDone, StoreError>) {

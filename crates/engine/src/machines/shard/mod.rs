@@ -47,7 +47,9 @@ use crate::directory::AccountEntry;
 use crate::peer::cluster::GroupStatus;
 use crate::peer::frame::Flow;
 use crate::runtime::advisory;
-use crate::runtime::input::{MetaInput, PeerEvent, ShardInput, ShardView, StreamInput, WalEvent};
+use crate::runtime::input::{
+    ControlInput, MetaInput, PeerEvent, ShardInput, ShardView, StreamInput, WalEvent,
+};
 use crate::runtime::shared::Shared;
 use context::{Context, Phase};
 use maintenance::Maintenance;
@@ -100,7 +102,7 @@ impl Shard {
         let replicas = &mut self.replicas;
         let cx = &mut replicas.cx;
         match input {
-            ShardInput::Stream(group, StreamInput::MoveTo(to)) => {
+            ShardInput::Stream(group, StreamInput::Control(ControlInput::MoveTo(to))) => {
                 self.moves.wanted = Some(Move { group, to })
             }
             ShardInput::Arrival(group, arrival) => self.moves.receive(replicas, self.number, group, arrival),
@@ -218,7 +220,7 @@ impl Shard {
                 cx.raft.persisted(group, ticket);
             } else {
                 // The group may have moved to another shard, or be on its way back.
-                cx.shared.post(group, StreamInput::Persisted(ticket));
+                cx.shared.post(group, ControlInput::Persisted(ticket));
             }
         }
         receipt.set_aside.into_iter().for_each(|group| cx.shared.meta.push(MetaInput::SetAside(group)));
@@ -409,6 +411,9 @@ fn is_needed_to_stop(input: &ShardInput) -> bool {
     matches!(
         input,
         ShardInput::Wal(WalEvent::Persisted(_) | WalEvent::Failed(_))
-            | ShardInput::Stream(_, StreamInput::JobDone(_) | StreamInput::Persisted(_))
+            | ShardInput::Stream(
+                _,
+                StreamInput::Control(ControlInput::JobDone(_) | ControlInput::Persisted(_))
+            )
     )
 }

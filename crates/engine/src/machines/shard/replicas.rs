@@ -16,7 +16,7 @@ use multiraft::GroupId;
 use super::context::Context;
 use super::replica::Replica;
 use crate::base::health::Fault;
-use crate::runtime::input::{Assign, StreamInput};
+use crate::runtime::input::{Assign, ClientInput, StreamInput};
 use crate::storage::discard::Evidence;
 
 /// Characters of a panic message that are reported.
@@ -114,7 +114,7 @@ impl Replicas {
 
     /// Passes a client's input to its replica, inside the same boundary. Returns it if the group has none here.
     #[inline]
-    pub(super) fn deliver(&mut self, group: GroupId, input: StreamInput) -> Option<StreamInput> {
+    pub(super) fn deliver(&mut self, group: GroupId, input: ClientInput) -> Option<ClientInput> {
         let Some(replica) = self.open.get_mut(&group) else { return Some(input) };
         if let Err(panic) = catch_unwind(AssertUnwindSafe(|| replica.handle(&mut self.cx, input))) {
             self.evict(group, &*panic);

@@ -24,7 +24,7 @@ use store::wal::{self, Wal};
 
 use crate::base::settings::SyncPolicy;
 use crate::base::wal_batch::{Batch, Owner, Payloads, Record};
-use crate::runtime::input::{StreamInput, WalEvent};
+use crate::runtime::input::{ControlInput, WalEvent};
 use crate::runtime::shared::Shared;
 use crate::storage::raft_log::GroupLog;
 use crate::storage::stub;
@@ -210,7 +210,7 @@ impl WalWriter {
 
     fn after_commit(&mut self) {
         for (group, log) in self.reloaded.drain(..) {
-            self.shared.post(group, StreamInput::Reopen(Box::new(log)));
+            self.shared.post(group, ControlInput::Reopen(Box::new(log)));
         }
         if self.attempt(Self::reclaim) && self.shared.wal.stall.lock().take().is_some() {
             tracing::info!("JetStream WAL can be written again");

@@ -4,12 +4,12 @@ use std::collections::VecDeque;
 
 use crate::base::mailbox::Weighted;
 use crate::machines::shard::admission::Admission;
-use crate::runtime::input::StreamInput;
+use crate::runtime::input::ClientInput;
 
 /// Every change also updates the shard's total.
 #[derive(Default)]
 pub(super) struct Backlog {
-    inputs: VecDeque<StreamInput>,
+    inputs: VecDeque<ClientInput>,
     bytes: usize,
 }
 
@@ -31,17 +31,17 @@ impl Backlog {
         admission.is_congested(self.bytes)
     }
 
-    pub(super) fn front(&self) -> Option<&StreamInput> {
+    pub(super) fn front(&self) -> Option<&ClientInput> {
         self.inputs.front()
     }
 
-    pub(super) fn push(&mut self, input: StreamInput, admission: &mut Admission) {
+    pub(super) fn push(&mut self, input: ClientInput, admission: &mut Admission) {
         self.bytes += size(&input);
         admission.backlog_bytes += size(&input);
         self.inputs.push_back(input);
     }
 
-    pub(super) fn pop(&mut self, admission: &mut Admission) -> Option<StreamInput> {
+    pub(super) fn pop(&mut self, admission: &mut Admission) -> Option<ClientInput> {
         let input = self.inputs.pop_front()?;
         self.bytes -= size(&input);
         admission.backlog_bytes -= size(&input);
@@ -52,6 +52,6 @@ impl Backlog {
     }
 }
 
-fn size(input: &StreamInput) -> usize {
-    size_of::<StreamInput>() + input.size()
+fn size(input: &ClientInput) -> usize {
+    size_of::<ClientInput>() + input.size()
 }

@@ -9,34 +9,34 @@ use api::ApiError;
 use super::Replica;
 use crate::base::mailbox::{TURN_MESSAGES, Weighted};
 use crate::machines::shard::context::Context;
-use crate::runtime::input::StreamInput;
+use crate::runtime::input::ClientInput;
 
 impl Replica {
     /// Whether the input can be handled now.
     #[inline]
-    pub(super) fn admits(&self, cx: &Context, input: &StreamInput) -> bool {
+    pub(super) fn admits(&self, cx: &Context, input: &ClientInput) -> bool {
         let must_wait = if is_message(input) {
             self.has_backlog() || !self.takes_message(cx) || cx.blocked.contains(&self.group)
         } else {
-            matches!(input, StreamInput::Request(..) | StreamInput::Reconfigure | StreamInput::Probe(_))
+            matches!(input, ClientInput::Request(..) | ClientInput::Reconfigure | ClientInput::Probe(_))
                 && self.has_backlog()
         };
         !must_wait || !self.stream.is_leading() || self.failure().is_some()
     }
 
     /// Queues or refuses input that is not admitted.
-    pub(super) fn hold_back(&mut self, cx: &mut Context, input: StreamInput) {
+    pub(super) fn hold_back(&mut self, cx: &mut Context, input: ClientInput) {
         let is_blocked = is_message(&input) && cx.blocked.contains(&self.group);
         let Some(leader) = self.role.leader_mut() else { return self.dispatch(cx, input) };
         // The API bounds the number of requests.
-        let is_bounded = matches!(input, StreamInput::Request(..) | StreamInput::Reconfigure);
+        let is_bounded = matches!(input, ClientInput::Request(..) | ClientInput::Reconfigure);
         if is_bounded || !is_blocked && leader.backlog.has_room(&cx.admission) {
             if leader.backlog.is_empty() {
                 cx.admission.waiting.push_back(self.group);
             }
             leader.backlog.push(input, &mut cx.admission);
             self.publish_congestion(cx);
-        } else if let StreamInput::Publish(message) = input {
+        } else if let ClientInput::Publish(message) = input {
             // A mirror or source sees the gap instead, and asks again.
             message.reply.iter().for_each(|reply| self.refuse_publish(cx, reply));
         }
@@ -77,14 +77,14 @@ impl Replica {
     /// Drops the waiting messages, and answers the waiting requests with `error`.
     pub(super) fn refuse_backlog(&mut self, cx: &mut Context, error: &ApiError) {
         while let Some(input) = self.pop_backlog(cx) {
-            if let StreamInput::Request(_, respond) = input {
+            if let ClientInput::Request(_, respond) = input {
                 respond(&mut *cx.outgoing, Err(error.clone()));
             }
         }
         self.publish_congestion(cx);
     }
 
-    fn pop_backlog(&mut self, cx: &mut Context) -> Option<StreamInput> {
+    fn pop_backlog(&mut self, cx: &mut Context) -> Option<ClientInput> {
         self.role.leader_mut()?.backlog.pop(&mut cx.admission)
     }
 
@@ -99,6 +99,6 @@ impl Replica {
 }
 
 #[inline]
-fn is_message(input: &StreamInput) -> bool {
-    matches!(input, StreamInput::Publish(_) | StreamInput::Sourced(..))
+fn is_message(input: &ClientInput) -> bool {
+    matches!(input, ClientInput::Publish(_) | ClientInput::Sourced(..))
 }

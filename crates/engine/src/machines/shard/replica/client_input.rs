@@ -14,24 +14,24 @@ use crate::base::message::{Inbound, Outbound};
 use crate::machines::shard::context::Context;
 use crate::machines::shard::direct_get;
 use crate::peer::cluster::Succession;
-use crate::runtime::input::{Respond, StreamInput};
+use crate::runtime::input::{ClientInput, Respond};
 
 const TOO_MANY_REQUESTS: &[u8] = b"NATS/1.0 429 Too Many Requests\r\n\r\n";
 
 impl Replica {
-    pub(in crate::machines::shard) fn handle(&mut self, cx: &mut Context, input: StreamInput) {
+    pub(in crate::machines::shard) fn handle(&mut self, cx: &mut Context, input: ClientInput) {
         self.count_work(0);
         if self.admits(cx, &input) { self.dispatch(cx, input) } else { self.hold_back(cx, input) }
     }
 
-    pub(super) fn dispatch(&mut self, cx: &mut Context, input: StreamInput) {
+    pub(super) fn dispatch(&mut self, cx: &mut Context, input: ClientInput) {
         match input {
-            StreamInput::Publish(Inbound { subject, reply, headers, payload }) => {
+            ClientInput::Publish(Inbound { subject, reply, headers, payload }) => {
                 self.drive_leader(cx, |stream, outside, effects| {
                     stream.handle_publish(outside, effects, Publish { subject, reply, headers, payload });
                 });
             }
-            StreamInput::Sourced(number, Inbound { subject, reply, headers, payload }) => {
+            ClientInput::Sourced(number, Inbound { subject, reply, headers, payload }) => {
                 self.drive_leader(cx, |stream, outside, effects| {
                     stream.handle_sourced(
                         outside,
@@ -41,33 +41,33 @@ impl Replica {
                     );
                 });
             }
-            StreamInput::Pull(_) | StreamInput::Ack(_) if !self.stream.is_leading() => {
+            ClientInput::Pull(_) | ClientInput::Ack(_) if !self.stream.is_leading() => {
                 self.courier().relay(cx, input)
             }
-            StreamInput::Pull(message) => {
+            ClientInput::Pull(message) => {
                 self.pull_inboxes.add(message.reply.as_deref());
                 self.drive_leader(cx, |stream, outside, effects| {
                     let name = message.subject.rsplit(|byte| *byte == b'.').next().unwrap_or_default();
                     stream.handle_pull(outside, effects, &String::from_utf8_lossy(name), incoming(&message));
                 });
             }
-            StreamInput::Ack(ack) => self.drive_leader(cx, |stream, outside, effects| {
+            ClientInput::Ack(ack) => self.drive_leader(cx, |stream, outside, effects| {
                 let (consumer, tokens, reply, body) =
                     (ack.consumer, ack.tokens, ack.reply.as_ref(), &ack.body);
                 stream.handle_ack(outside, effects, &Acknowledgement { consumer, tokens, reply, body });
             }),
-            StreamInput::FlowControl(message) => self.drive_leader(cx, |stream, outside, effects| {
+            ClientInput::FlowControl(message) => self.drive_leader(cx, |stream, outside, effects| {
                 stream.handle_flow_control(outside, effects, incoming(&message));
             }),
-            StreamInput::Interest(subject) => self.drive_leader(cx, |stream, outside, effects| {
+            ClientInput::Interest(subject) => self.drive_leader(cx, |stream, outside, effects| {
                 stream.handle_interest(outside, effects, &subject);
             }),
-            StreamInput::Probe(probe) => self.drive_leader(cx, |stream, outside, _| probe(stream, outside)),
-            StreamInput::Refuse(reply) => self.refuse_publish(cx, &reply),
-            StreamInput::DirectGet(message) => self.direct_get(cx, message),
-            StreamInput::Request(request, respond) => self.request(cx, request, respond),
-            StreamInput::Glance(request, respond) => self.glance(cx, *request, respond),
-            StreamInput::StepDown(request, respond) => {
+            ClientInput::Probe(probe) => self.drive_leader(cx, |stream, outside, _| probe(stream, outside)),
+            ClientInput::Refuse(reply) => self.refuse_publish(cx, &reply),
+            ClientInput::DirectGet(message) => self.direct_get(cx, message),
+            ClientInput::Request(request, respond) => self.request(cx, request, respond),
+            ClientInput::Glance(request, respond) => self.glance(cx, *request, respond),
+            ClientInput::StepDown(request, respond) => {
                 let result = self.step_down(cx, Succession::Requested(request.placement.as_ref()));
                 if let (Some(name), Stage::Draining { .. }, Ok(())) =
                     (&request.consumer, self.stage(), &result)
@@ -76,15 +76,7 @@ impl Replica {
                 }
                 respond(&mut *cx.outgoing, result);
             }
-            StreamInput::Reconfigure => self.reconfigure(cx),
-            StreamInput::Task(_)
-            | StreamInput::Assign(_)
-            | StreamInput::Reopen(_)
-            | StreamInput::Depart(_)
-            | StreamInput::JobDone(_)
-            | StreamInput::Persisted(_)
-            | StreamInput::MoveTo(_)
-            | StreamInput::Frame(..) => unreachable!("the shard handles this input itself"),
+            ClientInput::Reconfigure => self.reconfigure(cx),
         }
     }
 
@@ -118,7 +110,7 @@ impl Replica {
         }
         let error = match self.stage() {
             Stage::Starting if self.requests.has_room_for_early() => {
-                return self.requests.push_early(StreamInput::Request(request, respond));
+                return self.requests.push_early(ClientInput::Request(request, respond));
             }
             _ if !self.account.is_enabled() => ErrorCode::NOT_ENABLED_FOR_ACCOUNT,
             _ => ErrorCode::CLUSTER_NOT_LEADER,
@@ -129,7 +121,7 @@ impl Replica {
     /// Answers the requests that waited for a stream that will not serve.
     pub(super) fn refuse_early(&mut self, cx: &mut Context, error: &ApiError) {
         for input in self.requests.take_early() {
-            if let StreamInput::Request(request, respond) = input
+            if let ClientInput::Request(request, respond) = input
                 && let Some(respond) =
                     cx.reopens.divert_purge(&mut *cx.outgoing, self.group, &request, respond)
             {
@@ -160,7 +152,7 @@ impl Replica {
         let Some(message) = kept else { return };
         let Some(reply) = &message.reply else { return };
         if self.stage() == Stage::Starting && self.failure().is_none() && self.requests.has_room_for_early() {
-            return self.requests.push_early(StreamInput::DirectGet(message));
+            return self.requests.push_early(ClientInput::DirectGet(message));
         }
         if !self.is_readable() {
             return;

@@ -23,7 +23,7 @@ use crate::base::message::{Inbound, Outbound};
 use crate::catalogue::ReplicaId;
 use crate::machines::shard::context::{Context, Phase};
 use crate::peer::frame::{HandoverFrame, StreamFrame};
-use crate::runtime::input::StreamInput;
+use crate::runtime::input::ClientInput;
 
 /// How long clients wait for a new leader, and again for its confirmation.
 const WAIT_MAX: Duration = Duration::from_secs(5);
@@ -104,7 +104,7 @@ impl Courier<'_> {
     }
 
     /// Passes a pull or an ack to the next leader, or keeps it until there is one. Outside a handover it is dropped.
-    pub(super) fn relay(&mut self, cx: &mut Context, input: StreamInput) {
+    pub(super) fn relay(&mut self, cx: &mut Context, input: ClientInput) {
         let Some(export) = &mut self.handover.export else { return };
         if let Offer::Accepted { by } = export.offer {
             self.forward(cx, by, input);
@@ -113,7 +113,7 @@ impl Courier<'_> {
         }
     }
 
-    fn forward(&self, cx: &mut Context, to: NodeId, input: StreamInput) {
+    fn forward(&self, cx: &mut Context, to: NodeId, input: ClientInput) {
         if let Some((frame, data)) = relay::encode(input) {
             // This lane never repeats a frame.
             let frame = StreamFrame::Handover(HandoverFrame::Relay(frame));
@@ -121,8 +121,8 @@ impl Courier<'_> {
         }
     }
 
-    fn refuse_pull(&self, cx: &mut Context, input: StreamInput) {
-        if let StreamInput::Pull(Inbound { reply: Some(reply), .. }) = input {
+    fn refuse_pull(&self, cx: &mut Context, input: ClientInput) {
+        if let ClientInput::Pull(Inbound { reply: Some(reply), .. }) = input {
             cx.outgoing.send(self.account, &Outbound::new(&reply, LEADERSHIP_CHANGE, b""));
         }
     }
@@ -148,7 +148,7 @@ impl Courier<'_> {
         from: NodeId,
         frame: HandoverFrame,
         data: Bytes,
-    ) -> Option<StreamInput> {
+    ) -> Option<ClientInput> {
         match frame {
             HandoverFrame::Offer { term } if self.handover.import.is_some() => {
                 self.answer_offer(cx, from, term, false);
@@ -191,7 +191,7 @@ impl Courier<'_> {
         &mut self,
         cx: &mut Context,
         is_leading: bool,
-    ) -> Option<(Bytes, Vec<StreamInput>)> {
+    ) -> Option<(Bytes, Vec<ClientInput>)> {
         let export = self.handover.export.as_ref()?;
         if cx.now.monotonic >= export.deadline || cx.phase != Phase::Running {
             self.cancel_export(cx);

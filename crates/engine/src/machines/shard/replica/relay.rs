@@ -6,7 +6,7 @@ use jetstream::consumer::AckTokens;
 use crate::base::mailbox::Weighted;
 use crate::base::message::{Ack, Inbound};
 use crate::peer::frame::RelayFrame;
-use crate::runtime::input::StreamInput;
+use crate::runtime::input::ClientInput;
 
 /// Most memory for the input that waits for one new leader.
 const BYTES_MAX: usize = 4 << 20;
@@ -14,34 +14,34 @@ const BYTES_MAX: usize = 4 << 20;
 /// Input that waits for the next leader.
 #[derive(Default)]
 pub(super) struct Relay {
-    inputs: Vec<StreamInput>,
+    inputs: Vec<ClientInput>,
     bytes: usize,
 }
 
 impl Relay {
     /// Returns the input if there is no room for it.
-    pub(super) fn hold(&mut self, input: StreamInput) -> Option<StreamInput> {
+    pub(super) fn hold(&mut self, input: ClientInput) -> Option<ClientInput> {
         if self.bytes >= BYTES_MAX {
             return Some(input);
         }
-        self.bytes += size_of::<StreamInput>() + input.size();
+        self.bytes += size_of::<ClientInput>() + input.size();
         self.inputs.push(input);
         None
     }
 
-    pub(super) fn take(&mut self) -> Vec<StreamInput> {
+    pub(super) fn take(&mut self) -> Vec<ClientInput> {
         std::mem::take(self).inputs
     }
 }
 
 /// The frame and data that carry a pull or an ack.
-pub(super) fn encode(input: StreamInput) -> Option<(RelayFrame, Vec<u8>)> {
+pub(super) fn encode(input: ClientInput) -> Option<(RelayFrame, Vec<u8>)> {
     match input {
-        StreamInput::Pull(Inbound { subject, reply: Some(reply), headers, payload }) => {
+        ClientInput::Pull(Inbound { subject, reply: Some(reply), headers, payload }) => {
             let lengths = [subject.len(), reply.len(), headers.len()];
             Some((RelayFrame::Pull { lengths }, [subject, reply, headers, payload].concat()))
         }
-        StreamInput::Ack(Ack { consumer, tokens, reply, body }) => {
+        ClientInput::Ack(Ack { consumer, tokens, reply, body }) => {
             let tokens = [tokens.deliveries, tokens.stream_sequence, tokens.consumer_sequence];
             let frame = RelayFrame::Ack { consumer, tokens, reply_length: reply.as_ref().map(Bytes::len) };
             Some((frame, [reply.unwrap_or_default(), body].concat()))
@@ -51,12 +51,12 @@ pub(super) fn encode(input: StreamInput) -> Option<(RelayFrame, Vec<u8>)> {
 }
 
 /// Returns `None` if the data is too short.
-pub(super) fn decode(frame: RelayFrame, mut data: Bytes) -> Option<StreamInput> {
+pub(super) fn decode(frame: RelayFrame, mut data: Bytes) -> Option<ClientInput> {
     let mut take = |length| (length <= data.len()).then(|| data.split_to(length));
     match frame {
         RelayFrame::Pull { lengths } => {
             let [subject, reply, headers] = lengths.map(take);
-            Some(StreamInput::Pull(Inbound {
+            Some(ClientInput::Pull(Inbound {
                 subject: subject?,
                 reply: Some(reply?),
                 headers: headers?,
@@ -73,7 +73,7 @@ pub(super) fn decode(frame: RelayFrame, mut data: Bytes) -> Option<StreamInput> 
                 None => None,
             };
             let tokens = AckTokens { deliveries, stream_sequence, consumer_sequence };
-            Some(StreamInput::Ack(Ack { consumer, tokens, reply, body: data }))
+            Some(ClientInput::Ack(Ack { consumer, tokens, reply, body: data }))
         }
     }
 }

@@ -6,7 +6,7 @@ use api::ApiError;
 use jetstream::Token;
 
 use crate::base::host::Outgoing;
-use crate::runtime::input::{Respond, StreamInput};
+use crate::runtime::input::{ClientInput, Respond};
 
 /// Requests that may wait for a stream while its files are opened, and again while it starts.
 pub(in crate::machines::shard) const EARLY_MAX: usize = 4096;
@@ -18,7 +18,7 @@ pub(super) struct Requests {
     /// Requests that the stream has taken, by token.
     responders: BTreeMap<u64, Respond>,
     /// Requests that arrived while the replica was starting.
-    early: Vec<StreamInput>,
+    early: Vec<ClientInput>,
     last_token: u64,
 }
 
@@ -59,11 +59,11 @@ impl Requests {
         self.early.len() < EARLY_MAX
     }
 
-    pub(super) fn push_early(&mut self, input: StreamInput) {
+    pub(super) fn push_early(&mut self, input: ClientInput) {
         self.early.push(input);
     }
 
-    pub(super) fn take_early(&mut self) -> Vec<StreamInput> {
+    pub(super) fn take_early(&mut self) -> Vec<ClientInput> {
         std::mem::take(&mut self.early)
     }
 }
