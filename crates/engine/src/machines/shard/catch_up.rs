@@ -54,10 +54,10 @@ fn begin_session(replica: &mut Replica, cx: &mut Context, leader: NodeId) {
         idle_ticks: 0,
         disk_ticks: 0,
     };
-    cx.catch_ups.sessions.insert(replica.group, session);
-    if replica.is_durable() {
+    cx.catch_ups.sessions.insert(replica.local.group, session);
+    if replica.local.is_durable() {
         // The descriptor's mark has to be durable first.
-        cx.wal.batch.receipt.sessions.push((replica.group, id));
+        cx.wal.batch.receipt.sessions.push((replica.local.group, id));
     } else {
         fetch(replica, cx, id);
     }
@@ -65,14 +65,14 @@ fn begin_session(replica: &mut Replica, cx: &mut Context, leader: NodeId) {
 
 /// Asks the leader for the snapshot of a session.
 pub(super) fn fetch(replica: &Replica, cx: &mut Context, id: u64) {
-    let group = replica.group;
+    let group = replica.local.group;
     let Some(session) = cx.catch_ups.sessions.get_mut(&group).filter(|session| session.id == id) else {
         return;
     };
     session.is_requested = true;
     let (leader, frame) =
-        (session.leader, StreamFrame::Fetch { replica: replica.descriptor.replica, session: id });
-    cx.send((group, leader), Lane::Bulk, frame, &replica.stream.basis());
+        (session.leader, StreamFrame::Fetch { replica: replica.local.descriptor.replica, session: id });
+    cx.send((group, leader), Lane::Bulk, frame, &replica.local.stream.basis());
 }
 
 pub(super) fn receive_chunk(
@@ -114,13 +114,13 @@ pub(super) fn advance(replicas: &mut Replicas, group: GroupId) {
 
 /// Returns true if the whole snapshot is installed and durable.
 fn install_chunks(replica: &mut Replica, cx: &mut Context) -> bool {
-    let group = replica.group;
+    let group = replica.local.group;
     while let Some(session) = cx.catch_ups.sessions.get_mut(&group) {
         if session.is_complete {
-            return !replica.is_checkpointing();
+            return !replica.checkpoints.is_running();
         }
         // Waiting for the disk withholds the acknowledgement, which slows the sender.
-        if replica.is_checkpointing() && replica.is_install_checkpoint_due(&cx.shared) {
+        if replica.checkpoints.is_running() && replica.checkpoints.is_due_in_install(&cx.shared) {
             break;
         }
         let Some(chunk) = session.received.remove(&session.next) else { break };
@@ -137,11 +137,11 @@ fn install_chunks(replica: &mut Replica, cx: &mut Context) -> bool {
             (session.leader, StreamFrame::ChunkAck { session: session.id, next: session.next });
         cx.send((group, leader), Lane::Control, ack, b"");
         cx.outgoing.flush();
-        if is_complete || replica.is_install_checkpoint_due(&cx.shared) {
+        if is_complete || replica.checkpoints.is_due_in_install(&cx.shared) {
             replica.begin_checkpoint(cx);
         }
         replica.check_health(cx);
-        replica.touch(cx);
+        replica.local.touch(cx);
     }
     false
 }
@@ -154,7 +154,7 @@ fn finish_session(replicas: &mut Replicas, group: GroupId) {
     };
     if replicas.with(group, |replica, cx| replica.finish_install(cx, &point)) == Some(true) {
         raft::drain(replicas);
-        replicas.with(group, |replica, cx| replica.release(cx, u64::MAX));
+        replicas.with(group, |replica, cx| replica.checkpoints.release(&replica.local, cx, u64::MAX));
     }
 }
 
@@ -162,7 +162,7 @@ fn finish_session(replicas: &mut Replicas, group: GroupId) {
 pub(super) fn tick(replicas: &mut Replicas) {
     let mut sessions = std::mem::take(&mut replicas.cx.catch_ups.sessions);
     sessions.retain(|group, session| {
-        if replicas.get(*group).is_some_and(Replica::is_checkpointing)
+        if replicas.get(*group).is_some_and(|replica| replica.checkpoints.is_running())
             || replicas.cx.agenda.applying.contains(group)
         {
             wait_for_disk(&mut replicas.cx, *group, session);

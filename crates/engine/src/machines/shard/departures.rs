@@ -15,12 +15,12 @@ pub(super) fn begin(replicas: &mut Replicas, group: GroupId, departure: Departur
     let evidence = match departure {
         Departure::Judged(evidence) => evidence,
         Departure::Moved { asset, has_forked } => {
-            let evidence = Evidence::after_move(&asset, replica.map(|own| &own.descriptor), has_forked);
+            let evidence = Evidence::after_move(&asset, replica.map(|own| &own.local.descriptor), has_forked);
             replica.and_then(Replica::own_evidence).unwrap_or(evidence)
         }
     };
     // A stream that never opened has a log and files too.
-    let has_files = replica.is_none_or(Replica::is_durable);
+    let has_files = replica.is_none_or(|replica| replica.local.is_durable());
     replicas.dying.entry(group).and_modify(|successor| *successor = None);
     if evidence.allows_deletion() || !has_files {
         close(replicas, group, &evidence);
@@ -66,7 +66,7 @@ pub(super) fn finish_setting_aside(cx: &mut Context, group: GroupId) {
 
 fn close(replicas: &mut Replicas, group: GroupId, evidence: &Evidence) {
     let asset =
-        replicas.get(group).map(|own| &own.asset).or_else(|| replicas.cx.reopens.asset(group)).cloned();
+        replicas.get(group).map(|own| &own.local.asset).or_else(|| replicas.cx.reopens.asset(group)).cloned();
     if matches!(evidence, Evidence::StreamDeleted) {
         replicas.with(group, Replica::delete);
     }

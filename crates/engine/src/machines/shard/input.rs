@@ -5,7 +5,7 @@ use bytes::Bytes;
 use jetstream::Request;
 use multiraft::{GroupId, NodeId};
 
-use super::replica::{EARLY_MAX, Occasion, Replica};
+use super::replica::{EARLY_MAX, Occasion, Replica, serve_repair};
 use super::replicas::Replicas;
 use super::sessions::Fetch;
 use super::tasks::Tasks;
@@ -85,10 +85,13 @@ fn handle_frame(replicas: &mut Replicas, group: GroupId, from: NodeId, frame: St
                 .with(group, |replica, cx| snapshot_source::acknowledged(replica, cx, from, session, next));
         }
         StreamFrame::RepairRequest { epoch, first, last } => {
-            replicas.with(group, |replica, cx| replica.serve_repair(cx, from, epoch, first..=last));
+            replicas
+                .with(group, |replica, cx| serve_repair(&mut replica.local, cx, from, epoch, first..=last));
         }
         StreamFrame::Repair { epoch } => {
-            replicas.with(group, |replica, cx| replica.apply_repair(cx, epoch, data));
+            replicas.with(group, |replica, cx| {
+                replica.integrity.apply_repair(&mut replica.local, cx, epoch, data)
+            });
         }
         StreamFrame::Handover(frame) => {
             replicas.with(group, |replica, cx| replica.handle_handover_frame(cx, from, frame, data));
@@ -97,7 +100,7 @@ fn handle_frame(replicas: &mut Replicas, group: GroupId, from: NodeId, frame: St
             replicas.with(group, |replica, _| replica.pull_inboxes.receive(from, frame, &data));
         }
         StreamFrame::Placed { term } => {
-            replicas.with(group, |replica, _| replica.placed_term = term);
+            replicas.with(group, |replica, _| replica.leadership.set_placed(term));
         }
         StreamFrame::Rebalance { to, only_if_idle } => {
             let occasion = Occasion::Balance(BalanceRequest { to, only_if_idle });
@@ -108,7 +111,11 @@ fn handle_frame(replicas: &mut Replicas, group: GroupId, from: NodeId, frame: St
         }
         StreamFrame::DirectGet { .. } => unreachable!("it is queued as client input"),
         StreamFrame::Check(frame) => {
-            replicas.with(group, |replica, cx| replica.handle_digest_frame(cx, from, frame));
+            replicas.with(group, |replica, cx| {
+                if replica.integrity.handle_digest_frame(&mut replica.local, cx, from, frame) {
+                    replica.discard_copy(cx);
+                }
+            });
         }
     }
 }
@@ -118,7 +125,8 @@ pub(super) fn settle_account(replicas: &mut Replicas, account: Option<&AccountEn
     let join = Join::new(respond);
     if let Some(account) = account {
         let is_busy = |replica: &Replica| {
-            replica.account.name == account.name && (replica.stream.is_unsettled() || replica.has_backlog())
+            replica.local.account.name == account.name
+                && (replica.local.stream.is_unsettled() || replica.clients.has_backlog())
         };
         replicas.for_each(is_busy, |replica, cx| {
             let request = Box::new(Request::StreamInfo(StreamInfoDetails::default()));
@@ -135,7 +143,7 @@ pub(super) fn resume_backlogs(replicas: &mut Replicas) {
     for group in std::mem::take(&mut replicas.cx.admission.waiting) {
         let before = bytes_left;
         replicas.with(group, |replica, cx| replica.resume(cx, &mut bytes_left));
-        if !replicas.get(group).is_some_and(Replica::has_backlog) {
+        if !replicas.get(group).is_some_and(|replica| replica.clients.has_backlog()) {
             continue;
         }
         if bytes_left < before { served.push(group) } else { replicas.cx.admission.waiting.push_back(group) }
@@ -145,5 +153,5 @@ pub(super) fn resume_backlogs(replicas: &mut Replicas) {
 
 pub(super) fn can_resume_backlog(replicas: &Replicas) -> bool {
     let mut waiting = replicas.cx.admission.waiting.iter().filter_map(|group| replicas.get(*group));
-    waiting.any(|replica| replica.can_resume(&replicas.cx))
+    waiting.any(|replica| replica.clients.can_resume(&replica.local, &replica.log, &replicas.cx))
 }

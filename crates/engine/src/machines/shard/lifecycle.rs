@@ -81,14 +81,14 @@ fn finish_opening(
     }
     if replicas.cx.reopens.has_purge(group) {
         // The replica would have taken them if it could carry them out.
-        let failure = replicas.get(group).and_then(Replica::failure);
+        let failure = replicas.get(group).and_then(|replica| replica.local.failure());
         let error = failure.map(|reason| ErrorCode::STREAM_OFFLINE_REASON.because(reason));
         let error = error.unwrap_or_else(|| replicas.absence_error(group));
         replicas.cx.reopens.refuse_purges(&mut *replicas.cx.outgoing, group, &error);
     }
     if reopening.is_some_and(|reopening| reopening.prefers_snapshot) {
         replicas.with(group, |replica, cx| {
-            if replica.stage() == Stage::Following {
+            if replica.local.stage() == Stage::Following {
                 replica.await_snapshot(cx);
                 cx.reopens.ask_for_snapshot(group, cx.now.monotonic);
             }
@@ -152,7 +152,7 @@ pub(super) fn advance_reopens(replicas: &mut Replicas) {
     }
     let is_disk_full = replicas.cx.shared.usage.is_disk_full.load(Relaxed);
     for group in replicas.cx.reopens.groups() {
-        let has_job = replicas.get(group).is_some_and(Replica::is_checkpointing)
+        let has_job = replicas.get(group).is_some_and(|replica| replica.checkpoints.is_running())
             || replicas.abandoned_jobs.contains(&group);
         if replicas.cx.reopens.request_log(group, Obstacles { has_job, is_disk_full }, now) {
             replicas.cx.wal.push_synced(group, Record::Reload);
@@ -162,9 +162,9 @@ pub(super) fn advance_reopens(replicas: &mut Replicas) {
 
 /// A replica that waits for a snapshot cannot lead, so a group in which all wait would never recover.
 fn stop_asking_for_snapshot(replica: &mut Replica, cx: &mut Context) {
-    if replica.stage() == Stage::Installing && !replica.descriptor.is_installing {
+    if replica.local.stage() == Stage::Installing && !replica.local.descriptor.is_installing {
         let reason = "the disk was full and no leader offered a snapshot; the log is replayed instead".into();
-        cx.reopens.note_unanswered(replica.group);
+        cx.reopens.note_unanswered(replica.local.group);
         replica.fail(cx, &Failure { reason, is_full: false, is_shortage: true, is_io: false });
     }
 }

@@ -50,11 +50,18 @@ impl Maintenance {
         self.rounds = self.rounds.wrapping_add(1);
         replicas.for_each(Replica::needs_maintenance, |replica, cx| self.maintain(replica, cx));
         if self.rounds % USAGE_ROUNDS == 2 {
-            let leaders = replicas.select(|replica| replica.stage().is_leader());
+            let leaders = replicas.select(|replica| replica.local.stage().is_leader());
             replicas.cx.agenda.usage.extend(leaders);
         }
         if self.rounds == 1 {
-            replicas.for_each(Replica::is_replicated, Replica::peer_came_online);
+            replicas.for_each(
+                |replica| replica.local.is_replicated(),
+                |replica, cx| {
+                    replica.leadership.peer_came_online();
+                    // A returning server may have an old or foreign history.
+                    replica.integrity.restart_comparison(&replica.local, cx);
+                },
+            );
         }
         self.review_leaders(replicas);
         self.scrub.advance(replicas);
@@ -69,7 +76,7 @@ impl Maintenance {
             || shared.is_leaving.load(Relaxed)
             || view.servers.get(&view.node).is_some_and(|own| !own.unlinked_accounts.is_empty());
         let is_due = |replica: &Replica| {
-            replica.stage() == Stage::Leading && (concerns_all || replica.needs_maintenance())
+            replica.local.stage() == Stage::Leading && (concerns_all || replica.needs_maintenance())
         };
         let mut count = 0;
         replicas.for_each(is_due, |replica, cx| {
@@ -92,17 +99,17 @@ impl Maintenance {
     fn compare_replicas(replicas: &mut Replicas) {
         let unchecked = &mut replicas.cx.agenda.unchecked;
         for group in Vec::from_iter(unchecked.drain(..unchecked.len().min(CHECKS_PER_ROUND))) {
-            replicas.with(group, Replica::advance_comparison);
+            replicas.with(group, |replica, cx| replica.integrity.advance_comparison(&mut replica.local, cx));
         }
     }
 
     fn maintain(&self, replica: &mut Replica, cx: &mut Context) {
         let leaderless_rounds = replica.maintain(cx);
-        match replica.stage() {
+        match replica.local.stage() {
             Stage::Following
                 if leaderless_rounds > 0 && leaderless_rounds.is_multiple_of(QUORUM_LOST_ROUNDS) =>
             {
-                replica.announce_quorum_lost(cx);
+                replica.reporter().announce_quorum_lost(cx);
             }
             // The other server may only just have returned.
             Stage::Installing if leaderless_rounds.min(self.rounds) >= STUCK_ROUNDS => {
@@ -118,12 +125,12 @@ impl Maintenance {
 /// During a membership change it does so only after such a refusal, since a new epoch then needs more replicas.
 fn unblock_election(replica: &mut Replica, cx: &mut Context) {
     let view = cx.shared.cluster.load();
-    let is_one_of_two = cx.raft.membership(replica.group).is_some_and(|members| {
+    let is_one_of_two = cx.raft.membership(replica.local.group).is_some_and(|members| {
         members.voters.len() == 2
             && !members.is_joint()
             && members.voters.iter().all(|peer| view.is_online(peer.node()))
     });
-    if is_one_of_two || cx.raft.status(replica.group).is_some_and(|status| status.blocks_election) {
+    if is_one_of_two || cx.raft.status(replica.local.group).is_some_and(|status| status.blocks_election) {
         replica.retire(cx);
     }
 }

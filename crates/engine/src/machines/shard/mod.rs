@@ -132,7 +132,7 @@ impl Shard {
                 }
             }
             ShardInput::ServingChanged => {
-                replicas.for_each(|replica| replica.stage() == Stage::Leading, Replica::update_serving);
+                replicas.for_each(|replica| replica.local.stage() == Stage::Leading, Replica::update_serving);
             }
             ShardInput::Settle(account, respond) => {
                 input::settle_account(replicas, account.as_deref(), respond)
@@ -146,12 +146,15 @@ impl Shard {
             }
             ShardInput::Survey(survey) => reports::send_samples(replicas, survey),
             ShardInput::Wake => self.tasks.wake(),
-            ShardInput::HandOver => replicas.for_each(Replica::is_replicated, |replica, cx| {
-                replica.review_leadership(cx, Occasion::Change);
-            }),
+            ShardInput::HandOver => replicas.for_each(
+                |replica| replica.local.is_replicated(),
+                |replica, cx| {
+                    replica.review_leadership(cx, Occasion::Change);
+                },
+            ),
             ShardInput::TakeLeave(done) => {
-                let is_leading = |replica: &Replica| replica.stream.is_leading();
-                replicas.for_each(is_leading, |replica, cx| replica.drive(cx, Stream::take_leave));
+                let is_leading = |replica: &Replica| replica.local.stream.is_leading();
+                replicas.for_each(is_leading, |replica, cx| replica.local.drive(cx, Stream::take_leave));
                 self.settle();
                 done();
             }
@@ -236,7 +239,7 @@ impl Shard {
         if self.number == 0 {
             advisory::fault(&cx.shared, &mut *cx.outgoing, Report::of_log(Fault::Failed(failure.clone())));
         }
-        let needs_wal = |replica: &Replica| replica.is_durable() || replica.is_replicated();
+        let needs_wal = |replica: &Replica| replica.local.is_durable() || replica.local.is_replicated();
         self.replicas.for_each(needs_wal, |replica, cx| replica.fail(cx, failure));
     }
 
@@ -246,9 +249,9 @@ impl Shard {
         let now = self.replicas.cx.shared.now();
         if let Some(time) = time_without_step(std::mem::replace(&mut self.replicas.cx.now, now), now) {
             self.replicas.for_each(
-                |replica| replica.stream.is_leading(),
+                |replica| replica.local.stream.is_leading(),
                 |replica, cx| {
-                    replica.drive(cx, |stream, _, _| stream.handle_clock_step(time, now.wall));
+                    replica.local.drive(cx, |stream, _, _| stream.handle_clock_step(time, now.wall));
                 },
             );
         }
@@ -295,7 +298,15 @@ impl Shard {
         let cx = &mut self.replicas.cx;
         if cx.phase == Phase::Flushing && cx.wal.is_flushed() && cx.agenda.applying.is_empty() {
             cx.phase = Phase::Checkpointing;
-            self.replicas.for_each(|_| true, Replica::final_checkpoint);
+            self.replicas.for_each(
+                |_| true,
+                |replica, cx| {
+                    replica
+                        .checkpoints
+                        .begin_final(&mut replica.local, cx)
+                        .unwrap_or_else(|failure| replica.fail(cx, &failure));
+                },
+            );
         }
         if self.replicas.cx.phase == Phase::Checkpointing && self.replicas.cx.jobs == 0 {
             self.write_wal();
@@ -351,7 +362,7 @@ impl Machine for Shard {
             input::resume_backlogs(&mut self.replicas);
             self.run_timers();
             for group in std::mem::take(&mut self.replicas.cx.agenda.unfinished) {
-                self.replicas.with(group, Replica::touch);
+                self.replicas.with(group, |replica, cx| replica.local.touch(cx));
             }
         }
         self.settle();
@@ -395,14 +406,14 @@ impl Machine for Shard {
 
 impl ShardView for Shard {
     fn streams(&self) -> Vec<(&AccountEntry, &Stream)> {
-        self.replicas.iter().map(|replica| (&*replica.account, &replica.stream)).collect()
+        self.replicas.iter().map(|replica| (&*replica.local.account, &replica.local.stream)).collect()
     }
 
     fn groups(&self) -> Vec<GroupStatus> {
-        let groups = self.replicas.select(|replica| replica.entry.is_local());
+        let groups = self.replicas.select(|replica| replica.local.entry.is_local());
         groups
             .into_iter()
-            .filter_map(|group| Some(self.replicas.get(group)?.status(&self.replicas.cx)))
+            .filter_map(|group| Some(self.replicas.get(group)?.reporter().status(&self.replicas.cx)))
             .collect()
     }
 }

@@ -84,7 +84,7 @@ impl Moves {
 /// Whether the group has a replica here that is in no transition of which the shard keeps a record.
 pub(super) fn may_move(replicas: &Replicas, group: GroupId) -> bool {
     let cx = &replicas.cx;
-    replicas.get(group).is_some_and(Replica::is_steady)
+    replicas.get(group).is_some_and(|replica| replica.local.is_steady())
         && !cx.agenda.transferring.contains(&group)
         && !cx.blocked.contains(&group)
         && !cx.reopens.contains(group)

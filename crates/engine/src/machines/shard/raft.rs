@@ -26,22 +26,27 @@ pub(super) fn drain(replicas: &mut Replicas) -> bool {
 fn handle(replica: &mut Replica, cx: &mut Context, output: Output) {
     match output {
         Output::Persist { ticket, entries, hard_state, reset, membership, .. } => {
-            replica.persist(cx, ticket, Persist { hard_state, reset, entries, membership });
+            let persist = Persist { hard_state, reset, entries, membership };
+            let result =
+                replica.log.persist(&mut replica.local, &mut replica.checkpoints, cx, ticket, persist);
+            result.unwrap_or_else(|failure| replica.fail(cx, &failure));
         }
         Output::Committed { entries, through, term, .. } => {
-            entries.iter().for_each(|entry| replica.count_work(entry.payload.len()));
+            entries.iter().for_each(|entry| replica.local.count_work(entry.payload.len()));
             replica.apply(cx, &entries, Position { index: through, term });
         }
         Output::Role { role, .. } => replica.role_changed(cx, role),
         Output::Membership { .. } => replica.membership_changed(cx),
         Output::ReadReady { token, .. } => replica.barrier_passed(cx, token),
         Output::NeedEntries { group, first, last, bytes_max } => {
-            if let Some(entries) = replica.read_entries(cx, first..last + 1, bytes_max as usize) {
+            if let Some(entries) =
+                replica.log.read_entries(&replica.local, cx, first..last + 1, bytes_max as usize)
+            {
                 supply(cx, group, first, entries);
             }
         }
         Output::NeedSnapshot { from, .. } => replica.snapshot_needed(cx, from.node()),
-        Output::Forgot { peer, .. } if peer == replica.descriptor.replica.peer() => replica.retire(cx),
+        Output::Forgot { peer, .. } if peer == replica.local.descriptor.replica.peer() => replica.retire(cx),
         // Another replica that has lost entries finds out too, and reports it.
         Output::Forgot { .. } | Output::Send { .. } => {}
     }
@@ -62,13 +67,13 @@ pub(super) fn supply(cx: &mut Context, group: GroupId, first: u64, entries: Vec<
 pub(super) fn update_blocked(replicas: &mut Replicas) {
     let mut groups = std::mem::take(&mut replicas.cx.blocked);
     if replicas.cx.admission.is_contended() {
-        groups.extend(replicas.select(|replica| replica.uncommitted_bytes() > 0));
+        groups.extend(replicas.select(|replica| replica.log.uncommitted_bytes() > 0));
     }
     for group in groups {
         if lacks_appending_quorum(&replicas.cx, group) {
             replicas.cx.blocked.insert(group);
         }
-        replicas.with(group, Replica::count_uncommitted);
+        replicas.with(group, |replica, cx| replica.log.count_uncommitted(&replica.local, cx));
     }
 }
 

@@ -95,7 +95,7 @@ impl Replicas {
     /// The groups whose replica satisfies `filter`, in a deterministic order.
     pub(super) fn select(&self, filter: impl Fn(&Replica) -> bool) -> Vec<GroupId> {
         let mut groups: Vec<_> =
-            self.iter().filter(|replica| filter(replica)).map(|replica| replica.group).collect();
+            self.iter().filter(|replica| filter(replica)).map(|replica| replica.local.group).collect();
         groups.sort_unstable();
         groups
     }
@@ -125,10 +125,10 @@ impl Replicas {
     #[cold]
     fn evict(&mut self, group: GroupId, panic: &dyn Any) {
         let Some(replica) = self.remove(group) else { return };
-        if replica.is_checkpointing() {
+        if replica.checkpoints.is_running() {
             self.abandoned_jobs.insert(group);
         }
-        let is_only_copy = !replica.is_replicated();
+        let is_only_copy = !replica.local.is_replicated();
         let assign = replica.abandon(&mut self.cx, &quarantine_error());
         self.quarantine(assign, is_only_copy, panic);
     }
@@ -173,18 +173,18 @@ impl Replicas {
     }
 
     pub(super) fn insert(&mut self, replica: Box<Replica>) {
-        self.in_memory += usize::from(!replica.is_durable());
-        self.open.insert(replica.group, replica);
+        self.in_memory += usize::from(!replica.local.is_durable());
+        self.open.insert(replica.local.group, replica);
     }
 
     pub(super) fn remove(&mut self, group: GroupId) -> Option<Box<Replica>> {
-        self.open.remove(&group).inspect(|replica| self.in_memory -= usize::from(!replica.is_durable()))
+        self.open.remove(&group).inspect(|replica| self.in_memory -= usize::from(!replica.local.is_durable()))
     }
 
     /// Drops a replica and answers its open requests with `error`. Its log and files stay.
     pub(super) fn close(&mut self, group: GroupId, error: ErrorCode) {
         self.with(group, |replica, cx| replica.close(cx, error));
-        let has_job = self.remove(group).is_some_and(|replica| replica.is_checkpointing());
+        let has_job = self.remove(group).is_some_and(|replica| replica.checkpoints.is_running());
         self.unopened.remove(&group);
         self.cx.reopens.remove(group);
         if self.abandoned_jobs.remove(&group) || has_job {

@@ -33,7 +33,10 @@ pub(super) fn send_conditions(replicas: &mut Replicas) {
 
 /// Describes the streams that this shard leads, for rebalancing.
 pub(super) fn send_samples(replicas: &mut Replicas, Survey { meta_leader, round }: Survey) {
-    let mut samples: Vec<_> = replicas.iter().filter_map(|replica| replica.sample(&replicas.cx)).collect();
+    let mut samples: Vec<_> = replicas
+        .iter()
+        .filter_map(|replica| replica.leadership.sample(&replica.local, &replica.integrity, &replicas.cx))
+        .collect();
     samples.sort_unstable_by_key(|sample| sample.group);
     let cx = &mut replicas.cx;
     let leader = cx.shared.cluster.load().node;
@@ -49,16 +52,17 @@ pub(super) fn send_usage(replicas: &mut Replicas) {
     let mut frames: BTreeMap<NodeId, Vec<StreamUsage>> = BTreeMap::new();
     for group in std::mem::take(&mut replicas.cx.agenda.usage) {
         let Some(replica) = replicas.get(group) else { continue };
-        let is_remote =
-            |node: &&NodeId| view.is_online(**node) && replica.asset.assignment.replica_on(**node).is_none();
+        let is_remote = |node: &&NodeId| {
+            view.is_online(**node) && replica.local.asset.assignment.replica_on(**node).is_none()
+        };
         for node in view.servers.keys().filter(is_remote) {
-            let configs = || replica.stream.consumers().map(|consumer| consumer.config());
-            let by_tier = replica.entry.consumers_by_tier(true);
+            let configs = || replica.local.stream.consumers().map(|consumer| consumer.config());
+            let by_tier = replica.local.entry.consumers_by_tier(true);
             let (consumers, own_tier) =
-                (by_tier.iter().sum(), tier_index(replica.entry.config().num_replicas));
+                (by_tier.iter().sum(), tier_index(replica.local.entry.config().num_replicas));
             frames.entry(*node).or_default().push(StreamUsage {
                 group,
-                bytes: replica.stream.account_bytes(),
+                bytes: replica.local.stream.account_bytes(),
                 consumers,
                 consumers_by_tier: (by_tier[own_tier] != consumers).then_some(by_tier),
                 dead_letter_writers: configs()

@@ -2,7 +2,6 @@
 
 use multiraft::GroupId;
 
-use super::replica::Replica;
 use super::replicas::Replicas;
 
 /// What a shard reads per maintenance round.
@@ -26,11 +25,12 @@ impl Scrub {
     pub(super) fn advance(&mut self, replicas: &mut Replicas) {
         self.pause_rounds = self.pause_rounds.saturating_sub(1);
         if self.remaining.is_empty() && self.pause_rounds == 0 {
-            self.remaining = replicas.select(Replica::is_replicated);
+            self.remaining = replicas.select(|replica| replica.local.is_replicated());
             self.skipped.clear();
         }
         if self.remaining.is_empty() {
-            let is_due = |group: &mut GroupId| replicas.get(*group).is_none_or(Replica::is_readable);
+            let is_due =
+                |group: &mut GroupId| replicas.get(*group).is_none_or(|replica| replica.local.is_readable());
             self.remaining.extend(self.skipped.extract_if(.., is_due));
         }
         let mut budget = ROUND_BYTES;
@@ -38,12 +38,12 @@ impl Scrub {
             let Some(group) = self.remaining.last().copied().filter(|_| budget > 0) else { return };
             self.pause_rounds = PAUSE_ROUNDS;
             let is_done = replicas.with(group, |replica, cx| {
-                replica.touch(cx);
-                if !replica.is_readable() {
+                replica.local.touch(cx);
+                if !replica.local.is_readable() {
                     self.skipped.push(group);
-                } else if replica.stream.scrub(&mut self.cursor, budget as usize) {
-                    budget = budget.saturating_sub(replica.stream.state().bytes);
-                    replica.restart_comparison(cx);
+                } else if replica.local.stream.scrub(&mut self.cursor, budget as usize) {
+                    budget = budget.saturating_sub(replica.local.stream.state().bytes);
+                    replica.integrity.restart_comparison(&replica.local, cx);
                 } else {
                     return false;
                 }

@@ -29,7 +29,7 @@ pub(super) fn begin(replicas: &mut Replicas, group: GroupId, fetch: Fetch) {
 
 /// Begins the sessions that have waited for the end of a long command, if it has ended.
 pub(super) fn resume(replicas: &mut Replicas, group: GroupId) {
-    if replicas.get(group).is_some_and(|replica| replica.stream.is_applying()) {
+    if replicas.get(group).is_some_and(|replica| replica.local.stream.is_applying()) {
         return;
     }
     let waiting = replicas.cx.exports.waiting.extract_if(.., |(own, _), _| *own == group);
@@ -39,29 +39,32 @@ pub(super) fn resume(replicas: &mut Replicas, group: GroupId) {
 }
 
 fn pin(replica: &mut Replica, cx: &mut Context, fetch: Fetch) {
-    let key = (replica.group, fetch.to.node());
+    let key = (replica.local.group, fetch.to.node());
     cx.exports.waiting.remove(&key);
-    if replica.stream.is_applying() {
+    if replica.local.stream.is_applying() {
         cx.exports.waiting.insert(key, fetch);
-        return replica.touch(cx);
+        return replica.local.touch(cx);
     }
     let Fetch { to, id, basis } = fetch;
-    let Some(meta) = cx.raft.snapshot_meta(replica.group).filter(|_| replica.is_readable()) else { return };
+    let Some(meta) = cx.raft.snapshot_meta(replica.local.group).filter(|_| replica.local.is_readable())
+    else {
+        return;
+    };
     let members = &meta.membership;
     if !members.members().any(|peer| peer == to.peer()) {
         return;
     }
-    if replica.descriptor.is_sole_voter() {
-        let progress = cx.raft.progress(replica.group);
+    if replica.local.descriptor.is_sole_voter() {
+        let progress = cx.raft.progress(replica.local.group);
         let copies =
             progress.iter().filter(|own| !own.needs_snapshot && own.matched > 0 && own.peer != to.peer());
-        replica.stream.set_repairable(copies.count() > 1);
+        replica.local.stream.set_repairable(copies.count() > 1);
         // After a crash it would wait for a repair of messages that no peer has received.
-        if replica.stream.record_losses() {
+        if replica.local.stream.record_losses() {
             replica.begin_checkpoint(cx);
         }
     }
-    match replica.stream.pin(&basis) {
+    match replica.local.stream.pin(&basis) {
         Ok(export) => {
             let (index, term) = (meta.position.index, meta.position.term);
             assert_eq!(export.index(), index, "{replica} and its Raft group disagree on the applied index");
@@ -74,13 +77,13 @@ fn pin(replica: &mut Replica, cx: &mut Context, fetch: Fetch) {
         }
         Err(error) => {
             tracing::warn!("{replica} cannot send a snapshot: {error}");
-            replica.touch(cx);
+            replica.local.touch(cx);
         }
     }
 }
 
 pub(super) fn acknowledged(replica: &mut Replica, cx: &mut Context, from: NodeId, id: u64, next: u64) {
-    let key = (replica.group, from);
+    let key = (replica.local.group, from);
     cx.exports.pins.entry(key).and_modify(|(_, idle_ticks)| *idle_ticks = 0);
     if let Some(session) = cx.exports.sending.get_mut(&key).filter(|session| session.id == id) {
         session.acknowledged = next.clamp(session.acknowledged, session.sent);
@@ -93,26 +96,32 @@ pub(super) fn send_chunks(replica: &mut Replica, cx: &mut Context, to: NodeId) {
     // The sessions share `max_outstanding_catchup`, but each may always have one chunk in flight.
     let share = CHUNK_BYTES * cx.shared.shards.len() * cx.exports.sending.len().max(1);
     let window = (cx.shared.settings.load().catchup_bytes_max / share as u64).clamp(1, WINDOW_CHUNKS);
-    let key = (replica.group, to);
+    let key = (replica.local.group, to);
     let Some(session) = cx.exports.sending.get_mut(&key) else { return };
     while session.sent - session.acknowledged < window
-        && cx.shared.admit(to, Flow::Transfer(replica.group), CHUNK_BYTES)
+        && cx.shared.admit(to, Flow::Transfer(replica.local.group), CHUNK_BYTES)
     {
         let chunk = session.refused.take().or_else(|| {
-            let chunk = replica.stream.export(&mut session.export, CHUNK_BYTES);
+            let chunk = replica.local.stream.export(&mut session.export, CHUNK_BYTES);
             chunk.inspect_err(|error| tracing::info!("{replica} cancels a snapshot: {error}")).ok()?
         });
         let Some(chunk) = chunk else {
-            if session.export.is_done() && replica.is_replicated() {
-                replica.stream.set_repairable(true);
+            if session.export.is_done() && replica.local.is_replicated() {
+                replica.local.stream.set_repairable(true);
             }
             cx.exports.sending.remove(&key);
-            cx.shared.discard_transfer(to, replica.group);
-            return replica.touch(cx);
+            cx.shared.discard_transfer(to, replica.local.group);
+            return replica.local.touch(cx);
         };
         let frame =
             StreamFrame::Chunk { session: session.id, number: session.sent, point: session.point.clone() };
-        if !cx.shared.send(&mut *cx.outgoing, to, Lane::Bulk, Body::Stream(replica.group, frame), &chunk) {
+        if !cx.shared.send(
+            &mut *cx.outgoing,
+            to,
+            Lane::Bulk,
+            Body::Stream(replica.local.group, frame),
+            &chunk,
+        ) {
             session.refused = Some(chunk);
             return;
         }

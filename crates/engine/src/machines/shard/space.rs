@@ -5,7 +5,6 @@ use std::sync::atomic::Ordering::Relaxed;
 use multiraft::GroupId;
 
 use super::context::Phase;
-use super::replica::Replica;
 use super::replicas::Replicas;
 use crate::base::health::Progress;
 use crate::base::wal_batch::{ANY_GROUP, Record};
@@ -22,18 +21,18 @@ pub(super) fn compact(replicas: &mut Replicas) {
     let is_urgent = usage.is_disk_full.load(Relaxed);
     for _ in replicas.cx.jobs..COMPACTION_JOBS_MAX {
         let idle = replicas.iter().filter(|replica| {
-            !replica.is_checkpointing()
-                && replica.failure().is_none()
-                && replica.is_readable()
-                && !replica.stream.is_applying()
+            !replica.checkpoints.is_running()
+                && replica.local.failure().is_none()
+                && replica.local.is_readable()
+                && !replica.local.stream.is_applying()
         });
         let gains = idle.map(|replica| {
-            let store = replica.stream.store();
-            ((store.has_garbage(), store.reclaimable_bytes(is_urgent)), replica.group)
+            let store = replica.local.stream.store();
+            ((store.has_garbage(), store.reclaimable_bytes(is_urgent)), replica.local.group)
         });
         let Some((_, group)) = gains.max().filter(|(gain, _)| *gain > (false, 0)) else { return };
         replicas.with(group, |replica, cx| {
-            replica.stream.request_compaction(is_urgent);
+            replica.local.stream.request_compaction(is_urgent);
             replica.begin_checkpoint(cx);
         });
     }
@@ -48,10 +47,15 @@ pub(super) fn reclaim(replicas: &mut Replicas, group: GroupId) {
         // Setting entries aside needs a new file, which is what the stream could not get.
         return replicas.cx.wal.push(group, Record::Relocate);
     }
-    let is_open = replicas.with(group, Replica::reclaim).is_some();
+    let reclaimed = replicas.with(group, |replica, cx| {
+        replica
+            .checkpoints
+            .reclaim(&mut replica.local, cx)
+            .unwrap_or_else(|failure| replica.fail(cx, &failure));
+    });
     let cx = &mut replicas.cx;
     // During recovery it may still be opened.
-    if !is_open && cx.shared.health.progress() == Progress::Done {
+    if reclaimed.is_none() && cx.shared.health.progress() == Progress::Done {
         let may_open = cx.shared.config.clustered && !replicas.unopened.contains_key(&group);
         cx.wal.push(group, if may_open { Record::Relocate } else { Record::SetAside });
     }

@@ -52,8 +52,8 @@ impl Spreader {
         }
         let mut work = Vec::new();
         replicas.for_each(
-            |replica| replica.work > 0,
-            |replica, _| work.push((replica.group, std::mem::take(&mut replica.work))),
+            |replica| replica.local.work > 0,
+            |replica, _| work.push((replica.local.group, std::mem::take(&mut replica.local.work))),
         );
         let is_movable =
             |group| replicas.cx.shared.shards.has_slot_for(group) && super::moves::may_move(replicas, group);

@@ -39,13 +39,13 @@ impl Tasks {
         let now = replicas.cx.now;
         self.0.retain_mut(|Scheduled { group, due, task }| {
             if *due > now.monotonic
-                || replicas.get(*group).is_some_and(|replica| replica.stream.is_applying())
+                || replicas.get(*group).is_some_and(|replica| replica.local.stream.is_applying())
             {
                 return true;
             }
             let has_replica = replicas.get(*group).is_some();
             let polled = replicas.with(*group, |replica, cx| {
-                let stream = replica.is_readable().then_some(&mut replica.stream);
+                let stream = replica.local.is_readable().then_some(&mut replica.local.stream);
                 task.poll(stream, &mut *cx.outgoing, now)
             });
             // A task that has panicked ends with its replica.

@@ -1,9 +1,11 @@
 //! Storage failures. A failed R1 stream stays readable; a failed replica leaves the work to its peers.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
 
 use api::error::jetstream::ErrorCode;
 use store::disk::Failure;
+use store::stream::Damage;
 
 use super::Replica;
 use super::condition::StoreCondition;
@@ -15,45 +17,61 @@ use crate::storage::raft_log::GroupLog;
 impl Replica {
     /// Reacts to what the stream has found out about its store.
     pub(in crate::machines::shard) fn check_health(&mut self, cx: &mut Context) {
-        if self.condition != StoreCondition::Intact {
+        if self.local.condition != StoreCondition::Intact {
             return;
         }
-        if self.is_replicated() && self.stream.needs_rebuild() {
+        if self.local.is_replicated() && self.local.stream.needs_rebuild() {
             tracing::warn!("{self} is damaged and will be copied from its leader");
-            self.condition.enter(StoreCondition::Unusable);
+            self.local.condition.enter(StoreCondition::Unusable);
             self.await_snapshot(cx);
-        } else if let Some(failure) = self.stream.failure().cloned() {
+        } else if let Some(failure) = self.local.stream.failure().cloned() {
             self.fail(cx, &failure);
-        } else if self.is_replicated() && self.repair_attempts == 0 && self.stream.damaged().is_some() {
-            self.advance_repair(cx);
+        } else if self.local.is_replicated()
+            && !self.integrity.is_repairing()
+            && self.local.stream.damaged().is_some()
+        {
+            self.integrity.advance_repair(&mut self.local, cx);
         }
     }
 
     pub(in crate::machines::shard) fn fail(&mut self, cx: &mut Context, failure: &Failure) {
-        if self.failure().is_some() {
+        if self.local.failure().is_some() {
             return;
         }
-        self.condition.enter(StoreCondition::Failed(Arc::clone(&failure.reason)));
+        self.local.condition.enter(StoreCondition::Failed(Arc::clone(&failure.reason)));
         let error = ErrorCode::STREAM_OFFLINE_REASON.because(&failure.reason);
         if self.salvage.take_saving().is_some() {
-            self.requests.refuse_taken(&mut *cx.outgoing, &error);
+            self.clients.refuse_taken(cx, &error);
         }
-        if self.is_replicated() {
+        if self.local.is_replicated() {
             self.leave_group(cx);
         } else {
-            self.stream.stop_changes(&mut self.effects, &failure.reason);
-            self.publish_leader(cx);
+            self.local.stream.stop_changes(&mut self.local.effects, &failure.reason);
+            self.leadership.publish_leader(&self.local, cx);
         }
-        cx.report(&self.asset, Fault::Failed(failure.clone()));
+        cx.report(&self.local.asset, Fault::Failed(failure.clone()));
         if failure.is_shortage && cx.wal.failure().is_none() {
             self.reopen_later(cx);
         } else if failure.is_io && cx.shared.health.progress() == Progress::Done {
             // A failure during recovery would only repeat, and keep the other streams down too.
             cx.shared.health.require_restart(failure.reason.to_string());
         }
-        self.refuse_early(cx, &error);
-        self.recovered(cx);
-        self.touch(cx);
+        self.clients.refuse_early(&self.local, cx, &error);
+        self.local.recovered(cx);
+        self.local.touch(cx);
+    }
+
+    /// The log may be as wrong as the data, so the replica gives up its id too.
+    pub(in crate::machines::shard) fn discard_copy(&mut self, cx: &mut Context) {
+        if self.local.descriptor.is_retired || self.local.failure().is_some() {
+            return;
+        }
+        cx.shared.counters.digest_mismatches.fetch_add(1, Relaxed);
+        let damage =
+            Damage::somewhere("it differs from the other replicas, and is replaced by their copy".to_owned());
+        cx.report(&self.local.asset, Fault::Damaged(damage));
+        self.retire(cx);
+        self.local.condition.mark_diverged();
     }
 
     pub(super) fn reopen_later(&self, cx: &mut Context) {
@@ -63,9 +81,9 @@ impl Replica {
     /// The assignment that opens the replica again, once it has its log.
     pub(super) fn reopening(&self) -> Assign {
         Assign {
-            account: Arc::clone(&self.account),
-            entry: Arc::clone(&self.entry),
-            asset: Arc::clone(&self.asset),
+            account: Arc::clone(&self.local.account),
+            entry: Arc::clone(&self.local.entry),
+            asset: Arc::clone(&self.local.asset),
             is_suspended: self.is_suspended,
             log: GroupLog::default(),
             is_replayed: false,

@@ -5,22 +5,21 @@
 
 use std::sync::Arc;
 
-use super::Replica;
+use super::local::Local;
 use crate::machines::shard::context::Context;
 use crate::runtime::input::{Change, MetaInput, StreamChange};
 
-impl Replica {
-    pub(super) fn restore_lost_updates(&self, cx: &Context) {
-        let version = self.stream.config_version();
-        // In a cluster the local catalogue may only be behind, and its peers repair damage.
-        if cx.shared.config.clustered || version <= self.entry.asset.load().config_version {
-            return;
-        }
-        let config = Arc::clone(self.stream.config());
-        let (account, name) = (Arc::clone(&self.account), config.name.clone());
-        let change = StreamChange::RestoreConfig { group: self.group, config, version };
-        let stream = self.to_string();
-        cx.shared.meta.push(MetaInput::Change(
+pub(super) fn restore_lost_updates(local: &Local, cx: &Context) {
+    let version = local.stream.config_version();
+    // In a cluster the local catalogue may only be behind, and its peers repair damage.
+    if cx.shared.config.clustered || version <= local.entry.asset.load().config_version {
+        return;
+    }
+    let config = Arc::clone(local.stream.config());
+    let (account, name) = (Arc::clone(&local.account), config.name.clone());
+    let change = StreamChange::RestoreConfig { group: local.group, config, version };
+    let stream = local.to_string();
+    cx.shared.meta.push(MetaInput::Change(
             Box::new(Change::Stream { account, name, change }),
             Box::new(move |_, result| match result {
                 Ok(None) => {}
@@ -30,5 +29,4 @@ impl Replica {
                 ),
             }),
         ));
-    }
 }

@@ -8,9 +8,12 @@ use multiraft::{HardState, Position};
 use store::disk::Failure;
 use store::stream::{CHECKPOINT, Damage};
 
+use super::Replica;
 use super::condition::StoreCondition;
+use super::local::{Local, Replication};
+use super::lost_updates::restore_lost_updates;
 use super::salvage::{AfterSalvage, Salvage};
-use super::{Replica, Replication, Stage};
+use super::stage::Stage;
 use crate::base::health::Fault;
 use crate::catalogue::ReplicaId;
 use crate::machines::shard::context::Context;
@@ -63,55 +66,44 @@ impl Replica {
         };
         stream.set_initial_version(asset.config_version);
         let replication = if is_alone { Replication::Alone } else { Replication::Quorum };
-        let replica = Box::new(Self { condition, replication, ..Self::new(stream, descriptor, assign) });
+        let replica =
+            Box::new(Self::new(Local::new(stream, descriptor, assign, condition, replication), assign));
         Ok((replica, Findings { is_usable, damage, old_files }))
     }
 
     /// Joins the Raft group with the entries that the checkpoint does not cover.
     pub(in crate::machines::shard) fn start(&mut self, cx: &mut Context, log: &GroupLog, findings: Findings) {
-        if self.asset.config.persist_mode == PersistMode::Async {
+        if self.local.asset.config.persist_mode == PersistMode::Async {
             tracing::warn!("{self} has persist_mode async: a crash can lose acknowledged messages");
         }
-        self.list_consumers();
-        self.call(cx, |stream, outside, _| stream.settle(outside));
-        self.report_found_damage(cx, findings.damage, findings.old_files.as_deref());
-        if self.is_replicated() {
+        self.local.list_consumers();
+        self.local.call(cx, |stream, outside, _| stream.settle(outside));
+        report_found_damage(&self.local, cx, findings.damage, findings.old_files.as_deref());
+        if self.local.is_replicated() {
             self.start_replicated(cx, log, findings.is_usable);
         } else {
             self.start_alone(cx, log);
-            self.restore_lost_updates(cx);
+            restore_lost_updates(&self.local, cx);
         }
         self.reconcile(cx);
     }
 
-    /// An interrupted deletion or install explains a missing file, and any damage if the checkpoint is missing. Other damage is
-    /// reported.
-    fn report_found_damage(&self, cx: &mut Context, found: Vec<Damage>, old_files: Option<&[String]>) {
-        let is_deleted = |file: &str| {
-            !file.is_empty() && old_files.is_some_and(|files| files.iter().all(|own| own != file))
-        };
-        for damage in found {
-            if !is_deleted(&damage.file) && !is_deleted(CHECKPOINT) {
-                cx.report(&self.asset, Fault::Damaged(damage));
-            } else {
-                tracing::info!("{self} has an incomplete old copy: {damage}");
-            }
-        }
-    }
-
     /// Starts the only copy of a stream, salvaging what it can.
     fn start_alone(&mut self, cx: &mut Context, log: &GroupLog) {
-        let tail = log.tail(self.stream.applied(), self.stream.newest_checkpoint());
-        self.role.enter(Stage::Starting);
-        self.stream.cover(tail.base.index);
-        if log.end().index == 0 && tail.base.index == 0 && self.stream.is_bare() {
-            self.replication = Replication::New;
+        let tail = log.tail(self.local.stream.applied(), self.local.stream.newest_checkpoint());
+        self.local.enter(Stage::Starting);
+        self.local.stream.cover(tail.base.index);
+        if log.end().index == 0 && tail.base.index == 0 && self.local.stream.is_bare() {
+            self.local.replication = Replication::New;
         }
-        if self.is_durable() && log.descriptor.is_none() && self.descriptor.replica != ReplicaId::STANDALONE {
-            cx.wal.push(self.group, self.descriptor.record());
+        if self.local.is_durable()
+            && log.descriptor.is_none()
+            && self.local.descriptor.replica != ReplicaId::STANDALONE
+        {
+            cx.wal.push(self.local.group, self.local.descriptor.record());
             cx.wal.lazy += 1;
         }
-        let is_purged = cx.reopens.has_purge(self.group);
+        let is_purged = cx.reopens.has_purge(self.local.group);
         if tail.hole.is_none() && !is_purged {
             return self.join_alone(cx, tail, log.hard_state);
         }
@@ -123,50 +115,50 @@ impl Replica {
         self.salvage = Salvage::Entries(tail.entries);
         if let Some(first) = tail.hole {
             let damage = Damage::somewhere(format!("WAL entries from index {first} are missing"));
-            cx.report(&self.asset, Fault::Damaged(damage));
+            cx.report(&self.local.asset, Fault::Damaged(damage));
         }
         if is_purged {
-            self.stream.discard_messages();
+            self.local.stream.discard_messages();
         }
-        self.apply_salvage(cx, end);
-        let purged = if is_purged { self.call(cx, Stream::purge_discarded) } else { Ok(0) };
+        self.salvage.apply(&mut self.local, cx, end);
+        let purged = if is_purged { self.local.call(cx, Stream::purge_discarded) } else { Ok(0) };
         let purged = match purged {
             Ok(purged) => purged,
             Err(error) => return self.fail(cx, &Failure::of(&error)),
         };
-        let purges = cx.reopens.take_purges(self.group).into_iter();
-        let purges = purges.map(|respond| self.requests.register(respond)).collect();
+        let purges = cx.reopens.take_purges(self.local.group).into_iter();
+        let purges = purges.map(|respond| self.clients.register(respond)).collect();
         self.save_salvage(cx, end, AfterSalvage::Start { hard_state: log.hard_state, purges, purged });
     }
 
     /// Starts the group of the only copy, whose files are at the base of `tail`.
     pub(super) fn join_alone(&mut self, cx: &mut Context, tail: Tail, hard_state: HardState) {
-        self.continue_after(tail.base);
-        let start = tail.start(&self.descriptor, hard_state);
+        self.checkpoints.continue_after(&mut self.local, tail.base);
+        let start = tail.start(&self.local.descriptor, hard_state);
         // The WAL may end before the checkpoint, and has to know where the log continues.
-        self.release(cx, u64::MAX);
+        self.checkpoints.release(&self.local, cx, u64::MAX);
         self.join_group(cx, start, Stage::Starting);
-        if !self.descriptor.is_alone() {
+        if !self.local.descriptor.is_alone() {
             self.membership_changed(cx);
         }
     }
 
     /// Starts a replica that has peers. Nothing is salvaged: what is missing comes from the leader.
     fn start_replicated(&mut self, cx: &mut Context, log: &GroupLog, is_usable: bool) {
-        let tail = log.tail(self.stream.applied(), self.stream.newest_checkpoint());
-        let is_installing = self.descriptor.is_installing || self.stream.is_installing();
-        self.continue_after(tail.base);
-        if self.stream.needs_rebuild() || !is_installing && tail.base.index < log.released.index {
-            self.condition.require_wipe();
+        let tail = log.tail(self.local.stream.applied(), self.local.stream.newest_checkpoint());
+        let is_installing = self.local.descriptor.is_installing || self.local.stream.is_installing();
+        self.checkpoints.continue_after(&mut self.local, tail.base);
+        if self.local.stream.needs_rebuild() || !is_installing && tail.base.index < log.released.index {
+            self.local.condition.require_wipe();
         }
-        let descriptor = &self.descriptor;
-        let needs_snapshot = is_installing || self.condition.needs_wipe();
+        let descriptor = &self.local.descriptor;
+        let needs_snapshot = is_installing || self.local.condition.needs_wipe();
         let needed_after =
             if needs_snapshot { log.base_for_snapshot(tail.base.index) } else { tail.base.index };
         let lacks_payloads = log.has_stub_after(needed_after);
         if lacks_payloads && !needs_snapshot && is_usable {
             let reason = format!("payloads of WAL entries after index {needed_after} cannot be read");
-            cx.report(&self.asset, Fault::Damaged(Damage::somewhere(reason)));
+            cx.report(&self.local.asset, Fault::Damaged(Damage::somewhere(reason)));
         }
         let has_lost_entries =
             log.has_hole() || lacks_payloads || !is_installing && tail.base.index > log.end().index;
@@ -182,22 +174,23 @@ impl Replica {
             self.join_group(cx, start, Stage::Installing);
         } else {
             let is_first = log.descriptor.is_none();
-            let campaigns = is_first && self.asset.assignment.founders.first() == Some(&descriptor.replica);
-            if is_first && self.is_durable() {
-                cx.wal.push(self.group, descriptor.record());
+            let campaigns =
+                is_first && self.local.asset.assignment.founders.first() == Some(&descriptor.replica);
+            if is_first && self.local.is_durable() {
+                cx.wal.push(self.local.group, descriptor.record());
             }
-            self.stream.cover(tail.base.index);
+            self.local.stream.cover(tail.base.index);
             let start = tail.start(descriptor, log.hard_state);
             self.join_group(cx, start, Stage::Following);
             if campaigns {
-                cx.raft.campaign(self.group);
+                cx.raft.campaign(self.local.group);
             }
         }
     }
 
     /// Ends the stream's consumers and sources because it is deleted. The replica still has to be closed.
     pub(in crate::machines::shard) fn delete(&mut self, cx: &mut Context) {
-        self.drive(cx, Stream::delete);
+        self.local.drive(cx, Stream::delete);
         self.subscriber(cx).update(cx);
         self.run_effects(cx);
         self.barrier_passed(cx, u64::MAX);
@@ -205,15 +198,29 @@ impl Replica {
 
     /// Leaves the group, unsubscribes, and answers open requests with `error`. The log and the files stay.
     pub(in crate::machines::shard) fn close(&mut self, cx: &mut Context, error: ErrorCode) {
-        cx.raft.remove_group(self.group);
-        cx.cancel_snapshots(self.group);
-        self.stream.abandon_apply();
+        cx.raft.remove_group(self.local.group);
+        cx.cancel_snapshots(self.local.group);
+        self.local.stream.abandon_apply();
         self.set_stage(cx, Stage::Abstaining);
-        self.drive(cx, Stream::close);
+        self.local.drive(cx, Stream::close);
         self.run_effects(cx);
-        self.entry.clear_consumers();
-        cx.agenda.move_deadline(self.group, self.deadline.take(), None);
-        self.interest.clear(&mut *cx.outgoing, &self.account.name);
-        self.requests.refuse_taken(&mut *cx.outgoing, &error.into());
+        self.local.entry.clear_consumers();
+        self.local.set_deadline(cx, None);
+        self.clients.unsubscribe(&self.local, cx);
+        self.clients.refuse_taken(cx, &error.into());
+    }
+}
+
+/// An interrupted deletion or install explains a missing file, and any damage if the checkpoint is missing. Other damage is
+/// reported.
+fn report_found_damage(local: &Local, cx: &mut Context, found: Vec<Damage>, old_files: Option<&[String]>) {
+    let is_deleted =
+        |file: &str| !file.is_empty() && old_files.is_some_and(|files| files.iter().all(|own| own != file));
+    for damage in found {
+        if !is_deleted(&damage.file) && !is_deleted(CHECKPOINT) {
+            cx.report(&local.asset, Fault::Damaged(damage));
+        } else {
+            tracing::info!("{local} has an incomplete old copy: {damage}");
+        }
     }
 }

@@ -9,7 +9,8 @@ use std::sync::atomic::Ordering::SeqCst;
 use api::ApiError;
 use jetstream::Stream;
 
-use super::{Replica, Stage};
+use super::Replica;
+use super::stage::Stage;
 use crate::machines::shard::context::Context;
 use crate::runtime::input::Assign;
 use crate::storage::raft_log::Descriptor;
@@ -23,25 +24,25 @@ impl Replica {
         error: &ApiError,
     ) -> Assign {
         // This refunds the stream's memory. Its effects are discarded, and it may well panic again.
-        let _ = catch_unwind(AssertUnwindSafe(|| self.call(cx, Stream::close)));
-        self.refuse_backlog(cx, error);
-        self.stop_raft(cx);
+        let _ = catch_unwind(AssertUnwindSafe(|| self.local.call(cx, Stream::close)));
+        self.clients.refuse_backlog(&self.local, cx, error);
+        self.leadership.stop_raft(&self.local, cx);
         self.enter_stage(cx, Stage::Abstaining);
-        cx.agenda.move_deadline(self.group, self.deadline.take(), None);
-        self.interest.clear(&mut *cx.outgoing, &self.account.name);
-        self.account.watched.lock().retain(|_, groups| {
-            groups.retain(|group| *group != self.group);
+        self.local.set_deadline(cx, None);
+        self.clients.unsubscribe(&self.local, cx);
+        self.local.account.watched.lock().retain(|_, groups| {
+            groups.retain(|group| *group != self.local.group);
             !groups.is_empty()
         });
-        self.requests.refuse_taken(&mut *cx.outgoing, error);
-        self.refuse_early(cx, error);
-        self.entry.clear_consumers();
-        self.entry.answers_for_origin.store(false, SeqCst);
-        self.entry.is_running.store(false, SeqCst);
-        let mut assign = Assign { is_recovering: self.is_recovering, ..self.reopening() };
-        if !self.is_durable() && !self.asset.assignment.is_sole() {
+        self.clients.refuse_taken(cx, error);
+        self.clients.refuse_early(&self.local, cx, error);
+        self.local.entry.clear_consumers();
+        self.local.entry.answers_for_origin.store(false, SeqCst);
+        self.local.entry.is_running.store(false, SeqCst);
+        let mut assign = Assign { is_recovering: self.local.is_recovering(), ..self.reopening() };
+        if !self.local.is_durable() && !self.local.asset.assignment.is_sole() {
             // It has forgotten its log and its vote.
-            assign.log.descriptor = Some(Descriptor { is_retired: true, ..self.descriptor.clone() });
+            assign.log.descriptor = Some(Descriptor { is_retired: true, ..self.local.descriptor.clone() });
         }
         let _ = catch_unwind(AssertUnwindSafe(|| drop(self)));
         assign

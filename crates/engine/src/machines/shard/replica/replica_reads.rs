@@ -10,7 +10,8 @@ use jetstream::effect::Effect;
 use multiraft::NodeId;
 
 use super::condition::StoreCondition;
-use super::{Replica, Stage};
+use super::local::Local;
+use super::stage::Stage;
 use crate::base::host::Lane;
 use crate::base::message::{Inbound, Outbound};
 use crate::machines::shard::context::Context;
@@ -37,89 +38,88 @@ impl ReplicaReads {
     pub(super) fn finish_turn(&mut self) {
         self.answered_bytes = 0;
     }
-}
-
-impl Replica {
-    /// Whether the option decides how this replica handles direct gets.
-    pub(super) fn is_reading_follower(&self) -> bool {
-        !self.stage().is_leader() && self.is_replicated() && self.asset.config.has_replica_reads()
-    }
-
-    /// The leader's server, if it is reachable and takes the gets that this follower passes on.
-    pub(super) fn reachable_leader(&self, cx: &Context) -> Option<NodeId> {
-        let (view, node) = (cx.shared.cluster.load(), cx.raft.status(self.group)?.leader?.node());
-        (node != view.node && view.is_online(node) && cx.shared.cluster_version() >= ClusterVersion::V3)
-            .then_some(node)
-    }
-
-    /// Whether this follower is an intact voter that has applied every entry that it knows to be committed.
-    fn is_current(&self, cx: &Context) -> bool {
-        let own = self.descriptor.replica.peer();
-        self.stage() == Stage::Following
-            && self.condition == StoreCondition::Intact
-            && self.stream.damaged().is_none()
-            && !self.stream.is_applying()
-            && !cx.shared.cluster.load().is_fenced
-            && cx.raft.membership(self.group).is_some_and(|members| members.is_voter(own))
-            && cx
-                .raft
-                .status(self.group)
-                .is_some_and(|status| (1..=self.applied.index).contains(&status.leader_commit))
-    }
 
     /// Returns the get if this follower should answer it. Otherwise passes it to the leader or refuses it.
-    pub(super) fn keep_direct_get(&self, cx: &mut Context, get: Inbound) -> Option<Inbound> {
-        let leader = self.reachable_leader(cx);
-        if leader.is_some() && self.replica_reads.answered_bytes < TURN_BYTES && self.is_current(cx) {
+    pub(super) fn keep_direct_get(&self, local: &Local, cx: &mut Context, get: Inbound) -> Option<Inbound> {
+        let leader = reachable_leader(local, cx);
+        if leader.is_some() && self.answered_bytes < TURN_BYTES && is_current(local, cx) {
             return Some(get);
         }
-        let (reply, account) = (get.reply.as_deref()?, &self.account.name);
+        let (reply, account) = (get.reply.as_deref()?, &local.account.name);
         let frame = StreamFrame::DirectGet { lengths: [get.subject.len(), reply.len()] };
         let data = [&get.subject, reply, &get.payload].concat();
         // On the account's connection, the get stays behind the subscription to its reply subject.
-        if !leader.is_some_and(|leader| cx.send((self.group, leader), Lane::Account(account), frame, &data)) {
+        if !leader.is_some_and(|leader| cx.send((local.group, leader), Lane::Account(account), frame, &data))
+        {
             cx.outgoing.send(account, &Outbound::new(reply, NO_LEADER, b""));
         }
         None
     }
 
-    /// Tells the followers of a mirror whether it answers for its origin, which only the leader can know.
-    pub(super) fn announce_mirror_state(&self, cx: &mut Context) {
-        if !self.stage().is_leader() || !self.asset.config.has_replica_reads() {
-            return;
-        }
-        let (view, is_current) = (cx.shared.cluster.load_full(), self.entry.answers_for_origin.load(Relaxed));
-        for node in self.asset.assignment.replicas.iter().map(|id| id.node()) {
-            if node != view.node {
-                cx.send((self.group, node), Lane::Control, StreamFrame::MirrorState { is_current }, b"");
-            }
-        }
-    }
-
-    pub(in crate::machines::shard) fn handle_mirror_state(
+    pub(super) fn handle_mirror_state(
         &mut self,
-        cx: &mut Context,
+        local: &Local,
+        cx: &Context,
         from: NodeId,
         is_current: bool,
     ) {
-        if self.is_reading_follower() && self.reachable_leader(cx) == Some(from) {
-            self.set_mirror_rounds(if is_current { MIRROR_ROUNDS } else { 0 });
-            self.subscriber(cx).update_fallback(cx);
+        if is_reading_follower(local) && reachable_leader(local, cx) == Some(from) {
+            self.set_mirror_rounds(local, if is_current { MIRROR_ROUNDS } else { 0 });
         }
     }
 
     /// Does a mirror's part of a maintenance round.
-    pub(super) fn maintain_mirror_state(&mut self, cx: &mut Context) {
-        self.set_mirror_rounds(self.replica_reads.mirror_rounds.saturating_sub(1));
-        if self.entry.answers_for_origin.load(Relaxed) {
-            self.announce_mirror_state(cx);
+    pub(super) fn maintain_mirror_state(&mut self, local: &Local, cx: &mut Context) {
+        self.set_mirror_rounds(local, self.mirror_rounds.saturating_sub(1));
+        if local.entry.answers_for_origin.load(Relaxed) {
+            announce_mirror_state(local, cx);
         }
     }
 
-    pub(super) fn set_mirror_rounds(&mut self, rounds: u8) {
+    pub(super) fn set_mirror_rounds(&mut self, local: &Local, rounds: u8) {
         // A leader has no rounds, and its stream sets the flag.
-        if std::mem::replace(&mut self.replica_reads.mirror_rounds, rounds) > 0 || rounds > 0 {
-            self.entry.answers_for_origin.store(rounds > 0, Relaxed);
+        if std::mem::replace(&mut self.mirror_rounds, rounds) > 0 || rounds > 0 {
+            local.entry.answers_for_origin.store(rounds > 0, Relaxed);
+        }
+    }
+}
+
+/// Whether the option decides how this replica handles direct gets.
+pub(super) fn is_reading_follower(local: &Local) -> bool {
+    !local.stage().is_leader() && local.is_replicated() && local.asset.config.has_replica_reads()
+}
+
+/// The leader's server, if it is reachable and takes the gets that this follower passes on.
+pub(super) fn reachable_leader(local: &Local, cx: &Context) -> Option<NodeId> {
+    let (view, node) = (cx.shared.cluster.load(), cx.raft.status(local.group)?.leader?.node());
+    (node != view.node && view.is_online(node) && cx.shared.cluster_version() >= ClusterVersion::V3)
+        .then_some(node)
+}
+
+/// Whether this follower is an intact voter that has applied every entry that it knows to be committed.
+fn is_current(local: &Local, cx: &Context) -> bool {
+    let own = local.descriptor.replica.peer();
+    local.stage() == Stage::Following
+        && local.condition == StoreCondition::Intact
+        && local.stream.damaged().is_none()
+        && !local.stream.is_applying()
+        && !cx.shared.cluster.load().is_fenced
+        && cx.raft.membership(local.group).is_some_and(|members| members.is_voter(own))
+        && cx
+            .raft
+            .status(local.group)
+            .is_some_and(|status| (1..=local.applied.index).contains(&status.leader_commit))
+}
+
+/// Tells the followers of a mirror whether it answers for its origin, which only the leader can know.
+pub(super) fn announce_mirror_state(local: &Local, cx: &mut Context) {
+    if !local.stage().is_leader() || !local.asset.config.has_replica_reads() {
+        return;
+    }
+    let (view, is_current) = (cx.shared.cluster.load_full(), local.entry.answers_for_origin.load(Relaxed));
+    for node in local.asset.assignment.replicas.iter().map(|id| id.node()) {
+        if node != view.node {
+            cx.send((local.group, node), Lane::Control, StreamFrame::MirrorState { is_current }, b"");
         }
     }
 }

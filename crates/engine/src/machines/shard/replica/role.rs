@@ -1,134 +1,138 @@
-//! A replica's part in its group, and the legal changes of it.
+//! Takes a replica's parts through the changes of its role, and starts and stops serving.
 
-use std::time::Duration;
+use std::sync::atomic::Ordering::{Relaxed, SeqCst};
 
-use super::backlog::Backlog;
-use super::comparison::Comparison;
-use super::read_barriers::ReadBarriers;
-use super::retained_log::RetainedLog;
-use crate::catalogue::ReplicaId;
+use api::ApiError;
+use api::error::jetstream::ErrorCode;
+use bytes::BytesMut;
+use jetstream::{Request, Stream};
 
-/// A role without its data.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(in crate::machines::shard) enum Stage {
-    /// The only member, before its first election. Requests wait.
-    Starting,
-    Following,
-    /// Raft's leader. The stream serves once all entries are applied and its account is enabled.
-    Leading,
-    /// Unsubscribed, and finishing the work in flight before it hands over.
-    Draining {
-        since: Duration,
-        to: ReplicaId,
-    },
-    /// Raft is moving the leadership.
-    Transferring,
-    /// Waiting for a snapshot, or installing one. It votes, but applies nothing.
-    Installing,
-    /// Outside its group: it has failed, or waits for a new id.
-    Abstaining,
-}
+use super::Replica;
+use super::clients::NO_REPLY;
+use super::lost_updates::restore_lost_updates;
+use super::stage::Stage;
+use crate::machines::shard::context::Context;
 
-impl Stage {
-    pub(in crate::machines::shard) fn is_leader(self) -> bool {
-        matches!(self, Self::Leading | Self::Draining { .. } | Self::Transferring)
+impl Replica {
+    pub(in crate::machines::shard) fn role_changed(&mut self, cx: &mut Context, role: multiraft::Role) {
+        self.leadership.role_changed(&self.local, cx);
+        self.replica_reads.set_mirror_rounds(&self.local, 0);
+        match (role, self.local.stage()) {
+            (_, Stage::Installing | Stage::Abstaining) => self.leadership.publish_leader(&self.local, cx),
+            (multiraft::Role::Leader, _) => {
+                self.stop_serving(cx, &ErrorCode::CLUSTER_NOT_AVAIL.into());
+                self.set_stage(cx, Stage::Leading);
+                self.update_serving(cx);
+                if self.local.is_replicated() {
+                    cx.shared.counters.elections.fetch_add(1, Relaxed);
+                    self.reporter().announce_leader(cx);
+                }
+            }
+            (_, Stage::Starting) if !self.local.is_replicated() => {}
+            _ => self.set_stage(cx, Stage::Following),
+        }
+        self.advance_clients(cx);
+        cx.agenda.reports.insert(self.local.group);
     }
 
-    /// Whether it applies committed entries.
-    pub(super) fn applies(self) -> bool {
-        !matches!(self, Self::Installing | Self::Abstaining)
+    /// Changes the role, with everything that follows from it.
+    pub(super) fn set_stage(&mut self, cx: &mut Context, stage: Stage) {
+        if !matches!(stage, Stage::Leading | Stage::Draining { .. } | Stage::Starting) {
+            self.stop_serving(cx, &ErrorCode::CLUSTER_NOT_AVAIL.into());
+            self.clients.refuse_early(&self.local, cx, &ErrorCode::CLUSTER_NOT_LEADER.into());
+            self.local.recovered(cx);
+        }
+        if !stage.applies() {
+            self.local.finish_applying(cx);
+        }
+        self.enter_stage(cx, stage);
+        self.log.count_uncommitted(&self.local, cx);
+        self.subscriber(cx).update(cx);
+        self.leadership.publish_leader(&self.local, cx);
+        self.local.touch(cx);
     }
 
-    fn may_become(self, next: Self) -> bool {
-        match next {
-            Self::Following | Self::Installing | Self::Abstaining => true,
-            Self::Starting => matches!(self, Self::Abstaining | Self::Starting),
-            Self::Leading => self.applies(),
-            Self::Draining { .. } => self == Self::Leading,
-            Self::Transferring => self.is_leader(),
+    /// Changes the role and the shard's records of it, without calling the stream.
+    pub(super) fn enter_stage(&mut self, cx: &mut Context, stage: Stage) {
+        if self.local.enter(stage) {
+            self.log.end_leadership(cx);
+            self.leadership.count(&self.local, cx);
+        }
+        self.integrity.stage_changed(stage);
+        if stage == Stage::Abstaining {
+            self.clients.courier(&self.local).abandon(cx);
+        }
+        self.clients.update_transferring(&self.local, cx);
+    }
+
+    /// Starts or stops serving a stream that this replica leads.
+    pub(in crate::machines::shard) fn update_serving(&mut self, cx: &mut Context) {
+        let is_enabled = self.local.account.is_enabled();
+        // An election already proves that a replicated stream is not outdated.
+        let may_be_outdated = !self.local.is_replicated() && !cx.shared.is_serving.load(SeqCst);
+        let is_held = cx.shared.cluster.load().is_fenced || cx.shared.is_time_doubtful.load(SeqCst);
+        if !is_enabled || may_be_outdated || is_held {
+            let code =
+                if is_enabled { ErrorCode::CLUSTER_NOT_LEADER } else { ErrorCode::NOT_ENABLED_FOR_ACCOUNT };
+            self.stop_serving(cx, &code.into());
+            self.clients.refuse_early(&self.local, cx, &code.into());
+            self.subscriber(cx).update(cx);
+            self.leadership.publish_leader(&self.local, cx);
+            return self.local.recovered(cx);
+        }
+        let is_behind =
+            cx.raft.status(self.local.group).is_none_or(|status| status.last > self.local.applied.index);
+        if self.local.stream.is_leading() || is_behind || self.local.stream.is_applying() {
+            return;
+        }
+        let early = self.clients.take_early();
+        self.local.drive(cx, Stream::lead);
+        self.propose_if_full(cx);
+        self.advance_clients(cx);
+        self.reconfigure(cx);
+        // A new stream's first entry is not synced on its own, so it must not carry clients' commands.
+        self.propose(cx);
+        // An idle stream should not keep the buffer of that entry.
+        self.local.effects.proposal = BytesMut::new();
+        self.run_effects(cx);
+        self.leadership.publish_leader(&self.local, cx);
+        self.local.recovered(cx);
+        for input in early {
+            self.handle(cx, input);
         }
     }
-}
 
-/// A stage, with the data that only a leader has.
-pub(super) enum Role {
-    Leader(Stage, Box<Leader>),
-    Other(Stage),
-}
-
-/// Lives as long as the replica is Raft's leader.
-#[derive(Default)]
-pub(super) struct Leader {
-    pub(super) backlog: Backlog,
-    pub(super) barriers: ReadBarriers,
-    pub(super) comparison: Comparison,
-    pub(super) retained: RetainedLog,
-    /// Its part of the shard's uncommitted bytes.
-    pub(super) uncommitted_bytes: u64,
-    /// It is counted in `Counters::leaders`.
-    pub(super) is_counted: bool,
-}
-
-impl Role {
-    pub(super) const INITIAL: Self = Self::Other(Stage::Abstaining);
-
-    pub(super) fn stage(&self) -> Stage {
-        let (Self::Leader(stage, _) | Self::Other(stage)) = self;
-        *stage
-    }
-
-    pub(super) fn leader(&self) -> Option<&Leader> {
-        if let Self::Leader(_, leader) = self { Some(leader) } else { None }
-    }
-
-    pub(super) fn leader_mut(&mut self) -> Option<&mut Leader> {
-        if let Self::Leader(_, leader) = self { Some(leader) } else { None }
-    }
-
-    /// Changes the stage. Returns the leader's data if the leadership has ended.
-    ///
-    /// # Panics
-    ///
-    /// If the change is illegal.
-    pub(super) fn enter(&mut self, next: Stage) -> Option<Box<Leader>> {
-        assert!(self.stage().may_become(next), "a replica cannot go from {:?} to {next:?}", self.stage());
-        let leader = match std::mem::replace(self, Self::Other(next)) {
-            Self::Leader(_, leader) => Some(leader),
-            Self::Other(_) => None,
-        };
-        if !next.is_leader() {
-            return leader;
+    /// Ends the stream's leadership. Commands in flight may still commit, so their publishers get no answer.
+    fn stop_serving(&mut self, cx: &mut Context, error: &ApiError) {
+        self.clients.refuse_backlog(&self.local, cx, &ErrorCode::CLUSTER_NOT_LEADER.into());
+        if !self.local.stream.is_leading() {
+            return;
         }
-        *self = Self::Leader(next, leader.unwrap_or_default());
-        None
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    const DRAINING: Stage = Stage::Draining { since: Duration::ZERO, to: ReplicaId::STANDALONE };
-
-    #[test]
-    fn leader_data_lasts_through_a_handover_and_ends_with_it() {
-        let mut role = Role::INITIAL;
-        assert!([Stage::Following, Stage::Leading].iter().all(|stage| role.enter(*stage).is_none()));
-        role.leader_mut().unwrap().uncommitted_bytes = 7;
-        assert!([DRAINING, Stage::Transferring].iter().all(|stage| role.enter(*stage).is_none()));
-        assert_eq!(role.enter(Stage::Following).unwrap().uncommitted_bytes, 7);
-        assert!(role.leader().is_none());
-        role.enter(Stage::Leading);
-        assert_eq!(role.leader().unwrap().uncommitted_bytes, 0);
+        self.clients.refuse_taken(cx, error);
+        self.clients.drop_unconfirmed(&mut self.local);
+        self.local.call(cx, Stream::follow);
+        self.local.effects.proposal.clear();
+        // Clients that hear of the change retry at once, and must not reach this server.
+        self.subscriber(cx).update(cx);
+        self.run_effects(cx);
+        self.local.touch(cx);
     }
 
-    #[test]
-    fn only_a_replica_that_applies_entries_can_lead() {
-        for stage in [Stage::Installing, Stage::Abstaining] {
-            assert!(
-                [Stage::Leading, DRAINING, Stage::Transferring].iter().all(|next| !stage.may_become(*next))
-            );
+    /// Brings the leader's subscriptions and configuration in line with the catalogue.
+    pub(super) fn reconfigure(&mut self, cx: &mut Context) {
+        self.subscriber(cx).update(cx);
+        if !self.local.is_serving() {
+            return;
         }
-        assert!(!Stage::Following.may_become(DRAINING) && !Stage::Leading.may_become(Stage::Starting));
+        restore_lost_updates(&self.local, cx);
+        let asset = self.local.entry.asset.load_full();
+        let (version, applied) = (asset.config_version, self.local.stream.config_version());
+        // Stores from before replication have no versions.
+        if version > applied || applied == 0 && asset.config != *self.local.stream.config() {
+            let request = Request::UpdateStream { config: Box::new((*asset.config).clone()), version };
+            self.local.drive(cx, |stream, outside, effects| {
+                stream.handle_request(outside, effects, NO_REPLY, request)
+            });
+        }
     }
 }

@@ -1,10 +1,18 @@
 //! Entries that a replica applies without Raft: in a rescue, after a hole in the WAL, or before it is set aside.
 
+use std::sync::Arc;
+
 use jetstream::Token;
 use multiraft::{Entry, HardState, Position};
 
+use super::condition::StoreCondition;
+use super::integrity::Integrity;
+use super::local::Local;
 use crate::catalogue::ReplicaId;
-use crate::storage::raft_log::position;
+use crate::machines::shard::context::Context;
+use crate::peer::frame::Survivor;
+use crate::storage::discard::{Doubt, Evidence};
+use crate::storage::raft_log::{is_command, position};
 
 pub(super) enum Salvage {
     /// Unapplied entries from before the replica left its group.
@@ -50,7 +58,7 @@ impl Salvage {
     /// # Panics
     ///
     /// If they are being saved.
-    pub(super) fn take_entries(&mut self) -> Vec<Entry> {
+    fn take_entries(&mut self) -> Vec<Entry> {
         match std::mem::take(self) {
             Self::Entries(entries) => entries,
             Self::Saved => Vec::new(),
@@ -67,5 +75,57 @@ impl Salvage {
                 None
             }
         }
+    }
+
+    /// Applies the salvaged entries without Raft. The result counts as the state at `end`.
+    pub(super) fn apply(&mut self, local: &mut Local, cx: &mut Context, end: Position) {
+        let entries = self.take_entries();
+        local.call(cx, |stream, outside, effects| {
+            let applied = stream.applied();
+            for entry in entries.iter().filter(|entry| is_command(entry) && entry.index > applied) {
+                stream.apply(outside, effects, entry.index, &entry.payload);
+            }
+            stream.cover(end.index);
+        });
+    }
+
+    /// What the copy and these entries could contribute to a new epoch.
+    pub(super) fn survivor(&self, local: &Local, integrity: &Integrity, cx: &Context) -> Survivor {
+        let status = cx.raft.status(local.group).filter(|_| local.is_readable());
+        let salvaged = self.end().unwrap_or(local.applied);
+        let is_partial = local.condition.needs_wipe() || local.stream.is_installing();
+        let (term, index) = match status {
+            Some(status) => (status.last_term, status.last),
+            None if is_partial => (0, 0),
+            None => (salvaged.term, salvaged.index),
+        };
+        let has_data = local.has_usable_store() && (index > 0 || is_partial);
+        let members = &local.descriptor.membership;
+        let voters = [&members.voters, &members.outgoing].into_iter().filter(|ids| !ids.is_empty());
+        let (view, replicas) = (cx.shared.cluster.load(), &local.asset.assignment.replicas);
+        let (state, is_applied) = (local.stream.state(), status.is_none() && self.end().is_none());
+        Survivor {
+            last_message: is_applied
+                .then(|| (state.last_sequence, state.last_timestamp.map_or(0, |time| time.0))),
+            former_id: None,
+            reachable: replicas.iter().copied().filter(|id| view.is_online(id.node())).collect(),
+            log: has_data.then_some((local.descriptor.epoch, term, index)),
+            is_intact: status.is_some(),
+            is_sound: status.is_some() && !integrity.is_repairing(),
+            voters: voters.map(|ids| ids.iter().map(|peer| ReplicaId(peer.0)).collect()).collect(),
+            membership_index: members.index,
+        }
+    }
+
+    /// The evidence that the copy itself gives, which overrides that of the catalogue.
+    pub(super) fn own_evidence(&self, local: &Local) -> Option<Evidence> {
+        let is_whole = matches!(local.condition, StoreCondition::Intact | StoreCondition::Diverged);
+        // A member of a group may have entries that it has not applied.
+        let is_applied = !local.is_readable() && self.end().is_none();
+        if is_whole && is_applied && local.stream.state().messages == 0 {
+            return Some(Evidence::NothingAcknowledged);
+        }
+        (local.condition == StoreCondition::Diverged)
+            .then(|| Evidence::Lacking(Arc::clone(&local.asset), Doubt::Diverged))
     }
 }

@@ -14,68 +14,59 @@ use jetstream::Response;
 use jetstream::effect::Advisory;
 use store::Timestamp;
 
-use super::{Replica, Stage};
+use super::integrity::Integrity;
+use super::leadership::Leadership;
+use super::local::Local;
+use super::log::Checkpointer;
+use super::stage::Stage;
 use crate::base::clock::api_time;
 use crate::base::host::Outgoing;
 use crate::catalogue::Assignment;
 use crate::machines::shard::context::Context;
 use crate::peer::cluster::{
-    ClusterView, GroupStatus, GroupView, consumer_group_name, consumer_replicas, peer_id, stream_group_name,
+    ClusterView, GroupStatus, consumer_group_name, consumer_replicas, peer_id, stream_group_name,
 };
-use crate::peer::frame::StreamSample;
 use crate::runtime::advisory;
 use crate::runtime::shared::Shared;
 
-impl Replica {
-    pub(super) fn group_view<'a>(&self, cx: &'a Context) -> GroupView<'a> {
-        GroupView::new(&cx.raft, self.group, self.leader_watch.recent_commit())
-    }
+/// Read access to the parts of a replica.
+pub(in crate::machines::shard) struct Reporter<'a> {
+    pub(super) local: &'a Local,
+    pub(super) leadership: &'a Leadership,
+    pub(super) integrity: &'a Integrity,
+    pub(super) checkpoints: &'a Checkpointer,
+}
 
+impl Reporter<'_> {
     pub(in crate::machines::shard) fn status(&self, cx: &Context) -> GroupStatus {
         GroupStatus {
-            account: Arc::clone(&self.account.name),
-            stream: self.entry.name.to_string(),
-            raft: cx.raft.status(self.group),
+            account: Arc::clone(&self.local.account.name),
+            stream: self.local.entry.name.to_string(),
+            raft: cx.raft.status(self.local.group),
             log_bytes: self.checkpoints.dirty_bytes(),
             cluster: self.cluster_info(cx),
             problem: self.problem(cx),
         }
     }
 
-    /// `None` unless the replica leads and is not handing over.
-    pub(in crate::machines::shard) fn sample(&self, cx: &Context) -> Option<StreamSample> {
-        let group = (self.stage() == Stage::Leading).then(|| self.group_view(cx))?;
-        let mut followers = self.asset.assignment.target.iter().filter(|id| **id != self.descriptor.replica);
-        let is_placed = group.status.is_some_and(|status| status.term == self.placed_term);
-        Some(StreamSample {
-            group: self.group,
-            version: self.asset.assignment.version,
-            bytes: self.stream.state().bytes,
-            is_lagging: followers
-                .any(|id| !group.is_current_voter(*id) || self.differing_replicas().contains(id)),
-            is_idle: group.status.is_some_and(|status| status.hibernates),
-            is_leader_placed: self.is_replicated() && is_placed,
-            is_unserved: !self.is_serving() || self.failure().is_some(),
-        })
-    }
-
     fn cluster_info(&self, cx: &Context) -> ClusterInfo {
         let view = cx.shared.cluster.load();
-        let (asset, assignment) = (&self.asset, &self.asset.assignment);
+        let (asset, assignment) = (&self.local.asset, &self.local.asset.assignment);
         if assignment.is_sole() {
             let leader = cx.shared.config.server_name.clone();
             return ClusterInfo { name: view.name.clone(), leader, ..ClusterInfo::default() };
         }
         let replicas = usize::try_from(asset.config.num_replicas).unwrap_or(1);
-        let name = stream_group_name(asset.group, replicas, self.is_durable());
+        let name = stream_group_name(asset.group, replicas, self.local.is_durable());
         let mut listed = assignment.replicas.clone();
         listed.retain(|id| view.servers.get(&id.node()).is_none_or(|server| !server.is_removed));
-        let mut info = view.describe(name, &self.group_view(cx), &listed, &assignment.target);
-        for name in self.differing_replicas().iter().map(|id| view.server_name(id.node())) {
+        let mut info =
+            view.describe(name, &self.leadership.group_view(self.local, cx), &listed, &assignment.target);
+        for name in self.integrity.differing_replicas().iter().map(|id| view.server_name(id.node())) {
             info.replicas.iter_mut().filter(|peer| peer.name == name).for_each(|peer| peer.current = false);
         }
         ClusterInfo {
-            leader_since: self.stage().is_leader().then(|| api_time(self.leader_watch.since())),
+            leader_since: self.local.stage().is_leader().then(|| api_time(self.leadership.watch().since())),
             system_account: true,
             traffic_account: cx.shared.config.system_account.clone().unwrap_or_default(),
             desired: desired(&view, assignment),
@@ -99,22 +90,23 @@ impl Replica {
         };
         let stream = self.cluster_info(cx);
         for consumer in consumers {
-            let own = consumer.config.as_ref().map(|config| consumer_cluster(self, &stream, config));
+            let own = consumer.config.as_ref().map(|config| consumer_cluster(self.local, &stream, config));
             consumer.cluster = Some(own.unwrap_or_else(|| stream.clone()));
         }
         response
     }
 
     fn problem(&self, cx: &Context) -> Option<&'static str> {
-        let group = self.group_view(cx);
-        let id = self.descriptor.replica;
-        if self.stage() == Stage::Abstaining {
+        let group = self.leadership.group_view(self.local, cx);
+        let id = self.local.descriptor.replica;
+        if self.local.stage() == Stage::Abstaining {
             Some("group node missing")
         } else if group.leader().is_none() {
             Some("group node unhealthy")
         } else {
-            let is_behind = self.stage() == Stage::Installing || self.applied.index < group.recent_commit;
-            let is_learner = self.asset.assignment.target.contains(&id) && !group.is_voter(id);
+            let is_behind =
+                self.local.stage() == Stage::Installing || self.local.applied.index < group.recent_commit;
+            let is_learner = self.local.asset.assignment.target.contains(&id) && !group.is_voter(id);
             (is_behind || is_learner).then_some("stream catching up")
         }
     }
@@ -122,7 +114,8 @@ impl Replica {
     /// Publishes an advisory of the stream's state machine. A new replicated consumer also gets its leader announced.
     pub(super) fn advise(&self, cx: &mut Context, event: Advisory) {
         let created = match &event {
-            Advisory::Consumer(body) if self.is_replicated() && body.action == Action::Create => self
+            Advisory::Consumer(body) if self.local.is_replicated() && body.action == Action::Create => self
+                .local
                 .entry
                 .consumers
                 .read()
@@ -131,19 +124,19 @@ impl Replica {
                 .map(|config| (body.consumer.clone(), config)),
             _ => None,
         };
-        advisory::from_stream(&cx.shared, &mut *cx.outgoing, &self.account.name, event);
+        advisory::from_stream(&cx.shared, &mut *cx.outgoing, &self.local.account.name, event);
         if let Some((name, config)) = created {
-            let cluster = consumer_cluster(self, &self.cluster_info(cx), &config);
-            announce_consumer_leader(&cx.shared, &mut *cx.outgoing, self, &name, cluster);
+            let cluster = consumer_cluster(self.local, &self.cluster_info(cx), &config);
+            announce_consumer_leader(&cx.shared, &mut *cx.outgoing, self.local, &name, cluster);
         }
     }
 
     pub(super) fn announce_leader(&self, cx: &mut Context) {
-        tracing::debug!("{self} is now led by this server");
+        tracing::debug!("{} is now led by this server", self.local);
         let cluster = self.cluster_info(cx);
-        let (shared, outgoing, name) = (&cx.shared, &mut *cx.outgoing, &self.entry.name);
+        let (shared, outgoing, name) = (&cx.shared, &mut *cx.outgoing, &self.local.entry.name);
         let subject = format!("ADVISORY.STREAM.LEADER_ELECTED.{name}");
-        advisory::publish_twice(shared, outgoing, &self.account.name, &subject, |account| {
+        advisory::publish_twice(shared, outgoing, &self.local.account.name, &subject, |account| {
             StreamLeaderElected {
                 account,
                 stream: name.to_string(),
@@ -152,16 +145,16 @@ impl Replica {
                 domain: shared.domain(),
             }
         });
-        for consumer in self.stream.consumers() {
-            let cluster = consumer_cluster(self, &cluster, consumer.config());
-            announce_consumer_leader(shared, outgoing, self, consumer.name(), cluster);
+        for consumer in self.local.stream.consumers() {
+            let cluster = consumer_cluster(self.local, &cluster, consumer.config());
+            announce_consumer_leader(shared, outgoing, self.local, consumer.name(), cluster);
         }
     }
 
     pub(in crate::machines::shard) fn announce_quorum_lost(&self, cx: &mut Context) {
-        tracing::warn!("{self} has no quorum: a majority of its replicas must be reachable");
+        tracing::warn!("{} has no quorum: a majority of its replicas must be reachable", self.local);
         let replicas = cx.shared.cluster.load().with_self(self.cluster_info(cx).replicas);
-        let (shared, outgoing, name) = (&cx.shared, &mut *cx.outgoing, &self.entry.name);
+        let (shared, outgoing, name) = (&cx.shared, &mut *cx.outgoing, &self.local.entry.name);
         let subject = format!("ADVISORY.STREAM.QUORUM_LOST.{name}");
         let body = |account| StreamQuorumLost {
             account,
@@ -169,10 +162,10 @@ impl Replica {
             replicas: replicas.clone(),
             domain: shared.domain(),
         };
-        advisory::publish_twice(shared, outgoing, &self.account.name, &subject, body);
-        for consumer in self.stream.consumers() {
+        advisory::publish_twice(shared, outgoing, &self.local.account.name, &subject, body);
+        for consumer in self.local.stream.consumers() {
             let subject = format!("ADVISORY.CONSUMER.QUORUM_LOST.{name}.{}", consumer.name());
-            advisory::publish_twice(shared, outgoing, &self.account.name, &subject, |account| {
+            advisory::publish_twice(shared, outgoing, &self.local.account.name, &subject, |account| {
                 let StreamQuorumLost { account, stream, replicas, domain } = body(account);
                 ConsumerQuorumLost { account, stream, consumer: consumer.name().to_owned(), replicas, domain }
             });
@@ -181,14 +174,13 @@ impl Replica {
 }
 
 /// A consumer's part of its stream's group, with as many replicas as its configuration asks for.
-fn consumer_cluster(replica: &Replica, stream: &ClusterInfo, config: &ConsumerConfig) -> ClusterInfo {
-    let (mut cluster, count) = (stream.clone(), consumer_replicas(config, &replica.asset.config));
+fn consumer_cluster(local: &Local, stream: &ClusterInfo, config: &ConsumerConfig) -> ClusterInfo {
+    let (mut cluster, count) = (stream.clone(), consumer_replicas(config, &local.asset.config));
     // A consumer that does not follow its stream's replica count is not part of a scale.
-    let is_changing = replica.asset.assignment.origin.as_ref().is_some_and(|origin| {
+    let is_changing = local.asset.assignment.origin.as_ref().is_some_and(|origin| {
         let before =
-            StreamConfig { num_replicas: origin.num_replicas, ..StreamConfig::clone(&replica.asset.config) };
-        origin.num_replicas == replica.asset.config.num_replicas
-            || consumer_replicas(config, &before) != count
+            StreamConfig { num_replicas: origin.num_replicas, ..StreamConfig::clone(&local.asset.config) };
+        origin.num_replicas == local.asset.config.num_replicas || consumer_replicas(config, &before) != count
     });
     if !is_changing {
         cluster.desired = None;
@@ -198,24 +190,24 @@ fn consumer_cluster(replica: &Replica, stream: &ClusterInfo, config: &ConsumerCo
         cluster.replicas.truncate(count - 1);
     }
     let name = if config.name.is_empty() { &config.durable_name } else { &config.name };
-    let is_durable = replica.is_durable() && !config.mem_storage;
-    ClusterInfo { raft_group: consumer_group_name(replica.asset.group, name, count, is_durable), ..cluster }
+    let is_durable = local.is_durable() && !config.mem_storage;
+    ClusterInfo { raft_group: consumer_group_name(local.asset.group, name, count, is_durable), ..cluster }
 }
 
 /// As on nats-server, an R1 consumer has no election to announce.
 fn announce_consumer_leader(
     shared: &Shared,
     outgoing: &mut Outgoing,
-    replica: &Replica,
+    local: &Local,
     consumer: &str,
     cluster: ClusterInfo,
 ) {
     if cluster.raft_group.is_empty() {
         return;
     }
-    let (stream, replicas) = (&replica.entry.name, shared.cluster.load().with_self(cluster.replicas));
+    let (stream, replicas) = (&local.entry.name, shared.cluster.load().with_self(cluster.replicas));
     let subject = format!("ADVISORY.CONSUMER.LEADER_ELECTED.{stream}.{consumer}");
-    advisory::publish_twice(shared, outgoing, &replica.account.name, &subject, |account| {
+    advisory::publish_twice(shared, outgoing, &local.account.name, &subject, |account| {
         ConsumerLeaderElected {
             account,
             stream: stream.to_string(),

@@ -7,7 +7,7 @@ use store::Timestamp;
 const STANDBY_ROUNDS: u32 = 2;
 
 #[derive(Debug, Default)]
-pub(super) struct LeaderWatch {
+pub(in crate::machines::shard) struct LeaderWatch {
     /// The commit index at the last two rounds, older first.
     commits: [u64; 2],
     /// When the leader last changed.
@@ -28,25 +28,25 @@ impl LeaderWatch {
     }
 
     /// A commit index of one to two rounds ago. A replica that has reached it is current, even under load.
-    pub(super) fn recent_commit(&self) -> u64 {
+    pub(crate) fn recent_commit(&self) -> u64 {
         self.commits[0]
     }
 
     /// Whether the commit index has been `index` for two rounds.
-    pub(super) fn is_idle_at(&self, index: u64) -> bool {
+    pub(crate) fn is_idle_at(&self, index: u64) -> bool {
         self.commits == [index; 2]
     }
 
-    pub(super) fn since(&self) -> Timestamp {
+    pub(crate) fn since(&self) -> Timestamp {
         self.since
     }
 
     /// Whether a follower that has applied `index` should answer direct gets, because no leader does.
-    pub(super) fn is_standby_at(&self, index: u64) -> bool {
+    pub(crate) fn is_standby_at(&self, index: u64) -> bool {
         self.leaderless_rounds >= STANDBY_ROUNDS && (1..=index).contains(&self.recent_commit())
     }
 
-    pub(super) fn leaderless_rounds(&self) -> u32 {
+    pub(crate) fn leaderless_rounds(&self) -> u32 {
         self.leaderless_rounds
     }
 }

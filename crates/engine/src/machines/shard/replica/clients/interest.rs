@@ -14,7 +14,7 @@ use crate::directory::{AccountEntry, StreamEntry};
 use crate::machines::shard::context::Context;
 use crate::peer::cluster::ClusterView;
 use crate::runtime::handlers::{
-    ApiHandler, BUCKETS, PublishHandler, Subscriptions, api_prefixes, takes_acks,
+    ApiHandler, BUCKETS, PublishHandler, SourceHandler, Subscriptions, api_prefixes, takes_acks,
 };
 use crate::runtime::shared::Shared;
 
@@ -35,7 +35,7 @@ pub(super) struct Interest {
     origin: Subscriptions,
     /// In a cluster, by consumer: pulls; and acks and flow control.
     consumers: BTreeMap<Box<str>, [Subscriptions; 2]>,
-    pub(super) sources: BTreeMap<u64, Subscription>,
+    sources: BTreeMap<u64, Subscription>,
 }
 
 impl Interest {
@@ -70,7 +70,7 @@ fn direct_subjects(shared: &Shared, stream: Option<&str>) -> Vec<String> {
 }
 
 /// Brings a replica's subscriptions in line with its role and its stream.
-pub(super) struct Subscriber<'a> {
+pub(in crate::machines::shard) struct Subscriber<'a> {
     pub(super) interest: &'a mut Interest,
     pub(super) group: GroupId,
     pub(super) account: &'a Arc<AccountEntry>,
@@ -88,7 +88,7 @@ pub(super) struct Subscriber<'a> {
 }
 
 impl Subscriber<'_> {
-    pub(super) fn update(&mut self, cx: &mut Context) {
+    pub(crate) fn update(&mut self, cx: &mut Context) {
         let (shared, outgoing, account) = (&cx.shared, &mut *cx.outgoing, self.account);
         let (config, is_serving) = (self.entry.config(), self.is_serving);
         let subjects = if is_serving && !is_staged(&config) { &config.subjects[..] } else { &[] };
@@ -129,7 +129,7 @@ impl Subscriber<'_> {
         self.update_fallback(cx);
     }
 
-    pub(super) fn update_consumer(&mut self, cx: &mut Context, name: &str) {
+    pub(crate) fn update_consumer(&mut self, cx: &mut Context, name: &str) {
         if !cx.shared.config.clustered {
             return;
         }
@@ -156,9 +156,22 @@ impl Subscriber<'_> {
         to_acks.update(outgoing, &account.name, subjects, None, || ApiHandler::shared(shared, account));
     }
 
+    pub(crate) fn add_source(&mut self, cx: &mut Context, number: u64, subject: &[u8]) {
+        let handler =
+            SourceHandler { shards: Arc::clone(&cx.shared.shards), stream: Arc::clone(self.entry), number };
+        let subscription = cx.outgoing.subscribe(&self.account.name, subject, None, Arc::new(handler));
+        self.interest.sources.insert(number, subscription);
+    }
+
+    pub(crate) fn remove_source(&mut self, cx: &mut Context, number: u64) {
+        if let Some(subscription) = self.interest.sources.remove(&number) {
+            cx.outgoing.unsubscribe(&self.account.name, subscription);
+        }
+    }
+
     /// Direct gets besides those of the stream's leader: those that a follower takes, and those for a mirror's origin
     /// that is offline, is in another cluster or domain, or does not allow them.
-    pub(super) fn update_fallback(&mut self, cx: &mut Context) {
+    pub(crate) fn update_fallback(&mut self, cx: &mut Context) {
         if !cx.shared.config.clustered {
             return;
         }

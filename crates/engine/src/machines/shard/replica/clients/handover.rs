@@ -32,7 +32,7 @@ const OVERLAP: Duration = Duration::from_millis(50);
 
 /// The clients that are on their way from or to this replica.
 #[derive(Default)]
-pub(super) struct Handover {
+pub(in crate::machines::shard) struct Handover {
     export: Option<Box<Export>>,
     import: Option<Box<Import>>,
 }
@@ -56,8 +56,8 @@ enum Offer {
 }
 
 /// Clients that have arrived before this leader serves.
-pub(super) struct Import {
-    pub(super) clients: Bytes,
+pub(in crate::machines::shard) struct Import {
+    pub(crate) clients: Bytes,
     from: NodeId,
     term: u64,
     deadline: Duration,
@@ -65,11 +65,11 @@ pub(super) struct Import {
 
 impl Handover {
     /// Whether any clients are on their way.
-    pub(super) fn is_pending(&self) -> bool {
+    pub(crate) fn is_pending(&self) -> bool {
         self.export.is_some() || self.import.is_some()
     }
 
-    pub(super) fn is_exporting(&self) -> bool {
+    pub(crate) fn is_exporting(&self) -> bool {
         self.export.is_some()
     }
 
@@ -79,7 +79,7 @@ impl Handover {
 }
 
 /// Moves a replica's clients between servers. It never calls the stream.
-pub(super) struct Courier<'a> {
+pub(in crate::machines::shard) struct Courier<'a> {
     pub(super) handover: &'a mut Handover,
     pub(super) group: GroupId,
     pub(super) account: &'a str,
@@ -88,7 +88,7 @@ pub(super) struct Courier<'a> {
 
 impl Courier<'_> {
     /// Keeps the clients of a leader that stops serving.
-    pub(super) fn export(&mut self, cx: &mut Context, clients: Bytes) {
+    pub(crate) fn export(&mut self, cx: &mut Context, clients: Bytes) {
         if clients.is_empty() {
             return;
         }
@@ -104,7 +104,7 @@ impl Courier<'_> {
     }
 
     /// Passes a pull or an ack to the next leader, or keeps it until there is one. Outside a handover it is dropped.
-    pub(super) fn relay(&mut self, cx: &mut Context, input: ClientInput) {
+    pub(crate) fn relay(&mut self, cx: &mut Context, input: ClientInput) {
         let Some(export) = &mut self.handover.export else { return };
         if let Offer::Accepted { by } = export.offer {
             self.forward(cx, by, input);
@@ -128,7 +128,7 @@ impl Courier<'_> {
     }
 
     /// Gives up the pending clients of a replica that leaves its group.
-    pub(super) fn abandon(&mut self, cx: &mut Context) {
+    pub(crate) fn abandon(&mut self, cx: &mut Context) {
         if let Some(import) = self.handover.import.take() {
             self.answer_offer(cx, import.from, import.term, false);
         }
@@ -142,7 +142,7 @@ impl Courier<'_> {
     }
 
     /// Returns the pull or ack that the frame has carried, if any.
-    pub(super) fn receive(
+    pub(crate) fn receive(
         &mut self,
         cx: &mut Context,
         from: NodeId,
@@ -174,20 +174,20 @@ impl Courier<'_> {
     }
 
     /// Takes the offered clients, unless the replica `may_start` to serve in their term and there is time left.
-    pub(super) fn take_due_import(&mut self, cx: &Context, may_start: bool) -> Option<Box<Import>> {
+    pub(crate) fn take_due_import(&mut self, cx: &Context, may_start: bool) -> Option<Box<Import>> {
         let term = cx.raft.status(self.group).map(|status| status.term);
         self.handover
             .import
             .take_if(|import| !may_start || term != Some(import.term) || cx.now.monotonic >= import.deadline)
     }
 
-    pub(super) fn answer(&self, cx: &mut Context, import: &Import, is_imported: bool) {
+    pub(crate) fn answer(&self, cx: &mut Context, import: &Import, is_imported: bool) {
         self.answer_offer(cx, import.from, import.term, is_imported);
     }
 
     /// Offers the exported clients to a new leader, or gives them up. If this replica leads again, it returns them
     /// with the input that has waited.
-    pub(super) fn advance_export(
+    pub(crate) fn advance_export(
         &mut self,
         cx: &mut Context,
         is_leading: bool,

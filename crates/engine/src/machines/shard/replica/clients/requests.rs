@@ -11,7 +11,7 @@ use crate::runtime::input::{ClientInput, Respond};
 /// Requests that may wait for a stream while its files are opened, and again while it starts.
 pub(in crate::machines::shard) const EARLY_MAX: usize = 4096;
 /// The token of a request whose reply has no receiver.
-pub(super) const NO_REPLY: Token = Token(0);
+pub(in crate::machines::shard) const NO_REPLY: Token = Token(0);
 
 #[derive(Default)]
 pub(super) struct Requests {

@@ -1,0 +1,103 @@
+//! Holds back the messages of one stream while its disk or its followers are behind, or it applies a long command.
+//!
+//! Requests queue behind waiting messages, so that they see them. Pulls, acks and direct gets never wait.
+
+use std::sync::atomic::Ordering::Relaxed;
+
+use api::ApiError;
+use api::error::jetstream::ErrorCode;
+
+use super::Clients;
+use crate::base::message::Outbound;
+use crate::machines::shard::context::Context;
+use crate::machines::shard::replica::local::Local;
+use crate::machines::shard::replica::log::Log;
+use crate::runtime::input::ClientInput;
+
+const TOO_MANY_REQUESTS: &[u8] = b"NATS/1.0 429 Too Many Requests\r\n\r\n";
+
+impl Clients {
+    /// Whether the input can be handled now.
+    #[inline]
+    pub(crate) fn admits(&self, local: &Local, log: &Log, cx: &Context, input: &ClientInput) -> bool {
+        let must_wait = if is_message(input) {
+            self.has_backlog() || !takes_message(local, log, cx) || cx.blocked.contains(&local.group)
+        } else {
+            matches!(input, ClientInput::Request(..) | ClientInput::Reconfigure | ClientInput::Probe(_))
+                && self.has_backlog()
+        };
+        !must_wait || !local.stream.is_leading() || local.failure().is_some()
+    }
+
+    /// Queues or refuses input that is not admitted.
+    pub(crate) fn hold_back(&mut self, local: &Local, cx: &mut Context, input: ClientInput) {
+        let is_blocked = is_message(&input) && cx.blocked.contains(&local.group);
+        // The API bounds the number of requests.
+        let is_bounded = matches!(input, ClientInput::Request(..) | ClientInput::Reconfigure);
+        if is_bounded || !is_blocked && self.backlog.has_room(&cx.admission) {
+            if self.backlog.is_empty() {
+                cx.admission.waiting.push_back(local.group);
+            }
+            self.backlog.push(input, &mut cx.admission);
+            self.publish_congestion(local, cx);
+        } else if let ClientInput::Publish(message) = input {
+            // A mirror or source sees the gap instead, and asks again.
+            message.reply.iter().for_each(|reply| refuse_publish(local, cx, reply));
+        }
+    }
+
+    #[inline]
+    pub(crate) fn has_backlog(&self) -> bool {
+        !self.backlog.is_empty()
+    }
+
+    /// Whether the first input of the backlog can be handled now.
+    pub(crate) fn can_resume(&self, local: &Local, log: &Log, cx: &Context) -> bool {
+        let first = self.backlog.front();
+        // A failed stream refuses messages at once.
+        first.is_some_and(|input| {
+            !is_message(input) || takes_message(local, log, cx) || local.failure().is_some()
+        })
+    }
+
+    /// Drops the waiting messages, and answers the waiting requests with `error`.
+    pub(crate) fn refuse_backlog(&mut self, local: &Local, cx: &mut Context, error: &ApiError) {
+        while let Some(input) = self.backlog.pop(&mut cx.admission) {
+            if let ClientInput::Request(_, respond) = input {
+                respond(&mut *cx.outgoing, Err(error.clone()));
+            }
+        }
+        self.publish_congestion(local, cx);
+    }
+
+    pub(crate) fn publish_congestion(&self, local: &Local, cx: &Context) {
+        let is_congested = self.backlog.is_congested(&cx.admission);
+        // Publishers read it for every message, so it is written only when it changes.
+        if local.entry.is_congested.load(Relaxed) != is_congested {
+            local.entry.is_congested.store(is_congested, Relaxed);
+        }
+    }
+
+    /// Takes the first input of the backlog, if it can be handled now.
+    pub(crate) fn resume(&mut self, local: &Local, log: &Log, cx: &mut Context) -> Option<ClientInput> {
+        self.can_resume(local, log, cx).then(|| self.backlog.pop(&mut cx.admission))?
+    }
+}
+
+#[inline]
+fn takes_message(local: &Local, log: &Log, cx: &Context) -> bool {
+    let pending = local.effects.proposal.len() as u64;
+    let has_share = !local.is_replicated() || cx.admission.may_propose(log.uncommitted_bytes(), pending);
+    has_share && !(local.is_durable() && cx.is_disk_behind()) && !local.stream.is_applying()
+}
+
+pub(in crate::machines::shard::replica) fn refuse_publish(local: &Local, cx: &mut Context, reply: &[u8]) {
+    let error = ApiError::from(ErrorCode::STREAM_TOO_MANY_REQUESTS);
+    let payload = jetstream::stream::publish_error(&local.entry.name, &error);
+    cx.outgoing.send(&local.account.name, &Outbound::new(reply, TOO_MANY_REQUESTS, &payload));
+}
+
+#[inline]
+fn is_message(input: &ClientInput) -> bool {
+    matches!(input, ClientInput::Publish(_) | ClientInput::Sourced(..))
+}

@@ -1,0 +1,194 @@
+//! A replica's clients: its subscriptions, and the input and output that wait for it.
+
+mod backlog;
+mod backpressure;
+mod handover;
+mod interest;
+mod output;
+mod read_barriers;
+mod relay;
+mod requests;
+
+use std::time::Duration;
+
+use api::ApiError;
+use api::error::jetstream::ErrorCode;
+use jetstream::{ClusterVersion, Request, Token};
+
+use super::leadership::Leadership;
+use super::local::Local;
+use super::replica_reads::{is_reading_follower, reachable_leader};
+use super::stage::Stage;
+use crate::base::message::Inbound;
+use crate::machines::shard::context::Context;
+use crate::runtime::input::{ClientInput, Respond};
+use backlog::Backlog;
+pub(super) use backpressure::refuse_publish;
+use handover::{Courier, Handover};
+use interest::Interest;
+pub(super) use interest::Subscriber;
+use read_barriers::ReadBarriers;
+use requests::Requests;
+pub(in crate::machines::shard) use requests::{EARLY_MAX, NO_REPLY};
+
+/// After withdrawing its interest, a leader serves this much longer: messages may be on their way from other servers.
+const DRAIN_MIN: Duration = Duration::from_millis(20);
+/// It hands over after this time even with work in flight.
+const DRAIN_MAX: Duration = Duration::from_millis(500);
+
+#[derive(Default)]
+pub(in crate::machines::shard) struct Clients {
+    interest: Interest,
+    requests: Requests,
+    /// These two are empty unless the stream leads.
+    backlog: Backlog,
+    barriers: ReadBarriers,
+    handover: Handover,
+}
+
+impl Clients {
+    /// Passes a request to a serving stream, keeps it for a starting one, or refuses it.
+    pub(super) fn request(
+        &mut self,
+        local: &mut Local,
+        cx: &mut Context,
+        request: Box<Request>,
+        respond: Respond,
+    ) {
+        if local.is_serving() {
+            let token = self.requests.register(respond);
+            return local.drive(cx, |stream, outside, effects| {
+                stream.handle_request(outside, effects, token, *request)
+            });
+        }
+        let error = match local.stage() {
+            Stage::Starting if self.requests.has_room_for_early() => {
+                return self.requests.push_early(ClientInput::Request(request, respond));
+            }
+            _ if !local.account.is_enabled() => ErrorCode::NOT_ENABLED_FOR_ACCOUNT,
+            _ => ErrorCode::CLUSTER_NOT_LEADER,
+        };
+        respond(&mut *cx.outgoing, Err(error.into()));
+    }
+
+    /// Returns the get unless it waits for the stream to start.
+    pub(super) fn hold_early_get(&mut self, local: &Local, get: Inbound) -> Option<Inbound> {
+        if local.stage() != Stage::Starting
+            || local.failure().is_some()
+            || !self.requests.has_room_for_early()
+        {
+            return Some(get);
+        }
+        self.requests.push_early(ClientInput::DirectGet(get));
+        None
+    }
+
+    pub(super) fn take_early(&mut self) -> Vec<ClientInput> {
+        self.requests.take_early()
+    }
+
+    /// Answers the requests that waited for a stream that will not serve.
+    pub(crate) fn refuse_early(&mut self, local: &Local, cx: &mut Context, error: &ApiError) {
+        for input in self.requests.take_early() {
+            if let ClientInput::Request(request, respond) = input
+                && let Some(respond) =
+                    cx.reopens.divert_purge(&mut *cx.outgoing, local.group, &request, respond)
+            {
+                respond(&mut *cx.outgoing, Err(error.clone()));
+            }
+        }
+    }
+
+    pub(super) fn register(&mut self, respond: Respond) -> Token {
+        self.requests.register(respond)
+    }
+
+    pub(super) fn take_responder(&mut self, token: Token) -> Option<Respond> {
+        self.requests.take_responder(token)
+    }
+
+    /// Answers the requests that the stream has taken with an error.
+    pub(super) fn refuse_taken(&mut self, cx: &mut Context, error: &ApiError) {
+        self.requests.refuse_taken(&mut *cx.outgoing, error);
+    }
+
+    pub(super) fn unsubscribe(&mut self, local: &Local, cx: &mut Context) {
+        self.interest.clear(&mut *cx.outgoing, &local.account.name);
+    }
+
+    pub(crate) fn subscriber<'a>(
+        &'a mut self,
+        local: &'a Local,
+        leadership: &Leadership,
+        cx: &Context,
+    ) -> Subscriber<'a> {
+        let (is_following, has_replica_reads) =
+            (local.stage() == Stage::Following, is_reading_follower(local));
+        Subscriber {
+            is_serving: local.is_serving(),
+            is_draining: matches!(local.stage(), Stage::Draining { .. }),
+            is_relaying: self.takes_input_for_successor(local, cx),
+            is_standby: is_following
+                && !has_replica_reads
+                && leadership.watch().is_standby_at(local.applied.index),
+            is_reading: is_following && has_replica_reads && reachable_leader(local, cx).is_some(),
+            interest: &mut self.interest,
+            group: local.group,
+            account: &local.account,
+            entry: &local.entry,
+            stream: &local.stream,
+        }
+    }
+
+    pub(crate) fn courier<'a>(&'a mut self, local: &'a Local) -> Courier<'a> {
+        Courier {
+            handover: &mut self.handover,
+            group: local.group,
+            account: &local.account.name,
+            own: local.descriptor.replica,
+        }
+    }
+
+    /// Whether it takes pulls and acks although it is handing over. A successor of an older version would not
+    /// share their queue group.
+    fn takes_input_for_successor(&self, local: &Local, cx: &Context) -> bool {
+        let is_draining = matches!(local.stage(), Stage::Draining { .. }) && local.stream.is_leading();
+        (is_draining || self.handover.is_exporting()) && cx.shared.cluster_version() >= ClusterVersion::V3
+    }
+
+    /// Tells the shard whether to call `Replica::advance_handover`.
+    pub(crate) fn update_transferring(&self, local: &Local, cx: &mut Context) {
+        if matches!(local.stage(), Stage::Draining { .. } | Stage::Transferring) || self.handover.is_pending()
+        {
+            cx.agenda.transferring.insert(local.group);
+        } else {
+            cx.agenda.transferring.remove(&local.group);
+        }
+    }
+
+    pub(super) fn handover(&self) -> &Handover {
+        &self.handover
+    }
+
+    /// Winds down a leader that began to drain at `since`. Returns true when it is time to hand over.
+    pub(super) fn drain(&mut self, local: &Local, cx: &mut Context, since: Duration) -> bool {
+        if cx.now.monotonic >= since + DRAIN_MIN {
+            self.interest.late_publishes.clear(&mut *cx.outgoing, &local.account.name);
+        }
+        let is_busy = local.stream.has_in_flight()
+            || !self.barriers.is_empty()
+            || self.has_backlog()
+            || local.is_touched();
+        cx.now.monotonic >= since + if is_busy { DRAIN_MAX } else { DRAIN_MIN }
+    }
+
+    pub(super) fn leave_shard(&self, local: &Local, cx: &mut Context) {
+        cx.admission.waiting.retain(|group| *group != local.group);
+        cx.admission.backlog_bytes -= self.backlog.bytes();
+    }
+
+    pub(super) fn join_shard(&self, local: &Local, cx: &mut Context) {
+        cx.admission.waiting.extend(self.has_backlog().then_some(local.group));
+        cx.admission.backlog_bytes += self.backlog.bytes();
+    }
+}

@@ -1,0 +1,166 @@
+//! A replica's Raft log: entries are written to the WAL or kept in memory, and released after a checkpoint.
+
+mod checkpointer;
+mod retained_log;
+
+use std::ops::Range;
+use std::sync::atomic::Ordering::Relaxed;
+
+use multiraft::{Entry, Ticket};
+use store::disk::Failure;
+
+use super::local::{Local, Replication};
+use super::stage::Stage;
+use crate::base::settings::SyncPolicy;
+use crate::base::wal_batch::{Payloads, Record};
+use crate::machines::shard::context::Context;
+use crate::storage::raft_log::{Persist, is_command};
+pub(super) use checkpointer::Checkpointer;
+use retained_log::RetainedLog;
+
+/// A new stream's log begins with Raft's empty entry and the configuration.
+const INITIAL_ENTRIES: u64 = 2;
+/// A follower logs entries of this total size even on a full volume. They may be a purge or a membership change.
+const SMALL_APPEND_BYTES: usize = 512;
+
+#[derive(Default)]
+pub(in crate::machines::shard) struct Log {
+    /// Empty unless it leads a replicated memory stream.
+    retained: RetainedLog,
+    /// A leader's part of the shard's uncommitted bytes.
+    uncommitted_bytes: u64,
+}
+
+impl Log {
+    pub(crate) fn uncommitted_bytes(&self) -> u64 {
+        self.uncommitted_bytes
+    }
+
+    pub(super) fn retains_entries(&self) -> bool {
+        !self.retained.is_empty()
+    }
+
+    pub(crate) fn count_uncommitted(&mut self, local: &Local, cx: &mut Context) {
+        let counts = local.stage().is_leader() && local.is_replicated() && !cx.blocked.contains(&local.group);
+        let bytes = cx.raft.status(local.group).filter(|_| counts).map_or(0, |status| status.inflight_bytes);
+        cx.admission.uncommitted_bytes += bytes;
+        cx.admission.uncommitted_bytes -= std::mem::replace(&mut self.uncommitted_bytes, bytes);
+    }
+
+    pub(crate) fn persist(
+        &mut self,
+        local: &mut Local,
+        checkpoints: &mut Checkpointer,
+        cx: &mut Context,
+        ticket: Ticket,
+        persist: Persist,
+    ) -> Result<(), Failure> {
+        if !local.is_durable() {
+            if let Some(membership) = persist.membership {
+                local.descriptor.membership = membership;
+            }
+            if local.is_replicated() && local.stage().is_leader() {
+                self.retained.append(persist.entries, &mut cx.retained_bytes);
+            }
+            cx.raft.persisted(local.group, ticket);
+            return Ok(());
+        }
+        if cx.wal.failure().is_some() {
+            return Ok(());
+        }
+        let bytes = persist.entries.iter().map(|entry| entry.payload.len()).sum();
+        // A leader refuses messages in time, but a follower cannot. A full WAL would stop all streams for good,
+        // because deleting messages takes a write too.
+        if bytes > SMALL_APPEND_BYTES && local.stage() == Stage::Following && !cx.has_room_for(bytes) {
+            let reason = "the volume has no room for the leader's entries".into();
+            return Err(Failure { reason, is_full: true, is_shortage: true, is_io: false });
+        }
+        let has_peers = local.is_replicated() || !local.asset.assignment.is_sole();
+        if local.replication == Replication::New
+            && (has_peers || persist.entries.iter().any(|entry| entry.index > INITIAL_ENTRIES))
+        {
+            local.replication = Replication::Alone;
+        }
+        if let Some(position) = persist.reset {
+            checkpoints.set_released(position.index);
+        }
+        checkpoints.add_dirty(bytes);
+        let (wal, checkpoint) = (&mut cx.wal, local.stream.newest_checkpoint());
+        let before = wal.batch.records.len();
+        persist.write(&mut wal.batch, local.group, &mut local.descriptor, checkpoint);
+        if local.replication == Replication::New {
+            wal.lazy += wal.batch.records.len() - before;
+            cx.raft.persisted(local.group, ticket);
+        } else {
+            wal.batch.receipt.tickets.push((local.group, ticket));
+            // A stream that has lost all its peers still promises what its configuration says.
+            let must_sync = has_peers || local.asset.config.num_replicas > 1;
+            wal.batch.must_sync |= must_sync;
+            wal.is_awaited |= must_sync || !local.stream.is_leading();
+            if must_sync || cx.shared.config.sync == SyncPolicy::BeforeAck {
+                write_ahead(local, cx, before);
+            }
+        }
+        if checkpoints.dirty_bytes() > cx.shared.config.checkpoint_bytes {
+            checkpoints.begin(local, cx)?;
+        }
+        Ok(())
+    }
+
+    /// Drops the entries of a memory stream's log that no follower needs, or that exceed the shard's limit.
+    pub(crate) fn trim_retained(&mut self, local: &Local, cx: &mut Context) {
+        if self.retains_entries() {
+            let (floor, bytes_max) =
+                (cx.retention_floor(local.group), cx.shared.config.inflight_bytes_max / 2);
+            self.retained.trim(floor, &mut cx.retained_bytes, bytes_max as usize);
+        }
+    }
+
+    /// Reads entries for a follower that is behind Raft's cache. Returns `None` if the WAL answers later.
+    pub(crate) fn read_entries(
+        &self,
+        local: &Local,
+        cx: &mut Context,
+        range: Range<u64>,
+        bytes_max: usize,
+    ) -> Option<Vec<Entry>> {
+        if !local.is_durable() {
+            return Some(self.retained.read(range, bytes_max));
+        }
+        cx.wal.is_awaited = true;
+        cx.wal.push(local.group, Record::Read(range, bytes_max));
+        None
+    }
+
+    pub(super) fn end_leadership(&mut self, cx: &mut Context) {
+        std::mem::take(&mut self.retained).discard(&mut cx.retained_bytes);
+        cx.admission.uncommitted_bytes -= std::mem::take(&mut self.uncommitted_bytes);
+    }
+
+    pub(super) fn leave_shard(&self, cx: &mut Context) {
+        cx.admission.uncommitted_bytes -= self.uncommitted_bytes;
+        cx.retained_bytes -= self.retained.bytes();
+    }
+
+    pub(super) fn join_shard(&self, cx: &mut Context) {
+        cx.admission.uncommitted_bytes += self.uncommitted_bytes;
+        cx.retained_bytes += self.retained.bytes();
+    }
+}
+
+/// Offers the entries among the WAL batch's records from `first` on to the store, which may write their large
+/// messages now. It does not on a nearly full volume, where an uncommitted entry should take space only in the WAL.
+fn write_ahead(local: &mut Local, cx: &mut Context, first: usize) {
+    if !local.is_readable() || local.failure().is_some() || cx.shared.usage.is_disk_low.load(Relaxed) {
+        return;
+    }
+    for (_, record) in &mut cx.wal.batch.records[first..] {
+        if let Record::Entry(entry) = record
+            && is_command(entry)
+            && let Some(payloads) = Payloads::new(local.stream.write_ahead(entry.index, &entry.payload))
+        {
+            cx.wal.batch.bytes_written_ahead += payloads.bytes;
+            *record = Record::WrittenAhead(std::mem::take(entry), payloads);
+        }
+    }
+}
