@@ -5,6 +5,7 @@ mod damage;
 mod disks;
 mod divergence;
 mod large_messages;
+mod leaders;
 mod quarantine;
 mod reads;
 mod spreading;
