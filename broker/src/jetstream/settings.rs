@@ -2,7 +2,6 @@
 
 use std::sync::Arc;
 
-use api::jetstream::feature::Features;
 use config::options::Options;
 use engine::{AccountSettings, Engine, RebalanceSettings, Settings};
 use jetstream::limits::{BatchLimits, ServerLimits};
@@ -41,6 +40,7 @@ pub(super) fn from_options(bus: &Bus, options: &Options, capacity: Capacity, bac
         catchup_bytes_max: capacity.catchup_bytes(jetstream),
         cluster_id: jetstream.cluster_id,
         election_timeout: jetstream.election_timeout.unwrap_or(engine::ELECTION_TIMEOUT_DEFAULT),
+        finalize_upgrade_after: options.finalize_upgrade_after,
         rebalance: jetstream.rebalance.map(|own| RebalanceSettings {
             is_paused: own.is_paused,
             interval: own.interval,
@@ -102,7 +102,6 @@ fn of_server(options: &Options, capacity: Capacity) -> ServerLimits {
             timeout: batch.timeout.unwrap_or(default.timeout),
             ..default
         },
-        features: Features::OWN,
         clustered: false,
     }
 }

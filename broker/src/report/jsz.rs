@@ -43,6 +43,7 @@ pub fn jsz(reporter: &Reporter, options: &JszOptions) -> Result<Jsz, PageError> 
     page.config = config(engine, &reporter.bus.options());
     page.limits = Some(limits(&reporter.bus.options()));
     page.working_memory = Some(engine.working_memory());
+    page.upgrade = Some(engine.cluster().upgrade.clone());
     page.backup = engine.backup_status();
     (page.volume_low, page.volume_full) = (engine.is_volume_low(), engine.is_volume_full());
     page.faults = options.faults.then(|| faults(engine));
@@ -83,6 +84,7 @@ fn faults(engine: &Engine) -> ServerFaults {
             .collect(),
         clock_skew_millis: (engine.cluster().clock_skew_seconds * 1e3) as i64,
         slow_disk: engine.is_disk_slow(),
+        duplicate_servers: Vec::new(),
     }
 }
 

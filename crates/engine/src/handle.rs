@@ -65,6 +65,7 @@ impl Engine {
         for copy in set_aside::list(&shared.storage)? {
             shared.kept_copies.add(&shared.usage, copy);
         }
+        shared.active_version.set(recovered.catalogue.cluster_version());
         let accounts = Accounts::default();
         accounts.configure(&shared);
         let (for_meta, for_api) = (Arc::clone(&shared), Arc::clone(&shared));
@@ -109,6 +110,7 @@ impl Engine {
         self.shared.memory.resize(settings.working_memory);
         self.shared.settings.store(Arc::new(settings));
         self.accounts.lock().configure(&self.shared);
+        self.shared.meta.push(MetaInput::SettingsChanged);
         self.shared.backups.push(BackupInput::Wake);
         self.serve();
     }

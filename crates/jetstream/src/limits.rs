@@ -8,7 +8,6 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering::Relaxed};
 use std::time::Duration;
 
-use api::jetstream::feature::Features;
 use api::jetstream::stream::Storage;
 
 use crate::version::ActiveVersion;
@@ -80,8 +79,6 @@ pub struct ServerLimits {
     pub payload_max: usize,
     /// Limits of batch publishing.
     pub batch: BatchLimits,
-    /// Myelin's extensions that every server which may host a replica supports.
-    pub features: Features,
     /// The server is part of a JetStream cluster, so consumers may have several replicas.
     pub clustered: bool,
     /// If set, ack and flow control subjects have the long form, with this domain token and an account hash.
@@ -106,7 +103,6 @@ impl Default for ServerLimits {
             is_shared: false,
             payload_max: 1 << 20,
             batch: BatchLimits::default(),
-            features: Features::OWN,
             clustered: false,
             ack_domain: None,
         }

@@ -20,7 +20,7 @@ pub trait Outside {
     }
     /// Whether every server that may hold a replica understands the commands of this release.
     fn are_peers_current(&self) -> bool {
-        true
+        self.cluster_version() >= ClusterVersion::V3
     }
     /// The active cluster version. A leader proposes no command of a later one.
     fn cluster_version(&self) -> ClusterVersion {

@@ -8,6 +8,9 @@ use std::sync::atomic::{AtomicU8, Ordering::SeqCst};
 
 use api::ApiError;
 use api::error::jetstream::ErrorCode;
+use api::jetstream::consumer::ConsumerConfig;
+use api::jetstream::staging;
+use api::jetstream::stream::{DIRECT_GETS, StreamConfig};
 use serde::{Deserialize, Serialize};
 
 /// The number of a set of commands, options and file formats.
@@ -25,6 +28,25 @@ impl ClusterVersion {
     pub const V4: Self = Self(4);
     /// The highest version that this release supports.
     pub const LATEST: Self = Self::V4;
+
+    /// Refuses the consumer options that a server of this version would drop or ignore.
+    pub(crate) fn check_consumer(self, config: &ConsumerConfig) -> Result<(), ApiError> {
+        if !config.ordering_key.is_empty() {
+            self.require(Self::V3, "ordering_key")?;
+        }
+        config.metadata_option().map_or(Ok(()), |key| self.require(Self::V3, key))
+    }
+
+    /// Refuses the stream options that a server of this version would drop or ignore.
+    pub fn check_stream(self, config: &StreamConfig) -> Result<(), ApiError> {
+        if staging::is_staged(config) {
+            self.require(Self::V2, "migration")?;
+        }
+        if config.has_replica_reads() {
+            self.require(Self::V3, DIRECT_GETS)?;
+        }
+        Ok(())
+    }
 
     /// Refuses a feature that needs a later version than this one.
     pub fn require(self, needed: Self, feature: &str) -> Result<(), ApiError> {

@@ -1,4 +1,4 @@
-//! Replication metrics. Only servers in a JetStream cluster export them.
+//! Replication metrics. A standalone server exports only the cluster version.
 
 use std::sync::atomic::Ordering::Relaxed;
 
@@ -9,10 +9,20 @@ use super::Exposition;
 use crate::report::cluster;
 
 pub(super) fn show(text: &mut Exposition, engine: &Engine) {
+    let view = engine.cluster();
+    text.gauge(
+        "myelin_jetstream_cluster_version",
+        "The active cluster version",
+        f64::from(view.upgrade.cluster_version),
+    );
+    text.gauge(
+        "myelin_jetstream_cluster_version_supported",
+        "The highest cluster version of this release; above the active one until the upgrade is finalized",
+        f64::from(view.upgrade.supported_version),
+    );
     if !engine.config().clustered {
         return;
     }
-    let view = engine.cluster();
     text.gauge(
         "myelin_jetstream_clock_skew_seconds",
         "How far the system clock is ahead of the time that the cluster agrees on",

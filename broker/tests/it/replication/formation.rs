@@ -76,7 +76,7 @@ async fn a_replaced_store_is_taken_back() {
     listener.subscribe("$JS.EVENT.ADVISORY.STREAM.DAMAGED.S", "1").await;
     cluster[at].restart().await;
     let advisory = listener.message().await.payload;
-    assert!(advisory.contains("messages stored since then are lost"), "{advisory}");
+    assert!(advisory.contains("it lacks the messages stored since then"), "{advisory}");
     cluster.await_healthy().await;
     recovers("the stream has its message again", async || {
         let info = cluster.try_api(at, "STREAM.INFO.S", &Value::Null).await?;

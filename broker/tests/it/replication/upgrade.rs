@@ -1,4 +1,4 @@
-//! A cluster of the last release is upgraded one server at a time, under load.
+//! A cluster of the last release is upgraded, rolled back, upgraded again and finalized, under load.
 //!
 //! `MYELIN_PREVIOUS` names the release's program, which `testing/tools/previous.sh` builds.
 
@@ -9,9 +9,9 @@ use std::time::{Duration, Instant};
 
 use serde_json::{Value, json};
 use testkit::jetstream::JetStream;
-use testkit::jetstream_cluster::{JetStreamCluster, recovers};
+use testkit::jetstream_cluster::{ACCOUNTS, JetStreamCluster, recovers};
 use testkit::workload::{STREAMS, Workload};
-use testkit::{Target, Wire};
+use testkit::{Builder, Target, Wire};
 use tokio::task::JoinHandle;
 use tokio::time::{MissedTickBehavior, interval, timeout};
 
@@ -34,7 +34,42 @@ async fn long_memory_streams_stay_whole_and_available() {
     upgrade_in_turn("memory").await;
 }
 
-/// The checkpoint of a source whose origin was recreated has entries that the last release does not know.
+#[tokio::test]
+#[ignore = "long"]
+async fn long_the_last_release_is_refused_by_a_finalized_store_and_cluster() {
+    let Some(previous) = Target::previous_release() else { return };
+    let current = Target::myelin(env!("CARGO_BIN_EXE_myelin"));
+    let mut cluster = JetStreamCluster::start(&current, 3).await;
+    cluster.api(0, "STREAM.CREATE.S", &json!({"name": "S", "num_replicas": 3})).await;
+    JetStream::connect(&cluster[0]).await.publish("S", "kept").await;
+    let same_store = format!("jetstream {{ store_dir: {:?} }}\n{ACCOUNTS}", cluster.store_dir(2));
+    // The finalization is first only in the WAL, and then in the catalogue file.
+    for is_crash in [true, false] {
+        if is_crash {
+            cluster[2].kill().await;
+        } else {
+            cluster[2].stop().await;
+        }
+        let refused = Builder::new(&previous).config(cluster.config(2, &same_store)).run().await;
+        assert_eq!(refused.code, Some(1));
+        assert!(refused.stderr.contains("so upgrade it"), "{}", refused.stderr);
+        cluster[2].restart().await;
+        cluster.await_healthy().await;
+    }
+
+    cluster[2].stop().await;
+    std::fs::remove_dir_all(cluster.store_dir(2)).unwrap();
+    cluster[2].restart_as(&previous).await;
+    let refusal = "supports cluster version 3, but 4 is active; upgrade that server";
+    cluster[2].await_log(refusal).await;
+    assert_eq!(cluster[2].get("/healthz").await.status, 503);
+    let leader = cluster.meta_leader(0).await;
+    assert!(cluster[leader].get("/healthz?details=true").await.body.contains(refusal));
+    cluster.upgrade([2], &current).await;
+    cluster.assert_same_digest("S", &cluster.await_replicas(0, "S").await).await;
+}
+
+/// The checkpoint of a source whose origin was recreated has entries for both origins.
 #[tokio::test]
 #[ignore = "long"]
 async fn long_an_old_server_continues_a_source_from_the_snapshot_of_a_new_one() {
@@ -81,15 +116,22 @@ async fn upgrade_in_turn(storage: &'static str) {
     }
     let mut streams = Vec::from_iter(STREAMS.map(str::to_owned));
     streams.extend(BUCKETS.map(|bucket| format!("KV_{bucket}")));
-    for at in 0..3 {
+    let current = Target::myelin(env!("CARGO_BIN_EXE_myelin"));
+    for (step, target) in [[&current; 3], [&previous; 3], [&current; 3]].concat().into_iter().enumerate() {
+        let at = step % 3;
         // The server leads everything when it stops, and has something to catch up on when it returns.
         lead_all(&cluster, &streams, at).await;
-        assert!(cluster[at].stop().await.success(), "n{at} stops cleanly");
+        if step == 4 {
+            // The last release has to replay the WAL of this one.
+            cluster[at].kill().await;
+        } else {
+            assert!(cluster[at].stop().await.success(), "n{at} stops cleanly");
+        }
         load.await_progress().await;
         load.fill(&cluster[(at + 1) % 3], 1, true).await;
-        cluster[at].restart_as(&Target::myelin(env!("CARGO_BIN_EXE_myelin"))).await;
+        cluster[at].restart_as(target).await;
         cluster.await_healthy().await;
-        let name = format!("AFTER{at}");
+        let name = format!("AFTER{step}");
         let config = json!({"name": name, "storage": storage, "num_replicas": 3});
         cluster.api(at, &format!("STREAM.CREATE.{name}"), &config).await;
         streams.push(name);
@@ -99,6 +141,8 @@ async fn upgrade_in_turn(storage: &'static str) {
             load.await_progress().await;
         }
     }
+    finalize(&cluster).await;
+    load.await_progress().await;
     let mut histories = Vec::new();
     for writer in writers {
         histories.push(writer.stop().await);
@@ -106,6 +150,14 @@ async fn upgrade_in_turn(storage: &'static str) {
     load.verify(&cluster).await;
     for (bucket, history) in BUCKETS.iter().zip(&histories) {
         history.verify(&cluster, bucket).await;
+    }
+}
+
+async fn finalize(cluster: &JetStreamCluster) {
+    assert_eq!(cluster[0].get_json("/jsz").await["upgrade"]["state"], "pending");
+    cluster.try_system_api(0, "META.UPGRADE.FINALIZE", &Value::Null).await.unwrap();
+    for server in cluster.servers() {
+        server.await_json("/jsz", "it is finalized", |jsz| jsz["upgrade"]["state"] == "finalized").await;
     }
 }
 

@@ -3,7 +3,6 @@
 use std::collections::BTreeMap;
 
 use super::account::Limits;
-use super::feature::Features;
 use super::stream::{Storage, StreamConfig};
 use super::subjects;
 use crate::ApiError;
@@ -31,8 +30,6 @@ pub struct ServerLimits {
     pub reserved_storage: i64,
     /// Whether streams may have more than one replica.
     pub clustered: bool,
-    /// Options beyond the reference that all servers know which may hold a replica.
-    pub features: Features,
 }
 
 impl Default for ServerLimits {
@@ -47,7 +44,6 @@ impl Default for ServerLimits {
             reserved_memory: 0,
             reserved_storage: 0,
             clustered: false,
-            features: Features::OWN,
         }
     }
 }

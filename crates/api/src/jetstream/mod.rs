@@ -9,7 +9,6 @@ pub mod backup;
 pub mod cluster;
 pub mod consumer;
 pub mod decode;
-pub mod feature;
 pub mod limits;
 pub mod metadata;
 pub mod name;

@@ -142,6 +142,8 @@ success! {
     MetaServerRemove = "meta_server_remove_response",
     /// A server is being emptied.
     MetaServerEvacuate = "meta_server_evacuate_response",
+    /// The upgrade is finalized. Myelin only.
+    MetaUpgradeFinalize = "meta_upgrade_finalize_response",
 }
 
 body! {

@@ -6,6 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use super::page::Page;
 use super::rebalance::RebalanceInfo;
+use super::upgrade::UpgradeInfo;
 use crate::duration::{Nanos, nanos};
 use crate::jetstream::account::ApiStats;
 use crate::jetstream::cluster::{ClusterInfo, PeerInfo};
@@ -62,6 +63,9 @@ pub struct Jsz {
     /// This server's part of the continuous backup, if one is configured. Myelin only.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub backup: Option<crate::jetstream::backup::ServerStatus>,
+    /// The cluster version. Myelin only.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub upgrade: Option<UpgradeInfo>,
     /// The store's file system is nearly full, whatever `max_storage` allows. Myelin only.
     #[serde(skip_serializing_if = "is_zero")]
     pub volume_low: bool,
@@ -83,6 +87,9 @@ pub struct ServerFaults {
     pub clock_skew_millis: i64,
     /// More than five WAL syncs of the last ten minutes took over a second.
     pub slow_disk: bool,
+    /// Descriptions of processes that use the name of another server.
+    #[serde(skip_serializing_if = "is_zero")]
+    pub duplicate_servers: Vec<String>,
 }
 
 /// Memory for caches and for what waits for clients, in bytes.

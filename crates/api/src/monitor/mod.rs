@@ -17,6 +17,7 @@ pub mod raftz;
 mod rebalance;
 mod runtime;
 pub mod subsz;
+mod upgrade;
 pub mod varz;
 
 pub use account::{
@@ -41,4 +42,5 @@ pub use raftz::{Raftz, RaftzGroup, RaftzOptions, RaftzPeer};
 pub use rebalance::{RebalanceInfo, RebalanceMove, RebalanceState};
 pub use runtime::{Expvarz, Ipqueuesz, IpqueueszOptions, Profilez, QueueStatus};
 pub use subsz::{SublistStats, Subsz, SubszOptions};
+pub use upgrade::{UpgradeInfo, UpgradeState};
 pub use varz::{ClusterVarz, DiskIoWaitStats, Empty, KindCounts, MqttVarz, ProxiesVarz, Varz, WebSocketVarz};

@@ -9,9 +9,11 @@ use super::{
     tls, trust, websocket,
 };
 use crate::diagnostic::Position;
-use crate::duration::format_duration;
+use crate::duration::{format_duration, parse_long_duration};
 use crate::lang::{Kind, Map, Source};
-use crate::options::{HOST_DEFAULT, Limits, LogFormat, Options, PORT_DEFAULT, Port, SyslogAddress};
+use crate::options::{
+    FINALIZE_UPGRADE_AFTER, HOST_DEFAULT, Limits, LogFormat, Options, PORT_DEFAULT, Port, SyslogAddress,
+};
 use crate::schema::Section;
 
 /// Shortest `lame_duck_duration`.
@@ -83,7 +85,7 @@ fn identity(field: &Field<'_>, options: &mut Options, report: &mut Report) -> bo
             let tags = field.strings(report).unwrap_or_default();
             options.server_tags = tags.into_iter().map(|(tag, _)| tag.into()).collect();
         }
-        "server_metadata" => set(&mut options.server_metadata, field.string_map(report)),
+        "server_metadata" => server_metadata(field, options, report),
         "prof_port" | "prof_block_rate" | "disable_sublist_cache" => field.ignore(report),
         "feature_flags" | "syslog" | "remote_syslog" if super::is_switched_off(field.value) => {}
         "feature_flags" => feature_flags(field, options, report),
@@ -93,6 +95,18 @@ fn identity(field: &Field<'_>, options: &mut Options, report: &mut Report) -> bo
         _ => return false,
     }
     true
+}
+
+fn server_metadata(field: &Field<'_>, options: &mut Options, report: &mut Report) {
+    set(&mut options.server_metadata, field.string_map(report));
+    let Some(text) = options.server_metadata.get(FINALIZE_UPGRADE_AFTER) else { return };
+    match (text != "never").then(|| parse_long_duration(text)).transpose() {
+        Ok(time) => options.finalize_upgrade_after = time,
+        Err(problem) => {
+            let message = format!("invalid {FINALIZE_UPGRADE_AFTER}: {problem}; use one, or \"never\"");
+            report.error(&field.value.position, message);
+        }
+    }
 }
 
 fn feature_flags(field: &Field<'_>, options: &mut Options, report: &mut Report) {

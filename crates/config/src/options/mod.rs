@@ -59,6 +59,11 @@ pub use trust::{CacheResolver, FullResolver, RESOLVER_TIMEOUT_DEFAULT, Resolver,
 pub(crate) use trust::{RESOLVER_CACHE_LIMIT_DEFAULT, RESOLVER_INTERVAL_DEFAULT};
 pub use websocket::{CookieNames, Origin, WebSocket};
 
+/// The key in `server_metadata` that times the finalization of an upgrade. As an option of its own, it would keep the
+/// previous release from starting after a rollback.
+pub const FINALIZE_UPGRADE_AFTER: &str = "myelin.dev/finalize-upgrade-after";
+const FINALIZE_UPGRADE_AFTER_DEFAULT: Duration = Duration::from_secs(24 * 3600);
+
 /// Name of the account of connections that belong to no configured account.
 pub const GLOBAL_ACCOUNT: &str = "$G";
 /// Name of the system account unless the configuration names another.
@@ -77,6 +82,8 @@ pub struct Options {
     pub server_tags: Vec<String>,
     /// `server_metadata`.
     pub server_metadata: BTreeMap<String, String>,
+    /// Its entry [`FINALIZE_UPGRADE_AFTER`]; `None` for `never`.
+    pub finalize_upgrade_after: Option<Duration>,
     /// The client listener.
     pub listen: Listen,
     /// `tls` of the client listener (and of https monitoring).
@@ -145,6 +152,7 @@ impl Default for Options {
             server_name: None,
             server_tags: Vec::new(),
             server_metadata: BTreeMap::new(),
+            finalize_upgrade_after: Some(FINALIZE_UPGRADE_AFTER_DEFAULT),
             listen: Listen::default(),
             tls: None,
             ocsp: Ocsp::default(),

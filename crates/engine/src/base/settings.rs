@@ -138,6 +138,8 @@ pub struct Settings {
     pub cluster_id: Option<u64>,
     /// The shortest election timeout. The other timeouts between servers grow with it.
     pub election_timeout: Duration,
+    /// How long this server runs before it agrees to finalize an upgrade. With `None`, only a request finalizes.
+    pub finalize_upgrade_after: Option<Duration>,
     /// Automatic rebalancing, if it is enabled.
     pub rebalance: Option<RebalanceSettings>,
     /// Continuous backup, if it is enabled. Another pointer interrupts all uploads and restores, so a reload keeps this
@@ -160,6 +162,7 @@ impl Default for Settings {
             catchup_bytes_max: 64 << 20,
             cluster_id: None,
             election_timeout: ELECTION_TIMEOUT_DEFAULT,
+            finalize_upgrade_after: None,
             rebalance: None,
             backup: None,
         }

@@ -1,6 +1,7 @@
 //! Catalogue commands and snapshots as JSON. Both are rare, and a person may need to read them.
 //!
-//! Version 1 has no servers and no assignments: its streams belong to the standalone server.
+//! Version 1 has no servers and no assignments: its streams belong to the standalone server. A finalization, and
+//! every snapshot after it, carries the cluster version instead, so that an older release refuses the store.
 
 use std::collections::BTreeSet;
 use std::ops::Range;
@@ -8,6 +9,7 @@ use std::sync::{Arc, LazyLock};
 
 use api::jetstream::stream::StreamConfig;
 use bytes::Bytes;
+use jetstream::ClusterVersion;
 use multiraft::{GroupId, NodeId};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
@@ -17,6 +19,7 @@ use super::lineage::Lineage;
 use super::servers::{Amnesia, Profile, Ranking, Servers};
 
 const VERSION: u32 = 2;
+const VERSION_MAX: u32 = ClusterVersion::LATEST.0 as u32;
 
 /// A stream as the catalogue records it.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -93,16 +96,18 @@ pub(crate) enum Command {
     ReadmitServer {
         node: NodeId,
     },
-    /// Records an evacuation. Proposed only if all servers support protocol version 3.
+    /// Records an evacuation. Needs cluster version 3.
     MarkEvacuated {
         node: NodeId,
     },
-    /// Makes a server one of the meta voters. Proposed only if all servers support super-clusters.
+    /// Makes a server one of the meta voters. Needs cluster version 2.
     PromoteServer {
         node: NodeId,
     },
-    /// Changes the meta voters. Proposed only if all servers support protocol version 3.
+    /// Changes the meta voters. Needs cluster version 3.
     RankServers(Ranking),
+    /// Activates a cluster version for good.
+    Finalize(ClusterVersion),
     /// Gives a server a new id in the meta group.
     ReplaceMetaReplica {
         node: NodeId,
@@ -137,7 +142,7 @@ pub(super) struct Snapshot {
 pub(crate) enum DecodeError {
     #[error("damaged catalogue record: {0}")]
     Syntax(#[from] serde_json::Error),
-    #[error("catalogue record of version {0}; this server reads versions up to {VERSION}, so upgrade it")]
+    #[error("catalogue record of version {0}; this server reads versions up to {VERSION_MAX}, so upgrade it")]
     Version(u32),
 }
 
@@ -148,8 +153,9 @@ struct Envelope<T> {
     content: T,
 }
 
-pub(super) fn encode<T: Serialize>(content: T) -> Bytes {
-    let bytes = serde_json::to_vec(&Envelope { version: VERSION, content });
+pub(super) fn encode<T: Serialize>(content: T, finalized: Option<ClusterVersion>) -> Bytes {
+    let version = finalized.map_or(VERSION, |version| version.0.into());
+    let bytes = serde_json::to_vec(&Envelope { version, content });
     let Ok(bytes) = bytes else { unreachable!("plain data has a JSON form") };
     bytes.into()
 }
@@ -160,7 +166,7 @@ pub(super) fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, DecodeError
         version: u32,
     }
     let Header { version } = serde_json::from_slice(bytes)?;
-    if !(1..=VERSION).contains(&version) {
+    if !(1..=VERSION_MAX).contains(&version) {
         return Err(DecodeError::Version(version));
     }
     Ok(serde_json::from_slice::<Envelope<T>>(bytes)?.content)
@@ -168,7 +174,7 @@ pub(super) fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, DecodeError
 
 impl Command {
     pub(crate) fn encode(&self) -> Bytes {
-        encode(self)
+        encode(self, if let Self::Finalize(version) = self { Some(*version) } else { None })
     }
 
     pub(crate) fn decode(bytes: &[u8]) -> Result<Self, DecodeError> {

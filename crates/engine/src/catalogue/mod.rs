@@ -31,12 +31,6 @@ pub(crate) use servers::{Amnesia, META_VOTERS_MAX, Profile, Ranking, Server, Ser
 
 pub(crate) const META_GROUP: GroupId = GroupId(1);
 const FIRST_STREAM_GROUP: GroupId = GroupId(16);
-/// The protocol version that added [`Command::RankServers`].
-pub(crate) const RANKING_VERSION: u8 = 3;
-/// The protocol version that added [`Amnesia::is_forked`].
-pub(crate) const FORK_VERSION: u8 = 3;
-/// The protocol version that added rebalancing and [`Command::MarkEvacuated`].
-pub(crate) const REBALANCING_VERSION: u8 = 3;
 
 /// What is placed on one server.
 #[derive(Debug, Clone, Copy, Default, PartialEq)]
@@ -86,8 +80,10 @@ impl Catalogue {
         catalogue
     }
 
+    /// The finalized version. Versions up to 3 have no finalization, and are active once all servers support them.
     pub(crate) fn cluster_version(&self) -> ClusterVersion {
-        ClusterVersion::LATEST
+        let supported = self.servers.active().map(|server| server.profile.version());
+        self.servers.finalized.unwrap_or_else(|| supported.fold(ClusterVersion::V3, Ord::min))
     }
 
     pub(crate) fn get(&self, account: &str, name: &str) -> Option<&Arc<Asset>> {
@@ -209,6 +205,10 @@ impl Catalogue {
                 self.servers.version += 1;
                 None
             }
+            Command::Finalize(version) => {
+                self.servers.finalized = self.servers.finalized.max(Some(version));
+                None
+            }
             Command::ReplaceMetaReplica { node } => {
                 self.change_server(node, |server, fresh_id| server.meta_replica = fresh_id);
                 None
@@ -251,7 +251,7 @@ impl Catalogue {
             });
             self.servers.last_node = self.servers.last_node.max(node);
         }
-        if profile.versions.1 < RANKING_VERSION {
+        if profile.version() < ClusterVersion::V3 {
             // That server ignores the ranking, and all have to choose the same voters.
             self.servers.ranking = Ranking::default();
         }
@@ -361,7 +361,7 @@ impl Catalogue {
     }
 
     pub(crate) fn encode(&self, raft: Option<RaftState>) -> Bytes {
-        format::encode(Snapshot {
+        let snapshot = Snapshot {
             applied: self.applied,
             next_group: self.next_group,
             lost: self.lost.clone(),
@@ -369,7 +369,8 @@ impl Catalogue {
             servers: self.servers.clone(),
             raft,
             streams: self.all().cloned().collect(),
-        })
+        };
+        format::encode(snapshot, self.servers.finalized)
     }
 
     pub(crate) fn decode(bytes: &[u8]) -> Result<(Self, Option<RaftState>), DecodeError> {

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use api::jetstream::stream::Storage;
+use jetstream::ClusterVersion;
 use multiraft::{GroupId, NodeId};
 use serde::{Deserialize, Serialize};
 
@@ -37,11 +38,16 @@ pub(crate) struct Profile {
     pub(crate) started: i64,
     /// Changes whenever the server finds that it has lost data.
     pub(crate) incarnation: u64,
-    /// Lowest and highest cluster protocol version that it supports.
+    /// The lowest frame header version and the highest cluster version that it supports.
     pub(crate) versions: (u8, u8),
 }
 
 impl Profile {
+    /// The highest cluster version that it supports.
+    pub(crate) fn version(&self) -> ClusterVersion {
+        ClusterVersion(self.versions.1)
+    }
+
     /// Whether the two are in different clusters, as far as their records show.
     pub(crate) fn is_elsewhere(&self, other: &Self) -> bool {
         let names = [&self.cluster, &other.cluster];
@@ -62,7 +68,7 @@ impl Profile {
 pub(crate) struct Amnesia {
     pub(crate) all: bool,
     pub(crate) groups: BTreeSet<GroupId>,
-    /// Its data belongs to another history than that of its peers. Only if all support protocol version 3.
+    /// Its data belongs to another history than that of its peers. Needs cluster version 3.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(crate) is_forked: bool,
 }
@@ -161,6 +167,9 @@ pub(crate) struct Servers {
     pub(super) promoted: Option<NodeId>,
     #[serde(default, skip_serializing_if = "Ranking::is_empty")]
     pub(crate) ranking: Ranking,
+    /// The cluster version that every server has to support.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) finalized: Option<ClusterVersion>,
 }
 
 impl Servers {

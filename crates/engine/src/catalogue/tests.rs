@@ -201,6 +201,18 @@ fn version_1_is_read_and_unknown_records_are_refused() {
     let old = br#"{"version":1,"create":{"account":"A","group":16,"created":5,"config":{"name":"S"}}}"#;
     let Command::Create(asset) = Command::decode(old).unwrap() else { panic!("not a creation") };
     assert_eq!(asset.assignment.replicas, [ReplicaId::STANDALONE]);
-    assert!(matches!(Command::decode(br#"{"version":3,"new":{}}"#), Err(DecodeError::Version(3))));
+    assert!(matches!(Command::decode(br#"{"version":99,"new":{}}"#), Err(DecodeError::Version(99))));
     assert!(Catalogue::decode(b"{}").is_err() && Command::decode(b"nonsense").is_err());
+}
+
+#[test]
+fn only_finalization_writes_records_that_the_previous_release_refuses() {
+    let (mut catalogue, finalize) = (Catalogue::default(), Command::Finalize(ClusterVersion::V4));
+    assert_eq!(catalogue.cluster_version(), ClusterVersion::V3);
+    assert!(catalogue.encode(None).starts_with(br#"{"version":2,"#));
+    assert_eq!(finalize.encode(), r#"{"version":4,"finalize":4}"#);
+    catalogue.apply(Command::decode(&finalize.encode()).unwrap());
+    let snapshot = catalogue.encode(None);
+    assert!(snapshot.starts_with(br#"{"version":4,"#));
+    assert_eq!(Catalogue::decode(&snapshot).unwrap().0.cluster_version(), ClusterVersion::V4);
 }

@@ -12,7 +12,7 @@ use parking_lot::Mutex;
 
 use crate::directory::Directory;
 use crate::peer::cluster::ClusterView;
-use crate::peer::frame::{ApiCounts, FLOW_CONTROL_VERSION};
+use crate::peer::frame::ApiCounts;
 
 /// Accounts in one report. The others follow with the next tick.
 const REPORT_ACCOUNTS_MAX: usize = 1024;
@@ -42,7 +42,7 @@ impl ApiTotals {
         view: &ClusterView,
         directory: &Directory,
     ) -> Option<(NodeId, Vec<ApiCounts>)> {
-        let is_able = |node: &NodeId| *node != view.node && view.supports(*node, FLOW_CONTROL_VERSION);
+        let is_able = |node: &NodeId| *node != view.node && view.is_online(*node);
         let (leader, term) = view.meta_leader.filter(is_able).zip(view.meta.raft.map(|raft| raft.term))?;
         let mut unreported = self.unreported.lock();
         if unreported.receiver.replace((leader, term)) != Some((leader, term)) {

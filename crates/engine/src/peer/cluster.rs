@@ -10,14 +10,15 @@ use api::error::jetstream::ErrorCode;
 use api::jetstream::cluster::{ClusterInfo, PeerInfo};
 use api::jetstream::consumer::ConsumerConfig;
 use api::jetstream::stream::{Placement, Retention, StreamConfig};
-use api::monitor::RebalanceInfo;
+use api::monitor::{RebalanceInfo, UpgradeInfo};
+use jetstream::ClusterVersion;
 use multiraft::GroupId;
 use multiraft::{Membership, NodeId, Progress, Status};
 
 use crate::base::disk_state::DiskState;
 use crate::base::room::Room;
 use crate::catalogue::{Asset, Assignment, ReplicaId};
-use crate::peer::frame::FLOW_CONTROL_VERSION;
+use crate::peer::frame::Finalization;
 use crate::planning::leadership::Candidate;
 use crate::planning::placement;
 use crate::planning::rebalancing::Offer;
@@ -70,8 +71,9 @@ pub struct ServerView {
     pub is_online: bool,
     /// Its cluster's name.
     pub cluster: String,
-    /// Its highest peer protocol version. Zero while it is not heard.
-    pub(crate) version: u8,
+    /// The highest cluster version that it supports. Zero while it is not heard.
+    pub(crate) version: ClusterVersion,
+    pub(crate) finalization: Finalization,
     /// It is reached through gateways or leafnodes.
     pub(crate) is_remote: bool,
     pub(crate) is_extension: bool,
@@ -140,8 +142,8 @@ pub struct ClusterView {
     pub servers: BTreeMap<NodeId, ServerView>,
     /// Number of servers that are not removed.
     pub size: usize,
-    /// The lowest peer protocol version that the catalogue records for any of them, online or not.
-    pub(crate) oldest_version: u8,
+    /// The cluster version, and what its finalization waits for.
+    pub upgrade: UpgradeInfo,
     /// Number of votes that the meta group needs.
     pub quorum: usize,
     /// The meta leader's key in `servers`.
@@ -239,23 +241,21 @@ impl ClusterView {
         self.servers.keys().filter(is_online_voter).count() < self.quorum
     }
 
-    /// Whether the server is heard, and understands the frames of a peer protocol version.
-    pub(crate) fn supports(&self, node: NodeId, version: u8) -> bool {
-        self.servers.get(&node).is_some_and(|server| server.version >= version)
+    /// The other servers that are online.
+    pub(crate) fn online_peers(&self) -> impl Iterator<Item = NodeId> {
+        self.servers.keys().copied().filter(|node| *node != self.node && self.is_online(*node))
     }
 
-    /// The other online servers that understand the frames of a peer protocol version.
-    pub(crate) fn peers_that_support(&self, version: u8) -> impl Iterator<Item = NodeId> {
-        let able =
-            self.servers.iter().filter(move |(_, server)| server.is_online && server.version >= version);
-        able.map(|(node, _)| *node).filter(|node| *node != self.node)
+    /// Whether the server paces its link and reports on its disk. Both ends of a link have to agree on that before they
+    /// share a catalogue, so it does not follow the cluster version.
+    pub(crate) fn has_flow_control(&self, node: NodeId) -> bool {
+        self.servers.get(&node).is_some_and(|server| server.version >= ClusterVersion::V3)
     }
 
     /// Whether another online server would lead much better than this one, whose disk is `own`.
     pub(crate) fn has_much_better_disk(&self, node: NodeId, own: DiskState) -> bool {
         let server = self.servers.get(&node).filter(|server| server.is_online && node != self.node);
-        self.supports(node, FLOW_CONTROL_VERSION)
-            && server.is_some_and(|server| own.is_much_worse_than(server.disk))
+        self.has_flow_control(node) && server.is_some_and(|server| own.is_much_worse_than(server.disk))
     }
 
     pub(crate) fn server_name(&self, node: NodeId) -> &str {

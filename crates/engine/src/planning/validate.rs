@@ -42,6 +42,7 @@ pub(crate) fn create(
     name: &str,
     request: &StreamRequest,
 ) -> Result<StreamConfig, ApiError> {
+    entry.limits.load().cluster_version.get().check_stream(&request.config)?;
     with_view(catalogue, entry, |server, view| stream::create_request(name, request, server, view))
 }
 
@@ -53,6 +54,7 @@ pub(crate) fn update(
     request: &StreamRequest,
     consumers: &[Arc<ConsumerConfig>],
 ) -> Result<StreamConfig, ApiError> {
+    entry.limits.load().cluster_version.get().check_stream(&request.config)?;
     with_view(catalogue, entry, |server, view| {
         stream::update_request(name, request, server, view, consumers.iter().map(|config| &**config))
     })
@@ -87,7 +89,6 @@ fn of_server(limits: &Limits, catalogue: &Catalogue) -> ServerLimits {
         reserved_memory: reserved(Storage::Memory),
         reserved_storage: reserved(Storage::File),
         clustered: server.clustered,
-        features: server.features,
     }
 }
 

@@ -8,7 +8,7 @@ use multiraft::{GroupId, NodeId};
 
 use crate::base::host::{Lane, Outgoing};
 use crate::peer::cluster::ClusterView;
-use crate::peer::frame::{Body, FLOW_CONTROL_VERSION, Flow, Header, LinkFrame};
+use crate::peer::frame::{Body, Flow, Header, LinkFrame};
 use crate::peer::link::{Link, Sender, Wire};
 use crate::runtime::input::{LinkInput, PeerEvent, ShardInput};
 use crate::runtime::shared::Shared;
@@ -40,7 +40,7 @@ impl Shared {
     /// The link to a server, if frames may be exchanged with it and it supports flow control.
     pub(crate) fn link(&self, view: &ClusterView, node: NodeId) -> Option<Arc<Link>> {
         let contact = view.servers.get(&node)?.contact.as_ref()?;
-        view.supports(node, FLOW_CONTROL_VERSION)
+        view.has_flow_control(node)
             .then(|| self.links.open(node, &contact.server_id, || self.host.now().monotonic))
     }
 

@@ -305,6 +305,7 @@ pub(crate) enum Change {
         is_temporary: bool,
     },
     StepDown(Option<Placement>),
+    FinalizeUpgrade,
 }
 
 pub(crate) enum MetaInput {
@@ -321,6 +322,7 @@ pub(crate) enum MetaInput {
     Raft(NodeId, Bytes),
     Wal(WalEvent),
     RoutesChanged,
+    SettingsChanged,
     WitnessesSaved,
     /// The group has neither files nor a log any more, so another stream may use its number.
     SetAside(GroupId),

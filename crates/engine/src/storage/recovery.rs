@@ -67,6 +67,8 @@ pub(crate) struct Recovered {
     /// The streams that have anything on disk.
     pub(crate) streams: BTreeMap<GroupId, GroupLog>,
     pub(crate) is_wal_intact: bool,
+    /// No release has stored anything here.
+    pub(crate) is_new: bool,
 }
 
 /// The meta group's recovered Raft state.
@@ -143,7 +145,8 @@ pub(crate) fn recover(
     for reason in damage {
         health.report(Report::of_log(Fault::Damaged(Damage::somewhere(reason))));
     }
-    Ok((wal, Recovered { identity, is_recorded, catalogue, meta, streams: groups, is_wal_intact }))
+    let is_new = meta_end == 0 && groups.is_empty() && catalogue == Catalogue::default();
+    Ok((wal, Recovered { identity, is_recorded, catalogue, meta, streams: groups, is_wal_intact, is_new }))
 }
 
 struct OpenedWal {

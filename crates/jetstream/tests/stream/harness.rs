@@ -66,10 +66,6 @@ impl Outside for World {
         if self.has_old_peer { ClusterVersion::V2 } else { self.limits.cluster_version.get() }
     }
 
-    fn are_peers_current(&self) -> bool {
-        !self.has_old_peer
-    }
-
     fn random(&mut self) -> u64 {
         self.random =
             self.random.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);

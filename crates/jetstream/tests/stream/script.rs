@@ -10,9 +10,9 @@ use std::fmt::Write as _;
 use std::path::PathBuf;
 
 use api::jetstream::consumer::ConsumerAction;
-use api::jetstream::feature::Features;
 use api::jetstream::stream::StreamConfig;
 use bytes::Bytes;
+use jetstream::ClusterVersion;
 use jetstream::Request;
 use jetstream::effect::{Effect, Send};
 use jetstream::limits::{AccountLimits, TierLimits};
@@ -187,10 +187,7 @@ impl Run {
                 let tier = TierLimits { storage_bytes_max: max, ..TierLimits::default() };
                 bench.world.limits.account = AccountLimits::Flat(tier);
             }
-            // The extensions that all servers support.
-            "known" => {
-                bench.world.limits.server.features = Features::of_names(rest.split_whitespace());
-            }
+            "version" => bench.world.limits.cluster_version.set(ClusterVersion(rest.parse().unwrap())),
             "state" => out = state(bench),
             "dump" => out = dump(bench),
             other => panic!("unknown command {other:?}, known are {COMMANDS:?}"),

@@ -3,7 +3,6 @@
 use super::{AckPolicy, ConsumerConfig, OrderingKey, metadata_options};
 use crate::ApiError;
 use crate::error::jetstream::ErrorCode;
-use crate::jetstream::limits::ServerLimits;
 use crate::jetstream::stream::StreamConfig;
 use crate::jetstream::subjects;
 
@@ -18,14 +17,7 @@ pub(super) fn fill(config: &mut ConsumerConfig) {
 }
 
 /// What comes after everything that the reference checks, so that its answers stay as they are.
-pub(super) fn check(
-    config: &ConsumerConfig,
-    stream: &StreamConfig,
-    server: &ServerLimits,
-) -> Result<(), ApiError> {
-    if let Some(feature) = server.features.lacks(config) {
-        return Err(ErrorCode::FEATURE_NOT_SUPPORTED.because(feature.name()));
-    }
+pub(super) fn check(config: &ConsumerConfig, stream: &StreamConfig) -> Result<(), ApiError> {
     metadata_options::check(config)?;
     check_dead_letter(config, stream)?;
     check_ordering_key(config)?;
@@ -114,7 +106,7 @@ mod tests {
     use super::*;
     use crate::jetstream::account::Limits;
     use crate::jetstream::consumer::validate_create;
-    use crate::jetstream::feature::Features;
+    use crate::jetstream::limits::ServerLimits;
     use crate::jetstream::stream::{StreamConfig, SubjectTransform};
 
     fn config() -> ConsumerConfig {
@@ -185,20 +177,6 @@ mod tests {
             });
             assert_eq!(off.0, 0);
         }
-    }
-
-    #[test]
-    fn options_that_an_older_server_does_not_know_are_refused_by_name() {
-        let server = ServerLimits {
-            features: Features::OWN.common(Features::of_names(["dead_letter_subject"])),
-            ..ServerLimits::default()
-        };
-        let stream = StreamConfig::default();
-        let check =
-            |config: &ConsumerConfig| check(config, &stream, &server).map_err(|error| error.description);
-        let text = "max_ack_pending_per_subject is not supported by all servers that may hold the stream";
-        assert_eq!(check(&config()), Err(text.to_owned()));
-        assert_eq!(check(&ConsumerConfig { max_ack_pending_per_subject: 0, ..config() }), Ok(()));
     }
 
     #[test]

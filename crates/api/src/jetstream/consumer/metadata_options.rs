@@ -14,10 +14,13 @@ impl ConsumerConfig {
         let given = self.metadata.get(DEAD_LETTER_SUBJECT).filter(|_| self.dead_letter_subject.is_empty());
         given.unwrap_or(&self.dead_letter_subject)
     }
-}
 
-pub(in crate::jetstream) fn are_used(config: &ConsumerConfig) -> bool {
-    [ORDERING_KEY, PER_SUBJECT, DEAD_LETTER_SUBJECT].iter().any(|name| config.metadata.contains_key(*name))
+    /// The key of an option that the metadata sets, if there is one.
+    pub fn metadata_option(&self) -> Option<&'static str> {
+        [ORDERING_KEY, PER_SUBJECT, DEAD_LETTER_SUBJECT]
+            .into_iter()
+            .find(|name| self.metadata.contains_key(*name))
+    }
 }
 
 /// Copies the options into the fields that are not set.

@@ -223,7 +223,7 @@ fn check(
         return Err(ErrorCode::CONSUMER_METADATA_LENGTH.because(limit));
     }
     check_priority(config)?;
-    features::check(config, stream, server)
+    features::check(config, stream)
 }
 
 fn check_names(config: &ConsumerConfig) -> Result<(), ApiError> {

@@ -143,6 +143,9 @@ pub(super) fn system_request(ctx: Ctx, outgoing: &mut Outgoing, tokens: &[&str])
         ["INFO"] => ctx.answer::<response::AccountInfo>(outgoing, Err(refused)),
         ["ACCOUNT", "PURGE", account] if ctx.meets_level() => purge_account(ctx, account),
         ["SERVER", "DIGEST", account, name] => digest(ctx, outgoing, account, name),
+        ["META", "UPGRADE", "FINALIZE"] => {
+            submit(ctx, outgoing, Ok(Change::FinalizeUpgrade), response::MetaUpgradeFinalize::done());
+        }
         ["BACKUP", verb] => continuous_backup::request(ctx, outgoing, verb),
         _ if !is_administration => ctx.answer::<response::System>(outgoing, Err(refused)),
         _ if !ctx.shared.config.clustered => ctx.ignore(),

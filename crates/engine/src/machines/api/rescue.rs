@@ -7,11 +7,11 @@ use api::ApiError;
 use api::error::jetstream::ErrorCode;
 use api::jetstream::advisory::MetaRescue;
 use api::jetstream::{request, response};
+use jetstream::ClusterVersion;
 
 use super::context::Ctx;
 use super::route;
 use crate::base::host::Outgoing;
-use crate::peer::frame::FLOW_CONTROL_VERSION;
 use crate::peer::request::{ApiRequest, Itinerary, Stage};
 use crate::runtime::advisory;
 use crate::runtime::input::{LEADER_IS_KNOWN, MetaInput};
@@ -70,7 +70,10 @@ fn echo(ctx: &Ctx, error: ApiError) -> impl FnOnce(&mut Outgoing) + use<> {
     let itinerary = Itinerary { stage: Stage::RescueRefused(error), ..itinerary.clone() };
     let copy = ApiRequest::new(Arc::clone(account), itinerary, message.clone(), shared.now().monotonic);
     move |outgoing| {
-        for node in shared.cluster.load().peers_that_support(FLOW_CONTROL_VERSION) {
+        if shared.cluster_version() < ClusterVersion::V3 {
+            return;
+        }
+        for node in shared.cluster.load().online_peers() {
             route::forward(&shared, outgoing, &copy, node);
         }
     }

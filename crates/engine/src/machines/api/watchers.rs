@@ -7,7 +7,7 @@ use api::event::ClientInfo;
 
 use crate::base::host::{Lane, Outgoing, Watchers};
 use crate::base::message::{Inbound, Outbound};
-use crate::peer::frame::{ApiFrame, Body, FLOW_CONTROL_VERSION};
+use crate::peer::frame::{ApiFrame, Body};
 use crate::peer::request::{ApiRequest, Stage};
 use crate::runtime::shared::Shared;
 
@@ -28,7 +28,7 @@ pub(super) fn announce(shared: &Shared, outgoing: &mut Outgoing, request: &ApiRe
     outgoing.show(system, &Outbound::new(subject.as_bytes(), &headers, &message.payload));
     if watchers == Watchers::Remote {
         let (view, data) = (shared.cluster.load(), [subject.as_bytes(), &headers, &message.payload].concat());
-        for node in view.peers_that_support(FLOW_CONTROL_VERSION) {
+        for node in view.online_peers() {
             let frame = Body::Api(Box::new(ApiFrame::Watched { lengths: [subject.len(), headers.len()] }));
             shared.send(outgoing, node, Lane::Account(system), frame, &data);
         }

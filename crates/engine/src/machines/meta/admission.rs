@@ -1,5 +1,6 @@
 //! The meta leader admits servers, and keeps the catalogue's record of them current.
 
+use jetstream::ClusterVersion;
 use multiraft::NodeId;
 
 use super::context::Context;
@@ -9,8 +10,9 @@ use super::leader::Leader;
 use super::peers::{Peer, Peers};
 use super::raft::MetaGroup;
 use super::super_cluster::Links;
-use crate::catalogue::{Amnesia, Command, FORK_VERSION, Server, ServerState, Servers};
-use crate::peer::frame::{Admission, Hello, SUPER_CLUSTER_VERSION};
+use super::upgrade;
+use crate::catalogue::{Amnesia, Command, Server, ServerState, Servers};
+use crate::peer::frame::{Admission, Hello};
 use crate::storage::identity::Identity;
 
 /// A removed server that keeps running rejoins after this many nanoseconds.
@@ -28,6 +30,7 @@ pub(super) struct Admissions<'a> {
     identity: &'a Identity,
     peers: &'a Peers,
     links: Links<'a>,
+    version: ClusterVersion,
     /// A member that would ignore what the catalogue says about clusters and leafnodes.
     outdated: Option<&'a Server>,
 }
@@ -41,7 +44,13 @@ impl<'a> Admissions<'a> {
         peers: &'a Peers,
     ) -> Self {
         let links = Links::new(peers, identity, &meta.catalogue, cx.ticks);
-        Self { identity, peers, links, outdated: leader.server_below(cx, meta, SUPER_CLUSTER_VERSION) }
+        Self {
+            identity,
+            peers,
+            links,
+            version: cx.shared.cluster_version(),
+            outdated: leader.server_below(cx, ClusterVersion::V2),
+        }
     }
 
     /// Whether a peer belongs to this cluster or may join it.
@@ -56,6 +65,9 @@ impl<'a> Admissions<'a> {
     fn seat(&self, servers: &Servers, peer: &Peer) -> Result<Seat, String> {
         let profile = &peer.hello.profile;
         let name = &profile.name;
+        if let Some(refusal) = upgrade::refusal(profile, servers.finalized.unwrap_or(self.version)) {
+            return Err(refusal);
+        }
         let is_older_twin = |other: &Peer| {
             other.hello.profile.store == profile.store
                 && (other.first_tick, &other.contact.server_id) < (peer.first_tick, &peer.contact.server_id)
@@ -169,7 +181,7 @@ fn register(leader: &mut Leader, cx: &Context, meta: &mut MetaGroup, hello: &Hel
                 cancel_automatic_moves(leader, meta, old);
                 tracing::warn!("JetStream: server {:?} has returned with an empty store", hello.profile.name);
             }
-            registration(hello, node, replaces, leader.server_below(cx, meta, FORK_VERSION).is_none())
+            registration(cx, hello, (node, replaces))
         }
         Some(server) if hello.retired_meta_replica == Some(server.meta_replica) => {
             Command::ReplaceMetaReplica { node }
@@ -188,21 +200,14 @@ fn register(leader: &mut Leader, cx: &Context, meta: &mut MetaGroup, hello: &Hel
 /// a new epoch from its own copies. The record becomes active last, so an interrupted attempt is repeated.
 fn take_back(leader: &mut Leader, cx: &Context, meta: &mut MetaGroup, hello: &Hello, (node, replaces): Seat) {
     tracing::warn!("JetStream: server {:?} has returned with an earlier store", hello.profile.name);
-    let registration =
-        registration(hello, node, replaces, leader.server_below(cx, meta, FORK_VERSION).is_none());
+    let registration = registration(cx, hello, (node, replaces));
     for command in [registration, Command::ReplaceMetaReplica { node }, Command::ReadmitServer { node }] {
         leader.propose(meta, command);
     }
 }
 
-/// `knows_forks` says whether all members can apply a forked amnesia.
-pub(super) fn registration(
-    hello: &Hello,
-    node: NodeId,
-    replaces: Option<NodeId>,
-    knows_forks: bool,
-) -> Command {
-    let is_forked = hello.amnesia.is_forked && knows_forks;
+pub(super) fn registration(cx: &Context, hello: &Hello, (node, replaces): Seat) -> Command {
+    let is_forked = hello.amnesia.is_forked && cx.shared.cluster_version() >= ClusterVersion::V3;
     Command::Register {
         node,
         profile: Box::new(hello.profile.clone()),

@@ -1,5 +1,6 @@
 //! Turns a requested change into catalogue commands, or refuses it. Changes nothing itself.
 
+use super::upgrade::Upgrade;
 use std::sync::Arc;
 
 use api::ApiError;
@@ -97,6 +98,10 @@ impl Planner<'_> {
                     .collect(),
                 ..Decision::default()
             }),
+            Change::FinalizeUpgrade => {
+                let command = Upgrade { catalogue: self.catalogue, view: &self.view }.finalize()?;
+                Ok(Decision { commands: Vec::from_iter(command), ..Decision::default() })
+            }
             Change::RemoveServer(name) => self.remove_server(&name),
             Change::EvacuateServer { server, is_temporary } => self.evacuate_server(&server, is_temporary),
         }
@@ -130,7 +135,6 @@ impl Planner<'_> {
                 if let Ok(asset) = existing {
                     return Ok(Decision { asset: Some(Arc::clone(asset)), ..Decision::default() });
                 }
-                self.check_staging(&config)?;
                 let guard = dead_letter_cycles::check_stream(account, &config)?;
                 let nodes = match self.place_new(&config, origin, may_wait) {
                     Err(unplaced) if may_wait && unplaced.lacks_servers => return Ok(Decision::default()),
@@ -181,18 +185,6 @@ impl Planner<'_> {
             StreamChange::CancelMove => cancel_move(&self.without_destination(existing?)),
             StreamChange::Rescue => self.rescue_stream(existing?),
         }
-    }
-
-    /// An older replica cannot apply the imports of a staged stream.
-    fn check_staging(&self, config: &StreamConfig) -> Result<(), ApiError> {
-        let mut versions = self.catalogue.servers.active().map(|server| server.profile.versions.1);
-        if api::jetstream::staging::is_staged(config)
-            && self.view.size > 1
-            && versions.any(|version| version < crate::peer::frame::SUPER_CLUSTER_VERSION)
-        {
-            return Err(ErrorCode::STREAM_CREATE.because("upgrade every server before a migration"));
-        }
-        Ok(())
     }
 
     fn new_asset(&self, account: &AccountEntry, config: StreamConfig, nodes: &[NodeId]) -> Arc<Asset> {

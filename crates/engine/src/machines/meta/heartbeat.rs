@@ -3,6 +3,7 @@
 use std::sync::atomic::Ordering::Relaxed;
 
 use api::jetstream::stream::Storage;
+use jetstream::ClusterVersion;
 
 use super::admission::Admissions;
 use super::cluster_time::{self, ClusterTime};
@@ -10,13 +11,13 @@ use super::context::Context;
 use super::formation::Formation;
 use super::member::Member;
 use super::peers::Peers;
-use super::store_check;
 use super::watchdog::Watchdog;
 use super::witnesses::WitnessFile;
+use super::{store_check, upgrade};
 use crate::base::host::Lane;
 use crate::base::room::Room;
 use crate::catalogue::{Amnesia, Lineage, Profile};
-use crate::peer::frame::{Body, Echo, Hello, VERSIONS};
+use crate::peer::frame::{Body, Echo, Hello, VERSION};
 use crate::planning::placement;
 use crate::planning::rebalancing::Offer;
 use crate::runtime::shared::Shared;
@@ -81,7 +82,7 @@ pub(super) fn own_hello(cx: &Context, member: &Member, peers: &Peers, watchdog: 
             boot: identity.boot.id,
             started: shared.started.0,
             incarnation: identity.incarnation,
-            versions: VERSIONS,
+            versions: (VERSION, ClusterVersion::LATEST.0),
         },
         boot_number: identity.boot.number,
         cluster: identity.cluster,
@@ -112,6 +113,7 @@ pub(super) fn own_hello(cx: &Context, member: &Member, peers: &Peers, watchdog: 
             file_room: rebalancing_room(shared, Storage::File),
             memory_room: rebalancing_room(shared, Storage::Memory),
         }),
+        finalization: upgrade::own_finalization(cx),
         echo: None,
     }
 }

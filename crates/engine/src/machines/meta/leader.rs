@@ -10,6 +10,7 @@ use std::sync::Arc;
 use api::ApiError;
 use api::error::jetstream::ErrorCode;
 use api::jetstream::advisory::{Action, DomainLeaderElected};
+use jetstream::ClusterVersion;
 use multiraft::NodeId;
 
 use super::context::Context;
@@ -21,7 +22,7 @@ use super::rebalancer::{Action as RebalanceAction, Facts, Rebalancer};
 use super::stranded::Stranded;
 use crate::base::disk_state::DiskTrouble;
 use crate::base::host::Lane;
-use crate::catalogue::{Asset, Catalogue, Command, META_GROUP, REBALANCING_VERSION, Server};
+use crate::catalogue::{Asset, Catalogue, Command, META_GROUP, Server};
 use crate::peer::cluster::peer_id;
 use crate::planning::dead_letter_cycles::PendingGuard;
 use crate::runtime::advisory;
@@ -76,14 +77,10 @@ impl Leader {
         &self.overlay
     }
 
-    /// A member that cannot apply the catalogue commands of a protocol version.
-    pub(super) fn server_below<'a>(
-        &'a self,
-        cx: &Context,
-        group: &'a MetaGroup,
-        version: u8,
-    ) -> Option<&'a Server> {
-        group.server_below(&cx.shared, Some(&self.overlay), version)
+    /// A server to name as the reason why a cluster version is not active.
+    pub(super) fn server_below(&self, cx: &Context, version: ClusterVersion) -> Option<&Server> {
+        let servers = self.overlay.servers.iter().filter(|_| cx.shared.cluster_version() < version);
+        servers.min_by_key(|server| (server.profile.version() >= version, !server.is_active()))
     }
 
     /// A leader's commits are its own proposals, in order.
@@ -137,8 +134,8 @@ impl Leader {
     ) -> Option<Box<Draft>> {
         let result = decision.as_ref().map(|decision| decision.asset.clone()).map_err(Clone::clone);
         let Decision { mut commands, advisories, guard, draft, evacuated, .. } = decision.unwrap_or_default();
-        let recorded = evacuated
-            .filter(|it| !it.is_temporary && self.server_below(cx, group, REBALANCING_VERSION).is_none());
+        let recorded =
+            evacuated.filter(|it| !it.is_temporary && cx.shared.cluster_version() >= ClusterVersion::V3);
         commands.extend(recorded.map(|it| Command::MarkEvacuated { node: it.node }));
         let has_proposed = !commands.is_empty();
         if !commands.into_iter().all(|command| self.propose(group, command)) {
@@ -169,7 +166,7 @@ impl Leader {
         let actions = rebalancer.tick(&Facts {
             planner: self.planner(cx),
             presence: &self.presence,
-            outdated: self.server_below(cx, group, REBALANCING_VERSION),
+            outdated: self.server_below(cx, ClusterVersion::V3),
             now: cx.now.monotonic,
             tick: cx.ticks,
         });

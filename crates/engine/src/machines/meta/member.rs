@@ -8,15 +8,18 @@ use std::sync::atomic::Ordering::SeqCst;
 
 use api::ApiError;
 use api::error::jetstream::ErrorCode;
+use jetstream::ClusterVersion;
 use multiraft::HardState;
 
 use super::admission::registration;
 use super::context::Context;
 use super::leader::Leader;
 use super::own_identity::OwnIdentity;
+use super::peers::Peers;
 use super::raft::{MetaGroup, report_failure, write_catalogue};
 use super::reconcile::{Desired, Streams};
-use crate::catalogue::{Amnesia, Boot, FORK_VERSION, Rescue};
+use super::upgrade::Upgrade;
+use crate::catalogue::{Amnesia, Boot, Command, Rescue};
 use crate::peer::frame::{Admission, Hello};
 use crate::runtime::input::LEADER_IS_KNOWN;
 use crate::runtime::shared::Shared;
@@ -29,16 +32,20 @@ pub(super) struct Member {
     pub(super) streams: Streams,
     /// Exists for one term.
     pub(super) leader: Option<Leader>,
+    /// The store was empty at the start, and has neither led nor joined a meta group.
+    is_store_new: bool,
 }
 
 impl Member {
     pub(super) fn new(shared: &Arc<Shared>, recovered: Recovered) -> Self {
-        let Recovered { identity, is_recorded, catalogue, meta, streams, is_wal_intact } = recovered;
+        let Recovered { identity, is_recorded, catalogue, meta, streams, is_wal_intact, is_new } = recovered;
+        let has_peers = identity.has_peers;
         Self {
             group: MetaGroup::new(shared, &identity, catalogue, meta),
             identity: OwnIdentity::new(identity, is_recorded),
             streams: Streams::new(streams, is_wal_intact),
             leader: None,
+            is_store_new: is_new && !has_peers,
         }
     }
 
@@ -56,9 +63,19 @@ impl Member {
         self.identity.has_pending_amnesia(&self.group.catalogue)
     }
 
-    /// Whether all members can apply the catalogue commands of a protocol version.
-    pub(super) fn all_support(&self, shared: &Shared, version: u8) -> bool {
-        self.group.server_below(shared, self.leader.as_ref().map(Leader::overlay), version).is_none()
+    /// As the meta leader, finalizes an upgrade that is due. A new cluster has no release to return to, so it does not
+    /// wait, unless a server of an older release is about to join.
+    pub(super) fn finalize_upgrade(&mut self, cx: &Context, peers: &Peers) {
+        let Some(leader) = &mut self.leader else { return };
+        let is_new = std::mem::take(&mut self.is_store_new)
+            && peers.heard().all(|peer| peer.hello.profile.version() >= ClusterVersion::LATEST);
+        if is_new {
+            leader.propose(&mut self.group, Command::Finalize(ClusterVersion::LATEST));
+        }
+        let upgrade = Upgrade { catalogue: leader.overlay(), view: &cx.shared.cluster.load() };
+        if let Some(command) = upgrade.finalize_if_due() {
+            leader.propose(&mut self.group, command);
+        }
     }
 
     /// Runs `work` on the local streams, with the state that they should have.
@@ -146,6 +163,8 @@ impl Member {
     }
 
     fn drop_catalogue(&mut self, cx: &mut Context) -> bool {
+        // The next cluster has its own version.
+        (self.group.catalogue.servers.finalized, self.is_store_new) = (None, false);
         // The file may still list streams that the log has deleted.
         if self.group.catalogue.applied > 0 && !self.group.write_detached(&cx.shared) {
             return false;
@@ -198,7 +217,7 @@ impl Member {
         if self.identity.cluster == 0 || !catalogue.servers.is_active(node) {
             return Err(refuse("raft: not a voting member"));
         }
-        catalogue.apply(registration(own, node, None, self.all_support(&cx.shared, FORK_VERSION)));
+        catalogue.apply(registration(cx, own, (node, None)));
         catalogue.rescue(streams);
         let id = catalogue.servers.get(node).map(|server| server.meta_replica).unwrap_or_default();
         let take_id = |next: &mut Identity| (next.meta_replica, next.is_meta_retired) = (id, false);

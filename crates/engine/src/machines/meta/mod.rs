@@ -37,6 +37,7 @@ mod stepdown;
 mod store_check;
 mod stranded;
 mod super_cluster;
+mod upgrade;
 mod view;
 mod voters;
 mod watchdog;
@@ -50,12 +51,13 @@ use std::time::Duration;
 use api::ApiError;
 use api::error::jetstream::ErrorCode;
 use bytes::Bytes;
+use jetstream::ClusterVersion;
 use multiraft::{Entry, Output, Position, Role};
 
 use crate::base::clock::TICK;
 use crate::base::host::{Lane, Machine, Wait, Waker};
 use crate::base::wal_batch::Record;
-use crate::catalogue::{META_GROUP, Rescue};
+use crate::catalogue::{META_GROUP, Rescue, Servers};
 use crate::peer::cluster::Succession;
 use crate::peer::frame::{ApiFrame, Body, Hello, MetaFrame};
 use crate::runtime::input::{Change, MetaInput, PeerEvent, ShardInput, WalEvent};
@@ -115,6 +117,7 @@ impl Meta {
             cx: Context {
                 outgoing: shared.host.publisher(),
                 now: shared.now(),
+                started: shared.now().monotonic,
                 ticks: 0,
                 has_news: true,
                 shared,
@@ -156,7 +159,7 @@ impl Meta {
             MetaInput::RoutesChanged => self.refresh_routes(),
             MetaInput::WitnessesSaved => self.witnesses.finish_save(),
             MetaInput::SetAside(group) => self.member.streams.finish_set_aside(group),
-            MetaInput::HandOver => self.cx.has_news = true,
+            MetaInput::HandOver | MetaInput::SettingsChanged => self.cx.has_news = true,
             MetaInput::Stop => self.is_finished = true,
         }
     }
@@ -307,9 +310,14 @@ impl Meta {
 
     /// Acts on a change of the peers or of this server, and tells the peers.
     fn handle_news(&mut self) {
+        if !self.cx.shared.config.clustered {
+            self.publish_view();
+            return self.member.finalize_upgrade(&self.cx, &self.peers);
+        }
         self.time.compare_clocks(&mut self.cx, &self.member, &self.peers);
         self.form_cluster();
         self.publish_view();
+        self.member.finalize_upgrade(&self.cx, &self.peers);
         if let Some(own) = self.member.leader.is_some().then(|| self.hello())
             && let Member { leader: Some(leader), group, identity, .. } = &mut self.member
         {
@@ -321,6 +329,12 @@ impl Meta {
         let own = Hello { sequence: self.heartbeats, ..self.hello() };
         heartbeat::send(&mut self.cx, &self.member, &self.peers, &self.witnesses, &self.time, own);
         self.member.with_streams(&self.cx, Streams::sweep_orphans);
+    }
+
+    /// When an upgrade becomes due, if that is ahead. A standalone server has no ticks to notice it.
+    fn next_finalization(&self) -> Option<Duration> {
+        let is_upgrading = self.cx.shared.cluster_version() < ClusterVersion::LATEST;
+        upgrade::due_at(&self.cx).filter(|time| is_upgrading && *time > self.cx.now.monotonic)
     }
 
     fn form_cluster(&mut self) {
@@ -443,14 +457,21 @@ impl Meta {
 
     fn apply(&mut self, entries: &[Entry], through: Position) {
         let Member { group, leader, .. } = &mut self.member;
-        let servers = group.catalogue.servers.version;
+        let Servers { version, finalized, .. } = group.catalogue.servers;
         let changed = match group.apply(&mut self.cx, entries, through, || leader.as_mut()?.take_committed())
         {
             Ok(changed) => changed,
             Err(error) => return self.member.fail(&mut self.cx, &error),
         };
-        if servers != group.catalogue.servers.version {
+        let activated = group.catalogue.servers.finalized.filter(|new| Some(*new) != finalized);
+        if let Some(version) = activated {
+            tracing::info!("JetStream cluster version {version} is finalized");
+        }
+        let have_servers_changed = version != group.catalogue.servers.version;
+        if have_servers_changed {
             group.servers_changed(&mut self.cx);
+        }
+        if have_servers_changed || activated.is_some() {
             self.publish_view();
         }
         self.member.with_streams(&self.cx, |streams, desired| streams.reconcile(desired, changed));
@@ -462,7 +483,9 @@ impl Machine for Meta {
     fn turn(&mut self) {
         let mut inputs = VecDeque::new();
         self.cx.shared.meta.take(&mut inputs, false);
+        let finalization = self.next_finalization();
         self.cx.now = self.cx.shared.now();
+        self.cx.has_news |= finalization.is_some_and(|time| time <= self.cx.now.monotonic);
         for input in inputs {
             self.handle(input);
         }
@@ -475,7 +498,7 @@ impl Machine for Meta {
             self.cx.shared.kept_copies.refresh(&self.cx.shared.usage, &self.cx.shared.storage);
         }
         loop {
-            if std::mem::take(&mut self.cx.has_news) && is_clustered {
+            if std::mem::take(&mut self.cx.has_news) {
                 self.handle_news();
             }
             self.decide_queued();
@@ -500,7 +523,8 @@ impl Machine for Meta {
         }
         let shared = &self.cx.shared;
         let refresh = || (!shared.kept_copies.is_empty()).then_some(self.next_refresh);
-        shared.meta.wait(shared.config.clustered.then_some(self.next_tick).or_else(refresh), false)
+        let tick = shared.config.clustered.then_some(self.next_tick).or_else(refresh);
+        shared.meta.wait(tick.or_else(|| self.next_finalization()), false)
     }
 
     fn set_waker(&self, waker: Waker) {

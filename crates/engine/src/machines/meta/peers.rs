@@ -116,6 +116,7 @@ impl Peers {
                 && peer.is_verified()
                 && cluster == identity.cluster
                 && node != identity.node
+                && catalogue.servers.finalized.is_none_or(|version| profile.version() >= version)
                 && record.is_none_or(|server| server.state != ServerState::Replaced)
         };
         let mut members: Vec<&Peer> = self.all.values().filter(is_member).collect();

@@ -12,9 +12,7 @@ use super::context::Context;
 use crate::base::health::{Fault, Report};
 use crate::base::host::Lane;
 use crate::base::wal_batch::{Batch, Receipt, Record};
-use crate::catalogue::{
-    Catalogue, Command, DecodeError, META_GROUP, RaftState, ReplicaId, Server, ServerState,
-};
+use crate::catalogue::{Catalogue, Command, DecodeError, META_GROUP, RaftState, ReplicaId};
 use crate::peer::cluster::GroupView;
 use crate::peer::frame::{Body, MetaFrame};
 use crate::runtime::raft_network::RaftNetwork;
@@ -120,23 +118,6 @@ impl MetaGroup {
 
     pub(super) fn role_changed(&mut self) {
         self.commit_marks = [self.status().map_or(0, |status| status.leader_commit); 2];
-    }
-
-    /// A member that cannot apply the catalogue commands of a protocol version. `overlay` is that of a leader.
-    pub(super) fn server_below<'a>(
-        &'a self,
-        shared: &Shared,
-        overlay: Option<&'a Catalogue>,
-        version: u8,
-    ) -> Option<&'a Server> {
-        let is_member = |server: &&Server| match server.state {
-            ServerState::Active => true,
-            ServerState::Removed(_) => shared.cluster.load().is_online(server.node),
-            ServerState::Replaced => false,
-        };
-        let proposed = overlay.into_iter().flat_map(|overlay| overlay.servers.iter());
-        let mut members = self.catalogue.servers.iter().chain(proposed).filter(is_member);
-        members.find(|server| server.profile.versions.1 < version)
     }
 
     /// Starts the replica of a new cluster, with the recovered log if that is still unused.

@@ -5,6 +5,7 @@ use std::sync::atomic::Ordering::SeqCst;
 use api::ApiError;
 use api::error::jetstream::ErrorCode;
 use api::jetstream::stream::Placement;
+use jetstream::ClusterVersion;
 use multiraft::{NodeId, PeerId};
 
 use super::context::Context;
@@ -12,7 +13,6 @@ use super::leader::Leader;
 use super::raft::MetaGroup;
 use crate::catalogue::{Command, META_GROUP, ReplicaId};
 use crate::peer::cluster::Succession;
-use crate::peer::frame::SUPER_CLUSTER_VERSION;
 
 /// Ticks that a learner has to become a voter.
 const PROMOTION_TICKS: u64 = 100;
@@ -27,8 +27,7 @@ pub(super) fn step_down(
     let is_started = match cx.shared.cluster.load().successor(&meta.view(), "", succession) {
         Ok(to) => meta.raft.transfer(META_GROUP, Some(to.peer())),
         Err(error) => {
-            let node =
-                succession.wanted().and_then(|wanted| promotable(leader, cx, meta, wanted)).ok_or(error)?;
+            let node = succession.wanted().and_then(|wanted| promotable(cx, meta, wanted)).ok_or(error)?;
             leader.promotion = Some((node, cx.ticks + PROMOTION_TICKS));
             leader.propose(meta, Command::PromoteServer { node })
         }
@@ -37,14 +36,14 @@ pub(super) fn step_down(
 }
 
 /// An online learner that satisfies the placement and is allowed to vote.
-fn promotable(leader: &Leader, cx: &Context, meta: &MetaGroup, wanted: &Placement) -> Option<NodeId> {
+fn promotable(cx: &Context, meta: &MetaGroup, wanted: &Placement) -> Option<NodeId> {
     let view = cx.shared.cluster.load();
     let is_suitable = |node: &NodeId| {
         let server = view.servers.get(node).filter(|_| !view.meta_voters.contains(node));
         server.is_some_and(|own| own.is_online && !own.is_leaving && own.is_wanted(Some(wanted)))
     };
     let mut nodes = meta.catalogue.servers.electorate().into_iter().map(|server| server.node);
-    nodes.find(is_suitable).filter(|_| leader.server_below(cx, meta, SUPER_CLUSTER_VERSION).is_none())
+    nodes.find(is_suitable).filter(|_| cx.shared.cluster_version() >= ClusterVersion::V2)
 }
 
 pub(super) fn advance_promotion(leader: &mut Leader, cx: &Context, meta: &mut MetaGroup, own: ReplicaId) {

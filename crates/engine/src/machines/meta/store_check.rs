@@ -4,11 +4,13 @@
 //! history with other servers, that history has the running majority. The server that saw the lost writes then gives
 //! up its ids instead, takes the majority's catalogue, and each of its streams continues from the longer history.
 
+use jetstream::ClusterVersion;
+
 use super::context::Context;
 use super::member::Member;
 use super::peers::Peer;
 use super::witnesses::WitnessFile;
-use crate::catalogue::{Amnesia, FORK_VERSION, Fork, Sighting};
+use crate::catalogue::{Amnesia, Fork, Sighting};
 use crate::peer::frame::Hello;
 
 /// Ticks for which the server that caused a fork waits for the peer to give way.
@@ -56,7 +58,7 @@ pub(super) fn verify_store(
 
 /// Leaves the history that contains the run, unless this server already follows a meta leader.
 fn give_way(cx: &mut Context, member: &mut Member, witnesses: &mut WitnessFile, fork: Fork) {
-    if member.group.is_current() || !member.all_support(&cx.shared, FORK_VERSION) {
+    if member.group.is_current() || cx.shared.cluster_version() < ClusterVersion::V3 {
         return;
     }
     let Some(cause) = member.group.catalogue.servers.iter().find(|own| own.profile.store == fork.store)

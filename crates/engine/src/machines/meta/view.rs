@@ -4,7 +4,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::SeqCst;
 
-use api::monitor::RebalanceInfo;
+use api::monitor::{RebalanceInfo, UpgradeInfo};
+use jetstream::ClusterVersion;
 use multiraft::NodeId;
 
 use super::cluster_time::ClusterTime;
@@ -12,6 +13,7 @@ use super::context::Context;
 use super::formation::Formation;
 use super::member::Member;
 use super::peers::{Peer, Peers};
+use super::upgrade::{self, Upgrade};
 use super::{epochs, liveness, wiped_majority};
 use crate::base::clock::TICK;
 use crate::catalogue::{Server, ServerState};
@@ -26,7 +28,8 @@ fn describe(hello: &Hello) -> ServerView {
     ServerView {
         name: hello.profile.name.clone(),
         is_online: !hello.is_unavailable,
-        version: hello.profile.versions.1,
+        version: hello.profile.version(),
+        finalization: hello.finalization,
         is_leaving: hello.is_leaving,
         is_extension: hello.profile.is_extension,
         unlinked_accounts: hello.unlinked_accounts.clone(),
@@ -56,7 +59,8 @@ impl ViewBuilder<'_> {
     /// The view, and the state of each other server in it.
     pub(super) fn build(&self) -> (ClusterView, Vec<(NodeId, liveness::State)>) {
         let members = self.peers.members(&self.member.identity, &self.member.group.catalogue);
-        let view = self.build_view(&members);
+        let mut view = self.build_view(&members);
+        view.upgrade = Upgrade { catalogue: &self.member.group.catalogue, view: &view }.describe();
         let liveness = view.servers.keys().filter(|node| **node != view.node).map(|node| {
             let online = members.get(node).filter(|peer| peer.is_online() && !view.is_stalled);
             (*node, online.map(|peer| (peer.hello.profile.boot, peer.hello.stopped_leaders)))
@@ -128,6 +132,13 @@ impl ViewBuilder<'_> {
         problems
     }
 
+    fn warnings(&self) -> Vec<String> {
+        let active = self.cx.shared.cluster_version();
+        let peers = self.peers.heard().filter(|_| self.member.is_registered());
+        let outdated = peers.filter_map(|peer| upgrade::refusal(&peer.hello.profile, active));
+        self.time.warning().into_iter().chain(outdated).collect()
+    }
+
     fn build_view(&self, members: &BTreeMap<NodeId, &Peer>) -> ClusterView {
         let servers = self.describe_servers(members);
         let group = self.member.group.view();
@@ -138,19 +149,18 @@ impl ViewBuilder<'_> {
         let is_following = group.status.is_some() && !self.is_stalled;
         let voters = self.member.group.catalogue.servers.meta_target().0;
         let voting = group.membership.map(|members| members.voters.len()).filter(|count| *count > 0);
-        let versions = self.member.group.catalogue.servers.active().map(|server| server.profile.versions.1);
         let mut view = ClusterView {
             id: self.member.identity.cluster,
             name: self.peers.routes.cluster_name.clone(),
             node: self.member.identity.node,
             size: self.member.group.catalogue.servers.active().count(),
-            oldest_version: versions.min().unwrap_or(0),
+            upgrade: UpgradeInfo::default(),
             quorum: voting.unwrap_or(voters.len()) / 2 + 1,
             meta_leader: if is_following { group.leader() } else { claimed },
             meta: GroupStatus::default(),
             is_meta_voter: group.status.is_some() && group.is_voter(self.member.identity.meta_replica),
             problems: self.problems(&formation),
-            warnings: self.time.warning().into_iter().collect(),
+            warnings: self.warnings(),
             clock_skew_seconds: self.time.skew_seconds(),
             is_fenced: formation.is_outranked(&self.own),
             rebalance: self.own.rebalancing.map(|_| self.rebalance(members)),
@@ -202,6 +212,7 @@ impl ViewBuilder<'_> {
 
 /// Makes `view` the one that all threads read, and returns the previous one.
 pub(super) fn publish(cx: &Context, view: &Arc<ClusterView>) -> Arc<ClusterView> {
+    cx.shared.active_version.set(ClusterVersion(view.upgrade.cluster_version));
     let before = cx.shared.cluster.swap(Arc::clone(view));
     for problem in view.problems.iter().filter(|problem| !before.problems.contains(problem)) {
         tracing::error!("JetStream: {problem}");

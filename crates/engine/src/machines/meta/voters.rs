@@ -6,13 +6,14 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use jetstream::ClusterVersion;
 use multiraft::NodeId;
 
 use super::context::Context;
 use super::leader::Leader;
 use super::presence::Presence;
 use super::raft::MetaGroup;
-use crate::catalogue::{Command, META_GROUP, META_VOTERS_MAX, RANKING_VERSION, Ranking, ReplicaId, Servers};
+use crate::catalogue::{Command, META_GROUP, META_VOTERS_MAX, Ranking, ReplicaId, Servers};
 
 /// A voter that is offline for this long is replaced.
 const REPLACE_AFTER: Duration = Duration::from_secs(5);
@@ -29,7 +30,7 @@ pub(super) fn replace_dead_voters(leader: &mut Leader, cx: &Context, meta: &mut 
     let nodes = |voters: Vec<ReplicaId>| BTreeSet::from_iter(voters.into_iter().map(ReplicaId::node));
     let (old, new) = (nodes(servers.meta_target().0), nodes(servers.meta_voters(&ranking)));
     let has_absences = !ranking.absent.is_empty() || !servers.ranking.absent.is_empty();
-    if old == new || !has_absences || leader.server_below(cx, meta, RANKING_VERSION).is_some() {
+    if old == new || !has_absences || cx.shared.cluster_version() < ClusterVersion::V3 {
         return;
     }
     let names = |of: &BTreeSet<NodeId>, without| {

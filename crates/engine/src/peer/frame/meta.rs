@@ -65,8 +65,19 @@ pub(crate) struct Hello {
     /// Present if it has rebalancing enabled.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) rebalancing: Option<Offer>,
+    pub(crate) finalization: Finalization,
     /// Present while the sender hears the receiver.
     pub(crate) echo: Option<Echo>,
+}
+
+/// Whether a server's settings allow an upgrade to be finalized without a request.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum Finalization {
+    Held,
+    /// The server has not yet run for the configured time.
+    #[default]
+    Early,
+    Due,
 }
 
 /// The sender's clocks at one moment, in nanoseconds.
@@ -113,7 +124,7 @@ pub(crate) enum MetaFrame {
     Snapshot,
     Reports(Vec<ReplicaReport>),
     Usage(Vec<StreamUsage>),
-    /// Asks for samples of the streams that the receiver leads. Needs protocol version 3.
+    /// Asks for samples of the streams that the receiver leads. Needs cluster version 3.
     Survey(Survey),
     /// A part of the answer, from the server `leader`.
     Samples {

@@ -35,13 +35,6 @@ pub(crate) use stream::*;
 
 /// The version in the header.
 pub(crate) const VERSION: u8 = 1;
-/// The version that added servers of other clusters. Its frames have the same form, so its header says 1.
-pub(crate) const SUPER_CLUSTER_VERSION: u8 = 2;
-/// The version that added flow control, handovers with consumer state, and running digests. Its frames are sent
-/// only to servers that support it.
-pub(crate) const FLOW_CONTROL_VERSION: u8 = 3;
-/// The lowest and highest version that this release supports.
-pub(crate) const VERSIONS: (u8, u8) = (VERSION, FLOW_CONTROL_VERSION);
 const HEADER_BYTES: usize = 25;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -120,9 +113,9 @@ pub(crate) enum ApiFrame {
     /// headers and body. `lengths` are those of the first two.
     Answer { account: Arc<str>, awaited: Vec<String>, lengths: [usize; 2] },
     /// The copy of a request, for clients of the system account. The data is subject, headers and body. `lengths` are
-    /// those of the first two. Needs protocol version 3.
+    /// those of the first two. Servers below version 3 ignore it.
     Watched { lengths: [usize; 2] },
-    /// For the meta leader. Needs protocol version 3.
+    /// For the meta leader. Servers below version 3 ignore it.
     Counts(Vec<ApiCounts>),
 }
 

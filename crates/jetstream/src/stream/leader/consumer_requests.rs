@@ -161,7 +161,9 @@ pub(crate) fn admit_consumer(
         server: &server_limits(outside.limits()),
         limits: &account_limits(outside.limits()),
     };
-    admit(config, action, view, pedantic)
+    let admission = admit(config, action, view, pedantic)?;
+    outside.cluster_version().check_consumer(config)?;
+    Ok(admission)
 }
 
 fn encode(config: &ConsumerConfig) -> Result<Vec<u8>, ApiError> {
@@ -210,7 +212,6 @@ fn server_limits(limits: &Limits) -> ServerLimits {
         max_ack_pending: server.ack_pending_max.unwrap_or(0),
         max_request_batch: server.request_batch_max.unwrap_or(0),
         default_max_consumers: server.consumers_default.unwrap_or(0),
-        features: server.features,
         clustered: server.clustered,
         ..ServerLimits::default()
     }
