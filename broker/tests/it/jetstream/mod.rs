@@ -54,6 +54,7 @@ mod pull;
 mod push;
 mod recovery;
 mod redelivery;
+mod remedies;
 mod resources;
 mod shards;
 pub(crate) mod snapshot;

@@ -141,6 +141,8 @@ async fn small_messages_with_ids_reach_the_storage_limit_before_the_disk_is_full
     assert!(!server.log().contains("is full"), "{}", server.log());
     let bytes = js.ok("STREAM.INFO.IDS", Value::Null).await["state"]["bytes"].clone();
     assert_eq!(js.ok("INFO", Value::Null).await["storage"], bytes);
+    js.ok("STREAM.PURGE.IDS", Value::Null).await;
+    js.publish("ids.after", &"x".repeat(2000)).await;
 }
 
 #[tokio::test]
@@ -159,6 +161,8 @@ async fn tiny_messages_and_many_subjects_are_refused_before_the_memory_runs_out(
         assert!(refusal.contains("used up the server's memory"), "{refusal}");
         let messages = js.ok("STREAM.INFO.S", Value::Null).await["state"]["messages"].as_u64().unwrap();
         assert!((3_500..13_000).contains(&messages), "{storage}: {messages}");
+        js.ok("STREAM.PURGE.S", Value::Null).await;
+        assert_eq!(js.publish("s.after", "x").await, messages + 1);
         js.ok("STREAM.DELETE.S", Value::Null).await;
     }
 }

@@ -43,6 +43,9 @@ async fn a_second_server_on_a_store_is_refused_before_it_writes() {
     assert_eq!(files(store.path()), before);
     js.publish("S", "after").await;
     assert_eq!(after_crash(&mut first).await.publish("S", "next").await, 3);
+    first.stop().await;
+    let second = on(store.path()).start().await;
+    assert_eq!(JetStream::connect(&second).await.publish("S", "second").await, 4);
 }
 
 #[tokio::test]
@@ -144,6 +147,22 @@ async fn a_store_dir_without_write_permission_is_refused_with_the_remedy() {
     let finished = on(store.path()).obeys_modes().run().await;
     let message = finished.stdout + &finished.stderr;
     assert!(message.contains("(os error 13); make the directory writable for user "), "{message}");
+    fs::set_permissions(&store, fs::Permissions::from_mode(0o700)).unwrap();
+    let server = on(store.path()).obeys_modes().start().await;
+    JetStream::connect(&server).await.stream(json!({"name": "S"})).await;
+}
+
+#[tokio::test]
+async fn a_store_dir_that_is_a_file_is_refused_with_the_remedy() {
+    if !target().is_myelin() {
+        return;
+    }
+    let parent = tempfile::tempdir().unwrap();
+    fs::write(parent.path().join("file"), "").unwrap();
+    let message = refusal(&parent.path().join("file")).await;
+    assert!(message.contains("choose another store_dir"), "{message}");
+    let server = on(&parent.path().join("other")).start().await;
+    JetStream::connect(&server).await.stream(json!({"name": "S"})).await;
 }
 
 #[tokio::test]

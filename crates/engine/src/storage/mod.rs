@@ -1,5 +1,6 @@
 //! The files of the store directory, and how they are read at the start.
 
+pub(crate) mod catalogue_file;
 pub(crate) mod discard;
 pub(crate) mod draft;
 pub(crate) mod identity;

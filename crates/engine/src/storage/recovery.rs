@@ -15,11 +15,15 @@ use crate::base::health::{Fault, Health, Report};
 use crate::base::host::Host;
 use crate::base::settings::Config;
 use crate::base::wal_batch::{Batch, Record};
-use crate::catalogue::{Amnesia, Boot, Catalogue, Command, DecodeError, META_GROUP, RaftState, ReplicaId};
+use crate::catalogue::{Amnesia, Boot, Catalogue, Command, META_GROUP, RaftState, ReplicaId};
+use crate::storage::catalogue_file::{self, CatalogueError};
 use crate::storage::draft;
 use crate::storage::identity::Identity;
 use crate::storage::layout::{CATALOGUE, STREAMS, Storage};
 use crate::storage::raft_log::{Descriptor, GroupLog, is_command};
+
+/// The WAL's directory.
+const WAL: &str = "log";
 
 /// Why JetStream cannot start.
 #[derive(Debug, thiserror::Error)]
@@ -39,11 +43,11 @@ pub enum StartError {
         source: wal::Error,
     },
     /// The catalogue cannot be read. Nothing is deleted or recreated.
-    #[error("JetStream catalogue {}: {reason}; move the file away only if all streams may be lost", path.display())]
+    #[error("JetStream catalogue {}: {reason}", path.display())]
     Catalogue {
         /// Its file.
         path: PathBuf,
-        /// The cause.
+        /// The cause and the remedy.
         reason: String,
     },
     /// The store's place in its cluster cannot be established.
@@ -112,17 +116,14 @@ pub(crate) fn recover(
     }
     let meta = match meta {
         Ok(meta) => meta,
-        Err(CatalogueError::Damaged(reason)) if has_peers => {
+        Err(reason @ (CatalogueError::Damaged(_) | CatalogueError::Denied(_))) if has_peers => {
             tracing::error!("JetStream catalogue is damaged and will be fetched from the cluster: {reason}");
             amnesia.groups.insert(META_GROUP);
             MetaLog::default()
         }
         Err(error) => {
             damage.iter().for_each(|reason| tracing::error!("JetStream WAL is damaged: {reason}"));
-            return Err(StartError::Catalogue {
-                path: storage.dir.join(CATALOGUE.name),
-                reason: error.to_string(),
-            });
+            return Err(catalogue_error(storage, &error, &catalogue));
         }
     };
     check_membership(config, &identity, &catalogue)?;
@@ -159,7 +160,7 @@ struct OpenedWal {
 }
 
 fn open_wal(config: &Config, storage: &Storage) -> Result<OpenedWal, StartError> {
-    let path = storage.dir.join("log");
+    let path = storage.dir.join(WAL);
     let mut groups: BTreeMap<GroupId, GroupLog> = BTreeMap::new();
     let opened = Wal::open(Arc::clone(&storage.disk), &path, config.wal.clone(), &mut |record| {
         groups.entry(GroupId(record.group().0)).or_default().replay(record);
@@ -221,14 +222,23 @@ fn check_membership(config: &Config, identity: &Identity, catalogue: &Catalogue)
     Err(StartError::Identity { path: config.dir.clone(), reason })
 }
 
-#[derive(Debug, thiserror::Error)]
-enum CatalogueError {
-    /// Peers can supply what is missing.
-    #[error("{0}")]
-    Damaged(String),
-    /// The data is intact, but this release cannot read it.
-    #[error(transparent)]
-    Unreadable(#[from] DecodeError),
+/// `partial` is as much of the catalogue as could be read.
+fn catalogue_error(storage: &Storage, error: &CatalogueError, partial: &Catalogue) -> StartError {
+    let reason = match error {
+        CatalogueError::Damaged(_) if partial.is_populated() => format!(
+            "{error}, so only an earlier state is readable; to start from the last intact catalogue file, move {} \
+             away. Changes since each stream's last checkpoint are then missing, and the files of newer streams \
+             are kept but not used",
+            storage.dir.join(WAL).display()
+        ),
+        CatalogueError::Damaged(_) => format!(
+            "{error}, and there is no usable copy; restore the file from a snapshot of the volume, or move {} away \
+             to start without streams",
+            storage.dir.display()
+        ),
+        CatalogueError::Denied(_) | CatalogueError::Unreadable(_) => error.to_string(),
+    };
+    StartError::Catalogue { path: storage.dir.join(CATALOGUE.name), reason }
 }
 
 /// Loads the snapshot into `catalogue` and applies the committed entries.
@@ -239,9 +249,9 @@ fn read_catalogue(
     catalogue: &mut Catalogue,
 ) -> Result<MetaLog, CatalogueError> {
     let damaged = |error: &dyn std::fmt::Display| CatalogueError::Damaged(error.to_string());
-    let mut saved = None;
-    if let Some(bytes) = storage.read_state(&CATALOGUE).map_err(|error| damaged(&error))? {
-        (*catalogue, saved) = Catalogue::decode(&bytes)?;
+    let (mut saved, mut source) = (None, None);
+    if let Some(file) = catalogue_file::read(storage, log.released.index)? {
+        (*catalogue, saved, source) = (file.catalogue, file.raft, Some(file.source));
     }
     let (id, index) = (identity.meta_replica, catalogue.applied);
     let standalone = ReplicaId::STANDALONE;
@@ -289,6 +299,7 @@ fn read_catalogue(
     if let Some(first) = tail.hole {
         return Err(damaged(&format!("WAL entries from index {first} are missing")));
     }
+    source.inspect(|source| source.repair(storage));
     let start = tail.start(&descriptor, log.hard_state);
     Ok(MetaLog { start: Some((descriptor, start)), batch, ..MetaLog::default() })
 }
@@ -307,9 +318,8 @@ fn quarantine(
         let create = |group: &GroupId| storage.disk.create_dir_all(&storage.stream_dir(*group));
         let created = catalogue.lost().iter().try_for_each(create);
         let synced = created.and_then(|()| storage.disk.sync_dir(&storage.dir.join(STREAMS)));
-        let saved = synced
-            .map_err(Into::into)
-            .and_then(|()| storage.write_state(&CATALOGUE, &catalogue.encode(None)));
+        let saved =
+            synced.map_err(Into::into).and_then(|()| catalogue_file::write(storage, &catalogue.encode(None)));
         if let Err(error) = saved {
             tracing::error!("JetStream: {error}");
         }

@@ -17,8 +17,8 @@ use crate::peer::cluster::GroupView;
 use crate::peer::frame::{Body, MetaFrame};
 use crate::runtime::raft_network::RaftNetwork;
 use crate::runtime::shared::Shared;
+use crate::storage::catalogue_file;
 use crate::storage::identity::Identity;
-use crate::storage::layout::CATALOGUE;
 use crate::storage::raft_log::{Descriptor, Persist, is_command};
 use crate::storage::recovery::MetaLog;
 
@@ -364,7 +364,7 @@ impl MetaGroup {
 }
 
 pub(super) fn write_catalogue(shared: &Shared, bytes: &[u8]) -> bool {
-    let written = shared.storage.write_state(&CATALOGUE, bytes);
+    let written = catalogue_file::write(&shared.storage, bytes);
     written.inspect_err(|error| tracing::error!("JetStream catalogue: {error}")).is_ok()
 }
 
