@@ -33,6 +33,11 @@ pub trait FrameHandler: std::fmt::Debug + Send + Sync {
 
     /// A connection to the peer opened or closed. `connected` tells whether any connection remains.
     fn peer_changed(&self, server_id: &str, connected: bool);
+
+    /// Whether another store has replaced the peer's, so that the peer has no claim to its name.
+    fn is_replaced(&self, _server_id: &str) -> bool {
+        false
+    }
 }
 
 /// A server that this one has a route to.

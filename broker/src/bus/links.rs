@@ -10,6 +10,7 @@ use protocol::error::CloseReason;
 use protocol::info::{Info, SubjectPermission};
 use tokio::sync::watch;
 
+use super::duplicates::Duplicates;
 use super::frames::{FrameHandler, Lane, PeerInfo};
 use super::layout::{Layout, Slot};
 use super::link::Link;
@@ -47,6 +48,8 @@ pub enum Conflict {
 /// Links to all peers.
 #[derive(Debug)]
 pub struct Links {
+    /// The names that two running servers claim.
+    pub duplicates: Duplicates,
     peers: RwLock<HashMap<String, Peer>>,
     name: RwLock<ClusterName>,
     /// Set at shutdown, before the connections are closed. No connection is registered afterwards.
@@ -74,6 +77,7 @@ impl Links {
         let name = configured.unwrap_or_else(|| identity.id.clone());
         let routes = options.cluster.iter().flat_map(|cluster| &cluster.routes);
         Self {
+            duplicates: Duplicates::default(),
             peers: RwLock::default(),
             name: RwLock::new(ClusterName { name, dynamic }),
             configured: Mutex::new(routes.map(|url| (url.authority(), None)).collect()),
@@ -123,7 +127,7 @@ impl Links {
             return Err(Conflict::Stopping);
         }
         let same_name = |(id, peer): (&String, &Peer)| {
-            *id != agreement.peer_id && peer.info.server_name == agreement.peer_name
+            *id != agreement.peer_id && peer.info.server_name == agreement.peer_name && !self.is_replaced(id)
         };
         let is_own_name = agreement.peer_name == self.own_name;
         if !route.solicited && (is_own_name || peers.iter().any(same_name)) {
@@ -149,6 +153,11 @@ impl Links {
         drop(peers);
         self.changes.send_modify(|count| *count += 1);
         Ok(is_new)
+    }
+
+    /// Whether another JetStream store has replaced that of a connected server.
+    pub fn is_replaced(&self, peer_id: &str) -> bool {
+        self.frame_handler().is_some_and(|handler| handler.is_replaced(peer_id))
     }
 
     /// Resolves a simultaneous dial: both servers keep the connection dialled by the smaller ID.

@@ -14,6 +14,7 @@ pub mod credentials;
 mod dead_letter_guard;
 mod dispatch;
 mod domain_aliases;
+mod duplicates;
 pub mod extension;
 mod forward;
 mod frames;

@@ -101,6 +101,10 @@ impl FrameHandler for Frames {
     fn peer_changed(&self, _server_id: &str, _connected: bool) {
         self.0.routes_changed();
     }
+
+    fn is_replaced(&self, server_id: &str) -> bool {
+        self.0.cluster().replaced.iter().any(|id| **id == *server_id)
+    }
 }
 
 struct EngineHandler {

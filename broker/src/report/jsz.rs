@@ -18,6 +18,7 @@ use engine::{AccountEntry, Engine, Fault, StreamEntry};
 use jetstream::limits::AccountLimits;
 
 use super::{PageError, cluster, now};
+use crate::base::clock;
 use crate::report::Reporter;
 
 /// `default_max_consumers` without a limit, as documents write it.
@@ -46,7 +47,7 @@ pub fn jsz(reporter: &Reporter, options: &JszOptions) -> Result<Jsz, PageError> 
     page.upgrade = Some(engine.cluster().upgrade.clone());
     page.backup = engine.backup_status();
     (page.volume_low, page.volume_full) = (engine.is_volume_low(), engine.is_volume_full());
-    page.faults = options.faults.then(|| faults(engine));
+    page.faults = options.faults.then(|| faults(reporter, engine));
     page.streams = entries.iter().map(|entry| streams(entry)).sum();
     page.consumers = entries.iter().map(|entry| consumers(entry)).sum();
     if options.raft {
@@ -74,7 +75,7 @@ pub fn jsz(reporter: &Reporter, options: &JszOptions) -> Result<Jsz, PageError> 
     Ok(page)
 }
 
-fn faults(engine: &Engine) -> ServerFaults {
+fn faults(reporter: &Reporter, engine: &Engine) -> ServerFaults {
     let reports = engine.health().faults();
     let quarantined = reports.iter().filter(|report| matches!(report.fault, Fault::Quarantined(_)));
     ServerFaults {
@@ -84,7 +85,7 @@ fn faults(engine: &Engine) -> ServerFaults {
             .collect(),
         clock_skew_millis: (engine.cluster().clock_skew_seconds * 1e3) as i64,
         slow_disk: engine.is_disk_slow(),
-        duplicate_servers: Vec::new(),
+        duplicate_servers: reporter.bus.links.duplicates.describe(clock::now()),
     }
 }
 

@@ -15,6 +15,7 @@ use tokio::net::{TcpListener, TcpStream};
 use super::info::{REPLICATION_POOL_INDEX, connect, for_route, route_address};
 use super::{compression, permissions, session};
 use crate::auth::QUEUE_TIME_MAX;
+use crate::base::clock;
 use crate::base::descriptors::Listener;
 use crate::bus::{
     Agreement, ClusterName, Conflict, FRAME_VERSIONS, Layout, Link, REPLICATION_SLOT_VERSION, Slot,
@@ -185,14 +186,13 @@ impl Handshake {
         route.set_permissions(permissions::configured(&self.service));
         let route = Arc::new(route);
         let peer_id = info.server_id.clone();
-        let is_predecessor = |link: &Arc<Link>| {
-            link.agreement.peer_name == info.server_name && link.agreement.peer_id != peer_id
-        };
-        self.service.bus.links.all().into_iter().filter(is_predecessor).for_each(probe);
+        challenge_namesakes(&self.service, &route);
         let is_new = match self.service.bus.links.add(&route, &info) {
             Ok(is_new) => is_new,
             Err(Conflict::Duplicate) => {
-                self.service.bus.links.get(&peer_id, &route.agreement.slot).into_iter().for_each(probe);
+                if let Some(link) = self.service.bus.links.get(&peer_id, &route.agreement.slot) {
+                    probe(link, || ());
+                }
                 self.wire.out.finish(b"", CloseReason::DuplicateRoute);
                 return Err(HandshakeError::Duplicate(peer_id));
             }
@@ -220,9 +220,25 @@ impl Handshake {
     }
 }
 
+/// Frees the name of a new route from a server that is gone or whose store was replaced, and reports any that runs.
+fn challenge_namesakes(service: &Arc<RouteService>, route: &Link) {
+    let (links, Agreement { peer_name, peer_id, .. }) = (&service.bus.links, &route.agreement);
+    let is_namesake =
+        |link: &Arc<Link>| link.agreement.peer_name == *peer_name && link.agreement.peer_id != *peer_id;
+    for link in links.all().into_iter().filter(is_namesake) {
+        if links.is_replaced(&link.agreement.peer_id) {
+            links.duplicates.note(peer_name, link.peer.ip(), clock::now());
+            link.out.abort(CloseReason::DuplicateServerName);
+        } else {
+            let (service, name, address) = (Arc::clone(service), peer_name.clone(), route.peer.ip());
+            probe(link, move || service.bus.links.duplicates.note(&name, address, clock::now()));
+        }
+    }
+}
+
 /// Closes a connection unless the peer shows that it is alive. A peer that lost power or was partitioned
 /// leaves half-open connections, which would otherwise block its return until the regular PINGs time out.
-fn probe(link: Arc<Link>) {
+fn probe(link: Arc<Link>, if_alive: impl FnOnce() + Send + 'static) {
     let before = link.reads();
     link.out.append(protocol::client::encode::PING);
     link.out.flush();
@@ -230,6 +246,8 @@ fn probe(link: Arc<Link>) {
         tokio::time::sleep(PROBE_TIMEOUT).await;
         if link.reads() == before {
             link.out.abort(CloseReason::StaleConnection);
+        } else if !link.out.is_closing() {
+            if_alive();
         }
     });
 }

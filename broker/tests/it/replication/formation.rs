@@ -1,9 +1,9 @@
 //! How servers form a cluster, and the setups that must not form one.
 
 use serde_json::{Value, json};
-use testkit::Client;
 use testkit::jetstream::JetStream;
 use testkit::jetstream_cluster::{ACCOUNTS, CONFIG, JetStreamCluster, recovers};
+use testkit::{Builder, Client, Signal};
 
 use super::api::{await_holders, myelin, publish};
 
@@ -88,6 +88,30 @@ async fn a_replaced_store_is_taken_back() {
     cluster[at].stop().await;
     cluster[at].restart().await;
     assert_eq!(cluster.api(at, "STREAM.INFO.S", &Value::Null).await["state"]["messages"], 1);
+}
+
+#[tokio::test]
+async fn the_process_of_a_replaced_store_does_not_displace_its_replacement() {
+    let cluster = JetStreamCluster::start(&myelin(), 3).await;
+    cluster.api(0, "STREAM.CREATE.S", &json!({"name": "S", "num_replicas": 3})).await;
+    cluster[2].signal(Signal::STOP);
+    let config = cluster.config(2, &format!("server_tags: [new]\n{CONFIG}{ACCOUNTS}"));
+    let mut replacement = Builder::new(&myelin()).config(config).monitoring().start().await;
+    cluster.api(0, "STREAM.CREATE.ONE", &json!({"name": "ONE", "placement": {"tags": ["new"]}})).await;
+    publish(&cluster, 0, "ONE").await;
+
+    replacement.stop().await;
+    cluster[2].signal(Signal::CONT);
+    await_health_error(&cluster, 2, "another store has replaced this one").await;
+    replacement.restart().await;
+    for at in 0..2 {
+        assert_eq!(cluster.api(at, "STREAM.INFO.ONE", &Value::Null).await["state"]["messages"], 1);
+    }
+    let named = json!(["a second server named \"n2\" runs at 127.0.0.1"]);
+    let is_named = |jsz: &Value| jsz["faults"]["duplicate_servers"] == named;
+    cluster[cluster.meta_leader(0).await]
+        .await_json("/jsz?faults=true", "the duplicate is named", is_named)
+        .await;
 }
 
 #[tokio::test]

@@ -140,6 +140,8 @@ pub struct ClusterView {
     pub node: NodeId,
     /// All known servers, including this one.
     pub servers: BTreeMap<NodeId, ServerView>,
+    /// The server ids of the reachable processes whose store has been replaced.
+    pub replaced: Vec<Arc<str>>,
     /// Number of servers that are not removed.
     pub size: usize,
     /// The cluster version, and what its finalization waits for.

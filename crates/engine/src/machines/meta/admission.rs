@@ -92,15 +92,12 @@ impl<'a> Admissions<'a> {
         let is_new_leaf = known.is_none() && profile.is_extension && peer.remote_cluster.is_some();
         let outdated = self.outdated.filter(|_| known.is_none() && peer.remote_cluster.is_some());
         let replaced = known.filter(|server| server.state == ServerState::Replaced);
-        // A store that has run beside its replacement does not take over when that restarts.
-        let has_overlapped = |server: &Server| {
-            self.peers
-                .last_heard
-                .get(&server.node)
-                .is_some_and(|tick| *tick > peer.first_tick + OVERLAP_TICKS)
-        };
         let may_return = |own: &Server| match namesake {
-            Some(other) => !is_running(other.profile.store) && !is_elsewhere(other) && !has_overlapped(other),
+            Some(other) => {
+                !is_running(other.profile.store)
+                    && !is_elsewhere(other)
+                    && !self.has_overlapped(peer, own, other)
+            }
             // An earlier leader has begun to take it back.
             None => own.profile.boot == profile.boot,
         };
@@ -129,6 +126,14 @@ impl<'a> Admissions<'a> {
         } else {
             Ok((NodeId(servers.last_node.0 + 1), namesake.map(|server| server.node)))
         }
+    }
+
+    /// Whether the process of a replaced store has run beside its replacement, even unheard. It then does not take over
+    /// when the replacement restarts.
+    fn has_overlapped(&self, peer: &Peer, record: &Server, replacement: &Server) -> bool {
+        let last_heard = self.peers.last_heard.get(&replacement.node);
+        record.profile.boot == peer.hello.profile.boot
+            || last_heard.is_some_and(|tick| *tick > peer.start_tick + OVERLAP_TICKS)
     }
 
     /// What the meta leader tells a peer about its membership. `servers` are the committed records.

@@ -84,6 +84,7 @@ pub(super) fn own_hello(cx: &Context, member: &Member, peers: &Peers, watchdog: 
             incarnation: identity.incarnation,
             versions: (VERSION, ClusterVersion::LATEST.0),
         },
+        uptime: cx.now.monotonic.saturating_sub(cx.started),
         boot_number: identity.boot.number,
         cluster: identity.cluster,
         pinned_cluster: settings.cluster_id,

@@ -8,6 +8,7 @@ use std::time::Duration;
 use multiraft::NodeId;
 
 use super::context::Context;
+use crate::base::clock::TICK;
 use crate::base::host::{GatewayState, Routes};
 use crate::base::room::Room;
 use crate::catalogue::{Catalogue, ServerState};
@@ -24,6 +25,8 @@ pub(super) struct Peer {
     /// Its cluster, if it is reached through gateways or leafnodes.
     pub(super) remote_cluster: Option<String>,
     pub(super) first_tick: u64,
+    /// The tick at which its process started, or zero if that was before this one.
+    pub(super) start_tick: u64,
     pub(super) silent_ticks: u64,
     /// The silence after which it is offline. Fixed from then on, so that only a frame brings it back.
     silent_ticks_max: u64,
@@ -124,6 +127,14 @@ impl Peers {
         members.into_iter().rev().map(|peer| (peer.hello.node, peer)).collect()
     }
 
+    /// The server ids of the processes that run on a replaced store.
+    pub(super) fn replaced(&self, catalogue: &Catalogue) -> Vec<Arc<str>> {
+        let records = || catalogue.servers.iter().filter(|server| server.state == ServerState::Replaced);
+        let peers =
+            self.heard().filter(|peer| records().any(|own| own.profile.store == peer.hello.profile.store));
+        peers.map(|peer| Arc::clone(&peer.contact.server_id)).collect()
+    }
+
     pub(super) fn refresh_routes(&mut self, cx: &mut Context) {
         self.routes = cx.shared.host.routes();
         self.all.retain(|id, _| self.routes.peers.iter().any(|peer| peer.server_id == *id));
@@ -162,6 +173,7 @@ impl Peers {
             hello: Hello::default(),
             remote_cluster: None,
             first_tick: tick,
+            start_tick: tick.saturating_sub((hello.uptime.as_millis() / TICK.as_millis()) as u64),
             silent_ticks: 1,
             silent_ticks_max: 1,
             greeted_at: Duration::ZERO,

@@ -154,6 +154,7 @@ impl ViewBuilder<'_> {
             name: self.peers.routes.cluster_name.clone(),
             node: self.member.identity.node,
             size: self.member.group.catalogue.servers.active().count(),
+            replaced: self.peers.replaced(&self.member.group.catalogue),
             upgrade: UpgradeInfo::default(),
             quorum: voting.unwrap_or(voters.len()) / 2 + 1,
             meta_leader: if is_following { group.leader() } else { claimed },

@@ -1,6 +1,7 @@
 //! Heartbeats, and the frames that the meta machines exchange.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use api::jetstream::consumer::ConsumerConfig;
 use api::monitor::RebalanceInfo;
@@ -21,6 +22,8 @@ pub(crate) struct Hello {
     pub(crate) sequence: u64,
     pub(crate) profile: Profile,
     pub(crate) boot_number: u64,
+    /// How long the process has run. Zero from releases that do not say.
+    pub(crate) uptime: Duration,
     /// Zero if the sender has not joined a cluster.
     pub(crate) cluster: u64,
     pub(crate) pinned_cluster: Option<u64>,
