@@ -2428,6 +2428,21 @@ spec:
                     nullable: true
                     pattern: ^[^\s\x00-\x1f]+$
                     type: string
+                  upgrade:
+                    description: When an upgrade is finalized. Until then, the servers can return to the previous image.
+                    nullable: true
+                    properties:
+                      finalizeAfter:
+                        description: How long every server must have run the new image. 0s finalizes as soon as all do. Defaults to 24h.
+                        maxLength: 32
+                        nullable: true
+                        pattern: ^([0-9]+(\.[0-9]+)?(ns|us|ms|s|m|h|d|w))+$
+                        type: string
+                      hold:
+                        default: false
+                        description: Keeps an upgrade from being finalized, whatever finalizeAfter says.
+                        type: boolean
+                    type: object
                   zoneTag:
                     description: |-
                       Tags each server with its node's zone, for stream placement. Disabled if omitted. Adding or removing
@@ -5146,6 +5161,28 @@ spec:
                 x-kubernetes-list-map-keys:
                 - name
                 x-kubernetes-list-type: map
+              upgrade:
+                description: The cluster version, and whether the servers can return to the previous image. Absent while no server reports it.
+                nullable: true
+                properties:
+                  clusterVersion:
+                    default: 0
+                    description: The active cluster version.
+                    format: int32
+                    type: integer
+                  message:
+                    description: Why the upgrade is not finalized.
+                    type: string
+                  state:
+                    default: ''
+                    description: Waiting for a server, Pending until finalizeAfter has passed, Held, or Finalized.
+                    type: string
+                  supportedVersion:
+                    default: 0
+                    description: The highest version that a running server supports.
+                    format: int32
+                    type: integer
+                type: object
               version:
                 default: {}
                 description: Running server versions.

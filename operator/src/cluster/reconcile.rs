@@ -15,6 +15,7 @@ use kube::{Api, ResourceExt};
 
 use super::backup::bootstrap;
 use super::config::{self, material, reload, rollback, zones};
+use super::membership::upgrade;
 use super::membership::{self, changes::Change};
 use super::observe::observe;
 use super::observed::Observed;
@@ -38,7 +39,8 @@ const BUSY: Duration = Duration::from_secs(2);
 const ROTATION_STEP: Duration = Duration::from_millis(500);
 /// Interval at which a blocked scale-down checks whether the streams fit now.
 const BLOCKED: Duration = Duration::from_secs(10);
-/// Interval at which rebalancing, a backup that is not healthy and a link that is down are checked. No watch reports their progress.
+/// Interval at which rebalancing, an upgrade, a backup that is not healthy and a link that is down are checked.
+/// No watch reports their progress.
 const UNWATCHED: Duration = Duration::from_secs(5);
 
 /// Reconciles one object.
@@ -230,7 +232,9 @@ fn next_action(
     let backup = conditions::find(&status.conditions, ConditionType::BackupHealthy);
     let is_backup_unsettled =
         !observed.live.servers.is_empty() && backup.is_some_and(|it| it.status != "True");
-    let is_unwatched = is_rebalancing || is_backup_unsettled || links.is_some_and(|it| it.status == "False");
+    let is_upgrading = status.upgrade.as_ref().is_some_and(upgrade::is_in_progress);
+    let is_unwatched =
+        is_rebalancing || is_upgrading || is_backup_unsettled || links.is_some_and(|it| it.status == "False");
     let longest = if is_unwatched { UNWATCHED } else { IDLE };
     let idle = outcome.tenancy.wake_at.map_or(longest, |at| {
         Duration::try_from(at.duration_since(observed.now)).unwrap_or_default().clamp(ROTATION_STEP, longest)

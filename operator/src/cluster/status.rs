@@ -10,7 +10,7 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 
 use super::backup::{bootstrap, health};
 use super::membership::changes::Change;
-use super::membership::outage;
+use super::membership::{outage, upgrade};
 use super::observed::Observed;
 use super::outcome::Outcome;
 use super::rollout::plan::Step;
@@ -77,6 +77,7 @@ pub fn build(observed: &Observed<'_>, outcome: &Outcome, image: &str) -> (NatsCl
             None => old.meta_group.clone().filter(|_| observed.cluster.jetstream().is_none()),
         },
         rebalance: rebalance::status(observed, outcome.rebalance),
+        upgrade: upgrade::status(&observed.live.servers),
         backup,
         bootstrap: bootstrap::status(observed.cluster, outcome.bootstrap.as_ref()),
         jetstream: jetstream(observed, &observed.live.servers),

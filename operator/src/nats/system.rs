@@ -9,7 +9,7 @@ use api::jetstream::cluster::PeerInfo;
 use api::jetstream::stream::Storage;
 use api::monitor::{
     ConnInfo, ConnState, Connz, ConnzOptions, Demandz, DemandzOptions, Empty, HealthError, HealthStatus, Jsz,
-    JszOptions, MetaClusterInfo, ServerFaults, StreamDetail, SubjectDemand, Varz,
+    JszOptions, MetaClusterInfo, ServerFaults, StreamDetail, SubjectDemand, UpgradeInfo, Varz,
 };
 use serde::de::DeserializeOwned;
 
@@ -75,6 +75,8 @@ pub struct JetStreamReport {
     pub is_volume_full: bool,
     /// Quarantines, clock skew and a slow disk; `None` if its version does not report them.
     pub faults: Option<ServerFaults>,
+    /// The cluster version; `None` if its release does not report it.
+    pub upgrade: Option<UpgradeInfo>,
     /// Bytes reserved by the `max_bytes` of file streams.
     pub reserved_storage: i64,
     /// Bytes reserved by the `max_bytes` of memory streams.
@@ -263,6 +265,7 @@ async fn jetstream(connection: &mut Connection) -> Result<Option<JetStreamReport
         unreplicated,
         meta: jsz.meta,
         faults: jsz.faults,
+        upgrade: jsz.upgrade,
         is_volume_low: jsz.volume_low,
         is_volume_full: jsz.volume_full,
         reserved_storage: signed(jsz.stats.reserved_storage),

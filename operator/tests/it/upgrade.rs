@@ -85,3 +85,35 @@ async fn an_operator_upgrade_restarts_nothing_and_the_server_can_then_grow_into_
     let info = ask(&mut connect(&world).await, "$JS.API.STREAM.INFO.ORDERS", Value::Null).await;
     assert_eq!(info["state"]["messages"], 1, "{info}");
 }
+
+#[tokio::test]
+async fn the_upgrade_of_an_old_store_is_held_and_then_finalized_on_request() {
+    let store = tempfile::tempdir().unwrap();
+    let archive =
+        concat!(env!("CARGO_MANIFEST_DIR"), "/../broker/tests/it/jetstream/fixtures/wal2-plain.tar.gz");
+    assert!(
+        std::process::Command::new("tar")
+            .args(["-xzf", archive])
+            .current_dir(&store)
+            .status()
+            .unwrap()
+            .success()
+    );
+    let world = World::with_servers().await;
+    world.secret("users", &[("app", "x")]).await;
+    for (upgrade, state, version) in [
+        (json!({ "hold": true, "finalizeAfter": "0s" }), "Held", 3),
+        (json!({}), "Pending", 3),
+        (json!({ "finalizeAfter": "0s" }), "Finalized", 4),
+    ] {
+        let changes = json!({
+            "jetstream": { "upgrade": upgrade }, "allowOverrides": true,
+            "additionalConfig": { "jetstream": { "store_dir": store.path() } },
+        });
+        world.apply("demo", with(spec(), changes)).await.unwrap();
+        let status =
+            until(state, async || world.cluster("demo").await.status?.upgrade.filter(|it| it.state == state))
+                .await;
+        assert_eq!((status.cluster_version, status.supported_version), (version, 4));
+    }
+}

@@ -55,6 +55,9 @@ pub struct JetStream {
     /// a NatsCluster that an operator without this field created.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub rebalance: Option<Rebalance>,
+    /// When an upgrade is finalized. Until then, the servers can return to the previous image.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub upgrade: Option<Upgrade>,
 }
 
 impl Default for JetStream {
@@ -71,6 +74,7 @@ impl Default for JetStream {
             max_outstanding_catchup: None,
             request_queue_limit: None,
             rebalance: None,
+            upgrade: None,
         }
     }
 }
@@ -104,6 +108,18 @@ pub struct Rebalance {
     /// Average bytes that moves may copy per second. Defaults to 32Mi.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub max_rate: Option<Size>,
+}
+
+/// Settings for the finalization of upgrades.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, KubeSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct Upgrade {
+    /// Keeps an upgrade from being finalized, whatever finalizeAfter says.
+    #[serde(default)]
+    pub hold: bool,
+    /// How long every server must have run the new image. 0s finalizes as soon as all do. Defaults to 24h.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub finalize_after: Option<Duration>,
 }
 
 /// Zone tag settings.

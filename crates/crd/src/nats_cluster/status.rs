@@ -60,6 +60,9 @@ pub struct NatsClusterStatus {
     /// Progress of rebalancing.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub rebalance: Option<RebalanceStatus>,
+    /// The cluster version, and whether the servers can return to the previous image. Absent while no server reports it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub upgrade: Option<UpgradeStatus>,
     /// The recoverable window of spec.backup.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub backup: Option<BackupStatus>,
@@ -394,6 +397,24 @@ pub struct RebalanceStatus {
     /// Estimate of the replica moves and leader handovers that remain.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub pending_moves: Option<i64>,
+}
+
+/// State of an upgrade.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, KubeSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct UpgradeStatus {
+    /// The active cluster version.
+    #[serde(default)]
+    pub cluster_version: i32,
+    /// The highest version that a running server supports.
+    #[serde(default)]
+    pub supported_version: i32,
+    /// Waiting for a server, Pending until finalizeAfter has passed, Held, or Finalized.
+    #[serde(default)]
+    pub state: String,
+    /// Why the upgrade is not finalized.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub message: String,
 }
 
 /// State of JetStream replication.

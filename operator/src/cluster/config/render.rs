@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use config::lang::{self, Value};
+use config::options::FINALIZE_UPGRADE_AFTER;
 use crd::NatsCluster;
 use crd::common::Size;
 use crd::nats_cluster::network::WEBSOCKET_PORT_DEFAULT;
@@ -101,10 +102,11 @@ pub fn render(identity: &Identity, cluster: &NatsCluster, inputs: &Inputs<'_>) -
     if let Some(extra) = &cluster.spec.additional_config {
         additional::merge(&mut root, extra, cluster.spec.allow_overrides)?;
     }
+    upgrade(&mut root, cluster)?;
     let unmarked = lang::render(&root);
     let parts = [&unmarked, inputs.certificates_hash].into_iter().chain(files.values().map(String::as_str));
     let hash = hash(&parts.collect::<Vec<_>>());
-    mark(&mut root, &hash);
+    set_metadata(&mut root, HASH_KEY, &hash);
     let mut text = lang::render(&root);
     if cluster.zone_tag().is_some() {
         text.push_str(&format!("include {SERVER_CONFIG}\n"));
@@ -112,11 +114,24 @@ pub fn render(identity: &Identity, cluster: &NatsCluster, inputs: &Inputs<'_>) -
     Ok(Rendered { text, files, hash })
 }
 
-/// Adds the hash to the server metadata, which VARZ reports.
-fn mark(root: &mut Value, hash: &str) {
+/// Every release accepts this setting, so a hold also lasts through a rollout or a rollback.
+fn upgrade(root: &mut Value, cluster: &NatsCluster) -> Result<(), Error> {
+    let Some(upgrade) = cluster.jetstream().and_then(|jetstream| jetstream.upgrade.as_ref()) else {
+        return Ok(());
+    };
+    if upgrade.hold {
+        set_metadata(root, FINALIZE_UPGRADE_AFTER, "never");
+    } else if let Some(time) = &upgrade.finalize_after {
+        set_metadata(root, FINALIZE_UPGRADE_AFTER, &duration("jetstream.upgrade.finalizeAfter", time)?);
+    }
+    Ok(())
+}
+
+/// Adds an entry to the server metadata, which VARZ reports.
+fn set_metadata(root: &mut Value, key: &str, value: &str) {
     let mut metadata =
         root.as_map_mut().and_then(|map| map.remove("server_metadata")).unwrap_or_else(Value::map);
-    metadata.insert(HASH_KEY, hash);
+    metadata.insert(key, value);
     root.insert("server_metadata", metadata);
 }
 

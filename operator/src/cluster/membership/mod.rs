@@ -9,6 +9,7 @@ mod requests;
 pub mod scale;
 #[cfg(test)]
 mod tests;
+pub mod upgrade;
 
 use changes::Change;
 use scale::Scale;

@@ -12,7 +12,7 @@ use super::{
     BROKER_IMAGE, DEFINITIONS, OPERATOR_NAMESPACE, READY_LIMIT, World, changing_object,
     with_jetstream_cluster,
 };
-use crate::cluster::{NatsCluster, condition};
+use crate::cluster::NatsCluster;
 use crate::kubernetes::Kubernetes;
 use crate::stream_load::StreamLoad;
 use crate::wait;
@@ -32,11 +32,19 @@ pub(super) fn from_the_last_release(world: &World) -> Result<()> {
     with_jetstream_cluster(world, "e2e-upgrade", 3, "256Mi", |cluster| {
         let mut load = StreamLoad::start(cluster, 3)?;
         create_resources(cluster)?;
+        wait::until("the configuration has its rebalancing option", READY_LIMIT, || {
+            let rebalance = cluster.object()?["status"]["rebalance"].take();
+            ensure!(rebalance["state"] == "Balanced", "{rebalance}");
+            Ok(())
+        })?;
         let (resources, pods, config) = (ready_resources(cluster)?, cluster.pods()?, config_hash(cluster)?);
 
         helm(kubernetes, "upgrade", CHARTS, "dev", PREVIOUS_BROKER)?;
-        wait::until("the new operator has reconciled", READY_LIMIT, || {
-            condition(&cluster.object()?, "SafeDefaults").map(drop)
+        cluster.kubectl(&["annotate", "natscluster", cluster.name, "myelin.dev/reconcile-at=upgraded"])?;
+        wait::until("the operator has reconciled", READY_LIMIT, || {
+            let status = cluster.object()?["status"].take();
+            ensure!(status["lastHandledReconcileAt"] == "upgraded", "{status}");
+            Ok(())
         })?;
         new_cluster_runs_the_old_image(cluster)?;
         load.await_progress()?;
@@ -58,10 +66,11 @@ pub(super) fn from_the_last_release(world: &World) -> Result<()> {
         })?;
         let specs = |all: Vec<Value>| all.into_iter().map(|mut it| it["spec"].take()).collect::<Vec<_>>();
         ensure!(specs(ready_resources(cluster)?) == specs(resources), "a spec changed");
-        ensure!(
-            cluster.object()?["status"]["rebalance"].is_null(),
-            "an existing cluster must not start to rebalance"
-        );
+        wait::until("the upgrade waits for its finalization", READY_LIMIT, || {
+            let upgrade = cluster.object()?["status"]["upgrade"].take();
+            ensure!(upgrade["state"] == "Pending" && upgrade["clusterVersion"] == 3, "{upgrade}");
+            Ok(())
+        })?;
         load.verify(3)
     })
 }
@@ -123,17 +132,17 @@ fn config_hash(cluster: &NatsCluster<'_>) -> Result<Value> {
     Ok(cluster.object()?["status"]["config"]["hash"].take())
 }
 
-/// A new cluster would rebalance by default, but the old broker does not start with that option.
+/// The old broker has to start with the setting that holds an upgrade.
 fn new_cluster_runs_the_old_image(beside: &NatsCluster<'_>) -> Result<()> {
     let cluster =
         NatsCluster { name: "new", user: beside.user.clone(), password: beside.password.clone(), ..*beside };
     let mut object = changing_object();
     object["metadata"]["name"] = json!(cluster.name);
-    object["spec"]["jetstream"] = json!({});
+    object["spec"]["jetstream"] = json!({"upgrade": {"hold": true}});
     cluster.kubernetes.apply(cluster.namespace, &object)?;
     cluster.await_ready(3, READY_LIMIT)?;
-    let rebalance = cluster.object()?["status"]["rebalance"].take();
-    ensure!(rebalance["state"] == "Unsupported", "{rebalance}");
+    let upgrade = cluster.object()?["status"]["upgrade"].take();
+    ensure!(upgrade.is_null(), "{upgrade}");
     cluster
         .kubectl(&["delete", "natscluster", cluster.name, "--cascade=foreground", "--timeout=240s"])
         .map(drop)
