@@ -43,6 +43,7 @@ pub fn findings(
     all.extend(membership::conditions::fault_tolerant(observed));
     all.extend(membership::faults::clocks(observed));
     all.extend(membership::faults::disks(observed));
+    all.extend(membership::faults::names(observed));
     all.extend(storage::conditions::expanded(observed, &outcome.storage, outcome.error.is_some()));
     all.extend(paused(observed));
     all
@@ -384,6 +385,9 @@ mod tests {
         let quarantined = ServerFaults { quarantined: vec!["APP/orders".to_owned()], ..Default::default() };
         let expected = [("JetStreamHealthy", "False StreamQuarantined"), ("Ready", "False Degraded")];
         expect(None, servers(quarantined), done(), &expected);
+        let duplicate = ServerFaults { duplicate_servers: vec!["demo-2".to_owned()], ..Default::default() };
+        let expected = [("ServerNamesUnique", "False DuplicateServer"), ("Ready", "True Ready")];
+        expect(None, servers(duplicate), done(), &expected);
         let slow = ServerFaults { clock_skew_millis: -1001, slow_disk: true, ..Default::default() };
         let expected = [
             ("ClocksSynchronized", "False ClockSkew"),

@@ -66,6 +66,7 @@ fn event(old: Option<&Condition>, finding: &Finding) -> Option<Event> {
             | ConditionType::FaultTolerant
             | ConditionType::SafeDefaults
             | ConditionType::ClocksSynchronized
+            | ConditionType::ServerNamesUnique
             | ConditionType::BackupHealthy
             | ConditionType::DisksResponsive,
             Status::False,

@@ -42,7 +42,7 @@ names! {
         Ready, Reconciled, Stalled, Paused, Available, Progressing, ConfigApplied, CertificatesValid,
         JetStreamHealthy, StorageExpanded, LinksConnected, Synced, Healthy, Connected, ScalingActive,
         MetricsAvailable, Active, DataLost, FaultTolerant, SafeDefaults, ClocksSynchronized,
-        DisksResponsive, BackupHealthy,
+        DisksResponsive, BackupHealthy, ServerNamesUnique,
     }
 }
 
@@ -66,7 +66,7 @@ names! {
         // NatsCluster JetStream
         AllCurrent, Disabled, NotEnabled, Unhealthy, StorageLow, GroupsLagging, QuorumAtRisk,
         MetaGroupDrift, MetaLeaderMissing, QuorumLost, DataLost, ScaleDownBlocked, ReplicationUnsupported,
-        TwoServers, EnoughServers, StreamQuarantined, ClockSkew, SlowDisk, CatchingUp,
+        TwoServers, EnoughServers, StreamQuarantined, ClockSkew, SlowDisk, CatchingUp, DuplicateServer,
         // Backup and restore
         Uploading, BackupFailing, BackupLagging, BackupNotConfigured, Restoring, StreamExists, Completed,
         RestoreFailed,

@@ -1,4 +1,6 @@
-//! The conditions for faults with which servers keep running: quarantines, clock skew and slow disks. Pure.
+//! The conditions for faults with which servers keep running: quarantines, clock skew, slow disks and duplicates. Pure.
+
+use std::collections::BTreeSet;
 
 use api::monitor::ServerFaults;
 use crd::conditions::{ConditionType, Finding, Reason, Status, finding};
@@ -52,6 +54,20 @@ pub fn disks(observed: &Observed<'_>) -> Option<Finding> {
         observed,
         (ConditionType::DisksResponsive, Reason::SlowDisk),
         &named.collect::<Vec<_>>(),
+        (problem, remedy),
+    )
+}
+
+/// `ServerNamesUnique`, once it has been false.
+#[must_use]
+pub fn names(observed: &Observed<'_>) -> Option<Finding> {
+    let named: BTreeSet<_> = reports(observed).flat_map(|(_, faults)| &faults.duplicate_servers).collect();
+    let problem = "its routes are refused";
+    let remedy = "A force-deleted pod keeps running on its node: stop that process, or shut the node down";
+    condition(
+        observed,
+        (ConditionType::ServerNamesUnique, Reason::DuplicateServer),
+        &named.into_iter().take(NAMES_MAX).cloned().collect::<Vec<_>>(),
         (problem, remedy),
     )
 }
