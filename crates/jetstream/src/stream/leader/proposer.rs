@@ -15,6 +15,7 @@ use super::message::Publish;
 use super::pending::{PendingCommand, PendingCommands, PendingMessage};
 use super::pub_ack::{Ack, FastAck, PubAcks};
 use super::validate::{Accepted, View};
+use crate::ClusterVersion;
 use crate::command::{Command, Rollup, Store, encode_expire, encode_store};
 use crate::consumer::Consumer;
 use crate::headers;
@@ -156,7 +157,7 @@ impl Proposer {
         if let Command::DeleteConsumer { id } | Command::ResetConsumer { id, .. } = *command
             && ctx.state.config().retention == Retention::Interest
             && ctx.state.consumers.get(id).is_some_and(Consumer::has_dead_letters)
-            && ctx.env.outside.are_peers_current()
+            && ctx.env.outside.cluster_version() >= ClusterVersion::V3
         {
             self.propose(ctx, &Command::RemoveUnneeded, PendingCommand::Removal(None));
         }
@@ -305,7 +306,7 @@ pub(super) fn cancels_schedule(ctx: &Context<'_>, store: &Store<'_>) -> bool {
     ctx.state.config().allow_msg_schedules
         && !store.traits.schedule
         && header::find(store.headers, headers::SCHEDULER).is_none()
-        && ctx.env.outside.are_peers_current()
+        && ctx.env.outside.cluster_version() >= ClusterVersion::V3
 }
 
 #[inline]
