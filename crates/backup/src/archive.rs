@@ -3,7 +3,6 @@
 use std::collections::VecDeque;
 use std::ops::RangeInclusive;
 
-use api::jetstream::stream::StreamState;
 use bytes::Bytes;
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
@@ -150,8 +149,10 @@ impl Archive {
             payload: document.into(),
             ..Entry::default()
         };
+        let Manifest { extras, config, sources, state, .. } = &self.manifest;
+        let extras = extras.clone().with_sources(config, sources.clone());
         writer.write(MAGIC);
-        writer.put_entry(&entry(STATE.to_vec(), serde_json::to_vec::<StreamState>(&self.manifest.state)?));
+        writer.put_entry(&entry(STATE.to_vec(), extras.encode_with(state)?));
         for (name, document) in &self.manifest.consumers {
             writer.put_entry(&entry([CONSUMER, name.as_bytes()].concat(), serde_json::to_vec(document)?));
         }

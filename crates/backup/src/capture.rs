@@ -5,6 +5,7 @@ use api::jetstream::stream::{StreamConfig, StreamState};
 use jetstream::Stream;
 use jetstream::consumer::Consumer;
 use jetstream::snapshot::document::SourcePosition;
+use jetstream::snapshot::extras::Extras;
 use store::Timestamp;
 use store::stream::{Filter, Snapshot};
 
@@ -29,13 +30,19 @@ pub struct Capture {
     config: StreamConfig,
     state: StreamState,
     sources: Vec<SourcePosition>,
+    extras: Extras,
     /// Encoded as in checkpoints, which is much faster than JSON.
     consumers: Vec<Vec<u8>>,
 }
 
 impl Capture {
-    /// Captures a stream that is between two log entries.
-    pub fn new(stream: &mut Stream, time: Timestamp, probe: Option<u64>) -> Result<Self, Error> {
+    /// Captures a stream that is between two log entries. `emptied` is as for [`Stream::lineage`].
+    pub fn new(
+        stream: &mut Stream,
+        emptied: i64,
+        time: Timestamp,
+        probe: Option<u64>,
+    ) -> Result<Self, Error> {
         let snapshot = stream.pin_messages().map_err(|error| Error::Stream(error.to_string()))?;
         let store = stream.store();
         let newest = probe.map(|last| store.last(&Filter::All, last)).transpose()?.flatten();
@@ -46,6 +53,8 @@ impl Capture {
             consumer.encode_state(&mut bytes);
             bytes
         });
+        let mut extras = stream.extras();
+        extras.lineage = Some(stream.lineage(emptied));
         Ok(Self {
             time,
             index: stream.applied(),
@@ -55,6 +64,7 @@ impl Capture {
             config: (**stream.config()).clone(),
             state: stream.committed_api_state(),
             sources: stream.source_positions(),
+            extras,
             consumers: consumers.collect(),
         })
     }
@@ -86,6 +96,7 @@ impl Capture {
             config: self.config.clone(),
             state: StreamState { consumer_count: consumers.len() as i64, ..self.state.clone() },
             sources: std::mem::take(&mut self.sources),
+            extras: std::mem::take(&mut self.extras),
             epoch,
             digest: self.digest,
             consumers,

@@ -1,6 +1,7 @@
 //! Turns a restore point into a copy: a stream of another name that only holds the messages.
 
 use api::duration::Nanos;
+use api::jetstream::metadata::LINEAGE;
 use api::jetstream::stream::{Retention, StreamConfig, unsealed};
 
 use crate::manifest::Manifest;
@@ -14,6 +15,8 @@ pub(crate) fn convert(manifest: &mut Manifest, name: &str) -> Option<BucketRenam
         manifest.state.bytes.saturating_add(manifest.state.messages.saturating_mul(growth as u64));
     raise_limits(manifest);
     manifest.consumers.clear();
+    manifest.extras = Default::default();
+    manifest.config.metadata.remove(LINEAGE);
     manifest.state.consumer_count = 0;
     // A stream without subjects listens on its name, which could be an application's subject.
     let subject = rename.as_ref().map_or_else(|| format!("_MYELIN.COPY.{name}"), BucketRename::subjects);

@@ -1,8 +1,10 @@
 //! The content of a restore point: S2 frames of a JSON document, a newline and the live sequences.
 
+use api::jetstream::metadata::LINEAGE;
 use api::jetstream::stream::{StreamConfig, StreamState};
 use jetstream::snapshot::document::{ConsumerDocument, SourcePosition};
-use jetstream::source::{Ancestor, Lineage, identity};
+use jetstream::snapshot::extras::Extras;
+use jetstream::source::Lineage;
 use serde::{Deserialize, Serialize};
 use store::Timestamp;
 use store::crypt::KeyId;
@@ -39,6 +41,8 @@ pub struct Manifest {
     /// The positions of its configured sources.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub sources: Vec<SourcePosition>,
+    #[serde(default)]
+    pub(crate) extras: Extras,
     pub(crate) epoch: Epoch,
     /// `Stream::digest`, which shows whether anything has changed.
     pub(crate) digest: u64,
@@ -58,17 +62,18 @@ impl Manifest {
         self.segments.iter().map(|segment| segment.bytes).sum()
     }
 
-    /// The lineage of a stream that is restored `now` from this point, which was taken at `taken`.
-    pub fn lineage(&self, taken: Timestamp, now: Timestamp) -> Lineage {
-        let Epoch(_, emptied) = self.epoch;
-        let (began, earlier) = Lineage::identify(&self.config, self.stream.created, emptied);
-        // A mirror fetches its later messages again.
-        let undone = match self.config.mirror {
-            Some(_) => Timestamp(0)..Timestamp(0),
-            None => taken.max(jetstream::timestamp(self.state.last_ts))..now,
-        };
-        let ancestor = Ancestor { identity: identity(began), sequence: self.state.last_seq, undone };
-        earlier.unwrap_or_default().with(ancestor)
+    /// The stream's history at this point.
+    pub(crate) fn lineage(&self) -> Lineage {
+        let (created, Epoch(_, emptied)) = (Timestamp(self.stream.created), self.epoch);
+        self.extras.lineage.clone().unwrap_or_else(|| Lineage::initial(&self.config, created, emptied))
+    }
+
+    /// Moves the lineage into the metadata of a stream that is restored `now` from this point, taken at `taken`.
+    pub fn branch(&mut self, taken: Timestamp, now: Timestamp) {
+        let time = self.config.mirror.is_none().then(|| taken.max(jetstream::timestamp(self.state.last_ts)));
+        let lineage = self.lineage().branch(now, self.state.last_seq, time);
+        self.config.metadata.insert(LINEAGE.to_owned(), lineage.ancestors());
+        self.extras.lineage = None;
     }
 
     pub(crate) fn encode(&self) -> Result<Vec<u8>, Error> {

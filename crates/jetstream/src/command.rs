@@ -32,6 +32,7 @@ const FORGET_CONSUMER: u8 = 12;
 const UPDATE_VERSIONED: u8 = 13;
 const IMPORT: u8 = 14;
 const REMOVE_UNNEEDED: u8 = 15;
+const FOLLOW_ORIGIN: u8 = 20;
 
 const EXPIRY_MAX_AGE: u8 = 0;
 const EXPIRY_AT: u8 = 1;
@@ -101,6 +102,11 @@ pub enum Command<'a> {
         sequence: u64,
         /// The stream's new last timestamp.
         timestamp: Timestamp,
+    },
+    /// Record the history from which a mirror or source takes its next messages. It needs cluster version 4.
+    FollowOrigin {
+        /// The source's index name and the origin's lineage, as a JSON pair.
+        origin: &'a [u8],
     },
     /// Delete a message at a client's request.
     Remove {
@@ -243,6 +249,10 @@ impl Command<'_> {
                 out.put_u8(SKIP);
                 out.put_u64_le(*sequence);
                 out.put_i64_le(timestamp.0);
+            }
+            Self::FollowOrigin { origin } => {
+                out.put_u8(FOLLOW_ORIGIN);
+                out.put_slice(origin);
             }
             Self::Remove { sequence, erase } => {
                 out.put_u8(REMOVE);
@@ -452,6 +462,7 @@ fn decode(bytes: &[u8]) -> Result<Command<'_>, CommandError> {
     Ok(match kind {
         STORE => Command::Store(decode_store(&mut reader)?),
         SKIP => Command::Skip { sequence: reader.u64()?, timestamp: Timestamp(reader.i64()?) },
+        FOLLOW_ORIGIN => Command::FollowOrigin { origin: reader.rest() },
         REMOVE => Command::Remove { sequence: reader.u64()?, erase: reader.u8()? != 0 },
         EXPIRE if reader.rest().len().is_multiple_of(8) => Command::Expire(Sequences(reader.rest())),
         EXPIRE => return Err(invalid("sequence")),

@@ -43,6 +43,11 @@ pub enum Request {
         /// Its version in the catalogue. Versions up to the stream's current one are ignored; zero always applies.
         version: u64,
     },
+    /// The stream's lineage, for the response to a mirror or source.
+    Lineage {
+        /// The argument of `Stream::lineage`.
+        emptied: i64,
+    },
     /// `STREAM.PURGE`.
     Purge(Purge),
     /// `STREAM.MSG.DELETE`.
@@ -132,6 +137,13 @@ pub enum Response {
         info: Box<StreamInfo>,
         /// The total number of matching subjects; zero if none were requested.
         subjects: u64,
+    },
+    /// Answers `Lineage`.
+    Lineage {
+        /// The identity of the stream's history.
+        identity: String,
+        /// The header block that reports it, with its ancestors.
+        headers: Vec<u8>,
     },
     /// Answers `Purge` with the number of purged messages.
     Purged(u64),

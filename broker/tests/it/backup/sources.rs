@@ -1,6 +1,7 @@
 //! Restored streams, as their sources, mirrors and applications see them.
 
 use super::*;
+use crate::jetstream::snapshot;
 
 /// Creates `orders` with three messages, and `all`, which sources it.
 async fn create_pair(js: &mut JetStream) {
@@ -185,7 +186,7 @@ async fn a_mirror_stops_with_an_error_only_if_it_is_ahead_of_its_restored_origin
     restore(&server, &mut js, "first", &["orders"]).await;
     fill(&mut js, "orders", 4).await;
     let error = await_divergence(&mut js).await;
-    assert_has(&error, "was restored to sequence 3, without this mirror's message 5");
+    assert_has(&error, "shares only the sequences up to 3 with this mirror, which ends at 5");
     assert_eq!(messages(&mut js, "all").await.len(), 5);
 }
 
@@ -218,7 +219,7 @@ async fn a_mirror_stops_if_a_second_restore_replaces_its_messages() {
     js.stream(json!({"name": "all", "mirror": {"name": "orders"}})).await;
     assert_eq!(next_sourced(&mut js).await, 4);
     restore(&server, &mut js, "second", &["orders"]).await;
-    assert_has(&await_divergence(&mut js).await, "was restored to sequence 5");
+    assert_has(&await_divergence(&mut js).await, "shares only the sequences up to 3 ");
     // A later restore does not hide that.
     create(&server, "third").await;
     js.ok("STREAM.DELETE.all", Value::Null).await;
@@ -226,4 +227,26 @@ async fn a_mirror_stops_if_a_second_restore_replaces_its_messages() {
     Run::online(&server, &["restore", "--backup=third", "--stream=$G/all"]).expect(0).await;
     await_divergence(&mut js).await;
     assert_eq!(messages(&mut js, "all").await.len(), 4);
+}
+
+#[tokio::test]
+async fn readers_know_a_stream_that_is_restored_from_a_snapshot() {
+    for is_mirror in [false, true] {
+        let server = testkit::jetstream::server(&Target::myelin(env!("CARGO_BIN_EXE_myelin"))).await;
+        let mut js = JetStream::connect(&server).await;
+        if is_mirror {
+            create_mirror(&mut js).await
+        } else {
+            create_pair(&mut js).await
+        }
+        let copy = snapshot::take(&mut js, "orders", json!({})).await;
+        assert_eq!(next_sourced(&mut js).await, 4);
+        js.ok("STREAM.DELETE.orders", Value::Null).await;
+        assert_eq!(snapshot::put(&mut js, "orders", &copy, 1 << 16).await["state"]["last_seq"], 3);
+        if is_mirror {
+            assert_has(&await_divergence(&mut js).await, "up to 3 with this mirror, which ends at 4");
+        } else {
+            assert_eq!(next_sourced(&mut js).await, 5);
+        }
+    }
 }

@@ -3,7 +3,8 @@
 //! The catalogue only states intent. The stream's own Raft log decides who votes: its leader moves the
 //! membership to the target and then reports the assignment as settled.
 
-use api::jetstream::stream::Placement;
+use api::jetstream::stream::{Placement, Storage};
+use jetstream::stream::{Branch, Rival};
 use multiraft::{NodeId, PeerId};
 use serde::{Deserialize, Serialize};
 
@@ -80,8 +81,11 @@ pub(crate) struct Assignment {
     pub(crate) is_settled: bool,
     pub(crate) rescue: Rescue,
     pub(crate) origin: Option<Box<Origin>>,
-    /// When the stream last restarted empty or from an older copy, in Unix nanoseconds. Mirrors then treat it as a new stream.
+    /// When the stream last restarted empty or from an older copy, in Unix nanoseconds.
     pub(crate) emptied: i64,
+    /// The latest epoch that may have lost messages, and so has begun a history. It needs cluster version 4.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) branch: Option<Box<Branch>>,
     /// The replicas may hold different histories. All have left the group, and the one with the most messages
     /// starts the next epoch.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
@@ -120,6 +124,7 @@ impl Assignment {
             rescue: Rescue::No,
             origin: None,
             emptied: 0,
+            branch: None,
             is_forked: false,
             contained: Vec::new(),
             evacuated: Vec::new(),
@@ -151,6 +156,28 @@ impl Assignment {
     /// The servers that a request may take the stream off: the target, and the one that rebalancing takes it off.
     pub(crate) fn removable_nodes(&self) -> Vec<NodeId> {
         self.target_nodes().into_iter().chain(self.automatic_move().map(|(from, _)| from)).collect()
+    }
+
+    /// The argument of `Lineage::initial`: when the stream last started again without saving a lineage, or zero.
+    pub(crate) fn initially_emptied(&self, storage: Storage) -> i64 {
+        self.branch
+            .as_ref()
+            .filter(|_| storage == Storage::File)
+            .map_or(self.emptied, |branch| branch.emptied)
+    }
+
+    /// Makes this new epoch begin a history. `previous` is the assignment that it follows.
+    pub(crate) fn begin_history(
+        &mut self,
+        previous: &Self,
+        storage: Storage,
+        began: i64,
+        rivals: Vec<Rival>,
+    ) {
+        // If a stream was emptied before its first branch, the history of a copy that returns is unknown.
+        let is_known = storage == Storage::File && (previous.branch.is_some() || previous.emptied == 0);
+        let emptied = if is_known { previous.initially_emptied(storage) } else { self.emptied };
+        self.branch = Some(Box::new(Branch { epoch: self.epoch, began, emptied, rivals }));
     }
 
     /// Whether the group has exactly one member and is not changing.

@@ -12,7 +12,6 @@ use api::jetstream::consumer::ConsumerConfig;
 use api::jetstream::publish_scope::PublishScope;
 use api::jetstream::stream::Storage as StorageType;
 use jetstream::limits::Limits;
-use jetstream::snapshot::document::SourcePosition;
 use jetstream::stream::restore::{Restore, RestoreError};
 use jetstream::{Outside, Stream};
 use multiraft::GroupId;
@@ -108,13 +107,6 @@ impl Draft {
             self.storage.write_back.take_job().into_iter().for_each(|job| job());
         }
         Ok(())
-    }
-
-    /// See [`Restore::set_source_positions`]. It does not wait for the disk.
-    pub(crate) fn set_source_positions(&mut self, positions: Vec<SourcePosition>) {
-        if let Some(restore) = &mut self.restore {
-            restore.set_source_positions(positions);
-        }
     }
 
     /// Ends the archive and makes the stream durable.

@@ -6,7 +6,7 @@ use api::jetstream::consumer::ConsumerConfig;
 use serde::de::Error;
 use serde::{Deserialize, Deserializer, Serialize};
 
-/// How far a source has read. Only the continuous backup stores it; an archive has just the messages' headers.
+/// How far a source has read.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SourcePosition {
     /// The origin's sequence of the last stored message; zero for none.

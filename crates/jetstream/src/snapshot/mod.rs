@@ -5,6 +5,7 @@
 
 pub mod archive;
 pub mod document;
+pub mod extras;
 pub(crate) mod legacy;
 
 pub use archive::{Entry, Reader};

@@ -5,6 +5,7 @@ use codec::base62;
 use store::Timestamp;
 use store::stream::State;
 
+use super::lineage::Lineages;
 use crate::effect::{Effect, Effects, Send};
 use crate::facts::StreamFacts;
 use crate::outside::Outside;
@@ -17,6 +18,7 @@ pub(crate) struct Context<'a> {
     pub(crate) outside: &'a mut dyn Outside,
     pub(crate) effects: &'a mut Effects,
     pub(crate) facts: &'a StreamFacts,
+    pub(crate) lineages: &'a Lineages,
     /// The counters of the stream's store.
     pub(crate) state: State,
     /// The last assigned sequence, which may not be committed yet.

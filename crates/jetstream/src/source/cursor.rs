@@ -1,14 +1,13 @@
 //! How far a source has read its origin, and which delivery it expects next.
 
 use api::jetstream::stream::StreamSource;
-use codec::header;
 
 use super::context::Context;
 use super::delivery::Delivery;
 use super::lineage::Lineage;
 use super::mark::{EarlierOrigins, Position};
 use super::message::Kind;
-use super::origin::{self, Start};
+use super::origin::Start;
 use crate::clock::api_time;
 
 /// How a delivery relates to those before it.
@@ -53,33 +52,39 @@ impl Cursor {
         !self.is_recreated && (position.identity.is_empty() || position.identity == self.identity)
     }
 
-    /// Records the identity in the headers of the origin's response. Another stream is read from its start, unless it
-    /// was restored from a known one.
-    pub(super) fn identify(&mut self, headers: &[u8]) {
-        let identity = reported_identity(headers);
-        if !identity.is_empty() && !self.identity.is_empty() && self.identity != identity {
-            self.leave_origin(headers);
-        } else if self.is_recreated {
-            self.sequence = 0;
+    /// Records the history in which the origin has created the consumer. `followed` is the committed one.
+    pub(super) fn identify(&mut self, origin: Option<&Lineage>, followed: Option<&Lineage>) {
+        let identity = origin.map_or("", Lineage::identity);
+        if self.is_recreated
+            || !identity.is_empty() && !self.identity.is_empty() && *self.identity != *identity
+        {
+            self.leave_origin(origin, followed);
         }
-        (self.identity, self.is_recreated) = (identity, false);
+        (self.identity, self.is_recreated) = (identity.into(), false);
     }
 
-    /// The origin has refused the known identity, in a response with these headers.
-    pub(super) fn replace_origin(&mut self, headers: &[u8]) {
-        self.leave_origin(headers);
+    /// The origin has refused the known identity.
+    pub(super) fn replace_origin(&mut self, origin: Option<&Lineage>, followed: Option<&Lineage>) {
+        self.leave_origin(origin, followed);
         (self.delivered, self.is_recreated) = (0, self.sequence == 0);
         if !self.is_recreated {
-            self.identity = reported_identity(headers);
+            self.identity = origin.map_or("", Lineage::identity).into();
         }
     }
 
     /// Moves behind the messages that the new origin has in common with those read so far.
-    fn leave_origin(&mut self, headers: &[u8]) {
-        self.earlier.add(std::mem::take(&mut self.identity), self.sequence);
-        let lineage = Lineage::of_response(headers);
-        let common = self.earlier.0.iter().filter_map(|(identity, last)| lineage.translate(identity, *last));
-        self.sequence = common.max().unwrap_or(0);
+    fn leave_origin(&mut self, origin: Option<&Lineage>, followed: Option<&Lineage>) {
+        let identity = std::mem::take(&mut self.identity);
+        if self.sequence > 0 {
+            self.earlier.add(identity, self.sequence);
+        }
+        let shared = self.earlier.0.iter().filter_map(|(identity, last)| {
+            match followed.filter(|own| *own.identity() == **identity) {
+                Some(followed) => origin?.shared_with(followed, *last),
+                None => origin?.shared_with_identity(identity, *last),
+            }
+        });
+        self.sequence = shared.max().unwrap_or(0);
     }
 
     /// Moves past a delivery if it is the next one.
@@ -127,8 +132,4 @@ impl Cursor {
             (None, _) => Start::First,
         }
     }
-}
-
-fn reported_identity(headers: &[u8]) -> Box<str> {
-    String::from_utf8_lossy(header::find(headers, origin::IDENTITY).unwrap_or_default()).into()
 }

@@ -71,6 +71,8 @@ pub(crate) struct Source {
     /// When the phase times out.
     timeout: Timestamp,
     cursor: Cursor,
+    /// The origin's lineage, until the stream records it before the next message.
+    unrecorded: Option<Lineage>,
     flow_control: FlowControl,
     probe: Probe,
     retry: Retry,
@@ -112,6 +114,7 @@ impl Source {
             phase: Phase::Waiting,
             timeout: retry.next_request(ctx),
             cursor: Cursor::new(position.cloned().unwrap_or_default()),
+            unrecorded: None,
             flow_control: FlowControl::default(),
             probe: Probe::default(),
             retry,
@@ -193,6 +196,11 @@ impl Source {
         let Phase::Active { .. } = self.phase else { return None };
         let message = self.early.pop_front()?;
         Some(self.receive(ctx, message))
+    }
+
+    /// The lineage of the next message, if the stream has recorded another one.
+    pub(crate) fn take_unrecorded(&mut self) -> Option<Lineage> {
+        self.unrecorded.take()
     }
 
     /// The stream has refused the message with this origin sequence, so it must be fetched again.
@@ -360,10 +368,10 @@ impl Source {
             self.fail(ctx, code.into());
             return Outcome::Nothing;
         }
-        if self.kind == Kind::Mirror
-            && let Some(ancestor) = Lineage::of_response(&message.headers).find_divergence(&ctx.state)
-        {
-            self.fail_as_diverged(ctx, ancestor.sequence);
+        let origin = Lineage::of_response(&message.headers);
+        let followed = ctx.lineages.origins.get(self.index());
+        if let Some(shared) = origin.as_ref().and_then(|origin| self.find_divergence(ctx, origin, followed)) {
+            self.fail_as_diverged(ctx, shared);
             return Outcome::Nothing;
         }
         let now = ctx.now();
@@ -374,11 +382,15 @@ impl Source {
         match self.kind {
             Kind::Mirror => self.cursor.sequence = skipped.max(ctx.last_sequence),
             Kind::Source => {
-                self.cursor.identify(&message.headers);
+                self.cursor.identify(origin.as_ref(), followed);
                 self.cursor.sequence = self.cursor.sequence.max(skipped);
                 self.heard_at = Some(now);
             }
         }
+        // The messages of a source have the identity in their headers.
+        self.unrecorded = origin.filter(|origin| {
+            Some(origin) != followed && (self.kind == Kind::Mirror || origin.has_ancestors())
+        });
         let inbox = early.unwrap_or_else(|| self.inboxes.subscribe(ctx, deliver));
         self.phase = Phase::Active { inbox, since: now };
         self.timeout = now.saturating_add(self.retry.silence_timeout());
@@ -407,7 +419,8 @@ impl Source {
             return self.fail(ctx, code.because("invalid consumer create response"));
         };
         if self.kind == Kind::Source && ErrorCode::CONSUMER_STREAM_IDENTITY_MISMATCH.is(&error) {
-            self.cursor.replace_origin(headers);
+            let followed = ctx.lineages.origins.get(self.index());
+            self.cursor.replace_origin(Lineage::of_response(headers).as_ref(), followed);
             return self.restart(ctx);
         }
         let is_too_new = ErrorCode::REQUIRED_API_LEVEL.is(&error) || ErrorCode::INVALID_JSON.is(&error);
@@ -423,11 +436,28 @@ impl Source {
         }
     }
 
+    /// The sequence to which a mirror's origin went back, if the mirror is beyond it.
+    fn find_divergence(
+        &self,
+        ctx: &Context<'_>,
+        origin: &Lineage,
+        followed: Option<&Lineage>,
+    ) -> Option<u64> {
+        if self.kind != Kind::Mirror || ctx.last_sequence < self.config.opt_start_seq {
+            return None;
+        }
+        match followed {
+            Some(followed) => origin.find_divergence(followed, ctx.last_sequence),
+            None => origin.find_unrecorded_divergence(&ctx.state),
+        }
+    }
+
     /// Continuing would skip the origin's new messages up to the mirror's last sequence.
-    fn fail_as_diverged(&mut self, ctx: &mut Context<'_>, restored: u64) {
+    fn fail_as_diverged(&mut self, ctx: &mut Context<'_>, shared: u64) {
         let reason = format!(
-            "stream {:?} was restored to sequence {restored}, without this mirror's message {}; copy the messages that \
-             you need, then delete the mirror and create it again",
+            "stream {:?} was restored or went back after a fault, and shares only the sequences up to {shared} with \
+             this mirror, which ends at {}; bring back its lost copy, or copy the messages that you need, then \
+             delete the mirror and create it again",
             self.config.name, ctx.state.last_sequence
         );
         self.set_direct_gets(ctx, DirectGets::No);

@@ -87,7 +87,7 @@ pub(crate) struct Position {
 pub(crate) struct EarlierOrigins(pub(crate) Vec<(Box<str>, u64)>);
 
 impl EarlierOrigins {
-    pub(super) fn add(&mut self, identity: Box<str>, sequence: u64) {
+    pub(crate) fn add(&mut self, identity: Box<str>, sequence: u64) {
         if !identity.is_empty() {
             self.0.insert(0, (identity, sequence));
             self.0.truncate(ANCESTORS_MAX);

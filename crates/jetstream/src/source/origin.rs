@@ -209,12 +209,15 @@ impl ConsumerRequest<'_> {
     }
 
     fn headers(&self) -> Bytes {
-        if self.level == Level::Plain || (self.kind == Kind::Mirror && self.source.consumer.is_some()) {
+        if self.level == Level::Plain {
             return Bytes::new();
         }
         let mut built = Builder::new(96);
         if self.level == Level::Identity {
             built.line(API_LEVEL, b"5").line(IDENTITY, self.identity.as_bytes());
+        } else if self.kind == Kind::Mirror && self.source.consumer.is_some() {
+            // The response to a reset has the identity only on request.
+            built.line(IDENTITY, b"");
         } else {
             built.line(API_LEVEL, b"4");
         }

@@ -7,6 +7,7 @@ use store::stream::{Error as StoreError, Snapshot};
 use crate::consumer::{Consumer, Position, StateError};
 use crate::snapshot::archive::{CONSUMER, Entry, STATE};
 use crate::snapshot::document::SourcePosition;
+use crate::snapshot::extras::{Extras, SCHEDULES_MAX};
 use crate::source::index_name;
 use crate::stream::Stream;
 use crate::stream::transfer::ExportError;
@@ -18,6 +19,8 @@ pub struct Image {
     pub config: StreamConfig,
     /// The stream's state.
     pub state: StreamState,
+    /// The rest of its state.
+    pub extras: Extras,
     snapshot: Box<dyn Snapshot>,
     /// The next sequence to read.
     next: u64,
@@ -39,6 +42,18 @@ pub enum WriteError {
 }
 
 impl Stream {
+    /// The additions to a backup, without the stream's own lineage and the positions of its sources.
+    pub fn extras(&self) -> Extras {
+        let firings = self.state.schedules.iter();
+        let is_listed = self.config().allow_msg_schedules && firings.len() <= SCHEDULES_MAX;
+        Extras {
+            lineage: None,
+            sources: Default::default(),
+            origins: self.state.lineages.origins.clone(),
+            schedules: is_listed.then(|| firings.map(|firing| (firing.sequence, firing.due.0)).collect()),
+        }
+    }
+
     /// The committed position of each source, in the order of the configuration.
     pub fn source_positions(&self) -> Vec<SourcePosition> {
         let position = |source| {
@@ -74,6 +89,7 @@ impl Image {
         Self {
             config: (**stream.config()).clone(),
             state: stream.api_state(),
+            extras: stream.extras().with_sources(stream.config(), stream.source_positions()),
             snapshot,
             next: 0,
             last: state.last_sequence,
@@ -89,7 +105,7 @@ impl Image {
     /// The first entry.
     pub fn state_entry(&self, timestamp: i64) -> Result<Entry, WriteError> {
         let state = StreamState { consumer_count: self.consumers.len() as i64, ..self.state.clone() };
-        let payload = serde_json::to_vec(&state)?.into();
+        let payload = self.extras.encode_with(&state)?.into();
         Ok(Entry { name: Bytes::from_static(STATE), timestamp, payload, ..Entry::default() })
     }
 

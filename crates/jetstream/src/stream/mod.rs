@@ -12,6 +12,7 @@
 
 mod apply;
 pub mod backup;
+mod branch;
 mod checkpoint;
 mod context;
 mod cron;
@@ -36,6 +37,7 @@ use store::disk::Failure;
 use store::stream::{Recovered, State, StreamStore};
 
 use apply::EntryQueue;
+pub use branch::{Branch, Rival};
 pub use checkpoint::BARE;
 use context::Context;
 use health::Health;

@@ -8,7 +8,9 @@ use jetstream::snapshot::Entry;
 use jetstream::stream::backup::Image;
 use jetstream::{Publish, Request, Stream, Token};
 
-use crate::{World, config, entries, make, message, pack, restore, state, world};
+use crate::{NOW, World, config, entries, make, message, pack, restore, state, world};
+
+const SECOND: i64 = 1_000_000_000;
 
 /// The leader of a stream without peers.
 struct Original {
@@ -126,4 +128,35 @@ fn consumers_that_an_updated_stream_would_not_admit_are_restored() {
     });
     let copy = original.restored(0);
     assert_eq!((copy.consumers().count(), copy.consumer("a").unwrap().config().max_ack_pending), (2, 500));
+}
+
+/// When the leader of a stream next has work, in seconds from now.
+fn next_timeout(mut stream: Stream) -> Option<i64> {
+    stream.lead(&mut world(), &mut Effects::default());
+    stream.poll_timeout().map(|due| (due.0 - NOW.0) / SECOND)
+}
+
+const HOURLY: &str = "NATS/1.0\r\nNats-Schedule: @every 1h\r\nNats-Schedule-Target: r.job\r\n\r\n";
+
+fn with_schedules() -> StreamConfig {
+    StreamConfig { allow_msg_schedules: true, allow_rollup_hdrs: true, ..config() }
+}
+
+#[test]
+fn a_cancelled_schedule_stays_cancelled_although_the_cancelling_message_is_gone() {
+    let mut original = Original::new(with_schedules());
+    original.publish("r.plan", HOURLY, "");
+    assert_eq!(next_timeout(original.restored(1)), Some(3600));
+    original.publish("r.plan", "", "");
+    original.request(Request::DeleteMessage { sequence: 2, erase: false });
+    assert_eq!(next_timeout(original.restored(1)), None);
+}
+
+#[test]
+fn a_schedule_in_an_archive_of_nats_server_continues_after_its_last_message() {
+    let next = jetstream::api_time(store::Timestamp(NOW.0 + 60 * SECOND));
+    let fired = format!("NATS/1.0\r\nNats-Scheduler: r.plan\r\nNats-Schedule-Next: {next}\r\n\r\n");
+    let (plan, job) = (message(1, "r.plan", HOURLY, ""), message(2, "r.job", &fired, ""));
+    let archive = pack(&[state(2, 1, 2, 0), plan, job, Entry::default()]);
+    assert_eq!(next_timeout(make(&mut world(), with_schedules(), &archive, 100).unwrap()), Some(60));
 }

@@ -424,3 +424,30 @@ fn messages_that_the_origin_sent_before_its_answer_are_not_skipped() {
         assert_eq!(net.bodies("R"), ["m1", "m2", "m3"], "{reader}");
     }
 }
+
+#[test]
+fn a_mirror_records_the_lineage_of_its_origin_only_at_cluster_version_4() {
+    let mut net = with_origin(2);
+    net.limits().cluster_version.set(jetstream::ClusterVersion::V3);
+    net.create(r#"{"name":"M","mirror":{"name":"O"}}"#);
+    net.pass(SECOND);
+    let has_recorded = |net: &Network| net.stream("M").extras() != Default::default();
+    assert_eq!((net.bodies("M").len(), has_recorded(&net)), (2, false));
+    net.limits().cluster_version.set(jetstream::ClusterVersion::V4);
+    net.publish("O", "o.3", &[], "m3");
+    net.restart("M");
+    assert_eq!((net.bodies("M").len(), has_recorded(&net)), (3, true));
+}
+
+#[test]
+fn a_source_that_is_restored_from_a_snapshot_does_not_take_its_removed_messages_again() {
+    let (mut net, config) = (with_origin(2), r#"{"name":"S","sources":[{"name":"O"}]}"#);
+    net.create(config);
+    net.pass(SECOND);
+    net.remove("S", 2);
+    let archive = net.archive("S");
+    net.restore(config, &archive);
+    net.publish("O", "o.3", &[], "m3");
+    net.pass(5 * SECOND);
+    assert_eq!(net.bodies("S"), ["m1", "m3"]);
+}

@@ -136,6 +136,10 @@ impl Network {
         self.requests.iter().filter(|(operation, _)| matches!(&**operation, "CREATE" | "RESET")).count()
     }
 
+    pub(crate) fn limits(&self) -> &Limits {
+        &self.world.limits
+    }
+
     pub(crate) fn now(&self) -> i64 {
         self.world.now
     }

@@ -371,3 +371,20 @@ fn points_from_a_clock_that_was_ahead_are_found() {
     assert_eq!(finish(&mut bed, "RESTORE", &json!({"id": "r", "backup": "b"}))["streams_done"], 1);
     assert_eq!(messages(&mut bed, "S")[0].payload, "current");
 }
+
+#[test]
+fn a_restored_schedule_keeps_its_time_although_its_last_message_is_gone() {
+    let mut bed = Testbed::with_backups(1, 1, &backups());
+    bed.create_stream("S", 1, json!({"allow_msg_schedules": true, "allow_rollup_hdrs": true}));
+    let mut schedule = Message::new("S.plan", "job");
+    schedule.add_header("Nats-Schedule", "@every 60s");
+    schedule.add_header("Nats-Schedule-Target", "S.job");
+    bed.send(0, ACCOUNT, schedule);
+    bed.run_for(65 * SECOND);
+    assert_eq!(bed.api(0, ACCOUNT, "STREAM.MSG.DELETE.S", json!({"seq": 2}))["success"], true);
+    bed.run_for(2 * INTERVAL);
+    bed.api(0, ACCOUNT, "STREAM.DELETE.S", "");
+    finish(&mut bed, "RESTORE", &restore_of("r", "S"));
+    let counts = [20, 20].map(|seconds| (bed.run_for(seconds * SECOND), messages(&mut bed, "S").len()).1);
+    assert_eq!(counts, [1, 2]);
+}

@@ -1,4 +1,6 @@
-//! Mirrors whose origin is down or silent.
+//! Mirrors and sources whose origin is down, silent, or in another history.
+
+mod histories;
 
 use std::sync::atomic::Ordering::Relaxed;
 

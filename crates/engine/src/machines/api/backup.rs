@@ -115,7 +115,8 @@ impl Task for Backup {
     ) -> Option<Duration> {
         match (self.request.take(), stream.as_deref_mut()) {
             (Some((ctx, request)), Some(stream)) => match Image::new(stream, !request.no_consumers) {
-                Ok(image) => {
+                Ok(mut image) => {
+                    image.extras.lineage = ctx.lineage_of(stream);
                     let group = GroupId(stream.facts().identity.group);
                     self.sender = Some(Sender::new(ctx, request, (group, image), outgoing, now));
                 }

@@ -90,24 +90,8 @@ fn check(
     Ok(())
 }
 
-/// Header with which a mirror or source names the stream instance that it expects.
-const IDENTITY: &[u8] = b"Nats-Stream-Identity";
-
-/// Returns the stream identity to a mirror or source, or refuses one that expects another.
-fn identify(ctx: &mut Ctx, request: &CreateConsumerRequest, stream: &StreamEntry) -> Result<(), ApiError> {
-    if !request.config.is_internal() {
-        return Ok(());
-    }
-    let identity = ctx.identify(stream);
-    let expected = codec::header::find(&ctx.request.message.headers, IDENTITY);
-    match expected.filter(|expected| !expected.is_empty() && *expected != identity.as_bytes()) {
-        Some(_) => Err(ErrorCode::CONSUMER_STREAM_IDENTITY_MISMATCH.because(&identity)),
-        None => Ok(()),
-    }
-}
-
 fn send_create(
-    mut ctx: Ctx,
+    ctx: Ctx,
     outgoing: &mut Outgoing,
     stream: &str,
     request: Result<CreateConsumerRequest, ApiError>,
@@ -116,22 +100,35 @@ fn send_create(
         if request.config.num_replicas > 1 && !ctx.shared.config.clustered {
             return Err(ErrorCode::STREAM_REPLICAS_NOT_SUPPORTED.into());
         }
-        let stream = ctx.stream(stream)?;
-        identify(&mut ctx, &request, &stream)?;
-        let pending =
-            dead_letter_cycles::check_consumer(&ctx.request.account, &stream.name, &request.config)?;
-        Ok((request, stream, pending))
+        Ok((request, ctx.stream(stream)?))
     });
-    let (request, stream, pending) = match asked {
-        Ok(asked) => asked,
-        Err(error) => return ctx.answer::<response::ConsumerCreate>(outgoing, Err(error)),
-    };
+    match asked {
+        Err(error) => ctx.answer::<response::ConsumerCreate>(outgoing, Err(error)),
+        Ok((request, stream)) if request.config.is_internal() => {
+            ctx.identify::<response::ConsumerCreate>(stream, |ctx, outgoing, stream, identity| {
+                if ctx.expected_identity().is_some_and(|own| !own.is_empty() && own != identity.as_bytes()) {
+                    let error = ErrorCode::CONSUMER_STREAM_IDENTITY_MISMATCH.because(identity);
+                    return ctx.answer::<response::ConsumerCreate>(outgoing, Err(error));
+                }
+                create_on(ctx, outgoing, stream, request);
+            });
+        }
+        Ok((request, stream)) => create_on(ctx, outgoing, &stream, request),
+    }
+}
+
+fn create_on(ctx: Ctx, outgoing: &mut Outgoing, stream: &StreamEntry, request: CreateConsumerRequest) {
+    let pending =
+        match dead_letter_cycles::check_consumer(&ctx.request.account, &stream.name, &request.config) {
+            Ok(pending) => pending,
+            Err(error) => return ctx.answer::<response::ConsumerCreate>(outgoing, Err(error)),
+        };
     let request = Request::CreateConsumer {
         config: Box::new(request.config),
         action: request.action,
         pedantic: request.pedantic,
     };
-    ctx.ask_then(&stream, request, move |mut ctx, outgoing, result| {
+    ctx.ask_then(stream, request, move |mut ctx, outgoing, result| {
         drop(pending);
         let result = result.map(|answer| info_of(ctx.with_metadata(answer)));
         let pulls =
@@ -249,7 +246,7 @@ pub(super) fn unpin(ctx: Ctx, outgoing: &mut Outgoing, stream: &str, name: &str)
     }
 }
 
-pub(super) fn reset(mut ctx: Ctx, outgoing: &mut Outgoing, stream: &str, name: &str) {
+pub(super) fn reset(ctx: Ctx, outgoing: &mut Outgoing, stream: &str, name: &str) {
     // As on nats-server, a request for an unknown consumer gets no answer.
     let known = ctx.stream(stream).is_ok_and(|stream| stream.consumers.read().contains_key(name));
     if !known {
@@ -260,18 +257,20 @@ pub(super) fn reset(mut ctx: Ctx, outgoing: &mut Outgoing, stream: &str, name: &
     match asked {
         Err(error) => ctx.answer::<response::ConsumerReset>(outgoing, Err(error)),
         Ok((reset, stream)) => {
-            // A mirror does not ask for the identity, but needs the lineage of a restored stream.
-            if codec::header::find(&ctx.request.message.headers, IDENTITY).is_some()
-                || stream.config().metadata.contains_key(api::jetstream::metadata::LINEAGE)
-            {
-                ctx.identify(&stream);
-            }
             let request = Request::ResetConsumer { consumer: name.into(), sequence: reset.seq };
-            ctx.ask(&stream, request, |answer| match answer {
+            let document = |answer| match answer {
                 Response::Reset { info, sequence } => {
                     response::ConsumerReset { info: Some(*info), reset_seq: sequence }
                 }
                 _ => response::ConsumerReset::default(),
+            };
+            // A mirror on an earlier release does not ask for the identity, but needs the lineage of a restored stream.
+            let is_restored = stream.config().metadata.contains_key(api::jetstream::metadata::LINEAGE);
+            if ctx.expected_identity().is_none() && !is_restored {
+                return ctx.ask(&stream, request, document);
+            }
+            ctx.identify::<response::ConsumerReset>(stream, move |ctx, _, stream, _| {
+                ctx.ask(stream, request, document);
             });
         }
     }

@@ -13,7 +13,7 @@ use api::jetstream::response::{Body, Response as Document};
 use api::jetstream::stream::Storage;
 use api::jetstream::{API_LEVEL, metadata};
 use jetstream::source::{LINEAGE_HEADER, Lineage};
-use jetstream::{Request, Response};
+use jetstream::{Request, Response, Stream};
 use multiraft::{GroupId, NodeId};
 use serde::de::DeserializeOwned;
 
@@ -104,21 +104,40 @@ impl Ctx {
         shared.api.push(ApiInput::Request(request));
     }
 
-    /// Adds the stream's identity and lineage to the answer. Returns the identity, which changes when sequences start again.
-    pub(super) fn identify(&mut self, stream: &StreamEntry) -> String {
-        let asset = stream.asset.load();
-        let (mut began, lineage) = Lineage::identify(&asset.config, asset.created, asset.assignment.emptied);
-        if asset.config.storage == Storage::Memory && !self.shared.cluster.load().is_registered {
-            began = began.max(self.shared.started);
-        }
-        let identity = jetstream::source::identity(began);
-        let mut headers = codec::header::Builder::new(64);
-        headers.line(b"Nats-Stream-Identity", identity.as_bytes());
-        if let Some(lineage) = lineage {
-            headers.line(LINEAGE_HEADER.as_bytes(), lineage.to_string().as_bytes());
-        }
-        self.headers = headers.finish();
-        identity
+    /// The identity that a mirror or source expects the stream to have; empty if it only asks for it.
+    pub(super) fn expected_identity(&self) -> Option<&[u8]> {
+        codec::header::find(&self.request.message.headers, b"Nats-Stream-Identity")
+    }
+
+    /// Adds the stream's lineage to the answer, and continues with its identity. A failure is answered as a `T`.
+    pub(super) fn identify<T: Body>(
+        self,
+        stream: Arc<StreamEntry>,
+        next: impl FnOnce(Self, &mut Outgoing, &StreamEntry, &str) + Send + 'static,
+    ) {
+        let request = Request::Lineage { emptied: self.emptied(&stream.asset.load()) };
+        self.ask_then(&Arc::clone(&stream), request, move |mut ctx, outgoing, result| match result {
+            Ok(Response::Lineage { identity, headers }) => {
+                ctx.headers = headers;
+                next(ctx, outgoing, &stream, &identity);
+            }
+            Ok(_) => unreachable!("a stream answers this request with its lineage"),
+            Err(error) => ctx.answer::<T>(outgoing, Err(error)),
+        });
+    }
+
+    /// The lineage of a local replica; `None` if its stream has just been deleted.
+    pub(super) fn lineage_of(&self, stream: &Stream) -> Option<Lineage> {
+        let entry = self.stream(stream.facts().name()).ok()?;
+        Some(stream.lineage(self.emptied(&entry.asset.load())))
+    }
+
+    fn emptied(&self, asset: &Asset) -> i64 {
+        let (storage, started) = (asset.config.storage, self.shared.started.0);
+        let emptied = asset.assignment.initially_emptied(storage);
+        // The catalogue learns of a restart when the server registers.
+        let is_unrecorded = storage == Storage::Memory && !self.shared.cluster.load().is_registered;
+        if is_unrecorded && started > asset.created { emptied.max(started) } else { emptied }
     }
 
     /// Whether this server has the API level that the request requires.
@@ -314,8 +333,7 @@ impl Ctx {
             self.shared.api_totals.mark_changed(&account.name);
         }
         // nats-server's errors have no headers, but a source needs the lineage when its identity is refused.
-        let has_headers =
-            !is_error || codec::header::find(&self.headers, LINEAGE_HEADER.as_bytes()).is_some();
+        let has_headers = !is_error || codec::header::find(&self.headers, LINEAGE_HEADER).is_some();
         let headers = if has_headers { self.headers.as_slice() } else { &[] };
         let answer = Outbound::new(message.reply.as_deref().unwrap_or_default(), headers, payload);
         if !self.relay(outgoing, &answer, if is_error { &[] } else { &self.awaited }) {

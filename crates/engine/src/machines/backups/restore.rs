@@ -7,7 +7,7 @@ use std::time::Duration;
 use api::ApiError;
 use api::error::jetstream::ErrorCode;
 use api::jetstream::backup::Restored;
-use api::jetstream::metadata::{LINEAGE, RESTORE_ID};
+use api::jetstream::metadata::RESTORE_ID;
 use api::jetstream::request::StreamRequest;
 use backup::{Archive, Point};
 use futures::lock::Mutex;
@@ -147,15 +147,13 @@ impl StreamRestore<'_> {
     fn request(&self, archive: &mut Archive) -> Box<StreamRequest> {
         if self.target.is_copy {
             archive.make_copy(&self.target.name);
-            archive.manifest.config.metadata.remove(LINEAGE);
         } else {
             let (manifest, mut taken) = (&mut archive.manifest, self.target.point.name.time);
             let (sequence, time) = self.target.mirrored;
             if manifest.config.mirror.is_none() && sequence > manifest.state.last_seq {
                 (manifest.state.last_seq, taken) = (sequence, taken.max(time));
             }
-            let lineage = manifest.lineage(taken, self.cx.now().wall);
-            manifest.config.metadata.insert(LINEAGE.to_owned(), lineage.to_string());
+            manifest.branch(taken, self.cx.now().wall);
         }
         let mut config = archive.manifest.config.clone();
         if !self.cx.shared.config.clustered {
@@ -197,7 +195,6 @@ impl StreamRestore<'_> {
                     draft = in_background(shared, push).await?;
                 }
                 Ok(None) => {
-                    draft.set_source_positions(std::mem::take(&mut archive.manifest.sources));
                     let finish = move || draft.finish().map(|()| draft).map_err(|error| error.answer());
                     return Ok(in_background(shared, finish).await?);
                 }

@@ -6,6 +6,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use api::error::jetstream::ErrorCode;
+use api::jetstream::stream::Storage;
 use backup::{Capture, Epoch, Error, History, Outcome, Upload};
 use store::Timestamp;
 use store::stream::Error as StoreError;
@@ -107,17 +108,7 @@ impl Worker {
                 return Ok(());
             }
         }
-        stream_barrier(shared, group).await.map_err(|error| {
-            match ErrorCode::CLUSTER_NOT_LEADER.is(&error) {
-                true => Incomplete::NotLeading,
-                false => Incomplete::Failed(error.description),
-            }
-        })?;
-        let probe = history.probe();
-        let capture =
-            on_leader(shared, group, move |stream, now| Capture::new(stream, now.wall, probe)).await;
-        let capture = capture.filter(|_| Tenure::of(&self.entry) == self.tenure);
-        let capture = capture.ok_or(Incomplete::NotLeading)??;
+        let capture = capture(cx, &self.entry, self.tenure, history.probe()).await?;
         let (index, time) = (capture.index, capture.time);
         // A capture keeps deleted messages on disk, so it is renewed often while space is short.
         let should_pause = |segments| {
@@ -186,4 +177,23 @@ impl Worker {
         self.prune_at = next.map(|at| at.max(now.saturating_add(cx.prune_period())));
         Ok(())
     }
+}
+
+/// Pins the stream's state, once its quorum has confirmed that this tenure lasts.
+async fn capture(
+    cx: &Context,
+    entry: &StreamEntry,
+    tenure: Tenure,
+    probe: Option<u64>,
+) -> Result<Capture, Incomplete> {
+    let (shared, group) = (&cx.shared, entry.group);
+    stream_barrier(shared, group).await.map_err(|error| match ErrorCode::CLUSTER_NOT_LEADER.is(&error) {
+        true => Incomplete::NotLeading,
+        false => Incomplete::Failed(error.description),
+    })?;
+    let emptied = entry.asset.load().assignment.initially_emptied(Storage::File);
+    let capture =
+        on_leader(shared, group, move |stream, now| Capture::new(stream, emptied, now.wall, probe)).await;
+    let capture = capture.filter(|_| Tenure::of(entry) == tenure);
+    Ok(capture.ok_or(Incomplete::NotLeading)??)
 }

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use api::jetstream::stream::Storage;
 use jetstream::ClusterVersion;
+use jetstream::stream::Rival;
 use multiraft::NodeId;
 use store::Timestamp;
 use store::stream::Damage;
@@ -144,6 +145,12 @@ pub(super) fn refound(leader: &Leader, cx: &mut Context, asset: &Asset) -> Optio
     if is_new_history {
         next.emptied = cx.now.wall.0;
     }
+    let keeps_all =
+        if is_forked { next.contained.len() == next.replicas.len() } else { is_lossless(&census.reports) };
+    if (is_new_history || !keeps_all) && cx.shared.cluster_version() >= ClusterVersion::V4 {
+        let rivals = census.reports.iter().filter_map(|(_, other)| rival(survivor, other)).collect();
+        next.begin_history(&asset.assignment, asset.config.storage, cx.now.wall.0, rivals);
+    }
     let cause = if is_forked {
         "an old copy of a store may have split its history, of which the shorter part is set aside; it"
     } else {
@@ -223,14 +230,29 @@ fn can_elect(reports: &[(ReplicaId, &Survivor)]) -> bool {
     has_share(reports, reports.iter().map(|(id, _)| *id), usize::gt)
 }
 
+fn intact_id((id, own): &(ReplicaId, &Survivor)) -> Option<ReplicaId> {
+    own.is_intact.then_some(*id).or(own.former_id)
+}
+
+/// Half of the voters are no majority, but they share a member with every majority.
+fn is_lossless(reports: &[(ReplicaId, &Survivor)]) -> bool {
+    has_share(reports, reports.iter().filter_map(intact_id), usize::ge)
+}
+
+/// Describes a copy of a forked stream that ends differently from the founder's.
+fn rival(founder: &Survivor, other: &Survivor) -> Option<Rival> {
+    let (end, last) = (founder.last_message?, other.last_message?);
+    // The second side began with the start of a server.
+    let early = [last, other.before_start?].into_iter().find(|(_, time)| *time <= end.1);
+    (last != end).then(|| Rival { last_sequence: last.0, early_message: early.unwrap_or_default() })
+}
+
 /// The replica that a new epoch starts from, or `None` if the group has to wait.
 fn choose_survivor<'a>(
     reports: &[(ReplicaId, &'a Survivor)],
     allowed: Rescue,
 ) -> Option<(ReplicaId, &'a Survivor)> {
-    let intact_id = |(id, own): &(ReplicaId, &Survivor)| own.is_intact.then_some(*id).or(own.former_id);
-    // Half of the voters are no majority, but they share a member with every majority.
-    let is_lossless = has_share(reports, reports.iter().filter_map(intact_id), usize::ge);
+    let is_lossless = is_lossless(reports);
     let sound = reports.iter().filter(|(_, own)| own.is_sound).map(|(id, _)| *id);
     let may_refound = match allowed {
         Rescue::No => !can_elect(reports) && is_lossless,

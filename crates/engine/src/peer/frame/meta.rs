@@ -200,6 +200,9 @@ pub(crate) struct Survivor {
     pub(crate) voters: Vec<Vec<ReplicaId>>,
     /// Log index of that membership.
     pub(crate) membership_index: u64,
+    /// In a fork: the sequence and timestamp of its last message from before its server started.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) before_start: Option<(u64, i64)>,
     /// The replicas whose servers are online for its own.
     #[serde(default)]
     pub(crate) reachable: Vec<ReplicaId>,

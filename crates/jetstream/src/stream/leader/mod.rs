@@ -111,6 +111,7 @@ impl Leader {
             leader.proposer.propose_first_sequence(ctx, ctx.state.config().first_seq);
         }
         leader.fast_batches.resume(ctx, &mut leader.proposer);
+        sources::dismiss_readers(ctx);
         let (consumers, mut consumer_ctx) = ctx.consumers();
         let ended = consumers.lead(&mut consumer_ctx);
         leader.sources.configure(ctx, &leader.proposer);

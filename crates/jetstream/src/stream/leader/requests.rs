@@ -65,6 +65,8 @@ impl Leader {
 
     fn must_wait(&mut self, ctx: &mut Context<'_>, request: &Request) -> bool {
         match request {
+            // No command changes it.
+            Request::Lineage { .. } => false,
             // The log orders these.
             Request::UpdateStream { .. } | Request::Purge(_) | Request::DeleteMessage { .. } => false,
             Request::DirectGet { request, .. } if is_unaffected(&self.proposer.view(ctx), request) => false,
@@ -134,6 +136,7 @@ impl Leader {
                 consumers::reset(ctx, proposer, token, &consumer, sequence)
             }
             Request::StreamInfo(_)
+            | Request::Lineage { .. }
             | Request::GetMessage(_)
             | Request::DirectGet { .. }
             | Request::ConsumerInfo { .. }

@@ -5,15 +5,21 @@
 
 use std::collections::VecDeque;
 
+use api::jetstream::consumer::AckPolicy;
+use api::jetstream::metadata::LINEAGE;
 use api::jetstream::stream::StreamSourceInfo;
 use bytes::Bytes;
 use store::Timestamp;
 
 use super::message::{Publish, PublishRequest};
+use super::pending::PendingCommand;
 use super::proposer::Proposer;
 use super::pub_ack::Ack;
 use super::validate::{self, Rejection};
-use crate::command::Store;
+use crate::ClusterVersion;
+use crate::command::{Command, Store};
+use crate::consumer::LEADERSHIP_CHANGE;
+use crate::effect::{Effect, Send};
 use crate::headers::Known;
 use crate::source::{self, Kind, Outcome, Source, Sourced, Taken, index_name};
 use crate::stream::context::Context;
@@ -123,12 +129,26 @@ impl Sources {
         let mut next =
             self.find(id).map(|source| source.handle(&mut source_context(ctx, proposer), inbox, message));
         while let Some(outcome) = next {
+            if !matches!(outcome, Outcome::Nothing) {
+                self.record_lineage(ctx, proposer, id);
+            }
             match outcome {
                 Outcome::Store(message) => self.receive(ctx, proposer, message),
                 Outcome::Skip(sequence) => proposer.propose_skip(ctx, sequence),
                 Outcome::Nothing => self.answer_flow_control(ctx, Some(id)),
             }
             next = self.find(id).and_then(|source| source.handle_early(&mut source_context(ctx, proposer)));
+        }
+    }
+
+    /// Logs the history from which a source is about to take a message, if that has changed.
+    fn record_lineage(&mut self, ctx: &mut Context<'_>, proposer: &mut Proposer, id: u32) {
+        if ctx.env.outside.cluster_version() >= ClusterVersion::V4
+            && let Some(source) = self.find(id)
+            && let Some(lineage) = source.take_unrecorded()
+            && let Ok(origin) = serde_json::to_vec(&(source.index(), lineage))
+        {
+            proposer.propose(ctx, &Command::FollowOrigin { origin: &origin }, PendingCommand::Background);
         }
     }
 
@@ -225,11 +245,25 @@ impl Sources {
     }
 }
 
+/// Makes the mirrors and sources of a stream that has branched ask for its lineage. Their durable consumers survive
+/// a branch, and would continue with the messages of another history.
+pub(super) fn dismiss_readers(ctx: &mut Context<'_>) {
+    if ctx.state.lineages.own.is_none() && !ctx.state.config().metadata.contains_key(LINEAGE) {
+        return;
+    }
+    let configs = ctx.state.consumers.iter().map(|consumer| consumer.config());
+    for config in configs.filter(|config| config.ack_policy == AckPolicy::FlowControl) {
+        let (subject, headers) = (config.deliver_subject.clone().into(), LEADERSHIP_CHANGE.into());
+        ctx.env.effects.push(Effect::Send(Send { subject, reply: None, headers, payload: Bytes::new() }));
+    }
+}
+
 fn source_context<'a>(ctx: &'a mut Context<'_>, proposer: &Proposer) -> source::Context<'a> {
     source::Context {
         outside: ctx.env.outside,
         effects: ctx.env.effects,
         facts: &ctx.state.facts,
+        lineages: &ctx.state.lineages,
         state: ctx.state.store.state(),
         last_sequence: proposer.pending.last_sequence(),
     }

@@ -1,6 +1,7 @@
 //! `STREAM.INFO`: the configuration and state of a stream as API documents.
 
 use api::Time;
+use api::jetstream::metadata::LINEAGE;
 use api::jetstream::request::StreamInfoDetails;
 use api::jetstream::response::SUBJECTS_LIMIT;
 use api::jetstream::stream::{StreamInfo, StreamState};
@@ -9,6 +10,7 @@ use store::stream::{Filter, StreamStore};
 
 use crate::clock::api_time;
 use crate::request::Response;
+use crate::source;
 use crate::stream::health::Health;
 use crate::stream::state::ReplicatedState;
 
@@ -17,8 +19,15 @@ const DELETED_MAX: usize = 1_000_000;
 
 /// The info without the mirror and the sources, which the leader adds.
 pub(crate) fn stream_info(state: &ReplicatedState, health: &Health, now: Timestamp) -> StreamInfo {
+    let mut config = state.config().clone();
+    // A restore shows in the creation time. A later branch shows only here.
+    if let Some(own) = &state.lineages.own
+        && own.identity() != source::identity(state.facts.created())
+    {
+        config.metadata.insert(LINEAGE.to_owned(), own.ancestors());
+    }
     StreamInfo {
-        config: state.config().clone(),
+        config,
         created: api_time(state.facts.created()),
         state: StreamState { lost: health.lost_messages(), ..stream_state(state) },
         domain: state.facts.domain().unwrap_or_default().to_owned(),

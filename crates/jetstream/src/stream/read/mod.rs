@@ -19,6 +19,7 @@ pub(super) fn is_read(request: &Request) -> bool {
     matches!(
         request,
         Request::StreamInfo(_)
+            | Request::Lineage { .. }
             | Request::GetMessage(_)
             | Request::DirectGet { .. }
             | Request::ConsumerInfo { .. }
@@ -39,6 +40,10 @@ pub(super) fn answer(
             return direct_gets.start(&ctx.state, ctx.env.effects, reply, &request);
         }
         Request::StreamInfo(details) => Ok(info::with_details(stream_info(ctx), &*ctx.state.store, &details)),
+        Request::Lineage { emptied } => {
+            let lineage = ctx.state.lineages.current(&ctx.state.facts, emptied);
+            Ok(Response::Lineage { identity: lineage.identity().to_owned(), headers: lineage.headers() })
+        }
         Request::GetMessage(request) => {
             get::message(&*ctx.state.store, &request).map(|message| Response::Message(Box::new(message)))
         }

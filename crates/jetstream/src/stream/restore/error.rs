@@ -15,6 +15,9 @@ pub(super) const DOCUMENT_BYTES_MAX: usize = 64 << 20;
 /// Why a restore failed.
 #[derive(Debug, thiserror::Error)]
 pub enum RestoreError {
+    /// Myelin's additions to the state entry cannot be read.
+    #[error("field \"myelin\" of the backup's state is invalid: {0}; remove it, or take the backup again")]
+    Extras(serde_json::Error),
     /// A general API error, such as an exceeded limit.
     #[error("{}", .0.description)]
     Refused(ApiError),

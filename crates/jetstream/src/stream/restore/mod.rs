@@ -15,7 +15,7 @@ use api::jetstream::consumer::{Admission, ConsumerAction, ConsumerConfig};
 use api::jetstream::decode::{self, Mode};
 use api::jetstream::name;
 use api::jetstream::publish_scope::PublishScope;
-use api::jetstream::stream::{Retention, Storage, StreamConfig, StreamState};
+use api::jetstream::stream::{Retention, SEQUENCE_MAX, Storage, StreamConfig, StreamState};
 use store::Timestamp;
 use store::stream::{Append, Expiry};
 
@@ -23,8 +23,9 @@ use self::error::DOCUMENT_BYTES_MAX;
 pub use self::error::RestoreError;
 use super::Stream;
 use super::leader::{admit_consumer, check_restored};
-use super::state::{Consumers, Env};
+use super::state::{Advance, Consumers, Env};
 use super::ttl::Ttl;
+use crate::ClusterVersion;
 use crate::clock::timestamp;
 use crate::command::{STORED_SEQUENCE_MAX, is_storable_subject};
 use crate::consumer::{Consumer, DocumentError};
@@ -33,9 +34,9 @@ use crate::headers::Known;
 use crate::outside::Outside;
 use crate::snapshot::archive::{CONSUMER, Header, STATE};
 use crate::snapshot::document::{ConsumerDocument, ConsumerState, SourcePosition};
+use crate::snapshot::extras::Extras;
 use crate::snapshot::{self, Entry, Reader, Unpacker};
-use crate::source::index_name;
-use crate::source::mark::{EarlierOrigins, Position};
+use crate::source::mark::Position;
 
 /// Messages of this size are restored even if `max_payload` was lowered after they were published.
 const PAYLOAD_BYTES_ALWAYS: usize = 8 << 20;
@@ -68,6 +69,7 @@ pub struct Restore {
     stage: Stage,
     /// The state that the archive announces.
     state: StreamState,
+    extras: Extras,
     /// Sequence of the last message read.
     last: u64,
     /// The messages still to come that wait for a dead letter, with the ids of the consumers that hold them.
@@ -94,6 +96,7 @@ impl Restore {
             unpacked: 0,
             stage: Stage::State,
             state: StreamState::default(),
+            extras: Extras::default(),
             last: 0,
             held: BTreeMap::new(),
             initial_values: BTreeMap::new(),
@@ -143,18 +146,6 @@ impl Restore {
         self.unpacked
     }
 
-    /// Replaces the positions that the messages' headers have given, in the order of the configured sources. It follows
-    /// the last chunk.
-    pub fn set_source_positions(&mut self, positions: Vec<SourcePosition>) {
-        let state = &mut self.stream.state;
-        for (source, SourcePosition { sequence, identity, earlier }) in
-            state.facts.config.sources.iter().zip(positions)
-        {
-            let position = Position { sequence, identity: identity.into(), earlier: EarlierOrigins(earlier) };
-            state.positions.set(&index_name(source), position);
-        }
-    }
-
     /// Completes the stream after the last chunk.
     pub fn finish(&mut self, outside: &mut dyn Outside) -> Result<(), RestoreError> {
         if self.stage != Stage::Done {
@@ -166,6 +157,10 @@ impl Restore {
             self.stream.state.store.skip_to(self.state.last_seq, time)?;
         }
         self.finish_consumers(outside)?;
+        self.finish_sources();
+        if outside.cluster_version() >= ClusterVersion::V4 {
+            self.finish_lineages();
+        }
         self.stream.state.read_ids()?;
         self.stream.state.read_last_id()?;
         self.stream.state.set_first_sequence();
@@ -173,6 +168,31 @@ impl Restore {
         self.stream.settle(outside);
         self.reserve(outside, 0);
         Ok(())
+    }
+
+    /// Replaces the positions that the messages' headers have given, with those that a header could hold.
+    fn finish_sources(&mut self) {
+        for (index, SourcePosition { sequence, identity, earlier }) in
+            std::mem::take(&mut self.extras.sources)
+        {
+            if sequence <= SEQUENCE_MAX && identity.bytes().all(|byte| byte.is_ascii_graphic()) {
+                let mut position = Position { sequence, identity: identity.into(), ..Position::default() };
+                for (identity, last) in earlier.into_iter().rev() {
+                    position.earlier.add(identity, last.min(SEQUENCE_MAX));
+                }
+                self.stream.state.positions.set(&index, position);
+            }
+        }
+    }
+
+    /// Makes the stream a branch of the one that was backed up.
+    fn finish_lineages(&mut self) {
+        let (Extras { lineage, origins, .. }, state) =
+            (std::mem::take(&mut self.extras), &mut self.stream.state);
+        let time = state.config().mirror.is_none().then(|| timestamp(self.state.last_ts));
+        state.lineages.own =
+            lineage.map(|own| Box::new(own.branch(state.facts.created(), self.state.last_seq, time)));
+        state.lineages.follow(&state.facts.config, origins);
     }
 
     /// Completes the parts of the consumers' state that depend on the messages.
@@ -235,6 +255,7 @@ impl Restore {
             return Err(RestoreError::StateFirst);
         }
         self.state = decode::decode(&entry.payload, Mode::Lenient).map_err(RestoreError::State)?;
+        self.extras = Extras::decode(&entry.payload).map_err(RestoreError::Extras)?;
         let StreamState { first_seq, last_seq, bytes, consumer_count, .. } = self.state;
         if last_seq > STORED_SEQUENCE_MAX || first_seq > last_seq.saturating_add(1) {
             return Err(RestoreError::Range(first_seq..last_seq));
@@ -364,8 +385,14 @@ impl Restore {
         self.last = sequence;
         // A source continues after its last message in the archive, even if that has expired.
         stream.state.note_source(headers);
-        if known.schedule.is_none() && known.scheduler.is_none() {
-            stream.state.schedules.cancel(subject);
+        if self.extras.schedules.is_none() {
+            match known.scheduler.and_then(|_| Advance::parse(headers)) {
+                Some(Advance::To(schedule, due)) => stream.state.schedules.reschedule(schedule, due),
+                None if known.schedule.is_none() && known.scheduler.is_none() => {
+                    stream.state.schedules.cancel(subject);
+                }
+                _ => {}
+            }
         }
         let holders = self.held.remove(&sequence).unwrap_or_default();
         // With delete markers, the leader has to expire the message.
@@ -380,8 +407,15 @@ impl Restore {
             for id in holders {
                 stream.state.dead_letters.hold(&*stream.state.store, &stream.state.rules, id, sequence)?;
             }
-            if known.schedule.is_some() && stream.state.facts.config.allow_msg_schedules {
+            let listed = self.extras.schedules.as_ref();
+            if known.schedule.is_some()
+                && stream.state.facts.config.allow_msg_schedules
+                && listed.is_none_or(|listed| listed.contains_key(&sequence))
+            {
                 stream.state.schedules.insert(subject, sequence, headers, timestamp);
+                if let Some(listed) = listed {
+                    stream.state.schedules.reschedule(subject, Timestamp(listed[&sequence]));
+                }
             }
             if self.legacy.is_none() && !stream.state.rules.is_staged {
                 stream.state.begin_step(u64::MAX);

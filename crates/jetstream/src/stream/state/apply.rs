@@ -24,6 +24,7 @@ pub(crate) enum Outcome {
     /// The message's sequence was in use already.
     SequenceUsed,
     Skipped,
+    OriginFollowed,
     Deleted {
         is_erased: bool,
     },
@@ -78,6 +79,11 @@ impl ReplicatedState {
             Command::Skip { sequence, timestamp } => {
                 self.store.skip_to(sequence, timestamp)?;
                 Outcome::Skipped
+            }
+            Command::FollowOrigin { origin } => {
+                self.lineages.follow(&self.facts.config, [serde_json::from_slice(origin)?]);
+                self.checkpoints.mark(Unsaved::Metadata);
+                Outcome::OriginFollowed
             }
             Command::Remove { sequence, erase } => self.delete_message(env, sequence, erase)?,
             Command::Expire(sequences) => {

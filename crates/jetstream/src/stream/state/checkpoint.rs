@@ -20,6 +20,7 @@ use crate::headers::Known;
 const CONFIG: &str = "config";
 const METADATA: &str = "facts";
 const LATEST: &str = "latest";
+const LINEAGES: &str = "lineages";
 const SCHEDULES: &str = "schedules";
 const SOURCES: &str = "sources";
 const UNINDEXED_TTLS: &str = "ttls";
@@ -167,6 +168,9 @@ impl ReplicatedState {
             let (id, consumer) = decode_consumer(item).map_err(|reason| unreadable(name, reason))?;
             self.consumers.insert_restored(id, consumer);
         }
+        if let Some(item) = items.get(LINEAGES) {
+            self.lineages = serde_json::from_slice(item).map_err(|error| unreadable(LINEAGES, error))?;
+        }
         if let Some(item) = items.get(SCHEDULES) {
             self.schedules = Schedules::decode(item.clone()).ok_or_else(|| truncated(SCHEDULES))?;
         }
@@ -244,6 +248,7 @@ impl ReplicatedState {
             changes.extend(self.encode_config().map(|config| (CONFIG.into(), Some(config))));
             changes.push((METADATA.into(), Some(self.encode_metadata())));
             changes.push((IDS_IN_MESSAGES.into(), None));
+            changes.extend(self.lineages.encode().map(|item| (LINEAGES.into(), Some(item))));
             changes.extend(self.unindexed_ttls_item().map(|(name, item)| (name, Some(item))));
         }
         if self.checkpoints.unsaved >= Unsaved::Entries {
@@ -277,6 +282,7 @@ impl ReplicatedState {
         items.extend(self.encode_config().map(|config| (CONFIG.into(), config)));
         items.extend(self.positions.encode().map(|positions| (SOURCES.into(), positions)));
         items.extend(self.unindexed_ttls_item());
+        items.extend(self.lineages.encode().map(|item| (LINEAGES.into(), item)));
         let ids = self.dedupe.run(0, self.store.state().last_sequence);
         items.extend(ids.map(|(last, run)| (ids_item(last), run)));
         for (id, consumer) in self.consumers.iter_with_ids() {

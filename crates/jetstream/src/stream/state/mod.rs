@@ -39,13 +39,14 @@ pub(super) use fast_batches::{LoggedBatch, LoggedBatches};
 use history::{FirstSequence, History};
 use latest::Latest;
 use rules::Rules;
-pub(super) use schedules::{Firing, Schedules};
+pub(super) use schedules::{Advance, Firing, Schedules};
 use steps::Steps;
 
 use crate::consumer;
 use crate::effect::Effects;
 use crate::facts::{Identity, StreamFacts};
 use crate::outside::Outside;
+use crate::source::Lineages;
 use crate::source::mark::Positions;
 
 /// The driver's side of one call.
@@ -66,6 +67,7 @@ pub(super) struct ReplicatedState {
     pub(super) dead_letters: DeadLetters,
     /// The newest stored message of each source.
     pub(super) positions: Positions,
+    pub(super) lineages: Lineages,
     pub(super) latest: Latest,
     pub(super) fast_batches: LoggedBatches,
     /// Messages up to this sequence may have a TTL that the store does not know. Earlier releases do not record it,
@@ -96,6 +98,7 @@ impl ReplicatedState {
             schedules: Schedules::default(),
             dead_letters: DeadLetters::default(),
             positions: Positions::default(),
+            lineages: Lineages::default(),
             latest: Latest::default(),
             fast_batches: LoggedBatches::default(),
             unindexed_ttls: 0,

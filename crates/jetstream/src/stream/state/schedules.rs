@@ -33,13 +33,13 @@ pub(crate) struct Firing {
 }
 
 /// The effect of a message with a `Nats-Scheduler` header on the schedule of that subject.
-pub(super) enum Advance<'a> {
+pub(crate) enum Advance<'a> {
     To(&'a [u8], Timestamp),
     End(&'a [u8]),
 }
 
 impl<'a> Advance<'a> {
-    pub(super) fn parse(block: &'a [u8]) -> Option<Self> {
+    pub(crate) fn parse(block: &'a [u8]) -> Option<Self> {
         let known = Known::parse(block);
         let (subject, next) = (known.scheduler?, known.schedule_next?);
         if next == headers::SCHEDULE_END {
@@ -52,6 +52,10 @@ impl<'a> Advance<'a> {
 impl Schedules {
     pub(crate) fn get(&self, subject: &[u8]) -> Option<&Firing> {
         self.by_subject.get(subject)
+    }
+
+    pub(crate) fn iter(&self) -> impl ExactSizeIterator<Item = &Firing> {
+        self.by_time.iter()
     }
 
     /// The earliest firing after `previous`, or the earliest of all.
@@ -71,7 +75,7 @@ impl Schedules {
         }
     }
 
-    pub(super) fn reschedule(&mut self, subject: &[u8], due: Timestamp) {
+    pub(crate) fn reschedule(&mut self, subject: &[u8], due: Timestamp) {
         if let Some(firing) = self.get(subject) {
             self.put(Firing { due, ..firing.clone() });
         }

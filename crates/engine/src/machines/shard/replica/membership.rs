@@ -141,6 +141,9 @@ impl Replica {
             }
         }
         self.salvage.apply(&mut self.local, cx, end);
+        if let Some(branch) = self.local.asset.assignment.branch.clone().filter(|own| own.epoch == epoch) {
+            self.local.call(cx, |stream, outside, effects| stream.branch(outside, effects, &branch));
+        }
         self.save_salvage(cx, end, AfterSalvage::Found { id, epoch });
     }
 

@@ -113,6 +113,11 @@ impl Salvage {
             is_intact: status.is_some(),
             is_sound: status.is_some() && !integrity.is_repairing(),
             voters: voters.map(|ids| ids.iter().map(|peer| ReplicaId(peer.0)).collect()).collect(),
+            before_start: local
+                .asset
+                .assignment
+                .is_forked
+                .then(|| local.stream.last_before(cx.shared.started)),
             membership_index: members.index,
         }
     }
