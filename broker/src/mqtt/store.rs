@@ -69,6 +69,11 @@ pub(super) struct Summary {
 }
 
 impl Summary {
+    /// Changes whenever the stream may use its sequences again.
+    pub(super) fn history(&self) -> String {
+        format!("{} {}", self.created, self.config["metadata"][api::jetstream::metadata::LINEAGE])
+    }
+
     pub(super) fn has_sources(&self) -> bool {
         self.sources.as_ref().is_some_and(|sources| !sources.is_empty())
     }
@@ -108,8 +113,8 @@ pub(super) struct Store {
     is_ttl_settled: AtomicBool,
     allows_ttl: AtomicBool,
     preparing: tokio::sync::Mutex<()>,
-    /// The creation time of the stream of messages for which the sessions have made their consumers.
-    messages_created: Mutex<Option<String>>,
+    /// The history of the stream of messages for which the sessions have made their consumers.
+    messages_history: Mutex<Option<String>>,
 }
 
 impl Store {
@@ -130,7 +135,7 @@ impl Store {
             is_ttl_settled: AtomicBool::new(false),
             allows_ttl: AtomicBool::new(false),
             preparing: tokio::sync::Mutex::new(()),
-            messages_created: Mutex::default(),
+            messages_history: Mutex::default(),
         }
     }
 
@@ -249,7 +254,7 @@ impl Store {
     ) -> Result<Option<Summary>, StoreError> {
         if let Some(summary) = optional(self.summary(name).await, &[ErrorCode::STREAM_NOT_FOUND])? {
             self.check_replicas(name, &summary);
-            self.note_creation(name, &summary);
+            self.note_history(name, &summary);
             return Ok(Some(summary));
         }
         let replicas = self.replicas();
@@ -261,25 +266,25 @@ impl Store {
         match optional(created.await, &[ErrorCode::STREAM_NAME_EXIST])? {
             Some(summary) => {
                 tracing::info!("Created the MQTT stream {name:?} with {replicas} replicas");
-                self.note_creation(name, &summary);
+                self.note_history(name, &summary);
             }
             // Another server has just created it, with a different configuration.
-            None if name == MESSAGES => self.note_creation(name, &self.summary(name).await?),
+            None if name == MESSAGES => self.note_history(name, &self.summary(name).await?),
             None => {}
         }
         Ok(None)
     }
 
-    fn note_creation(&self, name: &str, summary: &Summary) {
+    fn note_history(&self, name: &str, summary: &Summary) {
         if name == MESSAGES {
-            self.messages_created.lock().get_or_insert_with(|| summary.created.clone());
+            self.messages_history.lock().get_or_insert_with(|| summary.history());
         }
     }
 
-    /// Whether the stream of messages was replaced since the last call, or since its first use.
+    /// Whether the stream of messages has begun another history since the last call, or since its first use.
     pub(super) async fn is_message_stream_new(&self) -> Result<bool, StoreError> {
-        let created = self.summary(MESSAGES).await?.created;
-        Ok(self.messages_created.lock().replace(created.clone()).is_some_and(|known| known != created))
+        let history = self.summary(MESSAGES).await?.history();
+        Ok(self.messages_history.lock().replace(history.clone()).is_some_and(|known| known != history))
     }
 
     /// Warns if `stream_replicas` has no effect, because the stream exists with another number.

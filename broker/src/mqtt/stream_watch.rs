@@ -1,6 +1,7 @@
-//! Notices that `$MQTT_msgs` was recreated or restored, and makes the connected sessions check their consumers.
+//! Notices that `$MQTT_msgs` has begun another history, and makes the connected sessions check their consumers.
 //!
-//! An advisory announces that at once, but a server behind a broken link misses it, so the stream is also polled.
+//! An advisory announces a recreated or restored stream at once. The stream is also polled, which finds a rescue, and
+//! serves a server that has missed the advisory.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -28,9 +28,9 @@ pub(super) fn start(account: &Arc<AccountState>) {
     }
     let account = Arc::clone(account);
     tokio::spawn(async move {
-        let mut next = 1;
+        let (mut history, mut next) = (String::new(), 1);
         loop {
-            match sweep(&account, &mut next).await {
+            match sweep(&account, &mut history, &mut next).await {
                 Ok(true) => {}
                 Ok(false) => break,
                 Err(error @ StoreError::Refused { .. }) if !error.is_transient() => {
@@ -46,12 +46,15 @@ pub(super) fn start(account: &Arc<AccountState>) {
 }
 
 /// Deletes the markers from `next` on, and advances it. Returns whether the stream still has sources.
-async fn sweep(account: &Arc<AccountState>, next: &mut u64) -> Result<bool, StoreError> {
+async fn sweep(
+    account: &Arc<AccountState>,
+    history: &mut String,
+    next: &mut u64,
+) -> Result<bool, StoreError> {
     let (store, mut reader) = (&account.store, Reader::new(account, store::RETAINED));
     let summary = store.summary(store::RETAINED).await?;
     let last = summary.state.last_seq;
-    // The stream was recreated or restored.
-    if *next > last.saturating_add(1) {
+    if std::mem::replace(history, summary.history()) != *history || *next > last.saturating_add(1) {
         *next = 1;
     }
     while summary.has_sources() && *next <= last {

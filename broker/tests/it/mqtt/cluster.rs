@@ -2,6 +2,7 @@
 
 use std::cell::Cell;
 
+use serde_json::Value;
 use testkit::jetstream_cluster::{ACCOUNTS, CONFIG, JetStreamCluster, recovers};
 use testkit::{Target, eventually};
 
@@ -168,4 +169,25 @@ pub(super) async fn await_drained(cluster: &JetStreamCluster, via: usize) {
         Ok(())
     })
     .await;
+}
+
+#[tokio::test]
+async fn a_connected_subscriber_gets_a_new_consumer_when_its_stream_loses_its_disk() {
+    let config = format!("{CONFIG}{ACCOUNTS}{}", block("stream_replicas: 1"));
+    let mut cluster = JetStreamCluster::start_with(&myelin(), 3, |_| config.clone()).await;
+    Connect::clean("first").eventually_to(&cluster[0]).await.disconnect().await;
+    let host = cluster.stream_leader(0, "$MQTT_msgs").await;
+    let other = (host + 1) % 3;
+    let mut subscriber = Connect::clean("c").eventually_to(&cluster[other]).await;
+    subscriber.subscribe("a", 1).await;
+    cluster[host].kill().await;
+    std::fs::remove_dir_all(cluster.store_dir(host)).unwrap();
+    cluster[host].restart().await;
+    recovers("the consumer exists again", async || {
+        let info = cluster.try_api(other, "STREAM.INFO.$MQTT_msgs", &Value::Null).await?;
+        if info["state"]["consumer_count"] == 1 { Ok(()) } else { Err(info.to_string()) }
+    })
+    .await;
+    Connect::clean("p").eventually_to(&cluster[other]).await.publish(QOS_1, "a", "x").await;
+    subscriber.consume(QOS_1, "a", "x").await;
 }
