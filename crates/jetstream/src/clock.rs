@@ -3,13 +3,9 @@
 //! Clamping timestamps would keep them monotonic but stop TTLs, ack waits and schedules until the server's clock
 //! has caught up. Instead, stream time runs at nine tenths of the server's rate until the two meet.
 
-use std::time::Duration;
-
 use api::Time;
 use store::Timestamp;
 
-/// A log that is further ahead was written with a broken clock, and its time is not continued.
-const SKEW_MAX: Duration = Duration::from_secs(24 * 60 * 60);
 /// Stream time loses one part in this many while it is ahead.
 const SLEW: i64 = 10;
 
@@ -21,11 +17,6 @@ pub(crate) struct Clock {
 }
 
 impl Clock {
-    /// A clock that shows at least `logged` at the server time `now`.
-    pub(crate) fn continuing(logged: Timestamp, now: Timestamp) -> Self {
-        if logged <= now.saturating_add(SKEW_MAX) { Self::showing(logged, now) } else { Self::default() }
-    }
-
     /// A clock that shows at least `time` at the server time `now`, however far ahead that is.
     pub(crate) fn showing(time: Timestamp, now: Timestamp) -> Self {
         let catch_up = time.0.saturating_sub(now.0).saturating_mul(SLEW);
@@ -64,7 +55,7 @@ mod tests {
 
     #[test]
     fn stream_time_continues_and_converges() {
-        let clock = Clock::continuing(Timestamp(1_100), Timestamp(1_000));
+        let clock = Clock::showing(Timestamp(1_100), Timestamp(1_000));
         let times = [1_000, 1_100, 2_000, 3_000].map(|now| clock.stream_time(Timestamp(now)).0);
         assert_eq!(times, [1_100, 1_190, 2_000, 3_000]);
         for due in (1_000..2_100).map(Timestamp) {
@@ -73,12 +64,7 @@ mod tests {
     }
 
     #[test]
-    fn past_and_far_future_times_are_not_continued() {
-        for logged in [0, i64::MAX] {
-            assert_eq!(
-                Clock::continuing(Timestamp(logged), Timestamp(5)).stream_time(Timestamp(5)),
-                Timestamp(5)
-            );
-        }
+    fn a_past_time_is_not_continued() {
+        assert_eq!(Clock::showing(Timestamp(0), Timestamp(5)).stream_time(Timestamp(5)), Timestamp(5));
     }
 }

@@ -1,5 +1,7 @@
 //! Role changes of a replica. None of them changes committed state.
 
+use std::time::Duration;
+
 use bytes::Bytes;
 use store::Timestamp;
 
@@ -9,6 +11,11 @@ use crate::clock::Clock;
 use crate::consumer::{Handover, HandoverError, cancel_handover};
 use crate::effect::Effects;
 use crate::outside::Outside;
+
+/// A lead of the log over the server's clock up to this is always continued.
+const SKEW_MAX: Duration = Duration::from_secs(24 * 60 * 60);
+/// A stream with a greater lead would not meet the server's clock within the range of timestamps.
+const LEAD_MAX: Duration = Duration::from_secs(20 * 365 * 24 * 60 * 60);
 
 impl Stream {
     /// Whether this replica leads.
@@ -42,13 +49,28 @@ impl Stream {
         self.finish_apply(outside, effects);
         // A mirror's timestamps come from the clock of its origin.
         let stored = self.state().last_timestamp.filter(|_| self.config().mirror.is_none());
-        let logged = self.state.latest.time.max(stored.unwrap_or_default());
-        self.state.facts.clock = Clock::continuing(logged, outside.now());
+        let (times, now) = (stored.into_iter().chain([self.state.latest.time]), outside.now());
+        let logged = times.filter(|time| self.may_continue_from(*time, now)).max();
+        self.state.facts.clock = Clock::showing(logged.unwrap_or(now), now);
         self.state.checkpoints.reset_timer();
         self.settle(outside);
         let (initial_version, source_ids) = (self.initial_version, self.source_ids);
         self.leader = Some(Leader::start(&mut self.context(outside, effects), initial_version, source_ids));
         self.state.facts.inherits_consumers = false;
+    }
+
+    /// Whether the stream's time may continue from a time in its log. One that is far ahead must not expire messages
+    /// that another clock has dated: those of a mirror, of an import, or of a release that did not continue such a time.
+    fn may_continue_from(&self, logged: Timestamp, now: Timestamp) -> bool {
+        let (state, before) = (&self.state, logged.saturating_sub(SKEW_MAX));
+        if before <= now {
+            return true;
+        }
+        let stored_before = state.rules.max_age.map(|age| before.saturating_sub(age));
+        let overdue = state.store.expired(before, stored_before, state.dead_letters.len() + 1);
+        logged <= now.saturating_add(LEAD_MAX)
+            && state.config().mirror.is_none()
+            && overdue.iter().all(|sequence| state.dead_letters.contains(*sequence))
     }
 
     /// Keeps the leader's time running after the server's clock has stepped from `before` to `now`. A step forward

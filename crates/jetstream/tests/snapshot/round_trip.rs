@@ -160,3 +160,16 @@ fn a_schedule_in_an_archive_of_nats_server_continues_after_its_last_message() {
     let archive = pack(&[state(2, 1, 2, 0), plan, job, Entry::default()]);
     assert_eq!(next_timeout(make(&mut world(), with_schedules(), &archive, 100).unwrap()), Some(60));
 }
+
+#[test]
+fn a_leader_continues_from_a_time_far_ahead_unless_that_would_expire_current_messages() {
+    let ahead = NOW.0 + 2 * 86_400 * SECOND;
+    for first in [ahead, NOW.0] {
+        let at = |sequence, timestamp| Entry { timestamp, ..message(sequence, "r.a", "", "") };
+        let archive = pack(&[state(2, 1, 2, 0), at(1, first), at(2, ahead), Entry::default()]);
+        let config = StreamConfig { max_age: api::duration::Nanos(20 * SECOND), ..config() };
+        let mut stream = make(&mut world(), config, &archive, 100).unwrap();
+        stream.lead(&mut world(), &mut Effects::default());
+        assert_eq!(stream.facts().now(&world()).0, first);
+    }
+}
