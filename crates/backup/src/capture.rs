@@ -97,6 +97,7 @@ impl Capture {
             state: StreamState { consumer_count: consumers.len() as i64, ..self.state.clone() },
             sources: std::mem::take(&mut self.sources),
             extras: std::mem::take(&mut self.extras),
+            loss: None,
             epoch,
             digest: self.digest,
             consumers,

@@ -11,6 +11,7 @@ use store::stream::Snapshot;
 use crate::budget::Budget;
 use crate::capture::Capture;
 use crate::error::Error;
+use crate::loss::Loss;
 use crate::manifest::{Epoch, Manifest, Segment};
 use crate::names::{ClusterId, Object, PointName, SegmentName, StreamDir, StreamId};
 use crate::plan::{self, Gap, Rules};
@@ -75,6 +76,9 @@ pub struct History {
     digest: Option<u64>,
     /// That point.
     point: Option<PointName>,
+    /// The newest point of the earlier leaderships, until the first capture has been compared with it.
+    inherited: Option<Loss>,
+    loss: Option<Loss>,
     /// Segments uploaded since the last point or progress record.
     unrecorded: usize,
     /// The time of the oldest point, when it was last known.
@@ -108,18 +112,27 @@ impl History {
             basis: None,
             digest: None,
             point: listing.points.last().copied(),
+            inherited: None,
+            loss: None,
             unrecorded: 0,
             first_point: listing.points.iter().map(|point| point.time).min(),
             rewrite_at: None,
             has_garbage: newest.is_some() || !listing.segments.is_empty(),
         };
         let Some((name, object)) = newest else { return Ok(history) };
-        let manifest = match Manifest::read(repository, &history.dir, object).await {
-            // After a change of key everything is written again, so that the old key is needed only for old points.
-            Ok(manifest) if manifest.epoch == epoch && manifest.key == repository.current_key() => manifest,
-            Err(error) if !error.is_unreadable() => return Err(error),
-            _ => return Ok(history),
+        let read = async |object| Manifest::read_if_intact(repository, &history.dir, object).await;
+        let manifest = read(object).await?;
+        let finished = match history.point.filter(|_| progress.is_some()) {
+            Some(point) => &read(Object::Point(point)).await?,
+            None => &manifest,
         };
+        if let Some((point, finished)) = history.point.zip(finished.as_ref()) {
+            history.inherited = Some(Loss::candidate(point, finished.lineage(), &finished.state));
+            history.loss.clone_from(&finished.loss);
+        }
+        // After a change of key everything is written again, so that the old key is needed only for old points.
+        let is_usable = |own: &Manifest| own.epoch == epoch && own.key == repository.current_key();
+        let Some(manifest) = manifest.filter(is_usable) else { return Ok(history) };
         let exists = |segment: &&Segment| listing.segments.binary_search(&segment.name).is_ok();
         history.segments = manifest.segments.iter().filter(exists).copied().collect();
         let is_whole = progress.is_none() && history.segments.len() == manifest.segments.len();
@@ -163,6 +176,11 @@ impl History {
     /// Uploads the messages that the bucket lacks, then a point. A failed or cancelled call keeps its progress.
     pub async fn upload(&mut self, upload: &Upload<'_>, mut capture: Capture) -> Result<Outcome, Error> {
         let mut manifest = capture.manifest(&self.stream, self.epoch)?;
+        if let Some(inherited) = self.inherited.take() {
+            let (start, last) = (manifest.config.first_seq.saturating_sub(1), manifest.state.last_seq);
+            self.loss = inherited.find(self.loss.take(), &manifest.lineage(), start, last);
+        }
+        manifest.loss.clone_from(&self.loss);
         if self.basis.as_ref().is_some_and(|basis| basis.is_contradicted(&capture, &manifest)) {
             (self.segments, self.digest) = (Vec::new(), None);
         }
@@ -240,8 +258,9 @@ impl Basis {
         Self { name, last_sequence: state.last_seq, last_timestamp: state.last_ts.unix_nanos(), live }
     }
 
-    /// Whether the stream cannot have evolved from this state, as after a power loss without syncs or the rollback of
-    /// a volume. Sequences that were used again form the end of the old range, and have later timestamps.
+    /// Whether the stream cannot have evolved from this state, although its history is the same: no peer has
+    /// witnessed a power loss without syncs, or the rollback of a volume.
+    /// Sequences that were used again form the end of the old range, and have later timestamps.
     fn is_contradicted(&self, capture: &Capture, manifest: &Manifest) -> bool {
         let is_rewritten = |(sequence, timestamp): (u64, Timestamp)| match i128::from(timestamp.0) {
             time if sequence == self.last_sequence => time != self.last_timestamp,

@@ -10,7 +10,8 @@ use store::Timestamp;
 use store::crypt::KeyId;
 
 use crate::error::Error;
-use crate::names::{Object, SegmentName, StreamDir, StreamId};
+use crate::loss::Loss;
+use crate::names::{Object, PointName, SegmentName, StreamDir, StreamId};
 use crate::repository::Repository;
 use crate::segment::{compress, decompress};
 use crate::sequences::Sequences;
@@ -43,6 +44,8 @@ pub struct Manifest {
     pub sources: Vec<SourcePosition>,
     #[serde(default)]
     pub(crate) extras: Extras,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) loss: Option<Loss>,
     pub(crate) epoch: Epoch,
     /// `Stream::digest`, which shows whether anything has changed.
     pub(crate) digest: u64,
@@ -76,6 +79,11 @@ impl Manifest {
         self.extras.lineage = None;
     }
 
+    /// The point from before a fault, while that is more complete than this one.
+    pub(crate) fn better_point(&self) -> Option<PointName> {
+        self.loss.as_ref().filter(|loss| loss.outweighs(self.state.last_seq)).map(Loss::point)
+    }
+
     pub(crate) fn encode(&self) -> Result<Vec<u8>, Error> {
         let document = serde_json::to_vec(self).map_err(|error| Error::Stream(error.to_string()))?;
         Ok(compress(&[&document, b"\n", self.live.encoded()]))
@@ -90,6 +98,18 @@ impl Manifest {
         let (frames, key) = repository.get(name.clone()).await?;
         let manifest = Self::decode(&frames).map_err(|reason| repository.damaged(&name, reason))?;
         Ok(Self { key, ..manifest })
+    }
+
+    /// `None` if the object is missing, damaged or encrypted with an unknown key.
+    pub(crate) async fn read_if_intact(
+        repository: &Repository,
+        dir: &StreamDir,
+        object: Object,
+    ) -> Result<Option<Self>, Error> {
+        match Self::read(repository, dir, object).await {
+            Err(error) if error.is_unreadable() => Ok(None),
+            result => result.map(Some),
+        }
     }
 
     fn decode(frames: &[u8]) -> Result<Self, String> {

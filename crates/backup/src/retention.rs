@@ -1,7 +1,8 @@
 //! Deletes the objects that no kept restore point needs.
 //!
-//! Kept are the points within the retention, the newest one before it, and those of named backups. Every decision
-//! follows from the bucket's own content, so a deposed leader deletes nothing that its successor would keep.
+//! Kept are the points within the retention, the newest one before it, those of named backups, and the last one
+//! before a fault that has cost messages. Every decision follows
+//! from the bucket's own content, so a deposed leader deletes nothing that its successor would keep.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -70,16 +71,17 @@ async fn prune_listed(
     let held = policy.holds.iter().filter_map(|hold| Some((listing.point_at(hold.time)?, hold.until)));
     let held: Vec<_> = held.filter(|(point, _)| point.serial < floor).collect();
     let is_kept = |point: &PointName| point.serial == floor || held.iter().any(|(own, _)| own == point);
-    let (kept, expired): (Vec<_>, Vec<_>) =
+    let (mut kept, mut expired): (Vec<_>, Vec<_>) =
         listing.points.iter().copied().filter(|point| point.serial <= floor).partition(is_kept);
     let (mut needed, mut unknown_up_to) = (BTreeSet::new(), 0);
-    for point in kept {
-        match Manifest::read(repository, dir, Object::Point(point)).await {
-            Ok(manifest) => needed.extend(manifest.segments.iter().map(|segment| segment.name)),
+    while let Some(point) = kept.pop() {
+        let Some(manifest) = Manifest::read_if_intact(repository, dir, Object::Point(point)).await? else {
             // The point may be readable with another key, or be repaired.
-            Err(error) if error.is_unreadable() => unknown_up_to = point.serial,
-            Err(error) => return Err(error),
-        }
+            unknown_up_to = point.serial.max(unknown_up_to);
+            continue;
+        };
+        needed.extend(manifest.segments.iter().map(|segment| segment.name));
+        kept.extend(expired.extract_if(.., |own| Some(*own) == manifest.better_point()));
     }
     let newest = listing.points.last().map_or(0, |point| point.serial);
     let finished = listing.progress.iter().copied().filter(|progress| progress.serial <= newest);

@@ -1,16 +1,19 @@
 //! Finds the restore points that a restore or export asks for.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 use store::Timestamp;
 
 use crate::cluster::{Cluster, clusters};
 use crate::error::Error;
-use crate::names::{ClusterId, ListName, PointName, StreamDir, StreamId, show};
+use crate::loss::Loss;
+use crate::manifest::Manifest;
+use crate::names::{ClusterId, ListName, Object, PointName, StreamDir, StreamId, show};
 use crate::repository::Repository;
 
 const PARALLEL_LISTINGS: usize = 16;
+const PARALLEL_READS: usize = 8;
 /// The most alternatives that an error lists.
 const SHOWN_MAX: usize = 10;
 
@@ -23,6 +26,15 @@ pub struct Point {
     pub name: PointName,
 }
 
+/// A mirror at its restore point.
+#[derive(Debug)]
+pub struct Mirror {
+    /// The name of its origin.
+    pub origin: String,
+    /// Its last sequence and timestamp.
+    pub last: (u64, Timestamp),
+}
+
 /// The restore points of several streams at one time.
 #[derive(Debug, Default)]
 pub struct Selection {
@@ -30,11 +42,18 @@ pub struct Selection {
     pub points: Vec<(String, String, Point)>,
     /// Streams that existed, but had no point yet.
     pub skipped: Vec<StreamId>,
+    /// For each stream that has lost messages in a fault: which point is used, and how to get the other one.
+    pub notes: Vec<String>,
+    /// The mirrors of streams in their own accounts, by position in `points`.
+    pub mirrors: BTreeMap<usize, Mirror>,
+    /// Some points are from before a fault, so no time gives this selection.
+    pub has_earlier_points: bool,
     listed_at: Option<Timestamp>,
 }
 
 impl Selection {
-    /// The time that selects the newest points, also those of a server whose clock was ahead.
+    /// The time that selects the newest points, also those of a server whose clock was ahead. It passes over those that
+    /// a fault has left with fewer messages.
     pub const LATEST: Timestamp = Timestamp(i64::MAX);
 
     /// The earliest time that gives this selection.
@@ -83,7 +102,7 @@ impl Selection {
                 (None, _) => selection.skipped.push(stream),
             }
         }
-        Ok(selection)
+        selection.read_points(&cluster.repository, time).await
     }
 
     /// The newest points up to `time` of the streams with these accounts and names, even if they were deleted by then.
@@ -116,7 +135,42 @@ impl Selection {
             };
             selection.points.push(((*account).to_owned(), (*name).to_owned(), point));
         }
-        Ok(selection)
+        selection.read_points(&cluster.repository, time).await
+    }
+
+    /// Goes back before the losses that the points name, and finds the mirrors.
+    async fn read_points(mut self, repository: &Repository, time: Timestamp) -> Result<Self, Error> {
+        let read = async |point: Point| {
+            Manifest::read_if_intact(repository, &point.dir, Object::Point(point.name)).await
+        };
+        let points = Vec::from_iter(self.points.iter().map(|(.., point)| point.clone()));
+        let mut manifests = stream::iter(points).map(&read).buffered(PARALLEL_READS);
+        for (number, (account, name, point)) in self.points.iter_mut().enumerate() {
+            // The restore of the stream reports a point that cannot be read.
+            let Some(mut manifest) = manifests.try_next().await?.flatten() else { continue };
+            if let Some(mut other) = manifest.loss.as_ref().map(Loss::point)
+                && repository.list(&point.dir).await?.points.contains(&other)
+            {
+                let goes_back = time == Self::LATEST && manifest.better_point().is_some();
+                if goes_back {
+                    std::mem::swap(&mut point.name, &mut other);
+                    self.has_earlier_points = true;
+                    manifest = read(point.clone()).await?.unwrap_or(manifest);
+                }
+                self.notes.push(format!(
+                    "stream {account}/{name} lost messages in a fault, and the selected point is from {} the loss \
+                     ({}); for its other messages, restore a copy with the time {}",
+                    if goes_back { "before" } else { "after" },
+                    show(point.name.time),
+                    show(other.time)
+                ));
+            }
+            if let Some(mirror) = manifest.config.mirror.filter(|mirror| mirror.external.is_none()) {
+                let last = (manifest.state.last_seq, jetstream::timestamp(manifest.state.last_ts));
+                self.mirrors.insert(number, Mirror { origin: mirror.name, last });
+            }
+        }
+        Ok(self)
     }
 }
 

@@ -51,6 +51,9 @@ pub(super) async fn select(cluster: &Cluster, source: &Source) -> Result<(Select
     for stream in &selection.skipped {
         print(&format!("Skipped, with no restore point yet: {}", printable(&stream.to_string())));
     }
+    for note in &selection.notes {
+        print(&format!("Note: {}", printable(note)));
+    }
     Ok((selection, lost))
 }
 

@@ -44,6 +44,9 @@ impl<'a> Restoration<'a> {
             match state {
                 State::Completed => {
                     print(&format!("Restored {}.", counted(*streams, "stream")));
+                    if !message.is_empty() {
+                        print(&format!("Note: {}", printable(message)));
+                    }
                     return Ok(());
                 }
                 State::Failed => return Err(self.failure(message)),
@@ -76,13 +79,11 @@ impl<'a> Restoration<'a> {
 
     /// Fixes the cluster and the time once they are known, so that a new meta leader continues with the same.
     fn accept(&mut self, status: Restored) {
-        if let Some(time) = status.time {
-            if self.status.time.is_none() {
+        if !status.source_cluster_id.is_empty() {
+            if self.status.source_cluster_id.is_empty() {
                 let (id, streams) = (&self.request.id, counted(status.streams, "stream"));
-                print(&format!(
-                    "Restore {id}: {streams} of cluster {} as of {time}",
-                    status.source_cluster_id
-                ));
+                let time = status.time.map(|time| format!(" as of {time}")).unwrap_or_default();
+                print(&format!("Restore {id}: {streams} of cluster {}{time}", status.source_cluster_id));
                 if !status.skipped.is_empty() {
                     print(&format!(
                         "Skipped, with no restore point yet: {}",
@@ -91,7 +92,7 @@ impl<'a> Restoration<'a> {
                 }
             }
             self.request.source_cluster_id.clone_from(&status.source_cluster_id);
-            self.request.time = self.request.backup.is_empty().then_some(time);
+            self.request.time = status.time.filter(|_| self.request.backup.is_empty());
             self.status = status;
         } else {
             self.status = Restored { state: status.state, message: status.message, ..self.status.clone() };

@@ -372,6 +372,72 @@ fn points_from_a_clock_that_was_ahead_are_found() {
     assert_eq!(messages(&mut bed, "S")[0].payload, "current");
 }
 
+/// The only replica of `S` has lost three saved messages with its disk, and has stored a new one.
+fn emptied(backups: &Backups) -> (Testbed, store::disk::fault::FaultDisk) {
+    let mut bed = Testbed::with_backups(3, 1, backups);
+    bed.create_stream("S", 1, json!({"placement": {"tags": [crate::cluster::server_name(2)]}}));
+    for _ in 0..3 {
+        publish(&mut bed, "S", "qwertyuiop");
+    }
+    bed.run_for(2 * INTERVAL);
+    let disk = bed.wipe(2);
+    bed.start(2);
+    bed.run_for(2 * INTERVAL);
+    publish(&mut bed, "S", "new");
+    bed.run_for(2 * INTERVAL);
+    (bed, disk)
+}
+
+/// Restores a copy of `S`. Returns the number of its messages, and the answer's message.
+fn restore_copy(bed: &mut Testbed, name: &str, time: Option<&str>) -> (usize, String) {
+    let request =
+        json!({"id": name, "time": time, "streams": [{"account": ACCOUNT, "name": "S", "as": name}]});
+    let answer = finish(bed, "RESTORE", &request);
+    assert_eq!(answer["state"], "completed", "{answer}");
+    (messages(bed, name).len(), answer["message"].as_str().unwrap_or_default().to_owned())
+}
+
+#[test]
+fn the_point_before_a_disk_loss_stays_the_default_beyond_the_retention_and_a_second_loss() {
+    let (mut bed, _) = emptied(&backups());
+    let (count, message) = restore_copy(&mut bed, "BEFORE", None);
+    assert_eq!((count, restore_copy(&mut bed, "AFTER", message.rsplit(' ').next()).0), (3, 1), "{message}");
+    bed.wipe(2);
+    bed.start(2);
+    bed.run_for(3 * RETENTION);
+    bed.api(0, ACCOUNT, "STREAM.DELETE.S", "");
+    let answer = finish(&mut bed, "RESTORE", &restore_of("r", "S"));
+    assert_eq!((messages(&mut bed, "S").len(), &answer["time"]), (3, &Value::Null), "{answer}");
+}
+
+#[test]
+fn the_point_before_a_disk_loss_expires_once_the_stream_has_outgrown_it() {
+    let backups = backups();
+    let (mut bed, _) = emptied(&backups);
+    for _ in 0..3 {
+        publish(&mut bed, "S", "new");
+    }
+    bed.run_for(2 * INTERVAL);
+    let (count, message) = restore_copy(&mut bed, "AFTER", None);
+    assert_eq!((count, restore_copy(&mut bed, "BEFORE", message.rsplit(' ').next()).0), (4, 3), "{message}");
+    bed.api(0, ACCOUNT, "STREAM.DELETE.BEFORE", "");
+    bed.run_for(3 * RETENTION);
+    assert!(!has_text(&backups, "qwertyuiop"));
+    assert_eq!(restore_copy(&mut bed, "LATER", None), (4, String::new()));
+}
+
+#[test]
+fn the_newest_point_is_the_default_again_when_the_lost_disk_returns() {
+    let (mut bed, disk) = emptied(&backups());
+    bed.kill(2);
+    bed.cluster.servers[2].disk = disk;
+    bed.start(2);
+    bed.run_for(3 * INTERVAL);
+    assert_eq!(bed.api(0, ACCOUNT, "STREAM.MSG.DELETE.S", json!({"seq": 1}))["success"], true);
+    bed.run_for(2 * INTERVAL);
+    assert_eq!(restore_copy(&mut bed, "COPY", None), (2, String::new()));
+}
+
 #[test]
 fn a_restored_schedule_keeps_its_time_although_its_last_message_is_gone() {
     let mut bed = Testbed::with_backups(1, 1, &backups());

@@ -23,11 +23,14 @@ pub(super) struct RestoreJob {
     remaining: RefCell<Option<Vec<Target>>>,
     /// The errors about streams that the named backup has lost.
     lost: RefCell<Vec<String>>,
+    /// [`Selection::notes`].
+    notes: RefCell<Vec<String>>,
 }
 
 impl RestoreJob {
     pub(super) fn new(request: Restore) -> Self {
-        Self { request, status: RefCell::default(), remaining: RefCell::default(), lost: RefCell::default() }
+        let (status, remaining, lost, notes) = Default::default();
+        Self { request, status, remaining, lost, notes }
     }
 
     /// Checks the parts of a request that need no bucket.
@@ -132,10 +135,13 @@ impl RestoreJob {
             if time == Selection::LATEST { selection.time().map_or(now, |own| own.max(now)) } else { time };
         let lost = if request.backup.is_empty() { Vec::new() } else { selection.take_lost(&cluster) };
         *self.lost.borrow_mut() = lost.iter().map(ToString::to_string).collect();
-        let Selection { points, skipped, .. } = selection;
+        let Selection { points, skipped, notes, mirrors, has_earlier_points, .. } = selection;
+        notes.iter().for_each(|note| tracing::warn!("JetStream restore {:?}: {note}", request.id));
+        *self.notes.borrow_mut() = notes;
         *self.status.borrow_mut() = Restored {
             source_cluster_id: id.to_string(),
-            time: Some(api_time(time)),
+            // The caller would repeat it, and a new meta leader would then restore the points after the fault.
+            time: (!has_earlier_points).then(|| api_time(time)),
             streams: (points.len() + lost.len()) as u64,
             skipped: skipped.iter().take(LISTED_MAX).map(ToString::to_string).collect(),
             ..Restored::default()
@@ -151,7 +157,7 @@ impl RestoreJob {
             }
         };
         let mut targets: Vec<_> = points.into_iter().enumerate().map(target).collect();
-        find_mirrored(repository, &mut targets).await;
+        find_mirrored(&mirrors, &mut targets);
         Ok(targets)
     }
 
@@ -168,6 +174,7 @@ impl RestoreJob {
         let summary = |mut reasons: Vec<String>| {
             reasons.sort();
             match reasons.len() {
+                0 => String::new(),
                 1 => reasons.swap_remove(0),
                 count => format!("{} (and {} more)", reasons[0], count - 1),
             }
@@ -176,8 +183,8 @@ impl RestoreJob {
         (status.state, status.message) = match () {
             () if !delays.is_empty() => (State::Running, summary(delays)),
             () if !failures.is_empty() => (State::Failed, summary(failures)),
-            () if !existing.is_empty() => (State::Waiting, String::new()),
-            () => (State::Completed, String::new()),
+            () if !existing.is_empty() => (State::Waiting, summary(self.notes.borrow().clone())),
+            () => (State::Completed, summary(self.notes.borrow().clone())),
         };
         existing.sort();
         existing.truncate(LISTED_MAX);

@@ -1,0 +1,66 @@
+//! Notices that a fault has taken messages from a stream which its backup has.
+//!
+//! Every later point names the last point from before the fault. That one stays the default for a restore, and outlives
+//! the retention, until the stream has stored as many new messages as it has lost.
+
+use api::jetstream::stream::StreamState;
+use jetstream::source::Lineage;
+use serde::{Deserialize, Serialize};
+use store::Timestamp;
+
+use crate::names::PointName;
+
+/// The last point before a fault.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(crate) struct Loss {
+    /// Its serial, index and time.
+    point: (u64, u64, i64),
+    lineage: Lineage,
+    last_sequence: u64,
+    messages: u64,
+    /// The stream's last sequence at which it has as many new messages as it has lost.
+    replaced_at: u64,
+}
+
+impl Loss {
+    /// A point that has lost nothing so far.
+    pub(crate) fn candidate(name: PointName, lineage: Lineage, state: &StreamState) -> Self {
+        let point = (name.serial, name.index, name.time.0);
+        Self { point, lineage, last_sequence: state.last_seq, messages: state.messages, replaced_at: 0 }
+    }
+
+    pub(crate) fn point(&self) -> PointName {
+        let (serial, index, time) = self.point;
+        PointName { serial, index, time: Timestamp(time) }
+    }
+
+    /// Whether a stream that ends at this sequence has fewer new messages than it has lost.
+    pub(crate) fn outweighs(&self, last_sequence: u64) -> bool {
+        last_sequence < self.replaced_at
+    }
+
+    /// The loss of a stream that now has this lineage and last sequence. `self` is its newest point, and `earlier` the
+    /// loss in that. An empty stream of its configuration ends at `start`.
+    pub(crate) fn find(
+        self,
+        earlier: Option<Self>,
+        lineage: &Lineage,
+        start: u64,
+        last: u64,
+    ) -> Option<Self> {
+        if self.lineage == *lineage && self.last_sequence <= last {
+            return earlier;
+        }
+        let compare = |own: Self| {
+            let kept = lineage.shared_with(&own.lineage, own.last_sequence).unwrap_or(0).min(last).max(start);
+            let lost = own.last_sequence.saturating_sub(kept).min(own.messages);
+            (lost > 0).then(|| Self { replaced_at: kept + lost, ..own })
+        };
+        match earlier.map(|own| (own.outweighs(self.last_sequence), compare(own))) {
+            Some((true, Some(earlier))) => Some(earlier),
+            // The lost copy has returned, and has more than the stream had meanwhile.
+            Some((true, None)) => None,
+            _ => compare(self),
+        }
+    }
+}
