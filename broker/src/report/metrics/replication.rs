@@ -2,7 +2,7 @@
 
 use std::sync::atomic::Ordering::Relaxed;
 
-use api::monitor::{RebalanceInfo, RebalanceState};
+use api::monitor::{RebalanceInfo, RebalanceState, UpgradeInfo};
 use engine::Engine;
 
 use super::Exposition;
@@ -10,16 +10,7 @@ use crate::report::cluster;
 
 pub(super) fn show(text: &mut Exposition, engine: &Engine) {
     let view = engine.cluster();
-    text.gauge(
-        "myelin_jetstream_cluster_version",
-        "The active cluster version",
-        f64::from(view.upgrade.cluster_version),
-    );
-    text.gauge(
-        "myelin_jetstream_cluster_version_supported",
-        "The highest cluster version of this release; above the active one until the upgrade is finalized",
-        f64::from(view.upgrade.supported_version),
-    );
+    show_version(text, &view.upgrade);
     if !engine.config().clustered {
         return;
     }
@@ -95,4 +86,17 @@ fn show_rebalancing(text: &mut Exposition, progress: Option<&RebalanceInfo>) {
     gauge("waiting", "1 if rebalancing is enabled and cannot proceed; /jsz has the reason", |own| {
         (own.state == RebalanceState::Waiting).into()
     });
+}
+
+fn show_version(text: &mut Exposition, upgrade: &UpgradeInfo) {
+    text.gauge(
+        "myelin_jetstream_cluster_version",
+        "The active cluster version",
+        f64::from(upgrade.cluster_version),
+    );
+    text.gauge(
+        "myelin_jetstream_cluster_version_supported",
+        "The highest cluster version of this release; above the active one until the upgrade is finalized",
+        f64::from(upgrade.supported_version),
+    );
 }
