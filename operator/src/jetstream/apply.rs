@@ -154,13 +154,11 @@ pub async fn consumer<K: Asset>(
         }
         Step::Update(config) => {
             let present = site.js.consumer_fields(stream, name).await?;
-            let mut known = match found.as_ref() {
-                Some(Found::Consumer(info)) => info.config.as_ref().map(fields).unwrap_or_default(),
-                _ => serde_json::Map::new(),
+            let observed = match found.as_ref() {
+                Some(Found::Consumer(info)) => info.config.as_ref(),
+                _ => None,
             };
-            // An update does not change the pause.
-            known.remove("pause_until");
-            let body = overlay(&present, &known, &fields(config.as_ref()));
+            let body = consumer_update(&present, observed, config);
             let info = site.js.put_consumer(stream, name, body, ConsumerAction::Update).await?;
             keep_consumer(reconciler, hash, &info, config);
             *found = Some(Found::Consumer(Box::new(info)));
@@ -195,6 +193,18 @@ pub async fn consumer<K: Asset>(
         "applied a change to the server"
     );
     Ok(Decision::done(&plan, done(&plan, spec_changed)))
+}
+
+/// The body of an update. `present` has all fields on the server, and `observed` those that the operator knows.
+fn consumer_update(
+    present: &serde_json::Map<String, serde_json::Value>,
+    observed: Option<&ConsumerConfig>,
+    wanted: &ConsumerConfig,
+) -> serde_json::Map<String, serde_json::Value> {
+    let mut known = observed.map(fields).unwrap_or_default();
+    // An update does not change the pause.
+    known.remove("pause_until");
+    overlay(present, &known, &fields(&wanted.clone().removing_omitted(observed.unwrap_or(wanted))))
 }
 
 fn keep_consumer<K: Asset>(

@@ -79,10 +79,15 @@ async fn a_new_ordering_key_needs_recreation_which_skips_no_held_back_message() 
 }
 
 #[tokio::test]
-async fn the_operators_user_may_create_a_consumer_with_dead_letters() {
+async fn the_operators_user_may_set_and_remove_a_dead_letter_subject() {
     let (world, _client) =
         start(json!({ "orderingKey": "tokens:2", "deadLetterSubject": "dead.orders" })).await;
     assert_eq!(info(&world).await["config"]["dead_letter_subject"], "dead.orders");
+    apply::<Consumer>(&world, "workers", workers(json!({ "orderingKey": "tokens:2" }))).await.unwrap();
+    until("the removal", async || {
+        info(&world).await["config"]["dead_letter_subject"].is_null().then_some(())
+    })
+    .await;
 }
 
 #[tokio::test]

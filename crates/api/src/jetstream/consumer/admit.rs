@@ -3,7 +3,9 @@
 use std::collections::BTreeMap;
 
 use super::validate::fill_inactive_threshold;
-use super::{AckPolicy, ConsumerAction, ConsumerConfig, DeliverPolicy, features, validate_create};
+use super::{
+    AckPolicy, ConsumerAction, ConsumerConfig, DeliverPolicy, features, metadata_options, validate_create,
+};
 use crate::ApiError;
 use crate::error::jetstream::ErrorCode;
 use crate::jetstream::account::Limits;
@@ -188,8 +190,9 @@ pub fn admit(
     stream: StreamView<'_>,
     pedantic: bool,
 ) -> Result<Admission, ApiError> {
-    let mut config = config.clone();
+    let (requested, mut config) = (config, config.clone());
     if let Some(present) = stream.consumers.consumer(config.effective_name()) {
+        metadata_options::strip_removals(&mut config, present);
         keep_present(&mut config, present);
     }
     let level = metadata::consumer_level(&config);
@@ -209,10 +212,11 @@ pub fn admit(
             }
         }
         let is_queue = stream.config.retention == Retention::WorkQueue;
-        if is_queue && !is_unique(&config, stream.consumers) {
+        if is_queue && !config.is_internal() && !is_unique(&config, stream.consumers) {
             return Err(ErrorCode::CONSUMER_WQ_CONSUMER_NOT_UNIQUE.into());
         }
         validate_update(present, &config, |subject| stream.consumers.has_interest(subject))?;
+        metadata_options::check_omissions(requested, present)?;
         // One that was durable and lost that by an update has no threshold until an update changes it.
         if present.durable_name.is_empty() && config.inactive_threshold != present.inactive_threshold {
             fill_inactive_threshold(&mut config);

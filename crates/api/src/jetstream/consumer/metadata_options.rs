@@ -8,6 +8,21 @@ const ORDERING_KEY: &str = "myelin.dev/ordering-key";
 const PER_SUBJECT: &str = "myelin.dev/max-ack-pending-per-subject";
 const DEAD_LETTER_SUBJECT: &str = "myelin.dev/dead-letter-subject";
 
+const REMOVABLE: [Removable; 2] = [
+    Removable {
+        key: DEAD_LETTER_SUBJECT,
+        off: "",
+        code: ErrorCode::CONSUMER_DEAD_LETTER_SUBJECT_INVALID,
+        value: |config| config.dead_letter_subject.clone(),
+    },
+    Removable {
+        key: PER_SUBJECT,
+        off: "0",
+        code: ErrorCode::CONSUMER_ACK_PENDING_PER_SUBJECT_INVALID,
+        value: |config| config.max_ack_pending_per_subject.to_string(),
+    },
+];
+
 impl ConsumerConfig {
     /// The dead-letter subject of a configuration that is not yet validated, from its field or its metadata.
     pub fn requested_dead_letter_subject(&self) -> &str {
@@ -20,6 +35,59 @@ impl ConsumerConfig {
         [ORDERING_KEY, PER_SUBJECT, DEAD_LETTER_SUBJECT]
             .into_iter()
             .find(|name| self.metadata.contains_key(*name))
+    }
+
+    /// This configuration as an update that removes the options of `present` which it omits.
+    pub fn removing_omitted(mut self, present: &Self) -> Self {
+        for option in omitted(&self, present) {
+            self.metadata.insert(option.key.to_owned(), option.off.to_owned());
+        }
+        self
+    }
+}
+
+/// An option that an update can remove.
+struct Removable {
+    key: &'static str,
+    /// The metadata value that removes it.
+    off: &'static str,
+    code: ErrorCode,
+    /// The value of its field.
+    value: fn(&ConsumerConfig) -> String,
+}
+
+/// The options that `present` uses, and whose field `update` does not set.
+fn unset(update: &ConsumerConfig, present: &ConsumerConfig) -> Vec<Removable> {
+    let is_set = |option: &Removable, config| (option.value)(config) != option.off;
+    REMOVABLE.into_iter().filter(|option| is_set(option, present) && !is_set(option, update)).collect()
+}
+
+/// The options that `update` would change without naming them.
+fn omitted(update: &ConsumerConfig, present: &ConsumerConfig) -> Vec<Removable> {
+    let is_limit_implied = !present.ordering_key.is_empty() && present.max_ack_pending_per_subject == 1;
+    let mut options = unset(update, present);
+    options.retain(|option| {
+        !(update.metadata.contains_key(option.key) || option.key == PER_SUBJECT && is_limit_implied)
+    });
+    options
+}
+
+/// Refuses an update that omits an option, because its client probably does not know it. Keeping the option instead
+/// would bypass the checks of the requester's permissions and of cycles, which see only the request.
+pub(super) fn check_omissions(update: &ConsumerConfig, present: &ConsumerConfig) -> Result<(), ApiError> {
+    let Some(Removable { key, off, code, value }) = omitted(update, present).into_iter().next() else {
+        return Ok(());
+    };
+    let value = value(present);
+    Err(code.because(format_args!(
+        "{value:?} is missing from the update; set metadata {key} to {value:?} to keep it, or to {off:?} to remove it"
+    )))
+}
+
+/// Drops the metadata that only asks for a removal, so that it is not stored.
+pub(super) fn strip_removals(update: &mut ConsumerConfig, present: &ConsumerConfig) {
+    for option in unset(update, present) {
+        update.metadata.retain(|key, value| key != option.key || value != option.off);
     }
 }
 
