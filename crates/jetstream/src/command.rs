@@ -32,6 +32,9 @@ const FORGET_CONSUMER: u8 = 12;
 const UPDATE_VERSIONED: u8 = 13;
 const IMPORT: u8 = 14;
 const REMOVE_UNNEEDED: u8 = 15;
+const QUEUE_CONSUMER: u8 = 16;
+const SEEK_CONSUMER: u8 = 17;
+const CONFIGURE_CONSUMER: u8 = 18;
 const FOLLOW_ORIGIN: u8 = 20;
 
 const EXPIRY_MAX_AGE: u8 = 0;
@@ -185,6 +188,27 @@ pub enum Command<'a> {
         /// The command, in the consumer's own encoding.
         bytes: &'a [u8],
     },
+    /// Like `Consumer`, but a work queue keeps the messages that another consumer needs. It needs cluster version 4.
+    QueueConsumer {
+        /// The consumer's id.
+        id: u64,
+        /// The command, in the consumer's own encoding.
+        bytes: &'a [u8],
+    },
+    /// Like `ResetConsumer`, but removes no message. It needs cluster version 4.
+    SeekConsumer {
+        /// The consumer's id.
+        id: u64,
+        /// The next sequence to deliver.
+        sequence: u64,
+    },
+    /// Like `UpdateConsumer`, but removes no message. It needs cluster version 4.
+    ConfigureConsumer {
+        /// The consumer's id.
+        id: u64,
+        /// The whole configuration, as JSON.
+        config: &'a [u8],
+    },
 }
 
 /// An encoded list of sequences.
@@ -291,8 +315,8 @@ impl Command<'_> {
                 out.put_slice(config);
             }
             Self::RemoveUnneeded => out.put_u8(REMOVE_UNNEEDED),
-            Self::ForgetConsumer { id } => put_consumer(out, FORGET_CONSUMER, *id),
-            Self::DeleteConsumer { id } => put_consumer(out, DELETE_CONSUMER, *id),
+            Self::ForgetConsumer { id } => _ = put_consumer(out, FORGET_CONSUMER, *id),
+            Self::DeleteConsumer { id } => _ = put_consumer(out, DELETE_CONSUMER, *id),
             Self::ResetConsumer { id, sequence } => {
                 put_consumer(out, RESET_CONSUMER, *id);
                 out.put_u64_le(*sequence);
@@ -301,18 +325,23 @@ impl Command<'_> {
                 out.put_u8(IMPORT);
                 out.put_slice(change);
             }
-            Self::Consumer { id, bytes } => {
-                put_consumer(out, CONSUMER, *id);
-                out.put_slice(bytes);
+            Self::Consumer { id, bytes } => put_consumer(out, CONSUMER, *id).put_slice(bytes),
+            Self::QueueConsumer { id, bytes } => put_consumer(out, QUEUE_CONSUMER, *id).put_slice(bytes),
+            Self::SeekConsumer { id, sequence } => {
+                put_consumer(out, SEEK_CONSUMER, *id).put_u64_le(*sequence)
+            }
+            Self::ConfigureConsumer { id, config } => {
+                put_consumer(out, CONFIGURE_CONSUMER, *id).put_slice(config)
             }
         }
     }
 }
 
 /// Writes the start of a command about one consumer.
-fn put_consumer(out: &mut BytesMut, kind: u8, id: u64) {
+fn put_consumer(out: &mut BytesMut, kind: u8, id: u64) -> &mut BytesMut {
     out.put_u8(kind);
     out.put_u64_le(id);
+    out
 }
 
 /// Whether a stream can hold a message with this subject. Publishers may use wildcard tokens and control characters,
@@ -337,10 +366,21 @@ fn finish(out: &mut BytesMut, start: usize) {
 
 /// Appends a command of a consumer that `write` writes. Nothing is appended if it returns false.
 pub fn encode_consumer(id: u64, out: &mut BytesMut, write: impl FnOnce(&mut BytesMut) -> bool) -> bool {
+    encode_written(CONSUMER, id, out, write)
+}
+
+/// Like `encode_consumer`, for `QueueConsumer`.
+pub(crate) fn encode_queue_consumer(
+    id: u64,
+    out: &mut BytesMut,
+    write: impl FnOnce(&mut BytesMut) -> bool,
+) -> bool {
+    encode_written(QUEUE_CONSUMER, id, out, write)
+}
+
+fn encode_written(kind: u8, id: u64, out: &mut BytesMut, write: impl FnOnce(&mut BytesMut) -> bool) -> bool {
     let start = begin(out);
-    out.put_u8(CONSUMER);
-    out.put_u64_le(id);
-    let written = write(out);
+    let written = write(put_consumer(out, kind, id));
     if written {
         finish(out, start);
     } else {
@@ -485,6 +525,9 @@ fn decode(bytes: &[u8]) -> Result<Command<'_>, CommandError> {
         DELETE_CONSUMER => Command::DeleteConsumer { id: reader.u64()? },
         RESET_CONSUMER => Command::ResetConsumer { id: reader.u64()?, sequence: reader.u64()? },
         CONSUMER => Command::Consumer { id: reader.u64()?, bytes: reader.rest() },
+        QUEUE_CONSUMER => Command::QueueConsumer { id: reader.u64()?, bytes: reader.rest() },
+        SEEK_CONSUMER => Command::SeekConsumer { id: reader.u64()?, sequence: reader.u64()? },
+        CONFIGURE_CONSUMER => Command::ConfigureConsumer { id: reader.u64()?, config: reader.rest() },
         IMPORT => Command::Import { change: reader.rest() },
         kind => return Err(CommandError::UnknownKind(kind)),
     })
@@ -547,6 +590,9 @@ mod tests {
             Command::ResetConsumer { id: 1, sequence: 9 },
             Command::Import { change: b"{}" },
             Command::Consumer { id: 2, bytes: b"xyz" },
+            Command::QueueConsumer { id: 2, bytes: b"xyz" },
+            Command::SeekConsumer { id: 1, sequence: 9 },
+            Command::ConfigureConsumer { id: 1, config: b"{}" },
         ]
     }
 

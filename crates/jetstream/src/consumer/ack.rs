@@ -201,7 +201,7 @@ impl Consumer {
         if done {
             self.floor.finished(&self.state, sequence);
         }
-        leader.record(Operation::Acked { first: sequence, count: 1 }, now);
+        leader.record_ack(ctx, sequence, Operation::Acked { first: sequence, count: 1 }, now);
         // The consumer may be below `max_ack_pending` again.
         leader.ready = true;
     }

@@ -13,6 +13,10 @@ impl Consumer {
     /// Handles a client's ack for all messages up to this one.
     pub(super) fn ack_up_to(&mut self, ctx: &mut Context<'_>, sequence: u64) {
         let sequence = sequence.min(self.state.delivered.stream);
+        if ctx.needed_by_others.is_some() {
+            let acked = Vec::from_iter(self.state.pending.range(..=sequence).map(|(own, _)| *own));
+            return acked.into_iter().for_each(|own| self.ack_one(ctx, own));
+        }
         let step_max = ctx.outside.limits().server.step_removals_max;
         let Some(leader) = &mut self.leader else { return };
         let is_new = if leader.deferred_ack > 0 || self.state.ack_step_end(sequence, step_max) < sequence {

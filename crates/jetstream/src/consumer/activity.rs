@@ -9,6 +9,7 @@ use store::Timestamp;
 use super::command::Operation;
 use super::state::Cause;
 use super::{Consumer, Context};
+use crate::ClusterVersion;
 
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(super) struct Activity {
@@ -70,7 +71,7 @@ impl Consumer {
         if let Some(leader) = self.leader.as_mut().filter(|leader| leader.logged && !leader.refiltering)
             && is_news
             && ctx.facts.replicated
-            && ctx.outside.are_peers_current()
+            && ctx.outside.cluster_version() >= ClusterVersion::V3
         {
             leader.record(Operation::Skipped { delivered, ack_floor }, ctx.now());
         }

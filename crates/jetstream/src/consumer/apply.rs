@@ -72,28 +72,12 @@ impl Consumer {
 
     /// Whether the stream must keep the message for this consumer, according to the committed state.
     pub fn needs(&self, sequence: u64, subject: &[u8]) -> bool {
-        let state = self.committed();
-        if !self.settings.filter.matches(subject) {
-            return false;
-        }
-        if self.is_unacknowledged() {
-            return sequence > state.applied && will_deliver(state, sequence);
-        }
-        if sequence > state.delivered.stream {
-            return will_deliver(state, sequence);
-        }
-        state.pending.contains_key(&sequence)
-            || state.exhausted.contains_key(&sequence)
-            || state.parked.contains(&sequence)
-            || state.unapplied.contains(&sequence)
+        self.settings.filter.matches(subject) && self.committed().needs(sequence, self.is_unacknowledged())
     }
-}
 
-/// Whether a matching message that was not delivered yet will be.
-fn will_deliver(state: &State, sequence: u64) -> bool {
-    match &state.initial {
-        Some(initial) if sequence <= initial.up_to => initial.sequences.contains(sequence),
-        _ => true,
+    /// Whether it needs a matching message once the leader's changes have committed.
+    pub(crate) fn will_need(&self, sequence: u64) -> bool {
+        self.state.needs(sequence, self.is_unacknowledged())
     }
 }
 

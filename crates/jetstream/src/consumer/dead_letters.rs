@@ -275,14 +275,14 @@ impl Consumer {
             None if answer.stream.is_empty() || answer.seq == 0 => {
                 // The response is not from a stream, so keep waiting.
             }
-            None => self.finish_dead_letter(sequence, now),
+            None => self.finish_dead_letter(ctx, sequence, now),
         }
         self.send_dead_letters(ctx, now);
         true
     }
 
     /// Acknowledges a message whose dead letter has been stored.
-    fn finish_dead_letter(&mut self, sequence: u64, now: Timestamp) {
+    fn finish_dead_letter(&mut self, ctx: &Context<'_>, sequence: u64, now: Timestamp) {
         self.release_key(sequence);
         self.state.finish(sequence);
         let Some(leader) = &mut self.leader else { return };
@@ -291,7 +291,7 @@ impl Consumer {
             dead_letters.error = None;
         }
         self.floor.finished(&self.state, sequence);
-        leader.record(Operation::DeadLettered { sequence }, now);
+        leader.record_ack(ctx, sequence, Operation::DeadLettered { sequence }, now);
         leader.ready = true;
     }
 

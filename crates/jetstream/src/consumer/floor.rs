@@ -5,7 +5,7 @@
 //! restart may move it up to the first pending message.
 
 use super::command::Operation;
-use super::state::{Position, State};
+use super::state::{ACKED_AND_KEPT, Position, State};
 
 #[derive(Debug, Clone, Copy)]
 pub(super) struct AckFloor(Position);
@@ -44,6 +44,9 @@ impl AckFloor {
             }
             Operation::AckedUpTo { sequence } if has_finished || sequence > self.0.stream => {
                 self.finished_up_to(state, sequence);
+            }
+            Operation::Exhausted { sequence } if state.exhausted.get(&sequence) == Some(&ACKED_AND_KEPT) => {
+                self.finished(state, sequence);
             }
             // The messages need no ack, or were removed before this command.
             Operation::Delivered { first, .. } if !state.pending.contains_key(&first) => {

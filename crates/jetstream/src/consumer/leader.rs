@@ -16,6 +16,7 @@ use super::pull_queue::Pulls;
 use super::push::{Pace, Push};
 use super::redelivery_queue::RedeliveryQueue;
 use super::settings::keeps_messages;
+use super::state::ACKED_AND_KEPT;
 use super::{Consumer, Context, Position, Settings, State};
 use crate::effect::{Effect, Send};
 use crate::waiting::Charge;
@@ -130,6 +131,22 @@ impl Leader {
     /// Adds an operation to this turn's command.
     pub(super) fn record(&mut self, operation: Operation, now: Timestamp) {
         self.batch.push(operation, now);
+    }
+
+    /// Records an operation that acknowledges a message, in a form that leaves it to the consumers that need it.
+    pub(super) fn record_ack(
+        &mut self,
+        ctx: &Context<'_>,
+        sequence: u64,
+        operation: Operation,
+        now: Timestamp,
+    ) {
+        if ctx.needed_by_others.is_some_and(|is_needed| is_needed(sequence)) {
+            self.record(Operation::Redelivered { sequence, position: 0, deliveries: ACKED_AND_KEPT }, now);
+            self.record(Operation::Exhausted { sequence }, now);
+        } else {
+            self.record(operation, now);
+        }
     }
 }
 

@@ -10,6 +10,10 @@ use store::Timestamp;
 
 use super::sequence_list::SequenceList;
 
+/// The delivery count of an exhausted message that is in fact acknowledged. Before cluster version 4, that is the only
+/// way to log an ack which leaves the message in a work queue.
+pub(super) const ACKED_AND_KEPT: u32 = u32::MAX;
+
 /// A position as a consumer sequence and a stream sequence.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Position {
@@ -220,7 +224,7 @@ impl State {
     /// `max_deliver` is one.
     pub(super) fn num_redelivered(&self, deliver_max: u32) -> u64 {
         let exhausted = self.exhausted.values().filter(|count| deliver_max != 1 || **count > 1);
-        self.redelivered + exhausted.count() as u64
+        self.redelivered + exhausted.filter(|count| **count != ACKED_AND_KEPT).count() as u64
     }
 
     /// The ack floor. It follows from the unfinished messages, so it does not depend on the order of the
@@ -236,6 +240,19 @@ impl State {
             floor.stream = floor.stream.min(first - 1);
         }
         floor
+    }
+
+    /// Whether the stream must keep a matching message. `is_unacknowledged` stands for ack policy `none`.
+    pub(super) fn needs(&self, sequence: u64, is_unacknowledged: bool) -> bool {
+        if sequence > if is_unacknowledged { self.applied } else { self.delivered.stream } {
+            let initial = self.initial.as_ref().filter(|initial| sequence <= initial.up_to);
+            return initial.is_none_or(|initial| initial.sequences.contains(sequence));
+        }
+        !is_unacknowledged
+            && (self.pending.contains_key(&sequence)
+                || self.exhausted.get(&sequence).is_some_and(|count| *count != ACKED_AND_KEPT)
+                || self.parked.contains(&sequence)
+                || self.unapplied.contains(&sequence))
     }
 
     /// Whether the state refers to any message.

@@ -12,6 +12,7 @@ mod inactivity;
 mod model;
 mod overhead;
 mod replicated;
+mod retention;
 mod script;
 mod speed;
 mod steps;

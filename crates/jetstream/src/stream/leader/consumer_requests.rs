@@ -14,6 +14,7 @@ use codec::base62;
 
 use super::pending::PendingCommand;
 use super::proposer::Proposer;
+use crate::ClusterVersion;
 use crate::command::Command;
 use crate::limits::{self, Limits};
 use crate::outside::Outside;
@@ -74,10 +75,25 @@ fn update(
     {
         proposer.propose_consumer_change(ctx, &Command::ResetConsumer { id, sequence }, None);
     }
-    let command = Command::UpdateConsumer { id, time: ctx.now(), config: &encode(&config)? };
+    let encoded = encode(&config)?;
+    let command = match ctx.state.consumers.get(id) {
+        Some(existing) if existing.config().filters() == config.filters() => {
+            same_filter_update(ctx, id, &encoded)
+        }
+        _ => Command::UpdateConsumer { id, time: ctx.now(), config: &encoded },
+    };
     ctx.call_consumer(id, |consumer, _| consumer.announce(&config));
     proposer.propose_consumer_change(ctx, &command, Some(token));
     Ok(None)
+}
+
+/// The command for an update that keeps the filter, and so has no reason to remove messages.
+fn same_filter_update<'a>(ctx: &Context<'_>, id: u64, config: &'a [u8]) -> Command<'a> {
+    if ctx.env.outside.cluster_version() >= ClusterVersion::V4 {
+        Command::ConfigureConsumer { id, config }
+    } else {
+        Command::UpdateConsumer { id, time: ctx.now(), config }
+    }
 }
 
 /// Updates the consumers whose `num_replicas` the stream's configuration no longer allows.
@@ -90,7 +106,7 @@ pub(super) fn align_replicas(ctx: &mut Context<'_>, proposer: &mut Proposer) {
         Some((id, encode(&ConsumerConfig { num_replicas: replicas, ..(**config).clone() }).ok()?))
     });
     for (id, config) in Vec::from_iter(updates) {
-        let command = Command::UpdateConsumer { id, time: ctx.now(), config: &config };
+        let command = same_filter_update(ctx, id, &config);
         proposer.propose_consumer_change(ctx, &command, None);
     }
 }
@@ -116,7 +132,8 @@ pub(super) fn pause(
     config.pause_until = (!until.is_zero()).then_some(until);
     let level = metadata::consumer_level(&config);
     metadata::set_required_level(&mut config.metadata, level);
-    let command = Command::UpdateConsumer { id, time: ctx.now(), config: &encode(&config)? };
+    let encoded = encode(&config)?;
+    let command = same_filter_update(ctx, id, &encoded);
     proposer.propose_consumer_states(ctx);
     proposer.propose(ctx, &command, PendingCommand::ConsumerPause(token, until));
     Ok(None)
@@ -142,7 +159,16 @@ pub(super) fn reset(
     let id = find_consumer(&ctx.state, name)?;
     let start = ctx.call_consumer(id, |consumer, ctx| consumer.check_reset(ctx, sequence));
     let sequence = start.ok_or(ErrorCode::CONSUMER_NOT_FOUND)??;
-    proposer.propose_consumer_change(ctx, &Command::ResetConsumer { id, sequence }, Some(token));
+    // As on nats-server, only a reset within the stream gives up the messages before it.
+    let is_beyond_end = sequence > proposer.pending.last_sequence() + 1;
+    let command = if is_beyond_end && ctx.state.config().retention == Retention::Interest {
+        let feature = format!("a reset to {sequence}, beyond the end of an interest stream,");
+        ctx.env.outside.cluster_version().require(ClusterVersion::V4, &feature)?;
+        Command::SeekConsumer { id, sequence }
+    } else {
+        Command::ResetConsumer { id, sequence }
+    };
+    proposer.propose_consumer_change(ctx, &command, Some(token));
     Ok(None)
 }
 

@@ -6,6 +6,8 @@ use api::jetstream::stream::{Retention, StreamConfig};
 use codec::header;
 use store::stream::{Append, Error as StoreError, Filter};
 
+use super::consumer_commands::Unneeded;
+use super::retention::QueueRemoval;
 use super::rules::{Rules, compression};
 use super::schedules::Advance;
 use super::source_scan::SourceScan;
@@ -109,16 +111,29 @@ impl ReplicatedState {
                 self.create_consumer(env, id, created, name, serde_json::from_slice(config)?)?
             }
             Command::UpdateConsumer { id, config, .. } => {
-                self.update_consumer(env, id, serde_json::from_slice(config)?)?
+                self.update_consumer(env, id, serde_json::from_slice(config)?, Unneeded::Remove)?
             }
-            Command::ResetConsumer { id, sequence } => self.reset_consumer(env, id, sequence)?,
+            Command::ConfigureConsumer { id, config } => {
+                self.update_consumer(env, id, serde_json::from_slice(config)?, Unneeded::Keep)?
+            }
+            Command::ResetConsumer { id, sequence } => {
+                self.reset_consumer(env, id, sequence, Unneeded::Remove)?
+            }
+            Command::SeekConsumer { id, sequence } => {
+                self.reset_consumer(env, id, sequence, Unneeded::Keep)?
+            }
             Command::ForgetConsumer { id } => self.forget_consumer(env, id)?,
             Command::DeleteConsumer { id } => self.delete_consumer(env, id)?,
             Command::Consumer { id: fast_batches::LOG_ID, bytes } => {
                 self.fast_batches.apply(bytes);
                 Outcome::BatchAdvanced
             }
-            Command::Consumer { id, bytes } => self.advance_consumer(env, id, bytes)?,
+            Command::Consumer { id, bytes } => {
+                self.advance_consumer(env, id, bytes, QueueRemoval::FirstAck)?
+            }
+            Command::QueueConsumer { id, bytes } => {
+                self.advance_consumer(env, id, bytes, QueueRemoval::LastAck)?
+            }
         })
     }
 

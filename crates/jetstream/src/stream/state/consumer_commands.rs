@@ -7,9 +7,17 @@ use api::jetstream::stream::Retention;
 use store::Timestamp;
 use store::stream::Error as StoreError;
 
+use super::retention::QueueRemoval;
 use super::steps::Progress;
 use super::{ApplyError, Env, Outcome, ReplicatedState, Unsaved};
 use crate::consumer::{Consumer, Start, Update};
+
+/// What a command does with the messages of an interest stream that no consumer needs afterwards.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Unneeded {
+    Remove,
+    Keep,
+}
 
 impl ReplicatedState {
     pub(super) fn create_consumer(
@@ -30,12 +38,13 @@ impl ReplicatedState {
         Ok(Outcome::ConsumerConfigured { id })
     }
 
-    /// Changes a consumer's configuration, and removes the messages that only its old filter kept.
+    /// Changes a consumer's configuration.
     pub(super) fn update_consumer(
         &mut self,
         env: &mut Env<'_>,
         id: u64,
         config: ConsumerConfig,
+        unneeded: Unneeded,
     ) -> Result<Outcome, StoreError> {
         if let Some(consumer) = self.consumers.get(id) {
             self.after_search(
@@ -44,7 +53,8 @@ impl ReplicatedState {
                 Update::step,
                 move |state, env, update| {
                     let (consumers, mut ctx) = state.consumers_mut(env);
-                    let old_filter = consumers.update(&mut ctx, id, update);
+                    let old_filter =
+                        consumers.update(&mut ctx, id, update).filter(|_| unneeded == Unneeded::Remove);
                     old_filter.map_or(Ok(()), |filter| state.remove_unneeded(env, filter, None))
                 },
             )?;
@@ -52,19 +62,23 @@ impl ReplicatedState {
         Ok(Outcome::ConsumerConfigured { id })
     }
 
-    /// Restarts a consumer at a sequence, and removes the earlier messages that only it needed.
+    /// Restarts a consumer at a sequence.
     pub(super) fn reset_consumer(
         &mut self,
         env: &mut Env<'_>,
         id: u64,
         sequence: u64,
+        unneeded: Unneeded,
     ) -> Result<Outcome, StoreError> {
         if let Some(consumer) = self.consumers.get(id) {
             let (start, filter) = (consumer.begin_reset(&*self.store, sequence)?, consumer.filter().clone());
             self.after_search(env, start, Start::step, move |state, env, start| {
                 let (consumers, mut ctx) = state.consumers_mut(env);
                 consumers.call(&mut ctx, id, |consumer, ctx| consumer.finish_reset(ctx, start));
-                state.remove_unneeded(env, filter, Some(id))
+                match unneeded {
+                    Unneeded::Remove => state.remove_unneeded(env, filter, Some(id)),
+                    Unneeded::Keep => Ok(()),
+                }
             })?;
         }
         self.release_consumer(env, id)?;
@@ -100,18 +114,19 @@ impl ReplicatedState {
         env: &mut Env<'_>,
         id: u64,
         command: &[u8],
+        removal: QueueRemoval,
     ) -> Result<Outcome, ApplyError> {
         let allowance = self.steps.allowance;
         if let Some(last) = self.consumers.get(id).and_then(|consumer| consumer.large_ack(command, allowance))
         {
-            self.advance_in_steps(env, id, command.to_vec(), last)?;
+            self.advance_in_steps(env, id, command.to_vec(), last, removal)?;
             return Ok(Outcome::ConsumerAdvanced);
         }
         let (consumers, mut ctx) = self.consumers_mut(env);
         if let Some(applied) = consumers.apply(&mut ctx, id, command) {
             let applied = applied.map_err(|error| ApplyError::Consumer { id, reason: error.to_string() })?;
             self.latest.note_time(applied.time);
-            self.remove_acked(env, id, applied)?;
+            self.remove_acked(env, id, applied, removal)?;
         }
         Ok(Outcome::ConsumerAdvanced)
     }
@@ -123,6 +138,7 @@ impl ReplicatedState {
         id: u64,
         command: Vec<u8>,
         last: u64,
+        removal: QueueRemoval,
     ) -> Result<(), StoreError> {
         self.in_steps(env, move |state, env| {
             let count = state.steps.allowance;
@@ -130,14 +146,14 @@ impl ReplicatedState {
             let step =
                 consumers.call(&mut ctx, id, |consumer, ctx| consumer.apply_ack_step(ctx, last, count));
             let Some((applied, is_done)) = step else { return Ok(Progress::Done) };
-            state.remove_acked(env, id, applied)?;
+            state.remove_acked(env, id, applied, removal)?;
             Ok(if is_done { Progress::Done } else { Progress::Paused })
         })?;
         self.then(env, move |state, env| {
             let (consumers, mut ctx) = state.consumers_mut(env);
             let Some(Ok(applied)) = consumers.apply(&mut ctx, id, &command) else { return Ok(()) };
             state.latest.note_time(applied.time);
-            state.remove_acked(env, id, applied)
+            state.remove_acked(env, id, applied, removal)
         })
     }
 }

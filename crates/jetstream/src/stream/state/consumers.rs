@@ -7,13 +7,16 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use api::jetstream::advisory::Action;
+use api::jetstream::stream::Retention;
 use bytes::BytesMut;
 use hashbrown::HashMap;
 use store::Timestamp;
 use store::stream::{Filter, Removed};
 use subject::{Sublist, Visitor};
 
-use crate::command::encode_consumer;
+use super::retention::QueueRemoval;
+use crate::ClusterVersion;
+use crate::command::{encode_consumer, encode_queue_consumer};
 use crate::consumer::{
     Applied, Budget, CommandError, Consumer, Context, Handover, HandoverWriter, RemoveReason, Update,
 };
@@ -48,6 +51,8 @@ pub(crate) struct Consumers {
     next_id: u64,
     /// The consumers serve clients. It affects advisories and deliveries, never committed state.
     is_leading: bool,
+    /// The rule under which the leader proposes acks.
+    removal: QueueRemoval,
     filtered: Sublist<u64>,
     /// Consumers that are not in the trie.
     unindexed: BTreeSet<u64>,
@@ -229,14 +234,45 @@ impl Consumers {
         id: u64,
         f: impl FnOnce(&mut Consumer, &mut Context<'_>) -> R,
     ) -> Option<R> {
-        let slot = self.slots.get_mut(&id)?;
-        let result = f(&mut slot.consumer, ctx);
+        let is_queue = self.is_leading && ctx.facts.config.retention == Retention::WorkQueue;
+        if is_queue && ctx.outside.cluster_version() >= ClusterVersion::V4 {
+            self.removal = QueueRemoval::LastAck;
+        }
+        let run = |consumer: &mut Consumer, ctx: &mut Context<'_>| (f(consumer, ctx), consumer.is_ready());
+        let (result, is_ready) = if is_queue && self.removal == QueueRemoval::FirstAck && self.len() > 1 {
+            self.call_beside_others(ctx, id, run)?
+        } else {
+            run(&mut self.slots.get_mut(&id)?.consumer, ctx)
+        };
         self.touched.insert(id);
-        if slot.consumer.is_ready() {
+        if is_ready {
             self.ready.insert(id);
         }
         self.arm(id);
         self.note_waiting(id);
+        Some(result)
+    }
+
+    /// Calls a consumer with `Context::needed_by_others` set.
+    fn call_beside_others<R>(
+        &mut self,
+        ctx: &mut Context<'_>,
+        id: u64,
+        f: impl FnOnce(&mut Consumer, &mut Context<'_>) -> R,
+    ) -> Option<R> {
+        let (mut slot, store, facts) = (self.slots.remove(&id)?, ctx.store, ctx.facts);
+        let is_needed = |sequence| match store.subject_of(sequence) {
+            Ok(Some(subject)) => {
+                let mut others = self.wanting(&subject).into_iter().filter_map(|other| self.get(other));
+                others.any(|other| other.will_need(sequence))
+            }
+            Ok(None) => false,
+            Err(_) => true,
+        };
+        let (outside, effects) = (&mut *ctx.outside, &mut *ctx.effects);
+        let mut ctx = Context { outside, effects, store, facts, needed_by_others: Some(&is_needed) };
+        let result = f(&mut slot.consumer, &mut ctx);
+        self.slots.insert(id, slot);
         Some(result)
     }
 
@@ -554,7 +590,12 @@ impl Consumers {
         let mut awaited = false;
         while let Some(id) = self.touched.pop_first() {
             let Some(slot) = self.slots.get_mut(&id) else { continue };
-            if encode_consumer(id, out, |out| slot.consumer.take_command(out)) {
+            let write = |out: &mut BytesMut| slot.consumer.take_command(out);
+            let is_written = match self.removal {
+                QueueRemoval::FirstAck => encode_consumer(id, out, write),
+                QueueRemoval::LastAck => encode_queue_consumer(id, out, write),
+            };
+            if is_written {
                 proposed();
             }
             awaited |= slot.consumer.is_awaited();

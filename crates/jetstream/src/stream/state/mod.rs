@@ -146,6 +146,15 @@ impl ReplicatedState {
         env: &'a mut Env<'_>,
     ) -> (&'a mut Consumers, consumer::Context<'a>) {
         let (outside, effects) = (&mut *env.outside, &mut *env.effects);
-        (&mut self.consumers, consumer::Context { outside, effects, store: &*self.store, facts: &self.facts })
+        (
+            &mut self.consumers,
+            consumer::Context {
+                outside,
+                effects,
+                store: &*self.store,
+                facts: &self.facts,
+                needed_by_others: None,
+            },
+        )
     }
 }

@@ -17,6 +17,15 @@ const SINGLE_REMOVALS_MAX: usize = 16;
 /// Subjects whose counts are read for the cost of one removal.
 const SUBJECTS_PER_REMOVAL: u64 = 8;
 
+/// The ack that removes a message from a work queue, where mirrors and sources share it with a worker.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub(super) enum QueueRemoval {
+    /// The rule before cluster version 4.
+    #[default]
+    FirstAck,
+    LastAck,
+}
+
 impl ReplicatedState {
     /// Enforces the limits after a message was stored under this subject.
     pub(crate) fn enforce_limits(&mut self, env: &mut Env<'_>, subject: &[u8]) -> Result<(), StoreError> {
@@ -146,7 +155,7 @@ impl ReplicatedState {
         Ok(progress)
     }
 
-    /// Whether an interest stream must keep this message. The dead letters of the consumer `except` do not count.
+    /// Whether an interest stream or work queue must keep this message. The dead letters of the consumer `except` do not count.
     pub(crate) fn is_needed(&self, sequence: u64, subject: &[u8], except: Option<u64>) -> bool {
         self.dead_letters.is_held(sequence, except) || self.consumers.needs(sequence, subject)
     }
@@ -157,8 +166,10 @@ impl ReplicatedState {
         env: &mut Env<'_>,
         id: u64,
         applied: Applied,
+        removal: QueueRemoval,
     ) -> Result<(), StoreError> {
         let retention = self.config().retention;
+        let ignores_others = retention == Retention::WorkQueue && removal == QueueRemoval::FirstAck;
         let (mut done, mut from) = (0, 0);
         self.in_steps(env, move |state, env| {
             while let Some(range) = applied.acked.get(done).filter(|_| retention != Retention::Limits) {
@@ -170,7 +181,7 @@ impl ReplicatedState {
                         return Ok(Progress::Paused);
                     }
                     let Some(subject) = state.store.subject_of(sequence)? else { continue };
-                    if retention == Retention::WorkQueue || !state.is_needed(sequence, &subject, Some(id)) {
+                    if ignores_others || !state.is_needed(sequence, &subject, Some(id)) {
                         state.remove(env, sequence, RemoveReason::Acked)?;
                     }
                 }

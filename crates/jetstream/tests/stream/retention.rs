@@ -1,0 +1,149 @@
+//! Acks, resets and updates of consumers remove no message or option that is still needed.
+
+use api::jetstream::consumer::ConsumerAction;
+use bytes::Bytes;
+use jetstream::command::{Command, commands};
+use jetstream::effect::Effect;
+use jetstream::stream::Incoming;
+use jetstream::{ClusterVersion, Request};
+use serde_json::{Value, json};
+
+use crate::harness::{Bench, block};
+
+const SECOND: i64 = 1_000_000_000;
+
+fn request(bench: &mut Bench, request: Request) -> Result<(), u16> {
+    bench.request(request);
+    let answer = bench.settle().into_iter().find_map(|effect| match effect {
+        Effect::Reply(_, answer) => Some(answer.as_ref().map(|_| ()).map_err(|error| error.err_code)),
+        _ => None,
+    });
+    answer.unwrap()
+}
+
+fn put(bench: &mut Bench, config: Value) -> Result<(), u16> {
+    let config = serde_json::from_value(config).unwrap();
+    request(bench, Request::CreateConsumer { config, action: ConsumerAction::default(), pedantic: false })
+}
+
+pub(crate) fn put_worker(bench: &mut Bench, mut config: Value) -> Result<(), u16> {
+    (config["durable_name"], config["ack_policy"]) = ("c".into(), "explicit".into());
+    put(bench, config)
+}
+
+/// Asks for a consumer as a source does.
+fn put_source(bench: &mut Bench, inbox: &str) -> Result<(), u16> {
+    put(
+        bench,
+        json!({"name": "m", "direct": true, "sourcing": true, "deliver_subject": inbox, "filter_subject": "s.*"}),
+    )
+}
+
+/// A stream with the worker `c` and three messages.
+fn filled(retention: &str, version: ClusterVersion) -> Bench {
+    let mut bench = Bench::with(&format!(r#""retention":"{retention}""#));
+    bench.world.limits.cluster_version.set(version);
+    put_worker(&mut bench, json!({})).unwrap();
+    (0..3).for_each(|_| bench.publish("s.x", Bytes::new(), Bytes::new(), None));
+    bench.settle();
+    bench
+}
+
+/// The ack subjects of the messages that `c` delivers now.
+pub(crate) fn fetch(bench: &mut Bench) -> Vec<Bytes> {
+    bench.pull(r#"{"batch":10,"no_wait":true}"#);
+    let replies = bench.settle().into_iter().filter_map(|effect| match effect {
+        Effect::Deliver(message) if message.to == "p" => Some(message.reply),
+        _ => None,
+    });
+    replies.collect()
+}
+
+fn ack_as_worker(bench: &mut Bench) {
+    let jobs = fetch(bench);
+    assert_eq!(jobs.len(), 3);
+    jobs.iter().for_each(|job| bench.ack(job, None, b""));
+    bench.settle();
+}
+
+fn ack_as_source(bench: &mut Bench) {
+    bench.world.interest.insert(b"inbox".to_vec());
+    bench.stream.handle_interest(&mut bench.world, &mut bench.effects, b"inbox");
+    let reply = bench.pass(2 * SECOND).into_iter().find_map(|effect| match effect {
+        Effect::Send(request) => request.reply,
+        _ => None,
+    });
+    let (subject, headers) = (reply.unwrap(), block(&["Nats-Last-Stream: 3"]));
+    let answer = Incoming { subject: &subject, reply: None, headers: &headers, payload: b"" };
+    bench.stream.handle_flow_control(&mut bench.world, &mut bench.effects, answer);
+    bench.settle();
+}
+
+#[test]
+fn a_work_queue_keeps_a_message_until_its_worker_and_its_source_have_it() {
+    let (old, new) = (ClusterVersion::V3, ClusterVersion::V4);
+    for (before, after) in [(old, old), (old, new), (new, new)] {
+        for [first, second] in [[ack_as_source, ack_as_worker], [ack_as_worker, ack_as_source]] {
+            let mut bench = filled("workqueue", before);
+            put_source(&mut bench, "inbox").unwrap();
+            first(&mut bench);
+            assert_eq!((bench.stream.state().messages, bench.replayed().state().messages), (3, 3));
+            bench.stream.follow(&mut bench.world, &mut bench.effects);
+            bench.world.limits.cluster_version.set(after);
+            bench.stream.lead(&mut bench.world, &mut bench.effects);
+            second(&mut bench);
+            assert_eq!((bench.stream.state().messages, bench.replayed().state().messages), (0, 0));
+            let mut logged = bench.log.iter().flat_map(|(_, entry)| commands(entry));
+            assert_eq!(
+                logged.any(|command| matches!(command, Ok(Command::QueueConsumer { .. }))),
+                after == new
+            );
+        }
+    }
+}
+
+#[test]
+fn a_source_whose_filter_overlaps_a_workers_can_reconnect() {
+    let mut bench = filled("workqueue", ClusterVersion::LATEST);
+    assert_eq!(["first", "second"].map(|inbox| put_source(&mut bench, inbox)), [Ok(()); 2]);
+}
+
+#[test]
+fn a_reset_beyond_the_end_removes_nothing() {
+    let reset = |sequence| Request::ResetConsumer { consumer: "c".into(), sequence };
+    for (version, answer) in [(ClusterVersion::V3, Err(20_005)), (ClusterVersion::V4, Ok(()))] {
+        let mut bench = filled("interest", version);
+        assert_eq!(request(&mut bench, reset(5)), answer);
+        put_worker(&mut bench, json!({"max_ack_pending": 7})).unwrap();
+        request(&mut bench, Request::PauseConsumer { consumer: "c".into(), until: api::Time::ZERO }).unwrap();
+        request(&mut bench, reset(1)).unwrap();
+        assert_eq!((fetch(&mut bench).len(), bench.replayed().state().messages), (3, 3));
+        request(&mut bench, reset(4)).unwrap();
+        assert_eq!(bench.stream.state().messages, 0);
+    }
+}
+
+#[test]
+fn an_update_removes_an_extension_only_if_it_says_so() {
+    let (dead, limit) = ("myelin.dev/dead-letter-subject", "myelin.dev/max-ack-pending-per-subject");
+    let ordered = json!({"ordering_key": "subject"});
+    for (created, mut update, key, [on, off], code) in [
+        (json!({"dead_letter_subject": "d"}), json!({}), dead, ["d", ""], 20_001),
+        (json!({"metadata": {dead: "d"}}), json!({}), dead, ["d", ""], 20_001),
+        (json!({"max_ack_pending_per_subject": 1}), json!({}), limit, ["1", "0"], 20_004),
+        (json!({"ordering_key": "subject", "metadata": {limit: "5"}}), ordered, limit, ["5", "0"], 20_004),
+    ] {
+        let mut bench = filled("limits", ClusterVersion::LATEST);
+        request(&mut bench, Request::DeleteConsumer { consumer: "c".into() }).unwrap();
+        put_worker(&mut bench, created).unwrap();
+        let omitting = update.clone();
+        assert_eq!(put_worker(&mut bench, omitting.clone()), Err(code));
+        for (value, answer) in [(on, Err(code)), (off, Ok(()))] {
+            update["metadata"] = json!({key: value});
+            put_worker(&mut bench, update.clone()).unwrap();
+            let config = bench.stream.consumers().next().unwrap().config();
+            assert_eq!(config.metadata.contains_key(key), value == on);
+            assert_eq!(put_worker(&mut bench, omitting.clone()), answer);
+        }
+    }
+}
