@@ -10,12 +10,14 @@ const DEAD_LETTER_SUBJECT: &str = "myelin.dev/dead-letter-subject";
 
 const REMOVABLE: [Removable; 2] = [
     Removable {
+        field: "dead_letter_subject",
         key: DEAD_LETTER_SUBJECT,
         off: "",
         code: ErrorCode::CONSUMER_DEAD_LETTER_SUBJECT_INVALID,
         value: |config| config.dead_letter_subject.clone(),
     },
     Removable {
+        field: "max_ack_pending_per_subject",
         key: PER_SUBJECT,
         off: "0",
         code: ErrorCode::CONSUMER_ACK_PENDING_PER_SUBJECT_INVALID,
@@ -44,10 +46,22 @@ impl ConsumerConfig {
         }
         self
     }
+
+    /// Makes this update remove the options of `present` whose fields its request sets to `""` or `0`. Decoding has
+    /// lost the difference between those and omitted ones.
+    pub fn remove_emptied(&mut self, present: &Self, request: &[u8]) {
+        for option in omitted(self, present) {
+            let request: serde_json::Value = serde_json::from_slice(request).unwrap_or_default();
+            if !request["config"][option.field].is_null() {
+                self.metadata.insert(option.key.to_owned(), option.off.to_owned());
+            }
+        }
+    }
 }
 
 /// An option that an update can remove.
 struct Removable {
+    field: &'static str,
     key: &'static str,
     /// The metadata value that removes it.
     off: &'static str,
@@ -75,7 +89,7 @@ fn omitted(update: &ConsumerConfig, present: &ConsumerConfig) -> Vec<Removable> 
 /// Refuses an update that omits an option, because its client probably does not know it. Keeping the option instead
 /// would bypass the checks of the requester's permissions and of cycles, which see only the request.
 pub(super) fn check_omissions(update: &ConsumerConfig, present: &ConsumerConfig) -> Result<(), ApiError> {
-    let Some(Removable { key, off, code, value }) = omitted(update, present).into_iter().next() else {
+    let Some(Removable { key, off, code, value, .. }) = omitted(update, present).into_iter().next() else {
         return Ok(());
     };
     let value = value(present);

@@ -117,7 +117,10 @@ fn send_create(
     }
 }
 
-fn create_on(ctx: Ctx, outgoing: &mut Outgoing, stream: &StreamEntry, request: CreateConsumerRequest) {
+fn create_on(ctx: Ctx, outgoing: &mut Outgoing, stream: &StreamEntry, mut request: CreateConsumerRequest) {
+    if let Some(present) = stream.consumers.read().get(request.config.effective_name()) {
+        request.config.remove_emptied(&present.config, &ctx.request.message.payload);
+    }
     let pending =
         match dead_letter_cycles::check_consumer(&ctx.request.account, &stream.name, &request.config) {
             Ok(pending) => pending,
