@@ -32,6 +32,9 @@ const STREAM_LAYERS: &[&[&str]] = &[
     &["backup"],
 ];
 
+/// The layers of a consumer, lowest first.
+const CONSUMER_LAYERS: &[&[&str]] = &[&["context", "subjects"], &["state"], &["leader", "stored"]];
+
 /// The operator's layers, lowest first.
 const OPERATOR_LAYERS: &[&[&str]] = &[
     &["status_value"],
@@ -80,6 +83,8 @@ const ACYCLIC: &[&str] = &[
     "crates/engine/src/runtime/",
     "crates/engine/src/storage/",
     "crates/jetstream/src/",
+    "crates/jetstream/src/consumer/leader/",
+    "crates/jetstream/src/consumer/state/",
     "operator/src/autoscaler/",
     "operator/src/cluster/config/",
     "operator/src/cluster/tenancy/",
@@ -103,6 +108,7 @@ pub(crate) fn check(files: &Files) -> Vec<Finding> {
     let mut findings = check_layers(files, "broker/src/", BROKER_LAYERS);
     findings.extend(check_layers(files, "crates/engine/src/", ENGINE_LAYERS));
     findings.extend(check_layers(files, "crates/jetstream/src/stream/", STREAM_LAYERS));
+    findings.extend(check_layers(files, "crates/jetstream/src/consumer/", CONSUMER_LAYERS));
     findings.extend(check_layers(files, "operator/src/", OPERATOR_LAYERS));
     findings.extend(check_layers(files, "operator/src/cluster/", CLUSTER_LAYERS));
     findings.extend(ACYCLIC.iter().flat_map(|root| check_cycles(&graph(files, root))));

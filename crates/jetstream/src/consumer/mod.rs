@@ -1,172 +1,49 @@
 //! The state machine of one consumer: deliveries, acknowledgements and redeliveries.
 //!
-//! Every replica holds the committed `State`, which only applied commands change. The leader also holds
-//! clients and timers (`Leader`), and works on a copy of the state that runs ahead of the log. Its changes
-//! become one command per turn (`take_command`). Stepping down discards the copy.
+//! Every replica holds the committed state, which only applied commands change. The `Leader` adds clients, timers and
+//! a copy of the state that runs ahead of the log. Its changes become one command per turn, and stepping down discards
+//! it. `Consumer` applies each change to the committed state and then tells the leader.
 
-mod ack;
-mod ack_all;
-mod activity;
-mod advisory;
-mod apply;
-mod backlog;
-mod backup;
-mod checkpoint;
-mod command;
-mod dead_letters;
-mod deadlines;
-mod delivery;
-mod floor;
-mod flow_control;
-mod handover;
-mod inactivity;
-mod info;
-mod key_index;
-mod keys;
+mod context;
 mod leader;
-mod listing;
-mod output;
-mod pause;
-mod priority;
-mod pull;
-mod pull_queue;
-mod push;
-mod redelivery;
-mod redelivery_queue;
-mod removal;
-mod reset;
-mod sequence_list;
-mod settings;
-mod start;
 mod state;
+mod stored;
 mod subjects;
-mod update;
 
-use std::collections::VecDeque;
-use std::ops::RangeInclusive;
 use std::sync::Arc;
 
-use api::jetstream::consumer::ConsumerConfig;
-use bytes::BytesMut;
+use api::ApiError;
+use api::jetstream::advisory::Action;
+use api::jetstream::consumer::{ConsumerConfig, ConsumerInfo};
 use store::Timestamp;
-use store::stream::{Filter, StreamStore};
+use store::stream::{Error as StoreError, Filter, Removed, StreamStore};
 
-pub use ack::Acknowledgement;
-pub use backup::DocumentError;
-pub use checkpoint::StateError;
-pub use command::CommandError;
-pub(crate) use handover::BatchProgress;
-pub use handover::{Clients, HANDOVER_BYTES_MAX, Handover, HandoverError, HandoverWriter, cancel_handover};
-pub use leader::LEADERSHIP_CHANGE;
-pub use start::Start;
-pub use state::Position;
+pub use context::{Budget, Context, RemoveReason};
+pub use leader::Leader;
+pub use leader::ack::Acknowledgement;
+pub(crate) use leader::handover::BatchProgress;
+pub use leader::handover::{
+    Clients, HANDOVER_BYTES_MAX, Handover, HandoverError, HandoverWriter, cancel_handover,
+};
+pub use leader::wire::LEADERSHIP_CHANGE;
+pub use state::apply::Applied;
+pub use state::backup::DocumentError;
+pub use state::checkpoint::StateError;
+pub use state::command::CommandError;
+pub use state::progress::Position;
+pub use state::start::Start;
+pub use state::update::Update;
 pub use subjects::{AckSubject, AckTokens, FlowControlSubject};
-pub use update::Update;
 
-use crate::effect::Effects;
-use crate::facts::StreamFacts;
-use crate::outside::Outside;
-use activity::Activity;
-use floor::AckFloor;
-use leader::Leader;
-use settings::Settings;
-use state::State;
-
-/// A consumer's view of its stream and server during one call.
-pub struct Context<'a> {
-    /// The server's clock, subscriptions and limits.
-    pub outside: &'a mut dyn Outside,
-    /// Collects the consumer's output.
-    pub effects: &'a mut Effects,
-    /// The stream's messages.
-    pub store: &'a dyn StreamStore,
-    /// The stream's identity and configuration.
-    pub facts: &'a StreamFacts,
-    /// Whether another consumer needs a message. It is set only where any logged ack would remove the message: on a
-    /// work queue before cluster version 4.
-    pub needed_by_others: Option<&'a dyn Fn(u64) -> bool>,
-}
-
-impl Context<'_> {
-    /// The tokens that identify the stream in ack and flow control subjects (ADR-15).
-    fn stream_tokens(&self) -> String {
-        let stream = self.facts.name();
-        match &self.outside.limits().server.ack_domain {
-            Some(domain) => format!("{domain}.{}.{stream}", crate::source::short_hash(self.facts.account())),
-            None => stream.to_owned(),
-        }
-    }
-
-    /// The stream's current time.
-    pub fn now(&self) -> Timestamp {
-        self.facts.now(self.outside)
-    }
-}
-
-/// How much may still be delivered in this turn, shared by the consumers of a stream.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Budget {
-    /// Messages.
-    pub messages: u32,
-    /// Bytes, counted as `max_bytes` of a pull request counts them.
-    pub bytes: u64,
-}
-
-impl Budget {
-    /// Whether either limit is reached.
-    pub fn is_spent(&self) -> bool {
-        self.messages == 0 || self.bytes == 0
-    }
-
-    fn take(&mut self, size: u64) {
-        self.messages = self.messages.saturating_sub(1);
-        self.bytes = self.bytes.saturating_sub(size);
-    }
-}
-
-/// Why a message left the stream.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum RemoveReason {
-    /// A limit on size, count or age, or a TTL.
-    Limits,
-    /// A request deleted it.
-    Deleted,
-    /// A request purged its subject.
-    SubjectPurged,
-    /// The whole stream was purged or rolled up. No advisories are sent for single messages.
-    Purged,
-    /// No consumer of an interest or work queue stream needs it.
-    Acked,
-}
-
-/// The consequences of an applied command for the stream.
-#[derive(Debug, Default, PartialEq, Eq)]
-pub struct Applied {
-    /// Messages that this consumer does not need any more.
-    pub acked: Vec<RangeInclusive<u64>>,
-    /// Messages that must stay until their dead letter is stored.
-    pub given_up: Vec<u64>,
-    /// Messages that have reached `max_deliver` and get no dead letter.
-    pub exhausted: Vec<u64>,
-    /// The leader's time when it wrote the command.
-    pub time: Timestamp,
-}
+use state::committed::Committed;
+use state::definition::Definition;
+use state::progress::State;
+use state::report::Report;
 
 /// A consumer.
 #[derive(Debug)]
 pub struct Consumer {
-    name: Arc<str>,
-    created: Timestamp,
-    config: Arc<ConsumerConfig>,
-    settings: Settings,
-    /// The working copy on the leader, the committed state elsewhere. See `committed`.
-    state: State,
-    /// The committed state changed since the last checkpoint.
-    dirty: bool,
-    /// Its creation has not been announced, so its first leader reports whether it starts paused.
-    fresh: bool,
-    activity: Activity,
-    floor: AckFloor,
+    committed: Committed,
     leader: Option<Box<Leader>>,
 }
 
@@ -174,123 +51,284 @@ impl Consumer {
     /// Creates a consumer from a start whose steps have been taken. Replicas that do so at the same log index get
     /// the same state.
     pub fn started(name: Arc<str>, config: Arc<ConsumerConfig>, created: Timestamp, start: Start) -> Self {
-        let (settings, state, activity) = (Settings::new(&config), start.into_state(), Activity::default());
-        let floor = AckFloor::of(&state);
         Self {
-            name,
-            created,
-            config,
-            settings,
-            state,
-            dirty: true,
-            fresh: true,
-            activity,
-            floor,
+            committed: Committed::new(Definition::new(name, created, config), start.into_state(), true),
             leader: None,
         }
     }
 
     /// The name.
     pub fn name(&self) -> &str {
-        &self.name
+        &self.committed.definition().name
     }
 
     /// The configuration.
     pub fn config(&self) -> &Arc<ConsumerConfig> {
-        &self.config
-    }
-
-    /// The creation time.
-    pub fn created(&self) -> Timestamp {
-        self.created
+        &self.committed.definition().config
     }
 
     /// The subjects that it delivers.
     pub fn filter(&self) -> &Filter {
-        &self.settings.filter
+        &self.committed.definition().settings.filter
+    }
+
+    /// The state that the applied commands produce.
+    pub(crate) fn committed(&self) -> &Committed {
+        &self.committed
+    }
+
+    /// `None` on a follower.
+    pub fn leader(&self) -> Option<&Leader> {
+        self.leader.as_deref()
+    }
+
+    /// Calls the leader. A follower ignores the input, and returns the default.
+    pub fn on_leader<R: Default>(&mut self, call: impl FnOnce(&mut Leader) -> R) -> R {
+        self.leader.as_deref_mut().map(call).unwrap_or_default()
+    }
+
+    /// The newest state and report, which include the leader's uncommitted changes.
+    fn view(&self) -> (&State, &Report) {
+        self.leader().map_or_else(|| (self.committed.state(), self.committed.report()), Leader::view)
     }
 
     /// The reported ack floor.
     pub fn ack_floor(&self) -> Position {
-        self.floor.position()
+        self.view().1.floor.position()
     }
 
     /// The last delivery.
     pub fn delivered(&self) -> Position {
-        self.state.delivered
-    }
-
-    /// Whether its state is configured to be in memory only.
-    pub fn is_volatile(&self) -> bool {
-        self.config.mem_storage
-    }
-
-    /// The state that the applied commands produce.
-    fn committed(&self) -> &State {
-        self.leader.as_ref().map_or(&self.state, |leader| &leader.committed)
-    }
-
-    /// Makes a committed change that the leader has not anticipated in its working copy.
-    fn change_states(&mut self, mut change: impl FnMut(&mut State)) {
-        change(&mut self.state);
-        if let Some(leader) = &mut self.leader {
-            change(&mut leader.committed);
-        }
-        self.dirty = true;
-    }
-
-    /// Another replica has announced the consumer's creation.
-    pub(crate) fn mark_announced(&mut self) {
-        self.fresh = false;
+        self.view().0.delivered
     }
 
     /// Whether its state refers to any message: pending, exhausted, parked or an initial value.
     pub fn is_holding(&self) -> bool {
-        self.state.is_holding() || self.committed().is_holding()
+        self.view().0.is_holding() || self.committed.state().is_holding()
     }
 
     /// Whether a dead letter is unconfirmed.
     pub(crate) fn has_dead_letters(&self) -> bool {
-        self.state.has_dead_letters()
+        self.view().0.has_dead_letters()
     }
 
-    /// Whether the state changed since `clear_dirty`.
-    pub fn is_dirty(&self) -> bool {
-        self.dirty
+    /// Whether the stream must keep the message for this consumer, according to the committed state.
+    pub fn needs(&self, sequence: u64, subject: &[u8]) -> bool {
+        self.filter().matches(subject)
+            && self.committed.state().needs(sequence, self.committed.definition().is_unacknowledged())
     }
 
-    /// Records that a checkpoint contains the state.
-    pub fn clear_dirty(&mut self) {
-        self.dirty = false;
+    /// Whether it needs a matching message once the leader's changes have committed.
+    pub(crate) fn will_need(&self, sequence: u64) -> bool {
+        self.view().0.needs(sequence, self.committed.definition().is_unacknowledged())
     }
 
-    /// Moves this turn's command to `out`. Returns false if there is nothing to replicate.
-    pub fn take_command(&mut self, out: &mut BytesMut) -> bool {
-        let generation = self.state.generation;
-        let Some(leader) = &mut self.leader else { return false };
-        leader.account(&self.state);
-        if leader.batch.is_empty() {
-            return false;
+    /// The reply subjects of the pull requests that wait for a message or for its commit. They may repeat.
+    pub fn pull_replies(&self) -> impl Iterator<Item = &[u8]> {
+        self.leader().filter(|_| self.config().is_pull()).into_iter().flat_map(Leader::pull_replies)
+    }
+
+    pub(crate) fn has_deferred_ack(&self) -> bool {
+        self.leader().is_some_and(Leader::has_deferred_ack)
+    }
+
+    pub(crate) fn exclude_pulls(&mut self) {
+        self.on_leader(Leader::exclude_pulls);
+    }
+
+    pub(crate) fn skip_purged(&mut self, ctx: &Context<'_>, pattern: &[u8], first_left: u64) {
+        self.on_leader(|leader| leader.skip_purged(ctx, pattern, first_left));
+    }
+
+    /// The consumer's info, without the cluster section, which the engine adds.
+    pub fn info(&mut self, ctx: &mut Context<'_>) -> ConsumerInfo {
+        let ((newest, report), definition) = (self.view(), self.committed.definition());
+        let mut info = state::info::describe(ctx, definition, newest, report);
+        if let (Some(shown), Some(log)) = (&mut info.dead_letters, &self.committed.state().dead_letters) {
+            shown.stored = log.stored;
         }
-        let output = leader.batch.take(generation, out);
-        leader.in_flight.push_back(output);
-        true
+        match &mut self.leader {
+            Some(leader) => leader.describe(ctx, &definition.settings, &mut info),
+            // Dashboards add up the backlog over all servers, so followers report none, like those of nats-server.
+            None if ctx.facts.replicated => {}
+            None => info.num_pending = self.committed.num_pending(ctx),
+        }
+        info
     }
 
-    /// Drops this turn's command, because the stream can no longer commit. Clients that wait for it get no
-    /// response.
-    pub fn drop_command(&mut self) {
-        let Some(leader) = &mut self.leader else { return };
-        leader.account(&self.state);
-        leader.batch.forget_operations();
-        leader.batch.output.clear();
-        // A command stays in flight for ever, so that a repeated ack is not confirmed either.
-        leader.in_flight = VecDeque::from([Vec::new()]);
+    /// Announces that the consumer was created or deleted.
+    pub(crate) fn advise_action(&self, ctx: &mut Context<'_>, action: Action) {
+        leader::advisory::action(ctx, self.committed.definition(), action);
     }
 
-    /// Whether a client waits for the commit of the last command.
-    pub fn is_awaited(&self) -> bool {
-        let newest = self.leader.as_ref().and_then(|leader| leader.in_flight.back());
-        newest.is_some_and(|output| !output.is_empty())
+    /// Another replica has announced the consumer's creation.
+    pub(crate) fn mark_announced(&mut self) {
+        self.committed.take_fresh();
+    }
+
+    /// Tells a mirror or source to replace this consumer without waiting for missed heartbeats.
+    pub(crate) fn dismiss_receiver(&self, ctx: &mut Context<'_>) {
+        if self.config().direct && !self.config().is_pull() {
+            leader::wire::send_status(ctx, self.config().deliver_subject.clone().into(), LEADERSHIP_CHANGE);
+        }
+    }
+
+    /// Becomes the leader.
+    pub fn lead(&mut self, ctx: &mut Context<'_>) {
+        let is_fresh = self.committed.take_fresh();
+        self.leader = Some(Box::new(Leader::new(ctx, &self.committed, is_fresh)));
+    }
+
+    /// Becomes a follower. Waiting pull requests end, and uncommitted changes are discarded.
+    pub fn step_down(&mut self, ctx: &mut Context<'_>) {
+        if let Some(leader) = self.leader.take() {
+            let (working, report) = leader.view();
+            self.committed.resume_report(report, working);
+            leader.close(ctx, false);
+        }
+    }
+
+    /// Ends the waiting pull requests of a deleted consumer.
+    pub fn shut(&mut self, ctx: &mut Context<'_>) {
+        if let Some(leader) = self.leader.take() {
+            leader.close(ctx, true);
+        }
+    }
+
+    /// Moves the clients into a handover, and logs the position.
+    pub fn export(&mut self, ctx: &mut Context<'_>, id: u64, out: &mut HandoverWriter) {
+        if let Some(leader) = self.leader.as_mut().filter(|_| !self.committed.ends_with_leader(ctx)) {
+            leader.export(&self.committed, id, out, ctx.now());
+        }
+    }
+
+    /// Takes over exported clients. Their pull requests go before those that have reached this leader already.
+    pub fn import(&mut self, ctx: &mut Context<'_>, clients: Clients) {
+        match &mut self.leader {
+            Some(leader) => leader.import(clients),
+            None => clients.end(ctx.effects, LEADERSHIP_CHANGE),
+        }
+    }
+
+    /// Delivers until the budget is spent. Returns true if more can be delivered.
+    pub fn deliver(&mut self, ctx: &mut Context<'_>, budget: &mut Budget) -> bool {
+        self.leader.as_mut().is_some_and(|leader| leader.deliver(ctx, &self.committed, budget))
+    }
+
+    /// Runs the timers that are due.
+    pub fn handle_timeout(&mut self, ctx: &mut Context<'_>) {
+        if let Some(leader) = &mut self.leader {
+            leader.handle_timeout(ctx, &self.committed);
+        }
+    }
+
+    /// Applies a command. `live` means that this replica proposed it and still leads.
+    pub fn apply(
+        &mut self,
+        ctx: &mut Context<'_>,
+        command: &[u8],
+        live: bool,
+    ) -> Result<Applied, CommandError> {
+        let applied = self.committed.apply(ctx.store, command, self.leader.is_none())?;
+        self.on_leader(|leader| leader.handle_applied(ctx, &applied, live));
+        Ok(applied)
+    }
+
+    /// Finishes about `count` messages of a [large ack](Committed::large_ack). Returns whether those were the last.
+    pub(crate) fn apply_ack_step(&mut self, ctx: &Context<'_>, last: u64, count: u64) -> (Applied, bool) {
+        let end = self.committed.state().ack_step_end(last, count.max(1));
+        let applied = self.committed.apply_acks(ctx.store, end);
+        self.on_leader(|leader| leader.handle_ack_step(end));
+        (applied, end == last)
+    }
+
+    /// Handles the removal of one message.
+    pub fn handle_removed(&mut self, ctx: &mut Context<'_>, removed: &Removed, reason: RemoveReason) {
+        self.committed.remove(removed.sequence, reason);
+        self.on_leader(|leader| leader.handle_removed(ctx, removed, reason));
+    }
+
+    /// Handles the removal of messages, given in ascending order. The cost follows their number or that of
+    /// the held ones among them, whichever is smaller.
+    pub fn handle_removed_many(&mut self, ctx: &mut Context<'_>, removed: &[Removed], reason: RemoveReason) {
+        let (Some(first), Some(last)) = (removed.first(), removed.last()) else { return };
+        let states = [self.committed.state()].into_iter().chain(self.leader().map(|leader| leader.view().0));
+        let held = states.flat_map(|state| state.held(first.sequence..=last.sequence));
+        let mut held = Vec::from_iter(held.take(removed.len()));
+        if held.len() == removed.len() {
+            held = removed.iter().map(|message| message.sequence).collect();
+        }
+        held.sort_unstable();
+        held.dedup();
+        for sequence in held {
+            if let Ok(at) = removed.binary_search_by_key(&sequence, |message| message.sequence) {
+                self.handle_removed(ctx, &removed[at], reason);
+            }
+        }
+        self.on_leader(Leader::recount);
+    }
+
+    /// Handles the removal of all messages up to this one.
+    pub fn handle_purged(&mut self, ctx: &mut Context<'_>, up_to: u64) {
+        self.committed.purge(up_to);
+        self.on_leader(|leader| leader.handle_purged(up_to, ctx.now()));
+    }
+
+    /// Handles a change of the stream's retention policy.
+    pub(crate) fn handle_retention(&mut self, ctx: &mut Context<'_>) {
+        if let Some(leader) = &mut self.leader {
+            leader.handle_retention(ctx, &self.committed);
+        }
+    }
+
+    /// Begins to apply a configuration in steps. Nothing changes before `finish_update`.
+    pub fn begin_update(&self, config: Arc<ConsumerConfig>) -> Update {
+        Update::new(self.config(), self.committed.state(), config)
+    }
+
+    /// Applies a configuration whose steps have been taken.
+    pub fn finish_update(&mut self, ctx: &mut Context<'_>, update: Update) {
+        self.committed.update(&update);
+        if let Some(leader) = &mut self.leader {
+            leader.handle_update(ctx, self.committed.definition(), &update);
+        }
+    }
+
+    /// Validates a reset to `sequence`, and returns the start. Zero stands for the message after the ack floor.
+    pub fn check_reset(&self, ctx: &Context<'_>, sequence: u64) -> Result<u64, ApiError> {
+        self.committed.definition().check_reset(ctx, sequence, self.ack_floor())
+    }
+
+    /// Begins a reset to `sequence` in steps. Nothing changes before `finish_reset`.
+    pub fn begin_reset(&self, store: &dyn StreamStore, sequence: u64) -> Result<Start, StoreError> {
+        Start::reset(
+            store,
+            self.config().deliver_policy,
+            self.filter(),
+            self.committed.definition().created,
+            sequence,
+        )
+    }
+
+    /// Completes a reset whose steps have been taken. It forgets all deliveries, and starts a new generation of
+    /// commands.
+    pub fn finish_reset(&mut self, ctx: &mut Context<'_>, start: Start) {
+        self.committed
+            .rewrite(|_, state| *state = State { generation: state.generation + 1, ..start.into_state() });
+        if let Some(leader) = &mut self.leader {
+            leader.handle_reset(ctx, &self.committed);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_idle_leader_is_small() {
+        let config = size_of::<ConsumerConfig>();
+        let sizes = [size_of::<Consumer>(), size_of::<Leader>(), size_of::<Definition>(), config];
+        assert!(sizes.iter().sum::<usize>() <= 1_632, "{sizes:?}");
     }
 }

@@ -114,7 +114,7 @@ impl Stream {
         }
         if let Some(id) = self.consumer_number(consumer) {
             self.context(outside, effects).call_consumer(id, |consumer, ctx| {
-                consumer.handle_pull(ctx, reply, pull.headers, pull.payload)
+                consumer.on_leader(|leader| leader.handle_pull(ctx, reply, pull.headers, pull.payload))
             });
         }
     }
@@ -126,8 +126,9 @@ impl Stream {
         effects: &mut Effects,
         ack: &Acknowledgement<'_>,
     ) {
-        self.context(outside, effects)
-            .call_consumer(ack.consumer, |consumer, ctx| consumer.handle_ack(ctx, ack));
+        self.context(outside, effects).call_consumer(ack.consumer, |consumer, ctx| {
+            consumer.on_leader(|leader| leader.handle_ack(ctx, ack))
+        });
     }
 
     /// Handles a client's answer to a flow control request.
@@ -140,7 +141,7 @@ impl Stream {
         let subject = FlowControlSubject::parse(answer.subject);
         if let Some(id) = subject.and_then(|subject| self.consumer_number(subject.consumer)) {
             self.context(outside, effects).call_consumer(id, |consumer, ctx| {
-                consumer.handle_flow_control(ctx, answer.subject, answer.headers)
+                consumer.on_leader(|leader| leader.handle_flow_control(ctx, answer.subject, answer.headers))
             });
         }
     }
@@ -149,7 +150,7 @@ impl Stream {
     pub fn handle_interest(&mut self, outside: &mut dyn Outside, effects: &mut Effects, subject: &[u8]) {
         let mut ctx = self.context(outside, effects);
         for id in ctx.state.consumers.delivering_to(subject) {
-            ctx.call_consumer(id, |consumer, ctx| consumer.handle_interest(ctx));
+            ctx.call_consumer(id, |consumer, ctx| consumer.on_leader(|leader| leader.handle_interest(ctx)));
         }
     }
 

@@ -5,7 +5,7 @@ use std::time::Duration;
 use api::duration::Nanos;
 use api::jetstream::consumer::{AckPolicy, ConsumerConfig, DeliverPolicy};
 use api::jetstream::stream::Retention;
-use jetstream::consumer::{Budget, Consumer, RemoveReason, StateError};
+use jetstream::consumer::{Budget, Consumer, Leader, RemoveReason, StateError};
 use jetstream::effect::Effect;
 
 use crate::harness::{Entry, Harness, Replica, World};
@@ -141,7 +141,7 @@ fn acknowledged_messages_leave_no_deadlines() {
     }
     // Only stale deadlines are left, and they expire with the ack wait.
     harness.advance(Duration::from_secs(2));
-    assert_eq!(harness.replica.consumer.poll_timeout(), None);
+    assert_eq!(harness.replica.consumer.leader().and_then(Leader::poll_timeout), None);
 }
 
 #[test]
@@ -350,9 +350,9 @@ fn removal_of_a_message_that_was_given_up_goes_into_the_next_checkpoint() {
     harness.ack(b"$JS.ACK.S.c.1.1.1.0.0", b"-NAK", None);
     harness.settle();
     let before = harness.replica.state();
-    harness.replica.consumer.clear_dirty();
+    harness.replica.consumer.take_dirty();
     harness.log.push(Entry::Remove { sequence: 1, reason: RemoveReason::Deleted });
     harness.apply_all();
     assert_ne!(hex(&harness.replica.state()), hex(&before));
-    assert!(harness.replica.consumer.is_dirty());
+    assert!(harness.replica.consumer.take_dirty());
 }

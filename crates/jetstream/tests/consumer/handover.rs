@@ -54,7 +54,7 @@ impl Group {
         let mut writer = HandoverWriter::new(self.leader.world.now);
         self.leader.with(|consumer, ctx| consumer.export(ctx, ID, &mut writer));
         let mut command = BytesMut::new();
-        if self.leader.replica.consumer.take_command(&mut command) {
+        if self.leader.replica.consumer.on_leader(|leader| leader.take_command(&mut command)) {
             self.leader.log.push(Entry::Command(command.freeze()));
         }
         self.leader.with(|consumer, ctx| consumer.step_down(ctx));
@@ -205,7 +205,7 @@ fn ordered_push() -> Group {
     let mut group = Group::new(json!({"ack_policy": "none", "mem_storage": true, "deliver_subject": "d",
         "flow_control": true, "idle_heartbeat": 5_000_000_000u64}));
     group.leader.world.interest.insert(b"d".into());
-    group.leader.with(|consumer, ctx| consumer.handle_interest(ctx));
+    group.leader.with(|consumer, ctx| consumer.on_leader(|leader| leader.handle_interest(ctx)));
     group
 }
 

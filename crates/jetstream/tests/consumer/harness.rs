@@ -9,7 +9,7 @@ use api::jetstream::consumer::ConsumerConfig;
 use api::jetstream::stream::{Retention, StreamConfig};
 use bytes::{Bytes, BytesMut};
 use jetstream::consumer::{
-    AckSubject, Acknowledgement, Applied, Budget, Consumer, Context, RemoveReason, Start,
+    AckSubject, Acknowledgement, Applied, Budget, Consumer, Context, Leader, RemoveReason, Start,
 };
 use jetstream::effect::{Deliver, Effect, Effects};
 use jetstream::facts::{Identity, StreamFacts};
@@ -147,7 +147,7 @@ impl Replica {
         match entry {
             Entry::Append { .. } => {
                 change(&mut self.store, entry);
-                self.consumer.handle_appended();
+                self.consumer.on_leader(Leader::handle_appended);
             }
             Entry::Remove { sequence, reason } => self.remove(world, *sequence, *reason),
             Entry::PurgeUpTo(up_to) => {
@@ -251,7 +251,7 @@ impl Harness {
         let mut budget = self.budget;
         let more = self.with(|consumer, ctx| consumer.deliver(ctx, &mut budget));
         let mut command = BytesMut::new();
-        if self.replica.consumer.take_command(&mut command) {
+        if self.replica.consumer.on_leader(|leader| leader.take_command(&mut command)) {
             self.log.push(Entry::Command(command.freeze()));
         }
         more
@@ -271,14 +271,17 @@ impl Harness {
 
     /// Takes turns and applies commands until the consumer is idle.
     pub(crate) fn settle(&mut self) {
-        while self.turn() || self.replica.applied < self.log.len() || self.replica.consumer.is_ready() {
+        while self.turn()
+            || self.replica.applied < self.log.len()
+            || self.replica.consumer.leader().is_some_and(Leader::is_ready)
+        {
             self.apply_all();
         }
     }
 
     /// Goes to the next timeout up to `end`; false if there is none.
     pub(crate) fn step_to(&mut self, end: Timestamp) -> bool {
-        let due = self.replica.consumer.poll_timeout().filter(|due| *due <= end);
+        let due = self.replica.consumer.leader().and_then(Leader::poll_timeout).filter(|due| *due <= end);
         self.world.now = self.world.now.max(due.unwrap_or(end));
         if due.is_none() {
             return false;
@@ -297,14 +300,16 @@ impl Harness {
     pub(crate) fn pull(&mut self, reply: &str, body: &str) {
         self.world.interest.insert(reply.into());
         let reply = Bytes::copy_from_slice(reply.as_bytes());
-        self.with(|consumer, ctx| consumer.handle_pull(ctx, &reply, &[], body.as_bytes()));
+        self.with(|consumer, ctx| {
+            consumer.on_leader(|leader| leader.handle_pull(ctx, &reply, &[], body.as_bytes()))
+        });
     }
 
     pub(crate) fn ack(&mut self, subject: &[u8], body: &[u8], reply: Option<&str>) {
         let tokens = AckSubject::parse(subject).unwrap().tokens.unwrap();
         let reply = reply.map(|reply| Bytes::copy_from_slice(reply.as_bytes()));
         let ack = Acknowledgement { consumer: 0, tokens, reply: reply.as_ref(), body };
-        self.with(|consumer, ctx| consumer.handle_ack(ctx, &ack));
+        self.with(|consumer, ctx| consumer.on_leader(|leader| leader.handle_ack(ctx, &ack)));
     }
 
     pub(crate) fn effects(&mut self) -> Vec<Effect> {

@@ -14,7 +14,7 @@ use std::time::Duration;
 use api::jetstream::consumer::ConsumerConfig;
 use api::jetstream::stream::Retention;
 use bytes::Bytes;
-use jetstream::consumer::RemoveReason;
+use jetstream::consumer::{Leader, RemoveReason};
 use jetstream::effect::Effect;
 
 use crate::harness::{Entry, Harness, START};
@@ -137,11 +137,11 @@ impl Script {
         match (verb, words) {
             ("interest", [subject]) => {
                 harness.world.interest.insert(subject.as_bytes().into());
-                harness.with(|consumer, ctx| consumer.handle_interest(ctx));
+                harness.with(|consumer, ctx| consumer.on_leader(|leader| leader.handle_interest(ctx)));
             }
             ("gone", [subject]) => {
                 harness.world.interest.remove(subject.as_bytes());
-                harness.with(|consumer, ctx| consumer.handle_interest(ctx));
+                harness.with(|consumer, ctx| consumer.on_leader(|leader| leader.handle_interest(ctx)));
             }
             ("delete", [sequence]) => {
                 let reason = RemoveReason::Deleted;
@@ -155,11 +155,13 @@ impl Script {
                     Err(error) => return format!("{error}\n"),
                 }
             }
-            ("unpin", []) => harness.with(|consumer, ctx| consumer.unpin(ctx)),
+            ("unpin", []) => harness.with(|consumer, ctx| consumer.on_leader(|leader| leader.unpin(ctx))),
             ("flow", [subject, headers @ ..]) => {
                 let headers = format!("NATS/1.0\r\n{}\r\n\r\n", headers.join(" "));
                 harness.with(|consumer, ctx| {
-                    consumer.handle_flow_control(ctx, subject.as_bytes(), headers.as_bytes());
+                    consumer.on_leader(|leader| {
+                        leader.handle_flow_control(ctx, subject.as_bytes(), headers.as_bytes())
+                    });
                 });
             }
             ("delete-consumer", []) => harness.with(|consumer, ctx| consumer.shut(ctx)),
@@ -188,7 +190,7 @@ impl Script {
         for effect in harness.effects() {
             writeln!(out, "{:>6} {}", now / 1_000_000, trace(effect)).unwrap();
         }
-        if harness.replica.consumer.wants_deletion() {
+        if harness.replica.consumer.leader().is_some_and(Leader::wants_deletion) {
             out.push_str("wants deletion\n");
         }
         out

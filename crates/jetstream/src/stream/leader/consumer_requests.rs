@@ -82,7 +82,7 @@ fn update(
         }
         _ => Command::UpdateConsumer { id, time: ctx.now(), config: &encoded },
     };
-    ctx.call_consumer(id, |consumer, _| consumer.announce(&config));
+    ctx.call_consumer(id, |consumer, _| consumer.on_leader(|leader| leader.announce(&config)));
     proposer.propose_consumer_change(ctx, &command, Some(token));
     Ok(None)
 }
@@ -142,8 +142,13 @@ pub(super) fn pause(
 /// `CONSUMER.UNPIN`. Pins are leader state, so it needs no command.
 pub(super) fn unpin(ctx: &mut Context<'_>, name: &str, group: &str) -> Handled {
     let id = find_consumer(&ctx.state, name)?;
-    let unpinned =
-        ctx.call_consumer(id, |consumer, ctx| consumer.check_unpin(group).map(|()| consumer.unpin(ctx)));
+    let unpinned = ctx.call_consumer(id, |consumer, ctx| {
+        consumer
+            .committed()
+            .definition()
+            .check_unpin(group)
+            .map(|()| consumer.on_leader(|leader| leader.unpin(ctx)))
+    });
     unpinned.ok_or(ErrorCode::CONSUMER_NOT_FOUND)??;
     Ok(Some(Response::Done))
 }

@@ -117,7 +117,8 @@ impl ReplicatedState {
         removal: QueueRemoval,
     ) -> Result<Outcome, ApplyError> {
         let allowance = self.steps.allowance;
-        if let Some(last) = self.consumers.get(id).and_then(|consumer| consumer.large_ack(command, allowance))
+        if let Some(last) =
+            self.consumers.get(id).and_then(|consumer| consumer.committed().large_ack(command, allowance))
         {
             self.advance_in_steps(env, id, command.to_vec(), last, removal)?;
             return Ok(Outcome::ConsumerAdvanced);

@@ -18,7 +18,7 @@ use super::retention::QueueRemoval;
 use crate::ClusterVersion;
 use crate::command::{encode_consumer, encode_queue_consumer};
 use crate::consumer::{
-    Applied, Budget, CommandError, Consumer, Context, Handover, HandoverWriter, RemoveReason, Update,
+    Applied, Budget, CommandError, Consumer, Context, Handover, HandoverWriter, Leader, RemoveReason, Update,
 };
 use crate::effect::Effect;
 
@@ -159,7 +159,7 @@ impl Consumers {
         if self.is_leading {
             self.call(ctx, id, |consumer, ctx| {
                 consumer.lead(ctx);
-                consumer.skip_to_first_match(ctx);
+                consumer.on_leader(|leader| leader.skip_to_first_match(ctx));
                 consumer.advise_action(ctx, Action::Create);
             });
         }
@@ -238,7 +238,9 @@ impl Consumers {
         if is_queue && ctx.outside.cluster_version() >= ClusterVersion::V4 {
             self.removal = QueueRemoval::LastAck;
         }
-        let run = |consumer: &mut Consumer, ctx: &mut Context<'_>| (f(consumer, ctx), consumer.is_ready());
+        let run = |consumer: &mut Consumer, ctx: &mut Context<'_>| {
+            (f(consumer, ctx), consumer.leader().is_some_and(Leader::is_ready))
+        };
         let (result, is_ready) = if is_queue && self.removal == QueueRemoval::FirstAck && self.len() > 1 {
             self.call_beside_others(ctx, id, run)?
         } else {
@@ -289,7 +291,7 @@ impl Consumers {
 
     /// Records whether a client waits for the consumer's messages.
     fn note_waiting(&mut self, id: u64) {
-        if self.get(id).is_some_and(Consumer::is_waited_for) {
+        if self.get(id).and_then(Consumer::leader).is_some_and(Leader::is_waited_for) {
             self.waited_for.insert(id);
         } else {
             self.waited_for.remove(&id);
@@ -299,7 +301,7 @@ impl Consumers {
     /// Records an earlier deadline. A postponed one is noticed when the old one fires.
     fn arm(&mut self, id: u64) {
         let Some(slot) = self.slots.get_mut(&id) else { return };
-        let Some(timeout) = slot.consumer.poll_timeout() else { return };
+        let Some(timeout) = slot.consumer.leader().and_then(Leader::poll_timeout) else { return };
         if slot.timeout.is_some_and(|armed| armed <= timeout) {
             return;
         }
@@ -392,8 +394,8 @@ impl Consumers {
         }
         for id in self.waiting_for(subject) {
             let Some(slot) = self.slots.get_mut(&id) else { continue };
-            slot.consumer.handle_appended();
-            if slot.consumer.is_ready() {
+            slot.consumer.on_leader(Leader::handle_appended);
+            if slot.consumer.leader().is_some_and(Leader::is_ready) {
                 self.ready.insert(id);
             }
         }
@@ -403,7 +405,7 @@ impl Consumers {
     pub(crate) fn wake_waiting(&mut self) {
         for id in &self.waited_for {
             if let Some(slot) = self.slots.get_mut(id) {
-                slot.consumer.handle_appended();
+                slot.consumer.on_leader(Leader::handle_appended);
                 self.ready.insert(*id);
             }
         }
@@ -423,7 +425,7 @@ impl Consumers {
         for id in ids {
             let Some(slot) = self.slots.get_mut(&id) else { continue };
             slot.consumer.handle_removed(ctx, removed, reason);
-            if slot.consumer.is_ready() {
+            if slot.consumer.leader().is_some_and(Leader::is_ready) {
                 self.ready.insert(id);
             }
             if !slot.consumer.is_holding() {
@@ -468,7 +470,7 @@ impl Consumers {
         let mut ended: Vec<u64> = self.slots.keys().copied().collect();
         ended.retain(|id| {
             let ends = self.call(ctx, *id, |consumer, ctx| {
-                let ends = consumer.ends_with_leader(ctx);
+                let ends = consumer.committed().ends_with_leader(ctx);
                 if ends {
                     consumer.dismiss_receiver(ctx)
                 } else {
@@ -526,7 +528,7 @@ impl Consumers {
 
     /// Tells waiting clients that the server is shutting down.
     pub(crate) fn shut_down(&mut self, ctx: &mut Context<'_>) {
-        self.for_each(ctx, Consumer::take_leave);
+        self.for_each(ctx, |consumer, ctx| consumer.on_leader(|leader| leader.shut_down(ctx)));
     }
 
     pub(crate) fn for_each(&mut self, ctx: &mut Context<'_>, f: impl Fn(&mut Consumer, &mut Context<'_>)) {
@@ -556,7 +558,10 @@ impl Consumers {
         due.retain(|id| {
             self.call(ctx, *id, Consumer::handle_timeout);
             let Some(slot) = self.slots.get_mut(id) else { return false };
-            let was_deleting = std::mem::replace(&mut slot.deleting, slot.consumer.wants_deletion());
+            let was_deleting = std::mem::replace(
+                &mut slot.deleting,
+                slot.consumer.leader().is_some_and(Leader::wants_deletion),
+            );
             slot.deleting && !was_deleting
         });
         due
@@ -590,7 +595,7 @@ impl Consumers {
         let mut awaited = false;
         while let Some(id) = self.touched.pop_first() {
             let Some(slot) = self.slots.get_mut(&id) else { continue };
-            let write = |out: &mut BytesMut| slot.consumer.take_command(out);
+            let write = |out: &mut BytesMut| slot.consumer.on_leader(|leader| leader.take_command(out));
             let is_written = match self.removal {
                 QueueRemoval::FirstAck => encode_consumer(id, out, write),
                 QueueRemoval::LastAck => encode_queue_consumer(id, out, write),
@@ -598,7 +603,7 @@ impl Consumers {
             if is_written {
                 proposed();
             }
-            awaited |= slot.consumer.is_awaited();
+            awaited |= slot.consumer.leader().is_some_and(Leader::is_awaited);
         }
         awaited
     }
@@ -607,7 +612,7 @@ impl Consumers {
     pub(crate) fn drop_commands(&mut self) {
         while let Some(id) = self.touched.pop_first() {
             if let Some(slot) = self.slots.get_mut(&id) {
-                slot.consumer.drop_command();
+                slot.consumer.on_leader(Leader::drop_command);
             }
         }
     }
@@ -616,9 +621,8 @@ impl Consumers {
     /// `mem_storage` consumers, because replaying their commands depends on their state.
     pub(crate) fn changes(&mut self, mut saved: impl FnMut(u64, &Consumer)) {
         for (id, slot) in &mut self.slots {
-            if slot.consumer.is_dirty() {
+            if slot.consumer.take_dirty() {
                 saved(*id, &slot.consumer);
-                slot.consumer.clear_dirty();
                 slot.saved = true;
             }
         }

@@ -1,0 +1,75 @@
+//! What a consumer gets from its stream.
+
+use store::Timestamp;
+use store::stream::StreamStore;
+
+use crate::effect::Effects;
+use crate::facts::StreamFacts;
+use crate::outside::Outside;
+
+/// A consumer's view of its stream and server during one call.
+pub struct Context<'a> {
+    /// The server's clock, subscriptions and limits.
+    pub outside: &'a mut dyn Outside,
+    /// Collects the consumer's output.
+    pub effects: &'a mut Effects,
+    /// The stream's messages.
+    pub store: &'a dyn StreamStore,
+    /// The stream's identity and configuration.
+    pub facts: &'a StreamFacts,
+    /// Whether another consumer needs a message. It is set only where any logged ack would remove the message: on a
+    /// work queue before cluster version 4.
+    pub needed_by_others: Option<&'a dyn Fn(u64) -> bool>,
+}
+
+impl Context<'_> {
+    /// The tokens that identify the stream in ack and flow control subjects (ADR-15).
+    pub(super) fn stream_tokens(&self) -> String {
+        let stream = self.facts.name();
+        match &self.outside.limits().server.ack_domain {
+            Some(domain) => format!("{domain}.{}.{stream}", crate::source::short_hash(self.facts.account())),
+            None => stream.to_owned(),
+        }
+    }
+
+    /// The stream's current time.
+    pub fn now(&self) -> Timestamp {
+        self.facts.now(self.outside)
+    }
+}
+
+/// How much may still be delivered in this turn, shared by the consumers of a stream.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Budget {
+    /// Messages.
+    pub messages: u32,
+    /// Bytes, counted as `max_bytes` of a pull request counts them.
+    pub bytes: u64,
+}
+
+impl Budget {
+    /// Whether either limit is reached.
+    pub fn is_spent(&self) -> bool {
+        self.messages == 0 || self.bytes == 0
+    }
+
+    pub(super) fn take(&mut self, size: u64) {
+        self.messages = self.messages.saturating_sub(1);
+        self.bytes = self.bytes.saturating_sub(size);
+    }
+}
+
+/// Why a message left the stream.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum RemoveReason {
+    /// A limit on size, count or age, or a TTL.
+    Limits,
+    /// A request deleted it.
+    Deleted,
+    /// A request purged its subject.
+    SubjectPurged,
+    /// The whole stream was purged or rolled up. No advisories are sent for single messages.
+    Purged,
+    /// No consumer of an interest or work queue stream needs it.
+    Acked,
+}

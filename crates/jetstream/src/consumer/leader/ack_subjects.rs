@@ -1,0 +1,52 @@
+//! Builds the reply subjects of deliveries.
+
+use bytes::{Bytes, BytesMut};
+use store::stream::Message;
+
+use super::wire::put_decimal;
+use crate::consumer::context::Context;
+
+/// Ack subjects are cut from shared blocks to save allocations. The first block of a turn is small, because
+/// the turn may be short.
+const SCRATCH_FIRST_BYTES: usize = 512;
+/// Size of the later blocks.
+const SCRATCH_BYTES: usize = 8 * 1024;
+/// A block with less space left is replaced.
+const SCRATCH_REST_BYTES: usize = 256;
+/// Longest part of an ack subject after its prefix.
+const ACK_TOKENS_BYTES_MAX: usize = 5 * 21;
+
+#[derive(Debug)]
+pub(super) struct AckSubjects {
+    /// `$JS.ACK.<stream>.<consumer>.`
+    prefix: Box<[u8]>,
+    scratch: BytesMut,
+}
+
+impl AckSubjects {
+    pub(super) fn new(ctx: &Context<'_>, name: &str) -> Self {
+        let prefix = format!("$JS.ACK.{}.{name}.", ctx.stream_tokens()).into_bytes().into();
+        Self { prefix, scratch: BytesMut::new() }
+    }
+
+    pub(super) fn build(&mut self, message: &Message, delivery: u32, position: u64, pending: u64) -> Bytes {
+        if self.scratch.capacity() < SCRATCH_REST_BYTES {
+            let first = self.scratch.capacity() == 0;
+            self.scratch = BytesMut::with_capacity(if first { SCRATCH_FIRST_BYTES } else { SCRATCH_BYTES });
+        }
+        let (out, time) = (&mut self.scratch, message.timestamp.0.max(0) as u64);
+        out.reserve(self.prefix.len() + ACK_TOKENS_BYTES_MAX);
+        out.extend_from_slice(&self.prefix);
+        put_decimal(out, u64::from(delivery));
+        for number in [message.sequence, position, time, pending] {
+            out.extend_from_slice(b".");
+            put_decimal(out, number);
+        }
+        out.split().freeze()
+    }
+
+    /// Frees the memory that only a busy consumer needs.
+    pub(super) fn shrink(&mut self) {
+        self.scratch = BytesMut::new();
+    }
+}

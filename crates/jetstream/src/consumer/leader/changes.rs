@@ -1,0 +1,160 @@
+//! Follows what the log does to the stream and to the committed state.
+
+use std::sync::Arc;
+
+use api::jetstream::consumer::{ConsumerConfig, DeliverPolicy};
+use store::Timestamp;
+use store::stream::Removed;
+
+use super::cursor::Cursor;
+use super::working::WorkingCopy;
+use super::{Leader, advisory};
+use crate::consumer::context::{Context, RemoveReason};
+use crate::consumer::state::apply::Applied;
+use crate::consumer::state::committed::Committed;
+use crate::consumer::state::definition::Definition;
+use crate::consumer::state::settings::keeps_messages;
+use crate::consumer::state::update::Update;
+
+impl Leader {
+    /// A matching message has been stored.
+    pub fn handle_appended(&mut self) {
+        self.working.is_ready = true;
+    }
+
+    /// A command of the consumer was applied. `live` means that this leader proposed it.
+    pub(in crate::consumer) fn handle_applied(
+        &mut self,
+        ctx: &mut Context<'_>,
+        applied: &Applied,
+        live: bool,
+    ) {
+        if let Some(sequence) = applied.acked_up_to {
+            self.working.follow_deferred_ack(sequence, true);
+        }
+        if !live {
+            return;
+        }
+        for sequence in &applied.given_up {
+            let now = ctx.now();
+            self.dead_letters.get_or_insert_default().add(*sequence, now);
+            self.send_dead_letters(ctx, now);
+        }
+        self.working.is_ready |= self.working.journal.held_bytes() > 0;
+        self.working.journal.release_committed(ctx);
+    }
+
+    pub(in crate::consumer) fn handle_ack_step(&mut self, last: u64) {
+        self.working.follow_deferred_ack(last, false);
+    }
+
+    pub(in crate::consumer) fn handle_removed(
+        &mut self,
+        ctx: &mut Context<'_>,
+        removed: &Removed,
+        reason: RemoveReason,
+    ) {
+        self.cursor.removed(&self.working.definition().settings.filter, self.working.state(), removed);
+        self.working.remove(ctx, removed.sequence, reason);
+    }
+
+    /// Invalidates the count of the backlog.
+    pub(in crate::consumer) fn recount(&mut self) {
+        self.cursor.recount(self.working.state());
+    }
+
+    pub(in crate::consumer) fn handle_purged(&mut self, up_to: u64, now: Timestamp) {
+        self.working.purge(up_to, now);
+        self.cursor.pass(up_to);
+        self.recount();
+    }
+
+    /// Moves the search and the reported positions past a purge of `pattern`. `first_left` is the first message that
+    /// still matches it, or the stream's next sequence.
+    pub(crate) fn skip_purged(&mut self, ctx: &Context<'_>, pattern: &[u8], first_left: u64) {
+        let filters = self.working.definition().config.filters();
+        let all = |test: fn(&[u8], &[u8]) -> bool| filters.iter().all(|own| test(own.as_bytes(), pattern));
+        let start = match filters.is_empty() {
+            false if all(subject::is_subset) => first_left,
+            false if all(|own, pattern| !subject::overlaps(own, pattern)) => return,
+            _ => ctx.store.state().first_sequence,
+        };
+        let purged = start.saturating_sub(1);
+        let floor = if self.working.state().is_holding() {
+            purged
+        } else {
+            purged.max(self.working.report.skipped())
+        };
+        // After a proposed filter, the operation would follow the update that voids it.
+        self.working.skip_to(ctx, purged, floor, !self.is_refiltering);
+        self.cursor.pass(purged);
+        self.recount();
+    }
+
+    /// Reports a new consumer with a start time as just before the first message of its filter, as nats-server does
+    /// unless that is the stream's last message.
+    pub(crate) fn skip_to_first_match(&mut self, ctx: &Context<'_>) {
+        // The consumer's own search meets and reports an unreadable message.
+        if self.working.definition().config.deliver_policy == DeliverPolicy::ByStartTime
+            && let Ok(Some(first)) = ctx.store.next(&self.working.definition().settings.filter, 0)
+            && (self.working.state().delivered.stream + 2..ctx.store.state().last_sequence)
+                .contains(&first.sequence)
+        {
+            self.working.skip_to(ctx, first.sequence - 1, 0, true);
+        }
+    }
+
+    pub(in crate::consumer) fn handle_retention(&mut self, ctx: &Context<'_>, committed: &Committed) {
+        self.working.journal.logs_deliveries = committed.definition().is_logged(ctx);
+        if keeps_messages(ctx) {
+            // Unlogged deliveries now count as acknowledgements.
+            self.log_position(committed, ctx.now());
+        }
+    }
+
+    /// A configuration has been proposed. If it has another filter, new deliveries stop until it is applied: the old
+    /// filter would skip messages that, by the order of the log, the new one has to deliver.
+    pub fn announce(&mut self, config: &ConsumerConfig) {
+        self.is_refiltering |= self.working.definition().config.filters() != config.filters();
+    }
+
+    pub(in crate::consumer) fn handle_update(
+        &mut self,
+        ctx: &mut Context<'_>,
+        definition: &Arc<Definition>,
+        update: &Update,
+    ) {
+        let previous = self.working.update(definition, update);
+        let (now, before, config) = (ctx.now(), &previous.config, &definition.config);
+        self.is_refiltering = false;
+        if before.filters() != config.filters() {
+            // Messages that the old filter skipped after the last delivery may match now. A new leader would find
+            // them too.
+            self.cursor = Cursor::new(self.working.state());
+            self.working.report.forget_skipped();
+        }
+        let is_redirected = before.deliver_subject != config.deliver_subject;
+        if is_redirected {
+            self.receivers.start_push(ctx, config, now);
+            self.pace.start_replay(ctx, &definition.settings);
+            self.working.requeue_pending();
+        }
+        self.recount();
+        self.send_dead_letters(ctx, now);
+        if is_redirected || before.inactive_threshold != config.inactive_threshold {
+            self.receivers.restart_inactivity(ctx, config, now);
+        }
+        if before.pause_until != config.pause_until {
+            self.pace.set_pause(definition, now);
+            advisory::paused(ctx, definition, now);
+        }
+    }
+
+    pub(in crate::consumer) fn handle_reset(&mut self, ctx: &mut Context<'_>, committed: &Committed) {
+        let mut journal = std::mem::take(&mut self.working.journal);
+        journal.release_all(ctx);
+        self.working = WorkingCopy::new(committed, journal, ctx.now());
+        self.cursor = Cursor::new(committed.state());
+        self.dead_letters = None;
+    }
+}

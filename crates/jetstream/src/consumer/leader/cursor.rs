@@ -1,0 +1,82 @@
+//! The search for the next message that has never been delivered.
+
+use store::stream::{Error, Filter, Message, Removed, StreamStore};
+
+use crate::consumer::context::Context;
+use crate::consumer::state::backlog::Backlog;
+use crate::consumer::state::progress::State;
+
+#[derive(Debug)]
+pub(super) struct Cursor {
+    /// Where the search begins.
+    next: u64,
+    backlog: Backlog,
+}
+
+impl Cursor {
+    /// A search that begins after the last delivery.
+    pub(super) fn new(state: &State) -> Self {
+        let next = state.delivered.stream.saturating_add(1);
+        Self { next, backlog: Backlog::new(next, state) }
+    }
+
+    /// The last sequence that the search has passed.
+    pub(super) fn searched(&self) -> u64 {
+        self.next.saturating_sub(1)
+    }
+
+    /// Invalidates the count of the backlog.
+    pub(super) fn recount(&mut self, state: &State) {
+        self.backlog = Backlog::new(self.next, state);
+    }
+
+    /// Passes the messages up to this one. Returns false if it had already.
+    pub(super) fn pass(&mut self, last: u64) -> bool {
+        let moves = last >= self.next;
+        self.next = self.next.max(last.saturating_add(1));
+        moves
+    }
+
+    pub(super) fn num_pending(&mut self, ctx: &mut Context<'_>, filter: &Filter, state: &State) -> u64 {
+        self.backlog.num_pending(ctx, filter, state)
+    }
+
+    pub(super) fn peek(
+        &mut self,
+        store: &dyn StreamStore,
+        filter: &Filter,
+        state: &State,
+    ) -> Result<Option<Message>, Error> {
+        if let Some(initial) = &state.initial {
+            for sequence in initial.sequences.after(state.delivered.stream) {
+                if let Some(message) = store.load(sequence)? {
+                    return Ok(Some(message));
+                }
+            }
+            self.next = self.next.max(initial.up_to.saturating_add(1));
+        }
+        let message = store.next(filter, self.next)?;
+        self.next = match &message {
+            Some(message) => message.sequence,
+            None => self.next.max(store.state().last_sequence.saturating_add(1)),
+        };
+        Ok(message)
+    }
+
+    /// Takes a message out of the backlog, before the state records its delivery.
+    pub(super) fn taken(&mut self, state: &State, sequence: u64) {
+        if !state.is_initial(sequence) && !state.parked.contains(&sequence) {
+            self.backlog.taken(sequence);
+        }
+        self.pass(sequence);
+    }
+
+    pub(super) fn removed(&mut self, filter: &Filter, state: &State, removed: &Removed) {
+        if removed.sequence >= self.next
+            && !state.is_initial(removed.sequence)
+            && filter.matches(&removed.subject)
+        {
+            self.backlog.removed(removed.sequence);
+        }
+    }
+}

@@ -1,0 +1,321 @@
+//! Dead letters: a message that the consumer gives up is stored in another stream before it counts as
+//! acknowledged.
+//!
+//! The two streams are different Raft groups, so only the order of the steps prevents a loss. First the
+//! consumer commits that the message is given up; it stays pending. Then the leader publishes the dead
+//! letter, and repeats that until a stream confirms it. Only the confirmation acknowledges the message. The
+//! dead letter's message id lets the other stream drop repeats within its duplicate window.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use api::ApiError;
+use api::jetstream::advisory::DeadLetterFailed;
+use bytes::Bytes;
+use codec::header::{self, Builder};
+use serde::Deserialize;
+use store::Timestamp;
+use store::stream::Message;
+
+use super::ack_subjects::AckSubjects;
+use super::advisory;
+use super::working::WorkingCopy;
+use crate::consumer::context::Context;
+use crate::consumer::state::command::Operation;
+use crate::consumer::state::definition::Definition;
+use crate::consumer::state::progress::Cause;
+use crate::effect::{Advisory, Effect, Send};
+use crate::headers;
+
+/// The timeout for a confirmation, and the pause after a refusal.
+const RETRY: Duration = Duration::from_secs(5);
+/// Unconfirmed dead letters of one consumer, limited so that they do not flood the other stream.
+const IN_FLIGHT_MAX: usize = 256;
+/// Bytes reserved for the added headers.
+const HEADERS_ADDED: usize = 384;
+
+/// The reported error after a timeout.
+const UNANSWERED: &str = "no stream has answered";
+
+/// The leader's schedule of unconfirmed dead letters.
+#[derive(Debug, Default)]
+pub(super) struct DeadLetterQueue {
+    waiting: BTreeSet<(Timestamp, u64)>,
+    in_flight: BTreeSet<(Timestamp, u64)>,
+    /// For each sequence, its time in one of the sets above, and whether that set is `in_flight`.
+    places: BTreeMap<u64, (Timestamp, bool)>,
+    /// The last error, until an attempt succeeds.
+    error: Option<Box<str>>,
+}
+
+impl DeadLetterQueue {
+    /// The next timeout.
+    pub(super) fn first(&self) -> Option<Timestamp> {
+        let room = self.in_flight.len() < IN_FLIGHT_MAX;
+        let waiting = self.waiting.first().filter(|_| room);
+        waiting.into_iter().chain(self.in_flight.first()).map(|(at, _)| *at).min()
+    }
+
+    /// The last error, until an attempt succeeds.
+    pub(super) fn error(&self) -> &str {
+        self.error.as_deref().unwrap_or_default()
+    }
+
+    /// Schedules a dead letter, unless it is scheduled already.
+    pub(super) fn add(&mut self, sequence: u64, at: Timestamp) {
+        if !self.places.contains_key(&sequence) {
+            self.put(sequence, at, false);
+        }
+    }
+
+    /// Publishes the dead letters that are due.
+    pub(super) fn send_due(
+        &mut self,
+        ctx: &mut Context<'_>,
+        working: &mut WorkingCopy,
+        subjects: &mut AckSubjects,
+        now: Timestamp,
+    ) {
+        loop {
+            if let Some(sequence) = self.take_unanswered(now) {
+                self.fail(ctx, working, sequence, (UNANSWERED, now));
+            } else if let Some(sequence) = self.take_due(now) {
+                self.send(ctx, working, subjects, sequence, now);
+            } else {
+                return;
+            }
+        }
+    }
+
+    fn send(
+        &mut self,
+        ctx: &mut Context<'_>,
+        working: &mut WorkingCopy,
+        subjects: &mut AckSubjects,
+        sequence: u64,
+        now: Timestamp,
+    ) {
+        let (Some(pending), Some(cause)) =
+            (working.state().pending.get(&sequence).copied(), working.state().given_up(sequence).cloned())
+        else {
+            return;
+        };
+        let message = match ctx.store.load(sequence) {
+            Ok(Some(message)) => message,
+            Ok(None) => return working.exhaust(sequence, ctx.now()),
+            Err(error) => {
+                let text = error.to_string();
+                if self.fail(ctx, working, sequence, (&text, now.saturating_add(RETRY))) {
+                    ctx.effects.push(Effect::Damaged(error.damage()));
+                }
+                return;
+            }
+        };
+        let headers = dead_letter_headers(ctx, working.definition(), &message, (pending.count, &cause));
+        let subject = Bytes::copy_from_slice(working.definition().config.dead_letter_subject.as_bytes());
+        self.put(sequence, now.saturating_add(RETRY), true);
+        let reply = subjects.build(&message, pending.count, pending.position, 0);
+        let payload = message.payload;
+        ctx.effects.push(Effect::Send(Send { subject, reply: Some(reply), headers, payload }));
+    }
+
+    /// Handles the response to a dead letter.
+    pub(super) fn handle_response(
+        &mut self,
+        ctx: &mut Context<'_>,
+        working: &mut WorkingCopy,
+        sequence: u64,
+        body: &[u8],
+    ) {
+        let answer: PubAck = serde_json::from_slice(body).unwrap_or_default();
+        let now = ctx.now();
+        match answer.error {
+            Some(error) => {
+                let text = match error.description.as_str() {
+                    "" => format!("refused with code {}", error.code),
+                    text => text.to_owned(),
+                };
+                self.fail(ctx, working, sequence, (&text, now.saturating_add(RETRY)));
+            }
+            None if answer.stream.is_empty() || answer.seq == 0 => {
+                // The response is not from a stream, so keep waiting.
+            }
+            None => {
+                self.remove(sequence);
+                self.error = None;
+                working.ack_as(ctx, sequence, Operation::DeadLettered { sequence }, now);
+            }
+        }
+    }
+
+    /// Schedules another attempt at the given time. Returns true for the first failure after a success.
+    fn fail(
+        &mut self,
+        ctx: &mut Context<'_>,
+        working: &WorkingCopy,
+        sequence: u64,
+        failure: (&str, Timestamp),
+    ) -> bool {
+        let (error, again) = failure;
+        if !working.state().is_given_up(sequence) {
+            return false;
+        }
+        self.put(sequence, again, false);
+        let first = self.error.is_none();
+        self.error = Some(error.into());
+        if first {
+            let advisory = DeadLetterFailed {
+                stream: ctx.facts.name().to_owned(),
+                consumer: working.definition().name.to_string(),
+                stream_seq: sequence,
+                dead_letter_subject: working.definition().config.dead_letter_subject.clone(),
+                error: error.to_owned(),
+                domain: advisory::domain(ctx),
+            };
+            advisory::advise(ctx, Advisory::DeadLetterFailed(advisory));
+        }
+        first
+    }
+
+    fn put(&mut self, sequence: u64, at: Timestamp, in_flight: bool) {
+        self.remove(sequence);
+        self.places.insert(sequence, (at, in_flight));
+        let set = if in_flight { &mut self.in_flight } else { &mut self.waiting };
+        set.insert((at, sequence));
+    }
+
+    fn remove(&mut self, sequence: u64) {
+        if let Some((at, in_flight)) = self.places.remove(&sequence) {
+            let set = if in_flight { &mut self.in_flight } else { &mut self.waiting };
+            set.remove(&(at, sequence));
+        }
+    }
+
+    /// Takes the next dead letter that is due.
+    fn take_due(&mut self, now: Timestamp) -> Option<u64> {
+        if self.in_flight.len() >= IN_FLIGHT_MAX {
+            return None;
+        }
+        let (_, sequence) = self.waiting.first().copied().filter(|(at, _)| *at <= now)?;
+        self.remove(sequence);
+        Some(sequence)
+    }
+
+    /// Takes the next dead letter whose confirmation is overdue.
+    fn take_unanswered(&mut self, now: Timestamp) -> Option<u64> {
+        let (_, sequence) = self.in_flight.first().copied().filter(|(at, _)| *at <= now)?;
+        self.remove(sequence);
+        Some(sequence)
+    }
+}
+
+/// A stream's response to a publish.
+#[derive(Debug, Default, Deserialize)]
+#[serde(default)]
+struct PubAck {
+    stream: String,
+    seq: u64,
+    error: Option<ApiError>,
+}
+
+/// Whether a header is copied into the dead letter. Instructions to a stream are not: they would make the
+/// other stream remove, delay or refuse messages.
+fn is_kept(name: &[u8]) -> bool {
+    let prefixes: [&[u8]; 4] =
+        [headers::EXPECTED_PREFIX, headers::SCHEDULE_PREFIX, b"Nats-Batch-", b"Nats-Dead-Letter-"];
+    let names: [&[u8]; 6] = [
+        headers::MESSAGE_ID,
+        headers::ROLLUP,
+        headers::TTL,
+        b"Nats-Incr",
+        b"Nats-Stream-Source",
+        b"Nats-Required-Api-Level",
+    ];
+    !prefixes.iter().any(|prefix| name.starts_with(prefix)) && !names.contains(&name)
+}
+
+/// The message's headers, followed by its origin and the cause. The message id is the same in every
+/// attempt, and differs between consumers of the same name by their creation time.
+fn dead_letter_headers(
+    ctx: &Context<'_>,
+    definition: &Definition,
+    message: &Message,
+    why: (u32, &Cause),
+) -> Bytes {
+    let (stream, consumer, sequence) = (ctx.facts.name(), &*definition.name, message.sequence);
+    let (deliveries, cause) = why;
+    let id = format!("{stream}:{consumer}:{:x}:{sequence}", definition.created.0);
+    let mut built = Builder::filtered(&message.headers, HEADERS_ADDED, is_kept);
+    built.line(headers::MESSAGE_ID, id.as_bytes());
+    match cause {
+        Cause::MaxDeliver => built.line(b"Nats-Dead-Letter-Reason", b"max_deliver"),
+        Cause::Terminated(_) => built.line(b"Nats-Dead-Letter-Reason", b"terminated"),
+    };
+    if let Cause::Terminated(reason) = cause
+        && !reason.is_empty()
+    {
+        built.line(b"Nats-Dead-Letter-Term-Reason", reason.as_bytes());
+    }
+    built.line(b"Nats-Dead-Letter-Stream", stream.as_bytes());
+    built.line(b"Nats-Dead-Letter-Consumer", consumer.as_bytes());
+    built.line(b"Nats-Dead-Letter-Subject", &message.subject);
+    built.number(b"Nats-Dead-Letter-Sequence", sequence);
+    built.number(b"Nats-Dead-Letter-Deliveries", u64::from(deliveries));
+    let time = api::Time::from_unix_nanos(i128::from(message.timestamp.0)).to_string();
+    built.line(b"Nats-Dead-Letter-Time-Stamp", time.as_bytes());
+    if let Some(original) = header::find(&message.headers, headers::MESSAGE_ID) {
+        built.line(b"Nats-Dead-Letter-Msg-Id", original);
+    }
+    built.finish().into()
+}
+
+/// The dead letter subject was removed from the configuration. Ends the waiting messages as if there had
+/// been none.
+pub(super) fn cancel_dead_letters(ctx: &Context<'_>, working: &mut WorkingCopy, now: Timestamp) {
+    let open = working.state().dead_letters.iter().flat_map(|dead_letters| &dead_letters.open);
+    let open: Vec<(u64, Cause)> = open.map(|(sequence, cause)| (*sequence, cause.clone())).collect();
+    for (sequence, cause) in open {
+        match cause {
+            Cause::MaxDeliver => working.exhaust(sequence, now),
+            Cause::Terminated(_) => working.ack_one(ctx, sequence, now),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn dead_letters_in_flight_are_bounded() {
+        let mut dead_letters = DeadLetterQueue::default();
+        let now = Timestamp(10);
+        for sequence in 1..=IN_FLIGHT_MAX as u64 + 1 {
+            dead_letters.add(sequence, now);
+        }
+        assert_eq!(dead_letters.first(), Some(now));
+        while let Some(sequence) = dead_letters.take_due(now) {
+            dead_letters.put(sequence, Timestamp(100), true);
+        }
+        assert_eq!((dead_letters.in_flight.len(), dead_letters.waiting.len()), (IN_FLIGHT_MAX, 1));
+        // The waiting one sets no timeout until there is room.
+        assert_eq!(dead_letters.first(), Some(Timestamp(100)));
+        assert_eq!(dead_letters.take_unanswered(Timestamp(99)), None);
+        assert_eq!(dead_letters.take_unanswered(Timestamp(100)), Some(1));
+        assert_eq!(dead_letters.first(), Some(now));
+        dead_letters.remove(2);
+        dead_letters.add(3, now);
+        assert_eq!(
+            (dead_letters.in_flight.len(), dead_letters.places.len()),
+            (IN_FLIGHT_MAX - 2, IN_FLIGHT_MAX - 1)
+        );
+    }
+
+    #[test]
+    fn instructions_to_a_stream_are_not_copied() {
+        let block = b"NATS/1.0\r\nA: 1\r\nNats-Rollup: all\r\nNats-Expected-Stream: S\r\nNats-Msg-Id: m\r\nNats-TTL: 5\r\n\
+            Nats-Scheduler: x\r\nNats-Dead-Letter-Reason: terminated\r\nNats-Marker-Reason: MaxAge\r\n\r\n";
+        let kept = Builder::filtered(block, 0, is_kept).finish();
+        assert_eq!(kept, b"NATS/1.0\r\nA: 1\r\nNats-Marker-Reason: MaxAge\r\n\r\n");
+    }
+}

@@ -1,0 +1,224 @@
+//! Selects the next message and its receiver, and delivers it.
+
+use std::sync::atomic::Ordering::Relaxed;
+use std::time::Duration;
+
+use bytes::Bytes;
+use store::Timestamp;
+use store::stream::{Filter, Message};
+
+use super::ack_subjects::AckSubjects;
+use super::cursor::Cursor;
+use super::key_index::Key;
+use super::keys::key_of;
+use super::pace::Pace;
+use super::pull_queue::Choice;
+use super::receiver::{Idle, Receiver};
+use super::receivers::Receivers;
+use super::wire::{send_status, with_header};
+use super::working::{Candidate, READ_AGAIN, WorkingCopy};
+use crate::consumer::context::{Budget, Context};
+use crate::consumer::state::committed::Committed;
+use crate::consumer::state::progress::PARKED_MAX;
+use crate::effect::{Deliver, Effect};
+use crate::waiting::{ACKS_FREE, PAUSE};
+
+/// Pause before a consumer checks a congested receiver again.
+const CONGESTION_PAUSE: Duration = Duration::from_millis(2);
+
+/// One round of deliveries, with the parts of the leader that it uses.
+pub(super) struct Round<'a> {
+    pub(super) committed: &'a Committed,
+    pub(super) working: &'a mut WorkingCopy,
+    pub(super) cursor: &'a mut Cursor,
+    pub(super) receivers: &'a mut Receivers,
+    pub(super) pace: &'a mut Pace,
+    pub(super) ack_subjects: &'a mut AckSubjects,
+    pub(super) is_refiltering: bool,
+    pub(super) now: Timestamp,
+}
+
+/// Builds the key index. A guess at an unreadable key could break the order, so the consumer waits for the repair.
+pub(super) fn prepare(
+    ctx: &mut Context<'_>,
+    working: &mut WorkingCopy,
+    pace: &mut Pace,
+    budget: &mut Budget,
+) {
+    if let Err(error) = working.prepare(ctx.store, budget) {
+        ctx.effects.push(Effect::Damaged(error.damage()));
+        pace.delay(ctx.now().saturating_add(READ_AGAIN));
+    }
+}
+
+impl Round<'_> {
+    /// Delivers until the budget is spent, redeliveries first. Returns true if more can be delivered.
+    pub(super) fn run(mut self, ctx: &mut Context<'_>, budget: &mut Budget) -> bool {
+        if self.working.journal.is_output_full(ctx) {
+            self.stop(ctx, Idle::Later);
+            return false;
+        }
+        let turn = self.receivers.begin_turn();
+        prepare(ctx, self.working, self.pace, budget);
+        while !budget.is_spent() {
+            match self.step(ctx, turn) {
+                Ok(size) => budget.take(size),
+                Err(idle) => {
+                    self.stop(ctx, idle);
+                    return false;
+                }
+            }
+        }
+        true
+    }
+
+    fn stop(self, ctx: &mut Context<'_>, idle: Idle) {
+        let definition = self.committed.definition();
+        self.receivers.settle(ctx, definition, idle);
+        if idle == Idle::Congested {
+            self.pace.delay(self.now.saturating_add(CONGESTION_PAUSE));
+        }
+        self.working.is_ready = false;
+        self.ack_subjects.shrink();
+        // nats-server does not search beyond the last message of a `no_wait` request, and after the first
+        // delivery it reports skipped messages only for a replicated consumer.
+        if idle == Idle::Empty
+            && self.receivers.is_waiting()
+            && (self.working.state().delivered.consumer == 0
+                || definition.config.replicas(&ctx.facts.config) > 1)
+        {
+            self.working.skip_to(ctx, self.cursor.searched(), 0, !self.is_refiltering);
+        }
+    }
+
+    /// Delivers or parks one message, and returns its size.
+    fn step(&mut self, ctx: &mut Context<'_>, turn: u64) -> Result<u64, Idle> {
+        self.pace.check()?;
+        if !self.receivers.is_open() {
+            return Err(Idle::NoReceiver);
+        }
+        let mut candidate = self.candidate(ctx)?;
+        let message = &mut candidate.message;
+        if let (Some(key), Some(index)) = (candidate.key, self.working.keys().index())
+            && index.must_park(message.sequence, key)
+        {
+            return self.park(message, key);
+        }
+        let (definition, state, now) = (self.committed.definition(), self.working.state(), self.now);
+        let settings = &definition.settings;
+        let pending = self.cursor.num_pending(ctx, &settings.filter, state);
+        if let Some(time) = self.pace.wait(message.timestamp, message.sequence, now) {
+            return Err(self.pace.delay(time));
+        }
+        let left = pending - u64::from(candidate.delivery == 1);
+        let reply = self.ack_subjects.build(message, candidate.delivery, state.delivered.consumer + 1, left);
+        if settings.headers_only {
+            let size = std::mem::take(&mut message.payload).len().to_string();
+            message.headers = with_header(&message.headers, "Nats-Msg-Size", &size);
+        }
+        let size = delivered_size(message, &reply);
+        if let Some(time) = self.pace.rate_allows_at(ctx, size, settings.rate).filter(|time| *time > now) {
+            return Err(self.pace.delay(time));
+        }
+        let choice = Choice {
+            now,
+            turn,
+            size: size as i64,
+            pending: i64::try_from(pending).unwrap_or(i64::MAX),
+            ack_pending: state.pending.len() as i64,
+            policy: settings.priority,
+        };
+        let receiver = self.receivers.choose(ctx, definition, &choice, &mut message.headers)?;
+        self.record(ctx, &candidate);
+        self.send(ctx, candidate.message, reply, receiver);
+        Ok(size)
+    }
+
+    /// The message to deliver next.
+    fn candidate(&mut self, ctx: &mut Context<'_>) -> Result<Candidate, Idle> {
+        if self.working.has_deferred_ack() {
+            return Err(Idle::Later);
+        }
+        if let Some(candidate) = self.working.next_redelivery(ctx) {
+            return Ok(candidate);
+        }
+        let (settings, pending) = (&self.committed.definition().settings, self.working.state().pending.len());
+        if pending >= settings.pending_max {
+            return Err(Idle::Blocked);
+        }
+        let limits = ctx.outside.limits();
+        if pending >= ACKS_FREE && limits.waiting_exceeded() {
+            limits.server_usage.waiting.held.fetch_add(1, Relaxed);
+            return Err(self.pace.delay(self.now.saturating_add(PAUSE)));
+        }
+        if self.is_refiltering {
+            return Err(Idle::Later);
+        }
+        let message = self.next_new(ctx, &settings.filter)?;
+        let index = self.working.keys().index();
+        let key = index.map(|_| key_of(settings.ordering(), &message.subject, &message.headers));
+        Ok(Candidate { message, delivery: 1, key })
+    }
+
+    /// The next message that has never been delivered.
+    fn next_new(&mut self, ctx: &mut Context<'_>, filter: &Filter) -> Result<Message, Idle> {
+        loop {
+            let found = match self.working.keys().next_freed(ctx.store) {
+                Ok(None) => self.cursor.peek(ctx.store, filter, self.working.state()),
+                freed => freed,
+            };
+            let error = match found {
+                Ok(message) => return message.ok_or(Idle::Empty),
+                Err(error) => error,
+            };
+            ctx.effects.push(Effect::Damaged(error.damage()));
+            // Skip the damaged range, so that it does not block later messages.
+            if !error.damage().sequences.is_some_and(|range| self.cursor.pass(*range.end())) {
+                return Err(Idle::NoReceiver);
+            }
+        }
+    }
+
+    /// Parks a message and returns its size.
+    fn park(&mut self, message: &Message, key: Key) -> Result<u64, Idle> {
+        if self.working.state().parked.len() >= PARKED_MAX {
+            return Err(Idle::Blocked);
+        }
+        self.cursor.taken(self.working.state(), message.sequence);
+        self.working.park(message.sequence, key, self.now);
+        Ok((message.headers.len() + message.payload.len()) as u64)
+    }
+
+    fn record(&mut self, ctx: &Context<'_>, candidate: &Candidate) {
+        if candidate.delivery == 1 {
+            self.cursor.taken(self.working.state(), candidate.message.sequence);
+        }
+        self.working.deliver(candidate, self.now);
+        // The position limits repeats after a failover, and frees the committed list of initial values.
+        if !self.working.journal.logs_deliveries
+            && (ctx.facts.replicated && !self.committed.definition().config.direct
+                || self.committed.state().initial.is_some())
+        {
+            self.working.journal.schedule_position(self.now);
+        }
+    }
+
+    fn send(&mut self, ctx: &mut Context<'_>, message: Message, reply: Bytes, receiver: Receiver) {
+        let (definition, size) = (self.committed.definition(), delivered_size(&message, &reply));
+        self.pace.sent(message.timestamp, size, definition.settings.rate, self.now);
+        let to = receiver.to;
+        let Message { subject, headers, payload, .. } = message;
+        ctx.effects.push(Effect::Deliver(Deliver { to: to.clone(), subject, reply, headers, payload }));
+        if let Some(status) = receiver.after {
+            send_status(ctx, to, status);
+        }
+        if let Some(push) = self.receivers.push() {
+            push.sent(ctx, definition, size, self.now);
+        }
+    }
+}
+
+/// The size as `max_bytes` of a pull request counts it.
+fn delivered_size(message: &Message, reply: &[u8]) -> u64 {
+    (message.subject.len() + reply.len() + message.headers.len() + message.payload.len()) as u64
+}

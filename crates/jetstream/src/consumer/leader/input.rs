@@ -1,0 +1,119 @@
+//! Input from clients: acks, pull requests, flow control responses and interest.
+
+use api::jetstream::consumer::AckPolicy;
+use bytes::Bytes;
+
+use super::Leader;
+use super::ack::{Acknowledgement, Verb, acknowledge, is_filtered_out, terminate};
+use super::advisory::Delivery;
+use super::pull::PullMessage;
+use crate::consumer::context::Context;
+use crate::consumer::subjects::AckTokens;
+
+impl Leader {
+    /// Handles an acknowledgement. One with a reply subject is confirmed once it has committed.
+    pub fn handle_ack(&mut self, ctx: &mut Context<'_>, ack: &Acknowledgement<'_>) {
+        if matches!(self.working.definition().settings.ack, AckPolicy::None | AckPolicy::FlowControl) {
+            return;
+        }
+        let (verb, state, sequence) =
+            (Verb::parse(ack.body), self.working.state(), ack.tokens.stream_sequence);
+        let is_confirmed = if sequence > state.delivered.stream || state.parked.contains(&sequence) {
+            // It may be meant for an earlier consumer of this name.
+            !matches!(verb, Verb::Ack | Verb::Terminate(_))
+        } else {
+            self.execute(ctx, &verb, ack)
+        };
+        match (verb, ack.reply) {
+            (Verb::Next(request), Some(reply)) => self.handle_pull(ctx, reply, &[], request),
+            (_, Some(reply)) if is_confirmed => self.working.journal.confirm(ctx, reply.clone()),
+            _ => {}
+        }
+    }
+
+    /// Executes the ack of a delivered message. Returns false if it must not be confirmed.
+    fn execute(&mut self, ctx: &mut Context<'_>, verb: &Verb<'_>, ack: &Acknowledgement<'_>) -> bool {
+        let AckTokens { deliveries: count, stream_sequence: sequence, consumer_sequence: consumer } =
+            ack.tokens;
+        let (now, working, delivery) =
+            (ctx.now(), &mut self.working, Delivery { stream: sequence, consumer, count });
+        self.receivers.touch(&working.definition().config, now);
+        match *verb {
+            Verb::Ack | Verb::Next(_) => acknowledge(working, ctx, delivery, now),
+            Verb::Nak(delay) => working.nak(ctx, delivery, delay, now),
+            Verb::Progress => {
+                working.postpone(sequence, now, now);
+                working.report.delivered_at = Some(now);
+            }
+            // A confirmation would promise a dead letter that will never be written.
+            Verb::Terminate(_) if is_filtered_out(working, ctx, sequence) => return false,
+            Verb::Terminate(reason) => terminate(working, ctx, delivery, reason, now),
+            Verb::PubAck if working.state().is_given_up(sequence) => {
+                self.dead_letters.get_or_insert_default().handle_response(ctx, working, sequence, ack.body);
+                self.send_dead_letters(ctx, now);
+                return false;
+            }
+            Verb::PubAck | Verb::Unknown => {}
+        }
+        true
+    }
+
+    /// Handles a pull request.
+    pub fn handle_pull(&mut self, ctx: &mut Context<'_>, reply: &Bytes, headers: &[u8], body: &[u8]) {
+        let message = PullMessage { reply, headers, body };
+        let Some(request) = message.read(ctx, &self.working.definition().config) else { return };
+        self.with_ordered_output(ctx, |leader, ctx| {
+            let Self { working, receivers, cursor, .. } = leader;
+            let (now, definition) = (ctx.now(), working.definition());
+            receivers.touch(&definition.config, now);
+            let deliverable = |ctx: &mut Context<'_>| {
+                cursor.num_pending(ctx, &definition.settings.filter, working.state())
+                    + working.redeliveries().len() as u64
+            };
+            if receivers.admission(definition).accept(ctx, message, &request, now, deliverable) {
+                working.is_ready = true;
+                leader.account();
+            }
+        });
+    }
+
+    /// Handles a flow control response. With ack policy `flow_control`, its headers acknowledge messages.
+    pub fn handle_flow_control(&mut self, ctx: &mut Context<'_>, subject: &[u8], headers: &[u8]) {
+        let definition = self.working.definition();
+        if !self.receivers.push().is_some_and(|push| push.handle_response(ctx, definition, subject)) {
+            return;
+        }
+        if definition.settings.ack == AckPolicy::FlowControl
+            && let Some(sequence) = header_number(headers, b"\r\nNats-Last-Stream:")
+        {
+            self.working.ack_up_to(ctx, sequence, ctx.now());
+        }
+        self.working.is_ready = true;
+    }
+
+    /// Interest in the deliver subject changed.
+    pub fn handle_interest(&mut self, ctx: &mut Context<'_>) {
+        let (now, config) = (ctx.now(), &self.working.definition().config);
+        if self.receivers.push().is_some_and(|push| push.handle_interest(ctx, config)) {
+            self.receivers.restart_inactivity(ctx, config, now);
+            self.working.is_ready |= self.receivers.is_waiting();
+        }
+    }
+
+    /// Removes the pin on request, so that the next delivery pins a client.
+    pub fn unpin(&mut self, ctx: &mut Context<'_>) {
+        self.working.is_ready |= self.receivers.unpin(ctx, self.working.definition());
+    }
+
+    /// Ends the waiting requests because the server is shutting down.
+    pub(crate) fn shut_down(&mut self, ctx: &mut Context<'_>) {
+        self.with_ordered_output(ctx, |leader, ctx| leader.receivers.shut_down(ctx));
+    }
+}
+
+/// Parses the number in a header. `name` includes the preceding line break and the colon.
+fn header_number(headers: &[u8], name: &[u8]) -> Option<u64> {
+    let start = headers.windows(name.len()).position(|part| part == name)? + name.len();
+    let value = headers[start..].split(|byte| *byte == b'\r').next()?;
+    std::str::from_utf8(value).ok()?.trim().parse().ok()
+}

@@ -1,0 +1,140 @@
+//! Limits the pending messages per ordering key. A message whose key is at the limit is parked, and others pass it.
+
+use std::hash::{DefaultHasher, Hash, Hasher};
+
+use api::jetstream::consumer::{ConsumerInfo, OrderingKey};
+use codec::header;
+use store::stream::{Error, Message, StreamStore};
+
+use super::key_index::{Key, KeyIndex};
+use crate::consumer::context::Budget;
+use crate::consumer::state::progress::State;
+use crate::consumer::state::settings::Settings;
+
+/// The messages that one info request may read for their keys.
+pub(super) const INFO_BUDGET: Budget = Budget { messages: 256, bytes: 1 << 20 };
+
+/// The index of a consumer with a limit per key. It is built on demand.
+#[derive(Debug, Default)]
+pub(super) struct Keys(Option<Box<KeyIndex>>);
+
+impl Keys {
+    /// Builds the index as far as the budget allows, if the consumer needs one. An incomplete index stops deliveries,
+    /// because the budget is then spent or the consumer waits.
+    pub(super) fn build(
+        &mut self,
+        store: &dyn StreamStore,
+        settings: &Settings,
+        state: &State,
+        budget: &mut Budget,
+    ) -> Result<(), Error> {
+        // Messages that were parked under an earlier limit still have to be delivered.
+        if settings.pending_per_key_max == usize::MAX && state.parked.is_empty() {
+            self.0 = None;
+            return Ok(());
+        }
+        let index = self.0.get_or_insert_with(|| Box::new(KeyIndex::new(settings.pending_per_key_max)));
+        while let Some(from) = index.unread().filter(|_| !budget.is_spent()) {
+            let parked = state.parked.range(from..).next();
+            let Some(sequence) = state.pending.range(from..).map(|(own, _)| own).take(1).chain(parked).min()
+            else {
+                index.finish_building();
+                break;
+            };
+            let key = stored_key(store, settings.ordering(), *sequence, budget)?;
+            index.build(*sequence, key, parked == Some(sequence));
+        }
+        Ok(())
+    }
+
+    pub(super) fn index(&mut self) -> Option<&mut KeyIndex> {
+        self.0.as_deref_mut()
+    }
+
+    pub(super) fn bytes(&self) -> usize {
+        self.0.as_ref().map_or(0, |index| index.bytes())
+    }
+
+    /// Lets the next message of a key be delivered.
+    pub(super) fn release(&mut self, sequence: u64) {
+        self.0.iter_mut().for_each(|index| index.remove(sequence));
+    }
+
+    /// The first parked message that may be delivered.
+    pub(super) fn next_freed(&mut self, store: &dyn StreamStore) -> Result<Option<Message>, Error> {
+        while let Some(index) = &mut self.0
+            && let Some(sequence) = index.freed()
+        {
+            if let Some(message) = store.load(sequence)? {
+                return Ok(Some(message));
+            }
+            index.remove(sequence);
+        }
+        Ok(None)
+    }
+
+    /// Completes `subjects_ack_pending` from the index and the other counts.
+    pub(super) fn describe(&self, settings: &Settings, consumer: &mut ConsumerInfo) {
+        if let (Some(index), Some(info)) = (&self.0, &mut consumer.subjects_ack_pending) {
+            // Each message whose key is not known yet may have one of its own.
+            let unexamined =
+                if info.is_blocked { 0 } else { consumer.num_pending.saturating_sub(info.held_back) };
+            let unread =
+                (consumer.num_ack_pending as usize + info.held_back as usize).saturating_sub(index.len());
+            let parallelism = (index.parallelism() + unread) as u64 + unexamined;
+            info.parallelism = Some(parallelism.min(settings.pending_max as u64));
+            (info.subjects, info.busiest) = (index.keys_pending() as u64, index.busiest());
+        }
+    }
+}
+
+pub(super) fn key_of(ordering: &OrderingKey, subject: &[u8], header_block: &[u8]) -> Key {
+    let mut hasher = DefaultHasher::new();
+    let token = |position: &u8| subject.split(|byte| *byte == b'.').nth(usize::from(*position) - 1);
+    match ordering {
+        OrderingKey::Tokens(positions) if positions.iter().all(|position| token(position).is_some()) => {
+            positions.iter().filter_map(token).for_each(|token| token.hash(&mut hasher));
+        }
+        OrderingKey::Header(name) => {
+            header::find(header_block, name.as_bytes()).unwrap_or(subject).hash(&mut hasher);
+        }
+        OrderingKey::Subject | OrderingKey::Tokens(_) => subject.hash(&mut hasher),
+    }
+    Key(hasher.finish())
+}
+
+/// The key of a stored message. Only a header costs a read, which is taken from the budget.
+fn stored_key(
+    store: &dyn StreamStore,
+    ordering: &OrderingKey,
+    sequence: u64,
+    budget: &mut Budget,
+) -> Result<Option<Key>, Error> {
+    if !matches!(ordering, OrderingKey::Header(_)) {
+        return Ok(store.subject_of(sequence)?.map(|subject| key_of(ordering, &subject, b"")));
+    }
+    Ok(store.load(sequence)?.map(|message| {
+        budget.take((message.headers.len() + message.payload.len()) as u64);
+        key_of(ordering, &message.subject, &message.headers)
+    }))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_message_without_the_tokens_or_the_header_is_keyed_by_its_subject() {
+        let key = |ordering: &str, subject: &str, value: &str| {
+            let block =
+                if value.is_empty() { String::new() } else { format!("NATS/1.0\r\nId: {value}\r\n\r\n") };
+            key_of(&ordering.parse().unwrap(), subject.as_bytes(), block.as_bytes())
+        };
+        assert_eq!(key("tokens:2", "a.7.new", ""), key("tokens:2", "b.7", ""));
+        assert_ne!(key("tokens:1,2", "ab.c", ""), key("tokens:1,2", "a.bc", ""));
+        assert_eq!(key("tokens:1,3", "a.7", ""), key("subject", "a.7", ""));
+        assert_eq!(key("header:Id", "a", "7"), key("header:Id", "b", "7"));
+        assert_ne!(key("header:Id", "a", "7"), key("header:Id", "a", "8"));
+        assert_eq!(key("header:id", "a", "7"), key("subject", "a", ""));
+    }
+}

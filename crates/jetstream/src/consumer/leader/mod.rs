@@ -1,0 +1,284 @@
+//! What only the leader has of a consumer: clients, timers and uncommitted changes. It can read the committed state,
+//! but not change it.
+//!
+//! `Leader` passes each input to its parts. `input` has those from clients, and `changes` those from the log.
+
+pub(super) mod ack;
+mod ack_subjects;
+pub(super) mod advisory;
+mod changes;
+mod cursor;
+mod dead_letters;
+mod deadlines;
+mod delivery;
+mod flow_control;
+pub(super) mod handover;
+mod inactivity;
+mod input;
+mod journal;
+mod key_index;
+mod keys;
+mod pace;
+mod priority;
+mod pull;
+mod pull_queue;
+mod push;
+mod receiver;
+mod receivers;
+mod redelivery_queue;
+pub(super) mod wire;
+mod working;
+
+use api::jetstream::consumer::ConsumerInfo;
+use bytes::BytesMut;
+use store::Timestamp;
+
+use self::ack_subjects::AckSubjects;
+use self::cursor::Cursor;
+use self::dead_letters::{DeadLetterQueue, cancel_dead_letters};
+use self::delivery::Round;
+use self::handover::{Clients, HandoverWriter};
+use self::journal::{Journal, holds_deliveries};
+use self::keys::INFO_BUDGET;
+use self::pace::Pace;
+use self::receivers::Receivers;
+use self::wire::{CONSUMER_DELETED, LEADERSHIP_CHANGE};
+use self::working::WorkingCopy;
+use super::context::{Budget, Context};
+use super::state::committed::Committed;
+use super::state::progress::State;
+use super::state::report::Report;
+use super::state::settings::Settings;
+use crate::waiting::Charge;
+
+/// A consumer while this replica leads its stream.
+#[derive(Debug)]
+pub struct Leader {
+    working: WorkingCopy,
+    cursor: Cursor,
+    receivers: Receivers,
+    pace: Pace,
+    ack_subjects: AckSubjects,
+    dead_letters: Option<Box<DeadLetterQueue>>,
+    /// A new filter has been proposed and is not applied yet.
+    is_refiltering: bool,
+    /// A handover carries the pull requests.
+    hands_over_pulls: bool,
+    /// When this replica became the leader.
+    since: Timestamp,
+    charge: Charge,
+}
+
+impl Leader {
+    /// Watches for subscribers, sets timers and resumes dead letters. `is_fresh` holds for a consumer's first leader.
+    pub(super) fn new(ctx: &mut Context<'_>, committed: &Committed, is_fresh: bool) -> Self {
+        let (now, definition) = (ctx.now(), committed.definition());
+        let mut leader = Self {
+            working: WorkingCopy::new(committed, Journal::default(), now),
+            cursor: Cursor::new(committed.state()),
+            receivers: Receivers::new(now),
+            pace: Pace::default(),
+            ack_subjects: AckSubjects::new(ctx, &definition.name),
+            dead_letters: None,
+            is_refiltering: false,
+            hands_over_pulls: true,
+            since: now,
+            charge: Charge::new(ctx.outside.limits()),
+        };
+        leader.handle_retention(ctx, committed);
+        for sequence in committed.state().dead_letters.iter().flat_map(|log| log.open.keys()) {
+            leader.dead_letters.get_or_insert_default().add(*sequence, now);
+        }
+        leader.send_dead_letters(ctx, now);
+        leader.receivers.start_push(ctx, &definition.config, now);
+        leader.pace.start_replay(ctx, &definition.settings);
+        leader.pace.set_pause(definition, now);
+        if is_fresh && definition.pause_remaining(now).is_some() {
+            advisory::paused(ctx, definition, now);
+        }
+        leader.receivers.restart_inactivity(ctx, &definition.config, now);
+        leader
+    }
+
+    /// Ends the waiting requests. The deletion of the consumer also sends the deliveries that wait for a commit.
+    pub(super) fn close(mut self, ctx: &mut Context<'_>, is_deleted: bool) {
+        let journal = &mut self.working.journal;
+        if is_deleted && journal.held_bytes() > 0 {
+            journal.release_all(ctx);
+        }
+        let status = if is_deleted { CONSUMER_DELETED } else { LEADERSHIP_CHANGE };
+        self.receivers.close(ctx, journal.held_receivers().cloned().collect(), status);
+    }
+
+    /// The state and report with the uncommitted changes.
+    pub(super) fn view(&self) -> (&State, &Report) {
+        (self.working.state(), &self.working.report)
+    }
+
+    /// Whether `Consumer::deliver` may find something to do.
+    pub fn is_ready(&self) -> bool {
+        self.working.is_ready
+    }
+
+    /// Whether the consumer has been unused for its inactive threshold.
+    pub fn wants_deletion(&self) -> bool {
+        self.receivers.is_abandoned()
+    }
+
+    /// Whether a client waits for messages, so that `handle_appended` must be called.
+    pub(crate) fn is_waited_for(&self) -> bool {
+        self.receivers.is_waiting()
+    }
+
+    /// Whether a client waits for the commit of the last command.
+    pub(crate) fn is_awaited(&self) -> bool {
+        self.working.journal.is_awaited()
+    }
+
+    /// Whether the working state lags behind an ack that is not applied yet.
+    pub(crate) fn has_deferred_ack(&self) -> bool {
+        self.working.has_deferred_ack()
+    }
+
+    /// The reply subjects of the pull requests that wait for a message or for its commit. They may repeat.
+    pub(super) fn pull_replies(&self) -> impl Iterator<Item = &[u8]> {
+        self.receivers.pulls().replies().chain(self.working.journal.held_receivers()).map(|to| &to[..])
+    }
+
+    /// Moves this turn's command to `out`. Returns false if there is nothing to replicate.
+    pub fn take_command(&mut self, out: &mut BytesMut) -> bool {
+        self.account();
+        let generation = self.working.state().generation;
+        self.working.journal.take_command(generation, out)
+    }
+
+    /// Drops this turn's command, because the stream can no longer commit. Clients that wait for it get no response.
+    pub(crate) fn drop_command(&mut self) {
+        self.account();
+        self.working.journal.drop_command();
+    }
+
+    pub(super) fn deliver(
+        &mut self,
+        ctx: &mut Context<'_>,
+        committed: &Committed,
+        budget: &mut Budget,
+    ) -> bool {
+        self.with_ordered_output(ctx, |leader, ctx| {
+            let (is_refiltering, now) = (leader.is_refiltering, ctx.now());
+            let Self { working, cursor, receivers, pace, ack_subjects, .. } = leader;
+            Round { committed, working, cursor, receivers, pace, ack_subjects, is_refiltering, now }
+                .run(ctx, budget)
+        })
+    }
+
+    /// When `Consumer::handle_timeout` is due.
+    pub fn poll_timeout(&self) -> Option<Timestamp> {
+        let timeouts = [
+            self.working.first_deadline(),
+            self.working.journal.position_due(),
+            self.receivers.first_timeout(),
+            self.pace.first_timeout(),
+            self.dead_letters.as_deref().and_then(DeadLetterQueue::first),
+        ];
+        timeouts.into_iter().flatten().min()
+    }
+
+    pub(super) fn handle_timeout(&mut self, ctx: &mut Context<'_>, committed: &Committed) {
+        let (now, definition) = (ctx.now(), committed.definition());
+        self.with_ordered_output(ctx, |leader, ctx| {
+            if leader.working.journal.position_due().is_some_and(|due| due <= now) {
+                leader.log_position(committed, now);
+            }
+            leader.working.check_overdue(ctx, now);
+            leader.send_dead_letters(ctx, now);
+            let Self { working, receivers, pace, cursor, .. } = leader;
+            working.is_ready |= pace.handle_timeout(ctx, definition, now);
+            working.is_ready |=
+                receivers.handle_timeout(ctx, definition, working.state(), cursor.searched(), now);
+        });
+    }
+
+    /// Adds what only the leader knows to consumer info.
+    pub(super) fn describe(&mut self, ctx: &mut Context<'_>, settings: &Settings, info: &mut ConsumerInfo) {
+        info.num_pending = self.cursor.num_pending(ctx, &settings.filter, self.working.state());
+        if let (Some(shown), Some(queue)) = (&mut info.dead_letters, &self.dead_letters) {
+            queue.error().clone_into(&mut shown.last_error);
+        }
+        if info.subjects_ack_pending.is_some() {
+            delivery::prepare(ctx, &mut self.working, &mut self.pace, &mut { INFO_BUDGET });
+            self.working.keys().describe(settings, info);
+        }
+        self.with_ordered_output(ctx, |leader, ctx| leader.receivers.describe(ctx, info));
+    }
+
+    /// Makes a handover leave the pull requests with this leader, which ends them when it steps down.
+    pub(crate) fn exclude_pulls(&mut self) {
+        self.hands_over_pulls = false;
+    }
+
+    pub(super) fn export(
+        &mut self,
+        committed: &Committed,
+        id: u64,
+        out: &mut HandoverWriter,
+        now: Timestamp,
+    ) {
+        // With the position and every later delivery in the log, the next leader repeats none.
+        if !self.working.journal.logs_deliveries && !committed.definition().config.direct {
+            self.working.journal.logs_deliveries = true;
+            self.log_position(committed, now);
+        }
+        if self.receivers.export(id, &self.working.report, self.hands_over_pulls, out) {
+            out.add_redeliveries(self.working.redeliveries().iter());
+        }
+        self.account();
+    }
+
+    pub(super) fn import(&mut self, clients: Clients) {
+        // The old leader's times are exact. Those derived from the log can be later, since positions are logged late.
+        let merge = |own: Option<Timestamp>, carried| own.filter(|at| *at > self.since).or(carried).or(own);
+        let report = &mut self.working.report;
+        report.delivered_at = merge(report.delivered_at, clients.delivered_at);
+        report.acked_at = merge(report.acked_at, clients.acked_at);
+        clients.redeliveries.iter().for_each(|sequence| self.working.requeue(*sequence));
+        self.receivers.import(clients, self.working.definition().settings.priority);
+        self.account();
+        self.working.is_ready = true;
+    }
+
+    fn log_position(&mut self, committed: &Committed, now: Timestamp) {
+        let delivered = self.working.state().delivered;
+        self.working.journal.record_position(delivered, committed, now);
+    }
+
+    /// Publishes the dead letters that are due.
+    fn send_dead_letters(&mut self, ctx: &mut Context<'_>, now: Timestamp) {
+        if !self.working.definition().settings.dead_letters {
+            cancel_dead_letters(ctx, &mut self.working, now);
+            self.dead_letters = None;
+        } else if let Some(queue) = &mut self.dead_letters {
+            queue.send_due(ctx, &mut self.working, &mut self.ack_subjects, now);
+        }
+    }
+
+    /// Updates the working memory that the consumer is charged for.
+    fn account(&mut self) {
+        let pulls = self.receivers.pulls();
+        let bytes = pulls.reply_bytes() + self.working.journal.held_bytes() + self.working.keys().bytes();
+        self.charge.set(pulls.len(), bytes, self.working.state().pending.len());
+    }
+
+    /// Runs `work` and holds back those of its messages that must wait for a commit.
+    fn with_ordered_output<R>(
+        &mut self,
+        ctx: &mut Context<'_>,
+        work: impl FnOnce(&mut Self, &mut Context<'_>) -> R,
+    ) -> R {
+        let start = ctx.effects.queue.len();
+        let result = work(self, ctx);
+        let holds = holds_deliveries(ctx, self.working.definition());
+        self.working.journal.hold(ctx, holds, start);
+        result
+    }
+}

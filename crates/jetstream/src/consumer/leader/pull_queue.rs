@@ -1,0 +1,355 @@
+//! The waiting pull requests of a consumer: which one gets the next message, and how they end.
+
+use std::collections::VecDeque;
+use std::time::Duration;
+
+use api::jetstream::consumer::PriorityPolicy;
+use bytes::{Bytes, BytesMut};
+use store::Timestamp;
+
+use super::receiver::{Idle, Receiver};
+use super::wire::{heartbeat, send_status};
+use crate::consumer::context::Context;
+use crate::consumer::state::progress::Position;
+
+/// The status that ends a `no_wait` request.
+const NO_MESSAGES: &[u8] = b"NATS/1.0 404 No Messages\r\n\r\n";
+
+/// The capacity that an empty queue keeps.
+const CAPACITY_KEPT: usize = 8;
+/// Up to this many waiting requests are swept for every request that finds the queue full.
+const SWEPT_ALWAYS: usize = 512;
+/// The pause between sweeps of a longer queue.
+const SWEEP_PAUSE: Duration = Duration::from_millis(100);
+
+/// A waiting pull request.
+#[derive(Debug)]
+pub(super) struct Pull {
+    pub(super) reply: Bytes,
+    /// Messages left. A request that starts below one ends with its first message.
+    pub(super) batch: i64,
+    /// Bytes left; below one for no limit.
+    pub(super) bytes: i64,
+    /// Messages delivered so far.
+    pub(super) delivered: u64,
+    pub(super) expires: Option<Timestamp>,
+    pub(super) no_wait: bool,
+    /// The heartbeat interval in nanoseconds; below one for none.
+    pub(super) heartbeat: i64,
+    pub(super) heartbeat_at: Option<Timestamp>,
+    /// The round of deliveries in which its interest was last checked.
+    pub(super) seen: u64,
+    pub(super) id: Box<str>,
+    pub(super) min_pending: i64,
+    pub(super) min_ack_pending: i64,
+    pub(super) priority: i64,
+}
+
+/// The inputs for selecting a pull request.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Choice {
+    pub(super) now: Timestamp,
+    pub(super) turn: u64,
+    /// The size of the message, as `max_bytes` counts it.
+    pub(super) size: i64,
+    /// The consumer's `num_pending` and `num_ack_pending`.
+    pub(super) pending: i64,
+    pub(super) ack_pending: i64,
+    pub(super) policy: PriorityPolicy,
+}
+
+/// Requests in the order in which they are served.
+#[derive(Debug, Default)]
+pub(super) struct Pulls {
+    waiting: VecDeque<Pull>,
+    /// The total length of the reply subjects.
+    reply_bytes: usize,
+    no_wait: usize,
+    /// No timeout comes before this one.
+    timeout: Option<Timestamp>,
+    /// When `make_room` last swept the queue.
+    swept: Option<Timestamp>,
+    /// When a request last expired or received a message.
+    pub(super) active_at: Timestamp,
+}
+
+/// A status with the remaining batch and bytes of a request.
+pub(super) fn ended(line: &str, pull: &Pull) -> Bytes {
+    let mut out = BytesMut::with_capacity(96);
+    out.extend_from_slice(b"NATS/1.0 ");
+    out.extend_from_slice(line.as_bytes());
+    out.extend_from_slice(b"\r\nNats-Pending-Messages: ");
+    out.extend_from_slice(pull.batch.to_string().as_bytes());
+    out.extend_from_slice(b"\r\nNats-Pending-Bytes: ");
+    out.extend_from_slice(pull.bytes.to_string().as_bytes());
+    out.extend_from_slice(b"\r\n\r\n");
+    out.freeze()
+}
+
+impl Pulls {
+    pub(super) fn is_empty(&self) -> bool {
+        self.waiting.is_empty()
+    }
+
+    pub(super) fn len(&self) -> usize {
+        self.waiting.len()
+    }
+
+    /// Length of the reply subjects of all requests.
+    pub(super) fn reply_bytes(&self) -> usize {
+        self.reply_bytes
+    }
+
+    pub(super) fn replies(&self) -> impl Iterator<Item = &Bytes> {
+        self.waiting.iter().map(|pull| &pull.reply)
+    }
+
+    pub(super) fn drain(&mut self) -> impl Iterator<Item = Pull> + use<> {
+        std::mem::take(self).waiting.into_iter()
+    }
+
+    /// Removes requests from the front while `accept` takes them.
+    pub(super) fn remove_while(&mut self, mut accept: impl FnMut(&Pull) -> bool) {
+        while self.waiting.front().is_some_and(&mut accept) {
+            self.take(0);
+        }
+    }
+
+    /// Adds requests that have waited longer than the present ones.
+    pub(super) fn prepend(&mut self, pulls: Vec<Pull>, policy: PriorityPolicy) {
+        let active_at = self.active_at;
+        for pull in pulls.into_iter().chain(self.drain()) {
+            self.add(pull, policy);
+        }
+        self.active_at = active_at;
+    }
+
+    pub(super) fn first_timeout(&self) -> Option<Timestamp> {
+        self.timeout
+    }
+
+    /// Frees the memory of a queue that has become empty.
+    pub(super) fn shrink(&mut self) {
+        if self.waiting.is_empty() && self.waiting.capacity() > CAPACITY_KEPT {
+            self.waiting = VecDeque::new();
+        }
+    }
+
+    pub(super) fn wanted(&self) -> u64 {
+        self.waiting.iter().map(|pull| pull.batch.max(0) as u64).fold(0, u64::saturating_add)
+    }
+
+    fn earlier(&mut self, time: Option<Timestamp>) {
+        if let Some(time) = time {
+            self.timeout = Some(self.timeout.map_or(time, |first| first.min(time)));
+        }
+    }
+
+    pub(super) fn add(&mut self, pull: Pull, policy: PriorityPolicy) {
+        self.no_wait += usize::from(pull.no_wait);
+        self.reply_bytes += pull.reply.len();
+        self.earlier(pull.expires);
+        self.earlier(pull.heartbeat_at);
+        self.insert(pull, policy);
+    }
+
+    /// Inserts a request behind all others of its priority.
+    fn insert(&mut self, pull: Pull, policy: PriorityPolicy) {
+        if policy == PriorityPolicy::Prioritized {
+            let index = self.waiting.partition_point(|other| other.priority <= pull.priority);
+            self.waiting.insert(index, pull);
+        } else {
+            self.waiting.push_back(pull);
+        }
+    }
+
+    fn take(&mut self, index: usize) -> Option<Pull> {
+        let pull = self.waiting.remove(index)?;
+        self.no_wait -= usize::from(pull.no_wait);
+        self.reply_bytes -= pull.reply.len();
+        Some(pull)
+    }
+
+    /// Ends the requests that have expired or have no subscriber. Returns the number that are left.
+    pub(super) fn sweep(&mut self, ctx: &mut Context<'_>, now: Timestamp) -> usize {
+        self.end_expired(ctx, now, false)
+    }
+
+    /// Like `sweep`. With `is_idle`, it also ends `no_wait` requests.
+    fn end_expired(&mut self, ctx: &mut Context<'_>, now: Timestamp, is_idle: bool) -> usize {
+        let mut index = 0;
+        while let Some(pull) = self.waiting.get(index) {
+            let over = pull.expires.is_some_and(|expires| now >= expires);
+            let unserved = !over && is_idle && pull.ends_when_idle();
+            if !over && !unserved && ctx.outside.has_interest(&pull.reply) {
+                index += 1;
+                continue;
+            }
+            let Some(pull) = self.take(index) else { break };
+            if over {
+                self.active_at = now;
+                send_status(ctx, pull.reply.clone(), ended("408 Request Timeout", &pull));
+            } else if unserved {
+                send_status(ctx, pull.reply, NO_MESSAGES);
+            }
+        }
+        self.waiting.len()
+    }
+
+    /// Like `sweep`, but rate-limited for a long queue, where a sweep for each refused request would take
+    /// quadratic time.
+    pub(super) fn make_room(&mut self, ctx: &mut Context<'_>, now: Timestamp) -> usize {
+        let lately = self.swept.is_some_and(|swept| swept.saturating_add(SWEEP_PAUSE) > now);
+        if lately && self.waiting.len() > SWEPT_ALWAYS {
+            return self.waiting.len();
+        }
+        self.swept = Some(now);
+        self.sweep(ctx, now)
+    }
+
+    /// Sends heartbeats and ends expired requests.
+    pub(super) fn handle_timeout(&mut self, ctx: &mut Context<'_>, now: Timestamp, last: Position) {
+        // The timeout may belong to a request that has been served since.
+        let is_due = self.waiting.iter().any(|pull| pull.is_due(now));
+        self.end_expired(ctx, now, is_due);
+        self.timeout = None;
+        for index in 0..self.waiting.len() {
+            let pull = &mut self.waiting[index];
+            if pull.heartbeat_at.is_some_and(|due| due <= now) {
+                pull.heartbeat_at = Some(Timestamp(now.0.saturating_add(pull.heartbeat)));
+                send_status(ctx, pull.reply.clone(), heartbeat(last, None));
+            }
+            let (expires, heartbeat_at) = (pull.expires, pull.heartbeat_at);
+            self.earlier(expires);
+            self.earlier(heartbeat_at);
+        }
+    }
+
+    /// Ends the `no_wait` requests, because there is nothing to deliver.
+    pub(super) fn end_no_wait(&mut self, ctx: &mut Context<'_>) {
+        let mut index = 0;
+        while self.no_wait > 0 && index < self.waiting.len() {
+            if !self.waiting[index].ends_when_idle() {
+                index += 1;
+                continue;
+            }
+            let Some(pull) = self.take(index) else { break };
+            send_status(ctx, pull.reply, NO_MESSAGES);
+        }
+    }
+
+    /// Returns the index of the first request that can take the next message, and ends those before it that
+    /// never can. `pinned` is the id of the pinned client.
+    pub(super) fn choose(
+        &mut self,
+        ctx: &mut Context<'_>,
+        choice: &Choice,
+        pinned: Option<&str>,
+    ) -> Result<usize, Idle> {
+        let (mut index, mut idle) = (0, Idle::Empty);
+        while let Some(pull) = self.waiting.get_mut(index) {
+            let status = if pull.expires.is_some_and(|expires| choice.now >= expires) {
+                Some("408 Request Timeout")
+            } else if pull.seen != choice.turn && !ctx.outside.has_interest(&pull.reply) {
+                None
+            } else if pull.seen != choice.turn && ctx.outside.is_congested(&pull.reply) {
+                idle = Idle::Congested;
+                index += 1;
+                continue;
+            } else {
+                pull.seen = choice.turn;
+                match pull.eligibility(choice, pinned) {
+                    Eligibility::Served => return Ok(index),
+                    Eligibility::Waits => {
+                        index += 1;
+                        continue;
+                    }
+                    Eligibility::Ends(line) => Some(line),
+                }
+            };
+            let pull = self.take(index).ok_or(idle)?;
+            if let Some(line) = status {
+                send_status(ctx, pull.reply.clone(), ended(line, &pull));
+            }
+        }
+        Err(idle)
+    }
+
+    /// Gives the request at `index` the id of the new pin.
+    pub(super) fn pin(&mut self, index: usize, id: &str) {
+        if let Some(pull) = self.waiting.get_mut(index) {
+            pull.id = id.into();
+        }
+    }
+
+    /// Gives the next message to the request at `index`.
+    pub(super) fn serve(&mut self, index: usize, choice: &Choice) -> Option<Receiver> {
+        let pull = self.waiting.get_mut(index)?;
+        if pull.bytes > 0 {
+            pull.bytes -= choice.size;
+            if pull.bytes == 0 {
+                pull.batch = 1;
+            }
+        }
+        pull.batch = pull.batch.saturating_sub(1);
+        pull.delivered += 1;
+        self.active_at = choice.now;
+        if pull.batch <= 0 {
+            let pull = self.take(index)?;
+            let after = (pull.bytes > 0).then(|| ended("409 Batch Completed", &pull));
+            return Some(Receiver { to: pull.reply, after });
+        }
+        if pull.heartbeat > 0 {
+            pull.heartbeat_at = Some(Timestamp(choice.now.0.saturating_add(pull.heartbeat)));
+        }
+        let to = pull.reply.clone();
+        if self.waiting.len() > 1 {
+            let pull = self.waiting.remove(index)?;
+            self.insert(pull, choice.policy);
+        }
+        Some(Receiver { to, after: None })
+    }
+}
+
+enum Eligibility {
+    Served,
+    Waits,
+    Ends(&'static str),
+}
+
+impl Pull {
+    /// Whether its expiry or a heartbeat is due.
+    fn is_due(&self, now: Timestamp) -> bool {
+        self.expires.is_some_and(|due| due <= now) || self.heartbeat_at.is_some_and(|due| due <= now)
+    }
+
+    /// Whether it ends when there is nothing to deliver. A `no_wait` request with an expiry waits for its
+    /// first message.
+    fn ends_when_idle(&self) -> bool {
+        self.no_wait && (self.expires.is_none() || self.delivered > 0)
+    }
+
+    fn eligibility(&self, choice: &Choice, pinned: Option<&str>) -> Eligibility {
+        match choice.policy {
+            PriorityPolicy::PinnedClient => match pinned {
+                None if !self.id.is_empty() => return Eligibility::Ends("423 Nats-Wrong-Pin-Id"),
+                Some(_) if self.id.is_empty() => return Eligibility::Waits,
+                Some(pinned) if *self.id != *pinned => return Eligibility::Ends("423 Nats-Wrong-Pin-Id"),
+                _ => {}
+            },
+            PriorityPolicy::Overflow => {
+                let unset = self.min_pending <= 0 && self.min_ack_pending <= 0;
+                let pending = self.min_pending > 0 && self.min_pending <= choice.pending;
+                let ack_pending = self.min_ack_pending > 0 && self.min_ack_pending <= choice.ack_pending;
+                if !(unset || pending || ack_pending) {
+                    return Eligibility::Waits;
+                }
+            }
+            PriorityPolicy::None | PriorityPolicy::Prioritized => {}
+        }
+        if self.bytes > 0 && choice.size > self.bytes {
+            return Eligibility::Ends("409 Message Size Exceeds MaxBytes");
+        }
+        Eligibility::Served
+    }
+}

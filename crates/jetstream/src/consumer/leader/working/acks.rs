@@ -1,0 +1,87 @@
+//! Finishes acknowledged messages.
+//!
+//! The leader logs a large ack-all at once, but leaves its state alone and stops delivering. Every replica then
+//! finishes the messages in steps, before it applies the rest of the command, and the leader's working state follows.
+//! The other operations of a command cannot revive a finished message, so the result is that of a single step.
+
+use store::Timestamp;
+
+use super::WorkingCopy;
+use crate::consumer::context::Context;
+use crate::consumer::state::command::Operation;
+
+impl WorkingCopy {
+    /// Acknowledges one message.
+    pub(crate) fn ack_one(&mut self, ctx: &Context<'_>, sequence: u64, now: Timestamp) {
+        self.ack_as(ctx, sequence, Operation::Acked { first: sequence, count: 1 }, now);
+    }
+
+    /// Acknowledges one message with this operation.
+    pub(crate) fn ack_as(&mut self, ctx: &Context<'_>, sequence: u64, operation: Operation, now: Timestamp) {
+        if self.state.finish(sequence).is_some() {
+            self.keys.release(sequence);
+            self.report.floor.finished(&self.state, sequence);
+        } else if self.state.exhausted.remove(&sequence).is_none() {
+            return;
+        }
+        self.queue.remove(sequence);
+        self.journal.record_ack(ctx, sequence, operation, now);
+        // The consumer may be below `max_ack_pending` again.
+        self.is_ready = true;
+    }
+
+    /// Handles a client's ack for all messages up to this one.
+    pub(crate) fn ack_up_to(&mut self, ctx: &Context<'_>, sequence: u64, now: Timestamp) {
+        let sequence = sequence.min(self.state.delivered.stream);
+        if ctx.needed_by_others.is_some() {
+            let acked = Vec::from_iter(self.state.pending.range(..=sequence).map(|(own, _)| *own));
+            return acked.into_iter().for_each(|own| self.ack_one(ctx, own, now));
+        }
+        let step_max = ctx.outside.limits().server.step_removals_max;
+        let is_new = if self.deferred_ack > 0 || self.state.ack_step_end(sequence, step_max) < sequence {
+            let before = self.deferred_ack;
+            self.deferred_ack = before.max(sequence);
+            sequence > before
+        } else {
+            self.finish_up_to(sequence)
+        };
+        if is_new {
+            self.report.acked_at = Some(now);
+            self.journal.record(Operation::AckedUpTo { sequence }, now);
+            self.is_ready = true;
+        }
+    }
+
+    /// Whether the working state lags behind an ack that is not applied yet.
+    pub(crate) fn has_deferred_ack(&self) -> bool {
+        self.deferred_ack > 0
+    }
+
+    /// Follows the committed state, which has finished the messages up to this one. `is_applied` is false while the
+    /// command has steps left.
+    pub(crate) fn follow_deferred_ack(&mut self, sequence: u64, is_applied: bool) {
+        if self.has_deferred_ack() {
+            self.finish_up_to(sequence);
+            if is_applied && sequence >= self.deferred_ack {
+                (self.deferred_ack, self.is_ready) = (0, true);
+            }
+        }
+    }
+
+    /// Removes the messages up to this one from the working state. Returns false if it had none and the ack floor
+    /// stays. Replicas learn of a floor that passes removed messages only from the logged ack.
+    fn finish_up_to(&mut self, sequence: u64) -> bool {
+        let mut changed = self.state.exhausted.extract_if(..=sequence, |_, _| true).count() > 0;
+        while let Some(first) = self.state.pending.keys().next().copied().filter(|first| *first <= sequence) {
+            changed = true;
+            self.keys.release(first);
+            self.state.finish(first);
+            self.queue.remove(first);
+        }
+        let before = self.report.floor.position().stream;
+        if changed || sequence > before {
+            self.report.floor.finished_up_to(&self.state, sequence);
+        }
+        changed || self.report.floor.position().stream > before
+    }
+}

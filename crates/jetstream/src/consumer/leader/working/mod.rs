@@ -1,0 +1,195 @@
+//! The leader's copy of the state, which runs ahead of the log.
+//!
+//! Only this module changes it. Each change is recorded in the journal, and keeps the deadlines, the redelivery queue
+//! and the key index in step.
+
+mod acks;
+mod redelivery;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use store::Timestamp;
+use store::stream::{Error, Message, StreamStore};
+
+use super::advisory::{self, Delivery};
+use super::deadlines::Deadlines;
+use super::journal::Journal;
+use super::key_index::Key;
+use super::keys::Keys;
+use super::redelivery_queue::RedeliveryQueue;
+use crate::ClusterVersion;
+use crate::consumer::context::{Budget, Context, RemoveReason};
+use crate::consumer::state::command::Operation;
+use crate::consumer::state::committed::Committed;
+use crate::consumer::state::definition::Definition;
+use crate::consumer::state::floor::AckFloor;
+use crate::consumer::state::progress::{Await, State};
+use crate::consumer::state::report::Report;
+use crate::consumer::state::update::Update;
+
+/// The pause before an unreadable message is read again.
+pub(super) const READ_AGAIN: Duration = Duration::from_secs(1);
+
+#[derive(Debug)]
+pub(super) struct WorkingCopy {
+    definition: Arc<Definition>,
+    state: State,
+    queue: RedeliveryQueue,
+    deadlines: Deadlines,
+    keys: Keys,
+    /// The messages up to this sequence are acknowledged, but still in the state. Zero if there are none.
+    deferred_ack: u64,
+    pub(super) report: Report,
+    pub(super) journal: Journal,
+    /// Deliveries may be possible.
+    pub(super) is_ready: bool,
+}
+
+/// The next message, with its delivery count.
+pub(super) struct Candidate {
+    pub(super) message: Message,
+    pub(super) delivery: u32,
+    /// The key of a new message, if the consumer indexes keys.
+    pub(super) key: Option<Key>,
+}
+
+impl WorkingCopy {
+    /// Copies the committed state, and proposes acks again that may have been lost.
+    pub(super) fn new(committed: &Committed, mut journal: Journal, now: Timestamp) -> Self {
+        let (definition, mut state) = (Arc::clone(committed.definition()), committed.state().clone());
+        for sequence in std::mem::take(&mut state.unapplied) {
+            journal.record(Operation::Acked { first: sequence, count: 1 }, now);
+        }
+        let mut deadlines = Deadlines::default();
+        deadlines.rebuild(&state, &definition.settings);
+        let (queue, keys) = Default::default();
+        Self {
+            definition,
+            state,
+            queue,
+            deadlines,
+            keys,
+            deferred_ack: 0,
+            report: *committed.report(),
+            journal,
+            is_ready: true,
+        }
+    }
+
+    pub(super) fn definition(&self) -> &Definition {
+        &self.definition
+    }
+
+    pub(super) fn state(&self) -> &State {
+        &self.state
+    }
+
+    pub(super) fn keys(&mut self) -> &mut Keys {
+        &mut self.keys
+    }
+
+    /// Drops stale deadlines, and builds the key index as far as the budget allows.
+    pub(super) fn prepare(&mut self, store: &dyn StreamStore, budget: &mut Budget) -> Result<(), Error> {
+        self.deadlines.trim(&self.state, &self.definition.settings);
+        self.keys.build(store, &self.definition.settings, &self.state, budget)
+    }
+
+    /// Records a delivery under the next consumer sequence.
+    pub(super) fn deliver(&mut self, candidate: &Candidate, now: Timestamp) {
+        let (tracked, sequence) = (!self.definition.is_unacknowledged(), candidate.message.sequence);
+        let (at, state) = (self.journal.time(now), &mut self.state);
+        let position = state.delivered.consumer + 1;
+        let operation = if candidate.delivery == 1 {
+            state.deliver(sequence, position, at, if tracked { Await::Ack } else { Await::Apply });
+            if !tracked {
+                self.report.floor = AckFloor::of(state);
+                state.apply_delivery(sequence);
+            }
+            if let (Some(index), Some(key)) = (self.keys.index(), candidate.key) {
+                index.deliver(sequence, key);
+            }
+            Operation::Delivered { first: sequence, count: 1, position }
+        } else {
+            self.queue.remove(sequence);
+            state.redeliver(sequence, position, at, candidate.delivery);
+            Operation::Redelivered { sequence, position, deliveries: candidate.delivery }
+        };
+        if let Some(wait) = self.definition.settings.wait(candidate.delivery)
+            && tracked
+        {
+            self.deadlines.push(Timestamp(at.0.saturating_add(wait)), sequence);
+        }
+        self.report.delivered_at = Some(now);
+        if self.journal.logs_deliveries {
+            self.journal.record(operation, now);
+        }
+    }
+
+    /// Holds a message back until its key is free.
+    pub(super) fn park(&mut self, sequence: u64, key: Key, now: Timestamp) {
+        self.state.park(sequence, true);
+        self.keys.index().into_iter().for_each(|index| index.park(sequence, key));
+        self.journal.record(Operation::Parked { sequence }, now);
+    }
+
+    /// Raises the reported positions. With `may_log`, followers learn of them.
+    pub(super) fn skip_to(&mut self, ctx: &Context<'_>, delivered: u64, ack_floor: u64, may_log: bool) {
+        if let Some(operation) = self.report.skip_to(&self.state, delivered, ack_floor)
+            && may_log
+            && self.journal.logs_deliveries
+            && ctx.facts.replicated
+            && ctx.outside.cluster_version() >= ClusterVersion::V3
+        {
+            self.journal.record(operation, ctx.now());
+        }
+    }
+
+    /// A message left the stream.
+    pub(super) fn remove(&mut self, ctx: &mut Context<'_>, sequence: u64, reason: RemoveReason) {
+        if !self.state.covers(sequence) {
+            return;
+        }
+        let parked = self.state.parked.contains(&sequence);
+        let exhausted = self.state.exhausted.contains_key(&sequence);
+        let pending = self.report.remove_from(&mut self.state, sequence, reason);
+        self.keys.release(sequence);
+        self.is_ready |= parked;
+        if exhausted && matches!(reason, RemoveReason::Deleted | RemoveReason::SubjectPurged) {
+            self.report.acked_at = Some(ctx.now());
+        }
+        let Some(pending) = pending else { return };
+        self.queue.remove(sequence);
+        self.is_ready = true;
+        if reason == RemoveReason::Acked || sequence <= self.deferred_ack {
+            return;
+        }
+        self.report.acked_at = Some(ctx.now());
+        if reason == RemoveReason::Purged {
+            return;
+        }
+        let delivery =
+            Delivery { stream: sequence, consumer: pending.position, count: u64::from(pending.count) };
+        advisory::terminated(ctx, &self.definition, delivery, "Unacknowledged message was deleted");
+    }
+
+    /// All messages up to this one left the stream.
+    pub(super) fn purge(&mut self, up_to: u64, now: Timestamp) {
+        if self.state.pending.first_key_value().is_some_and(|(first, _)| *first <= up_to) {
+            self.report.acked_at = Some(now);
+        }
+        self.state.purge(up_to);
+        self.report.floor.finished(&self.state, up_to);
+        self.queue.remove_up_to(up_to);
+        self.keys.index().into_iter().for_each(|index| index.remove_up_to(up_to));
+        self.is_ready = true;
+    }
+
+    /// Follows an applied update, and returns the previous definition.
+    pub(super) fn update(&mut self, definition: &Arc<Definition>, update: &Update) -> Arc<Definition> {
+        update.refilter(&mut self.state);
+        self.deadlines.rebuild(&self.state, &definition.settings);
+        (self.keys, self.is_ready) = (Keys::default(), true);
+        std::mem::replace(&mut self.definition, Arc::clone(definition))
+    }
+}

@@ -1,0 +1,168 @@
+//! Redelivers messages after their ack wait or a nak, and gives them up at `max_deliver`.
+//!
+//! The stream keeps a message that is given up. With a dead letter subject, it counts as acknowledged once
+//! its dead letter is stored.
+
+use store::Timestamp;
+
+use super::{Candidate, READ_AGAIN, WorkingCopy};
+use crate::consumer::context::Context;
+use crate::consumer::leader::advisory::{self, Delivery};
+use crate::consumer::leader::deadlines::Overdue;
+use crate::consumer::leader::redelivery_queue::RedeliveryQueue;
+use crate::consumer::state::command::Operation;
+use crate::consumer::state::progress::Cause;
+use crate::effect::Effect;
+
+/// Overdue messages that one call handles, which bounds its duration.
+const OVERDUE_PER_CALL: usize = 4_096;
+
+impl WorkingCopy {
+    pub(crate) fn redeliveries(&self) -> &RedeliveryQueue {
+        &self.queue
+    }
+
+    pub(crate) fn first_deadline(&self) -> Option<Timestamp> {
+        self.deadlines.first()
+    }
+
+    /// Queues the overdue messages. Those of one call are queued in stream order, whatever their deadlines
+    /// were.
+    pub(crate) fn check_overdue(&mut self, ctx: &mut Context<'_>, now: Timestamp) {
+        let mut overdue = Vec::new();
+        for _ in 0..OVERDUE_PER_CALL {
+            match self.deadlines.pop(now, &self.state, &self.definition.settings, &self.queue) {
+                Some(Overdue::Redeliver(sequence)) => overdue.push(sequence),
+                Some(Overdue::GiveUp(sequence)) => self.give_up(ctx, sequence),
+                None => break,
+            }
+        }
+        if !overdue.is_empty() {
+            overdue.sort_unstable();
+            overdue.into_iter().for_each(|sequence| self.queue.push(sequence));
+            self.is_ready = true;
+        }
+    }
+
+    /// Queues a message, unless it is finished or given up.
+    pub(crate) fn requeue(&mut self, sequence: u64) {
+        if self.state.pending.contains_key(&sequence) && !self.state.is_given_up(sequence) {
+            self.queue.push(sequence);
+            self.is_ready = true;
+        }
+    }
+
+    /// Queues all pending messages, because their receiver is gone. A last delivery keeps its ack wait.
+    pub(crate) fn requeue_pending(&mut self) {
+        for (sequence, pending) in &self.state.pending {
+            if pending.count < self.definition.settings.deliver_max && !self.state.is_given_up(*sequence) {
+                self.queue.push(*sequence);
+            }
+        }
+    }
+
+    /// Handles `-NAK`.
+    pub(crate) fn nak(
+        &mut self,
+        ctx: &mut Context<'_>,
+        delivery: Delivery,
+        delay: Option<i64>,
+        now: Timestamp,
+    ) {
+        let sequence = delivery.stream;
+        if self.state.is_given_up(sequence) {
+            return;
+        }
+        let Some(pending) = self.state.pending.get(&sequence) else { return };
+        let count = pending.count;
+        advisory::naked(ctx, &self.definition, delivery);
+        let Some(delay) = delay.filter(|delay| *delay > 0) else {
+            return if count < self.definition.settings.deliver_max {
+                self.requeue(sequence)
+            } else {
+                self.give_up(ctx, sequence)
+            };
+        };
+        // Backdate the ack wait, so that it ends after the delay.
+        let wait = self.definition.settings.wait(count).unwrap_or(0);
+        let at = Timestamp(now.0.saturating_add(delay).saturating_sub(wait));
+        self.postpone(sequence, at, now);
+        self.queue.remove(sequence);
+        self.deadlines.trim(&self.state, &self.definition.settings);
+        self.deadlines.push(Timestamp(now.0.saturating_add(delay)), sequence);
+        self.report.delivered_at = Some(now);
+    }
+
+    /// Restarts a message's ack wait at this time. A redelivery that is queued stays queued.
+    pub(crate) fn postpone(&mut self, sequence: u64, at: Timestamp, now: Timestamp) {
+        if self.state.is_given_up(sequence) {
+            return;
+        }
+        let Some(pending) = self.state.pending.get_mut(&sequence) else { return };
+        pending.at = at;
+        self.journal.record(Operation::Postponed { sequence, at }, now);
+    }
+
+    pub(crate) fn next_redelivery(&mut self, ctx: &mut Context<'_>) -> Option<Candidate> {
+        while let Some(sequence) = self.queue.first() {
+            let count = self.state.pending.get(&sequence).map(|pending| pending.count);
+            match (count, ctx.store.load(sequence)) {
+                (Some(count), _) if count >= self.definition.settings.deliver_max => {
+                    self.give_up(ctx, sequence)
+                }
+                (Some(count), Ok(Some(message))) => {
+                    return Some(Candidate { message, delivery: count + 1, key: None });
+                }
+                // The message was lost to damage.
+                (Some(_), Ok(None)) => self.exhaust(sequence, ctx.now()),
+                (_, Err(error)) => {
+                    ctx.effects.push(Effect::Damaged(error.damage()));
+                    self.deadlines.push(ctx.now().saturating_add(READ_AGAIN), sequence);
+                }
+                _ => {}
+            }
+            self.queue.remove(sequence);
+        }
+        None
+    }
+
+    /// Handles a message that has reached `max_deliver`.
+    fn give_up(&mut self, ctx: &mut Context<'_>, sequence: u64) {
+        let now = ctx.now();
+        let Some(pending) = self.state.pending.get(&sequence).copied() else { return };
+        if self.state.is_given_up(sequence) || sequence <= self.deferred_ack {
+            return;
+        }
+        advisory::max_deliveries(ctx, &self.definition, sequence, u64::from(pending.count));
+        if self.needs_dead_letter(ctx, sequence) {
+            self.begin_dead_letter(sequence, &Cause::MaxDeliver, now);
+        } else {
+            self.exhaust(sequence, now);
+        }
+    }
+
+    /// Stops delivering a message, which stays in the stream.
+    pub(crate) fn exhaust(&mut self, sequence: u64, now: Timestamp) {
+        self.keys.release(sequence);
+        self.state.exhaust(sequence);
+        self.queue.remove(sequence);
+        self.is_ready = true;
+        self.journal.record(Operation::Exhausted { sequence }, now);
+    }
+
+    /// Whether giving up this message produces a dead letter. One of the consumer's own dead letters does
+    /// not, or it would loop.
+    pub(crate) fn needs_dead_letter(&self, ctx: &Context<'_>, sequence: u64) -> bool {
+        let own = self.definition.config.dead_letter_subject.as_bytes();
+        self.definition.settings.dead_letters
+            && !matches!(ctx.store.subject_of(sequence), Ok(Some(subject)) if subject == own)
+    }
+
+    /// Gives up a pending message. Its dead letter is published after the commit.
+    pub(crate) fn begin_dead_letter(&mut self, sequence: u64, cause: &Cause, now: Timestamp) {
+        if self.state.give_up(sequence, cause.clone()) {
+            self.queue.remove(sequence);
+            self.journal.record_given_up(sequence, cause, now);
+        }
+    }
+}

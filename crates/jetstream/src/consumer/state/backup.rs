@@ -1,0 +1,266 @@
+//! A consumer in a stream backup, in the JSON format of nats-server.
+//!
+//! That format holds less than a checkpoint. Parked messages are written as pending but never delivered, so
+//! nats-server delivers them too. The initial values of a `last_per_subject` consumer can be millions, so a restore
+//! lists them again.
+
+use std::collections::BTreeMap;
+
+use api::jetstream::consumer::{AckPolicy, ConsumerConfig, DeliverPolicy};
+use api::jetstream::stream::SEQUENCE_MAX;
+use store::Timestamp;
+use store::stream::{Error as StoreError, StreamStore};
+
+use super::definition::Definition;
+use super::listing::Listing;
+use super::progress::{Cause, DeadLetterLog, InitialValues, Pending, Position, State, clean};
+use super::settings::Settings;
+use crate::snapshot::document::{
+    ConsumerDocument, ConsumerState, DeadLetters, Pair, PendingDeadLetter, PendingMessage,
+};
+
+/// The delivery time of a parked message in a backup.
+const NEVER_DELIVERED: Timestamp = Timestamp(0);
+
+/// A consumer's state in a backup is inconsistent.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum DocumentError {
+    /// The ack floor is above the last delivery.
+    #[error("bad ack floor for consumer")]
+    Floor,
+    /// A pending message lies behind the last delivery.
+    #[error("bad pending entry, sequence [{sequence}] out of range")]
+    Pending {
+        /// Its sequence.
+        sequence: u64,
+    },
+}
+
+/// The consumer as if the stream ended at `last`. `floor` is the reported ack floor, which can lag behind
+/// the state.
+pub(crate) fn document(
+    config: &ConsumerConfig,
+    state: &State,
+    floor: Position,
+    last: u64,
+) -> ConsumerDocument {
+    let pair =
+        |position: Position| Pair { consumer_seq: position.consumer, stream_seq: position.stream.min(last) };
+    let waiting = state.pending.range(..=last).map(|(sequence, pending)| {
+        (*sequence, PendingMessage { sequence: pending.position, timestamp: pending.at.0 })
+    });
+    let mut pending: BTreeMap<u64, PendingMessage> = waiting.collect();
+    for sequence in state.parked.range(..=last) {
+        let again = PendingMessage { sequence: state.delivered.consumer, timestamp: NEVER_DELIVERED.0 };
+        pending.entry(*sequence).or_insert(again);
+    }
+    let counts = state.pending.iter().map(|(sequence, pending)| (*sequence, pending.count));
+    let given_up = state.exhausted.iter().map(|(sequence, count)| (*sequence, *count));
+    let again = counts.chain(given_up).filter(|(sequence, count)| *sequence <= last && *count > 1);
+    let redelivered = again.map(|(sequence, count)| (sequence, u64::from(count) - 1)).collect();
+    let dead_letters = state.dead_letters.as_ref().map(|log| log.document(last));
+    let (delivered, ack_floor) = (pair(state.delivered), pair(floor));
+    let last_per_subject_up_to = state.initial.as_ref().map(|initial| initial.up_to.min(last));
+    let state =
+        ConsumerState { delivered, ack_floor, pending, redelivered, dead_letters, last_per_subject_up_to };
+    ConsumerDocument { config: Some(config.clone()), state: Some(state) }
+}
+
+/// Restores a consumer whose configuration has been validated, in a stream that holds `first` to `last`.
+pub(crate) fn read(
+    config: &ConsumerConfig,
+    document: &ConsumerState,
+    (first, last): (u64, u64),
+) -> Result<State, DocumentError> {
+    let ConsumerState { delivered, ack_floor, pending, redelivered, dead_letters, .. } = document;
+    if ack_floor.consumer_seq > delivered.consumer_seq || ack_floor.stream_seq > delivered.stream_seq {
+        return Err(DocumentError::Floor);
+    }
+    // A start beyond the end still waits for that sequence.
+    let before_start = config.opt_start_seq.saturating_sub(1);
+    let is_waiting = config.deliver_policy == DeliverPolicy::ByStartSequence && before_start > last;
+    let stream = if is_waiting { before_start } else { delivered.stream_seq.min(last) };
+    let position = Position { consumer: delivered.consumer_seq, stream };
+    let mut state = State { delivered: position, applied: position.stream, ..State::default() };
+    let deliveries = |sequence: &u64| {
+        redelivered
+            .get(sequence)
+            .map_or(1, |again| u32::try_from(*again).unwrap_or(u32::MAX).saturating_add(1))
+    };
+    if config.ack_policy != AckPolicy::None {
+        for (sequence, message) in pending.range(first..=last.max(first)) {
+            if *sequence > position.stream || message.sequence > position.consumer {
+                return Err(DocumentError::Pending { sequence: *sequence });
+            }
+            let (at, count) = (Timestamp(message.timestamp), deliveries(sequence));
+            state.redelivered += u64::from(count > 1);
+            state.pending.insert(*sequence, Pending { position: message.sequence, at, count });
+        }
+    }
+    let given_up = redelivered.keys().filter(|sequence| {
+        (first..=position.stream).contains(*sequence) && !state.pending.contains_key(*sequence)
+    });
+    state.exhausted = given_up.map(|sequence| (*sequence, deliveries(sequence))).collect();
+    if let Some(dead_letters) = dead_letters {
+        state.restore_dead_letters(dead_letters);
+    }
+    Ok(state)
+}
+
+/// Forgets the messages that the restore has left out, such as expired ones.
+pub(crate) fn forget_missing(state: &mut State, store: &dyn StreamStore) -> Result<(), StoreError> {
+    for sequence in Vec::from_iter(state.held(0..=u64::MAX)) {
+        if store.subject_of(sequence)?.is_none() {
+            state.remove(sequence);
+        }
+    }
+    Ok(())
+}
+
+/// Lists the initial values that are left, once the stream has its messages again.
+pub(crate) fn restore_initial_values(
+    definition: &Definition,
+    state: &mut State,
+    store: &dyn StreamStore,
+    up_to: u64,
+) -> Result<(), StoreError> {
+    let (next, up_to) = (state.delivered.stream.saturating_add(1), up_to.min(store.state().last_sequence));
+    if definition.config.deliver_policy != DeliverPolicy::LastPerSubject || next > up_to {
+        return Ok(());
+    }
+    let (mut listing, mut allowance) = (Listing::new(&definition.settings.filter, next..=up_to), u64::MAX);
+    listing.step(store, &mut allowance)?;
+    let (sequences, up_to) = listing.finish();
+    state.initial =
+        (!sequences.is_empty()).then(|| Box::new(InitialValues { sequences: sequences.into(), up_to }));
+    Ok(())
+}
+
+/// Parks the messages again that were parked at the time of the backup. As pending messages they would all be
+/// redelivered at once, whatever their keys.
+pub(crate) fn restore_parked(settings: &Settings, state: &mut State) {
+    let State { pending, parked, .. } = state;
+    let was_parked = |_: &u64, own: &mut Pending| own.at == NEVER_DELIVERED && own.count == 1;
+    if settings.pending_per_key_max != usize::MAX {
+        parked.extend(pending.extract_if(.., was_parked).map(|(sequence, _)| sequence));
+    }
+}
+
+impl DeadLetterLog {
+    fn document(&self, last: u64) -> DeadLetters {
+        let pending = self.open.range(..=last).map(|(sequence, cause)| {
+            let terminated = match cause {
+                Cause::MaxDeliver => None,
+                Cause::Terminated(reason) => Some(reason.to_string()),
+            };
+            (*sequence, PendingDeadLetter { terminated })
+        });
+        DeadLetters { stored: self.stored, pending: pending.collect() }
+    }
+}
+
+impl State {
+    /// Gives up the listed messages that are pending.
+    fn restore_dead_letters(&mut self, document: &DeadLetters) {
+        // The counter must have room to grow.
+        self.dead_letters.get_or_insert_default().stored = document.stored.min(SEQUENCE_MAX);
+        for (sequence, PendingDeadLetter { terminated }) in &document.pending {
+            let cause =
+                terminated.as_ref().map_or(Cause::MaxDeliver, |reason| Cause::Terminated(clean(reason)));
+            self.give_up(*sequence, cause);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn config() -> ConsumerConfig {
+        ConsumerConfig {
+            durable_name: "C".into(),
+            name: "C".into(),
+            ack_policy: AckPolicy::Explicit,
+            max_deliver: 3,
+            ..ConsumerConfig::default()
+        }
+    }
+
+    fn consumer() -> State {
+        let document = ConsumerState {
+            delivered: Pair { consumer_seq: 9, stream_seq: 20 },
+            ack_floor: Pair { consumer_seq: 2, stream_seq: 11 },
+            pending: [(12, 3, 100), (15, 5, 300)]
+                .map(|(sequence, number, timestamp)| {
+                    (sequence, PendingMessage { sequence: number, timestamp })
+                })
+                .into(),
+            redelivered: [(15, 1), (13, 2), (3, 7)].into(),
+            ..ConsumerState::default()
+        };
+        read(&config(), &document, (10, 30)).unwrap()
+    }
+
+    #[test]
+    fn a_backup_survives_a_round_trip() {
+        let consumer = consumer();
+        assert_eq!(consumer.floor(), Position { consumer: 2, stream: 11 });
+        assert_eq!((consumer.redelivered, consumer.exhausted.clone()), (1, [(13, 3)].into()));
+        let document = document(&config(), &consumer, consumer.floor(), 30);
+        let again = read(&config(), document.state.as_ref().unwrap(), (10, 30)).unwrap();
+        assert_eq!(again, consumer);
+        let json = serde_json::to_string(&document.state).unwrap();
+        assert_eq!(
+            json,
+            r#"{"delivered":{"consumer_seq":9,"stream_seq":20},"ack_floor":{"consumer_seq":2,"stream_seq":11},"pending":{"12":{"Sequence":3,"Timestamp":100},"15":{"Sequence":5,"Timestamp":300}},"redelivered":{"13":2,"15":1}}"#
+        );
+    }
+
+    #[test]
+    fn messages_after_the_end_of_the_backup_are_left_out() {
+        let state = document(&config(), &consumer(), Position { consumer: 2, stream: 11 }, 13).state.unwrap();
+        assert_eq!((state.delivered.stream_seq, state.pending.len()), (13, 1));
+        assert_eq!(state.redelivered, [(13, 2)].into());
+    }
+
+    #[test]
+    fn a_start_beyond_the_end_of_the_backup_is_kept() {
+        let config =
+            ConsumerConfig { deliver_policy: DeliverPolicy::ByStartSequence, opt_start_seq: 500, ..config() };
+        let end = Pair { consumer_seq: 0, stream_seq: 30 };
+        let document = ConsumerState { delivered: end, ack_floor: end, ..ConsumerState::default() };
+        let consumer = read(&config, &document, (10, 30)).unwrap();
+        assert_eq!(consumer, State::starting_at(500, None));
+    }
+
+    #[test]
+    fn parked_messages_are_backed_up_as_pending() {
+        let mut consumer = consumer();
+        consumer.park(21, true);
+        let state = document(&config(), &consumer, Position { consumer: 2, stream: 11 }, 30).state.unwrap();
+        assert_eq!(state.pending[&21], PendingMessage { sequence: 9, timestamp: 0 });
+    }
+
+    #[test]
+    fn contradictions_are_refused() {
+        let refused = |change: fn(&mut ConsumerState)| {
+            let mut document =
+                document(&config(), &consumer(), Position { consumer: 2, stream: 11 }, 30).state.unwrap();
+            change(&mut document);
+            read(&config(), &document, (10, 30)).unwrap_err()
+        };
+        assert_eq!(refused(|state| state.ack_floor.stream_seq = 21), DocumentError::Floor);
+        assert_eq!(refused(|state| state.ack_floor.consumer_seq = 10), DocumentError::Floor);
+        fn put(state: &mut ConsumerState, sequence: u64, message: PendingMessage) {
+            state.pending.insert(sequence, message);
+        }
+        assert_eq!(
+            refused(|state| put(state, 14, PendingMessage { sequence: 10, timestamp: 0 })),
+            DocumentError::Pending { sequence: 14 }
+        );
+        assert_eq!(
+            refused(|state| put(state, 21, PendingMessage { sequence: 9, timestamp: 0 })),
+            DocumentError::Pending { sequence: 21 }
+        );
+    }
+}

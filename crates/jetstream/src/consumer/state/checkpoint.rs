@@ -1,0 +1,187 @@
+//! The encoding of a consumer in checkpoints and Raft snapshots.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use api::jetstream::consumer::ConsumerConfig;
+use api::jetstream::decode::{DecodeError, Mode, decode};
+use codec::{Put, Reader};
+use store::Timestamp;
+
+use super::command::{put_cause, read_cause};
+use super::definition::Definition;
+use super::progress::{DeadLetterLog, InitialValues, Pending, Position, State};
+
+/// The version of a state without dead letters.
+const VERSION: u8 = 1;
+/// The version of a state with dead letters, which servers without that feature must refuse.
+const VERSION_DEAD_LETTERS: u8 = 2;
+
+/// An encoded consumer cannot be read.
+#[derive(Debug, thiserror::Error)]
+pub enum StateError {
+    /// It has an unknown version.
+    #[error("consumer state of version {found}, this server reads versions up to {VERSION_DEAD_LETTERS}")]
+    Version {
+        /// The version found.
+        found: u8,
+    },
+    /// It is truncated or malformed.
+    #[error("damaged consumer state of {size} bytes")]
+    Damaged {
+        /// Its length.
+        size: usize,
+    },
+    /// Its configuration cannot be parsed.
+    #[error("consumer state with a damaged configuration: {0}")]
+    Config(#[from] DecodeError),
+}
+
+/// Writes ascending numbers as differences.
+fn put_ascending(out: &mut Vec<u8>, count: usize, numbers: impl Iterator<Item = u64>) {
+    out.put_varint(count as u64);
+    let mut previous = 0;
+    for number in numbers {
+        out.put_varint(number - previous);
+        previous = number;
+    }
+}
+
+fn ascending(reader: &mut Reader<'_>) -> Option<Vec<u64>> {
+    let count = reader.count(1).ok()?;
+    let mut previous = 0u64;
+    let mut numbers = Vec::with_capacity(count);
+    for _ in 0..count {
+        previous = previous.checked_add(reader.varint().ok()?)?;
+        numbers.push(previous);
+    }
+    Some(numbers)
+}
+
+fn dead_letters(reader: &mut Reader<'_>) -> Option<DeadLetterLog> {
+    let stored = reader.varint().ok()?;
+    let mut open = BTreeMap::new();
+    for sequence in ascending(reader)? {
+        open.insert(sequence, read_cause(reader)?);
+    }
+    Some(DeadLetterLog { open, stored })
+}
+
+impl State {
+    fn encode(&self, out: &mut Vec<u8>) {
+        let Self {
+            delivered,
+            pending,
+            exhausted,
+            parked,
+            unapplied,
+            applied,
+            initial,
+            dead_letters,
+            generation,
+            redelivered: _,
+        } = self;
+        for number in [delivered.consumer, delivered.stream, *applied, *generation] {
+            out.put_varint(number);
+        }
+        put_ascending(out, pending.len(), pending.keys().copied());
+        let (mut last_position, mut last_at) = (0u64, 0i64);
+        for pending in pending.values() {
+            out.put_signed(pending.position.wrapping_sub(last_position) as i64);
+            out.put_signed(pending.at.0.wrapping_sub(last_at));
+            out.put_varint(u64::from(pending.count));
+            (last_position, last_at) = (pending.position, pending.at.0);
+        }
+        put_ascending(out, exhausted.len(), exhausted.keys().copied());
+        exhausted.values().for_each(|count| out.put_varint(u64::from(*count)));
+        put_ascending(out, parked.len(), parked.iter().copied());
+        put_ascending(out, unapplied.len(), unapplied.iter().copied());
+        match initial {
+            Some(initial) => {
+                out.put_varint(initial.up_to);
+                put_ascending(out, initial.sequences.len(), initial.sequences.after(0));
+            }
+            None => out.put_varint(0),
+        }
+        if let Some(dead_letters) = dead_letters
+            && self.version() == VERSION_DEAD_LETTERS
+        {
+            out.put_varint(dead_letters.stored);
+            put_ascending(out, dead_letters.open.len(), dead_letters.open.keys().copied());
+            dead_letters.open.values().for_each(|cause| put_cause(out, cause));
+        }
+    }
+
+    fn version(&self) -> u8 {
+        let used = |dead_letters: &DeadLetterLog| dead_letters.stored > 0 || !dead_letters.open.is_empty();
+        if self.dead_letters.as_deref().is_some_and(used) { VERSION_DEAD_LETTERS } else { VERSION }
+    }
+
+    fn decode(reader: &mut Reader<'_>, version: u8) -> Option<Self> {
+        let delivered = Position { consumer: reader.varint().ok()?, stream: reader.varint().ok()? };
+        let (applied, generation) = (reader.varint().ok()?, reader.varint().ok()?);
+        let mut pending = BTreeMap::new();
+        let (mut last_position, mut last_at) = (0u64, 0i64);
+        for sequence in ascending(reader)? {
+            last_position = last_position.wrapping_add(reader.signed().ok()? as u64);
+            last_at = last_at.wrapping_add(reader.signed().ok()?);
+            let count = reader.varint_u32().ok()?;
+            pending.insert(sequence, Pending { position: last_position, at: Timestamp(last_at), count });
+        }
+        let mut exhausted = BTreeMap::new();
+        for sequence in ascending(reader)? {
+            exhausted.insert(sequence, 0);
+        }
+        for count in exhausted.values_mut() {
+            *count = reader.varint_u32().ok()?;
+        }
+        let parked: BTreeSet<u64> = ascending(reader)?.into_iter().collect();
+        let unapplied: BTreeSet<u64> = ascending(reader)?.into_iter().collect();
+        let initial = match reader.varint().ok()? {
+            0 => None,
+            up_to => Some(Box::new(InitialValues { sequences: ascending(reader)?.into(), up_to })),
+        };
+        let dead_letters =
+            if version == VERSION_DEAD_LETTERS { Some(Box::new(dead_letters(reader)?)) } else { None };
+        let redelivered = pending.values().filter(|pending| pending.count > 1).count() as u64;
+        let state = Self {
+            delivered,
+            pending,
+            redelivered,
+            exhausted,
+            parked,
+            unapplied,
+            applied,
+            initial,
+            dead_letters,
+            generation,
+        };
+        reader.is_empty().then_some(state)
+    }
+}
+
+/// Reads what `write` wrote.
+pub(crate) fn read(bytes: &[u8]) -> Result<(Arc<Definition>, State), StateError> {
+    let damaged = || StateError::Damaged { size: bytes.len() };
+    let mut reader = Reader::new(bytes);
+    let version = match reader.u8().map_err(|_| damaged())? {
+        known @ (VERSION | VERSION_DEAD_LETTERS) => known,
+        found => return Err(StateError::Version { found }),
+    };
+    let name = reader.string().map_err(|_| damaged())?;
+    let name: Arc<str> = std::str::from_utf8(name).map_err(|_| damaged())?.into();
+    let created = Timestamp(reader.signed().map_err(|_| damaged())?);
+    let config = reader.string().map_err(|_| damaged())?;
+    let config: ConsumerConfig = decode(config, Mode::Lenient)?;
+    let state = State::decode(&mut reader, version).ok_or_else(damaged)?;
+    Ok((Definition::new(name, created, Arc::new(config)), state))
+}
+
+pub(crate) fn write(definition: &Definition, state: &State, out: &mut Vec<u8>) {
+    out.put_byte(state.version());
+    out.put_string(definition.name.as_bytes());
+    out.put_signed(definition.created.0);
+    // A configuration consists of texts and numbers, which always have a JSON form.
+    out.put_string(&api::json::to_vec(&*definition.config).unwrap_or_default());
+    state.encode(out);
+}

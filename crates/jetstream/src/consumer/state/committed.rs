@@ -1,0 +1,149 @@
+//! A consumer as the applied commands produce it.
+
+use std::sync::Arc;
+
+use api::jetstream::consumer::AckPolicy;
+use store::stream::StreamStore;
+
+use super::apply::{Applied, Transition};
+use super::backlog::Backlog;
+use super::command::{CommandError, Operation, Operations};
+use super::definition::Definition;
+use super::progress::State;
+use super::report::Report;
+use super::update::Update;
+use crate::consumer::context::{Context, RemoveReason};
+
+#[derive(Debug)]
+pub(crate) struct Committed {
+    definition: Arc<Definition>,
+    state: State,
+    /// It is not maintained while this replica leads.
+    report: Report,
+    /// The state changed since the last checkpoint.
+    dirty: bool,
+    /// Its creation has not been announced, so its first leader reports whether it starts paused.
+    fresh: bool,
+}
+
+impl Committed {
+    /// `is_new` is false for a consumer from a checkpoint.
+    pub(crate) fn new(definition: Arc<Definition>, state: State, is_new: bool) -> Self {
+        Self { definition, report: Report::of(&state), state, dirty: is_new, fresh: is_new }
+    }
+
+    pub(crate) fn definition(&self) -> &Arc<Definition> {
+        &self.definition
+    }
+
+    pub(crate) fn state(&self) -> &State {
+        &self.state
+    }
+
+    pub(crate) fn report(&self) -> &Report {
+        &self.report
+    }
+
+    /// Whether the state changed since the last call.
+    pub(crate) fn take_dirty(&mut self) -> bool {
+        std::mem::take(&mut self.dirty)
+    }
+
+    /// Whether the creation had yet to be announced.
+    pub(crate) fn take_fresh(&mut self) -> bool {
+        std::mem::take(&mut self.fresh)
+    }
+
+    /// Whether a new leader removes the consumer instead of continuing it.
+    ///
+    /// A mirror or source detects loss by delivery numbers, which an unlogged consumer would reuse.
+    pub(crate) fn ends_with_leader(&self, ctx: &Context<'_>) -> bool {
+        let (config, is_logged) = (&self.definition.config, self.definition.is_logged(ctx));
+        // A stream with several replicas is down to one while it replaces the others.
+        let is_kept = ctx.facts.replicated
+            || ctx.facts.inherits_consumers
+            || is_logged && ctx.facts.config.num_replicas > 1;
+        // A fresh consumer comes from a backup, not from before a restart.
+        config.direct && !is_logged || config.mem_storage && !is_kept && !self.fresh
+    }
+
+    /// The backlog, counted without the leader's cache.
+    pub(crate) fn num_pending(&self, ctx: &mut Context<'_>) -> u64 {
+        let mut backlog = Backlog::new(self.state.delivered.stream.saturating_add(1), &self.state);
+        backlog.num_pending(ctx, &self.definition.settings.filter, &self.state)
+    }
+
+    pub(crate) fn apply(
+        &mut self,
+        store: &dyn StreamStore,
+        command: &[u8],
+        is_follower: bool,
+    ) -> Result<Applied, CommandError> {
+        self.dirty = true;
+        let transition = Transition::new(&mut self.state, store, self.definition.is_unacknowledged());
+        transition.run(command, is_follower.then_some(&mut self.report))
+    }
+
+    /// The sequence up to which a valid command acknowledges all messages, if they are more than `count`.
+    #[inline]
+    pub(crate) fn large_ack(&self, command: &[u8], count: u64) -> Option<u64> {
+        let state = &self.state;
+        let acks_all = matches!(self.definition.settings.ack, AckPolicy::All | AckPolicy::FlowControl);
+        if !acks_all || state.pending.len().max(state.exhausted.len()) as u64 <= count {
+            return None;
+        }
+        let mut last = 0;
+        for operation in Operations::read(command).ok().filter(|read| read.generation == state.generation)? {
+            if let Operation::AckedUpTo { sequence } = operation.ok()? {
+                last = last.max(sequence);
+            }
+        }
+        (state.ack_step_end(last, count) < last).then_some(last)
+    }
+
+    /// Acknowledges the messages up to this one.
+    pub(crate) fn apply_acks(&mut self, store: &dyn StreamStore, last: u64) -> Applied {
+        self.dirty = true;
+        Transition::new(&mut self.state, store, false).run_acks(last)
+    }
+
+    pub(crate) fn remove(&mut self, sequence: u64, reason: RemoveReason) {
+        if self.state.covers(sequence) && self.state.is_holding() {
+            self.dirty = true;
+            self.report.remove_from(&mut self.state, sequence, reason);
+        }
+    }
+
+    pub(crate) fn purge(&mut self, up_to: u64) {
+        self.dirty = true;
+        self.state.purge(up_to);
+        self.report.floor.finished(&self.state, up_to);
+    }
+
+    pub(crate) fn update(&mut self, update: &Update) {
+        let Definition { name, created, config, .. } = &*self.definition;
+        if config.filters() != update.config().filters() {
+            self.report.forget_skipped();
+        }
+        self.definition = Definition::new(Arc::clone(name), *created, Arc::clone(update.config()));
+        update.refilter(&mut self.state);
+        self.dirty = true;
+    }
+
+    /// Changes the state outside of commands, as a reset or a restore does. The report starts again.
+    pub(crate) fn rewrite<R>(&mut self, change: impl FnOnce(&Definition, &mut State) -> R) -> R {
+        let result = change(&self.definition, &mut self.state);
+        (self.report, self.dirty) = (Report::of(&self.state), true);
+        result
+    }
+
+    /// Takes over the report of a leader that steps down, without its uncommitted changes.
+    pub(crate) fn resume_report(&mut self, report: &Report, working: &State) {
+        self.report = *report;
+        if working.delivered != self.state.delivered {
+            // These positions lie beyond deliveries that are now undone. The log restores them if those commit.
+            self.report.forget_skipped();
+        }
+        self.report.floor.limit_to(&self.state);
+    }
+}

@@ -1,0 +1,53 @@
+//! The part of consumer info that every replica knows.
+
+use api::duration::Nanos;
+use api::jetstream::consumer::{
+    ConsumerInfo, DeadLetterState, PriorityGroupState, PriorityPolicy, SubjectsAckPending,
+};
+
+use super::definition::Definition;
+use super::progress::{PARKED_MAX, State};
+use super::report::Report;
+use crate::clock::api_time;
+use crate::consumer::context::Context;
+
+/// Leaves out `num_pending`, the stored dead letters and the clients.
+pub(crate) fn describe(
+    ctx: &Context<'_>,
+    definition: &Definition,
+    state: &State,
+    report: &Report,
+) -> ConsumerInfo {
+    let Definition { name, created, config, settings } = definition;
+    let now = ctx.now();
+    let paused = definition.pause_remaining(now);
+    let [delivered, ack_floor] = report.describe(state);
+    // Of several groups only the first one is ever used.
+    let group = config.priority_groups.first().filter(|_| settings.priority != PriorityPolicy::None);
+    let group =
+        group.map(|group| PriorityGroupState { group: group.clone(), ..PriorityGroupState::default() });
+    ConsumerInfo {
+        stream_name: ctx.facts.name().to_owned(),
+        name: name.to_string(),
+        created: api_time(*created),
+        config: Some((**config).clone()),
+        delivered,
+        ack_floor,
+        num_ack_pending: state.pending.len() as i64,
+        num_redelivered: state.num_redelivered(settings.deliver_max) as i64,
+        paused: paused.is_some(),
+        pause_remaining: paused.map_or(Nanos::ZERO, Nanos::from),
+        ts: api_time(now),
+        priority_groups: Vec::from_iter(group),
+        dead_letters: settings.dead_letters.then(|| DeadLetterState {
+            pending: state.dead_letters.as_ref().map_or(0, |log| log.open.len() as u64),
+            ..DeadLetterState::default()
+        }),
+        subjects_ack_pending: (settings.pending_per_key_max != usize::MAX).then(|| SubjectsAckPending {
+            held_back: state.parked.len() as u64,
+            is_blocked: state.parked.len() >= PARKED_MAX,
+            ..SubjectsAckPending::default()
+        }),
+        ..ConsumerInfo::default()
+    }
+}

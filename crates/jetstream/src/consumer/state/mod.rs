@@ -1,0 +1,18 @@
+//! What every replica holds of a consumer. Nothing here knows the leader.
+
+pub(super) mod apply;
+pub(super) mod backlog;
+pub(super) mod backup;
+pub(super) mod checkpoint;
+pub(super) mod command;
+pub(super) mod committed;
+pub(super) mod definition;
+pub(super) mod floor;
+pub(super) mod info;
+mod listing;
+pub(super) mod progress;
+pub(super) mod report;
+mod sequence_list;
+pub(super) mod settings;
+pub(super) mod start;
+pub(super) mod update;

@@ -1,0 +1,412 @@
+//! The replicated state of a consumer: its position, and the messages that are pending, parked or given up.
+//!
+//! Checkpoints of the first release hold the leader's working copy, so replay may repeat changes that they
+//! already contain. Every change is therefore idempotent.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::RangeInclusive;
+
+use store::Timestamp;
+
+use super::sequence_list::SequenceList;
+
+/// The delivery count of an exhausted message that is in fact acknowledged. Before cluster version 4, that is the only
+/// way to log an ack which leaves the message in a work queue.
+pub(crate) const ACKED_AND_KEPT: u32 = u32::MAX;
+
+/// Deliveries stop while this many messages are parked.
+pub(crate) const PARKED_MAX: usize = 65_536;
+/// A client's reason for a termination is truncated to this length.
+const REASON_BYTES_MAX: usize = 256;
+
+/// A position as a consumer sequence and a stream sequence.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct Position {
+    /// The consumer sequence, which counts deliveries from 1.
+    pub consumer: u64,
+    /// The stream sequence.
+    pub stream: u64,
+}
+
+/// A delivered message that is not acknowledged.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct Pending {
+    /// The consumer sequence of its first delivery.
+    pub(crate) position: u64,
+    /// When its ack wait began.
+    pub(crate) at: Timestamp,
+    /// How often it was delivered.
+    pub(crate) count: u32,
+}
+
+/// The last message of each subject when a `last_per_subject` consumer was created. Later messages follow in
+/// order.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub(crate) struct InitialValues {
+    /// Those that are not delivered yet. With ack policy `none`, those whose delivery is not applied yet.
+    pub(crate) sequences: SequenceList,
+    /// Last sequence of the stream at that time.
+    pub(crate) up_to: u64,
+}
+
+/// What a delivered message waits for before the stream may remove it.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Await {
+    Ack,
+    /// The message has been removed already.
+    Nothing,
+    /// The commit of its delivery, with ack policy `none`.
+    Apply,
+}
+
+/// Why a message was given up.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) enum Cause {
+    MaxDeliver,
+    /// A client terminated it, with this reason.
+    Terminated(Box<str>),
+}
+
+/// Makes a client's reason fit for a header value.
+pub(crate) fn clean(reason: &str) -> Box<str> {
+    let mut end = reason.len().min(REASON_BYTES_MAX);
+    while !reason.is_char_boundary(end) {
+        end -= 1;
+    }
+    let printable = |letter: char| if letter.is_control() { ' ' } else { letter };
+    reason[..end].chars().map(printable).collect::<String>().trim().into()
+}
+
+/// The replicated state of a consumer's dead letters.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub(crate) struct DeadLetterLog {
+    /// Pending messages that are given up, and whose dead letter is not confirmed.
+    pub(crate) open: BTreeMap<u64, Cause>,
+    /// Dead letters that were stored since the consumer was created or reset.
+    pub(crate) stored: u64,
+}
+
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub(crate) struct State {
+    /// The last delivery.
+    pub(crate) delivered: Position,
+    pub(crate) pending: BTreeMap<u64, Pending>,
+    /// The number of pending messages that were delivered more than once.
+    pub(crate) redelivered: u64,
+    /// Messages that have reached `max_deliver`, with their delivery count. The stream keeps them until they
+    /// are acknowledged or removed.
+    pub(crate) exhausted: BTreeMap<u64, u32>,
+    /// Messages that are held back by `max_ack_pending_per_subject`.
+    pub(crate) parked: BTreeSet<u64>,
+    /// Acknowledged before the command was applied. Only checkpoints of the first release fill this set.
+    pub(crate) unapplied: BTreeSet<u64>,
+    /// With ack policy `none`, the stream sequence of the last applied delivery.
+    pub(crate) applied: u64,
+    pub(crate) initial: Option<Box<InitialValues>>,
+    /// `None` until the first dead letter.
+    pub(crate) dead_letters: Option<Box<DeadLetterLog>>,
+    /// Counts resets. Commands of an earlier generation are ignored.
+    pub(crate) generation: u64,
+}
+
+impl State {
+    /// A consumer that will deliver messages from `start` on.
+    pub(crate) fn starting_at(start: u64, initial: Option<InitialValues>) -> Self {
+        let position = Position { consumer: 0, stream: start.saturating_sub(1) };
+        Self {
+            delivered: position,
+            applied: position.stream,
+            initial: initial.map(Box::new),
+            ..Self::default()
+        }
+    }
+
+    /// A message was delivered for the first time.
+    pub(crate) fn deliver(&mut self, sequence: u64, position: u64, at: Timestamp, awaits: Await) {
+        self.delivered.consumer = self.delivered.consumer.max(position);
+        if sequence <= self.delivered.stream && !self.parked.remove(&sequence) {
+            return;
+        }
+        if awaits == Await::Apply {
+            self.delivered.stream = self.delivered.stream.max(sequence);
+            return;
+        }
+        self.pass(sequence);
+        if awaits == Await::Ack {
+            self.pending.insert(sequence, Pending { position, at, count: 1 });
+        }
+    }
+
+    /// With ack policy `none`, records that the deliveries up to this message are applied.
+    pub(crate) fn apply_delivery(&mut self, sequence: u64) {
+        self.applied = self.applied.max(sequence);
+        self.skip_initial(sequence);
+    }
+
+    /// A message was delivered again.
+    pub(crate) fn redeliver(&mut self, sequence: u64, position: u64, at: Timestamp, count: u32) {
+        self.delivered.consumer = self.delivered.consumer.max(position);
+        let Some(pending) = self.pending.get_mut(&sequence) else { return };
+        pending.at = at;
+        if count > pending.count {
+            self.redelivered += u64::from(pending.count == 1);
+            pending.count = count;
+        }
+    }
+
+    /// Holds a message back. `is_stored` is false if it has been removed since.
+    pub(crate) fn park(&mut self, sequence: u64, is_stored: bool) {
+        if sequence > self.delivered.stream {
+            self.pass(sequence);
+            if is_stored {
+                self.parked.insert(sequence);
+            }
+        }
+    }
+
+    /// New messages begin after this one.
+    fn pass(&mut self, sequence: u64) {
+        self.delivered.stream = self.delivered.stream.max(sequence);
+        self.skip_initial(sequence);
+    }
+
+    /// Drops the initial values up to this sequence.
+    fn skip_initial(&mut self, sequence: u64) {
+        let Some(initial) = &mut self.initial else { return };
+        initial.sequences.remove_up_to(sequence);
+        if sequence >= initial.up_to {
+            self.initial = None;
+        }
+    }
+
+    /// Removes a message from the pending ones, and returns its entry.
+    pub(crate) fn finish(&mut self, sequence: u64) -> Option<Pending> {
+        let pending = self.pending.remove(&sequence)?;
+        if let Some(dead_letters) = &mut self.dead_letters {
+            dead_letters.open.remove(&sequence);
+        }
+        self.redelivered -= u64::from(pending.count > 1);
+        Some(pending)
+    }
+
+    /// The highest sequence up to `last` that an ack-all reaches with `count` pending and `count` exhausted messages.
+    pub(crate) fn ack_step_end(&self, last: u64, count: u64) -> u64 {
+        let count = usize::try_from(count).unwrap_or(usize::MAX);
+        if self.pending.len().max(self.exhausted.len()) <= count {
+            return last;
+        }
+        let pending = self.pending.range(..=last).nth(count).map(|(sequence, _)| sequence);
+        let exhausted = self.exhausted.range(..=last).nth(count).map(|(sequence, _)| sequence);
+        pending.into_iter().chain(exhausted).min().map_or(last, |beyond| beyond.saturating_sub(1))
+    }
+
+    /// Moves a pending message to the exhausted ones.
+    pub(crate) fn exhaust(&mut self, sequence: u64) -> Option<Pending> {
+        let pending = self.finish(sequence)?;
+        self.exhausted.insert(sequence, pending.count);
+        Some(pending)
+    }
+
+    /// Marks a pending message as waiting for its dead letter. Returns false if nothing changed.
+    pub(crate) fn give_up(&mut self, sequence: u64, cause: Cause) -> bool {
+        if !self.pending.contains_key(&sequence) || self.is_given_up(sequence) {
+            return false;
+        }
+        self.dead_letters.get_or_insert_default().open.insert(sequence, cause);
+        true
+    }
+
+    /// Why a message waits for its dead letter, if it does.
+    pub(crate) fn given_up(&self, sequence: u64) -> Option<&Cause> {
+        self.dead_letters.as_ref()?.open.get(&sequence)
+    }
+
+    pub(crate) fn is_given_up(&self, sequence: u64) -> bool {
+        self.given_up(sequence).is_some()
+    }
+
+    /// Whether any dead letter is unconfirmed.
+    pub(crate) fn has_dead_letters(&self) -> bool {
+        self.dead_letters.as_ref().is_some_and(|dead_letters| !dead_letters.open.is_empty())
+    }
+
+    /// Counts a stored dead letter, even if its message has been removed since.
+    pub(crate) fn count_dead_letter(&mut self) {
+        self.dead_letters.get_or_insert_default().stored += 1;
+    }
+
+    /// The reported number of redelivered messages. As on nats-server it includes exhausted ones, unless
+    /// `max_deliver` is one.
+    pub(crate) fn num_redelivered(&self, deliver_max: u32) -> u64 {
+        let exhausted = self.exhausted.values().filter(|count| deliver_max != 1 || **count > 1);
+        self.redelivered + exhausted.filter(|count| **count != ACKED_AND_KEPT).count() as u64
+    }
+
+    /// The ack floor. It follows from the unfinished messages, so it does not depend on the order of the
+    /// acks.
+    pub(crate) fn floor(&self) -> Position {
+        let mut floor = match self.pending.first_key_value() {
+            Some((sequence, pending)) => {
+                Position { consumer: pending.position.saturating_sub(1), stream: sequence - 1 }
+            }
+            None => self.delivered,
+        };
+        if let Some(first) = self.parked.first() {
+            floor.stream = floor.stream.min(first - 1);
+        }
+        floor
+    }
+
+    /// Whether the stream must keep a matching message. `is_unacknowledged` stands for ack policy `none`.
+    pub(crate) fn needs(&self, sequence: u64, is_unacknowledged: bool) -> bool {
+        if sequence > if is_unacknowledged { self.applied } else { self.delivered.stream } {
+            let initial = self.initial.as_ref().filter(|initial| sequence <= initial.up_to);
+            return initial.is_none_or(|initial| initial.sequences.contains(sequence));
+        }
+        !is_unacknowledged
+            && (self.pending.contains_key(&sequence)
+                || self.exhausted.get(&sequence).is_some_and(|count| *count != ACKED_AND_KEPT)
+                || self.parked.contains(&sequence)
+                || self.unapplied.contains(&sequence))
+    }
+
+    /// Whether the state refers to any message.
+    pub(crate) fn is_holding(&self) -> bool {
+        let Self { pending, exhausted, parked, unapplied, initial, .. } = self;
+        let open = [pending.is_empty(), exhausted.is_empty(), parked.is_empty(), unapplied.is_empty()];
+        open.contains(&false) || initial.is_some()
+    }
+
+    /// The messages in a range that the state refers to, in no order.
+    pub(crate) fn held(&self, range: RangeInclusive<u64>) -> impl Iterator<Item = u64> {
+        let Self { pending, exhausted, parked, unapplied, initial, .. } = self;
+        let (first, last) = range.into_inner();
+        let pending = pending.range(first..=last).map(|(sequence, _)| sequence);
+        let exhausted = exhausted.range(first..=last).map(|(sequence, _)| sequence);
+        let others = parked.range(first..=last).chain(unapplied.range(first..=last));
+        let initial =
+            initial.iter().flat_map(move |initial| initial.sequences.between(first.saturating_sub(1), last));
+        pending.chain(exhausted).chain(others).copied().chain(initial)
+    }
+
+    /// Whether a message is among those from which the initial values were chosen.
+    pub(crate) fn is_initial(&self, sequence: u64) -> bool {
+        self.initial.as_ref().is_some_and(|initial| sequence <= initial.up_to)
+    }
+
+    /// Whether the state may refer to this message.
+    pub(crate) fn covers(&self, sequence: u64) -> bool {
+        sequence <= self.delivered.stream || self.is_initial(sequence)
+    }
+
+    /// The message left the stream.
+    pub(crate) fn remove(&mut self, sequence: u64) -> Option<Pending> {
+        self.unapplied.remove(&sequence);
+        self.exhausted.remove(&sequence);
+        self.parked.remove(&sequence);
+        if let Some(initial) = &mut self.initial {
+            initial.sequences.remove(sequence);
+        }
+        self.finish(sequence)
+    }
+
+    /// All messages up to this one left the stream. The cost does not depend on the later ones.
+    pub(crate) fn purge(&mut self, up_to: u64) {
+        let Self { pending, exhausted, parked, unapplied, dead_letters, .. } = self;
+        let purged = pending.extract_if(..=up_to, |_, _| true);
+        self.redelivered -= purged.filter(|(_, pending)| pending.count > 1).count() as u64;
+        exhausted.extract_if(..=up_to, |_, _| true).for_each(drop);
+        parked.extract_if(..=up_to, |_| true).for_each(drop);
+        unapplied.extract_if(..=up_to, |_| true).for_each(drop);
+        if let Some(dead_letters) = dead_letters {
+            dead_letters.open.extract_if(..=up_to, |_, _| true).for_each(drop);
+        }
+        self.applied = self.applied.max(up_to);
+        self.pass(up_to);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const AT: Timestamp = Timestamp(5);
+
+    fn delivered(sequences: &[u64]) -> State {
+        let mut state = State::starting_at(1, None);
+        for (index, sequence) in sequences.iter().enumerate() {
+            state.deliver(*sequence, index as u64 + 1, AT, Await::Ack);
+        }
+        state
+    }
+
+    #[test]
+    fn reasons_fit_into_a_header() {
+        assert_eq!(&*clean(" a\r\nb: c\u{0} "), "a  b: c");
+        assert_eq!(clean(&"ä".repeat(200)).len(), REASON_BYTES_MAX);
+        assert_eq!(clean(&format!("a{}", "ä".repeat(200))).len(), REASON_BYTES_MAX - 1);
+    }
+
+    #[test]
+    fn floor_stops_below_the_first_pending_message() {
+        let mut state = delivered(&[2, 5, 9]);
+        state.finish(5);
+        assert_eq!(state.floor(), Position { consumer: 0, stream: 1 });
+        state.finish(2);
+        assert_eq!(state.floor(), Position { consumer: 2, stream: 8 });
+        state.finish(9);
+        assert_eq!(state.floor(), Position { consumer: 3, stream: 9 });
+    }
+
+    #[test]
+    fn a_repeated_delivery_command_changes_nothing() {
+        let mut state = delivered(&[1, 2]);
+        state.finish(1);
+        let before = state.clone();
+        state.deliver(1, 1, AT, Await::Ack);
+        state.deliver(2, 2, AT, Await::Ack);
+        assert_eq!(state, before);
+    }
+
+    #[test]
+    fn parked_message_holds_the_floor_and_is_delivered_later() {
+        let mut state = delivered(&[1]);
+        state.park(2, true);
+        state.deliver(3, 2, AT, Await::Ack);
+        state.finish(1);
+        state.finish(3);
+        assert_eq!(state.floor().stream, 1);
+        state.deliver(2, 3, AT, Await::Ack);
+        assert!(state.pending.contains_key(&2) && state.parked.is_empty());
+        assert_eq!(state.delivered, Position { consumer: 3, stream: 3 });
+    }
+
+    #[test]
+    fn given_up_messages_stay_pending_until_their_letter_is_stored_once() {
+        let mut state = delivered(&[1, 2, 3]);
+        assert!(state.give_up(2, Cause::MaxDeliver) && !state.give_up(2, Cause::Terminated("x".into())));
+        assert!(!state.give_up(4, Cause::MaxDeliver));
+        assert!(state.give_up(3, Cause::MaxDeliver));
+        assert_eq!((state.given_up(2), state.pending.len()), (Some(&Cause::MaxDeliver), 3));
+        state.finish(2);
+        state.count_dead_letter();
+        state.finish(3);
+        let stored = |state: &State| state.dead_letters.as_ref().map(|dead_letters| dead_letters.stored);
+        assert_eq!((stored(&state), state.has_dead_letters(), state.floor().stream), (Some(1), false, 0));
+        let mut state = delivered(&[1]);
+        state.give_up(1, Cause::MaxDeliver);
+        state.purge(1);
+        assert!(!state.has_dead_letters());
+    }
+
+    #[test]
+    fn exhausted_messages_are_remembered_until_they_are_removed() {
+        let mut state = delivered(&[1, 2]);
+        state.redeliver(1, 3, AT, 2);
+        assert_eq!(state.num_redelivered(2), 1);
+        assert!(state.exhaust(1).is_some());
+        assert_eq!((state.redelivered, state.num_redelivered(1), state.floor().stream), (0, 1, 1));
+        state.remove(1);
+        assert_eq!(state.num_redelivered(2), 0);
+    }
+}

@@ -1,0 +1,100 @@
+//! Values that only consumer info uses: the ack floor, the `last_active` times, and positions beyond the last delivery.
+//!
+//! The leader records them as they happen, and followers derive them from the commands that they apply. Checkpoints and
+//! digests leave them out.
+
+use api::jetstream::consumer::SequenceInfo;
+use store::Timestamp;
+
+use super::command::Operation;
+use super::floor::AckFloor;
+use super::progress::{Cause, Pending, Position, State};
+use crate::clock::api_time;
+use crate::consumer::context::RemoveReason;
+
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Report {
+    pub(crate) floor: AckFloor,
+    pub(crate) delivered_at: Option<Timestamp>,
+    pub(crate) acked_at: Option<Timestamp>,
+    /// Consumer info reports at least this as delivered, because a waiting client's search or a purge has passed it.
+    skipped: u64,
+    /// Consumer info reports an ack floor of at least this, because a purge has removed the messages before.
+    purged_floor: u64,
+}
+
+impl Report {
+    pub(crate) fn of(state: &State) -> Self {
+        Self { floor: AckFloor::of(state), delivered_at: None, acked_at: None, skipped: 0, purged_floor: 0 }
+    }
+
+    /// Records a committed operation. `has_acks` is false for ack policy `none`, which logs its position like an ack.
+    pub(crate) fn observe(
+        &mut self,
+        operation: Operation,
+        cause: Option<&Cause>,
+        at: Timestamp,
+        has_acks: bool,
+    ) {
+        let time = match (operation, cause) {
+            (
+                Operation::Delivered { .. } | Operation::Redelivered { .. } | Operation::Postponed { .. },
+                _,
+            ) => &mut self.delivered_at,
+            (Operation::Acked { .. } | Operation::AckedUpTo { .. }, _) if has_acks => &mut self.acked_at,
+            (Operation::GivenUp { .. }, Some(Cause::Terminated(_))) => &mut self.acked_at,
+            (Operation::Skipped { delivered, ack_floor }, _) => {
+                (self.skipped, self.purged_floor) = (delivered, ack_floor);
+                return;
+            }
+            _ => return,
+        };
+        *time = Some(at);
+    }
+
+    pub(crate) fn skipped(&self) -> u64 {
+        self.skipped
+    }
+
+    /// Raises the reported positions. Returns the operation without which followers would report lower ones.
+    pub(crate) fn skip_to(&mut self, state: &State, delivered: u64, ack_floor: u64) -> Option<Operation> {
+        let is_news = delivered > self.skipped.max(state.delivered.stream) || ack_floor > self.purged_floor;
+        let (delivered, ack_floor) = (delivered.max(self.skipped), ack_floor.max(self.purged_floor));
+        (self.skipped, self.purged_floor) = (delivered, ack_floor);
+        is_news.then_some(Operation::Skipped { delivered, ack_floor })
+    }
+
+    pub(crate) fn forget_skipped(&mut self) {
+        (self.skipped, self.purged_floor) = (0, 0);
+    }
+
+    /// Takes a removed message out of the state, lets the floor follow, and returns its entry if it was pending.
+    pub(crate) fn remove_from(
+        &mut self,
+        state: &mut State,
+        sequence: u64,
+        reason: RemoveReason,
+    ) -> Option<Pending> {
+        // An exhausted message has held the floor back, too.
+        let is_purged = matches!(reason, RemoveReason::Purged | RemoveReason::SubjectPurged);
+        let frees_floor = is_purged && state.exhausted.contains_key(&sequence);
+        let pending = state.remove(sequence);
+        if frees_floor || pending.is_some() {
+            self.floor.finished(state, sequence);
+        }
+        pending
+    }
+
+    /// `delivered` and `ack_floor` of consumer info.
+    pub(crate) fn describe(&self, state: &State) -> [SequenceInfo; 2] {
+        let describe = |position: Position, stream_min: u64, at: Option<Timestamp>| SequenceInfo {
+            consumer_seq: position.consumer,
+            stream_seq: position.stream.max(stream_min),
+            last_active: at.map(api_time),
+        };
+        [
+            describe(state.delivered, self.skipped, self.delivered_at),
+            describe(self.floor.position(), self.purged_floor, self.acked_at),
+        ]
+    }
+}

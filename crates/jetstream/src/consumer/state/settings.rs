@@ -1,0 +1,131 @@
+//! A consumer's configuration in the form that the state machine uses.
+
+use std::time::Duration;
+
+use api::jetstream::consumer::{AckPolicy, ConsumerConfig, OrderingKey, PriorityPolicy, ReplayPolicy};
+use api::jetstream::stream::Retention;
+use store::Timestamp;
+use store::stream::Filter;
+
+use crate::consumer::context::Context;
+
+/// The percentage at which every acknowledgement is sampled.
+pub(crate) const SAMPLE_ALL: u8 = 100;
+
+/// Derived from the configuration, so neither stored nor replicated.
+#[derive(Debug, Clone)]
+pub(crate) struct Settings {
+    pub(crate) filter: Filter,
+    pub(crate) ack: AckPolicy,
+    /// In nanoseconds; zero for no redelivery.
+    pub(crate) ack_wait: i64,
+    /// The ack wait of each delivery, if configured.
+    pub(crate) backoff: Box<[i64]>,
+    /// `max_deliver`.
+    pub(crate) deliver_max: u32,
+    /// `max_ack_pending`.
+    pub(crate) pending_max: usize,
+    /// `max_ack_pending_per_subject`.
+    pub(crate) pending_per_key_max: usize,
+    ordering: Option<Box<OrderingKey>>,
+    /// A message that is given up becomes a dead letter.
+    pub(crate) dead_letters: bool,
+    /// The percentage of acknowledgements that are sampled.
+    pub(crate) sample: u8,
+    pub(crate) priority: PriorityPolicy,
+    pub(crate) replay_original: bool,
+    pub(crate) headers_only: bool,
+    /// Bytes per second; zero for no limit.
+    pub(crate) rate: u64,
+}
+
+impl Settings {
+    pub(crate) fn new(config: &ConsumerConfig) -> Self {
+        let unlimited = |value: i64| match usize::try_from(value) {
+            Ok(0) | Err(_) => usize::MAX,
+            Ok(limit) => limit,
+        };
+        let explicit = config.ack_policy == AckPolicy::Explicit;
+        Self {
+            filter: filter_of(config),
+            ack: config.ack_policy,
+            ack_wait: if config.ack_policy == AckPolicy::None { 0 } else { config.ack_wait.0.max(0) },
+            backoff: config.backoff.iter().map(|wait| wait.0.max(0)).collect(),
+            deliver_max: u32::try_from(config.max_deliver).ok().filter(|max| *max > 0).unwrap_or(u32::MAX),
+            pending_max: unlimited(config.max_ack_pending),
+            pending_per_key_max: if explicit {
+                unlimited(config.max_ack_pending_per_subject)
+            } else {
+                usize::MAX
+            },
+            ordering: config.ordering_key.parse().ok().map(Box::new),
+            dead_letters: explicit && !config.dead_letter_subject.is_empty(),
+            sample: sample(&config.sample_freq),
+            priority: config.priority_policy,
+            replay_original: config.replay_policy == ReplayPolicy::Original,
+            headers_only: config.headers_only,
+            rate: config.rate_limit_bps / 8,
+        }
+    }
+
+    pub(crate) fn ordering(&self) -> &OrderingKey {
+        self.ordering.as_deref().unwrap_or(&OrderingKey::Subject)
+    }
+
+    /// The ack wait in nanoseconds after the delivery with this count; `None` for no redelivery.
+    pub(crate) fn wait(&self, delivery: u32) -> Option<i64> {
+        let index = (delivery.max(1) as usize - 1).min(self.backoff.len().saturating_sub(1));
+        let wait = self.backoff.get(index).copied().unwrap_or(self.ack_wait);
+        (wait > 0).then_some(wait)
+    }
+}
+
+pub(crate) fn filter_of(config: &ConsumerConfig) -> Filter {
+    let filters = config.filters();
+    let is_all = filters.is_empty() || filters.iter().any(|filter| filter == ">");
+    if is_all { Filter::All } else { Filter::Any(filters.iter().collect()) }
+}
+
+/// A nanosecond count as a duration, zero for a negative one.
+pub(crate) fn nanos(count: i64) -> Duration {
+    Duration::from_nanos(count.max(0) as u64)
+}
+
+/// A configured time, clamped to the range of timestamps. The epoch if it is absent.
+pub(crate) fn timestamp_of(time: Option<api::Time>) -> Timestamp {
+    let nanos = time.map_or(0, api::Time::unix_nanos);
+    Timestamp(i64::try_from(nanos).unwrap_or(if nanos < 0 { i64::MIN } else { i64::MAX }))
+}
+
+/// Whether acknowledgements decide what the stream keeps.
+pub(crate) fn keeps_messages(ctx: &Context<'_>) -> bool {
+    ctx.facts.config.retention != Retention::Limits
+}
+
+/// The percentage in `30` or `30%`. Validation has refused everything else.
+fn sample(text: &str) -> u8 {
+    text.trim_end_matches('%').trim().parse().map_or(0, |percent: u64| percent.min(100) as u8)
+}
+
+#[cfg(test)]
+mod tests {
+    use api::duration::Nanos;
+
+    use super::*;
+
+    #[test]
+    fn backoff_stays_at_its_last_step() {
+        let config = ConsumerConfig {
+            ack_policy: AckPolicy::Explicit,
+            ack_wait: Nanos(7),
+            backoff: vec![Nanos(1), Nanos(5)],
+            sample_freq: "30%".into(),
+            ..ConsumerConfig::default()
+        };
+        let settings = Settings::new(&config);
+        assert_eq!([1, 2, 3].map(|delivery| settings.wait(delivery)), [Some(1), Some(5), Some(5)]);
+        assert_eq!(settings.sample, 30);
+        let settings = Settings::new(&ConsumerConfig { backoff: Vec::new(), ..config });
+        assert_eq!(settings.wait(9), Some(7));
+    }
+}

@@ -1,0 +1,74 @@
+//! Where a new or reset consumer starts. That depends only on the store, so it is the same on every replica.
+
+use api::jetstream::consumer::{ConsumerConfig, DeliverPolicy};
+use store::Timestamp;
+use store::stream::{Error, Filter, StreamStore};
+
+use super::listing::Listing;
+use super::progress::{InitialValues, State};
+use super::settings::{filter_of, timestamp_of};
+
+/// The search for a consumer's start. The store must not change until [`Start::step`] has returned true.
+#[derive(Debug)]
+pub struct Start {
+    /// The first sequence to deliver. `None` for the first one of the listing.
+    sequence: Option<u64>,
+    listing: Option<Listing>,
+}
+
+impl Start {
+    /// Begins the search for a new consumer.
+    pub fn new(store: &dyn StreamStore, config: &ConsumerConfig) -> Result<Self, Error> {
+        let stored = store.state();
+        let end = stored.last_sequence.saturating_add(1);
+        let begin = stored.first_sequence.min(end);
+        let sequence = match config.deliver_policy {
+            DeliverPolicy::All => begin,
+            DeliverPolicy::New => end,
+            DeliverPolicy::Last => store.last(&filter_of(config), stored.last_sequence)?.unwrap_or(begin),
+            // A start beyond the end waits for that sequence.
+            DeliverPolicy::ByStartSequence => config.opt_start_seq.max(begin),
+            DeliverPolicy::ByStartTime => {
+                store.sequence_at(timestamp_of(config.opt_start_time))?.clamp(begin, end)
+            }
+            DeliverPolicy::LastPerSubject => {
+                let listing = Listing::new(&filter_of(config), begin..=stored.last_sequence);
+                return Ok(Self { sequence: None, listing: Some(listing) });
+            }
+        };
+        Ok(Self { sequence: Some(sequence), listing: None })
+    }
+
+    /// Begins the search for a reset to `sequence`. `last_per_subject` applies to the messages from before `created`.
+    pub(crate) fn reset(
+        store: &dyn StreamStore,
+        policy: DeliverPolicy,
+        filter: &Filter,
+        created: Timestamp,
+        sequence: u64,
+    ) -> Result<Self, Error> {
+        let listing = match policy {
+            DeliverPolicy::LastPerSubject => {
+                Some(Listing::new(filter, sequence..=store.sequence_at(created)?.saturating_sub(1)))
+            }
+            _ => None,
+        };
+        Ok(Self { sequence: Some(sequence), listing })
+    }
+
+    /// Searches as far as `allowance` reaches, and reduces it by the work done. Returns true when the start is found.
+    pub fn step(&mut self, store: &dyn StreamStore, allowance: &mut u64) -> Result<bool, Error> {
+        self.listing.as_mut().map_or(Ok(true), |listing| listing.step(store, allowance))
+    }
+
+    /// The state of a consumer that has delivered nothing.
+    pub(crate) fn into_state(self) -> State {
+        let (sequences, up_to) = self.listing.map(Listing::finish).unwrap_or_default();
+        let listed = sequences.first().copied().unwrap_or_else(|| up_to.saturating_add(1));
+        let sequence = self.sequence.unwrap_or(listed);
+        State::starting_at(
+            sequence,
+            (!sequences.is_empty()).then(|| InitialValues { sequences: sequences.into(), up_to }),
+        )
+    }
+}

@@ -1,0 +1,77 @@
+//! A consumer in checkpoints and backups. One that is read from them does not lead.
+
+use std::sync::Arc;
+
+use api::jetstream::consumer::ConsumerConfig;
+use store::Timestamp;
+use store::stream::{Error as StoreError, StreamStore};
+
+use super::Consumer;
+use super::state::backup::{self, DocumentError};
+use super::state::checkpoint::{self, StateError};
+use super::state::committed::Committed;
+use super::state::definition::Definition;
+use super::state::progress::Position;
+use crate::snapshot::document::{ConsumerDocument, ConsumerState};
+
+impl Consumer {
+    /// Whether the committed state changed since the last call, so that a checkpoint must write it.
+    pub fn take_dirty(&mut self) -> bool {
+        self.committed.take_dirty()
+    }
+
+    /// Writes the configuration and the committed state.
+    pub fn encode_state(&self, out: &mut Vec<u8>) {
+        checkpoint::write(self.committed.definition(), self.committed.state(), out);
+    }
+
+    /// Like `encode_state`, but includes the leader's uncommitted changes, as consumer info does. For backups.
+    pub fn encode_working_state(&self, out: &mut Vec<u8>) {
+        checkpoint::write(self.committed.definition(), self.view().0, out);
+    }
+
+    /// Reads what `encode_state` wrote.
+    pub fn restore(bytes: &[u8]) -> Result<Self, StateError> {
+        let (definition, state) = checkpoint::read(bytes)?;
+        Ok(Self { committed: Committed::new(definition, state, false), leader: None })
+    }
+
+    /// The messages whose dead letter is not confirmed, according to the committed state.
+    pub(crate) fn open_letters(&self) -> impl Iterator<Item = u64> {
+        self.committed.state().dead_letters.iter().flat_map(|dead_letters| dead_letters.open.keys().copied())
+    }
+
+    /// The consumer in a backup of the stream up to `last`. `floor` is the reported ack floor.
+    pub fn document(&self, floor: Position, last: u64) -> ConsumerDocument {
+        backup::document(self.config(), self.view().0, floor, last)
+    }
+
+    /// Restores a consumer whose configuration has been validated, in a stream with this first and last sequence.
+    pub fn from_document(
+        config: ConsumerConfig,
+        document: &ConsumerState,
+        range: (u64, u64),
+        created: Timestamp,
+    ) -> Result<Self, DocumentError> {
+        let state = backup::read(&config, document, range)?;
+        let definition = Definition::new(config.effective_name().into(), created, Arc::new(config));
+        Ok(Self { committed: Committed::new(definition, state, true), leader: None })
+    }
+
+    pub(crate) fn restore_parked(&mut self) {
+        self.committed.rewrite(|definition, state| backup::restore_parked(&definition.settings, state));
+    }
+
+    pub(crate) fn forget_missing(&mut self, store: &dyn StreamStore) -> Result<(), StoreError> {
+        self.committed.rewrite(|_, state| backup::forget_missing(state, store))
+    }
+
+    pub(crate) fn restore_initial_values(
+        &mut self,
+        store: &dyn StreamStore,
+        up_to: u64,
+    ) -> Result<(), StoreError> {
+        self.committed
+            .rewrite(|definition, state| backup::restore_initial_values(definition, state, store, up_to))
+    }
+}
