@@ -87,8 +87,12 @@ async fn header_keys_survive_a_restart_a_deletion_and_a_purge() {
     let expected = json!({"subjects": 1, "held_back": 598, "parallelism": 1, "busiest": busiest});
     assert_eq!(keys(&mut js).await, expected);
     js.ok("STREAM.MSG.DELETE.S", json!({"seq": 1})).await;
-    assert_eq!(payloads(&js.fetch("S", "c", 10).await), ["2"]);
+    js.ack(&first[0]).await;
+    let second = js.fetch("S", "c", 10).await;
+    assert_eq!(payloads(&second), ["2"]);
     js.ok("STREAM.PURGE.S", json!({"seq": 500})).await;
+    assert!(js.fetch("S", "c", 10).await.is_empty());
+    js.ack(&second[0]).await;
     assert_eq!(payloads(&js.fetch("S", "c", 10).await), ["500"]);
 }
 

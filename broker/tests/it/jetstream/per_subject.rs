@@ -66,10 +66,13 @@ async fn a_busy_subject_does_not_hold_up_others() {
     let again = js.fetch("S", "c", 10).await;
     assert_eq!(payloads(&again), ["a2"]);
     js.request(ack_subject(&again[0]), "", "+TERM").await;
-    assert_eq!(payloads(&js.fetch("S", "c", 10).await), ["a3"]);
-    // A message that goes makes room too.
+    let third = js.fetch("S", "c", 10).await;
+    assert_eq!(payloads(&third), ["a3"]);
+    // A deleted message makes room once its worker is done.
     js.publish("s.a", "a4").await;
     js.ok("STREAM.MSG.DELETE.S", json!({"seq": 4})).await;
+    assert!(js.fetch("S", "c", 10).await.is_empty());
+    js.ack(&third[0]).await;
     assert_eq!(payloads(&js.fetch_wait("S", "c", 1).await), ["a4"]);
 }
 

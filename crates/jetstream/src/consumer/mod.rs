@@ -271,7 +271,7 @@ impl Consumer {
     /// Handles the removal of all messages up to this one.
     pub fn handle_purged(&mut self, ctx: &mut Context<'_>, up_to: u64) {
         self.committed.purge(up_to);
-        self.on_leader(|leader| leader.handle_purged(up_to, ctx.now()));
+        self.on_leader(|leader| leader.handle_purged(ctx, up_to));
     }
 
     /// Handles a change of the stream's retention policy.

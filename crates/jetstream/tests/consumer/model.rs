@@ -28,6 +28,8 @@ struct Model {
     removed: BTreeSet<u64>,
     /// The ack subject of the last delivery of each pending message.
     open: BTreeMap<u64, Bytes>,
+    /// The same for messages that were removed while pending.
+    displaced: Vec<Bytes>,
 }
 
 struct Run {
@@ -129,7 +131,7 @@ impl Run {
         let sequence = 1 + self.below(last);
         self.harness.log.push(Entry::Remove { sequence, reason: RemoveReason::Deleted });
         self.model.removed.insert(sequence);
-        self.model.open.remove(&sequence);
+        self.model.displaced.extend(self.model.open.remove(&sequence));
     }
 
     fn take_deliveries(&mut self) {
@@ -207,6 +209,7 @@ impl Run {
 
     /// Clients that keep pulling and acknowledging finish all messages.
     fn finish(&mut self) {
+        self.model.displaced.iter().for_each(|subject| self.harness.ack(subject, b"", None));
         for _ in 0..1_000 {
             self.harness.pull("in.1", "100");
             self.harness.settle();

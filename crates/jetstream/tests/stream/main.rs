@@ -6,6 +6,7 @@
 mod bounds;
 mod changes;
 mod consumers;
+mod displaced;
 mod harness;
 mod import;
 mod inactivity;

@@ -3,7 +3,6 @@
 use std::sync::Arc;
 
 use api::jetstream::consumer::{ConsumerConfig, DeliverPolicy};
-use store::Timestamp;
 use store::stream::Removed;
 
 use super::cursor::Cursor;
@@ -63,8 +62,8 @@ impl Leader {
         self.cursor.recount(self.working.state());
     }
 
-    pub(in crate::consumer) fn handle_purged(&mut self, up_to: u64, now: Timestamp) {
-        self.working.purge(up_to, now);
+    pub(in crate::consumer) fn handle_purged(&mut self, ctx: &Context<'_>, up_to: u64) {
+        self.working.purge(ctx, up_to);
         self.cursor.pass(up_to);
         self.recount();
     }

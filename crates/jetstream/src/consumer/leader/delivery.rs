@@ -154,6 +154,9 @@ impl Round<'_> {
         if self.is_refiltering {
             return Err(Idle::Later);
         }
+        if self.working.keys().index().is_some_and(|index| index.has_unknown_keys()) {
+            return Err(Idle::NoReceiver);
+        }
         let message = self.next_new(ctx, &settings.filter)?;
         let index = self.working.keys().index();
         let key = index.map(|_| key_of(settings.ordering(), &message.subject, &message.headers));

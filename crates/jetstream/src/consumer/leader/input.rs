@@ -38,6 +38,9 @@ impl Leader {
         let (now, working, delivery) =
             (ctx.now(), &mut self.working, Delivery { stream: sequence, consumer, count });
         self.receivers.touch(&working.definition().config, now);
+        if matches!(verb, Verb::Ack | Verb::Next(_) | Verb::Nak(_) | Verb::Terminate(_)) {
+            working.release_displaced(sequence, now);
+        }
         match *verb {
             Verb::Ack | Verb::Next(_) => acknowledge(working, ctx, delivery, now),
             Verb::Nak(delay) => working.nak(ctx, delivery, delay, now),

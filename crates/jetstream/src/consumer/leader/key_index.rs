@@ -18,6 +18,8 @@ pub(super) struct Key(pub(super) u64);
 #[derive(Debug, Default)]
 struct Queue {
     pending: usize,
+    /// Those of the pending messages that have left the stream.
+    displaced: usize,
     parked: BTreeSet<u64>,
 }
 
@@ -31,6 +33,10 @@ pub(super) struct KeyIndex {
     queues: HashMap<Key, Queue>,
     /// Parked messages whose key is below the limit again.
     freed: BTreeSet<u64>,
+    /// Displaced messages that were removed before their key was read.
+    unknown: BTreeSet<u64>,
+    /// The other displaced messages.
+    displaced: BTreeSet<u64>,
     /// While the index is being built, the sequence from which messages are still missing.
     unread: Option<u64>,
 }
@@ -38,7 +44,15 @@ pub(super) struct KeyIndex {
 impl KeyIndex {
     /// An index that has yet to be built.
     pub(super) fn new(limit: usize) -> Self {
-        Self { limit, keys: BTreeMap::new(), queues: HashMap::new(), freed: BTreeSet::new(), unread: Some(0) }
+        Self {
+            limit,
+            keys: BTreeMap::new(),
+            queues: HashMap::new(),
+            freed: BTreeSet::new(),
+            unknown: BTreeSet::new(),
+            displaced: BTreeSet::new(),
+            unread: Some(0),
+        }
     }
 
     pub(super) fn unread(&self) -> Option<u64> {
@@ -87,11 +101,13 @@ impl KeyIndex {
 
     /// A message is neither pending nor parked any more.
     pub(super) fn remove(&mut self, sequence: u64) {
+        self.unknown.remove(&sequence);
         let Some(key) = self.keys.remove(&sequence) else { return };
         let Some(queue) = self.queues.get_mut(&key) else { return };
         self.freed.remove(&sequence);
         if !queue.parked.remove(&sequence) {
             queue.pending -= 1;
+            queue.displaced -= usize::from(self.displaced.remove(&sequence));
         }
         self.freed.extend(queue.deliverable(self.limit));
         if queue.pending == 0 && queue.parked.is_empty() {
@@ -99,10 +115,16 @@ impl KeyIndex {
         }
     }
 
-    pub(super) fn remove_up_to(&mut self, last: u64) {
-        while let Some(first) = self.keys.keys().next().copied().filter(|first| *first <= last) {
-            self.remove(first);
+    /// Notes a displaced message. If its key is unknown, any new message could overtake it.
+    pub(super) fn add_displaced(&mut self, sequence: u64) {
+        match self.keys.get(&sequence).and_then(|key| self.queues.get_mut(key)) {
+            Some(queue) => queue.displaced += usize::from(self.displaced.insert(sequence)),
+            None => _ = self.unknown.insert(sequence),
         }
+    }
+
+    pub(super) fn has_unknown_keys(&self) -> bool {
+        !self.unknown.is_empty()
     }
 
     pub(super) fn len(&self) -> usize {
@@ -113,9 +135,9 @@ impl KeyIndex {
         self.len() * MESSAGE_BYTES
     }
 
-    /// The number of keys with pending messages.
+    /// The number of keys with pending messages in the stream.
     pub(super) fn keys_pending(&self) -> usize {
-        self.queues.values().filter(|queue| queue.pending > 0).count()
+        self.queues.values().filter(|queue| queue.pending > queue.displaced).count()
     }
 
     /// How many of its messages could be pending at once.

@@ -8,6 +8,7 @@ use store::stream::{Error, Message, StreamStore};
 
 use super::key_index::{Key, KeyIndex};
 use crate::consumer::context::Budget;
+use crate::consumer::state::displaced::Displaced;
 use crate::consumer::state::progress::State;
 use crate::consumer::state::settings::Settings;
 
@@ -26,14 +27,19 @@ impl Keys {
         store: &dyn StreamStore,
         settings: &Settings,
         state: &State,
+        displaced: &Displaced,
         budget: &mut Budget,
     ) -> Result<(), Error> {
         // Messages that were parked under an earlier limit still have to be delivered.
-        if settings.pending_per_key_max == usize::MAX && state.parked.is_empty() {
+        if !settings.limits_keys() && state.parked.is_empty() {
             self.0 = None;
             return Ok(());
         }
-        let index = self.0.get_or_insert_with(|| Box::new(KeyIndex::new(settings.pending_per_key_max)));
+        let index = self.0.get_or_insert_with(|| {
+            let mut index = Box::new(KeyIndex::new(settings.pending_per_key_max));
+            displaced.sequences().for_each(|sequence| index.add_displaced(sequence));
+            index
+        });
         while let Some(from) = index.unread().filter(|_| !budget.is_spent()) {
             let parked = state.parked.range(from..).next();
             let Some(sequence) = state.pending.range(from..).map(|(own, _)| own).take(1).chain(parked).min()

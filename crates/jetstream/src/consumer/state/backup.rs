@@ -141,7 +141,7 @@ pub(crate) fn restore_initial_values(
 pub(crate) fn restore_parked(settings: &Settings, state: &mut State) {
     let State { pending, parked, .. } = state;
     let was_parked = |_: &u64, own: &mut Pending| own.at == NEVER_DELIVERED && own.count == 1;
-    if settings.pending_per_key_max != usize::MAX {
+    if settings.limits_keys() {
         parked.extend(pending.extract_if(.., was_parked).map(|(sequence, _)| sequence));
     }
 }

@@ -9,6 +9,7 @@ use super::apply::{Applied, Transition};
 use super::backlog::Backlog;
 use super::command::{CommandError, Operation, Operations};
 use super::definition::Definition;
+use super::displaced::Displaced;
 use super::progress::State;
 use super::report::Report;
 use super::update::Update;
@@ -20,6 +21,7 @@ pub(crate) struct Committed {
     state: State,
     /// It is not maintained while this replica leads.
     report: Report,
+    displaced: Displaced,
     /// The state changed since the last checkpoint.
     dirty: bool,
     /// Its creation has not been announced, so its first leader reports whether it starts paused.
@@ -29,7 +31,14 @@ pub(crate) struct Committed {
 impl Committed {
     /// `is_new` is false for a consumer from a checkpoint.
     pub(crate) fn new(definition: Arc<Definition>, state: State, is_new: bool) -> Self {
-        Self { definition, report: Report::of(&state), state, dirty: is_new, fresh: is_new }
+        Self {
+            definition,
+            report: Report::of(&state),
+            state,
+            displaced: Displaced::default(),
+            dirty: is_new,
+            fresh: is_new,
+        }
     }
 
     pub(crate) fn definition(&self) -> &Arc<Definition> {
@@ -42,6 +51,10 @@ impl Committed {
 
     pub(crate) fn report(&self) -> &Report {
         &self.report
+    }
+
+    pub(crate) fn displaced(&self) -> &Displaced {
+        &self.displaced
     }
 
     /// Whether the state changed since the last call.
@@ -81,7 +94,14 @@ impl Committed {
     ) -> Result<Applied, CommandError> {
         self.dirty = true;
         let transition = Transition::new(&mut self.state, store, self.definition.is_unacknowledged());
-        transition.run(command, is_follower.then_some(&mut self.report))
+        let applied = transition.run(command, is_follower.then_some(&mut self.report))?;
+        if self.definition.settings.limits_keys() {
+            let operations = Operations::read(command)?;
+            if operations.generation == self.state.generation {
+                self.displaced.observe(&self.definition.settings, &self.state, operations);
+            }
+        }
+        Ok(applied)
     }
 
     /// The sequence up to which a valid command acknowledges all messages, if they are more than `count`.
@@ -110,12 +130,17 @@ impl Committed {
     pub(crate) fn remove(&mut self, sequence: u64, reason: RemoveReason) {
         if self.state.covers(sequence) && self.state.is_holding() {
             self.dirty = true;
-            self.report.remove_from(&mut self.state, sequence, reason);
+            if let Some(pending) = self.report.remove_from(&mut self.state, sequence, reason) {
+                self.displaced.insert(&self.definition.settings, sequence, pending);
+            }
         }
     }
 
     pub(crate) fn purge(&mut self, up_to: u64) {
         self.dirty = true;
+        for (sequence, pending) in self.state.pending.range(..=up_to) {
+            self.displaced.insert(&self.definition.settings, *sequence, *pending);
+        }
         self.state.purge(up_to);
         self.report.floor.finished(&self.state, up_to);
     }
@@ -134,6 +159,7 @@ impl Committed {
     pub(crate) fn rewrite<R>(&mut self, change: impl FnOnce(&Definition, &mut State) -> R) -> R {
         let result = change(&self.definition, &mut self.state);
         (self.report, self.dirty) = (Report::of(&self.state), true);
+        self.displaced = Displaced::default();
         result
     }
 

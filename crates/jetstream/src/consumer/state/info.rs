@@ -43,7 +43,7 @@ pub(crate) fn describe(
             pending: state.dead_letters.as_ref().map_or(0, |log| log.open.len() as u64),
             ..DeadLetterState::default()
         }),
-        subjects_ack_pending: (settings.pending_per_key_max != usize::MAX).then(|| SubjectsAckPending {
+        subjects_ack_pending: settings.limits_keys().then(|| SubjectsAckPending {
             held_back: state.parked.len() as u64,
             is_blocked: state.parked.len() >= PARKED_MAX,
             ..SubjectsAckPending::default()

@@ -7,6 +7,7 @@ pub(super) mod checkpoint;
 pub(super) mod command;
 pub(super) mod committed;
 pub(super) mod definition;
+pub(super) mod displaced;
 pub(super) mod floor;
 pub(super) mod info;
 mod listing;

@@ -68,6 +68,10 @@ impl Settings {
         }
     }
 
+    pub(crate) fn limits_keys(&self) -> bool {
+        self.pending_per_key_max != usize::MAX
+    }
+
     pub(crate) fn ordering(&self) -> &OrderingKey {
         self.ordering.as_deref().unwrap_or(&OrderingKey::Subject)
     }

@@ -23,6 +23,7 @@ use crate::consumer::context::{Budget, Context, RemoveReason};
 use crate::consumer::state::command::Operation;
 use crate::consumer::state::committed::Committed;
 use crate::consumer::state::definition::Definition;
+use crate::consumer::state::displaced::Displaced;
 use crate::consumer::state::floor::AckFloor;
 use crate::consumer::state::progress::{Await, State};
 use crate::consumer::state::report::Report;
@@ -38,6 +39,7 @@ pub(super) struct WorkingCopy {
     queue: RedeliveryQueue,
     deadlines: Deadlines,
     keys: Keys,
+    displaced: Displaced,
     /// The messages up to this sequence are acknowledged, but still in the state. Zero if there are none.
     deferred_ack: u64,
     pub(super) report: Report,
@@ -70,6 +72,7 @@ impl WorkingCopy {
             queue,
             deadlines,
             keys,
+            displaced: committed.displaced().clone(),
             deferred_ack: 0,
             report: *committed.report(),
             journal,
@@ -92,7 +95,7 @@ impl WorkingCopy {
     /// Drops stale deadlines, and builds the key index as far as the budget allows.
     pub(super) fn prepare(&mut self, store: &dyn StreamStore, budget: &mut Budget) -> Result<(), Error> {
         self.deadlines.trim(&self.state, &self.definition.settings);
-        self.keys.build(store, &self.definition.settings, &self.state, budget)
+        self.keys.build(store, &self.definition.settings, &self.state, &self.displaced, budget)
     }
 
     /// Records a delivery under the next consumer sequence.
@@ -150,10 +153,10 @@ impl WorkingCopy {
         if !self.state.covers(sequence) {
             return;
         }
+        self.displace(ctx, sequence);
         let parked = self.state.parked.contains(&sequence);
         let exhausted = self.state.exhausted.contains_key(&sequence);
         let pending = self.report.remove_from(&mut self.state, sequence, reason);
-        self.keys.release(sequence);
         self.is_ready |= parked;
         if exhausted && matches!(reason, RemoveReason::Deleted | RemoveReason::SubjectPurged) {
             self.report.acked_at = Some(ctx.now());
@@ -174,22 +177,52 @@ impl WorkingCopy {
     }
 
     /// All messages up to this one left the stream.
-    pub(super) fn purge(&mut self, up_to: u64, now: Timestamp) {
+    pub(super) fn purge(&mut self, ctx: &Context<'_>, up_to: u64) {
         if self.state.pending.first_key_value().is_some_and(|(first, _)| *first <= up_to) {
-            self.report.acked_at = Some(now);
+            self.report.acked_at = Some(ctx.now());
+        }
+        if self.definition.settings.limits_keys() || self.keys.index().is_some() {
+            let pending = self.state.pending.range(..=up_to).map(|(sequence, _)| sequence);
+            for sequence in Vec::from_iter(self.state.parked.range(..=up_to).chain(pending).copied()) {
+                self.displace(ctx, sequence);
+            }
         }
         self.state.purge(up_to);
         self.report.floor.finished(&self.state, up_to);
         self.queue.remove_up_to(up_to);
-        self.keys.index().into_iter().for_each(|index| index.remove_up_to(up_to));
         self.is_ready = true;
+    }
+
+    /// Frees the key of a message that leaves the stream, unless a worker still has the message.
+    fn displace(&mut self, ctx: &Context<'_>, sequence: u64) {
+        let settings = &self.definition.settings;
+        let pending = if settings.limits_keys() { self.state.pending.get(&sequence) } else { None };
+        if !pending.is_some_and(|pending| self.displaced.insert(settings, sequence, *pending)) {
+            self.keys.release(sequence);
+        } else if self.queue.contains(sequence) || self.state.is_given_up(sequence) {
+            self.release_displaced(sequence, ctx.now());
+        } else if let Some(index) = self.keys.index() {
+            index.add_displaced(sequence);
+        }
+    }
+
+    /// Frees the key of a message if it is displaced. The logged ack only informs the followers.
+    pub(super) fn release_displaced(&mut self, sequence: u64, now: Timestamp) {
+        if self.displaced.remove(sequence).is_some() {
+            self.keys.release(sequence);
+            self.journal.record(Operation::Acked { first: sequence, count: 1 }, now);
+            self.is_ready = true;
+        }
     }
 
     /// Follows an applied update, and returns the previous definition.
     pub(super) fn update(&mut self, definition: &Arc<Definition>, update: &Update) -> Arc<Definition> {
         update.refilter(&mut self.state);
         self.deadlines.rebuild(&self.state, &definition.settings);
-        (self.keys, self.is_ready) = (Keys::default(), true);
+        if definition.settings.pending_per_key_max != self.definition.settings.pending_per_key_max {
+            self.keys = Keys::default();
+        }
+        self.is_ready = true;
         std::mem::replace(&mut self.definition, Arc::clone(definition))
     }
 }

@@ -23,12 +23,15 @@ impl WorkingCopy {
     }
 
     pub(crate) fn first_deadline(&self) -> Option<Timestamp> {
-        self.deadlines.first()
+        self.deadlines.first().into_iter().chain(self.displaced.first().map(|(end, _)| end)).min()
     }
 
     /// Queues the overdue messages. Those of one call are queued in stream order, whatever their deadlines
     /// were.
     pub(crate) fn check_overdue(&mut self, ctx: &mut Context<'_>, now: Timestamp) {
+        while let Some((_, sequence)) = self.displaced.first().filter(|(end, _)| *end <= now) {
+            self.release_displaced(sequence, now);
+        }
         let mut overdue = Vec::new();
         for _ in 0..OVERDUE_PER_CALL {
             match self.deadlines.pop(now, &self.state, &self.definition.settings, &self.queue) {
@@ -98,8 +101,11 @@ impl WorkingCopy {
         if self.state.is_given_up(sequence) {
             return;
         }
-        let Some(pending) = self.state.pending.get_mut(&sequence) else { return };
-        pending.at = at;
+        if let Some(pending) = self.state.pending.get_mut(&sequence) {
+            pending.at = at;
+        } else if !self.displaced.postpone(sequence, at) {
+            return;
+        }
         self.journal.record(Operation::Postponed { sequence, at }, now);
     }
 
