@@ -6,6 +6,7 @@ use api::ApiError;
 use api::error::jetstream::ErrorCode;
 use async_nats::{Client, ConnectErrorKind, Event, RequestErrorKind, ServerAddr, ServerError};
 use bytes::Bytes;
+use futures::StreamExt as _;
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use tokio::sync::broadcast;
@@ -19,6 +20,8 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 /// Attempts and the pause between them cover an election or a reconnect.
 const ATTEMPTS: u32 = 4;
 const RETRY_PAUSE: Duration = Duration::from_secs(1);
+/// The part of a backup that a server sends without acknowledgements.
+const BACKUP_START_BYTES: usize = 8 << 20;
 /// Permission errors that a waiting request may be behind with.
 const VIOLATIONS_MAX: usize = 1024;
 
@@ -93,6 +96,39 @@ impl ApiClient {
 
     pub(crate) fn payload_max(&self) -> usize {
         self.client.max_payload()
+    }
+
+    /// Whether requests go to a JetStream domain, whose servers may differ from the connected one.
+    pub(crate) fn has_domain(&self) -> bool {
+        self.prefix != "$JS"
+    }
+
+    /// Whether the connected server has at least this version.
+    pub(crate) fn has_version(&self, major: i64, minor: i64) -> bool {
+        self.client.is_server_compatible(major, minor, 0)
+    }
+
+    /// Passes the first chunks of a stream's backup to `wants_more`, and cancels the rest.
+    pub(crate) async fn read_backup_start(
+        &self,
+        stream: &str,
+        mut wants_more: impl FnMut(&[u8]) -> bool,
+    ) -> Result<(), RequestError> {
+        let inbox = self.client.new_inbox();
+        let body = serde_json::json!({"deliver_subject": inbox, "window_size": BACKUP_START_BYTES});
+        let mut chunks =
+            self.client.subscribe(inbox).await.map_err(|error| RequestError::Failed(error.to_string()))?;
+        self.request::<Envelope>(&format!("STREAM.SNAPSHOT.{stream}"), body.to_string().into()).await?;
+        let mut bytes = 0;
+        while let Ok(Some(chunk)) = tokio::time::timeout(REQUEST_TIMEOUT, chunks.next()).await
+            && !chunk.payload.is_empty()
+        {
+            bytes += chunk.payload.len();
+            if !wants_more(&chunk.payload) || bytes >= BACKUP_START_BYTES {
+                return Ok(());
+            }
+        }
+        Err(RequestError::Failed(format!("the backup ended after {bytes} bytes")))
     }
 
     /// Sends `$JS.API.<path>`, which must be safe to repeat.

@@ -6,7 +6,7 @@ use api::error::jetstream::ErrorCode;
 use api::jetstream::account::AccountStats;
 use api::jetstream::response::{MsgGet, StreamNames};
 use api::jetstream::staging::{Import, Imported};
-use api::jetstream::stream::{StoredMessage, StreamState};
+use api::jetstream::stream::{StoredMessage, StreamInfo, StreamState};
 use bytes::Bytes;
 use serde::de::{DeserializeOwned, IgnoredAny};
 use serde_json::{Value, json};
@@ -14,6 +14,7 @@ use tokio::sync::Semaphore;
 
 use super::error::{Error, unless};
 use super::snapshot::Snapshot;
+use super::states::{Parser, States};
 use crate::command::{ApiClient, Endpoint, RequestError};
 use crate::loader::Loader;
 
@@ -58,12 +59,16 @@ impl Connection {
 
     /// Every request of the migration is safe to repeat.
     async fn send<T: DeserializeOwned>(&self, path: &str, body: Bytes) -> Result<T, Error> {
+        self.client.request(path, body).await.map_err(|error| self.error(path, error))
+    }
+
+    fn error(&self, path: &str, error: RequestError) -> Error {
         let side = self.side;
-        self.client.request(path, body).await.map_err(|error| match error {
+        match error {
             RequestError::Api(error) => Error::Api { side, request: path.to_owned(), error },
             RequestError::Denied(text) => Error::Permanent(format!("{side}: {text}; grant that to its user")),
             RequestError::Failed(reason) => Error::Failed(format!("{side}: {path}: {reason}")),
-        })
+        }
     }
 
     pub(super) async fn request<T: DeserializeOwned>(&self, path: &str, body: &Value) -> Result<T, Error> {
@@ -132,16 +137,38 @@ impl Connection {
             .map_err(|error| Error::Permanent(format!("{}: unreadable info: {error}", self.side)))
     }
 
-    /// The first message at or after a sequence. `size` is what such a message is expected to have.
+    /// Whether a backup starts with exact consumer states. Before 2.15, nats-server puts them after the messages, and
+    /// in a cluster it writes only their info.
+    pub(super) fn reveals_consumers(&self, stream: &StreamInfo) -> bool {
+        let is_clustered = stream.cluster.as_ref().is_some_and(|cluster| !cluster.name.is_empty());
+        self.is_myelin() && !self.client.has_domain() || !is_clustered && self.client.has_version(2, 15)
+    }
+
+    pub(super) async fn consumer_states(&self, stream: &str) -> Result<States, Error> {
+        let (mut parser, mut states, path) = (Parser::default(), None, format!("STREAM.SNAPSHOT.{stream}"));
+        let wants_more = |chunk: &[u8]| {
+            states = parser.push(chunk);
+            states.is_none()
+        };
+        let result = Box::pin(self.client.read_backup_start(stream, wants_more)).await;
+        match result {
+            Ok(()) => Ok(states.unwrap_or_else(|| Err("the consumers' states are too large".to_owned()))),
+            Err(RequestError::Denied(_)) => Ok(Err(format!("the user may not publish to $JS.API.{path}"))),
+            Err(error) => Err(self.error(&path, error)),
+        }
+    }
+
+    /// The first matching message at or after a sequence. `size` is what such a message is expected to have.
     pub(super) async fn next_message(
         &self,
         stream: &str,
+        filter: &str,
         sequence: u64,
         size: u64,
     ) -> Result<Option<StoredMessage>, Error> {
         let weight = size.saturating_mul(2).clamp(READ_BYTES_MIN.into(), READ_BYTES_MAX.into());
         let _permit = self.reads.acquire_many(weight as u32).await;
-        let body = json!({"seq": sequence, "next_by_subj": ">"});
+        let body = json!({"seq": sequence, "next_by_subj": filter});
         let answer = self.request::<MsgGet>(&format!("STREAM.MSG.GET.{stream}"), &body).await;
         match unless(ErrorCode::NO_MESSAGE_FOUND, answer)? {
             None => Ok(None),

@@ -174,6 +174,8 @@ impl Pair<'_> {
             };
             // Replacing a consumer restarts its inactivity timer, which must not run out at the cutover.
             let is_ready = plan::position(copied, &copy.info) == wanted.stream_seq
+                && plan::is_settled(copied, &copy.info)
+                && wanted.listed().next().is_none()
                 && copied.delivered.consumer_seq == wanted.consumer_seq
                 && wanted.config.inactive_threshold.is_zero();
             copied.config.as_ref() == Some(&wanted.config) && (is_ready || !is_exact)
@@ -198,7 +200,7 @@ impl Pair<'_> {
         let (mut lines, mut reported, size) = (Vec::new(), Instant::now(), reader::average_size(source));
         while let Some(messages) = reader.next().await? {
             let compare = async |message: &StoredMessage| {
-                let copy = self.target.next_message(self.name, message.seq, size).await?;
+                let copy = self.target.next_message(self.name, ">", message.seq, size).await?;
                 Ok::<_, Error>(verify::message(message, copy.as_ref()))
             };
             lines.extend(try_join_all(messages.iter().map(compare)).await?.into_iter().flatten());

@@ -15,7 +15,7 @@ use super::error::{Error, report};
 use super::options::{Mode, Options, Selection};
 use super::plan::{self, Renames, Step};
 use super::snapshot::Snapshot;
-use super::{fence, verify};
+use super::{consumers, fence, verify};
 use crate::command::print;
 use crate::loader::Loader;
 
@@ -68,6 +68,8 @@ struct Migration<'a> {
     verified: Mutex<BTreeMap<String, u64>>,
     /// Streams that were seen to be reset. Once a source has passed its copy, nothing else may show that.
     reset: Mutex<BTreeSet<String>>,
+    /// The last warnings about the consumers of each stream.
+    warned: Mutex<BTreeMap<String, Vec<String>>>,
 }
 
 pub(super) async fn run(loader: &dyn Loader, options: &Options) -> Result<(), Error> {
@@ -82,8 +84,8 @@ pub(super) async fn run(loader: &dyn Loader, options: &Options) -> Result<(), Er
         return Err(Error::Failed("the target (--to) is not a Myelin server".to_owned()));
     }
     let domain = target.account().await?.domain;
-    let (readers, verified, reset) = Default::default();
-    let migration = Migration { options, source, target, domain, readers, verified, reset };
+    let (readers, verified, reset, warned) = Default::default();
+    let migration = Migration { options, source, target, domain, readers, verified, reset, warned };
     if options.mode == Mode::Verify {
         return migration.verify().await;
     }
@@ -175,9 +177,22 @@ impl Migration<'_> {
         Ok(Some((source, copy)))
     }
 
-    fn wanted_consumers(&self, source: &Snapshot) -> BTreeMap<String, staging::ImportedConsumer> {
+    /// Unless `is_exact`, the consumers have only their positions.
+    async fn wanted_consumers(
+        &self,
+        source: &Snapshot,
+        is_exact: bool,
+    ) -> Result<BTreeMap<String, staging::ImportedConsumer>, Error> {
+        let name = &source.info.config.name;
+        let (originals, warnings) = match is_exact {
+            true => consumers::read(&self.source, source).await?,
+            false => (plan::positions(source), Vec::new()),
+        };
+        if self.warned.lock().insert(name.clone(), warnings.clone()).as_ref() != Some(&warnings) {
+            named(name, &warnings).for_each(|line| print(&format!("warning: {line}")));
+        }
         let renames = Renames { readers: &self.readers.lock(), domain: &self.domain };
-        plan::consumers(source, &self.options.selection, &renames)
+        Ok(plan::consumers(name, originals, &self.options.selection, &renames))
     }
 
     /// Prints the plan, and fails if anything prevents it.
@@ -231,7 +246,14 @@ impl Migration<'_> {
             problems.extend(step.err().map(|reason| format!("{name}: {reason}")));
         }
         problems.extend(plan::exceeded_limits(&new, &target.account));
-        report("cannot migrate", problems)
+        report("cannot migrate", problems)?;
+        // Following copies no unfinished messages, so they do not prevent it.
+        let open = seen.done.iter().filter(|(_, (_, copy))| {
+            self.options.mode != Mode::Follow && copy.as_ref().is_none_or(Snapshot::is_staged)
+        });
+        let open = Vec::from_iter(open.map(|(name, _)| name.clone()));
+        let read = async |name: &str| self.wanted_consumers(&seen.done[name].0, true).await.map(|_| Some(()));
+        self.retry("cannot migrate", async || for_each(open.clone(), &read).await).await.map(drop)
     }
 
     async fn round(&self, depth: Depth) -> Round<Outcome> {
@@ -304,12 +326,13 @@ impl Migration<'_> {
             reconfigure(&self.source, name, fence::fenced).await?;
         }
         copy.info.state = pair.copy_messages(&mut source.info, copy.info.state, is_exact).await?;
-        let consumers = self.wanted_consumers(&source);
+        let consumers = self.wanted_consumers(&source, is_exact).await?;
         pair.copy_consumers(&consumers, &copy, is_exact).await?;
         let mut differences = if depth == Depth::Follow { Vec::new() } else { self.compare(&source).await? };
         if is_exact {
             let copy = self.target.snapshot(name).await?.unwrap_or_default();
             differences.extend(verify::stream(&source, &config, &consumers, &copy));
+            differences.extend(consumers::compare(&pair, &consumers, &copy).await?);
         }
         Ok(Some(Outcome { source, is_active: false, lag, differences }))
     }
@@ -479,8 +502,9 @@ impl Migration<'_> {
                 return Ok(Some(vec!["the stream is missing on the target".to_owned()]));
             };
             let wanted = if copy.is_staged() { plan::staged_config } else { plan::active_config };
-            let mut lines =
-                verify::stream(source, &wanted(source, selection), &self.wanted_consumers(source), copy);
+            let consumers = self.wanted_consumers(source, true).await?;
+            let mut lines = verify::stream(source, &wanted(source, selection), &consumers, copy);
+            lines.extend(consumers::compare(&self.pair(name), &consumers, copy).await?);
             lines.extend(self.compare(source).await?);
             Ok(Some(lines))
         };

@@ -5,17 +5,20 @@
 //! message that the source still has up to the copy's last sequence, and equal counts mean equal sets.
 //!
 //! The command keeps no state. Each round compares the two sides again, so it can be killed at any point.
-//! `plan`, `verify` and `fence` are pure; `copy` and `driver` make the requests.
+//! `plan`, `states`, `verify` and `fence` are pure.
 
 mod connection;
+mod consumers;
 mod copy;
 mod driver;
 mod error;
 mod fence;
+mod inference;
 mod options;
 mod plan;
 mod reader;
 mod snapshot;
+mod states;
 mod verify;
 
 use std::process::ExitCode;

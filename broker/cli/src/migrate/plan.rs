@@ -3,11 +3,11 @@
 use std::collections::BTreeMap;
 
 use api::jetstream::account::AccountStats;
-use api::jetstream::consumer::{ConsumerConfig, ConsumerInfo, SequenceInfo};
+use api::jetstream::consumer::{AckPolicy, ConsumerConfig, ConsumerInfo, SequenceInfo};
 use api::jetstream::limits::tier_name;
 use api::jetstream::staging::{ImportedConsumer, STAGED};
 use api::jetstream::stream::{
-    Storage, StreamConfig, StreamInfo, StreamSource, StreamSourceInfo, StreamState, unsealed,
+    Retention, Storage, StreamConfig, StreamInfo, StreamSource, StreamSourceInfo, StreamState, unsealed,
 };
 
 use super::options::Selection;
@@ -172,20 +172,55 @@ pub(super) fn warnings(source: &Snapshot, selection: &Selection, target_domain: 
     lines
 }
 
-/// Consumer info does not say which messages are pending, so with any pending the copy resumes at the ack floor.
-/// It may repeat messages that were acknowledged out of order, and skips none.
-fn done(consumer: &ConsumerInfo) -> SequenceInfo {
-    let holds_back = consumer.subjects_ack_pending.as_ref().is_some_and(|subjects| subjects.held_back > 0);
-    if consumer.num_ack_pending > 0 || holds_back { consumer.ack_floor } else { consumer.delivered }
+pub(super) fn has_pending(consumer: &ConsumerInfo) -> bool {
+    consumer.num_ack_pending > 0
+        || consumer.subjects_ack_pending.as_ref().is_some_and(|keys| keys.held_back > 0)
 }
 
-/// The sequence up to which a consumer needs no message.
+/// Whether the stream may keep messages that have reached `max_deliver`. They count as redelivered, unless that is one.
+pub(super) fn may_have_exhausted(consumer: &ConsumerInfo, stream: &StreamInfo) -> bool {
+    let may_give_up = |config: &ConsumerConfig| {
+        // A limit that was lifted shows only in the counts.
+        let pending = if config.max_deliver > 0 { 0 } else { consumer.num_ack_pending };
+        config.ack_policy != AckPolicy::None
+            && (config.max_deliver == 1 || consumer.num_redelivered > pending)
+    };
+    stream.config.retention != Retention::Limits && consumer.config.as_ref().is_some_and(may_give_up)
+}
+
+/// Whether a consumer's position is its whole state.
+pub(super) fn is_settled(consumer: &ConsumerInfo, stream: &StreamInfo) -> bool {
+    !has_pending(consumer) && !may_have_exhausted(consumer, stream)
+}
+
+pub(super) fn is_last_delivery(config: &ConsumerConfig, count: u32) -> bool {
+    (1..=i64::from(count)).contains(&config.max_deliver)
+}
+
+fn done(consumer: &ConsumerInfo) -> SequenceInfo {
+    if has_pending(consumer) { consumer.ack_floor } else { consumer.delivered }
+}
+
+/// The sequence up to which a consumer will deliver nothing, as far as its info shows.
 pub(super) fn position(consumer: &ConsumerInfo, stream: &StreamInfo) -> u64 {
-    let start = consumer.config.as_ref().filter(|config| !config.sourcing).map_or(0, |c| c.opt_start_seq);
-    done(consumer)
-        .stream_seq
-        .min(stream.state.last_seq)
-        .max(start.max(stream.state.first_seq).saturating_sub(1))
+    consumer.config.as_ref().map_or(0, |config| clamp_position(done(consumer).stream_seq, config, stream))
+}
+
+pub(super) fn clamp_position(position: u64, config: &ConsumerConfig, stream: &StreamInfo) -> u64 {
+    let start = if config.sourcing { 0 } else { config.opt_start_seq };
+    position.min(stream.state.last_seq).max(start.max(stream.state.first_seq).saturating_sub(1))
+}
+
+/// A stream's consumers by name, each at its [`position`].
+pub(super) fn positions(stream: &Snapshot) -> BTreeMap<String, ImportedConsumer> {
+    let summary = |info: &ConsumerInfo| ImportedConsumer {
+        config: info.config.clone().unwrap_or_default(),
+        created: info.created,
+        stream_seq: position(info, &stream.info),
+        consumer_seq: done(info).consumer_seq,
+        ..ImportedConsumer::default()
+    };
+    stream.consumers.iter().map(|(name, info)| (name.clone(), summary(info))).collect()
 }
 
 /// New names for the consumers that migrated mirrors and sources keep on work queues and interest streams.
@@ -217,25 +252,22 @@ impl Renames<'_> {
 
 /// The consumers of the copy, by name.
 pub(super) fn consumers(
-    source: &Snapshot,
+    stream: &str,
+    originals: BTreeMap<String, ImportedConsumer>,
     selection: &Selection,
     renames: &Renames<'_>,
 ) -> BTreeMap<String, ImportedConsumer> {
-    let copy = |consumer: &ConsumerInfo| {
-        let mut config = consumer.config.clone()?;
+    let copy = |mut consumer: ImportedConsumer| {
+        let config = &mut consumer.config;
         if selection.replicas.is_some() {
             config.num_replicas = 0;
         }
-        if let Some(name) = renames.find(&source.info.config.name, &config) {
+        if let Some(name) = renames.find(stream, config) {
             (config.durable_name, config.name) = (name.clone(), name);
         }
-        let (stream_seq, consumer_seq) = (position(consumer, &source.info), done(consumer).consumer_seq);
-        Some((
-            config.name.clone(),
-            ImportedConsumer { config, created: consumer.created, stream_seq, consumer_seq },
-        ))
+        (config.name.clone(), consumer)
     };
-    source.consumers.values().filter_map(copy).collect()
+    originals.into_values().map(copy).collect()
 }
 
 /// How far each source of a stream is. Servers that do not report it leave the copy to use its stored headers.

@@ -77,7 +77,7 @@ impl<'a> Reader<'a> {
         let end = start.saturating_add(self.width - 1).min(self.last);
         let (mut lane, mut bytes) = (Lane { messages: Vec::new(), next: start }, 0);
         while lane.next <= end && lane.messages.len() < LANE_MESSAGES_MAX && bytes < LANE_BYTES_MAX {
-            match self.connection.next_message(self.stream, lane.next, self.size).await? {
+            match self.connection.next_message(self.stream, ">", lane.next, self.size).await? {
                 Some(message) if message.seq <= end => {
                     (lane.next, bytes) = (message.seq.saturating_add(1), bytes + size(&message));
                     lane.messages.push(message);

@@ -3,13 +3,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use api::jetstream::staging::ImportedConsumer;
-use api::jetstream::stream::{StoredMessage, StreamConfig, StreamState};
+use api::jetstream::stream::{Retention, StoredMessage, StreamConfig, StreamState};
 use serde_json::{Value, json};
 
 use super::plan;
 use super::snapshot::Snapshot;
 
-fn differs(what: &str, source: impl std::fmt::Display, target: impl std::fmt::Display) -> String {
+pub(super) fn differs(what: &str, source: impl std::fmt::Display, target: impl std::fmt::Display) -> String {
     format!("{what} is {source} on the source and {target} on the target")
 }
 
@@ -25,7 +25,7 @@ pub(super) fn extent(state: &StreamState) -> [u64; 3] {
     [state.messages, if state.messages == 0 { 0 } else { state.first_seq }, state.last_seq]
 }
 
-/// Compares everything but the messages. `config` and `consumers` are what the plan wants.
+/// Compares everything but the messages and the consumers' progress. `config` and `consumers` are what the plan wants.
 pub(super) fn stream(
     source: &Snapshot,
     config: &StreamConfig,
@@ -48,14 +48,24 @@ pub(super) fn stream(
         }
         let what = format!("consumer {name:?}: ");
         lines.extend(fields(&what, &json!(wanted.config), &json!(copied.config)));
-        let position = plan::position(copied, &copy.info);
-        if position != wanted.stream_seq {
-            lines.push(differs(&format!("{what}the position"), wanted.stream_seq, position));
-        }
     }
     let extra = copy.consumers.keys().filter(|name| copy.is_staged() && !consumers.contains_key(*name));
     lines.extend(extra.map(|name| format!("consumer {name:?} exists only on the target")));
     lines
+}
+
+/// What a consumer will do with a message up to its position.
+pub(super) fn fate(consumer: &ImportedConsumer, sequence: u64, stream: &StreamConfig) -> String {
+    let pending = consumer.pending.get(&sequence);
+    match pending.filter(|count| !plan::is_last_delivery(&consumer.config, **count)) {
+        Some(count) => format!("due for delivery {}", u64::from(*count) + 1),
+        None if stream.retention != Retention::Limits
+            && (pending.is_some() || consumer.exhausted.contains_key(&sequence)) =>
+        {
+            "kept after max_deliver".to_owned()
+        }
+        None => "done".to_owned(),
+    }
 }
 
 /// Compares a message with the target's first message at or after its sequence. Content is never shown.
@@ -109,18 +119,16 @@ mod tests {
         let mut source = Snapshot::default();
         source.info.state.last_seq = 9;
         let mut copy = source.clone();
-        let wanted = ImportedConsumer { stream_seq: 3, ..ImportedConsumer::default() };
+        let wanted = ImportedConsumer::default();
         let consumers = BTreeMap::from(["C", "D"].map(|name| (name.to_owned(), wanted.clone())));
-        let mut consumer =
-            ConsumerInfo { config: Some(ConsumerConfig::default()), ..ConsumerInfo::default() };
-        (consumer.delivered.stream_seq, copy.info.config.max_msgs, copy.info.state.last_seq) = (4, 5, 8);
+        let consumer = ConsumerInfo { config: Some(ConsumerConfig::default()), ..ConsumerInfo::default() };
+        (copy.info.config.max_msgs, copy.info.state.last_seq) = (5, 8);
         copy.consumers.insert("C".to_owned(), consumer);
         assert_eq!(
             stream(&source, &source.info.config, &consumers, &copy),
             [
                 "max_msgs is 0 on the source and 5 on the target",
                 "last_seq is 9 on the source and 8 on the target",
-                "consumer \"C\": the position is 3 on the source and 4 on the target",
                 "consumer \"D\" is missing on the target"
             ]
         );

@@ -162,7 +162,7 @@ async fn acknowledged_work_stays_done_and_pending_work_is_delivered() {
         }
     }
     sides.cut_over().await;
-    assert_eq!(fetched(&mut sides.new, "limits", "C").await, [3, 4, 5, 6, 7]);
+    assert_eq!(fetched(&mut sides.new, "limits", "C").await, [3, 5, 6, 7]);
     assert_eq!(fetched(&mut sides.new, "limits", "LATER").await, [7]);
     for name in ["interest", "workqueue"] {
         assert_same(&mut sides, name).await;

@@ -65,6 +65,24 @@ async fn a_staged_stream_is_inert_and_survives_a_crash() {
 }
 
 #[tokio::test]
+async fn invalid_lists_of_unfinished_messages_are_refused() {
+    let server = jetstream::server(&myelin()).await;
+    let mut js = JetStream::connect(&server).await;
+    js.stream(staged(json!({"name": "A"}))).await;
+    let many = Value::from_iter((1..=50_001).map(|sequence| (sequence.to_string(), 1)));
+    for (pending, policy, text) in [
+        (json!({"4": 1}), "explicit", "outside 1 to 3"),
+        (json!({"2": 1}), "all", "ack policy"),
+        (many, "explicit", "more than 50000"),
+    ] {
+        let mut import = consumer("C", 3);
+        (import["consumer"]["pending"], import["consumer"]["config"]["ack_policy"]) =
+            (pending, policy.into());
+        assert_has(&refusal(&mut js, "STREAM.IMPORT.A", &import).await, text);
+    }
+}
+
+#[tokio::test]
 async fn invalid_imports_change_nothing() {
     let server = jetstream::server(&myelin()).await;
     let mut js = JetStream::connect(&server).await;

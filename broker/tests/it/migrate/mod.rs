@@ -1,6 +1,7 @@
 //! `myelin migrate`, with nats-server as the source.
 
 mod access;
+mod consumers;
 mod content;
 mod cutover;
 mod guide;

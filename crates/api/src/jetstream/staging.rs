@@ -3,6 +3,8 @@
 //! A staged stream is a copy under construction. It takes no publishes, removes nothing by itself and delivers
 //! nothing; only imports change it. An update that removes [`STAGED`] from its metadata activates it for good.
 
+use std::collections::BTreeMap;
+
 use serde::{Deserialize, Serialize};
 
 use super::consumer::ConsumerConfig;
@@ -38,7 +40,7 @@ pub enum Import {
     },
     /// Catches up with removals and positions.
     Adjust(Adjust),
-    /// Creates a consumer that has no pending messages.
+    /// Creates a consumer.
     Consumer(Box<ImportedConsumer>),
     /// Deletes the consumer of this name, if it exists.
     RemoveConsumer(String),
@@ -81,10 +83,26 @@ pub struct ImportedConsumer {
     pub config: ConsumerConfig,
     /// Its creation time.
     pub created: Time,
-    /// Messages up to this sequence are done.
+    /// Messages up to this sequence are done, unless they are listed below.
     pub stream_seq: u64,
     /// Deliveries so far.
     pub consumer_seq: u64,
+    /// The delivery count of each unacknowledged message; zero for one that is held back. It needs cluster version 4.
+    #[serde(default, skip_serializing_if = "is_zero")]
+    pub pending: BTreeMap<u64, u32>,
+    /// The same for messages that have reached `max_deliver`, and that the stream must keep.
+    #[serde(default, skip_serializing_if = "is_zero")]
+    pub exhausted: BTreeMap<u64, u32>,
+}
+
+impl ImportedConsumer {
+    /// The most messages that can be listed. They fit into the default `max_payload`.
+    pub const LISTED_MAX: usize = 50_000;
+
+    /// The sequences of the pending and the exhausted messages.
+    pub fn listed(&self) -> impl Iterator<Item = u64> {
+        self.pending.keys().chain(self.exhausted.keys()).copied()
+    }
 }
 
 /// The response to an import.

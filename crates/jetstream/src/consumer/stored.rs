@@ -1,5 +1,6 @@
 //! A consumer in checkpoints and backups. One that is read from them does not lead.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use api::jetstream::consumer::ConsumerConfig;
@@ -56,6 +57,15 @@ impl Consumer {
         let state = backup::read(&config, document, range)?;
         let definition = Definition::new(config.effective_name().into(), created, Arc::new(config));
         Ok(Self { committed: Committed::new(definition, state, true), leader: None })
+    }
+
+    pub(crate) fn import_unfinished(
+        &mut self,
+        store: &dyn StreamStore,
+        pending: &BTreeMap<u64, u32>,
+        exhausted: &BTreeMap<u64, u32>,
+    ) -> Result<(), StoreError> {
+        self.committed.rewrite(|_, state| backup::import_unfinished(state, store, pending, exhausted))
     }
 
     pub(crate) fn restore_parked(&mut self) {

@@ -21,6 +21,8 @@ use crate::snapshot::document::{
 
 /// The delivery time of a parked message in a backup.
 const NEVER_DELIVERED: Timestamp = Timestamp(0);
+/// The delivery time of an imported message. Its worker is on another system, so it is due at once.
+const LONG_AGO: Timestamp = Timestamp(1);
 
 /// A consumer's state in a backup is inconsistent.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -56,7 +58,8 @@ pub(crate) fn document(
     }
     let counts = state.pending.iter().map(|(sequence, pending)| (*sequence, pending.count));
     let given_up = state.exhausted.iter().map(|(sequence, count)| (*sequence, *count));
-    let again = counts.chain(given_up).filter(|(sequence, count)| *sequence <= last && *count > 1);
+    let again =
+        counts.filter(|(_, count)| *count > 1).chain(given_up).filter(|(sequence, _)| *sequence <= last);
     let redelivered = again.map(|(sequence, count)| (sequence, u64::from(count) - 1)).collect();
     let dead_letters = state.dead_letters.as_ref().map(|log| log.document(last));
     let (delivered, ack_floor) = (pair(state.delivered), pair(floor));
@@ -105,6 +108,33 @@ pub(crate) fn read(
         state.restore_dead_letters(dead_letters);
     }
     Ok(state)
+}
+
+/// Adds the stored ones among the messages of an imported consumer, each with its delivery count.
+pub(crate) fn import_unfinished(
+    state: &mut State,
+    store: &dyn StreamStore,
+    pending: &BTreeMap<u64, u32>,
+    exhausted: &BTreeMap<u64, u32>,
+) -> Result<(), StoreError> {
+    let delivered = pending.values().filter(|count| **count > 0).count() as u64;
+    let mut position = state.delivered.consumer.saturating_sub(delivered);
+    state.delivered.consumer = position + delivered;
+    for (&sequence, &count) in pending.iter().chain(exhausted) {
+        if store.subject_of(sequence)?.is_none() {
+            continue;
+        }
+        if exhausted.contains_key(&sequence) {
+            state.exhausted.insert(sequence, count);
+        } else if count == 0 {
+            state.parked.insert(sequence);
+        } else {
+            position += 1;
+            state.redelivered += u64::from(count > 1);
+            state.pending.insert(sequence, Pending { position, at: LONG_AGO, count });
+        }
+    }
+    Ok(())
 }
 
 /// Forgets the messages that the restore has left out, such as expired ones.
@@ -239,6 +269,14 @@ mod tests {
         consumer.park(21, true);
         let state = document(&config(), &consumer, Position { consumer: 2, stream: 11 }, 30).state.unwrap();
         assert_eq!(state.pending[&21], PendingMessage { sequence: 9, timestamp: 0 });
+    }
+
+    #[test]
+    fn a_message_that_failed_its_only_delivery_is_still_needed_after_a_restore() {
+        let mut consumer = consumer();
+        consumer.exhaust(12);
+        let backup = document(&config(), &consumer, consumer.floor(), 30).state.unwrap();
+        assert_eq!(read(&config(), &backup, (10, 30)).unwrap().exhausted, [(12, 1), (13, 3)].into());
     }
 
     #[test]

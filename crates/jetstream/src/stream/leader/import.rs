@@ -5,7 +5,7 @@
 
 use api::ApiError;
 use api::error::jetstream::ErrorCode;
-use api::jetstream::consumer::{Admission, ConsumerAction};
+use api::jetstream::consumer::{AckPolicy, Admission, ConsumerAction};
 use api::jetstream::name;
 use api::jetstream::staging::{Adjust, Import, ImportedConsumer};
 use api::jetstream::stream::{SEQUENCE_MAX, StoredMessage};
@@ -16,6 +16,7 @@ use super::consumer_requests::admit_consumer;
 use super::import_parts::ImportParts;
 use super::proposer::{Proposer, cancels_schedule};
 use super::validate::{self, HEADER_BYTES_MAX, View};
+use crate::ClusterVersion;
 use crate::clock::timestamp;
 use crate::command::{Command, Store, Traits, is_storable_subject};
 use crate::headers::{Known, SCHEDULE_END};
@@ -155,6 +156,13 @@ fn validate_consumer(
     if !name::is_valid(&name) || consumer.stream_seq.max(consumer.consumer_seq) > SEQUENCE_MAX {
         return Err(refused(format_args!("consumer {name:?} has an invalid name or position")));
     }
+    if consumer.listed().next().is_some() {
+        ctx.env
+            .outside
+            .cluster_version()
+            .require(ClusterVersion::V4, "the import of unacknowledged messages")?;
+        check_listed(&consumer).map_err(|problem| refused(format_args!("consumer {name:?} {problem}")))?;
+    }
     let (stream, consumers) = (ctx.state.config(), &ctx.state.consumers);
     match admit_consumer(stream, consumers, ctx.env.outside, &consumer.config, ConsumerAction::Create, false)?
     {
@@ -163,6 +171,27 @@ fn validate_consumer(
     }
     consumer.config.name = name;
     Ok(consumer)
+}
+
+fn check_listed(consumer: &ImportedConsumer) -> Result<(), String> {
+    let ImportedConsumer { config, stream_seq, pending, exhausted, .. } = consumer;
+    let is_invalid = |own: &u64| {
+        !(1..=*stream_seq).contains(own)
+            || exhausted.get(own).is_some_and(|count| *count == 0 || pending.contains_key(own))
+    };
+    if pending.len() + exhausted.len() > ImportedConsumer::LISTED_MAX {
+        Err(format!("lists more than {} messages", ImportedConsumer::LISTED_MAX))
+    } else if let Some(sequence) = consumer.listed().find(is_invalid) {
+        Err(format!(
+            "lists message {sequence} twice, outside 1 to {stream_seq}, or as exhausted without a delivery"
+        ))
+    } else if config.ack_policy == AckPolicy::None
+        || config.ack_policy != AckPolicy::Explicit && !pending.is_empty()
+    {
+        Err("lists messages that its ack policy does not track; lower stream_seq instead".to_owned())
+    } else {
+        Ok(())
+    }
 }
 
 fn refused(reason: impl std::fmt::Display) -> ApiError {

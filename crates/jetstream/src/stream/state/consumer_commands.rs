@@ -33,6 +33,9 @@ impl ReplicatedState {
         self.after_search(env, start, Start::step, move |state, env, start| {
             let (consumers, mut ctx) = state.consumers_mut(env);
             consumers.insert(&mut ctx, id, Consumer::started(name, Arc::new(config), created, start));
+            consumers.call(&mut ctx, id, |consumer, ctx| {
+                consumer.on_leader(|leader| leader.skip_to_first_match(ctx))
+            });
             Ok(())
         })?;
         Ok(Outcome::ConsumerConfigured { id })

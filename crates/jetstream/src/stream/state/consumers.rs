@@ -159,7 +159,6 @@ impl Consumers {
         if self.is_leading {
             self.call(ctx, id, |consumer, ctx| {
                 consumer.lead(ctx);
-                consumer.on_leader(|leader| leader.skip_to_first_match(ctx));
                 consumer.advise_action(ctx, Action::Create);
             });
         }

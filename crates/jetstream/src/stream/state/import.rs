@@ -60,7 +60,7 @@ impl ReplicatedState {
     }
 
     fn import_consumer(&mut self, env: &mut Env<'_>, imported: ImportedConsumer) -> Result<(), ApplyError> {
-        let ImportedConsumer { config, created, stream_seq, consumer_seq } = imported;
+        let ImportedConsumer { config, created, stream_seq, consumer_seq, pending, exhausted } = imported;
         let position = Pair { consumer_seq, stream_seq };
         let document = ConsumerState { delivered: position, ack_floor: position, ..ConsumerState::default() };
         let id = self.consumers.next_id();
@@ -68,18 +68,20 @@ impl ReplicatedState {
         let mut consumer = Consumer::from_document(config, &document, (0, SEQUENCE_MAX), timestamp(created))
             .map_err(|error| ApplyError::Consumer { id, reason: error.to_string() })?;
         self.checkpoints.mark(Unsaved::Metadata);
+        let insert = move |state: &mut Self, env: &mut Env<'_>, mut consumer: Consumer| {
+            let (consumers, mut ctx) = state.consumers_mut(env);
+            consumer
+                .import_unfinished(ctx.store, &pending, &exhausted)
+                .map(|()| consumers.insert(&mut ctx, id, consumer))
+        };
         if !is_selective {
-            let (consumers, mut ctx) = self.consumers_mut(env);
-            consumers.insert(&mut ctx, id, consumer);
-            return Ok(());
+            return Ok(insert(self, env, consumer)?);
         }
         // It skips the values that were superseded when it was created.
         let start = consumer.begin_reset(&*self.store, stream_seq + 1)?;
         Ok(self.after_search(env, start, Start::step, move |state, env, start| {
-            let (consumers, mut ctx) = state.consumers_mut(env);
-            consumer.finish_reset(&mut ctx, start);
-            consumers.insert(&mut ctx, id, consumer);
-            Ok(())
+            consumer.finish_reset(&mut state.consumers_mut(env).1, start);
+            insert(state, env, consumer)
         })?)
     }
 }

@@ -1,0 +1,109 @@
+//! Reads the unfinished messages of the source's consumers, and compares them with those of the copies.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use api::jetstream::staging::ImportedConsumer;
+
+use super::connection::Connection;
+use super::copy::Pair;
+use super::error::Error;
+use super::inference::Inference;
+use super::snapshot::Snapshot;
+use super::{plan, reader, states, verify};
+
+/// The source's consumers by name, and warnings about the state that their copies will lack.
+pub(super) async fn read(
+    connection: &Connection,
+    stream: &Snapshot,
+) -> Result<(BTreeMap<String, ImportedConsumer>, Vec<String>), Error> {
+    let (mut consumers, mut warnings) = (plan::positions(stream), Vec::new());
+    if stream.consumers.values().all(|info| plan::is_settled(info, &stream.info)) {
+        return Ok((consumers, warnings));
+    }
+    let exact = match connection.reveals_consumers(&stream.info) {
+        true => connection.consumer_states(&stream.info.config.name).await?,
+        false => Err("the source reports only a summary".to_owned()),
+    };
+    for (name, consumer) in &mut consumers {
+        let (info, what, summary) = (&stream.consumers[name], format!("consumer {name:?}"), consumer.clone());
+        if plan::is_settled(info, &stream.info) {
+            continue;
+        }
+        let state = exact.as_ref().ok().and_then(|all| all.get(name));
+        state.into_iter().for_each(|state| states::apply(consumer, info, state, &stream.info));
+        if state.is_none() || consumer.listed().count() > ImportedConsumer::LISTED_MAX {
+            consumer.clone_from(&summary);
+            let inference = Inference { connection, stream, info, config: &summary.config };
+            let lines = inference.complete(consumer).await.map_err(|error| error.of(&what))?;
+            let reason = exact.as_ref().err().map_or("its state is missing or too large", String::as_str);
+            warnings.extend(lines.iter().map(|line| format!("{what}: {line}, because {reason}")));
+        }
+        let last = consumer
+            .pending
+            .values()
+            .filter(|count| plan::is_last_delivery(&consumer.config, **count))
+            .count();
+        if last > 0 {
+            warnings.push(format!(
+                "{what}: {last} messages are on their last delivery; acknowledge them before the cutover"
+            ));
+        }
+        if info.dead_letters.as_ref().is_some_and(|letters| letters.pending > 0) {
+            warnings.push(format!(
+                "{what}: terminated messages whose dead letter is pending are delivered again"
+            ));
+        }
+    }
+    Ok((consumers, warnings))
+}
+
+/// Compares what each consumer will deliver and keep. With equal filters and messages, that follows from its position
+/// and its unfinished messages.
+pub(super) async fn compare(
+    pair: &Pair<'_>,
+    wanted: &BTreeMap<String, ImportedConsumer>,
+    copy: &Snapshot,
+) -> Result<Vec<String>, Error> {
+    let (mut lines, mut exact, size) = (Vec::new(), None, reader::average_size(&copy.info.state));
+    for (name, mut copied) in plan::positions(copy) {
+        // An active mirror or source takes over its consumer at once.
+        let Some(wanted) = wanted.get(&name).filter(|own| copy.is_staged() || !own.config.sourcing) else {
+            continue;
+        };
+        let (info, what) = (&copy.consumers[&name], format!("consumer {name:?}"));
+        if wanted.listed().next().is_some() || plan::has_pending(info) {
+            if exact.is_none() {
+                let failed =
+                    |reason| Error::Permanent(format!("target: cannot verify {what}, because {reason}"));
+                exact = Some(pair.target.consumer_states(pair.name).await?.map_err(failed)?);
+            }
+            if let Some(state) = exact.as_ref().and_then(|all| all.get(&name)) {
+                states::apply(&mut copied, info, state, &copy.info);
+            }
+        }
+        if copied.stream_seq != wanted.stream_seq {
+            lines.push(verify::differs(
+                &format!("{what}: the position"),
+                wanted.stream_seq,
+                copied.stream_seq,
+            ));
+            continue;
+        }
+        for sequence in BTreeSet::from_iter(wanted.listed().chain(copied.listed())) {
+            let [source, target] =
+                [wanted, &copied].map(|side| verify::fate(side, sequence, &copy.info.config));
+            // nats-server may still list a message that it has removed.
+            if source != target
+                && pair
+                    .source
+                    .next_message(pair.name, ">", sequence, size)
+                    .await?
+                    .is_some_and(|next| next.seq == sequence)
+            {
+                lines.push(verify::differs(&format!("{what}: message {sequence}"), source, target));
+                break;
+            }
+        }
+    }
+    Ok(lines)
+}

@@ -1,0 +1,152 @@
+//! Consumers continue where they were, whether the source reveals their state or only a summary.
+
+use serde_json::{Value, json};
+use testkit::Server;
+use testkit::jetstream::{CONFIG, JetStream, ack_subject, delivery};
+use testkit::jetstream_cluster::JetStreamCluster;
+
+use super::{Run, assert_has, durable, fetched, fill, myelin, old_target, sequences, url};
+
+/// Without backups, a server shows as little as a cluster of nats-server.
+const NO_BACKUPS: &str = "no_auth_user: u
+    authorization { users: [{user: u, password: p, permissions: {publish: {deny: '$JS.API.STREAM.SNAPSHOT.*'}}}] }";
+
+#[derive(Debug, Clone, Copy)]
+enum Source {
+    Standalone(&'static str),
+    Cluster,
+    Myelin,
+}
+
+/// A source with the stream `A`, and a standalone target.
+struct Sides {
+    old: JetStream,
+    new: JetStream,
+    urls: [String; 2],
+    _servers: (Vec<Server>, Option<JetStreamCluster>),
+}
+
+impl Sides {
+    fn migrate(&self, mode: &str) -> Run {
+        Run::start(&self.urls[0], &self.urls[1], &[mode, "--replicas", "1"])
+    }
+}
+
+async fn start(source: Source, retention: &str) -> Sides {
+    let (mut servers, mut cluster) = (vec![Server::start(&myelin(), CONFIG).await], None);
+    match source {
+        Source::Standalone(config) => {
+            servers.push(Server::start(&old_target(), &format!("{CONFIG}\n{config}")).await)
+        }
+        Source::Cluster => cluster = Some(JetStreamCluster::start(&old_target(), 3).await),
+        Source::Myelin => servers.push(Server::start(&myelin(), CONFIG).await),
+    }
+    let (from, to) = (cluster.as_ref().map_or_else(|| &servers[1], |cluster| &cluster[0]), &servers[0]);
+    let (mut old, new) = (JetStream::connect(from).await, JetStream::connect(to).await);
+    let mut config = json!({"name": "A", "subjects": ["a.>"], "retention": retention});
+    if let Some(cluster) = &cluster {
+        config["num_replicas"] = 3.into();
+        cluster.api(0, "STREAM.CREATE.A", &config).await;
+        cluster.await_replicas(0, "A").await;
+    } else {
+        old.stream(config).await;
+    }
+    Sides { old, new, urls: [from, to].map(url), _servers: (servers, cluster) }
+}
+
+async fn put(js: &mut JetStream, name: &str, fields: Value) {
+    let mut config = durable(name);
+    config.as_object_mut().unwrap().extend(fields.as_object().unwrap().clone());
+    js.consumer("A", config).await;
+}
+
+#[tokio::test]
+async fn messages_before_a_consumers_start_are_not_replayed() {
+    for source in [Source::Standalone(""), Source::Cluster, Source::Myelin] {
+        let mut sides = start(source, "limits").await;
+        let old = &mut sides.old;
+        fill(old, "a.x", 3).await;
+        for policy in ["new", "last", "last_per_subject"] {
+            put(old, policy, json!({"deliver_policy": policy, "filter_subject": "a.x"})).await;
+        }
+        let now = old.ok("CONSUMER.INFO.A.new", Value::Null).await["created"].take();
+        for (name, filter) in [("time", "a.x"), ("idle", "a.y")] {
+            put(
+                old,
+                name,
+                json!({"deliver_policy": "by_start_time", "opt_start_time": now, "filter_subject": filter}),
+            )
+            .await;
+        }
+        fill(old, "a.x", 1).await;
+        fill(old, "a.y", 2).await;
+        let pending = [("new", &[4][..]), ("time", &[4]), ("last", &[3, 4]), ("last_per_subject", &[3, 4])];
+        for (name, expected) in pending {
+            let batch = old.fetch_wait("A", name, expected.len()).await;
+            assert_eq!(
+                Vec::from_iter(batch.iter().map(|message| delivery(message).stream_sequence)),
+                expected
+            );
+        }
+        sides.migrate("--cutover").expect(0).await;
+        sides.migrate("--verify").expect(0).await;
+        for (name, expected) in pending {
+            assert_eq!(fetched(&mut sides.new, "A", name).await, expected, "{name} {source:?}");
+        }
+        assert_eq!(fetched(&mut sides.new, "A", "idle").await, [5, 6]);
+        assert_has(&sides.migrate("--verify").expect(1).await, "\"idle\": the position is");
+    }
+}
+
+#[tokio::test]
+async fn a_message_that_reached_max_deliver_stays_in_an_interest_stream() {
+    for source in [Source::Standalone(""), Source::Standalone(NO_BACKUPS), Source::Myelin] {
+        let mut sides = start(source, "interest").await;
+        put(&mut sides.old, "c", json!({"max_deliver": 1})).await;
+        fill(&mut sides.old, "a.x", 2).await;
+        let batch = sides.old.fetch_wait("A", "c", 2).await;
+        sides.old.request(ack_subject(&batch[0]), "", "-NAK").await;
+        sides.old.ack(&batch[1]).await;
+        assert!(fetched(&mut sides.old, "A", "c").await.is_empty());
+        sides.migrate("--cutover").expect(0).await;
+        put(&mut sides.new, "c", json!({"max_deliver": 1, "filter_subject": "a.x"})).await;
+        assert!(fetched(&mut sides.new, "A", "c").await.is_empty());
+        assert_eq!(sequences(&mut sides.new, "A").await, [1]);
+    }
+}
+
+#[tokio::test]
+async fn verify_tells_apart_consumers_with_the_same_info() {
+    let mut sides = start(Source::Standalone(""), "limits").await;
+    put(&mut sides.old, "c", json!({})).await;
+    fill(&mut sides.old, "a.x", 3).await;
+    let batch = sides.old.fetch_wait("A", "c", 3).await;
+    sides.migrate("--cutover").expect(0).await;
+    sides.old.ack(&batch[1]).await;
+    sides.new.ack(&batch[2]).await;
+    let output = sides.migrate("--verify").expect(1).await;
+    assert_has(&output, "message 2 is done on the source and due for delivery 2 on the target");
+}
+
+#[tokio::test]
+async fn a_dry_run_reports_what_a_summary_does_not_show() {
+    let mut sides = start(Source::Cluster, "limits").await;
+    fill(&mut sides.old, "a.x", 3).await;
+    put(&mut sides.old, "c", json!({"deliver_policy": "new"})).await;
+    fill(&mut sides.old, "a.x", 2).await;
+    let batch = sides.old.fetch_wait("A", "c", 2).await;
+    sides.old.ack(&batch[1]).await;
+    let output = sides.migrate("--dry-run").expect(0).await;
+    // A cluster of Myelin reveals everything.
+    assert_eq!(output.contains("warning"), crate::reference().is_some());
+    if crate::reference().is_some() {
+        assert_has(&output, "acknowledged messages after sequence 3 may be delivered again");
+        sides.old.ok("STREAM.MSG.DELETE.A", json!({"seq": 5})).await;
+        assert_has(
+            &sides.migrate("--dry-run").expect(1).await,
+            "acknowledge or terminate its oldest pending message",
+        );
+    }
+    sides.old.ack(&batch[0]).await;
+    assert!(!sides.migrate("--cutover").expect(0).await.contains("warning"));
+}
