@@ -1,4 +1,4 @@
-//! A waiting pull request in a planned leader change that servers fail in.
+//! A waiting pull request when servers fail, during a planned leader change or without one.
 
 use serde_json::json;
 
@@ -114,4 +114,21 @@ fn pulls_and_acks_that_are_sent_during_the_change_are_served_once() {
     }
     let info = bed.api(1, ACCOUNT, "CONSUMER.INFO.S.C", "");
     assert_eq!((&info["ack_floor"]["stream_seq"], &info["num_ack_pending"]), (&json!(COUNT), &json!(COUNT)));
+}
+
+#[test]
+fn a_crash_ends_a_pull_that_has_waited_long() {
+    let (mut bed, pull) = waiting_pull(1);
+    bed.run_for(30 * SECOND);
+    bed.kill(1);
+    assert_eq!(outcome(&mut bed, pull), ["NATS/1.0 409 Leadership Change"]);
+}
+
+#[test]
+fn a_crash_sends_no_status_for_a_pull_that_has_long_finished() {
+    let (mut bed, pull) = waiting_pull(1);
+    bed.publish(0, "S", 1);
+    bed.run_for(3 * SECOND);
+    bed.kill(1);
+    assert_eq!(outcome(&mut bed, pull), ["x"]);
 }
