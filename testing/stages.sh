@@ -110,6 +110,12 @@ stage_broker() {
   MYELIN_PREVIOUS=${MYELIN_PREVIOUS:-} RUST_TEST_THREADS=$waiting_threads run_tests "$broker_packages"
 }
 
+stage_differential() {
+  local status=0 seeds=${DIFFERENTIAL_SEEDS:-${long:+0..1000}}
+  skipped "differential test" "$(missing go)" || attempt "$target/debug/differential" --seeds "${seeds:-0..24}" --shrink 0
+  return $status
+}
+
 stage_local() {
   local status=0
   skipped "make run" "$(missing go curl)" || attempt testing/demo/check-local.sh

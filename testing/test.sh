@@ -10,7 +10,7 @@ cd "$(dirname "$0")/.." || exit
 cargo=${CARGO:-cargo}
 target=$(realpath -m "${CARGO_TARGET_DIR:-target}")
 logs=$target/test-logs
-stages=(lint unit doc go broker local console operator e2e)
+stages=(lint unit doc go broker differential local console operator e2e)
 # Arguments for every test binary, and the time after which one counts as hung.
 read -ra selection <<< "${FILTER:-}"
 hang_limit=30m
@@ -18,7 +18,7 @@ long=
 if [ "${1:-}" = --long ]; then
   shift
   long=1
-  stages=(unit seeds broker r3 operator e2e demo dist)
+  stages=(unit seeds broker differential r3 operator e2e demo dist)
   read -ra selection <<< "--ignored ${FILTER:-long_}"
   hang_limit=6h
 fi
@@ -112,7 +112,7 @@ else
   # CPU-bound stages use the time that the others spend waiting. Those others have timeouts, and each
   # can keep two cores busy, so they take turns.
   start_lane 10 unit doc go lint
-  start_lane 0 broker local console operator e2e
+  start_lane 0 broker differential local console operator e2e
 fi
 wait
 report

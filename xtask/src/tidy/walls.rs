@@ -74,6 +74,7 @@ const ROOMS: &[Room] = &[
         uses: &["subject", "api", "store", "multiraft", "jetstream", "backup", "engine"],
         tests_use: &[],
     },
+    Room { name: "differential", uses: &["testkit"], tests_use: &[] },
     Room { name: "lossyfs", uses: &[], tests_use: &["testkit"] },
     Room { name: "xtask", uses: &["subject", "api", "config", "crd"], tests_use: &[] },
     Room { name: "e2e", uses: &["api", "crd", "testkit"], tests_use: &[] },

@@ -1,0 +1,200 @@
+//! Runs sequences side by side on one set of new servers. Each has its own accounts, and all are disturbed together.
+
+use std::time::{Duration, Instant};
+
+use anyhow::{Context, Result, ensure};
+use futures::future::join_all;
+use serde_json::Value;
+use testkit::jetstream_cluster::{JetStreamCluster, RECOVERY};
+use testkit::{Server, Target};
+use tokio::process::Command;
+
+use crate::comparison::{Comparison, Difference, Outcome};
+use crate::mode::Mode;
+use crate::session::{PASSWORD, Session};
+use crate::step::{ACCOUNTS, Step};
+use crate::view::View;
+
+const POLL: Duration = Duration::from_millis(50);
+
+#[derive(Clone, Copy)]
+pub(crate) struct Setup<'a> {
+    pub(crate) mode: Mode,
+    pub(crate) myelin: &'a Target,
+    /// nats-server if the mode uses it, and otherwise Myelin.
+    pub(crate) other: &'a Target,
+    pub(crate) patience: Duration,
+}
+
+enum Tested {
+    Single(Box<Server>),
+    Cluster(JetStreamCluster),
+}
+
+impl Tested {
+    fn entry(&self) -> &Server {
+        match self {
+            Self::Single(server) => server,
+            Self::Cluster(cluster) => &cluster[0],
+        }
+    }
+}
+
+impl Setup<'_> {
+    pub(crate) async fn run(self, sequences: &[Vec<Step>]) -> Vec<Outcome> {
+        let config = config(sequences.len());
+        let (first, expected) =
+            if self.mode == Mode::Migrate { (self.other, self.myelin) } else { (self.myelin, self.other) };
+        let expected = Server::start(expected, &config).await;
+        let mut tested = match self.mode.replicas() {
+            1 => Tested::Single(Box::new(Server::start(first, &config).await)),
+            size => Tested::Cluster(JetStreamCluster::start_with(first, size, |_| config.clone()).await),
+        };
+        let mut comparisons = join_all(sequences.iter().enumerate().map(async |(slot, steps)| Comparison {
+            mode: self.mode,
+            patience: self.patience,
+            remaining: steps.iter(),
+            tested: connect(tested.entry(), slot).await,
+            expected: connect(&expected, slot).await,
+            view: View::default(),
+            outcome: Outcome::default(),
+        }))
+        .await;
+        let mut running = Vec::from_iter(&mut comparisons);
+        for round in 0.. {
+            let advanced = running.into_iter().map(async |one| one.advance().await.then_some(one));
+            running = join_all(advanced).await.into_iter().flatten().collect();
+            if running.is_empty() {
+                break;
+            }
+            let former = self.disturb_servers(&mut tested, &config, round).await;
+            join_all(running.iter_mut().map(async |one| {
+                let moved = self.move_streams(one, former.as_ref(), tested.entry()).await;
+                one.outcome.difference = moved.err().map(|error| Difference::failure("tested", &error));
+                // A stepdown has to keep the waiting pull requests.
+                for account in (0..ACCOUNTS).filter(|_| self.mode != Mode::Stepdown) {
+                    one.tested[account].reconnect(tested.entry()).await;
+                    one.expected[account].reconnect(&expected).await;
+                }
+            }))
+            .await;
+        }
+        comparisons.into_iter().map(|comparison| comparison.outcome).collect()
+    }
+
+    /// Returns the former server, if a new one has replaced it.
+    async fn disturb_servers(self, tested: &mut Tested, config: &str, round: usize) -> Option<Server> {
+        match (self.mode, tested) {
+            (Mode::Restart, Tested::Single(server)) => {
+                server.stop().await;
+                server.restart().await;
+            }
+            (Mode::Restore | Mode::Migrate, Tested::Single(server)) => {
+                return Some(std::mem::replace(server, Server::start(self.myelin, config).await));
+            }
+            (Mode::Failover, Tested::Cluster(cluster)) => {
+                // Killing each server in turn reaches every leader, wherever it is.
+                if round > 0 {
+                    cluster.kill_all().await;
+                }
+                for at in 0..cluster.servers().len() {
+                    if round == 0 {
+                        cluster.await_healthy().await;
+                        cluster[at].kill().await;
+                    }
+                    cluster[at].restart().await;
+                }
+                cluster.await_healthy().await;
+            }
+            _ => {}
+        }
+        None
+    }
+
+    async fn move_streams(
+        self,
+        comparison: &mut Comparison<'_>,
+        former: Option<&Server>,
+        server: &Server,
+    ) -> Result<()> {
+        for (account, session) in comparison.tested.iter_mut().enumerate() {
+            let mut streams = comparison.view.0.keys().filter(|id| id.0 == account).map(|id| id.1);
+            match (self.mode, former) {
+                (Mode::Stepdown, _) => {
+                    for stream in streams {
+                        step_down(session, stream).await?;
+                    }
+                }
+                (Mode::Restore, _) => {
+                    let mut receiver = Session::connect(server, session.user.clone()).await;
+                    for stream in streams {
+                        session.copy_stream(stream, &mut receiver).await?;
+                    }
+                }
+                (Mode::Migrate, Some(former)) if streams.next().is_some() => {
+                    migrate(&session.user, former, server).await?
+                }
+                _ => {}
+            }
+        }
+        Ok(())
+    }
+}
+
+async fn connect(server: &Server, slot: usize) -> Vec<Session> {
+    join_all((0..ACCOUNTS).map(|account| Session::connect(server, format!("u{slot}_{account}")))).await
+}
+
+/// The second account of each pair can publish to the first one's streams, and copy them.
+fn config(sequences: usize) -> String {
+    let pair = |slot| {
+        format!(
+            r#"
+  u{slot}_0 {{
+    jetstream: enabled, users: [{{user: u{slot}_0, password: {PASSWORD}}}]
+    exports: [{{service: "a.>"}}, {{service: "b.>"}}, {{service: "$JS.API.CONSUMER.>"}}, {{service: "$JS.FC.>"}}, {{stream: "copies.>"}}]
+  }}
+  u{slot}_1 {{
+    jetstream: {{max_streams: 3}}, users: [{{user: u{slot}_1, password: {PASSWORD}}}]
+    imports: [
+      {{service: {{account: u{slot}_0, subject: "a.>"}}, to: "first.a.>"}}
+      {{service: {{account: u{slot}_0, subject: "b.>"}}, to: "first.b.>"}}
+      {{service: {{account: u{slot}_0, subject: "$JS.API.CONSUMER.>"}}, to: "first.API.CONSUMER.>"}}
+      {{service: {{account: u{slot}_0, subject: "$JS.FC.>"}}}}
+      {{stream: {{account: u{slot}_0, subject: "copies.>"}}}}
+    ]
+  }}"#
+        )
+    };
+    format!(
+        "jetstream {{ store_dir: \"%DIR%/js\" }}\naccounts {{{}\n}}\n",
+        String::from_iter((0..sequences).map(pair))
+    )
+}
+
+async fn step_down(session: &mut Session, stream: char) -> Result<()> {
+    let (subject, started) = (format!("STREAM.INFO.{stream}"), Instant::now());
+    let former = session.api(&subject, &Value::Null).await?["cluster"]["leader"].take();
+    let answer = session.api(&format!("STREAM.LEADER.STEPDOWN.{stream}"), &Value::Null).await?;
+    ensure!(answer["success"] == true, "a stepdown is refused: {answer}");
+    loop {
+        tokio::time::sleep(POLL).await;
+        let leader = session.api(&subject, &Value::Null).await?["cluster"]["leader"].take();
+        if leader.is_string() && leader != former {
+            return Ok(());
+        }
+        ensure!(started.elapsed() < RECOVERY, "no new leader: {stream} has {leader}");
+    }
+}
+
+async fn migrate(user: &str, from: &Server, to: &Server) -> Result<()> {
+    let url = |server: &Server| format!("nats://{user}:{PASSWORD}@{}", server.client_addr());
+    let mut command = Command::new(&to.target().binary);
+    command.args(["migrate", "--cutover", "--timeout", "20", "--from", &url(from), "--to", &url(to)]);
+    let output = tokio::time::timeout(RECOVERY, command.kill_on_drop(true).output())
+        .await
+        .context("the migration hangs")??;
+    let text = [output.stdout, output.stderr].concat();
+    ensure!(output.status.success(), "the migration fails: {}", String::from_utf8_lossy(&text));
+    Ok(())
+}

@@ -1,0 +1,116 @@
+//! Normalises answers and finds the first difference between two of them.
+
+use base64::prelude::{BASE64_STANDARD, Engine};
+use serde_json::{Map, Value, json};
+use testkit::Message;
+
+/// Times, topology and error texts, and positions that servers may advance at different moments.
+const DROPPED_FIELDS: [&str; 19] = [
+    "created",
+    "ts",
+    "time",
+    "first_ts",
+    "last_ts",
+    "last_active",
+    "pause_remaining",
+    "pinned_ts",
+    "cluster",
+    "alternates",
+    "num_replicas",
+    "metadata",
+    "description",
+    "consumer_count",
+    "ack_floor",
+    "stream_seq",
+    "active",
+    "lag",
+    "did_create",
+];
+/// Headers of which only the presence is compared.
+const OPAQUE_HEADERS: [&str; 3] = ["Nats-Time-Stamp", "Nats-Pin-Id", "Nats-Stream-Source"];
+
+pub(crate) fn items(list: &Value) -> &[Value] {
+    list.as_array().map_or(&[], Vec::as_slice)
+}
+
+/// A count. Servers leave out zero, and write -1 for no limit.
+pub(crate) fn count(value: &Value) -> u64 {
+    value.as_u64().unwrap_or(0)
+}
+
+/// `dropped` names further fields to leave out.
+pub(crate) fn normalise(document: &mut Value, dropped: &[&str]) {
+    match document {
+        Value::Array(items) => items.iter_mut().for_each(|item| normalise(item, dropped)),
+        Value::Object(fields) => {
+            fields.retain(|name, _| !DROPPED_FIELDS.iter().chain(dropped).any(|other| other == name));
+            // A new file stream of nats-server reports the deleted sequence 0. Both servers restore it with first_seq 1.
+            if fields.get("last_seq").is_some_and(|last| last == 0) {
+                fields.retain(|name, _| !name.ends_with("deleted") && name != "first_seq");
+            }
+            for (name, value) in fields {
+                match name.as_str() {
+                    "pinned_client_id" => *value = true.into(),
+                    "hdrs" => {
+                        if let Some(Ok(block)) = value.as_str().map(|text| BASE64_STANDARD.decode(text)) {
+                            *value = headers(&String::from_utf8_lossy(&block));
+                        }
+                    }
+                    _ => normalise(value, dropped),
+                }
+            }
+        }
+        _ => {}
+    }
+}
+
+fn headers(block: &str) -> Value {
+    let mut headers = Map::new();
+    for line in block.lines().filter(|line| !line.is_empty()) {
+        let (name, value) = line.split_once(':').unwrap_or(("status", line));
+        headers
+            .insert(name.to_owned(), if OPAQUE_HEADERS.contains(&name) { "" } else { value.trim() }.into());
+    }
+    headers.into()
+}
+
+/// The JSON of an answer, or else its headers and payload.
+pub(crate) fn content(message: &Message) -> Value {
+    match serde_json::from_str(&message.payload) {
+        Ok(document @ Value::Object(_)) if message.headers.is_empty() => document,
+        _ => json!({"headers": headers(&message.headers), "payload": message.payload}),
+    }
+}
+
+/// The path of the first value that differs, and the two values.
+pub(crate) fn difference(tested: &Value, expected: &Value) -> Option<(String, String)> {
+    let below = |name: &str, tested, expected| {
+        difference(tested, expected).map(|(path, values)| (format!("/{name}{path}"), values))
+    };
+    match (tested, expected) {
+        _ if tested == expected => None,
+        (Value::Object(one), Value::Object(other))
+            if one.contains_key("error") == other.contains_key("error") =>
+        {
+            one.keys().chain(other.keys()).find_map(|name| below(name, &tested[name], &expected[name]))
+        }
+        (Value::Array(one), Value::Array(other)) => {
+            (0..one.len().max(other.len())).find_map(|index| below("*", &tested[index], &expected[index]))
+        }
+        _ => Some((String::new(), format!("{tested}, expected {expected}"))),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_missing_item_is_a_difference_and_a_time_is_not() {
+        let [mut one, mut other] = [json!({"ts": 1, "list": [1]}), json!({"ts": 2, "list": [1, 2]})];
+        normalise(&mut one, &[]);
+        normalise(&mut other, &[]);
+        assert_eq!(difference(&one, &other), Some(("/list/*".into(), "null, expected 2".into())));
+        assert_eq!(difference(&one, &json!({"list": [1]})), None);
+    }
+}

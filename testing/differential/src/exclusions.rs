@@ -1,0 +1,258 @@
+//! The steps that are left out, given the state that they would start from. Each has a reason, and runs count them.
+
+use serde_json::{Value, json};
+
+use crate::document::{count, items};
+use crate::mode::Mode;
+use crate::step::{Action, BRIEF, Step};
+use crate::view::{View, is_blocked, origins};
+
+type Reason = Option<&'static str>;
+
+struct Situation<'a> {
+    step: &'a Step,
+    view: &'a View,
+    stream: &'a Value,
+    config: &'a Value,
+    consumer: &'a Value,
+}
+
+/// Removes the options whose state the mode's disturbance is allowed to change.
+pub(crate) fn adapt(mode: Mode, step: &mut Step) {
+    if matches!(mode, Mode::Restart | Mode::Failover | Mode::Restore) {
+        step.fields.remove("storage");
+    }
+    if mode == Mode::Failover && step.field("ack_policy") == "none" {
+        step.fields.remove("ack_policy");
+    }
+    if !matches!(mode, Mode::Single | Mode::Stepdown) && step.field("priority_policy") == "pinned_client" {
+        step.fields.retain(|name, _| !name.starts_with("priority_"));
+    }
+    // Repeating a pending message uses up one of its deliveries.
+    if mode == Mode::Migrate {
+        step.fields.remove("max_deliver");
+    }
+    // A filtered mirror that reconnects skips ahead to its origin's first sequence, as on nats-server.
+    if mode != Mode::Single
+        && let Some(Value::Object(mirror)) = step.fields.get_mut("mirror")
+    {
+        mirror.remove("filter_subject");
+    }
+    // Only the ids of messages that still exist are copied.
+    if matches!(mode, Mode::Restore | Mode::Migrate) {
+        step.fields.remove("Nats-Msg-Id");
+    }
+}
+
+/// Why a resolved step is left out.
+pub(crate) fn reason(mode: Mode, step: &Step, view: &View) -> Reason {
+    let stream = view.stream(step.stream);
+    let situation = Situation {
+        step,
+        view,
+        stream,
+        config: &stream["config"],
+        consumer: &stream["consumers"][&step.target],
+    };
+    situation.pointless().or_else(|| situation.race()).or_else(|| situation.lost_state(mode)).or_else(|| {
+        situation
+            .stream_difference()
+            .or_else(|| situation.consumer_difference())
+            .filter(|_| mode.uses_nats_server())
+    })
+}
+
+impl Situation<'_> {
+    fn any_consumer(&self, holds: impl Fn(&Value) -> bool) -> bool {
+        consumers(self.stream).any(holds)
+    }
+
+    /// Like `any_consumer`, with the consumers of the limited copies.
+    fn any_affected(&self, holds: impl Fn(&Value) -> bool) -> bool {
+        self.limited_copies().flat_map(consumers).any(&holds) || self.any_consumer(holds)
+    }
+
+    fn limited_copies(&self) -> impl Iterator<Item = &Value> {
+        self.view
+            .copies(self.step.stream)
+            .map(|id| self.view.stream(id))
+            .filter(|copy| is_limited(&copy["config"]))
+    }
+
+    /// Whether the step may remove messages that are not acknowledged.
+    fn may_remove(&self) -> bool {
+        use Action::*;
+        match self.step.action {
+            Purge | DeleteMessage | UpdateStream => true,
+            Publish | AtomicBatch | FastBatch => {
+                self.rolls_up() || is_limited(self.config) || self.limited_copies().next().is_some()
+            }
+            _ => false,
+        }
+    }
+
+    fn is_copied(&self) -> bool {
+        self.view.copies(self.step.stream).next().is_some()
+    }
+
+    fn has_live_reader(&self) -> bool {
+        self.is_copied() || self.any_consumer(is_live)
+    }
+
+    fn any_origin(&self, holds: impl Fn(&Value, &Value) -> bool) -> bool {
+        origins(self.step.stream.0, &json!(self.step.fields))
+            .any(|(id, link)| holds(self.view.stream(id), link))
+    }
+
+    fn rolls_up(&self) -> bool {
+        ["Nats-Rollup", "Nats-Schedule", "Nats-Scheduler"].iter().any(|name| self.step.has(name))
+    }
+
+    fn pointless(&self) -> Reason {
+        use Action::*;
+        let step = self.step;
+        Some(match step.action {
+            CreateStream if self.any_origin(|origin, _| origin.is_null()) => "no such stream",
+            CreateStream => return None,
+            _ if self.stream.is_null() => "no such stream",
+            UpdateConsumer | Reset | Pull | Ack | Nak if self.consumer.is_null() => "no such consumer",
+            Ack | Nak if self.consumer["config"]["ack_policy"] == "none" => "the consumer takes no acks",
+            Publish
+                if step.target.ends_with(BRIEF) && !step.has("Nats-TTL") && !step.has("Nats-Schedule") =>
+            {
+                "no timer"
+            }
+            _ => return None,
+        })
+    }
+
+    /// Steps with more than one right result.
+    fn race(&self) -> Reason {
+        use Action::*;
+        Some(match self.step.action {
+            AtomicBatch | FastBatch
+                if is_limited(self.config) && self.has_live_reader()
+                    || self.limited_copies().flat_map(consumers).any(is_live) =>
+            {
+                "race: a burst into a limited stream with a live reader"
+            }
+            Publish if self.step.target.ends_with(BRIEF) && self.has_live_reader() => {
+                "race: a brief message with a live reader"
+            }
+            DirectGet if self.is_copied() => "race: a mirror may answer a direct get",
+            DeleteStream if self.is_copied() => "race: a copy notices late that its origin is gone",
+            CreateStream
+                if self.step.field("sources")[1].is_object()
+                    && !self.any_origin(|origin, _| origin["state"]["messages"] == 0) =>
+            {
+                "race: two sources catch up"
+            }
+            _ => return None,
+        })
+    }
+
+    fn lost_state(&self, mode: Mode) -> Reason {
+        let may_wait =
+            self.consumer["paused"] == true || self.consumer["config"]["priority_groups"].is_array();
+        Some(match self.step.action {
+            Action::Pause | Action::UpdateConsumer
+                if mode == Mode::Migrate && count(&self.consumer["num_ack_pending"]) > 0 =>
+            {
+                "a migrated consumer has to repeat its pending messages"
+            }
+            Action::Nak if may_wait => "only the leader knows of a queued redelivery",
+            Action::CreateStream
+                if mode == Mode::Migrate && self.any_origin(|_, link| link["external"].is_object()) =>
+            {
+                "a migration covers one account"
+            }
+            _ => return None,
+        })
+    }
+
+    /// Differences from nats-server that `docs/differences.md` lists.
+    fn stream_difference(&self) -> Reason {
+        use Action::*;
+        let (step, config) = (self.step, self.config);
+        Some(match step.action {
+            Publish if self.rolls_up() && is_limited(config) => "differs: a rollup in a limited stream",
+            AtomicBatch if config["discard"] == "new" && count(&config["max_msgs_per_subject"]) > 0 => {
+                "differs: a batch replaces messages of a full stream"
+            }
+            UpdateStream
+                if step.field("retention") == "interest" && self.stream["state"]["messages"] != 0 =>
+            {
+                "differs: a change to interest retention"
+            }
+            Publish | Purge
+                if (self.rolls_up() || step.has("filter"))
+                    && self.any_consumer(|info| info["num_ack_pending"] != 0) =>
+            {
+                "differs: a rollup or filtered purge with pending acks"
+            }
+            _ => return None,
+        })
+    }
+
+    /// The same for consumers.
+    fn consumer_difference(&self) -> Reason {
+        use Action::*;
+        let (step, config, state) = (self.step, &self.consumer["config"], &self.stream["state"]);
+        let is_beyond_end = |name| count(step.field(name)) > count(&state["last_seq"]) + 1;
+        Some(match step.action {
+            UpdateConsumer if step.has("filter_subject") || step.has("filter_subjects") => {
+                "differs: a changed filter"
+            }
+            Ack if step.field("body") == "+TERM" && config["ack_policy"] == "all" => {
+                "differs: TERM under ack policy all"
+            }
+            Pause if self.consumer["paused"] == true && is_live(self.consumer) => {
+                "differs: a pause ends while a client waits"
+            }
+            _ if self.may_remove() && self.any_affected(|info| is_live(info) && is_blocked(info)) => {
+                "differs: a removal unblocks a consumer"
+            }
+            _ if self.may_remove()
+                && self.any_affected(|info| {
+                    info["config"]["ack_policy"] == "all" && info["num_ack_pending"] != 0
+                }) =>
+            {
+                "differs: a removal under ack policy all"
+            }
+            _ if self.may_remove()
+                && self.any_affected(|info| {
+                    info["config"]["deliver_policy"] == "last_per_subject" && info["num_pending"] != 0
+                }) =>
+            {
+                "differs: a removal under last_per_subject"
+            }
+            CreateConsumer | Reset if is_beyond_end("opt_start_seq") || is_beyond_end("seq") => {
+                "differs: a start beyond the stream's end"
+            }
+            CreateConsumer
+                if step.field("deliver_policy") == "last"
+                    && items(&state["deleted"]).contains(&state["last_seq"]) =>
+            {
+                "differs: deliver policy last after its message was deleted"
+            }
+            Nak if config["ack_policy"] == "all" => "differs: a redelivery under ack policy all",
+            Reset if !step.has("seq") && count(&config["max_deliver"]) > 0 => {
+                "differs: the ack floor at max_deliver"
+            }
+            Reset if config["deliver_policy"] == "last_per_subject" => "differs: a reset of last_per_subject",
+            _ => return None,
+        })
+    }
+}
+
+fn is_limited(config: &Value) -> bool {
+    ["max_msgs", "max_bytes", "max_msgs_per_subject"].iter().any(|limit| count(&config[limit]) > 0)
+}
+
+fn is_live(consumer: &Value) -> bool {
+    consumer["num_waiting"] != 0 || consumer["config"]["deliver_subject"].is_string()
+}
+
+fn consumers(stream: &Value) -> impl Iterator<Item = &Value> {
+    stream["consumers"].as_object().into_iter().flat_map(|consumers| consumers.values())
+}
