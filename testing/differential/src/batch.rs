@@ -167,7 +167,7 @@ fn config(sequences: usize) -> String {
         )
     };
     format!(
-        "jetstream {{ store_dir: \"%DIR%/js\" }}\naccounts {{{}\n}}\n",
+        "jetstream {{ store_dir: \"%DIR%/js\" }}\nauthorization {{ timeout: 60 }}\naccounts {{{}\n}}\n",
         String::from_iter((0..sequences).map(pair))
     )
 }

@@ -33,7 +33,8 @@ use step::Step;
 
 #[tokio::main(flavor = "current_thread")]
 async fn main() -> ExitCode {
-    match Box::pin(run()).await {
+    // All sequences share this task. With tokio's budget per task, the first ones would starve the others.
+    match tokio::task::unconstrained(Box::pin(run())).await {
         Ok(0) => ExitCode::SUCCESS,
         Ok(_) => ExitCode::FAILURE,
         Err(error) => {
