@@ -176,7 +176,9 @@ impl Situation<'_> {
         let (step, config) = (self.step, self.config);
         Some(match step.action {
             Publish if self.rolls_up() && is_limited(config) => "differs: a rollup in a limited stream",
-            AtomicBatch if config["discard"] == "new" && count(&config["max_msgs_per_subject"]) > 0 => {
+            AtomicBatch | FastBatch
+                if config["discard"] == "new" && count(&config["max_msgs_per_subject"]) > 0 =>
+            {
                 "differs: a batch replaces messages of a full stream"
             }
             UpdateStream
@@ -234,6 +236,12 @@ impl Situation<'_> {
                     && items(&state["deleted"]).contains(&state["last_seq"]) =>
             {
                 "differs: deliver policy last after its message was deleted"
+            }
+            Pause if count(&self.consumer["num_waiting"]) > 0 && is_blocked(self.consumer) => {
+                "differs: a pause at max_ack_pending"
+            }
+            UpdateConsumer if step.has("max_deliver") && self.consumer["num_ack_pending"] != 0 => {
+                "differs: max_deliver changes with acks pending"
             }
             Nak if config["ack_policy"] == "all" => "differs: a redelivery under ack policy all",
             Reset if !step.has("seq") && count(&config["max_deliver"]) > 0 => {
