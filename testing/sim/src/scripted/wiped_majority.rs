@@ -111,3 +111,22 @@ fn a_stream_waits_for_its_missing_majority_and_continues_when_one_store_returns(
     assert_eq!(Vec::from_iter(bed.replicas("S").into_values().map(|image| image.messages)), [1; 3]);
     assert!((0..5).all(|server| bed.engine(server).cluster().problems.is_empty()));
 }
+
+#[test]
+fn a_leader_that_is_losing_its_quorum_does_not_replace_the_stores_that_it_needs() {
+    let mut bed = Testbed::new(3);
+    bed.create_stream("S", 3, json!({}));
+    let ticket = bed.publish(0, "S", 1);
+    bed.wait(ticket);
+    let (id, leader) = (bed.engine(0).cluster().id, bed.meta_leader(0).unwrap());
+    let volumes = [1, 2].map(|offset| (leader + offset) % 3).map(|server| (server, bed.wipe(server)));
+    volumes.iter().for_each(|(server, _)| bed.start(*server));
+    for (server, volume) in volumes {
+        bed.run_for(10 * SECOND);
+        bed.kill(server);
+        bed.cluster.servers[server].disk = volume;
+        bed.start(server);
+    }
+    bed.run_for(15 * SECOND);
+    assert_whole(&mut bed, 3, id);
+}

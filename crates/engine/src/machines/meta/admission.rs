@@ -165,11 +165,25 @@ pub(super) fn admit_servers(
         if admissions.is_applicant(peer)
             && let Ok(seat @ (_, replaces)) = admissions.seat(&leader.overlay().servers, peer)
             // A process that has just ended still looks online, and must not replace its successor.
-            && (replaces.is_none() || peer.greeted_at == cx.now.monotonic)
+            && replaces.is_none_or(|old| peer.greeted_at == cx.now.monotonic && has_quorum_without(leader, meta, old))
         {
             register(leader, cx, meta, &peer.hello, seat);
         }
     }
+}
+
+/// A replacement that is proposed without a quorum commits when the replaced store returns, and takes the vote that
+/// the meta group needs.
+fn has_quorum_without(leader: &Leader, meta: &MetaGroup, old: NodeId) -> bool {
+    let can_vote = |node| {
+        node != old
+            && !leader.overlay().servers.is_replaced(node)
+            && leader.presence.offline_for(node).is_none()
+    };
+    let mut sets = meta.view().membership.into_iter().flat_map(|own| [&own.voters, &own.outgoing]);
+    sets.all(|set| {
+        set.is_empty() || 2 * set.iter().filter(|voter| can_vote(voter.node())).count() > set.len()
+    })
 }
 
 fn register(leader: &mut Leader, cx: &Context, meta: &mut MetaGroup, hello: &Hello, (node, replaces): Seat) {

@@ -18,7 +18,9 @@ pub(super) fn problem(cx: &Context, member: &Member, peers: &Peers) -> Option<St
     let (view, servers) = (member.group.view(), &member.group.catalogue.servers);
     let voters = &view.membership.filter(|_| view.leader().is_none())?.voters;
     let is_empty = |server: &&Server| {
-        only_process(cx, peers, server).is_some_and(|peer| peer.hello.profile.store != server.profile.store)
+        only_process(cx, peers, server).is_some_and(|peer| {
+            peer.hello.profile.store != server.profile.store || server.state == ServerState::Replaced
+        })
     };
     let empty = voters.iter().filter_map(|voter| servers.get(voter.node())).filter(is_empty);
     let names = Vec::from_iter(empty.map(|server| server.profile.name.as_str()));
