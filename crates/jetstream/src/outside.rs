@@ -18,10 +18,6 @@ pub trait Outside {
     fn is_congested(&self, _subject: &[u8]) -> bool {
         false
     }
-    /// Whether every server that may hold a replica understands the commands of this release.
-    fn are_peers_current(&self) -> bool {
-        self.cluster_version() >= ClusterVersion::V3
-    }
     /// The active cluster version. A leader proposes no command of a later one.
     fn cluster_version(&self) -> ClusterVersion {
         self.limits().cluster_version.get()
