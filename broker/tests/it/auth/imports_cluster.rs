@@ -17,7 +17,7 @@ async fn cluster(count: usize) -> Cluster {
     Cluster::start((0..count).map(|_| Member::new(&target()).top(TOP)).collect()).await
 }
 
-/// O81: the service is on one server, the request comes in on the second, the inbox is on the third.
+/// The service is on one server, the request comes in on the second, the inbox is on the third.
 #[tokio::test]
 async fn an_answer_finds_an_inbox_on_a_third_server() {
     let cluster = cluster(3).await;

@@ -133,7 +133,7 @@ async fn a_subscription_that_ends_by_itself_ends_here_and_there() {
     inside.expect_silence().await;
 }
 
-/// O82: followers that come and go leave nothing in the account they follow.
+/// Followers that come and go leave nothing in the account they follow.
 #[tokio::test]
 async fn nothing_is_left_of_subscriptions_that_are_gone() {
     let server = monitored(ONE).await;

@@ -136,7 +136,6 @@ async fn cut_single_connections(proxies: &[&Proxy], servers: &[&Server], peers: 
 
 #[tokio::test]
 async fn single_lost_connections_of_a_configured_route_are_made_again() {
-    // Case O77: pools stayed short of a connection.
     let first = Cluster::start_unmeshed(vec![Member::new(&target())]).await;
     let proxy = Proxy::to(first[0].cluster_addr()).await;
     let second = behind(&proxy, "", "").await;
@@ -168,7 +167,7 @@ async fn single_lost_connections_of_a_gossiped_route_are_made_again() {
 
 #[tokio::test]
 async fn a_wrong_route_password_is_tried_about_once_a_second_and_place() {
-    // Case O76. What is measured is a rate, so the time that passes is the condition.
+    // The test measures a rate, so the time that passes is the condition.
     let first = Cluster::start_unmeshed(vec![
         Member::new(&target()).cluster("authorization { user: route, password: right }"),
     ])

@@ -145,7 +145,8 @@ const FLOW_MEMORY: u64 = 112 << 20;
 const FLOW_MESSAGE: usize = 64 << 10;
 const FLOW_WINDOW: usize = 64;
 
-/// O71: a queue that is filled as fast as the server lets it, and worked off by several consumers, goes through little memory.
+/// A queue that is filled as fast as the server lets it, and worked off by several consumers, goes through
+/// little memory.
 #[tokio::test]
 async fn a_fast_queue_needs_little_memory() {
     let server = jetstream::server(&target()).await;

@@ -32,7 +32,7 @@ async fn connect(server: &testkit::Server, name: &str) -> JetStream {
     JetStream::over(Client::ready(server).await, name).await
 }
 
-/// O29: of clients that create one name with two configurations, those with one of the two succeed.
+/// When clients create one name with two configurations, only those with one of the two succeed.
 #[tokio::test]
 async fn creations_at_once_have_one_winner() {
     let server = server(&target()).await;
@@ -61,7 +61,7 @@ async fn creations_at_once_have_one_winner() {
     }
 }
 
-/// O30: what was created is there, whoever asks next.
+/// Any client sees a stream or consumer as soon as its creation is answered.
 #[tokio::test]
 async fn what_was_created_is_found_at_once() {
     let server = server(&target()).await;
@@ -75,7 +75,7 @@ async fn what_was_created_is_found_at_once() {
     }
 }
 
-/// O53: whose acknowledgement is confirmed has left the stream.
+/// A message has left the stream once its ack is confirmed.
 #[tokio::test]
 async fn confirmed_message_leaves_room_for_the_next() {
     let server = server(&target()).await;
@@ -91,7 +91,8 @@ async fn confirmed_message_leaves_room_for_the_next() {
     }
 }
 
-/// O55: filtered consumers of a queue see every message, in whatever order others are acknowledged and their subjects are used again.
+/// Filtered consumers of a queue see every message, in whatever order others are acknowledged and their
+/// subjects are used again.
 #[tokio::test]
 async fn filtered_consumers_see_every_message() {
     let server = server(&target()).await;

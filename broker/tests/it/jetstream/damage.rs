@@ -46,7 +46,7 @@ async fn restart(server: &mut Server) -> JetStream {
     JetStream::connect(server).await
 }
 
-/// O07: an empty queue whose blocks are empty, or gone, goes on where it was.
+/// An empty queue keeps its sequence if its blocks are empty or missing.
 #[tokio::test]
 async fn a_queue_goes_on_without_its_blocks() {
     if !target().is_myelin() {
@@ -85,7 +85,7 @@ async fn a_queue_goes_on_without_its_blocks() {
     }
 }
 
-/// O12: the only block is cut in the middle of its first message.
+/// The only block is cut in the middle of its first message.
 #[tokio::test]
 async fn a_stream_whose_only_block_was_cut_goes_on_and_tells() {
     if !target().is_myelin() {
@@ -171,7 +171,7 @@ fn body(number: u64, bytes: usize) -> String {
     noise.chain((0..bytes / 2).map(|_| 'x')).collect()
 }
 
-/// O11: the checkpoint, or what can be made anew, is of an earlier time than the blocks.
+/// The checkpoint or the derived files are older than the blocks.
 #[tokio::test]
 async fn a_stream_with_files_of_an_earlier_time_shows_what_can_be_read() {
     if !target().is_myelin() {
@@ -216,7 +216,7 @@ async fn a_stream_with_files_of_an_earlier_time_shows_what_can_be_read() {
     }
 }
 
-/// O09: without the files that can be made anew, deleted messages stay deleted.
+/// Deleted messages stay deleted without the derived files.
 #[tokio::test]
 async fn deletions_do_not_need_the_files_that_can_be_made_anew() {
     let mut server = Builder::new(&target()).config(CONFIG).start().await;
@@ -242,7 +242,8 @@ async fn deletions_do_not_need_the_files_that_can_be_made_anew() {
     assert_eq!(js.publish("s.0", "more").await, MESSAGES + 1);
 }
 
-/// O62: most messages of compressed and of sealed blocks go, one by one and by purges, and the rest can be read after restarts.
+/// Most messages of compressed and of encrypted blocks go, one by one and by purges, and the rest can be read
+/// after restarts.
 #[tokio::test]
 async fn few_messages_of_compressed_and_sealed_blocks_can_be_read() {
     let sealed = "server_name: js\njetstream { store_dir: \"%DIR%/js\", cipher: aes, key: \"k\" }\n";

@@ -80,8 +80,8 @@ async fn with_a_stream(cipher: &str) -> (Server, JetStream) {
     (server, js)
 }
 
-/// O13, O15: what is written after a start, before anything was read, is sealed like the rest; and all of it can be read after kills and stops, without the
-/// files that can be made anew.
+/// What is written after a start, before anything was read, is encrypted like the rest; and all of it can be
+/// read after kills and stops, without the derived files.
 #[tokio::test]
 async fn nothing_is_on_disk_in_clear_and_everything_comes_back() {
     for cipher in ["aes", "chacha"] {
@@ -111,7 +111,7 @@ async fn nothing_is_on_disk_in_clear_and_everything_comes_back() {
     }
 }
 
-/// O14: a kill in the middle of a purge leaves a stream that can be read.
+/// A kill in the middle of a purge leaves a stream that can be read.
 #[tokio::test]
 async fn a_purge_that_is_cut_short_leaves_what_can_be_read() {
     let (mut server, mut js) = with_a_stream("aes").await;
@@ -142,7 +142,7 @@ fn key_files(server: &Server) -> Vec<PathBuf> {
     files.filter(|path| path.file_name().is_some_and(|name| name == "key")).collect()
 }
 
-/// O14: a key file that was cut is made whole from its copy.
+/// A key file that was cut is made whole from its copy.
 #[tokio::test]
 async fn a_stream_whose_key_file_is_cut_is_read_by_the_copy() {
     if !target().is_myelin() {

@@ -31,7 +31,7 @@ transcripts! { "groups":
 /// Processor time that a server may use while clients wait for a second and a half; one that looks again and again uses all of it.
 const IDLE_CPU: Duration = Duration::from_millis(700);
 
-/// O49: messages are there, and nobody who waits may have them: that costs no time.
+/// Messages that no waiting pull may receive cost no CPU time.
 #[tokio::test]
 async fn pulls_that_their_group_holds_back_cost_nothing() {
     let server = server(&target()).await;

@@ -32,7 +32,8 @@ fn sequences(messages: &[Message]) -> Vec<u64> {
     messages.iter().map(|message| delivery(message).stream_sequence).collect()
 }
 
-/// O70: a stream jumps ahead below its consumers, which were at its beginning, and a mirror that has something follows over the gap.
+/// A stream jumps ahead below its consumers, which were at its beginning, and a mirror that has something
+/// follows over the gap.
 #[tokio::test]
 async fn a_jump_over_very_many_sequences_costs_nothing() {
     let mut server = Builder::new(&target()).config(CONFIG).start().await;

@@ -25,7 +25,8 @@ async fn passed(since: Instant, duration: Duration) {
     eventually("the time passes", async || (since.elapsed() >= duration).then_some(())).await;
 }
 
-/// O16: a process that stood still for longer than the interval of its syncs has lost nothing that it acknowledged.
+/// A process that stood still for longer than the interval of its syncs has lost nothing that it
+/// acknowledged.
 #[tokio::test]
 async fn what_was_told_holds_after_a_pause() {
     if !target().is_myelin() {
@@ -74,7 +75,8 @@ fn remove_indexes(server: &Server) {
     }
 }
 
-/// O58: what expires while the server is down is gone after the start and leaves its marker; what lives longer expires in its time.
+/// What expires while the server is down is gone after the start and leaves its marker; what lives longer
+/// expires in its time.
 #[tokio::test]
 async fn messages_expire_whether_the_server_runs_or_not() {
     for kills in [false, true] {
@@ -125,8 +127,8 @@ async fn work_off(js: &mut JetStream, stream: &str, consumer: &str, keep: usize)
     }
 }
 
-/// O52, O54: filters change, servers restart, and acknowledgements come in any order: a restart shows the same messages, and none is left when nobody
-/// needs one.
+/// Filters change, servers restart, and acknowledgements come in any order: a restart shows the same
+/// messages, and none is left when nobody needs one.
 #[tokio::test]
 async fn nothing_is_left_behind_when_everything_was_acknowledged() {
     let mut server = Builder::new(&target()).config(CONFIG).start().await;
@@ -183,7 +185,7 @@ async fn nothing_is_left_behind_when_everything_was_acknowledged() {
     js.until("STREAM.INFO.W", "no message", |info| info["state"]["messages"] == 0).await;
 }
 
-/// O72: while a start reads what is stored, health says that and how far it is; whoever ends it meanwhile loses nothing.
+/// During recovery, the health check reports its progress, and stopping the server loses nothing.
 #[tokio::test]
 async fn a_start_that_takes_long_says_so() {
     if !target().is_myelin() {

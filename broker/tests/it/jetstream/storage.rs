@@ -59,7 +59,7 @@ pub(super) fn stream_dirs(server: &Server) -> Vec<PathBuf> {
     dirs
 }
 
-/// O18: a start while something may not be read refuses or says so, and deletes nothing.
+/// A start while something may not be read refuses or says so, and deletes nothing.
 #[tokio::test]
 async fn what_may_not_be_read_at_the_start_is_there_afterwards() {
     if !target().is_myelin() {
@@ -97,7 +97,7 @@ async fn what_may_not_be_read_at_the_start_is_there_afterwards() {
     check(&mut js, 1).await;
 }
 
-/// O18: files may not be reached for a while in a running server; what it said holds afterwards.
+/// Files may not be reached for a while in a running server; what it said holds afterwards.
 #[tokio::test]
 async fn what_may_not_be_read_for_a_while_is_not_forgotten() {
     if !target().is_myelin() {
@@ -119,7 +119,7 @@ async fn what_may_not_be_read_for_a_while_is_not_forgotten() {
     check(&mut JetStream::connect(&server).await, 1).await;
 }
 
-/// O33: the storage of a stream is what its last creation said, whatever one of its name had before.
+/// The storage of a stream is what its last creation said, whatever one of its name had before.
 #[tokio::test]
 async fn storage_is_that_of_the_last_creation_after_kills() {
     let mut server = Builder::new(&target()).config(CONFIG).start().await;
@@ -157,7 +157,7 @@ async fn storage_is_that_of_the_last_creation_after_kills() {
     }
 }
 
-/// O67: who begins at a time gets the first message of a filtered mirror that is not older where it came from.
+/// A consumer that starts at a time on a filtered mirror goes by the timestamps of the origin.
 #[tokio::test]
 async fn start_times_on_filtered_mirrors_are_original_times() {
     let mut server = Builder::new(&target()).config(CONFIG).start().await;
