@@ -148,7 +148,8 @@ async fn acknowledged_work_stays_done_and_pending_work_is_delivered() {
     later["deliver_policy"] = "new".into();
     sides.old.consumer("limits", later).await;
     sides.old.publish("limits", "seventh").await;
-    assert_eq!(fetched(&mut sides.old, "limits", "LATER").await, [7]);
+    // nats-server acknowledges a publish before its consumers learn of it.
+    assert_eq!(sides.old.fetch_wait("limits", "LATER", 1).await[0].payload, "seventh");
     sides.copy().await;
     for name in kinds {
         assert_eq!(
@@ -156,7 +157,7 @@ async fn acknowledged_work_stays_done_and_pending_work_is_delivered() {
             [1, 2, 3, 4, 5, 6],
             "copying removed messages"
         );
-        let batch = sides.old.fetch(name, "C", 5).await;
+        let batch = sides.old.fetch_wait(name, "C", 5).await;
         for at in [0, 1, 3] {
             sides.old.ack(&batch[at]).await;
         }
@@ -240,7 +241,7 @@ async fn a_last_per_subject_consumer_still_skips_superseded_values() {
         (config["deliver_policy"], config["filter_subject"]) = ("last_per_subject".into(), "l.*".into());
         sides.old.consumer("L", config).await;
     }
-    let first = sides.old.fetch("L", "BEGUN", 1).await;
+    let first = sides.old.fetch_wait("L", "BEGUN", 1).await;
     sides.old.ack(&first[0]).await;
     fill(&mut sides.old, "l.hot", 2).await;
     sides.cut_over().await;
