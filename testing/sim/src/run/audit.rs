@@ -151,12 +151,15 @@ impl Run {
     }
 
     pub(super) fn meta_problem(&self) -> Option<String> {
-        let mut agreed = None;
         // A stream whose only copy was wiped may wait for it, until the administrator gives the stream up.
-        let is_expected = |problem: &String| {
+        self.meta_problem_besides(|problem| {
             let mut harmed = self.clients.streams.values().filter(|stream| stream.is_damaged);
             harmed.any(|stream| problem.contains(&format!("STREAM.RESCUE.{} ", stream.name)))
-        };
+        })
+    }
+
+    pub(super) fn meta_problem_besides(&self, is_expected: impl Fn(&String) -> bool) -> Option<String> {
+        let mut agreed = None;
         for server in &self.cluster.servers {
             let Some(engine) = server.engine() else {
                 return Some(format!("n{} does not serve", server.index));
@@ -167,7 +170,7 @@ impl Run {
                 && view.size == self.size()
                 && view.servers.values().filter(|server| server.is_online).count() == self.size()
                 && view.meta.problem.is_none()
-                && view.problems.iter().all(is_expected)
+                && view.problems.iter().all(&is_expected)
                 && state.2.is_some_and(|(applied, last)| applied == last)
                 && state == *agreed.get_or_insert(state);
             if self.size() > 1 && !is_healthy {

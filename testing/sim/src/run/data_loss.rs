@@ -67,6 +67,7 @@ impl Run {
         self.cluster.servers[victim].cut_power();
         self.damaged_servers.insert(victim);
         let (disk, path) = (&self.cluster.servers[victim].disk, Path::new(CATALOGUE));
+        disk.vanish(Path::new(&format!("{CATALOGUE}-copy")));
         match old {
             Some(old) => disk.alter(path, |bytes| *bytes = old),
             None => disk.vanish(path),

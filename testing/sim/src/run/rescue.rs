@@ -42,9 +42,11 @@ impl Run {
     }
 
     fn rescue_meta_group(&mut self) -> Checked {
+        // Streams are rescued afterwards, and the audit then accepts this problem no longer.
+        let awaits_rescue = |problem: &String| problem.contains("STREAM.RESCUE.");
         for _ in 0..ATTEMPTS {
             self.advance(4 * SECOND)?;
-            if self.meta_problem().is_none() {
+            if self.meta_problem_besides(awaits_rescue).is_none() {
                 return Ok(());
             }
             let mut engines = self.cluster.servers.iter().filter_map(|server| server.engine());
@@ -55,6 +57,7 @@ impl Run {
                 }
             }
         }
-        self.meta_problem().map_or(Ok(()), |problem| Err(violation!(Stuck, "after a rescue, {problem}")))
+        self.meta_problem_besides(awaits_rescue)
+            .map_or(Ok(()), |problem| Err(violation!(Stuck, "after a rescue, {problem}")))
     }
 }
