@@ -50,7 +50,7 @@ test-long: ## Run the long tests: many seeds, scale, wide end-to-end scenarios
 .PHONY: it
 it: ## Run the broker's black-box tests, including those that need nats-server
 	MYELIN_MINIO="$$(testing/tools/minio.sh)" MYELIN_REFERENCE="$$(testing/tools/build.sh)/nats-server" \
-		$(CARGO) test -p broker --test it
+		$(CARGO) test --test blackbox
 
 .PHONY: e2e
 e2e: ## Run the end-to-end tests in the one-node Kubernetes

@@ -4,7 +4,7 @@
 
 export MYELIN_BROKER=$target/debug/myelin
 # Packages whose tests start broker processes.
-broker_packages='broker|bench|lossyfs|testkit'
+broker_packages='broker|blackbox|bench|lossyfs|testkit'
 # Tests that start servers mostly wait, so more of them run at once than there are cores.
 waiting_threads=${RUST_TEST_THREADS:-$(($(nproc) + 2))}
 # Why the API server or the whole node cannot run here; empty if it can. `stage_tools` sets them.
@@ -167,7 +167,7 @@ stage_seeds() {
 stage_r3() {
   local selection=()
   read -ra selection <<< "${FILTER:-jetstream::}"
-  MYELIN_TEST_TOPOLOGY=r3 run_tests broker
+  MYELIN_TEST_TOPOLOGY=r3 run_tests blackbox
 }
 
 stage_demo() {

@@ -1,4 +1,4 @@
-// The page of the browser test in broker/tests/it/websocket/browser.rs. It reports what it sees on `page.*`.
+// The page of the browser test in testing/blackbox/tests/websocket/browser.rs. It reports what it sees on `page.*`.
 
 import { Kvm } from "@nats-io/kv";
 import { wsconnect } from "@nats-io/nats-core";

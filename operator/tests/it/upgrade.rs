@@ -89,8 +89,10 @@ async fn an_operator_upgrade_restarts_nothing_and_the_server_can_then_grow_into_
 #[tokio::test]
 async fn the_upgrade_of_an_old_store_is_held_and_then_finalized_on_request() {
     let store = tempfile::tempdir().unwrap();
-    let archive =
-        concat!(env!("CARGO_MANIFEST_DIR"), "/../broker/tests/it/jetstream/fixtures/wal2-plain.tar.gz");
+    let archive = concat!(
+        env!("CARGO_MANIFEST_DIR"),
+        "/../testing/blackbox/tests/jetstream/fixtures/wal2-plain.tar.gz"
+    );
     assert!(
         std::process::Command::new("tar")
             .args(["-xzf", archive])

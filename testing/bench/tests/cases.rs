@@ -1,6 +1,4 @@
 //! Runs the program as a person does, with all cases cut short.
-//!
-//! The reference stands on both sides unless `MYELIN_BROKER` names a program of ours.
 
 #![allow(clippy::unwrap_used, reason = "a test that panics has failed")]
 
@@ -36,14 +34,6 @@ fn reference() -> PathBuf {
     path
 }
 
-/// Our server where a run of all tests has built it, else the reference a second time.
-fn ours() -> PathBuf {
-    let path = std::env::var_os("MYELIN_BROKER").map(PathBuf::from);
-    let path = path.unwrap_or_else(reference);
-    assert!(path.is_file(), "MYELIN_BROKER must name a program, it is {path:?}");
-    path
-}
-
 /// Compares with everything as small as it may be and returns the rows.
 fn compare(cases: &str) -> Vec<Value> {
     compare_with(program(), cases, "")
@@ -58,7 +48,7 @@ fn compare_workloads(wrapper: &str, cases: &str, options: &str) -> Vec<Value> {
 }
 
 fn compare_with(mut command: Command, cases: &str, options: &str) -> Vec<Value> {
-    let (ours, reference) = (ours(), reference());
+    let (ours, reference) = (testkit::broker(), reference());
     let (ours, reference) = (ours.to_str().unwrap(), reference.to_str().unwrap());
     let mut arguments = vec!["compare", "--ours", ours, "--reference", reference, "--json", "--cases", cases];
     for [name, value] in [
@@ -172,9 +162,7 @@ fn compare_measures_both_versions_of_mqtt_against_mosquitto() {
     // Debian installs it outside the `PATH` of most users.
     let mut command = program();
     command.env("PATH", format!("{}:/usr/sbin", std::env::var("PATH").unwrap_or_default()));
-    // nats-server cannot stand in for our server here.
-    let ours = std::env::var("MYELIN_BROKER").unwrap_or_else(|_| "mosquitto".to_owned());
-    let results = compare_with(command, "mqtt5,mqtt-qos0", &format!("--ours {ours} --reference mosquitto"));
+    let results = compare_with(command, "mqtt5,mqtt-qos0", "--reference mosquitto");
     for case in ["mqtt5-qos0", "mqtt5-qos1-100", "mqtt-qos0"] {
         assert!(figure(&results, case, "rate") > 0.0, "rate of {case}");
     }

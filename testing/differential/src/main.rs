@@ -47,7 +47,7 @@ async fn main() -> ExitCode {
 /// Returns the number of sequences that differ.
 async fn run() -> Result<usize> {
     let options = Options::parse(std::env::args().skip(1))?;
-    let myelin = &Target::myelin(&std::env::var("MYELIN_BROKER").context("MYELIN_BROKER")?);
+    let myelin = &Target::myelin();
     let reference = Target::reference();
     let tally = RefCell::new(BTreeMap::new());
     // Sequences often wait for the acks of mirrors and sources, so the modes run side by side too.

@@ -5,6 +5,7 @@
 //!
 //! The same test runs against our server or against the reference one; [`Target`] says which binary to start.
 
+mod broker;
 pub mod certs;
 mod client;
 mod cluster;
@@ -32,6 +33,7 @@ pub mod websocket;
 mod wire;
 pub mod workload;
 
+pub use broker::broker;
 pub use client::{Client, Io};
 pub use cluster::{Cluster, Member};
 pub use frame::{Frame, Message};

@@ -58,10 +58,10 @@ pub struct Target {
 }
 
 impl Target {
-    /// The server that `MYELIN_TEST_TARGET` asks for; `myelin` is the path of our binary.
-    pub fn from_env(myelin: &str) -> Self {
+    /// The server that `MYELIN_TEST_TARGET` asks for.
+    pub fn from_env() -> Self {
         match env::var(TARGET_VARIABLE).as_deref() {
-            Err(_) | Ok("" | "myelin") => Self::myelin(myelin),
+            Err(_) | Ok("" | "myelin") => Self::myelin(),
             Ok("reference") => match Self::reference() {
                 Some(target) => target,
                 None => panic!("{TARGET_VARIABLE}=reference needs {REFERENCE_VARIABLE} to name the binary"),
@@ -70,9 +70,9 @@ impl Target {
         }
     }
 
-    /// Our binary at this path.
-    pub fn myelin(path: &str) -> Self {
-        Self { kind: Kind::Myelin, binary: PathBuf::from(path), topology: Topology::Single }
+    /// The broker of this checkout.
+    pub fn myelin() -> Self {
+        Self { kind: Kind::Myelin, binary: crate::broker(), topology: Topology::Single }
     }
 
     /// The reference server, if the environment names it.
@@ -89,7 +89,7 @@ impl Target {
         if path.is_none() {
             skip(&format!("{PREVIOUS_VARIABLE} is not set; see testing/tools/previous.sh"));
         }
-        path.map(|path| Self::myelin(&path))
+        path.map(|path| Self { binary: path.into(), ..Self::myelin() })
     }
 
     /// Whether this is our broker.

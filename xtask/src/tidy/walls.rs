@@ -74,6 +74,11 @@ const ROOMS: &[Room] = &[
         uses: &["subject", "api", "store", "multiraft", "jetstream", "backup", "engine"],
         tests_use: &[],
     },
+    Room {
+        name: "blackbox",
+        uses: &[],
+        tests_use: &["subject", "codec", "api", "jwt", "routing", "testkit"],
+    },
     Room { name: "differential", uses: &["testkit"], tests_use: &[] },
     Room { name: "lossyfs", uses: &[], tests_use: &["testkit"] },
     Room { name: "xtask", uses: &["subject", "api", "config", "crd"], tests_use: &[] },

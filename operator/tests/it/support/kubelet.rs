@@ -16,6 +16,7 @@ use kube::runtime::{WatchStreamExt, watcher};
 use kube::{Api, Client, ResourceExt};
 use serde_json::json;
 use tempfile::TempDir;
+pub(crate) use testkit::broker;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::process::{Child, Command};
 
@@ -34,21 +35,6 @@ pub(crate) const WRAPPER: &str = "test.myelin.dev/wrapper-";
 
 /// A pod with this annotation crash-loops if its server exits at start. Without it, that fails the test.
 pub(crate) const MAY_CRASH: &str = "test.myelin.dev/may-crash";
-
-/// Where the server binary is.
-pub(crate) fn broker() -> PathBuf {
-    if let Some(path) = std::env::var_os("MYELIN_BROKER") {
-        return path.into();
-    }
-    let tests = std::env::current_exe().unwrap();
-    let path = tests.parent().and_then(Path::parent).unwrap().join("myelin");
-    assert!(
-        path.exists(),
-        "{} is missing: run `cargo build -p broker` first, or set MYELIN_BROKER",
-        path.display()
-    );
-    path
-}
 
 struct Running {
     uid: String,

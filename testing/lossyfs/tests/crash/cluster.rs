@@ -8,7 +8,7 @@ use testkit::Target;
 use testkit::jetstream_cluster::{ACCOUNTS, JetStreamCluster};
 use testkit::workload::Workload;
 
-use crate::server::{CAPACITY, ROUNDS_VARIABLE, SEED_VARIABLE, number, target};
+use crate::server::{CAPACITY, ROUNDS_VARIABLE, SEED_VARIABLE, number};
 
 const ROUNDS: u64 = 3;
 
@@ -16,7 +16,7 @@ const ROUNDS: u64 = 3;
 pub(crate) fn nothing_acknowledged_is_lost() {
     let seed = number(SEED_VARIABLE).unwrap_or_else(rand::random);
     eprintln!("{SEED_VARIABLE}={seed}");
-    let target = Target::from_env(&target().binary.to_string_lossy());
+    let target = Target::from_env();
     let disks = [(); 3].map(|()| Mounted::new(CAPACITY).unwrap());
     // Myelin syncs by default. The option makes a run against nats-server comparable.
     let config = |at: usize| {

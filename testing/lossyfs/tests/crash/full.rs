@@ -8,10 +8,9 @@ use std::io::Write;
 use lossyfs::Mounted;
 use serde_json::json;
 use testkit::jetstream::JetStream;
-use testkit::{Builder, Client, eventually};
+use testkit::{Builder, Client, Target, eventually};
 
 use crate::files::sync_directory;
-use crate::server::target;
 
 /// Bytes that the file system holds, and those of a file that makes space when it goes.
 const CAPACITY: u64 = 12 << 20;
@@ -47,7 +46,7 @@ async fn fill_and_end(kills: bool) {
         "server_name: js\njetstream {{ store_dir: \"{}/js\", max_file_store: 1GB }}\n{SYSTEM}",
         disk.path().display()
     );
-    let mut server = Builder::new(&target()).config(config).monitoring().start().await;
+    let mut server = Builder::new(&Target::myelin()).config(config).monitoring().start().await;
     let mut js = JetStream::connect(&server).await;
     for (name, storage) in [("S", "file"), ("OTHER", "file"), ("M", "memory")] {
         let config = json!({"name": name, "subjects": [name], "storage": storage, "allow_direct": true});
@@ -99,7 +98,7 @@ async fn fill_and_end(kills: bool) {
 async fn stall_and_resume(stops: bool) {
     let disk = Mounted::new(8 << 20).unwrap();
     let config = format!("jetstream {{ store_dir: \"{}/js\" }}", disk.path().display());
-    let mut server = Builder::new(&target()).config(config).monitoring().start().await;
+    let mut server = Builder::new(&Target::myelin()).config(config).monitoring().start().await;
     let mut js = JetStream::connect(&server).await;
     js.stream(json!({"name": "S", "allow_direct": true})).await;
     js.publish("S", "first").await;

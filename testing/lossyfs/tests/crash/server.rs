@@ -1,7 +1,6 @@
 //! The real server on the file system that forgets.
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
-use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use lossyfs::Mounted;
@@ -84,21 +83,6 @@ impl Loads {
     }
 }
 
-/// The server binary: that of this build, unless the environment names another.
-pub(crate) fn target() -> Target {
-    let named = std::env::var_os("MYELIN_BROKER").map(PathBuf::from);
-    let path = named.unwrap_or_else(|| {
-        let tests = std::env::current_exe().unwrap();
-        tests.parent().and_then(Path::parent).unwrap().join("myelin")
-    });
-    assert!(
-        path.exists(),
-        "{} is missing: run `cargo build -p broker` first, or set MYELIN_BROKER",
-        path.display()
-    );
-    Target::myelin(&path.to_string_lossy())
-}
-
 /// A server, the disk that it is on, and all chance.
 struct Run {
     server: Server,
@@ -114,7 +98,7 @@ impl Run {
             "server_name: js\njetstream {{ store_dir: \"{}/js\" {options} }}\n",
             disk.path().display()
         );
-        let server = Builder::new(&target()).config(config).start().await;
+        let server = Builder::new(&Target::myelin()).config(config).start().await;
         Self { server, disk, random: StdRng::seed_from_u64(seed) }
     }
 

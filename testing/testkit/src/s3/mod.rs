@@ -2,6 +2,7 @@
 //!
 //! Its update check, its reports to the vendor and its web console are off, so it makes no connections.
 
+pub mod mock;
 mod request;
 
 use std::fs::{self, File};

@@ -1,0 +1,182 @@
+//! The S3 client by itself.
+
+#![allow(clippy::unwrap_used, reason = "a test that panics has failed")]
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
+
+use backup::{Bucket, BucketError};
+use broker::object_storage::{self, Material};
+use bytes::Bytes;
+use config::Secret;
+use config::options::{ObjectStorage, Region, SecretSource, StorageCredentials};
+use futures::{StreamExt as _, TryStreamExt as _, stream};
+use testkit::certs::Authority;
+use testkit::jetstream_cluster::recovers;
+use testkit::s3::mock::{self, Mock};
+use testkit::s3::{ACCESS_KEY_ID, BUCKET, S3, SECRET_ACCESS_KEY};
+
+fn access_key(id: &str, secret: &str) -> StorageCredentials {
+    let [id, secret] = [id, secret].map(|text| SecretSource::Inline(Secret::new(text)));
+    StorageCredentials::AccessKey { id, secret, session_token: None }
+}
+
+fn storage(endpoint: &str) -> ObjectStorage {
+    ObjectStorage {
+        url: format!("s3://{BUCKET}/a/b=c").parse().unwrap(),
+        endpoint: Some(endpoint.parse().unwrap()),
+        region: Region::default(),
+        ca_file: None,
+        credentials: access_key(ACCESS_KEY_ID, SECRET_ACCESS_KEY),
+    }
+}
+
+fn open(storage: &ObjectStorage) -> Arc<dyn Bucket> {
+    object_storage::open(&Material::read(storage, None, |_| None).unwrap()).unwrap()
+}
+
+#[track_caller]
+fn assert_no_secret(text: &str) {
+    assert!(!text.contains(ACCESS_KEY_ID) && !text.contains(SECRET_ACCESS_KEY), "{text}");
+}
+
+#[track_caller]
+fn assert_refused<T: std::fmt::Debug>(result: Result<T, BucketError>, remedy: &str) {
+    let Err(BucketError::Refused(text)) = result else { panic!("{result:?} is no refusal") };
+    assert!(text.contains(remedy), "no {remedy:?} in: {text}");
+    assert_no_secret(&text);
+    assert!(!text.contains('\n'), "{text}");
+}
+
+#[tokio::test]
+async fn objects_keep_their_keys_and_listings_continue_after_a_thousand() {
+    let Some(s3) = S3::start().await else { return };
+    let bucket = open(&storage(&s3.endpoint()));
+    let large = Bytes::from_iter((0..8 << 20).map(|number: u32| (number % 251) as u8));
+    bucket.put("!24G.x/large", large.clone()).await.unwrap();
+    assert_eq!(s3.keys("").await, ["a/b=c/!24G.x/large"]);
+    assert!(bucket.get("!24G.x/large").await.unwrap() == Some(large));
+    assert_eq!(bucket.get("!24G.x/missing").await, Ok(None));
+
+    let names: Vec<_> = (0..1010).map(|number| format!("{number:04}!2e")).collect();
+    let mut keys: Vec<_> = names.iter().map(|name| format!("many/{name}")).collect();
+    let puts = stream::iter(&keys).map(|key| bucket.put(key, Bytes::new())).buffer_unordered(8);
+    puts.try_collect::<()>().await.unwrap();
+    s3.put("a/b=c/many/", b"").await;
+    s3.put("a/b=c/many-more/x", b"").await;
+    assert_eq!(bucket.objects("many").await.unwrap(), names);
+    assert_eq!(bucket.directories("").await.unwrap(), ["!24G.x", "many", "many-more"]);
+    assert_eq!(bucket.objects("none").await, Ok(Vec::new()));
+
+    keys[999] = "many/missing".to_owned();
+    bucket.delete(keys[..1000].to_vec()).await.unwrap();
+    assert_eq!(bucket.objects("many").await.unwrap(), names[999..]);
+    let root =
+        open(&ObjectStorage { url: format!("s3://{BUCKET}").parse().unwrap(), ..storage(&s3.endpoint()) });
+    assert_eq!(root.directories("").await.unwrap(), ["a"]);
+
+    let unpolled = bucket.put("unpolled", Bytes::new());
+    recovers("a request starts at the call", async || {
+        s3.keys("a/b=c/unpolled").await.pop().ok_or_else(String::new)
+    })
+    .await;
+    drop(unpolled);
+}
+
+#[tokio::test]
+async fn refusals_name_their_remedy() {
+    let Some(mut s3) = S3::start().await else { return };
+    let good = storage(&s3.endpoint());
+    for (storage, remedy) in [
+        (ObjectStorage { url: "s3://absent".parse().unwrap(), ..good.clone() }, "create the bucket"),
+        (
+            ObjectStorage { credentials: access_key("UNKNOWN", "x"), ..good.clone() },
+            "not know the access key id",
+        ),
+        (
+            ObjectStorage { credentials: access_key(ACCESS_KEY_ID, "x"), ..good.clone() },
+            "secret access key is wrong",
+        ),
+        (storage(&format!("https://{}", s3.address())), "use an http:// endpoint"),
+    ] {
+        let bucket = open(&storage);
+        assert_refused(bucket.get("key").await, remedy);
+        assert_refused(bucket.put("key", "body".into()).await, remedy);
+        assert_refused(bucket.objects("directory").await, remedy);
+        assert_refused(bucket.delete(vec!["key".to_owned()]).await, remedy);
+        assert_no_secret(&format!("{bucket:?}"));
+    }
+
+    let (authority, ca_file) = (Authority::new("S3 CA"), tempfile::NamedTempFile::new().unwrap());
+    s3.restart_with_tls(&authority.server("s3"));
+    let secure =
+        ObjectStorage { ca_file: Some(ca_file.path().display().to_string()), ..storage(&s3.endpoint()) };
+    std::fs::write(&ca_file, authority.pem()).unwrap();
+    let bucket = open(&secure);
+    recovers("TLS works", async || bucket.put("key", "body".into()).await.map_err(|error| error.to_string()))
+        .await;
+    std::fs::write(&ca_file, Authority::new("other CA").pem()).unwrap();
+    assert_refused(open(&secure).get("key").await, "set ca_file");
+}
+
+#[tokio::test]
+async fn throttling_is_retried_a_few_times_and_refusals_are_not() {
+    let Some(s3) = S3::start().await else { return };
+    let mock = Mock::start(s3.address()).await;
+    let bucket = open(&storage(&mock.endpoint));
+    let fail = |times: usize, status: u16, code: &'static str| {
+        let requests = Arc::new(AtomicUsize::new(0));
+        let counted = Arc::clone(&requests);
+        mock.answer(move |head| {
+            mock::error(status, code, head).filter(|_| counted.fetch_add(1, Relaxed) < times)
+        });
+        requests
+    };
+    let requests = fail(2, 503, "SlowDown");
+    bucket.put("key", "body".into()).await.unwrap();
+    assert_eq!((requests.load(Relaxed), s3.get("a/b=c/key").await), (3, b"body".to_vec()));
+
+    let requests = fail(usize::MAX, 503, "SlowDown");
+    let Err(BucketError::Unavailable(text)) = bucket.get("key").await else { panic!("not unavailable") };
+    assert!(text.ends_with("answered 503 SlowDown"), "{text}");
+    assert_eq!(requests.load(Relaxed), 4);
+
+    let requests = fail(usize::MAX, 403, "RequestTimeTooSkewed");
+    assert_refused(bucket.get("key").await, "correct the clock");
+    assert_eq!(requests.load(Relaxed), 1);
+    fail(usize::MAX, 200, "AccessDenied");
+    assert_refused(bucket.delete(vec!["key".to_owned()]).await, "s3:DeleteObject");
+    mock.answer(|_| Some((200, "<html></html>".to_owned())));
+    assert_refused(bucket.objects("directory").await, "S3 port");
+}
+
+#[tokio::test]
+async fn web_identity_exchanges_its_token_for_keys() {
+    let Some(s3) = S3::start().await else { return };
+    let (token_service, token) = (Mock::start(s3.address()).await, tempfile::NamedTempFile::new().unwrap());
+    token_service.answer(|head| match head.contains("RoleArn=role") && head.contains("Token=valid") {
+        true => Some((
+            200,
+            format!(
+                "<AssumeRoleWithWebIdentityResponse><AssumeRoleWithWebIdentityResult><Credentials>\
+                 <AccessKeyId>{ACCESS_KEY_ID}</AccessKeyId><SecretAccessKey>{SECRET_ACCESS_KEY}</SecretAccessKey>\
+                 <SessionToken></SessionToken><Expiration>2100-01-01T00:00:00Z</Expiration>\
+                 </Credentials></AssumeRoleWithWebIdentityResult></AssumeRoleWithWebIdentityResponse>"
+            ),
+        )),
+        false => mock::error(400, "InvalidIdentityToken", head),
+    });
+    let env = |name: &str| match name {
+        "AWS_WEB_IDENTITY_TOKEN_FILE" => Some(token.path().display().to_string()),
+        "AWS_ROLE_ARN" => Some("role".to_owned()),
+        "AWS_ENDPOINT_URL_STS" => Some(token_service.endpoint.clone()),
+        _ => None,
+    };
+    let storage = ObjectStorage { credentials: StorageCredentials::WebIdentity, ..storage(&s3.endpoint()) };
+    std::fs::write(&token, SECRET_ACCESS_KEY).unwrap();
+    let bucket = object_storage::open(&Material::read(&storage, None, env).unwrap()).unwrap();
+    assert_refused(bucket.get("key").await, "check the web identity token");
+    std::fs::write(&token, "valid").unwrap();
+    bucket.put("key", "body".into()).await.unwrap();
+    assert_eq!(s3.keys("").await, ["a/b=c/key"]);
+}
