@@ -8,9 +8,9 @@ COPY . .
 # With an explicit --target, RUSTFLAGS does not apply to build scripts and proc macros.
 RUN host=$(rustc -vV | sed -n 's/^host: //p') \
  && RUSTFLAGS="-C target-feature=+crt-static -C link-arg=-Wl,-z,pack-relative-relocs" \
-    cargo build --release --locked --target "$host" -p broker -p operator \
+    cargo build --profile release-lto --locked --target "$host" -p broker -p operator \
  && mkdir /out \
- && cp "target/$host/release/myelin" "target/$host/release/myelin-operator" /out/
+ && cp "target/$host/release-lto/myelin" "target/$host/release-lto/myelin-operator" /out/
 # Charts and compose files written for the nats image expect these directories and the name nats-server.
 RUN mkdir -p /layout/usr/local/bin \
  && mkdir -m 1777 /layout/tmp /layout/data \

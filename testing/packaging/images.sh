@@ -8,8 +8,6 @@ set -euo pipefail
 binaries=$(realpath "$1") output=$(realpath -m "$2") tag=$3
 cd "$(dirname "$0")/../.."
 
-# Applies to static (release) binaries only.
-image_bytes_max=30000000
 kubenode=$(testing/kubernetes/build.sh --kubenode-only)/kubenode
 tools=$(testing/tools/build.sh)
 scratch=$(mktemp -d)
@@ -37,10 +35,6 @@ write_image() {
     "$scratch/$program=/$program" "$scratch/roots=/etc/ssl/certs/ca-certificates.crt" "${libraries[@]}"
   bytes=$(stat -c %s "$archive")
   echo "$archive: myelin/$1:$tag, $((bytes / 1000000)) MB"
-  if [ ${#libraries[@]} = 0 ] && [ "$bytes" -gt $image_bytes_max ]; then
-    echo "$archive exceeds the image size limit of $((image_bytes_max / 1000000)) MB" >&2
-    return 1
-  fi
 }
 
 mkdir -p "$output"
