@@ -8,19 +8,22 @@ SHELL := bash
 CARGO ?= cargo
 TARGET := $(or $(CARGO_TARGET_DIR),target)
 HOST := $(shell rustc -vV 2>/dev/null | sed -n 's/^host: //p')
-XTASK ?= $(CARGO) run -q -p xtask --
+XTASK ?= $(CARGO) run -q --profile test --bin xtask --
 FUZZ_SECONDS ?= 60
 export CARGO
 
-# The Cargo profile: `image`, `dist` and `bench` default to release, `run` and `demo` to dev. All but dev link statically.
-image dist bench: PROFILE ?= release
+# The Cargo profile: `image`, `dist` and `bench` default to release-lto, `run` and `demo` to dev. All but dev link
+# statically.
+image dist bench: PROFILE ?= release-lto
 run: PROFILE ?= dev
 IS_DEV = $(filter dev,$(PROFILE))
 OUTPUT = $(TARGET)/$(if $(IS_DEV),debug,$(HOST)/$(PROFILE))
 # Packed relocations save 0.7 MB, but a program that is linked with a glibc before 2.36 cannot start with them.
 PACK_RELOCATIONS = $(shell getconf GNU_LIBC_VERSION 2>/dev/null | awk -F. '$$2 >= 36 { print "-C link-arg=-Wl,-z,pack-relative-relocs" }')
 STATIC_BUILD = RUSTFLAGS="-C target-feature=+crt-static $(PACK_RELOCATIONS)" $(CARGO) build --profile $(PROFILE) --target $(HOST)
-BUILD = $(if $(IS_DEV),$(CARGO) build,$(STATIC_BUILD)) --locked
+# $(call BUILD,PROGRAM...). Without -p, Cargo resolves the same features as for the tests, and compiles nothing twice.
+# Optimised builds leave out the features that only tests need.
+BUILD = $(if $(IS_DEV),$(CARGO) build,$(STATIC_BUILD) -p broker -p operator -p bench) --locked $(1:%=--bin %)
 
 .PHONY: help
 help: ## List the targets
@@ -28,16 +31,21 @@ help: ## List the targets
 
 .PHONY: run
 run: ## Run a local three-server JetStream cluster until Ctrl-C; needs only Rust
-	@$(BUILD) -p broker
+	@$(call BUILD,myelin)
 	exec testing/demo/local.sh "$(OUTPUT)/myelin" "$(TARGET)/run"
 
 .PHONY: build
 build: ## Build the broker and the operator for development
-	$(CARGO) build -p broker -p operator
+	$(CARGO) build --bin myelin --bin myelin-operator
 
 .PHONY: check
 check: ## Type-check everything
-	$(CARGO) check --workspace --all-targets
+	$(CARGO) check --all-targets
+	$(CARGO) check --test '*'
+
+.PHONY: quick
+quick: tidy lint-format lint-rust ## Run the Rust lints and the unit tests; needs only Rust
+	$(CARGO) test --quiet --lib --bins
 
 .PHONY: test
 test: ## Run lints and tests; STAGES="broker e2e" selects stages
@@ -63,7 +71,8 @@ lint-format:
 	$(CARGO) fmt --all --check
 
 lint-rust:
-	$(CARGO) clippy --workspace --all-targets --keep-going -- -D warnings
+	$(CARGO) clippy --all-targets --keep-going -- -D warnings
+	$(CARGO) clippy --test '*' --keep-going -- -D warnings
 
 lint-dependencies:
 	$(CARGO) deny --log-level error check bans licenses sources
@@ -102,17 +111,17 @@ codegen: ## Regenerate the files that are derived from Rust types
 
 .PHONY: screenshots
 screenshots: ## Retake the manual's pictures of the console; needs npm, Chromium and pngquant
-	$(CARGO) build -p broker
+	$(CARGO) build --bin myelin
 	MYELIN_BROKER="$$(realpath $(TARGET)/debug/myelin)" testing/browser/npm.sh screenshots
 
 .PHONY: image
 image: ## Write image archives to target/images, without a container engine
-	@$(BUILD) -p broker -p operator
+	@$(call BUILD,myelin myelin-operator)
 	testing/packaging/images.sh "$(OUTPUT)" "$(TARGET)/images" dev
 
 .PHONY: dist
 dist: ## Write binaries, images, charts, install.yaml and checksums to target/dist
-	@$(BUILD) -p broker -p operator
+	@$(call BUILD,myelin myelin-operator)
 	rm -rf "$(TARGET)/dist"
 	testing/packaging/dist.sh "$(OUTPUT)" "$(TARGET)/dist"
 
@@ -124,7 +133,7 @@ chart: ## Package both charts
 
 .PHONY: bench
 bench: ## Benchmark Myelin against nats-server; ARGS="--cases core" selects cases
-	@$(BUILD) -p broker -p bench
+	@$(call BUILD,myelin bench)
 	tools=$$(testing/tools/build.sh)
 	CGO_ENABLED=0 go -C testing/bench/driver build -trimpath -o "$(abspath $(OUTPUT))/"
 	PATH=$$tools:$(abspath $(OUTPUT)):$$PATH $(OUTPUT)/bench compare --ours $(OUTPUT)/myelin --reference "$$tools/nats-server" $(ARGS)

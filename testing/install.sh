@@ -1,4 +1,4 @@
-# Installs the programs that tests need and the machine lacks into the cache, without root, and puts them on PATH.
+# Installs the programs that tests need and the machine lacks into the cache where possible, and puts them on PATH.
 # testing/test.sh sources this file. What cannot be installed stays missing, and its stage then reports a skip.
 # shellcheck shell=bash
 
@@ -22,7 +22,7 @@ from_conda() {
     "$installer" create --yes --quiet --prefix "$prefix" --override-channels --channel conda-forge "$1" || return
   mkdir -p "$prefix/links"
   for program in "${@:2}"; do
-    [ -L "$prefix/links/$program" ] || ln -s "../bin/$program" "$prefix/links/"
+    ln -sf "$(PATH=$prefix/bin:$prefix/sbin type -P "$program")" "$prefix/links/"
   done
   PATH=$prefix/links:$PATH
 }
@@ -54,6 +54,7 @@ provide_paho() {
 }
 
 unpack_prometheus() (
+  if [ "$(id -u)" = 0 ]; then apt-get update -qq; fi
   mkdir "$1" && cd "$1" && apt-get download -qq prometheus || exit
   # Since Debian 13, promtool is a package of its own.
   if apt-cache show promtool &> /dev/null; then apt-get download -qq promtool || exit; fi
@@ -66,9 +67,33 @@ provide_prometheus() {
   install_once "$cache/prometheus" unpack_prometheus "$cache/prometheus" && PATH=$cache/prometheus/usr/bin:$PATH
 }
 
-# install_for STAGE...: installs what these stages need.
+# from_debian PROGRAM:PACKAGE...: installs the missing programs that cannot live in the cache. It needs root.
+from_debian() {
+  local pair packages=()
+  for pair; do type -P "${pair%:*}" > /dev/null || packages+=("${pair#*:}"); done
+  [ ${#packages[@]} -gt 0 ] || return 0
+  if [ "$(id -u)" != 0 ] || ! type -P apt-get > /dev/null; then
+    echo "Cannot install without root and apt-get: ${packages[*]}"
+    return
+  fi
+  # The run level keeps packages from starting their services.
+  apt-get update -qq &&
+    RUNLEVEL=1 DEBIAN_FRONTEND=noninteractive apt-get install -y --no-install-recommends "${packages[@]}"
+}
+
+provide_nextest() {
+  local version=0.9.132
+  local root=$cache/cargo-nextest-$version
+  provide cargo-nextest=$version cargo-nextest && return
+  install_once "$root" cargo install --locked --root "$root" cargo-nextest@$version && PATH=$root/bin:$PATH
+}
+
+# install_for STAGE...: installs what these stages need. It fails only if no test could run.
 install_for() {
   local stage
+  PATH=$PATH:/usr/sbin
+  from_debian cc:gcc git:git curl:curl ps:procps flock:util-linux openssl:openssl strip:binutils script:bsdutils \
+    update-ca-certificates:ca-certificates
   provide go-nocgo=1.26 go gofmt
   for stage; do
     case $stage in
@@ -79,12 +104,17 @@ install_for() {
         provide mypy=1.19.1 mypy
         has_node || from_conda nodejs=22 node npm npx
         ;;
-      console) has_node || from_conda nodejs=22 node npm npx ;;
+      console)
+        has_node || from_conda nodejs=22 node npm npx
+        from_debian "${MYELIN_CHROMIUM:-chromium}:chromium"
+        ;;
       broker | r3)
-        provide mosquitto=2.0.20 mosquitto_pub mosquitto_sub
+        provide mosquitto=2.0.20 mosquitto mosquitto_pub mosquitto_sub
+        from_debian /usr/bin/python3:python3
         provide_paho
         ;;
       operator) provide_prometheus ;;
     esac
   done
+  provide_nextest
 }

@@ -3,10 +3,12 @@
 : "${cargo:?}" "${target:?}" "${logs:?}" "${hang_limit:?}" "${long?}" "${selection[*]-}" "${stages[*]:?}"
 
 export MYELIN_BROKER=$target/debug/myelin
-# Packages whose tests start broker processes.
-broker_packages='broker|blackbox|bench|lossyfs|testkit'
-# Tests that start servers mostly wait, so more of them run at once than there are cores.
-waiting_threads=${RUST_TEST_THREADS:-$(($(nproc) + 2))}
+# These tests start broker processes.
+broker_tests='package(broker) | package(blackbox) | package(bench) | package(lossyfs) | package(testkit)'
+# They mostly wait, so more of them run at once than there are cores.
+waiting_threads=${RUST_TEST_THREADS:-$(($(nproc) + 4))}
+# Unlike --tests, this includes the suites that run only by name.
+all_tests=(--lib --bins --test '*')
 # Why the API server or the whole node cannot run here; empty if it can. `stage_tools` sets them.
 no_apiserver=
 no_node=
@@ -36,24 +38,21 @@ attempt() {
   status=1
 }
 
-# run_tests PACKAGES [ARGUMENT...]: runs the test binaries of the packages that match a regular expression.
-# They are started directly, because `cargo test -p` would resolve other features and compile again.
-# The caller's `excluded` names a test target to leave out.
+# run_tests FILTERSET [OPTION...]: runs each matching test in a process of its own.
 run_tests() {
-  local directory binary status=0 count=0
-  while IFS=$'\t' read -r directory binary; do
-    [[ ${directory##*/} =~ ^($1)$ && ${binary##*/} != "${excluded:-}"-* ]] || continue
-    count=$((count + 1))
-    echo "Running ${directory##*/}: ${binary##*/}"
-    attempt env -C "$directory" CARGO="$(command -v cargo)" CARGO_MANIFEST_DIR="$directory" \
-      "$binary" "${selection[@]}" "${@:2}" < /dev/null
-  done < "$logs/binaries"
-  [ $count -gt 0 ] || { echo "FAILED: no test binary was built for $1"; status=1; }
+  "$cargo" nextest run --cargo-quiet "${all_tests[@]}" ${long:+--profile long} ${FILTER:+--no-tests warn} \
+    --filterset "$1" "${@:2}" -- "${selection[@]}"
+}
+
+# run_suite TARGET [ARGUMENT...]: runs tests that share a Kubernetes in one process.
+run_suite() {
+  local status=0
+  attempt "$cargo" test --test "$1" -- "${selection[@]}" "${@:2}"
   return $status
 }
 
 stage_tools() {
-  install_for "${stages[@]}"
+  install_for "${stages[@]}" || return
   no_apiserver=$(testing/kubernetes/build.sh --check 2>&1)
   no_node=$no_apiserver
   [ "$(id -u)" = 0 ] || no_node=${no_node:-the one-node Kubernetes needs root}
@@ -69,12 +68,8 @@ stage_tools() {
   export MYELIN_KUBENODE
 }
 
-# Writes the package directory and path of each test binary to $logs/binaries. Cargo leaves test binaries in
-# deps/ and links ordinary programs one level up.
 stage_build() {
-  "$cargo" build --profile test --workspace --bins --tests --keep-going --message-format=json-render-diagnostics |
-    sed -n 's|.*"manifest_path":"\([^"]*\)/Cargo.toml".*"executable":"\([^"]*/deps/[^"/]*\)".*|\1\t\2|p' |
-    sort > "$logs/binaries"
+  "$cargo" test --no-run "${all_tests[@]}" && "$cargo" build --profile test --bins
 }
 
 stage_lint() {
@@ -84,14 +79,13 @@ stage_lint() {
   skipped "Python lint" "$(missing flake8 mypy)" || checks+=(lint-python)
   skipped "JavaScript lint" "$(no_javascript)" || checks+=(lint-javascript)
   skipped "shell lint" "$(missing shellcheck)" || checks+=(lint-shell)
-  attempt make --no-print-directory --keep-going "${checks[@]}" CARGO="$cargo" \
-    XTASK="CARGO=cargo CARGO_MANIFEST_DIR='$PWD/xtask' '$target/debug/xtask'"
+  attempt make --no-print-directory --keep-going "${checks[@]}" CARGO="$cargo"
   return $status
 }
 
-# Every package that no other stage covers.
+# Every test that no other stage covers.
 stage_unit() {
-  run_tests "$(cut -f1 "$logs/binaries" | sed 's|.*/||' | grep -vxE "$broker_packages|operator|e2e" | paste -sd'|')"
+  run_tests "not ($broker_tests | binary(controllers) | binary(e2e))"
 }
 
 stage_doc() {
@@ -103,11 +97,11 @@ stage_go() {
 }
 
 stage_broker() {
-  local excluded=
-  if skipped "benchmark cases" "$(missing go)"; then excluded=cases; fi
+  local excluded='none()'
+  if skipped "benchmark cases" "$(missing go mosquitto)"; then excluded='binary(cases)'; fi
   # Without the last release, the upgrade tests report themselves as skipped.
   if [ -n "$long" ] && [ -z "${MYELIN_PREVIOUS:-}" ]; then MYELIN_PREVIOUS=$(testing/tools/previous.sh); fi
-  MYELIN_PREVIOUS=${MYELIN_PREVIOUS:-} RUST_TEST_THREADS=$waiting_threads run_tests "$broker_packages"
+  MYELIN_PREVIOUS=${MYELIN_PREVIOUS:-} run_tests "($broker_tests) - $excluded" --test-threads "$waiting_threads"
 }
 
 stage_differential() {
@@ -132,14 +126,11 @@ stage_console() {
 
 stage_operator() {
   # These tests share one API server and wait for it most of the time.
-  local arguments=() threads=${RUST_TEST_THREADS:-$(($(nproc) * 2 + 8))} excluded=
-  if skipped "operator integration tests" "$no_apiserver"; then
-    excluded=it
-  elif skipped "dashboard and alert rules" "$(missing prometheus promtool)"; then
-    arguments=(--skip monitoring::)
-  fi
+  local arguments=() threads=${RUST_TEST_THREADS:-$(($(nproc) * 2 + 8))}
+  skipped "operator integration tests" "$no_apiserver" && return
+  if skipped "dashboard and alert rules" "$(missing prometheus promtool)"; then arguments=(--skip monitoring::); fi
   [ -z "$long" ] || threads=1
-  RUST_TEST_THREADS=$threads run_tests operator "${arguments[@]}"
+  RUST_TEST_THREADS=$threads run_suite controllers "${arguments[@]}"
 }
 
 stage_e2e() {
@@ -150,7 +141,7 @@ stage_e2e() {
   fi
   testing/packaging/images.sh "$target/debug" "$target/test-images" dev &&
     testing/packaging/check-images.sh "$target/test-images" &&
-    MYELIN_IMAGES=$target/test-images run_tests e2e
+    MYELIN_IMAGES=$target/test-images run_suite e2e
 }
 
 # Repeats the seeded tests of the short run with more seeds and rounds.
@@ -158,8 +149,8 @@ stage_seeds() {
   local status=0 selection=()
   attempt "$target/debug/sim" --seeds "0..${SIM_SEEDS:-10000}"
   attempt "$target/debug/sim" --seeds "0..${SIM_SEEDS:-10000}" --backups on
-  MYELIN_WAL_SEEDS=${MYELIN_WAL_SEEDS:-2000} run_tests store || status=1
-  MYELIN_LOSSY_ROUNDS=${MYELIN_LOSSY_ROUNDS:-100} run_tests lossyfs nothing_acknowledged || status=1
+  MYELIN_WAL_SEEDS=${MYELIN_WAL_SEEDS:-2000} run_tests 'package(store)' || status=1
+  MYELIN_LOSSY_ROUNDS=${MYELIN_LOSSY_ROUNDS:-100} run_tests 'binary(crash) & test(nothing_acknowledged)' || status=1
   return $status
 }
 
@@ -167,7 +158,7 @@ stage_seeds() {
 stage_r3() {
   local selection=()
   read -ra selection <<< "${FILTER:-jetstream::}"
-  MYELIN_TEST_TOPOLOGY=r3 run_tests blackbox
+  MYELIN_TEST_TOPOLOGY=r3 run_tests 'package(blackbox)'
 }
 
 stage_demo() {

@@ -11,7 +11,7 @@ cargo=${CARGO:-cargo}
 target=$(realpath -m "${CARGO_TARGET_DIR:-target}")
 logs=$target/test-logs
 stages=(lint unit doc go broker differential local console operator e2e)
-# Arguments for every test binary, and the time after which one counts as hung.
+# Arguments that select tests, and the time after which a command counts as hung.
 read -ra selection <<< "${FILTER:-}"
 hang_limit=30m
 long=
@@ -41,8 +41,11 @@ run_stage() {
   local name=$1 started=$SECONDS result=ok passed
   local log=$logs/$name.log
   echo "=== $name started at $(duration $SECONDS); log: $log"
-  "stage_$name" > "$log" 2>&1 < /dev/null || result=FAILED
-  passed=$(awk '/^test result: / { n += $4 } /^--- PASS|^✔ / { n++ } END { print n + 0 }' "$log")
+  MYELIN_SKIP_LOG=$log "stage_$name" >> "$log" 2>&1 < /dev/null || result=FAILED
+  passed=$(awk '/^test result: / { n += $4 } /^ +Summary / { sub(/.* run: /, ""); n += $1 }
+    /^--- PASS|^✔ / { n++ } END { print n + 0 }' "$log")
+  # A test that skips itself returns early, which its runner counts as a pass.
+  passed=$((passed - $(grep -aoE '^test [a-z0-9_:]+ \.\.\. ignored, skipped: ' "$log" | sort -u | wc -l)))
   if [ $result = ok ] && grep -qa ' ignored, skipped: ' "$log"; then result=skips; fi
   printf '%-10s %-7s %7s %7d\n' "$name" $result "$(duration $((SECONDS - started)))" "$passed" > "$logs/$name.result"
   echo "=== $name: $result" | flock "$logs" cat "$log" -
@@ -57,7 +60,7 @@ run_stages() {
 }
 
 report() {
-  local name skips status=0
+  local name skips status=0 verdict=OK
   printf '\n%-10s %-7s %7s %7s\n' Stage Result Time Passed
   for name in tools build "${stages[@]}"; do
     [ -s "$logs/$name.result" ] || printf '%-10s FAILED (did not finish)\n' "$name" > "$logs/$name.result"
@@ -66,22 +69,24 @@ report() {
   if grep -q FAILED "$logs"/*.result; then
     status=1
     printf '\nFailures (logs in %s):\n' "$logs"
-    (cd "$logs" && grep -aE '^(test .* \.\.\. FAILED|FAILED: |--- FAIL|✖ )' -- *.log)
+    (cd "$logs" && grep -aE '^(test .* \.\.\. FAILED| +(FAIL|TIMEOUT|SIG[A-Z]+) \[|FAILED: |--- FAIL|✖ )' -- *.log)
     # CI systems may keep only the end of the output.
     printf '\nFirst causes:\n'
     grep -l FAILED "$logs"/*.result | sed 's/result$/log/' |
-      xargs -d '\n' grep -ahE -A2 -m5 "^(thread '.* panicked at |--- .* failed: )" | cut -c1-300
+      xargs -d '\n' grep -ahE -A2 -m5 "^ *(thread '.* panicked at |--- .* failed: )" | cut -c1-300
   fi
   skips=$(sed -n 's/.*test \(.*\) \.\.\. ignored, skipped: /  \1: /p' "$logs"/*.log | awk '!seen[$0]++')
   if [ -n "$skips" ]; then
+    verdict=INCOMPLETE
     printf '\nSkipped:\n%s\n' "$skips"
     if [ -n "${CI:-}" ]; then
       echo "CI is set, so a skip is a failure."
       status=1
     fi
   fi
-  printf '\n=== %s: %d tests passed in %s\n' "$([ $status = 0 ] && echo OK || echo FAILED)" \
-    "$(awk '{ n += $4 } END { print n + 0 }' "$logs"/*.result)" "$(duration $SECONDS)"
+  [ $status = 0 ] || verdict=FAILED
+  printf '\n=== %s: %d tests passed and %d skipped in %s\n' "$verdict" \
+    "$(awk '{ n += $4 } END { print n + 0 }' "$logs"/*.result)" "$(grep -c . <<< "$skips")" "$(duration $SECONDS)"
   return $status
 }
 
@@ -105,6 +110,7 @@ rm -rf "$logs"
 mkdir -p "$logs"
 trap interrupt INT TERM HUP
 run_stage tools
+! grep -q FAILED "$logs/tools.result" || exit 1
 run_stage build
 if [ -n "$long${SERIAL:-}" ]; then
   start_lane 0 "${stages[@]}"

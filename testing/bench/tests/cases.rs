@@ -11,6 +11,9 @@ use serde_json::Value;
 /// The directory of `bench-driver`, which the first use builds.
 static DRIVER: LazyLock<&str> = LazyLock::new(|| {
     let directory = env!("CARGO_TARGET_TMPDIR");
+    // nextest runs each test in a process of its own.
+    let turn = std::fs::File::open(directory).unwrap();
+    turn.lock().unwrap();
     let output = Command::new("go")
         .args(["build", "-trimpath", "-buildvcs=false", "-o", &format!("{directory}/bench-driver")])
         .current_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/driver"))

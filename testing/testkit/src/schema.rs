@@ -9,8 +9,10 @@
 //! complaints then name a place instead of "no alternative fits".
 
 use std::collections::HashMap;
+use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, LazyLock, Mutex, OnceLock, PoisonError};
+use std::{fs, io};
 
 use jsonschema::error::ValidationErrorKind;
 use jsonschema::{ValidationError, Validator};
@@ -130,19 +132,32 @@ fn place(path: &str) -> String {
     path.split('/').map(|part| if number(part) { "*" } else { part }).collect::<Vec<_>>().join("/")
 }
 
-/// Reads a schema from the tool; `None` when it has none of this name.
-fn load(tool: &Path, name: &str) -> Option<Schema> {
+/// The text of a schema, or `None` if the tool has none of this name. It is cached on disk, because nextest starts
+/// a process for each test.
+fn text(tool: &Path, name: &str) -> io::Result<Option<Vec<u8>>> {
+    let directory = tools::cache().unwrap_or_else(std::env::temp_dir).join("schemas");
+    let path = directory.join(format!("{name}-{}", tool.metadata()?.ctime()));
+    if let Ok(cached) = fs::read(&path) {
+        return Ok(Some(cached));
+    }
     let output =
-        match tools::nats_command(tool, Path::new("/nonexistent")).args(["schema", "info", name]).output() {
-            Ok(output) => output,
-            Err(error) => panic!("{}: {error}", tool.display()),
-        };
+        tools::nats_command(tool, Path::new("/nonexistent")).args(["schema", "info", name]).output()?;
     if !output.status.success() {
         let text = String::from_utf8_lossy(&output.stderr);
         assert!(text.contains("could not load schema"), "schema {name}: {text}");
-        return None;
+        return Ok(None);
     }
-    match serde_json::from_slice::<Value>(&output.stdout) {
+    fs::create_dir_all(&directory)?;
+    let file = tempfile::NamedTempFile::new_in(directory)?;
+    fs::write(&file, &output.stdout)?;
+    file.persist(path)?;
+    Ok(Some(output.stdout))
+}
+
+fn load(tool: &Path, name: &str) -> Option<Schema> {
+    let text =
+        text(tool, name).unwrap_or_else(|error| panic!("schema {name} of {}: {error}", tool.display()))?;
+    match serde_json::from_slice::<Value>(&text) {
         Ok(document) if name.starts_with(FAMILY) => Some(split(name, document)),
         Ok(_) => None,
         Err(error) => panic!("schema {name}: {error}"),

@@ -1,6 +1,6 @@
 //! Migration from NACK's own controller and back, with its example manifests and others, on nats-server.
 //!
-//! Run by name: `MYELIN_NACK=/path/to/nack cargo test -p operator --test it -- --ignored nack_itself`. The folder is a checkout of NACK's
+//! Run by name: `MYELIN_NACK=/path/to/nack cargo test --test controllers -- --ignored nack_itself`. The folder is a checkout of NACK's
 //! repository with its program `jetstream-controller` in it.
 
 use std::collections::BTreeMap;

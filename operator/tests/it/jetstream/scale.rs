@@ -1,7 +1,7 @@
 //! Many objects: what they cost when they are made, while nothing happens, and when somebody changes something on the server.
 //!
 //! The full measurement is run by name and alone, with optimised builds or without:
-//! `MYELIN_SCALE=2000,5000 cargo test -p operator --test it -- --ignored --nocapture thousands_of_objects`. It starts the operator in a process
+//! `MYELIN_SCALE=2000,5000 cargo test --test controllers -- --ignored --nocapture thousands_of_objects`. It starts the operator in a process
 //! of its own, so that its memory can be told from that of the test; `MYELIN_OPERATOR` and `MYELIN_BROKER` name other builds.
 
 use std::net::SocketAddr;

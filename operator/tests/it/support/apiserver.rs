@@ -74,6 +74,7 @@ impl Apiserver {
     }
 
     async fn config(&self) -> Config {
+        testkit::Timeout::limit_this_test();
         let options = KubeConfigOptions::default();
         Config::from_custom_kubeconfig(self.kubeconfig.clone(), &options).await.unwrap()
     }
@@ -132,7 +133,7 @@ fn run(folder: &Path, more: &[&str]) -> (Child, String) {
     let Some(program) = std::env::var_os("MYELIN_KUBENODE") else {
         panic!(
             "MYELIN_KUBENODE is not set: these tests need a real API server. `make test` sets it; by hand, \
-             MYELIN_KUBENODE=$(testing/kubernetes/build.sh)/kubenode cargo test -p operator"
+             MYELIN_KUBENODE=$(testing/kubernetes/build.sh)/kubenode cargo test --test controllers"
         );
     };
     let mut process = Command::new(&program)

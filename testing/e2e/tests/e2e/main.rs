@@ -101,6 +101,7 @@ fn run() -> Result<bool> {
 /// Runs one scenario and prints how it went.
 fn passes(scenario: &Scenario, world: &World) -> Result<bool> {
     let started = Instant::now();
+    let _timeout = testkit::Timeout::start(scenario.name);
     let result = catch_unwind(AssertUnwindSafe(|| (scenario.run)(world)))
         .unwrap_or_else(|_| Err(anyhow!("it panicked")));
     let seconds = started.elapsed().as_secs_f64();

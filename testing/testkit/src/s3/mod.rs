@@ -6,7 +6,6 @@ pub mod mock;
 mod request;
 
 use std::fs::{self, File};
-use std::io::Write as _;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Stdio};
@@ -49,10 +48,7 @@ pub fn program() -> Option<PathBuf> {
     let path =
         std::env::var_os(PROGRAM_VARIABLE).map(PathBuf::from).filter(|path| path.is_file()).or_else(cached);
     if path.is_none() {
-        assert!(std::env::var_os("CI").is_none(), "the full run needs MinIO: run testing/tools/minio.sh");
-        let test = std::thread::current().name().unwrap_or_default().to_owned();
-        let line = format!("\ntest {test} ... ignored, skipped: run testing/tools/minio.sh");
-        checked("report a skip", writeln!(std::io::stdout().lock(), "{line}"));
+        crate::skip("MinIO is missing; see testing/tools/minio.sh");
     }
     path
 }

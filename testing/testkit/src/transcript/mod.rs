@@ -47,7 +47,6 @@ mod session;
 mod walkthrough;
 
 use std::path::Path;
-use std::sync::{Mutex, PoisonError};
 
 use script::{Script, Step};
 use session::Session;
@@ -59,8 +58,6 @@ use crate::target::{Target, Topology};
 const WRITE_VARIABLE: &str = "MYELIN_TRANSCRIPTS";
 /// Mismatches that one run shows.
 const MISMATCHES_MAX: usize = 12;
-/// Sections of a file are recorded one after the other.
-static RECORDING: Mutex<()> = Mutex::new(());
 
 /// Plays a section of a file against a server of this kind, and panics with the steps whose answers differ.
 pub async fn play(target: &Target, file: &Path, section: &str) {
@@ -79,7 +76,9 @@ fn is_recording() -> bool {
 }
 
 fn save(script: &Script, file: &Path) {
-    let _one_by_one = RECORDING.lock().unwrap_or_else(PoisonError::into_inner);
+    // Other tests record other sections of the same file.
+    let turn = std::fs::File::open(file).and_then(|turn| turn.lock().map(|()| turn));
+    assert!(turn.is_ok(), "lock {}: {turn:?}", file.display());
     script.write(file);
 }
 
