@@ -1,4 +1,4 @@
-//! Signals of the process, and sending them to another one (config, sections 13 and 14).
+//! Signals of the process, and sending them to another one.
 
 use std::sync::Arc;
 

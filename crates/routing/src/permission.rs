@@ -1,6 +1,6 @@
 //! What a user may publish and subscribe to, and the temporary right to answer a request.
 //!
-//! The rules follow the reference (accounts-auth, section 8): an allow list, when present, must match; a deny list overrides it.
+//! The rules follow the reference: an allow list, when present, must match; a deny list overrides it.
 //! A queue subscription is judged by entries with a queue pattern where there are any for its subject, but a plain deny always
 //! stands (GHSA-jx8g-9g95-6322). A wildcard subscription that only overlaps a deny is accepted and filtered at delivery.
 

@@ -139,12 +139,6 @@ impl Gateways {
         }
     }
 
-    /// The other clusters that the configuration lists.
-    pub fn configured_names(&self) -> Vec<String> {
-        let directory = self.directory();
-        directory.names().into_iter().filter(|name| directory.is_configured(name)).collect()
-    }
-
     /// Registers a connection. False during shutdown.
     pub fn add(&self, connection: &Arc<Connection>) -> bool {
         let mut connections = self.connections.write();

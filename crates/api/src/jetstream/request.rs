@@ -337,15 +337,6 @@ pub struct Pull {
     pub priority: i64,
 }
 
-/// Options of a direct read whose subject names the message.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(default, rename = "JSApiMsgGetRequest")]
-pub struct DirectGetLast {
-    /// Without the headers that tell where a message comes from.
-    #[serde(skip_serializing_if = "is_zero")]
-    pub no_hdr: bool,
-}
-
 /// Delay of a negative acknowledgement.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename = "ConsumerNakOptions")]

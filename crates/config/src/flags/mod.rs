@@ -13,9 +13,6 @@ pub use table::{help_tls, usage};
 /// URL that `healthcheck` requests by default.
 const HEALTH_URL_DEFAULT: &str = "http://127.0.0.1:8222/healthz";
 
-/// Exit status after a command line that could not be understood.
-pub const USAGE_EXIT_CODE: i32 = 2;
-
 /// What a command line asks for.
 #[derive(Debug, Clone, PartialEq)]
 pub struct CommandLine {

@@ -2,7 +2,7 @@
 
 use protocol::info::ConnectOptions;
 
-/// How the connection wants to be treated. The default holds until CONNECT (core-protocol, section 1).
+/// How the connection wants to be treated. The default holds until CONNECT.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[allow(clippy::struct_excessive_bools, reason = "each is a flag of the protocol's CONNECT")]
 pub struct Settings {

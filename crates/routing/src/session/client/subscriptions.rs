@@ -47,7 +47,7 @@ impl<S> Eq for BySid<S> {}
 pub enum Subscribed {
     /// It is in force.
     Added,
-    /// The name is in use: the older subscription stays and nothing is said (core-protocol, section 8).
+    /// The name is in use: the older subscription stays and nothing is said.
     Duplicate,
 }
 
