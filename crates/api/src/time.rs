@@ -3,18 +3,15 @@
 use std::fmt;
 use std::str::FromStr;
 
+use jiff::SignedDuration;
+use jiff::civil::{Date, DateTime};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use crate::go;
 
 const NANOS_PER_SECOND: i128 = 1_000_000_000;
-const SECONDS_PER_DAY: i64 = 86_400;
-
-/// Days from the first day of year 1 to the first day of 1970.
-const DAYS_TO_EPOCH: i64 = 719_162;
-
-/// Days in 400 years of the Gregorian calendar, after which it repeats.
-const DAYS_PER_ERA: i64 = 146_097;
+/// A civil time, because jiff's `Timestamp` ends before the last day of year 9999.
+const EPOCH: DateTime = DateTime::constant(1970, 1, 1, 0, 0, 0, 0);
 
 /// A point in time, in nanoseconds since 1970. The default is [`Time::ZERO`], which documents use for "never".
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -30,7 +27,7 @@ pub struct ParseTimeError {
 
 impl Time {
     /// The first instant of year 1.
-    pub const ZERO: Self = Self(-(DAYS_TO_EPOCH as i128) * SECONDS_PER_DAY as i128 * NANOS_PER_SECOND);
+    pub const ZERO: Self = Self(-62_135_596_800 * NANOS_PER_SECOND);
 
     /// The last nanosecond of year 9999, beyond which the text form has no digits.
     const LAST: Self = Self(253_402_300_800 * NANOS_PER_SECOND - 1);
@@ -71,19 +68,7 @@ impl fmt::Debug for Time {
 
 impl fmt::Display for Time {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let since_zero = self.0 - Self::ZERO.0;
-        // Both parts are within range because the constructor holds the time between years 1 and 9999.
-        let seconds = (since_zero / NANOS_PER_SECOND) as i64;
-        let nanos = (since_zero % NANOS_PER_SECOND) as u32;
-        let (year, month, day) = date_of(seconds / SECONDS_PER_DAY);
-        let of_day = seconds % SECONDS_PER_DAY;
-        let (hour, minute, second) = (of_day / 3600, of_day / 60 % 60, of_day % 60);
-        write!(f, "{year:04}-{month:02}-{day:02}T{hour:02}:{minute:02}:{second:02}")?;
-        if nanos > 0 {
-            let digits = format!("{nanos:09}");
-            write!(f, ".{}", digits.trim_end_matches('0'))?;
-        }
-        f.write_str("Z")
+        write!(f, "{}Z", EPOCH.saturating_add(SignedDuration::from_nanos_i128(self.0)))
     }
 }
 
@@ -108,44 +93,6 @@ impl<'de> Deserialize<'de> for Time {
     }
 }
 
-/// Whether a year has a 29 February.
-fn is_leap(year: i64) -> bool {
-    year % 4 == 0 && (year % 100 != 0 || year % 400 == 0)
-}
-
-fn days_in_month(year: i64, month: i64) -> i64 {
-    match month {
-        4 | 6 | 9 | 11 => 30,
-        2 if is_leap(year) => 29,
-        2 => 28,
-        _ => 31,
-    }
-}
-
-/// Days from the first day of year 1 to the first day of `year`.
-fn days_before_year(year: i64) -> i64 {
-    let past = year - 1;
-    past * 365 + past / 4 - past / 100 + past / 400
-}
-
-/// Year, month and day of a day counted from the first day of year 1.
-fn date_of(day: i64) -> (i64, i64, i64) {
-    // Dividing by the mean length of a year lands on the year or on one beside it.
-    let mut year = day * 400 / DAYS_PER_ERA + 1;
-    if days_before_year(year) > day {
-        year -= 1;
-    } else if days_before_year(year + 1) <= day {
-        year += 1;
-    }
-    let mut rest = day - days_before_year(year);
-    let mut month = 1;
-    while rest >= days_in_month(year, month) {
-        rest -= days_in_month(year, month);
-        month += 1;
-    }
-    (year, month, rest + 1)
-}
-
 /// Takes `count` digits off the front.
 fn digits(rest: &mut &[u8], count: usize) -> Result<i64, &'static str> {
     let Some((head, tail)) = rest.split_at_checked(count) else { return Err("too short") };
@@ -167,6 +114,7 @@ fn expect(rest: &mut &[u8], wanted: &[u8]) -> Result<u8, &'static str> {
     }
 }
 
+/// Reads the syntax that Go accepts, which differs from jiff's.
 fn parse(text: &str) -> Result<Time, &'static str> {
     let mut rest = text.as_bytes();
     let year = digits(&mut rest, 4)?;
@@ -174,9 +122,8 @@ fn parse(text: &str) -> Result<Time, &'static str> {
     let month = digits(&mut rest, 2)?;
     expect(&mut rest, b"-")?;
     let day = digits(&mut rest, 2)?;
-    if year < 1 || !(1..=12).contains(&month) || !(1..=days_in_month(year, month)).contains(&day) {
-        return Err("no such day");
-    }
+    let date =
+        Date::new(year as i16, month as i8, day as i8).ok().filter(|_| year > 0).ok_or("no such day")?;
     expect(&mut rest, b"Tt")?;
     // An hour of one digit and a comma before the fraction are no good form, but the reference takes them.
     let hour = digits(&mut rest, 2).or_else(|_| digits(&mut rest, 1))?;
@@ -192,9 +139,7 @@ fn parse(text: &str) -> Result<Time, &'static str> {
     if !rest.is_empty() {
         return Err("text after the zone");
     }
-    let days: i64 =
-        days_before_year(year) + (1..month).map(|m| days_in_month(year, m)).sum::<i64>() + day - 1;
-    let seconds = (days - DAYS_TO_EPOCH) * SECONDS_PER_DAY + hour * 3600 + minute * 60 + second - offset;
+    let seconds = date.duration_since(EPOCH.date()).as_secs() + hour * 3600 + minute * 60 + second - offset;
     Ok(Time::from_unix_nanos(i128::from(seconds) * NANOS_PER_SECOND + i128::from(nanos)))
 }
 
@@ -266,9 +211,9 @@ mod tests {
 
     #[test]
     fn every_day_of_four_centuries_survives_a_round_trip() {
-        let day_nanos = i128::from(SECONDS_PER_DAY) * NANOS_PER_SECOND;
+        let day_nanos = 86_400 * NANOS_PER_SECOND;
         let mut previous = String::new();
-        for day in 0..DAYS_PER_ERA {
+        for day in 0..146_097 {
             let time = Time::from_unix_nanos(i128::from(day) * day_nanos);
             let text = time.to_string();
             assert_eq!(text.parse(), Ok(time));

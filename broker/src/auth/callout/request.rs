@@ -2,11 +2,10 @@
 
 use std::time::Duration;
 
-use base64::Engine;
-use base64::engine::general_purpose::STANDARD;
 use config::Secret;
 use config::options::ConnectionType;
 use jwt::{AuthorizationRequestClaims, ClientInformation, ClientTls, ConnectOptions, ServerId};
+use pem::{EncodeConfig, LineEnding, Pem};
 
 use super::service::Service;
 use crate::auth::attempt::Attempt;
@@ -95,18 +94,13 @@ fn connect_options(attempt: &Attempt, credentials: &Presented) -> ConnectOptions
 }
 
 fn client_tls(session: &tls::Session) -> ClientTls {
-    let chain: Vec<String> = session.verified_chain().iter().map(|certificate| pem(certificate)).collect();
+    let format = EncodeConfig::new().set_line_ending(LineEnding::LF);
+    let encode = |der: &[u8]| pem::encode_config(&Pem::new("CERTIFICATE", der), format);
+    let chain: Vec<String> = session.verified_chain().iter().map(|der| encode(der)).collect();
     ClientTls {
         version: session.version().to_owned(),
         cipher: session.cipher_suite().to_owned(),
         certs: Vec::new(),
         verified_chains: if chain.is_empty() { Vec::new() } else { vec![chain] },
     }
-}
-
-/// A certificate in the textual encoding of RFC 7468.
-fn pem(der: &[u8]) -> String {
-    const BYTES_PER_LINE: usize = 48;
-    let lines: Vec<String> = der.chunks(BYTES_PER_LINE).map(|line| STANDARD.encode(line)).collect();
-    format!("-----BEGIN CERTIFICATE-----\n{}\n-----END CERTIFICATE-----\n", lines.join("\n"))
 }
