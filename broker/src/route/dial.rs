@@ -63,7 +63,7 @@ pub(super) fn start_gossiped(service: &Arc<RouteService>, info: &Info) {
     }
 }
 
-/// Parses a gossiped `nats-route://host:port/`.
+/// Parses a gossiped `nats-route://host:port/`. Unlike in a configuration, an IPv6 host may lack its brackets.
 fn parse_url(text: &str) -> Option<RouteUrl> {
     let (scheme, rest) = text.split_once("://")?;
     let (host, port) = rest.trim_end_matches('/').rsplit_once(':')?;

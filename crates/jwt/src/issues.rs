@@ -83,7 +83,7 @@ pub(crate) fn shorten(mut message: String) -> String {
 }
 
 /// Splits `scheme://authority/rest` into its scheme, authority and the rest.
-pub(crate) fn split_url(url: &str) -> Option<(&str, &str, &str)> {
+pub fn split_url(url: &str) -> Option<(&str, &str, &str)> {
     let (scheme, rest) = url.split_once("://")?;
     let is_scheme = scheme.starts_with(|first: char| first.is_ascii_alphabetic())
         && scheme.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"+-.".contains(&byte));

@@ -30,7 +30,7 @@ pub use claims::{Body, Claims};
 pub use exports::{Export, ExportType, INFO_BYTES_MAX, Revocations, Sampling, ServiceLatency};
 pub use generic::Generic;
 pub use imports::Import;
-pub use issues::{ISSUES_MAX, Issue, Issues, Severity};
+pub use issues::{ISSUES_MAX, Issue, Issues, Severity, split_url};
 pub use key::KeyKind;
 pub use limits::{AccountLimits, JetStreamLimits, NO_LIMIT, NatsLimits};
 pub use nkeys::KeyPair;

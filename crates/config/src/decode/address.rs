@@ -102,15 +102,12 @@ pub(super) fn parse_url(text: &str, default_port: Option<u16>) -> Option<(RouteU
     if text.chars().any(|character| character.is_whitespace() || character.is_control()) {
         return None;
     }
-    let (scheme, rest) = text.split_once("://")?;
-    let is_scheme = scheme.starts_with(|c: char| c.is_ascii_alphabetic())
-        && scheme.chars().all(|c| c.is_ascii_alphanumeric() || matches!(c, '+' | '-' | '.'));
-    let authority = rest.split(['/', '?', '#']).next()?;
+    let (scheme, authority, rest) = jwt::split_url(text)?;
     let (user_info, host_port) = match authority.rsplit_once('@') {
         Some((user_info, host_port)) => (Some(user_info), host_port),
         None => (None, authority),
     };
-    let path = rest[authority.len()..].split(['?', '#']).next()?;
+    let path = rest.split(['?', '#']).next()?;
     let (host, port) = match host_port.strip_prefix('[').and_then(|host| host.strip_suffix(']')) {
         Some(host) => (host, default_port?),
         None if !host_port.contains(':') => (host_port, default_port?),
@@ -119,7 +116,7 @@ pub(super) fn parse_url(text: &str, default_port: Option<u16>) -> Option<(RouteU
             (host, port.parse::<u16>().ok()?)
         }
     };
-    if !is_scheme || host.is_empty() {
+    if host.is_empty() {
         return None;
     }
     let (username, password) =

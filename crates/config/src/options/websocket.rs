@@ -105,12 +105,12 @@ pub struct Origin {
 impl Origin {
     /// Parses an absolute `http` or `https` URL. A path is ignored.
     pub fn parse(text: &str) -> Option<Self> {
-        let (scheme, rest) = text.split_once("://")?;
+        let (scheme, authority, _) = jwt::split_url(text)?;
         let is_https = scheme.eq_ignore_ascii_case("https");
         if !is_https && !scheme.eq_ignore_ascii_case("http") {
             return None;
         }
-        Self::from_authority(is_https, rest.split(['/', '?', '#']).next()?)
+        Self::from_authority(is_https, authority)
     }
 
     /// Parses `host`, `host:port` or `[address]:port`, as in a Host header.
