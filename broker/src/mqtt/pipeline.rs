@@ -8,7 +8,7 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use api::error::jetstream::ErrorCode;
+use api::error::jetstream::{ErrorCode, SUBJECT_FULL};
 use protocol::mqtt::{Ack, Reason};
 use tokio::sync::Notify;
 
@@ -107,9 +107,7 @@ impl Write {
 
     fn is_harmless(&self, error: &StoreError) -> bool {
         match self.purpose {
-            Purpose::Hold => {
-                error.is(&[ErrorCode::STREAM_STORE_FAILED]) && error.says("messages per subject")
-            }
+            Purpose::Hold => error.has_cause(ErrorCode::STREAM_STORE_FAILED, SUBJECT_FULL),
             Purpose::Delete => store::is_already_deleted(error),
             Purpose::Store | Purpose::ClearRetained => false,
         }

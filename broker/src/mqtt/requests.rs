@@ -55,9 +55,9 @@ impl StoreError {
         matches!(self, Self::Refused { error, .. } if codes.iter().any(|code| code.is(error)))
     }
 
-    /// Whether JetStream's description of the error contains `text`.
-    pub(super) fn says(&self, text: &str) -> bool {
-        matches!(self, Self::Refused { error, .. } if error.description.contains(text))
+    /// Whether JetStream answered with this error and cause.
+    pub(super) fn has_cause(&self, code: ErrorCode, cause: &str) -> bool {
+        matches!(self, Self::Refused { error, .. } if code.is(error) && error.description.contains(cause))
     }
 
     /// The limit that a consumer's `max_ack_pending` exceeds. Only the end of the description has it.

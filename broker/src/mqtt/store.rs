@@ -525,7 +525,7 @@ pub(super) fn ack_subject(consumer: &str, sequence: u64) -> String {
 /// Whether a deletion failed because the message is gone.
 pub(super) fn is_already_deleted(error: &StoreError) -> bool {
     error.is(&[ErrorCode::SEQUENCE_NOT_FOUND])
-        || (error.is(&[ErrorCode::STREAM_MSG_DELETE_FAILED]) && error.says("no message found"))
+        || error.has_cause(ErrorCode::STREAM_MSG_DELETE_FAILED, ErrorCode::NO_MESSAGE_FOUND.text())
 }
 
 /// Turns the errors in `absent` into `None`.

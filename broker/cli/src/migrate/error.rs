@@ -1,7 +1,7 @@
 //! Errors of the migration.
 
 use api::ApiError;
-use api::error::jetstream::ErrorCode;
+use api::error::jetstream::{ErrorCode, MAX_PAYLOAD};
 
 /// Refusals with status 400 that can come from a repeated request, a concurrent change or a server that is down.
 const RESOLVABLE: [ErrorCode; 7] = [
@@ -48,7 +48,7 @@ impl Error {
         match self {
             // An import has one code for all its refusals.
             Self::Api { error, .. } if self.is(ErrorCode::STREAM_RESTORE) => {
-                error.description.contains("max_payload")
+                error.description.contains(MAX_PAYLOAD)
             }
             Self::Api { error, .. } => {
                 matches!(error.code, 400 | 412) && !is_any(&RESOLVABLE) || is_any(&MISCONFIGURED)

@@ -11,6 +11,11 @@ use crate::ApiError;
 
 pub use table::ALL;
 
+/// A cause of [`ErrorCode::STREAM_STORE_FAILED`]. On the wire, only the description tells causes apart.
+pub const SUBJECT_FULL: &str = "maximum messages per subject exceeded";
+/// The option that an [`ErrorCode::STREAM_RESTORE`] names when an import is too large.
+pub const MAX_PAYLOAD: &str = "max_payload";
+
 /// One error of the table. Its text may hold places for values, which [`ErrorCode::with`] fills.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct ErrorCode {

@@ -99,6 +99,9 @@ pub enum HealthErrorKind {
     Consumer,
 }
 
+/// Follows the quoted name of a replica that lags.
+const NOT_CURRENT: &str = "' is not current: ";
+
 /// What may be wrong with JetStream. The texts are those that tools know.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[expect(missing_docs, reason = "the fields are the names in the text")]
@@ -128,10 +131,10 @@ pub enum JetStreamFault<'a> {
     #[error("JetStream stream '{account} > {stream}' is quarantined after an internal error: {reason}")]
     StreamQuarantined { account: &'a str, stream: &'a str, reason: &'a str },
     /// A replica of a stream lacks messages.
-    #[error("JetStream stream '{account} > {stream}' is not current: {reason}")]
+    #[error("JetStream stream '{account} > {stream}{NOT_CURRENT}{reason}")]
     StreamBehind { account: &'a str, stream: &'a str, reason: &'a str },
     /// A replica of a consumer lacks acknowledgements.
-    #[error("JetStream consumer '{account} > {stream} > {consumer}' is not current: {reason}")]
+    #[error("JetStream consumer '{account} > {stream} > {consumer}{NOT_CURRENT}{reason}")]
     ConsumerBehind { account: &'a str, stream: &'a str, consumer: &'a str, reason: &'a str },
     /// The catalogue can not be written.
     #[error("JetStream meta layer write error: {reason}")]
@@ -156,7 +159,7 @@ impl JetStreamFault<'_> {
         [Self::MetaRecovering, Self::MetaLeaderless, Self::MetaBehind]
             .iter()
             .any(|fault| error.starts_with(&fault.to_string()))
-            || error.contains("' is not current: ")
+            || error.contains(NOT_CURRENT)
     }
 
     /// HTTP status of a check that ends with this.

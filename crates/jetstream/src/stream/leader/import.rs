@@ -4,7 +4,7 @@
 //! time, so each is checked against the applied state.
 
 use api::ApiError;
-use api::error::jetstream::ErrorCode;
+use api::error::jetstream::{ErrorCode, MAX_PAYLOAD};
 use api::jetstream::consumer::{AckPolicy, Admission, ConsumerAction};
 use api::jetstream::name;
 use api::jetstream::staging::{Adjust, Import, ImportedConsumer};
@@ -119,17 +119,17 @@ fn store_command<'a>(view: &View<'_>, message: &'a StoredMessage) -> Store<'a> {
     }
 }
 
-fn check_message(message: &StoredMessage, previous: u64, payload_max: usize) -> Result<(), &'static str> {
+fn check_message(message: &StoredMessage, previous: u64, payload_max: usize) -> Result<(), String> {
     let subject = message.subject.as_bytes();
     if message.seq <= previous || message.seq > SEQUENCE_MAX {
-        Err("is out of order or too high")
+        Err("is out of order or too high".into())
     } else if !is_storable_subject(subject) {
-        Err("has an invalid subject")
+        Err("has an invalid subject".into())
     } else if message.hdrs.len() > HEADER_BYTES_MAX {
-        Err("has headers that are too large")
+        Err("has headers that are too large".into())
     } else if message.data.len() > payload_max {
         // Headers do not count, because servers add their own to a message of the full size.
-        Err("exceeds this server's max_payload; raise it")
+        Err(format!("exceeds this server's {MAX_PAYLOAD}; raise it"))
     } else {
         Ok(())
     }

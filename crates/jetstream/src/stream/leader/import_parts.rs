@@ -6,7 +6,7 @@
 use std::sync::Arc;
 
 use api::ApiError;
-use api::error::jetstream::ErrorCode;
+use api::error::jetstream::{ErrorCode, MAX_PAYLOAD};
 use api::jetstream::staging::Import;
 use api::jetstream::stream::{Storage, StreamConfig};
 use store::Timestamp;
@@ -46,7 +46,7 @@ impl ImportParts {
         let total_max = payload_max.saturating_mul(2).saturating_add(EXTRA_BYTES);
         let mut buffer = match self.0.take() {
             _ if total > total_max => {
-                let reason = format_args!("import of {total} bytes exceeds {total_max}; raise max_payload");
+                let reason = format_args!("import of {total} bytes exceeds {total_max}; raise {MAX_PAYLOAD}");
                 return Err(ErrorCode::STREAM_RESTORE.because(reason));
             }
             _ if offset == 0 => Box::new(Buffer::new(id, config, limits)),

@@ -189,7 +189,7 @@ fn not_found(state: &ReplicatedState, sequence: u64) -> ApiError {
     if is_file && sequence > stored.last_sequence {
         ErrorCode::STREAM_MSG_DELETE_FAILED.because("stream store EOF")
     } else if is_file && sequence < stored.first_sequence.max(1) {
-        ErrorCode::STREAM_MSG_DELETE_FAILED.because("no message found")
+        ErrorCode::STREAM_MSG_DELETE_FAILED.because(ErrorCode::NO_MESSAGE_FOUND.text())
     } else {
         ErrorCode::SEQUENCE_NOT_FOUND.because(sequence)
     }

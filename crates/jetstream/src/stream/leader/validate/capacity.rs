@@ -4,7 +4,7 @@
 //! the leader checks the real cost, before it proposes, so replicas stay identical.
 
 use api::ApiError;
-use api::error::jetstream::ErrorCode;
+use api::error::jetstream::{ErrorCode, SUBJECT_FULL};
 use api::jetstream::stream::{Discard, Storage};
 
 use super::{Rejection, View};
@@ -147,7 +147,7 @@ fn check_discard_new(view: &View<'_>, subject: &[u8], size: u64, rollup: Rollup)
     };
     if is_subject_full && config.discard_new_per_subject && rollup == Rollup::None {
         view.wait_for_removals()?;
-        return Err(store_failed("maximum messages per subject exceeded"));
+        return Err(store_failed(SUBJECT_FULL));
     }
     let stored = store.state();
     let exceeds_messages =
