@@ -23,8 +23,6 @@ use super::store::ack_subject;
 
 /// The most QoS 1 identifiers that a record keeps. Later messages get new ones.
 const UNACKNOWLEDGED_MAX: usize = 4096;
-/// Stands for the timestamp of a message that an earlier connection has not recorded.
-const UNKNOWN_TIME: u64 = u64::MAX;
 
 /// A message of a consumer.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
@@ -106,8 +104,8 @@ struct InFlight {
 struct Known {
     /// The packet identifier; `None` while it is queued.
     id: Option<u16>,
-    /// Its timestamp is no later than this.
-    time: u64,
+    /// Its timestamp is no later than this; `None` if an earlier connection has not recorded it.
+    time: Option<u64>,
 }
 
 /// The messages that are queued for the client or in flight.
@@ -146,7 +144,7 @@ impl Outbox {
             });
             // A message that cannot be repeated is released, which frees the identifier in the client too.
             let must_release = is_released || origin.is_none();
-            outbox.insert(id, Qos::ExactlyOnce, Stage::Parked, origin, newest.unwrap_or(UNKNOWN_TIME));
+            outbox.insert(id, Qos::ExactlyOnce, Stage::Parked, origin, newest);
             if must_release {
                 outbox.acknowledge(Ack::Received, id);
             }
@@ -167,7 +165,7 @@ impl Outbox {
                     && is_pending(&source)
                 {
                     let ack = ack_subject(&consumer, sequence).into_bytes().into();
-                    self.insert(id, Qos::AtLeastOnce, Stage::Parked, Some((source, ack)), UNKNOWN_TIME);
+                    self.insert(id, Qos::AtLeastOnce, Stage::Parked, Some((source, ack)), None);
                 }
             }
         }
@@ -215,24 +213,24 @@ impl Outbox {
     /// The latest timestamp among the messages of [`Self::exchanges`], if all are known.
     pub(super) fn newest_exchange(&self) -> Option<u64> {
         let exchanges = self.in_flight.values().filter(|sent| sent.qos == Qos::ExactlyOnce);
-        let times = exchanges.filter_map(|sent| Some(self.known.get(&sent.origin.as_ref()?.0)?.time));
-        times.max().filter(|time| *time != UNKNOWN_TIME)
+        let mut times = exchanges.filter_map(|sent| Some(self.known.get(&sent.origin.as_ref()?.0)?.time));
+        times.try_fold(None, |newest, time| Some(newest.max(Some(time?))))?
     }
 
     /// Takes a consumer's delivery. A message that the client already has is repeated only if `may_repeat`.
     pub(super) fn offer(&mut self, outgoing: Outgoing, may_repeat: bool) {
         let Some((source, ack)) = &outgoing.origin else { return self.start(outgoing) };
         let known = self.known.get_mut(source);
-        let is_reused = known.as_ref().is_some_and(|known| known.time < outgoing.time);
+        let is_reused = known.as_ref().and_then(|known| known.time).is_some_and(|time| time < outgoing.time);
         let Some(known) = known.filter(|_| !is_reused) else {
             if is_reused {
                 self.disown(source);
             }
-            self.known.insert(source.clone(), Known { id: None, time: outgoing.time });
+            self.known.insert(source.clone(), Known { id: None, time: Some(outgoing.time) });
             self.queued_bytes += outgoing.size();
             return self.queue.push_back(outgoing);
         };
-        known.time = outgoing.time;
+        known.time = Some(outgoing.time);
         let Some((id, sent)) = known.id.and_then(|id| Some((id, self.in_flight.get(&id)?))) else { return };
         match sent.stage {
             Stage::Published if !may_repeat => {}
@@ -298,7 +296,7 @@ impl Outbox {
             return;
         }
         flags.id = self.free_id();
-        self.insert(flags.id, flags.qos, Stage::Published, origin, time);
+        self.insert(flags.id, flags.qos, Stage::Published, origin, Some(time));
         self.must_save |= flags.qos == Qos::ExactlyOnce;
         self.actions.push(Action::Publish(flags, message));
     }
@@ -311,7 +309,7 @@ impl Outbox {
             .unwrap_or_else(|| unreachable!("there is room"))
     }
 
-    fn insert(&mut self, id: u16, qos: Qos, stage: Stage, origin: Option<Origin>, time: u64) {
+    fn insert(&mut self, id: u16, qos: Qos, stage: Stage, origin: Option<Origin>, time: Option<u64>) {
         if let Some((source, _)) = &origin {
             self.known.insert(source.clone(), Known { id: Some(id), time });
         }
