@@ -8,10 +8,22 @@ use std::time::Duration;
 
 use crate::duration::format_duration;
 use crate::options::{
-    Address, Authorization, Cipher, Cluster, DEFAULT_SYSTEM_ACCOUNT, JetStream, LogFormat, Options, Port,
-    RoutePool, SyncMode, Tls, WriteTimeout,
+    Address, Cipher, Cluster, DEFAULT_SYSTEM_ACCOUNT, JetStream, LameDuck, Limits, Listen, LogFormat,
+    Logging, Monitoring, Options, Port, RoutePool, SyncMode, Tls, WriteTimeout,
 };
 use crate::reload_class::{ReloadClass, reload_class};
+
+/// Calls `differ.method(arguments.., &old.field, &new.field)` for each row. The caller compares the fields after
+/// `except`. A field that is in neither list does not compile, so a reload cannot overlook a new option.
+macro_rules! compare_fields {
+    ($differ:ident, $old:ident, $new:ident, $type:ident {
+        $($field:ident: $method:ident($($argument:expr),*),)*
+    } $(except $($other:ident),*)?) => {
+        let crate::options::$type { $($field: _,)* $($($other: _,)*)? } = $old;
+        $($differ.$method($($argument,)* &$old.$field, &$new.$field);)*
+    };
+}
+use compare_fields;
 
 /// One changed option.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -43,28 +55,41 @@ impl Change {
 /// Compares two sets of options.
 pub fn diff(old: &Options, new: &Options) -> Vec<Change> {
     let mut differ = Differ { changes: Vec::new() };
-    differ.listen(old, new);
-    differ.identity(old, new);
-    differ.logging(old, new);
-    differ.limits(old, new);
-    differ.tls(old.tls.as_ref(), new.tls.as_ref());
-    differ.accounts(old, new);
-    differ.login(old, new);
-    differ.websocket(old.websocket.as_ref(), new.websocket.as_ref());
-    differ.mqtt(old.mqtt.as_ref(), new.mqtt.as_ref());
-    differ.gateway(old.gateway.as_ref(), new.gateway.as_ref());
-    differ.leafnodes(&old.leafnodes, &new.leafnodes);
-    differ.compare_block(
-        "default_js_domain",
-        "JsAccDefaultDomain",
-        &old.default_js_domain,
-        &new.default_js_domain,
-    );
-    differ.compare_block("ocsp", "OCSPConfig", &old.ocsp, &new.ocsp);
-    differ.compare_block("ocsp_cache", "OCSPCacheConfig", &old.ocsp_cache, &new.ocsp_cache);
-    differ.jetstream(old, new);
-    let none = Cluster::default();
-    differ.cluster(old.cluster.as_ref().unwrap_or(&none), new.cluster.as_ref().unwrap_or(&none));
+    // `store_dir` is compared with `jetstream`, and `finalize_upgrade_after` comes from `server_metadata`.
+    compare_fields!(differ, old, new, Options {
+        listen: listen(),
+        monitoring: monitoring(),
+        server_name: compare("server_name", "ServerName"),
+        server_tags: compare("server_tags", "Tags"),
+        server_metadata: compare_block("server_metadata", "Metadata"),
+        js_ack_fc_v2: compare("feature_flags", "FeatureFlags"),
+        pid_file: compare("pid_file", "PidFile"),
+        ports_file_dir: compare("ports_file_dir", "PortsFileDir"),
+        connect_error_reports: compare("connect_error_reports", "ConnectErrorReports"),
+        reconnect_error_reports: compare("reconnect_error_reports", "ReconnectErrorReports"),
+        lame_duck: lame_duck(),
+        logging: logging(),
+        limits: limits(),
+        tls: tls(),
+        authorization: authorization(),
+        accounts: compare_block("accounts", "Accounts"),
+        mappings: compare_block("mappings", "Mappings"),
+        no_auth_user: no_auth_user(new),
+        system_account: system_account(),
+        no_system_account: compare("no_system_account", "NoSystemAccount"),
+        trusted_proxies: compare_hidden("proxies", "Proxies"),
+        oidc: compare_hidden("oidc", "OIDC"),
+        trust: trust(),
+        websocket: websocket(),
+        mqtt: mqtt(),
+        gateway: gateway(),
+        leafnodes: leafnodes(),
+        default_js_domain: compare_block("default_js_domain", "JsAccDefaultDomain"),
+        ocsp: compare_block("ocsp", "OCSPConfig"),
+        ocsp_cache: compare_block("ocsp_cache", "OCSPCacheConfig"),
+        jetstream: jetstream([old, new]),
+        cluster: cluster(),
+    } except store_dir, finalize_upgrade_after);
     differ.changes
 }
 
@@ -94,27 +119,27 @@ impl Differ {
         self.changes.push(Change { path: path.into(), field, old, new, class, refused: None });
     }
 
-    fn listen(&mut self, old: &Options, new: &Options) {
-        let (from, to) = (&old.listen, &new.listen);
-        self.compare("host", "Host", &from.address.host, &to.address.host);
+    fn listen(&mut self, old: &Listen, new: &Listen) {
+        self.compare("host", "Host", &old.address.host, &new.address.host);
         // A random port has no number that could differ.
-        if from.address.port != Port::Random && to.address.port != Port::Random {
-            self.compare("port", "Port", &from.address.port, &to.address.port);
+        if old.address.port != Port::Random && new.address.port != Port::Random {
+            self.compare("port", "Port", &old.address.port, &new.address.port);
         }
-        self.compare("client_advertise", "ClientAdvertise", &from.client_advertise, &to.client_advertise);
-        self.compare("allow_non_tls", "AllowNonTLS", &from.allow_non_tls, &to.allow_non_tls);
-        self.compare("proxy_protocol", "ProxyProtocol", &from.proxy_protocol, &to.proxy_protocol);
-        self.compare("no_header_support", "NoHeaderSupport", &from.no_header_support, &to.no_header_support);
-        self.compare(
-            "no_fast_producer_stall",
-            "NoFastProducerStall",
-            &from.no_fast_producer_stall,
-            &to.no_fast_producer_stall,
-        );
-        let (from, to) = (&old.monitoring, &new.monitoring);
-        self.address(["http", "http"], ["HTTPHost", "HTTPPort"], from.http.as_ref(), to.http.as_ref());
-        self.address(["https", "https"], ["HTTPHost", "HTTPSPort"], from.https.as_ref(), to.https.as_ref());
-        self.compare("http_base_path", "HTTPBasePath", &from.http_base_path, &to.http_base_path);
+        compare_fields!(self, old, new, Listen {
+            client_advertise: compare("client_advertise", "ClientAdvertise"),
+            allow_non_tls: compare("allow_non_tls", "AllowNonTLS"),
+            proxy_protocol: compare("proxy_protocol", "ProxyProtocol"),
+            no_header_support: compare("no_header_support", "NoHeaderSupport"),
+            no_fast_producer_stall: compare("no_fast_producer_stall", "NoFastProducerStall"),
+        } except address);
+    }
+
+    fn monitoring(&mut self, old: &Monitoring, new: &Monitoring) {
+        self.address(["http", "http"], ["HTTPHost", "HTTPPort"], old.http.as_ref(), new.http.as_ref());
+        self.address(["https", "https"], ["HTTPHost", "HTTPSPort"], old.https.as_ref(), new.https.as_ref());
+        compare_fields!(self, old, new, Monitoring {
+            http_base_path: compare("http_base_path", "HTTPBasePath"),
+        } except http, https);
     }
 
     /// Compares host and port of an address apart.
@@ -134,48 +159,37 @@ impl Differ {
         }
     }
 
-    fn identity(&mut self, old: &Options, new: &Options) {
-        self.compare("server_name", "ServerName", &old.server_name, &new.server_name);
-        self.compare("server_tags", "Tags", &old.server_tags, &new.server_tags);
-        self.compare_block("server_metadata", "Metadata", &old.server_metadata, &new.server_metadata);
-        self.compare("feature_flags", "FeatureFlags", &old.js_ack_fc_v2, &new.js_ack_fc_v2);
-        self.compare("pid_file", "PidFile", &old.pid_file, &new.pid_file);
-        self.compare("ports_file_dir", "PortsFileDir", &old.ports_file_dir, &new.ports_file_dir);
-        self.compare(
-            "connect_error_reports",
-            "ConnectErrorReports",
-            &old.connect_error_reports,
-            &new.connect_error_reports,
+    fn lame_duck(&mut self, old: &LameDuck, new: &LameDuck) {
+        compare_fields!(
+            self,
+            old,
+            new,
+            LameDuck {
+                duration: compare("lame_duck_duration", "LameDuckDuration"),
+                grace_period: compare("lame_duck_grace_period", "LameDuckGracePeriod"),
+                on_term: compare("lame_duck_on_term", "LameDuckOnTerm"),
+            }
         );
-        self.compare(
-            "reconnect_error_reports",
-            "ReconnectErrorReports",
-            &old.reconnect_error_reports,
-            &new.reconnect_error_reports,
-        );
-        let (from, to) = (&old.lame_duck, &new.lame_duck);
-        self.compare("lame_duck_duration", "LameDuckDuration", &from.duration, &to.duration);
-        self.compare("lame_duck_grace_period", "LameDuckGracePeriod", &from.grace_period, &to.grace_period);
-        self.compare("lame_duck_on_term", "LameDuckOnTerm", &from.on_term, &to.on_term);
     }
 
-    fn logging(&mut self, old: &Options, new: &Options) {
-        let (from, to) = (&old.logging, &new.logging);
-        self.compare("debug", "Debug", &from.debug, &to.debug);
-        self.compare("trace", "Trace", &from.trace, &to.trace);
-        self.compare("trace_verbose", "TraceVerbose", &from.trace_verbose, &to.trace_verbose);
-        self.compare("trace_headers", "TraceHeaders", &from.trace_headers, &to.trace_headers);
-        self.compare("logtime", "Logtime", &from.logtime, &to.logtime);
-        self.compare("logtime_utc", "LogtimeUTC", &from.logtime_utc, &to.logtime_utc);
-        self.compare("log_file", "LogFile", &from.file, &to.file);
-        self.compare("log_size_limit", "LogSizeLimit", &from.size_limit, &to.size_limit);
-        self.compare("log_max_num", "LogMaxFiles", &from.max_num, &to.max_num);
-        self.compare("log_format", "LogFormat", &from.format, &to.format);
-        self.compare("syslog", "Syslog", &from.syslog, &to.syslog);
+    fn logging(&mut self, old: &Logging, new: &Logging) {
+        compare_fields!(self, old, new, Logging {
+            debug: compare("debug", "Debug"),
+            trace: compare("trace", "Trace"),
+            trace_verbose: compare("trace_verbose", "TraceVerbose"),
+            trace_headers: compare("trace_headers", "TraceHeaders"),
+            logtime: compare("logtime", "Logtime"),
+            logtime_utc: compare("logtime_utc", "LogtimeUTC"),
+            file: compare("log_file", "LogFile"),
+            size_limit: compare("log_size_limit", "LogSizeLimit"),
+            max_num: compare("log_max_num", "LogMaxFiles"),
+            format: compare("log_format", "LogFormat"),
+            syslog: compare("syslog", "Syslog"),
+        } except remote_syslog);
         let [old_url, new_url] =
-            [from, to].map(|logging| logging.remote_syslog.as_ref().map(ToString::to_string));
+            [old, new].map(|logging| logging.remote_syslog.as_ref().map(ToString::to_string));
         self.compare("remote_syslog", "RemoteSyslog", &old_url, &new_url);
-        if from.file != to.file {
+        if old.file != new.file {
             // A new file is opened with the new limits.
             for change in &mut self.changes {
                 if matches!(change.path.as_str(), "log_size_limit" | "log_max_num") {
@@ -185,34 +199,31 @@ impl Differ {
         }
     }
 
-    fn limits(&mut self, old: &Options, new: &Options) {
-        let (from, to) = (&old.limits, &new.limits);
-        self.compare("max_control_line", "MaxControlLine", &from.max_control_line, &to.max_control_line);
-        self.compare("max_payload", "MaxPayload", &from.max_payload, &to.max_payload);
-        self.compare("max_pending", "MaxPending", &from.max_pending, &to.max_pending);
-        self.compare("max_pending_total", "MaxPendingTotal", &from.max_pending_total, &to.max_pending_total);
-        self.compare("max_connections", "MaxConn", &from.max_connections, &to.max_connections);
-        self.compare("max_subscriptions", "MaxSubs", &from.max_subscriptions, &to.max_subscriptions);
-        self.compare("max_sub_tokens", "MaxSubTokens", &from.max_sub_tokens, &to.max_sub_tokens);
-        self.compare(
-            "max_traced_msg_len",
-            "MaxTracedMsgLen",
-            &from.max_traced_msg_len,
-            &to.max_traced_msg_len,
+    fn limits(&mut self, old: &Limits, new: &Limits) {
+        compare_fields!(
+            self,
+            old,
+            new,
+            Limits {
+                max_control_line: compare("max_control_line", "MaxControlLine"),
+                max_payload: compare("max_payload", "MaxPayload"),
+                max_pending: compare("max_pending", "MaxPending"),
+                max_pending_total: compare("max_pending_total", "MaxPendingTotal"),
+                max_connections: compare("max_connections", "MaxConn"),
+                max_subscriptions: compare("max_subscriptions", "MaxSubs"),
+                max_sub_tokens: compare("max_sub_tokens", "MaxSubTokens"),
+                max_traced_msg_len: compare("max_traced_msg_len", "MaxTracedMsgLen"),
+                max_closed_clients: compare("max_closed_clients", "MaxClosedClients"),
+                ping_interval: compare("ping_interval", "PingInterval"),
+                ping_max: compare("ping_max", "MaxPingsOut"),
+                write_deadline: compare("write_deadline", "WriteDeadline"),
+                write_timeout: compare("write_timeout", "WriteTimeout"),
+            }
         );
-        self.compare(
-            "max_closed_clients",
-            "MaxClosedClients",
-            &from.max_closed_clients,
-            &to.max_closed_clients,
-        );
-        self.compare("ping_interval", "PingInterval", &from.ping_interval, &to.ping_interval);
-        self.compare("ping_max", "MaxPingsOut", &from.ping_max, &to.ping_max);
-        self.compare("write_deadline", "WriteDeadline", &from.write_deadline, &to.write_deadline);
-        self.compare("write_timeout", "WriteTimeout", &from.write_timeout, &to.write_timeout);
     }
 
-    fn tls(&mut self, old: Option<&Tls>, new: Option<&Tls>) {
+    fn tls(&mut self, old: &Option<Tls>, new: &Option<Tls>) {
+        let (old, new) = (old.as_ref(), new.as_ref());
         let map = |tls: Option<&Tls>| tls.is_some_and(|tls| tls.map);
         let rate = |tls: Option<&Tls>| tls.and_then(|tls| tls.connection_rate_limit);
         self.compare("tls.verify_and_map", "TLSMap", &map(old), &map(new));
@@ -222,126 +233,51 @@ impl Differ {
         self.compare_block("tls", "TLSConfig", &rest(old), &rest(new));
     }
 
-    fn accounts(&mut self, old: &Options, new: &Options) {
-        let [from, to] = [old, new].map(|options| Authorization {
-            callout: None,
-            proxy_required: false,
-            ..options.authorization.clone()
-        });
-        self.compare_block("authorization", "Authorization", &from, &to);
-        self.compare_block("accounts", "Accounts", &old.accounts, &new.accounts);
-        self.compare_block("mappings", "Mappings", &old.mappings, &new.mappings);
-        self.compare("no_auth_user", "NoAuthUser", &old.no_auth_user, &new.no_auth_user);
-        // It may go together with the user it names.
-        let is_user_gone = new.no_auth_user.is_none()
-            && !new.users().any(|(_, user)| Some(&user.username) == old.no_auth_user.as_ref());
-        if let Some(change) =
-            self.changes.last_mut().filter(|change| change.path == "no_auth_user" && is_user_gone)
+    /// The option may be removed together with the user that it names.
+    fn no_auth_user(&mut self, options: &Options, old: &Option<String>, new: &Option<String>) {
+        self.compare("no_auth_user", "NoAuthUser", old, new);
+        if let (Some(name), None) = (old, new)
+            && !options.users().any(|(_, user)| user.username == *name)
         {
-            change.class = ReloadClass::Hot;
+            self.amend(|change| change.class = ReloadClass::Hot);
         }
-        // Whether there is one is the other option's change; here only its name, written or by default.
-        let name =
-            |account: &'_ Option<String>| account.as_deref().unwrap_or(DEFAULT_SYSTEM_ACCOUNT).to_owned();
-        if name(&old.system_account) != name(&new.system_account) {
-            let (old, new) = (old.system_account.show(), new.system_account.show());
-            self.push("system_account", "SystemAccount", old, new);
-        }
-        self.compare("no_system_account", "NoSystemAccount", &old.no_system_account, &new.no_system_account);
     }
 
-    fn jetstream(&mut self, old: &Options, new: &Options) {
-        let (from, to) = (&old.jetstream, &new.jetstream);
-        self.compare("jetstream.enabled", "JetStream", &from.enabled, &to.enabled);
-        self.store_dir(old, new);
-        self.compare(
-            "jetstream.max_memory_store",
-            "JetStreamMaxMemory",
-            &from.max_memory_store,
-            &to.max_memory_store,
-        );
-        self.storage_limit(from.max_memory_store, to.max_memory_store, from.enabled, to.enabled);
-        self.compare(
-            "jetstream.max_file_store",
-            "JetStreamMaxStore",
-            &from.max_file_store,
-            &to.max_file_store,
-        );
-        self.storage_limit(from.max_file_store, to.max_file_store, from.enabled, to.enabled);
-        self.compare("jetstream.strict", "NoJetStreamStrict", &!from.strict, &!to.strict);
-        self.compare("jetstream.sync_interval", "SyncInterval", &from.sync, &to.sync);
-        self.compare("jetstream.domain", "JetStreamDomain", &from.domain, &to.domain);
-        self.compare_block(
-            "jetstream.encryption_key",
-            "JetStreamKey",
-            &from.encryption_key,
-            &to.encryption_key,
-        );
-        self.compare_block(
-            "jetstream.prev_encryption_key",
-            "JetStreamOldKey",
-            &from.previous_encryption_key,
-            &to.previous_encryption_key,
-        );
-        self.compare_block(
-            "jetstream.extension_hint",
-            "JetStreamExtHint",
-            &from.extension_hint,
-            &to.extension_hint,
-        );
-        self.compare("jetstream.cipher", "JetStreamCipher", &from.cipher, &to.cipher);
-        self.compare("jetstream.unique_tag", "JetStreamUniqueTag", &from.unique_tag, &to.unique_tag);
+    fn system_account(&mut self, old: &Option<String>, new: &Option<String>) {
+        let [from, to] = [old, new].map(|name| name.as_deref().unwrap_or(DEFAULT_SYSTEM_ACCOUNT));
+        if from != to {
+            self.push("system_account", "SystemAccount", old.show(), new.show());
+        }
+    }
+
+    fn jetstream(&mut self, [from, to]: [&Options; 2], old: &JetStream, new: &JetStream) {
+        let enabled = [old.enabled, new.enabled];
+        self.compare("jetstream.enabled", "JetStream", &old.enabled, &new.enabled);
+        self.store_dir(from, to);
+        self.compare("jetstream.strict", "NoJetStreamStrict", &!old.strict, &!new.strict);
+        compare_fields!(self, old, new, JetStream {
+            max_memory_store: storage_limit("jetstream.max_memory_store", "JetStreamMaxMemory", enabled),
+            max_file_store: storage_limit("jetstream.max_file_store", "JetStreamMaxStore", enabled),
+            sync: compare("jetstream.sync_interval", "SyncInterval"),
+            domain: compare("jetstream.domain", "JetStreamDomain"),
+            encryption_key: compare_block("jetstream.encryption_key", "JetStreamKey"),
+            previous_encryption_key: compare_block("jetstream.prev_encryption_key", "JetStreamOldKey"),
+            extension_hint: compare_block("jetstream.extension_hint", "JetStreamExtHint"),
+            cipher: compare("jetstream.cipher", "JetStreamCipher"),
+            unique_tag: compare("jetstream.unique_tag", "JetStreamUniqueTag"),
+            election_timeout: compare("jetstream.election_timeout", "JetStreamElectionTimeout"),
+            rebalance: compare_block("jetstream.rebalance", "JetStreamRebalance"),
+            backup: compare_block("jetstream.backup", "JetStreamBackup"),
+            max_outstanding_catchup: compare("jetstream.max_outstanding_catchup", "JetStreamMaxCatchup"),
+            max_buffered_bytes: compare("jetstream.max_buffered_size", "StreamMaxBufferedSize"),
+            max_buffered_messages: compare("jetstream.max_buffered_msgs", "StreamMaxBufferedMsgs"),
+            max_working_memory: compare("jetstream.max_working_memory", "JetStreamMaxWorkingMemory"),
+            request_queue_limit: compare("jetstream.request_queue_limit", "JetStreamRequestQueueLimit"),
+            info_queue_limit: compare("jetstream.info_queue_limit", "JetStreamInfoQueueLimit"),
+            limits: compare_block("jetstream.limits", "JetStreamLimits"),
+        } except enabled, strict, cluster_id);
         let id = |options: &JetStream| options.cluster_id.map(|id| format!("{id:016x}"));
-        self.compare("jetstream.cluster_id", "JetStreamClusterID", &id(from), &id(to));
-        self.compare(
-            "jetstream.election_timeout",
-            "JetStreamElectionTimeout",
-            &from.election_timeout,
-            &to.election_timeout,
-        );
-        self.compare_block("jetstream.rebalance", "JetStreamRebalance", &from.rebalance, &to.rebalance);
-        self.compare_block("jetstream.backup", "JetStreamBackup", &from.backup, &to.backup);
-        self.jetstream_queues(from, to);
-        self.compare_block("jetstream.limits", "JetStreamLimits", &from.limits, &to.limits);
-    }
-
-    fn jetstream_queues(&mut self, from: &JetStream, to: &JetStream) {
-        self.compare(
-            "jetstream.max_outstanding_catchup",
-            "JetStreamMaxCatchup",
-            &from.max_outstanding_catchup,
-            &to.max_outstanding_catchup,
-        );
-        self.compare(
-            "jetstream.max_buffered_size",
-            "StreamMaxBufferedSize",
-            &from.max_buffered_bytes,
-            &to.max_buffered_bytes,
-        );
-        self.compare(
-            "jetstream.max_buffered_msgs",
-            "StreamMaxBufferedMsgs",
-            &from.max_buffered_messages,
-            &to.max_buffered_messages,
-        );
-        self.compare(
-            "jetstream.max_working_memory",
-            "JetStreamMaxWorkingMemory",
-            &from.max_working_memory,
-            &to.max_working_memory,
-        );
-        self.compare(
-            "jetstream.request_queue_limit",
-            "JetStreamRequestQueueLimit",
-            &from.request_queue_limit,
-            &to.request_queue_limit,
-        );
-        self.compare(
-            "jetstream.info_queue_limit",
-            "JetStreamInfoQueueLimit",
-            &from.info_queue_limit,
-            &to.info_queue_limit,
-        );
+        self.compare("jetstream.cluster_id", "JetStreamClusterID", &id(old), &id(new));
     }
 
     /// A directory that is not in use may change, and one that is may go together with JetStream.
@@ -360,9 +296,16 @@ impl Differ {
         }
     }
 
-    /// What the change of a limit, the last one noted, asks for: a number in force may grow, and may go together
-    /// with JetStream.
-    fn storage_limit(&mut self, old: Option<u64>, new: Option<u64>, was_enabled: bool, is_enabled: bool) {
+    /// An active limit may grow, and may be removed together with JetStream.
+    fn storage_limit(
+        &mut self,
+        path: &str,
+        field: &'static str,
+        [was_enabled, is_enabled]: [bool; 2],
+        old: &Option<u64>,
+        new: &Option<u64>,
+    ) {
+        self.compare(path, field, old, new);
         if old == new {
             return;
         }
@@ -379,29 +322,33 @@ impl Differ {
         change.class = if refused.is_some() { ReloadClass::Restart } else { ReloadClass::Hot };
     }
 
-    fn cluster(&mut self, old: &Cluster, new: &Cluster) {
-        self.compare("cluster.name", "Cluster", &old.name, &new.name);
+    fn cluster(&mut self, old: &Option<Cluster>, new: &Option<Cluster>) {
+        let none = Cluster::default();
+        let [old, new] = [old, new].map(|block| block.as_ref().unwrap_or(&none));
         let paths = ["cluster.host", "cluster.port"];
         self.address(paths, ["cluster host", "cluster port"], old.listen.as_ref(), new.listen.as_ref());
-        self.compare_block("cluster.authorization", "Cluster", &old.authorization, &new.authorization);
-        self.compare_block("cluster.permissions", "Cluster", &old.permissions, &new.permissions);
+        compare_fields!(self, old, new, Cluster {
+            name: compare("cluster.name", "Cluster"),
+            authorization: compare_block("cluster.authorization", "Cluster"),
+            permissions: compare_block("cluster.permissions", "Cluster"),
+            tls: compare_block("cluster.tls", "Cluster"),
+            advertise: compare("cluster.advertise", "Cluster"),
+            no_advertise: compare("cluster.no_advertise", "Cluster"),
+            connect_retries: compare("cluster.connect_retries", "Cluster"),
+            connect_backoff: compare("cluster.connect_backoff", "Cluster"),
+            pool: compare("cluster.pool_size", "Cluster"),
+            pinned_accounts: compare("cluster.accounts", "Cluster"),
+            ping_interval: compare("cluster.ping_interval", "Cluster"),
+            ping_max: compare("cluster.ping_max", "Cluster"),
+            write_deadline: compare("cluster.write_deadline", "Cluster"),
+            write_timeout: compare("cluster.write_timeout", "Cluster"),
+        } except listen, routes, compression, rtt_thresholds);
         let routes = |cluster: &Cluster| cluster.routes.iter().map(ToString::to_string).collect::<Vec<_>>();
         if old.routes != new.routes {
             self.push("cluster.routes", "Routes", routes(old).show(), routes(new).show());
         }
-        self.compare_block("cluster.tls", "Cluster", &old.tls, &new.tls);
-        self.compare("cluster.advertise", "Cluster", &old.advertise, &new.advertise);
-        self.compare("cluster.no_advertise", "Cluster", &old.no_advertise, &new.no_advertise);
-        self.compare("cluster.connect_retries", "Cluster", &old.connect_retries, &new.connect_retries);
-        self.compare("cluster.connect_backoff", "Cluster", &old.connect_backoff, &new.connect_backoff);
-        self.compare("cluster.pool_size", "Cluster", &old.pool, &new.pool);
-        self.compare("cluster.accounts", "Cluster", &old.pinned_accounts, &new.pinned_accounts);
         let [from, to] = [old, new].map(|cluster| (cluster.compression, &cluster.rtt_thresholds));
         self.compare_block("cluster.compression", "Cluster", &from, &to);
-        self.compare("cluster.ping_interval", "Cluster", &old.ping_interval, &new.ping_interval);
-        self.compare("cluster.ping_max", "Cluster", &old.ping_max, &new.ping_max);
-        self.compare("cluster.write_deadline", "Cluster", &old.write_deadline, &new.write_deadline);
-        self.compare("cluster.write_timeout", "Cluster", &old.write_timeout, &new.write_timeout);
     }
 }
 

@@ -1,6 +1,6 @@
 //! Changes of leafnodes, gateways and MQTT.
 
-use super::Differ;
+use super::{Differ, compare_fields};
 use crate::options::{
     Address, Gateway, LeafAuthorization, LeafCompression, Leafnodes, Mqtt, Port, RemoteGateway, Tls,
 };
@@ -27,9 +27,9 @@ impl Differ {
     }
 
     /// Only the contents of the `tls` blocks can be reloaded.
-    pub(super) fn gateway(&mut self, old: Option<&Gateway>, new: Option<&Gateway>) {
+    pub(super) fn gateway(&mut self, old: &Option<Gateway>, new: &Option<Gateway>) {
         let (Some(old), Some(new)) = (old, new) else {
-            return self.compare_hidden("gateway", "Gateway", &old, &new);
+            return self.compare_hidden("gateway", "Gateway", old, new);
         };
         let [from, to] = [old, new].map(|block| {
             let remotes =
@@ -42,7 +42,8 @@ impl Differ {
         self.compare_hidden("gateway.tls", "Gateway", &(&old.tls, &old.remotes), &(&new.tls, &new.remotes));
     }
 
-    pub(super) fn mqtt(&mut self, old: Option<&Mqtt>, new: Option<&Mqtt>) {
+    pub(super) fn mqtt(&mut self, old: &Option<Mqtt>, new: &Option<Mqtt>) {
+        let (old, new) = (old.as_ref(), new.as_ref());
         let [from, to] = [old, new].map(|block| {
             block.map(|block| {
                 let login = (&block.credentials, block.auth_timeout, &block.no_auth_user);
@@ -54,14 +55,15 @@ impl Differ {
         let is_same = from == to && is_same_address(old.map(|old| &old.listen), new.map(|new| &new.listen));
         self.compare_hidden("mqtt", "MQTT", &true, &is_same);
         let (Some(old), Some(new)) = (old, new) else { return };
-        self.compare_hidden("mqtt.tls", "MQTT", &old.tls, &new.tls);
-        self.compare("mqtt.ack_wait", "MQTT", &old.ack_wait, &new.ack_wait);
-        self.compare_block("mqtt.max_ack_pending", "MQTT", &old.max_ack_pending, &new.max_ack_pending);
-        self.compare("mqtt.stream_replicas", "MQTT", &old.stream_replicas, &new.stream_replicas);
-        let [from, to] = [old, new].map(|block| block.consumer_memory_storage);
-        self.compare("mqtt.consumer_memory_storage", "MQTT", &from, &to);
-        let [from, to] = [old, new].map(|block| block.consumer_inactive_threshold);
-        self.compare("mqtt.consumer_inactive_threshold", "MQTT", &from, &to);
+        compare_fields!(self, old, new, Mqtt {
+            tls: compare_hidden("mqtt.tls", "MQTT"),
+            ack_wait: compare("mqtt.ack_wait", "MQTT"),
+            max_ack_pending: compare_block("mqtt.max_ack_pending", "MQTT"),
+            stream_replicas: compare("mqtt.stream_replicas", "MQTT"),
+            consumer_memory_storage: compare("mqtt.consumer_memory_storage", "MQTT"),
+            consumer_inactive_threshold: compare("mqtt.consumer_inactive_threshold", "MQTT"),
+        } except listen, credentials, auth_timeout, no_auth_user, js_api_timeout, js_domain,
+            reject_qos2_publish, downgrade_qos2_subscribe);
     }
 }
 

@@ -1,8 +1,8 @@
 //! Changes of operator mode, auth callout, OIDC and the WebSocket listener.
 
-use super::Differ;
 use super::links::{is_same_address, maps_users};
-use crate::options::{AuthCallout, Options, Resolver, WebSocket};
+use super::{Differ, compare_fields};
+use crate::options::{AuthCallout, Authorization, Resolver, Trust, WebSocket};
 use crate::reload_class::ReloadClass;
 
 impl Differ {
@@ -14,14 +14,16 @@ impl Differ {
         }
     }
 
-    fn amend(&mut self, change: impl FnOnce(&mut super::Change)) {
+    pub(super) fn amend(&mut self, change: impl FnOnce(&mut super::Change)) {
         if let Some(last) = self.changes.last_mut() {
             change(last);
         }
     }
 
-    pub(super) fn login(&mut self, old: &Options, new: &Options) {
-        let (from, to) = (&old.authorization, &new.authorization);
+    pub(super) fn authorization(&mut self, from: &Authorization, to: &Authorization) {
+        let rest =
+            |all: &Authorization| Authorization { callout: None, proxy_required: false, ..all.clone() };
+        self.compare_block("authorization", "Authorization", &rest(from), &rest(to));
         self.compare_hidden("authorization.auth_callout", "AuthCallout", &from.callout, &to.callout);
         if let (Some(from), Some(to)) = (&from.callout, &to.callout)
             && from.auth_users != to.auth_users
@@ -35,9 +37,9 @@ impl Differ {
             &from.proxy_required,
             &to.proxy_required,
         );
-        self.compare_hidden("proxies", "Proxies", &old.trusted_proxies, &new.trusted_proxies);
-        self.compare_hidden("oidc", "OIDC", &old.oidc, &new.oidc);
-        let (from, to) = (&old.trust, &new.trust);
+    }
+
+    pub(super) fn trust(&mut self, from: &Trust, to: &Trust) {
         self.compare_hidden("operator", "TrustedOperators", &from.operators, &to.operators);
         if from.operators == to.operators {
             self.compare_hidden("trusted_keys", "TrustedKeys", &from.trusted_keys, &to.trusted_keys);
@@ -46,20 +48,17 @@ impl Differ {
         if storage(from.resolver.as_ref()) != storage(to.resolver.as_ref()) {
             self.amend(|change| change.class = ReloadClass::Restart);
         }
-        self.compare_hidden("resolver_tls", "AccountResolverTLSConfig", &from.resolver_tls, &to.resolver_tls);
-        self.compare_hidden("resolver_preload", "ResolverPreloads", &from.preload, &to.preload);
-        let (path, field) = ("resolver_pinned_accounts", "ResolverPinnedAccounts");
-        self.compare_hidden(path, field, &from.pinned_accounts, &to.pinned_accounts);
-        self.compare_hidden(
-            "default_sentinel",
-            "DefaultSentinel",
-            &from.default_sentinel,
-            &to.default_sentinel,
-        );
+        compare_fields!(self, from, to, Trust {
+            resolver_tls: compare_hidden("resolver_tls", "AccountResolverTLSConfig"),
+            preload: compare_hidden("resolver_preload", "ResolverPreloads"),
+            pinned_accounts: compare_hidden("resolver_pinned_accounts", "ResolverPinnedAccounts"),
+            default_sentinel: compare_hidden("default_sentinel", "DefaultSentinel"),
+        } except operators, trusted_keys, resolver);
     }
 
     /// Only the contents of the `tls` block can be reloaded.
-    pub(super) fn websocket(&mut self, old: Option<&WebSocket>, new: Option<&WebSocket>) {
+    pub(super) fn websocket(&mut self, old: &Option<WebSocket>, new: &Option<WebSocket>) {
+        let (old, new) = (old.as_ref(), new.as_ref());
         let same_address =
             old.zip(new).filter(|(old, new)| is_same_address(Some(&old.listen), Some(&new.listen)));
         let [from, to] = [old, new].map(|block| {
