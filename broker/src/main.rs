@@ -13,6 +13,8 @@ use config::Diagnostic;
 use config::flags::{self, Action, CommandLine};
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
+// jemalloc has no background thread on macOS.
+#[cfg(target_os = "linux")]
 mod allocator;
 
 fn main() -> ExitCode {
@@ -103,7 +105,10 @@ fn run(program: &str, command: CommandLine) -> ExitCode {
 /// Each connection and each busy stream takes a descriptor, and the soft limit is 1,024 in most places.
 fn raise_open_files() {
     let limit = getrlimit(Resource::Nofile);
-    if let Err(error) = setrlimit(Resource::Nofile, Rlimit { current: limit.maximum, ..limit }) {
+    // macOS has no hard limit, but may refuse a soft one above OPEN_MAX.
+    const OPEN_MAX: u64 = 10_240;
+    let current = limit.maximum.or_else(|| limit.current.map(|current| current.max(OPEN_MAX)));
+    if let Err(error) = setrlimit(Resource::Nofile, Rlimit { current, ..limit }) {
         tracing::warn!("Cannot raise the open file limit to the hard limit: {error}");
     }
 }

@@ -18,7 +18,8 @@ use tracing::{Event, Level, Metadata, Subscriber};
 use tracing_subscriber::Layer;
 use tracing_subscriber::layer::{Context, SubscriberExt as _};
 
-use super::syslog::{LOCAL_SOCKET, Syslog};
+use super::platform::SYSLOG_SOCKET;
+use super::syslog::Syslog;
 use super::{clock, time_zone};
 
 /// Longest name of a rotated file's date part: `2026.12.02.06.59.00.123456789`.
@@ -64,7 +65,7 @@ pub fn prepare(options: &Logging) -> Result<Prepared, LogError> {
     let address = options
         .remote_syslog
         .clone()
-        .or_else(|| options.syslog.then(|| SyslogAddress::Unix(LOCAL_SOCKET.into())));
+        .or_else(|| options.syslog.then(|| SyslogAddress::Unix(SYSLOG_SOCKET.into())));
     let open = |address: SyslogAddress| {
         let path = address.to_string();
         Syslog::open(address).map_err(|source| LogError { kind: "syslog", path, source })

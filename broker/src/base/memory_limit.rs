@@ -2,9 +2,9 @@
 //!
 //! nats-server honours `GOMEMLIMIT`, so existing deployments already set it.
 
-use std::fs;
-use std::path::Path;
 use std::sync::LazyLock;
+
+use super::platform;
 
 /// cgroup v1 reports "no limit" as a number close to `i64::MAX`.
 const UNLIMITED_FROM: u64 = 1 << 60;
@@ -12,30 +12,10 @@ const UNLIMITED_FROM: u64 = 1 << 60;
 /// The limit in bytes, if there is one. It is read once.
 pub fn detect() -> Option<u64> {
     static LIMIT: LazyLock<Option<u64>> = LazyLock::new(|| {
-        let membership = fs::read_to_string("/proc/self/cgroup").unwrap_or_default();
-        let limits = [of_cgroups(Path::new("/sys/fs/cgroup"), &membership), of_environment()];
+        let limits = [platform::cgroup_memory_limit(), of_environment()];
         limits.into_iter().flatten().filter(|limit| (1..UNLIMITED_FROM).contains(limit)).min()
     });
     *LIMIT
-}
-
-/// The lowest limit of the process's cgroups and their ancestors. A container may have its own cgroup mounted
-/// as the root, so missing directories are expected.
-fn of_cgroups(root: &Path, membership: &str) -> Option<u64> {
-    let of_line = |line: &str| {
-        let (controllers, path) = line.split_once(':')?.1.split_once(":/")?;
-        let (mount, file) = match controllers {
-            "" => (root.to_owned(), "memory.max"),
-            _ if controllers.split(',').any(|name| name == "memory") => {
-                (root.join("memory"), "memory.limit_in_bytes")
-            }
-            _ => return None,
-        };
-        let read =
-            |group: &Path| fs::read_to_string(mount.join(group).join(file)).ok()?.trim().parse::<u64>().ok();
-        Path::new(path).ancestors().filter_map(read).min()
-    };
-    membership.lines().filter_map(of_line).min()
 }
 
 fn of_environment() -> Option<u64> {
@@ -65,23 +45,5 @@ mod tests {
         for text in ["1GB", "1Gi", "1.5GiB", "-1", "MiB", "99999999999TiB"] {
             assert_eq!(parse_go_size(text), None, "{text}");
         }
-    }
-
-    #[test]
-    fn the_lowest_limit_of_a_cgroup_and_its_ancestors_counts() {
-        let root = tempfile::tempdir().unwrap();
-        for (file, text) in [
-            ("pods/memory.max", "900\n"),
-            ("pods/a/memory.max", "500\n"),
-            ("pods/a/server/memory.max", "max\n"),
-            ("memory/memory.limit_in_bytes", "300\n"),
-        ] {
-            let path = root.path().join(file);
-            fs::create_dir_all(path.parent().unwrap()).unwrap();
-            fs::write(path, text).unwrap();
-        }
-        assert_eq!(of_cgroups(root.path(), "0::/pods/a/server\n"), Some(500));
-        assert_eq!(of_cgroups(root.path(), "5:cpu:/pods\n4:memory:/docker/not-mounted\n0::/\n"), Some(300));
-        assert_eq!(of_cgroups(root.path(), "0::/\n"), None);
     }
 }

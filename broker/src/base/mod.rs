@@ -9,6 +9,7 @@ mod identity;
 mod life;
 pub mod logging;
 pub mod memory_limit;
+pub(crate) mod platform;
 mod stats;
 mod syslog;
 pub mod text_file;

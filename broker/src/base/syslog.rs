@@ -15,8 +15,6 @@ use tracing::Level;
 
 use super::{clock, convert};
 
-/// Socket of the local daemon.
-pub(super) const LOCAL_SOCKET: &str = "/dev/log";
 const QUEUE_LINES_MAX: usize = 1024;
 const LINE_BYTES_MAX: usize = 8192;
 const FACILITY_DAEMON: u8 = 3 << 3;

@@ -9,7 +9,7 @@ use store::state_file::{self, Kind};
 use store::wal::SEGMENT_BYTES_DEFAULT;
 
 use super::store_dir::{entries, os_disk};
-use crate::base::memory_limit;
+use crate::base::{memory_limit, platform};
 
 const KIB: u64 = 1 << 10;
 const MIB: u64 = 1 << 20;
@@ -36,8 +36,7 @@ pub(super) struct Capacity {
 impl Capacity {
     /// Measures the machine and the locked store directory.
     pub(super) fn measure(dir: &Path) -> Self {
-        let system = rustix::system::sysinfo();
-        let machine = system.totalram as u64 * u64::from(system.mem_unit);
+        let machine = platform::machine_memory();
         let memory = memory_limit::detect().map_or(machine, |limit| limit.min(machine));
         let free = os_disk().free_space(dir).ok().flatten();
         let measured = free.map(|free| free.saturating_add(allocated_bytes(dir)));

@@ -2,12 +2,13 @@
 
 use std::fs::{self, File, TryLockError};
 use std::io::{self, ErrorKind};
-use std::os::fd::BorrowedFd;
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 
 use store::disk::os::{Calls, FILE_MODE, OsDisk};
 use store::disk::{self, Disk};
+
+use crate::base::platform::preallocate;
 
 /// The store's directory inside `store_dir`.
 pub(super) const DIRECTORY: &str = "jetstream";
@@ -165,10 +166,6 @@ fn lock(dir: &Path) -> Result<File, StoreDirError> {
 /// The file system, with the platform calls that the standard library lacks.
 pub(super) fn os_disk() -> OsDisk {
     OsDisk::with_calls(Calls { reserve: Some(preallocate), free_space: Some(free_space) })
-}
-
-fn preallocate(file: BorrowedFd<'_>, bytes: u64) -> io::Result<()> {
-    Ok(rustix::fs::fallocate(file, rustix::fs::FallocateFlags::KEEP_SIZE, 0, bytes)?)
 }
 
 fn free_space(path: &Path) -> io::Result<u64> {

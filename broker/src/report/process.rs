@@ -3,8 +3,9 @@
 use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
+use rustix::time::{ClockId, clock_gettime};
 
-use crate::base::clock;
+use crate::base::{clock, platform};
 
 /// Processor use is measured over at least this long; asked for sooner, the last figure stands.
 const INTERVAL_MIN: Duration = Duration::from_secs(1);
@@ -25,17 +26,14 @@ pub(super) struct Usage(Mutex<Option<Sample>>);
 #[derive(Debug, Clone, Copy)]
 struct Sample {
     at: Instant,
-    ticks: u64,
+    used: Duration,
     cpu: f64,
 }
 
 impl Usage {
     /// Samples usage. Unavailable values are zero.
     pub(super) fn figures(&self) -> Figures {
-        let statm = std::fs::read_to_string("/proc/self/statm").unwrap_or_default();
-        let pages = resident_pages(&statm).unwrap_or(0);
-        let page_size = u64::try_from(rustix::param::page_size()).unwrap_or(0);
-        Figures { memory: pages.saturating_mul(page_size), cpu: self.cpu() }
+        Figures { memory: platform::resident_memory().unwrap_or(0), cpu: self.cpu() }
     }
 
     fn cpu(&self) -> f64 {
@@ -46,14 +44,11 @@ impl Usage {
         {
             return sample.cpu;
         }
-        let stat = std::fs::read_to_string("/proc/self/stat").unwrap_or_default();
-        let ticks = processor_ticks(&stat).unwrap_or(0);
+        let used = Duration::try_from(clock_gettime(ClockId::ProcessCPUTime)).unwrap_or_default();
         let cpu = last.map_or(0.0, |sample| {
-            let used =
-                ticks.saturating_sub(sample.ticks) as f64 / rustix::param::clock_ticks_per_second() as f64;
-            percent(used, now.saturating_duration_since(sample.at))
+            percent(used.saturating_sub(sample.used).as_secs_f64(), now.saturating_duration_since(sample.at))
         });
-        *last = Some(Sample { at: now, ticks, cpu });
+        *last = Some(Sample { at: now, used, cpu });
         cpu
     }
 }
@@ -68,34 +63,15 @@ fn percent(seconds: f64, interval: Duration) -> f64 {
     (seconds / interval.as_secs_f64() * 1000.0).round() / 10.0
 }
 
-/// Second field of `statm`.
-fn resident_pages(statm: &str) -> Option<u64> {
-    statm.split_ascii_whitespace().nth(1)?.parse().ok()
-}
-
-/// User plus system time from `stat`, in clock ticks. The program name in parentheses may contain any
-/// character.
-fn processor_ticks(stat: &str) -> Option<u64> {
-    let (_, fields) = stat.rsplit_once(')')?;
-    let mut times = fields.split_ascii_whitespace().skip(11);
-    let user: u64 = times.next()?.parse().ok()?;
-    let system: u64 = times.next()?.parse().ok()?;
-    Some(user + system)
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
 
     #[test]
-    fn figures_are_found_in_the_files_of_the_kernel() {
-        assert_eq!(resident_pages("54321 1234 800 10 0 900 0\n"), Some(1234));
-        let stat = "77 (a (b) c) S 1 77 77 0 -1 4194560 900 0 3 0 250 50 7 8 20 0 5 0 12345 1 2";
-        assert_eq!(processor_ticks(stat), Some(300));
-        for broken in ["", "77 (x", "77 (x) S 1 2", "77 (x) S 1 77 77 0 -1 4194560 900 0 3 0 a b"] {
-            assert_eq!(processor_ticks(broken), None, "{broken}");
-        }
-        assert_eq!(resident_pages("12"), None);
+    fn cpu_use_is_measured_since_the_last_sample() {
+        let start = Sample { at: clock::now() - INTERVAL_MIN, used: Duration::ZERO, cpu: 0.0 };
+        std::hint::black_box(vec![1u8; 32 << 20]);
+        assert!(Usage(Mutex::new(Some(start))).figures().cpu > 0.0);
     }
 
     #[test]

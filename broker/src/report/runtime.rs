@@ -1,10 +1,9 @@
 //! The pages in which nats-server describes its queues and the Go runtime.
 
-use std::fmt::Write as _;
-
 use api::monitor::{Expvarz, Ipqueuesz, IpqueueszOptions, Profilez, QueueStatus};
 
 use super::Reporter;
+use crate::base::platform;
 
 /// `/ipqueuesz`: the API queue, under nats-server's name for it, and the mailboxes of the shards.
 pub fn ipqueuesz(reporter: &Reporter, options: &IpqueueszOptions) -> Ipqueuesz {
@@ -32,13 +31,5 @@ pub fn profilez() -> Profilez {
 
 /// `/stacksz`: the threads, as far as the operating system lists them.
 pub fn stacksz() -> String {
-    let mut text = "Myelin has no goroutine stacks. Its threads are:\n".to_owned();
-    for task in std::fs::read_dir("/proc/self/task").into_iter().flatten().flatten() {
-        // The thread may have ended.
-        let Ok(status) = std::fs::read_to_string(task.path().join("status")) else { continue };
-        let field = |name| status.lines().find_map(|line| line.strip_prefix(name)).unwrap_or_default().trim();
-        // Writing into a string cannot fail.
-        let _ = writeln!(text, "thread {} [{}]: {}", field("Pid:"), field("State:"), field("Name:"));
-    }
-    text
+    format!("Myelin has no goroutine stacks. Its threads are:\n{}", platform::threads().concat())
 }

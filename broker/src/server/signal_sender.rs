@@ -1,10 +1,11 @@
 //! `--signal`: sends a signal to another server process.
 
 use std::fs;
-use std::path::Path;
 
 use config::flags::SignalCommand;
 use rustix::process::{Pid, Signal, kill_process};
+
+use crate::base::platform;
 
 /// A signal could not be sent.
 #[derive(Debug, thiserror::Error)]
@@ -74,16 +75,10 @@ fn number(text: &str) -> Result<i32, SendError> {
 /// Other processes of that name.
 fn running(program: &str) -> Vec<i32> {
     let own = i32::try_from(std::process::id()).unwrap_or_default();
-    let Ok(entries) = fs::read_dir("/proc") else { return Vec::new() };
-    let pids = entries.filter_map(|entry| entry.ok()?.file_name().to_str()?.parse::<i32>().ok());
-    pids.filter(|pid| *pid != own && is_named(*pid, program)).collect()
-}
-
-fn is_named(pid: i32, program: &str) -> bool {
-    let Ok(arguments) = fs::read(format!("/proc/{pid}/cmdline")) else { return false };
-    let first = arguments.split(|byte| *byte == 0).next().unwrap_or_default();
-    let first = String::from_utf8_lossy(first);
-    Path::new(&*first).file_name().is_some_and(|name| name.to_string_lossy() == program)
+    let all = platform::processes().into_iter();
+    all.filter(|(pid, path)| *pid != own && path.file_name() == Some(program.as_ref()))
+        .map(|(pid, _)| pid)
+        .collect()
 }
 
 fn list(pids: &[i32]) -> String {

@@ -54,7 +54,8 @@ pub trait File: fmt::Debug + Send + Sync {
     fn sync(&self) -> Result<()>;
     /// Truncates the file, or extends it with zeros.
     fn set_len(&self, len: u64) -> Result<()>;
-    /// Preallocates space without changing the contents. Does nothing if the file system lacks support.
+    /// Preallocates space without changing the contents. If the file system lacks support, the existing
+    /// bytes are read into memory and written back, so no other write may run meanwhile.
     fn allocate(&self, len: u64) -> Result<()>;
     /// Length in bytes.
     fn len(&self) -> Result<u64>;

@@ -7,7 +7,7 @@ use std::fmt;
 use std::fs;
 use std::io;
 use std::os::fd::{AsFd, BorrowedFd};
-use std::os::unix::fs::{DirBuilderExt, FileExt, OpenOptionsExt};
+use std::os::unix::fs::{DirBuilderExt, FileExt, MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -125,6 +125,21 @@ struct OsFile {
     calls: Calls,
 }
 
+impl OsFile {
+    /// Allocates the first bytes of a sparse file by writing them back.
+    fn fill_holes(&self, len: u64) -> io::Result<()> {
+        let metadata = self.file.metadata()?;
+        let len = len.min(metadata.len());
+        if metadata.blocks() * 512 >= len {
+            return Ok(());
+        }
+        let mut bytes = vec![0; len as usize];
+        self.file.read_exact_at(&mut bytes, 0)?;
+        self.file.write_all_at(&bytes, 0)?;
+        self.file.sync_data()
+    }
+}
+
 impl File for OsFile {
     fn read_at(&self, buffer: &mut [u8], offset: u64) -> Result<usize> {
         let mut filled = 0;
@@ -154,7 +169,9 @@ impl File for OsFile {
     fn allocate(&self, len: u64) -> Result<()> {
         let Some(call) = self.calls.reserve else { return Ok(()) };
         match call(self.file.as_fd(), len) {
-            Err(error) if matches!(error.kind(), io::ErrorKind::Unsupported) => Ok(()),
+            Err(error) if matches!(error.kind(), io::ErrorKind::Unsupported) => {
+                self.fill_holes(len).at("reserve", &self.path)
+            }
             result => result.at("reserve", &self.path),
         }
     }

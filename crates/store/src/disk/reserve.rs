@@ -4,7 +4,7 @@
 //! operation is repeated. Syncs are never repeated. The last quarter is kept for the WAL, which logs every
 //! deletion. Checkpoints may use half of that quarter, because blocks are freed only after a checkpoint. The
 //! very end is released only during a start, which has to create a WAL segment. On a file system that cannot
-//! preallocate, the reserve has no effect.
+//! preallocate, the reserve is written out as zeros, which has no effect if they are compressed.
 //!
 //! A few inodes are reserved too, for every file except those that hold messages.
 

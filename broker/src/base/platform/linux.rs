@@ -1,0 +1,91 @@
+//! Linux system calls, `/proc` and cgroups.
+
+use std::os::fd::BorrowedFd;
+use std::path::{Path, PathBuf};
+use std::{fs, io};
+
+/// Allocates the first bytes of a file without changing its length.
+pub(crate) fn preallocate(file: BorrowedFd<'_>, bytes: u64) -> io::Result<()> {
+    Ok(rustix::fs::fallocate(file, rustix::fs::FallocateFlags::KEEP_SIZE, 0, bytes)?)
+}
+
+/// The machine's memory in bytes.
+pub(crate) fn machine_memory() -> u64 {
+    let system = rustix::system::sysinfo();
+    system.totalram as u64 * u64::from(system.mem_unit)
+}
+
+/// The resident memory of this process in bytes.
+pub(crate) fn resident_memory() -> Option<u64> {
+    let statm = fs::read_to_string("/proc/self/statm").ok()?;
+    let pages: u64 = statm.split_ascii_whitespace().nth(1)?.parse().ok()?;
+    Some(pages * rustix::param::page_size() as u64)
+}
+
+/// The id and first argument of each process.
+pub(crate) fn processes() -> Vec<(i32, PathBuf)> {
+    let read = |entry: fs::DirEntry| {
+        let pid = entry.file_name().to_str()?.parse().ok()?;
+        let arguments = fs::read(entry.path().join("cmdline")).ok()?;
+        Some((pid, String::from_utf8_lossy(&arguments).split('\0').next()?.into()))
+    };
+    fs::read_dir("/proc").into_iter().flatten().flatten().filter_map(read).collect()
+}
+
+/// One line for each thread of this process.
+pub(crate) fn threads() -> Vec<String> {
+    let describe = |task: fs::DirEntry| {
+        // The thread may have ended.
+        let status = fs::read_to_string(task.path().join("status")).ok()?;
+        let field = |name| status.lines().find_map(|line| line.strip_prefix(name)).unwrap_or_default().trim();
+        Some(format!("thread {} [{}]: {}\n", field("Pid:"), field("State:"), field("Name:")))
+    };
+    fs::read_dir("/proc/self/task").into_iter().flatten().flatten().filter_map(describe).collect()
+}
+
+/// The memory limit that cgroups (v1 or v2) set for this process.
+pub(crate) fn cgroup_memory_limit() -> Option<u64> {
+    of_cgroups(Path::new("/sys/fs/cgroup"), &fs::read_to_string("/proc/self/cgroup").ok()?)
+}
+
+/// The lowest limit of the process's cgroups and their ancestors. A container may have its own cgroup mounted
+/// as the root, so missing directories are expected.
+fn of_cgroups(root: &Path, membership: &str) -> Option<u64> {
+    let of_line = |line: &str| {
+        let (controllers, path) = line.split_once(':')?.1.split_once(":/")?;
+        let (mount, file) = match controllers {
+            "" => (root.to_owned(), "memory.max"),
+            _ if controllers.split(',').any(|name| name == "memory") => {
+                (root.join("memory"), "memory.limit_in_bytes")
+            }
+            _ => return None,
+        };
+        let read =
+            |group: &Path| fs::read_to_string(mount.join(group).join(file)).ok()?.trim().parse::<u64>().ok();
+        Path::new(path).ancestors().filter_map(read).min()
+    };
+    membership.lines().filter_map(of_line).min()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_lowest_limit_of_a_cgroup_and_its_ancestors_counts() {
+        let root = tempfile::tempdir().unwrap();
+        for (file, text) in [
+            ("pods/memory.max", "900\n"),
+            ("pods/a/memory.max", "500\n"),
+            ("pods/a/server/memory.max", "max\n"),
+            ("memory/memory.limit_in_bytes", "300\n"),
+        ] {
+            let path = root.path().join(file);
+            fs::create_dir_all(path.parent().unwrap()).unwrap();
+            fs::write(path, text).unwrap();
+        }
+        assert_eq!(of_cgroups(root.path(), "0::/pods/a/server\n"), Some(500));
+        assert_eq!(of_cgroups(root.path(), "5:cpu:/pods\n4:memory:/docker/not-mounted\n0::/\n"), Some(300));
+        assert_eq!(of_cgroups(root.path(), "0::/\n"), None);
+    }
+}

@@ -1,0 +1,63 @@
+//! The calls that differ between Linux and other Unix systems. Tests on Linux run both implementations.
+//!
+//! Syncs need nothing here: on macOS, the standard library's `sync_data` and `sync_all` are `F_FULLFSYNC`.
+
+#[cfg(target_os = "linux")]
+mod linux;
+#[cfg(any(test, not(target_os = "linux")))]
+mod portable;
+
+#[cfg(target_os = "linux")]
+pub(crate) use linux::*;
+#[cfg(not(target_os = "linux"))]
+pub(crate) use portable::*;
+
+/// The socket of the local syslog daemon.
+pub(crate) const SYSLOG_SOCKET: &str = if cfg!(target_os = "macos") { "/var/run/syslog" } else { "/dev/log" };
+
+#[cfg(all(test, target_os = "linux"))]
+mod tests {
+    use std::os::unix::fs::MetadataExt;
+
+    use store::disk::os::{Calls, OsDisk};
+    use store::disk::{Disk, Open};
+
+    use super::{linux, portable};
+
+    #[test]
+    fn both_implementations_measure_memory_in_bytes() {
+        const TOUCHED: u64 = 32 << 20;
+        let _touched = std::hint::black_box(vec![1u8; TOUCHED as usize]);
+        assert_eq!(portable::machine_memory(), linux::machine_memory());
+        for resident in [linux::resident_memory(), portable::resident_memory()] {
+            assert!((TOUCHED..linux::machine_memory()).contains(&resident.unwrap()), "{resident:?}");
+        }
+    }
+
+    #[test]
+    fn both_implementations_list_this_process() {
+        let own = (std::process::id() as i32, std::env::args_os().next().unwrap().into());
+        assert!(linux::processes().contains(&own) && portable::processes().contains(&own));
+    }
+
+    #[test]
+    fn only_linux_has_thread_lists_and_cgroups() {
+        assert!(linux::threads()[0].starts_with(&format!("thread {} [", std::process::id())));
+        assert_eq!((portable::threads().len(), portable::cgroup_memory_limit()), (0, None));
+    }
+
+    #[test]
+    fn both_implementations_allocate_a_sparse_file_and_keep_its_contents() {
+        const BYTES: u64 = 300_000;
+        for preallocate in [linux::preallocate, portable::preallocate] {
+            let path = tempfile::NamedTempFile::new().unwrap().into_temp_path();
+            let disk = OsDisk::with_calls(Calls { reserve: Some(preallocate), free_space: None });
+            let file = disk.open(&path, Open::Write).unwrap();
+            file.write_at(b"end", BYTES).unwrap();
+            let contents = std::fs::read(&path).unwrap();
+            file.allocate(2 * BYTES).unwrap();
+            assert!(path.metadata().unwrap().blocks() * 512 > BYTES);
+            assert!(std::fs::read(&path).unwrap() == contents);
+        }
+    }
+}
