@@ -22,6 +22,9 @@ var systemPrograms = []struct{ name, debianPackage string }{
 
 const networkPluginsPackage = "containernetworking-plugins"
 
+// bridgeFilterSysctl lets pods reach each other through a Service. It exists if br_netfilter is loaded or built in.
+const bridgeFilterSysctl = "/proc/sys/net/bridge/bridge-nf-call-iptables"
+
 // systemPath is where the components look for programs; a person's own PATH may lack the directories of the system's.
 const systemPath = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
 
@@ -34,6 +37,9 @@ func requireHost(directory string) error {
 		if directory == hidden || strings.HasPrefix(directory, hidden+"/") {
 			return fmt.Errorf("the directory of a cluster cannot be below %s", hidden)
 		}
+	}
+	if err := requireBridgeFilter(bridgeFilterSysctl, lookSystem("modprobe")); err != nil {
+		return err
 	}
 	missing := missingPackages()
 	if len(missing) == 0 {
@@ -54,6 +60,20 @@ func requireHost(directory string) error {
 	}
 	if missing := missingPackages(); len(missing) > 0 {
 		return fmt.Errorf("still missing after `%s`: %v", install, missing)
+	}
+	return nil
+}
+
+// requireBridgeFilter loads br_netfilter if its sysctl is missing.
+func requireBridgeFilter(sysctl, modprobe string) error {
+	if _, err := os.Stat(sysctl); err == nil {
+		return nil
+	}
+	fmt.Println("Loading the kernel module br_netfilter")
+	output, loadErr := exec.Command(modprobe, "br_netfilter").CombinedOutput()
+	if _, err := os.Stat(sysctl); err != nil {
+		return fmt.Errorf("pods cannot reach Services; run `modprobe br_netfilter` on the host: %w\n%s",
+			errors.Join(err, loadErr), output)
 	}
 	return nil
 }

@@ -130,13 +130,7 @@ func isolateNetwork() error {
 	if err := os.WriteFile("/proc/sys/net/ipv4/ip_forward", []byte("1"), 0o644); err != nil {
 		return err
 	}
-	// Without this setting a pod does not reach itself or a neighbour through a service; some kernels have it built in
-	// and on, and then there is no file.
-	err := os.WriteFile("/proc/sys/net/bridge/bridge-nf-call-iptables", []byte("1"), 0o644)
-	if err != nil && !errors.Is(err, os.ErrNotExist) {
-		return err
-	}
-	return nil
+	return os.WriteFile(bridgeFilterSysctl, []byte("1"), 0o644)
 }
 
 // makeCgroups makes the cluster's control group in every hierarchy.

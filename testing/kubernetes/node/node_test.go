@@ -11,6 +11,25 @@ import (
 	"testing"
 )
 
+func TestAMissingBridgeFilterIsLoadedOrReported(t *testing.T) {
+	modprobe := filepath.Join(t.TempDir(), "modprobe")
+	sysctl := modprobe + ".br_netfilter"
+	for _, useless := range []string{"", "false", "true"} {
+		err := requireBridgeFilter(sysctl, useless)
+		if err == nil || !strings.Contains(err.Error(), "modprobe br_netfilter") {
+			t.Errorf("with modprobe %q: %v", useless, err)
+		}
+	}
+	if err := os.WriteFile(modprobe, []byte("#!/bin/sh\ntouch \"$0.$1\"\n"), 0o755); err != nil {
+		t.Fatal(err)
+	}
+	for _, program := range []string{modprobe, ""} {
+		if err := requireBridgeFilter(sysctl, program); err != nil {
+			t.Errorf("with modprobe %q: %v", program, err)
+		}
+	}
+}
+
 func TestEveryCgroupHierarchyIsFoundOnce(t *testing.T) {
 	const mounts = `25 21 0:22 / /sys/fs/cgroup rw shared:9 - tmpfs tmpfs rw,mode=755
 26 25 0:23 / /sys/fs/cgroup/cpu rw,relatime - cgroup cgroup rw,cpu
