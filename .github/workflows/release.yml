@@ -25,7 +25,7 @@ jobs:
     runs-on: ${{ matrix.runner }}
     timeout-minutes: 90
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v6
         with:
           persist-credentials: false
       - name: Check that the tag is the version of the programs and charts
@@ -40,7 +40,7 @@ jobs:
       - name: Point the chart at the published images
         run: |
           sed -i -E "s#(repository|natsImage): myelin/#\1: ghcr.io/${GITHUB_REPOSITORY,,}/#" charts/operator/values.yaml
-      - uses: actions/setup-go@v5
+      - uses: actions/setup-go@v6
         with:
           go-version-file: testing/tools/go.mod
           cache: false
@@ -52,7 +52,7 @@ jobs:
             docker load --input target/dist/"$image"-image-*.tar
             docker run --rm "myelin/$image:${GITHUB_REF_NAME#v}" --version
           done
-      - uses: actions/upload-artifact@v4
+      - uses: actions/upload-artifact@v7
         with:
           name: dist-${{ runner.arch }}
           path: target/dist
@@ -68,7 +68,7 @@ jobs:
       GH_TOKEN: ${{ github.token }}
       GH_REPO: ${{ github.repository }}
     steps:
-      - uses: actions/download-artifact@v4
+      - uses: actions/download-artifact@v8
         with:
           pattern: dist-*
       - name: Push the images and charts
