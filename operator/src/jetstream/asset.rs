@@ -42,6 +42,21 @@ impl Found {
         }
     }
 
+    pub(super) fn created(&self) -> api::Time {
+        match self {
+            Self::Stream(info) => info.created,
+            Self::Consumer(info) => info.created,
+        }
+    }
+
+    /// Whether a stream has no messages, or a consumer has none left to process.
+    pub(super) fn is_empty(&self) -> bool {
+        match self {
+            Self::Stream(info) => info.state.messages == 0,
+            Self::Consumer(info) => info.num_pending == 0 && info.num_ack_pending == 0,
+        }
+    }
+
     /// Without clustering, a server names a leader only in some responses. Sets the leader to the `answering` server in
     /// all of them, so the status is stable.
     pub fn settle_leader(&mut self, answering: Option<&str>) {

@@ -2,9 +2,10 @@
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
+use kube::ResourceExt;
 use parking_lot::Mutex;
 
-use super::asset::Target;
+use super::asset::{Asset, Target};
 use crate::connection::dependency::Dependency;
 use crate::connection::resolver::Key;
 
@@ -17,6 +18,12 @@ pub struct ObjectKey {
     pub namespace: String,
     /// Its name.
     pub name: String,
+}
+
+impl ObjectKey {
+    pub(super) fn of<K: Asset>(object: &K) -> Self {
+        Self { kind: K::KIND, namespace: object.namespace().unwrap_or_default(), name: object.name_any() }
+    }
 }
 
 /// What an object was found to depend on.

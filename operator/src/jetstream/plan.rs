@@ -411,7 +411,7 @@ fn foreign<C>(ownership: &Ownership, rules: &Rules, changes: &[Change]) -> Optio
     let refuse = |text: String| Some(Plan::new(Step::Refuse(Reason::OwnedByOther), text, changes.to_vec()));
     match (ownership, rules.adoption) {
         (Ownership::Other(other), _) => refuse(format!(
-            "this name is already managed by {other}: delete one of the two resources, or choose another name"
+            "this name is already managed by {other}: delete one of the two resources, which keeps the data, or choose another name"
         )),
         (Ownership::Elsewhere(cluster), _) => refuse(format!(
             "this name is managed from another Kubernetes cluster ({cluster}): choose another name, or, if that cluster is gone, set the chart value clusterId to its id"

@@ -51,14 +51,10 @@ pub async fn reconcile<K: Asset>(object: Arc<K>, state: Arc<State>) -> Result<Ac
 #[must_use]
 #[expect(clippy::needless_pass_by_value, reason = "the controller hands over its own reference")]
 pub fn after_error<K: Asset>(object: Arc<K>, error: &Error, state: Arc<State>) -> Action {
-    let key = object_key(object.as_ref());
+    let key = ObjectKey::of(object.as_ref());
     let pause = state.context.backoff(&label(&key));
     tracing::warn!(object = label(&key), %error, pause_ms = pause.as_millis(), "reconcile failed");
     Action::requeue(pause)
-}
-
-fn object_key<K: Asset>(object: &K) -> ObjectKey {
-    ObjectKey { kind: K::KIND, namespace: object.namespace().unwrap_or_default(), name: object.name_any() }
 }
 
 async fn run<K: Asset>(object: &K, state: &State) -> Result<Action, Error> {
@@ -68,7 +64,7 @@ async fn run<K: Asset>(object: &K, state: &State) -> Result<Action, Error> {
     }
     let mut reconciler = Reconciler {
         object,
-        key: object_key(object),
+        key: ObjectKey::of(object),
         uid: object.uid().ok_or(Error::Incomplete("uid"))?,
         state,
         read_only: ReadOnly::of(|key| annotations.get(key).cloned(), object.options().mode),

@@ -143,17 +143,22 @@ impl<K: Asset> Reconciler<'_, K> {
         let Some(owner) = found.metadata().and_then(|metadata| mark.other_here(metadata)) else {
             return Ok(false);
         };
-        let resource = match owner.kind {
-            Stream::KIND => ApiResource::erase::<Stream>(&()),
-            Consumer::KIND => ApiResource::erase::<Consumer>(&()),
-            KeyValue::KIND => ApiResource::erase::<KeyValue>(&()),
-            ObjectStore::KIND => ApiResource::erase::<ObjectStore>(&()),
+        let (resource, finalizer) = match owner.kind {
+            Stream::KIND => (ApiResource::erase::<Stream>(&()), Stream::FINALIZER),
+            Consumer::KIND => (ApiResource::erase::<Consumer>(&()), Consumer::FINALIZER),
+            KeyValue::KIND => (ApiResource::erase::<KeyValue>(&()), KeyValue::FINALIZER),
+            ObjectStore::KIND => (ApiResource::erase::<ObjectStore>(&()), ObjectStore::FINALIZER),
             _ => return Ok(false),
         };
         let client = self.state.context.client.clone();
         let api: Api<DynamicObject> = Api::namespaced_with(client, owner.namespace, &resource);
         match api.get_metadata_opt(owner.name).await {
-            Ok(live) => Ok(live.is_none_or(|live| live.uid().as_deref() != Some(owner.uid))),
+            Ok(live) => Ok(live.is_none_or(|live| {
+                // Another controller's finalizer may keep the resource for longer.
+                let is_finalized = live.metadata.deletion_timestamp.is_some()
+                    && !live.finalizers().iter().any(|it| it == finalizer);
+                is_finalized || live.uid().as_deref() != Some(owner.uid)
+            })),
             Err(kube::Error::Api(status)) if status.code == 403 => Ok(false),
             Err(error) => Err(error.into()),
         }

@@ -1,5 +1,6 @@
-//! The finalizer: deletes or retains the stream or consumer of a deleted resource.
+//! The finalizer: deletes, retains or hands over the stream or consumer of a deleted resource.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -14,12 +15,13 @@ use kube::runtime::events::EventType;
 use kube::{Api, ResourceExt};
 use serde_json::Value;
 
-use super::asset::{Asset, Found, Status, Target};
+use super::asset::{Asset, Status, Target};
 use super::plan::{self, DeletionRules, Removal};
 use super::pool::Shared;
 use super::reconciler::Reconciler;
 use super::report;
 use super::state::label;
+use super::successor::{self, Successor};
 use crate::connection::jetstream::Js;
 use crate::connection::problem::Problem;
 use crate::error::Error;
@@ -38,6 +40,8 @@ const PAUSE_MAX: Duration = Duration::from_secs(30);
 enum End {
     /// The finalizer can be removed, with this event.
     Released(EventType, &'static str, String),
+    /// The finalizer can be removed, and this resource takes over the stream or consumer described.
+    HandedOver(Successor, String),
     /// The deletion has to wait.
     Waits(Problem),
 }
@@ -70,14 +74,20 @@ pub async fn run<K: Asset>(reconciler: &Reconciler<'_, K>) -> Result<Action, Err
         }
     };
     match end {
-        End::Released(type_, reason, note) => {
-            let writer = &reconciler.state.context.writer;
-            writer.set_finalizer_of(reconciler.object, K::FINALIZER, FIELD_MANAGER, false).await?;
-            tracing::info!(object = label(&reconciler.key), reason, note, "removed the finalizer");
-            let event = events::event(type_, reason, "Finalize", note);
-            reconciler.state.publish(&reconciler.object.object_ref(&()), &event).await;
-            reconciler.state.forget(&reconciler.key, &reconciler.uid);
-            Ok(Action::await_change())
+        End::Released(type_, reason, note) => release(reconciler, type_, reason, note).await,
+        End::HandedOver(Successor { key, is_confirmed }, what) => {
+            let other = match key.namespace == reconciler.key.namespace {
+                true => format!("{} `{}`", key.kind, key.name),
+                false => "a resource in another namespace".to_owned(),
+            };
+            let (type_, cause) = match is_confirmed {
+                true => (EventType::Normal, "declares it too"),
+                false => (EventType::Warning, "declares the same name and cannot connect yet"),
+            };
+            let note = format!("{what} stays on the server, because {other} {cause}");
+            let action = release(reconciler, type_, "Retained", note).await?;
+            reconciler.state.wake([key]);
+            Ok(action)
         }
         End::Waits(problem) => {
             let in_the_way =
@@ -86,6 +96,22 @@ pub async fn run<K: Asset>(reconciler: &Reconciler<'_, K>) -> Result<Action, Err
             wait(reconciler, &if in_the_way { problem.and(hint) } else { problem }).await
         }
     }
+}
+
+/// Removes the finalizer, and publishes an event.
+async fn release<K: Asset>(
+    reconciler: &Reconciler<'_, K>,
+    type_: EventType,
+    reason: &'static str,
+    note: String,
+) -> Result<Action, Error> {
+    let writer = &reconciler.state.context.writer;
+    writer.set_finalizer_of(reconciler.object, K::FINALIZER, FIELD_MANAGER, false).await?;
+    tracing::info!(object = label(&reconciler.key), reason, note, "removed the finalizer");
+    let event = events::event(type_, reason, "Finalize", note);
+    reconciler.state.publish(&reconciler.object.object_ref(&()), &event).await;
+    reconciler.state.forget(&reconciler.key, &reconciler.uid);
+    Ok(Action::await_change())
 }
 
 /// Plans and applies the deletion.
@@ -99,26 +125,29 @@ async fn end<K: Asset>(reconciler: &Reconciler<'_, K>) -> Result<End, Problem> {
     };
     let (shared, timeout, missing) = connect(reconciler, &target).await?;
     let js = shared.js(timeout, &reconciler.state.context.metrics);
-    let (metadata, is_empty) = match (fetch(&js, &target).await, missing) {
-        (Ok(Some((metadata, is_empty))), _) => (Some(metadata), is_empty),
-        (Ok(None), _) => (None, true),
-        // If the leftover connection fails too, the missing object is the cause to report.
-        (Err(_), Some(missing)) => return Err(missing),
-        (Err(problem), None) => return Err(problem),
-    };
+    // If the leftover connection fails too, the missing object is the cause to report.
+    let found = target.fetch(&js).await.map_err(|problem| missing.unwrap_or(problem))?;
     let options = reconciler.object.options();
     let mark = reconciler.mark().await?;
     let overridden =
         reconciler.object.annotations().get(annotation::DELETION_OVERRIDE) == Some(&reconciler.key.name);
     let protected = options.deletion_protection == DeletionProtection::NonEmpty && !overridden;
-    let observed = metadata.as_ref().map(|metadata| (metadata, is_empty));
+    let none = BTreeMap::new();
+    let observed = found.as_ref().map(|found| (found.metadata().unwrap_or(&none), found.is_empty()));
     let what = target.consumer.as_ref().map_or_else(
         || format!("stream `{}`", target.stream),
         |name| format!("consumer `{name}` of stream `{}`", target.stream),
     );
     let rules =
         DeletionRules { retain: is_retained(reconciler), protected, managed: reconciler.status().managed() };
-    match plan::removal(observed, mark.as_ref(), options.adoption_policy, rules) {
+    let removal = plan::removal(observed, mark.as_ref(), options.adoption_policy, rules);
+    if let (Removal::Delete | Removal::Protected, Some(found)) = (&removal, &found)
+        && let Some(successor) = successor::find(reconciler, &target, found).await?
+    {
+        // The owner mark stays: the successor adopts a stream whose owner is gone.
+        return Ok(End::HandedOver(successor, what));
+    }
+    match removal {
         Removal::Gone => Ok(End::Released(EventType::Normal, "Deleted", format!("{what} no longer exists"))),
         Removal::Foreign(other) => {
             let text = format!("{what} was not deleted, because it belongs to {other}");
@@ -142,7 +171,7 @@ async fn end<K: Asset>(reconciler: &Reconciler<'_, K>) -> Result<End, Problem> {
         Removal::Delete => {
             reconciler.state.context.writer.checkpoint()?;
             delete(&js, &shared, &target).await?;
-            match fetch(&js, &target).await? {
+            match target.fetch(&js).await? {
                 None => Ok(End::Released(EventType::Normal, "Deleted", format!("{what} was deleted"))),
                 Some(_) => {
                     Ok(End::Waits(Problem::transient(Reason::NatsError, format!("{what} still exists"))))
@@ -183,19 +212,6 @@ async fn connect<K: Asset>(
 fn is_retained<K: Asset>(reconciler: &Reconciler<'_, K>) -> bool {
     let default = reconciler.state.context.settings.default_deletion_policy;
     reconciler.object.options().deletion(default) == DeletionPolicy::Retain
-}
-
-type Metadata = std::collections::BTreeMap<String, String>;
-
-/// The metadata on the server, and whether the stream or consumer is empty.
-async fn fetch(js: &Js<'_>, target: &Target) -> Result<Option<(Metadata, bool)>, Problem> {
-    Ok(target.fetch(js).await?.map(|found| match found {
-        Found::Stream(info) => (info.config.metadata, info.state.messages == 0),
-        Found::Consumer(info) => {
-            let is_empty = info.num_pending == 0 && info.num_ack_pending == 0;
-            (info.config.unwrap_or_default().metadata, is_empty)
-        }
-    }))
 }
 
 /// Removes the owner mark and changes nothing else.

@@ -20,6 +20,7 @@ use tokio::sync::{OnceCell, mpsc};
 
 use super::asset::Asset;
 use super::compare::Change;
+use super::declarations::Declarations;
 use super::index::{Index, ObjectKey};
 use super::pool::{Notification, Pool};
 use super::volume_losses::VolumeLosses;
@@ -98,6 +99,8 @@ pub struct State {
     /// The dependency index.
     pub index: Arc<Index>,
     pub(super) volume_losses: VolumeLosses,
+    /// The names that live resources declare.
+    pub(super) declarations: Declarations,
     recorder: Recorder,
     resolved: Mutex<HashMap<[u8; 32], (Instant, Connection)>>,
     memories: Mutex<HashMap<String, Memory>>,
@@ -253,6 +256,7 @@ impl State {
             pool: Pool::new(Arc::clone(&index), events),
             index,
             volume_losses: VolumeLosses::default(),
+            declarations: Declarations::default(),
             resolved: Mutex::default(),
             memories: Mutex::default(),
             wakers: Mutex::default(),

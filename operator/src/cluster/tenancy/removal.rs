@@ -37,8 +37,8 @@ pub async fn release(
         // The servers do not list the streams of an account that is not configured.
         let name = account.status.as_ref().and_then(|status| status.account_name.as_ref());
         let protected = name.filter(|_| is_held && account.spec.deletion_policy == DeletionPolicy::Protect);
-        let mut is_empty = false;
-        if let Some(name) = protected.filter(|_| observed.cluster.jetstream().is_some()) {
+        let mut leaves_nothing = accounts.iter().any(|other| succeeds(other, account));
+        if let Some(name) = protected.filter(|_| !leaves_nothing && observed.cluster.jetstream().is_some()) {
             if listed.is_none() {
                 listed = Some(streams(observed).await);
             }
@@ -46,9 +46,9 @@ pub async fn release(
                 blocked.insert(Key::of(account), failure);
                 continue;
             }
-            is_empty = true;
+            leaves_nothing = true;
         }
-        match let_go(context, account, is_empty).await {
+        match let_go(context, account, leaves_nothing).await {
             Ok(()) => {}
             Err(error @ Error::Stopped(_)) => return Err(error),
             // An admission policy may refuse this one object, which must not stop the cluster.
@@ -61,12 +61,19 @@ pub async fn release(
     Ok(blocked)
 }
 
-/// Removes the finalizer. Unless the account is known to be empty, an event says that its streams remain.
+/// Whether `other` takes over the account of `deleted` with its streams, as after a rename.
+fn succeeds(other: &NatsAccount, deleted: &NatsAccount) -> bool {
+    other.metadata.deletion_timestamp.is_none()
+        && other.namespace() == deleted.namespace()
+        && other.account_name() == deleted.account_name()
+}
+
+/// Removes the finalizer. Unless the account is empty or has a successor, an event says that its streams remain.
 ///
 /// # Errors
 /// If the API server refuses.
-pub async fn let_go(context: &Context, account: &NatsAccount, is_empty: bool) -> Result<(), Error> {
-    if context.writer.set_finalizer_of(account, FINALIZER, FIELD_MANAGER, false).await? && !is_empty {
+pub async fn let_go(context: &Context, account: &NatsAccount, leaves_nothing: bool) -> Result<(), Error> {
+    if context.writer.set_finalizer_of(account, FINALIZER, FIELD_MANAGER, false).await? && !leaves_nothing {
         let note =
             format!("removed account {}; any streams stay on the servers' volumes", account.account_name());
         events::publish(context, account, &events::event(EventType::Warning, "Retained", "Delete", note))
