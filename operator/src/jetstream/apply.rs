@@ -8,7 +8,7 @@ use crd::conditions::Reason;
 
 use super::asset::{Asset, Found, Status, Target};
 use super::compare::{changes, fields, overlay};
-use super::plan::{Config, Plan, Step, normal_consumer, normal_stream};
+use super::plan::{Config, Plan, Step, normal_consumer, normal_stream, stream_request};
 use super::pool::Shared;
 use super::reconciler::Reconciler;
 use super::report::Decision;
@@ -81,7 +81,7 @@ pub async fn stream<K: Asset>(
                 Some(Found::Stream(info)) => fields(&info.config),
                 _ => serde_json::Map::new(),
             };
-            let body = overlay(&present, &known, &fields(config.as_ref()));
+            let body = overlay(&present, &known, &fields(&stream_request(config)));
             let info = site.js.put_stream("UPDATE", name, &body).await?;
             keep(reconciler, hash, &normal_stream(&info.config), config.as_ref());
             *found = Some(Found::Stream(Box::new(info)));

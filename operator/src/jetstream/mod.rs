@@ -19,6 +19,7 @@ pub mod plan;
 pub mod pool;
 pub mod reconcile;
 pub mod reconciler;
+mod recreation;
 pub mod removal;
 pub mod report;
 mod restores;

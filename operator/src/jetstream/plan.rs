@@ -52,6 +52,10 @@ pub trait Config: Serialize + Clone {
     /// Why it may not be recreated while it is not empty.
     const NOT_EMPTY: &str;
 
+    /// Whether it is sealed, which a new stream cannot be.
+    fn is_sealed(&self) -> bool {
+        false
+    }
     /// Its metadata.
     fn metadata(&self) -> &BTreeMap<String, String>;
     /// Its metadata, mutably.
@@ -61,6 +65,10 @@ pub trait Config: Serialize + Clone {
 impl Config for StreamConfig {
     const RECREATION: &str = "deletes the stored data";
     const NOT_EMPTY: &str = "messages would be lost";
+
+    fn is_sealed(&self) -> bool {
+        self.sealed
+    }
 
     fn metadata(&self) -> &BTreeMap<String, String> {
         &self.metadata
@@ -152,8 +160,17 @@ fn without_server_entries(metadata: &mut BTreeMap<String, String>) {
 #[must_use]
 pub fn normal_stream(config: &StreamConfig) -> StreamConfig {
     let mut config = stream::with_defaults(config, &any_server());
+    if config.sealed {
+        stream::seal(&mut config);
+    }
     without_server_entries(&mut config.metadata);
     config
+}
+
+/// The update request that results in this configuration. Servers validate a request before they seal it.
+#[must_use]
+pub fn stream_request(config: &StreamConfig) -> StreamConfig {
+    StreamConfig { sealed: config.sealed, ..stream::unsealed(config.clone()) }
 }
 
 /// The next step for a stream.
@@ -177,16 +194,13 @@ pub fn stream(desired: &StreamConfig, observed: Option<&StreamInfo>, rules: &Rul
     let (streams, limits) = (BTreeMap::new(), any_account());
     let account = AccountView { streams: &streams, limits: &limits };
     let validate = |wanted: &StreamConfig| {
-        let judged = stream::validate_update(&present, wanted, &any_server(), &account, false);
+        let judged =
+            stream::validate_update(&present, &stream_request(wanted), &any_server(), &account, false);
         judged.map_err(|error| error.description)
     };
     // Sealing changes other fields too, so the comparison uses the server's result.
     if wanted.sealed {
-        wanted.deny_delete |= present.deny_delete;
-        wanted.deny_purge |= present.deny_purge;
-        if let Ok(sealed) = validate(&wanted) {
-            wanted = StreamConfig { metadata: wanted.metadata, ..sealed };
-        }
+        stream::seal(&mut wanted);
     }
     let found = Found { present: &present, wanted, is_empty: info.state.messages == 0 };
     let mut plan = existing(found, rules, validate);
@@ -392,6 +406,13 @@ fn existing<C: Config>(
                 (false, _) => "the configuration was changed on the server".to_owned(),
             };
             Plan { adopts: unmarked, ..Plan::new(Step::Update(Box::new(next)), reason, changes) }
+        }
+        // Some sealed streams accept no update at all, not even that of the owner mark.
+        Err(_) if changes.is_empty() => Plan::new(Step::Nothing, "the server matches the spec", changes),
+        Err(text) if wanted.is_sealed() => {
+            let text =
+                format!("{text}: restore the old value, because a stream cannot be recreated as sealed");
+            Plan::new(Step::Refuse(Reason::ImmutableChange), text, changes)
         }
         Err(text) => immutable_change(&text, &ownership, rules, is_empty, changes),
     }

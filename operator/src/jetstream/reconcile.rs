@@ -23,11 +23,11 @@ use super::compare::{Change, fields};
 use super::data_loss;
 use super::desired::{Desired, DesiredConsumer};
 use super::index::ObjectKey;
-use super::plan::{self, ConsumerFacts, Rules};
+use super::plan::{self, ConsumerFacts, Rules, Step};
 use super::reconciler::{NEXT_STEP, RECREATED, Reconciler, is_converging};
 use super::report::{self, Decision, ReadOnly};
 use super::state::{State, label};
-use super::{removal, restores};
+use super::{recreation, removal, restores};
 use crate::connection::problem::Problem;
 use crate::error::Error;
 
@@ -214,7 +214,17 @@ async fn advance_stream<K: Asset>(
 ) -> Result<Decision, Problem> {
     let hash = hash(config);
     let decide = |found: Option<&Found>, rules: &Rules| plan::stream(config, stream_of(found), rules);
-    let plan = decide(found.as_ref(), &reconciler.rules(status, &hash, found.as_ref()).await?);
+    let rules = reconciler.rules(status, &hash, found.as_ref()).await?;
+    let mut plan = decide(found.as_ref(), &rules);
+    if let Some(present) =
+        stream_of(found.as_ref()).filter(|_| plan.step == Step::Recreate && !reconciler.read_only.any())
+    {
+        reconciler.confirm().await?;
+        Box::pin(recreation::check_stream(&site.js, &present.config, config, &reconciler.uid)).await?;
+        // An empty stream may have received messages during the check.
+        *found = target.fetch(&site.js).await?;
+        plan = decide(found.as_ref(), &rules);
+    }
     let mut decision =
         apply::stream(reconciler, site, (target, plan), (&mut *found, &mut *status), &hash).await?;
     if decision.applied.is_some() && found.is_some() {
@@ -269,8 +279,15 @@ async fn advance_consumer<K: Asset>(
     let hash = consumer_hash(goal.asked);
     let rules = reconciler.rules(status, &hash, found.as_ref()).await?;
     check_kept(&rules.kept)?;
-    let facts = goal.facts(found.as_ref(), status.resume_at(), reconciler.now);
-    let plan = plan::consumer(&facts, &rules);
+    let mut facts = goal.facts(found.as_ref(), status.resume_at(), reconciler.now);
+    let mut plan = plan::consumer(&facts, &rules);
+    if plan.step == Step::Recreate {
+        Box::pin(recreation::check_consumer(&site.js, goal.stream, goal.completed)).await?;
+        // The consumer may have moved on during the check.
+        *found = target.fetch(&site.js).await?;
+        facts = goal.facts(found.as_ref(), status.resume_at(), reconciler.now);
+        plan = plan::consumer(&facts, &rules);
+    }
     let resume = match facts.observed {
         Some(info) => plan::resume_at(goal.completed, info, goal.asked.preserve_position),
         None => None,
