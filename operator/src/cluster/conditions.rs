@@ -38,7 +38,12 @@ pub fn findings(
     all.extend(applied);
     let spec = &observed.cluster.spec;
     all.push(Defaults::of_cluster(observed.cluster).condition(spec, spec, is_applied));
-    all.push(pki::conditions::certificates_valid(certificates, observed.now));
+    let validity = pki::conditions::certificates_valid(certificates, observed.now);
+    all.push(
+        pki::peers::warning(observed.cluster)
+            .filter(|_| validity.reason == Reason::Valid)
+            .unwrap_or(validity),
+    );
     all.extend(jetstream);
     all.extend(membership::conditions::fault_tolerant(observed));
     all.extend(membership::faults::clocks(observed));

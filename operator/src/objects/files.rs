@@ -114,16 +114,29 @@ pub fn sources(cluster: &NatsCluster) -> impl Iterator<Item = (&'static str, Cer
 /// Certificates that the servers of a cluster need, in a fixed order.
 #[must_use]
 pub fn tls(identity: &Identity, cluster: &NatsCluster) -> Vec<TlsFiles> {
-    let spec = &cluster.spec;
     // Without verification the CA is not needed, and a Secret need not hold one.
-    let verifies = |name| match name {
+    sources(cluster).map(|(name, source)| listener(identity, name, source, verifies(cluster, name))).collect()
+}
+
+/// Whether a listener with TLS requires a certificate from its peers.
+#[must_use]
+pub fn verifies(cluster: &NatsCluster, listener: &str) -> bool {
+    let spec = &cluster.spec;
+    match listener {
         ROUTES | GATEWAY => true,
         CLIENTS => spec.clients.tls.as_ref().is_some_and(|tls| tls.verify),
         LEAFNODES => spec.leafnode_listener().and_then(|it| it.tls.as_ref()).is_some_and(|tls| tls.verify),
         MQTT => spec.mqtt.as_ref().and_then(|it| it.tls.as_ref()).is_some_and(|tls| tls.verify),
         _ => false,
-    };
-    sources(cluster).map(|(name, source)| listener(identity, name, source, verifies(name))).collect()
+    }
+}
+
+/// Whether a gateway's certificate must name the Service of a remote. This does not depend on the cluster's own
+/// clients, because it trusts the remotes' CAs too. The servers behind `urls` may have names that are not listed.
+#[must_use]
+pub fn checks_gateway_names(cluster: &NatsCluster) -> bool {
+    cluster.spec.gateway.as_ref().is_some_and(|gateway| gateway.reject_unknown)
+        && cluster.gateway_remotes().all(|remote| remote.cluster_ref.is_some())
 }
 
 /// The certificate and key that a pod mounts for a listener. The CA is omitted.

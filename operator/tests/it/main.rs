@@ -17,6 +17,7 @@ mod autoscaler_slow;
 mod autoscaler_targets;
 mod backup;
 mod chart;
+mod client_certificates;
 mod convert;
 mod crd;
 mod customization;

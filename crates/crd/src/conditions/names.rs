@@ -58,7 +58,7 @@ names! {
         AccountNotReady, GrantMissing, UnsupportedAuthMode,
         // NatsCluster configuration and certificates
         Applied, RenderFailed, ReloadPending, ReloadRejected, RestartRequired, ZoneUnknown, HubPending,
-        CertManagerMissing, CertificatePending, Valid, Missing, Expired, ExpiringSoon,
+        CertManagerMissing, CertificatePending, Valid, Missing, Expired, ExpiringSoon, SharedCa,
         // NatsCluster pods and volumes
         ServersReady, NoServers, Idle, Hibernating, Creating, RollingUpdate, RolloutStalled,
         AwaitingApproval, ScalingUp, ScalingDown, Recovering, RecreatingStatefulSet, FailedCreate,

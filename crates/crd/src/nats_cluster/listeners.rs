@@ -276,8 +276,8 @@ pub struct Routes {
     /// User and password that servers use with each other.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub auth_secret_ref: Option<RouteAuthRef>,
-    /// Generates a route password if authSecretRef is omitted. Defaults to true unless routes use the built-in CA,
-    /// because another CA may sign certificates for others too.
+    /// Generates a route password if authSecretRef is omitted. Defaults to true unless routes use the built-in CA
+    /// and no listener verifies client certificates with it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub generate_password: Option<bool>,
     /// URLs of additional servers, as `nats-route://host:port`.

@@ -27,6 +27,7 @@ use material::Material;
 
 use super::defaults::Defaults;
 use super::observed::Observed;
+use super::pki::peers;
 use crate::context::Context;
 use crate::credentials::{ROUTE_USER, Seeds};
 use crate::error::Error;
@@ -119,7 +120,11 @@ pub fn plan(
     cluster_domain: &str,
 ) -> Result<Plan, Error> {
     let jetstream = jetstream_inputs(observed, material, rebalance_paused)?;
-    let spec = Defaults::of_cluster(observed.cluster).resolve(&observed.cluster.spec, &observed.cluster.spec);
+    let mut spec =
+        Defaults::of_cluster(observed.cluster).resolve(&observed.cluster.spec, &observed.cluster.spec);
+    if peers::needs_route_password(observed.cluster) {
+        spec.routes.generate_password = Some(true);
+    }
     let generated = generated_route_login(&spec.routes, &material.seeds)?;
     let inputs = render::Inputs {
         jetstream: jetstream.as_ref(),

@@ -40,6 +40,9 @@ pub fn blocks(root: &mut Value, cluster: &NatsCluster, tls: &[TlsFiles], inputs:
             let bundle = certificates_only(&inputs.gateway_ca) + &others.collect::<String>();
             let mut tls = certificate.block();
             tls.insert("ca_file", add(&mut files, "gateway-ca.crt", &bundle)).insert("verify", true);
+            if files::checks_gateway_names(cluster) {
+                tls.insert("verify_cert_and_check_known_urls", true);
+            }
             block.insert("tls", tls);
         }
         root.insert("gateway", block);

@@ -3,3 +3,4 @@
 pub mod ca;
 pub mod certificates;
 pub mod conditions;
+pub mod peers;
