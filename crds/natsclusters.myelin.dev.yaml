@@ -1279,6 +1279,11 @@ spec:
                   the cluster has run before, or starts on existing volumes.
                 nullable: true
                 properties:
+                  fromNewest:
+                    description: |-
+                      Restores from the cluster that wrote to backup.url last, and starts empty if there is none. No other live
+                      cluster may use that URL.
+                    type: boolean
                   restore:
                     description: 'Restores streams from backup.url. `restore: {}` selects the latest state of the only other cluster there.'
                     properties:
@@ -3910,8 +3915,8 @@ spec:
                     x-kubernetes-list-type: set
                   generatePassword:
                     description: |-
-                      Generates a route password if authSecretRef is omitted. Defaults to true unless routes use the built-in CA,
-                      because another CA may sign certificates for others too.
+                      Generates a route password if authSecretRef is omitted. Defaults to true unless routes use the built-in CA
+                      and no listener verifies client certificates with it.
                     nullable: true
                     type: boolean
                   noAdvertise:
@@ -4660,6 +4665,36 @@ spec:
                   message:
                     description: The cause of a delay or failure.
                     type: string
+                  omitted:
+                    description: |-
+                      Up to 100 streams that a bootstrap left out although they have restore points. A new resource does not
+                      create them empty.
+                    items:
+                      description: The last restore point of a stream that was not restored.
+                      properties:
+                        account:
+                          description: The NATS account.
+                          type: string
+                        name:
+                          description: The stream's name.
+                          type: string
+                        sourceClusterId:
+                          description: The cluster whose backup has the point.
+                          type: string
+                        time:
+                          description: The point's time.
+                          type: string
+                      required:
+                      - account
+                      - name
+                      - sourceClusterId
+                      - time
+                      type: object
+                    maxItems: 100
+                    type: array
+                  omittedMore:
+                    description: Whether that list is incomplete.
+                    type: boolean
                   phase:
                     default: Pending
                     description: Pending, Running, Waiting, Completed or Failed. A bootstrap is Skipped if the cluster is not new.

@@ -182,6 +182,36 @@ spec:
                 format: int64
                 nullable: true
                 type: integer
+              omitted:
+                description: |-
+                  Up to 100 streams that a bootstrap left out although they have restore points. A new resource does not
+                  create them empty.
+                items:
+                  description: The last restore point of a stream that was not restored.
+                  properties:
+                    account:
+                      description: The NATS account.
+                      type: string
+                    name:
+                      description: The stream's name.
+                      type: string
+                    sourceClusterId:
+                      description: The cluster whose backup has the point.
+                      type: string
+                    time:
+                      description: The point's time.
+                      type: string
+                  required:
+                  - account
+                  - name
+                  - sourceClusterId
+                  - time
+                  type: object
+                maxItems: 100
+                type: array
+              omittedMore:
+                description: Whether that list is incomplete.
+                type: boolean
               phase:
                 default: Pending
                 description: Pending, Running, Waiting, Completed or Failed. A bootstrap is Skipped if the cluster is not new.

@@ -6,7 +6,7 @@ use api::Time as NatsTime;
 use api::jetstream::backup::{CLOCK_SKEW_MAX, LISTED_MAX, Restore, Restored, State, StreamSelection};
 use crd::conditions::Reason;
 use crd::nats_backup::Phase;
-use crd::nats_restore::{Progress, SelectedStream, Selection};
+use crd::nats_restore::{OmittedStream, Progress, SelectedStream, Selection};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use k8s_openapi::jiff::{SignedDuration, Timestamp};
 
@@ -67,6 +67,12 @@ pub fn answered(old: &Progress, answer: Restored, now: Timestamp) -> Progress {
     let listed = |names: Vec<String>| names.into_iter().take(LISTED_MAX).collect();
     let source =
         if old.source_cluster_id.is_empty() { &answer.source_cluster_id } else { &old.source_cluster_id };
+    let omitted = answer.omitted.into_iter().take(LISTED_MAX).map(|it| OmittedStream {
+        account: it.account,
+        name: it.name,
+        source_cluster_id: it.source_cluster_id,
+        time: it.time.to_string(),
+    });
     let new = Progress {
         phase: match answer.state {
             State::Running => Phase::Running,
@@ -83,6 +89,8 @@ pub fn answered(old: &Progress, answer: Restored, now: Timestamp) -> Progress {
         current: answer.current,
         existing: listed(answer.existing),
         skipped: listed(answer.skipped),
+        omitted: omitted.collect(),
+        omitted_more: answer.omitted_more,
         message: answer.message,
         updated_at: old.updated_at.clone(),
     };

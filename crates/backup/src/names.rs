@@ -71,6 +71,11 @@ impl StreamDir {
         self.0.rsplit('/').next().is_some_and(|last| last.starts_with(&stem(account, name)))
     }
 
+    /// The part that all streams of one account and name share, in every cluster.
+    pub(crate) fn stem(&self) -> &str {
+        self.0.rsplit('/').next().and_then(|last| last.rsplitn(3, '.').last()).unwrap_or_default()
+    }
+
     /// The key.
     pub fn as_str(&self) -> &str {
         &self.0

@@ -143,9 +143,31 @@ pub struct Progress {
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = 100))]
     pub skipped: Vec<String>,
+    /// Up to 100 streams that a bootstrap left out although they have restore points. A new resource does not
+    /// create them empty.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[schemars(length(max = 100))]
+    pub omitted: Vec<OmittedStream>,
+    /// Whether that list is incomplete.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub omitted_more: bool,
     /// When this progress last changed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub updated_at: Option<Time>,
+}
+
+/// The last restore point of a stream that was not restored.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, KubeSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct OmittedStream {
+    /// The NATS account.
+    pub account: String,
+    /// The stream's name.
+    pub name: String,
+    /// The cluster whose backup has the point.
+    pub source_cluster_id: String,
+    /// The point's time.
+    pub time: String,
 }
 
 impl NatsRestore {

@@ -13,6 +13,7 @@ use crd::jetstream::account::{AllowedNamespaces, CaFrom, NamespaceFacts};
 use crd::jetstream::options::{AccountRef, AssetOptions, ClusterRef, SERVERS_MAX};
 use crd::jetstream::{Account, AccountSpec};
 use crd::nats_cluster::auth::AuthMode;
+use crd::nats_restore::Progress;
 use crd::{NatsAccount, NatsCluster};
 use k8s_openapi::api::core::v1::{ConfigMap, Namespace, Secret};
 use kube::{Api, Client, ResourceExt};
@@ -81,6 +82,8 @@ pub struct BackedUp {
     pub cluster: crd::nats_account::Key,
     /// The account's name on the servers; `None` if it is unknown.
     pub account: Option<String>,
+    /// The result of the cluster's bootstrap.
+    pub bootstrap: Option<Arc<Progress>>,
 }
 
 /// Resolves connections for one namespace.
@@ -172,7 +175,8 @@ impl<'a> Resolver<'a> {
     fn check_cluster(&mut self, cluster: &NatsCluster, account: Option<&str>) -> Result<(), Problem> {
         // In mode Jwt, the servers know an account by its public key.
         let account = account.filter(|_| cluster.spec.auth.jwt.is_none()).map(str::to_owned);
-        let place = BackedUp { cluster: crd::nats_account::Key::of(cluster), account };
+        let bootstrap = cluster.status.as_ref().and_then(|status| status.bootstrap.clone()).map(Arc::new);
+        let place = BackedUp { cluster: crd::nats_account::Key::of(cluster), account, bootstrap };
         self.backed_up = cluster.spec.backup.is_some().then_some(place);
         check_formed(cluster)
     }

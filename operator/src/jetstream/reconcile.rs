@@ -7,7 +7,7 @@ use api::Time;
 use api::jetstream::account::AccountStats;
 use api::jetstream::consumer::ConsumerConfig;
 use api::jetstream::metadata as level;
-use api::jetstream::stream::{StreamConfig, StreamInfo};
+use api::jetstream::stream::{Storage, StreamConfig, StreamInfo};
 use crd::conditions;
 use crd::conditions::{ConditionType, Reason};
 use crd::jetstream::FIELD_MANAGER;
@@ -164,7 +164,7 @@ async fn compare<K: Asset>(
             check_level(level::stream_level(config), account.api.level)?;
             *found = stream;
             if found.is_none() {
-                Box::pin(await_restore(reconciler, site, target, found)).await?;
+                Box::pin(await_restore(reconciler, site, (target, config.storage), found)).await?;
             }
             Box::pin(data_loss::check(
                 reconciler,
@@ -193,7 +193,7 @@ async fn compare<K: Asset>(
 async fn await_restore<K: Asset>(
     reconciler: &Reconciler<'_, K>,
     site: &Site<'_>,
-    target: &Target,
+    (target, storage): (&Target, Storage),
     found: &mut Option<Found>,
 ) -> Result<(), Problem> {
     let state = reconciler.state;
@@ -202,7 +202,15 @@ async fn await_restore<K: Asset>(
     let result = restores::check_unwanted(&state.context.client, &place, &target.stream).await;
     // A restore may have created the stream since the cached listing was read.
     *found = site.shared.fetch(&site.js, &state.index, target, true).await?;
-    if found.is_some() { Ok(()) } else { result }
+    if found.is_some() {
+        return Ok(());
+    }
+    result?;
+    // A resource that has had its stream reports the loss itself.
+    if storage == Storage::Memory || reconciler.status().managed() {
+        return Ok(());
+    }
+    restores::check_not_omitted(reconciler.object, &place, &target.stream)
 }
 
 /// Plans and applies one step for a stream, then checks whether the response leaves anything to do.

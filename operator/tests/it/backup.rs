@@ -1,8 +1,9 @@
 //! Continuous backup, NatsBackups, NatsRestores and the bootstrap, with real servers and a real S3 server.
 
-use ::crd::annotation::RECONCILE_AT;
+use ::crd::annotation::{ACKNOWLEDGE_DATA_LOSS, RECONCILE_AT};
 use ::crd::jetstream::{Consumer, KeyValue, Stream};
 use ::crd::nats_backup::Phase;
+use ::crd::nats_restore::Progress;
 use ::crd::{NatsAccount, NatsBackup, NatsCluster, NatsRestore, conditions};
 use k8s_openapi::api::core::v1::{ConfigMap, PersistentVolumeClaim, Service};
 use k8s_openapi::api::events::v1::Event;
@@ -10,7 +11,7 @@ use kube::api::{DeleteParams, ListParams, PostParams};
 use operator::kubernetes::writer::Object;
 use serde_json::{Value, json};
 
-use crate::jetstream::{apply, delete, until_ready, until_says};
+use crate::jetstream::{apply, apply_with, delete, until_ready, until_says};
 use crate::lifecycle::event_reasons;
 use crate::storage::{ask, connect};
 use crate::support::bucket::Bucket;
@@ -240,4 +241,69 @@ async fn a_new_cluster_serves_clients_only_after_its_bootstrap_and_one_on_old_vo
     until_status_shows(&world, 2).await;
     assert_no_loss(&world).await;
     until_ready::<Stream>(&world, "carts").await;
+}
+
+/// Loses the cluster with its volume, and applies the manifest again.
+async fn rebuild(world: &World, manifest: &Value) -> Progress {
+    delete_cluster(world).await;
+    delete::<PersistentVolumeClaim>(world, "js-demo-0").await;
+    world.apply("demo", manifest.clone()).await.unwrap();
+    world.until_ready("demo").await.status.unwrap().bootstrap.unwrap()
+}
+
+#[tokio::test]
+async fn streams_that_were_pruned_before_their_cluster_are_not_created_empty() {
+    let Some(bucket) = Bucket::start().await else { return };
+    let world = backed_up(&bucket, json!({})).await;
+    let kv = |name: &str| on_demo(json!({ "bucket": name, "storage": "file" }));
+    apply::<KeyValue>(&world, "old", kv("old")).await.unwrap();
+    until_ready::<KeyValue>(&world, "old").await;
+    back_up(&world, "before").await;
+    delete::<Stream>(&world, "orders").await;
+    delete::<KeyValue>(&world, "old").await;
+    back_up(&world, "after").await;
+    let progress = rebuild(&world, &cluster(&bucket, json!({ "bootstrap": { "restore": {} } }))).await;
+    assert_eq!((progress.streams_done, progress.omitted.len(), progress.omitted_more), (0, 2, false));
+
+    apply::<Stream>(&world, "orders", orders(json!({}))).await.unwrap();
+    let held: Stream = until_says(&world, "orders", ("Stalled", "True", "NotRestored")).await;
+    assert_eq!(request(&world, "INFO.orders").await["error"]["code"], 404);
+    let advice = crate::jetstream::message(&held, "Stalled");
+    let quoted: Vec<_> = advice.split('"').skip(1).step_by(2).collect();
+    let streams = json!([{ "account": quoted[2], "name": quoted[3] }]);
+    let undo = on_demo(json!({ "sourceClusterId": quoted[0], "time": quoted[1], "streams": streams }));
+    apply::<NatsRestore>(&world, "undo", undo).await.unwrap();
+    until_ready::<Stream>(&world, "orders").await;
+    assert_eq!(request(&world, "INFO.orders").await["state"]["messages"], 2);
+
+    for name in ["old", "new"] {
+        apply::<KeyValue>(&world, name, kv(name)).await.unwrap();
+    }
+    until_ready::<KeyValue>(&world, "new").await;
+    until_says::<KeyValue>(&world, "old", ("Stalled", "True", "NotRestored")).await;
+    apply_with::<KeyValue>(&world, "old", kv("old"), json!({ ACKNOWLEDGE_DATA_LOSS: quoted[0] }))
+        .await
+        .unwrap();
+    until_ready::<KeyValue>(&world, "old").await;
+}
+
+#[tokio::test]
+async fn one_manifest_starts_empty_and_restores_its_newest_predecessor_after_each_loss() {
+    let Some(bucket) = Bucket::start().await else { return };
+    let bootstrap = json!({ "bootstrap": { "restore": {}, "fromNewest": true } });
+    let world = backed_up(&bucket, bootstrap.clone()).await;
+    apply::<Stream>(&world, "gone", orders(json!({ "name": "gone" }))).await.unwrap();
+    until_ready::<Stream>(&world, "gone").await;
+    let first = back_up(&world, "first").await.status.unwrap().cluster_id.unwrap();
+    delete::<Stream>(&world, "gone").await;
+    for messages in [3, 4] {
+        publish(&world, 1).await;
+        let source = back_up(&world, &format!("with-{messages}")).await.status.unwrap().cluster_id;
+        let progress = rebuild(&world, &cluster(&bucket, bootstrap.clone())).await;
+        assert_eq!(Some(progress.source_cluster_id), source);
+        assert_eq!(request(&world, "INFO.orders").await["state"]["messages"], messages);
+        let omitted: Vec<_> =
+            progress.omitted.iter().map(|it| (it.name.as_str(), &it.source_cluster_id)).collect();
+        assert_eq!(omitted, [("gone", &first)]);
+    }
 }

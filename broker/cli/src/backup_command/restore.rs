@@ -29,6 +29,7 @@ impl<'a> Restoration<'a> {
             source_cluster_id: options.cluster_id.map(|id| id.to_string()).unwrap_or_default(),
             bootstrap: options.from_other_cluster,
             streams: options.streams.clone(),
+            newest: false,
             cancel: false,
         };
         Self { servers, request, no_wait: options.no_wait, status: Restored::default() }

@@ -147,6 +147,9 @@ pub struct Restore {
     /// Changes that default to the only other cluster under the backup URL.
     #[serde(skip_serializing_if = "is_zero")]
     pub bootstrap: bool,
+    /// With `bootstrap`: the other cluster that wrote last. If there is none, the restore completes without streams.
+    #[serde(skip_serializing_if = "is_zero")]
+    pub newest: bool,
     /// By default all streams that existed at the time.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub streams: Vec<StreamSelection>,
@@ -198,9 +201,29 @@ pub struct Restored {
     /// Streams that existed at the time but had no restore point yet, as `account/name`. They are not restored.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub skipped: Vec<String>,
+    /// The streams that a bootstrap leaves out although they have restore points, the last saved first.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub omitted: Vec<Omitted>,
+    /// Whether there are more of them, or some whose names cannot be read.
+    #[serde(skip_serializing_if = "is_zero")]
+    pub omitted_more: bool,
     /// Why it has failed or is delayed.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub message: String,
+}
+
+/// The last restore point of a stream that was not restored, typically because it had been deleted.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Omitted {
+    /// The stream's account.
+    pub account: String,
+    /// The stream's name.
+    pub name: String,
+    /// The cluster whose backup has the point.
+    pub source_cluster_id: String,
+    /// The point's time.
+    pub time: Time,
 }
 
 impl Body for Info {

@@ -69,7 +69,7 @@ names! {
         TwoServers, EnoughServers, StreamQuarantined, ClockSkew, SlowDisk, CatchingUp, DuplicateServer,
         // Backup and restore
         Uploading, BackupFailing, BackupLagging, BackupNotConfigured, Restoring, StreamExists, Completed,
-        RestoreFailed,
+        RestoreFailed, NotRestored,
         // NatsCluster links
         Connected, PartiallyConnected, Disconnected, Incompatible, NoLinks,
         // Connections to NATS

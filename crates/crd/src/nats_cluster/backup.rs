@@ -88,6 +88,10 @@ pub struct Credentials {
 pub struct Bootstrap {
     /// Restores streams from backup.url. `restore: {}` selects the latest state of the only other cluster there.
     pub restore: Selection,
+    /// Restores from the cluster that wrote to backup.url last, and starts empty if there is none. No other live
+    /// cluster may use that URL.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub from_newest: bool,
 }
 
 /// The state of the backup.

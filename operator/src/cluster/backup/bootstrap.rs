@@ -49,7 +49,7 @@ pub fn plan(observed: &Observed<'_>, is_configured: bool) -> Plan {
         progress = restore::noted(&progress, Phase::Pending, "waiting for all servers".to_owned(), now);
     } else if !progress.phase.is_final() {
         match restore::request(&bootstrap.restore, &progress, now) {
-            Ok(next) => request = Some(Restore { bootstrap: true, ..next }),
+            Ok(next) => request = Some(Restore { bootstrap: true, newest: bootstrap.from_newest, ..next }),
             Err(message) => progress = restore::noted(&progress, Phase::Failed, message, now),
         }
     }

@@ -4,7 +4,7 @@ use std::cell::RefCell;
 use std::collections::BTreeSet;
 
 use api::jetstream::backup::{LISTED_MAX, Restore, Restored, State};
-use backup::{Cluster, ClusterId, Error, Repository, Retry, Selection};
+use backup::{Cluster, ClusterId, Error, Predecessors, Repository, Retry, Selection};
 use futures::lock::Mutex;
 use futures::{StreamExt as _, stream};
 
@@ -112,12 +112,33 @@ impl RestoreJob {
         targets
     }
 
+    /// The cluster to restore from, and for a bootstrap the backups whose streams it has to account for.
+    async fn find_source(
+        &self,
+        own: ClusterId,
+        repository: &Repository,
+    ) -> Result<(Option<ClusterId>, Predecessors), Error> {
+        let named = self.request.source_cluster_id.parse().ok();
+        if !self.request.bootstrap {
+            return Ok((named.or(Some(own)), Predecessors::default()));
+        }
+        // The newest cluster may have been lost before it had all the streams of an older one.
+        let ids = match named {
+            _ if self.request.newest => {
+                backup::clusters(repository).await?.into_iter().filter(|id| *id != own).collect()
+            }
+            Some(id) => vec![id],
+            None => vec![backup::source_cluster(repository, Some(own)).await?],
+        };
+        let predecessors = Predecessors::read(repository, &ids).await?;
+        Ok((named.or_else(|| predecessors.newest()).or(ids.first().copied()), predecessors))
+    }
+
     async fn select_points(&self, cx: &Context, repository: &Repository) -> Result<Vec<Target>, Error> {
         let (request, now) = (&self.request, cx.now().wall);
-        let id = match request.source_cluster_id.parse() {
-            Ok(id) => id,
-            Err(_) if request.bootstrap => backup::source_cluster(repository, Some(cx.cluster.id)).await?,
-            Err(_) => cx.cluster.id,
+        let (Some(id), predecessors) = self.find_source(cx.cluster.id, repository).await? else {
+            self.notes.borrow_mut().push(format!("{} has no backup of another cluster", repository.url("")));
+            return Ok(Vec::new());
         };
         let cluster = Cluster { repository: repository.clone(), id };
         let time = match request.time {
@@ -135,6 +156,7 @@ impl RestoreJob {
             if time == Selection::LATEST { selection.time().map_or(now, |own| own.max(now)) } else { time };
         let lost = if request.backup.is_empty() { Vec::new() } else { selection.take_lost(&cluster) };
         *self.lost.borrow_mut() = lost.iter().map(ToString::to_string).collect();
+        let (omitted, omitted_more) = predecessors.omitted(repository, &selection).await?;
         let Selection { points, skipped, notes, mirrors, has_earlier_points, .. } = selection;
         notes.iter().for_each(|note| tracing::warn!("JetStream restore {:?}: {note}", request.id));
         *self.notes.borrow_mut() = notes;
@@ -144,6 +166,8 @@ impl RestoreJob {
             time: (!has_earlier_points).then(|| api_time(time)),
             streams: (points.len() + lost.len()) as u64,
             skipped: skipped.iter().take(LISTED_MAX).map(ToString::to_string).collect(),
+            omitted,
+            omitted_more,
             ..Restored::default()
         };
         let target = |(number, (account, name, point)): (usize, (String, String, _))| {
