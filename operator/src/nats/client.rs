@@ -4,16 +4,16 @@
 //! server advertises, never reconnects, and bounds everything it reads. A hostile server can waste one request.
 
 use std::net::SocketAddr;
+use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::time::timeout;
 
 pub use super::error::Error;
-use super::link::{Head, Link, Tls, read_line};
+use super::link::{Link, Tls};
 use super::login::Login;
+use super::multiplexer::Multiplexer;
 
-/// The most PING and INFO lines before a reply.
-const LINES_MAX: usize = 64;
 /// The largest reply. A scale-down lists all streams of a server in one, at about 1.5 kB per stream.
 const REPLY_LENGTH_MAX: usize = 32 * 1024 * 1024;
 
@@ -32,8 +32,7 @@ pub struct Target {
 
 /// A connection on which one request at a time is sent.
 pub struct Connection {
-    link: Link,
-    requests: u64,
+    link: Arc<Multiplexer>,
     timeout: Duration,
 }
 
@@ -46,7 +45,7 @@ impl Connection {
         let addresses = [target.address];
         let link = Link::open(&addresses, target.tls.as_ref(), &target.login, inbox_prefix);
         let link = timeout(target.timeout, link).await.map_err(|_| Error::Timeout(target.timeout))??;
-        Ok(Self { link, requests: 0, timeout: target.timeout })
+        Ok(Self { link: Multiplexer::start(link, REPLY_LENGTH_MAX, |_| {}), timeout: target.timeout })
     }
 
     /// The server's id.
@@ -60,32 +59,7 @@ impl Connection {
     /// # Errors
     /// On a timeout or a server error.
     pub async fn request(&mut self, subject: &str, payload: &[u8]) -> Result<Vec<u8>, Error> {
-        let limit = self.timeout;
-        timeout(limit, self.request_without_limit(subject, payload))
-            .await
-            .map_err(|_| Error::Timeout(limit))?
-    }
-
-    async fn request_without_limit(&mut self, subject: &str, payload: &[u8]) -> Result<Vec<u8>, Error> {
-        self.requests += 1;
-        let reply = format!("{}.{}", self.link.inbox, self.requests);
-        let mut frame = format!("PUB {subject} {reply} {}\r\n", payload.len()).into_bytes();
-        frame.extend_from_slice(payload);
-        frame.extend_from_slice(b"\r\n");
-        self.link.write(&frame).await?;
-        for _ in 0..LINES_MAX {
-            let line = read_line(&mut self.link.stream).await?;
-            let Some(head) = Head::parse(&line, REPLY_LENGTH_MAX)? else {
-                self.link.keep(&line).await?;
-                continue;
-            };
-            let payload = head.payload(&mut self.link.stream).await?;
-            // Skips late replies to earlier requests.
-            if head.subject == reply {
-                return payload.ok_or_else(|| Error::NoResponders(subject.to_owned()));
-            }
-        }
-        Err(Error::Protocol("too many protocol lines before the reply".to_owned()))
+        self.link.request(subject, payload, self.timeout).await
     }
 }
 
@@ -95,6 +69,7 @@ mod tests {
     use tokio::net::TcpListener;
 
     use super::*;
+    use crate::nats::link::read_line;
 
     /// A mock server for one connection, with a reply for each known line.
     async fn serve(answers: &'static [(&'static str, &'static str)]) -> SocketAddr {
@@ -158,7 +133,10 @@ mod tests {
     #[tokio::test]
     async fn sizes_above_the_bound_are_refused() {
         let answers = &[("PING", "PONG\r\n"), ("PUB", "MSG REPLY 1 999999999\r\n")];
-        assert!(matches!(ask(answers).await, Err(Error::Protocol(_))));
+        assert_eq!(
+            ask(answers).await.unwrap_err().public(),
+            "not connected: the endpoint does not speak the NATS protocol"
+        );
     }
 
     #[tokio::test]

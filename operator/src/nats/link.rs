@@ -113,23 +113,17 @@ impl Link {
             if line == "PONG" {
                 return Ok(());
             }
-            self.keep(&line).await?;
+            if let Some(reply) = reply_to(&line)? {
+                self.write(reply).await?;
+            }
         }
         Err(Error::Protocol("no PONG".to_owned()))
     }
 
-    pub(super) async fn write(&mut self, bytes: &[u8]) -> Result<(), Error> {
+    async fn write(&mut self, bytes: &[u8]) -> Result<(), Error> {
         self.stream.write_all(bytes).await?;
         self.stream.flush().await?;
         Ok(())
-    }
-
-    /// Handles a line that is not a reply.
-    pub(super) async fn keep(&mut self, line: &str) -> Result<(), Error> {
-        match reply_to(line)? {
-            Some(reply) => self.write(reply).await,
-            None => Ok(()),
-        }
     }
 }
 

@@ -8,6 +8,7 @@ mod error;
 pub mod link;
 pub mod links;
 pub mod login;
+mod multiplexer;
 pub mod session;
 pub mod system;
 pub mod trust;

@@ -3,29 +3,20 @@
 //! It ignores the addresses that a server advertises, limits everything that it reads, and sends no credentials in
 //! clear text if TLS is required. It reconnects with exponential backoff.
 
-use std::collections::HashMap;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
-use parking_lot::Mutex;
 use rustls::ClientConfig;
 use rustls::pki_types::ServerName;
-use tokio::io::{AsyncWriteExt, BufReader, ReadHalf, WriteHalf, split};
-use tokio::sync::{Notify, mpsc, oneshot};
+use tokio::sync::Notify;
 use tokio::time::timeout;
 
 use super::address::Address;
-use super::client::Error;
-use super::link::{self, Head, INBOX, Info, Stream, Tls, When, read_line, reply_to};
+use super::error::Error;
+use super::link::{Link, MESSAGE_LENGTH_MAX, Tls, When};
 use super::login::Login;
+use super::multiplexer::{Event, Multiplexer};
 
-/// The most requests in flight.
-const PENDING_MAX: usize = 256;
-/// The most replies to one request.
-const ANSWERS_MAX: usize = 4096;
-/// The idle time after which a PING is sent.
-const SILENCE_MAX: Duration = Duration::from_secs(30);
 /// The first and the longest reconnect delay.
 const BACKOFF: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(5));
 /// The most addresses tried in one attempt. Later attempts begin with the others.
@@ -104,7 +95,7 @@ struct Inner {
 /// The state of the connection attempts.
 #[derive(Default)]
 struct Attempts {
-    link: Option<Arc<Link>>,
+    link: Option<Arc<Multiplexer>>,
     failures: u32,
     last_error: String,
     not_before: Option<Instant>,
@@ -137,7 +128,7 @@ impl Session {
     /// If there is no connection, on a timeout, or on a server error.
     pub async fn request(&self, subject: &str, payload: &[u8], limit: Duration) -> Result<Vec<u8>, Error> {
         let link = self.inner.connected().await?;
-        timeout(limit, link.request(subject, payload)).await.map_err(|_| Error::Timeout(limit))?
+        link.request(subject, payload, limit).await
     }
 
     /// Sends a request and returns all replies within `window`.
@@ -188,7 +179,7 @@ async fn keep(inner: Weak<Inner>, broken: Arc<Notify>) {
 
 impl Inner {
     /// The connection. Connects if there is none, unless a backoff is running.
-    async fn connected(&self) -> Result<Arc<Link>, Error> {
+    async fn connected(&self) -> Result<Arc<Multiplexer>, Error> {
         let mut attempts = self.link.lock().await;
         if let Some(link) = &attempts.link {
             if link.is_alive() {
@@ -224,7 +215,7 @@ impl Inner {
     }
 
     /// Tries the addresses in turn within one connect timeout. Each attempt begins with another address.
-    async fn open(&self, attempt: usize) -> Result<Arc<Link>, Error> {
+    async fn open(&self, attempt: usize) -> Result<Arc<Multiplexer>, Error> {
         let limit = self.options.connect_timeout;
         let end = Instant::now() + limit;
         let count = self.options.addresses.len();
@@ -246,33 +237,22 @@ impl Inner {
         Err(last)
     }
 
-    async fn dial(&self, address: &Address) -> Result<Arc<Link>, Error> {
+    async fn dial(&self, address: &Address) -> Result<Arc<Multiplexer>, Error> {
         let found = tokio::net::lookup_host((address.host.as_str(), address.port))
             .await
             .map_err(|source| Error::Resolve { host: address.host.clone(), source })?;
         let found: Vec<_> = found.take(RESOLVED_MAX).collect();
         let (tls, login, prefix) = (self.tls(address), &self.options.login, &self.options.inbox_prefix);
-        let link::Link { stream, info, inbox } = link::Link::open(&found, Some(&tls), login, prefix).await?;
-        let (reader, writer) = split(stream);
-        let link = Arc::new(Link {
-            info,
-            inbox,
-            writer: tokio::sync::Mutex::new(writer),
-            pending: Mutex::default(),
-            next: AtomicU64::new(0),
-            alive: AtomicBool::new(true),
+        let link = Link::open(&found, Some(&tls), login, prefix).await?;
+        let (listener, broken) = (Arc::clone(&self.listener), Arc::clone(&self.broken));
+        let link = Multiplexer::start(link, MESSAGE_LENGTH_MAX, move |event| match event {
+            Event::Message(subject) => report_advisory(listener.as_ref(), subject),
+            Event::Closed => broken.notify_one(),
         });
         let advisories = ADVISORIES.iter().zip(2..);
         let subscriptions: String =
             advisories.map(|(subject, sid)| format!("SUB {subject} {sid}\r\n")).collect();
         link.write(subscriptions.as_bytes()).await?;
-        let task = Reading {
-            reader: BufReader::new(reader),
-            link: Arc::downgrade(&link),
-            listener: Arc::clone(&self.listener),
-            broken: Arc::clone(&self.broken),
-        };
-        tokio::spawn(task.run());
         Ok(link)
     }
 
@@ -294,232 +274,17 @@ fn pause_after(failures: u32) -> Duration {
     doubled.min(BACKOFF.1)
 }
 
-/// One TCP connection.
-struct Link {
-    info: Info,
-    inbox: String,
-    writer: tokio::sync::Mutex<WriteHalf<BufReader<Box<dyn Stream>>>>,
-    pending: Mutex<HashMap<u64, Waiting>>,
-    next: AtomicU64,
-    alive: AtomicBool,
-}
-
-/// A request in flight.
-struct Waiting {
-    subject: String,
-    answer: Receiver,
-}
-
-/// The receiver of its replies.
-enum Receiver {
-    /// A caller that waits for one reply.
-    One(oneshot::Sender<Result<Vec<u8>, Error>>),
-    /// A caller that collects all replies.
-    Many(mpsc::Sender<Result<Vec<u8>, Error>>),
-}
-
-impl Receiver {
-    /// Passes on a reply. It is dropped if the caller is gone or its queue is full.
-    fn send(self, result: Result<Vec<u8>, Error>) {
-        match self {
-            Self::One(sender) => {
-                let _ = sender.send(result);
-            }
-            Self::Many(sender) => {
-                let _ = sender.try_send(result);
+fn report_advisory(listener: &dyn Listener, subject: &str) {
+    let tokens: Vec<&str> = subject.split('.').collect();
+    match tokens[..] {
+        ["$JS", "EVENT", "ADVISORY", "STREAM", _, stream] => listener.changed(stream, None),
+        ["$JS", "EVENT", "ADVISORY", "CONSUMER", what, stream, consumer] => {
+            listener.changed(stream, Some(consumer));
+            if what != "UPDATED" {
+                listener.counted(stream);
             }
         }
-    }
-}
-
-/// Forgets a request whose caller went away.
-struct Forget<'a> {
-    link: &'a Link,
-    number: u64,
-}
-
-impl Drop for Forget<'_> {
-    fn drop(&mut self) {
-        self.link.pending.lock().remove(&self.number);
-    }
-}
-
-impl Link {
-    fn is_alive(&self) -> bool {
-        self.alive.load(Ordering::Acquire)
-    }
-
-    async fn write(&self, bytes: &[u8]) -> Result<(), Error> {
-        let mut writer = self.writer.lock().await;
-        let result = async {
-            writer.write_all(bytes).await?;
-            writer.flush().await
-        };
-        // A partial write would corrupt the next one.
-        if let Err(error) = result.await {
-            self.alive.store(false, Ordering::Release);
-            return Err(error.into());
-        }
-        Ok(())
-    }
-
-    async fn request(&self, subject: &str, payload: &[u8]) -> Result<Vec<u8>, Error> {
-        let (answer, answered) = oneshot::channel();
-        let _forget = self.send(subject, payload, Receiver::One(answer)).await?;
-        answered.await.unwrap_or(Err(Error::Closed))
-    }
-
-    async fn gather(&self, subject: &str, payload: &[u8], window: Duration) -> Result<Vec<Vec<u8>>, Error> {
-        let (answer, mut answers) = mpsc::channel(ANSWERS_MAX);
-        let _forget = self.send(subject, payload, Receiver::Many(answer)).await?;
-        let end = tokio::time::Instant::now() + window;
-        let mut all = Vec::new();
-        while all.len() < ANSWERS_MAX {
-            match tokio::time::timeout_at(end, answers.recv()).await {
-                Ok(Some(Ok(answer))) => all.push(answer),
-                Ok(Some(Err(error))) => return Err(error),
-                Ok(None) | Err(_) => break,
-            }
-        }
-        Ok(all)
-    }
-
-    /// Sends a request. Its replies are passed on until the result is dropped.
-    async fn send(&self, subject: &str, payload: &[u8], answer: Receiver) -> Result<Forget<'_>, Error> {
-        let number = self.next.fetch_add(1, Ordering::Relaxed);
-        {
-            let mut pending = self.pending.lock();
-            if pending.len() >= PENDING_MAX {
-                return Err(Error::Busy);
-            }
-            pending.insert(number, Waiting { subject: subject.to_owned(), answer });
-        }
-        let forget = Forget { link: self, number };
-        let mut frame = format!("PUB {subject} {}.{number} {}\r\n", self.inbox, payload.len()).into_bytes();
-        frame.extend_from_slice(payload);
-        frame.extend_from_slice(b"\r\n");
-        self.write(&frame).await?;
-        Ok(forget)
-    }
-
-    /// Passes a reply to its request, and drops a late one.
-    fn answer(&self, subject: &str, result: Result<Vec<u8>, Error>) {
-        let number = subject.strip_prefix(self.inbox.as_str()).and_then(|rest| rest.strip_prefix('.'));
-        let Some(number) = number.and_then(|number| number.parse().ok()) else { return };
-        let mut pending = self.pending.lock();
-        if let (Some(Waiting { answer: Receiver::Many(sender), .. }), Ok(_)) = (pending.get(&number), &result)
-        {
-            let _ = sender.try_send(result);
-            return;
-        }
-        if let Some(waiting) = pending.remove(&number) {
-            waiting.answer.send(match result {
-                Err(Error::NoResponders(_)) => Err(Error::NoResponders(waiting.subject)),
-                result => result,
-            });
-        }
-    }
-
-    /// Fails the requests that the server denied.
-    fn refuse(&self, text: &str) {
-        let mut pending = self.pending.lock();
-        let concerned: Vec<u64> = pending
-            .iter()
-            .filter(|(_, waiting)| text.contains(&format!("\"{}\"", waiting.subject)))
-            .map(|(number, _)| *number)
-            .collect();
-        for number in concerned {
-            if let Some(waiting) = pending.remove(&number) {
-                waiting.answer.send(Err(Error::Denied(text.to_owned())));
-            }
-        }
-    }
-
-    /// Fails all requests in flight.
-    fn close(&self, why: &str) {
-        self.alive.store(false, Ordering::Release);
-        for (_, waiting) in self.pending.lock().drain() {
-            waiting.answer.send(Err(Error::Unreachable(why.to_owned())));
-        }
-    }
-}
-
-/// The read task.
-struct Reading {
-    reader: BufReader<ReadHalf<BufReader<Box<dyn Stream>>>>,
-    link: Weak<Link>,
-    listener: Arc<dyn Listener>,
-    broken: Arc<Notify>,
-}
-
-impl Reading {
-    async fn run(mut self) {
-        let error = loop {
-            if let Err(error) = self.turn().await {
-                break error;
-            }
-        };
-        if let Some(link) = self.link.upgrade() {
-            link.close(&error.public());
-        }
-        self.broken.notify_one();
-    }
-
-    /// Reads and handles one line.
-    async fn turn(&mut self) -> Result<(), Error> {
-        let line = self.next_line().await?;
-        let link = self.link.upgrade().ok_or_else(|| Error::Unreachable("closed".to_owned()))?;
-        if let Some(head) = Head::parse(&line, link::MESSAGE_LENGTH_MAX)? {
-            let payload = timeout(SILENCE_MAX, head.payload(&mut self.reader))
-                .await
-                .map_err(|_| Error::Timeout(SILENCE_MAX))??;
-            self.take(&link, &head, payload);
-            return Ok(());
-        }
-        let refusal = line.strip_prefix("-ERR ");
-        if let Some(text) = refusal.filter(|text| text.to_ascii_lowercase().contains("permissions violation"))
-        {
-            link.refuse(text.trim_matches('\''));
-            return Ok(());
-        }
-        match reply_to(&line)? {
-            Some(reply) => link.write(reply).await,
-            None => Ok(()),
-        }
-    }
-
-    /// The next line. Sends a PING after a long silence.
-    async fn next_line(&mut self) -> Result<String, Error> {
-        // Only the wait for the first byte is cancelled, so that no partial line is lost.
-        for _ in 0..2 {
-            let waited = timeout(SILENCE_MAX, tokio::io::AsyncBufReadExt::fill_buf(&mut self.reader)).await;
-            if let Ok(result) = waited {
-                result?;
-                let line = timeout(SILENCE_MAX, read_line(&mut self.reader)).await;
-                return line.map_err(|_| Error::Timeout(SILENCE_MAX))?;
-            }
-            let link = self.link.upgrade().ok_or_else(|| Error::Unreachable("closed".to_owned()))?;
-            link.write(b"PING\r\n").await?;
-        }
-        Err(Error::Timeout(SILENCE_MAX))
-    }
-
-    fn take(&self, link: &Link, head: &Head<'_>, payload: Option<Vec<u8>>) {
-        if head.sid == INBOX {
-            link.answer(head.subject, payload.ok_or_else(|| Error::NoResponders(String::new())));
-            return;
-        }
-        let tokens: Vec<&str> = head.subject.split('.').collect();
-        match tokens[..] {
-            ["$JS", "EVENT", "ADVISORY", "STREAM", _, stream] => self.listener.changed(stream, None),
-            ["$JS", "EVENT", "ADVISORY", "CONSUMER", what, stream, consumer] => {
-                self.listener.changed(stream, Some(consumer));
-                if what != "UPDATED" {
-                    self.listener.counted(stream);
-                }
-            }
-            _ => {}
-        }
+        _ => {}
     }
 }
 

@@ -1,11 +1,12 @@
 //! Sessions against correct and faulty mock servers.
 
-use tokio::io::AsyncWriteExt;
+use tokio::io::{AsyncWriteExt, BufReader};
 use tokio::net::TcpListener;
 use tokio::sync::mpsc;
 
 use super::*;
-use crate::nats::link::{LINE_LENGTH_MAX, MESSAGE_LENGTH_MAX};
+use crate::nats::link::{LINE_LENGTH_MAX, read_line};
+use crate::nats::multiplexer::PENDING_MAX;
 use crate::nats::trust;
 
 const PATIENCE: Duration = Duration::from_secs(10);

@@ -326,7 +326,7 @@ pub async fn reload(target: &Target) -> Result<Reloaded, Error> {
     let mut connection = Connection::open(target, INBOX_PREFIX).await?;
     match send::<Empty>(&mut connection, "RELOAD").await {
         Ok(_) => {}
-        Err(Error::Refused(text)) => return Ok(Reloaded::Refused(text)),
+        Err(Error::Refused(text) | Error::Denied(text)) => return Ok(Reloaded::Refused(text)),
         Err(error) => return Err(error),
     }
     // The reload may have closed this connection: the login can have changed with it.
