@@ -21,6 +21,7 @@ pub fn judge(
         Problem::Transient { reason, .. } => {
             matches!(*reason, Reason::Unreachable | Reason::Timeout | Reason::Busy | Reason::NatsError)
         }
+        Problem::LoginRefused(_) => true,
         Problem::Stalled { .. } | Problem::Outdated => false,
     };
     if passing && now.duration_since(before) > interval.saturating_mul(INTERVALS) {

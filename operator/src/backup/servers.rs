@@ -51,7 +51,9 @@ pub(super) async fn target(
 /// The problem of a request that got no answer, or an error. Both pass once an election or a rollout has ended.
 pub(super) fn problem(error: NatsError) -> Problem {
     match error {
-        NatsError::Refused(text) | NatsError::Denied(text) => Problem::transient(Reason::NatsError, text),
+        NatsError::Refused(text) | NatsError::Denied(text) | NatsError::Unauthorized(text) => {
+            Problem::transient(Reason::NatsError, text)
+        }
         other => Problem::transient(Reason::Unreachable, other.public()),
     }
 }

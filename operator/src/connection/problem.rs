@@ -34,6 +34,9 @@ pub enum Problem {
         /// The cause.
         message: String,
     },
+    /// The servers refuse the login. That counts as unreachable, because a reload may be about to add the user.
+    #[error("{0}")]
+    LoginRefused(String),
     /// The resource changed during the reconcile.
     #[error("the resource changed during the reconcile")]
     Outdated,
@@ -56,6 +59,7 @@ impl Problem {
         match self {
             Self::Stalled { reason, message } => Self::Stalled { reason, message: message + more },
             Self::Transient { reason, message } => Self::Transient { reason, message: message + more },
+            Self::LoginRefused(message) => Self::LoginRefused(message + more),
             other => other,
         }
     }
@@ -75,6 +79,7 @@ impl Problem {
         match self {
             Self::Operator(error) => error.reconciled_reason(),
             Self::Stalled { reason, .. } | Self::Transient { reason, .. } => *reason,
+            Self::LoginRefused(_) => Reason::Unreachable,
             Self::Outdated => Reason::Conflict,
         }
     }
@@ -82,7 +87,10 @@ impl Problem {
     /// Whether the servers cannot be reached or do not answer in time.
     #[must_use]
     pub fn is_unreachable(&self) -> bool {
-        matches!(self, Self::Transient { reason: Reason::Unreachable | Reason::Timeout, .. })
+        matches!(
+            self,
+            Self::LoginRefused(_) | Self::Transient { reason: Reason::Unreachable | Reason::Timeout, .. }
+        )
     }
 }
 
@@ -112,6 +120,7 @@ impl From<NatsError> for Problem {
                 Reason::PermissionDenied,
                 format!("{message}: allow this user to publish to that subject"),
             ),
+            NatsError::Unauthorized(_) => Self::LoginRefused(message),
             NatsError::Timeout(_) => Self::transient(Reason::Timeout, message),
             NatsError::NoResponders(_) => Self::transient(
                 Reason::Unreachable,

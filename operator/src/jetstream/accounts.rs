@@ -165,9 +165,9 @@ fn findings(result: &Result<Login, Problem>, deleting: Option<usize>) -> Vec<Fin
             format!("logged in to {}", login.server.name),
         ),
         Err(problem) => {
-            let reason = match problem.reason() {
-                Reason::Unreachable if problem.to_string().contains("uthorization") => Reason::LoginRefused,
-                reason => reason,
+            let reason = match problem {
+                Problem::LoginRefused(_) => Reason::LoginRefused,
+                other => other.reason(),
             };
             finding(ConditionType::Connected, ConditionStatus::False, reason, problem.to_string())
         }

@@ -121,7 +121,9 @@ mod tests {
     #[tokio::test]
     async fn server_errors_keep_their_text() {
         let answers = &[("PING", "-ERR 'Authorization Violation'\r\n")];
-        assert!(matches!(ask(answers).await, Err(Error::Refused(text)) if text == "Authorization Violation"));
+        assert!(
+            matches!(ask(answers).await, Err(Error::Unauthorized(text)) if text == "Authorization Violation")
+        );
     }
 
     #[tokio::test]

@@ -25,6 +25,9 @@ pub enum Error {
     /// The server returned this error.
     #[error("server: {0}")]
     Refused(String),
+    /// The server did not accept the credentials.
+    #[error("server: {0}")]
+    Unauthorized(String),
     /// The server violated the protocol.
     #[error("unexpected answer `{0}`")]
     Protocol(String),
@@ -59,13 +62,31 @@ fn service_hint(host: &str) -> String {
 }
 
 impl Error {
+    /// Classifies the text of an `-ERR` line, which has no code.
+    pub(super) fn from_server(text: &str) -> Self {
+        match text.to_ascii_lowercase() {
+            lower if lower.starts_with("permissions violation") => Self::Denied(text.to_owned()),
+            lower if lower.starts_with("authorization violation") => Self::Unauthorized(text.to_owned()),
+            _ => Self::Refused(text.to_owned()),
+        }
+    }
+
+    /// The error for the requests that fail because of this error of their connection.
+    pub(super) fn repeated(&self) -> Self {
+        match self {
+            Self::Unauthorized(text) => Self::Unauthorized(text.clone()),
+            Self::Unreachable(text) => Self::Unreachable(text.clone()),
+            other => Self::Unreachable(other.public()),
+        }
+    }
+
     /// The error without any bytes from the peer. Users choose the address, and could otherwise read from any port that
     /// the operator can reach.
     #[must_use]
     pub fn public(&self) -> String {
         match self {
             Self::Protocol(_) | Self::Decode(_) => "the endpoint does not speak the NATS protocol".to_owned(),
-            Self::Refused(text) | Self::Denied(text) => {
+            Self::Refused(text) | Self::Unauthorized(text) | Self::Denied(text) => {
                 let text: String = text.chars().filter(|c| !c.is_control()).take(200).collect();
                 format!("server error: {text}")
             }

@@ -177,7 +177,7 @@ pub(super) fn reply_to(line: &str) -> Result<Option<&'static [u8]>, Error> {
         "PONG" | "+OK" => Ok(None),
         line if line.starts_with("INFO ") => Ok(None),
         line => match line.strip_prefix("-ERR ") {
-            Some(text) => Err(Error::Refused(text.trim_matches('\'').to_owned())),
+            Some(text) => Err(Error::from_server(text.trim_matches('\''))),
             None => Err(unexpected(line)),
         },
     }

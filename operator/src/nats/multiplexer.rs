@@ -223,10 +223,10 @@ impl Multiplexer {
     }
 
     /// Fails all requests in flight.
-    fn close(&self, why: &str) {
+    fn close(&self, cause: &Error) {
         self.alive.store(false, Ordering::Release);
         for (_, waiting) in self.pending.lock().drain() {
-            waiting.answer.send(Err(Error::Unreachable(why.to_owned())));
+            waiting.answer.send(Err(cause.repeated()));
         }
     }
 }
@@ -247,7 +247,7 @@ impl Reading {
             }
         };
         if let Some(link) = self.link.upgrade() {
-            link.close(&error.public());
+            link.close(&error);
         }
         (self.notify)(Event::Closed);
     }
@@ -263,16 +263,13 @@ impl Reading {
             self.take(&link, &head, payload);
             return Ok(());
         }
-        let refusal = line.strip_prefix("-ERR ");
-        if let Some(text) = refusal.filter(|text| text.to_ascii_lowercase().contains("permissions violation"))
-        {
-            link.refuse(text.trim_matches('\''));
-            return Ok(());
+        match reply_to(&line) {
+            Ok(Some(reply)) => link.write(reply).await?,
+            Ok(None) => {}
+            Err(Error::Denied(text)) => link.refuse(&text),
+            Err(error) => return Err(error),
         }
-        match reply_to(&line)? {
-            Some(reply) => link.write(reply).await,
-            None => Ok(()),
-        }
+        Ok(())
     }
 
     /// The next line. Sends a PING after a long silence.

@@ -97,7 +97,7 @@ struct Inner {
 struct Attempts {
     link: Option<Arc<Multiplexer>>,
     failures: u32,
-    last_error: String,
+    last_error: Option<Error>,
     not_before: Option<Instant>,
 }
 
@@ -187,8 +187,10 @@ impl Inner {
             }
             attempts.link = None;
         }
-        if attempts.not_before.is_some_and(|time| Instant::now() < time) {
-            return Err(Error::Unreachable(attempts.last_error.clone()));
+        if let Some(error) = &attempts.last_error
+            && attempts.not_before.is_some_and(|time| Instant::now() < time)
+        {
+            return Err(error.repeated());
         }
         match self.open(attempts.failures as usize).await {
             Ok(link) => {
@@ -200,7 +202,7 @@ impl Inner {
                 attempts.failures = attempts.failures.saturating_add(1);
                 let pause = pause_after(attempts.failures).mul_f64(rand::random_range(0.8..1.2));
                 attempts.not_before = Some(Instant::now() + pause);
-                attempts.last_error = error.public();
+                attempts.last_error = Some(error.repeated());
                 // The reconnect task keeps trying, so that resources recover soon after the server does.
                 self.broken.notify_one();
                 Err(error)

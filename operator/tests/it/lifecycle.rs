@@ -59,7 +59,7 @@ async fn a_cluster_becomes_ready_reloads_a_user_rolls_and_goes() {
     assert!(!status.version.current.is_empty());
     assert_eq!(cluster.finalizers(), [CLUSTER_FINALIZER]);
     log_in(&world, "demo-1", "app", "first").await.unwrap();
-    assert!(matches!(log_in(&world, "demo-1", "app", "wrong").await, Err(Error::Refused(_))));
+    assert!(matches!(log_in(&world, "demo-1", "app", "wrong").await, Err(Error::Unauthorized(_))));
 
     reload_of_a_password(&world, processes(&cluster)).await;
     roll_of_a_restart_option(&world).await;

@@ -10,7 +10,7 @@ use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
 use tokio::net::TcpListener;
 use tokio::sync::mpsc;
 
-use super::{account, apply, message, stream, until_ready, until_says};
+use super::{account, apply, message, stream, until_ready, until_says, world};
 use crate::support::broker::Broker;
 use crate::support::objects::{spec, with};
 use crate::support::world::{World, settings};
@@ -359,7 +359,7 @@ async fn answers_are_taken_up_to_their_bounds_and_not_one_beyond() {
 
 #[tokio::test]
 async fn names_that_would_be_commands_never_reach_a_server() {
-    let (world, broker) = super::world().await;
+    let (world, broker) = world().await;
     for (number, name) in ["x\r\nPUB evil 0\r\n", "x y", "x/y", "x\\y"].into_iter().enumerate() {
         let object = format!("n{number}");
         apply::<Stream>(&world, &object, json!({ "name": name, "account": "main" })).await.unwrap();
@@ -417,4 +417,20 @@ async fn a_server_cannot_send_the_operator_elsewhere() {
     .await;
     let visit = decoy.accept().map(|_| ()).unwrap_err();
     assert_eq!(visit.kind(), std::io::ErrorKind::WouldBlock);
+}
+
+#[tokio::test]
+async fn an_account_tells_a_refused_login_from_a_stopped_server() {
+    let (world, mut broker) = world().await;
+    let until_connected_says = async |reason: &str| {
+        until(reason, async || {
+            let conditions = world.api::<Account>().get("main").await.unwrap().status?.report.conditions;
+            (::crd::conditions::find(&conditions, "Connected")?.reason == reason).then_some(())
+        })
+        .await;
+    };
+    world.secret("login", &[("user", "a"), ("password", "wrong")]).await;
+    until_connected_says("LoginRefused").await;
+    broker.kill().await;
+    until_connected_says("Unreachable").await;
 }
