@@ -36,6 +36,11 @@ pub enum ConvertError {
         "these are not values of the NATS chart 1.0 or later, which keeps its settings under `config`: upgrade them, or write the NatsCluster by hand"
     )]
     OtherChart,
+    /// The input is a Kubernetes object, whose values may be spread over other objects and files.
+    #[error(
+        "this is a manifest of kind {0}, not the values of a chart: convert the output of `helm get values <release> -o yaml`, or the values inside the manifest"
+    )]
+    Manifest(String),
 }
 
 /// The result of a conversion.
@@ -110,6 +115,9 @@ fn parse(text: &str) -> Result<(Values, Vec<String>), ConvertError> {
         Ok(_) => return Err(ConvertError::OtherChart),
         Err(error) => return Err(ConvertError::Yaml(error.to_string())),
     };
+    if let Some(kind) = root["kind"].as_str().filter(|_| root["apiVersion"].is_string()) {
+        return Err(ConvertError::Manifest(kind.to_owned()));
+    }
     let has_any = |values: &Value, keys: &[&str]| keys.iter().any(|key| values.get(key).is_some());
     let mut notes = Vec::new();
     if has_any(&root["nats"], &KEYS)

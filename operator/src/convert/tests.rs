@@ -153,3 +153,14 @@ fn values_of_the_wrong_type_cause_no_panic() {
         }
     }
 }
+
+#[test]
+fn a_manifest_that_wraps_values_is_refused() {
+    for (version, kind) in
+        [("helm.toolkit.fluxcd.io/v2", "HelmRelease"), ("argoproj.io/v1alpha1", "Application")]
+    {
+        let manifest = json!({ "apiVersion": version, "kind": kind, "spec": { "values": { "config": {} } } });
+        let result = convert(&manifest.to_string(), "demo");
+        assert!(matches!(result, Err(ConvertError::Manifest(named)) if named == kind));
+    }
+}
