@@ -188,6 +188,8 @@ extraVolumes: []
 extraVolumeMounts: []
 
 uninstall:
+  # Render the pre-delete Job. Set to false if you apply the output of `helm template`, which would run it at once.
+  hook: true
   # `helm uninstall` fails while resources have the operator's finalizers. If true, it removes the finalizers
   # and leaves servers and streams running. Set it with `helm upgrade` before uninstalling.
   releaseFinalizers: false

@@ -1,3 +1,4 @@
+{{- if dig "hook" true .Values.uninstall }}
 # Blocks the uninstall while resources have the operator's finalizers, because they could not be deleted afterwards.
 apiVersion: batch/v1
 kind: Job
@@ -57,3 +58,4 @@ spec:
       affinity:
         nodeAffinity: {{ toJson . }}
       {{- end }}
+{{- end }}

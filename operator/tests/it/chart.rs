@@ -224,3 +224,13 @@ async fn the_values_for_a_migration_from_nack_install_over_applied_crds() {
     let (succeeded, error) = install(&values.unwrap()).await;
     assert!(succeeded, "{error}");
 }
+
+#[test]
+fn the_uninstall_hook_is_rendered_unless_it_is_turned_off() {
+    let with_hook = |hook: Value| rendered("uninstall", json!({ "uninstall": { "hook": hook } }));
+    // `helm upgrade --reuse-values` leaves a new value unset.
+    for hook in [json!(true), Value::Null] {
+        assert_eq!(with_hook(hook).unwrap()[0]["kind"], "Job");
+    }
+    assert!(with_hook(json!(false)).unwrap_err().contains("could not find template"));
+}
