@@ -151,3 +151,15 @@ async fn amounts_may_be_numbers_and_are_read_back() {
     let requests = ::crd::common::quantities(&cluster.spec.resources.unwrap().requests);
     assert_eq!(requests["cpu"].0, "1");
 }
+
+/// A client-side `kubectl apply` copies the object into an annotation, and all annotations may take 256 KiB.
+#[test]
+fn every_crd_fits_into_the_annotation_of_kubectl_apply() {
+    const METADATA_BYTES: usize = 4096;
+    for definition in ::crd::definitions() {
+        let text = serde_json::to_string(&definition).unwrap();
+        // Go writes each of these as an escape of six bytes.
+        let bytes = text.len() + 5 * text.matches(['<', '>', '&']).count();
+        assert!(bytes + METADATA_BYTES <= 256 * 1024, "{} takes {bytes} bytes", definition.spec.names.kind);
+    }
+}
