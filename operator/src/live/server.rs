@@ -57,6 +57,8 @@ pub struct Server {
     pub ready_since: Option<Timestamp>,
     /// Whether the pod is terminating.
     pub stopping: bool,
+    /// The end of its grace period, until the kubelet confirms that it has stopped.
+    pub stop_deadline: Option<Timestamp>,
     /// Whether the pod has no owner, as while the StatefulSet is recreated.
     pub orphan: bool,
     /// Why the container fails to start.
@@ -184,6 +186,12 @@ impl Server {
                 .flatten()
                 .any(|owner| owner.controller == Some(true)),
             stopping: pod.metadata.deletion_timestamp.is_some(),
+            stop_deadline: pod
+                .metadata
+                .deletion_timestamp
+                .as_ref()
+                .map(|time| time.0)
+                .filter(|_| pod.metadata.deletion_grace_period_seconds != Some(0)),
             failure: container.and_then(failure).or_else(|| added_container_failure(pod)),
             is_crash_looping: container
                 .and_then(failure)

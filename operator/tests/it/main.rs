@@ -31,6 +31,7 @@ mod kubectl;
 mod lifecycle;
 mod links;
 mod monitoring;
+mod nodes;
 mod normal_operations;
 mod ordering;
 mod production;

@@ -4,6 +4,8 @@ pub mod health;
 pub mod rejection;
 pub mod remote;
 
+use std::time::Duration;
+
 use api::jetstream::backup::Info;
 use crd::NatsCluster;
 use crd::conditions::{self, ConditionType, Reason};
@@ -94,5 +96,13 @@ impl<'a> Observed<'a> {
     #[must_use]
     pub fn previous_condition(&self, type_: ConditionType) -> Option<&'a Condition> {
         conditions::find(&self.cluster.status.as_ref()?.conditions, type_)
+    }
+
+    /// Whether a step that should take seconds has been due for too long to end by itself.
+    #[must_use]
+    pub fn is_overdue(&self, due: Timestamp) -> bool {
+        const PATIENCE: Duration = Duration::from_secs(120);
+        due + self.cluster.spec.update.ready_timeout.parse().map_or(PATIENCE, |limit| limit.min(PATIENCE))
+            < self.now
     }
 }

@@ -16,6 +16,23 @@ pub fn stalled(step: Option<&Step>) -> Option<Finding> {
     Some(finding(ConditionType::Stalled, true, Reason::RolloutStalled, message))
 }
 
+/// `Stalled`, if a pod outlives its grace period. Kubernetes does not replace it before its kubelet answers.
+#[must_use]
+pub fn unresponsive_node(observed: &Observed<'_>) -> Option<Finding> {
+    let server = observed
+        .live
+        .servers
+        .iter()
+        .find(|it| it.stop_deadline.is_some_and(|time| observed.is_overdue(time)))?;
+    let (pod, node) = (&server.pod, server.node.as_ref()?);
+    let message = format!(
+        "{pod} is still terminating after its grace period, because node {node} has not confirmed its end: bring the \
+         node back or, only if it is shut down, run: kubectl taint node {node} \
+         node.kubernetes.io/out-of-service=nodeshutdown:NoExecute"
+    );
+    Some(finding(ConditionType::Stalled, true, Reason::NodeUnresponsive, message))
+}
+
 /// `Progressing`, unless another area has something to report.
 #[must_use]
 pub fn progressing(observed: &Observed<'_>, step: Option<&Step>, revision: Option<&String>) -> Finding {

@@ -1,0 +1,32 @@
+//! The pods' nodes, with neither a scheduler nor a kubelet.
+
+use k8s_openapi::api::core::v1::Pod;
+use kube::api::{DeleteParams, PostParams};
+use serde_json::{Value, json};
+
+use crate::support::objects::{spec, with};
+use crate::support::until;
+use crate::support::world::{World, message};
+
+async fn with_pending_pod(changes: Value) -> World {
+    let mut world = World::empty().await;
+    world.start_operator().await;
+    world.secret("users", &[("app", "x")]).await;
+    world.apply("demo", with(spec(1), changes)).await.unwrap();
+    until("the pod", async || world.pods().await.pop()).await;
+    world
+}
+
+#[tokio::test]
+async fn a_pod_that_its_node_does_not_stop_stalls_the_cluster_and_is_not_forced() {
+    let world = with_pending_pod(json!({ "update": { "readyTimeout": "1s" } })).await;
+    let pods = world.api::<Pod>();
+    let binding = json!({ "metadata": { "name": "demo-0" }, "target": { "kind": "Node", "name": "dead" } });
+    let _: Value =
+        pods.create_subresource("binding", "demo-0", &PostParams::default(), &binding).await.unwrap();
+    pods.delete("demo-0", &DeleteParams::default().grace_period(1)).await.unwrap();
+    let advice =
+        message(&world.until_condition("demo", "Stalled", "True", "NodeUnresponsive").await, "Stalled");
+    assert!(advice.starts_with("demo-0 ") && advice.contains("kubectl taint node dead "), "{advice}");
+    assert!(pods.get("demo-0").await.unwrap().metadata.deletion_timestamp.is_some());
+}
