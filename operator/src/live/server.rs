@@ -47,6 +47,8 @@ pub struct Server {
     pub ip: Option<String>,
     /// Node that runs it.
     pub node: Option<String>,
+    /// Whether the pod has a pod anti-affinity.
+    pub has_anti_affinity: bool,
     /// Image that it should run.
     pub image: String,
     /// When the pod started.
@@ -175,6 +177,7 @@ impl Server {
             annotated_hash: annotation(annotation::CONFIG_HASH),
             ip: status.and_then(|status| status.pod_ip.clone()),
             node: spec.and_then(|spec| spec.node_name.clone()),
+            has_anti_affinity: spec.is_some_and(has_anti_affinity),
             image: image.unwrap_or_default(),
             started: status.and_then(|status| status.start_time.as_ref()).map(|time| time.0),
             created: pod.metadata.creation_timestamp.as_ref().map(|time| time.0),
@@ -220,6 +223,12 @@ pub fn count(servers: &[Server], wanted: impl Fn(&Server) -> bool) -> i32 {
 #[must_use]
 pub fn server_container(pod: &PodSpec) -> Option<&Container> {
     pod.containers.iter().find(|container| container.name == CONTAINER)
+}
+
+/// Whether a pod has a pod anti-affinity.
+#[must_use]
+pub fn has_anti_affinity(pod: &PodSpec) -> bool {
+    pod.affinity.as_ref().is_some_and(|affinity| affinity.pod_anti_affinity.is_some())
 }
 
 /// The memory limit in bytes, if there is one.

@@ -13,9 +13,9 @@ use k8s_openapi::api::apps::v1::{StatefulSet, StatefulSetSpec, StatefulSetUpdate
 use k8s_openapi::api::core::v1::{
     Capabilities, Container, ContainerPort, DownwardAPIProjection, DownwardAPIVolumeFile,
     EmptyDirVolumeSource, EnvVar, EnvVarSource, HTTPGetAction, KeyToPath, ObjectFieldSelector,
-    PodSecurityContext, PodSpec, PodTemplateSpec, Probe, ProjectedVolumeSource, ResourceRequirements,
-    SeccompProfile, SecretProjection, SecurityContext, TopologySpreadConstraint, Volume, VolumeMount,
-    VolumeProjection,
+    PodAffinityTerm, PodAntiAffinity, PodSecurityContext, PodSpec, PodTemplateSpec, Probe,
+    ProjectedVolumeSource, ResourceRequirements, SeccompProfile, SecretProjection, SecurityContext,
+    TopologySpreadConstraint, Volume, VolumeMount, VolumeProjection, WeightedPodAffinityTerm,
 };
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::LabelSelector;
@@ -338,4 +338,21 @@ fn default_spread(identity: &Identity) -> Vec<TopologySpreadConstraint> {
             ..TopologySpreadConstraint::default()
         })
         .into()
+}
+
+/// Adds a preference for a node without another server, unless the pods have an anti-affinity. The scheduler ignores
+/// both default spread constraints on nodes without a zone label.
+pub fn prefer_separate_nodes(set: &mut StatefulSet) {
+    let Some(spec) = &mut set.spec else { return };
+    let pod_affinity_term = PodAffinityTerm {
+        label_selector: Some(spec.selector.clone()),
+        topology_key: "kubernetes.io/hostname".to_owned(),
+        ..PodAffinityTerm::default()
+    };
+    let terms = vec![WeightedPodAffinityTerm { weight: 100, pod_affinity_term }];
+    let affinity = spec.template.spec.get_or_insert_default().affinity.get_or_insert_default();
+    affinity.pod_anti_affinity.get_or_insert_with(|| PodAntiAffinity {
+        preferred_during_scheduling_ignored_during_execution: Some(terms),
+        ..PodAntiAffinity::default()
+    });
 }

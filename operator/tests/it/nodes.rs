@@ -1,7 +1,8 @@
 //! The pods' nodes, with neither a scheduler nor a kubelet.
 
+use k8s_openapi::api::apps::v1::StatefulSet;
 use k8s_openapi::api::core::v1::Pod;
-use kube::api::{DeleteParams, PostParams};
+use kube::api::{DeleteParams, Patch, PatchParams, PostParams};
 use serde_json::{Value, json};
 
 use crate::support::objects::{spec, with};
@@ -29,4 +30,26 @@ async fn a_pod_that_its_node_does_not_stop_stalls_the_cluster_and_is_not_forced(
         message(&world.until_condition("demo", "Stalled", "True", "NodeUnresponsive").await, "Stalled");
     assert!(advice.starts_with("demo-0 ") && advice.contains("kubectl taint node dead "), "{advice}");
     assert!(pods.get("demo-0").await.unwrap().metadata.deletion_timestamp.is_some());
+}
+
+#[tokio::test]
+async fn new_clusters_prefer_separate_nodes_and_existing_ones_keep_their_template() {
+    let mut world = with_pending_pod(json!({})).await;
+    let sets = world.api::<StatefulSet>();
+    let affinity_after_scaling = async |world: &World, replicas| {
+        world.apply("demo", spec(replicas)).await.unwrap();
+        world.until_condition("demo", "Reconciled", "True", "Success").await;
+        json!(sets.get("demo").await.unwrap())["spec"]["template"]["spec"]["affinity"].take()
+    };
+    let affinity = affinity_after_scaling(&world, 2).await;
+    let term =
+        &affinity["podAntiAffinity"]["preferredDuringSchedulingIgnoredDuringExecution"][0]["podAffinityTerm"];
+    assert_eq!(term["topologyKey"], "kubernetes.io/hostname");
+    assert_eq!(term["labelSelector"], json!(sets.get("demo").await.unwrap())["spec"]["selector"]);
+
+    world.stop_operator().await;
+    let earlier = json!({ "spec": { "template": { "spec": { "affinity": null } } } });
+    sets.patch("demo", &PatchParams::default(), &Patch::Merge(earlier)).await.unwrap();
+    world.start_operator().await;
+    assert_eq!(affinity_after_scaling(&world, 3).await, Value::Null);
 }

@@ -19,6 +19,7 @@ use crate::context::Context;
 use crate::error::Error;
 use crate::live::pvc::Pvc;
 use crate::live::resources::current_revision;
+use crate::live::server::has_anti_affinity;
 use crate::objects::{files, services, stateful_set};
 use crate::settings::Settings;
 
@@ -69,7 +70,10 @@ pub fn plan(observed: &Observed<'_>, settings: &Settings, replicas: i32, restart
         claim_size: claim_size.as_deref(),
         openshift: settings.openshift == Some(true),
     };
-    let wanted = stateful_set::build(identity, cluster, &inputs);
+    let mut wanted = stateful_set::build(identity, cluster, &inputs);
+    if cluster.spec.topology_spread_constraints.is_none() && !runs_without_anti_affinity(observed) {
+        stateful_set::prefer_separate_nodes(&mut wanted);
+    }
     // Applications must not create empty streams before a bootstrap has restored them.
     let client = (!cluster.is_bootstrapping()).then(|| services::client(identity, cluster));
     Box::new(Plan {
@@ -81,6 +85,14 @@ pub fn plan(observed: &Observed<'_>, settings: &Settings, replicas: i32, restart
             _ => Step::Apply(wanted),
         },
     })
+}
+
+/// Whether adding the default anti-affinity would restart servers, which an operator upgrade must not do.
+fn runs_without_anti_affinity(observed: &Observed<'_>) -> bool {
+    match observed.live.stateful_set.as_ref().and_then(|set| set.spec.as_ref()?.template.spec.as_ref()) {
+        Some(template) => !has_anti_affinity(template),
+        None => observed.live.servers.iter().any(|server| !server.has_anti_affinity),
+    }
 }
 
 /// Writes the objects.
