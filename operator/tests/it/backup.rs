@@ -307,3 +307,21 @@ async fn one_manifest_starts_empty_and_restores_its_newest_predecessor_after_eac
         assert_eq!(omitted, [("gone", &first)]);
     }
 }
+
+#[tokio::test]
+async fn a_bootstrap_that_lacks_an_account_is_stalled_until_one_has_its_name() {
+    let Some(bucket) = Bucket::start().await else { return };
+    let world = backed_up(&bucket, json!({})).await;
+    back_up(&world, "two").await;
+    delete_cluster(&world).await;
+    delete::<PersistentVolumeClaim>(&world, "js-demo-0").await;
+    let mut manifest =
+        cluster(&bucket, json!({ "bootstrap": { "restore": {} }, "update": { "readyTimeout": "1s" } }));
+    manifest["auth"]["accounts"][0]["name"] = json!("OTHER");
+    world.apply("demo", manifest).await.unwrap();
+    let advice = message(&world.until_condition("demo", "Stalled", "True", "Restoring").await, "Stalled");
+    assert!(advice.contains("APP/orders") && advice.contains("accountName"), "{advice}");
+    let account = on_demo(json!({ "accountName": "APP", "jetstream": { "maxFile": "1Gi" } }));
+    apply::<NatsAccount>(&world, "app", account).await.unwrap();
+    assert_eq!(world.until_ready("demo").await.status.unwrap().bootstrap.unwrap().streams_done, 1);
+}

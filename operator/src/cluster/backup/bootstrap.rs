@@ -123,12 +123,20 @@ pub fn not_ready(cluster: &NatsCluster, progress: Option<&Progress>) -> Option<F
 
 /// `Stalled`, if the bootstrap needs the user.
 #[must_use]
-pub fn stalled(cluster: &NatsCluster, progress: Option<&Progress>) -> Option<Finding> {
-    let progress = status(cluster, progress)?;
+pub fn stalled(observed: &Observed<'_>, progress: Option<&Progress>) -> Option<Finding> {
+    let progress = status(observed.cluster, progress)?;
+    let is_stuck = !progress.message.is_empty()
+        && progress.current.is_empty()
+        && progress.updated_at.as_ref().is_some_and(|time| observed.is_overdue(time.0));
     let remedy = match progress.phase {
         Phase::Failed => format!("to try again, change the spec or the annotation {RECONCILE_AT}"),
         Phase::Waiting => {
             "there is no client Service yet, so connect with kubectl port-forward to a pod".to_owned()
+        }
+        Phase::Running if is_stuck => {
+            "it continues once that is corrected. If an account is missing, set the \
+                                       accountName of its NatsAccount to the name in the backup"
+                .to_owned()
         }
         _ => return None,
     };
