@@ -9,6 +9,8 @@ pub struct AckTokens {
     pub stream_sequence: u64,
     /// The consumer sequence.
     pub consumer_sequence: u64,
+    /// Timestamp of the message; zero if unknown.
+    pub timestamp: u64,
 }
 
 /// A parsed ack subject.
@@ -31,8 +33,8 @@ pub struct FlowControlSubject<'a> {
     pub consumer: &'a str,
 }
 
-/// The tokens that are used: domain, account, stream, consumer and three numbers.
-const TOKENS: usize = 7;
+/// The tokens that are used: domain, account, stream, consumer and four numbers.
+const TOKENS: usize = 8;
 
 /// Splits either form into stream, consumer and the following tokens. Every ack passes through here, so it
 /// takes one pass and does not allocate.
@@ -69,12 +71,13 @@ impl<'a> AckSubject<'a> {
     /// Parses `$JS.ACK.<stream>.<consumer>.<deliveries>.<sequence>.<delivery>.<time>.<pending>`, with or
     /// without `<domain>.<account>` before the stream.
     pub fn parse(subject: &'a [u8]) -> Option<Self> {
-        let [stream, consumer, deliveries, sequence, position, ..] = split(subject, b"$JS.ACK.", 5)?;
+        let [stream, consumer, deliveries, sequence, position, time, ..] = split(subject, b"$JS.ACK.", 5)?;
         let tokens = || {
             Some(AckTokens {
                 deliveries: number(deliveries)?,
                 stream_sequence: number(sequence)?,
                 consumer_sequence: number(position)?,
+                timestamp: number(time).unwrap_or(0),
             })
         };
         let name = |token| std::str::from_utf8(token).ok();
@@ -97,11 +100,19 @@ mod tests {
 
     #[test]
     fn both_forms_of_acknowledgement_subjects_are_read() {
-        let tokens = AckTokens { deliveries: 2, stream_sequence: 33, consumer_sequence: 44 };
+        let tokens = AckTokens {
+            deliveries: 2,
+            stream_sequence: 33,
+            consumer_sequence: 44,
+            timestamp: 1_796_206_330_860_469_954,
+        };
         let expected = Some(AckSubject { stream: "S", consumer: "c", tokens: Some(tokens) });
         assert_eq!(AckSubject::parse(b"$JS.ACK.S.c.2.33.44.1796206330860469954.0"), expected);
-        assert_eq!(AckSubject::parse(b"$JS.ACK._.abcdefgh.S.c.2.33.44.55.0"), expected);
-        assert_eq!(AckSubject::parse(b"$JS.ACK.hub.abcdefgh.S.c.2.33.44.55.0.more"), expected);
+        assert_eq!(AckSubject::parse(b"$JS.ACK._.abcdefgh.S.c.2.33.44.1796206330860469954.0"), expected);
+        assert_eq!(
+            AckSubject::parse(b"$JS.ACK.hub.abcdefgh.S.c.2.33.44.1796206330860469954.0.more"),
+            expected
+        );
         assert_eq!(AckSubject::parse(b"$JS.ACK.S.c.1.9.9"), None);
         let unreadable = Some(AckSubject { stream: "S", consumer: "c", tokens: None });
         for subject in ["1.x.9.0.0", "1..9.0.0", "1.+2.9.0.0", "1.18446744073709551616.9.0.0"] {

@@ -97,7 +97,14 @@ impl Lineage {
         Vec::from_iter(self.ancestors.iter().map(Ancestor::to_string)).join(" ")
     }
 
-    pub(super) fn has_ancestors(&self) -> bool {
+    /// Whether an earlier history may have had a message with this sequence and timestamp that this one lacks.
+    pub(crate) fn may_have_undone(&self, sequence: u64, time: Timestamp) -> bool {
+        self.ancestors.iter().any(|own| {
+            own.contested.contains(&sequence) || sequence > own.sequence && own.undone.contains(&time)
+        })
+    }
+
+    pub(crate) fn has_ancestors(&self) -> bool {
         !self.ancestors.is_empty()
     }
 

@@ -8,6 +8,7 @@ use store::stream::Filter;
 
 use super::Stream;
 use super::state::Unsaved;
+use crate::consumer::AckTokens;
 use crate::effect::Effects;
 use crate::outside::Outside;
 use crate::source::Lineage;
@@ -59,6 +60,15 @@ impl Stream {
         self.state.lineages.own = Some(Box::new(new));
         self.state.history.note_content();
         self.state.checkpoints.mark(Unsaved::Metadata);
+    }
+
+    /// Whether an ack is for a message that was undone, and whose sequence now names another one.
+    pub(super) fn is_from_another_history(&self, ack: AckTokens) -> bool {
+        let (sequence, time) = (ack.stream_sequence, Timestamp(ack.timestamp.cast_signed()));
+        let lineage = self.leader.as_ref().and_then(|leader| leader.lineage.as_deref());
+        // The lineage only saves the read.
+        lineage.is_some_and(|lineage| time.0 > 0 && lineage.may_have_undone(sequence, time))
+            && self.store().load(sequence).ok().flatten().is_some_and(|message| message.timestamp != time)
     }
 
     /// The sequence and timestamp of the last message before `time`. Zero if there is none, or it cannot be read.

@@ -126,6 +126,9 @@ impl Stream {
         effects: &mut Effects,
         ack: &Acknowledgement<'_>,
     ) {
+        if self.is_from_another_history(ack.tokens) {
+            return;
+        }
         self.context(outside, effects).call_consumer(ack.consumer, |consumer, ctx| {
             consumer.on_leader(|leader| leader.handle_ack(ctx, ack))
         });

@@ -471,3 +471,22 @@ async fn a_restore_keeps_messages_that_only_their_pending_dead_letter_holds() {
         }
     }
 }
+
+#[tokio::test]
+async fn a_sequence_that_is_used_again_after_a_restore_ignores_old_acks_and_has_another_dead_letter_id() {
+    let Some((_server, mut js)) = with_queue().await else { return };
+    with_graveyard(&mut js).await;
+    let copy = snapshot::take(&mut js, "WORK", json!({})).await;
+    js.publish("work.a", "old").await;
+    let old = fetch_one(&mut js).await;
+    js.ok("STREAM.DELETE.WORK", Value::Null).await;
+    snapshot::put(&mut js, "WORK", &copy, 4096).await;
+    assert_eq!(js.publish("work.a", "new").await, 1);
+    let new = fetch_one(&mut js).await;
+    js.send(ack_subject(&old), "unused", "", "+ACK").await;
+    confirm(&mut js, &new, "+TERM").await;
+    until_letters(&mut js, 1, 0).await;
+    let letter = js.fetch_wait("DEAD", "r", 1).await.remove(0);
+    let time: api::Time = headers(&letter)["Nats-Dead-Letter-Time-Stamp"].parse().unwrap();
+    assert!(headers(&letter)["Nats-Msg-Id"].ends_with(&format!(":1:{:x}", time.unix_nanos())), "{letter:?}");
+}

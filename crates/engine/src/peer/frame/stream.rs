@@ -67,7 +67,13 @@ pub(crate) enum RelayFrame {
     Pull { lengths: [usize; 3] },
     /// The tokens are the delivery count, the stream sequence and the consumer sequence. The body follows the
     /// reply subject.
-    Ack { consumer: u64, tokens: [u64; 3], reply_length: Option<usize> },
+    Ack {
+        consumer: u64,
+        tokens: [u64; 3],
+        #[serde(default)]
+        timestamp: u64,
+        reply_length: Option<usize>,
+    },
 }
 
 /// The frames of a digest check.

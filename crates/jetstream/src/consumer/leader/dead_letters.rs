@@ -235,7 +235,7 @@ fn is_kept(name: &[u8]) -> bool {
 }
 
 /// The message's headers, followed by its origin and the cause. The message id is the same in every
-/// attempt, and differs between consumers of the same name by their creation time.
+/// attempt. Its two times distinguish a recreated consumer, and a sequence that a new history has used again.
 fn dead_letter_headers(
     ctx: &Context<'_>,
     definition: &Definition,
@@ -244,7 +244,7 @@ fn dead_letter_headers(
 ) -> Bytes {
     let (stream, consumer, sequence) = (ctx.facts.name(), &*definition.name, message.sequence);
     let (deliveries, cause) = why;
-    let id = format!("{stream}:{consumer}:{:x}:{sequence}", definition.created.0);
+    let id = format!("{stream}:{consumer}:{:x}:{sequence}:{:x}", definition.created.0, message.timestamp.0);
     let mut built = Builder::filtered(&message.headers, HEADERS_ADDED, is_kept);
     built.line(headers::MESSAGE_ID, id.as_bytes());
     match cause {

@@ -33,7 +33,7 @@ impl Leader {
 
     /// Executes the ack of a delivered message. Returns false if it must not be confirmed.
     fn execute(&mut self, ctx: &mut Context<'_>, verb: &Verb<'_>, ack: &Acknowledgement<'_>) -> bool {
-        let AckTokens { deliveries: count, stream_sequence: sequence, consumer_sequence: consumer } =
+        let AckTokens { deliveries: count, stream_sequence: sequence, consumer_sequence: consumer, .. } =
             ack.tokens;
         let (now, working, delivery) =
             (ctx.now(), &mut self.working, Delivery { stream: sequence, consumer, count });

@@ -42,8 +42,10 @@ pub(super) fn encode(input: ClientInput) -> Option<(RelayFrame, Vec<u8>)> {
             Some((RelayFrame::Pull { lengths }, [subject, reply, headers, payload].concat()))
         }
         ClientInput::Ack(Ack { consumer, tokens, reply, body }) => {
+            let timestamp = tokens.timestamp;
             let tokens = [tokens.deliveries, tokens.stream_sequence, tokens.consumer_sequence];
-            let frame = RelayFrame::Ack { consumer, tokens, reply_length: reply.as_ref().map(Bytes::len) };
+            let frame =
+                RelayFrame::Ack { consumer, tokens, timestamp, reply_length: reply.as_ref().map(Bytes::len) };
             Some((frame, [reply.unwrap_or_default(), body].concat()))
         }
         _ => None,
@@ -66,13 +68,14 @@ pub(super) fn decode(frame: RelayFrame, mut data: Bytes) -> Option<ClientInput> 
         RelayFrame::Ack {
             consumer,
             tokens: [deliveries, stream_sequence, consumer_sequence],
+            timestamp,
             reply_length,
         } => {
             let reply = match reply_length {
                 Some(length) => Some(take(length)?),
                 None => None,
             };
-            let tokens = AckTokens { deliveries, stream_sequence, consumer_sequence };
+            let tokens = AckTokens { deliveries, stream_sequence, consumer_sequence, timestamp };
             Some(ClientInput::Ack(Ack { consumer, tokens, reply, body: data }))
         }
     }
