@@ -2,7 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use api::jetstream::staging::ImportedConsumer;
+use api::error::jetstream::ErrorCode;
+use api::jetstream::staging::{Import, ImportedConsumer};
 
 use super::connection::Connection;
 use super::copy::Pair;
@@ -48,13 +49,30 @@ pub(super) async fn read(
                 "{what}: {last} messages are on their last delivery; acknowledge them before the cutover"
             ));
         }
-        if info.dead_letters.as_ref().is_some_and(|letters| letters.pending > 0) {
-            warnings.push(format!(
-                "{what}: terminated messages whose dead letter is pending are delivered again"
-            ));
-        }
     }
     Ok((consumers, warnings))
+}
+
+/// Fails if the target cannot import these consumers. It asks with a nameless consumer, which no server creates.
+pub(super) async fn check_target(
+    pair: &Pair<'_>,
+    wanted: &BTreeMap<String, ImportedConsumer>,
+) -> Result<(), Error> {
+    if wanted.values().all(|consumer| consumer.listed().next().is_none()) {
+        return Ok(());
+    }
+    let probe = ImportedConsumer { pending: [(1, 1)].into(), ..ImportedConsumer::default() };
+    let refusals = [ErrorCode::FEATURE_NOT_SUPPORTED, ErrorCode::INVALID_JSON];
+    match pair.target.import(pair.name, &Import::Consumer(Box::new(probe))).await {
+        Err(Error::Api { error, .. }) if refusals.iter().any(|code| code.is(&error)) => {
+            Err(Error::Permanent(
+                "the target cannot import unacknowledged messages yet; upgrade it, and finalize the upgrade"
+                    .to_owned(),
+            ))
+        }
+        Ok(_) | Err(Error::Api { .. }) => Ok(()),
+        Err(error) => Err(error),
+    }
 }
 
 /// Compares what each consumer will deliver and keep. With equal filters and messages, that follows from its position

@@ -63,7 +63,7 @@ impl Pair<'_> {
             copy = self.append(copy, messages).await?;
             self.progress("copied", copy.last_seq, &info.state, &mut reported);
         }
-        let sources = plan::source_positions(info);
+        let sources = plan::source_positions(info, self.source.is_myelin());
         let needs_positions = !sources.is_empty() && (is_behind || is_exact);
         if needs_positions || verify::extent(&copy) != verify::extent(&info.state) {
             let StreamState { first_seq, last_seq, last_ts, .. } = info.state;

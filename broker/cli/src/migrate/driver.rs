@@ -252,7 +252,11 @@ impl Migration<'_> {
             self.options.mode != Mode::Follow && copy.as_ref().is_none_or(Snapshot::is_staged)
         });
         let open = Vec::from_iter(open.map(|(name, _)| name.clone()));
-        let read = async |name: &str| self.wanted_consumers(&seen.done[name].0, true).await.map(|_| Some(()));
+        let read = async |name: &str| {
+            plan::check_cutover(&seen.done[name].0).map_err(Error::Permanent)?;
+            let wanted = self.wanted_consumers(&seen.done[name].0, true).await?;
+            consumers::check_target(&self.pair(name), &wanted).await.map(Some)
+        };
         self.retry("cannot migrate", async || for_each(open.clone(), &read).await).await.map(drop)
     }
 
@@ -330,6 +334,7 @@ impl Migration<'_> {
         pair.copy_consumers(&consumers, &copy, is_exact).await?;
         let mut differences = if depth == Depth::Follow { Vec::new() } else { self.compare(&source).await? };
         if is_exact {
+            differences.extend(plan::check_cutover(&source).err());
             let copy = self.target.snapshot(name).await?.unwrap_or_default();
             differences.extend(verify::stream(&source, &config, &consumers, &copy));
             differences.extend(consumers::compare(&pair, &consumers, &copy).await?);

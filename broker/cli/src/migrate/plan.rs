@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use api::error::jetstream::ErrorCode;
 use api::jetstream::account::AccountStats;
 use api::jetstream::consumer::{AckPolicy, ConsumerConfig, ConsumerInfo, SequenceInfo};
 use api::jetstream::limits::tier_name;
@@ -111,6 +112,26 @@ pub(super) fn obstacle(config: &StreamConfig, target: &Target, others: &[StreamC
     };
     let other = others.iter().find(overlaps)?;
     Some(format!("its subjects overlap those of stream {:?} on the target; change either", other.name))
+}
+
+/// State of the source that the copy would lack, and without which it would lose or skip messages.
+pub(super) fn check_cutover(source: &Snapshot) -> Result<(), String> {
+    let error = source.info.mirror.as_ref().and_then(|mirror| mirror.error.as_ref());
+    if let Some(error) = error.filter(|error| ErrorCode::MIRROR_CONSUMER_SETUP_FAILED.is(error)) {
+        let name = &source.info.config.name;
+        return Err(format!(
+            "its mirror has stopped ({}); resolve that, or add --exclude {name}",
+            error.description
+        ));
+    }
+    for (name, consumer) in &source.consumers {
+        if let Some(pending @ 1..) = consumer.dead_letters.as_ref().map(|letters| letters.pending) {
+            return Err(format!(
+                "consumer {name:?} has {pending} pending dead letters; let a stream on the source store them first"
+            ));
+        }
+    }
+    Ok(())
 }
 
 /// The limits of the target's account that these new streams, with their bytes, would exceed.
@@ -271,7 +292,8 @@ pub(super) fn consumers(
 }
 
 /// How far each source of a stream is. Servers that do not report it leave the copy to use its stored headers.
-pub(super) fn source_positions(info: &StreamInfo) -> Vec<(StreamSource, u64)> {
+/// `is_reported` says that the server always does, so that zero is a position too.
+pub(super) fn source_positions(info: &StreamInfo, is_reported: bool) -> Vec<(StreamSource, u64)> {
     let describes = |state: &StreamSourceInfo, source: &StreamSource| {
         let api = |external: &api::jetstream::stream::External| external.api.clone();
         let transforms = state.subject_transforms.iter().zip(&source.subject_transforms);
@@ -287,7 +309,8 @@ pub(super) fn source_positions(info: &StreamInfo) -> Vec<(StreamSource, u64)> {
     let position = |source: &StreamSource| {
         let mut states = info.sources.iter().filter(|state| describes(state, source));
         // Sources that differ only in their durable consumer cannot be told apart.
-        let state = states.next().filter(|state| state.seq > 0 && states.next().is_none())?;
+        let state =
+            states.next().filter(|state| (is_reported || state.seq > 0) && states.next().is_none())?;
         Some((source.clone(), state.seq))
     };
     info.config.sources.iter().filter_map(position).collect()

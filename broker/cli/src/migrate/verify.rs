@@ -88,7 +88,7 @@ pub(super) fn activity(source: &Snapshot) -> Value {
         json!([consumer.config, consumer.delivered.consumer_seq, consumer.num_ack_pending])
     });
     let (info, consumers) = (&source.info, Vec::from_iter(consumers));
-    json!([info.created, info.config, info.state.last_seq, plan::source_positions(info), consumers])
+    json!([info.created, info.config, info.state.last_seq, plan::source_positions(info, false), consumers])
 }
 
 #[cfg(test)]

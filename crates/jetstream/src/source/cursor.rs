@@ -36,6 +36,8 @@ pub(super) struct Cursor {
     /// The origin was recreated, and no consumer exists on the new stream yet.
     is_recreated: bool,
     earlier: EarlierOrigins,
+    /// Where the source has continued after it last left an origin.
+    resumed_at: u64,
 }
 
 impl Cursor {
@@ -47,9 +49,11 @@ impl Cursor {
         &self.identity
     }
 
-    /// Whether a committed position refers to the current origin.
-    pub(super) fn is_same_origin(&self, position: &Position) -> bool {
-        !self.is_recreated && (position.identity.is_empty() || position.identity == self.identity)
+    /// A committed position, as a sequence of the current origin.
+    pub(super) fn translate(&self, position: &Position) -> u64 {
+        let is_current =
+            !self.is_recreated && (position.identity.is_empty() || position.identity == self.identity);
+        if is_current { position.sequence } else { self.resumed_at }
     }
 
     /// Records the history in which the origin has created the consumer. `followed` is the committed one.
@@ -85,6 +89,7 @@ impl Cursor {
             }
         });
         self.sequence = shared.max().unwrap_or(0);
+        self.resumed_at = self.sequence;
     }
 
     /// Moves past a delivery if it is the next one.

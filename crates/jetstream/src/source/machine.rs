@@ -251,14 +251,13 @@ impl Source {
 
     /// The source's entry in stream info. `position` is the committed one.
     pub(crate) fn info(&self, now: Timestamp, position: Option<&Position>) -> StreamSourceInfo {
-        let position = position.filter(|position| self.cursor.is_same_origin(position));
         let stalled =
             self.flow_control.is_stalled().then_some(ErrorCode::SOURCE_CONSUMER_FLOW_CONTROL_STALLED);
         StreamSourceInfo {
             name: self.config.name.clone(),
             external: self.config.external.clone(),
             lag: self.cursor.lag,
-            seq: position.map_or(0, |position| position.sequence),
+            seq: position.map_or(0, |position| self.cursor.translate(position)),
             active: self.heard_at.map_or(Nanos(-1), |at| now.saturating_since(at).into()),
             error: self.error.clone().or_else(|| stalled.map(ApiError::from)),
             filter_subject: self.config.filter_subject.clone(),

@@ -42,7 +42,7 @@ mod lifecycle;
 mod limits;
 mod messages;
 mod numbers;
-mod old_stores;
+pub(crate) mod old_stores;
 pub(crate) mod on_r3;
 mod order;
 mod ordering_clients;

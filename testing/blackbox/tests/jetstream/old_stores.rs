@@ -43,7 +43,7 @@ async fn a_source_position_without_earlier_origins_is_kept() {
     assert_eq!(get(&mut js, "all", json!({"seq": 4})).await, "new");
 }
 
-async fn start_on(fixture: &str, options: &str) -> (TempDir, Server) {
+pub(crate) async fn start_on(fixture: &str, options: &str) -> (TempDir, Server) {
     let store = tempfile::tempdir().unwrap();
     let archive = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/jetstream/fixtures").join(fixture);
     assert!(Command::new("tar").arg("-xzf").arg(archive).current_dir(&store).status().unwrap().success());

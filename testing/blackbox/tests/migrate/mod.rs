@@ -5,6 +5,7 @@ mod consumers;
 mod content;
 mod cutover;
 mod guide;
+mod histories;
 mod import;
 mod leafnode;
 mod placement;
