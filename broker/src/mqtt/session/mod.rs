@@ -282,6 +282,7 @@ impl Session {
     pub(super) async fn advance(&mut self) -> Result<(), Close> {
         self.inbound.advance_pipeline(&mut self.cx)?;
         if shared(&self.cx.client).take_event(MqttEvent::StreamCreated) {
+            Box::pin(self.stored.save_if_lost(&mut self.cx, &self.deliveries.outbox)).await?;
             Box::pin(resume::recreate_consumers(&mut self.cx, &mut self.deliveries)).await?;
         }
         if shared(&self.cx.client).take_event(MqttEvent::PermissionsChanged) {

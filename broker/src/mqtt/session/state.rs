@@ -170,6 +170,20 @@ impl StoredSession {
         self.save_as(cx, outbox, Save::Update).await
     }
 
+    /// Stores a persistent session again that a restore or a rescue has undone.
+    pub(super) async fn save_if_lost(&mut self, cx: &mut Context, outbox: &Outbox) -> Result<(), Close> {
+        if cx.record.clean {
+            return Ok(());
+        }
+        match self.load(cx).await? {
+            (sequence, Some(_)) if sequence == self.sequence => return Ok(()),
+            (sequence, None) => self.sequence = sequence,
+            // The save continues this connection's own record, and closes the connection for any other.
+            (_, Some(_)) => {}
+        }
+        self.save(cx, outbox).await
+    }
+
     async fn save_as(&mut self, cx: &mut Context, outbox: &Outbox, save: Save) -> Result<(), Close> {
         cx.record.exchanges = if cx.record.clean { Vec::new() } else { outbox.exchanges() };
         cx.record.newest_exchange = outbox.newest_exchange();

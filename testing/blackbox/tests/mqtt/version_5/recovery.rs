@@ -119,3 +119,14 @@ async fn a_leaf_notices_a_stream_that_was_replaced_while_it_was_disconnected() {
     Connect::new("p").eventually_to(&network["edge"][0]).await.publish(QOS_1, "a", &[], "x").await;
     client.consume(QOS_1, "a", &[], "x").await;
 }
+
+#[tokio::test]
+async fn a_connected_session_that_the_streams_have_lost_is_stored_again() {
+    let server = myelin("", "").await;
+    let mut client = old::Connect::persistent("c").to(&server).await;
+    client.subscribe("a", 1).await;
+    assert_eq!(api(&server, "STREAM.PURGE.$MQTT_sess", "").await["purged"], 1);
+    replace_stream(&server).await;
+    await_state(&server, "$MQTT_msgs", "consumer_count", 1).await;
+    await_state(&server, "$MQTT_sess", "messages", 1).await;
+}
