@@ -50,3 +50,37 @@ fn the_probe_for_a_lost_consumer_is_no_api_error() {
     let account = bed.engine(0).directory().account(ACCOUNT).unwrap();
     assert_eq!([&account.api.total, &account.api.errors].map(|count| count.load(Relaxed)), [1, 0]);
 }
+
+#[test]
+fn the_source_of_an_emptied_work_queue_waits_for_its_workers() {
+    resume_emptied_work_queue("W.data", 1);
+    resume_emptied_work_queue("W.none", 0);
+}
+
+/// With a consumer of this filter, `left` jobs stay in the queue.
+fn resume_emptied_work_queue(filter: &str, left: u64) {
+    let mut bed = Testbed::new(3);
+    bed.create_stream("W", 1, json!({"retention": "workqueue", "placement": {"tags": [server_name(2)]}}));
+    bed.create_stream("S", 3, json!({"sources": [{"name": "W"}]}));
+    bed.run_for(2 * SECOND);
+    bed.wipe(2);
+    bed.start(2);
+    bed.run_for(10 * SECOND);
+    let ticket = bed.publish(0, "W", 3);
+    assert_eq!(bed.wait(ticket)["seq"], 1);
+    let counts_later = |bed: &mut Testbed| {
+        bed.run_for(90 * SECOND);
+        ["W", "S"]
+            .map(|name| bed.api(0, ACCOUNT, &format!("STREAM.INFO.{name}"), "")["state"]["messages"].take())
+    };
+    assert_eq!(counts_later(&mut bed), [1, 0]);
+    let info = bed.api(0, ACCOUNT, "STREAM.INFO.S", "");
+    assert!(info["sources"][0]["error"].to_string().contains("has lost its consumers"), "{info}");
+
+    let config = json!({"durable_name": "w", "ack_policy": "explicit", "filter_subject": filter});
+    assert_eq!(
+        bed.api(0, ACCOUNT, "CONSUMER.CREATE.W.w", json!({"stream_name": "W", "config": config}))["name"],
+        "w"
+    );
+    assert_eq!(counts_later(&mut bed), [left, 1]);
+}

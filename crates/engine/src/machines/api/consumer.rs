@@ -5,6 +5,7 @@ use api::error::jetstream::ErrorCode;
 use api::jetstream::consumer::ConsumerInfo;
 use api::jetstream::request::{Consumers, CreateConsumerRequest, Pause, Reset, Unpin};
 use api::jetstream::response::{self, LIST_LIMIT, NAMES_LIMIT, Paged};
+use api::jetstream::stream::{Retention, Storage};
 use jetstream::{Request, Response};
 
 use super::context::Ctx;
@@ -110,11 +111,27 @@ fn send_create(
                     let error = ErrorCode::CONSUMER_STREAM_IDENTITY_MISMATCH.because(identity);
                     return ctx.answer::<response::ConsumerCreate>(outgoing, Err(error));
                 }
+                if has_lost_its_workers(stream) {
+                    let error = ErrorCode::CONSUMER_CREATE.because(format!(
+                        "work queue {:?} has lost its consumers in a fault, so a mirror or source would remove its \
+                         jobs; create them again, or if it had none, create one whose filter matches no job",
+                        stream.name
+                    ));
+                    return ctx.answer::<response::ConsumerCreate>(outgoing, Err(error));
+                }
                 create_on(ctx, outgoing, stream, request);
             });
         }
         Ok((request, stream)) => create_on(ctx, outgoing, &stream, request),
     }
+}
+
+/// A mirror or source returns by itself to a work queue that has restarted empty, and would be its only consumer.
+fn has_lost_its_workers(stream: &StreamEntry) -> bool {
+    let asset = stream.asset.load();
+    (asset.config.retention, asset.config.storage) == (Retention::WorkQueue, Storage::File)
+        && asset.assignment.emptied != 0
+        && stream.consumers.read().is_empty()
 }
 
 fn create_on(ctx: Ctx, outgoing: &mut Outgoing, stream: &StreamEntry, mut request: CreateConsumerRequest) {
