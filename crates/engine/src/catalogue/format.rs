@@ -38,6 +38,14 @@ pub(crate) struct Asset {
 }
 
 impl Asset {
+    /// For a stream that has applied this `config_version`: how many more updates it has had than the catalogue knows.
+    /// `None` unless a rescue or a fork has skipped versions since then.
+    pub(crate) fn lost_updates(&self, applied: u64) -> Option<u64> {
+        let gap = u64::from(super::assignment::RESCUE_GAP);
+        let has_skipped = self.config_version.saturating_sub(applied) > gap / 2;
+        has_skipped.then(|| (applied % gap).saturating_sub(self.config_version % gap))
+    }
+
     /// Two histories of a cluster may have given the same group number to different streams.
     pub(crate) fn is_same_stream(&self, other: &Self) -> bool {
         (self.created, &self.account, &self.config.name)

@@ -31,6 +31,8 @@ pub(crate) enum Doubt {
     OtherHistory,
     #[error("it differs from the other replicas")]
     Diverged,
+    #[error("it is damaged, and was replaced while the other replicas online were no majority")]
+    TooFewCopies,
     #[error("its files could not be opened, and the stream has restarted empty")]
     Unreadable,
     #[error("the stream is not in the cluster's catalogue")]

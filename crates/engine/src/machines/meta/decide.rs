@@ -61,8 +61,21 @@ fn delete(asset: &Arc<Asset>) -> Command {
 }
 
 /// Each update raises the version by one. The stream asks again if these do not reach its own.
-fn restore_config(asset: &Arc<Asset>, config: &Arc<StreamConfig>, version: u64) -> Decision {
+pub(super) fn restore_config(
+    catalogue: &Catalogue,
+    asset: &Arc<Asset>,
+    lost: &StreamConfig,
+    version: u64,
+) -> Decision {
     const UPDATES_MAX: usize = 64;
+    // The assignment stays, and another stream may have taken the subjects meanwhile.
+    let (listed, is_taken) = (&*asset.config, catalogue.overlaps(&asset.account, &lost.name, &lost.subjects));
+    let config = &Arc::new(StreamConfig {
+        num_replicas: listed.num_replicas,
+        placement: listed.placement.clone(),
+        subjects: if is_taken { listed } else { lost }.subjects.clone(),
+        ..lost.clone()
+    });
     let update = |_| Command::Update {
         account: Arc::clone(&asset.account),
         config: Arc::clone(config),
@@ -154,7 +167,9 @@ impl Planner<'_> {
             }
             StreamChange::RestoreConfig { group, config, version } => {
                 let asset = existing.ok().filter(|asset| asset.group == group);
-                Ok(asset.map_or_else(Decision::default, |asset| restore_config(asset, &config, version)))
+                Ok(asset.map_or_else(Decision::default, |asset| {
+                    restore_config(self.catalogue, asset, &config, version)
+                }))
             }
             StreamChange::Delete => Ok(Decision::of(existing?, delete(existing?))),
             StreamChange::Reserve(request, origin) => {

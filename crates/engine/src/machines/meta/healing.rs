@@ -7,7 +7,7 @@ use multiraft::NodeId;
 use store::Timestamp;
 
 use super::context::Context;
-use super::decide::{assign, cancel_move};
+use super::decide::{assign, cancel_move, restore_config};
 use super::epochs;
 use super::leader::Leader;
 use super::raft::MetaGroup;
@@ -21,10 +21,15 @@ pub(super) fn handle_report(
     leader: &mut Leader,
     cx: &mut Context,
     meta: &mut MetaGroup,
-    ReplicaReport { group, version, replica, condition }: ReplicaReport,
+    ReplicaReport { group, version, replica, condition, lost_config }: ReplicaReport,
 ) {
     let Some(asset) = leader.overlay().group(group).cloned() else { return };
     let assignment = &asset.assignment;
+    if let Some((config, version)) = lost_config.filter(|_| assignment.replicas.contains(&replica)) {
+        for command in restore_config(leader.overlay(), &asset, &config, version).commands {
+            leader.propose(meta, command);
+        }
+    }
     let is_pending = version == assignment.version && !assignment.is_settled;
     let next = match condition {
         _ if !assignment.replicas.contains(&replica) => None,

@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use api::jetstream::consumer::ConsumerConfig;
+use api::jetstream::stream::StreamConfig;
 use api::monitor::RebalanceInfo;
 use multiraft::{GroupId, NodeId};
 use serde::{Deserialize, Serialize};
@@ -174,6 +175,9 @@ pub(crate) struct ReplicaReport {
     pub(crate) version: u32,
     pub(crate) replica: ReplicaId,
     pub(crate) condition: Condition,
+    /// The leader's configuration if the catalogue has lost it, and the version that it is to get.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) lost_config: Option<(Arc<StreamConfig>, u64)>,
 }
 
 #[derive(Debug, Clone, Serialize, Deserialize)]

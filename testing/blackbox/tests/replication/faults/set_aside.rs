@@ -94,3 +94,32 @@ async fn the_copy_that_a_rescued_stream_lacks_is_reported_exported_and_removed()
     cli.run(&format!("backup restore stream {}/out", server.dir().display())).await;
     assert_eq!(JetStream::connect(&other).await.fetch("S", "c", 2).await.len(), 2);
 }
+
+#[tokio::test]
+async fn the_outdated_limits_of_a_rescued_catalogue_remove_no_messages() {
+    let mut cluster = JetStreamCluster::start(&target(), 3).await;
+    cluster.api(0, "STREAM.CREATE.S", &json!({"name": "S", "num_replicas": 3, "max_msgs": 1})).await;
+    cluster.move_leader("S", 0).await;
+    cluster.assert_same_digest("S", &[0, 1, 2]).await;
+    cluster[2].stop().await;
+    cluster.api(0, "STREAM.UPDATE.S", &json!({"name": "S", "num_replicas": 3, "max_msgs": 9})).await;
+    let mut js = JetStream::connect(&cluster[0]).await;
+    for _ in 0..3 {
+        js.publish("S", "kept").await;
+    }
+    for at in [0, 1] {
+        cluster[at].kill().await;
+    }
+    cluster[2].restart().await;
+    let rescue = json!({"quorum_needed": 1});
+    recovers("the rescue", async || cluster.try_system_api(2, "META.RESCUE", &rescue).await).await;
+    cluster.api(2, "STREAM.NAMES", &Value::Null).await;
+    for at in [0, 1] {
+        cluster[at].restart().await;
+    }
+    cluster.await_healthy().await;
+    // A create succeeds only with the configuration that the catalogue has.
+    let info =
+        cluster.api(2, "STREAM.CREATE.S", &json!({"name": "S", "num_replicas": 3, "max_msgs": 9})).await;
+    assert_eq!(info["state"]["messages"], 3);
+}

@@ -206,3 +206,66 @@ fn a_purge_on_a_full_disk_takes_a_log_index() {
     let contents = bed.replicas("S").remove(&0).and_then(|image| image.contents).unwrap();
     assert_eq!(Vec::from_iter(contents.messages.into_keys()), [2]);
 }
+
+/// A stream with 64 messages in several blocks, on all servers.
+fn checkpointed(servers: usize) -> Testbed {
+    let mut bed = Testbed::with(servers, 1, |config, _| config.checkpoint_bytes = MIB as u64);
+    bed.create_stream("S", servers, json!({}));
+    bed.move_leader("S", 0);
+    store(&mut bed, 64, 64 * KIB);
+    bed
+}
+
+#[test]
+fn a_damaged_copy_is_deleted_only_if_the_others_are_a_majority() {
+    for (servers, kept) in [(2, vec![64]), (3, vec![])] {
+        let mut bed = checkpointed(servers);
+        bed.stop(1);
+        assert!(
+            bed.cluster.servers[1].disk.alter(&files(&bed, 1, "/checkpoint")[0], |bytes| bytes.fill(0xee))
+        );
+        bed.start(1);
+        bed.run_for(20 * SECOND);
+        assert_eq!(Vec::from_iter(bed.set_aside(1).iter().map(|(_, messages)| messages.len())), kept);
+        assert_eq!(bed.engine(1).health().faults(), []);
+    }
+}
+
+#[test]
+fn damage_on_every_replica_names_a_remedy_that_works() {
+    let rescue = |file: &str, damage: fn(&mut Vec<u8>)| {
+        let mut bed = checkpointed(3);
+        for server in 0..3 {
+            bed.stop(server);
+            assert!(bed.cluster.servers[server].disk.alter(&files(&bed, server, file)[0], damage));
+        }
+        (0..3).for_each(|server| bed.start(server));
+        bed.run_for(40 * SECOND);
+        let faults = format!("{:?}", bed.engine(0).health().faults());
+        assert!(faults.contains("request $JS.API.STREAM.RESCUE.S "), "{faults}");
+        assert_eq!(bed.api(0, ACCOUNT, "STREAM.RESCUE.S", "")["success"], true);
+        bed.run_for(20 * SECOND);
+        assert_eq!(bed.engine(0).health().faults(), []);
+        bed.api(0, ACCOUNT, "STREAM.INFO.S", "")["state"]["messages"].take()
+    };
+    assert_eq!(rescue(".blk", |bytes| bytes[100 * KIB] ^= 1), 63);
+    assert_eq!(rescue("/checkpoint", |bytes| bytes.fill(0xee)), 64);
+}
+
+#[test]
+fn a_gap_in_the_wal_of_an_only_copy_stays_in_the_health_of_a_clustered_server() {
+    let mut bed = Testbed::new(3);
+    bed.create_stream("S", 1, json!({"placement": {"tags": [crate::cluster::server_name(0)]}}));
+    store(&mut bed, 5, 100);
+    bed.kill(0);
+    let flip = |bytes: &mut Vec<u8>| {
+        if let Some(at) = bytes.windows(100).position(|window| window == [b'x'; 100]) {
+            bytes[at] ^= 1;
+        }
+    };
+    files(&bed, 0, ".wal").iter().for_each(|path| assert!(bed.cluster.servers[0].disk.alter(path, flip)));
+    bed.start(0);
+    bed.run_for(20 * SECOND);
+    assert_eq!(bed.leader("S"), Some(0));
+    assert!(bed.engine(0).health().faults().iter().any(|report| &*report.stream == "S"));
+}

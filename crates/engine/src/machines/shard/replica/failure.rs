@@ -14,7 +14,25 @@ use crate::machines::shard::context::Context;
 use crate::runtime::input::Assign;
 use crate::storage::raft_log::GroupLog;
 
+/// Maintenance rounds without a repair after which a damaged replica names the remedy.
+const UNREPAIRED_ROUNDS: u32 = 20;
+
 impl Replica {
+    pub(super) fn report_lasting_damage(&self, cx: &mut Context) {
+        let rounds = match self.local.condition.needs_wipe() {
+            true => self.leadership.watch().leaderless_rounds(),
+            false => self.integrity.repair_attempts(),
+        };
+        if rounds == UNREPAIRED_ROUNDS {
+            let reason = format!(
+                "no other replica has supplied the damaged data; start the stream's offline servers. Only if that \
+                 does not help, request $JS.API.STREAM.RESCUE.{} in its account, which gives that data up",
+                self.local.entry.name
+            );
+            cx.report(&self.local.asset, Fault::Damaged(Damage::somewhere(reason)));
+        }
+    }
+
     /// Reacts to what the stream has found out about its store.
     pub(in crate::machines::shard) fn check_health(&mut self, cx: &mut Context) {
         if self.local.condition != StoreCondition::Intact {

@@ -1,5 +1,6 @@
 //! Replaces a replica's data with a snapshot. `catch_up` fetches the chunks.
 
+use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
 use jetstream::Stream;
@@ -13,7 +14,7 @@ use super::salvage::Salvage;
 use super::stage::Stage;
 use crate::machines::shard::context::Context;
 use crate::peer::frame::SnapshotPoint;
-use crate::storage::discard::Evidence;
+use crate::storage::discard::{Doubt, Evidence};
 use crate::storage::layout::OpenHints;
 
 impl Replica {
@@ -48,12 +49,24 @@ impl Replica {
             return false;
         }
         self.former = None;
-        if must_wipe && !self.wipe(cx, Evidence::before_snapshot(&self.local.asset, &self.local.descriptor)) {
+        if must_wipe && !self.wipe(cx, self.evidence_before_snapshot(cx)) {
             return false;
         }
         (self.local.descriptor.is_installing, self.local.descriptor.epoch) = (true, epoch);
         self.local.save_descriptor(cx);
         true
+    }
+
+    /// The leader may have damage too, so a damaged copy is deleted only while a majority is online without it.
+    fn evidence_before_snapshot(&self, cx: &Context) -> Evidence {
+        let (asset, descriptor, view) = (&self.local.asset, &self.local.descriptor, cx.shared.cluster.load());
+        let nodes = asset.assignment.replicas.iter().map(|id| id.node());
+        let others = nodes.filter(|node| *node != view.node && view.is_online(*node)).count();
+        let was_complete = descriptor.epoch == asset.assignment.epoch && !descriptor.is_installing;
+        if was_complete && 2 * others <= asset.assignment.replicas.len() {
+            return Evidence::Lacking(Arc::clone(asset), Doubt::TooFewCopies);
+        }
+        Evidence::before_snapshot(asset, descriptor)
     }
 
     pub(in crate::machines::shard) fn own_evidence(&self) -> Option<Evidence> {

@@ -9,6 +9,7 @@ use store::disk::Failure;
 
 use super::Replica;
 use super::leadership::Occasion;
+use super::lost_updates::lost_config;
 use super::salvage::{AfterSalvage, Salvage, Saving};
 use super::stage::Stage;
 use crate::base::wal_batch::Record;
@@ -152,7 +153,11 @@ impl Replica {
             "{self} continues from this server's copy, at sequence {}",
             self.local.stream.state().last_sequence
         );
-        cx.shared.health.forget(&self.local.account.name, &self.local.entry.name);
+        match self.local.asset.assignment.replicas.len() {
+            // As on a standalone server, the damage that an only copy has survived stays visible.
+            1 => cx.shared.health.forget_failures(&self.local.account.name, &self.local.entry.name),
+            _ => cx.shared.health.forget(&self.local.account.name, &self.local.entry.name),
+        }
         self.local.descriptor = Descriptor { epoch, ..Descriptor::founder(id, &[id], 0) };
         self.checkpoints.continue_after(&mut self.local, end);
         self.checkpoints.set_released(end.index);
@@ -271,9 +276,10 @@ impl Replica {
             .filter(|id| *id == self.local.descriptor.replica)?;
         let is_beyond_repair = assignment.rescue == Rescue::Forced
             && (self.integrity.is_repairing() || !self.local.is_readable());
+        let lost_config = lost_config(&self.local);
         let condition = if self.local.descriptor.is_retired {
             Condition::Retired
-        } else if assignment.is_settled {
+        } else if assignment.is_settled && lost_config.is_none() {
             return None;
         } else if cx.raft.status(self.local.group)?.leader.is_none() || is_beyond_repair {
             let is_same_group = self.local.descriptor.epoch == assignment.epoch && !assignment.is_forked;
@@ -286,6 +292,12 @@ impl Replica {
         } else {
             return None;
         };
-        Some(ReplicaReport { group: self.local.group, version: assignment.version, replica: id, condition })
+        Some(ReplicaReport {
+            group: self.local.group,
+            version: assignment.version,
+            replica: id,
+            condition,
+            lost_config,
+        })
     }
 }

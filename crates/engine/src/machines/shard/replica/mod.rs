@@ -92,6 +92,7 @@ impl Replica {
             || self.local.entry.leader().is_none()
             || self.local.entry.answers_for_origin.load(Relaxed)
             || !self.local.asset.assignment.is_settled
+            || lost_updates::lost_config(&self.local).is_some()
     }
 
     /// Does the work of one maintenance round. Returns the number of rounds that it has had no leader.
@@ -100,6 +101,7 @@ impl Replica {
         if self.integrity.is_repairing() {
             self.integrity.retry_repair(&mut self.local, cx);
         }
+        self.report_lasting_damage(cx);
         self.log.trim_retained(&self.local, cx);
         self.replica_reads.maintain_mirror_state(&self.local, cx);
         self.subscriber(cx).update_fallback(cx);

@@ -113,10 +113,7 @@ impl Replica {
         let end =
             Position { index: last.index + u64::from(is_purged), term: last.term.max(is_purged.into()) };
         self.salvage = Salvage::Entries(tail.entries);
-        if let Some(first) = tail.hole {
-            let damage = Damage::somewhere(format!("WAL entries from index {first} are missing"));
-            cx.report(&self.local.asset, Fault::Damaged(damage));
-        }
+        report_hole(&self.local, cx, tail.hole);
         if is_purged {
             self.local.stream.discard_messages();
         }
@@ -163,6 +160,11 @@ impl Replica {
         let has_lost_entries =
             log.has_hole() || lacks_payloads || !is_installing && tail.base.index > log.end().index;
         if !is_usable || descriptor.has_joined() && has_lost_entries {
+            report_hole(
+                &self.local,
+                cx,
+                tail.hole.filter(|_| self.local.asset.assignment.replicas.len() == 1),
+            );
             self.salvage = Salvage::Entries(tail.entries);
             self.retire(cx);
         } else if !descriptor.has_joined() {
@@ -208,6 +210,13 @@ impl Replica {
         self.local.set_deadline(cx, None);
         self.clients.unsubscribe(&self.local, cx);
         self.clients.refuse_taken(cx, &error.into());
+    }
+}
+
+fn report_hole(local: &Local, cx: &mut Context, hole: Option<u64>) {
+    if let Some(first) = hole {
+        let damage = Damage::somewhere(format!("WAL entries from index {first} are missing"));
+        cx.report(&local.asset, Fault::Damaged(damage));
     }
 }
 

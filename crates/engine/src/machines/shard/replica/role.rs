@@ -9,7 +9,7 @@ use jetstream::{Request, Stream};
 
 use super::Replica;
 use super::clients::NO_REPLY;
-use super::lost_updates::restore_lost_updates;
+use super::lost_updates::{lost_config, restore_lost_updates};
 use super::stage::Stage;
 use crate::machines::shard::context::Context;
 
@@ -121,7 +121,7 @@ impl Replica {
     /// Brings the leader's subscriptions and configuration in line with the catalogue.
     pub(super) fn reconfigure(&mut self, cx: &mut Context) {
         self.subscriber(cx).update(cx);
-        if !self.local.is_serving() {
+        if !self.local.is_serving() || lost_config(&self.local).is_some() {
             return;
         }
         restore_lost_updates(&self.local, cx);
