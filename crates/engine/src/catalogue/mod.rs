@@ -59,7 +59,7 @@ pub(crate) struct Catalogue {
     /// Groups with data on disk whose creation a standalone catalogue has lost.
     lost: BTreeSet<GroupId>,
     /// Group numbers skipped by rescues.
-    skipped: Vec<Range<GroupId>>,
+    pub(crate) skipped: Vec<Range<GroupId>>,
     /// Index of the last applied entry.
     pub(crate) applied: u64,
 }

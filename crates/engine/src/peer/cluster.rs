@@ -1,6 +1,7 @@
 //! This server's view of the cluster. The meta machine publishes it; all threads read it.
 
 use std::collections::BTreeMap;
+use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::time::Duration;
@@ -142,6 +143,8 @@ pub struct ClusterView {
     pub servers: BTreeMap<NodeId, ServerView>,
     /// The server ids of the reachable processes whose store has been replaced.
     pub replaced: Vec<Arc<str>>,
+    /// The group numbers of streams that rescues and forks may have dropped from the catalogue.
+    pub(crate) skipped_groups: Vec<Range<GroupId>>,
     /// Number of servers that are not removed.
     pub size: usize,
     /// The cluster version, and what its finalization waits for.

@@ -130,3 +130,43 @@ fn a_leader_that_is_losing_its_quorum_does_not_replace_the_stores_that_it_needs(
     bed.run_for(15 * SECOND);
     assert_whole(&mut bed, 3, id);
 }
+
+#[test]
+fn a_returning_store_follows_a_leader_that_its_catalogue_lists_as_replaced() {
+    let (mut bed, id, mut disks) = stopped(3, 1);
+    (0..3).for_each(|server| bed.start(server));
+    bed.run_for(15 * SECOND);
+    bed.stop(1);
+    disks.push(bed.wipe(1));
+    bed.start(1);
+    for (server, disk) in disks.into_iter().enumerate() {
+        bed.run_for(15 * SECOND);
+        let preferred = json!({"placement": {"preferred": crate::cluster::server_name(0)}});
+        if bed.meta_leader(2) != Some(0) {
+            bed.api(2, SYSTEM_ACCOUNT, "META.LEADER.STEPDOWN", preferred);
+        }
+        bed.run_for(SECOND);
+        assert_eq!(bed.meta_leader(2), Some(0));
+        bed.kill(server);
+        bed.cluster.servers[server].disk = disk;
+        bed.start(server);
+    }
+    bed.run_for(15 * SECOND);
+    assert_whole(&mut bed, 3, id);
+}
+
+#[test]
+fn a_majority_on_old_copies_is_told_to_rescue() {
+    let (mut bed, id, _) = stopped(3, 0);
+    let copies = [0, 1].map(|server| bed.cluster.servers[server].disk.fork(1));
+    (0..3).for_each(|server| bed.start(server));
+    bed.run_for(15 * SECOND);
+    (0..2).for_each(|server| bed.kill(server));
+    for (server, disk) in copies.into_iter().enumerate() {
+        bed.cluster.servers[server].disk = disk;
+        bed.start(server);
+        bed.run_for(10 * SECOND);
+    }
+    rescue(&mut bed);
+    assert_whole(&mut bed, 3, id);
+}

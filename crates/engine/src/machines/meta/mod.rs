@@ -280,7 +280,7 @@ impl Meta {
         let Member { identity, group, .. } = &mut self.member;
         let leader = group.status().and_then(|status| status.leader).map(|peer| peer.node());
         let Some(node) = leader.filter(|node| *node != identity.node) else { return };
-        let members = self.peers.members(identity, &group.catalogue);
+        let members = self.peers.members(identity, group);
         if !members.get(&node).is_some_and(|peer| peer.is_online() && peer.hello.leads_meta) {
             PeerEvent::StoppedLeader.apply(&mut group.raft, node);
         }

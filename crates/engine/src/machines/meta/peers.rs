@@ -8,6 +8,7 @@ use std::time::Duration;
 use multiraft::NodeId;
 
 use super::context::Context;
+use super::raft::MetaGroup;
 use crate::base::clock::TICK;
 use crate::base::host::{GatewayState, Routes};
 use crate::base::room::Room;
@@ -111,16 +112,19 @@ impl Peers {
     }
 
     /// The peer process that speaks for each node. Of two with the same store, the first one heard stays.
-    pub(super) fn members(&self, identity: &Identity, catalogue: &Catalogue) -> BTreeMap<NodeId, &Peer> {
+    pub(super) fn members(&self, identity: &Identity, group: &MetaGroup) -> BTreeMap<NodeId, &Peer> {
+        let catalogue = &group.catalogue;
         let is_member = |peer: &&Peer| {
-            let Hello { cluster, node, ref profile, .. } = peer.hello;
+            let Hello { cluster, node, ref profile, meta_log: (_, last_index), .. } = peer.hello;
+            // Entries that this server lacks may have taken the store back, and it may even be the leader.
+            let may_have_returned = !group.is_current() && last_index > catalogue.applied;
             let record = catalogue.servers.get(node).filter(|server| server.profile.store == profile.store);
             identity.has_peers
                 && peer.is_verified()
                 && cluster == identity.cluster
                 && node != identity.node
                 && catalogue.servers.finalized.is_none_or(|version| profile.version() >= version)
-                && record.is_none_or(|server| server.state != ServerState::Replaced)
+                && record.is_none_or(|server| server.state != ServerState::Replaced || may_have_returned)
         };
         let mut members: Vec<&Peer> = self.all.values().filter(is_member).collect();
         members.sort_by_key(|peer| (!peer.is_heard(), peer.first_tick));

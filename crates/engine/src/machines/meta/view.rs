@@ -58,7 +58,7 @@ pub(super) struct ViewBuilder<'a> {
 impl ViewBuilder<'_> {
     /// The view, and the state of each other server in it.
     pub(super) fn build(&self) -> (ClusterView, Vec<(NodeId, liveness::State)>) {
-        let members = self.peers.members(&self.member.identity, &self.member.group.catalogue);
+        let members = self.peers.members(&self.member.identity, &self.member.group);
         let mut view = self.build_view(&members);
         view.upgrade = Upgrade { catalogue: &self.member.group.catalogue, view: &view }.describe();
         let liveness = view.servers.keys().filter(|node| **node != view.node).map(|node| {
@@ -128,6 +128,7 @@ impl ViewBuilder<'_> {
     fn problems(&self, formation: &Formation<'_>) -> Vec<String> {
         let mut problems = formation.problems();
         problems.extend(wiped_majority::problem(self.cx, self.member, self.peers));
+        problems.extend(wiped_majority::rollback_problem(self.cx, self.member, self.peers));
         problems.extend(self.member.leader.iter().flat_map(|leader| epochs::problems(leader, self.cx)));
         problems
     }
@@ -155,6 +156,7 @@ impl ViewBuilder<'_> {
             node: self.member.identity.node,
             size: self.member.group.catalogue.servers.active().count(),
             replaced: self.peers.replaced(&self.member.group.catalogue),
+            skipped_groups: self.member.group.catalogue.skipped.clone(),
             upgrade: UpgradeInfo::default(),
             quorum: voting.unwrap_or(voters.len()) / 2 + 1,
             meta_leader: if is_following { group.leader() } else { claimed },
@@ -192,15 +194,8 @@ impl ViewBuilder<'_> {
             ServerState::Removed(_) => view.meta_voters.contains(&server.node),
             state => state == ServerState::Active,
         };
-        let replicas: Vec<_> = self
-            .member
-            .group
-            .catalogue
-            .servers
-            .iter()
-            .filter(is_listed)
-            .map(|server| server.meta_replica)
-            .collect();
+        let listed = self.member.group.catalogue.servers.iter().filter(is_listed);
+        let replicas = Vec::from_iter(listed.map(|server| server.meta_replica));
         let mut cluster = view.describe("_meta_".to_owned(), &group, &replicas, &voters);
         for replica in cluster.replicas.iter_mut().filter(|replica| !replica.pending) {
             replica.non_voter = !view.meta_voters.iter().any(|node| view.server_name(*node) == replica.name);

@@ -1,4 +1,4 @@
-//! A meta group that cannot elect a leader, because half or more of its voters run with empty stores.
+//! A meta group that cannot elect a leader, because half or more of its voters run with empty or old stores.
 //!
 //! The real stores may only be missing. So the group restarts by itself only if the other half is intact, which shares
 //! a member with every majority. Otherwise, and with `cluster_id`, it waits for the stores or for an administrator.
@@ -28,6 +28,31 @@ pub(super) fn problem(cx: &Context, member: &Member, peers: &Peers) -> Option<St
         format!(
             "the stores of servers {} are missing, and may have the newest data; start these servers with their \
              volumes. Only if those are lost, request $JS.API.META.RESCUE, which can lose acknowledged messages",
+            names.join(", ")
+        )
+    })
+}
+
+/// The same if voters have given up their votes, because their stores are old copies or damaged. Only a leader could
+/// give them new ones.
+pub(super) fn rollback_problem(cx: &Context, member: &Member, peers: &Peers) -> Option<String> {
+    if member.leader.is_some() || peers.heard().any(|peer| peer.hello.leads_meta) {
+        return None;
+    }
+    let has_retired = |server: &Server| match only_process(cx, peers, server) {
+        Some(peer) => peer.hello.retired_meta_replica.is_some(),
+        None => server.node == member.identity.node && member.identity.is_meta_retired,
+    };
+    let is_empty = |server: &Server| {
+        only_process(cx, peers, server).is_some_and(|peer| peer.hello.profile.store != server.profile.store)
+    };
+    let voters = member.group.catalogue.servers.electorate();
+    let lost = voters.iter().filter(|server| has_retired(server) || is_empty(server));
+    let names = Vec::from_iter(lost.map(|server| server.profile.name.as_str()));
+    (voters.iter().any(|server| has_retired(server)) && 2 * names.len() >= voters.len()).then(|| {
+        format!(
+            "the stores of servers {} lack data that they had synced, and cannot vote; start all servers with their \
+             newest volumes. If this remains, request $JS.API.META.RESCUE, which can lose acknowledged messages",
             names.join(", ")
         )
     })
