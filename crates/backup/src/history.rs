@@ -178,7 +178,13 @@ impl History {
         let mut manifest = capture.manifest(&self.stream, self.epoch)?;
         if let Some(inherited) = self.inherited.take() {
             let (start, last) = (manifest.config.first_seq.saturating_sub(1), manifest.state.last_seq);
-            self.loss = inherited.find(self.loss.take(), &manifest.lineage(), start, last);
+            self.loss = match manifest.config.mirror {
+                Some(_) => inherited.find_in_mirror(self.loss.take(), &manifest.lineage(), &manifest.state),
+                None => inherited.find(self.loss.take(), &manifest.lineage(), start, last),
+            };
+        }
+        if manifest.config.mirror.is_some() {
+            self.loss = self.loss.take().and_then(|loss| loss.after_refetch(&manifest.state));
         }
         manifest.loss.clone_from(&self.loss);
         if self.basis.as_ref().is_some_and(|basis| basis.is_contradicted(&capture, &manifest)) {

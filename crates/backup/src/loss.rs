@@ -39,6 +39,25 @@ impl Loss {
         last_sequence < self.replaced_at
     }
 
+    /// The same as [`Self::find`] for a mirror. Its sequences are its origin's, so only its count shows what it lacks.
+    pub(crate) fn find_in_mirror(
+        self,
+        earlier: Option<Self>,
+        lineage: &Lineage,
+        state: &StreamState,
+    ) -> Option<Self> {
+        let is_open = earlier.as_ref().is_some_and(|earlier| earlier.outweighs(self.last_sequence));
+        let is_intact = self.lineage == *lineage && self.last_sequence <= state.last_seq;
+        if is_open || is_intact { earlier } else { Some(Self { replaced_at: u64::MAX, ..self }) }
+    }
+
+    /// What remains of a mirror's loss, now that it has fetched messages again.
+    pub(crate) fn after_refetch(self, state: &StreamState) -> Option<Self> {
+        let old = state.messages.saturating_sub(state.last_seq.saturating_sub(self.last_sequence));
+        let lost = self.messages.saturating_sub(old);
+        (lost > 0).then(|| Self { replaced_at: self.replaced_at.min(self.last_sequence + lost), ..self })
+    }
+
     /// The loss of a stream that now has this lineage and last sequence. `self` is its newest point, and `earlier` the
     /// loss in that. An empty stream of its configuration ends at `start`.
     pub(crate) fn find(

@@ -427,6 +427,27 @@ fn the_point_before_a_disk_loss_expires_once_the_stream_has_outgrown_it() {
 }
 
 #[test]
+fn an_emptied_mirror_has_lost_what_its_origin_no_longer_has() {
+    for (kept_by_origin, restored) in [(1, 3), (9, 4)] {
+        let mut bed = Testbed::with_backups(3, 1, &backups());
+        let placement = json!({"tags": [crate::cluster::server_name(2)]});
+        bed.create_stream("O", 3, json!({"max_msgs": kept_by_origin}));
+        bed.create_stream("S", 1, json!({"placement": placement, "subjects": [], "mirror": {"name": "O"}}));
+        for _ in 0..3 {
+            publish(&mut bed, "O", "old");
+            bed.run_for(2 * INTERVAL);
+        }
+        bed.wipe(2);
+        bed.run_for(INTERVAL);
+        publish(&mut bed, "O", "new");
+        bed.start(2);
+        bed.run_for(4 * INTERVAL);
+        bed.api(0, ACCOUNT, "STREAM.DELETE.O", "");
+        assert_eq!(restore_copy(&mut bed, "COPY", None).0, restored);
+    }
+}
+
+#[test]
 fn the_newest_point_is_the_default_again_when_the_lost_disk_returns() {
     let (mut bed, disk) = emptied(&backups());
     bed.kill(2);
@@ -453,4 +474,24 @@ fn a_restored_schedule_keeps_its_time_although_its_last_message_is_gone() {
     finish(&mut bed, "RESTORE", &restore_of("r", "S"));
     let counts = [20, 20].map(|seconds| (bed.run_for(seconds * SECOND), messages(&mut bed, "S").len()).1);
     assert_eq!(counts, [1, 2]);
+}
+
+#[test]
+fn a_stream_that_a_rescued_catalogue_lacks_stays_in_the_backup() {
+    let mut bed = Testbed::with_backups(3, 1, &backups());
+    bed.create_stream("OLD", 3, json!({}));
+    bed.stop(2);
+    bed.run_for(INTERVAL);
+    bed.create_stream("S", 2, json!({}));
+    publish(&mut bed, "S", "only in the bucket");
+    bed.run_for(2 * INTERVAL);
+    (0..2).for_each(|server| drop(bed.wipe(server)));
+    (0..3).for_each(|server| bed.start(server));
+    bed.run_for(INTERVAL);
+    bed.api(2, SYSTEM_ACCOUNT, "META.RESCUE", json!({"quorum_needed": 1}));
+    bed.run_for(3 * RETENTION);
+    bed.api(0, ACCOUNT, "STREAM.DELETE.OLD", "");
+    bed.run_for(INTERVAL);
+    let answer = finish(&mut bed, "RESTORE", &json!({"id": "all"}));
+    assert_eq!(messages(&mut bed, "S").len(), 1, "{answer}");
 }

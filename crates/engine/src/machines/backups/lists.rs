@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use backup::{Error, ListName, StreamDir, StreamId};
 use futures::lock::Mutex;
+use multiraft::GroupId;
 use store::Timestamp;
 
 use super::context::{Context, stream_id};
@@ -35,6 +36,8 @@ struct Newest {
     serial: u64,
     /// `None` unless this leader has written it.
     streams: Option<Vec<StreamId>>,
+    /// Listed streams that a rescue has dropped. Nobody has deleted them, so they stay until another has their name.
+    dropped: Vec<StreamId>,
 }
 
 impl Lists {
@@ -108,6 +111,7 @@ impl Lists {
         let losses = self.cx.losses();
         if newest.is_none() || self.losses.get() != losses {
             let lists = self.cx.cluster.lists().await?;
+            let dropped = self.find_dropped(lists.last().copied()).await?;
             self.losses.set(losses);
             self.first.set(lists.iter().map(|list| list.time).min());
             if let Some(first) = self.first.get() {
@@ -115,9 +119,21 @@ impl Lists {
             }
             let serial =
                 newest.iter().map(|own| own.serial).chain(lists.last().map(|list| list.serial)).max();
-            *newest = Some(Newest { serial: serial.unwrap_or(0), streams: None });
+            *newest = Some(Newest { serial: serial.unwrap_or(0), streams: None, dropped });
         }
         Ok(newest.get_or_insert_default())
+    }
+
+    async fn find_dropped(&self, list: Option<ListName>) -> Result<Vec<StreamId>, Error> {
+        let skipped = self.cx.shared.cluster.load().skipped_groups.clone();
+        let Some(list) = list.filter(|_| !skipped.is_empty()) else { return Ok(Vec::new()) };
+        let mut streams = match self.cx.cluster.read_list(list).await {
+            Err(error @ Error::Request { .. }) => return Err(error),
+            // A list that stays unreadable must not stop all later ones.
+            read => read.inspect_err(|error| tracing::warn!("JetStream backup: {error}")).unwrap_or_default(),
+        };
+        streams.retain(|stream| skipped.iter().any(|range| range.contains(&GroupId(stream.group))));
+        Ok(streams)
     }
 
     async fn write_next(
@@ -127,9 +143,13 @@ impl Lists {
         streams: Vec<StreamId>,
     ) -> Result<(), Error> {
         // A failed request may still take effect.
-        *newest = Newest { serial: newest.serial + 1, streams: None };
+        (newest.serial, newest.streams) = (newest.serial + 1, None);
+        newest
+            .dropped
+            .retain(|old| streams.iter().all(|own| (&own.account, &own.name) != (&old.account, &old.name)));
+        let listed = [&streams[..], &newest.dropped].concat();
         self.sweep_by(time.saturating_add(self.cx.settings.retention));
-        self.cx.cluster.write_list(ListName { serial: newest.serial, time }, streams.clone()).await?;
+        self.cx.cluster.write_list(ListName { serial: newest.serial, time }, listed).await?;
         newest.streams = Some(streams);
         self.first.set(self.first.get().or(Some(time)));
         Ok(())
