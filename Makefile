@@ -64,8 +64,8 @@ it: ## Run the broker's black-box tests, including those that need nats-server
 e2e: ## Run the end-to-end tests in the one-node Kubernetes
 	@testing/test.sh e2e
 
-.PHONY: lint lint-format lint-rust lint-dependencies lint-go lint-python lint-javascript lint-shell lint-charts
-lint: tidy lint-format lint-rust lint-dependencies lint-go lint-python lint-javascript lint-shell lint-charts ## Lint Rust, dependencies, Go, Python, JavaScript, shell scripts and charts
+.PHONY: lint lint-format lint-rust lint-dependencies lint-go lint-python lint-javascript lint-shell lint-charts lint-workflows lint-examples
+lint: tidy lint-format lint-rust lint-dependencies lint-go lint-python lint-javascript lint-shell lint-charts lint-workflows lint-examples ## Lint Rust, dependencies, Go, Python, JavaScript, shell scripts, charts, workflows and examples
 
 lint-format:
 	$(CARGO) fmt --all --check
@@ -95,6 +95,12 @@ lint-shell:
 
 lint-charts:
 	"$$(testing/tools/build.sh)/helm" lint charts/operator charts/operator-crds
+
+lint-workflows:
+	actionlint
+
+lint-examples:
+	testing/packaging/check-examples.sh
 
 .PHONY: audit
 audit: ## Check dependencies for security advisories; needs cargo-deny and internet access

@@ -100,6 +100,9 @@ install_for() {
       lint)
         provide cargo-deny=0.19.0 cargo-deny
         provide shellcheck=0.9.0 shellcheck
+        provide actionlint=1.7.12 actionlint
+        provide docker-compose=5.5.1 docker-compose
+        from_debian systemd-analyze:systemd
         provide flake8=7.3.0 flake8
         provide mypy=1.19.1 mypy
         has_node || from_conda nodejs=22 node npm npx

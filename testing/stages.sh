@@ -79,6 +79,8 @@ stage_lint() {
   skipped "Python lint" "$(missing flake8 mypy)" || checks+=(lint-python)
   skipped "JavaScript lint" "$(no_javascript)" || checks+=(lint-javascript)
   skipped "shell lint" "$(missing shellcheck)" || checks+=(lint-shell)
+  skipped "workflow lint" "$(missing actionlint)" || checks+=(lint-workflows)
+  skipped "compose and systemd lint" "$(missing docker-compose systemd-analyze)" || checks+=(lint-examples)
   attempt make --no-print-directory --keep-going "${checks[@]}" CARGO="$cargo"
   return $status
 }
