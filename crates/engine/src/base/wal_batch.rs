@@ -16,9 +16,6 @@ use crate::base::slow::SlowWatch;
 /// Upper bounds of the sync latency histogram, in microseconds. The last bucket is unbounded.
 pub const SYNC_BUCKETS: [u64; 10] = [100, 250, 500, 1_000, 2_500, 5_000, 10_000, 50_000, 250_000, 1_000_000];
 
-/// No group has this id. In a request to reclaim space, it leaves the choice of streams to the shard.
-pub(crate) const ANY_GROUP: GroupId = GroupId(0);
-
 /// An operation on one group's part of the WAL.
 #[derive(Debug, Clone)]
 pub(crate) enum Record {

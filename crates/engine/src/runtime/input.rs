@@ -18,7 +18,7 @@ use store::stream::{CheckpointDone, Error as StoreError};
 use crate::base::host::{Now, Outgoing};
 use crate::base::mailbox::Weighted;
 use crate::base::message::{Ack, Inbound};
-use crate::base::wal_batch::{ANY_GROUP, Receipt};
+use crate::base::wal_batch::Receipt;
 use crate::catalogue::Asset;
 use crate::directory::quota::Permit;
 use crate::directory::{AccountEntry, StreamEntry};
@@ -206,6 +206,8 @@ pub(crate) enum ShardInput {
     Peer(NodeId, PeerEvent),
     /// An account, or the whole server, has started or stopped serving.
     ServingChanged,
+    /// The volume is nearly full, so streams should compact.
+    LowOnSpace,
     /// The volume has become full.
     OutOfSpace,
     /// Responds once earlier input is handled, and the account's commands in flight are applied.
@@ -228,7 +230,7 @@ impl ShardInput {
             Self::Stream(group, _) | Self::Arrival(group, _) | Self::Wal(WalEvent::Entries { group, .. }) => {
                 Some(*group)
             }
-            Self::Wal(WalEvent::Reclaim { group }) => Some(*group).filter(|group| *group != ANY_GROUP),
+            Self::Wal(WalEvent::Reclaim { group }) => Some(*group),
             Self::Peer(_, PeerEvent::Room(flow)) => Some(flow.group()),
             _ => None,
         }

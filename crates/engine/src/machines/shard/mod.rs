@@ -121,6 +121,7 @@ impl Shard {
                 raft::supply(cx, group, first, entries);
             }
             ShardInput::Wal(WalEvent::Reclaim { group }) => space::reclaim(replicas, group),
+            ShardInput::LowOnSpace => space::compact(replicas),
             ShardInput::Wal(WalEvent::Failed(failure)) => self.wal_failed(&failure),
             ShardInput::Peer(node, PeerEvent::Room(Flow::Transfer(group))) => {
                 replicas.with(group, |replica, cx| snapshot_source::send_chunks(replica, cx, node));

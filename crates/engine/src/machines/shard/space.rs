@@ -7,7 +7,7 @@ use multiraft::GroupId;
 use super::context::Phase;
 use super::replicas::Replicas;
 use crate::base::health::Progress;
-use crate::base::wal_batch::{ANY_GROUP, Record};
+use crate::base::wal_batch::Record;
 
 /// No compaction starts while the shard has this many jobs, because each needs space for a copy.
 const COMPACTION_JOBS_MAX: usize = 2;
@@ -40,9 +40,6 @@ pub(super) fn compact(replicas: &mut Replicas) {
 
 /// The WAL needs its oldest segment back. It asks again if that takes too long.
 pub(super) fn reclaim(replicas: &mut Replicas, group: GroupId) {
-    if group == ANY_GROUP {
-        return compact(replicas);
-    }
     if replicas.cx.reopens.contains(group) || replicas.opening.contains_key(&group) {
         // Setting entries aside needs a new file, which is what the stream could not get.
         return replicas.cx.wal.push(group, Record::Relocate);

@@ -9,8 +9,7 @@ use std::time::Duration;
 use api::jetstream::stream::Storage;
 
 use crate::base::settings::Config;
-use crate::base::wal_batch::ANY_GROUP;
-use crate::runtime::input::{ShardInput, WalEvent};
+use crate::runtime::input::ShardInput;
 use crate::runtime::shared::Shared;
 
 /// The longest time between checks while the WAL is written or the volume is full.
@@ -64,7 +63,7 @@ impl SpaceWatch {
         shared.usage.is_disk_full.store(is_full, Relaxed);
         shared.usage.is_disk_low.store(is_low, Relaxed);
         if is_low {
-            shared.post_to_shards(|| ShardInput::Wal(WalEvent::Reclaim { group: ANY_GROUP }));
+            shared.post_to_shards(|| ShardInput::LowOnSpace);
         }
         if std::mem::replace(&mut self.is_full, is_full) == is_full {
             return;
