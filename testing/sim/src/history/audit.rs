@@ -175,7 +175,10 @@ impl StreamHistory {
             };
             let is_unneeded = match self.config.retention {
                 Retention::Limits => false,
-                Retention::WorkQueue => self.consumers.values().any(has_acked),
+                Retention::WorkQueue => {
+                    self.consumers.values().any(has_acked)
+                        && !self.consumers.values().any(|own| own.may_overlap)
+                }
                 Retention::Interest => self.consumers.values().all(is_done),
             };
             ensure!(!is_unneeded, Lingers, "{name}: no consumer needs {sequence}");

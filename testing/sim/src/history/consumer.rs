@@ -47,6 +47,8 @@ pub(crate) struct ConsumerHistory {
     pub(crate) existence: Existence,
     /// A different filter was requested.
     pub(crate) is_refiltered: bool,
+    /// The removal of its filters was requested. As on nats-server, it may then overlap others on a work queue.
+    pub(crate) may_overlap: bool,
     /// A reset or the deletion was requested, so its acknowledgements may be void.
     pub(crate) is_reset: bool,
     pub(crate) delivered: BTreeSet<u64>,

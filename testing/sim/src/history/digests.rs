@@ -33,8 +33,10 @@ impl Digests {
         let name = &image.config.name;
         let first =
             *self.0.entry((group, applied)).or_insert(Sample { digest, server, term: raft.term, is_bare });
+        // A restarted bare stream has no configuration in its digest until it applies an entry.
+        let has_restarted_bare = first.is_bare && is_bare && first.server == server && raft.first > applied;
         ensure!(
-            first.digest == digest,
+            first.digest == digest || has_restarted_bare,
             Diverged,
             "{name}: n{server} differs from n{} at index {applied}",
             first.server

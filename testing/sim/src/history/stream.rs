@@ -162,7 +162,7 @@ impl StreamHistory {
         if message.is_schedule && subject.ends_with(FIRED) {
             let first = *self.fired.entry(operation).or_insert(sequence);
             ensure!(
-                first == sequence || self.may_lose_data,
+                first == sequence || self.may_lose_data || self.is_damaged,
                 Schedule,
                 "{name}: schedule {operation} fired as {first} and {sequence}"
             );

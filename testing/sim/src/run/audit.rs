@@ -72,7 +72,9 @@ impl Run {
         // Delayed requests take effect or expire, once the syncs that began on a slow disk have ended.
         self.advance(self.cluster.busy_for() + SECOND)?;
         if self.size() == 1
-            && let Some(request) = self.clients.unanswered(self.last_excused)
+            && let Some(engine) = self.cluster.servers[0].engine()
+            && let dropped = engine.counters().dropped_requests.load(Relaxed)
+            && let Some(request) = self.clients.unanswered(self.last_excused, dropped)
         {
             return Err(violation!(Stuck, "no answer to {request}"));
         }

@@ -173,7 +173,8 @@ impl Clients {
     }
 
     /// A request to an intact stream, later than operation `after`, that has no answer.
-    pub(crate) fn unanswered(&self, after: u64) -> Option<String> {
+    /// `dropped` is the number of overdue reads that the server has given up, and counted.
+    pub(crate) fn unanswered(&self, after: u64, dropped: u64) -> Option<String> {
         let mut open = self.requests.range(after + 1..).filter(|(operation, (stream, request))| {
             !self.answers.contains_key(operation)
                 && !matches!(request, Request::Pull { .. } | Request::Ack { .. } | Request::Term { .. })
@@ -182,7 +183,9 @@ impl Clients {
                     .get(stream)
                     .is_some_and(|stream| stream.existence == Existence::Present && !stream.is_damaged)
         });
-        open.next().map(|request| format!("{request:?}"))
+        let mut excuses = 0..dropped;
+        open.find(|(_, (_, request))| !matches!(request, Request::Read { .. }) || excuses.next().is_none())
+            .map(|request| format!("{request:?}"))
     }
 
     /// Forgets finished requests, and frees the names of deleted streams.

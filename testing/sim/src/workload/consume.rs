@@ -39,6 +39,7 @@ impl Clients {
         let filters = configs::filters(stream, &mut self.random);
         let consumer = self.consumer(stream, name);
         consumer.is_refiltered |= action == "update" && filters != consumer.filters;
+        consumer.may_overlap |= action == "update" && filters.is_empty() && consumer.is_refiltered;
         consumer.config["filter_subjects"] = json!(filters);
         consumer.filters = filters;
         let body = json!({"stream_name": stream, "config": consumer.config, "action": action});
