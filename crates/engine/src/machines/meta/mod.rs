@@ -204,7 +204,9 @@ impl Meta {
                 peer.is_self_verified || store_check::verify_store(cx, member, witnesses, &peer, &hello);
             peer.is_peer_verified |= echo.is_verified;
         }
-        cx.has_news |= member.leader.is_some() && hello.cluster == 0;
+        // A store takes another's place only in the turn of its own heartbeat.
+        let is_returning = member.group.catalogue.servers.is_replaced(hello.node) && !hello.leads_meta;
+        cx.has_news |= member.leader.is_some() && (hello.cluster == 0 || is_returning);
         peer.greet(cx, hello, position);
         let echo = peer.hello.echo.as_ref().filter(|_| peer.is_verified());
         if let Some(admission) = echo.and_then(|echo| echo.admission.as_ref()) {
