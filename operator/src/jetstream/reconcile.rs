@@ -293,6 +293,7 @@ async fn advance_consumer<K: Asset>(
         Box::pin(recreation::check_consumer(&site.js, goal.stream, goal.completed)).await?;
         // The consumer may have moved on during the check.
         *found = target.fetch(&site.js).await?;
+        recreation::check_interest(goal.stream, found.as_ref())?;
         facts = goal.facts(found.as_ref(), status.resume_at(), reconciler.now);
         plan = plan::consumer(&facts, &rules);
     }

@@ -7,8 +7,10 @@ use std::collections::BTreeMap;
 
 use api::jetstream::consumer::{self, ConsumerAction, ConsumerConfig, StreamView};
 use api::jetstream::limits::{AccountLimits, AccountView};
-use api::jetstream::stream::{self, StreamConfig};
+use api::jetstream::stream::{self, Retention, StreamConfig};
+use crd::conditions::Reason;
 
+use super::asset::Found;
 use super::desired::any_server;
 use crate::connection::jetstream::Js;
 use crate::connection::problem::Problem;
@@ -75,6 +77,19 @@ pub(super) async fn check_consumer(
     consumer::admit(wanted, ConsumerAction::Create, view, false)
         .map(drop)
         .map_err(|error| Problem::from(error).and(KEPT))
+}
+
+/// Fails if deleting the consumer would remove messages that it has not processed.
+pub(super) fn check_interest(stream: &StreamConfig, consumer: Option<&Found>) -> Result<(), Problem> {
+    if stream.retention != Retention::Interest || consumer.is_none_or(Found::is_empty) {
+        return Ok(());
+    }
+    let message = format!(
+        "recreating the consumer would remove its unprocessed messages from the interest stream {:?}: stop the \
+         publishers until it has processed them, or restore the old value",
+        stream.name
+    );
+    Err(Problem::transient(Reason::ImmutableChange, message))
 }
 
 async fn limits(js: &Js<'_>) -> Result<AccountLimits, Problem> {

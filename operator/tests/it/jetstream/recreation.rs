@@ -1,5 +1,7 @@
 //! `updateStrategy: Recreate` deletes only what it has to, and only what it can create again.
 
+use std::time::Duration;
+
 use ::crd::jetstream::{Consumer, KeyValue, Stream};
 use serde_json::{Value, json};
 
@@ -91,4 +93,24 @@ async fn a_consumer_whose_replacement_would_be_refused_stays() {
         assert!(message(&object, "Stalled").contains("nothing was deleted"));
         assert!(person.js().consumer("s", "a").await.unwrap().is_some());
     }
+}
+
+#[tokio::test]
+async fn a_consumer_of_an_interest_stream_is_recreated_only_after_its_messages() {
+    let (world, broker) = world().await;
+    let person = broker.person("a");
+    apply::<Stream>(&world, "s", stream("s", json!({ "retention": "interest" }))).await.unwrap();
+    apply::<Consumer>(&world, "c", consumer("s", "c", json!({ "ackPolicy": "none" }))).await.unwrap();
+    until_ready::<Consumer>(&world, "c").await;
+    person.publish("s.a").await;
+    let changed = recreating(json!({ "ackPolicy": "explicit" }));
+    apply::<Consumer>(&world, "c", consumer("s", "c", changed)).await.unwrap();
+    until_says::<Consumer>(&world, "c", ("Reconciled", "False", "ImmutableChange")).await;
+    assert_eq!(person.js().stream("s").await.unwrap().unwrap().state.messages, 1);
+    // The delivery has another subject than the reply, so the request times out.
+    let pull = person.js().session.request("$JS.API.CONSUMER.MSG.NEXT.s.c", b"", Duration::from_millis(500));
+    assert!(pull.await.is_err());
+    until_ready::<Consumer>(&world, "c").await;
+    let config = person.js().consumer("s", "c").await.unwrap().unwrap().config;
+    assert_eq!(json!(config)["ack_policy"], "explicit");
 }
