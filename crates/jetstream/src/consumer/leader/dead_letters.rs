@@ -20,6 +20,7 @@ use store::stream::Message;
 use super::ack_subjects::AckSubjects;
 use super::advisory;
 use super::working::WorkingCopy;
+use crate::ClusterVersion;
 use crate::consumer::context::Context;
 use crate::consumer::state::command::Operation;
 use crate::consumer::state::definition::Definition;
@@ -244,7 +245,11 @@ fn dead_letter_headers(
 ) -> Bytes {
     let (stream, consumer, sequence) = (ctx.facts.name(), &*definition.name, message.sequence);
     let (deliveries, cause) = why;
-    let id = format!("{stream}:{consumer}:{:x}:{sequence}:{:x}", definition.created.0, message.timestamp.0);
+    let mut id = format!("{stream}:{consumer}:{:x}:{sequence}", definition.created.0);
+    // A leader of an earlier release has to repeat the same id.
+    if ctx.outside.cluster_version() >= ClusterVersion::V4 {
+        id = format!("{id}:{:x}", message.timestamp.0);
+    }
     let mut built = Builder::filtered(&message.headers, HEADERS_ADDED, is_kept);
     built.line(headers::MESSAGE_ID, id.as_bytes());
     match cause {
