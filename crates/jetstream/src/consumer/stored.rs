@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use api::jetstream::consumer::ConsumerConfig;
+use api::jetstream::consumer::{ConsumerConfig, DeliverPolicy};
 use store::Timestamp;
 use store::stream::{Error as StoreError, StreamStore};
 
@@ -44,7 +44,13 @@ impl Consumer {
 
     /// The consumer in a backup of the stream up to `last`. `floor` is the reported ack floor.
     pub fn document(&self, floor: Position, last: u64) -> ConsumerDocument {
-        backup::document(self.config(), self.view().0, floor, last)
+        let mut document = backup::document(self.config(), self.view().0, floor, last);
+        if let (Some(state), DeliverPolicy::LastPerSubject) =
+            (&mut document.state, self.config().deliver_policy)
+        {
+            state.last_per_subject_created = Some(self.committed.definition().created.0);
+        }
+        document
     }
 
     /// Restores a consumer whose configuration has been validated, in a stream with this first and last sequence.
@@ -55,6 +61,7 @@ impl Consumer {
         created: Timestamp,
     ) -> Result<Self, DocumentError> {
         let state = backup::read(&config, document, range)?;
+        let created = document.last_per_subject_created.map_or(created, Timestamp);
         let definition = Definition::new(config.effective_name().into(), created, Arc::new(config));
         Ok(Self { committed: Committed::new(definition, state, true), leader: None })
     }

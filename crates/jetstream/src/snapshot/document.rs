@@ -48,6 +48,9 @@ pub struct ConsumerState {
     /// A `last_per_subject` consumer skips superseded messages up to this sequence. Also a Myelin extension.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub last_per_subject_up_to: Option<u64>,
+    /// When such a consumer was created, in Unix nanoseconds. A reset skips only messages from before then.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub last_per_subject_created: Option<i64>,
 }
 
 /// The state of a consumer's dead letters.

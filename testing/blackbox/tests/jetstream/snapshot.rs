@@ -479,3 +479,19 @@ async fn a_backup_without_an_api_level_is_restored_without_one() {
     assert_eq!((&config["name"], config["metadata"].get("_nats.req.level")), (&json!("S"), None));
     js.stream(json!({"name": "S"})).await;
 }
+
+#[tokio::test]
+async fn a_reset_after_a_restore_skips_only_the_values_from_before_the_consumer() {
+    let server = jetstream::server(&Target::myelin()).await;
+    let mut js = JetStream::connect(&server).await;
+    js.stream(json!({"name": "S", "retention": "interest"})).await;
+    let config = json!({"durable_name": "c", "ack_policy": "explicit", "deliver_policy": "last_per_subject", "filter_subject": "S"});
+    js.consumer("S", config).await;
+    for _ in 0..3 {
+        js.publish("S", "unprocessed").await;
+    }
+    let copy = take(&mut js, "S", json!({})).await;
+    js.ok("STREAM.DELETE.S", Value::Null).await;
+    put(&mut js, "S", &copy, 4096).await;
+    assert_eq!(js.ok("CONSUMER.RESET.S.c", Value::Null).await["num_pending"], 3);
+}

@@ -64,8 +64,15 @@ pub(crate) fn document(
     let dead_letters = state.dead_letters.as_ref().map(|log| log.document(last));
     let (delivered, ack_floor) = (pair(state.delivered), pair(floor));
     let last_per_subject_up_to = state.initial.as_ref().map(|initial| initial.up_to.min(last));
-    let state =
-        ConsumerState { delivered, ack_floor, pending, redelivered, dead_letters, last_per_subject_up_to };
+    let state = ConsumerState {
+        delivered,
+        ack_floor,
+        pending,
+        redelivered,
+        dead_letters,
+        last_per_subject_up_to,
+        last_per_subject_created: None,
+    };
     ConsumerDocument { config: Some(config.clone()), state: Some(state) }
 }
 
