@@ -160,6 +160,26 @@ impl Situation<'_> {
             {
                 "a migrated consumer has to repeat its pending messages"
             }
+            Action::UpdateStream
+                if self.step.field("retention") == "limits"
+                    && self.config["retention"] != "limits"
+                    && self.is_copied() =>
+            {
+                "a copy that reconnects leaves its durable consumer on a limits stream"
+            }
+            Action::CreateStream
+                if mode != Mode::Single
+                    && self.step.has("mirror")
+                    && self.any_origin(|origin, _| ends_in_gap(&origin["state"])) =>
+            {
+                "a mirror that reconnects skips the gap at its origin's end"
+            }
+            Action::Reset
+                if self.is_copied()
+                    && count(self.step.field("seq")) > count(&self.stream["state"]["last_seq"]) + 1 =>
+            {
+                "a copy that reconnects removes the messages that a reset has skipped"
+            }
             Action::Nak if may_wait => "only the leader knows of a queued redelivery",
             Action::CreateStream
                 if mode == Mode::Migrate && self.any_origin(|_, link| link["external"].is_object()) =>
@@ -180,6 +200,13 @@ impl Situation<'_> {
                 if config["discard"] == "new" && count(&config["max_msgs_per_subject"]) > 0 =>
             {
                 "differs: a batch replaces messages of a full stream"
+            }
+            Purge
+                if step.has("seq")
+                    && config["retention"] == "interest"
+                    && ends_in_gap(&self.stream["state"]) =>
+            {
+                "differs: a purge up to a message that nobody wanted"
             }
             UpdateStream
                 if step.field("retention") == "interest" && self.stream["state"]["messages"] != 0 =>
@@ -231,10 +258,7 @@ impl Situation<'_> {
             CreateConsumer | Reset if is_beyond_end("opt_start_seq") || is_beyond_end("seq") => {
                 "differs: a start beyond the stream's end"
             }
-            CreateConsumer
-                if step.field("deliver_policy") == "last"
-                    && items(&state["deleted"]).contains(&state["last_seq"]) =>
-            {
+            CreateConsumer if step.field("deliver_policy") == "last" && ends_in_gap(state) => {
                 "differs: deliver policy last after its message was deleted"
             }
             Pause if count(&self.consumer["num_waiting"]) > 0 && is_blocked(self.consumer) => {
@@ -251,6 +275,10 @@ impl Situation<'_> {
             _ => return None,
         })
     }
+}
+
+fn ends_in_gap(state: &Value) -> bool {
+    items(&state["deleted"]).contains(&state["last_seq"])
 }
 
 fn is_limited(config: &Value) -> bool {
