@@ -239,6 +239,11 @@ impl Lineages {
         own.unwrap_or_else(|| Lineage::initial(&facts.config, facts.created(), emptied))
     }
 
+    /// The stream's lineage, unless its history began with its creation or restore.
+    pub(crate) fn after_fault(&self, facts: &StreamFacts) -> Option<&Lineage> {
+        self.own.as_deref().filter(|own| own.identity != hash::identity(facts.created()))
+    }
+
     /// Records the lineages of origins, and forgets those that are not configured.
     pub(crate) fn follow(
         &mut self,

@@ -281,7 +281,10 @@ impl Run {
                     .answers
                     .get(&operation)
                     .map(|answer| answer["error"]["description"].as_str());
-                let works = error.is_some_and(|error| error.is_none_or(|text| text.starts_with("maximum ")));
+                // A rescue cannot tell an interest stream that was never used from one that has lost everything.
+                let is_legal =
+                    |text: &str| text.starts_with("maximum ") || text.contains("has lost its consumers");
+                let works = error.is_some_and(|error| error.is_none_or(is_legal));
                 if !works && !self.clients.streams[&name].is_damaged {
                     waiting.push(name);
                 }

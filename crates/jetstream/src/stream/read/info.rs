@@ -10,7 +10,6 @@ use store::stream::{Filter, StreamStore};
 
 use crate::clock::api_time;
 use crate::request::Response;
-use crate::source;
 use crate::stream::health::Health;
 use crate::stream::state::ReplicatedState;
 
@@ -21,9 +20,7 @@ const DELETED_MAX: usize = 1_000_000;
 pub(crate) fn stream_info(state: &ReplicatedState, health: &Health, now: Timestamp) -> StreamInfo {
     let mut config = state.config().clone();
     // A restore shows in the creation time. A later branch shows only here.
-    if let Some(own) = &state.lineages.own
-        && own.identity() != source::identity(state.facts.created())
-    {
+    if let Some(own) = state.lineages.after_fault(&state.facts) {
         config.metadata.insert(LINEAGE.to_owned(), own.ancestors());
     }
     StreamInfo {

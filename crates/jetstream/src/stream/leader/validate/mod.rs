@@ -10,7 +10,7 @@ mod view;
 
 use api::ApiError;
 use api::error::jetstream::ErrorCode;
-use api::jetstream::stream::SEQUENCE_MAX;
+use api::jetstream::stream::{Retention, SEQUENCE_MAX, Storage};
 use bytes::Bytes;
 use codec::header::Builder;
 use num_bigint::BigInt;
@@ -97,7 +97,22 @@ pub(super) fn check_writable(view: &View<'_>, publish: &Publish) -> Result<(), A
     if view.pending.last_sequence() >= SEQUENCE_MAX {
         return Err(ErrorCode::STREAM_STORE_FAILED.because("all sequences are used up"));
     }
+    if view.config().retention == Retention::Interest && has_lost_its_consumers(view) {
+        let reason =
+            "the stream has lost its consumers in a fault, and would drop the message; create one again";
+        return Err(ErrorCode::STREAM_STORE_FAILED.because(reason));
+    }
     Ok(())
+}
+
+/// Whether a file stream has restarted empty, and has had no consumer since. MQTT sessions repair their own.
+fn has_lost_its_consumers(view: &View<'_>) -> bool {
+    let (state, config) = (view.state, view.config());
+    state.consumers.next_id() == 0
+        && view.pending.last_sequence() < config.first_seq.max(1)
+        && config.storage == Storage::File
+        && !config.name.starts_with("$MQTT_")
+        && state.lineages.after_fault(&state.facts).is_some()
 }
 
 /// Validates a message that is not part of a batch.
