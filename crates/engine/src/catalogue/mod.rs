@@ -31,6 +31,8 @@ pub(crate) use servers::{Amnesia, META_VOTERS_MAX, Profile, Ranking, Server, Ser
 
 pub(crate) const META_GROUP: GroupId = GroupId(1);
 const FIRST_STREAM_GROUP: GroupId = GroupId(16);
+/// The most gaps that one rescue skips. The 32-bit numbers have room for 4,096.
+const RESCUE_GAPS_MAX: u32 = 9;
 
 /// What is placed on one server.
 #[derive(Debug, Clone, Copy, Default, PartialEq)]
@@ -289,10 +291,10 @@ impl Catalogue {
 
     /// Stops the streams that have a replica on a server from another history.
     fn fence_fork(&mut self, node: NodeId) {
-        self.skip_numbers();
+        self.skip_numbers(RESCUE_GAP);
         let hosted = self.all().filter(|asset| asset.assignment.replica_on(node).is_some());
         for old in hosted.cloned().collect::<Vec<_>>() {
-            let mut asset = skip_versions(&old, Rescue::IfMajorityLost);
+            let mut asset = skip_versions(&old, RESCUE_GAP, Rescue::IfMajorityLost);
             let is_forked = asset.assignment.replicas.len() > 1;
             asset.assignment = Arc::new(Assignment { is_forked, ..asset.assignment.fence() });
             self.put(Arc::new(asset));
@@ -300,24 +302,29 @@ impl Catalogue {
     }
 
     /// Skips the group numbers, nodes and meta replica ids that lost entries may have used.
-    fn skip_numbers(&mut self) {
+    fn skip_numbers(&mut self, gap: u32) {
         let next_group = self.next_group();
-        self.next_group = GroupId(next_group.0 + u64::from(RESCUE_GAP));
+        self.next_group = GroupId(next_group.0 + u64::from(gap));
         self.skipped.push(next_group..self.next_group);
-        self.servers.version += RESCUE_GAP;
-        self.servers.last_node.0 += RESCUE_GAP;
+        self.servers.version += gap;
+        self.servers.last_node.0 += gap;
     }
 
     /// Makes this copy the start of a new meta group, after the old one has lost its majority. `streams` applies
     /// to the streams that have lost theirs.
-    pub(crate) fn rescue(&mut self, streams: Rescue) {
-        self.skip_numbers();
+    ///
+    /// Servers skip different amounts, so two rescues that do not know of each other share no numbers. When they
+    /// meet, the one with the higher ids takes the servers of the other.
+    pub(crate) fn rescue(&mut self, by: NodeId, streams: Rescue) {
+        let rank = self.servers.active().position(|server| server.node == by).unwrap_or(0);
+        let gap = RESCUE_GAP * (rank as u32 % RESCUE_GAPS_MAX + 1);
+        self.skip_numbers(gap);
         self.servers.ranking = Ranking::default();
         for server in &mut self.servers.list {
             server.meta_replica = ReplicaId::new(server.node, self.servers.version);
         }
         for old in self.all().cloned().collect::<Vec<_>>() {
-            self.put(Arc::new(skip_versions(&old, streams)));
+            self.put(Arc::new(skip_versions(&old, gap, streams)));
         }
     }
 
@@ -384,12 +391,12 @@ impl Catalogue {
 }
 
 /// Skips the versions of a stream that lost entries may have used.
-fn skip_versions(old: &Asset, rescue: Rescue) -> Asset {
+fn skip_versions(old: &Asset, gap: u32, rescue: Rescue) -> Asset {
     let assignment = Arc::new(Assignment {
-        version: old.assignment.version + RESCUE_GAP,
+        version: old.assignment.version + gap,
         is_settled: false,
         rescue,
         ..Assignment::clone(&old.assignment)
     });
-    Asset { assignment, config_version: old.config_version + u64::from(RESCUE_GAP), ..old.clone() }
+    Asset { assignment, config_version: old.config_version + u64::from(gap), ..old.clone() }
 }

@@ -58,7 +58,7 @@ fn a_recreated_stream_has_a_new_group() {
 #[test]
 fn a_snapshot_round_trips() {
     let mut catalogue = cluster();
-    catalogue.rescue(Rescue::IfMajorityLost);
+    catalogue.rescue(FIRST_NODE, Rescue::IfMajorityLost);
     assert_eq!(Catalogue::decode(&catalogue.encode(None)).unwrap(), (catalogue, None));
 }
 
@@ -192,7 +192,7 @@ fn a_server_record_from_before_super_clusters_is_read_and_written_unchanged() {
 #[test]
 fn a_rescue_never_deletes_streams_that_the_survivor_missed() {
     let mut catalogue = cluster();
-    catalogue.rescue(Rescue::IfMajorityLost);
+    catalogue.rescue(FIRST_NODE, Rescue::IfMajorityLost);
     assert!(catalogue.next_group() > GroupId(18) && !catalogue.is_deleted(GroupId(18)));
 }
 

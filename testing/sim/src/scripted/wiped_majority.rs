@@ -170,3 +170,46 @@ fn a_majority_on_old_copies_is_told_to_rescue() {
     rescue(&mut bed);
     assert_whole(&mut bed, 3, id);
 }
+
+#[test]
+fn an_emptied_interest_stream_refuses_messages_until_it_has_a_consumer_again() {
+    let mut bed = Testbed::new(3);
+    bed.create_stream(
+        "S",
+        1,
+        json!({"retention": "interest", "placement": {"tags": [crate::cluster::server_name(2)]}}),
+    );
+    let publish = |bed: &mut Testbed| {
+        let ticket = bed.publish(0, "S", 1);
+        bed.wait(ticket)
+    };
+    assert_eq!(publish(&mut bed)["seq"], 1);
+    bed.wipe(2);
+    bed.start(2);
+    bed.run_for(10 * SECOND);
+    assert_eq!(publish(&mut bed)["error"]["err_code"], 10077);
+    bed.api(0, ACCOUNT, "CONSUMER.CREATE.S.c", json!({"stream_name": "S", "config": {"durable_name": "c"}}));
+    assert_eq!(publish(&mut bed)["seq"], 1);
+}
+
+#[test]
+fn two_rescues_that_did_not_know_of_each_other_merge_and_erase_nothing() {
+    let (mut bed, id, _) = stopped(3, 0);
+    for (server, name) in [(1, "A"), (2, "B")] {
+        bed.start(server);
+        bed.run_for(10 * SECOND);
+        bed.api(server, SYSTEM_ACCOUNT, "META.RESCUE", json!({"quorum_needed": 1}));
+        bed.run_for(10 * SECOND);
+        let config = json!({"name": name, "subjects": [format!("{name}.*")]});
+        bed.api(server, ACCOUNT, &format!("STREAM.CREATE.{name}"), config);
+        let ticket = bed.publish(server, name, 1);
+        assert_eq!(bed.wait(ticket)["seq"], 1);
+        bed.kill(server);
+    }
+    (0..3).for_each(|server| bed.start(server));
+    bed.run_for(30 * SECOND);
+    assert_whole(&mut bed, 3, id);
+    let kept = (0..3).flat_map(|server| bed.set_aside(server)).filter(|(name, _)| name != "S");
+    assert_eq!(Vec::from_iter(kept.map(|(_, messages)| messages.len())), [1]);
+    assert_eq!(bed.replicas("A").len() + bed.replicas("B").len(), 1);
+}

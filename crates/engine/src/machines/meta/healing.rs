@@ -26,6 +26,12 @@ pub(super) fn handle_report(
     let Some(asset) = leader.overlay().group(group).cloned() else { return };
     let assignment = &asset.assignment;
     if let Some((config, version)) = lost_config.filter(|_| assignment.replicas.contains(&replica)) {
+        if version > asset.config_version {
+            let (account, name) = (&asset.account, &config.name);
+            tracing::warn!(
+                "JetStream stream '{account} > {name}' keeps settings that the catalogue lacked; check them"
+            );
+        }
         for command in restore_config(leader.overlay(), &asset, &config, version).commands {
             leader.propose(meta, command);
         }

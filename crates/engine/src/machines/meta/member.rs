@@ -218,7 +218,7 @@ impl Member {
             return Err(refuse("raft: not a voting member"));
         }
         catalogue.apply(registration(cx, own, (node, None)));
-        catalogue.rescue(streams);
+        catalogue.rescue(node, streams);
         let id = catalogue.servers.get(node).map(|server| server.meta_replica).unwrap_or_default();
         let take_id = |next: &mut Identity| (next.meta_replica, next.is_meta_retired) = (id, false);
         let unwritable = || refuse("the store cannot be written; see the server log");

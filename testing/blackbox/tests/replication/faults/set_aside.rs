@@ -97,6 +97,15 @@ async fn the_copy_that_a_rescued_stream_lacks_is_reported_exported_and_removed()
 
 #[tokio::test]
 async fn the_outdated_limits_of_a_rescued_catalogue_remove_no_messages() {
+    rescue_outdated_limits(3).await;
+}
+
+#[tokio::test]
+async fn a_scale_down_after_a_rescue_does_not_bring_outdated_limits_back() {
+    rescue_outdated_limits(2).await;
+}
+
+async fn rescue_outdated_limits(replicas: u64) {
     let mut cluster = JetStreamCluster::start(&target(), 3).await;
     cluster.api(0, "STREAM.CREATE.S", &json!({"name": "S", "num_replicas": 3, "max_msgs": 1})).await;
     cluster.move_leader("S", 0).await;
@@ -114,12 +123,18 @@ async fn the_outdated_limits_of_a_rescued_catalogue_remove_no_messages() {
     let rescue = json!({"quorum_needed": 1});
     recovers("the rescue", async || cluster.try_system_api(2, "META.RESCUE", &rescue).await).await;
     cluster.api(2, "STREAM.NAMES", &Value::Null).await;
+    if replicas < 3 {
+        // The catalogue records it, whatever the leaderless stream answers.
+        let update = json!({"name": "S", "num_replicas": replicas, "max_msgs": 1});
+        JetStream::connect(&cluster[2]).await.api("STREAM.UPDATE.S", &update).await;
+    }
     for at in [0, 1] {
         cluster[at].restart().await;
     }
     cluster.await_healthy().await;
     // A create succeeds only with the configuration that the catalogue has.
-    let info =
-        cluster.api(2, "STREAM.CREATE.S", &json!({"name": "S", "num_replicas": 3, "max_msgs": 9})).await;
+    let info = cluster
+        .api(2, "STREAM.CREATE.S", &json!({"name": "S", "num_replicas": replicas, "max_msgs": 9}))
+        .await;
     assert_eq!(info["state"]["messages"], 3);
 }

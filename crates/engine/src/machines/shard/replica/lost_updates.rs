@@ -5,7 +5,8 @@
 
 use std::sync::Arc;
 
-use api::jetstream::stream::StreamConfig;
+use api::duration::Nanos;
+use api::jetstream::stream::{Retention, StreamConfig};
 
 use super::local::Local;
 use crate::machines::shard::context::Context;
@@ -14,9 +15,24 @@ use crate::runtime::input::{Change, MetaInput, StreamChange};
 /// In a cluster: the configuration that the leader has to report, and the version that it is to get.
 pub(super) fn lost_config(local: &Local) -> Option<(Arc<StreamConfig>, u64)> {
     let asset = local.entry.asset.load();
-    let lost =
-        asset.lost_updates(local.stream.config_version()).filter(|lost| *lost > 0 && local.is_serving())?;
-    Some((Arc::clone(local.stream.config()), asset.config_version + lost))
+    let lost = asset.lost_updates(local.stream.config_version()).filter(|_| local.is_serving())?;
+    let own = local.stream.config();
+    // Both sides may have had updates, and then their numbers do not show which limits are newer.
+    let config = if lost > 0 { widen(own, &asset.config) } else { widen(&asset.config, own) };
+    (lost > 0 || config != *asset.config).then(|| (config.into(), asset.config_version + lost.max(1)))
+}
+
+/// `config`, with the limits and the retention of `other` where those keep more messages.
+fn widen(config: &StreamConfig, other: &StreamConfig) -> StreamConfig {
+    let wider = |own: i64, other: i64| if own <= 0 || (1..=own).contains(&other) { own } else { other };
+    StreamConfig {
+        max_msgs: wider(config.max_msgs, other.max_msgs),
+        max_bytes: wider(config.max_bytes, other.max_bytes),
+        max_msgs_per_subject: wider(config.max_msgs_per_subject, other.max_msgs_per_subject),
+        max_age: Nanos(wider(config.max_age.0, other.max_age.0)),
+        retention: if other.retention == Retention::Limits { other.retention } else { config.retention },
+        ..config.clone()
+    }
 }
 
 pub(super) fn restore_lost_updates(local: &Local, cx: &Context) {
