@@ -131,7 +131,7 @@ impl RestoreJob {
             None => vec![backup::source_cluster(repository, Some(own)).await?],
         };
         let predecessors = Predecessors::read(repository, &ids).await?;
-        Ok((named.or_else(|| predecessors.newest()).or(ids.first().copied()), predecessors))
+        Ok((named.or_else(|| predecessors.newest()).or_else(|| ids.first().copied()), predecessors))
     }
 
     async fn select_points(&self, cx: &Context, repository: &Repository) -> Result<Vec<Target>, Error> {
