@@ -227,16 +227,16 @@ impl Kubelet {
             Some((_, volume)) => volume.path().to_owned(),
             None => folder.join("data"),
         };
+        let mut files = Vec::new();
         for source in
             volumes().filter_map(|volume| volume.projected.as_ref()).flat_map(|p| p.sources.iter().flatten())
         {
             for item in source.downward_api.iter().flat_map(|api| api.items.iter().flatten()) {
                 let key = item.field_ref.as_ref().unwrap().field_path.split('\'').nth(1).unwrap();
-                std::fs::write(
+                files.push((
                     folder.join(&item.path),
-                    pod.annotations().get(key).map_or("", String::as_str),
-                )
-                .unwrap();
+                    pod.annotations().get(key).cloned().unwrap_or_default().into_bytes(),
+                ));
             }
             let Some(projection) = &source.secret else { continue };
             let secret = secrets.get(&projection.name).await?;
@@ -259,8 +259,13 @@ impl Kubelet {
                     }
                     _ => content.clone(),
                 };
-                std::fs::write(path, content).unwrap();
+                files.push((path, content));
             }
+        }
+        // A kubelet swaps the whole volume, so a server that reloads never reads half a file.
+        for (path, content) in files {
+            std::fs::write(folder.join("next"), content).unwrap();
+            std::fs::rename(folder.join("next"), path).unwrap();
         }
         running.written_at = seen;
         running.has_crashed = false;
