@@ -42,7 +42,7 @@ jobs:
           go-version-file: testing/tools/go.mod
           cache: false
       - run: rustup toolchain install
-      # Root installs packages and starts the one-node Kubernetes, whose programs come through conda.
+      # Root installs packages and starts the local Kubernetes, whose programs come through conda.
       - run: sudo --preserve-env env "HOME=$HOME" "PATH=$PATH:$CONDA/condabin:/usr/sbin" make "$GOAL"
       - name: Report the disk space, and make root's files readable for the cache
         if: always()

@@ -2,7 +2,7 @@
 # Installs the operator and a three-server JetStream cluster, deletes a stream leader's pod while publishing,
 # checks that every message is stored, and scales workers by their backlog.
 #
-# CONTEXT=name             use this kubectl context instead of the one-node Kubernetes, with these images:
+# CONTEXT=name             use this kubectl context instead of the local Kubernetes, with these images:
 # IMAGE_BROKER=name:tag    the broker
 # IMAGE_OPERATOR=name:tag  the operator
 # IMAGE_NATS=name:tag      optional: an image with the nats CLI, for the client pod
@@ -19,10 +19,10 @@ wait_seconds_max=240
 
 announce() {
   [ "$(id -u)" = 0 ] ||
-    fail "The one-node Kubernetes needs root. Without root, try make run, or make demo CONTEXT=<kubectl context>."
+    fail "The local Kubernetes needs root. Without root, try make run, or make demo CONTEXT=<kubectl context>."
   testing/kubernetes/build.sh --check
   cat << TEXT
-The demo runs a one-node Kubernetes in private namespaces. It first installs what is missing of:
+The demo runs a local Kubernetes in private namespaces. It first installs what is missing of:
   - Kubernetes, etcd and CoreDNS from conda-forge, into ${XDG_CACHE_HOME:-$HOME/.cache}/myelin
   - helm, nats, nsc and nats-server, built with Go, into the same directory
   - containerd, runc, iptables, conntrack and containernetworking-plugins, with apt-get
@@ -37,7 +37,7 @@ start_one_node_kubernetes() {
   else
     make --no-print-directory image PROFILE="${PROFILE:-dev}"
   fi
-  step "Starting a one-node Kubernetes"
+  step "Starting a local Kubernetes"
   "$kubenode" up -dir "$state"
   step "Loading the images"
   "$kubenode" load-image -dir "$state" "$images"/{broker,operator,nats}.tar

@@ -37,7 +37,7 @@ link_programs() {
 }
 
 refuse() {
-  echo "the one-node Kubernetes needs $1" >&2
+  echo "the local Kubernetes needs $1" >&2
   exit 1
 }
 

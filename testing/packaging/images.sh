@@ -44,6 +44,6 @@ broker=(-writable /tmp -writable /data -arg=-m -arg=8222
 write_image broker myelin "${broker[@]}"
 write_image broker-root myelin "${broker[@]}" -user 0:0
 write_image operator myelin-operator
-# The one-node Kubernetes has no registry, so it gets a stand-in for the CLI image that the examples use.
+# The local Kubernetes has no registry, so it gets a stand-in for the CLI image that the examples use.
 "$kubenode" image -output "$output/nats.tar" -env PATH=/,HOME=/,USER=nats \
   -name "$(sed -n 's/^ *image: //p' docs/examples/manifests/autoscaler.yaml)" "$tools/nats=/nats"

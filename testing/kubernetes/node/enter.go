@@ -102,6 +102,9 @@ func insideEnvironment(outside []string) []string {
 	return append(inside, "PATH="+own+":"+path, "KUBECONFIG="+kubeconfig(pki.Admin))
 }
 
+// The main thread never enters a cluster on behalf of another goroutine: /proc/self would stay there with it.
+func init() { runtime.LockOSThread() }
+
 // Exec is `kubenode exec`; its exit status is that of the command.
 func Exec(args []string) int {
 	flags := flag.NewFlagSet("exec", flag.ExitOnError)
@@ -155,29 +158,32 @@ func LoadImage(args []string) error {
 	if flags.NArg() == 0 {
 		return errors.New("usage: kubenode load-image [-dir DIRECTORY] ARCHIVE...")
 	}
-	// Opened outside: not every directory of the machine is visible inside.
-	var archives []*os.File
-	for _, path := range flags.Args() {
-		archive, err := os.Open(path)
-		if err != nil {
-			return err
-		}
-		defer archive.Close()
-		archives = append(archives, archive)
+	members, err := s.running()
+	if err != nil {
+		return err
 	}
-	for _, archive := range archives {
-		if err := s.importImage(archive); err != nil {
-			return fmt.Errorf("cannot import %s: %w", archive.Name(), err)
+	for _, m := range members {
+		for _, path := range flags.Args() {
+			if err := s.importImage(m, path); err != nil {
+				return fmt.Errorf("cannot import %s into %s: %w", path, m.name(), err)
+			}
 		}
 	}
 	return nil
 }
 
 // importImage starts its command from a thread of its own, which ends with it.
-func (s state) importImage(archive *os.File) error {
+func (s state) importImage(m member, path string) error {
+	// Opened outside: not every directory of the machine is visible inside.
+	archive, err := os.Open(path)
+	if err != nil {
+		return err
+	}
+	defer archive.Close()
+	words := append(m.command("ctr"), importArguments("-")...)
 	result := make(chan error)
 	go func() {
-		command, err := s.insideCommand("ctr", importArguments("-")...)
+		command, err := s.insideCommand(words[0], words[1:]...)
 		if err == nil {
 			command.Stdin, command.Stdout, command.Stderr = archive, os.Stdout, os.Stderr
 			err = command.Run()

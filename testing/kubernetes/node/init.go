@@ -22,6 +22,8 @@ const pollPause = 50 * time.Millisecond
 
 // first is the first process of the namespaces, the parent of all components.
 type first struct {
+	member     member
+	labels     string // of the Node
 	outside    state
 	cgroup     string
 	server     string // address of the API server as seen from the machine's loopback
@@ -51,20 +53,19 @@ func Init(args []string) int {
 
 // run starts the components in order and returns when one of them has failed.
 func (f *first) run() error {
-	if err := f.prepare(); err != nil {
+	if err := f.prepareHub(); err != nil {
 		return err
 	}
 	f.say("namespaces, certificates and configuration created")
-	controlPlane := controlplane.ForNode(in("etcd"), in("pki"), nodeAddress.String(), apiPort)
+	controlPlane := controlplane.ForNode(in("etcd"), in("pki"), hub.address().String(), apiPort)
 	// The node's data is never read after a stop, so etcd need not sync it.
 	f.supervisor.component("etcd", append(controlPlane.EtcdArguments(), "--unsafe-no-fsync")...)
 	f.supervisor.component("kube-apiserver", controlPlane.APIServerArguments()...)
-	f.supervisor.keep("containerd", lookSystem("containerd"), "--config", in("containerd.toml"))
 	go f.forwardAPI()
 
 	ctx, cancel := context.WithTimeout(context.Background(), startTimeout)
 	defer cancel()
-	if err := f.importPause(ctx); err != nil {
+	if err := f.startRuntime(ctx); err != nil {
 		return err
 	}
 	if err := f.await(ctx, "the API server", func() bool { return f.get("/readyz", nil) }); err != nil {
@@ -103,26 +104,34 @@ func (f *first) say(line string) {
 	_, _ = fmt.Fprintln(f.progress, line)
 }
 
-// prepare makes everything that has to exist before the first component starts.
-func (f *first) prepare() error {
+func (f *first) prepareHub() error {
 	data := f.outside.path("data")
-	if err := os.MkdirAll(data, 0o755); err != nil {
+	err := os.MkdirAll(data, 0o755)
+	if err != nil {
 		return err
 	}
-	if err := isolateMounts(data); err != nil {
+	if f.authority, err = pki.NewCluster(f.outside.path("data", "pki"), hub.address()); err != nil {
 		return err
 	}
-	if err := isolateNetwork(); err != nil {
+	if err := f.authority.WriteKubeconfig(f.outside.path("kubeconfig"), f.server, pki.Admin); err != nil {
 		return err
 	}
-	if err := unix.Sethostname([]byte(pki.NodeName)); err != nil {
+	f.supervisor = newSupervisor(f.outside.path("log"))
+	return f.prepare(data)
+}
+
+// prepare makes everything that has to exist before the first component of a node starts.
+func (f *first) prepare(data string) error {
+	if err := isolateMounts(f.member, data); err != nil {
+		return err
+	}
+	if err := configureNetwork(f.member); err != nil {
+		return err
+	}
+	if err := unix.Sethostname([]byte(f.member.name())); err != nil {
 		return err
 	}
 	if err := makeCgroups(f.cgroup); err != nil {
-		return err
-	}
-	var err error
-	if f.authority, err = pki.NewCluster(in("pki"), nodeAddress); err != nil {
 		return err
 	}
 	for _, identity := range []string{pki.Admin, pki.Kubelet} {
@@ -130,23 +139,23 @@ func (f *first) prepare() error {
 			return err
 		}
 	}
-	if err := f.authority.WriteKubeconfig(f.outside.path("kubeconfig"), f.server, pki.Admin); err != nil {
-		return err
-	}
 	settings, err := f.authority.ClientConfig(pki.Admin)
 	if err != nil {
 		return err
 	}
 	f.api.client = &http.Client{Transport: &http.Transport{TLSClientConfig: settings}, Timeout: 5 * time.Second}
-	f.supervisor = newSupervisor(f.outside.path("log"))
-	return writeSettings(f.cgroup)
+	return writeSettings(f.member, f.cgroup)
+}
+
+func (f *first) startKubelet() {
+	f.supervisor.component("kubelet", kubeletArguments(f.member, f.labels)...)
+	f.supervisor.component("kube-proxy", "--config="+in("kube-proxy.yaml"))
 }
 
 func (f *first) startComponents() {
-	f.supervisor.component("kubelet", kubeletArguments()...)
+	f.startKubelet()
 	f.supervisor.component("kube-controller-manager", controllerManagerArguments()...)
 	f.supervisor.component("kube-scheduler", "--kubeconfig="+kubeconfig(pki.Admin), "--leader-elect=false")
-	f.supervisor.component("kube-proxy", "--config="+in("kube-proxy.yaml"))
 	f.supervisor.component("coredns", "-conf="+in("Corefile"))
 	go provisioner{f.api}.run()
 }
@@ -156,8 +165,9 @@ func (f *first) applyManifests() error {
 		"--kubeconfig="+kubeconfig(pki.Admin), "create", "--validate=false", "-f", in("manifests.yaml"))
 }
 
-// importPause makes the image of every pod's sandbox from the program beside this binary and imports it.
-func (f *first) importPause(ctx context.Context) error {
+// startRuntime starts containerd, and imports the image of every pod's sandbox from the program beside this binary.
+func (f *first) startRuntime(ctx context.Context) error {
+	f.supervisor.keep("containerd", lookSystem("containerd"), "--config", in("containerd.toml"))
 	pause := image.Image{
 		Name: pauseImage, Entrypoint: []string{"/pause"}, User: "65535:65535",
 		Files: []image.File{{Source: programs.Path("pause"), Path: "/pause"}},
@@ -209,7 +219,7 @@ func (f *first) nodeReady() bool {
 			Conditions []struct{ Type, Status string }
 		}
 	}
-	if !f.get("/api/v1/nodes/"+pki.NodeName, &node) {
+	if !f.get("/api/v1/nodes/"+f.member.name(), &node) {
 		return false
 	}
 	for _, condition := range node.Status.Conditions {

@@ -3,12 +3,10 @@ package node
 import (
 	"errors"
 	"fmt"
-	"net"
 	"os"
 	"path/filepath"
 	"strings"
 
-	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
 )
 
@@ -31,18 +29,8 @@ var nodeSysctls = map[string]string{
 	"kernel/keys/root_maxbytes": "25000000",
 }
 
-// The network of the node: an address on one end of a virtual cable whose other end is in the same namespace.
-var nodeAddress = net.IPv4(172, 30, 0, 1)
-
-const (
-	nodeInterface = "node0"
-	peerInterface = "node1"
-	dnsAddress    = "10.96.0.10"
-	podRange      = "10.244.0.0/24"
-)
-
-// isolateMounts builds the mount namespace and makes the cluster's data directory appear as root.
-func isolateMounts(data string) error {
+// isolateMounts builds the mount namespace and makes the node's data directory appear as root.
+func isolateMounts(m member, data string) error {
 	if err := unix.Mount("", "/", "", unix.MS_REC|unix.MS_PRIVATE, ""); err != nil {
 		return fmt.Errorf("cannot make the mounts private: %w", err)
 	}
@@ -57,6 +45,12 @@ func isolateMounts(data string) error {
 	for _, directory := range hiddenDirectories {
 		if err := os.MkdirAll(directory, 0o755); err != nil {
 			return err
+		}
+		// The hub's mounts have the same paths as a worker's, and its kubelet would take them for its own.
+		if m != hub {
+			if err := unix.Unmount(directory, unix.MNT_DETACH); err != nil {
+				return fmt.Errorf("cannot unmount the hub's %s: %w", directory, err)
+			}
 		}
 		if err := unix.Mount("tmpfs", directory, "tmpfs", 0, "mode=0755"); err != nil {
 			return fmt.Errorf("cannot hide %s: %w", directory, err)
@@ -97,40 +91,6 @@ func cover(path, source, content string) error {
 		return fmt.Errorf("cannot cover %s: %w", path, err)
 	}
 	return nil
-}
-
-// isolateNetwork gives the node its address and a default route, which leads nowhere but lets programs find the address.
-func isolateNetwork() error {
-	cable := &netlink.Veth{LinkAttrs: netlink.LinkAttrs{Name: nodeInterface}, PeerName: peerInterface}
-	if err := netlink.LinkAdd(cable); err != nil {
-		return fmt.Errorf("cannot make a pair of virtual interfaces: %w", err)
-	}
-	for _, name := range []string{"lo", peerInterface, nodeInterface} {
-		link, err := netlink.LinkByName(name)
-		if err != nil {
-			return err
-		}
-		if name == nodeInterface {
-			address := &netlink.Addr{IPNet: &net.IPNet{IP: nodeAddress, Mask: net.CIDRMask(24, 32)}}
-			if err := netlink.AddrAdd(link, address); err != nil {
-				return err
-			}
-		}
-		if err := netlink.LinkSetUp(link); err != nil {
-			return fmt.Errorf("cannot start interface %s: %w", name, err)
-		}
-		if name == nodeInterface {
-			everywhere := &net.IPNet{IP: net.IPv4zero, Mask: net.CIDRMask(0, 32)}
-			route := &netlink.Route{LinkIndex: link.Attrs().Index, Scope: netlink.SCOPE_LINK, Dst: everywhere}
-			if err := netlink.RouteAdd(route); err != nil {
-				return fmt.Errorf("cannot add the default route: %w", err)
-			}
-		}
-	}
-	if err := os.WriteFile("/proc/sys/net/ipv4/ip_forward", []byte("1"), 0o644); err != nil {
-		return err
-	}
-	return os.WriteFile(bridgeFilterSysctl, []byte("1"), 0o644)
 }
 
 // makeCgroups makes the cluster's control group in every hierarchy.

@@ -9,6 +9,17 @@ volumeBindingMode: WaitForFirstConsumer
 reclaimPolicy: Delete
 allowVolumeExpansion: true
 ---
+# Like a cloud disk, such a volume follows its pod within a zone. Unlike one, two nodes can mount it at once.
+apiVersion: storage.k8s.io/v1
+kind: StorageClass
+metadata:
+  name: zonal
+provisioner: kubenode/hostdir
+parameters: {topologyKey: topology.kubernetes.io/zone}
+volumeBindingMode: WaitForFirstConsumer
+reclaimPolicy: Delete
+allowVolumeExpansion: true
+---
 # The name server is a process of the node, so its service has no selector and the endpoint is written here.
 apiVersion: v1
 kind: Service

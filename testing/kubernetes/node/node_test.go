@@ -69,6 +69,17 @@ func TestClustersInDifferentDirectoriesHaveDifferentCgroups(t *testing.T) {
 	}
 }
 
+func TestOnlyWorkersCanBeNamedForAFault(t *testing.T) {
+	for _, name := range []string{"", "node", "node-0", "node-10", "../node-1"} {
+		if m, err := parseWorker(name); err == nil {
+			t.Errorf("%q is worker %d", name, m)
+		}
+	}
+	if m, err := parseWorker("node-9"); err != nil || m.pods().String() != "10.244.9.0/24" {
+		t.Errorf("pods %v, %v", m.pods(), err)
+	}
+}
+
 func TestLockTellsWhetherAClusterRuns(t *testing.T) {
 	s := state{t.TempDir()}
 	if process, err := s.process(); process != 0 || err != nil {

@@ -18,7 +18,7 @@ const (
 )
 
 // apiAddress is how the components reach the API server.
-var apiAddress = net.JoinHostPort(nodeAddress.String(), strconv.Itoa(apiPort))
+var apiAddress = net.JoinHostPort(hub.address().String(), strconv.Itoa(apiPort))
 
 // manifests are the objects that every cluster starts with.
 //
@@ -31,15 +31,15 @@ func in(parts ...string) string { return filepath.Join(append([]string{root}, pa
 func kubeconfig(identity string) string { return in(identity + ".kubeconfig") }
 
 // writeSettings writes the configuration files of all components.
-func writeSettings(cgroup string) error {
+func writeSettings(m member, cgroup string) error {
 	snapshotter := "overlayfs"
 	if !overlaySupported() {
 		snapshotter = "native"
 	}
 	values := strings.NewReplacer(
-		"@ROOT@", root, "@CGROUP@", cgroup, "@NODE@", pki.NodeName, "@PODS@", podRange, "@DNS@", dnsAddress,
+		"@ROOT@", root, "@CGROUP@", cgroup, "@NODE@", m.name(), "@PODS@", m.pods().String(), "@DNS@", dnsAddress,
 		"@PLUGINS@", networkPlugins(), "@SNAPSHOTTER@", snapshotter, "@SOCKET@", containerdSocket, "@PAUSE@", pauseImage,
-		"@ADDRESS@", nodeAddress.String(),
+		"@ADDRESS@", m.address().String(), "@ALL_PODS@", allPods,
 	)
 	for name, text := range map[string]string{
 		"containerd.toml":          containerdSettings,
@@ -90,12 +90,11 @@ const networkSettings = `{
       "bridge": "cni0",
       "isGateway": true,
       "hairpinMode": true,
-      "ipMasq": true,
       "ipam": {
         "type": "host-local",
         "ranges": [[{"subnet": "@PODS@"}]],
         "routes": [{"dst": "0.0.0.0/0"}],
-        "dataDir": "/run/ipam"
+        "dataDir": "@ROOT@/ipam"
       }
     },
     {"type": "portmap", "capabilities": {"portMappings": true}}
@@ -155,7 +154,7 @@ const dnsSettings = `cluster.local:53 in-addr.arpa:53 ip6.arpa:53 {
 const proxySettings = `apiVersion: kubeproxy.config.k8s.io/v1alpha1
 kind: KubeProxyConfiguration
 mode: iptables
-clusterCIDR: @PODS@
+clusterCIDR: @ALL_PODS@
 clientConnection: {kubeconfig: @ROOT@/admin.kubeconfig}
 hostnameOverride: @NODE@
 conntrack: {maxPerCore: 0}
@@ -178,12 +177,13 @@ func controllerManagerArguments() []string {
 	}
 }
 
-func kubeletArguments() []string {
+func kubeletArguments(m member, labels string) []string {
 	return []string{
 		"--config=" + in("kubelet.yaml"),
 		"--kubeconfig=" + kubeconfig(pki.Kubelet),
-		"--hostname-override=" + pki.NodeName,
-		"--node-ip=" + nodeAddress.String(),
+		"--hostname-override=" + m.name(),
+		"--node-ip=" + m.address().String(),
+		"--node-labels=" + labels,
 		"--root-dir=" + in("kubelet"),
 		"--cert-dir=" + in("pki"),
 	}

@@ -1,7 +1,8 @@
-// Package node starts, enters and ends a one-node Kubernetes that lives in namespaces of its own.
+// Package node starts, enters and ends a Kubernetes that lives in namespaces of its own.
 //
 // The first process of the namespaces (init.go) starts the components. Nothing it does can be seen outside: interfaces,
-// addresses, rules and mounts belong to the namespaces, and all processes end with that first one.
+// addresses, rules and mounts belong to the namespaces, and all processes end with that first one. The
+// namespaces of further nodes (worker.go) are nested in these.
 package node
 
 import (

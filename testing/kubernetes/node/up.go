@@ -8,6 +8,7 @@ import (
 	"net"
 	"os"
 	"os/exec"
+	"path/filepath"
 	"strconv"
 	"strings"
 	"syscall"
@@ -22,9 +23,9 @@ const readyLine = "ready"
 
 // Files that the first process inherits, by descriptor.
 const (
-	listenerDescriptor = 3 + iota
-	progressDescriptor
+	progressDescriptor = 3 + iota
 	lockDescriptor
+	listenerDescriptor // only in the hub
 )
 
 const namespaces = syscall.CLONE_NEWNS | syscall.CLONE_NEWNET | syscall.CLONE_NEWPID | syscall.CLONE_NEWIPC | syscall.CLONE_NEWUTS
@@ -67,9 +68,6 @@ func (s state) start(lock *os.File) error {
 			return err
 		}
 	}
-	if err := os.MkdirAll(s.path("log"), 0o755); err != nil {
-		return err
-	}
 	// The socket belongs to this machine's loopback, and is handed to a process that has another network: a connection
 	// to it crosses over without any interface between the two.
 	listener, err := net.ListenTCP("tcp4", &net.TCPAddr{IP: net.IPv4(127, 0, 0, 1)})
@@ -82,21 +80,34 @@ func (s state) start(lock *os.File) error {
 		return err
 	}
 	defer socket.Close()
+	arguments := []string{
+		InitCommand, "-dir", s.directory, "-cgroup", s.cgroup(), "-server", "https://" + listener.Addr().String(),
+	}
+	if err := s.launch(hub, s.path("log"), arguments, lock, socket); err != nil {
+		return errors.Join(err, s.removeCgroups())
+	}
+	return nil
+}
+
+// launch starts the first process of a node in new namespaces, and waits until it is ready.
+func (s state) launch(m member, logs string, arguments []string, inherited ...*os.File) error {
+	if err := os.MkdirAll(logs, 0o755); err != nil {
+		return err
+	}
 	progress, progressEnd, err := os.Pipe()
 	if err != nil {
 		return err
 	}
 	defer progress.Close()
-	log, err := os.Create(s.path("log", "node.log"))
+	log, err := os.Create(filepath.Join(logs, "node.log"))
 	if err != nil {
 		return err
 	}
 	defer log.Close()
 
-	command := exec.Command("/proc/self/exe", InitCommand,
-		"-dir", s.directory, "-cgroup", s.cgroup(), "-server", "https://"+listener.Addr().String())
+	command := exec.Command("/proc/self/exe", arguments...)
 	command.Stdout, command.Stderr = log, log
-	command.ExtraFiles = []*os.File{socket, progressEnd, lock}
+	command.ExtraFiles = append([]*os.File{progressEnd}, inherited...)
 	command.Env = componentEnvironment()
 	command.Dir = "/"
 	command.SysProcAttr = &syscall.SysProcAttr{Setsid: true, Cloneflags: namespaces}
@@ -108,16 +119,21 @@ func (s state) start(lock *os.File) error {
 	if err := os.WriteFile(s.path("pid"), []byte(strconv.Itoa(command.Process.Pid)+"\n"), 0o644); err != nil {
 		return err
 	}
-	if err := s.follow(progress, started); err != nil {
+	if m != hub {
+		err = plug(m, command.Process.Pid)
+	}
+	if err == nil {
+		err = follow(progress, started, logs)
+	}
+	if err != nil {
 		_ = command.Process.Kill() // it may have ended by itself, which is the error reported
 		_ = command.Wait()         // its status says nothing more
-		return errors.Join(err, s.removeCgroups())
 	}
-	return nil
+	return err
 }
 
 // follow prints the progress lines until the one that says ready.
-func (s state) follow(progress *os.File, started time.Time) error {
+func follow(progress *os.File, started time.Time, logs string) error {
 	if err := progress.SetReadDeadline(started.Add(startTimeout)); err != nil {
 		return err
 	}
@@ -129,9 +145,9 @@ func (s state) follow(progress *os.File, started time.Time) error {
 		fmt.Printf("%5.1f s  %s\n", time.Since(started).Seconds(), lines.Text())
 	}
 	if err := lines.Err(); err != nil {
-		return fmt.Errorf("the cluster was not ready after %v (logs in %s): %w", startTimeout, s.path("log"), err)
+		return fmt.Errorf("the node was not ready after %v (logs in %s): %w", startTimeout, logs, err)
 	}
-	return fmt.Errorf("the cluster ended while it started; logs in %s%s", s.path("log"), lastLines(s.path("log", "node.log")))
+	return fmt.Errorf("the node ended while it started; logs in %s%s", logs, lastLines(filepath.Join(logs, "node.log")))
 }
 
 // awaitOther waits until a cluster that somebody else starts is ready.

@@ -1,13 +1,12 @@
 package node
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"net/http"
 	"os"
 	"time"
-
-	"kubenode/pki"
 )
 
 const (
@@ -17,12 +16,13 @@ const (
 
 	wantedProvisioner = "volume.kubernetes.io/storage-provisioner"
 	provisionedBy     = "pv.kubernetes.io/provisioned-by"
+	selectedNode      = "volume.kubernetes.io/selected-node"
 	volumesPath       = "/api/v1/persistentvolumes"
 )
 
 type metadata struct {
 	Name, Namespace, UID string
-	Annotations          map[string]string
+	Annotations, Labels  map[string]string
 }
 
 type pvc struct {
@@ -46,7 +46,7 @@ type pv struct {
 	Status   struct{ Phase string }
 }
 
-// provisioner backs each PVC with a directory on the node.
+// provisioner backs each PVC with a directory, which it binds to the node or the zone of the first pod.
 type provisioner struct{ api apiClient }
 
 func (p provisioner) run() {
@@ -88,17 +88,29 @@ func (p provisioner) reconcile() error {
 }
 
 func (p provisioner) create(claim pvc) error {
-	var class struct{ ReclaimPolicy string }
+	var class struct {
+		ReclaimPolicy string
+		Parameters    struct{ TopologyKey string }
+	}
 	classPath := "/apis/storage.k8s.io/v1/storageclasses/" + claim.Spec.StorageClassName
 	if err := p.api.call(http.MethodGet, classPath, nil, &class); err != nil {
 		return err
+	}
+	var node struct{ Metadata metadata }
+	nodePath := "/api/v1/nodes/" + cmp.Or(claim.Metadata.Annotations[selectedNode], hub.name())
+	if err := p.api.call(http.MethodGet, nodePath, nil, &node); err != nil {
+		return err
+	}
+	key := cmp.Or(class.Parameters.TopologyKey, "kubernetes.io/hostname")
+	if node.Metadata.Labels[key] == "" {
+		return fmt.Errorf("PVC %s needs the label %s on node %s", claim.Metadata.Name, key, node.Metadata.Name)
 	}
 	directory := in("volumes", claim.volumeName())
 	// Chmod overrides the umask: a pod may run as any user.
 	if err := errors.Join(os.MkdirAll(directory, 0o777), os.Chmod(directory, 0o777)); err != nil {
 		return err
 	}
-	onNode := object{"key": "kubernetes.io/hostname", "operator": "In", "values": []string{pki.NodeName}}
+	onNode := object{"key": key, "operator": "In", "values": []string{node.Metadata.Labels[key]}}
 	return p.api.call(http.MethodPost, volumesPath, object{
 		"metadata": object{"name": claim.volumeName(), "annotations": object{provisionedBy: provisionerName}},
 		"spec": object{

@@ -14,7 +14,7 @@ const (
 	ServiceAccounts = "service-accounts"
 )
 
-// NodeName is the name of the only node.
+// NodeName is the name of the first node, which also runs the control plane.
 const NodeName = "node"
 
 // NewCluster makes an authority and all identities of a cluster whose API server listens on the address and on loopback.
@@ -31,11 +31,8 @@ func NewCluster(directory string, address net.IP) (*Authority, error) {
 			},
 			Addresses: []net.IP{net.IPv4(127, 0, 0, 1), ServiceAddress, address},
 		},
-		Admin: {Name: "admin", Organization: "system:masters"},
-		Kubelet: {
-			Name: "system:node:" + NodeName, Organization: "system:nodes",
-			DNSNames: []string{NodeName}, Addresses: []net.IP{address},
-		},
+		Admin:           {Name: "admin", Organization: "system:masters"},
+		Kubelet:         KubeletIdentity(NodeName, address),
 		FrontProxy:      {Name: "front-proxy"},
 		ServiceAccounts: {Name: "service-accounts"},
 	}
@@ -45,4 +42,11 @@ func NewCluster(directory string, address net.IP) (*Authority, error) {
 		}
 	}
 	return authority, nil
+}
+
+// KubeletIdentity is the identity of a node's kubelet, as a client and as a server.
+func KubeletIdentity(name string, address net.IP) Identity {
+	return Identity{
+		Name: "system:node:" + name, Organization: "system:nodes", DNSNames: []string{name}, Addresses: []net.IP{address},
+	}
 }

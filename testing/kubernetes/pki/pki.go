@@ -11,6 +11,7 @@ import (
 	"crypto/x509/pkix"
 	"encoding/base64"
 	"encoding/pem"
+	"errors"
 	"fmt"
 	"math/big"
 	"net"
@@ -60,6 +61,23 @@ func New(directory string) (*Authority, error) {
 	}
 	a := &Authority{directory: directory, certificate: certificate, key: key, serial: 1}
 	return a, a.write("ca", der, key)
+}
+
+// Copy replaces a directory with a copy of an authority's files, and returns an authority that writes there.
+func Copy(from, directory string) (*Authority, error) {
+	if err := errors.Join(os.RemoveAll(directory), os.MkdirAll(directory, 0o700)); err != nil {
+		return nil, err
+	}
+	if err := os.CopyFS(directory, os.DirFS(from)); err != nil {
+		return nil, err
+	}
+	a := &Authority{directory: directory, serial: time.Now().UnixNano()}
+	pair, err := tls.LoadX509KeyPair(a.Path("ca.crt"), a.Path("ca.key"))
+	if err != nil {
+		return nil, err
+	}
+	a.certificate, a.key = pair.Leaf, pair.PrivateKey.(crypto.Signer)
+	return a, nil
 }
 
 // Issue signs a certificate for the identity and writes it with its key as file.crt and file.key.

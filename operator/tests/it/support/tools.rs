@@ -20,7 +20,7 @@ pub(crate) fn helm() -> PathBuf {
     find("MYELIN_HELM", "helm")
 }
 
-/// kubectl, which is installed next to the one-node Kubernetes.
+/// kubectl, which is installed next to the local Kubernetes.
 pub(crate) fn kubectl() -> PathBuf {
     let beside = || Some(PathBuf::from(std::env::var_os("MYELIN_KUBENODE")?).with_file_name("kubectl"));
     std::env::var_os("MYELIN_KUBECTL").map(PathBuf::from).or_else(beside).expect("MYELIN_KUBENODE is set")

@@ -9,7 +9,7 @@ use crate::command::Background;
 use crate::kubernetes::Kubernetes;
 use crate::wait;
 
-/// The node's address is fixed in `testing/kubernetes/node/isolate.go`.
+/// The node's address is fixed in `testing/kubernetes/node/member.go`.
 const ADDRESS: &str = "172.30.0.1:9000";
 
 /// The bucket `backups`, with the credentials of the backup guide. Dropping it stops the server.

@@ -1,4 +1,4 @@
-//! The one-node Kubernetes that all scenarios share, and the programs that work on it.
+//! The local Kubernetes that all scenarios share, and the programs that work on it.
 //!
 //! It lives in a directory of its own, so it runs beside a demonstration or another run of these tests. A guardian
 //! process holds the other end of a pipe and ends the cluster when this process ends, in whichever way.

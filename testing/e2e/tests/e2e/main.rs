@@ -70,7 +70,7 @@ fn run() -> Result<bool> {
 
     let started = Instant::now();
     let programs = Programs::find()?;
-    writeln!(stdout(), "\nstarting a one-node Kubernetes")?;
+    writeln!(stdout(), "\nstarting a local Kubernetes")?;
     let world = World { kubernetes: Kubernetes::start(programs)?, before: OnceLock::new() };
     let run_lane = |lane: &[Scenario]| -> Result<Vec<bool>> {
         lane.iter().filter(is_chosen).map(|scenario| passes(scenario, &world)).collect()
