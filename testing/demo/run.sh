@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
-# Installs the operator and a three-server JetStream cluster, deletes a stream leader's pod while publishing,
-# checks that every message is stored, and scales workers by their backlog.
+# Installs the operator and a three-server JetStream cluster, powers off a stream leader's node while publishing,
+# checks that every message is stored, and scales workers by their backlog. In your own cluster it deletes the pod instead.
 #
 # CONTEXT=name             use this kubectl context instead of the local Kubernetes, with these images:
 # IMAGE_BROKER=name:tag    the broker
@@ -13,6 +13,9 @@ cd "$(dirname "$0")/../.."
 . testing/demo/common.sh
 
 worker_image=$(sed -n 's/^ *image: //p' "$manifests/autoscaler.yaml")
+nodes=(node-1 node-2 node-3)
+# The node of the control plane, which also runs the operator and the client. Empty in another context.
+first_node=
 orders=200
 batch_size=25
 wait_seconds_max=240
@@ -29,7 +32,7 @@ The demo runs a local Kubernetes in private namespaces. It first installs what i
 TEXT
 }
 
-start_one_node_kubernetes() {
+start_local_kubernetes() {
   step "Building the images"
   images=${CARGO_TARGET_DIR:-target}/images
   if [ -n "${BINARIES:-}" ]; then
@@ -37,10 +40,15 @@ start_one_node_kubernetes() {
   else
     make --no-print-directory image PROFILE="${PROFILE:-dev}"
   fi
-  step "Starting a local Kubernetes"
+  step "Starting a local Kubernetes with three nodes for the servers"
   "$kubenode" up -dir "$state"
+  for node in "${nodes[@]}"; do
+    "$kubenode" node -dir "$state" start "$node" "topology.kubernetes.io/zone=zone-${node#node-}"
+  done
+  first_node=node
+  "${kubectl[@]}" taint node $first_node node-role.kubernetes.io/control-plane:NoSchedule --overwrite > /dev/null
   step "Loading the images"
-  "$kubenode" load-image -dir "$state" "$images"/{broker,operator,nats}.tar
+  "$kubenode" load-image -dir "$state" "$images"/{broker,operator,nats}.tar > /dev/null
   image_broker=$(tag_by_content broker)
   image_operator=$(tag_by_content operator)
   image_nats=$worker_image
@@ -48,10 +56,12 @@ start_one_node_kubernetes() {
 
 # Gives a loaded image a tag that changes with its content, so that a second run of changed code updates the pods.
 tag_by_content() {
-  local name=myelin/$1 sum
+  local name=myelin/$1 sum tag node
   sum=$(sha256sum "$images/$1.tar")
-  "$kubenode" exec -dir "$state" ctr --address /run/containerd/containerd.sock --namespace k8s.io \
-    images tag --force "docker.io/$name:dev" "docker.io/$name:dev-${sum:0:12}" > /dev/null
+  tag=(ctr --address /run/containerd/containerd.sock --namespace k8s.io
+    images tag --force "docker.io/$name:dev" "docker.io/$name:dev-${sum:0:12}")
+  "$kubenode" exec -dir "$state" "${tag[@]}" > /dev/null
+  for node in "${nodes[@]}"; do "$kubenode" node -dir "$state" exec "$node" "${tag[@]}" > /dev/null; done
   echo "$name:dev-${sum:0:12}"
 }
 
@@ -67,6 +77,7 @@ install_operator() {
   "${helm[@]}" upgrade --install myelin-crds charts/operator-crds --namespace "$operator_namespace" --create-namespace --wait > /dev/null
   "${helm[@]}" upgrade --install myelin charts/operator --namespace "$operator_namespace" --wait --timeout 3m \
     --set crds.install=false \
+    ${first_node:+--set "nodeSelector.kubernetes\.io/hostname=$first_node,tolerations[0].operator=Exists"} \
     --set image.repository="${image_operator%:*}" --set image.tag="${image_operator##*:}" \
     --set defaults.natsImage="$image_broker" > /dev/null
   "${kubectl[@]}" --namespace "$operator_namespace" get deployments
@@ -80,6 +91,7 @@ apiVersion: v1
 kind: Pod
 metadata: {name: demo-client, labels: {app: myelin-demo}}
 spec:
+  nodeName: "$first_node"
   terminationGracePeriodSeconds: 0
   containers:
   - name: nats
@@ -121,22 +133,47 @@ pod_state() {
     --output=jsonpath='{.metadata.uid} {.status.containerStatuses[0].ready}'
 }
 
-delete_leader_while_publishing() {
-  local leader old new before stored acknowledged=$batch_size deadline=$((SECONDS + wait_seconds_max))
-  before=$(stream_field messages)
+# Publishes a batch, and adds it to the caller's `acknowledged`.
+publish_events() {
   publish events.demo $batch_size
+  acknowledged=$((acknowledged + batch_size))
+  if [ $((acknowledged % 100)) = 0 ]; then
+    echo "  $acknowledged messages acknowledged; leader: $(stream_field leader)"
+  fi
+}
+
+delete_pod_while_publishing() {
+  local old new deadline=$((SECONDS + wait_seconds_max))
+  old=$(pod_state "$1")
+  "${kubectl[@]}" delete pod "$1" --wait=false
+  until new=$(pod_state "$1") && [[ $new == *true && ${new% *} != "${old% *}" ]]; do
+    [ $SECONDS -lt $deadline ] || fail "The pod $1 was not replaced within $wait_seconds_max s."
+    publish_events
+  done
+}
+
+kill_node_while_publishing() {
+  local node killing
+  node=$("${kubectl[@]}" get pod "$1" --output=jsonpath='{.spec.nodeName}')
+  echo "Powering off $node, which runs $1."
+  "$kubenode" node -dir "$state" kill "$node" &
+  killing=$!
+  for _ in {1..11}; do publish_events; done
+  wait $killing
+  "${kubectl[@]}" wait natscluster/demo --for=condition=Ready=false --timeout=${wait_seconds_max}s > /dev/null
+  "${kubectl[@]}" get natscluster demo
+  echo "Starting $node again."
+  "$kubenode" node -dir "$state" start "$node" > /dev/null
+  "${kubectl[@]}" wait natscluster/demo --for=condition=Ready --timeout=${wait_seconds_max}s > /dev/null
+}
+
+lose_leader_while_publishing() {
+  local leader before stored acknowledged=0
+  before=$(stream_field messages)
+  publish_events
   leader=$(stream_field leader)
   echo "The stream \"events\" has three replicas. Its leader is $leader."
-  old=$(pod_state "$leader")
-  "${kubectl[@]}" delete pod "$leader" --wait=false
-  until new=$(pod_state "$leader") && [[ $new == *true && ${new% *} != "${old% *}" ]]; do
-    [ $SECONDS -lt $deadline ] || fail "The pod $leader was not replaced within $wait_seconds_max s."
-    publish events.demo $batch_size
-    acknowledged=$((acknowledged + batch_size))
-    if [ $((acknowledged % 250)) = 0 ]; then
-      echo "  $acknowledged messages acknowledged; leader: $(stream_field leader)"
-    fi
-  done
+  if [ -n "$context" ]; then delete_pod_while_publishing "$leader"; else kill_node_while_publishing "$leader"; fi
   stored=$(($(stream_field messages) - before))
   echo "$leader is back, and the leader is $(stream_field leader)."
   echo "Messages acknowledged: $acknowledged. Messages stored: $stored."
@@ -198,7 +235,7 @@ explain() {
 if [ -n "$context" ]; then use_context; else announce; fi
 step "Preparing the tools"
 prepare_programs
-if [ -z "$context" ]; then start_one_node_kubernetes; fi
+if [ -z "$context" ]; then start_local_kubernetes; fi
 step "Installing the operator"
 install_operator
 step "Applying $manifests: three servers, streams, buckets and workers"
@@ -206,9 +243,9 @@ step "Applying $manifests: three servers, streams, buckets and workers"
 "${kubectl[@]}" wait natscluster/demo --for=condition=Ready --timeout=5m
 "${kubectl[@]}" wait streams,consumers,keyvalues,objectstores,natsautoscalers --all --for=condition=Ready --timeout=2m
 "${kubectl[@]}" get natsclusters,streams,consumers,keyvalues,objectstores
-step "Deleting the stream leader's pod while publishing"
+step "Losing the stream's leader while publishing"
 start_client
-delete_leader_while_publishing
+lose_leader_while_publishing
 step "Publishing $orders orders; the autoscaler starts workers for the backlog"
 scale_workers
 "${kubectl[@]}" delete pod demo-client --wait=false > /dev/null
