@@ -29,7 +29,12 @@ pub fn check_get(get: &MsgGet) -> Result<(), ApiError> {
 
 /// The driver's id for a request, which the response repeats.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
-pub struct Token(pub u64);
+pub enum Token {
+    /// The response goes to the receiver with this number.
+    Reply(u64),
+    /// The response has no receiver.
+    NoReply,
+}
 
 /// An API request to a stream.
 #[derive(Debug)]

@@ -18,12 +18,38 @@ pub(crate) struct Boot {
     pub(crate) number: u64,
     /// Random, so that runs of two copies of a store differ.
     pub(crate) id: u64,
-    pub(crate) position: u64,
+    pub(crate) position: WalPosition,
 }
 
-impl Boot {
-    /// The position of another copy's run whose loss has been dealt with.
-    pub(crate) const WRITTEN_OFF: u64 = u64::MAX;
+/// How far a run has synced its WAL.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(from = "u64", into = "u64")]
+pub(crate) enum WalPosition {
+    #[default]
+    Start,
+    At(u64),
+    /// The run was another copy's, and its loss has been dealt with. This includes every other position.
+    WrittenOff,
+}
+
+impl From<u64> for WalPosition {
+    fn from(stored: u64) -> Self {
+        match stored {
+            0 => Self::Start,
+            u64::MAX => Self::WrittenOff,
+            bytes => Self::At(bytes),
+        }
+    }
+}
+
+impl From<WalPosition> for u64 {
+    fn from(position: WalPosition) -> Self {
+        match position {
+            WalPosition::Start => 0,
+            WalPosition::At(bytes) => bytes,
+            WalPosition::WrittenOff => Self::MAX,
+        }
+    }
 }
 
 /// A store's runs, oldest first, each with the position at which it ended. The last one has not ended.
@@ -32,7 +58,7 @@ pub(crate) struct Lineage(Vec<Boot>);
 
 impl Lineage {
     pub(crate) fn new(earlier: &[Boot], current: Boot) -> Self {
-        Self([newest(earlier, RUNS_MAX - 1), &[Boot { position: 0, ..current }]].concat())
+        Self([newest(earlier, RUNS_MAX - 1), &[Boot { position: WalPosition::Start, ..current }]].concat())
     }
 
     pub(crate) fn is_empty(&self) -> bool {
@@ -41,13 +67,13 @@ impl Lineage {
 
     /// The newest runs of the store itself.
     pub(super) fn shown(&self) -> impl Iterator<Item = Boot> {
-        newest(&self.0, SHOWN_MAX).iter().copied().filter(|run| run.position != Boot::WRITTEN_OFF)
+        newest(&self.0, SHOWN_MAX).iter().copied().filter(|run| run.position != WalPosition::WrittenOff)
     }
 
     /// Whether the store had another run in the place of `seen`, or ended that run earlier.
     pub(super) fn contradicts(&self, seen: Boot) -> bool {
         let Some(current) = self.0.last() else { return false };
-        let is_rival = |run: &Boot| run.number == seen.number && run.position != Boot::WRITTEN_OFF;
+        let is_rival = |run: &Boot| run.number == seen.number && run.position != WalPosition::WrittenOff;
         let includes = |run: &Boot| run.id == seen.id && run.position >= seen.position;
         current.id != seen.id && self.0.iter().any(is_rival) && !self.0.iter().any(includes)
     }
@@ -82,8 +108,9 @@ mod tests {
 
     #[test]
     fn only_a_different_or_longer_run_is_a_contradiction() {
-        let run = |number, id, position| Boot { number, id, position };
-        let lineage = Lineage::new(&[run(2, 20, 500), run(2, 21, Boot::WRITTEN_OFF)], run(3, 30, 0));
+        let run = |number, id, position: u64| Boot { number, id, position: position.into() };
+        let lineage =
+            Lineage::new(&[run(2, 20, 500), run(2, 21, WalPosition::WrittenOff.into())], run(3, 30, 0));
         for consistent in
             [run(1, 10, 900), run(2, 20, 500), run(2, 21, 900), run(3, 30, 900), run(4, 40, 900)]
         {

@@ -26,7 +26,7 @@ use assignment::RESCUE_GAP;
 pub(crate) use assignment::{Assignment, FIRST_NODE, Origin, ReplicaId, Rescue};
 use format::Snapshot;
 pub(crate) use format::{Asset, Command, DecodeError, RaftState, standalone};
-pub(crate) use lineage::{Boot, Fork, Lineage, Sighting};
+pub(crate) use lineage::{Boot, Fork, Lineage, Sighting, WalPosition};
 pub(crate) use servers::{Amnesia, META_VOTERS_MAX, Profile, Ranking, Server, ServerState, Servers};
 
 pub(crate) const META_GROUP: GroupId = GroupId(1);

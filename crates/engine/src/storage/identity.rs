@@ -10,7 +10,7 @@ use multiraft::NodeId;
 use serde::{Deserialize, Serialize};
 use store::state_file::{self, Kind};
 
-use crate::catalogue::{Amnesia, Boot, Catalogue, FIRST_NODE, Lineage, META_GROUP, ReplicaId};
+use crate::catalogue::{Amnesia, Boot, Catalogue, FIRST_NODE, Lineage, META_GROUP, ReplicaId, WalPosition};
 use crate::storage::layout::Storage;
 
 /// The identity cannot be fetched from peers, so it is stored twice.
@@ -65,8 +65,8 @@ impl Identity {
 
     /// Begins a new run. `position` is where the recovered WAL ends.
     pub(crate) fn restart(&mut self, id: u64, position: u64) {
-        self.remember(Boot { position, ..self.boot });
-        self.boot = Boot { number: self.boot.number + 1, id, position: 0 };
+        self.remember(Boot { position: position.into(), ..self.boot });
+        self.boot = Boot { number: self.boot.number + 1, id, position: WalPosition::Start };
     }
 
     pub(crate) fn lineage(&self) -> Lineage {
@@ -83,7 +83,7 @@ impl Identity {
 
     /// Accepts a witness whose loss has been recorded, so that it is not reported again.
     pub(crate) fn accept(&mut self, witness: Boot) {
-        self.remember(Boot { position: Boot::WRITTEN_OFF, ..witness });
+        self.remember(Boot { position: WalPosition::WrittenOff, ..witness });
         self.boot.number = self.boot.number.max(witness.number + 1);
     }
 
@@ -134,12 +134,12 @@ mod tests {
 
     #[test]
     fn a_store_accounts_only_for_positions_that_it_recovered() {
-        let mut identity = Identity::standalone(1, Boot { number: 1, id: 10, position: 0 });
+        let mut identity = Identity::standalone(1, Boot { number: 1, id: 10, position: WalPosition::Start });
         identity.restart(20, 500);
         identity.restart(30, 9000);
-        assert!(identity.accounts_for(Boot { number: 1, id: 10, position: 500 }));
-        let truncated = Boot { number: 1, id: 10, position: 501 };
-        let other_copy = Boot { number: 2, id: 21, position: 1 };
+        assert!(identity.accounts_for(Boot { number: 1, id: 10, position: WalPosition::At(500) }));
+        let truncated = Boot { number: 1, id: 10, position: WalPosition::At(501) };
+        let other_copy = Boot { number: 2, id: 21, position: WalPosition::At(1) };
         for witness in [truncated, other_copy] {
             assert!(!identity.accounts_for(witness));
             identity.accept(witness);

@@ -1,7 +1,7 @@
 //! One group's Raft log, as it is written to the WAL and recovered from it.
 
 use bytes::{Buf, BufMut, Bytes};
-use jetstream::stream::BARE;
+use jetstream::stream::CheckpointId;
 use multiraft::GroupId;
 use multiraft::{Entry, HardState, Membership, PeerId, Position, Start};
 use store::stream::{Error as StoreError, PayloadReader, References};
@@ -181,7 +181,7 @@ impl GroupLog {
 
     /// Whether the log alone, with the catalogue's configuration, can rebuild the stream.
     pub(crate) fn is_whole(&self) -> bool {
-        (self.released.index == 0 || self.checkpoint == BARE) && !self.has_hole()
+        (self.released.index == 0 || self.checkpoint == u64::from(CheckpointId::Bare)) && !self.has_hole()
     }
 
     /// Whether an entry after `index` is a stub.
@@ -313,9 +313,18 @@ mod tests {
 
     #[test]
     fn a_log_is_whole_if_it_has_every_entry_since_the_creation() {
-        assert!([log(0, 0, []), log(0, 0, 1..=5), log(2, BARE, 3..=5)].iter().all(GroupLog::is_whole));
-        let partial =
-            [log(0, 0, 2..=5), log(0, 0, [1, 3]), log(2, 0, 3..=5), log(2, 0, []), log(2, BARE, 4..=5)];
+        assert!(
+            [log(0, 0, []), log(0, 0, 1..=5), log(2, CheckpointId::Bare.into(), 3..=5)]
+                .iter()
+                .all(GroupLog::is_whole)
+        );
+        let partial = [
+            log(0, 0, 2..=5),
+            log(0, 0, [1, 3]),
+            log(2, 0, 3..=5),
+            log(2, 0, []),
+            log(2, CheckpointId::Bare.into(), 4..=5),
+        ];
         assert!(!partial.iter().any(GroupLog::is_whole));
     }
 

@@ -4,9 +4,20 @@ use store::stream::{CheckpointDone, CheckpointJob, Error as StoreError, Items};
 
 use super::Stream;
 
-/// The checkpoint name of a bare stream, which has none because the catalogue's configuration covers its log. It is
-/// valid only if the stream does not change before it is opened again.
-pub const BARE: u64 = u64::MAX;
+/// Names the durable state that covers a stream's log. The WAL stores it as a number.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum CheckpointId {
+    /// The catalogue's configuration. It is valid only if the stream does not change before it is opened again.
+    Bare,
+    /// The store's checkpoint with this checksum; zero if it has none yet.
+    Stored(u64),
+}
+
+impl From<CheckpointId> for u64 {
+    fn from(id: CheckpointId) -> Self {
+        if let CheckpointId::Stored(sum) = id { sum } else { Self::MAX }
+    }
+}
 
 impl Stream {
     /// Whether the stream consists of its configuration only, with nothing pending. It then needs no checkpoint.
@@ -14,9 +25,12 @@ impl Stream {
         self.state.history.is_bare() && !self.facts().replicated && !self.is_unsettled()
     }
 
-    /// The name of the newest durable checkpoint; zero if there is none and the stream needs one.
-    pub fn newest_checkpoint(&self) -> u64 {
-        if self.state.history.is_bare() { BARE } else { self.state.store.newest_checkpoint() }
+    /// The newest durable checkpoint.
+    pub fn newest_checkpoint(&self) -> CheckpointId {
+        match self.state.history.is_bare() {
+            true => CheckpointId::Bare,
+            false => CheckpointId::Stored(self.state.store.newest_checkpoint()),
+        }
     }
 
     /// Whether a new checkpoint would differ from the last one in more than its log index.

@@ -38,7 +38,7 @@ use store::stream::{Recovered, State, StreamStore};
 
 use apply::EntryQueue;
 pub use branch::{Branch, Rival};
-pub use checkpoint::BARE;
+pub use checkpoint::CheckpointId;
 use context::Context;
 use health::Health;
 pub use input::Incoming;

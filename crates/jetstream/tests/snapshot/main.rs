@@ -183,7 +183,7 @@ fn backup_during_delete(erase: bool) -> (u64, u64) {
     let mut effects = Effects::default();
     stream.lead(&mut world, &mut effects);
     let request = jetstream::Request::DeleteMessage { sequence: 7, erase };
-    stream.handle_request(&mut world, &mut effects, jetstream::Token(1), request);
+    stream.handle_request(&mut world, &mut effects, jetstream::Token::Reply(1), request);
     let publish = Publish {
         subject: Bytes::from_static(b"r.9"),
         reply: None,

@@ -44,7 +44,7 @@ impl Original {
     }
 
     fn request(&mut self, request: Request) {
-        self.stream.handle_request(&mut self.world, &mut self.effects, Token(1), request);
+        self.stream.handle_request(&mut self.world, &mut self.effects, Token::Reply(1), request);
         self.commit();
     }
 

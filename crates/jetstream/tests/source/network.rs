@@ -85,7 +85,7 @@ pub(crate) struct Network {
     /// Stream and number of its subscription, by subject.
     subscriptions: BTreeMap<(Bytes, String, u64), ()>,
     wires: VecDeque<Wire>,
-    replies: BTreeMap<u64, Bytes>,
+    replies: BTreeMap<Token, Bytes>,
     next_token: u64,
     /// One in this many messages is lost; zero for none.
     pub(crate) loss: u64,
@@ -225,7 +225,7 @@ impl Network {
 
     pub(crate) fn request(&mut self, name: &str, request: Request) {
         self.next_token += 1;
-        let token = Token(self.next_token);
+        let token = Token::Reply(self.next_token);
         self.with(name, |stream, outside, effects| stream.handle_request(outside, effects, token, request));
         self.settle();
     }
@@ -351,7 +351,7 @@ impl Network {
     }
 
     fn reply(&mut self, name: &str, token: Token, result: Result<Response, api::ApiError>) {
-        let Some(to) = self.replies.remove(&token.0) else {
+        let Some(to) = self.replies.remove(&token) else {
             if let Err(error) = result {
                 panic!("{error}");
             }
@@ -464,8 +464,8 @@ impl Network {
             _ => Request::DeleteConsumer { consumer: consumer.into() },
         };
         self.next_token += 1;
-        let token = Token(self.next_token);
-        self.replies.insert(token.0, reply);
+        let token = Token::Reply(self.next_token);
+        self.replies.insert(token, reply);
         self.with(stream, |stream, outside, effects| stream.handle_request(outside, effects, token, request));
     }
 

@@ -212,7 +212,7 @@ impl Bench {
 
     pub(crate) fn request(&mut self, request: Request) {
         self.token += 1;
-        self.stream.handle_request(&mut self.world, &mut self.effects, Token(self.token), request);
+        self.stream.handle_request(&mut self.world, &mut self.effects, Token::Reply(self.token), request);
     }
 
     /// Advances the clock and runs the timers.

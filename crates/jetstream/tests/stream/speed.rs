@@ -43,7 +43,7 @@ fn measure(config: &StreamConfig, headers: &Bytes, subjects: u64, consumers: u64
             ConsumerConfig { durable_name, ack_policy: AckPolicy::Explicit, ..ConsumerConfig::default() };
         let action = ConsumerAction::default();
         let request = Request::CreateConsumer { config: Box::new(config), action, pedantic: false };
-        stream.handle_request(&mut world, &mut effects, Token(number), request);
+        stream.handle_request(&mut world, &mut effects, Token::Reply(number), request);
         let entry = effects.proposal.split().freeze();
         stream.apply(&mut world, &mut effects, number + 1, &entry);
     }

@@ -7,7 +7,7 @@ use std::sync::mpsc::Sender;
 use api::jetstream::stream::StreamConfig;
 use engine::{Engine, GroupStatus};
 use jetstream::Stream;
-use jetstream::stream::BARE;
+use jetstream::stream::CheckpointId;
 use store::stream::{Filter, Message};
 
 #[derive(Debug)]
@@ -74,7 +74,7 @@ impl Image {
             applied: stream.applied(),
             messages: stream.state().messages,
             is_leading: stream.is_leading(),
-            is_bare: stream.newest_checkpoint() == BARE,
+            is_bare: stream.newest_checkpoint() == CheckpointId::Bare,
             digest: (is_intact && is_in_step).then(|| stream.digest()),
             status,
             contents,

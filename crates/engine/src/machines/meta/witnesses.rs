@@ -5,7 +5,7 @@ use std::sync::atomic::Ordering::Relaxed;
 
 use super::peers::{Peer, Peers};
 use super::raft::MetaGroup;
-use crate::catalogue::Boot;
+use crate::catalogue::{Boot, WalPosition};
 use crate::runtime::input::MetaInput;
 use crate::runtime::shared::Shared;
 use crate::storage::identity::{self, Witnesses};
@@ -39,9 +39,9 @@ impl WitnessFile {
             let seen = Boot {
                 number: hello.boot_number,
                 id: hello.profile.boot,
-                position: contact.position.load(Relaxed),
+                position: contact.position.load(Relaxed).into(),
             };
-            if seen.position > 0 {
+            if seen.position > WalPosition::Start {
                 let known = self.current.entry(hello.profile.store).or_insert(seen);
                 if (seen.number, seen.position) > (known.number, known.position) {
                     *known = seen;

@@ -168,7 +168,7 @@ pub(super) fn consumer_positions(replica: &mut Bench) -> Vec<[u64; 4]> {
     // A follower counts pending messages only if it has no peers.
     let is_replicated = replica.stream.facts().replicated;
     replica.stream.set_replicated(false);
-    replica.stream.handle_glance(&mut replica.world, &mut replica.effects, Token(0), request);
+    replica.stream.handle_glance(&mut replica.world, &mut replica.effects, Token::NoReply, request);
     replica.stream.set_replicated(is_replicated);
     let Some(Effect::Reply(_, Ok(Response::Consumers { infos, .. }))) = replica.effects.queue.pop_back()
     else {

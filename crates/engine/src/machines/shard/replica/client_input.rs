@@ -5,10 +5,10 @@ use jetstream::consumer::Acknowledgement;
 use jetstream::effect::{Effect, Effects};
 use jetstream::source::Sourced;
 use jetstream::stream::{Incoming, Publish};
-use jetstream::{Outside, Request, Stream};
+use jetstream::{Outside, Request, Stream, Token};
 
 use super::Replica;
-use super::clients::{NO_REPLY, refuse_publish};
+use super::clients::refuse_publish;
 use super::local::Local;
 use super::replica_reads::is_reading_follower;
 use crate::base::mailbox::{TURN_MESSAGES, Weighted};
@@ -113,7 +113,8 @@ impl Replica {
     /// Answers from the local state at once, whatever the role.
     fn glance(&mut self, cx: &mut Context, request: Request, respond: Respond) {
         let mut own = Effects::default();
-        self.local.call(cx, |stream, outside, _| stream.handle_glance(outside, &mut own, NO_REPLY, request));
+        self.local
+            .call(cx, |stream, outside, _| stream.handle_glance(outside, &mut own, Token::NoReply, request));
         let mut result = Err(ErrorCode::STREAM_OFFLINE.into());
         for effect in own.queue {
             match effect {
@@ -147,7 +148,7 @@ impl Replica {
                     self.run_effects(cx);
                 }
                 self.local.drive(cx, |stream, outside, effects| {
-                    stream.handle_request(outside, effects, NO_REPLY, request)
+                    stream.handle_request(outside, effects, Token::NoReply, request)
                 });
                 if is_follower {
                     self.replica_reads.count_answer(self.local.effects.queue.iter());

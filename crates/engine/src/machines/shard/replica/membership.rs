@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use jetstream::stream::BARE;
+use jetstream::stream::CheckpointId;
 use jetstream::{Response, Stream};
 use multiraft::{HardState, Membership, Position, Start};
 use store::disk::Failure;
@@ -164,7 +164,7 @@ impl Replica {
         let start = self.local.descriptor.start_at(end, HardState::default());
         if self.local.is_durable() {
             cx.wal.push(self.local.group, Record::HardState(start.hard_state));
-            cx.wal.push(self.local.group, Record::Reset(end, self.local.stream.newest_checkpoint()));
+            cx.wal.push(self.local.group, Record::Reset(end, self.local.stream.newest_checkpoint().into()));
         }
         self.local.save_descriptor(cx);
         self.join_group(cx, start, Stage::Starting);
@@ -245,7 +245,7 @@ impl Replica {
             // Until now a start could take its configuration from the catalogue, which peers cannot repeat.
             if is_replicated
                 && self.checkpoints.released() > 0
-                && self.local.stream.newest_checkpoint() == BARE
+                && self.local.stream.newest_checkpoint() == CheckpointId::Bare
             {
                 self.begin_checkpoint(cx);
             }

@@ -90,7 +90,7 @@ impl Replica {
 
     /// Starts the only copy of a stream, salvaging what it can.
     fn start_alone(&mut self, cx: &mut Context, log: &GroupLog) {
-        let tail = log.tail(self.local.stream.applied(), self.local.stream.newest_checkpoint());
+        let tail = log.tail(self.local.stream.applied(), self.local.stream.newest_checkpoint().into());
         self.local.enter(Stage::Starting);
         self.local.stream.cover(tail.base.index);
         if log.end().index == 0 && tail.base.index == 0 && self.local.stream.is_bare() {
@@ -142,7 +142,7 @@ impl Replica {
 
     /// Starts a replica that has peers. Nothing is salvaged: what is missing comes from the leader.
     fn start_replicated(&mut self, cx: &mut Context, log: &GroupLog, is_usable: bool) {
-        let tail = log.tail(self.local.stream.applied(), self.local.stream.newest_checkpoint());
+        let tail = log.tail(self.local.stream.applied(), self.local.stream.newest_checkpoint().into());
         let is_installing = self.local.descriptor.is_installing || self.local.stream.is_installing();
         self.checkpoints.continue_after(&mut self.local, tail.base);
         if self.local.stream.needs_rebuild() || !is_installing && tail.base.index < log.released.index {

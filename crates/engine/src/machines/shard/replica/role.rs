@@ -5,10 +5,9 @@ use std::sync::atomic::Ordering::{Relaxed, SeqCst};
 use api::ApiError;
 use api::error::jetstream::ErrorCode;
 use bytes::BytesMut;
-use jetstream::{Request, Stream};
+use jetstream::{Request, Stream, Token};
 
 use super::Replica;
-use super::clients::NO_REPLY;
 use super::lost_updates::{lost_config, restore_lost_updates};
 use super::stage::Stage;
 use crate::machines::shard::context::Context;
@@ -131,7 +130,7 @@ impl Replica {
         if version > applied || applied == 0 && asset.config != *self.local.stream.config() {
             let request = Request::UpdateStream { config: Box::new((*asset.config).clone()), version };
             self.local.drive(cx, |stream, outside, effects| {
-                stream.handle_request(outside, effects, NO_REPLY, request)
+                stream.handle_request(outside, effects, Token::NoReply, request)
             });
         }
     }

@@ -28,8 +28,8 @@ use handover::{Courier, Handover};
 use interest::Interest;
 pub(super) use interest::Subscriber;
 use read_barriers::ReadBarriers;
+pub(in crate::machines::shard) use requests::EARLY_MAX;
 use requests::Requests;
-pub(in crate::machines::shard) use requests::{EARLY_MAX, NO_REPLY};
 
 /// After withdrawing its interest, a leader serves this much longer: messages may be on their way from other servers.
 const DRAIN_MIN: Duration = Duration::from_millis(20);

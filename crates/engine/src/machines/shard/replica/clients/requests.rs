@@ -10,13 +10,11 @@ use crate::runtime::input::{ClientInput, Respond};
 
 /// Requests that may wait for a stream while its files are opened, and again while it starts.
 pub(in crate::machines::shard) const EARLY_MAX: usize = 4096;
-/// The token of a request whose reply has no receiver.
-pub(in crate::machines::shard) const NO_REPLY: Token = Token(0);
 
 #[derive(Default)]
 pub(super) struct Requests {
     /// Requests that the stream has taken, by token.
-    responders: BTreeMap<u64, Respond>,
+    responders: BTreeMap<Token, Respond>,
     /// Requests that arrived while the replica was starting.
     early: Vec<ClientInput>,
     last_token: u64,
@@ -30,9 +28,9 @@ impl Requests {
     }
 
     pub(super) fn register(&mut self, respond: Respond) -> Token {
-        let token = self.next_token();
+        let token = Token::Reply(self.next_token());
         self.responders.insert(token, respond);
-        Token(token)
+        token
     }
 
     pub(super) fn has_responders(&self) -> bool {
@@ -40,7 +38,7 @@ impl Requests {
     }
 
     pub(super) fn take_responder(&mut self, token: Token) -> Option<Respond> {
-        let respond = self.responders.remove(&token.0)?;
+        let respond = self.responders.remove(&token)?;
         if self.responders.is_empty() {
             // Frees the map's last node, which matters with many idle streams.
             self.responders.clear();

@@ -179,7 +179,7 @@ impl Checkpointer {
         if local.is_durable() && position.index > self.released {
             self.released = position.index;
             cx.raft.compact(group, position.index);
-            cx.wal.push(group, Record::Released(position, local.stream.newest_checkpoint()));
+            cx.wal.push(group, Record::Released(position, local.stream.newest_checkpoint().into()));
         }
     }
 
