@@ -155,6 +155,15 @@ pub(crate) struct Tail {
     pub(crate) hole: Option<u64>,
 }
 
+/// The part of a log that follows lost entries. Raft cannot use it, but it may have acknowledged messages.
+#[derive(Debug)]
+pub(crate) struct AfterHole {
+    /// The entries that can be read.
+    pub(crate) entries: Vec<Bytes>,
+    /// The end of the log.
+    pub(crate) end: Position,
+}
+
 impl Tail {
     pub(crate) fn end(&self) -> Position {
         self.entries.last().map_or(self.base, position)
@@ -253,6 +262,13 @@ impl GroupLog {
         }
     }
 
+    /// The rest of the log behind a hole that begins at this index.
+    pub(crate) fn after_hole(&self, hole: u64) -> AfterHole {
+        let is_readable = |entry: &&Entry| entry.index > hole && is_command(entry) && !stub::is_stub(entry);
+        let entries = self.entries.iter().filter(is_readable).map(|entry| entry.payload.clone()).collect();
+        AfterHole { entries, end: self.end() }
+    }
+
     /// The entries to apply on top of the checkpoint `checkpoint`, which has applied up to `applied`.
     pub(crate) fn tail(&self, applied: u64, checkpoint: u64) -> Tail {
         // Entries released later under the same checkpoint did not change the stream.
@@ -297,7 +313,7 @@ mod tests {
     }
 
     #[test]
-    fn entries_before_a_hole_are_replayed_and_later_ones_are_not() {
+    fn the_tail_ends_at_a_hole() {
         assert_eq!(shape(&log(0, 0, [1, 2, 3, 4, 6, 7]).tail(2, 0)), (2, vec![3, 4], Some(5)));
         assert_eq!(shape(&log(0, 0, 5..=10).tail(2, 0)), (2, vec![], Some(3)));
     }

@@ -6,6 +6,7 @@
 
 use std::collections::VecDeque;
 
+use api::jetstream::stream::StreamConfig;
 use bytes::Bytes;
 use store::stream::{Append, Error as StoreError, WrittenAhead};
 
@@ -145,6 +146,27 @@ impl Stream {
     pub fn cover(&mut self, index: u64) {
         let covered = if self.is_applying() { &mut self.entries.covered } else { &mut self.state.applied };
         *covered = index.max(*covered);
+    }
+
+    /// Takes the messages from entries that follow lost ones. `newest` is the catalogue's configuration. The state then
+    /// differs from the log, so the driver must take a checkpoint, and copy any other replica from this one.
+    pub fn salvage(
+        &mut self,
+        outside: &mut dyn Outside,
+        effects: &mut Effects,
+        entries: &[Bytes],
+        newest: &StreamConfig,
+    ) {
+        if entries.is_empty() || self.failure().is_some() {
+            return;
+        }
+        match self.state.salvage(&mut Env { outside, effects }, entries, newest) {
+            Ok(lost) => {
+                lost.into_iter().for_each(|sequences| self.health.note_lost(Some(sequences), u64::MAX))
+            }
+            Err(error) => return self.fail(effects, &error),
+        }
+        self.settle(outside);
     }
 
     /// Makes the following entries skip their messages, so that a replay needs no disk space. The state then

@@ -1,10 +1,10 @@
 //! The failures of one replica. They are local, and never change the result of a command.
 
 use std::collections::BTreeSet;
+use std::ops::RangeInclusive;
 
 use api::jetstream::stream::LostMessages;
 use store::disk::Failure;
-use store::stream::Damage;
 
 /// Most lost sequences that a stream info lists.
 const LOST_MAX: usize = 1_000;
@@ -28,8 +28,8 @@ impl Health {
         self.failure.as_ref().map(|failure| &*failure.reason).or(self.stopped.as_deref())
     }
 
-    pub(super) fn note_lost(&mut self, damage: &Damage, last_sequence: u64) {
-        let sequences = damage.sequences.clone().into_iter().flatten().take(LOST_MAX - self.lost.len());
+    pub(super) fn note_lost(&mut self, sequences: Option<RangeInclusive<u64>>, last_sequence: u64) {
+        let sequences = sequences.into_iter().flatten().take(LOST_MAX - self.lost.len());
         self.lost.extend(sequences.filter(|sequence| (1..=last_sequence).contains(sequence)));
     }
 

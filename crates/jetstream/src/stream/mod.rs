@@ -95,7 +95,7 @@ impl Stream {
         let restored = stream.state.restore(&recovered);
         stream.transfer.tolerate_damage(restored)?;
         for damage in &recovered.damage {
-            stream.health.note_lost(damage, stream.state().last_sequence);
+            stream.health.note_lost(damage.sequences.clone(), stream.state().last_sequence);
         }
         Ok(stream)
     }
@@ -227,7 +227,7 @@ impl Stream {
             return false;
         }
         for damage in self.state.store.take_damage() {
-            self.health.note_lost(&damage, self.state().last_sequence);
+            self.health.note_lost(damage.sequences.clone(), self.state().last_sequence);
             effects.push(Effect::Damaged(damage));
         }
         if self.state.checkpoints.watch_garbage(&*self.state.store, self.state.facts.now(outside)) {

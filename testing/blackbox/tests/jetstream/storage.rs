@@ -300,7 +300,7 @@ async fn a_stream_without_files_that_the_catalogue_lost_is_told_and_kept() {
 }
 
 #[tokio::test]
-async fn messages_before_a_hole_in_the_wal_are_kept() {
+async fn messages_on_both_sides_of_a_hole_in_the_wal_are_kept() {
     if !target().is_myelin() {
         return;
     }
@@ -317,9 +317,10 @@ async fn messages_before_a_hole_in_the_wal_are_kept() {
     server.restart().await;
     server.await_log("'$G > B' is damaged").await;
     let mut js = restart(&mut server).await;
-    for (seq, base64) in [(1, "Zmlyc3Q="), (2, "c2Vjb25k")] {
+    for (seq, base64) in [(1, "Zmlyc3Q="), (2, "c2Vjb25k"), (4, "YWZ0ZXI=")] {
         assert_eq!(js.ok("STREAM.MSG.GET.B", json!({"seq": seq})).await["message"]["data"], base64);
     }
+    assert_eq!(js.publish("b", "next").await, 5);
 }
 
 #[tokio::test]

@@ -18,6 +18,7 @@ mod latest;
 mod removal;
 mod retention;
 mod rules;
+mod salvage;
 mod schedules;
 mod source_scan;
 mod steps;

@@ -96,7 +96,7 @@ impl Stream {
     /// must be rebuilt from it. A stream that has failed must be reopened first.
     pub fn write_off_damage(&mut self) {
         for damage in self.state.store.write_off_damage() {
-            self.health.note_lost(&damage, self.state().last_sequence);
+            self.health.note_lost(damage.sequences, self.state().last_sequence);
         }
         self.transfer.needs_rebuild &= self.failure().is_some();
         self.state.checkpoints.mark(Unsaved::Entries);

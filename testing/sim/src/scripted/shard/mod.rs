@@ -4,6 +4,7 @@ mod backpressure;
 mod damage;
 mod disks;
 mod divergence;
+mod holes;
 mod large_messages;
 mod leaders;
 mod quarantine;

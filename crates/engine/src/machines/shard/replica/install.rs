@@ -52,6 +52,7 @@ impl Replica {
         if must_wipe && !self.wipe(cx, self.evidence_before_snapshot(cx)) {
             return false;
         }
+        self.after_hole = None;
         (self.local.descriptor.is_installing, self.local.descriptor.epoch) = (true, epoch);
         self.local.save_descriptor(cx);
         true
@@ -70,7 +71,15 @@ impl Replica {
     }
 
     pub(in crate::machines::shard) fn own_evidence(&self) -> Option<Evidence> {
-        self.salvage.own_evidence(&self.local)
+        let (own, asset) = (self.salvage.own_evidence(&self.local), &self.local.asset);
+        match self.after_hole {
+            None => own,
+            Some(_) if self.local.descriptor.epoch == asset.assignment.epoch => {
+                own.filter(|evidence| !evidence.allows_deletion())
+            }
+            // The meta leader has compared the logs only up to the hole.
+            Some(_) => Some(Evidence::Lacking(Arc::clone(asset), Doubt::OtherHistory)),
+        }
     }
 
     /// Replaces the replica's data with an empty stream. No checkpoint may be running. Returns false if the replica
@@ -78,7 +87,7 @@ impl Replica {
     pub(super) fn wipe(&mut self, cx: &mut Context, evidence: Evidence) -> bool {
         let evidence = self.own_evidence().unwrap_or(evidence);
         let has_files = self.local.is_durable() && self.local.condition != StoreCondition::Deleted;
-        if has_files && !evidence.allows_deletion() && !self.checkpoint_whole_log(cx) {
+        if has_files && !evidence.allows_deletion() && !self.checkpoint_all_messages(cx) {
             return false;
         }
         self.local.drive(cx, Stream::close);

@@ -10,7 +10,7 @@ use store::disk::Failure;
 use super::Replica;
 use super::leadership::Occasion;
 use super::lost_updates::lost_config;
-use super::salvage::{AfterSalvage, Salvage, Saving};
+use super::salvage::{AfterSalvage, Salvage, Saving, apply_after_hole};
 use super::stage::Stage;
 use crate::base::wal_batch::Record;
 use crate::catalogue::{ReplicaId, Rescue};
@@ -130,7 +130,8 @@ impl Replica {
         if !self.local.has_usable_store() && !self.wipe(cx, evidence) {
             return;
         }
-        let end = self.salvage.end().unwrap_or(self.local.applied);
+        let log_end = self.after_hole.as_ref().map(|rest| rest.end).or_else(|| self.salvage.end());
+        let end = log_end.unwrap_or(self.local.applied);
         let end = Position { index: end.index.max(self.local.stream.applied()) + 1, term: end.term + 1 };
         self.integrity.write_off_damage(&mut self.local);
         self.local.set_replicated(false);
@@ -142,6 +143,7 @@ impl Replica {
             }
         }
         self.salvage.apply(&mut self.local, cx, end);
+        apply_after_hole(&mut self.local, cx, self.after_hole.take().as_deref_mut());
         if let Some(branch) = self.local.asset.assignment.branch.clone().filter(|own| own.epoch == epoch) {
             self.local.call(cx, |stream, outside, effects| stream.branch(outside, effects, &branch));
         }
@@ -178,12 +180,24 @@ impl Replica {
             return !self.checkpoints.is_running() && cx.shared.health.restart_reason().is_none();
         }
         self.retire(cx);
-        !self.checkpoints.is_running() && self.checkpoint_whole_log(cx)
+        !self.checkpoints.is_running() && self.checkpoint_all_messages(cx)
+    }
+
+    /// Like [`Self::checkpoint_whole_log`], with the messages behind a hole. It precedes setting the files aside.
+    pub(super) fn checkpoint_all_messages(&mut self, cx: &mut Context) -> bool {
+        let is_saved = self.checkpoint_whole_log(cx);
+        let rest = self.after_hole.as_deref_mut().filter(|rest| !rest.entries.is_empty());
+        if rest.is_none() || !matches!(self.salvage, Salvage::Saved) {
+            return is_saved;
+        }
+        apply_after_hole(&mut self.local, cx, rest);
+        self.save_salvage(cx, self.local.applied, AfterSalvage::Wait);
+        false
     }
 
     /// Brings the files up to the end of the log, unless they are damaged. No job may be running. Returns false if
     /// the call has to be repeated after a checkpoint.
-    pub(super) fn checkpoint_whole_log(&mut self, cx: &mut Context) -> bool {
+    fn checkpoint_whole_log(&mut self, cx: &mut Context) -> bool {
         if self.local.condition.is_placeholder() || self.local.stream.needs_rebuild() {
             return true;
         }

@@ -35,6 +35,7 @@ use multiraft::NodeId;
 use crate::machines::shard::context::Context;
 use crate::peer::frame::Survivor;
 use crate::runtime::input::Assign;
+use crate::storage::raft_log::AfterHole;
 pub(super) use clients::EARLY_MAX;
 use clients::{Clients, Subscriber};
 use integrity::Integrity;
@@ -60,6 +61,8 @@ pub(super) struct Replica {
     pub(super) pull_inboxes: PullInboxes,
     replica_reads: ReplicaReads,
     salvage: Salvage,
+    /// Present from a start with a damaged log until the copy continues or is replaced.
+    after_hole: Option<Box<AfterHole>>,
     /// Its last report under an id that it lost although it had forgotten nothing.
     former: Option<Box<Survivor>>,
     /// See [`Assign::is_suspended`].
@@ -78,6 +81,7 @@ impl Replica {
             pull_inboxes: PullInboxes::default(),
             replica_reads: ReplicaReads::default(),
             salvage: Salvage::default(),
+            after_hole: None,
             former: None,
             is_suspended: assign.is_suspended,
         }

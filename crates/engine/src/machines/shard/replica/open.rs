@@ -12,7 +12,7 @@ use super::Replica;
 use super::condition::StoreCondition;
 use super::local::{Local, Replication};
 use super::lost_updates::restore_lost_updates;
-use super::salvage::{AfterSalvage, Salvage};
+use super::salvage::{AfterSalvage, Salvage, apply_after_hole};
 use super::stage::Stage;
 use crate::base::health::Fault;
 use crate::catalogue::ReplicaId;
@@ -118,6 +118,7 @@ impl Replica {
             self.local.stream.discard_messages();
         }
         self.salvage.apply(&mut self.local, cx, end);
+        apply_after_hole(&mut self.local, cx, tail.hole.map(|hole| log.after_hole(hole)).as_mut());
         let purged = if is_purged { self.local.call(cx, Stream::purge_discarded) } else { Ok(0) };
         let purged = match purged {
             Ok(purged) => purged,
@@ -140,7 +141,7 @@ impl Replica {
         }
     }
 
-    /// Starts a replica that has peers. Nothing is salvaged: what is missing comes from the leader.
+    /// Starts a replica that has peers. What is missing comes from the leader, if the group still has one.
     fn start_replicated(&mut self, cx: &mut Context, log: &GroupLog, is_usable: bool) {
         let tail = log.tail(self.local.stream.applied(), self.local.stream.newest_checkpoint().into());
         let is_installing = self.local.descriptor.is_installing || self.local.stream.is_installing();
@@ -148,6 +149,8 @@ impl Replica {
         if self.local.stream.needs_rebuild() || !is_installing && tail.base.index < log.released.index {
             self.local.condition.require_wipe();
         }
+        let rest = tail.hole.filter(|_| !is_installing).map(|hole| Box::new(log.after_hole(hole)));
+        self.after_hole = rest.filter(|rest| !rest.entries.is_empty());
         let descriptor = &self.local.descriptor;
         let needs_snapshot = is_installing || self.local.condition.needs_wipe();
         let needed_after =

@@ -12,7 +12,7 @@ use crate::catalogue::ReplicaId;
 use crate::machines::shard::context::Context;
 use crate::peer::frame::Survivor;
 use crate::storage::discard::{Doubt, Evidence};
-use crate::storage::raft_log::{is_command, position};
+use crate::storage::raft_log::{AfterHole, is_command, position};
 
 pub(super) enum Salvage {
     /// Unapplied entries from before the replica left its group.
@@ -133,4 +133,11 @@ impl Salvage {
         (local.condition == StoreCondition::Diverged)
             .then(|| Evidence::Lacking(Arc::clone(&local.asset), Doubt::Diverged))
     }
+}
+
+/// Adds the messages behind a hole to the copy, once. The copy can then be no basis for a snapshot.
+pub(super) fn apply_after_hole(local: &mut Local, cx: &mut Context, rest: Option<&mut AfterHole>) {
+    let Some(entries) = rest.map(|rest| std::mem::take(&mut rest.entries)) else { return };
+    let newest = Arc::clone(&local.asset.config);
+    local.call(cx, |stream, outside, effects| stream.salvage(outside, effects, &entries, &newest));
 }

@@ -1,0 +1,99 @@
+//! Recovers the messages from log entries that follow lost ones.
+//!
+//! A lost entry may have raised a limit, created a consumer or recorded a delivery. So only the removals that the entries
+//! name take place, and consumers deliver again from where they were before the loss.
+
+use std::ops::RangeInclusive;
+
+use api::jetstream::stream::{Retention, StreamConfig};
+use bytes::Bytes;
+
+use super::{ApplyError, Env, ReplicatedState, Unsaved};
+use crate::command::{Command, commands};
+
+impl ReplicatedState {
+    /// Returns the sequences that are missing between the messages. `newest` is the catalogue's configuration.
+    pub(crate) fn salvage(
+        &mut self,
+        env: &mut Env<'_>,
+        entries: &[Bytes],
+        newest: &StreamConfig,
+    ) -> Result<Vec<RangeInclusive<u64>>, ApplyError> {
+        let all = || entries.iter().flat_map(|entry| commands(entry));
+        // Blocks that have outlived their checkpoint have some of the messages, which earlier purges must spare.
+        let last = self.store.state().last_sequence;
+        let mut stored_ahead = all()
+            .filter(|own| matches!(own, Ok(Command::Store(message)) if message.sequence <= last))
+            .count();
+        // A staged stream keeps every message.
+        let is_staged = std::mem::replace(&mut self.rules.is_staged, true);
+        let mut lost = Vec::new();
+        for command in all() {
+            let (command, next) = (command?, self.store.state().last_sequence + 1);
+            match command {
+                Command::Store(message) if message.sequence < next => {
+                    stored_ahead = stored_ahead.saturating_sub(1);
+                    continue;
+                }
+                Command::Store(message) if message.sequence > next && self.config().mirror.is_none() => {
+                    lost.push(next..=message.sequence - 1);
+                }
+                Command::Purge { .. } if stored_ahead > 0 => continue,
+                _ => {}
+            }
+            if let Some(command) = self.safe_after_loss(command) {
+                self.at_once(env, |state, env| state.apply(env, &command).map(drop))?;
+            }
+        }
+        self.rules.is_staged = is_staged;
+        self.checkpoints.mark(Unsaved::Metadata);
+        // Other streams have got acknowledged messages back, which would push out unprocessed ones.
+        if !is_staged && self.config() == newest && newest.retention == Retention::Limits {
+            self.at_once(env, |state, env| Ok(state.enforce_all_limits(env)?))?;
+        }
+        Ok(lost)
+    }
+
+    /// The part of a command that does not depend on lost ones.
+    fn safe_after_loss<'a>(&self, command: Command<'a>) -> Option<Command<'a>> {
+        match command {
+            Command::CreateConsumer { id, name, .. } => {
+                (self.consumers.get(id).is_none() && self.consumers.find(name).is_none()).then_some(command)
+            }
+            Command::UpdateConsumer { id, config, .. } => Some(Command::ConfigureConsumer { id, config }),
+            Command::ResetConsumer { id, sequence } => Some(Command::SeekConsumer { id, sequence }),
+            Command::DeleteConsumer { id } => Some(Command::ForgetConsumer { id }),
+            Command::Store(_)
+            | Command::Skip { .. }
+            | Command::FollowOrigin { .. }
+            | Command::Remove { .. }
+            | Command::Expire(_)
+            | Command::Purge { .. }
+            | Command::ConfigureConsumer { .. }
+            | Command::SeekConsumer { .. }
+            | Command::ForgetConsumer { .. } => Some(command),
+            // The next leader takes the configuration from the catalogue.
+            Command::Update { .. }
+            | Command::Import { .. }
+            | Command::RemoveUnneeded
+            | Command::Consumer { .. }
+            | Command::QueueConsumer { .. } => None,
+        }
+    }
+
+    /// Makes a change with all its steps.
+    fn at_once(
+        &mut self,
+        env: &mut Env<'_>,
+        change: impl FnOnce(&mut Self, &mut Env<'_>) -> Result<(), ApplyError>,
+    ) -> Result<(), ApplyError> {
+        let allowance = env.outside.limits().server.step_removals_max.max(1);
+        self.begin_step(allowance);
+        change(self, env)?;
+        while self.is_paused() {
+            self.begin_step(allowance);
+            self.resume(env)?;
+        }
+        Ok(())
+    }
+}
