@@ -26,6 +26,8 @@ pub struct Capture {
     /// The sequence and timestamp of the newest message up to [`crate::History::probe`].
     pub(crate) probed: Option<(u64, Timestamp)>,
     pub(crate) snapshot: Box<dyn Snapshot>,
+    /// Damage has taken messages from the stream.
+    pub(crate) has_losses: bool,
     digest: u64,
     config: StreamConfig,
     state: StreamState,
@@ -60,6 +62,7 @@ impl Capture {
             index: stream.applied(),
             probed: message.map(|message| (message.sequence, message.timestamp)),
             snapshot,
+            has_losses: stream.has_losses(),
             digest: stream.digest(),
             config: (**stream.config()).clone(),
             state: stream.committed_api_state(),

@@ -178,13 +178,17 @@ impl History {
         let mut manifest = capture.manifest(&self.stream, self.epoch)?;
         if let Some(inherited) = self.inherited.take() {
             let (start, last) = (manifest.config.first_seq.saturating_sub(1), manifest.state.last_seq);
+            let before_damage = capture.has_losses.then(|| inherited.clone());
             self.loss = match manifest.config.mirror {
                 Some(_) => inherited.find_in_mirror(self.loss.take(), &manifest.lineage(), &manifest.state),
                 None => inherited.find(self.loss.take(), &manifest.lineage(), start, last),
             };
+            if let Some(point) = before_damage {
+                self.loss = point.find_after_damage(self.loss.take(), &manifest.state);
+            }
         }
         if manifest.config.mirror.is_some() {
-            self.loss = self.loss.take().and_then(|loss| loss.after_refetch(&manifest.state));
+            self.loss = self.loss.take().and_then(|loss| loss.recount(&manifest.state));
         }
         manifest.loss.clone_from(&self.loss);
         if self.basis.as_ref().is_some_and(|basis| basis.is_contradicted(&capture, &manifest)) {

@@ -51,8 +51,16 @@ impl Loss {
         if is_open || is_intact { earlier } else { Some(Self { replaced_at: u64::MAX, ..self }) }
     }
 
-    /// What remains of a mirror's loss, now that it has fetched messages again.
-    pub(crate) fn after_refetch(self, state: &StreamState) -> Option<Self> {
+    /// The loss of a damaged stream, which has kept its sequences. `found` is the result of [`Self::find`].
+    pub(crate) fn find_after_damage(self, found: Option<Self>, state: &StreamState) -> Option<Self> {
+        if found.as_ref().is_some_and(|found| found.outweighs(state.last_seq)) {
+            return found;
+        }
+        Self { replaced_at: u64::MAX, ..self }.recount(state).or(found)
+    }
+
+    /// The loss by the number of the point's messages that the stream has now.
+    pub(crate) fn recount(self, state: &StreamState) -> Option<Self> {
         let old = state.messages.saturating_sub(state.last_seq.saturating_sub(self.last_sequence));
         let lost = self.messages.saturating_sub(old);
         (lost > 0).then(|| Self { replaced_at: self.replaced_at.min(self.last_sequence + lost), ..self })

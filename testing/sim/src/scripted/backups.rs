@@ -427,6 +427,24 @@ fn the_point_before_a_disk_loss_expires_once_the_stream_has_outgrown_it() {
 }
 
 #[test]
+fn the_point_before_the_loss_of_a_block_stays_the_default() {
+    use store::disk::Disk as _;
+    let mut bed = Testbed::with_backups(1, 1, &backups());
+    bed.create_stream("S", 1, json!({}));
+    for _ in 0..3 {
+        publish(&mut bed, "S", "old");
+    }
+    bed.run_for(2 * INTERVAL);
+    bed.stop(0);
+    let disk = &bed.cluster.servers[0].disk;
+    disk.remove_file(disk.files().iter().find(|file| file.ends_with("1.blk")).unwrap()).unwrap();
+    bed.start(0);
+    publish(&mut bed, "S", "new");
+    bed.run_for(3 * RETENTION);
+    assert_eq!((messages(&mut bed, "S").len(), restore_copy(&mut bed, "COPY", None).0), (1, 3));
+}
+
+#[test]
 fn an_emptied_mirror_has_lost_what_its_origin_no_longer_has() {
     for (kept_by_origin, restored) in [(1, 3), (9, 4)] {
         let mut bed = Testbed::with_backups(3, 1, &backups());

@@ -25,9 +25,14 @@ impl Stream {
         self.state.store.set_replicated(is_repairable);
     }
 
+    /// Whether messages were found lost since the stream was opened.
+    pub fn has_losses(&self) -> bool {
+        self.health.lost_messages().is_some()
+    }
+
     /// Makes the next checkpoint record the messages that were found lost. Returns false if there are none.
     pub fn record_losses(&mut self) -> bool {
-        let has_losses = self.health.lost_messages().is_some();
+        let has_losses = self.has_losses();
         if has_losses {
             self.state.checkpoints.mark(Unsaved::Entries);
         }
