@@ -85,6 +85,40 @@ async fn a_queue_goes_on_without_its_blocks() {
     }
 }
 
+#[tokio::test]
+async fn a_missing_block_that_is_put_back_has_its_messages_again() {
+    if !target().is_myelin() {
+        return;
+    }
+    for (restarts, key) in [(0, ""), (2, "key: secret")] {
+        let config = format!("jetstream {{ store_dir: \"%DIR%/js\"\n {key} }}");
+        let mut server = Builder::new(&target()).config(config).start().await;
+        let mut js = JetStream::connect(&server).await;
+        js.stream(json!({"name": "S"})).await;
+        for _ in 0..3 {
+            js.publish("S", "old").await;
+        }
+        js.ok("STREAM.MSG.DELETE.S", json!({"seq": 2, "no_erase": true})).await;
+        server.stop().await;
+        let (block, away) = (blocks(&server).remove(0), server.dir().join("away"));
+        fs::rename(&block, &away).unwrap();
+        assert_eq!(restart(&mut server).await.publish("S", "new").await, 4);
+        for _ in 0..restarts {
+            server.stop().await;
+            assert_eq!(state(&mut restart(&mut server).await, "S").await["messages"], 1);
+        }
+        fs::rename(&away, &block).unwrap();
+        for messages in [3, 4] {
+            server.stop().await;
+            js = restart(&mut server).await;
+            assert_eq!(state(&mut js, "S").await["messages"], messages);
+            assert_eq!(js.ok("STREAM.MSG.GET.S", json!({"seq": 3})).await["message"]["data"], "b2xk");
+            js.publish("S", "new").await;
+        }
+        assert!(with_ending(&server, ".missing").is_empty());
+    }
+}
+
 /// The only block is cut in the middle of its first message.
 #[tokio::test]
 async fn a_stream_whose_only_block_was_cut_goes_on_and_tells() {

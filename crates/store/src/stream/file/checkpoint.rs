@@ -52,6 +52,8 @@ pub(super) struct Checkpoints {
     pub has_erased_slots: bool,
     /// Blocks recorded as dropped whose files were kept for a snapshot or for the WAL.
     pub retained: Vec<Garbage>,
+    /// Blocks that the start did not find. Their files may be put back, and are never removed.
+    pub missing: Vec<u64>,
 }
 
 impl Checkpoints {
@@ -71,8 +73,9 @@ impl Checkpoints {
     fn take_garbage(&mut self, ahead: &WriteAhead) -> (Vec<Garbage>, Vec<Garbage>) {
         let mut dropped = std::mem::take(&mut self.dropped);
         dropped.append(&mut self.retained);
-        let removable;
+        let mut removable: Vec<Garbage>;
         (self.retained, removable) = dropped.iter().partition(|garbage| self.is_in_use(garbage, ahead));
+        removable.retain(|garbage| !self.missing.contains(&garbage.number));
         (dropped, removable)
     }
 }

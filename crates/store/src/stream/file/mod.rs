@@ -35,6 +35,7 @@ mod index_file;
 mod job;
 mod journal;
 mod key;
+mod missing;
 mod names;
 mod options;
 mod query;

@@ -25,10 +25,12 @@ use super::job::{ENCRYPTED_WITH_KEY, PLAIN, body_aad, overwrite};
 use super::journal::{self, Frame, Frames, Journal, Record};
 use super::options::FileOptions;
 use super::scan::{self, Lost};
-use super::shared::{CHECKPOINT, KEY, Name, Shared, block_name, create_dir, index_name, parse_name};
+use super::shared::{
+    CHECKPOINT, KEY, Name, Shared, block_name, create_dir, index_name, missing_name, parse_name,
+};
 use super::write::ActiveBlock;
 use super::write_ahead::{Held, Target};
-use super::{index_file, key};
+use super::{index_file, key, missing};
 use crate::Timestamp;
 use crate::crypt::ENVELOPE_BYTES;
 use crate::disk::{Disk, File, Open};
@@ -59,11 +61,14 @@ pub(super) fn open(
         }
     }
     shared.options.referenced.0.retain(|_, referenced| referenced.last_index > history.last.applied);
+    let unused = history.take_back_blocks(&shared, &names)?;
     history.remove_unknown_files(&shared, &names)?;
     let mut builder = Builder::new(Arc::new(shared), history);
     builder.hold_referenced()?;
     builder.load_blocks(&adopted)?;
-    Ok(builder.finish())
+    let (store, mut recovered) = builder.finish();
+    recovered.damage.extend(unused);
+    Ok((store, recovered))
 }
 
 /// The merged records of the checkpoint file.
@@ -202,6 +207,35 @@ impl History {
         adopted
     }
 
+    /// Adds the blocks that an earlier start has given up, and that are there again. Reports those that do not fit.
+    fn take_back_blocks(&mut self, shared: &Shared, names: &[Name]) -> Result<Vec<Damage>, Error> {
+        let mut unused = Vec::new();
+        for name in names {
+            let Name::Missing(number) = *name else { continue };
+            let is_present = names.contains(&Name::Block(number));
+            if is_present && self.blocks.contains_key(&number) || number >= self.last.next_block {
+                shared.remove(&shared.path(&missing_name(number)))?;
+            } else if is_present && self.take_back(shared, number).is_none() {
+                let reason =
+                    "it is not used, because the stream was replicated or compacted without it; move it away";
+                unused.push(Damage { file: block_name(number), sequences: None, reason: reason.to_owned() });
+            }
+        }
+        Ok(unused)
+    }
+
+    fn take_back(&mut self, shared: &Shared, number: u64) -> Option<()> {
+        let mut record = missing::read(shared, number).filter(|_| !shared.options.is_replicated)?;
+        let fits =
+            |meta: &BlockMeta| self.blocks.values().all(|own| own.last < meta.base || meta.last < own.base);
+        let meta = record.blocks.pop().filter(fits)?;
+        self.blocks.insert(number, BlockMeta { index: None, ..meta });
+        self.dead.extend(record.dead);
+        self.last.dropped.retain(|garbage| garbage.number != number);
+        self.needs_base = true;
+        Some(())
+    }
+
     /// Removes the files that no record mentions. For a new store, these are the remains of a crash before
     /// the first checkpoint.
     fn remove_unknown_files(&self, shared: &Shared, names: &[Name]) -> Result<(), Error> {
@@ -209,7 +243,9 @@ impl History {
         for name in names {
             match name {
                 Name::Block(number) if shared.options.referenced.0.contains_key(number) => {}
-                Name::Block(number) if !self.blocks.contains_key(number) => {
+                Name::Block(number)
+                    if !self.blocks.contains_key(number) && !names.contains(&Name::Missing(*number)) =>
+                {
                     let path = shared.block_path(*number);
                     if self.last.dropped.contains(&Garbage { number: *number, wipe: true }) {
                         overwrite(shared, &path)?;
@@ -258,6 +294,7 @@ struct Builder {
     subjects: SubjectIndex,
     expiries: BTreeSet<(Timestamp, u64)>,
     dropped: Vec<Garbage>,
+    missing: Vec<u64>,
     /// Sequence of the last slot so far.
     last: u64,
 }
@@ -286,6 +323,7 @@ impl Builder {
             subjects: SubjectIndex::new(),
             expiries: BTreeSet::new(),
             dropped: Vec::new(),
+            missing: Vec::new(),
             last: 0,
         }
     }
@@ -365,7 +403,10 @@ impl Builder {
                 }
                 len.min(u64::from(meta.len)) as u32
             }
-            Err(error) if error.is_not_found() => 0,
+            Err(error) if error.is_not_found() => {
+                self.note_missing(&shared, meta);
+                0
+            }
             Err(error) => return Err(error.into()),
         };
         if meta.index.is_some()
@@ -387,6 +428,17 @@ impl Builder {
         }
         meta.slots = index.slots();
         Ok((meta, RecoveredIndex { index, source, lost: scanned.lost }))
+    }
+
+    /// A replica gets the messages from its peers instead.
+    fn note_missing(&mut self, shared: &Shared, meta: BlockMeta) {
+        let dead =
+            Vec::from_iter(self.history.dead.get(&meta.number).map(|runs| (meta.number, runs.clone())));
+        let record = Record { blocks: vec![meta], dead, ..Record::default() };
+        // The stream has to open on a full disk too.
+        if !shared.options.is_replicated && missing::write(shared, meta.number, &record).is_ok() {
+            self.missing.push(meta.number);
+        }
     }
 
     fn read_index(&mut self, shared: &Shared, meta: &BlockMeta) -> Result<Option<Index>, Error> {
@@ -472,7 +524,7 @@ impl Builder {
     }
 
     fn finish(self) -> (FileStore, Recovered) {
-        let Self { blocks, history, subjects, expiries, dropped, last } = self;
+        let Self { blocks, history, subjects, expiries, dropped, missing, last } = self;
         let (messages, bytes) = blocks
             .list
             .iter()
@@ -485,6 +537,7 @@ impl Builder {
         let checkpoints = Checkpoints {
             next_block: history.last.next_block,
             dropped,
+            missing,
             items: history.items,
             journal: history.journal,
             needs_base: history.needs_base,

@@ -27,6 +27,7 @@ pub(super) const CHECKPOINT_NEW: &str = "checkpoint.new";
 const WRITE_BACK_PARTS: u32 = 8;
 const BLOCK_SUFFIX: &str = ".blk";
 const INDEX_SUFFIX: &str = ".idx";
+const MISSING_SUFFIX: &str = ".missing";
 
 #[derive(Debug)]
 pub(super) struct Shared {
@@ -76,6 +77,8 @@ enum KeyFile {
 pub(super) enum Name {
     Block(u64),
     Index(u64),
+    /// The record of a block that was missing.
+    Missing(u64),
     Checkpoint,
     Key,
     /// Left by a crash.
@@ -311,6 +314,10 @@ pub(super) fn read(file: &dyn File, offset: u64, length: usize) -> disk::Result<
     Ok(bytes)
 }
 
+pub(super) fn missing_name(number: u64) -> String {
+    format!("{number}{MISSING_SUFFIX}")
+}
+
 pub(super) fn block_name(number: u64) -> String {
     format!("{number}{BLOCK_SUFFIX}")
 }
@@ -329,7 +336,7 @@ pub(super) fn parse_name(name: &str) -> Name {
         _ => match (number(BLOCK_SUFFIX), number(INDEX_SUFFIX)) {
             (Some(block), _) => Name::Block(block),
             (_, Some(block)) => Name::Index(block),
-            _ => Name::Other,
+            _ => number(MISSING_SUFFIX).map_or(Name::Other, Name::Missing),
         },
     }
 }

@@ -1,0 +1,23 @@
+//! Remembers the blocks that a start did not find, so that a file which is put back counts as data and not as garbage.
+//!
+//! The file `<n>.missing` holds one checkpoint record, with the block's metadata and its deletions until then.
+
+use super::job::write_new;
+use super::journal::{Record, frames, put_frame};
+use super::shared::{Shared, missing_name};
+use crate::stream::Error;
+
+pub(super) fn write(shared: &Shared, number: u64, record: &Record) -> Result<(), Error> {
+    let (name, mut bytes) = (missing_name(number), Vec::new());
+    put_frame(shared.identity, 0, &shared.encrypt(&name, record.encode())?, &mut bytes);
+    write_new(shared, &shared.path(&name), &bytes)?;
+    Ok(shared.disk.sync_dir(&shared.dir)?)
+}
+
+/// `None` if the file cannot be read.
+pub(super) fn read(shared: &Shared, number: u64) -> Option<Record> {
+    let name = missing_name(number);
+    let bytes = shared.read_all(&shared.path(&name)).ok()?;
+    let frame = frames(shared.identity, &bytes).frames.pop()?;
+    Record::decode(&shared.decrypt(&name, frame.body.to_vec())?).ok()
+}
