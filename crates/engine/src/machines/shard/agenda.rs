@@ -12,7 +12,7 @@ pub(super) struct Agenda {
     pub(super) touched: Vec<GroupId>,
     /// Replicas with more to deliver than one turn's budget.
     pub(super) unfinished: BTreeSet<GroupId>,
-    /// Replicas with a partly applied entry or a partly installed chunk.
+    /// Replicas with a partly applied entry, a partly installed chunk or a partly verified copy.
     pub(super) applying: BTreeSet<GroupId>,
     /// Leaders that are handing over.
     pub(super) transferring: BTreeSet<GroupId>,

@@ -269,3 +269,42 @@ fn a_gap_in_the_wal_of_an_only_copy_stays_in_the_health_of_a_clustered_server() 
     assert_eq!(bed.leader("S"), Some(0));
     assert!(bed.engine(0).health().faults().iter().any(|report| &*report.stream == "S"));
 }
+
+#[test]
+fn a_block_that_returns_after_a_scale_up_is_kept_unused() {
+    let mut bed = Testbed::new(3);
+    bed.create_stream("S", 1, json!({"placement": {"tags": ["n0"]}}));
+    store(&mut bed, 3, 10);
+    bed.stop(0);
+    let block = files(&bed, 0, ".blk").remove(0);
+    let away = block.with_extension("away");
+    let restart_with = |bed: &mut Testbed, from: &PathBuf, to: &PathBuf| {
+        store::disk::Disk::rename(&bed.cluster.servers[0].disk, from, to).unwrap();
+        bed.start(0);
+        bed.run_for(5 * SECOND);
+        format!("{:?}", bed.engine(0).health().faults())
+    };
+    restart_with(&mut bed, &block, &away);
+    store(&mut bed, 1, 10);
+    bed.api(0, ACCOUNT, "STREAM.UPDATE.S", json!({"name": "S", "subjects": ["S.>"], "num_replicas": 3}));
+    bed.run_for(5 * SECOND);
+    bed.stop(0);
+    assert!(restart_with(&mut bed, &away, &block).contains("move it away"));
+    assert!(bed.replicas("S").into_values().all(|image| image.contents.unwrap().messages.len() == 1));
+    bed.stop(0);
+    assert_eq!(restart_with(&mut bed, &block, &away), "[]");
+}
+
+#[test]
+fn a_scale_down_repairs_the_last_copy_first() {
+    let mut bed = checkpointed(3);
+    bed.run_for(60 * SECOND);
+    assert!(bed.cluster.servers[0].disk.flip_bit(&files(&bed, 0, ".blk")[0], 8 * 100 * KIB as u64));
+    bed.api(0, ACCOUNT, "STREAM.UPDATE.S", json!({"name": "S", "subjects": ["S.>"], "num_replicas": 1}));
+    assert!(bed.run_until(5 * SECOND, |bed| bed.images(false).len() == 1));
+    assert_eq!(bed.engine(0).counters().repairs.load(Relaxed), 1);
+    bed.cluster.servers[0].cut_power();
+    bed.start(0);
+    bed.run_for(5 * SECOND);
+    assert_eq!(bed.replicas("S").remove(&0).and_then(|image| image.contents).unwrap().messages.len(), 64);
+}

@@ -73,7 +73,7 @@ impl Replica {
         self.propose_if_full(cx);
     }
 
-    /// Takes the next step of a partly applied entry.
+    /// Takes the next step of a partly applied entry, or of the verification before a scale-down.
     pub(in crate::machines::shard) fn continue_applying(&mut self, cx: &mut Context) {
         self.local.drive(cx, Stream::continue_apply);
         self.propose_if_full(cx);
@@ -82,6 +82,9 @@ impl Replica {
         }
         if cx.shared.config.clustered && self.local.stage().is_leader() {
             cx.agenda.usage.insert(self.local.group);
+        }
+        if self.integrity.holds_scale_down() {
+            self.reconcile(cx);
         }
         if self.checkpoints.take_deferred() {
             self.begin_checkpoint(cx);

@@ -96,7 +96,8 @@ impl Replica {
                 self.rejoin(cx, id);
             }
         }
-        if assignment.version > 0 {
+        self.integrity.verify_last_copy(&mut self.local, cx, self.checkpoints.is_running());
+        if assignment.version > 0 && !self.integrity.holds_scale_down() {
             cx.raft.set_target(
                 self.local.group,
                 assignment.version.into(),
@@ -301,7 +302,10 @@ impl Replica {
             Condition::Stranded(
                 former.unwrap_or_else(|| self.salvage.survivor(&self.local, &self.integrity, cx)),
             )
-        } else if self.local.stage().is_leader() && cx.raft.is_settled(self.local.group) {
+        } else if self.local.stage().is_leader()
+            && cx.raft.is_settled(self.local.group)
+            && !self.integrity.holds_scale_down()
+        {
             Condition::Settled
         } else {
             return None;

@@ -105,6 +105,9 @@ impl Replica {
         if self.integrity.is_repairing() {
             self.integrity.retry_repair(&mut self.local, cx);
         }
+        if self.integrity.holds_scale_down() {
+            self.reconcile(cx);
+        }
         self.report_lasting_damage(cx);
         self.log.trim_retained(&self.local, cx);
         self.replica_reads.maintain_mirror_state(&self.local, cx);

@@ -2,6 +2,7 @@
 
 mod comparison;
 mod digest;
+mod last_copy;
 mod repair;
 
 use multiraft::NodeId;
@@ -13,6 +14,7 @@ use crate::catalogue::ReplicaId;
 use crate::machines::shard::context::Context;
 use crate::peer::frame::Check;
 use comparison::Comparison;
+use last_copy::LastCopy;
 pub(in crate::machines::shard) use repair::serve_repair;
 
 #[derive(Default)]
@@ -22,6 +24,7 @@ pub(in crate::machines::shard) struct Integrity {
     pending_check: Option<Box<PendingCheck>>,
     /// Repair requests sent for the current damage.
     repair_attempts: u32,
+    last_copy: LastCopy,
 }
 
 /// A check whose index the replica has not applied yet.
@@ -42,6 +45,17 @@ impl Integrity {
 
     pub(super) fn is_repairing(&self) -> bool {
         self.repair_attempts > 0
+    }
+
+    /// Whether a scale-down to this copy alone waits for its verification.
+    pub(super) fn holds_scale_down(&self) -> bool {
+        self.last_copy.is_pending()
+    }
+
+    /// Begins or continues that verification. A repair is durable only after its checkpoint.
+    pub(super) fn verify_last_copy(&mut self, local: &mut Local, cx: &mut Context, is_checkpointing: bool) {
+        let is_busy = self.is_repairing() || is_checkpointing;
+        self.last_copy.advance(local, cx, is_busy);
     }
 
     /// Accepts the copy as it is, in a rescue.
