@@ -78,8 +78,11 @@ impl JetStream {
         let _ = receiver.recv_timeout(LEAVE_MAX);
     }
 
-    /// Makes everything durable and ends all threads. Blocks.
+    /// Uploads the last restore points, makes everything durable and ends all threads. Blocks.
     pub fn stop(&self) {
+        let (guard, dropped) = std::sync::mpsc::channel::<()>();
+        self.engine.back_up(guard);
+        let _ = dropped.recv_timeout(engine::LAST_BACKUP_MAX);
         self.host.workers.hurry();
         self.engine.stop();
         self.machines.lock().drain(..).for_each(threads::join);

@@ -165,6 +165,12 @@ impl Engine {
         self.shared.post_to_shards(|| ShardInput::TakeLeave(Box::new(done.clone())));
     }
 
+    /// Has every server bring its continuous backup up to date, because this one's stop may end their quorums. `guard`
+    /// is dropped afterwards, at the latest after [`crate::LAST_BACKUP_MAX`].
+    pub fn back_up(&self, guard: impl Send + 'static) {
+        self.shared.backups.push(BackupInput::SaveAll(Box::new(guard)));
+    }
+
     /// Makes the machines checkpoint and finish. Afterwards, write their last batches and close the WAL.
     pub fn stop(&self) {
         self.shared.wal.is_stopping.store(true, Relaxed);

@@ -373,6 +373,8 @@ impl BackupRequest {
 pub(crate) enum BackupInput {
     Request(BackupRequest),
     Frame(NodeId, Box<BackupFrame>),
+    /// Saves the whole cluster's changes, and then drops the value.
+    SaveAll(Box<dyn Send>),
     /// The settings have changed, or a future can continue.
     Wake,
     Stop,

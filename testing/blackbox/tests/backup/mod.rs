@@ -9,6 +9,7 @@ mod loss;
 mod outage;
 mod restore;
 mod sources;
+mod stop;
 
 use serde_json::{Value, json};
 use testkit::jetstream::{JetStream, delivery};

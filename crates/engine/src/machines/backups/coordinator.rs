@@ -116,6 +116,16 @@ impl Coordinator {
         self.lists.problem()
     }
 
+    /// Brings the list of streams up to this time. Returns false if it has reached it, or cannot be written.
+    pub(super) fn list_until(&self, time: i64) -> bool {
+        let is_behind = self.lists.current_at().map_or(0, |at| at.0) < time && self.problem().is_none();
+        if is_behind {
+            let lists = Rc::clone(&self.lists);
+            self.tasks.push(async move { lists.update_now().await }.boxed_local());
+        }
+        is_behind
+    }
+
     pub(super) fn receive(&self, report: BackupReport) {
         self.surveys.receive(report);
     }

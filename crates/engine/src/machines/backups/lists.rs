@@ -83,6 +83,13 @@ impl Lists {
         }
     }
 
+    /// Writes a changed list without the usual pause, unless a write is in progress.
+    pub(super) async fn update_now(&self) {
+        if self.newest.try_lock().is_some() {
+            self.set_problem(0, self.update(&mut Duration::default()).await.as_ref().err());
+        }
+    }
+
     /// `next_write` is the monotonic time before which a change waits for further ones.
     async fn update(&self, next_write: &mut Duration) -> Result<(), Error> {
         let mut guard = self.newest.lock().await;

@@ -28,15 +28,20 @@ use std::time::Duration;
 use api::ApiError;
 use api::error::jetstream::ErrorCode;
 use backup::ClusterId;
+use futures::FutureExt as _;
+use futures::future::LocalBoxFuture;
 
 use crate::base::host::{Machine, Wait, Waker};
 use crate::base::mailbox::Mailbox;
 use crate::base::settings::BackupSettings;
-use crate::peer::frame::BackupFrame;
+use crate::peer::frame::{BackupFrame, BackupReport};
 use crate::runtime::input::BackupInput;
 use crate::runtime::shared::Shared;
 use context::{Context, SharedOutgoing};
 use coordinator::Coordinator;
+use lists::Lists;
+pub use survey::LAST_BACKUP_MAX;
+use survey::Surveys;
 use uploader::Uploader;
 
 /// How often a configured server checks whether it can start.
@@ -60,6 +65,8 @@ struct Service {
     uploader: Uploader,
     /// Present on the meta leader.
     coordinator: Option<Coordinator>,
+    /// The surveys of a server that is about to stop, and the task that runs them.
+    last_backup: Option<(Rc<Surveys>, LocalBoxFuture<'static, ()>)>,
 }
 
 /// Gives the machine a turn when one of its futures can continue.
@@ -117,7 +124,12 @@ impl Backups {
     fn start(&mut self, settings: Arc<BackupSettings>, id: ClusterId) {
         let cx = Rc::new(Context::new(Arc::clone(&self.shared), Rc::clone(&self.outgoing), settings, id));
         tracing::info!("JetStream backs up to {}", cx.cluster.repository.url(&id.to_string()));
-        self.service = Some(Service { uploader: Uploader::new(Rc::clone(&cx)), coordinator: None, cx });
+        self.service = Some(Service {
+            uploader: Uploader::new(Rc::clone(&cx)),
+            coordinator: None,
+            last_backup: None,
+            cx,
+        });
         self.problem = None;
     }
 
@@ -134,7 +146,8 @@ impl Backups {
         let refusal = match (&mut self.service, input) {
             (_, BackupInput::Stop) => return self.is_finished = true,
             (Some(service), BackupInput::Frame(from, frame)) => return service.receive(from, *frame),
-            (_, BackupInput::Wake | BackupInput::Frame(..)) => return,
+            (Some(service), BackupInput::SaveAll(guard)) => return service.save_all(guard),
+            (_, BackupInput::Wake | BackupInput::Frame(..) | BackupInput::SaveAll(_)) => return,
             (Some(Service { coordinator: Some(coordinator), .. }), BackupInput::Request(request)) => {
                 return coordinator.handle(request);
             }
@@ -160,11 +173,27 @@ impl Service {
         }
     }
 
+    fn save_all(&mut self, guard: Box<dyn Send>) {
+        let surveys = Rc::new(Surveys::new(Rc::clone(&self.cx), Rc::new(Lists::new(Rc::clone(&self.cx)))));
+        let own = Rc::clone(&surveys);
+        self.last_backup =
+            Some((surveys, async move { own.save_all().await }.map(|()| drop(guard)).boxed_local()));
+    }
+
     fn receive(&mut self, from: multiraft::NodeId, frame: BackupFrame) {
         match frame {
-            BackupFrame::Poll(poll) => self.cx.send(from, BackupFrame::Report(self.uploader.report(poll))),
+            BackupFrame::Poll(poll) => {
+                let is_listing = self.coordinator.as_ref().is_some_and(|own| own.list_until(poll.wanted));
+                self.cx.send(
+                    from,
+                    BackupFrame::Report(BackupReport { is_listing, ..self.uploader.report(poll) }),
+                );
+            }
             BackupFrame::Loss => self.cx.count_loss(),
             BackupFrame::Report(report) => {
+                if let Some((surveys, _)) = &self.last_backup {
+                    surveys.receive(report.clone());
+                }
                 if let Some(coordinator) = &self.coordinator {
                     coordinator.receive(report);
                 }
@@ -178,6 +207,7 @@ impl Service {
         if let Some(coordinator) = &mut self.coordinator {
             coordinator.poll(task);
         }
+        self.last_backup.take_if(|(_, run)| run.poll_unpin(task).is_ready());
         let problem = self.coordinator.as_ref().and_then(Coordinator::problem);
         let due = self.uploader.poll(task, problem);
         self.cx.timers.next().map_or(due, |timer| timer.min(due))

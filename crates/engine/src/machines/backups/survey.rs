@@ -20,6 +20,9 @@ use crate::peer::frame::{BackupFrame, BackupPoll, BackupReport};
 const ANSWER_WITHIN: Duration = Duration::from_secs(1);
 /// A stream is behind after two intervals and this.
 const GRACE: Duration = Duration::from_secs(60);
+/// The longest time for which a stop waits for the last restore points.
+pub const LAST_BACKUP_MAX: Duration = Duration::from_secs(10);
+const LAST_BACKUP_POLL: Duration = Duration::from_millis(100);
 
 pub(super) struct Surveys {
     cx: Rc<Context>,
@@ -27,8 +30,8 @@ pub(super) struct Surveys {
     open: RefCell<BTreeMap<u64, mpsc::UnboundedSender<BackupReport>>>,
     /// The latest flush, which every poll repeats. Zero for none.
     flush: Cell<u64>,
-    /// The start of the recoverable window while that is still empty, because the first points were taken at
-    /// different times.
+    /// The time of a stop. Otherwise the start of the recoverable window while that is still empty, because the first
+    /// points were taken at different times.
     wanted: Cell<Timestamp>,
     /// The latest time up to which each stream was reported saved. It bridges the stream's elections.
     saved: RefCell<BTreeMap<GroupId, Timestamp>>,
@@ -67,6 +70,39 @@ impl Surveys {
         let poll = BackupPoll { survey, flush: self.flush.get(), first_list, wanted: self.wanted.get().0 };
         let servers = self.cx.broadcast(|| BackupFrame::Poll(poll));
         receiver.take(servers).take_until(self.cx.sleep(ANSWER_WITHIN).boxed_local()).collect().await
+    }
+
+    /// Waits until each stream that can have a leader is saved as of now, or its upload has failed.
+    pub(super) async fn save_all(&self) {
+        let (cx, began) = (&self.cx, self.cx.now());
+        self.wanted.set(began.wall);
+        let mut unsaved = BTreeMap::from_iter(cx.streams().into_iter().map(|entry| (entry.group, entry)));
+        loop {
+            let (reports, view) = (self.run().await, cx.shared.cluster.load_full());
+            for (group, ..) in
+                reports.iter().flat_map(|own| &own.saved).filter(|(_, at, _)| *at >= began.wall.0)
+            {
+                unsaved.remove(group);
+            }
+            unsaved.retain(|_, entry| {
+                let replicas = &entry.asset.load().assignment.replicas;
+                let online = replicas.iter().filter(|id| id.node() == view.node || view.is_online(id.node()));
+                2 * online.count() > replicas.len()
+            });
+            let errors = self.errors(&reports);
+            let is_done = unsaved.len() <= errors.len() && !reports.iter().any(|own| own.is_listing);
+            // One more survey has to fit.
+            if is_done
+                || cx.now().monotonic + ANSWER_WITHIN + LAST_BACKUP_POLL >= began.monotonic + LAST_BACKUP_MAX
+            {
+                if !unsaved.is_empty() {
+                    let cause = errors.first().map_or("the time is up", String::as_str);
+                    tracing::warn!("JetStream stops before {} streams are backed up: {cause}", unsaved.len());
+                }
+                return;
+            }
+            cx.sleep(LAST_BACKUP_POLL).await;
+        }
     }
 
     /// The failures in the reports, and the meta leader's own.

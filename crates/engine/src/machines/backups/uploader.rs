@@ -211,11 +211,11 @@ impl Uploader {
         self.streams.values().filter_map(Tracked::error_text)
     }
 
-    /// Answers the meta leader, and starts the flush that it asks for.
+    /// Answers a poll, and starts the flush that it asks for.
     pub(super) fn report(&mut self, poll: BackupPoll) -> BackupReport {
         let now = self.cx.now();
         let is_flush = poll.flush != 0 && std::mem::replace(&mut self.flush, poll.flush) != poll.flush;
-        if is_flush {
+        if is_flush || poll.wanted > 0 {
             self.scan(now.monotonic);
         }
         for (group, tracked) in &mut self.streams {
@@ -238,6 +238,7 @@ impl Uploader {
             time: now.wall.0,
             saved: self.streams.iter().filter_map(saved).collect(),
             complete_from: first_points.max().map(|time| time.0),
+            is_listing: false,
             uploaded_bytes: self.cx.shared.backup_status.stats.uploaded_bytes.load(Relaxed),
             errors: self.errors().take(LISTED_MAX).collect(),
         }

@@ -11,7 +11,7 @@ pub(crate) enum BackupFrame {
     Loss,
 }
 
-/// The meta leader's request for a report. Times are Unix nanoseconds.
+/// A request for a report, from the meta leader or a server that stops. Times are Unix nanoseconds.
 #[derive(Debug, Clone, Copy, Serialize, Deserialize)]
 pub(crate) struct BackupPoll {
     pub(crate) survey: u64,
@@ -24,7 +24,7 @@ pub(crate) struct BackupPoll {
 }
 
 /// The uploads of the streams that a server leads.
-#[derive(Debug, Serialize, Deserialize)]
+#[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) struct BackupReport {
     pub(crate) survey: u64,
     /// The server's clock.
@@ -33,6 +33,9 @@ pub(crate) struct BackupReport {
     pub(crate) saved: Vec<(GroupId, i64, bool)>,
     /// The latest first restore point among the streams that are older than the oldest list.
     pub(crate) complete_from: Option<i64>,
+    /// This meta leader has yet to list the streams as of the wanted time.
+    #[serde(default)]
+    pub(crate) is_listing: bool,
     pub(crate) uploaded_bytes: u64,
     pub(crate) errors: Vec<String>,
 }
