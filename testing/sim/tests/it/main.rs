@@ -131,3 +131,8 @@ fn a_seed_determines_the_run() {
 fn a_replica_keeps_its_vote_without_the_payloads_that_its_checkpoint_covers() {
     assert_eq!(Scenario::new(169).run_with_backups().violation, None);
 }
+
+#[test]
+fn a_stream_that_restarts_empty_after_a_rescue_takes_the_catalogues_updates() {
+    assert_eq!(Scenario::new(9_203_157).run().violation, None);
+}

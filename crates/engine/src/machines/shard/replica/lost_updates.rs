@@ -16,6 +16,10 @@ use crate::runtime::input::{Change, MetaInput, StreamChange};
 pub(super) fn lost_config(local: &Local) -> Option<(Arc<StreamConfig>, u64)> {
     let asset = local.entry.asset.load();
     let lost = asset.lost_updates(local.stream.config_version()).filter(|_| local.is_serving())?;
+    // A stream that restarts empty gets its version only with its first entry, and has nothing to protect.
+    if local.stream.config_version() == 0 && local.stream.state().messages == 0 {
+        return None;
+    }
     let own = local.stream.config();
     // Both sides may have had updates, and then their numbers do not show which limits are newer.
     let config = if lost > 0 { widen(own, &asset.config) } else { widen(&asset.config, own) };
