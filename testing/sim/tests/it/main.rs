@@ -136,3 +136,9 @@ fn a_replica_keeps_its_vote_without_the_payloads_that_its_checkpoint_covers() {
 fn a_stream_that_restarts_empty_after_a_rescue_takes_the_catalogues_updates() {
     assert_eq!(Scenario::new(9_203_157).run().violation, None);
 }
+
+/// The snapshot ends before the replica's log, whose payloads were in the replaced blocks.
+#[test]
+fn a_rebuilt_replica_keeps_its_vote_after_a_restart() {
+    assert_eq!(Scenario::new(9_207_510).run().violation, None);
+}

@@ -71,6 +71,9 @@ impl Replica {
         }
         self.local.touch(cx);
         self.propose_if_full(cx);
+        if self.checkpoints.take_due(through.index) {
+            self.begin_checkpoint(cx);
+        }
     }
 
     /// Takes the next step of a partly applied entry, or of the verification before a scale-down.

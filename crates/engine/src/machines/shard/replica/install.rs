@@ -160,6 +160,9 @@ impl Replica {
         }
         tracing::debug!("{self} has caught up to sequence {}", self.local.stream.state().last_sequence);
         self.checkpoints.continue_after(&mut self.local, position);
+        // Later entries may have had their payloads in the replaced blocks, and then have them only in memory.
+        let last = cx.raft.status(self.local.group).map(|status| status.last);
+        self.checkpoints.request_at(last.filter(|last| *last > position.index));
         self.local.descriptor.is_installing = false;
         // The WAL has to learn the new checkpoint even if the position is the old one.
         self.checkpoints.set_released(0);

@@ -22,6 +22,8 @@ pub(in crate::machines::shard) struct Checkpointer {
     running: Option<Job>,
     /// A checkpoint is wanted once the partly applied entry is done.
     is_deferred: bool,
+    /// A checkpoint is wanted once this log index is applied.
+    due_at: Option<u64>,
     /// What the newest durable checkpoint covers.
     covered: Position,
     /// The WAL has released entries up to this index.
@@ -76,6 +78,15 @@ impl Checkpointer {
     /// Whether a checkpoint was requested while an entry was partly applied.
     pub(crate) fn take_deferred(&mut self) -> bool {
         std::mem::take(&mut self.is_deferred)
+    }
+
+    pub(crate) fn request_at(&mut self, index: Option<u64>) {
+        self.due_at = index;
+    }
+
+    /// Whether the index of [`Self::request_at`] has just been reached.
+    pub(crate) fn take_due(&mut self, applied: u64) -> bool {
+        self.due_at.take_if(|index| *index <= applied).is_some()
     }
 
     pub(crate) fn start(&mut self, covers: Option<Position>) {
