@@ -47,6 +47,9 @@ pub const CLUSTER_FINALIZER: &str = "myelin.dev/cluster";
 /// Label on every child object: the name of the cluster it belongs to.
 pub const CLUSTER_LABEL: &str = "myelin.dev/cluster";
 
+/// Label on a pod that the operator has seen with all its replicas current.
+pub const CAUGHT_UP_LABEL: &str = "myelin.dev/caught-up";
+
 /// The CRDs of [`GROUP`].
 #[must_use]
 pub fn definitions() -> Vec<CustomResourceDefinition> {

@@ -68,6 +68,7 @@ async fn delete_children(context: &Context, observed: &Observed<'_>) -> Result<(
     let (writer, identity) = (&context.writer, observed.identity);
     writer.delete::<StatefulSet>(identity, &identity.name).await?;
     writer.delete::<PodDisruptionBudget>(identity, &identity.name).await?;
+    writer.delete::<PodDisruptionBudget>(identity, &identity.catch_up_budget()).await?;
     let mut names = vec![identity.name.clone(), identity.headless()];
     names.extend(
         services::dedicated(observed.cluster).map(|it| services::listener_service(&identity.name, it.name)),

@@ -102,7 +102,7 @@ async fn run(cached: &NatsCluster, context: &Context) -> Result<Action, Error> {
         let live = &observed.live;
         if outcome.config.wanted.is_none() && live.config.is_some() && live.stateful_set.is_some() {
             let budget = budget::plan(&observed, live.size(), false);
-            budget::apply(context, &observed, budget.as_ref()).await.unwrap_or_else(|error| {
+            budget::apply(context, &observed, &budget).await.unwrap_or_else(|error| {
                 tracing::warn!(cluster = identity.name, %error, "failed to update the PodDisruptionBudget");
             });
         }
@@ -143,7 +143,7 @@ async fn advance(
     outcome.rebalance = Some(rebalancing);
     outcome.membership.change = members.change;
 
-    budget::apply(context, observed, budget::plan(observed, members.size, is_shrinking).as_ref()).await?;
+    budget::apply(context, observed, &budget::plan(observed, members.size, is_shrinking)).await?;
     certificates::publish_bundle(context, observed.identity, ca_bundle.as_deref()).await?;
     config::apply(context, observed, &config).await?;
     let workload = workload::plan(observed, settings, scale.replicas, &config.mounted.restart_hash);

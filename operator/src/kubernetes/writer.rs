@@ -269,6 +269,12 @@ impl Writer {
         }
     }
 
+    /// Sets a label of the pod with this uid to `true`. The API server refuses the patch for a successor.
+    pub async fn label_pod(&self, namespace: &str, name: &str, uid: &str, key: &str) -> Result<(), Error> {
+        let patch = json!({ "metadata": { "uid": uid, "labels": { key: "true" } } });
+        self.merge::<Pod>(namespace, name, &patch).await.map(drop)
+    }
+
     /// Adds or removes the cluster's finalizer. Fails if the object has changed since it was read.
     pub async fn set_finalizer(&self, cluster: &NatsCluster, wanted: bool) -> Result<(), Error> {
         self.set_finalizer_of(cluster, CLUSTER_FINALIZER, FIELD_MANAGER, wanted).await.map(|_| ())

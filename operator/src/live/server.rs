@@ -57,6 +57,8 @@ pub struct Server {
     pub created: Option<Timestamp>,
     /// Since when the pod is ready.
     pub ready_since: Option<Timestamp>,
+    /// Whether the pod has the [`crd::CAUGHT_UP_LABEL`].
+    pub has_caught_up: bool,
     /// Whether the pod is terminating.
     pub stopping: bool,
     /// The end of its grace period, until the kubelet confirms that it has stopped.
@@ -182,6 +184,7 @@ impl Server {
             started: status.and_then(|status| status.start_time.as_ref()).map(|time| time.0),
             created: pod.metadata.creation_timestamp.as_ref().map(|time| time.0),
             ready_since: ready_since(pod),
+            has_caught_up: label(crd::CAUGHT_UP_LABEL).is_some(),
             orphan: !pod
                 .metadata
                 .owner_references

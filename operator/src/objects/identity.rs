@@ -100,6 +100,12 @@ impl Identity {
         format!("{}-operator", self.name)
     }
 
+    /// Name of the PodDisruptionBudget of the pods that may still be catching up.
+    #[must_use]
+    pub fn catch_up_budget(&self) -> String {
+        format!("{}-catching-up", self.name)
+    }
+
     /// Name of the headless Service.
     #[must_use]
     pub fn headless(&self) -> String {
@@ -147,6 +153,7 @@ impl Identity {
     pub fn labels(&self, own: &Labels) -> Labels {
         let mut labels = self.common_labels.clone();
         labels.extend(own.clone());
+        labels.remove(crd::CAUGHT_UP_LABEL);
         labels.extend(self.selector());
         labels.insert("app.kubernetes.io/managed-by".to_owned(), "myelin-operator".to_owned());
         labels.insert(CLUSTER_LABEL.to_owned(), self.name.clone());

@@ -1,9 +1,9 @@
-//! The PodDisruptionBudget.
+//! The PodDisruptionBudgets.
 
-use crd::NatsCluster;
 use crd::nats_cluster::pod::DisruptionMode;
+use crd::{CAUGHT_UP_LABEL, NatsCluster};
 use k8s_openapi::api::policy::v1::{PodDisruptionBudget, PodDisruptionBudgetSpec};
-use k8s_openapi::apimachinery::pkg::apis::meta::v1::LabelSelector;
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::{LabelSelector, LabelSelectorRequirement};
 use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
 
 use super::identity::Identity;
@@ -26,8 +26,25 @@ pub fn disruption_budget(
         DisruptionMode::Managed if may_evict => settings.max_unavailable,
         DisruptionMode::Managed => 0,
     };
-    Some(PodDisruptionBudget {
-        metadata: identity.owned(identity.name.clone()),
+    Some(budget(identity, identity.name.clone(), max_unavailable))
+}
+
+/// Restricts `main` to the pods that have caught up, and returns a budget that protects all others. A pod must not
+/// match two budgets.
+#[must_use]
+pub fn split_off_new_pods(identity: &Identity, main: &mut PodDisruptionBudget) -> PodDisruptionBudget {
+    let mut rest = budget(identity, identity.catch_up_budget(), 0);
+    for (budget, operator) in [(main, "Exists"), (&mut rest, "DoesNotExist")] {
+        let (key, operator) = (CAUGHT_UP_LABEL.to_owned(), operator.to_owned());
+        let selector = budget.spec.get_or_insert_default().selector.get_or_insert_default();
+        selector.match_expressions = Some(vec![LabelSelectorRequirement { key, operator, values: None }]);
+    }
+    rest
+}
+
+fn budget(identity: &Identity, name: String, max_unavailable: i32) -> PodDisruptionBudget {
+    PodDisruptionBudget {
+        metadata: identity.owned(name),
         spec: Some(PodDisruptionBudgetSpec {
             max_unavailable: Some(IntOrString::Int(max_unavailable)),
             selector: Some(LabelSelector {
@@ -39,5 +56,5 @@ pub fn disruption_budget(
             ..PodDisruptionBudgetSpec::default()
         }),
         ..PodDisruptionBudget::default()
-    })
+    }
 }

@@ -22,6 +22,7 @@ mod convert;
 mod crd;
 mod customization;
 mod data_loss;
+mod evictions;
 mod external_metrics;
 mod faults;
 mod golden;

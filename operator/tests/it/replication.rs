@@ -19,11 +19,11 @@ use crate::support::objects::{spec, with};
 use crate::support::until;
 use crate::support::world::{World, message};
 
-fn servers(replicas: i32) -> Value {
+pub(crate) fn servers(replicas: i32) -> Value {
     with(spec(replicas), json!({ "jetstream": {}, "lameDuck": { "gracePeriod": "100ms" } }))
 }
 
-async fn start(spec: Value) -> (World, MetaGroup) {
+pub(crate) async fn start(spec: Value) -> (World, MetaGroup) {
     let world = World::with_servers().await;
     world.secret("users", &[("app", "x")]).await;
     let meta = converge(&world, spec).await;
