@@ -61,7 +61,7 @@ it: ## Run the broker's black-box tests, including those that need nats-server
 		$(CARGO) test --test blackbox
 
 .PHONY: e2e
-e2e: ## Run the end-to-end tests in the one-node Kubernetes
+e2e: ## Run the end-to-end tests in the local Kubernetes
 	@testing/test.sh e2e
 
 .PHONY: lint lint-format lint-rust lint-dependencies lint-go lint-python lint-javascript lint-shell lint-charts lint-workflows lint-examples
@@ -165,5 +165,5 @@ tools: ## Build the pinned Go programs (nats, nsc, helm, nats-server) and print 
 	@directory=$$(testing/tools/build.sh) && ls -d "$$directory"/*
 
 .PHONY: kubernetes
-kubernetes: ## Install the one-node Kubernetes and print the paths of its programs
+kubernetes: ## Install the local Kubernetes and print the paths of its programs
 	@directory=$$(testing/kubernetes/build.sh) && ls -d "$$directory"/*

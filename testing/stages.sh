@@ -55,7 +55,7 @@ stage_tools() {
   install_for "${stages[@]}" || return
   no_apiserver=$(testing/kubernetes/build.sh --check 2>&1)
   no_node=$no_apiserver
-  [ "$(id -u)" = 0 ] || no_node=${no_node:-the one-node Kubernetes needs root}
+  [ "$(id -u)" = 0 ] || no_node=${no_node:-the local Kubernetes needs root}
   if ! skipped "installation of MinIO" "$(testing/tools/minio.sh --check 2>&1)"; then
     MYELIN_MINIO=$(testing/tools/minio.sh) || return
     export MYELIN_MINIO
