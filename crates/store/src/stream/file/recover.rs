@@ -230,7 +230,7 @@ impl History {
             |meta: &BlockMeta| self.blocks.values().all(|own| own.last < meta.base || meta.last < own.base);
         let meta = record.blocks.pop().filter(fits)?;
         self.blocks.insert(number, BlockMeta { index: None, ..meta });
-        self.dead.extend(record.dead);
+        self.dead.insert(number, record.dead.into_iter().flat_map(|(_, runs)| runs).collect());
         self.last.dropped.retain(|garbage| garbage.number != number);
         self.needs_base = true;
         Some(())
@@ -432,8 +432,9 @@ impl Builder {
 
     /// A replica gets the messages from its peers instead.
     fn note_missing(&mut self, shared: &Shared, meta: BlockMeta) {
-        let dead =
-            Vec::from_iter(self.history.dead.get(&meta.number).map(|runs| (meta.number, runs.clone())));
+        // The runs of different checkpoints are in no order, so each gets a list of its own.
+        let runs = self.history.dead.get(&meta.number).into_iter().flatten();
+        let dead = runs.map(|run| (meta.number, vec![run.clone()])).collect();
         let record = Record { blocks: vec![meta], dead, ..Record::default() };
         // The stream has to open on a full disk too.
         if !shared.options.is_replicated && missing::write(shared, meta.number, &record).is_ok() {
