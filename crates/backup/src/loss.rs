@@ -59,7 +59,7 @@ impl Loss {
         Self { replaced_at: u64::MAX, ..self }.recount(state).or(found)
     }
 
-    /// The loss by the number of the point's messages that the stream has now.
+    /// Recomputes the loss from message counts. `None` if the stream still has all messages of the point.
     pub(crate) fn recount(self, state: &StreamState) -> Option<Self> {
         let old = state.messages.saturating_sub(state.last_seq.saturating_sub(self.last_sequence));
         let lost = self.messages.saturating_sub(old);

@@ -373,7 +373,7 @@ impl BackupRequest {
 pub(crate) enum BackupInput {
     Request(BackupRequest),
     Frame(NodeId, Box<BackupFrame>),
-    /// Saves the whole cluster's changes, and then drops the value.
+    /// Backs up all streams of the cluster. Dropping the guard signals the end.
     SaveAll(Box<dyn Send>),
     /// The settings have changed, or a future can continue.
     Wake,

@@ -14,7 +14,7 @@ use crate::error::Error;
 use crate::live::server::count;
 use crate::objects::policies;
 
-/// Kubernetes does not count a budget's pods again when one leaves it by a label, but does when this annotation changes.
+/// A budget's status goes stale when a pod stops matching its selector. Changing this annotation triggers a recount.
 const CAUGHT_UP_PODS: &str = "myelin.dev/caught-up-pods";
 
 /// The budgets that should exist.

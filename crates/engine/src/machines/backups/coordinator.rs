@@ -116,7 +116,7 @@ impl Coordinator {
         self.lists.problem()
     }
 
-    /// Brings the list of streams up to this time. Returns false if it has reached it, or cannot be written.
+    /// Starts an update of the stream list if that is older than `time`. Returns whether an update is pending.
     pub(super) fn list_until(&self, time: i64) -> bool {
         let is_behind = self.lists.current_at().map_or(0, |at| at.0) < time && self.problem().is_none();
         if is_behind {

@@ -47,7 +47,7 @@ impl ReplicatedState {
         }
         self.rules.is_staged = is_staged;
         self.checkpoints.mark(Unsaved::Metadata);
-        // Other streams have got acknowledged messages back, which would push out unprocessed ones.
+        // Work queues and interest streams hold acked messages again, so their limits could remove unacked ones.
         if !is_staged && self.config() == newest && newest.retention == Retention::Limits {
             self.at_once(env, |state, env| Ok(state.enforce_all_limits(env)?))?;
         }

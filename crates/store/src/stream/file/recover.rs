@@ -430,7 +430,7 @@ impl Builder {
         Ok((meta, RecoveredIndex { index, source, lost: scanned.lost }))
     }
 
-    /// A replica gets the messages from its peers instead.
+    /// Writes the `.missing` file of a block. A replicated stream is repaired from its peers instead.
     fn note_missing(&mut self, shared: &Shared, meta: BlockMeta) {
         // The runs of different checkpoints are in no order, so each gets a list of its own.
         let runs = self.history.dead.get(&meta.number).into_iter().flatten();
