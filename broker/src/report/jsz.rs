@@ -23,8 +23,8 @@ use crate::report::Reporter;
 
 /// `default_max_consumers` without a limit, as documents write it.
 const UNLIMITED: i64 = -1;
-/// The most quarantined replicas that are listed.
-const QUARANTINED_MAX: usize = 100;
+/// The most streams that are listed for one kind of fault.
+const FAULTS_MAX: usize = 100;
 
 /// `/jsz`. Asks all shards, so it must not run where connections are served.
 pub fn jsz(reporter: &Reporter, options: &JszOptions) -> Result<Jsz, PageError> {
@@ -79,14 +79,28 @@ fn faults(reporter: &Reporter, engine: &Engine) -> ServerFaults {
     let reports = engine.health().faults();
     let quarantined = reports.iter().filter(|report| matches!(report.fault, Fault::Quarantined(_)));
     ServerFaults {
-        quarantined: quarantined
-            .take(QUARANTINED_MAX)
-            .map(|it| format!("{}/{}", it.account, it.stream))
-            .collect(),
+        quarantined: quarantined.take(FAULTS_MAX).map(|it| format!("{}/{}", it.account, it.stream)).collect(),
         clock_skew_millis: (engine.cluster().clock_skew_seconds * 1e3) as i64,
         slow_disk: engine.is_disk_slow(),
         duplicate_servers: reporter.bus.links.duplicates.describe(clock::now()),
+        leaderless: engine.config().clustered.then(|| leaderless(engine)),
+        problems: engine.cluster().problems.clone(),
+        set_aside: engine
+            .set_aside()
+            .iter()
+            .take(FAULTS_MAX)
+            .map(|it| format!("{}/{}", it.account, it.stream))
+            .collect(),
     }
+}
+
+fn leaderless(engine: &Engine) -> Vec<String> {
+    let accounts = engine.directory().accounts();
+    let names = accounts.iter().flat_map(|account| {
+        let streams = account.sorted().into_iter().filter(|stream| engine.is_leaderless(stream));
+        streams.map(|stream| format!("{}/{}", account.name, stream.name))
+    });
+    names.take(FAULTS_MAX).collect()
 }
 
 /// The response to an account JSZ request. Unlike in `/jsz`, `consumer` does not imply `streams`.

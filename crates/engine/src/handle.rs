@@ -227,6 +227,12 @@ impl Engine {
         &self.shared.health
     }
 
+    /// Whether the stream's local replica knows no leader, or too few of its servers are online to elect one.
+    pub fn is_leaderless(&self, stream: &StreamEntry) -> bool {
+        stream.is_running.load(SeqCst) && stream.leader().is_none()
+            || self.cluster().lacks_majority_here(&stream.asset.load().assignment)
+    }
+
     /// The copies that this server has set aside.
     pub fn set_aside(&self) -> Vec<SetAsideCopy> {
         self.shared.kept_copies.all()

@@ -90,6 +90,16 @@ pub struct ServerFaults {
     /// Descriptions of processes that use the name of another server.
     #[serde(skip_serializing_if = "is_zero")]
     pub duplicate_servers: Vec<String>,
+    /// Up to 100 streams of this cluster, as `account/stream`, whose local replica knows no leader or that have no
+    /// majority online. `None` from a release that does not report them.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub leaderless: Option<Vec<String>>,
+    /// Conflicts that an administrator has to resolve, each with its remedy.
+    #[serde(skip_serializing_if = "is_zero")]
+    pub problems: Vec<String>,
+    /// The streams of up to 100 copies that were set aside, as `account/stream`.
+    #[serde(skip_serializing_if = "is_zero")]
+    pub set_aside: Vec<String>,
 }
 
 /// Memory for caches and for what waits for clients, in bytes.

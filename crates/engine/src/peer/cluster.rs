@@ -286,6 +286,15 @@ impl ClusterView {
         (1..=voters.len() / 2).contains(&online.count())
     }
 
+    /// Whether a stream with a replica in this cluster has no majority online, before or after a running move.
+    pub(crate) fn lacks_majority_here(&self, assignment: &Assignment) -> bool {
+        let lacks =
+            |nodes: &[NodeId]| 2 * nodes.iter().filter(|node| self.is_online(**node)).count() <= nodes.len();
+        assignment.replicas.iter().any(|id| self.cluster_of(id.node()) == self.name)
+            && (lacks(&assignment.target_nodes())
+                || assignment.origin.as_ref().is_some_and(|own| lacks(&own.nodes)))
+    }
+
     /// Whether the stream is being scaled down, and lacks the quorum for that.
     pub(crate) fn is_stuck_shrinking(&self, asset: &Asset) -> bool {
         let origin = asset.assignment.origin.as_ref();
