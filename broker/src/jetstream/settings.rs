@@ -36,6 +36,7 @@ pub(super) fn from_options(bus: &Bus, options: &Options, capacity: Capacity, bac
         working_memory: capacity.working_memory(jetstream),
         tags: options.server_tags.clone(),
         unique_tag: jetstream.unique_tag.clone(),
+        locations: options.locations(),
         ha_assets_max: jetstream.limits.max_ha_assets,
         catchup_bytes_max: capacity.catchup_bytes(jetstream),
         cluster_id: jetstream.cluster_id,

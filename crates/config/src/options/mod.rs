@@ -62,6 +62,8 @@ pub use websocket::{CookieNames, Origin, WebSocket};
 /// The key in `server_metadata` that times the finalization of an upgrade. As an option of its own, it would keep the
 /// previous release from starting after a rollback.
 pub const FINALIZE_UPGRADE_AFTER: &str = "myelin.dev/finalize-upgrade-after";
+/// Followed by a server's name, the key in `server_metadata` that says where it runs.
+pub const LOCATION_PREFIX: &str = "myelin.dev/location.";
 const FINALIZE_UPGRADE_AFTER_DEFAULT: Duration = Duration::from_secs(24 * 3600);
 
 /// Name of the account of connections that belong to no configured account.
@@ -188,6 +190,14 @@ impl Default for Options {
 }
 
 impl Options {
+    /// The entries of the server metadata with the [`LOCATION_PREFIX`], by server name.
+    pub fn locations(&self) -> BTreeMap<String, String> {
+        let entries = self.server_metadata.iter();
+        entries
+            .filter_map(|(key, place)| Some((key.strip_prefix(LOCATION_PREFIX)?.to_owned(), place.clone())))
+            .collect()
+    }
+
     /// The system account in effect: the configured one, else `$SYS`, else none with `no_system_account`.
     pub fn system_account_name(&self) -> Option<&str> {
         match &self.system_account {

@@ -1,5 +1,6 @@
 //! The engine's configuration.
 
+use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
@@ -130,6 +131,8 @@ pub struct Settings {
     pub tags: Vec<String>,
     /// Tag prefix whose values must differ between the replicas of a stream.
     pub unique_tag: Option<String>,
+    /// Where each server runs, as `zone/host` or `host`, by its name.
+    pub locations: BTreeMap<String, String>,
     /// Replicated streams that placement gives to one server.
     pub ha_assets_max: Option<u32>,
     /// Unacknowledged snapshot bytes that this server sends.
@@ -158,6 +161,7 @@ impl Default for Settings {
             working_memory: 256 << 20,
             tags: Vec::new(),
             unique_tag: None,
+            locations: BTreeMap::new(),
             ha_assets_max: None,
             catchup_bytes_max: 64 << 20,
             cluster_id: None,

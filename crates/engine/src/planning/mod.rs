@@ -2,6 +2,7 @@
 
 pub(crate) mod dead_letter_cycles;
 pub(crate) mod leadership;
+pub(crate) mod location;
 pub(crate) mod placement;
 pub(crate) mod rebalancing;
 pub(crate) mod validate;

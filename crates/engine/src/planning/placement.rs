@@ -8,6 +8,7 @@ use api::error::jetstream::ErrorCode;
 use api::jetstream::stream::{Placement, StreamConfig};
 use multiraft::NodeId;
 
+use super::location::Location;
 use crate::catalogue::Load;
 
 /// A server with this tag gets no new replicas.
@@ -18,6 +19,7 @@ pub(crate) const EXCLUDE_TAG: &str = "!jetstream";
 pub(crate) struct Candidate<'a> {
     pub(crate) node: NodeId,
     pub(crate) tags: &'a [String],
+    pub(crate) location: Option<Location>,
     pub(crate) is_online: bool,
     /// The stream is stored in files, and the server's volume is full.
     pub(crate) lacks_disk: bool,
@@ -93,7 +95,7 @@ pub(crate) fn zone<'a>(tags: &'a [String], prefix: &str) -> Option<&'a str> {
 }
 
 /// Extends `chosen` to the stream's replica count. Full and offline servers are a last resort, and a majority
-/// of the result is online.
+/// of the result is online. If every server has a location, separate hosts and zones count before load.
 pub(crate) fn select(
     config: &StreamConfig,
     mut chosen: Vec<NodeId>,
@@ -108,6 +110,7 @@ pub(crate) fn select(
     // Placement tags that name a zone override the rule that zones differ.
     let unique =
         rules.unique_tag.filter(|prefix| placement.is_none_or(|own| zone(&own.tags, prefix).is_none()));
+    let has_locations = candidates.iter().all(|server| server.location.is_some());
     let kept: Vec<_> = candidates.extract_if(.., |server| chosen.contains(&server.node)).collect();
     let mut zones: BTreeSet<_> = kept.iter().filter_map(|server| zone(server.tags, unique?)).collect();
     let mut offline = kept.iter().filter(|server| !server.is_online).count();
@@ -115,13 +118,17 @@ pub(crate) fn select(
         let replicated = if wanted > 1 { server.load.replicated } else { 0 };
         // Free space counts by its magnitude, so that similar servers take turns.
         let space = Reverse(server.available.checked_ilog2());
-        (!server.is_online, server.lacks_disk, replicated, space, server.load.streams)
+        (replicated, space, server.load.streams)
     });
     let mut reasons = BTreeSet::new();
-    for server in candidates {
-        if chosen.len() >= wanted {
-            break;
-        }
+    let mut occupied: Vec<_> = kept.iter().filter_map(|server| server.location).collect();
+    while chosen.len() < wanted {
+        let best = candidates.iter().enumerate().min_by_key(|(_, server)| {
+            let location = server.location.filter(|_| has_locations);
+            (!server.is_online, server.lacks_disk, location.map(|own| own.crowding(occupied.iter().copied())))
+        });
+        let Some((best, _)) = best else { break };
+        let server = candidates.remove(best);
         let is_full =
             rules.ha_assets_max.is_some_and(|max| max > 0 && server.load.replicated >= i64::from(max));
         let reason = if !server.is_online && offline >= (wanted - 1) / 2 {
@@ -141,6 +148,7 @@ pub(crate) fn select(
         } else {
             offline += usize::from(!server.is_online);
             chosen.push(server.node);
+            occupied.extend(server.location);
             continue;
         };
         reasons.insert(reason);
@@ -182,7 +190,7 @@ mod tests {
         text.split_whitespace().map(str::to_owned).collect()
     }
 
-    /// Places a stream of 10 bytes. The tags `down` and `full` describe the state of a server.
+    /// Places a stream of 10 bytes. The tags `down` and `full` describe the state of a server, and `@` its location.
     fn place(
         servers: &[&str],
         replicas: i64,
@@ -193,7 +201,8 @@ mod tests {
         let candidates = (1..).map(NodeId).zip(&servers).map(|(node, tags)| {
             let has = |word: &str| tags.iter().any(|tag| tag == word);
             let available = if has("full") { 9 } else { 10 };
-            Candidate { node, tags, is_online: !has("down"), available, ..Candidate::default() }
+            let location = tags.iter().find_map(|tag| tag.strip_prefix('@')).map(Location::parse);
+            Candidate { node, tags, location, is_online: !has("down"), available, ..Candidate::default() }
         });
         let placement = Some(Placement { tags: words(tags), ..Placement::default() });
         let config =
@@ -211,6 +220,19 @@ mod tests {
         assert_eq!(place(&["down", "", ""], 3, "", None), Ok(vec![2, 3, 1]));
         assert_eq!(place(&["down", "down", ""], 3, "", None).unwrap_err(), ", peer offline");
         assert_eq!(place(&["down", ""], 2, "", None).unwrap_err(), ", peer offline");
+    }
+
+    #[test]
+    fn replicas_prefer_separate_hosts_and_zones_but_do_not_need_them() {
+        for (servers, expected) in [
+            (["@1", "@1", "@2", "@2", "@3"], [1, 3, 5]),
+            (["@a/1", "@a/2", "@a/3", "@b/4", "@c/5"], [1, 4, 5]),
+            (["@a/1", "@a/1", "@b/2", "@b/2", "@a/3"], [1, 3, 5]),
+            (["@1", "@1", "@1", "@2 down", "@3 full"], [1, 2, 3]),
+            (["@1", "@1", "@1", "@2", ""], [1, 2, 3]),
+        ] {
+            assert_eq!(place(&servers, 3, "", None), Ok(expected.to_vec()), "{servers:?}");
+        }
     }
 
     #[test]

@@ -9,6 +9,7 @@ use multiraft::NodeId;
 
 use super::decide::Planner;
 use crate::catalogue::{Asset, Assignment, Server};
+use crate::planning::location::Location;
 use crate::planning::placement::{self, Candidate, Rules, Unplaced};
 
 /// The cluster that the stream's placement names.
@@ -34,6 +35,10 @@ impl Planner<'_> {
     pub(super) fn lacks_disk(&self, config: &StreamConfig, node: NodeId) -> bool {
         config.storage == Storage::File
             && self.view.servers.get(&node).is_some_and(|server| server.disk.is_full)
+    }
+
+    pub(super) fn location(&self, server: &Server) -> Option<Location> {
+        self.shared.settings.load().locations.get(&server.profile.name).map(|text| Location::parse(text))
     }
 
     pub(super) fn servers_in(&self, cluster: &str) -> impl Iterator<Item = &Server> {
@@ -63,6 +68,7 @@ impl Planner<'_> {
             Candidate {
                 node,
                 tags: &server.profile.tags,
+                location: self.location(server),
                 is_online: live.is_some_and(|live| live.is_online && !live.is_leaving),
                 lacks_disk: self.lacks_disk(config, node),
                 available: server

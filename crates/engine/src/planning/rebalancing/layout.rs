@@ -4,6 +4,7 @@ use api::jetstream::stream::Storage;
 use multiraft::{GroupId, NodeId};
 
 use super::{Kind, Move};
+use crate::planning::location::{Crowding, Location};
 use crate::planning::placement;
 
 /// The index of a storage type in the arrays of a server.
@@ -16,6 +17,7 @@ pub(super) fn slot(storage: Storage) -> usize {
 pub(crate) struct Server<'a> {
     pub(crate) node: NodeId,
     pub(crate) tags: &'a [String],
+    pub(crate) location: Option<Location>,
     /// Its tag with the prefix `unique_tag`.
     pub(crate) zone: Option<&'a str>,
     /// Accounts whose leafnode remote is down.
@@ -82,6 +84,9 @@ impl<'a> Layout<'a> {
     pub(crate) fn new(mut servers: Vec<Server<'a>>, mut streams: Vec<Stream<'a>>, has_zones: bool) -> Self {
         servers.sort_by_key(|server| server.node);
         streams.sort_by_key(|stream| stream.group);
+        if servers.iter().any(|server| server.location.is_none()) {
+            servers.iter_mut().for_each(|server| server.location = None);
+        }
         let mut layout =
             Self { loads: vec![Load::default(); servers.len()], servers, streams: Vec::new(), has_zones };
         for stream in &mut streams {
@@ -146,6 +151,14 @@ impl<'a> Layout<'a> {
             && can_serve(server, stream)
             && stream.tags.iter().all(|wanted| placement::has_tags(wanted, server.tags))
             && self.keeps_zones_apart(stream, from, server)
+            && self.crowding(stream, from, server.node) <= self.crowding(stream, from, from)
+    }
+
+    /// How crowded the stream's replica on `from` would be on the server `at`.
+    pub(super) fn crowding(&self, stream: &Stream<'_>, from: NodeId, at: NodeId) -> Crowding {
+        let location = |node: NodeId| self.servers[self.index(node)?].location;
+        let others = stream.nodes.iter().copied().filter(|node| *node != from).filter_map(location);
+        location(at).map(|own| own.crowding(others)).unwrap_or_default()
     }
 
     fn keeps_zones_apart(&self, stream: &Stream<'_>, from: NodeId, to: &Server<'_>) -> bool {

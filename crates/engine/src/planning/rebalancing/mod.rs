@@ -1,7 +1,8 @@
 //! Plans the moves that even out the servers of one cluster. A pure function; `meta::rebalancer` executes the plan.
 //!
-//! Replicas are evened out first, then leaders. Each step lowers one measure of imbalance that depends only on the
-//! layout, so no sequence of steps returns to an earlier layout, whichever meta leader plans them.
+//! Replicas that share a host or zone are separated first, then replicas are evened out, then leaders. Each step lowers
+//! one of these measures and raises no earlier one. They depend only on the layout,
+//! so no sequence of steps returns to an earlier layout, whichever meta leader plans them.
 
 mod layout;
 mod leaders;

@@ -1,11 +1,12 @@
 //! Finds the next step that evens out replicas, file bytes and memory bytes.
 //!
 //! A step has to help a server that is outside the tolerance in one of these, and lower the imbalance of all three
-//! together by more than the price of its copy.
+//! together by more than the price of its copy. A move that separates two replicas of a stream needs neither.
 
 use super::layout::{Layout, Stream, slot};
 use super::spread::Spread;
 use super::{Budget, Kind, Move, Step};
+use crate::planning::location::Crowding;
 
 /// Bytes are measured against at least this mean, so that differences below a tenth of it start no move.
 const BYTES_SCALE_MIN: u64 = 10 << 20;
@@ -32,7 +33,7 @@ pub(super) fn find_step(layout: &Layout<'_>, tolerance: f64, budget: &mut Budget
         shift_min: [0, 1].map(|slot| ((average(slot) / SHIFT_MIN_PART) as u64).max(1)),
         bytes,
     };
-    search.best_move(budget).or_else(|| search.best_swap(budget))
+    search.separation(budget).or_else(|| search.best_move(budget)).or_else(|| search.best_swap(budget))
 }
 
 struct Search<'a> {
@@ -75,6 +76,26 @@ impl Search<'_> {
         let helps = self.replicas.calls_for(more, fewer, 1) || self.bytes_call_for(slot, from, to, bytes);
         (helps && !self.is_too_large(stream, from, to))
             .then(|| self.replicas.gain(more, fewer, 1) + self.bytes_gain(slot, (from, to), bytes, bytes))
+    }
+
+    /// Takes a replica away from a host or zone that has another one of its stream.
+    fn separation(&self, budget: &mut Budget) -> Option<Step> {
+        let layout = self.layout;
+        layout.servers.first()?.location?;
+        budget.spend(layout.streams.len() * layout.servers.len());
+        let first = layout.streams.iter().find_map(|stream| {
+            let moves = stream.nodes.iter().filter_map(|node| {
+                let now = layout.crowding(stream, *node, *node);
+                let from = layout.index(*node).filter(|_| now > Crowding::default())?;
+                let then = |to: usize| layout.crowding(stream, *node, layout.servers[to].node);
+                let better = (0..layout.servers.len())
+                    .filter(|to| then(*to) < now && layout.may_move(stream, *node, *to));
+                let to = better.min_by_key(|to| (then(*to), layout.loads[*to].replicas))?;
+                Some(self.describe(stream, from, to))
+            });
+            moves.min_by_key(|planned| planned.from == stream.leader)
+        })?;
+        Some(Step { first, second: None })
     }
 
     fn best_move(&self, budget: &mut Budget) -> Option<Step> {

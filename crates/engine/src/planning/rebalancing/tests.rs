@@ -3,6 +3,7 @@
 use api::jetstream::stream::Storage;
 
 use super::*;
+use crate::planning::location::Location;
 
 const MIB: u64 = 1 << 20;
 
@@ -168,6 +169,23 @@ fn replicas_stay_in_different_zones_unless_the_stream_names_one() {
     let mut streams = streams(&[0, 1], [MIB; 12]);
     streams.iter_mut().for_each(|stream| stream.tags[0] = &zones[0]);
     assert_eq!(counts(&settle(Layout::new(servers, streams, true)).0), [8, 8, 0, 8, 0]);
+}
+
+#[test]
+fn replicas_leave_a_shared_host_or_zone_and_do_not_return_for_balance() {
+    for (locations, expected) in [
+        (["1", "1", "2", "2", "3"], [5, 5, 5, 5, 10]),
+        (["a/1", "a/2", "b/3", "b/4", "c/5"], [5, 5, 5, 5, 10]),
+        (["a/1", "a/2", "a/3", "a/4", "a/5"], [6; 5]),
+        (["1", "1", "2", "2", ""], [6; 5]),
+    ] {
+        let mut servers = servers(5);
+        for (server, text) in servers.iter_mut().zip(locations) {
+            server.location = (!text.is_empty()).then(|| Location::parse(text));
+        }
+        let (layout, _) = settle(Layout::new(servers, streams(&[0, 1, 2], [MIB; 10]), false));
+        assert_eq!(counts(&layout), expected, "{locations:?}");
+    }
 }
 
 #[test]

@@ -106,6 +106,7 @@ impl Facts<'_> {
             participants.push(rebalancing::Server {
                 node: server.node,
                 tags: &profile.tags,
+                location: planner.location(server),
                 // The meta leader may be in another cluster, which has no zones.
                 zone: match &prefix {
                     Some(prefix) => placement::zone(&profile.tags, prefix),
