@@ -49,6 +49,7 @@ pub fn findings(
     all.extend(membership::faults::clocks(observed));
     all.extend(membership::faults::disks(observed));
     all.extend(membership::faults::names(observed));
+    all.extend(membership::faults::set_aside(observed));
     all.extend(storage::conditions::expanded(observed, &outcome.storage, outcome.error.is_some()));
     all.extend(paused(observed));
     all
@@ -70,9 +71,12 @@ pub fn phase(observed: &Observed<'_>, findings: &[Finding]) -> String {
         reason(ConditionType::JetStreamHealthy, Status::False).filter(|reason| *reason == Reason::QuorumLost),
         reason(ConditionType::ConfigApplied, Status::False)
             .filter(|reason| matches!(*reason, Reason::ReloadRejected | Reason::ZoneUnknown)),
+        reason(ConditionType::Progressing, Status::True).filter(|reason| *reason != Reason::Recovering),
+        reason(ConditionType::JetStreamHealthy, Status::False).filter(|reason| *reason == Reason::NoLeader),
         reason(ConditionType::Progressing, Status::True),
         reason(ConditionType::JetStreamHealthy, Status::False),
         reason(ConditionType::DataLost, Status::True).map(|_| Reason::DataLost),
+        reason(ConditionType::CopiesReviewed, Status::False),
         reason(ConditionType::ClocksSynchronized, Status::False),
         reason(ConditionType::Ready, Status::False).filter(|reason| *reason == Reason::Restoring),
         reason(ConditionType::Ready, Status::True).filter(|reason| *reason == Reason::Hibernating),
@@ -163,7 +167,11 @@ fn ready(
     if let Some(error) = &outcome.error {
         return finding(ConditionType::Ready, false, Reason::Degraded, error.to_string());
     }
-    if let Some(lost) = jetstream.filter(|found| found.reason == Reason::QuorumLost) {
+    let is_outage = |reason| {
+        reason == Reason::QuorumLost
+            || (reason == Reason::NoLeader && progressing.reason == Reason::Recovering)
+    };
+    if let Some(lost) = jetstream.filter(|found| is_outage(found.reason)) {
         return finding(ConditionType::Ready, false, Reason::Degraded, lost.message.clone());
     }
     if progressing.status == Status::True || progressing.reason != Reason::Idle {
@@ -394,6 +402,13 @@ mod tests {
         let duplicate = ServerFaults { duplicate_servers: vec!["demo-2".to_owned()], ..Default::default() };
         let expected = [("ServerNamesUnique", "False DuplicateServer"), ("Ready", "True Ready")];
         expect(None, servers(duplicate), done(), &expected);
+        let kept = ServerFaults { set_aside: vec!["APP/orders".to_owned()], ..Default::default() };
+        expect(
+            None,
+            servers(kept),
+            done(),
+            &[("CopiesReviewed", "False CopySetAside"), ("Ready", "True Ready")],
+        );
         let slow = ServerFaults { clock_skew_millis: -1001, slow_disk: true, ..Default::default() };
         let expected = [
             ("ClocksSynchronized", "False ClockSkew"),

@@ -68,6 +68,7 @@ fn event(old: Option<&Condition>, finding: &Finding) -> Option<Event> {
             | ConditionType::ClocksSynchronized
             | ConditionType::ServerNamesUnique
             | ConditionType::BackupHealthy
+            | ConditionType::CopiesReviewed
             | ConditionType::DisksResponsive,
             Status::False,
         ) => warning,
@@ -111,9 +112,11 @@ fn is_expected(finding: &Finding, progressing: Option<Reason>) -> bool {
         Some(Reason::Creating | Reason::RollingUpdate | Reason::ScalingUp | Reason::ScalingDown)
     );
     match finding.reason {
-        Reason::MetaLeaderMissing | Reason::GroupsLagging | Reason::QuorumAtRisk | Reason::NotEnabled => {
-            is_planned
-        }
+        Reason::MetaLeaderMissing
+        | Reason::NoLeader
+        | Reason::GroupsLagging
+        | Reason::QuorumAtRisk
+        | Reason::NotEnabled => is_planned,
         Reason::Unhealthy => progressing == Some(Reason::Creating),
         _ => false,
     }

@@ -341,7 +341,9 @@ fn servers(cluster: &DeserializeGuard<NatsCluster>) -> Option<String> {
     let status = cluster.status.as_ref();
     let applied = status.and_then(|status| status.config.as_ref()?.applied_hash.as_ref());
     let accounts = status.map(|status| &status.accounts);
-    let meta = status.and_then(|status| status.meta_group.as_ref()).map(|meta| (&meta.leader, meta.size));
+    let meta = status
+        .and_then(|status| status.meta_group.as_ref())
+        .map(|meta| (&meta.leader, meta.size, &meta.leaderless_streams));
     let ready = cluster.status.iter().flat_map(|status| &status.servers).filter(|server| server.ready);
     let ready: Vec<_> = ready.map(|server| (&server.pod, &server.server_id)).collect();
     let losses: Vec<_> = volume_losses::reported(cluster).collect();

@@ -171,9 +171,14 @@ pub fn findings(
 ) -> Vec<Finding> {
     let (mut ready, healthy) = (ready(result, found), healthy(result, found));
     if ready.status == ConditionStatus::True
-        && matches!(healthy.reason, Reason::StreamFull | Reason::ConsumerBlocked)
+        && matches!(healthy.reason, Reason::StreamFull | Reason::ConsumerBlocked | Reason::NoLeader)
     {
-        ready = finding(ConditionType::Ready, true, healthy.reason, &healthy.message);
+        ready = finding(
+            ConditionType::Ready,
+            healthy.reason != Reason::NoLeader,
+            healthy.reason,
+            &healthy.message,
+        );
     }
     let mut all = vec![ready, reconciled(result), stalled(result), synced(result), healthy];
     if holds.paused {
@@ -214,9 +219,10 @@ pub fn keep_data_loss(findings: &mut Vec<Finding>, old: &[Condition], acknowledg
 /// `Ready`, as in NACK. Its reason is the `STATE` column.
 fn ready(result: &Result<Decision, Problem>, found: Option<&Found>) -> Finding {
     match result {
-        Err(Problem::Transient { reason: Reason::Restoring, message }) => {
-            finding(ConditionType::Ready, false, Reason::Restoring, message)
-        }
+        Err(Problem::Transient {
+            reason: reason @ (Reason::Restoring | Reason::ClusterNotReady),
+            message,
+        }) => finding(ConditionType::Ready, false, *reason, message),
         Err(problem) => finding(ConditionType::Ready, false, Reason::Errored, problem.to_string()),
         Ok(decision) => match &decision.outcome {
             Outcome::Refused(_) | Outcome::Left(false) => {
@@ -314,6 +320,9 @@ fn healthy(result: &Result<Decision, Problem>, found: Option<&Found>) -> Finding
                 "not observed in the last reconcile",
             );
         }
+        Some(found) if is_leaderless(found) => {
+            return finding(ConditionType::Healthy, false, Reason::NoLeader, "the Raft group has no leader");
+        }
         Some(Found::Stream(info)) => {
             if let Some(message) = full::describe(info) {
                 return finding(ConditionType::Healthy, false, Reason::StreamFull, message);
@@ -354,6 +363,14 @@ fn healthy(result: &Result<Decision, Problem>, found: Option<&Found>) -> Finding
     replicas_healthy(cluster)
 }
 
+fn is_leaderless(found: &Found) -> bool {
+    let cluster = match found {
+        Found::Stream(info) => info.cluster.as_ref(),
+        Found::Consumer(info) => info.cluster.as_ref(),
+    };
+    cluster.is_some_and(|it| it.leader.is_empty() && !it.replicas.is_empty())
+}
+
 fn replicas_healthy(cluster: Option<&ClusterInfo>) -> Finding {
     if let Some((cluster, desired)) = cluster.and_then(|it| Some((it, it.desired.as_ref()?))) {
         let followers = cluster.replicas.iter().filter(|peer| peer.current && !peer.offline).count();
@@ -371,9 +388,6 @@ fn replicas_healthy(cluster: Option<&ClusterInfo>) -> Finding {
     let Some(cluster) = cluster.filter(|cluster| !cluster.replicas.is_empty()) else {
         return finding(ConditionType::Healthy, true, Reason::Healthy, "available");
     };
-    if cluster.leader.is_empty() {
-        return finding(ConditionType::Healthy, false, Reason::NoLeader, "the Raft group has no leader");
-    }
     let late = cluster.replicas.iter().filter(|peer| peer.offline || peer.pending || !peer.current);
     let late: Vec<String> = late.take(CHANGES_MAX).map(|peer| format!("{:.100}", peer.name)).collect();
     if !late.is_empty() {

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use api::monitor::{JetStreamFault, MetaClusterInfo};
+use api::monitor::{JetStreamFault, MetaClusterInfo, ServerFaults};
 use crd::annotation;
 use crd::common::quantity_bytes;
 use crd::nats_cluster::overlay::CONTAINER;
@@ -135,6 +135,12 @@ impl Server {
         let error = self.jetstream().and_then(|jetstream| jetstream.health_error.as_deref());
         error.is_some_and(JetStreamFault::is_transient)
             && self.ready_since.is_none_or(|since| now.duration_since(since) < STARTUP_GRACE)
+    }
+
+    /// The faults that the server reports.
+    #[must_use]
+    pub fn faults(&self) -> Option<&ServerFaults> {
+        self.jetstream()?.faults.as_ref()
     }
 
     /// The server's view of the meta group.

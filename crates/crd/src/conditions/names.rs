@@ -42,7 +42,7 @@ names! {
         Ready, Reconciled, Stalled, Paused, Available, Progressing, ConfigApplied, CertificatesValid,
         JetStreamHealthy, StorageExpanded, LinksConnected, Synced, Healthy, Connected, ScalingActive,
         MetricsAvailable, Active, DataLost, FaultTolerant, SafeDefaults, ClocksSynchronized,
-        DisksResponsive, BackupHealthy, ServerNamesUnique,
+        DisksResponsive, BackupHealthy, ServerNamesUnique, CopiesReviewed,
     }
 }
 
@@ -68,6 +68,7 @@ names! {
         AllCurrent, Disabled, NotEnabled, Unhealthy, StorageLow, GroupsLagging, QuorumAtRisk,
         MetaGroupDrift, MetaLeaderMissing, QuorumLost, DataLost, ScaleDownBlocked, ReplicationUnsupported,
         TwoServers, EnoughServers, StreamQuarantined, ClockSkew, SlowDisk, CatchingUp, DuplicateServer,
+        CopySetAside,
         // Backup and restore
         Uploading, BackupFailing, BackupLagging, BackupNotConfigured, Restoring, StreamExists, Completed,
         RestoreFailed, NotRestored,

@@ -442,6 +442,9 @@ pub struct MetaGroup {
     /// Up to 20 degraded Raft groups, as account/stream, that one more failure would stop.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub groups_at_risk: Vec<String>,
+    /// Up to 20 streams, as account/stream, that have no leader and so refuse messages.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub leaderless_streams: Vec<String>,
     /// Rescue and reset annotation values that are ignored, because they were already set while the cluster had a leader.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = 2))]

@@ -21,7 +21,10 @@ pub fn jetstream_healthy(observed: &Observed<'_>, outcome: &Outcome) -> Option<F
     let degraded = degraded(observed, outcome);
     // A quarantined replica also counts as lagging, which would pass for a normal state.
     let is_outage = degraded.as_ref().is_some_and(|it| {
-        !matches!(it.reason, Reason::CatchingUp | Reason::GroupsLagging | Reason::QuorumAtRisk)
+        !matches!(
+            it.reason,
+            Reason::CatchingUp | Reason::GroupsLagging | Reason::QuorumAtRisk | Reason::NoLeader
+        )
     });
     faults::quarantined(observed).filter(|_| !is_outage).or(degraded).or_else(|| healthy(observed))
 }
@@ -144,6 +147,10 @@ fn degraded(observed: &Observed<'_>, outcome: &Outcome) -> Option<Finding> {
                 ),
             )
         }
+        _ if !health.meta.leaderless_streams.is_empty() => (
+            Reason::NoLeader,
+            format!("streams without a leader: {}; {waiting}", health.meta.leaderless_streams.join(", ")),
+        ),
         State::QuorumAtRisk => {
             let names = health.meta.groups_at_risk.join(", ");
             (Reason::QuorumAtRisk, format!("{waiting}; one more failure would stop: {names}"))
@@ -182,6 +189,9 @@ pub fn stalled(observed: &Observed<'_>, outcome: &Outcome, revision: Option<&Str
     if outage::needs_rescue(observed, health) {
         let (reason, message) = outage::quorum_lost(observed, health);
         return Some(finding(ConditionType::Stalled, true, reason, message));
+    }
+    if let Some(message) = outage::stranded_streams(observed, health) {
+        return Some(finding(ConditionType::Stalled, true, Reason::NoLeader, message));
     }
     if let Some(Change::Blocked(streams)) = &outcome.change {
         return Some(finding(

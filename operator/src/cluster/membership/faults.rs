@@ -1,13 +1,14 @@
-//! The conditions for faults with which servers keep running: quarantines, clock skew, slow disks and duplicates. Pure.
+//! The conditions for faults with which servers keep running, such as quarantines, clock skew and slow disks. Pure.
 
 use std::collections::BTreeSet;
 
 use api::monitor::ServerFaults;
 use crd::conditions::{ConditionType, Finding, Reason, Status, finding};
+use crd::nats_cluster::overlay::CONTAINER;
 
 use crate::cluster::observed::Observed;
 use crate::cluster::observed::health::NAMES_MAX;
-use crate::live::server::Server;
+use crate::objects::files::CONFIG_PATH;
 
 /// The skew from which a server stops trusting its own clock.
 const SKEW_MILLIS_MAX: u64 = 1000;
@@ -72,6 +73,24 @@ pub fn names(observed: &Observed<'_>) -> Option<Finding> {
     )
 }
 
+/// `CopiesReviewed`, once it has been false.
+#[must_use]
+pub fn set_aside(observed: &Observed<'_>) -> Option<Finding> {
+    let copies = reports(observed)
+        .flat_map(|(pod, faults)| faults.set_aside.iter().map(move |stream| format!("{stream} on {pod}")));
+    let problem = "a copy was set aside, and may have acknowledged messages that the stream lacks";
+    let remedy = format!(
+        "Export or remove the copies that this lists: kubectl -n {} exec <pod> -c {CONTAINER} -- /myelin set-aside list -c {CONFIG_PATH}",
+        observed.identity.namespace
+    );
+    condition(
+        observed,
+        (ConditionType::CopiesReviewed, Reason::CopySetAside),
+        &copies.take(NAMES_MAX).collect::<Vec<_>>(),
+        (problem, &remedy),
+    )
+}
+
 fn condition(
     observed: &Observed<'_>,
     (type_, reason): (ConditionType, Reason),
@@ -83,7 +102,7 @@ fn condition(
     }
     observed.previous(type_)?;
     let servers = &observed.live.servers;
-    Some(if !servers.is_empty() && servers.iter().all(|server| of(server).is_some()) {
+    Some(if !servers.is_empty() && servers.iter().all(|server| server.faults().is_some()) {
         finding(type_, true, Reason::Healthy, "no server reports this fault")
     } else {
         finding(type_, Status::Unknown, Reason::Unknown, "not every server has reported")
@@ -91,9 +110,5 @@ fn condition(
 }
 
 fn reports<'a>(observed: &'a Observed<'_>) -> impl Iterator<Item = (&'a str, &'a ServerFaults)> {
-    observed.live.servers.iter().filter_map(|server| Some((server.pod.as_str(), of(server)?)))
-}
-
-fn of(server: &Server) -> Option<&ServerFaults> {
-    server.jetstream()?.faults.as_ref()
+    observed.live.servers.iter().filter_map(|server| Some((server.pod.as_str(), server.faults()?)))
 }

@@ -54,6 +54,12 @@ pub(super) fn needs_rescue(observed: &Observed<'_>, health: &Health) -> bool {
     health.state == State::QuorumLost && (!health.can_regain_quorum || is_overdue)
 }
 
+/// The meta leader's remedies for the streams that get no leader by waiting.
+pub(super) fn stranded_streams(observed: &Observed<'_>, health: &Health) -> Option<String> {
+    let problems = &observed.informed_server()?.faults()?.problems;
+    (!problems.is_empty() && !health.meta.leaderless_streams.is_empty()).then(|| problems.join(". "))
+}
+
 /// The message for a cluster whose servers are all empty.
 pub(super) fn data_lost(observed: &Observed<'_>, health: &Health) -> String {
     let id = health.meta.cluster_id.as_deref().unwrap_or_default();

@@ -116,7 +116,6 @@ impl Health {
     #[must_use]
     pub fn assess(input: &Input<'_>) -> Self {
         let server = |ordinal| input.servers.iter().find(|server| server.ordinal == ordinal);
-        let is_empty = |server: &Server| server.meta().is_some() && server.cluster_id().is_none();
         let all_empty = input.replicas > 0 && (0..input.replicas).all(|n| server(n).is_some_and(is_empty));
         let mut meta =
             if all_empty && input.may_reset { MetaGroup::default() } else { input.recorded.clone() };
@@ -163,18 +162,18 @@ impl Health {
             Some(_) if faults.is_empty() => State::AllCurrent,
             Some(_) => classify_lag(input, &meta),
         };
+        meta.leaderless_streams = leaderless(state, &survivors, &groups);
         let silent =
             (0..input.replicas).filter(|n| server(*n).is_none_or(|server| server.meta().is_none())).count();
         let survivors = survivors.iter().map(|server| server.name.clone()).collect();
-        let span = span(input.prefix, &meta.members);
         Self {
             can_regain_quorum: voters.len() + silent >= quorum,
+            span: span(input.prefix, &meta.members),
             meta,
             state,
             survivors,
             voters,
             strangers,
-            span,
             is_shared,
             has_weak_meta,
             faults,
@@ -248,6 +247,23 @@ fn classify_lag(input: &Input<'_>, meta: &MetaGroup) -> State {
     } else {
         State::QuorumAtRisk
     }
+}
+
+fn is_empty(server: &Server) -> bool {
+    server.meta().is_some() && server.cluster_id().is_none()
+}
+
+/// The streams that a server reports as leaderless and no other leads. Elections in a healthy cluster do not count.
+fn leaderless(state: State, servers: &[&Server], led: &[Group]) -> Vec<String> {
+    if !matches!(state, State::QuorumAtRisk | State::GroupsLagging) {
+        return Vec::new();
+    }
+    let reported = servers.iter().filter_map(|server| server.faults()?.leaderless.as_ref());
+    let mut names: BTreeSet<_> = reported.flatten().collect();
+    for group in led {
+        names.remove(&group.name);
+    }
+    names.into_iter().take(NAMES_MAX).cloned().collect()
 }
 
 /// The groups that a server leads. The replicas that rebalancing adds or removes are neither behind nor voters.
@@ -387,8 +403,7 @@ fn unmet(server: Option<&Server>, meta: &MetaGroup, is_cut_off: bool) -> Option<
         return Some(format!("join the meta group (its volume belongs to another JetStream cluster, {id})"));
     }
     if !meta.members.contains(&server.name) {
-        let hint = "a removed server rejoins after 5 minutes, or at once if its PVC is deleted";
-        return Some(format!("join the meta group ({hint})"));
+        return Some("join the meta group (a removed server rejoins after 5 minutes)".to_owned());
     }
     // Without a meta leader the health check always fails. The streams' leaders still report who is behind.
     if let Some(health_error) = health_error(jetstream).filter(|_| !is_cut_off) {
