@@ -114,8 +114,11 @@ pub const WATCHED: &[Access] = &[
     Access { group: "events.k8s.io", resources: &["events"], verbs: &["create", "list", "patch"] },
 ];
 
-/// Granted only in a cluster-wide installation: node labels, for zone tags.
-pub const CLUSTER_WIDE: &[Access] = &[Access { group: "", resources: &["nodes"], verbs: &["get"] }];
+/// Granted only in a cluster-wide installation: the zones of nodes, and whether a local volume's node exists.
+pub const CLUSTER_WIDE: &[Access] = &[
+    Access { group: "", resources: &["nodes"], verbs: &["get", "list"] },
+    Access { group: "", resources: &["persistentvolumes"], verbs: &["get"] },
+];
 
 /// Needed in the operator's own namespace: for leader election, and to know which cluster this is where nothing else may be read.
 pub const OWN_NAMESPACE: &[Access] = &[

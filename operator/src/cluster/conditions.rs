@@ -110,6 +110,7 @@ fn stalled(observed: &Observed<'_>, outcome: &Outcome) -> Finding {
         }
     };
     let blocker = blocker.or_else(|| rollout::conditions::unresponsive_node(observed));
+    let blocker = blocker.or_else(|| storage::node_loss::stalled(observed));
     let blocker = blocker.or_else(|| rollout::conditions::stalled(outcome.rollout.as_ref()));
     blocker.or_else(|| bootstrap::stalled(observed, outcome.bootstrap.as_ref())).unwrap_or_else(|| {
         finding(ConditionType::Stalled, false, Reason::Progressing, "reconciliation is not blocked")

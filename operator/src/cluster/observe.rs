@@ -15,8 +15,8 @@ use crate::context::Context;
 use crate::error::Error;
 use crate::lag;
 use crate::live::access::Access;
-use crate::live::resources;
 use crate::live::server::Server;
+use crate::live::{nodes, resources};
 use crate::metrics::Metrics;
 use crate::nats::{backup, links, system};
 use crate::objects::identity::Identity;
@@ -31,7 +31,8 @@ pub async fn observe<'a>(
     identity: &'a Identity,
 ) -> Result<Observed<'a>, Error> {
     let now = Timestamp::now();
-    let live = Box::pin(resources::read(&context.client, identity, cluster)).await?;
+    let mut live = Box::pin(resources::read(&context.client, identity, cluster)).await?;
+    Box::pin(nodes::read(&context.client, cluster, &mut live)).await?;
     let rejection = rejection::cause(&context.client, live.stateful_set.as_ref(), &live.servers).await;
     let remotes = Box::pin(resolve::remotes(context, cluster, live.config.as_ref())).await?;
     let mut observed = Observed { rejection, remotes, ..Observed::new(cluster, identity, live, now) };

@@ -77,7 +77,7 @@ async fn run(account: &Account, state: &State) -> Result<Action, Error> {
         state.context.writer.set_finalizer_of(account, finalizer::ACCOUNT, FIELD_MANAGER, true).await?;
     }
     let started = Timestamp::now();
-    let result = log_in(account, &key, state).await;
+    let result = Box::pin(log_in(account, &key, state)).await;
     if let Err(Problem::Operator(error @ Error::Stopped(_))) = result {
         return Err(error);
     }

@@ -2,6 +2,7 @@
 
 pub mod access;
 pub mod jwts;
+pub mod nodes;
 pub mod pvc;
 pub mod resources;
 pub mod server;

@@ -34,6 +34,10 @@ pub struct Pvc {
     pub deleting: bool,
     /// Whether a PersistentVolume or a data source is assigned to it.
     pub has_volume: bool,
+    /// The name of its PersistentVolume.
+    pub volume: Option<String>,
+    /// The deleted node that has its volume. Known only while its pod cannot be scheduled.
+    pub missing_node: Option<String>,
     /// The storage class, which Kubernetes may have filled in with the default.
     pub class: Option<String>,
     /// The storage class that the spec named while this PVC was unbound.
@@ -69,6 +73,8 @@ impl Pvc {
             has_volume: claim.spec.as_ref().is_some_and(|spec| {
                 spec.volume_name.is_some() || spec.data_source.is_some() || spec.data_source_ref.is_some()
             }),
+            volume: claim.spec.as_ref().and_then(|spec| spec.volume_name.clone()),
+            missing_node: None,
             class: claim.spec.as_ref().and_then(|spec| spec.storage_class_name.clone()),
             requested_class: claim.annotations().get(annotation::STORAGE_CLASS).cloned(),
         }

@@ -64,6 +64,8 @@ pub struct Resources {
     pub token: Option<Secret>,
     /// The ServiceAccount token keys that were last written.
     pub token_keys: Option<String>,
+    /// Whether the operator was refused a Node, as in a namespaced installation.
+    pub are_nodes_forbidden: bool,
 }
 
 impl Resources {
@@ -206,6 +208,7 @@ pub async fn read(client: &Client, identity: &Identity, cluster: &NatsCluster) -
         jwts,
         token,
         token_keys,
+        are_nodes_forbidden: false,
     })
 }
 

@@ -85,7 +85,7 @@ pub struct Server {
     pub unschedulable: Option<String>,
     /// When the container was last killed for exceeding its memory limit.
     pub oom_killed: Option<Timestamp>,
-    /// The zone of its node, if zone tags are enabled.
+    /// The zone of its node, with zone tags or more than two JetStream servers.
     pub zone: Option<String>,
     /// The per-server configuration in the pod's annotation.
     pub own_config: Option<String>,

@@ -32,6 +32,7 @@ mod kubectl;
 mod lifecycle;
 mod links;
 mod monitoring;
+mod node_loss;
 mod nodes;
 mod normal_operations;
 mod ordering;

@@ -40,7 +40,7 @@ fn meta(cluster: NatsCluster) -> MetaGroup {
 }
 
 /// Applies the Stream `orders` and waits until its status shows that many healthy replicas. Returns their servers.
-async fn orders(world: &World, replicas: usize, tags: &[&str]) -> BTreeSet<String> {
+pub(crate) async fn orders(world: &World, replicas: usize, tags: &[&str]) -> BTreeSet<String> {
     let mut spec = json!({ "clusterRef": { "name": "demo" }, "name": "orders", "storage": "file" });
     spec["replicas"] = json!(replicas);
     if !tags.is_empty() {
@@ -59,7 +59,7 @@ async fn orders(world: &World, replicas: usize, tags: &[&str]) -> BTreeSet<Strin
 }
 
 /// Sends a request once the stream has a leader.
-async fn request(world: &World, subject: &str, body: &str) -> Value {
+pub(crate) async fn request(world: &World, subject: &str, body: &str) -> Value {
     let mut connection = connect(world).await;
     until("the stream's leader", async || {
         let reply: Value =
@@ -69,11 +69,11 @@ async fn request(world: &World, subject: &str, body: &str) -> Value {
     .await
 }
 
-async fn publish(world: &World) {
+pub(crate) async fn publish(world: &World) {
     assert_eq!(request(world, "orders", "kept").await["stream"], "orders");
 }
 
-async fn assert_message_is_kept(world: &World) {
+pub(crate) async fn assert_message_is_kept(world: &World) {
     let reply = request(world, "$JS.API.STREAM.MSG.GET.orders", r#"{"seq":1}"#).await;
     assert_eq!(reply["message"]["data"], "a2VwdA==", "{reply}");
 }
@@ -219,14 +219,17 @@ async fn two_servers_get_a_warning_but_their_rollout_suggests_no_rescue() {
 
 #[tokio::test]
 async fn zone_tags_place_a_stream_and_scale_down_evacuates_it() {
+    let world = World::with_servers().await;
+    world.secret("users", &[("app", "x")]).await;
     let node = |ordinal: i32| {
         let labels = json!({ "topology.kubernetes.io/zone": format!("z{ordinal}") });
-        let metadata = json!({ "name": format!("node-of-demo-{ordinal}"), "labels": labels });
+        let metadata =
+            json!({ "name": format!("{}-node-of-demo-{ordinal}", world.namespace), "labels": labels });
         json!({ "apiVersion": "v1", "kind": "Node", "metadata": metadata })
     };
-    crate::rights::install(&crate::support::apiserver::admin().await, (0..3).map(node).collect()).await;
+    crate::rights::install(&world.client, (0..3).map(node).collect()).await;
     let zoned = |replicas| with(spec(replicas), json!({ "jetstream": { "zoneTag": {} } }));
-    let (world, _) = start(zoned(3)).await;
+    converge(&world, zoned(3)).await;
     assert!(orders(&world, 1, &["az:z1"]).await.contains("demo-1"));
     publish(&world).await;
     until("the move", async || orders(&world, 1, &["az:z2"]).await.contains("demo-2").then_some(())).await;

@@ -360,6 +360,10 @@ pub struct Storage {
     /// Whether PVCs are kept when their server is removed.
     #[serde(default)]
     pub retention: Retention,
+    /// Replaces a local volume whose Node has been deleted for this long, if all its streams have a current
+    /// majority on other servers. If omitted, the operator waits for you.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub replace_after_node_loss: Option<Duration>,
 }
 
 impl Storage {

@@ -193,7 +193,7 @@ pub struct Server {
     /// Node of the pod.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub node: Option<String>,
-    /// Zone of the node, if jetstream.zoneTag is set.
+    /// Zone of the node, with jetstream.zoneTag or more than two JetStream servers.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub zone: Option<String>,
     /// When the container was last killed for exceeding its memory limit.
@@ -351,6 +351,12 @@ pub struct Volume {
     /// The streams whose messages were lost when the PVC was replaced. Absent once the loss is acknowledged.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub lost: Option<Loss>,
+    /// Whether its server last reported copies that were set aside.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub has_set_aside_copies: bool,
+    /// When the operator found that the only node that can mount it has been deleted.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub node_missing_since: Option<Time>,
 }
 
 /// The non-empty streams that had their only replica on a replaced PVC.

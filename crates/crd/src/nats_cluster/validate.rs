@@ -233,6 +233,7 @@ fn check_durations(spec: &NatsClusterSpec) -> Result<(), SpecError> {
     parse("update.settle", &spec.update.settle)?;
     for (field, text) in [
         ("clients.writeDeadline", &spec.clients.write_deadline),
+        ("storage.replaceAfterNodeLoss", &spec.storage.replace_after_node_loss),
         ("clients.pingInterval", &spec.clients.ping_interval),
         ("caRotation.overlap", &spec.ca_rotation.as_ref().and_then(|rotation| rotation.overlap.clone())),
         ("clients.tls.timeout", &spec.clients.tls.as_ref().and_then(|tls| tls.timeout.clone())),

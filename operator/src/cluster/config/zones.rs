@@ -5,8 +5,6 @@
 
 use config::lang::{self, Value};
 use crd::annotation;
-use k8s_openapi::api::core::v1::Node;
-use kube::{Api, ResourceExt};
 
 use crate::cluster::observed::Observed;
 use crate::context::Context;
@@ -19,18 +17,15 @@ pub async fn tag(
     shared_tags: &[String],
 ) -> Result<Option<String>, Error> {
     let Some(settings) = observed.cluster.zone_tag() else { return Ok(None) };
-    let nodes: Api<Node> = Api::all(context.client.clone());
+    if observed.live.are_nodes_forbidden {
+        let problem =
+            "jetstream.zoneTag needs permission to get nodes: install the chart with rbac.scope=cluster";
+        return Ok(Some(problem.to_owned()));
+    }
     let key = &settings.topology_key;
     let mut problem = None;
     for server in observed.live.servers.iter_mut().filter(|server| !server.stopping) {
         let Some(node) = &server.node else { continue };
-        server.zone = match nodes.get_metadata_opt(node).await {
-            Ok(found) => found.and_then(|found| found.labels().get(key).cloned()),
-            Err(kube::Error::Api(status)) if status.code == 403 => {
-                return Ok(Some("jetstream.zoneTag needs permission to get nodes: install the chart with rbac.scope=cluster".to_owned()));
-            }
-            Err(error) => return Err(error.into()),
-        };
         let Some(zone) = &server.zone else {
             problem = Some(format!(
                 "node {node} of pod {} has no label {key}: add it, or change jetstream.zoneTag",

@@ -1,15 +1,16 @@
 //! Tests of the decisions that depend on Raft health: pinning, scaling, rollouts and PVC replacement.
 
 use api::jetstream::cluster::PeerInfo;
-use api::monitor::MetaClusterInfo;
+use api::monitor::{MetaClusterInfo, ServerFaults};
 use crd::nats_cluster::pod::UpdateStrategy;
-use crd::nats_cluster::status::MetaGroup;
+use crd::nats_cluster::status::{MetaGroup, Volume};
 use k8s_openapi::jiff::{SignedDuration, Timestamp};
 
 use super::capacity::misfits;
 use super::changes::{self, Change};
 use crate::cluster::observed::health::{self, Health, State};
 use crate::cluster::rollout::plan::{self, Rollout, Step};
+use crate::cluster::storage::node_loss;
 use crate::cluster::storage::recovery::{self, Recovery};
 use crate::live::pvc::Pvc;
 use crate::live::server::Server;
@@ -596,4 +597,38 @@ fn a_cluster_without_streams_takes_the_id_of_the_super_cluster_that_it_joined() 
     };
     assert!(joined(true, 2));
     assert!(!joined(true, 1) && !joined(false, 2));
+}
+
+#[test]
+fn the_volume_of_a_lost_node_is_dispensable_only_with_proof() {
+    fn listing(streams: &[&str]) -> ServerFaults {
+        ServerFaults {
+            leaderless: Some(streams.iter().map(ToString::to_string).collect()),
+            ..Default::default()
+        }
+    }
+    let risk = |has_set_aside_copies, change: fn(&mut Cluster)| {
+        let mut cluster = Cluster::new(5, 0);
+        cluster.servers[4].report = None;
+        cluster.meta(0).replicas[3].offline = true;
+        cluster.jetstream(0).faults = Some(listing(&[]));
+        change(&mut cluster);
+        let volume = Volume { has_set_aside_copies, ..Volume::default() };
+        node_loss::risk("c-4", Some(&volume), &cluster.servers, Some(&cluster.health())).unwrap_or_default()
+    };
+    assert_eq!(risk(false, |_| ()), "");
+    for (found, expected) in [
+        (risk(true, |_| ()), "set aside"),
+        (risk(false, |it| it.jetstream(0).faults = Some(listing(&["A/r1"]))), "A/r1"),
+        (risk(false, |it| it.jetstream(0).faults = Some(ServerFaults::default())), "too old"),
+        (risk(false, |it| it.meta(0).replicas[3].offline = false), "still be running"),
+        (risk(false, |it| it.servers[3].report = None), "c-3 to be reachable"),
+        (
+            risk(false, |it| it.stream("s", &[0, 1, 4], |it| it.group.behind = [name(1)].into())),
+            "c-1 to catch up",
+        ),
+        (node_loss::risk("c-0", None, &[], None).unwrap(), "only copy"),
+    ] {
+        assert!(found.contains(expected), "{found}");
+    }
 }

@@ -89,6 +89,10 @@ pub fn available(observed: &Observed<'_>) -> Finding {
 /// Why a pod has not started, as one word and as a message.
 #[must_use]
 pub fn pending_cause(observed: &Observed<'_>) -> Option<(Reason, String)> {
+    // The storage area reports this cause, with its remedy.
+    if observed.live.claims.iter().any(|claim| claim.missing_node.is_some()) {
+        return None;
+    }
     if let Some(rejection) = &observed.rejection {
         return Some((Reason::FailedCreate, rejection.clone()));
     }

@@ -8,6 +8,7 @@ use crd::conditions::{self, ConditionType, Finding, Reason, Status, finding};
 use crd::nats_cluster::status::{Loss, Unreplicated, Volume};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 
+use super::node_loss;
 use crate::cluster::observed::Observed;
 use crate::live::pvc::Pvc;
 use crate::live::server::Server;
@@ -25,6 +26,9 @@ pub fn assess(observed: &Observed<'_>) -> (Vec<Volume>, Option<Finding>) {
         }
         None => Default::default(),
     };
+    for (volume, claim) in volumes.iter_mut().zip(&observed.live.claims) {
+        volume.node_missing_since = node_loss::missing_since(observed, claim).map(Time);
+    }
     let finding = data_lost(observed, &losses);
     if finding.as_ref().is_none_or(|it| it.status != Status::True) {
         volumes.iter_mut().for_each(|volume| volume.lost = None);
@@ -67,6 +71,11 @@ fn volumes(old: &[Volume], claims: &[Pvc], servers: &[Server], replicas: i32) ->
             state: claim.state().to_owned(),
             unreplicated,
             lost,
+            has_set_aside_copies: server.and_then(Server::faults).map_or_else(
+                || recorded.is_some_and(|it| it.has_set_aside_copies),
+                |it| !it.set_aside.is_empty(),
+            ),
+            node_missing_since: None,
         });
     }
     let is_awaited = |volume: &&Volume| {

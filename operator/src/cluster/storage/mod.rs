@@ -3,6 +3,7 @@
 pub mod conditions;
 pub mod expansion;
 pub mod losses;
+pub mod node_loss;
 pub mod recovery;
 
 /// What a reconcile did about the PVCs.

@@ -2,6 +2,7 @@
 
 use kube::runtime::events::EventType;
 
+use super::node_loss::{self, NodeLoss, Verdict};
 use crate::cluster::observed::Observed;
 use crate::cluster::observed::health::Health;
 use crate::context::Context;
@@ -24,6 +25,21 @@ pub enum Recovery<'a> {
 pub fn plan<'a>(observed: &'a Observed<'_>) -> Option<Recovery<'a>> {
     let class = observed.volume()?.storage_class_name;
     next(&observed.live.servers, &observed.live.claims, class.as_deref(), observed.raft.as_ref())
+        .or_else(|| after_node_loss(observed))
+}
+
+/// The next step for a volume whose node is gone.
+fn after_node_loss<'a>(observed: &'a Observed<'_>) -> Option<Recovery<'a>> {
+    let NodeLoss { server, claim, verdict } = node_loss::find(observed)?;
+    match verdict {
+        Verdict::Replace => Some(Recovery::Replace(server, claim, "its node no longer exists")),
+        Verdict::Wait => Some(Recovery::Wait(format!(
+            "node {} to return, until storage.replaceAfterNodeLoss has passed and PVC {} is replaced",
+            claim.missing_node.as_ref()?,
+            claim.name
+        ))),
+        Verdict::Ask(_) => None,
+    }
 }
 
 /// Takes the step and returns its description for the status.

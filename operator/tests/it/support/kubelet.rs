@@ -36,6 +36,11 @@ pub(crate) const WRAPPER: &str = "test.myelin.dev/wrapper-";
 /// A pod with this annotation crash-loops if its server exits at start. Without it, that fails the test.
 pub(crate) const MAY_CRASH: &str = "test.myelin.dev/may-crash";
 
+/// Followed by a pod's name, an annotation with the pod's node. By default each pod has its own.
+pub(crate) const NODE: &str = "test.myelin.dev/node-";
+/// The pod of a PVC with this annotation is not scheduled.
+pub(crate) const UNREACHABLE: &str = "test.myelin.dev/unreachable";
+
 struct Running {
     uid: String,
     ip: String,
@@ -132,7 +137,7 @@ impl Kubelet {
 
     async fn sync_pod(&mut self, name: &str, pod: &Pod) -> kube::Result<()> {
         if pod.spec.as_ref().is_none_or(|spec| spec.node_name.is_none()) {
-            return if self.has_volumes(pod).await? { self.bind(name).await } else { Ok(()) };
+            return if self.has_volumes(pod).await? { self.bind(name, pod).await } else { Ok(()) };
         }
         if pod.metadata.deletion_timestamp.is_some() {
             return self.stop(name, pod).await;
@@ -166,6 +171,11 @@ impl Kubelet {
             let Some(source) = &volume.persistent_volume_claim else { continue };
             let claim = claims.get(&source.claim_name).await?;
             let is_bound = self.volumes.get(&source.claim_name).is_some_and(|(uid, _)| claim.uid() == *uid);
+            if claim.annotations().contains_key(UNREACHABLE) {
+                let refusal = json!({ "type": "PodScheduled", "status": "False", "reason": "Unschedulable" });
+                self.patch_status(&pod.name_any(), &json!({ "status": { "conditions": [refusal] } })).await?;
+                return Ok(false);
+            }
             if !is_bound || claim.metadata.deletion_timestamp.is_some() {
                 return Ok(false);
             }
@@ -173,12 +183,13 @@ impl Kubelet {
         Ok(true)
     }
 
-    async fn bind(&self, name: &str) -> kube::Result<()> {
+    async fn bind(&self, name: &str, pod: &Pod) -> kube::Result<()> {
+        let node = pod.annotations().get(&format!("{NODE}{name}")).cloned();
         let binding = Binding {
             metadata: ObjectMeta { name: Some(name.to_owned()), ..ObjectMeta::default() },
             target: ObjectReference {
                 kind: Some("Node".to_owned()),
-                name: Some(format!("node-of-{name}")),
+                name: node.or_else(|| Some(format!("{}-node-of-{name}", self.namespace))),
                 ..ObjectReference::default()
             },
         };
@@ -376,7 +387,7 @@ pub(crate) async fn bind_claim(
     }
     let parameters = PatchParams::default();
     if spec.volume_name.is_none() {
-        let volume = json!({ "spec": { "volumeName": format!("volume-of-{name}") } });
+        let volume = json!({ "spec": { "volumeName": format!("pvc-{}", claim.uid().unwrap()) } });
         claims.patch(&name, &parameters, &Patch::Merge(&volume)).await?;
     }
     let status = json!({ "status": { "phase": "Bound", "accessModes": spec.access_modes, "capacity": { "storage": requested } } });
