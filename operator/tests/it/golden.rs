@@ -123,6 +123,7 @@ fn check(name: &str) {
         key: Some("the \"key\"".to_owned()),
         cluster_id: (cluster.spec.replicas > 1).then(|| "00000000000000a1".to_owned()),
         rebalance_paused: None,
+        locations: BTreeMap::new(),
         backup_files: (cluster.spec.backup.iter())
             .flat_map(|_| ["access_key_id_file", "secret_access_key_file", "key_file", "ca_file"])
             .map(|option| (option, format!("content of {option}")))

@@ -1,10 +1,12 @@
-//! The pods' nodes, with neither a scheduler nor a kubelet.
+//! The pods' nodes.
 
 use k8s_openapi::api::apps::v1::StatefulSet;
 use k8s_openapi::api::core::v1::Pod;
 use kube::api::{DeleteParams, Patch, PatchParams, PostParams};
 use serde_json::{Value, json};
 
+use crate::replication::{request, servers, start};
+use crate::support::kubelet::NODE;
 use crate::support::objects::{spec, with};
 use crate::support::until;
 use crate::support::world::{World, message};
@@ -52,4 +54,24 @@ async fn new_clusters_prefer_separate_nodes_and_existing_ones_keep_their_templat
     sets.patch("demo", &PatchParams::default(), &Patch::Merge(earlier)).await.unwrap();
     world.start_operator().await;
     assert_eq!(affinity_after_scaling(&world, 3).await, Value::Null);
+}
+
+#[tokio::test]
+async fn two_servers_on_one_node_share_no_stream_and_get_a_warning_for_the_meta_group() {
+    let annotations = json!({ format!("{NODE}demo-0"): "shared", format!("{NODE}demo-1"): "shared" });
+    let (world, _) = start(with(servers(4), json!({ "podTemplate": { "annotations": annotations } }))).await;
+    for name in ["a", "b", "c", "d"] {
+        let config = json!({ "name": name, "num_replicas": 3 }).to_string();
+        let group =
+            request(&world, &format!("$JS.API.STREAM.CREATE.{name}"), &config).await["cluster"].to_string();
+        assert!(group.contains("demo-2") && group.contains("demo-3"), "{group}");
+    }
+    let warning = message(
+        &world.until_condition("demo", "FaultTolerant", "False", "SharedNode").await,
+        "FaultTolerant",
+    );
+    assert!(
+        warning.starts_with("node shared runs demo-0, demo-1, so its failure would stop: the meta group."),
+        "{warning}"
+    );
 }

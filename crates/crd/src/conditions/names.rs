@@ -68,7 +68,7 @@ names! {
         AllCurrent, Disabled, NotEnabled, Unhealthy, StorageLow, GroupsLagging, QuorumAtRisk,
         MetaGroupDrift, MetaLeaderMissing, QuorumLost, DataLost, ScaleDownBlocked, ReplicationUnsupported,
         TwoServers, EnoughServers, StreamQuarantined, ClockSkew, SlowDisk, CatchingUp, DuplicateServer,
-        CopySetAside,
+        CopySetAside, SharedNode, SharedZone,
         // Backup and restore
         Uploading, BackupFailing, BackupLagging, BackupNotConfigured, Restoring, StreamExists, Completed,
         RestoreFailed, NotRestored,

@@ -1,5 +1,7 @@
 //! The JetStream part of the servers' configuration. Pure.
 
+use std::collections::BTreeMap;
+
 use config::lang::Value;
 use crd::NatsCluster;
 use crd::common::Size;
@@ -24,6 +26,8 @@ pub struct Inputs {
     pub cluster_id: Option<String>,
     /// Whether rebalancing is paused; `None` to omit its option.
     pub rebalance_paused: Option<bool>,
+    /// Where each server runs, by its name.
+    pub locations: BTreeMap<String, String>,
     /// The files that the backup needs.
     pub backup_files: backup::Files,
 }

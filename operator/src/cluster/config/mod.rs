@@ -8,6 +8,7 @@ pub mod conditions;
 pub mod entries;
 pub mod jetstream;
 pub mod limits;
+mod locations;
 pub mod material;
 pub mod mqtt;
 pub mod reload;
@@ -119,7 +120,7 @@ pub fn plan(
     rebalance_paused: Option<bool>,
     cluster_domain: &str,
 ) -> Result<Plan, Error> {
-    let jetstream = jetstream_inputs(observed, material, rebalance_paused)?;
+    let jetstream = jetstream_inputs(observed, material, servers, rebalance_paused)?;
     let mut spec =
         Defaults::of_cluster(observed.cluster).resolve(&observed.cluster.spec, &observed.cluster.spec);
     if peers::needs_route_password(observed.cluster) {
@@ -219,6 +220,7 @@ fn secret(
 fn jetstream_inputs(
     observed: &Observed<'_>,
     material: &Material,
+    servers: i32,
     rebalance_paused: Option<bool>,
 ) -> Result<Option<jetstream::Inputs>, Error> {
     let Some(settings) = observed.cluster.jetstream() else {
@@ -229,6 +231,7 @@ fn jetstream_inputs(
         sizes: limits::current(observed.cluster, settings, &observed.live)?,
         key,
         previous_key,
+        locations: locations::current(observed, servers),
         backup_files: material.backup_files.clone(),
         rebalance_paused,
         cluster_id: observed.raft.as_ref().and_then(|health| health.meta.cluster_id.clone()),

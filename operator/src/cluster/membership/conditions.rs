@@ -4,8 +4,8 @@ use crd::conditions::{ConditionType, Finding, Reason, Status, finding};
 
 use super::Outcome;
 use super::changes::Change;
-use super::faults;
 use super::outage::{self, data_lost};
+use super::{faults, spread};
 use crate::cluster::observed::Observed;
 use crate::cluster::observed::health::{NAMES_MAX, State};
 use crate::live::server::Server;
@@ -29,7 +29,7 @@ pub fn jetstream_healthy(observed: &Observed<'_>, outcome: &Outcome) -> Option<F
     faults::quarantined(observed).filter(|_| !is_outage).or(degraded).or_else(|| healthy(observed))
 }
 
-/// `FaultTolerant`, for a cluster that has or had two JetStream servers. A single server makes no claim to be.
+/// `FaultTolerant`, once it has been false. A single server makes no claim to be.
 #[must_use]
 pub fn fault_tolerant(observed: &Observed<'_>) -> Option<Finding> {
     let (cluster, type_) = (observed.cluster, ConditionType::FaultTolerant);
@@ -39,9 +39,23 @@ pub fn fault_tolerant(observed: &Observed<'_>) -> Option<Finding> {
                        evicted: set spec.replicas to 3";
         return Some(finding(type_, false, Reason::TwoServers, message));
     }
+    if let Some(health) = observed.raft.as_ref().filter(|_| cluster.spec.replicas > 2) {
+        // While servers join, leave or are missing, the last verdict stands.
+        if health.state != State::AllCurrent || health.span != cluster.spec.replicas {
+            return None;
+        }
+        if let Some(warning) = spread::warning(&observed.live.servers, &health.groups) {
+            return Some(warning);
+        }
+    }
     observed.previous(type_)?;
     Some(match cluster.spec.replicas > 2 || is_shared {
-        true => finding(type_, true, Reason::EnoughServers, "the cluster has more than two servers"),
+        true => finding(
+            type_,
+            true,
+            Reason::EnoughServers,
+            "the cluster has more than two servers, and no known node or zone holds a majority",
+        ),
         false => finding(type_, Status::Unknown, Reason::Disabled, "JetStream is not replicated"),
     })
 }

@@ -7,6 +7,7 @@ pub mod faults;
 pub mod outage;
 mod requests;
 pub mod scale;
+mod spread;
 #[cfg(test)]
 mod tests;
 pub mod upgrade;

@@ -91,6 +91,8 @@ pub struct Health {
     pub is_shared: bool,
     /// Whether the meta group has a quorum once every pod answers.
     pub can_regain_quorum: bool,
+    /// The meta group and the groups of the streams, as their leaders see them.
+    pub groups: Vec<Group>,
     /// Whether one more failure would stop the meta group.
     has_weak_meta: bool,
     faults: Vec<Fault>,
@@ -175,6 +177,7 @@ impl Health {
             voters,
             strangers,
             is_shared,
+            groups,
             has_weak_meta,
             faults,
             cut_off,

@@ -95,7 +95,8 @@ fn grow(cluster: &NatsCluster<'_>) -> Result<()> {
     let (status, _, message) = condition(&balanced, "Ready")?;
     ensure!(status == "True", "{message}");
     ensure!(ready_since(&moving) == ready_since(&balanced), "the cluster was not Ready throughout");
-    let selector = "--field-selector=type=Warning,involvedObject.kind!=Pod";
+    // All servers share the only node.
+    let selector = "--field-selector=type=Warning,involvedObject.kind!=Pod,reason!=SharedNode";
     let warnings = cluster.kubectl(&["get", "events", selector, "--no-headers"])?;
     ensure!(warnings.is_empty(), "there are warnings:\n{warnings}");
     Ok(())
