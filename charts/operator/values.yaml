@@ -168,7 +168,7 @@ priorityClassName: ""
 nodeSelector: {}
 # Affinity of the operator pods.
 affinity: {}
-# Tolerations of the operator pods.
+# Tolerations of the operator pods. If empty, a pod leaves a failed node after 30 seconds.
 tolerations: []
 # Topology spread constraints of the operator pods.
 topologySpreadConstraints: []

@@ -234,3 +234,10 @@ fn the_uninstall_hook_is_rendered_unless_it_is_turned_off() {
     }
     assert!(with_hook(json!(false)).unwrap_err().contains("could not find template"));
 }
+
+#[test]
+fn the_operator_leaves_a_failed_node_early() {
+    let deployment = rendered("deployment", json!({})).unwrap().remove(0);
+    let tolerations = deployment["spec"]["template"]["spec"]["tolerations"].as_array().unwrap();
+    assert_eq!(Vec::from_iter(tolerations.iter().map(|it| it["tolerationSeconds"].as_u64())), [Some(30); 2]);
+}
