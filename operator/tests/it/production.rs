@@ -183,6 +183,30 @@ async fn fractional_quantities_work_and_a_raised_memory_limit_waits_for_the_new_
     assert_eq!(limits(world.until_ready("demo").await), (384, storage));
 }
 
+#[tokio::test]
+async fn the_memory_store_follows_a_limit_range_and_shrinks_only_with_the_spec() {
+    let world = World::with_servers().await;
+    let default_limit = async |memory: &str| {
+        let range = json!({
+            "apiVersion": "v1", "kind": "LimitRange", "metadata": { "name": "all", "namespace": world.namespace },
+            "spec": { "limits": [{ "type": "Container", "default": { "memory": memory }, "defaultRequest": { "memory": "1Mi" } }] },
+        });
+        crate::rights::install(&world.client, vec![range]).await;
+    };
+    let store = |cluster: NatsCluster| cluster.status.unwrap().jetstream.unwrap().memory.limit >> 20;
+    default_limit("200Mi").await;
+    world.secret("users", &[("app", "x")]).await;
+    world.apply("demo", with(spec(1), json!({ "jetstream": {} }))).await.unwrap();
+    assert_eq!(store(world.until_ready("demo").await), 50);
+
+    default_limit("60Mi").await;
+    world.api::<Pod>().delete("demo-0", &DeleteParams::default()).await.unwrap();
+    assert_eq!(store(world.until_condition("demo", "JetStreamHealthy", "False", "StorageLow").await), 50);
+    let declared = json!({ "jetstream": {}, "resources": { "limits": { "memory": "128Mi" } } });
+    world.apply("demo", with(spec(1), declared)).await.unwrap();
+    assert_eq!(store(world.until_ready("demo").await), 32);
+}
+
 async fn patch_pod(world: &World, status: Value) {
     let patch = Patch::Merge(json!({ "status": status }));
     world.api::<Pod>().patch_status("demo-0", &PatchParams::default(), &patch).await.unwrap();

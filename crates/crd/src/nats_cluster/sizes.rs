@@ -10,7 +10,7 @@ const FILE_PERCENT: i64 = 85;
 /// Percent of a volume that the spec may ask for at most.
 const FILE_PERCENT_MAX: i64 = 95;
 /// Percent of a server's memory that streams in memory may fill at most. The rest is for connections and caches.
-const MEMORY_PERCENT_MAX: i64 = 75;
+pub const MEMORY_PERCENT_MAX: i64 = 75;
 /// Memory of a server whose spec has no resources.
 const MEMORY_DEFAULT: i64 = 1 << 30;
 

@@ -1,10 +1,12 @@
 //! The memory and storage limits that the servers can be given now.
 //!
 //! All pods share one configuration, so a raised limit waits until every server has the resources behind it.
+//! Lowering one restarts the servers, so in a cluster that has run only a change of the spec does that.
 
-use crd::NatsCluster;
-use crd::nats_cluster::jetstream::JetStream;
+use crd::common::{Size, quantity_bytes};
+use crd::nats_cluster::jetstream::{JetStream, Volume};
 use crd::nats_cluster::sizes::{Sizes, sizes};
+use crd::{NatsCluster, NatsClusterSpec};
 
 use super::check;
 use crate::cluster::storage::expansion;
@@ -24,19 +26,21 @@ pub fn current(cluster: &NatsCluster, settings: &JetStream, live: &Resources) ->
     let mut settings = settings.clone();
     settings.memory_store.max_size.take_if(|_| stored_default::is_memory_store_defaulted(cluster));
     let claims = live.claims_in_use(cluster.spec.replicas);
-    let mut limits = sizes(&cluster.spec, &settings, expansion::capacity(&claims))?;
-    let Some(before) = stored(live) else { return Ok(limits) };
-    if has_pods_with_less_memory(cluster, live) {
-        limits.memory = limits.memory.min(before.memory);
-        limits.working_memory = limits.working_memory.into_iter().chain(before.working_memory).min();
-    }
+    let requests = || claims.iter().filter_map(|claim| quantity_bytes(&claim.requested));
+    let wanted =
+        sizes(&with_volume(&cluster.spec, requests().min()), &settings, expansion::capacity(&claims))?;
+    let Some(before) = stored(live) else { return Ok(wanted) };
+    let mut limits = with_real_memory(cluster, &settings, live, (wanted, before))?;
     // A retained PVC is resized when a scale-up mounts it. Lowering the limit meanwhile would restart every server.
     let resized = |claim: Pvc| match claim.file_system_pending {
         true => Pvc { capacity: Some(claim.requested.clone()), ..claim },
         false => claim,
     };
+    let largest = with_volume(&cluster.spec, requests().max());
     let claims: Vec<Pvc> = claims.into_iter().map(resized).collect();
-    let after_resize = sizes(&cluster.spec, &settings, expansion::capacity(&claims))?;
+    // An autoresizer has not grown a retained PVC, but will when it fills.
+    let capacity = expansion::capacity(&claims).filter(|_| largest.storage == cluster.spec.storage);
+    let after_resize = sizes(&largest, &settings, capacity)?;
     limits.file = limits.file.max(before.file.min(after_resize.file));
     Ok(limits)
 }
@@ -52,17 +56,54 @@ fn stored(live: &Resources) -> Option<Sizes> {
     })
 }
 
-/// Whether a rollout has yet to give some pod the spec's memory limit. An up-to-date pod does not count even if an
-/// admission controller lowered its limit, because it would hold the old values forever.
-fn has_pods_with_less_memory(cluster: &NatsCluster, live: &Resources) -> bool {
-    let wanted = server::memory_limit(&stateful_set::resources(cluster));
-    let template = live.stateful_set.as_ref().and_then(|set| set.spec.as_ref()?.template.spec.as_ref());
-    let resources = template.and_then(|pod| server::server_container(pod)?.resources.as_ref());
-    let revision = live.revision().filter(|_| resources.and_then(server::memory_limit) == wanted);
-    live.servers.iter().any(|server| {
-        !server.stopping
-            && revision.as_ref() != Some(&server.revision)
-            && server.memory_limit.is_some_and(|limit| limit < wanted.unwrap_or(i64::MAX))
+/// The spec with volumes of this size, if something else has expanded them beyond its own.
+fn with_volume(spec: &NatsClusterSpec, bytes: Option<i64>) -> NatsClusterSpec {
+    let mut spec = spec.clone();
+    if let Some((volume, bytes)) = spec.storage.wanted_volume().zip(bytes)
+        && quantity_bytes(&volume.size) < Some(bytes)
+    {
+        spec.storage.volume = Some(Volume { size: bytes.to_string(), ..volume });
+    }
+    spec
+}
+
+/// Fits the `wanted` memory budgets to the smallest pod, whose limit may be outdated or come from a LimitRange.
+fn with_real_memory(
+    cluster: &NatsCluster,
+    settings: &JetStream,
+    live: &Resources,
+    (wanted, before): (Sizes, Sizes),
+) -> Result<Sizes, Error> {
+    let declared = server::memory_limit(&stateful_set::resources(cluster));
+    let is_declared = declared.is_some() || settings.memory_store.max_size.is_some();
+    let held = Sizes {
+        memory: if is_declared { before.memory.min(wanted.memory) } else { before.memory },
+        working_memory: wanted.working_memory.map(|bytes| bytes.min(before.working_memory.unwrap_or(bytes))),
+        ..wanted
+    };
+    if live.servers.is_empty() {
+        return Ok(held);
+    }
+    let smallest = live.servers.iter().filter_map(|server| server.memory_limit).min();
+    let Some(limit) = smallest.filter(|limit| *limit < declared.unwrap_or(i64::MAX)) else {
+        return Ok(wanted);
+    };
+    let mut spec = cluster.spec.clone();
+    spec.resources.get_or_insert_default().limits.insert("memory".to_owned(), Size::Bytes(limit));
+    // A memoryStore.maxSize that does not fit this pod gives way to the default.
+    let real = sizes(&spec, settings, None).or_else(|_| sizes(&spec, &JetStream::default(), None))?;
+    let real = Sizes {
+        memory: real.memory,
+        working_memory: wanted.working_memory.min(real.working_memory),
+        ..wanted
+    };
+    let has_run = cluster.status.as_ref().and_then(|it| it.config.as_ref()?.applied_hash.as_ref()).is_some()
+        || live.servers.iter().any(|server| server.jetstream().is_some_and(|it| it.streams > 0));
+    let floor = if has_run { held } else { real };
+    Ok(Sizes {
+        memory: real.memory.max(floor.memory),
+        working_memory: real.working_memory.max(floor.working_memory),
+        ..wanted
     })
 }
 
@@ -119,7 +160,24 @@ mod tests {
         assert_eq!(memory("256Mi", &[small, small]), (64, 32));
         assert_eq!(memory("4Gi", &[small, large]), (64, 32));
         assert_eq!(memory("4Gi", &[large, large]), (1024, 512));
-        assert_eq!(memory("4Gi", &[("4Gi", GI), large]), (1024, 512), "an admission controller set it");
+        assert_eq!(memory("4Gi", &[("4Gi", GI), large]), (256, 128), "an admission controller set it");
+    }
+
+    #[test]
+    fn the_storage_limit_follows_volumes_that_something_else_has_expanded() {
+        let file = |sizes: [&str; 2], before| {
+            let claim = |(ordinal, size): (usize, &str)| Pvc {
+                name: format!("js-c-{ordinal}"),
+                requested: size.to_owned(),
+                capacity: Some(size.to_owned()),
+                ..Pvc::default()
+            };
+            let claims = sizes.into_iter().enumerate().map(claim).collect();
+            limits(2, &Resources { claims, ..configured(before * GI) }).file.unwrap() / GI
+        };
+        assert_eq!(file(["400Gi", "200Gi"], 170), 170);
+        assert_eq!(file(["400Gi", "300Gi"], 170), 255);
+        assert_eq!(file(["400Gi", "200Gi"], 340), 340, "a scale-up reuses a smaller PVC");
     }
 
     #[test]

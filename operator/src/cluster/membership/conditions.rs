@@ -1,6 +1,7 @@
 //! `JetStreamHealthy`, and the conditions that depend on the meta group or on scaling. Pure.
 
 use crd::conditions::{ConditionType, Finding, Reason, Status, finding};
+use crd::nats_cluster::sizes::MEMORY_PERCENT_MAX;
 
 use super::Outcome;
 use super::changes::Change;
@@ -122,6 +123,14 @@ pub fn full_volume(observed: &Observed<'_>) -> Option<String> {
 
 fn low_storage(server: &Server) -> Option<String> {
     let (pod, jetstream) = (&server.pod, server.jetstream()?);
+    if let Some(limit) =
+        server.memory_limit.filter(|limit| jetstream.memory.1 > limit / 100 * MEMORY_PERCENT_MAX)
+    {
+        return Some(format!(
+            "memory streams on {pod} may use {} bytes, but the pod was given a limit of {limit}: set resources.limits.memory",
+            jetstream.memory.1
+        ));
+    }
     let stores = [
         ("file", jetstream.storage, "make storage.volume.size larger"),
         ("memory", jetstream.memory, "raise resources.limits.memory"),

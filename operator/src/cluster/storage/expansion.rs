@@ -101,7 +101,7 @@ pub fn capacity(claims: &[Pvc]) -> Option<i64> {
 }
 
 /// The size for the PVC template. It follows the existing PVCs, so it never holds a size that the storage class
-/// refused.
+/// refused, and a new server gets as much as an autoresizer has given the others.
 #[must_use]
 pub fn template_size(claims: &[Pvc], volume: &Volume) -> String {
     let smallest = claims
@@ -109,7 +109,7 @@ pub fn template_size(claims: &[Pvc], volume: &Volume) -> String {
         .filter_map(|claim| Some((quantity_bytes(&claim.requested)?, &claim.requested)))
         .min_by_key(|(bytes, _)| *bytes);
     match (smallest, quantity_bytes(&volume.size)) {
-        (Some((bytes, text)), Some(wanted)) if bytes < wanted => text.clone(),
+        (Some((bytes, text)), Some(wanted)) if bytes != wanted => text.clone(),
         _ => volume.size.clone(),
     }
 }
@@ -212,7 +212,7 @@ mod tests {
         assert_eq!(template_size(&[], &volume("2Gi")), "2Gi");
         assert_eq!(template_size(&[claim("1Gi", "1Gi")], &volume("2Gi")), "1Gi");
         assert_eq!(template_size(&[claim("2Gi", "1Gi")], &volume("2Gi")), "2Gi");
-        assert_eq!(template_size(&[claim("3Gi", "3Gi")], &volume("2Gi")), "2Gi");
+        assert_eq!(template_size(&[claim("3Gi", "3Gi")], &volume("2Gi")), "3Gi");
     }
 
     #[test]
