@@ -21,7 +21,7 @@ pub const ROUTE_USER: &str = "routes";
 /// and slows every login.
 pub const GENERATED_COST: u32 = 4;
 /// Characters of a generated password: more than 190 bits.
-const GENERATED_LENGTH: usize = 32;
+pub const GENERATED_LENGTH: usize = 32;
 /// bcrypt ignores the bytes after these.
 const PASSWORD_LENGTH_MAX: usize = 72;
 /// The size of the hash cache, which is cleared when full.

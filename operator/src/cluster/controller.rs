@@ -135,17 +135,20 @@ fn of_secret(clusters: &Store<Guarded>, secret: &PartialObjectMeta<Secret>) -> V
         .filter(|cluster| {
             labelled.as_ref() == Some(&cluster.name_any())
                 || cluster.0.as_ref().is_ok_and(|cluster| {
-                    named_secrets(cluster).contains(name.as_str()) || mounts(cluster, &name)
+                    named_secrets(cluster).contains(name.as_str()) || has_derived_name(cluster, &name)
                 })
         })
         .map(|cluster| ObjectRef::from_obj(cluster.as_ref()))
         .collect()
 }
 
-/// Whether the pods mount a Secret, which may be one that cert-manager writes.
-fn mounts(cluster: &NatsCluster, secret: &str) -> bool {
-    Identity::of(cluster)
-        .is_ok_and(|identity| files::tls(&identity, cluster).iter().any(|files| files.secret == secret))
+/// Whether a Secret has a name that the operator chooses, although cert-manager or the user may write it.
+fn has_derived_name(cluster: &NatsCluster, secret: &str) -> bool {
+    Identity::of(cluster).is_ok_and(|identity| {
+        secret == identity.operator()
+            || secret == identity.authority()
+            || files::tls(&identity, cluster).iter().any(|files| files.secret == secret)
+    })
 }
 
 /// Secrets that a spec names.

@@ -21,3 +21,12 @@ pub fn missing(secret: &str, key: &str) -> Error {
         problem: format!("has no key `{key}`: add it or correct the name"),
     }
 }
+
+/// The error for a Secret that `suppliedSecrets` keeps the operator from generating.
+#[must_use]
+pub fn not_supplied(name: &str) -> Error {
+    Error::Secret {
+        name: name.to_owned(),
+        problem: "does not exist, and suppliedSecrets is set: create it".to_owned(),
+    }
+}

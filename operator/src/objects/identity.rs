@@ -53,7 +53,7 @@ impl Identity {
             namespace: cluster.namespace().ok_or(Error::Incomplete("namespace"))?,
             uid: owner.uid.clone(),
             owner: OwnerReference { block_owner_deletion: Some(true), ..owner },
-            retain: cluster.spec.deletion_policy == DeletionPolicy::Retain,
+            retain: cluster.spec.deletion_policy == DeletionPolicy::Retain || cluster.spec.supplied_secrets,
             common_labels: cluster.spec.common_labels.clone(),
         })
     }

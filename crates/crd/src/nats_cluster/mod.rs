@@ -328,6 +328,11 @@ pub struct NatsClusterSpec {
     /// deleted. For PVCs, see storage.retention.
     #[serde(default)]
     pub deletion_policy: DeletionPolicy,
+
+    /// Waits for the Secrets `<name>-operator` and `<name>-ca` instead of generating them. Supply them from a secret
+    /// store, so that a rebuilt cluster has the same NatsUser credentials and CA.
+    #[serde(default, skip_serializing_if = "is_false")]
+    pub supplied_secrets: bool,
 }
 
 /// Schema of a type of Kubernetes with the bounds of its numbers: the API server lets any through where only a format is said, and one object

@@ -13,11 +13,12 @@ use crate::cluster::links;
 use crate::cluster::observed::Observed;
 use crate::context::Context;
 use crate::credentials::{
-    self, GENERATED_COST, OPERATOR_USER, Seeds, manager_password, manager_user, without_line_end,
+    self, GENERATED_COST, GENERATED_LENGTH, OPERATOR_USER, Seeds, manager_password, manager_user,
+    without_line_end,
 };
 use crate::digest;
 use crate::error::Error;
-use crate::kubernetes::secrets::{missing, named};
+use crate::kubernetes::secrets::{missing, named, not_supplied};
 use crate::live::jwts;
 use crate::nats::trust;
 use crate::objects::files::{self, TlsFiles};
@@ -94,7 +95,9 @@ pub async fn gather(context: &Context, observed: &Observed<'_>) -> Result<Materi
     let mut passwords = hash_all(context, seed, plain).await?;
     let hash = passwords.remove(&user).ok_or(Error::Incomplete("the operator's password"))?;
     check_operator_certificate(cluster, observed)?;
-    protect_retained(context, identity, observed).await?;
+    if !cluster.spec.supplied_secrets {
+        protect_retained(context, identity, observed).await?;
+    }
     let keys = token_keys::current(context, cluster, observed).await?;
     let certificates_hash = files_hash(observed, keys.as_ref().map(|keys| keys.text.as_str()))?;
     let auth = auth::Sources {
@@ -161,8 +164,11 @@ async fn protect_retained(
 /// Creates the Secret with the operator's password and the seed of all salts, unless it exists.
 ///
 /// # Errors
-/// If the write fails.
+/// If the write fails, or the user supplies the Secret and it is missing or weak.
 pub async fn create_operator_secret(context: &Context, observed: &mut Observed<'_>) -> Result<(), Error> {
+    if observed.cluster.spec.supplied_secrets {
+        return check_supplied(observed);
+    }
     if observed.live.operator.is_none() {
         let identity = observed.identity;
         let fresh =
@@ -170,6 +176,20 @@ pub async fn create_operator_secret(context: &Context, observed: &mut Observed<'
         observed.live.operator = Some(context.writer.create(&identity.namespace, &fresh).await?);
     }
     Ok(())
+}
+
+/// Every generated credential is only as strong as this password.
+fn check_supplied(observed: &Observed<'_>) -> Result<(), Error> {
+    let name = observed.identity.operator();
+    let secret = observed.live.operator.as_ref().ok_or_else(|| not_supplied(&name))?;
+    let field = |key: &str| text(secret, key).ok_or_else(|| missing(&name, key));
+    if field("username")? == OPERATOR_USER && field("password")?.len() >= GENERATED_LENGTH {
+        return Ok(());
+    }
+    let problem = format!(
+        "it needs the username {OPERATOR_USER} and a password of at least {GENERATED_LENGTH} random characters"
+    );
+    Err(Error::BadSecret { name, problem })
 }
 
 /// The plain passwords of all inline users.

@@ -15,6 +15,7 @@ use crate::cluster::observed::Observed;
 use crate::context::Context;
 use crate::error::Error;
 use crate::events;
+use crate::kubernetes::secrets::not_supplied;
 use crate::live::server::count;
 use crate::objects::files;
 use crate::objects::secrets::{self, text};
@@ -77,6 +78,7 @@ pub async fn load(context: &Context, observed: &mut Observed<'_>) -> Result<Auth
     let requested = cluster.annotation(annotation::ROTATE_CA_AT);
     let mut secret = match observed.live.authority.clone() {
         Some(secret) => secret,
+        None if cluster.spec.supplied_secrets => return Err(not_supplied(&identity.authority())),
         None => {
             let made = x509::new_authority(&identity.name, now)?;
             let mut fresh = secrets::authority(identity, &made.certificate, &made.key);

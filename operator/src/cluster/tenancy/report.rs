@@ -259,9 +259,26 @@ impl Reporter<'_> {
             owner_references: Some(vec![owner]),
             ..ObjectMeta::default()
         };
+        let is_rotation =
+            object.status.as_ref().is_none_or(|old| old.credentials.current != credentials.current);
+        let live = self.secrets.get(&key).and_then(|live| live.data.as_ref());
+        let differs = |key: &&str| {
+            live.and_then(|it| it.get(*key)).zip(data.get(*key)).is_some_and(|(old, new)| old != new)
+        };
+        let locks_out = !is_rotation && ["password", "user.nk"].iter().any(differs);
         let secret = Secret { metadata, data: Some(data), ..Secret::default() };
         match self.context.writer.apply_user_secret(&key.namespace, secret).await {
-            Ok(true) => Ok(Ok(Some(name))),
+            Ok(true) => {
+                if locks_out {
+                    events::publish(
+                        self.context,
+                        object,
+                        &replaced(&name, &self.observed.identity.operator()),
+                    )
+                    .await;
+                }
+                Ok(Ok(Some(name)))
+            }
             Ok(false) => {
                 let message = format!(
                     "Secret `{name}` exists and belongs to something else: delete it, or recreate the NatsUser with another secretName"
@@ -287,6 +304,15 @@ impl Reporter<'_> {
         }
         Ok(())
     }
+}
+
+fn replaced(secret: &str, seed: &str) -> Event {
+    let note = format!(
+        "the credentials in Secret `{secret}` were replaced without an overlap, because it was edited or the cluster \
+         has a new Secret `{seed}`: restart the applications that use them. The NatsCluster's suppliedSecrets keeps \
+         credentials valid in a rebuilt cluster"
+    );
+    events::event(EventType::Warning, "CredentialsReplaced", "Rotate", note)
 }
 
 fn progressing() -> Failure {

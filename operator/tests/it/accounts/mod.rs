@@ -9,6 +9,7 @@ mod network;
 mod reload;
 mod resources;
 mod schema;
+mod supplied;
 
 use kube::api::{Patch, PatchParams};
 use operator::kubernetes::writer::Object;
