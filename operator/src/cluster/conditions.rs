@@ -112,6 +112,12 @@ fn stalled(observed: &Observed<'_>, outcome: &Outcome) -> Finding {
     let blocker = blocker.or_else(|| rollout::conditions::unresponsive_node(observed));
     let blocker = blocker.or_else(|| storage::node_loss::stalled(observed));
     let blocker = blocker.or_else(|| rollout::conditions::stalled(outcome.rollout.as_ref()));
+    let blocker = blocker.or_else(|| {
+        let error = outcome.backup_error.as_ref()?;
+        let message =
+            format!("{error}; the backup keeps its earlier settings, if any, and other changes are applied");
+        Some(finding(ConditionType::Stalled, true, error.stalled_reason()?, message))
+    });
     blocker.or_else(|| bootstrap::stalled(observed, outcome.bootstrap.as_ref())).unwrap_or_else(|| {
         finding(ConditionType::Stalled, false, Reason::Progressing, "reconciliation is not blocked")
     })

@@ -129,6 +129,7 @@ async fn advance(
     let ca_bundle = certificates::apply(context, observed, certificates).await?;
 
     let mut material = Box::pin(material::gather(context, observed)).await?;
+    outcome.backup_error = material.backup_error.take();
     let tenancy = tenancy::prepare(context, observed, &material.seeds).await?;
     material.auth.accounts = tenancy.blocks();
     material.check_remotes(observed)?;

@@ -13,7 +13,7 @@ use serde_json::{Value, json};
 
 use crate::jetstream::{apply, apply_with, delete, until_ready, until_says};
 use crate::lifecycle::event_reasons;
-use crate::storage::{ask, connect};
+use crate::storage::{ask, connect, connect_as};
 use crate::support::bucket::Bucket;
 use crate::support::objects::{spec, with};
 use crate::support::until;
@@ -88,7 +88,7 @@ async fn assert_no_loss(world: &World) {
 }
 
 #[tokio::test]
-async fn wrong_credentials_are_reported_without_showing_them_and_a_corrected_secret_is_reloaded() {
+async fn wrong_credentials_are_reported_but_not_shown_and_missing_ones_hold_up_nothing_else() {
     let Some(mut bucket) = Bucket::start().await else { return };
     let authority = bucket.require_tls();
     let backup = with(bucket.spec(), json!({ "caFrom": { "configMap": { "name": "ca" } } }));
@@ -121,6 +121,18 @@ async fn wrong_credentials_are_reported_without_showing_them_and_a_corrected_sec
     assert!(window.recoverable_from.is_some() && window.recoverable_until.is_some(), "{window:?}");
     let first: NatsBackup = until_reason(&world, "first", "Completed").await;
     assert_eq!(first.status.unwrap().cluster_id, window.cluster_id);
+
+    let moved = with(backup, json!({ "url": "s3://elsewhere", "credentials": { "secretName": "missing" } }));
+    world.apply("demo", cluster(&bucket, json!({ "backup": moved }))).await.unwrap();
+    let held = world.until_condition("demo", "Stalled", "True", "SecretMissing").await.status.unwrap();
+    let hash = healthy.config.unwrap().hash;
+    assert_eq!(held.config.unwrap().hash, hash);
+    world.secret("users", &[("app", "new")]).await;
+    until("the reload", async || {
+        world.cluster("demo").await.status?.config?.applied_hash.filter(|it| *it != hash)
+    })
+    .await;
+    connect_as(&world, "app", "new").await;
 }
 
 #[tokio::test]

@@ -14,7 +14,7 @@ use ::crd::nats_cluster::sizes::sizes;
 use k8s_openapi::jiff::Timestamp;
 use kube::Resource;
 use operator::cluster::config::render::{self, Inputs, Login, RouteLogin};
-use operator::cluster::config::{auth, check, jetstream};
+use operator::cluster::config::{auth, backup, check, jetstream};
 use operator::cluster::links;
 use operator::cluster::observed::remote::{Credentials, Gateway, Hub, Leafnode, Remotes};
 use operator::cluster::tenancy::listing::Tenants;
@@ -109,6 +109,13 @@ fn links(cluster: &NatsCluster) -> links::render::Inputs {
     links::render::Inputs { remotes, gateway_login: Some(password()), gateway_ca: String::new() }
 }
 
+fn backup_section(cluster: &NatsCluster) -> backup::Section {
+    let Some(settings) = &cluster.spec.backup else { return backup::Section::default() };
+    let options = ["access_key_id_file", "secret_access_key_file", "key_file", "ca_file"];
+    let files = options.map(|option| (option.to_owned(), format!("content of {option}"))).into();
+    backup::Section { block: Some(backup::block(settings, &files).unwrap()), files }
+}
+
 fn check(name: &str) {
     let (identity, cluster) = sample(name);
     let users = cluster.spec.auth.accounts.iter().flat_map(|account| &account.users);
@@ -124,10 +131,7 @@ fn check(name: &str) {
         cluster_id: (cluster.spec.replicas > 1).then(|| "00000000000000a1".to_owned()),
         rebalance_paused: None,
         locations: BTreeMap::new(),
-        backup_files: (cluster.spec.backup.iter())
-            .flat_map(|_| ["access_key_id_file", "secret_access_key_file", "key_file", "ca_file"])
-            .map(|option| (option, format!("content of {option}")))
-            .collect(),
+        backup: backup_section(&cluster),
         previous_key: Some("the key before".to_owned()),
     });
     let tls = files::tls(&identity, &cluster);

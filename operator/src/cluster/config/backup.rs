@@ -5,14 +5,15 @@
 
 use std::collections::BTreeMap;
 
-use config::lang::Value;
-use crd::NatsCluster;
+use config::lang::{Map, Value};
 use crd::jetstream::account::CaFrom;
 use crd::nats_cluster::backup::{ACCESS_KEY_ID, Backup, SECRET_ACCESS_KEY, SESSION_TOKEN};
 use k8s_openapi::api::core::v1::{ConfigMap, Secret};
 use kube::{Api, Client, ResourceExt};
 
+use super::check;
 use super::entries::duration;
+use crate::cluster::observed::Observed;
 use crate::error::Error;
 use crate::kubernetes::secrets::{missing, named};
 use crate::nats::trust;
@@ -25,7 +26,38 @@ const SECRET_BYTES_MAX: usize = 16 * 1024;
 const CA_BYTES_MAX: usize = 64 * 1024;
 
 /// The content of each file, by the option that names it.
-pub type Files = BTreeMap<&'static str, String>;
+pub type Files = BTreeMap<String, String>;
+
+/// The backup's part of a configuration.
+#[derive(Clone, Default)]
+pub struct Section {
+    /// The block; `None` without a backup.
+    pub block: Option<Value>,
+    /// The files that it names.
+    pub files: Files,
+}
+
+/// The section for the spec. If a Secret or ConfigMap is unusable, returns that error beside the section that the
+/// servers have, so that the rest of the reconcile goes on. Old credentials are never combined with new settings.
+///
+/// # Errors
+/// If a request fails, or a cluster that is new or bootstrapping lacks an input.
+pub async fn current(client: &Client, observed: &Observed<'_>) -> Result<(Section, Option<Error>), Error> {
+    let Some(settings) = &observed.cluster.spec.backup else { return Ok(Default::default()) };
+    let stored = observed.live.config.as_ref().filter(|_| !observed.cluster.is_bootstrapping());
+    match (read(client, &observed.identity.namespace, settings).await, stored) {
+        (Ok(files), _) => Ok((Section { block: Some(block(settings, &files)?), files }, None)),
+        (Err(error), Some(stored)) if error.stalled_reason().is_some() => {
+            let block = check::jetstream_block(&stored.text, "backup");
+            let options = block.iter().filter_map(Value::as_map).flat_map(Map::iter);
+            let files = options
+                .filter_map(|(option, _)| Some((option.clone(), text(&stored.secret, &file_name(option))?)))
+                .collect();
+            Ok((Section { block, files }, Some(error)))
+        }
+        (Err(error), _) => Err(error),
+    }
+}
 
 /// The key of an option's file in the configuration Secret, which is also its name in the pod.
 #[must_use]
@@ -45,7 +77,7 @@ pub fn block(settings: &Backup, files: &Files) -> Result<Value, Error> {
         }
     }
     for option in files.keys() {
-        block.insert(*option, format!("{FOLDER}/{}", file_name(option)));
+        block.insert(option, format!("{FOLDER}/{}", file_name(option)));
     }
     if settings.workload_identity.is_some() {
         block.insert("web_identity", true);
@@ -59,29 +91,28 @@ pub fn block(settings: &Backup, files: &Files) -> Result<Value, Error> {
 }
 
 /// Reads the credentials, keys and CA certificates that `spec.backup` names.
-///
-/// # Errors
-/// If one is missing or invalid, or a request fails.
-pub async fn read(client: &Client, namespace: &str, cluster: &NatsCluster) -> Result<Files, Error> {
+async fn read(client: &Client, namespace: &str, settings: &Backup) -> Result<Files, Error> {
     let mut files = Files::new();
-    let Some(settings) = &cluster.spec.backup else { return Ok(files) };
     let secrets: Api<Secret> = Api::namespaced(client.clone(), namespace);
     if let Some(credentials) = &settings.credentials {
         let secret = named(&secrets, &credentials.secret_name).await?;
-        files.insert("access_key_id_file", value(&secret, ACCESS_KEY_ID, SECRET_BYTES_MAX)?);
-        files.insert("secret_access_key_file", value(&secret, SECRET_ACCESS_KEY, SECRET_BYTES_MAX)?);
+        files.insert("access_key_id_file".to_owned(), value(&secret, ACCESS_KEY_ID, SECRET_BYTES_MAX)?);
+        files.insert(
+            "secret_access_key_file".to_owned(),
+            value(&secret, SECRET_ACCESS_KEY, SECRET_BYTES_MAX)?,
+        );
         if text(&secret, SESSION_TOKEN).is_some() {
-            files.insert("session_token_file", value(&secret, SESSION_TOKEN, SECRET_BYTES_MAX)?);
+            files.insert("session_token_file".to_owned(), value(&secret, SESSION_TOKEN, SECRET_BYTES_MAX)?);
         }
     }
     if let Some(reference) = &settings.key_secret_ref {
         files.insert(
-            "key_file",
+            "key_file".to_owned(),
             value(&named(&secrets, &reference.name).await?, &reference.key, SECRET_BYTES_MAX)?,
         );
     }
     if let Some(from) = &settings.ca_from {
-        files.insert("ca_file", authorities(client, namespace, from).await?);
+        files.insert("ca_file".to_owned(), authorities(client, namespace, from).await?);
     }
     Ok(files)
 }

@@ -44,6 +44,12 @@ pub fn load(text: &str) -> Result<Options, Error> {
         .map_err(|problems| refuse(problems.into_iter().map(|problem| problem.message).collect()))
 }
 
+/// One block of the `jetstream` options in a rendered configuration.
+#[must_use]
+pub fn jetstream_block(text: &str, name: &str) -> Option<lang::Value> {
+    lang::parse(text, &Nothing).ok()?.get("jetstream")?.get(name).cloned()
+}
+
 /// The changed options that cannot be reloaded.
 #[must_use]
 pub fn restart_fields(old: &str, new: &Options) -> Vec<String> {

@@ -28,8 +28,8 @@ pub struct Inputs {
     pub rebalance_paused: Option<bool>,
     /// Where each server runs, by its name.
     pub locations: BTreeMap<String, String>,
-    /// The files that the backup needs.
-    pub backup_files: backup::Files,
+    /// The settings and files of the backup.
+    pub backup: backup::Section,
 }
 
 /// The block of a server; `None` without JetStream.
@@ -84,8 +84,8 @@ pub fn block(cluster: &NatsCluster, inputs: Option<&Inputs>) -> Result<Option<Va
     if let Some(is_paused) = inputs.rebalance_paused {
         block.insert("rebalance", rebalance(settings.rebalance.as_ref(), is_paused)?);
     }
-    if let Some(settings) = &cluster.spec.backup {
-        block.insert("backup", backup::block(settings, &inputs.backup_files)?);
+    if let Some(backup) = &inputs.backup.block {
+        block.insert("backup", backup.clone());
     }
     Ok(Some(block))
 }

@@ -47,8 +47,10 @@ pub struct Material {
     pub certificates_hash: String,
     /// The current and the previous key for encryption at rest.
     pub store_keys: (Option<String>, Option<String>),
-    /// The credentials, keys and CA certificates of the backup.
-    pub backup_files: backup::Files,
+    /// The settings and files of the backup.
+    pub backup: backup::Section,
+    /// Why those are not the spec's.
+    pub backup_error: Option<Error>,
 }
 
 impl Material {
@@ -106,6 +108,7 @@ pub async fn gather(context: &Context, observed: &Observed<'_>) -> Result<Materi
         issuer: keys.as_ref().map(|keys| keys.issuer.clone()),
         ..auth::Sources::default()
     };
+    let (backup, backup_error) = backup::current(&context.client, observed).await?;
     Ok(Material {
         operator: Login { user, hash },
         passwords,
@@ -117,7 +120,8 @@ pub async fn gather(context: &Context, observed: &Observed<'_>) -> Result<Materi
         tls: observed.live.certificates.iter().map(|(files, _)| files.clone()).collect(),
         certificates_hash,
         store_keys: store_keys(context, identity, cluster).await?,
-        backup_files: backup::read(&context.client, &identity.namespace, cluster).await?,
+        backup,
+        backup_error,
     })
 }
 

@@ -232,7 +232,7 @@ fn jetstream_inputs(
         key,
         previous_key,
         locations: locations::current(observed, servers),
-        backup_files: material.backup_files.clone(),
+        backup: material.backup.clone(),
         rebalance_paused,
         cluster_id: observed.raft.as_ref().and_then(|health| health.meta.cluster_id.clone()),
     }))

@@ -96,7 +96,7 @@ pub fn render(identity: &Identity, cluster: &NatsCluster, inputs: &Inputs<'_>) -
         root.insert("mqtt", block);
     }
     let mut files = links::render::blocks(&mut root, cluster, inputs.tls, inputs.links);
-    let backup_files = inputs.jetstream.iter().flat_map(|jetstream| &jetstream.backup_files);
+    let backup_files = inputs.jetstream.iter().flat_map(|jetstream| &jetstream.backup.files);
     files.extend(backup_files.map(|(option, text)| (backup::file_name(option), text.clone())));
     lame_duck(&mut root, cluster)?;
     if let Some(extra) = &cluster.spec.additional_config {
