@@ -37,6 +37,8 @@ pub struct Metrics {
     pub reloads: IntCounterVec,
     /// Seconds until a certificate expires.
     pub certificate_seconds: GaugeVec,
+    /// Seconds for which a certificate was issued.
+    pub certificate_lifetime: GaugeVec,
     /// Seconds since a rollout began.
     pub rollout_seconds: GaugeVec,
     /// Metrics of autoscalers.
@@ -137,6 +139,10 @@ impl Metrics {
                 Opts::new("certificate_expiry_seconds", "Time until a certificate expires"),
                 listener,
             )?,
+            certificate_lifetime: GaugeVec::new(
+                Opts::new("certificate_lifetime_seconds", "Time for which a certificate was issued"),
+                listener,
+            )?,
             rollout_seconds: GaugeVec::new(
                 Opts::new("rollout_waiting_seconds", "Time since a rollout began"),
                 cluster,
@@ -167,6 +173,7 @@ impl Metrics {
             Box::new(self.connections.clone()),
             Box::new(self.reloads.clone()),
             Box::new(self.certificate_seconds.clone()),
+            Box::new(self.certificate_lifetime.clone()),
             Box::new(self.rollout_seconds.clone()),
             Box::new(self.autoscaling.current.clone()),
             Box::new(self.autoscaling.desired.clone()),
@@ -206,7 +213,8 @@ impl Metrics {
     pub fn forget(&self, namespace: &str, name: &str) {
         let _ = self.ready.remove_label_values(&["NatsCluster", namespace, name]);
         let _ = self.rollout_seconds.remove_label_values(&[namespace, name]);
-        for listener in [crate::objects::files::CLIENTS, crate::objects::files::ROUTES] {
+        for listener in crate::objects::files::LISTENERS {
+            let _ = self.certificate_lifetime.remove_label_values(&[namespace, name, listener]);
             let _ = self.certificate_seconds.remove_label_values(&[namespace, name, listener]);
         }
         for result in ["applied", "refused", "failed"] {

@@ -86,6 +86,8 @@ pub fn issue(
 /// The relevant fields of a certificate.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Reading {
+    /// The start of its validity.
+    pub not_before: Timestamp,
     /// The expiry time.
     pub not_after: Timestamp,
     /// DNS names that it is for.
@@ -112,6 +114,7 @@ pub fn read(pem: &str) -> Result<Reading, Error> {
         extension.value.general_names.iter().filter_map(dns).collect()
     });
     Ok(Reading {
+        not_before: Timestamp::from_second(certificate.validity().not_before.timestamp()).map_err(failed)?,
         not_after: Timestamp::from_second(certificate.validity().not_after.timestamp()).map_err(failed)?,
         names,
         issuer_key: certificate.tbs_certificate.issuer.as_raw().to_vec(),

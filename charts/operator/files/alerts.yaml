@@ -112,8 +112,8 @@ groups:
         annotations:
           summary: "{{ $labels.kind }} {{ $labels.namespace }}/{{ $labels.name }} is not ready. See its conditions."
       - alert: MyelinCertificateExpiring
-        expr: natsop_certificate_expiry_seconds / 86400 < 14
-        for: 1h
+        expr: natsop_certificate_expiry_seconds / clamp_max(natsop_certificate_lifetime_seconds / 4, 14 * 86400) < 1
+        for: 5m
         labels: { severity: warning }
         annotations:
-          summary: "The {{ $labels.listener }} certificate of {{ $labels.namespace }}/{{ $labels.name }} expires within 14 days."
+          summary: "The {{ $labels.listener }} certificate of {{ $labels.namespace }}/{{ $labels.name }} expires soon and has not been renewed."

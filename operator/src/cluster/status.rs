@@ -119,12 +119,13 @@ pub fn record_metrics(metrics: &Metrics, observed: &Observed<'_>, status: &NatsC
     let waiting = waiting.map_or(0.0, |since| observed.now.duration_since(since.0).as_secs_f64());
     metrics.rollout_seconds.with_label_values(&[namespace, name]).set(waiting);
     for certificate in &status.certificates {
-        if let Some(not_after) = &certificate.not_after {
-            let left = not_after.0.duration_since(observed.now).as_secs_f64();
-            metrics
-                .certificate_seconds
+        let (Some(start), Some(end)) = (&certificate.not_before, &certificate.not_after) else { continue };
+        for (gauge, from) in
+            [(&metrics.certificate_seconds, observed.now), (&metrics.certificate_lifetime, start.0)]
+        {
+            gauge
                 .with_label_values(&[namespace, name, &certificate.listener])
-                .set(left);
+                .set(end.0.duration_since(from).as_secs_f64());
         }
     }
 }

@@ -295,6 +295,9 @@ pub struct Certificate {
     pub listener: String,
     /// Secret that holds the certificate.
     pub secret: String,
+    /// Start of the validity.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub not_before: Option<Time>,
     /// Expiry time.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub not_after: Option<Time>,

@@ -18,10 +18,12 @@ pub fn certificates(observed: &Observed<'_>) -> Vec<report::Certificate> {
         .iter()
         .map(|(files, secret)| {
             let pem = secret.as_ref().and_then(|secret| text(secret, &files.cert_key));
+            let reading = pem.and_then(|pem| x509::read(&pem).ok());
             report::Certificate {
                 listener: files.listener.to_owned(),
                 secret: files.secret.clone(),
-                not_after: pem.and_then(|pem| x509::read(&pem).ok()).map(|reading| Time(reading.not_after)),
+                not_before: reading.as_ref().map(|reading| Time(reading.not_before)),
+                not_after: reading.map(|reading| Time(reading.not_after)),
             }
         })
         .collect()
@@ -54,8 +56,7 @@ pub fn certificates_valid(certificates: &[report::Certificate], now: Timestamp) 
                     format!("{what} expired at {}", not_after.0),
                 );
             }
-            // Our own are made again in time; only those of others need a warning.
-            Some(not_after) if x509::ends_soon(not_after.0, now) => {
+            Some(not_after) if is_renewal_overdue(certificate.not_before.as_ref(), not_after.0, now) => {
                 condition = finding(
                     ConditionType::CertificatesValid,
                     false,
@@ -69,11 +70,26 @@ pub fn certificates_valid(certificates: &[report::Certificate], now: Timestamp) 
     condition
 }
 
+/// cert-manager renews a certificate when a third of its lifetime is left, so a short-lived one has until a quarter.
+fn is_renewal_overdue(not_before: Option<&Time>, not_after: Timestamp, now: Timestamp) -> bool {
+    x509::ends_soon(not_after, now)
+        && not_before
+            .is_none_or(|start| not_after.duration_since(now) < not_after.duration_since(start.0) / 4)
+}
+
 #[cfg(test)]
 mod tests {
     use k8s_openapi::jiff::SignedDuration;
 
     use super::*;
+
+    #[test]
+    fn a_short_lived_certificate_gets_a_warning_only_after_its_renewal_was_due() {
+        let hour = |number| Timestamp::UNIX_EPOCH + SignedDuration::from_hours(number);
+        let is_overdue = |end, now| is_renewal_overdue(Some(&Time(hour(0))), hour(end), hour(now));
+        assert!(!is_overdue(24, 17) && is_overdue(24, 19));
+        assert!(!is_overdue(365 * 24, 334 * 24) && is_overdue(365 * 24, 336 * 24));
+    }
 
     #[test]
     fn the_worst_certificate_gives_the_reason() {

@@ -14,7 +14,8 @@ tests:
       - { series: 'myelin_jetstream_slow_syncs_total{nats_cluster="demo"}', values: 3x30 4+1x90 }
       - { series: 'myelin_slow_consumers_total{nats_cluster="demo"}', values: 3x30 4+1x90 }
       - { series: 'natsop_object_ready{nats_cluster="demo"}', values: 1x30 0x90 }
-      - { series: 'natsop_certificate_expiry_seconds{nats_cluster="demo"}', values: 2592000x30 86400x90 }
+      - { series: 'natsop_certificate_expiry_seconds{nats_cluster="demo"}', values: 28800x30 18000x90 }
+      - { series: 'natsop_certificate_lifetime_seconds{nats_cluster="demo"}', values: 86400x121 }
       - { series: 'myelin_jetstream_has_meta_leader{nats_cluster="demo"}', values: 1x30 0x90 }
       - { series: 'myelin_jetstream_leaderless_groups{nats_cluster="demo"}', values: 0x30 1x90 }
       - { series: 'myelin_jetstream_lagging_replicas{nats_cluster="demo"}', values: 0x30 1x90 }
