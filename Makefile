@@ -64,8 +64,8 @@ it: ## Run the broker's black-box tests, including those that need nats-server
 e2e: ## Run the end-to-end tests in the local Kubernetes
 	@testing/test.sh e2e
 
-.PHONY: lint lint-format lint-rust lint-dependencies lint-go lint-python lint-javascript lint-shell lint-charts lint-workflows lint-examples
-lint: tidy lint-format lint-rust lint-dependencies lint-go lint-python lint-javascript lint-shell lint-charts lint-workflows lint-examples ## Lint Rust, dependencies, Go, Python, JavaScript, shell scripts, charts, workflows and examples
+.PHONY: lint lint-format lint-rust lint-dependencies lint-go lint-python lint-javascript lint-lua lint-shell lint-charts lint-workflows lint-examples
+lint: tidy lint-format lint-rust lint-dependencies lint-go lint-python lint-javascript lint-lua lint-shell lint-charts lint-workflows lint-examples ## Lint Rust, dependencies, Go, Python, JavaScript, Lua, shell scripts, charts, workflows and examples
 
 lint-format:
 	$(CARGO) fmt --all --check
@@ -89,6 +89,9 @@ lint-python:
 
 lint-javascript:
 	testing/browser/npm.sh lint
+
+lint-lua:
+	git ls-files -z '*.lua' | xargs -0 luacheck --std lua51 --quiet
 
 lint-shell:
 	git ls-files -z '*.sh' .ci/run | xargs -0 shellcheck --external-sources

@@ -102,7 +102,7 @@ install_for() {
         provide shellcheck=0.9.0 shellcheck
         provide actionlint=1.7.12 actionlint
         provide docker-compose=5.5.1 docker-compose
-        from_debian systemd-analyze:systemd
+        from_debian systemd-analyze:systemd luacheck:lua-check
         provide flake8=7.3.0 flake8
         provide mypy=1.19.1 mypy
         has_node || from_conda nodejs=22 node npm npx
@@ -116,7 +116,10 @@ install_for() {
         from_debian /usr/bin/python3:python3
         provide_paho
         ;;
-      operator) provide_prometheus ;;
+      operator)
+        provide_prometheus
+        from_debian lua5.1:lua5.1
+        ;;
     esac
   done
   provide_nextest

@@ -78,6 +78,7 @@ stage_lint() {
   skipped "dependency lint" "$(missing cargo-deny)" || checks+=(lint-dependencies)
   skipped "Python lint" "$(missing flake8 mypy)" || checks+=(lint-python)
   skipped "JavaScript lint" "$(no_javascript)" || checks+=(lint-javascript)
+  skipped "Lua lint" "$(missing luacheck)" || checks+=(lint-lua)
   skipped "shell lint" "$(missing shellcheck)" || checks+=(lint-shell)
   skipped "workflow lint" "$(missing actionlint)" || checks+=(lint-workflows)
   skipped "compose and systemd lint" "$(missing docker-compose systemd-analyze)" || checks+=(lint-examples)
@@ -131,6 +132,7 @@ stage_operator() {
   local arguments=() threads=${RUST_TEST_THREADS:-$(($(nproc) * 2 + 8))}
   skipped "operator integration tests" "$no_apiserver" && return
   if skipped "dashboard and alert rules" "$(missing prometheus promtool)"; then arguments=(--skip monitoring::); fi
+  if skipped "Argo CD health check" "$(missing lua5.1)"; then arguments+=(--skip argo_cd::); fi
   [ -z "$long" ] || threads=1
   RUST_TEST_THREADS=$threads run_suite controllers "${arguments[@]}"
 }

@@ -8,6 +8,7 @@
 
 mod accounts;
 mod admission;
+mod argo_cd;
 mod autoscaler;
 mod autoscaler_activation;
 mod autoscaler_groups;
