@@ -86,7 +86,8 @@ finalizerTimeout: 0s
 clusterDomain: cluster.local
 
 # Let OpenShift assign the user and group ids of operator and server pods: auto, true or false. `helm
-# template` detects OpenShift only with `--api-versions security.openshift.io/v1`.
+# template` detects OpenShift only with `--api-versions security.openshift.io/v1`, which affects the chart's own
+# pods. With auto, the operator decides for the servers by itself.
 openshift: auto
 
 metrics:
