@@ -94,9 +94,19 @@ impl Kubernetes {
             .context("cannot start a shell")?;
         let kubernetes = Self { programs, directory, guardian };
         kubernetes.kubenode("up", START_LIMIT, &[])?;
-        let images = ARCHIVES.map(|name| kubernetes.programs.images.join(name));
-        kubernetes.kubenode("load-image", CALL_LIMIT, &images)?;
+        kubernetes.load_images()?;
         Ok(kubernetes)
+    }
+
+    /// Loads the images under test into all running nodes.
+    pub(crate) fn load_images(&self) -> Result<()> {
+        self.kubenode("load-image", CALL_LIMIT, &ARCHIVES.map(|name| self.programs.images.join(name)))
+            .map(drop)
+    }
+
+    /// Runs `kubenode node`.
+    pub(crate) fn node(&self, arguments: &[&str]) -> Result<()> {
+        self.kubenode("node", START_LIMIT, &Vec::from_iter(arguments.iter().map(PathBuf::from))).map(drop)
     }
 
     /// Ends the cluster and everything in it.
@@ -251,7 +261,8 @@ impl Kubernetes {
         }
         // The kubelet's files include the logs of crashed containers.
         let mut tail = Command::new("sh");
-        tail.args(["-c", "tail -n 40 */*/*.log"]).current_dir(self.directory.join("cluster/data/pod-logs"));
+        tail.args(["-c", "find . -maxdepth 5 -path '*/pod-logs/*.log' -exec tail -n 40 {} +"])
+            .current_dir(self.directory.join("cluster/data"));
         let logs = command::run(&mut tail, "", CALL_LIMIT).and_then(Finished::success);
         eprintln!("--- pod logs\n{}", logs.unwrap_or_else(|error| format!("{error:#}")));
     }

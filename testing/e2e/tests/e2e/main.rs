@@ -13,6 +13,7 @@ mod guide;
 mod kubernetes;
 mod load;
 mod mqtt;
+mod node_pool;
 mod scenarios;
 mod session;
 mod stream_load;

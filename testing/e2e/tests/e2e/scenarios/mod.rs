@@ -4,10 +4,12 @@ mod backup;
 mod ca;
 mod example;
 mod external_metrics;
+mod gitops;
 mod image;
 mod install;
 mod links;
 mod memory;
+mod nodes;
 mod ordered;
 mod rebalance;
 mod refuse;
@@ -149,6 +151,13 @@ pub(crate) const SERIAL: &[Scenario] = &[
         name: "long_rebalancing_evens_out_sixty_streams_on_five_servers",
         run: rebalance::three_to_five,
     },
+    Scenario { name: "long_four_nodes_are_drained_with_and_without_the_operator", run: nodes::drained },
+    Scenario {
+        name: "long_four_nodes_keep_data_and_logins_through_renames_and_lost_namespaces",
+        run: gitops::renamed_and_lost_twice,
+    },
+    // The last with several nodes: a kubelet that was killed with its pods does not start once its Node is deleted.
+    Scenario { name: "long_four_nodes_lose_one_with_its_volumes", run: nodes::one_is_lost },
     Scenario { name: "a_controller_may_ask_for_external_metrics", run: external_metrics::are_served },
     Scenario { name: "uninstalling_stops_while_clusters_exist", run: remove::uninstall_is_refused },
     Scenario { name: "deleting_a_cluster_removes_its_objects", run: remove::delete },
@@ -208,18 +217,32 @@ fn with_jetstream_cluster(
     memory: &str,
     test: impl FnOnce(&NatsCluster<'_>) -> Result<()>,
 ) -> Result<()> {
-    let kubernetes = &world.kubernetes;
-    let (user, password) = ("load".to_owned(), "load-password".to_owned());
-    let cluster = NatsCluster { kubernetes, namespace, name: "nats", user, password };
+    with_cluster(world, namespace, &jetstream_object(servers, memory), test)
+}
+
+fn jetstream_object(servers: i64, memory: &str) -> Value {
     let mut object = changing_object();
     object["spec"]["replicas"] = json!(servers);
     object["spec"]["jetstream"] = json!({});
     object["spec"]["storage"] = json!({"volume": {"size": "2Gi"}});
     object["spec"]["resources"]["limits"]["memory"] = json!(memory);
+    object
+}
+
+/// Like [`with_jetstream_cluster`], for a changed [`jetstream_object`].
+fn with_cluster(
+    world: &World,
+    namespace: &'static str,
+    object: &Value,
+    test: impl FnOnce(&NatsCluster<'_>) -> Result<()>,
+) -> Result<()> {
+    let kubernetes = &world.kubernetes;
+    let (user, password) = ("load".to_owned(), "load-password".to_owned());
+    let cluster = NatsCluster { kubernetes, namespace, name: "nats", user, password };
     kubernetes.create_namespace(namespace)?;
     kubernetes.apply(namespace, &users(&[(&cluster.user, &cluster.password)]))?;
-    kubernetes.apply(namespace, &object)?;
-    cluster.await_ready(servers, READY_LIMIT)?;
+    kubernetes.apply(namespace, object)?;
+    cluster.await_ready(serde_json::from_value(object["spec"]["replicas"].clone())?, READY_LIMIT)?;
     test(&cluster)?;
     cluster.check_no_restarts()?;
     kubernetes.kubectl(&["delete", "namespace", namespace, "--timeout=240s"]).map(drop)

@@ -7,7 +7,7 @@ use anyhow::{Context, Result, ensure};
 use serde_json::{Value, json};
 
 use super::workers::{IMAGE, await_workers, deployment};
-use super::{World, with_jetstream_cluster};
+use super::{World, jetstream_object, with_cluster};
 use crate::cluster::{NatsCluster, condition};
 use crate::session::Session;
 use crate::stream_load::stream_resource;
@@ -20,7 +20,7 @@ const ROUNDS: usize = 4;
 const LIMIT: Duration = Duration::from_secs(600);
 
 pub(super) fn many_keys(world: &World) -> Result<()> {
-    with_workers(world, "e2e-many-keys", |cluster, session| {
+    with_workers(world, "e2e-many-keys", &jetstream_object(3, "256Mi"), |cluster, session| {
         // A key's messages are adjacent, so that without ordering several workers would have them at once.
         let publish = |session: &mut Session<'_>, keys: std::ops::Range<usize>| {
             keys.flat_map(|key| (0..ROUNDS).map(move |round| (key, round))).try_for_each(|(key, round)| {
@@ -56,7 +56,7 @@ pub(super) fn many_keys(world: &World) -> Result<()> {
 }
 
 pub(super) fn one_key(world: &World) -> Result<()> {
-    with_workers(world, "e2e-one-key", |cluster, session| {
+    with_workers(world, "e2e-one-key", &jetstream_object(3, "256Mi"), |cluster, session| {
         for number in 0..10_000 {
             session.request(&format!("{WORK}.busy.{number}"), "x")?;
         }
@@ -97,14 +97,15 @@ fn resume(cluster: &NatsCluster<'_>) -> Result<()> {
     cluster.kubectl(&["patch", "natsautoscaler", WORK, "--type=merge", "--patch", &patch]).map(drop)
 }
 
-/// Runs a test on three servers with both streams, the consumer, no workers yet and a paused autoscaler.
-fn with_workers(
+/// Runs a test on a new cluster with both streams, the consumer, no workers yet and a paused autoscaler.
+pub(super) fn with_workers(
     world: &World,
     namespace: &'static str,
+    object: &Value,
     test: impl FnOnce(&NatsCluster<'_>, &mut Session<'_>) -> Result<()>,
 ) -> Result<()> {
     world.kubernetes.load_own_image(IMAGE)?;
-    with_jetstream_cluster(world, namespace, 3, "256Mi", |cluster| {
+    with_cluster(world, namespace, object, |cluster| {
         let reference = json!({"name": cluster.name});
         let consumer = json!({
             "apiVersion": "jetstream.nats.io/v1beta2", "kind": "Consumer", "metadata": {"name": WORK},
