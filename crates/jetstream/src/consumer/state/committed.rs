@@ -1,5 +1,6 @@
 //! A consumer as the applied commands produce it.
 
+use std::ops::Range;
 use std::sync::Arc;
 
 use api::jetstream::consumer::AckPolicy;
@@ -119,6 +120,16 @@ impl Committed {
             }
         }
         (state.ack_step_end(last, count) < last).then_some(last)
+    }
+
+    /// The messages that a command acknowledges one by one.
+    pub(crate) fn explicit_acks(&self, command: &[u8]) -> Vec<Range<u64>> {
+        let current = Operations::read(command).ok().filter(|read| read.generation == self.state.generation);
+        let acked = |operation| match operation {
+            Ok(Operation::Acked { first, count }) => Some(first..first + count),
+            _ => None,
+        };
+        current.into_iter().flatten().filter_map(acked).collect()
     }
 
     /// Acknowledges the messages up to this one.

@@ -343,7 +343,7 @@ impl Consumers {
     }
 
     /// The ids of the consumers whose filter matches, ascending.
-    fn wanting(&self, subject: &[u8]) -> Vec<u64> {
+    pub(super) fn wanting(&self, subject: &[u8]) -> Vec<u64> {
         let wants = |id: &u64| self.wants(*id, subject);
         if self.slots.len() < TRIE_MIN {
             return self.slots.keys().copied().filter(wants).collect();

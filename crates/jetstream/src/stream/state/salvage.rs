@@ -39,6 +39,9 @@ impl ReplicatedState {
                     lost.push(next..=message.sequence - 1);
                 }
                 Command::Purge { .. } if stored_ahead > 0 => continue,
+                Command::Consumer { id, bytes } | Command::QueueConsumer { id, bytes } => {
+                    self.remove_finished_jobs(env, id, bytes)?;
+                }
                 _ => {}
             }
             if let Some(command) = self.safe_after_loss(command) {
@@ -47,11 +50,29 @@ impl ReplicatedState {
         }
         self.rules.is_staged = is_staged;
         self.checkpoints.mark(Unsaved::Metadata);
-        // Work queues and interest streams hold acked messages again, so their limits could remove unacked ones.
+        // Work queues and interest streams may hold acked messages again, so their limits could remove unacked ones.
         if !is_staged && self.config() == newest && newest.retention == Retention::Limits {
             self.at_once(env, |state, env| Ok(state.enforce_all_limits(env)?))?;
         }
         Ok(lost)
+    }
+
+    /// Removes the jobs of a work queue that their only consumer acknowledges in this command. Otherwise they would
+    /// count against the limits again, and displace unfinished jobs.
+    fn remove_finished_jobs(&mut self, env: &mut Env<'_>, id: u64, command: &[u8]) -> Result<(), ApplyError> {
+        let worker = self.consumers.get(id).filter(|_| self.config().retention == Retention::WorkQueue);
+        let acked = worker.map(|worker| worker.committed().explicit_acks(command)).unwrap_or_default();
+        for sequence in acked.into_iter().flatten() {
+            if self
+                .store
+                .subject_of(sequence)?
+                .is_some_and(|subject| self.consumers.wanting(&subject) == [id])
+            {
+                let removal = Command::Remove { sequence, erase: false };
+                self.at_once(env, |state, env| state.apply(env, &removal).map(drop))?;
+            }
+        }
+        Ok(())
     }
 
     /// The part of a command that does not depend on lost ones.

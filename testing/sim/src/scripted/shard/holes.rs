@@ -85,6 +85,28 @@ fn an_interest_stream_keeps_the_messages_of_a_lost_consumer() {
     assert_eq!(recover(&mut bed), [1, 2, 3]);
 }
 
+#[test]
+fn finished_jobs_do_not_return_to_displace_an_unfinished_one() {
+    let mut bed = Testbed::new(1);
+    bed.create_stream("S", 1, json!({"retention": "workqueue", "max_msgs": 2}));
+    let consumer = json!({"stream_name": "S", "config": {"durable_name": "c", "ack_policy": "explicit"}});
+    bed.api(0, ACCOUNT, "CONSUMER.CREATE.S.c", &consumer);
+    for sequence in 1..=5 {
+        publish(&mut bed, [sequence]);
+        let pull = bed.send_api(0, ACCOUNT, "CONSUMER.MSG.NEXT.S.c", json!({"batch": 1}));
+        bed.run_for(SECOND / 10);
+        if sequence > 1 {
+            let ack = bed.answers(pull)[0].message.reply.clone().unwrap();
+            bed.send(0, ACCOUNT, Message::new(ack, "+ACK"));
+            bed.run_for(SECOND / 10);
+        }
+    }
+    damage(&mut bed, 0, "<message 2>");
+    assert_eq!(recover(&mut bed), [1]);
+    publish(&mut bed, [6]);
+    assert_eq!(state(&mut bed)["first_seq"], 1);
+}
+
 /// Only the two damaged replicas have the messages from 4 on.
 #[test]
 fn a_rescue_keeps_the_messages_behind_a_hole_or_sets_them_aside() {
