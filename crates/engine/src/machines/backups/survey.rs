@@ -1,7 +1,7 @@
 //! Asks every server how far its uploads are, and sums up the answers.
 
 use std::cell::{Cell, RefCell};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -84,20 +84,26 @@ impl Surveys {
             {
                 unsaved.remove(group);
             }
-            unsaved.retain(|_, entry| {
+            let failing = BTreeSet::from_iter(reports.iter().flat_map(|own| &own.failing));
+            let can_progress = unsaved.iter().any(|(group, entry)| {
                 let replicas = &entry.asset.load().assignment.replicas;
                 let online = replicas.iter().filter(|id| id.node() == view.node || view.is_online(id.node()));
-                2 * online.count() > replicas.len()
+                2 * online.count() > replicas.len() && !failing.contains(group)
             });
-            let errors = self.errors(&reports);
-            let is_done = unsaved.len() <= errors.len() && !reports.iter().any(|own| own.is_listing);
+            let is_done = !can_progress && !reports.iter().any(|own| own.is_listing);
             // One more survey has to fit.
             if is_done
                 || cx.now().monotonic + ANSWER_WITHIN + LAST_BACKUP_POLL >= began.monotonic + LAST_BACKUP_MAX
             {
-                if !unsaved.is_empty() {
+                if can_progress || !failing.is_empty() {
+                    let errors = self.errors(&reports);
                     let cause = errors.first().map_or("the time is up", String::as_str);
                     tracing::warn!("JetStream stops before {} streams are backed up: {cause}", unsaved.len());
+                } else if !unsaved.is_empty() {
+                    tracing::info!(
+                        "JetStream's last backup skips {} streams without a quorum",
+                        unsaved.len()
+                    );
                 }
                 return;
             }

@@ -239,6 +239,12 @@ impl Uploader {
             saved: self.streams.iter().filter_map(saved).collect(),
             complete_from: first_points.max().map(|time| time.0),
             is_listing: false,
+            failing: self
+                .streams
+                .iter()
+                .filter(|(_, own)| own.failures > 0)
+                .map(|(group, _)| *group)
+                .collect(),
             uploaded_bytes: self.cx.shared.backup_status.stats.uploaded_bytes.load(Relaxed),
             errors: self.errors().take(LISTED_MAX).collect(),
         }

@@ -36,6 +36,9 @@ pub(crate) struct BackupReport {
     /// This meta leader has yet to list the streams as of the wanted time.
     #[serde(default)]
     pub(crate) is_listing: bool,
+    /// The streams whose last upload has failed.
+    #[serde(default)]
+    pub(crate) failing: Vec<GroupId>,
     pub(crate) uploaded_bytes: u64,
     pub(crate) errors: Vec<String>,
 }
