@@ -2,7 +2,7 @@
 
 use std::sync::{Arc, LazyLock};
 
-use base64::Engine;
+use pem::{EncodeConfig, LineEnding, Pem};
 use pki::{ServerVerifier, Trust};
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::pki_types::pem::PemObject;
@@ -143,13 +143,8 @@ pub fn remember(chain: &str, known: &str) -> Result<String, Error> {
             leaves.push(certificate);
         }
     }
-    let pem = |der: &CertificateDer<'_>| {
-        let text = base64::engine::general_purpose::STANDARD.encode(der);
-        let lines: Vec<&str> =
-            text.as_bytes().chunks(64).filter_map(|line| std::str::from_utf8(line).ok()).collect();
-        format!("-----BEGIN CERTIFICATE-----\n{}\n-----END CERTIFICATE-----\n", lines.join("\n"))
-    };
-    Ok(leaves.iter().map(pem).collect())
+    let format = EncodeConfig::new().set_line_ending(LineEnding::LF);
+    Ok(leaves.iter().map(|der| pem::encode_config(&Pem::new("CERTIFICATE", der.as_ref()), format)).collect())
 }
 
 #[cfg(test)]
