@@ -138,6 +138,18 @@ impl From<kube::Error> for Error {
 }
 
 impl Error {
+    /// Whether a Secret or a certificate is missing or unusable.
+    #[must_use]
+    pub const fn is_missing_input(&self) -> bool {
+        matches!(
+            self,
+            Self::Secret { .. }
+                | Self::BadSecret { .. }
+                | Self::CertManagerMissing
+                | Self::CertificatePending(_)
+        )
+    }
+
     /// The reason of `Stalled`, if a retry cannot help.
     #[must_use]
     pub const fn stalled_reason(&self) -> Option<Reason> {

@@ -89,6 +89,8 @@ pub mod annotation {
     pub const ACKNOWLEDGE_DATA_LOSS: &str = "myelin.dev/acknowledge-data-loss";
     /// On pods: configuration that applies to this server only.
     pub const SERVER_CONFIG: &str = "myelin.dev/server-config";
+    /// On the configuration Secret: the listeners' sections of the spec from which it was rendered.
+    pub const LISTENERS: &str = "myelin.dev/listeners";
     /// On unbound PVCs: the storage class that the NatsCluster named.
     pub const STORAGE_CLASS: &str = "myelin.dev/storage-class";
     /// Which operator instance owns the object.

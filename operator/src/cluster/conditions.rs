@@ -26,7 +26,7 @@ pub fn findings(
         }
     }
     let applied = config::conditions::applied(observed, &outcome.config, outcome.error.as_ref());
-    let reconciled = match &outcome.error {
+    let reconciled = match outcome.error.as_ref().or(outcome.held_back.as_ref()) {
         None => finding(ConditionType::Reconciled, true, Reason::Success, "the last reconcile succeeded"),
         Some(error) => {
             finding(ConditionType::Reconciled, false, error.reconciled_reason(), error.to_string())
@@ -113,9 +113,9 @@ fn stalled(observed: &Observed<'_>, outcome: &Outcome) -> Finding {
     let blocker = blocker.or_else(|| storage::node_loss::stalled(observed));
     let blocker = blocker.or_else(|| rollout::conditions::stalled(outcome.rollout.as_ref()));
     let blocker = blocker.or_else(|| {
-        let error = outcome.backup_error.as_ref()?;
+        let error = outcome.held_back.as_ref()?;
         let message =
-            format!("{error}; the backup keeps its earlier settings, if any, and other changes are applied");
+            format!("{error}; the listener, user or backup that needs it keeps its earlier settings, and other changes are applied");
         Some(finding(ConditionType::Stalled, true, error.stalled_reason()?, message))
     });
     blocker.or_else(|| bootstrap::stalled(observed, outcome.bootstrap.as_ref())).unwrap_or_else(|| {
@@ -171,7 +171,7 @@ fn ready(
     if stalled.status == Status::True {
         return finding(ConditionType::Ready, false, Reason::Failed, stalled.message.clone());
     }
-    if let Some(error) = &outcome.error {
+    if let Some(error) = outcome.error.as_ref().or(outcome.held_back.as_ref()) {
         return finding(ConditionType::Ready, false, Reason::Degraded, error.to_string());
     }
     let is_outage = |reason| {

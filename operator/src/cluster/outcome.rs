@@ -25,8 +25,8 @@ pub struct Outcome {
     pub tenancy: tenancy::Outcome,
     /// The progress of the bootstrap.
     pub bootstrap: Option<Progress>,
-    /// Why the backup keeps its earlier settings.
-    pub backup_error: Option<Error>,
+    /// Why a listener, a user or the backup keeps its earlier settings.
+    pub held_back: Option<Error>,
     /// Why the reconcile ended early.
     pub error: Option<Error>,
 }

@@ -20,7 +20,7 @@ use super::membership::{self, changes::Change};
 use super::observe::observe;
 use super::observed::Observed;
 use super::outcome::Outcome;
-use super::pki::{ca, certificates};
+use super::pki::{ca, certificates, fallback};
 use super::rollout::{self, budget, plan::Step};
 use super::storage::expansion;
 use super::storage::recovery::{self, Recovery};
@@ -88,12 +88,24 @@ async fn run(cached: &NatsCluster, context: &Context) -> Result<Action, Error> {
     if !cluster.paused() {
         context.writer.set_finalizer(cluster, true).await?;
     }
+    let earlier;
     let mut observed = Box::pin(observe(context, cluster, &identity)).await?;
-    let mut outcome = Outcome::default();
-    let mut tenants = None;
-    if !cluster.paused()
-        && let Err(error) = Box::pin(advance(context, &mut observed, &mut outcome, &mut tenants)).await
+    let (mut outcome, mut tenants, mut error) = (Outcome::default(), None, None);
+    if !cluster.paused() {
+        error = Box::pin(advance(context, &mut observed, &mut outcome, &mut tenants)).await.err();
+    }
+    if error.as_ref().is_some_and(Error::is_missing_input)
+        && let Some(cluster) = fallback::cluster(&observed)
     {
+        earlier = cluster;
+        observed = Box::pin(observe(context, &earlier, &identity)).await?;
+        let result = Box::pin(advance(context, &mut observed, &mut outcome, &mut tenants)).await;
+        // If the earlier settings give no configuration either, the first error is the one to fix.
+        if outcome.config.wanted.is_some() || matches!(result, Err(Error::Stopped(_))) {
+            outcome.held_back = std::mem::replace(&mut error, result.err());
+        }
+    }
+    if let Some(error) = error {
         if matches!(error, Error::Stopped(_)) {
             return Err(error);
         }
@@ -129,7 +141,7 @@ async fn advance(
     let ca_bundle = certificates::apply(context, observed, certificates).await?;
 
     let mut material = Box::pin(material::gather(context, observed)).await?;
-    outcome.backup_error = material.backup_error.take();
+    outcome.held_back = material.held_back.take();
     let tenancy = tenancy::prepare(context, observed, &material.seeds).await?;
     material.auth.accounts = tenancy.blocks();
     material.check_remotes(observed)?;

@@ -7,10 +7,16 @@ use crate::error::Error;
 
 /// Reads a Secret that must exist.
 pub async fn named(api: &Api<Secret>, name: &str) -> Result<Secret, Error> {
-    api.get_opt(name).await?.ok_or_else(|| Error::Secret {
+    api.get_opt(name).await?.ok_or_else(|| absent(name))
+}
+
+/// The error for a Secret that does not exist.
+#[must_use]
+pub fn absent(name: &str) -> Error {
+    Error::Secret {
         name: name.to_owned(),
         problem: "does not exist: create it or correct the name".to_owned(),
-    })
+    }
 }
 
 /// The error for a key that a Secret lacks.

@@ -24,7 +24,7 @@ fn processes(cluster: &NatsCluster) -> BTreeMap<String, String> {
     servers.iter().map(|server| (server.pod.clone(), server.server_id.clone().unwrap_or_default())).collect()
 }
 
-async fn log_in(world: &World, pod: &str, user: &str, password: &str) -> Result<(), Error> {
+pub(crate) async fn log_in(world: &World, pod: &str, user: &str, password: &str) -> Result<(), Error> {
     let pod = world.pods().await.into_iter().find(|p| p.name_any() == pod).unwrap();
     let ip = pod.status.unwrap().pod_ip.unwrap();
     let target = Target {
@@ -225,11 +225,6 @@ async fn a_refused_spec_leaves_the_running_cluster_alone() {
         (json!({ "additionalConfig": { "colour": "red" } }), "InvalidSpec", "colour"),
         (json!({ "additionalConfig": { "port": 1 } }), "InvalidSpec", "set by the operator"),
         (json!({ "clients": { "maxPayload": "65Mi", "maxPending": "1Mi" } }), "InvalidSpec", "max_payload"),
-        (
-            json!({ "auth": { "accounts": [{ "name": "APP", "users": [user("nobody")] }] } }),
-            "SecretMissing",
-            "has no key `nobody`",
-        ),
     ] {
         world.apply("demo", with(spec(2), changes.clone())).await.unwrap();
         let cluster = world.until_condition("demo", "Stalled", "True", reason).await;
@@ -241,6 +236,30 @@ async fn a_refused_spec_leaves_the_running_cluster_alone() {
         world.api::<Secret>().get("demo-config").await.unwrap().metadata.resource_version,
         config.metadata.resource_version
     );
+}
+
+#[tokio::test]
+async fn a_missing_password_holds_up_no_revocation() {
+    let world = World::with_servers().await;
+    let users = |names: [&str; 2]| {
+        with(spec(1), json!({ "auth": { "accounts": [{ "name": "APP", "users": names.map(user) }] } }))
+    };
+    world.secret("users", &[("app", "x"), ("revoked", "z")]).await;
+    world.apply("demo", users(["app", "revoked"])).await.unwrap();
+    world.until_ready("demo").await;
+    world.api::<Secret>().delete("users", &DeleteParams::default()).await.unwrap();
+    world.apply("demo", users(["app", "nobody"])).await.unwrap();
+    until("the revocation", async || log_in(&world, "demo-0", "revoked", "z").await.err()).await;
+    log_in(&world, "demo-0", "app", "x").await.unwrap();
+    for password in [String::new(), format!("$2a$04${}", ".".repeat(53))] {
+        assert!(log_in(&world, "demo-0", "nobody", &password).await.is_err());
+    }
+    world.secret("users", &[("app", "x")]).await;
+    until("the missing key", async || {
+        let cluster = world.until_condition("demo", "Stalled", "True", "SecretMissing").await;
+        message(&cluster, "Stalled").contains("has no key `nobody`").then_some(())
+    })
+    .await;
 
     // Creating the missing object is enough; the NatsCluster needs no change.
     world.secret("users", &[("app", "x"), ("nobody", "y")]).await;

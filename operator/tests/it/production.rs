@@ -154,7 +154,12 @@ async fn the_disruption_budget_follows_the_servers_while_a_secret_is_missing() {
     let world = single_server(json!({ "replicas": 2 })).await;
     world.until_ready("demo").await;
     until_evictions(&world, 1).await;
-    world.api::<Secret>().delete("users", &DeleteParams::default()).await.unwrap();
+    let routes = json!({ "routes": { "authSecretRef": { "name": "missing" } } });
+    world
+        .api::<NatsCluster>()
+        .patch("demo", &PatchParams::default(), &Patch::Merge(json!({ "spec": routes })))
+        .await
+        .unwrap();
     until_phase(&world, "SecretMissing").await;
     patch_pod(&world, json!({ "conditions": [] })).await;
     until_evictions(&world, 0).await;

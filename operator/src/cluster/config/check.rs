@@ -1,5 +1,7 @@
 //! Validates a rendered configuration with the server's own parser, and finds the changes that need a restart.
 
+use std::collections::BTreeMap;
+
 use config::flags::{self, Overrides};
 use config::lang::{self, Source};
 use config::{Options, ReloadClass};
@@ -48,6 +50,19 @@ pub fn load(text: &str) -> Result<Options, Error> {
 #[must_use]
 pub fn jetstream_block(text: &str, name: &str) -> Option<lang::Value> {
     lang::parse(text, &Nothing).ok()?.get("jetstream")?.get(name).cloned()
+}
+
+/// The password hashes of the accounts' users in a rendered configuration, by user name.
+#[must_use]
+pub fn password_hashes(text: &str) -> BTreeMap<String, String> {
+    let tree = lang::parse(text, &Nothing).ok();
+    let accounts = tree.iter().filter_map(|tree| tree.get("accounts")?.as_map()).flat_map(lang::Map::iter);
+    let users = accounts.filter_map(|(_, account)| match &account.value.get("users")?.kind {
+        lang::Kind::Array(users) => Some(users),
+        _ => None,
+    });
+    let field = |user: &lang::Value, name| Some(user.get(name)?.as_str()?.to_owned());
+    users.flatten().filter_map(|user| field(user, "user").zip(field(user, "password"))).collect()
 }
 
 /// The changed options that cannot be reloaded.

@@ -8,9 +8,10 @@ use k8s_openapi::api::core::v1::Secret;
 use kube::{Api, ResourceExt};
 
 use super::render::{Login, RouteLogin};
-use super::{auth, backup, token_keys};
+use super::{auth, backup, check, token_keys};
 use crate::cluster::links;
 use crate::cluster::observed::Observed;
+use crate::cluster::pki::fallback::usable_files;
 use crate::context::Context;
 use crate::credentials::{
     self, GENERATED_COST, GENERATED_LENGTH, OPERATOR_USER, Seeds, manager_password, manager_user,
@@ -18,12 +19,15 @@ use crate::credentials::{
 };
 use crate::digest;
 use crate::error::Error;
-use crate::kubernetes::secrets::{missing, named, not_supplied};
+use crate::kubernetes::secrets::{absent, missing, named, not_supplied};
 use crate::live::jwts;
 use crate::nats::trust;
 use crate::objects::files::{self, TlsFiles};
 use crate::objects::identity::{Identity, prune_protection};
 use crate::objects::secrets::{self, text};
+
+/// A bcrypt hash of zero bits, which no known password has. It locks a new user until its Secret exists.
+const NO_PASSWORD: &str = "$2a$04$.....................................................";
 
 /// Everything secret that the configuration needs.
 pub struct Material {
@@ -49,8 +53,8 @@ pub struct Material {
     pub store_keys: (Option<String>, Option<String>),
     /// The settings and files of the backup.
     pub backup: backup::Section,
-    /// Why those are not the spec's.
-    pub backup_error: Option<Error>,
+    /// Why those, or the password of an inline user, are not the spec's.
+    pub held_back: Option<Error>,
 }
 
 impl Material {
@@ -88,7 +92,7 @@ pub async fn gather(context: &Context, observed: &Observed<'_>) -> Result<Materi
     let operator = observed.live.operator.as_ref().ok_or(Error::Incomplete("operator Secret"))?;
     let field = |key: &str| text(operator, key).ok_or_else(|| missing(&operator.name_any(), key));
     let (user, password, seed) = (field("username")?, field("password")?, field("salt")?);
-    let mut plain = user_passwords(context, identity, cluster).await?;
+    let (mut plain, mut unread) = user_passwords(context, observed).await?;
     for account in auth::inline_accounts(cluster) {
         plain.insert(manager_user(account), manager_password(&password, account));
     }
@@ -96,6 +100,12 @@ pub async fn gather(context: &Context, observed: &Observed<'_>) -> Result<Materi
     plain.insert(user.clone(), password);
     let mut passwords = hash_all(context, seed, plain).await?;
     let hash = passwords.remove(&user).ok_or(Error::Incomplete("the operator's password"))?;
+    if let Some(stored) = observed.live.config.as_ref().filter(|_| !unread.is_empty()) {
+        let mut earlier = check::password_hashes(&stored.text);
+        for user in unread.keys() {
+            passwords.insert(user.clone(), earlier.remove(user).unwrap_or_else(|| NO_PASSWORD.to_owned()));
+        }
+    }
     check_operator_certificate(cluster, observed)?;
     if !cluster.spec.supplied_secrets {
         protect_retained(context, identity, observed).await?;
@@ -121,7 +131,7 @@ pub async fn gather(context: &Context, observed: &Observed<'_>) -> Result<Materi
         certificates_hash,
         store_keys: store_keys(context, identity, cluster).await?,
         backup,
-        backup_error,
+        held_back: unread.pop_first().map(|(_, error)| error).or(backup_error),
     })
 }
 
@@ -139,10 +149,7 @@ async fn link_inputs(
 
 fn check_operator_certificate(cluster: &NatsCluster, observed: &Observed<'_>) -> Result<(), Error> {
     let Some(name) = cluster.operator_certificate() else { return Ok(()) };
-    let secret = observed.live.operator_certificate.as_ref().ok_or_else(|| Error::Secret {
-        name: name.to_owned(),
-        problem: "does not exist: create it or correct the name".to_owned(),
-    })?;
+    let secret = observed.live.operator_certificate.as_ref().ok_or_else(|| absent(name))?;
     let field = |key: &str| text(secret, key).ok_or_else(|| missing(name, key));
     trust::client_config(None, "", &field("tls.crt")?, &field("tls.key")?)
         .map(|_| ())
@@ -196,25 +203,28 @@ fn check_supplied(observed: &Observed<'_>) -> Result<(), Error> {
     Err(Error::BadSecret { name, problem })
 }
 
-/// The plain passwords of all inline users.
+/// The plain passwords of the inline users, and why others have none. Only a new cluster waits for those.
 async fn user_passwords(
     context: &Context,
-    identity: &Identity,
-    cluster: &NatsCluster,
-) -> Result<BTreeMap<String, String>, Error> {
-    let mut passwords = BTreeMap::new();
-    let api: Api<Secret> = Api::namespaced(context.client.clone(), &identity.namespace);
-    let mut read: BTreeMap<&str, Secret> = BTreeMap::new();
-    for user in cluster.spec.auth.users() {
+    observed: &Observed<'_>,
+) -> Result<(BTreeMap<String, String>, BTreeMap<String, Error>), Error> {
+    let (mut passwords, mut unread) = (BTreeMap::new(), BTreeMap::new());
+    let api: Api<Secret> = Api::namespaced(context.client.clone(), &observed.identity.namespace);
+    let mut read: BTreeMap<&str, Option<Secret>> = BTreeMap::new();
+    for user in observed.cluster.spec.auth.users() {
         let Some(reference) = &user.password_secret_ref else { continue };
-        if !read.contains_key(reference.name.as_str()) {
-            read.insert(&reference.name, named(&api, &reference.name).await?);
+        let (name, key) = (reference.name.as_str(), &reference.key);
+        if !read.contains_key(name) {
+            read.insert(name, api.get_opt(name).await?);
         }
-        let password = text(&read[reference.name.as_str()], &reference.key)
-            .ok_or_else(|| missing(&reference.name, &reference.key))?;
-        passwords.insert(user.name.clone(), without_line_end(&password).to_owned());
+        let secret = read[name].as_ref().ok_or_else(|| absent(name));
+        match secret.and_then(|secret| text(secret, key).ok_or_else(|| missing(name, key))) {
+            Ok(password) => drop(passwords.insert(user.name.clone(), without_line_end(&password).to_owned())),
+            Err(error) if observed.live.config.is_some() => drop(unread.insert(user.name.clone(), error)),
+            Err(error) => return Err(error),
+        }
     }
-    Ok(passwords)
+    Ok((passwords, unread))
 }
 
 /// Hashes the passwords on a blocking thread, because bcrypt is slow.
@@ -289,20 +299,7 @@ async fn store_keys(
 fn files_hash(observed: &Observed<'_>, token_keys: Option<&str>) -> Result<String, Error> {
     let mut parts = Vec::new();
     for (files, secret) in &observed.live.certificates {
-        let Some(secret) = secret else {
-            return Err(Error::Secret {
-                name: files.secret.clone(),
-                problem: "does not exist: create it or correct the name".to_owned(),
-            });
-        };
-        let field = |key: &str| text(secret, key).ok_or_else(|| missing(&files.secret, key));
-        let (chain, key) = (field(&files.cert_key)?, field(&files.key_key)?);
-        let authority = files.ca_key.as_deref().map(field).transpose()?;
-        // A server with an unusable certificate could not restart.
-        trust::client_config(authority.as_deref(), "", &chain, &key)
-            .map_err(|error| Error::BadSecret { name: files.secret.clone(), problem: error.to_string() })?;
-        parts.extend([chain, key]);
-        parts.extend(authority);
+        parts.extend(usable_files(files, secret.as_ref())?);
     }
     let parts: Vec<&str> = parts.iter().map(String::as_str).chain(token_keys).collect();
     Ok(digest::hash(&parts))

@@ -28,7 +28,7 @@ use material::Material;
 
 use super::defaults::Defaults;
 use super::observed::Observed;
-use super::pki::peers;
+use super::pki::{fallback, peers};
 use crate::context::Context;
 use crate::credentials::{ROUTE_USER, Seeds};
 use crate::error::Error;
@@ -210,6 +210,8 @@ fn secret(
     files.extend(token_keys.map(|keys| (files::TOKEN_KEYS.to_owned(), keys.clone())));
     files.extend(observed.remotes.gateway_cas().map(|(name, ca)| (name, ca.to_owned())));
     let mut secret = secrets::config(observed.identity, text, &known, (&wanted.hash, &wanted.restart_hash));
+    let annotations = secret.metadata.annotations.get_or_insert_default();
+    annotations.insert(crd::annotation::LISTENERS.to_owned(), fallback::record(&observed.cluster.spec));
     for (name, text) in &files {
         secret.data.get_or_insert_default().extend(secrets::data([(name, text)]));
     }

@@ -4,7 +4,7 @@ use crd::NatsCluster;
 use crd::nats_cluster::links::advertised_name;
 use crd::nats_cluster::listeners::CertificateSource;
 
-use super::ca;
+use super::{ca, fallback};
 use crate::cluster::observed::Observed;
 use crate::context::Context;
 use crate::error::Error;
@@ -47,7 +47,11 @@ pub fn plan(observed: &Observed<'_>, domain: &str) -> Plan {
         }
     }
     for used in cluster.status.iter().flat_map(|status| &status.certificates) {
-        let is_wanted = certificates.iter().any(|(files, _)| files.secret == used.secret);
+        // A listener keeps its old certificate until the new one exists.
+        let is_wanted = certificates.iter().any(|(files, secret)| {
+            files.secret == used.secret
+                || files.listener == used.listener && fallback::is_needed(files, secret.as_ref())
+        });
         if !is_wanted && used.secret == identity.managed_certificate(&used.listener) {
             plan.obsolete.push(used.secret.clone());
         }

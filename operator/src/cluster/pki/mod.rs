@@ -3,4 +3,5 @@
 pub mod ca;
 pub mod certificates;
 pub mod conditions;
+pub mod fallback;
 pub mod peers;

@@ -21,6 +21,7 @@ use super::client::login_of;
 use super::resources::{account, user};
 use super::{cert_manager, cluster, merge, server_id, server_ip, until_reason};
 use crate::jetstream::{apply, until_gone, until_ready};
+use crate::lifecycle::log_in;
 use crate::support::apiserver::Apiserver;
 use crate::support::objects::{spec, with};
 use crate::support::world::{World, context_at};
@@ -82,7 +83,7 @@ async fn certificates_services_and_the_network_policy_follow_the_spec() {
 }
 
 #[tokio::test]
-async fn streams_stay_managed_while_the_first_client_certificate_is_pending() {
+async fn streams_and_passwords_stay_managed_while_the_first_client_certificate_is_pending() {
     let world = World::with_servers().await;
     cert_manager::install(&world).await;
     world.secret("users", &[("app", "x")]).await;
@@ -95,6 +96,13 @@ async fn streams_stay_managed_while_the_first_client_certificate_is_pending() {
     let stream = json!({ "clusterRef": { "name": "demo" }, "name": "orders", "storage": "file" });
     apply::<Stream>(&world, "orders", stream).await.unwrap();
     until_ready::<Stream>(&world, "orders").await;
+    world.secret("users", &[("app", "new")]).await;
+    until("the new password", async || log_in(&world, "demo-0", "app", "new").await.ok()).await;
+    world.until_condition("demo", "Ready", "False", "Degraded").await;
+
+    cert_manager::issue(&world).await;
+    let status = world.until_ready("demo").await.status.unwrap();
+    assert!(status.certificates.iter().any(|it| it.secret == "demo-clients-cert"));
 }
 
 #[tokio::test]
