@@ -50,6 +50,9 @@ pub const CLUSTER_LABEL: &str = "myelin.dev/cluster";
 /// Label on a pod that the operator has seen with all its replicas current.
 pub const CAUGHT_UP_LABEL: &str = "myelin.dev/caught-up";
 
+/// Label on a pod: `false` keeps clients away from a server that has no routes.
+pub const SERVING_LABEL: &str = "myelin.dev/serving";
+
 /// The CRDs of [`GROUP`].
 #[must_use]
 pub fn definitions() -> Vec<CustomResourceDefinition> {

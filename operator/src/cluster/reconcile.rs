@@ -24,7 +24,7 @@ use super::pki::{ca, certificates, fallback};
 use super::rollout::{self, budget, plan::Step};
 use super::storage::expansion;
 use super::storage::recovery::{self, Recovery};
-use super::workload::{self, network};
+use super::workload::{self, network, serving};
 use super::{deletion, rebalance, status, tenancy, transitions};
 use crate::context::Context;
 use crate::error::{Error, with_deadline};
@@ -133,6 +133,8 @@ async fn advance(
     tenants: &mut Option<tenancy::plan::Plan>,
 ) -> Result<(), Error> {
     let settings = &context.settings;
+    // An invalid spec must not keep a server out of the Services.
+    serving::apply(context, observed).await?;
     validate::validate(&observed.cluster.spec)?;
     let patches = expansion::plan(observed);
     outcome.storage.growth = expansion::apply(context, observed, &patches).await?;
@@ -246,8 +248,12 @@ fn next_action(
     let is_backup_unsettled =
         !observed.live.servers.is_empty() && backup.is_some_and(|it| it.status != "True");
     let is_upgrading = status.upgrade.as_ref().is_some_and(upgrade::is_in_progress);
-    let is_unwatched =
-        is_rebalancing || is_upgrading || is_backup_unsettled || links.is_some_and(|it| it.status == "False");
+    let has_isolated_server = observed.live.servers.iter().any(|server| server.is_serving == Some(false));
+    let is_unwatched = is_rebalancing
+        || is_upgrading
+        || has_isolated_server
+        || is_backup_unsettled
+        || links.is_some_and(|it| it.status == "False");
     let longest = if is_unwatched { UNWATCHED } else { IDLE };
     let idle = outcome.tenancy.wake_at.map_or(longest, |at| {
         Duration::try_from(at.duration_since(observed.now)).unwrap_or_default().clamp(ROTATION_STEP, longest)

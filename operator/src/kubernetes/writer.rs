@@ -269,9 +269,15 @@ impl Writer {
         }
     }
 
-    /// Sets a label of the pod with this uid to `true`. The API server refuses the patch for a successor.
-    pub async fn label_pod(&self, namespace: &str, name: &str, uid: &str, key: &str) -> Result<(), Error> {
-        let patch = json!({ "metadata": { "uid": uid, "labels": { key: "true" } } });
+    /// Sets a label of the pod with this uid. The API server refuses the patch for a successor.
+    pub async fn label_pod(
+        &self,
+        namespace: &str,
+        name: &str,
+        uid: &str,
+        (key, value): (&str, bool),
+    ) -> Result<(), Error> {
+        let patch = json!({ "metadata": { "uid": uid, "labels": { key: value.to_string() } } });
         self.merge::<Pod>(namespace, name, &patch).await.map(drop)
     }
 

@@ -59,6 +59,8 @@ pub struct Server {
     pub ready_since: Option<Timestamp>,
     /// Whether the pod has the [`crd::CAUGHT_UP_LABEL`].
     pub has_caught_up: bool,
+    /// The value of its [`crd::SERVING_LABEL`].
+    pub is_serving: Option<bool>,
     /// Whether the pod is terminating.
     pub stopping: bool,
     /// The end of its grace period, until the kubelet confirms that it has stopped.
@@ -191,6 +193,7 @@ impl Server {
             created: pod.metadata.creation_timestamp.as_ref().map(|time| time.0),
             ready_since: ready_since(pod),
             has_caught_up: label(crd::CAUGHT_UP_LABEL).is_some(),
+            is_serving: label(crd::SERVING_LABEL).map(|value| value == "true"),
             orphan: !pod
                 .metadata
                 .owner_references

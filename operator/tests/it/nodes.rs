@@ -1,12 +1,13 @@
 //! The pods' nodes.
 
 use k8s_openapi::api::apps::v1::StatefulSet;
-use k8s_openapi::api::core::v1::Pod;
-use kube::api::{DeleteParams, Patch, PatchParams, PostParams};
+use k8s_openapi::api::core::v1::{Pod, Service};
+use kube::ResourceExt;
+use kube::api::{DeleteParams, ListParams, Patch, PatchParams, PostParams};
 use serde_json::{Value, json};
 
 use crate::replication::{request, servers, start};
-use crate::support::kubelet::NODE;
+use crate::support::kubelet::{NODE, WRAPPER};
 use crate::support::objects::{spec, with};
 use crate::support::until;
 use crate::support::world::{World, message};
@@ -74,4 +75,26 @@ async fn two_servers_on_one_node_share_no_stream_and_get_a_warning_for_the_meta_
         warning.starts_with("node shared runs demo-0, demo-1, so its failure would stop: the meta group."),
         "{warning}"
     );
+}
+
+#[tokio::test]
+async fn a_server_without_routes_gets_clients_only_while_there_is_no_majority() {
+    let world = World::with_servers().await;
+    world.secret("users", &[("app", "x")]).await;
+    let stranger = json!(["sh", "-c", r#"exec "$0" "$@" --cluster_name other"#]).to_string();
+    let template = json!({ "annotations": { format!("{WRAPPER}demo-2"): stranger } });
+    let selected = async || {
+        let selector = world.api::<Service>().get_opt("demo").await.unwrap()?.spec?.selector?;
+        let pods = world
+            .api::<Pod>()
+            .list(&ListParams::default().labels_from(&selector.into_iter().collect()))
+            .await
+            .unwrap();
+        Some(Vec::from_iter(pods.iter().map(ResourceExt::name_any)))
+    };
+    world.apply("demo", with(servers(3), json!({ "podTemplate": template }))).await.unwrap();
+    until("the connected pods", async || selected().await.filter(|pods| *pods == ["demo-0", "demo-1"])).await;
+    let unready = Patch::Merge(json!({ "status": { "conditions": [] } }));
+    world.api::<Pod>().patch_status("demo-1", &PatchParams::default(), &unready).await.unwrap();
+    until("all pods", async || selected().await.filter(|pods| pods.len() == 3)).await;
 }

@@ -54,7 +54,7 @@ pub fn plan(observed: &Observed<'_>, size: i32, is_shrinking: bool) -> Plan {
 pub async fn apply(context: &Context, observed: &Observed<'_>, plan: &Plan) -> Result<(), Error> {
     let (writer, identity) = (&context.writer, observed.identity);
     for server in observed.live.servers.iter().filter(|server| plan.has_caught_up && !server.has_caught_up) {
-        writer.label_pod(&identity.namespace, &server.pod, &server.uid, crd::CAUGHT_UP_LABEL).await?;
+        writer.label_pod(&identity.namespace, &server.pod, &server.uid, (crd::CAUGHT_UP_LABEL, true)).await?;
     }
     for budget in plan.catching_up.iter().chain(&plan.main) {
         writer.apply(&identity.namespace, budget.as_ref()).await?;

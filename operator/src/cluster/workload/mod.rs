@@ -4,6 +4,7 @@
 //! and a new StatefulSet adopts them.
 
 pub mod network;
+pub mod serving;
 
 use crd::NatsCluster;
 use crd::common::quantity_bytes;
@@ -74,8 +75,10 @@ pub fn plan(observed: &Observed<'_>, settings: &Settings, replicas: i32, restart
     if cluster.spec.topology_spread_constraints.is_none() && !runs_without_anti_affinity(observed) {
         stateful_set::prefer_separate_nodes(&mut wanted);
     }
+    serving::label_template(observed, inputs.image, &mut wanted);
     // Applications must not create empty streams before a bootstrap has restored them.
-    let client = (!cluster.is_bootstrapping()).then(|| services::client(identity, cluster));
+    let client =
+        (!cluster.is_bootstrapping()).then(|| serving::select(observed, services::client(identity, cluster)));
     Box::new(Plan {
         service_account: services::service_account(identity, cluster),
         services: [services::headless(identity, cluster)].into_iter().chain(client).collect(),

@@ -5,6 +5,7 @@ use k8s_openapi::api::networking::v1::NetworkPolicy;
 use kube::api::ListParams;
 use kube::{Api, ResourceExt};
 
+use super::serving;
 use crate::cluster::observed::Observed;
 use crate::context::Context;
 use crate::error::Error;
@@ -27,8 +28,12 @@ pub fn plan(observed: &Observed<'_>, replicas: i32, operator_namespace: &str) ->
     let is_withheld = |service: &Service| {
         cluster.is_bootstrapping() && service.labels().get(LISTENER_LABEL).is_none_or(|it| it == files::MQTT)
     };
-    let (withheld, services) =
-        external.into_iter().chain(services::listeners(identity, cluster)).partition(is_withheld);
+    let listeners = services::listeners(identity, cluster).into_iter().map(|service| {
+        let carries_messages =
+            service.labels().get(LISTENER_LABEL).is_some_and(|it| files::LISTENERS.contains(&it.as_str()));
+        if carries_messages { serving::select(observed, service) } else { service }
+    });
+    let (withheld, services) = external.into_iter().chain(listeners).partition(is_withheld);
     Plan { services, withheld, policy: network_policy::build(identity, cluster, operator_namespace) }
 }
 

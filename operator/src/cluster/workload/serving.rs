@@ -1,0 +1,64 @@
+//! Takes a server without routes out of the Services while a majority of the servers has routes.
+//!
+//! A readiness probe cannot decide this, because the server does not know whether the others run. The pod template
+//! sets the label to `true`, so a pod that starts without the operator gets clients.
+
+use crd::SERVING_LABEL;
+use k8s_openapi::api::apps::v1::StatefulSet;
+use k8s_openapi::api::core::v1::Service;
+
+use crate::cluster::observed::Observed;
+use crate::context::Context;
+use crate::error::Error;
+use crate::live::server::{Server, count};
+
+/// Adds the label to the pod template, unless only that would restart the servers.
+pub(super) fn label_template(observed: &Observed<'_>, image: &str, wanted: &mut StatefulSet) {
+    if (template_has_label(observed) || observed.live.image().is_some_and(|live| live != image))
+        && let Some(spec) = &mut wanted.spec
+    {
+        let labels = spec.template.metadata.get_or_insert_default().labels.get_or_insert_default();
+        labels.insert(SERVING_LABEL.to_owned(), true.to_string());
+    }
+}
+
+/// Makes a Service select by the label, once every pod has it.
+pub(super) fn select(observed: &Observed<'_>, mut service: Service) -> Service {
+    if template_has_label(observed) && pods_have_label(observed) {
+        let selector = service.spec.get_or_insert_default().selector.get_or_insert_default();
+        selector.insert(SERVING_LABEL.to_owned(), true.to_string());
+    }
+    service
+}
+
+fn template_has_label(observed: &Observed<'_>) -> bool {
+    match observed.live.stateful_set.as_ref().and_then(|set| set.spec.as_ref()?.template.metadata.as_ref()) {
+        Some(template) => template.labels.as_ref().is_some_and(|labels| labels.contains_key(SERVING_LABEL)),
+        None => pods_have_label(observed),
+    }
+}
+
+fn pods_have_label(observed: &Observed<'_>) -> bool {
+    observed.live.servers.iter().all(|server| server.is_serving.is_some())
+}
+
+/// Updates the pods' labels.
+///
+/// # Errors
+/// If a write fails.
+pub async fn apply(context: &Context, observed: &Observed<'_>) -> Result<(), Error> {
+    for (Server { pod, uid, .. }, is_serving) in changes(observed) {
+        context.writer.label_pod(&observed.identity.namespace, pod, uid, (SERVING_LABEL, is_serving)).await?;
+    }
+    Ok(())
+}
+
+/// The servers whose label has to change, with its new value. A server that does not answer is left to its probe.
+fn changes<'a>(observed: &'a Observed<'_>) -> Vec<(&'a Server, bool)> {
+    let servers = &observed.live.servers;
+    let has_routes = |server: &Server| server.report.as_ref().map(|report| report.routes > 0);
+    let connected = count(servers, |server| server.is_ready() && has_routes(server) == Some(true));
+    let has_majority = 2 * connected > observed.live.size();
+    let wanted = servers.iter().map(|server| (server, !has_majority || has_routes(server) != Some(false)));
+    wanted.filter(|(server, wanted)| !server.stopping && server.is_serving == Some(!wanted)).collect()
+}
