@@ -2,11 +2,12 @@
 
 use k8s_openapi::api::core::v1::Pod;
 use k8s_openapi::api::policy::v1::PodDisruptionBudget;
-use kube::ResourceExt;
 use kube::api::{EvictParams, ListParams};
+use kube::{Api, ResourceExt};
 use serde_json::json;
 
 use crate::replication::{servers, start};
+use crate::support::apiserver::admin_without_retries;
 use crate::support::objects::with;
 use crate::support::until;
 use crate::support::world::World;
@@ -20,8 +21,7 @@ async fn until_allowed(world: &World, evictions: i32) {
             ready += status.current_healthy;
             allowed += status.disruptions_allowed;
         }
-        // A pod that has just been labelled may still be counted twice.
-        (ready >= 3 && allowed == evictions).then_some(())
+        (ready == 3 && allowed == evictions).then_some(())
     })
     .await;
 }
@@ -29,7 +29,8 @@ async fn until_allowed(world: &World, evictions: i32) {
 #[tokio::test]
 async fn without_the_operator_only_one_pod_can_be_evicted() {
     let (mut world, _) = start(servers(3)).await;
-    let (pods, parameters) = (world.api::<Pod>(), EvictParams::default());
+    let pods = Api::<Pod>::namespaced(admin_without_retries().await, &world.namespace);
+    let parameters = EvictParams::default();
     until_allowed(&world, 1).await;
     world.stop_operator().await;
     let evicted = pods.get("demo-0").await.unwrap().uid();
@@ -40,6 +41,10 @@ async fn without_the_operator_only_one_pod_can_be_evicted() {
     };
     until("the new pod", async || pods.get_opt("demo-0").await.unwrap().filter(is_ready)).await;
     until_allowed(&world, 0).await;
+    for pod in ["demo-0", "demo-1"] {
+        let refusal = pods.evict(pod, &parameters).await.unwrap_err();
+        assert!(refusal.to_string().contains("disruption budget"), "{refusal}");
+    }
 
     world.start_operator().await;
     until_allowed(&world, 1).await;

@@ -172,6 +172,13 @@ pub(crate) async fn admin() -> Client {
     shared().await.admin().await
 }
 
+/// An admin client that returns a 429, which the default one retries for many minutes.
+pub(crate) async fn admin_without_retries() -> Client {
+    let mut config = shared().await.config().await;
+    config.default_retry = false;
+    Client::try_from(config).unwrap()
+}
+
 /// Installs the CRDs and the operator's role.
 async fn prepare(client: &Client) {
     let parameters = PatchParams::apply(FIELD_MANAGER).force();
