@@ -50,3 +50,24 @@ async fn a_bucket_that_never_answers_does_not_prevent_a_stop() {
     server.stop().await;
     server.await_log("stops before 1 streams are backed up: the time is up").await;
 }
+
+#[tokio::test]
+#[ignore = "long"]
+async fn long_backups_complete_at_every_step_of_an_upgrade_and_a_rollback() {
+    let Some(previous) = Target::previous_release() else { return };
+    let Some(s3) = S3::start().await else { return };
+    let mut cluster =
+        JetStreamCluster::start_with(&previous, 3, |_| config(&s3.endpoint(), "interval: \"1h\"")).await;
+    cluster.api(0, "STREAM.CREATE.S", &json!({"name": "S", "num_replicas": 3})).await;
+    for step in 0..6 {
+        let at = step % 3;
+        cluster.upgrade([at], &if step < 3 { myelin() } else { previous.clone() }).await;
+        cluster.move_leader("S", at).await;
+        fill(&mut JetStream::connect(&cluster[at]).await, "S", 1).await;
+        create(&cluster[at], &format!("step-{step}")).await;
+    }
+    let successor = server(&s3).await;
+    let request = json!({"id": "all", "bootstrap": true});
+    poll(&successor, "RESTORE", request, |answer| answer["state"] == "completed").await;
+    assert_eq!(messages(&mut JetStream::connect(&successor).await, "S").await.len(), 6);
+}

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 
 use serde_json::{Value, json};
 use testkit::jetstream::{CONFIG, JetStream, delivery, header, is_status};
-use testkit::{Builder, Client, Server};
+use testkit::{Builder, Client, Server, Target};
 
 use super::files;
 use crate::target;
@@ -116,6 +116,30 @@ async fn a_missing_block_that_is_put_back_has_its_messages_again() {
             js.publish("S", "new").await;
         }
         assert!(with_ending(&server, ".missing").is_empty());
+    }
+}
+
+#[tokio::test]
+#[ignore = "long"]
+async fn long_the_record_of_a_missing_block_survives_a_rollback() {
+    let Some(previous) = Target::previous_release() else { return };
+    let mut server = Builder::new(&previous).config(CONFIG).start().await;
+    let mut js = JetStream::connect(&server).await;
+    js.stream(json!({"name": "S"})).await;
+    js.publish("S", "old").await;
+    server.stop().await;
+    let (block, away) = (blocks(&server).remove(0), server.dir().join("away"));
+    fs::rename(&block, &away).unwrap();
+    for (release, sequence) in [(&Target::myelin(), 2), (&previous, 3)] {
+        server.restart_as(release).await;
+        assert_eq!(JetStream::connect(&server).await.publish("S", "new").await, sequence);
+        server.stop().await;
+    }
+    fs::rename(&away, &block).unwrap();
+    for release in [&Target::myelin(), &previous] {
+        server.restart_as(release).await;
+        assert_eq!(state(&mut JetStream::connect(&server).await, "S").await["messages"], 3);
+        server.stop().await;
     }
 }
 
