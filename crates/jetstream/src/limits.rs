@@ -425,7 +425,7 @@ impl Limits {
     }
 
     /// The memory or disk space that messages and their overhead leave free.
-    pub(crate) fn indexed_room(&self, storage: Storage) -> u64 {
+    pub fn indexed_room(&self, storage: Storage) -> u64 {
         let max = match storage {
             Storage::File => self.server.indexed_storage_bytes_max,
             Storage::Memory => self.server.indexed_memory_bytes_max,

@@ -25,7 +25,7 @@ impl KeptCopies {
         self.0.lock().push(copy);
     }
 
-    /// Drops the copies that an administrator has removed.
+    /// Drops the copies that have been removed.
     pub(crate) fn refresh(&self, usage: &ServerUsage, storage: &Storage) {
         // A copy that is added during the listing may be missing from it.
         let known = self.0.lock().len();

@@ -33,6 +33,8 @@ pub(crate) enum Doubt {
     Diverged,
     #[error("it is damaged, and was replaced while the other replicas online were no majority")]
     TooFewCopies,
+    #[error("it is damaged, and is kept until the leader has replaced all of it")]
+    Unreplaced,
     #[error("its files could not be opened, and the stream has restarted empty")]
     Unreadable,
     #[error("the stream is not in the cluster's catalogue")]

@@ -1,7 +1,7 @@
 //! Copies that were set aside because they may hold acknowledged messages that their stream lacks.
 //!
-//! Each is a store with one stream, in `set-aside/<group>-<time>`, which a standalone server can open. The server
-//! only lists them. An administrator reads and removes them through [`SetAside`], also while the server runs.
+//! Each is a store with one stream, in `set-aside/<group>-<time>`, which a standalone server can open.
+//! An administrator reads and removes them through [`SetAside`], also while the server runs.
 
 use std::fmt;
 use std::path::{Path, PathBuf};
@@ -9,6 +9,7 @@ use std::sync::Arc;
 
 use jetstream::Stream;
 use jetstream::stream::OpenError;
+use multiraft::GroupId;
 use store::Timestamp;
 use store::disk::{self, Open};
 use store::state_file::{self, Kind};
@@ -96,8 +97,8 @@ impl SetAside {
 
     /// Deletes a copy for good.
     pub fn remove(&self, id: &str) -> Result<(), SetAsideError> {
-        self.0.disk.remove_dir_all(&self.find(id)?)?;
-        Ok(self.0.disk.sync_dir(&self.0.dir.join(DIRECTORY))?)
+        self.find(id)?;
+        Ok(remove(&self.0, id)?)
     }
 
     fn find(&self, id: &str) -> Result<PathBuf, SetAsideError> {
@@ -146,10 +147,9 @@ pub(crate) fn list(storage: &Storage) -> disk::Result<Vec<SetAsideCopy>> {
 fn describe(storage: &Storage, id: String) -> Option<SetAsideCopy> {
     let store = store_of(storage, &id);
     let group = store.list_groups(STREAMS).ok()?.pop_first()?;
-    let size = |file| store.disk.open(&store.stream_dir(group).join(file), Open::Read)?.len();
     let mut copy = SetAsideCopy {
         time: id.split_once('-').and_then(|(_, time)| time.parse().ok()).unwrap_or(0),
-        bytes: store.stream_files(group).into_iter().flat_map(size).sum(),
+        bytes: size(&store, group),
         id,
         ..SetAsideCopy::default()
     };
@@ -163,6 +163,18 @@ fn describe(storage: &Storage, id: String) -> Option<SetAsideCopy> {
         Err(error) => error.to_string(),
     };
     Some(copy)
+}
+
+/// The space that a stream's files take.
+pub(crate) fn size(store: &Storage, group: GroupId) -> u64 {
+    let size = |file| store.disk.open(&store.stream_dir(group).join(file), Open::Read)?.len();
+    store.stream_files(group).into_iter().flat_map(size).sum()
+}
+
+pub(crate) fn remove(storage: &Storage, id: &str) -> disk::Result<()> {
+    let dir = storage.dir.join(DIRECTORY);
+    storage.disk.remove_dir_all(&dir.join(id))?;
+    storage.disk.sync_dir(&dir)
 }
 
 fn read_asset(store: &Storage) -> Result<Arc<Asset>, SetAsideError> {

@@ -18,10 +18,12 @@ fn store(bed: &mut Testbed, count: usize, bytes: usize) {
     }
 }
 
-/// The sorted files of a server whose names end like this.
+/// The sorted files of a server whose names end like this, without those that are set aside.
 fn files(bed: &Testbed, server: usize, suffix: &str) -> Vec<PathBuf> {
     let mut files = bed.cluster.servers[server].disk.files();
-    files.retain(|file| file.to_string_lossy().ends_with(suffix));
+    files.retain(|file| {
+        file.to_string_lossy().ends_with(suffix) && file.iter().all(|part| part != "set-aside")
+    });
     files.sort();
     files
 }
@@ -217,8 +219,8 @@ fn checkpointed(servers: usize) -> Testbed {
 }
 
 #[test]
-fn a_damaged_copy_is_deleted_only_if_the_others_are_a_majority() {
-    for (servers, kept) in [(2, vec![64]), (3, vec![])] {
+fn a_damaged_copy_is_deleted_once_it_is_replaced() {
+    for servers in [2, 3] {
         let mut bed = checkpointed(servers);
         bed.stop(1);
         assert!(
@@ -226,8 +228,47 @@ fn a_damaged_copy_is_deleted_only_if_the_others_are_a_majority() {
         );
         bed.start(1);
         bed.run_for(20 * SECOND);
+        assert_eq!(bed.engine(1).set_aside(), []);
+        assert_eq!(bed.engine(1).health().faults(), []);
+    }
+}
+
+#[test]
+fn without_room_for_two_a_damaged_copy_is_deleted_only_if_the_others_are_a_majority() {
+    for (servers, kept) in [(2, vec![16]), (3, vec![])] {
+        let limit = 5 * MIB as u64 / 2;
+        let mut bed =
+            Testbed::with(servers, 1, move |_, settings| settings.limits.indexed_storage_bytes_max = limit);
+        bed.create_stream("S", servers, json!({}));
+        bed.move_leader("S", 0);
+        store(&mut bed, 16, 64 * KIB);
+        bed.run_for(SECOND);
+        bed.stop(1);
+        let checkpoint = &files(&bed, 1, "/checkpoint")[0];
+        assert!(bed.cluster.servers[1].disk.alter(checkpoint, |bytes| bytes.fill(0xee)));
+        bed.start(1);
+        bed.run_for(20 * SECOND);
         assert_eq!(Vec::from_iter(bed.set_aside(1).iter().map(|(_, messages)| messages.len())), kept);
         assert_eq!(bed.engine(1).health().faults(), []);
+    }
+}
+
+#[test]
+fn a_damaged_copy_is_kept_if_the_others_cannot_replace_it() {
+    let mut bed = Testbed::with(3, 1, |config, _| config.block_bytes = 256 << 10);
+    bed.create_stream("S", 3, json!({}));
+    store(&mut bed, 10, 60 * KIB);
+    bed.run_for(SECOND);
+    for (server, damaged) in ["/1.blk", "/checkpoint", "/1.blk"].into_iter().enumerate() {
+        bed.stop(server);
+        let file = &files(&bed, server, damaged)[0];
+        assert!(bed.cluster.servers[server].disk.alter(file, |bytes| bytes.fill(0xee)));
+    }
+    (0..3).for_each(|server| bed.start(server));
+    for _ in ["before a rescue", "after it"] {
+        bed.run_for(30 * SECOND);
+        assert_eq!(bed.set_aside(1)[0].1.len(), 10);
+        bed.api(0, ACCOUNT, "STREAM.RESCUE.S", "");
     }
 }
 

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
+use api::jetstream::stream::Storage as StorageType;
 use jetstream::Stream;
 use jetstream::stream::transfer::{InstallError, Installed};
 use multiraft::{Membership, NodeId, Position, SnapshotMeta};
@@ -10,12 +11,14 @@ use store::disk::Failure;
 
 use super::Replica;
 use super::condition::StoreCondition;
+use super::local::Local;
 use super::salvage::Salvage;
 use super::stage::Stage;
 use crate::machines::shard::context::Context;
 use crate::peer::frame::SnapshotPoint;
 use crate::storage::discard::{Doubt, Evidence};
 use crate::storage::layout::OpenHints;
+use crate::storage::set_aside;
 
 impl Replica {
     /// Stops applying entries until a snapshot is installed.
@@ -49,6 +52,7 @@ impl Replica {
             return false;
         }
         self.former = None;
+        self.unreplaced.take_if(|_| self.local.descriptor.epoch != epoch);
         if must_wipe && !self.wipe(cx, self.evidence_before_snapshot(cx)) {
             return false;
         }
@@ -58,16 +62,20 @@ impl Replica {
         true
     }
 
-    /// The leader may have damage too, so a damaged copy is deleted only while a majority is online without it.
+    /// The leader may have damage too, so a damaged copy outlives the snapshot if there is room for both. Otherwise
+    /// it is deleted only while a majority is online without it.
     fn evidence_before_snapshot(&self, cx: &Context) -> Evidence {
         let (asset, descriptor, view) = (&self.local.asset, &self.local.descriptor, cx.shared.cluster.load());
         let nodes = asset.assignment.replicas.iter().map(|id| id.node());
         let others = nodes.filter(|node| *node != view.node && view.is_online(*node)).count();
         let was_complete = descriptor.epoch == asset.assignment.epoch && !descriptor.is_installing;
-        if was_complete && 2 * others <= asset.assignment.replicas.len() {
-            return Evidence::Lacking(Arc::clone(asset), Doubt::TooFewCopies);
+        if was_complete && has_room_for_two(&self.local, cx) {
+            Evidence::Lacking(Arc::clone(asset), Doubt::Unreplaced)
+        } else if was_complete && 2 * others <= asset.assignment.replicas.len() {
+            Evidence::Lacking(Arc::clone(asset), Doubt::TooFewCopies)
+        } else {
+            Evidence::before_snapshot(asset, descriptor)
         }
-        Evidence::before_snapshot(asset, descriptor)
     }
 
     pub(in crate::machines::shard) fn own_evidence(&self) -> Option<Evidence> {
@@ -170,8 +178,29 @@ impl Replica {
         if self.local.stream.damaged().is_none() {
             cx.shared.health.forget(&self.local.account.name, &self.local.entry.name);
         }
+        if let Some(id) = self.unreplaced.take() {
+            remove_replaced(cx, id);
+        }
         cx.shared.counters.snapshots.fetch_add(1, Relaxed);
         self.set_stage(cx, Stage::Following);
         true
     }
+}
+
+/// Whether a second copy would leave at least as much space again for the other streams.
+fn has_room_for_two(local: &Local, cx: &Context) -> bool {
+    let storage = &cx.shared.storage;
+    let on_volume = storage.disk.free_space(&storage.dir).ok().flatten().unwrap_or(u64::MAX);
+    let free = on_volume.min(local.account.limits.load().indexed_room(StorageType::File));
+    set_aside::size(storage, local.group) <= free / 2
+}
+
+fn remove_replaced(cx: &Context, id: Box<str>) {
+    let shared = Arc::clone(&cx.shared);
+    cx.shared.host.spawn(Box::new(move || match set_aside::remove(&shared.storage, &id) {
+        Ok(()) => {
+            tracing::info!("JetStream has removed the damaged copy {id}, which the leader has replaced")
+        }
+        Err(error) => tracing::warn!("JetStream cannot remove the damaged copy {id}: {error}"),
+    }));
 }

@@ -126,7 +126,7 @@ impl Replica {
             // An entry was applied in part. The reopened replica returns here with its log.
             return self.reopen_later(cx);
         }
-        self.former = None;
+        (self.former, self.unreplaced) = (None, None);
         let evidence = Evidence::Lacking(Arc::clone(&self.local.asset), Doubt::Unreadable);
         if !self.local.has_usable_store() && !self.wipe(cx, evidence) {
             return;

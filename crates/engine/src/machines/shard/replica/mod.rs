@@ -63,6 +63,8 @@ pub(super) struct Replica {
     salvage: Salvage,
     /// Present from a start with a damaged log until the copy continues or is replaced.
     after_hole: Option<Box<AfterHole>>,
+    /// The id of its damaged copy, which is set aside until a snapshot of the same epoch is complete.
+    pub(super) unreplaced: Option<Box<str>>,
     /// Its last report under an id that it lost although it had forgotten nothing.
     former: Option<Box<Survivor>>,
     /// See [`Assign::is_suspended`].
@@ -82,6 +84,7 @@ impl Replica {
             replica_reads: ReplicaReads::default(),
             salvage: Salvage::default(),
             after_hole: None,
+            unreplaced: None,
             former: None,
             is_suspended: assign.is_suspended,
         }
