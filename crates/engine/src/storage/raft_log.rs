@@ -134,6 +134,8 @@ pub(crate) struct GroupLog {
     pub(crate) descriptor: Option<Descriptor>,
     /// The descriptor was written by a newer release.
     pub(crate) is_unreadable: bool,
+    /// Damage may have taken entries, also from the end, and there are no peers to ask.
+    pub(crate) is_suspect: bool,
     pub(crate) hard_state: HardState,
     /// The entries after `released`. Damage may have left holes, and stubs that cannot be expanded.
     pub(crate) entries: Vec<Entry>,

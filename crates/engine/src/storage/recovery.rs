@@ -129,7 +129,7 @@ pub(crate) fn recover(
     check_membership(config, &identity, &catalogue)?;
 
     if has_peers && !amnesia.is_empty() {
-        identity.forget(amnesia, host.random(), &catalogue);
+        identity.forget(amnesia.clone(), host.random(), &catalogue);
         identity.save(storage).map_err(|error| identity_error(storage, error.to_string()))?;
     }
     let is_recorded = identity.cluster != 0 && identity.save(storage).is_ok();
@@ -142,6 +142,9 @@ pub(crate) fn recover(
     }
     for group in directories {
         groups.entry(group).or_default();
+    }
+    for (group, log) in groups.iter_mut().filter(|_| !has_peers && !is_wal_intact) {
+        log.is_suspect = amnesia.covers(*group);
     }
     for reason in damage {
         health.report(Report::of_log(Fault::Damaged(Damage::somewhere(reason))));

@@ -15,11 +15,17 @@ fn publish(bed: &mut Testbed, sequences: impl IntoIterator<Item = u64>) {
 
 /// Kills a server, and damages the last WAL entry with this text.
 fn damage(bed: &mut Testbed, server: usize, text: &str) {
+    damage_match(bed, server, text, 0);
+}
+
+/// The same for the entry that this many others with the text follow.
+fn damage_match(bed: &mut Testbed, server: usize, text: &str, later: usize) {
     bed.kill(server);
     let disk = &bed.cluster.servers[server].disk;
     let mut segments = disk.files().into_iter().filter(|file| file.to_string_lossy().ends_with(".wal"));
     let found = segments.find_map(|file| {
-        Some((disk.read(&file)?.windows(text.len()).rposition(|own| own == text.as_bytes())?, file))
+        let bytes = disk.read(&file)?;
+        Some(((0..bytes.len()).filter(|at| bytes[*at..].starts_with(text.as_bytes())).nth_back(later)?, file))
     });
     let (at, file) = found.expect("the entry");
     assert!(disk.flip_bit(&file, 8 * at as u64));
@@ -105,6 +111,21 @@ fn finished_jobs_do_not_return_to_displace_an_unfinished_one() {
     assert_eq!(recover(&mut bed), [1]);
     publish(&mut bed, [6]);
     assert_eq!(state(&mut bed)["first_seq"], 1);
+}
+
+#[test]
+fn a_source_gets_the_message_that_reuses_a_lost_sequence() {
+    let mut bed = Testbed::new(1);
+    bed.create_stream("S", 1, json!({}));
+    bed.create_stream("COPY", 1, json!({"sources": [{"name": "S"}]}));
+    publish(&mut bed, 1..=3);
+    bed.run_for(5 * SECOND);
+    bed.create_stream("LATER", 1, json!({}));
+    damage_match(&mut bed, 0, "<message 3>", 1);
+    assert_eq!(recover(&mut bed), [1, 2]);
+    publish(&mut bed, [3]);
+    bed.run_for(20 * SECOND);
+    assert_eq!(bed.api(0, ACCOUNT, "STREAM.INFO.COPY", "")["state"]["messages"], 4);
 }
 
 /// Only the two damaged replicas have the messages from 4 on.

@@ -2,8 +2,8 @@
 
 use api::error::jetstream::ErrorCode;
 use api::jetstream::stream::PersistMode;
-use jetstream::Stream;
-use jetstream::stream::OpenError;
+use jetstream::stream::{Branch, OpenError};
+use jetstream::{ClusterVersion, Stream};
 use multiraft::{HardState, Position};
 use store::disk::Failure;
 use store::stream::{CHECKPOINT, Damage};
@@ -104,14 +104,18 @@ impl Replica {
             cx.wal.lazy += 1;
         }
         let is_purged = cx.reopens.has_purge(self.local.group);
-        if tail.hole.is_none() && !is_purged {
+        let must_branch = self.local.is_durable()
+            && (log.is_suspect || tail.hole.is_some())
+            && cx.shared.cluster_version() >= ClusterVersion::V4;
+        let is_changed = is_purged || must_branch;
+        if tail.hole.is_none() && !is_changed {
             return self.join_alone(cx, tail, log.hard_state);
         }
         // The log continues after everything that it ever held, because the WAL refuses a reused index.
         let last = std::cmp::max_by_key(log.end(), tail.base, |position| position.index);
-        // The purge takes an index of its own, so that each index names one state.
+        // A change takes an index of its own, so that each index names one state.
         let end =
-            Position { index: last.index + u64::from(is_purged), term: last.term.max(is_purged.into()) };
+            Position { index: last.index + u64::from(is_changed), term: last.term.max(is_changed.into()) };
         self.salvage = Salvage::Entries(tail.entries);
         report_hole(&self.local, cx, tail.hole);
         if is_purged {
@@ -119,6 +123,9 @@ impl Replica {
         }
         self.salvage.apply(&mut self.local, cx, end);
         apply_after_hole(&mut self.local, cx, tail.hole.map(|hole| log.after_hole(hole)).as_mut());
+        if must_branch {
+            begin_history(&mut self.local, cx);
+        }
         let purged = if is_purged { self.local.call(cx, Stream::purge_discarded) } else { Ok(0) };
         let purged = match purged {
             Ok(purged) => purged,
@@ -214,6 +221,18 @@ impl Replica {
         self.clients.unsubscribe(&self.local, cx);
         self.clients.refuse_taken(cx, &error.into());
     }
+}
+
+/// The lost entries may have had the stream's last messages, whose sequences will now name others.
+fn begin_history(local: &mut Local, cx: &mut Context) {
+    let assignment = &local.asset.assignment;
+    let branch = Branch {
+        epoch: assignment.epoch,
+        began: cx.shared.now().wall.0,
+        emptied: assignment.initially_emptied(local.asset.config.storage),
+        rivals: Vec::new(),
+    };
+    local.call(cx, |stream, outside, effects| stream.branch(outside, effects, &branch));
 }
 
 fn report_hole(local: &Local, cx: &mut Context, hole: Option<u64>) {
