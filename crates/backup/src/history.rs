@@ -183,6 +183,7 @@ impl History {
                 Some(_) => inherited.find_in_mirror(self.loss.take(), &manifest.lineage(), &manifest.state),
                 None => inherited.find(self.loss.take(), &manifest.lineage(), start, last),
             };
+            self.loss.take_if(|loss| loss.is_undone(&manifest.lineage(), &manifest.state));
             if let Some(point) = before_damage {
                 self.loss = point.find_after_damage(self.loss.take(), &manifest.state);
             }

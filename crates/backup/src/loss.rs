@@ -59,6 +59,13 @@ impl Loss {
         Self { replaced_at: u64::MAX, ..self }.recount(state).or(found)
     }
 
+    /// Whether the stream has all messages of the point again, because a missing file was put back.
+    pub(crate) fn is_undone(&self, lineage: &Lineage, state: &StreamState) -> bool {
+        self.lineage == *lineage
+            && (self.last_sequence..self.replaced_at).contains(&state.last_seq)
+            && self.clone().recount(state).is_none()
+    }
+
     /// Recomputes the loss from message counts. `None` if the stream still has all messages of the point.
     pub(crate) fn recount(self, state: &StreamState) -> Option<Self> {
         let old = state.messages.saturating_sub(state.last_seq.saturating_sub(self.last_sequence));

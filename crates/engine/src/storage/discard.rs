@@ -35,6 +35,8 @@ pub(crate) enum Doubt {
     TooFewCopies,
     #[error("it is damaged, and is kept until the leader has replaced all of it")]
     Unreplaced,
+    #[error("it has a block that was missing and has been put back")]
+    ReturnedBlock,
     #[error("its files could not be opened, and the stream has restarted empty")]
     Unreadable,
     #[error("the stream is not in the cluster's catalogue")]

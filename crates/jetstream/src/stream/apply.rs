@@ -169,6 +169,23 @@ impl Stream {
         self.settle(outside);
     }
 
+    /// Whether [`Self::redeliver_returned`] has to follow the replay of the log.
+    pub fn has_returned_messages(&self) -> bool {
+        !self.health.returned.is_empty()
+    }
+
+    /// Gives the consumers the messages that they passed while a block was missing. No log entry has this change, so
+    /// the driver must take a checkpoint.
+    pub fn redeliver_returned(&mut self, outside: &mut dyn Outside, effects: &mut Effects) {
+        for sequences in std::mem::take(&mut self.health.returned) {
+            if self.failure().is_none()
+                && let Err(error) = self.state.redeliver(&mut Env { outside, effects }, sequences)
+            {
+                self.fail(effects, &error);
+            }
+        }
+    }
+
     /// Makes the following entries skip their messages, so that a replay needs no disk space. The state then
     /// differs from the log, so this is only for a stream without peers, and [`Self::purge_discarded`] must
     /// follow before any checkpoint.

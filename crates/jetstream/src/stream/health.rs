@@ -17,6 +17,8 @@ pub(super) struct Health {
     pub(super) stopped: Option<String>,
     /// The usage of this server at which too few replicas have room.
     pub(super) quorum_full_at: Option<u64>,
+    /// The sequences of blocks that were put back, until the consumers know of them.
+    pub(super) returned: Vec<RangeInclusive<u64>>,
     /// Sequences that were found lost since the store was opened.
     lost: BTreeSet<u64>,
 }

@@ -97,6 +97,7 @@ impl Stream {
         for damage in &recovered.damage {
             stream.health.note_lost(damage.sequences.clone(), stream.state().last_sequence);
         }
+        stream.health.returned = recovered.returned;
         Ok(stream)
     }
 

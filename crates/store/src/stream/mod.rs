@@ -29,7 +29,7 @@ use bytes::Bytes;
 pub use file::{
     BLOCK_BYTES_DEFAULT, BLOCK_BYTES_MAX, BLOCK_BYTES_MIN, CHECKPOINT, Cache, ClosingDisk, Compression,
     FileOptions, FileStore, LARGE_MESSAGE_BYTES_DEFAULT, PayloadReader, RecordRef, References, SharedDirSync,
-    WriteBack, WrittenAhead,
+    WriteBack, WrittenAhead, has_returned_block,
 };
 pub use memory::MemoryStore;
 pub use snapshot::{Integrity, ReplicaStore, Snapshot};
@@ -273,6 +273,8 @@ pub struct Recovered {
     pub items: Items,
     /// The damage that was found. The rest of the stream works.
     pub damage: Vec<Damage>,
+    /// The sequences of the missing blocks that have been put back.
+    pub returned: Vec<RangeInclusive<u64>>,
 }
 
 /// The I/O of a checkpoint. It may run on any thread, while the store is in use.

@@ -120,6 +120,36 @@ async fn a_missing_block_that_is_put_back_has_its_messages_again() {
 }
 
 #[tokio::test]
+async fn a_worker_gets_the_jobs_of_a_block_that_is_put_back() {
+    if !target().is_myelin() {
+        return;
+    }
+    for retention in ["workqueue", "interest"] {
+        let mut server = Builder::new(&target()).config(CONFIG).start().await;
+        let mut js = JetStream::connect(&server).await;
+        js.stream(json!({"name": "S", "retention": retention})).await;
+        js.consumer("S", json!({"durable_name": "c", "ack_policy": "explicit"})).await;
+        js.publish("S", "old").await;
+        server.stop().await;
+        let (block, away) = (blocks(&server).remove(0), server.dir().join("away"));
+        fs::rename(&block, &away).unwrap();
+        js = restart(&mut server).await;
+        js.publish("S", "new").await;
+        let job = js.fetch_wait("S", "c", 1).await.remove(0);
+        js.ack(&job).await;
+        server.stop().await;
+        fs::rename(&away, &block).unwrap();
+        assert_eq!(state(&mut restart(&mut server).await, "S").await["messages"], 1);
+        server.kill().await;
+        js = restart(&mut server).await;
+        let job = js.fetch_wait("S", "c", 1).await.remove(0);
+        assert_eq!(delivery(&job).stream_sequence, 1);
+        js.ack(&job).await;
+        assert_eq!(state(&mut js, "S").await["messages"], 0);
+    }
+}
+
+#[tokio::test]
 #[ignore = "long"]
 async fn long_the_record_of_a_missing_block_survives_a_rollback() {
     let Some(previous) = Target::previous_release() else { return };

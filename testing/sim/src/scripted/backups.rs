@@ -427,7 +427,7 @@ fn the_point_before_a_disk_loss_expires_once_the_stream_has_outgrown_it() {
 }
 
 #[test]
-fn the_point_before_the_loss_of_a_block_stays_the_default() {
+fn the_point_before_the_loss_of_a_block_stays_the_default_until_it_is_put_back() {
     use store::disk::Disk as _;
     let mut bed = Testbed::with_backups(1, 1, &backups());
     bed.create_stream("S", 1, json!({}));
@@ -437,11 +437,18 @@ fn the_point_before_the_loss_of_a_block_stays_the_default() {
     bed.run_for(2 * INTERVAL);
     bed.stop(0);
     let disk = &bed.cluster.servers[0].disk;
-    disk.remove_file(disk.files().iter().find(|file| file.ends_with("1.blk")).unwrap()).unwrap();
+    let block = disk.files().into_iter().find(|file| file.ends_with("1.blk")).unwrap();
+    let away = block.with_extension("away");
+    disk.rename(&block, &away).unwrap();
     bed.start(0);
     publish(&mut bed, "S", "new");
     bed.run_for(3 * RETENTION);
     assert_eq!((messages(&mut bed, "S").len(), restore_copy(&mut bed, "COPY", None).0), (1, 3));
+    bed.stop(0);
+    bed.cluster.servers[0].disk.rename(&away, &block).unwrap();
+    bed.start(0);
+    bed.run_for(2 * INTERVAL);
+    assert_eq!(restore_copy(&mut bed, "WHOLE", None), (4, String::new()));
 }
 
 #[test]

@@ -16,7 +16,7 @@ pub(super) fn begin(replicas: &mut Replicas, group: GroupId, departure: Departur
         Departure::Judged(evidence) => evidence,
         Departure::Moved { asset, has_forked } => {
             let evidence = Evidence::after_move(&asset, replica.map(|own| &own.local.descriptor), has_forked);
-            replica.and_then(Replica::own_evidence).unwrap_or(evidence)
+            replica.and_then(|own| own.own_evidence(&replicas.cx)).unwrap_or(evidence)
         }
     };
     // A stream that never opened has a log and files too.

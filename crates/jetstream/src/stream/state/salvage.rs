@@ -1,8 +1,9 @@
-//! Recovers the messages from log entries that follow lost ones.
+//! Recovers the messages from log entries that follow lost ones, and from blocks that were put back.
 //!
 //! A lost entry may have raised a limit, created a consumer or recorded a delivery. So only the removals that the entries
 //! name take place, and consumers deliver again from where they were before the loss.
 
+use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 
 use api::jetstream::stream::{Retention, StreamConfig};
@@ -10,6 +11,7 @@ use bytes::Bytes;
 
 use super::{ApplyError, Env, ReplicatedState, Unsaved};
 use crate::command::{Command, commands};
+use crate::consumer::Consumer;
 
 impl ReplicatedState {
     /// Returns the sequences that are missing between the messages. `newest` is the catalogue's configuration.
@@ -55,6 +57,40 @@ impl ReplicatedState {
             self.at_once(env, |state, env| Ok(state.enforce_all_limits(env)?))?;
         }
         Ok(lost)
+    }
+
+    /// Makes stored messages pending again for the consumers that have passed them. In a work queue or an interest
+    /// stream, some consumer still needed each of them.
+    pub(crate) fn redeliver(
+        &mut self,
+        env: &mut Env<'_>,
+        sequences: RangeInclusive<u64>,
+    ) -> Result<(), ApplyError> {
+        if self.config().retention == Retention::Limits {
+            return Ok(());
+        }
+        let mut passed: BTreeMap<u64, BTreeMap<u64, u32>> = BTreeMap::new();
+        for sequence in sequences {
+            let Some(subject) = self.store.subject_of(sequence)? else { continue };
+            let has_passed = |consumer: &Consumer| {
+                !consumer.needs(sequence, &subject) && !consumer.committed().definition().is_unacknowledged()
+            };
+            for id in self.consumers.wanting(&subject) {
+                if self.consumers.get(id).is_some_and(has_passed) {
+                    passed.entry(id).or_default().insert(sequence, 1);
+                }
+            }
+        }
+        self.checkpoints.mark(Unsaved::Metadata);
+        let (consumers, mut ctx) = self.consumers_mut(env);
+        for (id, pending) in passed {
+            consumers
+                .call(&mut ctx, id, |consumer, ctx| {
+                    consumer.import_unfinished(ctx.store, &pending, &BTreeMap::new())
+                })
+                .transpose()?;
+        }
+        Ok(())
     }
 
     /// Removes the jobs of a work queue that their only consumer acknowledges in this command. Otherwise they would

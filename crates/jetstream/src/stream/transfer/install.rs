@@ -259,7 +259,7 @@ impl Stream {
         }
         let items: Items = receiving.items.into_iter().map(|(name, value)| (name, value.into())).collect();
         self.state.store.set_last(header.last_sequence, header.last_timestamp)?;
-        let recovered = Recovered { applied: header.index, items, damage: Vec::new() };
+        let recovered = Recovered { applied: header.index, items, ..Recovered::default() };
         self.reopen(outside, effects, recovered, header.erasures)
     }
 
@@ -271,7 +271,8 @@ impl Stream {
         effects: &mut Effects,
     ) -> Result<(), InstallError> {
         let damage = vec![Damage::somewhere("its catch-up was interrupted".to_owned())];
-        let recovered = Recovered { applied: self.state.applied, items: self.items(), damage };
+        let recovered =
+            Recovered { applied: self.state.applied, items: self.items(), damage, returned: Vec::new() };
         self.reopen(outside, effects, recovered, self.transfer.erasures)
     }
 

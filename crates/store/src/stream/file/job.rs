@@ -12,7 +12,7 @@ use super::index::Index;
 use super::index_file;
 use super::journal::{Journal, Record, put_frame};
 use super::record;
-use super::shared::{CHECKPOINT, CHECKPOINT_NEW, Shared};
+use super::shared::{CHECKPOINT, CHECKPOINT_NEW, Shared, missing_name};
 use crate::disk::{self, File, Open};
 use crate::stream::{Damage, Error};
 
@@ -145,6 +145,8 @@ impl Work {
             if garbage.wipe {
                 overwrite(&self.shared, &path)?;
             }
+            // A block that was put back keeps this file until the next start.
+            self.shared.remove(&self.shared.path(&missing_name(garbage.number)))?;
             self.shared.remove(&path)?;
             self.shared.remove(&self.shared.index_path(garbage.number))?;
         }

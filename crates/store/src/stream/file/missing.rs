@@ -4,7 +4,7 @@
 
 use super::job::write_new;
 use super::journal::{Record, frames, put_frame};
-use super::shared::{Shared, missing_name};
+use super::shared::{Name, Shared, block_name, missing_name, parse_name};
 use crate::stream::Error;
 
 pub(super) fn write(shared: &Shared, number: u64, record: &Record) -> Result<(), Error> {
@@ -20,4 +20,12 @@ pub(super) fn read(shared: &Shared, number: u64) -> Option<Record> {
     let bytes = shared.read_all(&shared.path(&name)).ok()?;
     let frame = frames(shared.identity, &bytes).frames.pop()?;
     Record::decode(&shared.decrypt(&name, frame.body.to_vec())?).ok()
+}
+
+/// Whether the names in a stream's directory include a block that was put back, and that the stream may not be using.
+#[must_use]
+pub fn has_returned_block(names: &[String]) -> bool {
+    names
+        .iter()
+        .any(|name| matches!(parse_name(name), Name::Missing(number) if names.contains(&block_name(number))))
 }

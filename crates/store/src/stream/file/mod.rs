@@ -69,6 +69,7 @@ use bytes::Bytes;
 pub use block_file::WriteBack;
 pub use cache::Cache;
 pub use closing_disk::ClosingDisk;
+pub use missing::has_returned_block;
 pub use options::{
     BLOCK_BYTES_DEFAULT, BLOCK_BYTES_MAX, BLOCK_BYTES_MIN, Compression, FileOptions,
     LARGE_MESSAGE_BYTES_DEFAULT, SharedDirSync,

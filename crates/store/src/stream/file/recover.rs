@@ -85,6 +85,7 @@ struct History {
     /// The checkpoint and the names of all its files are known to be durable.
     is_confirmed: bool,
     damage: Vec<Damage>,
+    returned: Vec<RangeInclusive<u64>>,
 }
 
 impl History {
@@ -135,6 +136,7 @@ impl History {
             is_new,
             is_confirmed,
             damage: Vec::new(),
+            returned: Vec::new(),
         };
         if found.damaged {
             history.report("a record and its copy are damaged");
@@ -229,6 +231,7 @@ impl History {
         let fits =
             |meta: &BlockMeta| self.blocks.values().all(|own| own.last < meta.base || meta.last < own.base);
         let meta = record.blocks.pop().filter(fits)?;
+        self.returned.push(meta.base..=meta.last);
         self.blocks.insert(number, BlockMeta { index: None, ..meta });
         self.dead.insert(number, record.dead.into_iter().flat_map(|(_, runs)| runs).collect());
         self.last.dropped.retain(|garbage| garbage.number != number);
@@ -533,8 +536,12 @@ impl Builder {
         if blocks.is_replicated && history.damage.iter().any(Damage::is_loss) {
             blocks.is_incomplete.set(true);
         }
-        let recovered =
-            Recovered { applied: history.last.applied, items: history.items.clone(), damage: history.damage };
+        let recovered = Recovered {
+            applied: history.last.applied,
+            items: history.items.clone(),
+            damage: history.damage,
+            returned: history.returned,
+        };
         let checkpoints = Checkpoints {
             next_block: history.last.next_block,
             dropped,

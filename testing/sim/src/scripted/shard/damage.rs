@@ -349,3 +349,23 @@ fn a_scale_down_repairs_the_last_copy_first() {
     bed.run_for(5 * SECOND);
     assert_eq!(bed.replicas("S").remove(&0).and_then(|image| image.contents).unwrap().messages.len(), 64);
 }
+
+#[test]
+fn a_move_sets_a_block_aside_that_was_put_back_but_not_yet_read() {
+    use store::disk::Disk as _;
+    let mut bed = Testbed::new(3);
+    let mut config = bed.create_stream("S", 1, json!({"placement": {"tags": ["n0"]}}));
+    store(&mut bed, 3, 10);
+    bed.stop(0);
+    let block = files(&bed, 0, "/1.blk").remove(0);
+    let away = block.with_extension("away");
+    bed.cluster.servers[0].disk.rename(&block, &away).unwrap();
+    bed.start(0);
+    bed.run_for(10 * SECOND);
+    store(&mut bed, 1, 10);
+    bed.cluster.servers[0].disk.rename(&away, &block).unwrap();
+    config["placement"] = json!({"tags": ["n1"]});
+    bed.api(0, ACCOUNT, "STREAM.UPDATE.S", &config);
+    bed.run_for(20 * SECOND);
+    assert_eq!(bed.set_aside(0)[0].1.len(), 4);
+}

@@ -8,6 +8,7 @@ use jetstream::Stream;
 use jetstream::stream::transfer::{InstallError, Installed};
 use multiraft::{Membership, NodeId, Position, SnapshotMeta};
 use store::disk::Failure;
+use store::stream::has_returned_block;
 
 use super::Replica;
 use super::condition::StoreCondition;
@@ -78,8 +79,11 @@ impl Replica {
         }
     }
 
-    pub(in crate::machines::shard) fn own_evidence(&self) -> Option<Evidence> {
+    pub(in crate::machines::shard) fn own_evidence(&self, cx: &Context) -> Option<Evidence> {
         let (own, asset) = (self.salvage.own_evidence(&self.local), &self.local.asset);
+        if self.local.is_durable() && has_returned_block(&cx.shared.storage.stream_files(self.local.group)) {
+            return Some(Evidence::Lacking(Arc::clone(asset), Doubt::ReturnedBlock));
+        }
         match self.after_hole {
             None => own,
             Some(_) if self.local.descriptor.epoch == asset.assignment.epoch => {
@@ -93,7 +97,7 @@ impl Replica {
     /// Replaces the replica's data with an empty stream. No checkpoint may be running. Returns false if the replica
     /// has failed, or if the call has to be repeated after a job.
     pub(super) fn wipe(&mut self, cx: &mut Context, evidence: Evidence) -> bool {
-        let evidence = self.own_evidence().unwrap_or(evidence);
+        let evidence = self.own_evidence(cx).unwrap_or(evidence);
         let has_files = self.local.is_durable() && self.local.condition != StoreCondition::Deleted;
         if has_files && !evidence.allows_deletion() && !self.checkpoint_all_messages(cx) {
             return false;

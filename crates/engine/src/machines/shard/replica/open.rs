@@ -107,7 +107,7 @@ impl Replica {
         let must_branch = self.local.is_durable()
             && (log.is_suspect || tail.hole.is_some())
             && cx.shared.cluster_version() >= ClusterVersion::V4;
-        let is_changed = is_purged || must_branch;
+        let is_changed = is_purged || must_branch || self.local.stream.has_returned_messages();
         if tail.hole.is_none() && !is_changed {
             return self.join_alone(cx, tail, log.hard_state);
         }
@@ -123,6 +123,7 @@ impl Replica {
         }
         self.salvage.apply(&mut self.local, cx, end);
         apply_after_hole(&mut self.local, cx, tail.hole.map(|hole| log.after_hole(hole)).as_mut());
+        self.local.call(cx, Stream::redeliver_returned);
         if must_branch {
             begin_history(&mut self.local, cx);
         }
