@@ -225,6 +225,13 @@
   - nodes
   verbs:
   - get
+  - list
+- apiGroups:
+  - ''
+  resources:
+  - persistentvolumes
+  verbs:
+  - get
 {{- end -}}
 {{- define "operator.rules.own" -}}
 - apiGroups:

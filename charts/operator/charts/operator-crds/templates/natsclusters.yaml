@@ -4164,6 +4164,14 @@ spec:
                         pattern: ^\+?([0-9]+(\.[0-9]*)?|\.[0-9]+)([KMGTPE]i|[numkMGTPE]|[eE][+-]?[0-9]{1,2})?$
                         x-kubernetes-int-or-string: true
                     type: object
+                  replaceAfterNodeLoss:
+                    description: |-
+                      Replaces a local volume whose Node has been deleted for this long, if all its streams have a current
+                      majority on other servers. If omitted, the operator waits for you.
+                    maxLength: 32
+                    nullable: true
+                    pattern: ^([0-9]+(\.[0-9]+)?(ns|us|ms|s|m|h|d|w))+$
+                    type: string
                   retention:
                     default:
                       whenDeleted: Retain
@@ -4235,6 +4243,11 @@ spec:
                 x-kubernetes-validations:
                 - message: choose one of storage.volume and storage.ephemeral
                   rule: '!(has(self.volume) && has(self.ephemeral))'
+              suppliedSecrets:
+                description: |-
+                  Waits for the Secrets `<name>-operator` and `<name>-ca` instead of generating them. Supply them from a secret
+                  store, so that a rebuilt cluster has the same NatsUser credentials and CA.
+                type: boolean
               terminationGracePeriodSeconds:
                 description: How long a pod may take to stop. Defaults to lameDuck.duration plus 30 seconds, and at least 60.
                 format: int64
@@ -4758,6 +4771,11 @@ spec:
                       format: date-time
                       nullable: true
                       type: string
+                    notBefore:
+                      description: Start of the validity.
+                      format: date-time
+                      nullable: true
+                      type: string
                     secret:
                       description: Secret that holds the certificate.
                       type: string
@@ -5002,6 +5020,11 @@ spec:
                     format: date-time
                     nullable: true
                     type: string
+                  leaderlessStreams:
+                    description: Up to 20 streams, as account/stream, that have no leader and so refuse messages.
+                    items:
+                      type: string
+                    type: array
                   linkedMembers:
                     description: The members that belong to other NATS clusters.
                     items:
@@ -5183,7 +5206,7 @@ spec:
                       nullable: true
                       type: string
                     zone:
-                      description: Zone of the node, if jetstream.zoneTag is set.
+                      description: Zone of the node, with jetstream.zoneTag or more than two JetStream servers.
                       nullable: true
                       type: string
                   required:
@@ -5244,6 +5267,9 @@ spec:
                     claim:
                       description: Name of the PVC.
                       type: string
+                    hasSetAsideCopies:
+                      description: Whether its server last reported copies that were set aside.
+                      type: boolean
                     lost:
                       description: The streams whose messages were lost when the PVC was replaced. Absent once the loss is acknowledged.
                       nullable: true
@@ -5271,6 +5297,11 @@ spec:
                       - streams
                       - time
                       type: object
+                    nodeMissingSince:
+                      description: When the operator found that the only node that can mount it has been deleted.
+                      format: date-time
+                      nullable: true
+                      type: string
                     requested:
                       description: Requested size.
                       type: string
