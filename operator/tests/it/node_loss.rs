@@ -61,7 +61,7 @@ async fn a_volume_is_replaced_only_after_its_node_is_gone_and_no_stream_needs_it
         let created =
             request(&world, &format!("$JS.API.STREAM.CREATE.{name}"), &json!({ "name": name }).to_string())
                 .await;
-        single = single.or((created["cluster"]["leader"] == "demo-2").then_some(name));
+        single = single.or_else(|| (created["cluster"]["leader"] == "demo-2").then_some(name));
     }
     let (single, node) = (single.unwrap(), format!("{}.example.com", world.namespace));
     let metadata = json!({ "name": node, "labels": { "kubernetes.io/hostname": world.namespace } });
