@@ -31,9 +31,9 @@ pub(crate) enum Doubt {
     OtherHistory,
     #[error("it differs from the other replicas")]
     Diverged,
-    #[error("it is damaged, and was replaced while the other replicas online were no majority")]
+    #[error("it is incomplete, and was replaced while the other replicas online were no majority")]
     TooFewCopies,
-    #[error("it is damaged, and is kept until the leader has replaced all of it")]
+    #[error("it is incomplete, and is kept until the leader has replaced all of it")]
     Unreplaced,
     #[error("it has a block that was missing and has been put back")]
     ReturnedBlock,

@@ -61,5 +61,6 @@ async fn a_stream_returns_to_its_half_deleted_copy_without_a_damage_report() {
     cluster[2].await_log("has an incomplete old copy").await;
     cluster.move_leader("S", 2).await;
     cluster.assert_same_digest("S", &[0, 1, 2]).await;
-    assert!(!cluster[2].log().contains("is damaged"), "{}", cluster[2].log());
+    cluster[2].await_log("has removed the incomplete copy").await;
+    assert!(!cluster[2].log().contains("damaged"), "{}", cluster[2].log());
 }

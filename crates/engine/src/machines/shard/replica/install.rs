@@ -203,8 +203,8 @@ fn remove_replaced(cx: &Context, id: Box<str>) {
     let shared = Arc::clone(&cx.shared);
     cx.shared.host.spawn(Box::new(move || match set_aside::remove(&shared.storage, &id) {
         Ok(()) => {
-            tracing::info!("JetStream has removed the damaged copy {id}, which the leader has replaced")
+            tracing::info!("JetStream has removed the incomplete copy {id}, which the leader has replaced")
         }
-        Err(error) => tracing::warn!("JetStream cannot remove the damaged copy {id}: {error}"),
+        Err(error) => tracing::warn!("JetStream cannot remove the incomplete copy {id}: {error}"),
     }));
 }
