@@ -166,8 +166,9 @@ fn config(sequences: usize) -> String {
   }}"#
         )
     };
+    // A session answers no ping while it waits for the other sequences.
     format!(
-        "jetstream {{ store_dir: \"%DIR%/js\" }}\nauthorization {{ timeout: 60 }}\naccounts {{{}\n}}\n",
+        "jetstream {{ store_dir: \"%DIR%/js\" }}\nping_max: 1000\nauthorization {{ timeout: 60 }}\naccounts {{{}\n}}\n",
         String::from_iter((0..sequences).map(pair))
     )
 }

@@ -95,6 +95,10 @@ impl Situation<'_> {
         self.view.copies(self.step.stream).next().is_some()
     }
 
+    fn is_mirrored(&self) -> bool {
+        self.view.copies(self.step.stream).any(|id| self.view.stream(id)["config"]["mirror"].is_object())
+    }
+
     fn has_live_reader(&self) -> bool {
         self.is_copied() || self.any_consumer(is_live)
     }
@@ -171,6 +175,14 @@ impl Situation<'_> {
                 if mode != Mode::Single
                     && self.step.has("mirror")
                     && self.any_origin(|origin, _| ends_in_gap(&origin["state"])) =>
+            {
+                "a mirror that reconnects skips the gap at its origin's end"
+            }
+            // nats-server's mirror also takes the origin's new last sequence only when it reconnects.
+            Action::Purge
+                if mode != Mode::Single
+                    && count(self.step.field("seq")) > count(&self.stream["state"]["last_seq"]) + 1
+                    && self.is_mirrored() =>
             {
                 "a mirror that reconnects skips the gap at its origin's end"
             }
