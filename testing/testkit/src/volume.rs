@@ -3,7 +3,7 @@
 #![allow(clippy::unwrap_used, clippy::expect_used, reason = "a failure here fails the test")]
 
 use std::fs::{self, File};
-use std::io::{ErrorKind, Read};
+use std::io::{ErrorKind, Read, Write};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 
@@ -28,7 +28,8 @@ impl Volume {
                 "sh",
                 "-c",
                 &format!(
-                    "mount -t tmpfs -o size={mebibytes}m,nr_inodes={INODES} tmpfs \"$0\" && echo && exec cat"
+                    "mount -t tmpfs -o size={mebibytes}m,nr_inodes={INODES} tmpfs \"$0\" && echo && \
+                     while read size; do mount -o remount,size=$size \"$0\" && echo || exit; done"
                 ),
             ])
             .arg(mount_point.path())
@@ -47,6 +48,12 @@ impl Volume {
     /// Its root directory.
     pub fn path(&self) -> &Path {
         &self.path
+    }
+
+    /// Changes its size while it is mounted.
+    pub fn resize(&mut self, mebibytes: u64) {
+        writeln!(self.holder.stdin.as_mut().unwrap(), "{mebibytes}m").unwrap();
+        self.holder.stdout.as_mut().unwrap().read_exact(&mut [0]).expect("the tmpfs can be remounted");
     }
 
     /// Takes all free space, as another program on the volume might.

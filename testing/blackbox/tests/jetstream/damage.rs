@@ -124,7 +124,8 @@ async fn a_worker_gets_the_jobs_of_a_block_that_is_put_back() {
     if !target().is_myelin() {
         return;
     }
-    for retention in ["workqueue", "interest"] {
+    for retention in ["workqueue", "interest", "limits"] {
+        let finished = if retention == "limits" { 2 } else { 0 };
         let mut server = Builder::new(&target()).config(CONFIG).start().await;
         let mut js = JetStream::connect(&server).await;
         js.stream(json!({"name": "S", "retention": retention})).await;
@@ -139,13 +140,16 @@ async fn a_worker_gets_the_jobs_of_a_block_that_is_put_back() {
         js.ack(&job).await;
         server.stop().await;
         fs::rename(&away, &block).unwrap();
-        assert_eq!(state(&mut restart(&mut server).await, "S").await["messages"], 1);
+        assert_eq!(state(&mut restart(&mut server).await, "S").await["messages"], finished.max(1));
         server.kill().await;
         js = restart(&mut server).await;
+        if retention == "limits" {
+            js.ok("CONSUMER.RESET.S.c", json!({"seq": 1})).await;
+        }
         let job = js.fetch_wait("S", "c", 1).await.remove(0);
         assert_eq!(delivery(&job).stream_sequence, 1);
         js.ack(&job).await;
-        assert_eq!(state(&mut js, "S").await["messages"], 0);
+        assert_eq!(state(&mut js, "S").await["messages"], finished);
     }
 }
 

@@ -6,8 +6,9 @@ use std::path::Path;
 use serde_json::{Value, json};
 use testkit::jetstream::JetStream;
 use testkit::jetstream_cluster::{ACCOUNTS, CONFIG, JetStreamCluster, recovers};
-use testkit::{Builder, Server, Target};
+use testkit::{Builder, Server, Target, tools};
 
+use super::snapshot_cli::run;
 use super::storage::{store, stream_dirs};
 
 const CATALOGUES: [&str; 2] = ["catalogue", "catalogue-copy"];
@@ -168,4 +169,31 @@ async fn a_member_runs_standalone_after_the_others_are_removed() {
     alone.stop().await;
     flip(&store(&cluster[at]).join("catalogue"));
     assert_starts_with(&mut alone, &["A", "B"]).await;
+}
+
+#[tokio::test]
+async fn a_store_of_nats_server_is_copied_from_the_running_server() {
+    let (Some(reference), Some(nats)) = (crate::reference(), tools::nats()) else { return };
+    let old = Server::start(&reference, CONFIG).await;
+    add_stream(&old, "A").await;
+    let on_its_store = format!("jetstream {{ store_dir: {:?} }}", old.dir().join("js"));
+    let error = Builder::new(&myelin()).config(on_its_store).run().await.stderr;
+    let commands = Vec::from_iter(error.lines().last().unwrap().split('`').skip(1).step_by(2));
+    assert_eq!(commands, ["myelin migrate", "nats backup account", "nats backup restore account"], "{error}");
+
+    let mut restored = Server::start(&myelin(), CONFIG).await;
+    let backup = old.dir().join("backup").display().to_string();
+    run(&nats, &old, &["backup", "account", &backup, "--force"]).await;
+    run(&nats, &restored, &["backup", "restore", "account", &backup]).await;
+
+    let mut migrated = Server::start(&myelin(), CONFIG).await;
+    let [from, to] = [&old, &migrated].map(|server| format!("nats://{}", server.client_addr()));
+    let mut migrate = tokio::process::Command::new(testkit::broker());
+    let output = migrate.args(["migrate", "--cutover", "--from", &from, "--to", &to]).output().await.unwrap();
+    assert!(output.status.success(), "{output:?}");
+
+    for server in [&mut restored, &mut migrated] {
+        server.stop().await;
+        assert_starts_with(server, &["A"]).await;
+    }
 }

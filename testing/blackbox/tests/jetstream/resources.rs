@@ -23,7 +23,7 @@ fn body() -> String {
 }
 
 /// A server with a stream `S` on a volume of 32 MiB.
-async fn on_small_volume(options: &str) -> Option<(Volume, Server, JetStream)> {
+pub(super) async fn on_small_volume(options: &str) -> Option<(Volume, Server, JetStream)> {
     let volume = target().is_myelin().then(|| Volume::mount(32))??;
     let config = format!("jetstream {{ store_dir: \"{}\"\n{options} }}", volume.path().display());
     let server = Builder::new(&target()).config(config).monitoring().start().await;
@@ -39,7 +39,7 @@ async fn publish(js: &mut JetStream, stream: &str, bytes: u64) {
 }
 
 /// Returns the number of messages stored before "insufficient resources".
-async fn publish_until_refused(js: &mut JetStream) -> u64 {
+pub(super) async fn publish_until_refused(js: &mut JetStream) -> u64 {
     for stored in 0..32 * MIB / BODY_BYTES {
         if let Some(error) = js.publish_with("S", &[], &body()).await.get("error") {
             assert_eq!(error["err_code"], 10023, "{error}");
@@ -107,7 +107,7 @@ async fn the_default_limit_is_reached_before_the_disk_is_full_and_survives_a_res
 }
 
 /// Publishes in batches until a message is refused, and returns the error's description.
-async fn flood(js: &mut JetStream, message: impl Fn(u64) -> (String, String, String)) -> String {
+pub(super) async fn flood(js: &mut JetStream, message: impl Fn(u64) -> (String, String, String)) -> String {
     const BATCH: u64 = 100;
     let inbox = js.new_inbox();
     for first in (0..1_000_000).step_by(BATCH as usize) {

@@ -9,7 +9,7 @@ use testkit::{Builder, Server, Target, tools};
 use super::snapshot::noise;
 use crate::reference;
 
-async fn run(tool: &Path, server: &Server, args: &[&str]) -> String {
+pub(super) async fn run(tool: &Path, server: &Server, args: &[&str]) -> String {
     let mut command = tools::nats_command(tool, server.dir());
     // A busy machine may need longer for the last answer than the tool waits by itself.
     command.args(["--timeout", "60s", "-s"]).arg(format!("nats://{}", server.client_addr())).args(args);

@@ -18,11 +18,11 @@ const SUBJECTS_FREE: u64 = 128;
 
 const NO_ID_MEMORY: &str = "too many message ids, shorten duplicate_window or raise max_working_memory";
 const NO_MEMORY: &str = "stream indexes and memory streams have used up the server's memory; remove messages, \
-                         lower max_bytes, use fewer subjects, or raise the memory limit";
+                         lower max_bytes, use fewer subjects, or raise the memory limit and restart";
 const NO_SPACE: &str = "messages, indexes and message ids have reached the storage limit; remove messages, \
-                        lower max_bytes, shorten duplicate_window, or enlarge the volume";
-const NO_REPLICA_SPACE: &str = "too few of the stream's replicas have room; remove messages, or raise the \
-                                storage limits or enlarge the volumes of their servers";
+                        lower max_bytes, shorten duplicate_window, or enlarge volume and max_file_store and restart";
+const NO_REPLICA_SPACE: &str = "too few of the stream's replicas have room; remove messages, raise the \
+                                storage limits of their servers, or enlarge their volumes and restart them";
 
 /// Runs all capacity checks.
 #[inline]
