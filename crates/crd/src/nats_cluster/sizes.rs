@@ -41,7 +41,7 @@ pub fn sizes(
         None => limit.unwrap_or(MEMORY_DEFAULT) / 4,
     };
     if let Some(limit) = limit
-        && memory > limit / 100 * MEMORY_PERCENT_MAX
+        && memory > limit.saturating_mul(MEMORY_PERCENT_MAX) / 100
     {
         return Err(SpecError::MemoryStoreTooLarge { bytes: memory, limit });
     }
@@ -49,7 +49,7 @@ pub fn sizes(
     let asked = jetstream.file_store.max_size.as_ref();
     let asked = asked.map(|size| bytes("jetstream.fileStore.maxSize", size)).transpose()?;
     if let (Some(asked), Some(wanted)) = (asked, wanted)
-        && asked > wanted / 100 * FILE_PERCENT_MAX
+        && asked > wanted.saturating_mul(FILE_PERCENT_MAX) / 100
     {
         return Err(SpecError::FileStoreTooLarge { bytes: asked, volume: wanted });
     }
@@ -178,7 +178,7 @@ mod tests {
         assert!(full.unwrap_err().contains("make storage.volume.size larger"));
         let memory = file(json!({}), json!({"memoryStore": {"maxSize": "900Mi"}}), None);
         assert!(memory.unwrap_err().contains("resources.limits.memory"));
-        assert!(file(json!({}), json!({"memoryStore": {"maxSize": "700Mi"}}), None).is_ok());
+        assert!(file(json!({}), json!({"memoryStore": {"maxSize": "768Mi"}}), None).is_ok());
         assert!(file(json!({}), json!({"memoryStore": {"maxSize": -1}}), None).is_err());
     }
 

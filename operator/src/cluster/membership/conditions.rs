@@ -123,8 +123,9 @@ pub fn full_volume(observed: &Observed<'_>) -> Option<String> {
 
 fn low_storage(server: &Server) -> Option<String> {
     let (pod, jetstream) = (&server.pod, server.jetstream()?);
-    if let Some(limit) =
-        server.memory_limit.filter(|limit| jetstream.memory.1 > limit / 100 * MEMORY_PERCENT_MAX)
+    if let Some(limit) = server
+        .memory_limit
+        .filter(|limit| jetstream.memory.1 > limit.saturating_mul(MEMORY_PERCENT_MAX) / 100)
     {
         return Some(format!(
             "memory streams on {pod} may use {} bytes, but the pod was given a limit of {limit}: set resources.limits.memory",
