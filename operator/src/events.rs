@@ -1,14 +1,42 @@
 //! Kubernetes events. Publishing is best effort and never fails a reconcile.
 
+use crd::conditions::Reason;
 use k8s_openapi::api::core::v1::ObjectReference;
-use kube::Resource;
-use kube::runtime::events::{Event, EventType};
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
+use k8s_openapi::jiff::Timestamp;
+use kube::api::{ApiResource, DynamicObject, GroupVersionKind};
+use kube::runtime::events::{Event, EventType, Recorder};
+use kube::{Api, Client, Resource};
 
 use crate::context::Context;
 use crate::error::describe;
 
 /// The longest note that the API server accepts.
 const NOTE_BYTES_MAX: usize = 1024;
+/// The reasons that normal operations pass through. They deserve a warning only if they last.
+const PASSING: [Reason; 19] = [
+    // A node is drained, or a pod is deleted.
+    Reason::QuorumAtRisk,
+    Reason::GroupsLagging,
+    Reason::MetaLeaderMissing,
+    Reason::Unhealthy,
+    Reason::NoLeader,
+    Reason::ReplicasLagging,
+    Reason::Unreachable,
+    Reason::Timeout,
+    Reason::NatsError,
+    Reason::SourceStale,
+    // Manifests are applied, renamed or deleted together, in any order.
+    Reason::ClusterMissing,
+    Reason::AccountMissing,
+    Reason::GrantMissing,
+    Reason::SecretMissing,
+    Reason::TargetMissing,
+    Reason::SourceMissing,
+    Reason::StreamNotFound,
+    Reason::MirrorLagging,
+    Reason::OwnedByOther,
+];
 
 /// Builds an event, truncating its note if necessary.
 #[must_use]
@@ -20,8 +48,45 @@ pub fn event(type_: EventType, reason: impl AsRef<str>, action: impl AsRef<str>,
 
 /// Publishes an event on `object`, and logs a failure.
 pub async fn publish(context: &Context, object: &impl Resource<DynamicType = ()>, event: &Event) {
-    if let Err(error) = context.recorder.publish(event, &object.object_ref(&())).await {
+    publish_as(context, &context.recorder, &object.object_ref(&()), event).await;
+}
+
+/// The same through another recorder. A passing reason gets a Normal event, and its warning if it lasts.
+pub async fn publish_as(context: &Context, recorder: &Recorder, object: &ObjectReference, event: &Event) {
+    let delay = context.settings.warning_delay;
+    let is_passing = PASSING.iter().any(|reason| reason.as_str() == event.reason);
+    if event.type_ == EventType::Normal || !is_passing || delay.is_zero() {
+        return send(recorder, object, event).await;
+    }
+    let mut event =
+        self::event(EventType::Normal, &event.reason, &event.action, event.note.clone().unwrap_or_default());
+    let began = Timestamp::now();
+    send(recorder, object, &event).await;
+    let (client, recorder, object) = (context.client.clone(), recorder.clone(), object.clone());
+    tokio::spawn(async move {
+        tokio::time::sleep(delay).await;
+        let has_lasted = |it: &Condition| it.reason == event.reason && it.last_transition_time.0 <= began;
+        if conditions(client, &object).await.is_none_or(|all| all.iter().any(has_lasted)) {
+            event.type_ = EventType::Warning;
+            send(&recorder, &object, &event).await;
+        }
+    });
+}
+
+async fn send(recorder: &Recorder, object: &ObjectReference, event: &Event) {
+    if let Err(error) = recorder.publish(event, object).await {
         tracing::warn!(error = describe(&error), reason = event.reason, "failed to publish an event");
+    }
+}
+
+/// The current conditions of an object, of which a deleted one has none; `None` if they cannot be read.
+async fn conditions(client: Client, object: &ObjectReference) -> Option<Vec<Condition>> {
+    let (group, version) = object.api_version.as_ref()?.split_once('/')?;
+    let kind = ApiResource::from_gvk(&GroupVersionKind::gvk(group, version, object.kind.as_ref()?));
+    let api = Api::<DynamicObject>::namespaced_with(client, object.namespace.as_ref()?, &kind);
+    match api.get_opt(object.name.as_ref()?).await.ok()?.filter(|found| found.metadata.uid == object.uid) {
+        Some(found) => serde_json::from_value(found.data["status"]["conditions"].clone()).ok(),
+        None => Some(Vec::new()),
     }
 }
 

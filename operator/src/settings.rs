@@ -107,6 +107,9 @@ pub struct Settings {
     /// Id of this Kubernetes cluster in owner metadata. Defaults to the UID of the kube-system namespace.
     #[arg(long, value_name = "ID", value_parser = cluster_id)]
     pub cluster_id: Option<String>,
+    /// How long a state that normal operations pass through has to last for a warning.
+    #[arg(skip = Duration::from_mins(2))]
+    pub warning_delay: Duration,
     /// The name of this pod, for the Lease and for events.
     #[arg(skip)]
     pub pod_name: String,

@@ -324,9 +324,7 @@ async fn publish(
         events.extend(report::scaled(object, outcome));
     }
     for event in &events {
-        if let Err(error) = context.recorder.publish(event, &object.object_ref(&())).await {
-            tracing::warn!(%error, reason = event.reason, "failed to publish an event");
-        }
+        crate::events::publish(context, object, event).await;
     }
     record(context, object, outcome, &status);
     Ok(())

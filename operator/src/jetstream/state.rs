@@ -514,9 +514,7 @@ impl State {
 
     /// Publishes an event, and logs a failure.
     pub async fn publish(&self, object: &ObjectReference, event: &Event) {
-        if let Err(error) = self.recorder.publish(event, object).await {
-            tracing::warn!(%error, reason = event.reason, "failed to publish an event");
-        }
+        crate::events::publish_as(&self.context, &self.recorder, object, event).await;
     }
 }
 

@@ -1,9 +1,15 @@
 //! Installation, rollouts, scaling and hibernation publish no Warning event on any resource.
 
+use std::sync::Arc;
+use std::time::Duration;
+
 use ::crd::annotation::RESTART_AT;
 use ::crd::jetstream::{Account, Consumer, Stream};
 use k8s_openapi::api::events::v1::Event;
 use kube::api::ListParams;
+use operator::context::Context;
+use operator::metrics::Metrics;
+use operator::settings::Settings;
 use serde_json::{Value, json};
 
 use crate::autoscaler;
@@ -11,8 +17,8 @@ use crate::jetstream::{apply, until_account, until_ready, until_says};
 use crate::lifecycle::event_reasons;
 use crate::support::kubelet::BROKEN;
 use crate::support::objects::{spec, with};
-use crate::support::until;
-use crate::support::world::World;
+use crate::support::world::{World, settings};
+use crate::support::{apiserver, until};
 
 /// The names and replicas of the streams.
 const STREAMS: [(&str, i32); 4] = [("a", 1), ("b", 1), ("c", 2), ("d", 3)];
@@ -112,4 +118,30 @@ async fn streams_warn_once_a_rollout_has_stalled() {
         warnings(&world).await.into_iter().find(|it| it.starts_with("a Unreachable"))
     })
     .await;
+}
+
+#[tokio::test]
+async fn a_passing_reason_gets_a_warning_only_if_it_lasts() {
+    let mut world = World::empty().await;
+    let settings = Settings { warning_delay: Duration::from_secs(40), ..settings(&world.namespace) };
+    world.run_operator(Arc::new(Context::new(
+        apiserver::operator().await,
+        settings,
+        Metrics::new().unwrap(),
+        None,
+    )));
+    let apply_early = async |name: &str, cluster: &str| {
+        let spec = with(stream(name, 1), json!({ "clusterRef": { "name": cluster } }));
+        apply::<Stream>(&world, name, spec).await.unwrap();
+        until("the event", async || {
+            event_reasons(&world, name).await.into_iter().find(|it| it == "ClusterMissing")
+        })
+        .await;
+    };
+    world.secret("users", &[("app", "x")]).await;
+    apply_early("early", "demo").await;
+    world.apply("demo", servers(1)).await.unwrap();
+    apply_early("mistyped", "deom").await;
+    let found = until("a warning", async || Some(warnings(&world).await).filter(|all| !all.is_empty())).await;
+    assert!(found.len() == 1 && found[0].starts_with("mistyped ClusterMissing"), "{found:?}");
 }

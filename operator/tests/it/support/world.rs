@@ -51,9 +51,12 @@ pub(crate) fn settings(namespace: &str) -> Settings {
         ["--watch-namespaces", namespace, "--nats-image", "myelin/broker:test"].map(str::to_owned);
     match settings::parse(arguments, |_| None) {
         // The cheapest bcrypt, and no periodic resync, so that every reconcile in a test has a trigger.
-        Ok(Command::Run(settings)) => {
-            Settings { password_cost: 4, sync_interval: Duration::from_secs(3600), ..settings }
-        }
+        Ok(Command::Run(settings)) => Settings {
+            password_cost: 4,
+            sync_interval: Duration::from_secs(3600),
+            warning_delay: Duration::ZERO,
+            ..settings
+        },
         other => panic!("{other:?}"),
     }
 }
