@@ -3,7 +3,6 @@
 //! All scenarios share one Kubernetes, which must be stopped after the last, so this binary is its own
 //! harness. Arguments select scenarios by part of their name; `--ignored` selects the long ones.
 
-mod advice;
 mod bucket;
 mod client;
 mod cluster;
@@ -16,6 +15,7 @@ mod mqtt;
 mod node_pool;
 mod scenarios;
 mod session;
+mod status_watch;
 mod stream_load;
 mod wait;
 mod worker;
@@ -29,9 +29,9 @@ use std::time::Instant;
 
 use anyhow::{Result, anyhow};
 
-use advice::Advice;
 use kubernetes::{Kubernetes, Programs};
 use scenarios::{INSTALL, LANES, SERIAL, Scenario, World};
+use status_watch::StatusWatch;
 
 fn main() -> ExitCode {
     match run() {
@@ -106,10 +106,11 @@ fn passes(scenario: &Scenario, world: &World) -> Result<bool> {
     let started = Instant::now();
     let _timeout = testkit::Timeout::start(scenario.name);
     // Before the installation there is no CRD to watch.
-    let advice = (scenario.name != INSTALL.name).then(|| Advice::watch(&world.kubernetes)).transpose()?;
+    let advice =
+        (scenario.name != INSTALL.name).then(|| StatusWatch::watch(&world.kubernetes)).transpose()?;
     let result = catch_unwind(AssertUnwindSafe(|| (scenario.run)(world)))
         .unwrap_or_else(|_| Err(anyhow!("it panicked")))
-        .and_then(|()| advice.as_ref().map_or(Ok(()), Advice::check));
+        .and_then(|()| advice.as_ref().map_or(Ok(()), StatusWatch::check));
     let seconds = started.elapsed().as_secs_f64();
     let Err(error) = result else {
         writeln!(stdout(), "test {} ... ok ({seconds:.1} s)", scenario.name)?;

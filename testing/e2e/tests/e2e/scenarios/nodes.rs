@@ -9,10 +9,10 @@ use serde_json::{Value, json};
 use super::ordered::with_workers;
 use super::workers::{await_workers, deployment};
 use super::{OPERATOR_NAMESPACE, READY_LIMIT, World, jetstream_object};
-use crate::advice::{Advice, DISASTER_NAMESPACE};
 use crate::cluster::{NatsCluster, condition};
 use crate::node_pool::{NODES, drain, with_nodes};
 use crate::session::Session;
+use crate::status_watch::{DISASTER_NAMESPACE, StatusWatch};
 use crate::stream_load::StreamLoad;
 use crate::wait;
 use crate::worker::{DONE, WORK};
@@ -93,7 +93,7 @@ pub(super) fn one_is_lost(world: &World) -> Result<()> {
     with_nodes(kubernetes, false, || {
         kubernetes.kubectl(&["cordon", spare])?;
         under_load(world, DISASTER_NAMESPACE, &object, |cluster, load| {
-            let advice = Advice::watch(kubernetes)?;
+            let advice = StatusWatch::watch(kubernetes)?;
             let manual = cluster_on_uneven_nodes(cluster)?;
             kubernetes.kubectl(&["uncordon", spare])?;
             let leader = load.await_replicas(3)?.remove(0);

@@ -17,9 +17,9 @@ const DESTRUCTIVE: [&str; 6] = [
 ];
 
 /// A watch, which unlike a poll sees every status that is written.
-pub(crate) struct Advice(Background);
+pub(crate) struct StatusWatch(Background);
 
-impl Advice {
+impl StatusWatch {
     pub(crate) fn watch(kubernetes: &Kubernetes) -> Result<Self> {
         let output = r#"--output=jsonpath={.metadata.namespace}: {.status.conditions[*].message}{"\n"}"#;
         let arguments = ["get", "natsclusters", "--all-namespaces", "--watch", output];
