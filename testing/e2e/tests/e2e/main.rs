@@ -13,6 +13,7 @@ mod kubernetes;
 mod load;
 mod mqtt;
 mod node_pool;
+mod refusals;
 mod scenarios;
 mod session;
 mod status_watch;
@@ -106,11 +107,11 @@ fn passes(scenario: &Scenario, world: &World) -> Result<bool> {
     let started = Instant::now();
     let _timeout = testkit::Timeout::start(scenario.name);
     // Before the installation there is no CRD to watch.
-    let advice =
-        (scenario.name != INSTALL.name).then(|| StatusWatch::watch(&world.kubernetes)).transpose()?;
+    let mut watch =
+        (scenario.name != INSTALL.name).then(|| StatusWatch::start(&world.kubernetes)).transpose()?;
     let result = catch_unwind(AssertUnwindSafe(|| (scenario.run)(world)))
         .unwrap_or_else(|_| Err(anyhow!("it panicked")))
-        .and_then(|()| advice.as_ref().map_or(Ok(()), StatusWatch::check));
+        .and_then(|()| watch.as_mut().map_or(Ok(()), StatusWatch::check));
     let seconds = started.elapsed().as_secs_f64();
     let Err(error) = result else {
         writeln!(stdout(), "test {} ... ok ({seconds:.1} s)", scenario.name)?;

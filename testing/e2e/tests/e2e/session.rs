@@ -8,6 +8,7 @@ use serde_json::Value;
 use crate::client::Client;
 use crate::cluster::NatsCluster;
 use crate::command::Background;
+use crate::refusals::Refusals;
 use crate::{stream_load, wait};
 
 const LIMIT: Duration = Duration::from_secs(120);
@@ -39,12 +40,19 @@ impl<'a> Session<'a> {
     }
 
     fn retry<T>(&mut self, what: &str, attempt: impl Fn(&mut Client) -> Result<T>) -> Result<T> {
+        let mut refusals = Refusals::new(self.cluster);
         wait::until(what, LIMIT, || {
             let connect = || Client::connect(&self.address, &self.cluster.user, &self.cluster.password);
-            let mut client = self.client.take().map_or_else(connect, Ok)?;
-            let result = attempt(&mut client)?;
-            self.client = Some(client);
-            Ok(result)
-        })
+            let result = self.client.take().map_or_else(connect, Ok).and_then(|mut client| {
+                let answer = attempt(&mut client)?;
+                self.client = Some(client);
+                Ok(answer)
+            });
+            // A false status ends the wait.
+            match refusals.record(&result) {
+                Ok(()) => result.map(Ok),
+                Err(error) => Ok(Err(error)),
+            }
+        })?
     }
 }

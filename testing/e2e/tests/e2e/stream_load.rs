@@ -9,16 +9,17 @@ use std::sync::mpsc::{self, Receiver, Sender};
 use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
-use anyhow::{Context, Result, anyhow, ensure};
+use anyhow::{Context, Result, anyhow, bail, ensure};
 use serde_json::{Value, json};
 
 use crate::client::{Client, Event};
 use crate::cluster::NatsCluster;
 use crate::command::Background;
+use crate::refusals::Refusals;
 use crate::wait;
 
 /// Name of the Stream resource, of the stream, and its subject.
-const STREAM: &str = "load";
+pub(crate) const STREAM: &str = "load";
 /// Pause between messages, which leaves CPU time for the cluster.
 const PAUSE: Duration = Duration::from_millis(20);
 const RECONNECT_PAUSE: Duration = Duration::from_millis(200);
@@ -39,7 +40,7 @@ pub(crate) struct StreamLoad<'a> {
     cluster: &'a NatsCluster<'a>,
     address: String,
     stopping: Arc<AtomicBool>,
-    publisher: Option<JoinHandle<()>>,
+    publisher: Option<JoinHandle<Result<()>>>,
     incoming: Receiver<Ack>,
     acks: Vec<Ack>,
     _forward: Background,
@@ -49,14 +50,19 @@ impl<'a> StreamLoad<'a> {
     /// Creates the stream and returns once messages are being acknowledged.
     pub(crate) fn start(cluster: &'a NatsCluster<'a>, replicas: usize) -> Result<Self> {
         apply_stream(cluster, replicas)?;
+        Self::resume(cluster)
+    }
+
+    /// The same for a stream that exists.
+    pub(crate) fn resume(cluster: &'a NatsCluster<'a>) -> Result<Self> {
         let (forward, mut addresses) = cluster.forward_clients(&[cluster.service()])?;
         let address = addresses.remove(0);
         let stopping = Arc::new(AtomicBool::new(false));
         let (sender, incoming) = mpsc::channel();
         let publisher = Some(thread::spawn({
             let (address, user, password) = (address.clone(), cluster.user.clone(), cluster.password.clone());
-            let stopping = Arc::clone(&stopping);
-            move || publish(|| Client::connect(&address, &user, &password), &sender, &stopping)
+            let (stopping, refusals) = (Arc::clone(&stopping), Refusals::new(cluster));
+            move || publish(|| Client::connect(&address, &user, &password), refusals, &sender, &stopping)
         }));
         let mut load =
             Self { cluster, address, stopping, publisher, incoming, acks: Vec::new(), _forward: forward };
@@ -68,7 +74,11 @@ impl<'a> StreamLoad<'a> {
     pub(crate) fn await_progress(&mut self) -> Result<()> {
         self.acks.extend(self.incoming.try_iter());
         for _ in 0..PROGRESS {
-            self.acks.push(self.incoming.recv_timeout(LIMIT).context("publishes are not acknowledged")?);
+            let Ok(ack) = self.incoming.recv_timeout(LIMIT) else {
+                self.stop()?;
+                bail!("publishes are not acknowledged");
+            };
+            self.acks.push(ack);
         }
         Ok(())
     }
@@ -105,11 +115,9 @@ impl<'a> StreamLoad<'a> {
     /// Stops publishing.
     pub(crate) fn stop(&mut self) -> Result<()> {
         self.stopping.store(true, Ordering::SeqCst);
-        self.publisher
-            .take()
-            .map(JoinHandle::join)
-            .transpose()
-            .map_err(|_| anyhow!("the publisher panicked"))?;
+        if let Some(publisher) = self.publisher.take() {
+            publisher.join().map_err(|_| anyhow!("the publisher panicked"))??;
+        }
         self.acks.extend(self.incoming.try_iter());
         Ok(())
     }
@@ -205,7 +213,12 @@ fn apply_stream(cluster: &NatsCluster<'_>, replicas: usize) -> Result<()> {
     Ok(())
 }
 
-fn publish(connect: impl Fn() -> Result<Client>, acks: &Sender<Ack>, stopping: &AtomicBool) {
+fn publish(
+    connect: impl Fn() -> Result<Client>,
+    mut refusals: Refusals,
+    acks: &Sender<Ack>,
+    stopping: &AtomicBool,
+) -> Result<()> {
     let mut connection = None;
     for number in (0_u64..).take_while(|_| !stopping.load(Ordering::SeqCst)) {
         let attempt = connection.take().map_or_else(&connect, Ok).and_then(|mut client| {
@@ -214,7 +227,9 @@ fn publish(connect: impl Fn() -> Result<Client>, acks: &Sender<Ack>, stopping: &
             acks.send(Ack { sequence, payload, received: Instant::now() })?;
             Ok(client)
         });
+        refusals.record(&attempt)?;
         connection = attempt.ok();
         wait::pause(if connection.is_some() { PAUSE } else { RECONNECT_PAUSE });
     }
+    Ok(())
 }

@@ -57,15 +57,5 @@ pub(super) fn as_documented(world: &World) -> Result<()> {
         lost.len()
     );
     ensure!(orders("orders")? == 3, "the bootstrap lost orders");
-
-    let warnings = cluster.kubectl(&[
-        "get",
-        "events",
-        "--field-selector=type=Warning",
-        "--output=jsonpath={..reason}",
-    ])?;
-    for alarm in ["BackupFailing", "BackupLagging", "StreamVanished", "StreamReset"] {
-        ensure!(!warnings.contains(alarm), "a false alarm: {warnings}");
-    }
     kubernetes.kubectl(&["delete", "namespace", namespace, "--timeout=240s"]).map(drop)
 }

@@ -23,6 +23,7 @@ mod stored;
 mod tenants;
 mod upgrade;
 mod walkthrough;
+mod watches;
 mod workers;
 
 use std::collections::BTreeSet;
@@ -85,6 +86,10 @@ pub(crate) const LANES: [&[Scenario]; 4] = [
         Scenario { name: "new_permissions_are_reloaded_without_a_restart", run: reload::permissions },
         Scenario { name: "the_image_replaces_the_official_one", run: image::replaces_the_official_one },
         Scenario { name: "long_a_rollout_loses_no_acknowledged_message", run: replicated::rollout },
+        Scenario {
+            name: "long_the_watches_notice_a_warning_and_a_refused_publisher",
+            run: watches::notice_faults,
+        },
     ],
     &[
         Scenario { name: "a_stored_message_outlives_its_pod", run: stored::outlives_its_pod },
@@ -162,7 +167,10 @@ pub(crate) const SERIAL: &[Scenario] = &[
     Scenario { name: "uninstalling_stops_while_clusters_exist", run: remove::uninstall_is_refused },
     Scenario { name: "deleting_a_cluster_removes_its_objects", run: remove::delete },
     Scenario { name: "uninstalling_leaves_nothing", run: remove::uninstall },
-    Scenario { name: "long_helm_upgrades_the_last_release_under_load", run: upgrade::from_the_last_release },
+    Scenario {
+        name: "long_four_nodes_upgrade_from_the_last_release_and_roll_back",
+        run: upgrade::from_the_last_release,
+    },
 ];
 
 /// The cluster of the manifest that the documentation shows, in a namespace that admits restricted pods only.

@@ -35,12 +35,7 @@ pub(super) fn drained(world: &World) -> Result<()> {
                 drain(kubernetes, node, "300s")?;
                 kubernetes.kubectl(&["uncordon", node])?;
             }
-            cluster.await_ready(3, LIMIT)?;
-            // A server was down, and that is all there is to warn of.
-            let selector = "--field-selector=type=Warning,involvedObject.kind=NatsCluster,reason!=QuorumAtRisk,reason!=GroupsLagging";
-            let warnings = cluster.kubectl(&["get", "events", selector, "--no-headers"])?;
-            ensure!(warnings.is_empty(), "there are warnings:\n{warnings}");
-            Ok(())
+            cluster.await_ready(3, LIMIT)
         })
     })
 }
@@ -93,7 +88,7 @@ pub(super) fn one_is_lost(world: &World) -> Result<()> {
     with_nodes(kubernetes, false, || {
         kubernetes.kubectl(&["cordon", spare])?;
         under_load(world, DISASTER_NAMESPACE, &object, |cluster, load| {
-            let advice = StatusWatch::watch(kubernetes)?;
+            let watch = StatusWatch::start(kubernetes)?;
             let manual = cluster_on_uneven_nodes(cluster)?;
             kubernetes.kubectl(&["uncordon", spare])?;
             let leader = load.await_replicas(3)?.remove(0);
@@ -119,7 +114,7 @@ pub(super) fn one_is_lost(world: &World) -> Result<()> {
                 );
             }
             eprintln!("both clusters were Ready {:.0?} after the Node was deleted", deleted.elapsed());
-            ensure!(advice.destructive().next().is_some(), "the watch has missed the advice");
+            ensure!(watch.destructive().next().is_some(), "the watch has missed the advice");
             Ok(())
         })
     })
