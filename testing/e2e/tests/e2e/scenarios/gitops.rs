@@ -2,17 +2,19 @@
 
 use std::collections::BTreeSet;
 use std::process::Command;
+use std::time::Instant;
 
 use anyhow::{Result, ensure};
 use serde_json::{Value, json};
 
-use super::workers::{IMAGE, await_workers, deployment};
+use super::workers::{IMAGE, autoscaler, await_workers, deployment};
 use super::{READY_LIMIT, World, jetstream_object, users};
 use crate::bucket::Bucket;
 use crate::cluster::NatsCluster;
 use crate::kubernetes::{CALL_LIMIT, Kubernetes};
 use crate::node_pool::with_nodes;
 use crate::session::Session;
+use crate::stream_load::{STREAM, StreamLoad};
 use crate::worker::{DONE, WORK};
 use crate::{command, wait};
 
@@ -21,6 +23,10 @@ const HOME: &str = "e2e-gitops";
 /// The namespace of an application with its account, user, streams and consumer.
 const TEAM: &str = "e2e-team";
 const KINDS: &str = "streams,consumers,keyvalues";
+/// The autoscaled workers that help the application.
+const HELPERS: &str = "helpers";
+/// The jobs of a round, which take the application half a minute alone.
+const JOBS: usize = 150;
 
 pub(super) fn renamed_and_lost_twice(world: &World) -> Result<()> {
     let kubernetes = &world.kubernetes;
@@ -33,17 +39,28 @@ pub(super) fn renamed_and_lost_twice(world: &World) -> Result<()> {
         synchronize(&cluster, &platform, "first")?;
         let tenant = start_application(&cluster)?;
         let output = "--output=jsonpath={.items[*].status.containerStatuses[*].containerID}";
-        let application = || kubernetes.kubectl(&["get", "pods", "--namespace", TEAM, output]);
+        let application =
+            || kubernetes.kubectl(&["get", "pods", "--selector=app=work", "--namespace", TEAM, output]);
         let process = application()?;
+        let mut load = StreamLoad::resume(&cluster)?;
         write_and_check(&cluster, &tenant, 1)?;
         synchronize(&cluster, &platform, "renamed")?;
         write_and_check(&cluster, &tenant, 2)?;
         for round in [3, 4] {
+            let backed_up = Instant::now();
             await_backup(&cluster)?;
             kubernetes.kubectl(&["delete", "namespace", HOME, "--timeout=240s"])?;
+            load.stop()?;
             synchronize(&cluster, &platform, "renamed")?;
+            let (kept, lost) = load.verify_until(3, backed_up)?;
+            eprintln!(
+                "{kept} acknowledged messages are back, and {} from after the backup are not",
+                lost.len()
+            );
+            load = StreamLoad::resume(&cluster)?;
             write_and_check(&cluster, &tenant, round)?;
         }
+        load.verify(3)?;
         ensure!(application()? == process, "the application was restarted");
         kubernetes.kubectl(&["delete", "namespace", TEAM, HOME, "--timeout=240s"]).map(drop)
     })
@@ -95,6 +112,7 @@ fn synchronize(cluster: &NatsCluster<'_>, platform: &[Value], prefix: &str) -> R
     let mut home = platform.to_vec();
     home.extend([
         asset("Stream", "orders", json!({"clusterRef": reference, "name": "orders", "storage": "file"})),
+        asset("Stream", STREAM, json!({"clusterRef": reference, "name": STREAM, "storage": "file"})),
         asset("KeyValue", "kv", json!({"clusterRef": reference, "bucket": "kv", "storage": "file"})),
     ]);
     let consumer =
@@ -146,14 +164,19 @@ fn start_application<'a>(cluster: &NatsCluster<'a>) -> Result<NatsCluster<'a>> {
     };
     let team =
         NatsCluster { namespace: TEAM, user: value("username")?, password: value("password")?, ..*cluster };
-    let mut worker = deployment(&team, WORK, "nats", &format!("{}:4222", cluster.service()));
+    let address = format!("{}:4222", cluster.service());
+    let [mut worker, helpers] = [WORK, HELPERS].map(|name| deployment(&team, name, "nats", &address));
+    let mut scaler = autoscaler(HELPERS, json!({"accountRef": {"kind": "NatsAccount", "name": "team"}}));
+    scaler["spec"]["maxReplicas"] = json!(1);
     worker["spec"]["replicas"] = json!(1);
-    cluster.kubernetes.apply(TEAM, &worker)?;
+    for object in [worker, helpers, scaler] {
+        cluster.kubernetes.apply(TEAM, &object)?;
+    }
     await_workers(&team, WORK, 1)?;
     Ok(NatsCluster { namespace: HOME, ..team })
 }
 
-/// Adds a message, a key and a job, and checks that those of all rounds are there.
+/// Adds a message, a key and jobs, and checks that those of all rounds are there.
 fn write_and_check(cluster: &NatsCluster<'_>, tenant: &NatsCluster<'_>, round: usize) -> Result<()> {
     let (mut own, mut team) = (Session::new(cluster)?, Session::new(tenant)?);
     own.request("orders", &round.to_string())?;
@@ -164,12 +187,25 @@ fn write_and_check(cluster: &NatsCluster<'_>, tenant: &NatsCluster<'_>, round: u
         orders.len() == round && keys == round,
         "round {round} has the orders {orders:?} and {keys} keys"
     );
-    team.request("work.job", &round.to_string())?;
-    wait::until("the application has done each job once", READY_LIMIT, || {
-        let done = team.read(DONE)?;
-        ensure!(done == Vec::from_iter((1..=round).map(|it| it.to_string())), "it has done {done:?}");
+    wait::until("the application has logged in and asks for jobs", READY_LIMIT, || {
+        let consumer = team.request(&format!("$JS.API.CONSUMER.INFO.{WORK}.{WORK}"), "")?;
+        ensure!(consumer["num_waiting"] != 0, "{consumer}");
         Ok(())
-    })
+    })?;
+    for job in (round - 1) * JOBS..round * JOBS {
+        team.request("work.job", &format!("{job:04}"))?;
+    }
+    let application =
+        NatsCluster { namespace: TEAM, user: String::new(), password: String::new(), ..*tenant };
+    await_workers(&application, HELPERS, 1)?;
+    await_workers(&application, HELPERS, 0)?;
+    let mut done = team.read(DONE)?;
+    done.sort();
+    ensure!(
+        done == Vec::from_iter((0..round * JOBS).map(|job| format!("{job:04}"))),
+        "the jobs done are {done:?}"
+    );
+    Ok(())
 }
 
 fn await_backup(cluster: &NatsCluster<'_>) -> Result<()> {

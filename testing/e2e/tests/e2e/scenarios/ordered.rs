@@ -6,7 +6,7 @@ use std::time::Duration;
 use anyhow::{Context, Result, ensure};
 use serde_json::{Value, json};
 
-use super::workers::{IMAGE, await_workers, deployment};
+use super::workers::{IMAGE, autoscaler, await_workers, deployment};
 use super::{World, jetstream_object, with_cluster};
 use crate::cluster::{NatsCluster, condition};
 use crate::session::Session;
@@ -114,15 +114,8 @@ pub(super) fn with_workers(
                 "ackPolicy": "explicit", "ackWait": "20s", "orderingKey": "tokens:2",
             },
         });
-        let source = json!({"stream": WORK, "consumer": WORK, "backlogPerReplica": {"target": 50}});
-        let scaler = json!({
-            "apiVersion": "myelin.dev/v1alpha1", "kind": "NatsAutoscaler", "metadata": {"name": WORK},
-            "spec": {
-                "scaleTargetRef": {"kind": "Deployment", "name": WORK}, "minReplicas": 0, "maxReplicas": 10,
-                "sources": [{"clusterRef": reference, "consumer": source}], "paused": true,
-                "pollInterval": "2s", "cooldown": "10s", "behavior": {"scaleDown": {"stabilizationWindow": "10s"}},
-            },
-        });
+        let mut scaler = autoscaler(WORK, json!({"clusterRef": reference}));
+        scaler["spec"]["paused"] = json!(true);
         let workers = deployment(cluster, WORK, "nats", &format!("{}:4222", cluster.service()));
         let streams = [stream_resource(cluster, WORK, "work.>", 3), stream_resource(cluster, DONE, DONE, 3)];
         for object in streams.into_iter().chain([consumer, workers, scaler]) {

@@ -40,3 +40,16 @@ pub(super) fn deployment(cluster: &NatsCluster<'_>, name: &str, protocol: &str, 
         "spec": {"replicas": 0, "selector": {"matchLabels": labels}, "template": {"metadata": {"labels": labels}, "spec": pod}},
     })
 }
+
+/// Scales a Deployment from 0 to 10 by the workers' consumer. `source` says how to connect.
+pub(super) fn autoscaler(name: &str, mut source: Value) -> Value {
+    source["consumer"] =
+        json!({"stream": worker::WORK, "consumer": worker::WORK, "backlogPerReplica": {"target": 50}});
+    json!({
+        "apiVersion": "myelin.dev/v1alpha1", "kind": "NatsAutoscaler", "metadata": {"name": name},
+        "spec": {
+            "scaleTargetRef": {"kind": "Deployment", "name": name}, "minReplicas": 0, "maxReplicas": 10, "sources": [source],
+            "pollInterval": "2s", "cooldown": "10s", "behavior": {"scaleDown": {"stabilizationWindow": "10s"}},
+        },
+    })
+}
