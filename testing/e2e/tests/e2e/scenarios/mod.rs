@@ -161,16 +161,16 @@ pub(crate) const SERIAL: &[Scenario] = &[
         name: "long_four_nodes_keep_data_and_logins_through_renames_and_lost_namespaces",
         run: gitops::renamed_and_lost_twice,
     },
+    Scenario {
+        name: "long_four_nodes_upgrade_from_the_last_release_and_roll_back",
+        run: upgrade::from_the_last_release,
+    },
     // The last with several nodes: a kubelet that was killed with its pods does not start once its Node is deleted.
     Scenario { name: "long_four_nodes_lose_one_with_its_volumes", run: nodes::one_is_lost },
     Scenario { name: "a_controller_may_ask_for_external_metrics", run: external_metrics::are_served },
     Scenario { name: "uninstalling_stops_while_clusters_exist", run: remove::uninstall_is_refused },
     Scenario { name: "deleting_a_cluster_removes_its_objects", run: remove::delete },
     Scenario { name: "uninstalling_leaves_nothing", run: remove::uninstall },
-    Scenario {
-        name: "long_four_nodes_upgrade_from_the_last_release_and_roll_back",
-        run: upgrade::from_the_last_release,
-    },
 ];
 
 /// The cluster of the manifest that the documentation shows, in a namespace that admits restricted pods only.

@@ -168,7 +168,7 @@ fn nodes_of(cluster: &NatsCluster<'_>) -> Result<Vec<String>> {
 }
 
 /// Runs a disturbance, and checks that no acknowledged message is lost and that every job is done.
-fn under_load(
+pub(super) fn under_load(
     world: &World,
     namespace: &'static str,
     object: &Value,

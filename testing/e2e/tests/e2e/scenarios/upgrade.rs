@@ -1,4 +1,4 @@
-//! `helm upgrade` from the last release, first of the operator and then of the broker.
+//! `helm upgrade` from the last release and `helm rollback`, first of the operator alone and then with the broker.
 //!
 //! `MYELIN_PREVIOUS_RELEASE` names the directory that `testing/tools/previous.sh --kubernetes` prints.
 
@@ -8,71 +8,120 @@ use anyhow::{Context, Result, ensure};
 use serde_json::{Value, json};
 
 use super::install::CHARTS;
+use super::nodes::under_load;
 use super::{
-    BROKER_IMAGE, DEFINITIONS, OPERATOR_NAMESPACE, READY_LIMIT, World, changing_object,
-    with_jetstream_cluster,
+    BROKER_IMAGE, DEFINITIONS, OPERATOR_NAMESPACE, READY_LIMIT, World, changing_object, jetstream_object,
 };
 use crate::cluster::NatsCluster;
 use crate::kubernetes::Kubernetes;
+use crate::node_pool::with_nodes;
+use crate::status_watch::StatusWatch;
 use crate::stream_load::StreamLoad;
 use crate::wait;
 
 const PREVIOUS_BROKER: &str = "myelin/broker:previous";
-const KINDS: &str = "natsclusters,streams,consumers,keyvalues,natsaccounts,natsusers";
+const KINDS: &str = "natsclusters,streams,consumers,keyvalues,natsaccounts,natsusers,natsautoscalers";
 
 pub(super) fn from_the_last_release(world: &World) -> Result<()> {
     let kubernetes = &world.kubernetes;
     let release = std::env::var("MYELIN_PREVIOUS_RELEASE")
         .context("set MYELIN_PREVIOUS_RELEASE to the output of testing/tools/previous.sh --kubernetes")?;
-    for archive in ["broker.tar", "operator.tar"] {
-        kubernetes.load_image(Path::new(&release).join(archive))?;
-    }
     remove_operator(kubernetes)?;
-    helm(kubernetes, "install", &format!("{release}/charts"), "previous", PREVIOUS_BROKER)?;
-    with_jetstream_cluster(world, "e2e-upgrade", 3, "256Mi", |cluster| {
-        let mut load = StreamLoad::start(cluster, 3)?;
-        create_resources(cluster)?;
-        wait::until("the configuration has its rebalancing option", READY_LIMIT, || {
-            let rebalance = cluster.object()?["status"]["rebalance"].take();
-            ensure!(rebalance["state"] == "Balanced", "{rebalance}");
-            Ok(())
+    with_nodes(kubernetes, true, || {
+        for archive in ["broker.tar", "operator.tar"] {
+            kubernetes.load_image(Path::new(&release).join(archive))?;
+        }
+        helm(kubernetes, "install", &format!("{release}/charts"), "previous", PREVIOUS_BROKER)?;
+        // The scenario's own watch of the NatsClusters has ended with their CRD.
+        let mut watch = StatusWatch::start(kubernetes)?;
+        under_load(world, "e2e-upgrade", &jetstream_object(3, "256Mi"), |cluster, load| {
+            create_resources(cluster)?;
+            change_the_operator(cluster, load)?;
+            change_the_broker_too(cluster, load)
         })?;
-        let (resources, pods, config) = (ready_resources(cluster)?, cluster.pods()?, config_hash(cluster)?);
-
-        helm(kubernetes, "upgrade", CHARTS, "dev", PREVIOUS_BROKER)?;
-        cluster.kubectl(&["annotate", "natscluster", cluster.name, "myelin.dev/reconcile-at=upgraded"])?;
-        wait::until("the operator has reconciled", READY_LIMIT, || {
-            let status = cluster.object()?["status"].take();
-            ensure!(status["lastHandledReconcileAt"] == "upgraded", "{status}");
-            Ok(())
-        })?;
-        new_cluster_runs_the_old_image(cluster)?;
-        load.await_progress()?;
-        let now = ready_resources(cluster)?;
-        ensure!(now == resources, "the resources changed from {resources:#?} to {now:#?}");
-        ensure!(
-            cluster.pods()? == pods && config_hash(cluster)? == config,
-            "the servers were restarted or reloaded"
-        );
-
-        helm(kubernetes, "upgrade", CHARTS, "dev", BROKER_IMAGE)?;
-        wait::until("all servers run the new image", READY_LIMIT * 2, || {
-            let pods = cluster.pods()?;
-            ensure!(
-                pods.len() == 3 && pods.iter().all(|pod| pod.ready && pod.image == BROKER_IMAGE),
-                "{pods:?}"
-            );
-            Ok(())
-        })?;
-        let specs = |all: Vec<Value>| all.into_iter().map(|mut it| it["spec"].take()).collect::<Vec<_>>();
-        ensure!(specs(ready_resources(cluster)?) == specs(resources), "a spec changed");
-        wait::until("the upgrade waits for its finalization", READY_LIMIT, || {
-            let upgrade = cluster.object()?["status"]["upgrade"].take();
-            ensure!(upgrade["state"] == "Pending" && upgrade["clusterVersion"] == 3, "{upgrade}");
-            Ok(())
-        })?;
-        load.verify(3)
+        watch.check()?;
+        // Later scenarios need this release.
+        helm(kubernetes, "upgrade", CHARTS, "dev", BROKER_IMAGE)
     })
+}
+
+/// No server restarts or reloads, and every resource stays Ready.
+fn change_the_operator(cluster: &NatsCluster<'_>, load: &mut StreamLoad<'_>) -> Result<()> {
+    wait::until("the configuration has its rebalancing option", READY_LIMIT, || {
+        let rebalance = cluster.object()?["status"]["rebalance"].take();
+        ensure!(rebalance["state"] == "Balanced", "{rebalance}");
+        Ok(())
+    })?;
+    let state = || anyhow::Ok((ready_resources(cluster)?, cluster.pods()?, config_hash(cluster)?));
+    let before = state()?;
+    let mut check = |step| {
+        await_reconcile(cluster, step)?;
+        load.await_progress()?;
+        let now = state()?;
+        ensure!(now == before, "the {step} changed {before:#?} to {now:#?}");
+        Ok(())
+    };
+    helm(cluster.kubernetes, "upgrade", CHARTS, "dev", PREVIOUS_BROKER)?;
+    new_cluster_runs_the_old_image(cluster)?;
+    check("upgrade")?;
+    roll_back(cluster)?;
+    check("rollback")
+}
+
+fn change_the_broker_too(cluster: &NatsCluster<'_>, load: &mut StreamLoad<'_>) -> Result<()> {
+    let before = ready_resources(cluster)?;
+    let mut await_rollout = |image: &str| {
+        wait::until(&format!("all servers run {image}"), READY_LIMIT * 2, || {
+            let pods = cluster.pods()?;
+            ensure!(pods.len() == 3 && pods.iter().all(|pod| pod.ready && pod.image == image), "{pods:?}");
+            Ok(())
+        })?;
+        let now = ready_resources(cluster)?;
+        ensure!(now.iter().map(|it| &it["spec"]).eq(before.iter().map(|it| &it["spec"])), "a spec changed");
+        let interrupted = now.iter().filter(|it| !before.contains(it)).map(|it| it["kind"].to_string());
+        eprintln!("not Ready throughout, up to {image}: {}", Vec::from_iter(interrupted).join(", "));
+        load.await_progress()
+    };
+    helm(cluster.kubernetes, "upgrade", CHARTS, "dev", BROKER_IMAGE)?;
+    await_rollout(BROKER_IMAGE)?;
+    wait::until("the upgrade waits for its finalization", READY_LIMIT, || {
+        let upgrade = cluster.object()?["status"]["upgrade"].take();
+        ensure!(upgrade["state"] == "Pending" && upgrade["clusterVersion"] == 3, "{upgrade}");
+        Ok(())
+    })?;
+    roll_back(cluster)?;
+    await_rollout(PREVIOUS_BROKER)?;
+    let node = cluster.kubectl(&["get", "pod", "nats-0", "--output=jsonpath={.spec.nodeName}"])?;
+    let selector = "--pod-selector=myelin.dev/cluster";
+    cluster
+        .kubectl(&["drain", &node, selector, "--delete-emptydir-data", "--dry-run=server", "--timeout=120s"])
+        .map(drop)
+}
+
+/// Returns to the installed release, as the upgrade guide says.
+fn roll_back(cluster: &NatsCluster<'_>) -> Result<()> {
+    let kubernetes = cluster.kubernetes;
+    kubernetes.helm(&["rollback", "myelin", "1", "--namespace", OPERATOR_NAMESPACE, "--wait"])?.success()?;
+    await_one_operator(kubernetes)?;
+    cluster.kubectl(&["delete", "pdb", "nats-catching-up"]).map(drop)
+}
+
+/// Helm does not wait for the former pods to end.
+fn await_one_operator(kubernetes: &Kubernetes) -> Result<()> {
+    wait::until("the former operator has stopped", READY_LIMIT, || {
+        let output = "--output=jsonpath={.items[*].spec.containers[0].image}";
+        let images = kubernetes.kubectl(&["get", "pods", "--namespace", OPERATOR_NAMESPACE, output])?;
+        ensure!(!(images.contains(":dev") && images.contains(":previous")), "{images}");
+        Ok(())
+    })
+}
+
+fn await_reconcile(cluster: &NatsCluster<'_>, mark: &str) -> Result<()> {
+    let (kinds, annotation) =
+        ("natsclusters,streams,consumers,keyvalues", format!("myelin.dev/reconcile-at={mark}"));
+    cluster.kubectl(&["annotate", kinds, "--all", "--overwrite", &annotation])?;
+    let handled = format!("--for=jsonpath={{.status.lastHandledReconcileAt}}={mark}");
+    cluster.kubectl(&["wait", kinds, "--all", &handled, "--timeout=240s"]).map(drop)
 }
 
 fn remove_operator(kubernetes: &Kubernetes) -> Result<()> {
@@ -88,8 +137,8 @@ fn helm(kubernetes: &Kubernetes, verb: &str, charts: &str, tag: &str, broker: &s
     let values = format!("--set=image.tag={tag},defaults.natsImage={broker},extraArgs={{--bcrypt-cost=4}}");
     kubernetes
         .helm(&[verb, "myelin", &chart, &values, "--namespace", OPERATOR_NAMESPACE, "--wait"])?
-        .success()
-        .map(drop)
+        .success()?;
+    await_one_operator(kubernetes)
 }
 
 fn create_resources(cluster: &NatsCluster<'_>) -> Result<()> {
