@@ -37,7 +37,9 @@ pub fn jsz(reporter: &Reporter, options: &JszOptions) -> Result<Jsz, PageError> 
         return Ok(page);
     };
     let options = options.clone().implied();
-    let entries = engine.directory().accounts();
+    let mut entries = engine.directory().entries();
+    // Whoever decides about servers and volumes also needs the streams that a removed account has left.
+    entries.retain(|entry| entry.is_enabled() || options.faults && streams(entry) > 0);
     (page.messages, page.bytes) = totals(engine)?;
     page.meta = cluster::meta(engine);
     page.stats = stats(engine);
@@ -95,9 +97,9 @@ fn faults(reporter: &Reporter, engine: &Engine) -> ServerFaults {
 }
 
 fn leaderless(engine: &Engine) -> Vec<String> {
-    let accounts = engine.directory().accounts();
+    let accounts = engine.directory().entries();
     let names = accounts.iter().flat_map(|account| {
-        let streams = account.sorted().into_iter().filter(|stream| engine.is_leaderless(stream));
+        let streams = account.sorted().into_iter().filter(|stream| engine.is_leaderless(account, stream));
         streams.map(|stream| format!("{}/{}", account.name, stream.name))
     });
     names.take(FAULTS_MAX).collect()

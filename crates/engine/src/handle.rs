@@ -14,7 +14,7 @@ use crate::base::health::{Health, Progress};
 use crate::base::host::{Host, Machine};
 use crate::base::settings::{AccountSettings, Config, Settings};
 use crate::base::wal_batch::WalStats;
-use crate::directory::{Directory, StreamEntry};
+use crate::directory::{AccountEntry, Directory, StreamEntry};
 use crate::machines::api::Api;
 use crate::machines::backups::Backups;
 use crate::machines::link_driver::LinkDriver;
@@ -227,9 +227,10 @@ impl Engine {
         &self.shared.health
     }
 
-    /// Whether the stream's local replica knows no leader, or too few of its servers are online to elect one.
-    pub fn is_leaderless(&self, stream: &StreamEntry) -> bool {
-        stream.is_running.load(SeqCst) && stream.leader().is_none()
+    /// Whether the stream's local replica knows no leader, or too few of its servers are online to elect one. No
+    /// replica serves as the leader for a removed account.
+    pub fn is_leaderless(&self, account: &AccountEntry, stream: &StreamEntry) -> bool {
+        account.is_enabled() && stream.is_running.load(SeqCst) && stream.leader().is_none()
             || self.cluster().lacks_majority_here(&stream.asset.load().assignment)
     }
 

@@ -183,7 +183,9 @@ async fn streams<T>(
     options: JszOptions,
     convert: fn(&str, &StreamDetail) -> T,
 ) -> Result<Vec<T>, Error> {
-    let request = serde_json::to_vec(&JszOptions { accounts: true, streams: true, ..options })?;
+    // `faults` adds the streams of removed accounts, and the default page has only 1,024 accounts.
+    let all = JszOptions { accounts: true, streams: true, faults: true, limit: i32::MAX.into(), ..options };
+    let request = serde_json::to_vec(&all)?;
     let answer = send_with::<Jsz>(connection, "JSZ", &request).await?;
     let jsz = answer.data.document().ok_or_else(|| Error::Protocol("JSZ without data".to_owned()))?;
     let accounts = jsz.account_details.iter();

@@ -4,7 +4,7 @@ use ::crd::jetstream::Stream;
 use k8s_openapi::api::core::v1::{Node, PersistentVolumeClaim, Pod};
 use kube::api::{DeleteParams, Patch, PatchParams};
 use kube::{Api, ResourceExt};
-use serde_json::json;
+use serde_json::{Value, json};
 
 use crate::jetstream::until_says;
 use crate::replication::{assert_message_is_kept, orders, publish, request, servers, start};
@@ -85,6 +85,42 @@ async fn a_volume_is_replaced_only_after_its_node_is_gone_and_no_stream_needs_it
     world.until_ready("demo").await;
     assert_ne!(claim().await, before);
     assert_message_is_kept(&world).await;
+}
+
+/// Three servers with one R1 stream each, whose account is then removed. Returns the spec without it.
+async fn with_streams_of_a_removed_account() -> (World, Value) {
+    let (world, _) = start(servers(3)).await;
+    for name in ["a", "b", "c"] {
+        request(&world, &format!("$JS.API.STREAM.CREATE.{name}"), &json!({ "name": name }).to_string()).await;
+        request(&world, name, "kept").await;
+    }
+    let mut spec = with(servers(3), json!({ "storage": { "replaceAfterNodeLoss": "0s" } }));
+    spec["auth"]["accounts"][0]["name"] = json!("OTHER");
+    world.apply("demo", spec.clone()).await.unwrap();
+    world.until_ready("demo").await;
+    (world, spec)
+}
+
+#[tokio::test]
+async fn the_only_copy_of_a_removed_account_keeps_its_volume() {
+    let (world, _) = with_streams_of_a_removed_account().await;
+    world.api::<PersistentVolumeClaim>().delete("js-demo-1", &DeleteParams::default()).await.unwrap();
+    until_message(&world, "Progressing", "to have 3 replicas").await;
+    strand(&world, "demo-2").await;
+    until_message(&world, "Stalled", "no majority without it: APP/").await;
+}
+
+#[tokio::test]
+async fn a_scale_down_moves_the_streams_of_a_removed_account() {
+    let (world, spec) = with_streams_of_a_removed_account().await;
+    for spec in [with(spec, json!({ "replicas": 2 })), servers(2)] {
+        world.apply("demo", spec).await.unwrap();
+        world.until_ready("demo").await;
+    }
+    for name in ["a", "b", "c"] {
+        let info = request(&world, &format!("$JS.API.STREAM.INFO.{name}"), "").await;
+        assert_eq!(info["state"]["messages"], 1, "{info}");
+    }
 }
 
 #[tokio::test]

@@ -34,7 +34,7 @@ pub async fn release(
     let mut listed = None;
     for account in accounts.iter().filter(|account| account.metadata.deletion_timestamp.is_some()) {
         let is_held = account.finalizers().iter().any(|finalizer| finalizer == FINALIZER);
-        // The servers do not list the streams of an account that is not configured.
+        // An account that was never configured has no streams of its own.
         let name = account.status.as_ref().and_then(|status| status.account_name.as_ref());
         let protected = name.filter(|_| is_held && account.spec.deletion_policy == DeletionPolicy::Protect);
         let mut leaves_nothing = accounts.iter().any(|other| succeeds(other, account));
