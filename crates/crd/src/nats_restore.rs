@@ -143,7 +143,7 @@ pub struct Progress {
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = 100))]
     pub skipped: Vec<String>,
-    /// Up to 100 streams that a bootstrap left out although they have restore points. A new resource does not
+    /// Up to 100 streams that a bootstrap left out although they have restore points. A resource does not
     /// create them empty.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = 100))]

@@ -206,8 +206,11 @@ async fn await_restore<K: Asset>(
         return Ok(());
     }
     result?;
-    // A resource that has had its stream reports the loss itself.
-    if storage == Storage::Memory || reconciler.status().managed() {
+    // A resource that has had its stream in this cluster reports the loss itself.
+    let status = reconciler.status();
+    if storage == Storage::Memory
+        || status.managed() && restores::was_seen_since_bootstrap(&status.report().conditions, &place)
+    {
         return Ok(());
     }
     restores::check_not_omitted(reconciler.object, &place, &target.stream)

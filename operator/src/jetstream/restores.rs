@@ -3,8 +3,9 @@
 
 use crd::NatsRestore;
 use crd::annotation::ACKNOWLEDGE_DATA_LOSS;
-use crd::conditions::Reason;
+use crd::conditions::{self, ConditionType, Reason};
 use crd::nats_restore::OmittedStream;
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
 use k8s_openapi::jiff::SignedDuration;
 use kube::api::ListParams;
 use kube::core::DeserializeGuard;
@@ -15,6 +16,15 @@ use crate::connection::resolver::BackedUp;
 
 /// How long after a bootstrap a new resource counts as part of the recovery, if not all omitted streams are known.
 const RECOVERY_PERIOD: SignedDuration = SignedDuration::from_hours(1);
+
+/// Whether a resource with these conditions has seen its stream since the bootstrap. One that has outlived its cluster
+/// has had `Healthy` unknown since before.
+pub(super) fn was_seen_since_bootstrap(all: &[Condition], place: &BackedUp) -> bool {
+    let done = place.bootstrap.as_ref().and_then(|progress| progress.updated_at.as_ref());
+    conditions::reason(all, ConditionType::Stalled) != Some(Reason::NotRestored)
+        && conditions::find(all, ConditionType::Healthy)
+            .is_some_and(|it| Some(&it.last_transition_time) >= done)
+}
 
 /// Fails if the bootstrap left this missing stream out, unless the user has accepted that on its resource.
 pub(super) fn check_not_omitted(

@@ -337,3 +337,17 @@ async fn a_bootstrap_that_lacks_an_account_is_stalled_until_one_has_its_name() {
     apply::<NatsAccount>(&world, "app", account).await.unwrap();
     assert_eq!(world.until_ready("demo").await.status.unwrap().bootstrap.unwrap().streams_done, 1);
 }
+
+#[tokio::test]
+async fn a_resource_that_outlives_its_cluster_does_not_create_an_omitted_stream() {
+    let Some(bucket) = Bucket::start().await else { return };
+    let world = backed_up(&bucket, json!({})).await;
+    apply::<Stream>(&world, "other", orders(json!({ "name": "other" }))).await.unwrap();
+    until_ready::<Stream>(&world, "other").await;
+    back_up(&world, "both").await;
+    let restore = json!({ "streams": [{ "account": "APP", "name": "other" }] });
+    rebuild(&world, &cluster(&bucket, json!({ "bootstrap": { "restore": restore } }))).await;
+    until_ready::<Stream>(&world, "other").await;
+    until_says::<Stream>(&world, "orders", ("Stalled", "True", "NotRestored")).await;
+    assert_eq!(request(&world, "INFO.orders").await["error"]["code"], 404);
+}
