@@ -35,6 +35,9 @@ fn bootstrap_end(old: &NatsClusterStatus, new: &NatsClusterStatus) -> Option<Eve
         .as_ref()
         .filter(|new| old.bootstrap.as_ref().is_none_or(|old| old.phase != new.phase))?;
     let (type_, reason) = match progress.phase {
+        Phase::Completed if progress.streams_done < progress.streams => {
+            (EventType::Warning, Reason::NotRestored.as_str())
+        }
         Phase::Completed => (EventType::Normal, "Restored"),
         Phase::Skipped => (EventType::Warning, "BootstrapSkipped"),
         _ => return None,

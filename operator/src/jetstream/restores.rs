@@ -40,13 +40,19 @@ pub(super) fn check_not_omitted(
     let is_in_recovery =
         times.is_some_and(|(created, done)| created.0.duration_since(done.0) < RECOVERY_PERIOD);
     let (source, cause) = match progress.omitted.iter().find(is_own) {
-        Some(OmittedStream { account, source_cluster_id: source, time, .. }) => (source, format!(
-            "the bootstrap left it out although it has a backup: create a NatsRestore with sourceClusterId: \
+        Some(OmittedStream { account, source_cluster_id: source, time, .. }) => (
+            source,
+            format!(
+                "the bootstrap left it out although it has a backup: create a NatsRestore with sourceClusterId: \
              \"{source}\", time: \"{time}\" and streams: [{{account: \"{account}\", name: \"{stream}\"}}]"
-        )),
-        None if progress.omitted_more && is_in_recovery => (&progress.source_cluster_id,
-            "the bootstrap left out more streams than it can list: look for it with `myelin backup list`, and \
-             create a NatsRestore".to_owned()),
+            ),
+        ),
+        None if progress.omitted_more && is_in_recovery => (
+            &progress.source_cluster_id,
+            "the bootstrap may have left it out: look for it with `myelin backup list`, and \
+             create a NatsRestore"
+                .to_owned(),
+        ),
         None => return Ok(()),
     };
     // The value names the backup, so an annotation that stays in git does not cover the next loss.

@@ -351,3 +351,34 @@ async fn a_resource_that_outlives_its_cluster_does_not_create_an_omitted_stream(
     until_says::<Stream>(&world, "orders", ("Stalled", "True", "NotRestored")).await;
     assert_eq!(request(&world, "INFO.orders").await["error"]["code"], 404);
 }
+
+#[tokio::test]
+#[ignore = "long"]
+async fn long_a_tenant_that_has_left_does_not_hold_up_the_recovery_of_the_others() {
+    let Some(bucket) = Bucket::start().await else { return };
+    let bootstrap = json!({ "bootstrap": { "restore": {}, "fromNewest": true } });
+    let world = backed_up(&bucket, bootstrap.clone()).await;
+    let add_tenant = async || {
+        let account = json!({ "jetstream": { "maxFile": "1Gi" }, "deletionPolicy": "Retain" });
+        apply::<NatsAccount>(&world, "shop", on_demo(account)).await.unwrap();
+        let account = json!({ "kind": "NatsAccount", "name": "shop" });
+        let carts =
+            json!({ "accountRef": account, "name": "carts", "storage": "file", "deletionPolicy": "Retain" });
+        apply::<Stream>(&world, "carts", carts).await.unwrap();
+    };
+    add_tenant().await;
+    until_ready::<Stream>(&world, "carts").await;
+    back_up(&world, "both").await;
+    delete::<Stream>(&world, "carts").await;
+    delete::<NatsAccount>(&world, "shop").await;
+    delete_cluster(&world).await;
+    delete::<PersistentVolumeClaim>(&world, "js-demo-0").await;
+    world.apply("demo", cluster(&bucket, bootstrap)).await.unwrap();
+    world.until_condition("demo", "Stalled", "True", "Restoring").await;
+    let progress = world.until_ready("demo").await.status.unwrap().bootstrap.unwrap();
+    assert_eq!((progress.streams_done, progress.omitted[0].name.as_str()), (1, "carts"));
+    assert!(crate::lifecycle::event_reasons(&world, "demo").await.contains(&"NotRestored".to_owned()));
+    assert_eq!(request(&world, "INFO.orders").await["state"]["messages"], 2);
+    add_tenant().await;
+    until_says::<Stream>(&world, "carts", ("Stalled", "True", "NotRestored")).await;
+}

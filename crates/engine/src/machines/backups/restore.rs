@@ -51,6 +51,8 @@ pub(super) struct Target {
 /// Why a stream is not restored.
 pub(super) enum Obstacle {
     Exists,
+    /// Its account does not exist, or has no JetStream.
+    NoAccount,
     /// It may pass.
     Delayed(String),
     Failed(String),
@@ -107,9 +109,7 @@ impl StreamRestore<'_> {
         let Target { account, name, point, .. } = self.target;
         self.cx.shared.host.load_account(account);
         let Some(account) = self.cx.shared.directory.account(account) else {
-            return Err(Obstacle::Delayed(
-                "its account does not exist, or has no JetStream; add it".to_owned(),
-            ));
+            return Err(Obstacle::NoAccount);
         };
         if let Some(existing) = account.stream(name.as_bytes()) {
             if !self.has_created(&existing) {

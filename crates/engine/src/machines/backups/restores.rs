@@ -1,9 +1,10 @@
 //! `BACKUP.RESTORE`: finds the restore points, and restores the streams that do not exist.
 
-use std::cell::RefCell;
+use std::cell::{OnceCell, RefCell};
 use std::collections::BTreeSet;
+use std::time::Duration;
 
-use api::jetstream::backup::{LISTED_MAX, Restore, Restored, State};
+use api::jetstream::backup::{LISTED_MAX, Omitted, Restore, Restored, State};
 use backup::{Cluster, ClusterId, Error, Predecessors, Repository, Retry, Selection};
 use futures::lock::Mutex;
 use futures::{StreamExt as _, stream};
@@ -14,6 +15,8 @@ use super::restore::{Obstacle, StreamRestore, Target};
 use crate::base::clock::api_time;
 
 const PARALLEL_STREAMS: usize = 8;
+/// How long a bootstrap from the newest cluster keeps the restored accounts waiting for missing ones.
+const ACCOUNT_WAIT: Duration = Duration::from_mins(4);
 
 /// One restore request. It makes one pass over the remaining streams each time that it is run.
 pub(super) struct RestoreJob {
@@ -25,12 +28,14 @@ pub(super) struct RestoreJob {
     lost: RefCell<Vec<String>>,
     /// [`Selection::notes`].
     notes: RefCell<Vec<String>>,
+    /// When only the streams of missing accounts were left.
+    lacks_accounts_since: OnceCell<Duration>,
 }
 
 impl RestoreJob {
     pub(super) fn new(request: Restore) -> Self {
-        let (status, remaining, lost, notes) = Default::default();
-        Self { request, status, remaining, lost, notes }
+        let (status, remaining, lost, notes, lacks_accounts_since) = Default::default();
+        Self { request, status, remaining, lost, notes, lacks_accounts_since }
     }
 
     /// Checks the parts of a request that need no bucket.
@@ -94,7 +99,32 @@ impl RestoreJob {
             result.err().map(|obstacle| (target, obstacle))
         };
         let results = stream::iter(targets).map(&restore).buffer_unordered(PARALLEL_STREAMS);
-        self.conclude(results.filter_map(std::future::ready).collect().await);
+        let mut left = results.filter_map(std::future::ready).collect().await;
+        self.omit_missing_accounts(&mut left, cx.now().monotonic);
+        self.conclude(left);
+    }
+
+    /// A tenant that was removed with its streams retained never returns, and must not hold up the others for good.
+    fn omit_missing_accounts(&self, left: &mut Vec<(Target, Obstacle)>, now: Duration) {
+        let mut status = self.status.borrow_mut();
+        let Some((first, _)) = left.first().filter(|_| self.request.newest && status.streams_done > 0) else {
+            return;
+        };
+        if !left.iter().all(|(_, obstacle)| matches!(obstacle, Obstacle::NoAccount))
+            || now < *self.lacks_accounts_since.get_or_init(|| now) + ACCOUNT_WAIT
+        {
+            return;
+        }
+        let note = format!("the streams of missing accounts, such as {}, stay in the bucket", first.account);
+        tracing::warn!("JetStream restore {:?}: {note}", self.request.id);
+        self.notes.borrow_mut().push(note);
+        for (Target { account, name, point, .. }, _) in left.drain(..).take(LISTED_MAX) {
+            let (source_cluster_id, time) = (status.source_cluster_id.clone(), api_time(point.name.time));
+            status.omitted.insert(0, Omitted { account, name, source_cluster_id, time });
+        }
+        status.omitted.truncate(LISTED_MAX);
+        // The accounts may be back under other names, which the list lacks.
+        status.omitted_more = true;
     }
 
     /// The search reads objects of every stream, so it repeats only the requests that fail.
@@ -191,6 +221,9 @@ impl RestoreJob {
         for (Target { account, name, .. }, obstacle) in &left {
             match obstacle {
                 Obstacle::Exists => existing.push(format!("{account}/{name}")),
+                Obstacle::NoAccount => delays.push(format!(
+                    "stream {account}/{name}: its account does not exist, or has no JetStream; add it"
+                )),
                 Obstacle::Delayed(reason) => delays.push(format!("stream {account}/{name}: {reason}")),
                 Obstacle::Failed(reason) => failures.push(format!("stream {account}/{name}: {reason}")),
             }
