@@ -352,25 +352,44 @@ async fn a_resource_that_outlives_its_cluster_does_not_create_an_omitted_stream(
     assert_eq!(request(&world, "INFO.orders").await["error"]["code"], 404);
 }
 
+async fn add_tenant(world: &World) {
+    let account = json!({ "jetstream": { "maxFile": "1Gi" }, "deletionPolicy": "Retain" });
+    apply::<NatsAccount>(world, "shop", on_demo(account)).await.unwrap();
+    let account = json!({ "kind": "NatsAccount", "name": "shop" });
+    let carts =
+        json!({ "accountRef": account, "name": "carts", "storage": "file", "deletionPolicy": "Retain" });
+    apply::<Stream>(world, "carts", carts).await.unwrap();
+}
+
+/// Leaves the stream `carts` on the volume and in the bucket.
+async fn add_and_remove_tenant(world: &World) {
+    add_tenant(world).await;
+    until_ready::<Stream>(world, "carts").await;
+    back_up(world, "both").await;
+    let hash = async || world.until_ready("demo").await.status.unwrap().config.unwrap().hash;
+    let with_tenant = hash().await;
+    delete::<Stream>(world, "carts").await;
+    delete::<NatsAccount>(world, "shop").await;
+    until("the reload", async || (hash().await != with_tenant).then_some(())).await;
+}
+
+#[tokio::test]
+async fn a_backup_does_not_wait_for_a_tenant_that_has_left() {
+    let Some(bucket) = Bucket::start().await else { return };
+    let world = backed_up(&bucket, json!({})).await;
+    add_and_remove_tenant(&world).await;
+    back_up(&world, "after").await;
+    let restoring = cluster(&bucket, json!({ "bootstrap": { "restore": { "backupName": "after" } } }));
+    assert_eq!(rebuild(&world, &restoring).await.streams_done, 1);
+}
+
 #[tokio::test]
 #[ignore = "long"]
 async fn long_a_tenant_that_has_left_does_not_hold_up_the_recovery_of_the_others() {
     let Some(bucket) = Bucket::start().await else { return };
     let bootstrap = json!({ "bootstrap": { "restore": {}, "fromNewest": true } });
     let world = backed_up(&bucket, bootstrap.clone()).await;
-    let add_tenant = async || {
-        let account = json!({ "jetstream": { "maxFile": "1Gi" }, "deletionPolicy": "Retain" });
-        apply::<NatsAccount>(&world, "shop", on_demo(account)).await.unwrap();
-        let account = json!({ "kind": "NatsAccount", "name": "shop" });
-        let carts =
-            json!({ "accountRef": account, "name": "carts", "storage": "file", "deletionPolicy": "Retain" });
-        apply::<Stream>(&world, "carts", carts).await.unwrap();
-    };
-    add_tenant().await;
-    until_ready::<Stream>(&world, "carts").await;
-    back_up(&world, "both").await;
-    delete::<Stream>(&world, "carts").await;
-    delete::<NatsAccount>(&world, "shop").await;
+    add_and_remove_tenant(&world).await;
     delete_cluster(&world).await;
     delete::<PersistentVolumeClaim>(&world, "js-demo-0").await;
     world.apply("demo", cluster(&bucket, bootstrap)).await.unwrap();
@@ -379,6 +398,6 @@ async fn long_a_tenant_that_has_left_does_not_hold_up_the_recovery_of_the_others
     assert_eq!((progress.streams_done, progress.omitted[0].name.as_str()), (1, "carts"));
     assert!(crate::lifecycle::event_reasons(&world, "demo").await.contains(&"NotRestored".to_owned()));
     assert_eq!(request(&world, "INFO.orders").await["state"]["messages"], 2);
-    add_tenant().await;
+    add_tenant(&world).await;
     until_says::<Stream>(&world, "carts", ("Stalled", "True", "NotRestored")).await;
 }

@@ -15,7 +15,7 @@ use super::timers::Timers;
 use crate::base::host::{Lane, Now, Outgoing};
 use crate::base::settings::BackupSettings;
 use crate::catalogue::Asset;
-use crate::directory::StreamEntry;
+use crate::directory::{AccountEntry, StreamEntry};
 use crate::peer::frame::{BackupFrame, Body};
 use crate::runtime::shared::Shared;
 
@@ -94,8 +94,17 @@ impl Context {
 
     /// The cluster's streams that are backed up, by group.
     pub(super) fn streams(&self) -> Vec<Arc<StreamEntry>> {
+        self.streams_of(|_| true)
+    }
+
+    /// Those that get new restore points. The streams of a removed account keep the ones that they have.
+    pub(super) fn active_streams(&self) -> Vec<Arc<StreamEntry>> {
+        self.streams_of(|account| account.is_enabled() || account.is_unresolved.load(SeqCst))
+    }
+
+    fn streams_of(&self, is_selected: fn(&AccountEntry) -> bool) -> Vec<Arc<StreamEntry>> {
         let mut streams = Vec::new();
-        for account in self.shared.directory.entries() {
+        for account in self.shared.directory.entries().iter().filter(|account| is_selected(account)) {
             let is_included = |entry: &&Arc<StreamEntry>| {
                 let config = entry.config();
                 config.storage == Storage::File

@@ -62,7 +62,8 @@ impl Creation<'_> {
     /// Waits until the streams that exist now are saved or deleted. Returns the saved ones, and a time that is no
     /// earlier than their points on any server's clock.
     async fn flush(&self) -> (BTreeSet<u64>, Timestamp) {
-        let groups = || self.cx.streams().into_iter().map(|entry| entry.group.0).collect::<BTreeSet<_>>();
+        let groups =
+            || self.cx.active_streams().into_iter().map(|entry| entry.group.0).collect::<BTreeSet<_>>();
         let (mut wanted, mut saved, mut time) = (groups(), BTreeSet::new(), self.cx.now().wall);
         let mut delay = FIRST_POLL;
         self.surveys.flush();

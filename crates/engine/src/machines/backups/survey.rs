@@ -76,7 +76,8 @@ impl Surveys {
     pub(super) async fn save_all(&self) {
         let (cx, began) = (&self.cx, self.cx.now());
         self.wanted.set(began.wall);
-        let mut unsaved = BTreeMap::from_iter(cx.streams().into_iter().map(|entry| (entry.group, entry)));
+        let mut unsaved =
+            BTreeMap::from_iter(cx.active_streams().into_iter().map(|entry| (entry.group, entry)));
         loop {
             let (reports, view) = (self.run().await, cx.shared.cluster.load_full());
             for (group, ..) in
@@ -119,7 +120,7 @@ impl Surveys {
 
     pub(super) async fn info(&self) -> Info {
         let reports = self.run().await;
-        let (settings, streams, now) = (&self.cx.settings, self.cx.streams(), self.cx.now().wall);
+        let (settings, streams, now) = (&self.cx.settings, self.cx.active_streams(), self.cx.now().wall);
         let mut saved = self.saved.borrow_mut();
         for (group, time, _) in reports.iter().flat_map(|report| &report.saved) {
             let own = saved.entry(*group).or_insert(Timestamp(*time));
