@@ -3,11 +3,12 @@
 use std::sync::Arc;
 
 use api::jetstream::backup::{Restore, Restored};
-use crd::NatsRestore;
 use crd::nats_backup::Phase;
+use crd::nats_restore::Selection;
+use crd::{NatsCluster, NatsRestore};
 use k8s_openapi::jiff::Timestamp;
-use kube::ResourceExt;
 use kube::runtime::controller::Action;
+use kube::{Api, ResourceExt};
 
 use super::report::{self, Summary};
 use super::servers;
@@ -29,7 +30,8 @@ pub(super) async fn reconcile(cached: Arc<NatsRestore>, context: Arc<Context>) -
     let mut status = object.status.clone().unwrap_or_default();
     status.progress.id = object.uid().ok_or(Error::Incomplete("uid"))?;
     let (old, now) = (&status.progress, Timestamp::now());
-    let result = match restore::request(&object.spec.selection, old, now) {
+    let source = check_source(&context, &object).await?;
+    let result = match source.and_then(|()| restore::request(&object.spec.selection, old, now)) {
         Ok(request) => {
             send(&context, &object, &request).await.map(|answer| restore::answered(old, answer, now))
         }
@@ -47,6 +49,28 @@ pub(super) async fn reconcile(cached: Arc<NatsRestore>, context: Arc<Context>) -
     let event = summary.merge(&mut status.conditions, object.metadata.generation, now);
     report::write(&context, &object, (object.status.as_ref(), &status), event).await?;
     Ok(summary.next_action())
+}
+
+/// A cluster that has lost all its volumes backs up into a new directory, whose latest points are those of empty
+/// streams. A new restore of the latest state then has to name its source.
+async fn check_source(context: &Context, object: &NatsRestore) -> Result<Result<(), String>, Error> {
+    let Selection { source_cluster_id, time, backup_name, .. } = &object.spec.selection;
+    if object.phase() != Phase::Pending
+        || !source_cluster_id.is_empty()
+        || time.is_some()
+        || backup_name.is_some()
+    {
+        return Ok(Ok(()));
+    }
+    let clusters: Api<NatsCluster> =
+        Api::namespaced(context.client.clone(), &object.namespace().unwrap_or_default());
+    let backup = clusters.get_opt(&object.spec.cluster_ref.name).await?.and_then(|it| it.status?.backup);
+    Ok(backup.and_then(|it| it.previous_cluster_id.zip(it.cluster_id)).map_or(Ok(()), |(before, since)| {
+        Err(format!(
+            "the cluster once lost all its volumes: create the NatsRestore again with sourceClusterId: \"{before}\" for \
+             the data from before that, or \"{since}\" for the data since"
+        ))
+    }))
 }
 
 /// Stops the restore of a deleted resource. This needs no finalizer, because the servers also stop it once the polls end.

@@ -401,3 +401,27 @@ async fn long_a_tenant_that_has_left_does_not_hold_up_the_recovery_of_the_others
     add_tenant(&world).await;
     until_says::<Stream>(&world, "carts", ("Stalled", "True", "NotRestored")).await;
 }
+
+#[tokio::test]
+async fn after_the_loss_of_the_only_volume_a_restore_has_to_name_its_source() {
+    let Some(bucket) = Bucket::start().await else { return };
+    let world = backed_up(&bucket, json!({})).await;
+    let before = back_up(&world, "two").await.status.unwrap().cluster_id.unwrap();
+    world.apply_with("demo", cluster(&bucket, json!({})), json!({ RECONCILE_AT: "now" })).await.unwrap();
+    let backup = async || world.cluster("demo").await.status?.backup;
+    until("the stream in the status", async || backup().await.filter(|it| it.streams == 1)).await;
+    world.apply("demo", cluster(&bucket, json!({ "hibernate": true }))).await.unwrap();
+    world.until_condition("demo", "Ready", "True", "Hibernating").await;
+    delete::<PersistentVolumeClaim>(&world, "js-demo-0").await;
+    world.apply("demo", cluster(&bucket, json!({}))).await.unwrap();
+    assert_eq!(until("the new directory", async || backup().await?.previous_cluster_id).await, before);
+
+    let copy = on_demo(json!({ "streams": [{ "account": "APP", "name": "orders", "as": "copy" }] }));
+    apply::<NatsRestore>(&world, "latest", copy.clone()).await.unwrap();
+    let failed: NatsRestore = until_reason(&world, "latest", "RestoreFailed").await;
+    let advice = failed.status.unwrap().progress.message;
+    let named = with(copy, json!({ "sourceClusterId": advice.split('"').nth(1) }));
+    apply::<NatsRestore>(&world, "named", named).await.unwrap();
+    until_reason::<NatsRestore>(&world, "named", "Completed").await;
+    assert_eq!(request(&world, "INFO.copy").await["state"]["messages"], 2);
+}

@@ -56,14 +56,15 @@ fn judge(input: &Input<'_>) -> (BackupStatus, Finding) {
 
     let found = condition(input, is_overdue);
     let is_same = input.previous.is_some_and(|it| it.reason == found.reason.as_str())
-        && (&status.cluster_id, status.waiting_since.is_some())
-            == (&old.cluster_id, old.waiting_since.is_some());
+        && (&status.cluster_id, status.streams > 0, status.waiting_since.is_some())
+            == (&old.cluster_id, old.streams > 0, old.waiting_since.is_some());
     let is_recent = old.updated_at.as_ref().is_some_and(|at| now.duration_since(at.0) < REFRESH);
     (if is_same && is_recent { old.clone() } else { status }, found)
 }
 
 fn read(info: &Info, old: &BackupStatus, now: Timestamp) -> BackupStatus {
-    let cluster_id = Some(info.cluster_id.clone()).filter(|id| !id.is_empty());
+    let cluster_id =
+        Some(info.cluster_id.clone()).filter(|id| !id.is_empty()).or_else(|| old.cluster_id.clone());
     // A new stream hides the window until it has a restore point, but the earlier window remains restorable.
     let earlier = Some(old).filter(|old| old.cluster_id == cluster_id);
     // Rounded up, so that a restore to the time shown finds a point.
@@ -75,6 +76,10 @@ fn read(info: &Info, old: &BackupStatus, now: Timestamp) -> BackupStatus {
             .and_then(whole_seconds)
             .or_else(|| earlier?.recoverable_until.clone()),
         cluster_id,
+        previous_cluster_id: match earlier {
+            None if old.streams > 0 => old.cluster_id.clone(),
+            _ => old.previous_cluster_id.clone(),
+        },
         streams: count(info.streams),
         streams_behind: count(info.streams_behind),
         uploaded_bytes: count(info.uploaded_bytes),
