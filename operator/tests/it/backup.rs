@@ -396,7 +396,7 @@ async fn long_a_tenant_that_has_left_does_not_hold_up_the_recovery_of_the_others
     world.until_condition("demo", "Stalled", "True", "Restoring").await;
     let progress = world.until_ready("demo").await.status.unwrap().bootstrap.unwrap();
     assert_eq!((progress.streams_done, progress.omitted[0].name.as_str()), (1, "carts"));
-    assert!(crate::lifecycle::event_reasons(&world, "demo").await.contains(&"NotRestored".to_owned()));
+    assert!(event_reasons(&world, "demo").await.contains(&"NotRestored".to_owned()));
     assert_eq!(request(&world, "INFO.orders").await["state"]["messages"], 2);
     add_tenant(&world).await;
     until_says::<Stream>(&world, "carts", ("Stalled", "True", "NotRestored")).await;
@@ -424,4 +424,19 @@ async fn after_the_loss_of_the_only_volume_a_restore_has_to_name_its_source() {
     apply::<NatsRestore>(&world, "named", named).await.unwrap();
     until_reason::<NatsRestore>(&world, "named", "Completed").await;
     assert_eq!(request(&world, "INFO.copy").await["state"]["messages"], 2);
+}
+
+#[tokio::test]
+async fn a_tenant_above_its_limit_does_not_hold_up_the_recovery_of_the_others() {
+    let Some(bucket) = Bucket::start().await else { return };
+    let world = backed_up(&bucket, json!({})).await;
+    add_tenant(&world).await;
+    until_ready::<Stream>(&world, "carts").await;
+    back_up(&world, "both").await;
+    let mut manifest = cluster(&bucket, json!({ "bootstrap": { "restore": {}, "fromNewest": true } }));
+    manifest["auth"]["accounts"][0]["jetstream"] = json!({ "maxFile": 10 });
+    let progress = rebuild(&world, &manifest).await;
+    assert_eq!((progress.streams_done, progress.omitted[0].name.as_str()), (1, "orders"));
+    until_ready::<Stream>(&world, "carts").await;
+    until_says::<Stream>(&world, "orders", ("Stalled", "True", "NotRestored")).await;
 }

@@ -53,6 +53,8 @@ pub(super) enum Obstacle {
     Exists,
     /// Its account does not exist, or has no JetStream.
     NoAccount,
+    /// It exceeds a limit of its account or of the servers.
+    NoRoom(String),
     /// It may pass.
     Delayed(String),
     Failed(String),
@@ -81,7 +83,8 @@ impl From<ApiError> for Obstacle {
         } else if delays.iter().any(|code| code.is(&error)) {
             Self::Delayed(error.description)
         } else if let Some((_, remedy)) = REMEDIES.iter().find(|(code, _)| code.is(&error)) {
-            Self::Failed(format!("{}; {remedy}", error.description))
+            let kind = if ErrorCode::STREAM_SUBJECT_OVERLAP.is(&error) { Self::Failed } else { Self::NoRoom };
+            kind(format!("{}; {remedy}", error.description))
         } else {
             Self::Failed(error.description)
         }

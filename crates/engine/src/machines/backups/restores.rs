@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use api::jetstream::backup::{LISTED_MAX, Omitted, Restore, Restored, State};
+use api::jetstream::stream::Storage;
 use backup::{Cluster, ClusterId, Error, Predecessors, Repository, Retry, Selection};
 use futures::lock::Mutex;
 use futures::{StreamExt as _, stream};
@@ -13,6 +14,7 @@ use super::context::Context;
 use super::mirrors::find_mirrored;
 use super::restore::{Obstacle, StreamRestore, Target};
 use crate::base::clock::api_time;
+use crate::directory::AccountEntry;
 
 const PARALLEL_STREAMS: usize = 8;
 /// How long a bootstrap from the newest cluster keeps the restored accounts waiting for missing ones.
@@ -28,7 +30,7 @@ pub(super) struct RestoreJob {
     lost: RefCell<Vec<String>>,
     /// [`Selection::notes`].
     notes: RefCell<Vec<String>>,
-    /// When only the streams of missing accounts were left.
+    /// The end of the first pass that missed an account.
     lacks_accounts_since: OnceCell<Duration>,
 }
 
@@ -100,22 +102,30 @@ impl RestoreJob {
         };
         let results = stream::iter(targets).map(&restore).buffer_unordered(PARALLEL_STREAMS);
         let mut left = results.filter_map(std::future::ready).collect().await;
-        self.omit_missing_accounts(&mut left, cx.now().monotonic);
+        self.omit_blocked_accounts(cx, &mut left);
         self.conclude(left);
     }
 
-    /// A tenant that was removed with its streams retained never returns, and must not hold up the others for good.
-    fn omit_missing_accounts(&self, left: &mut Vec<(Target, Obstacle)>, now: Duration) {
-        let mut status = self.status.borrow_mut();
+    /// A tenant that has left, or has lowered its limits below its usage, must not hold up the recovery of the others.
+    fn omit_blocked_accounts(&self, cx: &Context, left: &mut Vec<(Target, Obstacle)>) {
+        let (mut status, now) = (self.status.borrow_mut(), cx.now().monotonic);
         let Some((first, _)) = left.first().filter(|_| self.request.newest && status.streams_done > 0) else {
             return;
         };
-        if !left.iter().all(|(_, obstacle)| matches!(obstacle, Obstacle::NoAccount))
-            || now < *self.lacks_accounts_since.get_or_init(|| now) + ACCOUNT_WAIT
-        {
+        let is_blocked = |(target, obstacle): &(Target, Obstacle)| match obstacle {
+            Obstacle::NoAccount => now >= *self.lacks_accounts_since.get_or_init(|| now) + ACCOUNT_WAIT,
+            Obstacle::NoRoom(_) => {
+                cx.shared.directory.account(&target.account).is_some_and(|account| has_limits(&account))
+            }
+            _ => false,
+        };
+        if !left.iter().all(is_blocked) {
             return;
         }
-        let note = format!("the streams of missing accounts, such as {}, stay in the bucket", first.account);
+        let note = format!(
+            "streams whose account is missing or has no room stay in the bucket, such as {}/{}",
+            first.account, first.name
+        );
         tracing::warn!("JetStream restore {:?}: {note}", self.request.id);
         self.notes.borrow_mut().push(note);
         for (Target { account, name, point, .. }, _) in left.drain(..).take(LISTED_MAX) {
@@ -225,7 +235,9 @@ impl RestoreJob {
                     "stream {account}/{name}: its account does not exist, or has no JetStream; add it"
                 )),
                 Obstacle::Delayed(reason) => delays.push(format!("stream {account}/{name}: {reason}")),
-                Obstacle::Failed(reason) => failures.push(format!("stream {account}/{name}: {reason}")),
+                Obstacle::Failed(reason) | Obstacle::NoRoom(reason) => {
+                    failures.push(format!("stream {account}/{name}: {reason}"))
+                }
             }
         }
         let summary = |mut reasons: Vec<String>| {
@@ -248,6 +260,15 @@ impl RestoreJob {
         (status.existing, status.current, status.bytes, status.bytes_done) = (existing, String::new(), 0, 0);
         *self.remaining.borrow_mut() = Some(left.into_iter().map(|(target, _)| target).collect());
     }
+}
+
+fn has_limits(account: &AccountEntry) -> bool {
+    account
+        .limits
+        .load()
+        .account
+        .tier(1)
+        .is_none_or(|tier| tier.bytes_max(Storage::File) >= 0 || tier.streams_max > 0)
 }
 
 #[cfg(test)]
