@@ -15,6 +15,8 @@ use crate::error::Error;
 use crate::nats::backup;
 use crate::{digest, restore};
 
+const FORMING: &str = "waiting for all servers";
+
 /// The next step of a bootstrap.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Plan {
@@ -46,7 +48,7 @@ pub fn plan(observed: &Observed<'_>, is_configured: bool) -> Plan {
             format!("{object} is older than this NatsCluster, so it may hold streams: use a NatsRestore");
         progress = restore::noted(&progress, Phase::Skipped, message, now);
     } else if progress.phase == Phase::Pending && !(is_configured && is_formed(observed)) {
-        progress = restore::noted(&progress, Phase::Pending, "waiting for all servers".to_owned(), now);
+        progress = restore::noted(&progress, Phase::Pending, FORMING.to_owned(), now);
     } else if !progress.phase.is_final() {
         match restore::request(&bootstrap.restore, &progress, now) {
             Ok(next) => request = Some(Restore { bootstrap: true, newest: bootstrap.from_newest, ..next }),
@@ -84,6 +86,10 @@ pub async fn apply(
     };
     Ok(Some(match backup::restore(&target, request).await {
         Ok(answer) => restore::answered(old, answer, observed.now),
+        Err(error) if error.public().contains("unknown field \"newest\"") => {
+            let message = "the broker image predates fromNewest: upgrade it, or set sourceClusterId instead";
+            restore::noted(old, Phase::Failed, message.to_owned(), observed.now)
+        }
         Err(error) => restore::noted(old, old.phase, error.public(), observed.now),
     }))
 }
@@ -132,6 +138,9 @@ pub fn stalled(observed: &Observed<'_>, progress: Option<&Progress>) -> Option<F
         Phase::Failed => format!("to try again, change the spec or the annotation {RECONCILE_AT}"),
         Phase::Waiting => {
             "there is no client Service yet, so connect with kubectl port-forward to a pod".to_owned()
+        }
+        Phase::Pending if is_stuck && progress.message != FORMING => {
+            "it starts once that is corrected".to_owned()
         }
         Phase::Running if is_stuck => {
             "it continues once that is corrected. If an account is missing, set the \

@@ -22,6 +22,7 @@ const PROVOKED: &[(&str, &[&str])] = &[
     ("e2e-changing", &["RolloutStalled"]),
     ("e2e-resize", &["ScaleDownBlocked"]),
     ("e2e-stored", &["StreamVanished"]),
+    ("e2e-upgrade", &["RestoreFailed"]),
     ("e2e-watches", &["TwoServers"]),
 ];
 

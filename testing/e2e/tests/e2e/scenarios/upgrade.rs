@@ -12,7 +12,8 @@ use super::nodes::under_load;
 use super::{
     BROKER_IMAGE, DEFINITIONS, OPERATOR_NAMESPACE, READY_LIMIT, World, changing_object, jetstream_object,
 };
-use crate::cluster::NatsCluster;
+use crate::bucket::Bucket;
+use crate::cluster::{NatsCluster, condition};
 use crate::kubernetes::Kubernetes;
 use crate::node_pool::with_nodes;
 use crate::status_watch::StatusWatch;
@@ -181,14 +182,32 @@ fn config_hash(cluster: &NatsCluster<'_>) -> Result<Value> {
     Ok(cluster.object()?["status"]["config"]["hash"].take())
 }
 
-/// The old broker has to start with the setting that holds an upgrade.
+/// The old broker has to start with the setting that holds an upgrade. It lacks `fromNewest`.
 fn new_cluster_runs_the_old_image(beside: &NatsCluster<'_>) -> Result<()> {
     let cluster =
         NatsCluster { name: "new", user: beside.user.clone(), password: beside.password.clone(), ..*beside };
+    let _bucket = Bucket::start(cluster.kubernetes)?;
     let mut object = changing_object();
     object["metadata"]["name"] = json!(cluster.name);
     object["spec"]["jetstream"] = json!({"upgrade": {"hold": true}});
+    object["spec"]["bootstrap"] = json!({"restore": {}, "fromNewest": true});
+    object["spec"]["backup"] = json!({"url": "s3://backups/old", "endpoint": Bucket::endpoint(), "credentials": {"secretName": "s3"}});
+    cluster.kubectl(&[
+        "create",
+        "secret",
+        "generic",
+        "s3",
+        "--from-literal=ACCESS_KEY_ID=my-access-key",
+        "--from-literal=SECRET_ACCESS_KEY=my-secret-key",
+    ])?;
     cluster.kubernetes.apply(cluster.namespace, &object)?;
+    wait::until("the bootstrap is refused", READY_LIMIT, || {
+        let object = cluster.object()?;
+        let (.., message) = condition(&object, "Stalled")?;
+        ensure!(message.contains("predates fromNewest"), "{message}");
+        Ok(())
+    })?;
+    cluster.patch(&json!({"bootstrap": null}))?;
     cluster.await_ready(3, READY_LIMIT)?;
     let upgrade = cluster.object()?["status"]["upgrade"].take();
     ensure!(upgrade.is_null(), "{upgrade}");
