@@ -96,7 +96,7 @@ pub enum Error {
     CertManagerMissing,
     /// cert-manager has not written a Secret yet.
     #[error(
-        "waiting for cert-manager to issue Certificate `{0}`: `kubectl describe certificate {0}` shows why"
+        "waiting for cert-manager to issue Certificate `{0}`: `kubectl describe certificate,certificaterequest` shows why"
     )]
     CertificatePending(String),
     /// A new cluster cannot use the remote through which it may have to join its hub's meta group.

@@ -32,13 +32,18 @@ pub fn findings(
             finding(ConditionType::Reconciled, false, error.reconciled_reason(), error.to_string())
         }
     };
-    let ready = ready(observed, outcome, (&available, &progressing, &applied, &stalled), jetstream.as_ref());
+    let validity = pki::conditions::certificates_valid(certificates, observed.now);
+    let mut ready =
+        ready(observed, outcome, (&available, &progressing, &applied, &stalled), jetstream.as_ref());
+    // Existing connections outlive the certificate, so the servers still look healthy.
+    if ready.reason == Reason::Ready && validity.reason == Reason::Expired {
+        ready = finding(ConditionType::Ready, false, Reason::Degraded, &validity.message);
+    }
     let mut all = vec![ready, reconciled, stalled, available, progressing];
     let is_applied = outcome.error.is_none() && applied.as_ref().is_some_and(|it| it.status == Status::True);
     all.extend(applied);
     let spec = &observed.cluster.spec;
     all.push(Defaults::of_cluster(observed.cluster).condition(spec, spec, is_applied));
-    let validity = pki::conditions::certificates_valid(certificates, observed.now);
     all.push(
         pki::peers::warning(observed.cluster)
             .filter(|_| validity.reason == Reason::Valid)
@@ -293,6 +298,22 @@ mod tests {
 
     fn waiting() -> Outcome {
         Outcome { rollout: Some(Step::Wait { waiting_for: "something".to_owned() }), ..done() }
+    }
+
+    #[test]
+    fn an_expired_certificate_ends_ready() {
+        let metadata = json!({ "name": "demo", "namespace": "ns", "uid": "u" });
+        let cluster: NatsCluster =
+            serde_json::from_value(json!({ "metadata": metadata, "spec": { "replicas": 1 } })).unwrap();
+        let identity = Identity::of(&cluster).unwrap();
+        let certificate =
+            json!([{ "listener": "clients", "secret": "tls", "notAfter": "1970-01-01T00:01:00Z" }]);
+        let certificates: Vec<_> = serde_json::from_value(certificate).unwrap();
+        for (second, reason) in [(59, Reason::Ready), (60, Reason::Degraded)] {
+            let live = Resources { servers: vec![server(0, "new")], ..Resources::default() };
+            let observed = Observed::new(&cluster, &identity, live, Timestamp::from_second(second).unwrap());
+            assert_eq!(findings(&observed, &done(), &certificates)[0].reason, reason);
+        }
     }
 
     #[test]
