@@ -19,9 +19,13 @@ const DESTRUCTIVE: [&str; 6] = [
 const ON_SEVERAL_NODES: [&str; 3] = ["e2e-drain", "e2e-gitops", "e2e-upgrade"];
 /// The reasons of the warnings that scenarios cause on purpose, by namespace.
 const PROVOKED: &[(&str, &[&str])] = &[
+    ("e2e-broken-option", &["RolloutStalled", "ReloadRejected"]),
     ("e2e-changing", &["RolloutStalled"]),
+    ("e2e-example", &["InvalidSpec"]),
     ("e2e-resize", &["ScaleDownBlocked"]),
-    ("e2e-stored", &["StreamVanished"]),
+    // All pods are deleted at once, streams are deleted by hand, and resources are deleted with their cluster.
+    ("e2e-stored", &["QuorumLost", "StreamVanished", "ConsumerVanished", "Retained"]),
+    ("e2e-walkthrough", &["StreamVanished", "Retained"]),
     ("e2e-upgrade", &["RestoreFailed"]),
     ("e2e-watches", &["TwoServers"]),
 ];

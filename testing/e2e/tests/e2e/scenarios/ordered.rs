@@ -118,7 +118,7 @@ pub(super) fn with_workers(
         scaler["spec"]["paused"] = json!(true);
         let workers = deployment(cluster, WORK, "nats", &format!("{}:4222", cluster.service()));
         let streams = [stream_resource(cluster, WORK, "work.>", 3), stream_resource(cluster, DONE, DONE, 3)];
-        for object in streams.into_iter().chain([consumer, workers, scaler]) {
+        for object in streams.into_iter().chain([consumer, workers]) {
             world.kubernetes.apply(namespace, &object)?;
         }
         cluster.kubectl(&[
@@ -128,7 +128,9 @@ pub(super) fn with_workers(
             "--for=condition=Ready",
             "--timeout=120s",
         ])?;
+        world.kubernetes.apply(namespace, &scaler)?;
         test(cluster, &mut Session::new(cluster)?)?;
+        cluster.kubectl(&["delete", "natsautoscaler", WORK])?;
         cluster.kubectl(&["delete", "deployment", WORK, "--cascade=foreground"]).map(drop)
     })
 }
