@@ -184,7 +184,7 @@ spec:
                 type: integer
               omitted:
                 description: |-
-                  Up to 100 streams that a bootstrap left out although they have restore points. A new resource does not
+                  Up to 100 streams that a bootstrap left out although they have restore points. A resource does not
                   create them empty.
                 items:
                   description: The last restore point of a stream that was not restored.

@@ -4624,6 +4624,10 @@ spec:
                     description: This cluster's directory under backup.url. Another cluster restores from it with sourceClusterId.
                     nullable: true
                     type: string
+                  previousClusterId:
+                    description: The directory from before this cluster lost all its volumes.
+                    nullable: true
+                    type: string
                   recoverableFrom:
                     description: The earliest time that every stream can be restored to.
                     format: date-time
@@ -4686,7 +4690,7 @@ spec:
                     type: string
                   omitted:
                     description: |-
-                      Up to 100 streams that a bootstrap left out although they have restore points. A new resource does not
+                      Up to 100 streams that a bootstrap left out although they have restore points. A resource does not
                       create them empty.
                     items:
                       description: The last restore point of a stream that was not restored.
