@@ -82,7 +82,7 @@ async fn operate(mut settings: Settings) -> anyhow::Result<ExitCode> {
     let address = telemetry::serve(settings.metrics_addr, metrics.clone(), Arc::clone(&ready)).await?;
     tracing::info!(%address, version = env!("CARGO_PKG_VERSION"), "serving metrics and health");
     let config = Config::infer().await?;
-    let client = Client::try_from(config.clone())?;
+    let client = operator::kubernetes::client::connect(config.clone())?;
     tokio::select! {
         openshift = reach(&client) => settings.openshift = settings.openshift.or(Some(openshift)),
         () = stop.clone() => return Ok(ExitCode::SUCCESS),

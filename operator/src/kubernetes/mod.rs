@@ -1,5 +1,6 @@
 //! Access to the Kubernetes API: writes, watch scopes, referenced Secrets and leader election.
 
+pub mod client;
 pub mod election;
 pub mod leader;
 pub mod scope;
