@@ -74,7 +74,7 @@ async fn a_volume_is_replaced_only_after_its_node_is_gone_and_no_stream_needs_it
 
     Api::<Node>::all(world.client.clone()).delete(&node, &DeleteParams::default()).await.unwrap();
     let advice = until_message(&world, "Stalled", &format!("no majority without it: APP/{single}.")).await;
-    assert!(advice.ends_with("delete pvc js-demo-2"), "{advice}");
+    assert!(advice.ends_with("delete pvc/js-demo-2 pod/demo-2"), "{advice}");
     replace_after(&world, "1h").await;
     world.until_condition("demo", "Stalled", "True", "NodeLost").await;
     assert_eq!(request(&world, &format!("$JS.API.STREAM.DELETE.{single}"), "").await["success"], true);
@@ -137,8 +137,9 @@ async fn long_a_stream_without_a_majority_comes_first_and_gets_its_remedy() {
     until_says::<Stream>(&world, "orders", ("Ready", "False", "NoLeader")).await;
     for pod in &lost {
         let claim = format!("js-{pod}");
-        until_message(&world, "Stalled", &format!("delete pvc {claim}")).await;
+        until_message(&world, "Stalled", &format!("delete pvc/{claim} pod/{pod}")).await;
         world.api::<PersistentVolumeClaim>().delete(&claim, &DeleteParams::default()).await.unwrap();
+        world.api::<Pod>().delete(pod, &DeleteParams::default()).await.unwrap();
     }
     let rescue = "$JS.API.STREAM.RESCUE.orders";
     until_message(&world, "Stalled", rescue).await;

@@ -105,13 +105,15 @@ pub fn stalled(observed: &Observed<'_>) -> Option<Finding> {
         || "All its streams have a current majority on other servers".to_owned(),
         |risk| format!("Giving it up can lose acknowledged messages, because {risk}"),
     );
+    // The StatefulSet controller does not watch PVCs, so only the deletion of the pod makes it create a new one at once.
     let message = format!(
         "the volume of {} is on node {}, which no longer exists. {stake}. Bring the node back, or continue with an \
-         empty volume: kubectl -n {} delete pvc {}",
+         empty volume: kubectl -n {} delete pvc/{} pod/{}",
         server.pod,
         claim.missing_node.as_ref()?,
         observed.identity.namespace,
-        claim.name
+        claim.name,
+        server.pod
     );
     Some(finding(ConditionType::Stalled, true, Reason::NodeLost, message))
 }
