@@ -13,6 +13,8 @@ use crate::error::describe;
 
 /// The longest note that the API server accepts.
 const NOTE_BYTES_MAX: usize = 1024;
+/// Passes when linked clusters are created or restarted. Its note is part of a condition's message.
+pub const LINK_DOWN: &str = "LinkDown";
 /// The reasons that normal operations pass through. They deserve a warning only if they last.
 const PASSING: [Reason; 19] = [
     // A node is drained, or a pod is deleted.
@@ -54,7 +56,8 @@ pub async fn publish(context: &Context, object: &impl Resource<DynamicType = ()>
 /// The same through another recorder. A passing reason gets a Normal event, and its warning if it lasts.
 pub async fn publish_as(context: &Context, recorder: &Recorder, object: &ObjectReference, event: &Event) {
     let delay = context.settings.warning_delay;
-    let is_passing = PASSING.iter().any(|reason| reason.as_str() == event.reason);
+    let is_passing =
+        event.reason == LINK_DOWN || PASSING.iter().any(|reason| reason.as_str() == event.reason);
     if event.type_ == EventType::Normal || !is_passing || delay.is_zero() {
         return send(recorder, object, event).await;
     }
@@ -65,7 +68,12 @@ pub async fn publish_as(context: &Context, recorder: &Recorder, object: &ObjectR
     let (client, recorder, object) = (context.client.clone(), recorder.clone(), object.clone());
     tokio::spawn(async move {
         tokio::time::sleep(delay).await;
-        let has_lasted = |it: &Condition| it.reason == event.reason && it.last_transition_time.0 <= began;
+        let has_lasted = |it: &Condition| {
+            let is_same = it.reason == event.reason
+                || event.reason == LINK_DOWN
+                    && event.note.as_ref().is_some_and(|note| it.message.contains(note));
+            is_same && it.last_transition_time.0 <= began
+        };
         if conditions(client, &object).await.is_none_or(|all| all.iter().any(has_lasted)) {
             event.type_ = EventType::Warning;
             send(&recorder, &object, &event).await;

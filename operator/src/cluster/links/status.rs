@@ -110,7 +110,7 @@ pub fn transitions(old: &[Link], new: &[Link]) -> Vec<Event> {
             now if is_up(now) && is_up(before) => return None,
             now if is_up(now) => (EventType::Normal, "LinkUp"),
             Reason::Disconnected if !is_up(before) => return None,
-            _ => (EventType::Warning, "LinkDown"),
+            _ => (EventType::Warning, events::LINK_DOWN),
         };
         // Events with the same action are merged into one series, which keeps only the first note.
         let action = describe(link.type_, &link.name, &link.state);

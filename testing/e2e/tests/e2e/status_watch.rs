@@ -27,7 +27,9 @@ const PROVOKED: &[(&str, &[&str])] = &[
     ("e2e-stored", &["QuorumLost", "StreamVanished", "ConsumerVanished", "Retained"]),
     ("e2e-walkthrough", &["StreamVanished", "Retained"]),
     ("e2e-upgrade", &["RestoreFailed"]),
+    ("e2e-volume", &["VolumeReplaced"]),
     ("e2e-watches", &["TwoServers"]),
+    ("e2e-west", &["TwoServers"]),
 ];
 
 /// Watches, which unlike polls see every status and event that is written.
