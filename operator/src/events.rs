@@ -16,7 +16,7 @@ const NOTE_BYTES_MAX: usize = 1024;
 /// Passes when linked clusters are created or restarted. Its note is part of a condition's message.
 pub const LINK_DOWN: &str = "LinkDown";
 /// The reasons that normal operations pass through. They deserve a warning only if they last.
-const PASSING: [Reason; 19] = [
+const PASSING: &[Reason] = &[
     // A node is drained, or a pod is deleted.
     Reason::QuorumAtRisk,
     Reason::GroupsLagging,
@@ -31,7 +31,10 @@ const PASSING: [Reason; 19] = [
     // Manifests are applied, renamed or deleted together, in any order.
     Reason::ClusterMissing,
     Reason::AccountMissing,
+    Reason::AccountNotReady,
+    Reason::LoginRefused,
     Reason::GrantMissing,
+    Reason::ConfigMapMissing,
     Reason::SecretMissing,
     Reason::TargetMissing,
     Reason::SourceMissing,

@@ -19,6 +19,7 @@ const DESTRUCTIVE: [&str; 6] = [
 const ON_SEVERAL_NODES: [&str; 3] = ["e2e-drain", "e2e-gitops", "e2e-upgrade"];
 /// The reasons of the warnings that scenarios cause on purpose, by namespace.
 const PROVOKED: &[(&str, &[&str])] = &[
+    ("e2e-backup", &["StreamExists"]),
     ("e2e-broken-option", &["RolloutStalled", "ReloadRejected"]),
     ("e2e-changing", &["RolloutStalled"]),
     ("e2e-example", &["InvalidSpec"]),
@@ -82,6 +83,8 @@ impl StatusWatch {
 fn is_provoked(warning: &str) -> bool {
     let [namespace, _, reason, ..] = Vec::from_iter(warning.split(' '))[..] else { return false };
     namespace == DISASTER_NAMESPACE
+        // All servers share one disk with the compiler.
+        || reason == "SlowDisk"
         || reason == "SharedNode" && !ON_SEVERAL_NODES.contains(&namespace)
         || PROVOKED.iter().any(|(name, reasons)| *name == namespace && reasons.contains(&reason))
 }
