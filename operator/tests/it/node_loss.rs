@@ -87,13 +87,14 @@ async fn a_volume_is_replaced_only_after_its_node_is_gone_and_no_stream_needs_it
     assert_message_is_kept(&world).await;
 }
 
-/// Three servers with one R1 stream each, whose account is then removed. Returns the spec without it.
+/// Three servers with one R1 stream each and an R2 stream, whose account is then removed. Returns the spec without it.
 async fn with_streams_of_a_removed_account() -> (World, Value) {
     let (world, _) = start(servers(3)).await;
     for name in ["a", "b", "c"] {
         request(&world, &format!("$JS.API.STREAM.CREATE.{name}"), &json!({ "name": name }).to_string()).await;
         request(&world, name, "kept").await;
     }
+    request(&world, "$JS.API.STREAM.CREATE.d", r#"{"name": "d", "num_replicas": 2}"#).await;
     let mut spec = with(servers(3), json!({ "storage": { "replaceAfterNodeLoss": "0s" } }));
     spec["auth"]["accounts"][0]["name"] = json!("OTHER");
     world.apply("demo", spec.clone()).await.unwrap();
