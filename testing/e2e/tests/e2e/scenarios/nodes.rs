@@ -35,7 +35,12 @@ pub(super) fn drained(world: &World) -> Result<()> {
                 drain(kubernetes, node, "300s")?;
                 kubernetes.kubectl(&["uncordon", node])?;
             }
-            cluster.await_ready(3, LIMIT)
+            cluster.await_ready(3, LIMIT)?;
+            // Unlike the status watch, this allows no `SlowDisk`.
+            let selector = "--field-selector=type=Warning,involvedObject.kind=NatsCluster";
+            let warnings = cluster.kubectl(&["get", "events", selector, "--no-headers"])?;
+            ensure!(warnings.is_empty(), "there are warnings:\n{warnings}");
+            Ok(())
         })
     })
 }

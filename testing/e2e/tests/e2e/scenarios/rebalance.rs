@@ -76,7 +76,7 @@ fn publish(cluster: &NatsCluster<'_>, is_done: &AtomicBool) -> Result<Acks> {
     Ok(acks)
 }
 
-/// Adds two servers and waits until the moves have ended. The cluster must stay Ready.
+/// Adds two servers and waits until the moves have ended. The cluster must stay Ready, with no warning since its creation.
 fn grow(cluster: &NatsCluster<'_>) -> Result<()> {
     let await_state = |state: &str| {
         wait::until(&format!("rebalancing is {state}"), LIMIT, || {
@@ -95,5 +95,9 @@ fn grow(cluster: &NatsCluster<'_>) -> Result<()> {
     let (status, _, message) = condition(&balanced, "Ready")?;
     ensure!(status == "True", "{message}");
     ensure!(ready_since(&moving) == ready_since(&balanced), "the cluster was not Ready throughout");
+    // All servers share the only node.
+    let selector = "--field-selector=type=Warning,involvedObject.kind!=Pod,reason!=SharedNode";
+    let warnings = cluster.kubectl(&["get", "events", selector, "--no-headers"])?;
+    ensure!(warnings.is_empty(), "there are warnings:\n{warnings}");
     Ok(())
 }
