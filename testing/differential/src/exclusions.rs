@@ -99,6 +99,11 @@ impl Situation<'_> {
         self.view.copies(self.step.stream).any(|id| self.view.stream(id)["config"]["mirror"].is_object())
     }
 
+    /// Whether a field of the step names a sequence after the stream's next one.
+    fn is_beyond_end(&self, field: &str) -> bool {
+        count(self.step.field(field)) > count(&self.stream["state"]["last_seq"]) + 1
+    }
+
     fn has_live_reader(&self) -> bool {
         self.is_copied() || self.any_consumer(is_live)
     }
@@ -179,17 +184,10 @@ impl Situation<'_> {
                 "a mirror that reconnects skips the gap at its origin's end"
             }
             // nats-server's mirror also takes the origin's new last sequence only when it reconnects.
-            Action::Purge
-                if mode != Mode::Single
-                    && count(self.step.field("seq")) > count(&self.stream["state"]["last_seq"]) + 1
-                    && self.is_mirrored() =>
-            {
+            Action::Purge if mode != Mode::Single && self.is_beyond_end("seq") && self.is_mirrored() => {
                 "a mirror that reconnects skips the gap at its origin's end"
             }
-            Action::Reset
-                if self.is_copied()
-                    && count(self.step.field("seq")) > count(&self.stream["state"]["last_seq"]) + 1 =>
-            {
+            Action::Reset if self.is_copied() && self.is_beyond_end("seq") => {
                 "a copy that reconnects removes the messages that a reset has skipped"
             }
             Action::Nak if may_wait => "only the leader knows of a queued redelivery",
@@ -239,7 +237,6 @@ impl Situation<'_> {
     fn consumer_difference(&self) -> Reason {
         use Action::*;
         let (step, config, state) = (self.step, &self.consumer["config"], &self.stream["state"]);
-        let is_beyond_end = |name| count(step.field(name)) > count(&state["last_seq"]) + 1;
         Some(match step.action {
             UpdateConsumer if step.has("filter_subject") || step.has("filter_subjects") => {
                 "differs: a changed filter"
@@ -267,7 +264,7 @@ impl Situation<'_> {
             {
                 "differs: a removal under last_per_subject"
             }
-            CreateConsumer | Reset if is_beyond_end("opt_start_seq") || is_beyond_end("seq") => {
+            CreateConsumer | Reset if self.is_beyond_end("opt_start_seq") || self.is_beyond_end("seq") => {
                 "differs: a start beyond the stream's end"
             }
             CreateConsumer if step.field("deliver_policy") == "last" && ends_in_gap(state) => {
