@@ -19,6 +19,7 @@ async fn a_persistent_session_collects_messages_across_a_crash() {
     assert!(!client.session_present);
     assert_eq!(client.subscribe_all(&[("a/#", 2), ("live", 0)]).await, [2, 0]);
     client.disconnect().await;
+    await_unbound(&server).await;
     let mut publisher = Connect::clean("p").to(&server).await;
     publisher.publish(0, "a", "lost").await;
     publisher.publish(QOS_2, "a", "kept").await;
@@ -249,6 +250,17 @@ async fn qos_2_is_delivered_after_its_stream_was_recreated() {
     }
 }
 
+/// Waits until no consumer has a subscriber. nats-server closes a connection before that, and a message that arrives in
+/// between counts as delivered, so it later has the DUP flag.
+async fn await_unbound(server: &Server) {
+    testkit::eventually_ok("no consumer is bound", async || {
+        let list = api(server, "CONSUMER.LIST.$MQTT_msgs", "").await;
+        let is_bound = list["consumers"].as_array().unwrap().iter().any(|info| info["push_bound"] == true);
+        if is_bound { Err(list) } else { Ok(()) }
+    })
+    .await;
+}
+
 /// Leaves a session with a message in each state, and a retained message.
 async fn begin_exchanges(server: &Server) -> u16 {
     let (mut client, mut publisher) =
@@ -260,6 +272,7 @@ async fn begin_exchanges(server: &Server) -> u16 {
     client.expect_ack(PUBREL, id).await;
     await_state(server, "$MQTT_msgs", "messages", 0).await;
     client.disconnect().await;
+    await_unbound(server).await;
     publisher.publish(QOS_1 | RETAIN, "a", "queued").await;
     publisher.send(publish(QOS_2, 9, "a/c", "unreleased")).await;
     publisher.expect_ack(PUBREC, 9).await;
