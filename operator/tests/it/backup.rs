@@ -437,6 +437,26 @@ async fn a_tenant_above_its_limit_does_not_hold_up_the_recovery_of_the_others() 
     manifest["auth"]["accounts"][0]["jetstream"] = json!({ "maxFile": 10 });
     let progress = rebuild(&world, &manifest).await;
     assert_eq!((progress.streams_done, progress.omitted[0].name.as_str()), (1, "orders"));
+    assert!(!progress.omitted_more, "the new streams of other tenants are held back");
     until_ready::<Stream>(&world, "carts").await;
     until_says::<Stream>(&world, "orders", ("Stalled", "True", "NotRestored")).await;
+}
+
+#[tokio::test]
+async fn a_store_that_is_too_small_is_not_blamed_on_a_tenant() {
+    let Some(bucket) = Bucket::start().await else { return };
+    let world = backed_up(&bucket, json!({})).await;
+    add_tenant(&world).await;
+    let account = json!({ "kind": "NatsAccount", "name": "shop" });
+    let large = json!({ "accountRef": account, "name": "large", "storage": "file", "maxBytes": 1 << 27 });
+    apply::<Stream>(&world, "large", large).await.unwrap();
+    until_ready::<Stream>(&world, "large").await;
+    back_up(&world, "all").await;
+    delete_cluster(&world).await;
+    delete::<PersistentVolumeClaim>(&world, "js-demo-0").await;
+    let mut manifest = cluster(&bucket, json!({ "bootstrap": { "restore": {}, "fromNewest": true } }));
+    manifest["jetstream"] = json!({ "fileStore": { "maxSize": "64Mi" } });
+    world.apply("demo", manifest).await.unwrap();
+    let advice = message(&world.until_condition("demo", "Stalled", "True", "RestoreFailed").await, "Stalled");
+    assert!(advice.contains("/large") && advice.contains("max_file_store"), "{advice}");
 }

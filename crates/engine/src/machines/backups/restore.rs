@@ -9,6 +9,7 @@ use api::error::jetstream::ErrorCode;
 use api::jetstream::backup::Restored;
 use api::jetstream::metadata::RESTORE_ID;
 use api::jetstream::request::StreamRequest;
+use api::jetstream::stream::StreamConfig;
 use backup::{Archive, Point};
 use futures::lock::Mutex;
 use store::Timestamp;
@@ -53,7 +54,9 @@ pub(super) enum Obstacle {
     Exists,
     /// Its account does not exist, or has no JetStream.
     NoAccount,
-    /// It exceeds a limit of its account or of the servers.
+    /// It exceeds a limit of its account.
+    OverQuota(String),
+    /// It exceeds a storage limit, which is not known to be its account's.
     NoRoom(String),
     /// It may pass.
     Delayed(String),
@@ -83,7 +86,11 @@ impl From<ApiError> for Obstacle {
         } else if delays.iter().any(|code| code.is(&error)) {
             Self::Delayed(error.description)
         } else if let Some((_, remedy)) = REMEDIES.iter().find(|(code, _)| code.is(&error)) {
-            let kind = if ErrorCode::STREAM_SUBJECT_OVERLAP.is(&error) { Self::Failed } else { Self::NoRoom };
+            let kind = match () {
+                () if ErrorCode::MAXIMUM_STREAMS_LIMIT.is(&error) => Self::OverQuota,
+                () if ErrorCode::STORAGE_RESOURCES_EXCEEDED.is(&error) => Self::NoRoom,
+                () => Self::Failed,
+            };
             kind(format!("{}; {remedy}", error.description))
         } else {
             Self::Failed(error.description)
@@ -95,6 +102,26 @@ impl From<backup::Error> for Obstacle {
     fn from(error: backup::Error) -> Self {
         if error.is_transient() { Self::Delayed(error.to_string()) } else { Self::Failed(error.to_string()) }
     }
+}
+
+/// Whether the account's own limit has no room for a stream of this size, or for its `max_bytes`.
+fn exceeds_quota(account: &AccountEntry, config: &StreamConfig, bytes: u64) -> bool {
+    let (limits, storage) = (account.limits.load(), config.storage);
+    let replicas = usize::try_from(config.num_replicas).unwrap_or(1).max(1);
+    // A tier counts one replica of its own streams, and a flat limit every replica of all streams.
+    let reservation = |stream: &StreamConfig| match limits.account.is_tiered() {
+        _ if stream.storage != storage => 0,
+        true if stream.num_replicas != config.num_replicas => 0,
+        true => stream.max_bytes.max(0),
+        false => stream.max_bytes.max(0).saturating_mul(stream.num_replicas),
+    };
+    let streams = account.streams.read();
+    let reserved = streams
+        .values()
+        .map(|it| reservation(&it.config()))
+        .fold(reservation(config).max(1), i64::saturating_add);
+    limits.account_exceeded(storage, replicas, bytes)
+        || limits.account.tier(replicas).is_some_and(|tier| (0..reserved).contains(&tier.bytes_max(storage)))
 }
 
 pub(super) struct StreamRestore<'a> {
@@ -125,21 +152,38 @@ impl StreamRestore<'_> {
         let is_large = archive.manifest.segment_bytes() > SMALL_BYTES_MAX;
         let _turn = if is_large { Some(self.large.lock().await) } else { None };
         let request = self.request(&mut archive);
+        let (config, bytes) = (request.config.clone(), archive.manifest.state.bytes);
+        match self.create(&account, request, archive, is_large).await {
+            Err(Obstacle::NoRoom(reason)) if exceeds_quota(&account, &config, bytes) => {
+                return Err(Obstacle::OverQuota(reason));
+            }
+            result => result?,
+        }
+        tracing::info!("JetStream restored stream '{} > {name}' from {}", account.name, point.dir.as_str());
+        self.await_replicas(&account).await;
+        Ok(())
+    }
+
+    async fn create(
+        &self,
+        account: &Arc<AccountEntry>,
+        request: Box<StreamRequest>,
+        archive: Archive,
+        is_large: bool,
+    ) -> Result<(), Obstacle> {
         let origin = self.cx.shared.cluster.load().node;
-        let reserved = self.change(&account, StreamChange::Reserve(request.clone(), origin)).await;
+        let reserved = self.change(account, StreamChange::Reserve(request.clone(), origin)).await;
         let reserved =
             reserved.map_err(|error| Obstacle::of_reservation(error, request.config.num_replicas))?;
         let asset = reserved.ok_or_else(|| ApiError::from(ErrorCode::CLUSTER_NOT_AVAIL))?;
-        let (storage, outside) = (Arc::clone(&self.cx.shared.storage), self.cx.shared.isolated(&account));
+        let (storage, outside) = (Arc::clone(&self.cx.shared.storage), self.cx.shared.isolated(account));
         // The limit guards against clients' archives. These messages were stored before.
         let open = move || Draft::open(storage, outside, asset, i32::MAX as usize, Vec::new()).map(Box::new);
         let draft = in_background(&self.cx.shared, open).await?;
         let mut draft = self.fill(draft, archive, is_large).await?;
         let consumers = draft.consumer_configs();
-        let _guards = dead_letter_cycles::check_restored(&account, &draft.asset.config, &consumers)?;
-        self.change(&account, StreamChange::Adopt(request, draft, origin)).await?;
-        tracing::info!("JetStream restored stream '{} > {name}' from {}", account.name, point.dir.as_str());
-        self.await_replicas(&account).await;
+        let _guards = dead_letter_cycles::check_restored(account, &draft.asset.config, &consumers)?;
+        self.change(account, StreamChange::Adopt(request, draft, origin)).await?;
         Ok(())
     }
 

@@ -5,7 +5,6 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use api::jetstream::backup::{LISTED_MAX, Omitted, Restore, Restored, State};
-use api::jetstream::stream::Storage;
 use backup::{Cluster, ClusterId, Error, Predecessors, Repository, Retry, Selection};
 use futures::lock::Mutex;
 use futures::{StreamExt as _, stream};
@@ -14,7 +13,6 @@ use super::context::Context;
 use super::mirrors::find_mirrored;
 use super::restore::{Obstacle, StreamRestore, Target};
 use crate::base::clock::api_time;
-use crate::directory::AccountEntry;
 
 const PARALLEL_STREAMS: usize = 8;
 /// How long a bootstrap from the newest cluster keeps the restored accounts waiting for missing ones.
@@ -112,11 +110,9 @@ impl RestoreJob {
         let Some((first, _)) = left.first().filter(|_| self.request.newest && status.streams_done > 0) else {
             return;
         };
-        let is_blocked = |(target, obstacle): &(Target, Obstacle)| match obstacle {
+        let is_blocked = |(_, obstacle): &(Target, Obstacle)| match obstacle {
             Obstacle::NoAccount => now >= *self.lacks_accounts_since.get_or_init(|| now) + ACCOUNT_WAIT,
-            Obstacle::NoRoom(_) => {
-                cx.shared.directory.account(&target.account).is_some_and(|account| has_limits(&account))
-            }
+            Obstacle::OverQuota(_) => true,
             _ => false,
         };
         if !left.iter().all(is_blocked) {
@@ -128,13 +124,14 @@ impl RestoreJob {
         );
         tracing::warn!("JetStream restore {:?}: {note}", self.request.id);
         self.notes.borrow_mut().push(note);
+        // A missing account may be back under another name, which the list lacks.
+        status.omitted_more |= left.iter().any(|(_, obstacle)| matches!(obstacle, Obstacle::NoAccount))
+            || left.len() + status.omitted.len() > LISTED_MAX;
         for (Target { account, name, point, .. }, _) in left.drain(..).take(LISTED_MAX) {
             let (source_cluster_id, time) = (status.source_cluster_id.clone(), api_time(point.name.time));
             status.omitted.insert(0, Omitted { account, name, source_cluster_id, time });
         }
         status.omitted.truncate(LISTED_MAX);
-        // The accounts may be back under other names, which the list lacks.
-        status.omitted_more = true;
     }
 
     /// The search reads objects of every stream, so it repeats only the requests that fail.
@@ -235,7 +232,7 @@ impl RestoreJob {
                     "stream {account}/{name}: its account does not exist, or has no JetStream; add it"
                 )),
                 Obstacle::Delayed(reason) => delays.push(format!("stream {account}/{name}: {reason}")),
-                Obstacle::Failed(reason) | Obstacle::NoRoom(reason) => {
+                Obstacle::Failed(reason) | Obstacle::NoRoom(reason) | Obstacle::OverQuota(reason) => {
                     failures.push(format!("stream {account}/{name}: {reason}"))
                 }
             }
@@ -260,15 +257,6 @@ impl RestoreJob {
         (status.existing, status.current, status.bytes, status.bytes_done) = (existing, String::new(), 0, 0);
         *self.remaining.borrow_mut() = Some(left.into_iter().map(|(target, _)| target).collect());
     }
-}
-
-fn has_limits(account: &AccountEntry) -> bool {
-    account
-        .limits
-        .load()
-        .account
-        .tier(1)
-        .is_none_or(|tier| tier.bytes_max(Storage::File) >= 0 || tier.streams_max > 0)
 }
 
 #[cfg(test)]
