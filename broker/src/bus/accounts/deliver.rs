@@ -48,6 +48,11 @@ pub(in crate::bus) fn requester_of(account: &Account, subject: &[u8]) -> Option<
     chain.take(HOPS_MAX).last()
 }
 
+/// A dead letter has an ack subject as its reply too, but its confirmation has to return to the importing account.
+fn is_dead_letter(message: &Message<'_>, routed_by: &[u8]) -> bool {
+    routed_by == message.subject && header::find(message.headers(), b"Nats-Dead-Letter-Reason").is_some()
+}
+
 /// A way from account to account that a message has gone, the last step first.
 struct Hop<'a> {
     /// Identity of the export.
@@ -135,9 +140,11 @@ impl<'c, 'd> Crossing<'c, 'd> {
         }
         let reply = message.reply.filter(|_| !self.is_trace_only());
         self.dispatch.remember_prefix(INTERNAL);
-        let mut opened = reply.filter(|reply| !reply.starts_with(ACK_PREFIX)).map(|reply| {
-            exporter.responses.open(&exporter, service, (Arc::downgrade(&importer), reply), clock::now())
-        });
+        let mut opened = reply
+            .filter(|reply| !reply.starts_with(ACK_PREFIX) || is_dead_letter(&message, routed_by))
+            .map(|reply| {
+                exporter.responses.open(&exporter, service, (Arc::downgrade(&importer), reply), clock::now())
+            });
         if let Some(opened) = opened.as_mut().filter(|_| is_from_server) {
             server_reply::mark(opened);
         }
@@ -234,6 +241,10 @@ impl<'c, 'd> Crossing<'c, 'd> {
             account.responses.take(asked, message.payload.is_empty(), now)
         };
         let Some(answer) = answer else { return false };
+        // The exporter may confirm a dead letter, but neither acknowledge the importer's message nor pull others.
+        if answer.reply.starts_with(ACK_PREFIX) && message.payload.get(message.header_len) != Some(&b'{') {
+            return false;
+        }
         let Some(requestor) = answer.requestor.upgrade() else { return false };
         if let Some(trace) = &mut self.trace {
             trace.record_service_import(&requestor, asked, &answer.reply);

@@ -490,3 +490,31 @@ async fn a_sequence_that_is_used_again_after_a_restore_ignores_old_acks_and_has_
     let time: api::Time = headers(&letter)["Nats-Dead-Letter-Time-Stamp"].parse().unwrap();
     assert!(headers(&letter)["Nats-Msg-Id"].ends_with(&format!(":1:{:x}", time.unix_nanos())), "{letter:?}");
 }
+
+#[tokio::test]
+async fn the_answer_to_a_dead_letter_returns_through_a_service_import() {
+    let accounts = "accounts {
+        A { jetstream: on, users: [{user: a, password: p}], imports: [{service: {account: B, subject: dead.work}}] }
+        B { jetstream: on, users: [{user: b, password: p}], exports: [{service: dead.work}] } }";
+    let server = Server::start(&testkit::Target::myelin(), &format!("{CONFIG}\n{accounts}")).await;
+    let mut importer = JetStream::user(&server, "a", "p").await;
+    let mut exporter = JetStream::user(&server, "b", "p").await;
+    let mut watcher = testkit::Client::user(&server, "b", "p").await;
+    watcher.subscribe("dead.work", "1").await;
+    watcher.flush().await;
+    importer.stream(json!({"name": "WORK", "subjects": ["work.>"], "retention": "workqueue"})).await;
+    importer.consumer("WORK", worker()).await;
+    importer.publish("work.a", "job").await;
+    let job = fetch_one(&mut importer).await;
+    confirm(&mut importer, &job, "+TERM").await;
+    // The importer's ack subject would name a message of the exporter's own stream `WORK`.
+    let letter = watcher.message().await;
+    let reply = letter.reply.unwrap();
+    assert!(reply.starts_with("_R_."), "{reply}");
+    // An empty answer is no ack, so the dead letter is repeated.
+    watcher.publish(&reply, "").await;
+    watcher.flush().await;
+    with_graveyard(&mut exporter).await;
+    until_letters(&mut importer, 1, 0).await;
+    assert_eq!((messages(&mut importer, "WORK").await, messages(&mut exporter, "DEAD").await), (0, 1));
+}
