@@ -28,6 +28,8 @@ pub const RETAIN: &str = "Nmqtt-Retain";
 const RESERVED_PREFIXES: [&str; 4] = ["Nats-", "Nmqtt-", "KV-", "Myelin-"];
 /// NATS client libraries report the status of a message under these names.
 const RESERVED_NAMES: [&str; 2] = ["Status", "Description"];
+/// Tells a service which account has asked, so only the server's own header may become this user property.
+const REQUEST_INFO: &str = "Nats-Request-Info";
 
 /// The header block of a message that has nothing but a QoS.
 #[inline]
@@ -212,6 +214,7 @@ pub(super) fn put_properties(out: &mut Vec<u8>, block: &[u8], exchange: Exchange
             }
             (Id::ResponseTopic, _) if response_topic.is_some() => {}
             (Id::CorrelationData, _) if is_response => {}
+            (Id::User, Value::Pair(name, _)) if name.trim().eq_ignore_ascii_case(REQUEST_INFO) => {}
             _ if properties::disallowed(id, value).is_some() => {}
             _ => properties::put(out, id, value),
         }

@@ -1,6 +1,6 @@
 //! Messages that cross accounts.
 
-use super::client::{Connect, WILL_DELAY, long};
+use super::client::{Connect, WILL_DELAY, long, user};
 use crate::mqtt::client::{QOS_1, QOS_2};
 use crate::mqtt::myelin;
 
@@ -50,4 +50,17 @@ async fn a_stream_import_of_everything_keeps_the_qos_and_makes_no_duplicate() {
     publisher.publish(QOS_1, "news", &[], "x").await;
     subscriber.consume(QOS_1, "news", &[], "x").await;
     subscriber.expect_silence().await;
+}
+
+#[tokio::test]
+async fn a_requester_cannot_choose_the_account_that_a_service_sees() {
+    let server = myelin("", ACCOUNTS).await;
+    let mut service = Connect::new("").user("b").to(&server).await;
+    let mut requester = Connect::new("").user("a").to(&server).await;
+    service.subscribe("will", 1).await;
+    for (flags, name) in [(0, "Nats-Request-Info"), (QOS_1, "nats-request-info")] {
+        let properties = [user(name, r#"{"acc":"OTHER"}"#), user("k", "v")].concat();
+        requester.publish(flags, "will", &properties, "x").await;
+        service.consume(flags, "will", &user("k", "v"), "x").await;
+    }
 }
