@@ -145,6 +145,17 @@ impl Situation<'_> {
             {
                 "race: a burst into a limited stream with a live reader"
             }
+            // `min_pending` is compared with the part of the burst that has arrived so far.
+            AtomicBatch | FastBatch
+                if self.step.action == FastBatch && self.any_consumer(awaits_overflow)
+                    || self
+                        .view
+                        .copies(self.step.stream)
+                        .flat_map(|id| consumers(self.view.stream(id)))
+                        .any(awaits_overflow) =>
+            {
+                "race: a burst reaches a waiting pull of an overflow consumer"
+            }
             Publish if self.step.target.ends_with(BRIEF) && self.has_live_reader() => {
                 "race: a brief message with a live reader"
             }
@@ -296,6 +307,10 @@ fn is_limited(config: &Value) -> bool {
 
 fn is_live(consumer: &Value) -> bool {
     consumer["num_waiting"] != 0 || consumer["config"]["deliver_subject"].is_string()
+}
+
+fn awaits_overflow(consumer: &Value) -> bool {
+    consumer["num_waiting"] != 0 && consumer["config"]["priority_policy"] == "overflow"
 }
 
 fn consumers(stream: &Value) -> impl Iterator<Item = &Value> {
