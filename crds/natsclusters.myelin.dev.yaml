@@ -4619,7 +4619,7 @@ spec:
                     nullable: true
                     type: string
                   previousClusterId:
-                    description: The directory from before this cluster lost all its volumes.
+                    description: The clusterId before all volumes were lost, unless a bootstrap has restored that backup.
                     nullable: true
                     type: string
                   recoverableFrom:

@@ -3,7 +3,8 @@
 use std::collections::BTreeSet;
 
 use api::Time as NatsTime;
-use api::jetstream::backup::{CLOCK_SKEW_MAX, LISTED_MAX, Restore, Restored, State, StreamSelection};
+use api::jetstream::backup::{CLOCK_SKEW_MAX, Info, LISTED_MAX, Restore, Restored, State, StreamSelection};
+use crd::NatsCluster;
 use crd::conditions::Reason;
 use crd::nats_backup::Phase;
 use crd::nats_restore::{OmittedStream, Progress, SelectedStream, Selection};
@@ -151,6 +152,26 @@ fn named(streams: &[String]) -> String {
     if streams.len() > NAMED_MAX { format!("{names} and more") } else { names }
 }
 
+/// Whether the loss of all volumes makes the cluster repeat its bootstrap. A member of a super-cluster shares its backup
+/// with the others, and takes their id when it joins.
+#[must_use]
+pub fn follows_newest(cluster: &NatsCluster) -> bool {
+    cluster.spec.bootstrap.as_ref().is_some_and(|it| it.from_newest) && cluster.spec.gateway.is_none()
+}
+
+/// Whether that is due: the servers back up under another id than the status shows, and it is not that of a lost
+/// volume which has returned.
+#[must_use]
+pub fn starts_over(cluster: &NatsCluster, info: &Info) -> bool {
+    let Some(status) = &cluster.status else { return false };
+    let recorded = status.backup.as_ref().and_then(|backup| backup.cluster_id.as_ref());
+    follows_newest(cluster)
+        && !cluster.is_bootstrapping()
+        && recorded.is_some_and(|id| *id != info.cluster_id)
+        && !info.cluster_id.is_empty()
+        && status.bootstrap.as_ref().is_none_or(|done| done.source_cluster_id != info.cluster_id)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -213,5 +234,24 @@ mod tests {
         let (reason, message) = describe(&progress);
         assert_eq!((reason, progress.existing.len()), (Reason::StreamExists, LISTED_MAX));
         assert!(message.contains("delete A/0, A/1, A/2, A/3, A/4 and more"), "{message}");
+    }
+
+    #[test]
+    fn only_a_new_store_repeats_the_bootstrap() {
+        let is_due = |from_newest: bool, id: &str| {
+            let cluster = serde_json::json!({
+                "metadata": {}, "spec": { "bootstrap": { "restore": {}, "fromNewest": from_newest } },
+                "status": {
+                    "backup": { "clusterId": "current" },
+                    "bootstrap": { "phase": "Completed", "sourceClusterId": "returned" },
+                },
+            });
+            starts_over(
+                &serde_json::from_value(cluster).unwrap(),
+                &Info { cluster_id: id.to_owned(), ..Info::default() },
+            )
+        };
+        assert!(is_due(true, "new") && !is_due(false, "new"));
+        assert!(!is_due(true, "current") && !is_due(true, "returned") && !is_due(true, ""));
     }
 }

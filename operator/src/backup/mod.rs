@@ -4,4 +4,4 @@ pub mod controller;
 mod create;
 mod report;
 mod restore;
-mod servers;
+pub(crate) mod servers;

@@ -2,16 +2,19 @@
 
 use crd::NatsCluster;
 use crd::conditions::Reason;
+use crd::nats_account::Key;
 use crd::nats_backup::LocalCluster;
-use kube::Api;
+use kube::{Api, ResourceExt};
 use rand::seq::IteratorRandom;
 
 use crate::connection::problem::Problem;
 use crate::context::Context;
 use crate::live::access::Access;
 use crate::live::resources;
+use crate::nats::backup;
 use crate::nats::client::{Error as NatsError, Target};
 use crate::objects::identity::Identity;
+use crate::restore;
 
 /// A ready server that runs the cluster's current configuration. It is chosen at random, so that one which is cut off
 /// does not get every poll.
@@ -27,6 +30,26 @@ pub(super) async fn target(
         let text = format!("NatsCluster `{name}` not found in this namespace: create it, or name another");
         return Err(Problem::stalled(Reason::ClusterMissing, text));
     };
+    target_in(context, &cluster).await
+}
+
+/// Fails if the servers have lost all their volumes and the bootstrap is about to be repeated. Resources can notice
+/// their missing streams before the cluster's status says so.
+pub(crate) async fn check_not_starting_over(context: &Context, cluster: &Key) -> Result<(), Problem> {
+    let clusters = Api::<NatsCluster>::namespaced(context.client.clone(), &cluster.namespace);
+    let Some(cluster) = clusters.get_opt(&cluster.name).await?.filter(restore::follows_newest) else {
+        return Ok(());
+    };
+    let info = backup::info(&target_in(context, &cluster).await?).await.map_err(problem)?;
+    if info.cluster_id.is_empty() || restore::starts_over(&cluster, &info) {
+        let text = format!("waiting for NatsCluster `{}` to restore its streams", cluster.name_any());
+        return Err(Problem::transient(Reason::ClusterNotReady, text));
+    }
+    Ok(())
+}
+
+async fn target_in(context: &Context, cluster: &NatsCluster) -> Result<Target, Problem> {
+    let name = cluster.name_any();
     if cluster.spec.backup.is_none() {
         let text = format!("NatsCluster `{name}` has no bucket: set its spec.backup");
         return Err(Problem::stalled(Reason::BackupNotConfigured, text));
@@ -36,9 +59,9 @@ pub(super) async fn target(
     if cluster.is_forming() || cluster.is_bootstrapping() {
         return Err(not_ready("is still being created"));
     }
-    let identity = Identity::of(&cluster)?;
-    let live = Box::pin(resources::read(&context.client, &identity, &cluster)).await?;
-    let access = Access::new(&identity, &cluster, &live)?;
+    let identity = Identity::of(cluster)?;
+    let live = Box::pin(resources::read(&context.client, &identity, cluster)).await?;
+    let access = Access::new(&identity, cluster, &live)?;
     let restart_hash = live.config.as_ref().map(|config| &config.restart_hash);
     let ready = live.servers.iter().filter(|server| server.is_ready());
     // During a rollout, only the replaced servers may have the backup configuration.

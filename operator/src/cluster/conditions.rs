@@ -221,7 +221,7 @@ fn ready(
         return finding(ConditionType::Ready, false, Reason::Degraded, unhealthy.message.clone());
     }
     let message = format!("{wanted} of {wanted} servers are ready and run the configuration");
-    bootstrap::not_ready(observed.cluster, outcome.bootstrap.as_ref())
+    bootstrap::not_ready(observed, outcome.bootstrap.as_ref())
         .unwrap_or_else(|| finding(ConditionType::Ready, true, Reason::Ready, message))
 }
 

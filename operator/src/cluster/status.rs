@@ -79,7 +79,7 @@ pub fn build(observed: &Observed<'_>, outcome: &Outcome, image: &str) -> (NatsCl
         rebalance: rebalance::status(observed, outcome.rebalance),
         upgrade: upgrade::status(&observed.live.servers),
         backup,
-        bootstrap: bootstrap::status(observed.cluster, outcome.bootstrap.as_ref()),
+        bootstrap: bootstrap::status(observed, outcome.bootstrap.as_ref()),
         jetstream: jetstream(observed, &observed.live.servers),
         volumes,
         certificates,

@@ -28,6 +28,7 @@ use super::reconciler::{NEXT_STEP, RECREATED, Reconciler, is_converging};
 use super::report::{self, Decision, ReadOnly};
 use super::state::{State, label};
 use super::{recreation, removal, restores};
+use crate::backup::servers;
 use crate::connection::problem::Problem;
 use crate::error::Error;
 
@@ -199,7 +200,11 @@ async fn await_restore<K: Asset>(
     let state = reconciler.state;
     let (connection, _) = state.resolve(&reconciler.key.namespace, reconciler.object.options()).await;
     let Some(place) = connection?.backed_up else { return Ok(()) };
-    let result = restores::check_unwanted(&state.context.client, &place, &target.stream).await;
+    let status = reconciler.status();
+    let mut result = restores::check_unwanted(&state.context.client, &place, &target.stream).await;
+    if result.is_ok() && status.existed() && place.bootstrap.is_some() {
+        result = servers::check_not_starting_over(&state.context, &place.cluster).await;
+    }
     // A restore may have created the stream since the cached listing was read.
     *found = site.shared.fetch(&site.js, &state.index, target, true).await?;
     if found.is_some() {
@@ -207,7 +212,6 @@ async fn await_restore<K: Asset>(
     }
     result?;
     // A resource that has had its stream in this cluster reports the loss itself.
-    let status = reconciler.status();
     if storage == Storage::Memory
         || status.managed() && restores::was_seen_since_bootstrap(&status.report().conditions, &place)
     {

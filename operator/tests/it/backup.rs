@@ -460,3 +460,58 @@ async fn a_store_that_is_too_small_is_not_blamed_on_a_tenant() {
     let advice = message(&world.until_condition("demo", "Stalled", "True", "RestoreFailed").await, "Stalled");
     assert!(advice.contains("/large") && advice.contains("max_file_store"), "{advice}");
 }
+
+/// Adds a message, saves it, and deletes every PVC. Returns the id of the backup.
+async fn lose_volumes(world: &World, manifest: &Value, name: &str) -> String {
+    publish(world, 1).await;
+    let id = back_up(world, name).await.status.unwrap().cluster_id.unwrap();
+    world.apply("demo", with(manifest.clone(), json!({ "hibernate": true }))).await.unwrap();
+    world.until_condition("demo", "Ready", "True", "Hibernating").await;
+    for ordinal in 0..manifest["replicas"].as_u64().unwrap() {
+        delete::<PersistentVolumeClaim>(world, &format!("js-demo-{ordinal}")).await;
+    }
+    world.apply("demo", manifest.clone()).await.unwrap();
+    id
+}
+
+async fn assert_restored(world: &World, source: &str, messages: u64) {
+    until("the second bootstrap", async || {
+        let status = world.cluster("demo").await.status?;
+        let progress = status.bootstrap?;
+        assert_ne!(progress.phase, Phase::Waiting, "{progress:?}");
+        let is_done = progress.phase == Phase::Completed && progress.source_cluster_id == source;
+        (is_done && status.backup?.previous_cluster_id.is_none()).then_some(())
+    })
+    .await;
+    assert_eq!(request(world, "INFO.orders").await["state"]["messages"], messages);
+    until_says::<Stream>(world, "orders", ("Reconciled", "True", "Success")).await;
+}
+
+#[tokio::test]
+async fn with_from_newest_a_server_that_loses_its_volume_restores_its_backup() {
+    let Some(bucket) = Bucket::start().await else { return };
+    let bootstrap = json!({ "bootstrap": { "restore": {}, "fromNewest": true } });
+    let world = backed_up(&bucket, bootstrap.clone()).await;
+    let source = lose_volumes(&world, &cluster(&bucket, bootstrap), "three").await;
+    assert_restored(&world, &source, 3).await;
+}
+
+#[tokio::test]
+#[ignore = "long"]
+async fn long_with_from_newest_a_reset_restores_the_backup_and_growing_does_not() {
+    let Some(bucket) = Bucket::start().await else { return };
+    let bootstrap = json!({ "bootstrap": { "restore": {}, "fromNewest": true } });
+    let world = backed_up(&bucket, bootstrap.clone()).await;
+    let first = world.until_ready("demo").await.status.unwrap().bootstrap;
+    let manifest = with(cluster(&bucket, bootstrap), json!({ "replicas": 3 }));
+    world.apply("demo", manifest.clone()).await.unwrap();
+    assert_eq!(world.until_ready("demo").await.status.unwrap().bootstrap, first);
+    for messages in [3, 4] {
+        let source = lose_volumes(&world, &manifest, &format!("with-{messages}")).await;
+        let advice = message(&world.until_condition("demo", "Stalled", "True", "DataLost").await, "Stalled");
+        assert!(advice.contains("start from the newest backup"), "{advice}");
+        let (key, value) = advice.rsplit(' ').next().unwrap().split_once('=').unwrap();
+        world.apply_with("demo", manifest.clone(), json!({ key: value })).await.unwrap();
+        assert_restored(&world, &source, messages).await;
+    }
+}

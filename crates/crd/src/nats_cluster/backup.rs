@@ -101,7 +101,7 @@ pub struct BackupStatus {
     /// This cluster's directory under backup.url. Another cluster restores from it with sourceClusterId.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub cluster_id: Option<String>,
-    /// The directory from before this cluster lost all its volumes.
+    /// The clusterId before all volumes were lost, unless a bootstrap has restored that backup.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub previous_cluster_id: Option<String>,
     /// The earliest time that every stream can be restored to.

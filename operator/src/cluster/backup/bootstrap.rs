@@ -1,4 +1,4 @@
-//! Restores `spec.bootstrap` into a new cluster, once.
+//! Restores `spec.bootstrap` into a new cluster, and with `fromNewest` again after the loss of all volumes.
 //!
 //! Until the status says that it has completed or was skipped, the client Services and the JetStream resources wait.
 
@@ -12,6 +12,7 @@ use crd::nats_restore::{Progress, Selection};
 use crate::cluster::observed::Observed;
 use crate::context::Context;
 use crate::error::Error;
+use crate::live::server::{Server, count};
 use crate::nats::backup;
 use crate::{digest, restore};
 
@@ -31,7 +32,7 @@ pub struct Plan {
 #[must_use]
 pub fn plan(observed: &Observed<'_>, is_configured: bool) -> Plan {
     let (cluster, now) = (observed.cluster, observed.now);
-    let Some((bootstrap, mut progress)) = cluster.spec.bootstrap.as_ref().zip(status(cluster, None)) else {
+    let Some((bootstrap, mut progress)) = cluster.spec.bootstrap.as_ref().zip(status(observed, None)) else {
         return Plan { cancel: unfinished(cluster), ..Plan::default() };
     };
     if !cluster.is_bootstrapping() {
@@ -96,8 +97,12 @@ pub async fn apply(
 
 /// The value of `status.bootstrap`, given the `progress` of a reconcile that got that far.
 #[must_use]
-pub fn status(cluster: &NatsCluster, progress: Option<&Progress>) -> Option<Progress> {
+pub fn status(observed: &Observed<'_>, progress: Option<&Progress>) -> Option<Progress> {
+    let cluster = observed.cluster;
     cluster.spec.bootstrap.as_ref()?;
+    if matches!(&observed.backup, Some(Ok(info)) if restore::starts_over(cluster, info)) {
+        return Some(Progress::default());
+    }
     let first = || match cluster.is_bootstrapping() {
         true => Progress::default(),
         false => Progress {
@@ -122,23 +127,22 @@ fn stored(cluster: &NatsCluster) -> Option<Progress> {
 
 /// `Ready` while the client Service is withheld, which includes the reconcile that sees the restore complete.
 #[must_use]
-pub fn not_ready(cluster: &NatsCluster, progress: Option<&Progress>) -> Option<Finding> {
-    let (_, message) = restore::describe(&status(cluster, progress).filter(|_| cluster.is_bootstrapping())?);
+pub fn not_ready(observed: &Observed<'_>, progress: Option<&Progress>) -> Option<Finding> {
+    let is_due = |it: &Progress| observed.cluster.is_bootstrapping() || it.phase == Phase::Pending;
+    let (_, message) = restore::describe(&status(observed, progress).filter(is_due)?);
     Some(finding(ConditionType::Ready, false, Reason::Restoring, format!("bootstrap.restore: {message}")))
 }
 
 /// `Stalled`, if the bootstrap needs the user.
 #[must_use]
 pub fn stalled(observed: &Observed<'_>, progress: Option<&Progress>) -> Option<Finding> {
-    let progress = status(observed.cluster, progress)?;
+    let progress = status(observed, progress)?;
     let is_stuck = !progress.message.is_empty()
         && progress.current.is_empty()
         && progress.updated_at.as_ref().is_some_and(|time| observed.is_overdue(time.0));
     let remedy = match progress.phase {
         Phase::Failed => format!("to try again, change the spec or the annotation {RECONCILE_AT}"),
-        Phase::Waiting => {
-            "there is no client Service yet, so connect with kubectl port-forward to a pod".to_owned()
-        }
+        Phase::Waiting => "without a client Service, connect with kubectl port-forward to a pod".to_owned(),
         Phase::Pending if is_stuck && progress.message != FORMING => {
             "it starts once that is corrected".to_owned()
         }
@@ -174,8 +178,8 @@ fn is_retry_requested(cluster: &NatsCluster) -> bool {
 
 /// Restored streams need all servers for their replicas.
 fn is_formed(observed: &Observed<'_>) -> bool {
-    let servers = &observed.live.servers;
-    !observed.cluster.is_forming() && !servers.is_empty() && servers.iter().all(|server| server.is_ready())
+    !observed.cluster.is_forming()
+        && count(&observed.live.servers, Server::is_ready) >= observed.cluster.spec.replicas.max(1)
 }
 
 /// A pod or PVC in use that an earlier NatsCluster of this name left. Only a server that answers counts, because
@@ -199,7 +203,6 @@ mod tests {
     use super::*;
     use crate::live::pvc::Pvc;
     use crate::live::resources::Resources;
-    use crate::live::server::Server;
     use crate::objects::identity::Identity;
 
     /// The plan for one ready server whose PVC was created at `claim_second`, and its cluster at second 100.

@@ -4,6 +4,7 @@
 
 use api::jetstream::backup::Info;
 use crd::conditions::{ConditionType, Finding, Reason, Status, finding};
+use crd::nats_backup::Phase;
 use crd::nats_cluster::backup::BackupStatus;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{Condition, Time};
 use k8s_openapi::jiff::{SignedDuration, Timestamp};
@@ -32,7 +33,11 @@ struct Input<'a> {
 pub fn assess(observed: &Observed<'_>) -> Option<(BackupStatus, Finding)> {
     let cluster = observed.cluster;
     cluster.spec.backup.as_ref()?;
-    let old = cluster.status.as_ref().and_then(|status| status.backup.clone()).unwrap_or_default();
+    let mut old = cluster.status.as_ref().and_then(|status| status.backup.clone()).unwrap_or_default();
+    let bootstrap = cluster.status.as_ref().and_then(|status| status.bootstrap.as_ref());
+    old.previous_cluster_id.take_if(|id| {
+        bootstrap.is_some_and(|it| it.phase == Phase::Completed && it.source_cluster_id == *id)
+    });
     Some(judge(&Input {
         answer: match &observed.backup {
             Some(answer) => answer.as_ref().map_err(String::as_str),

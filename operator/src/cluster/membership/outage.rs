@@ -9,6 +9,7 @@ use k8s_openapi::jiff::SignedDuration;
 
 use crate::cluster::observed::Observed;
 use crate::cluster::observed::health::{Health, State};
+use crate::restore;
 
 /// The reason and message of `JetStreamHealthy` for a meta group without a quorum.
 pub(super) fn quorum_lost(observed: &Observed<'_>, health: &Health) -> (Reason, String) {
@@ -64,8 +65,13 @@ pub(super) fn stranded_streams(observed: &Observed<'_>, health: &Health) -> Opti
 pub(super) fn data_lost(observed: &Observed<'_>, health: &Health) -> String {
     let id = health.meta.cluster_id.as_deref().unwrap_or_default();
     let command = annotate_command(observed, annotation::RESET_JETSTREAM, id);
+    let start = if restore::follows_newest(observed.cluster) {
+        "start from the newest backup"
+    } else {
+        "start empty"
+    };
     let message = format!(
-        "no server has the data of JetStream cluster {id}. Restore the volumes, or start empty: {command}"
+        "no server has the data of JetStream cluster {id}. Restore the volumes, or {start}: {command}"
     );
     with_ignored_annotation(observed, message)
 }
