@@ -93,9 +93,10 @@ async fn run<K: Asset>(object: &K, state: &State) -> Result<Action, Error> {
             Err(error) => return Err(error),
         }
     }
-    let mut found = None;
+    let (mut found, mut account) = (None, None);
     let result =
-        tokio::time::timeout(RECONCILE_DEADLINE, advance(&reconciler, &mut status, &mut found)).await;
+        tokio::time::timeout(RECONCILE_DEADLINE, advance(&reconciler, &mut status, &mut found, &mut account))
+            .await;
     let result = result.unwrap_or_else(|_| {
         Err(Problem::transient(
             Reason::Timeout,
@@ -109,7 +110,7 @@ async fn run<K: Asset>(object: &K, state: &State) -> Result<Action, Error> {
             if !is_unfinished(&result) {
                 entered.mark_fetched();
             }
-            reconciler.report(status, &result, found.as_ref()).await
+            reconciler.report(status, &result, found.as_ref(), account.as_ref()).await
         }
     }
 }
@@ -131,16 +132,17 @@ async fn advance<K: Asset>(
     reconciler: &Reconciler<'_, K>,
     status: &mut K::Status,
     found: &mut Option<Found>,
+    account: &mut Option<AccountStats>,
 ) -> Result<Decision, Problem> {
     let desired = reconciler.object.desired()?;
     let target = reconciler.target()?;
     let (shared, timeout) = reconciler.connect(&target).await?;
     let js = shared.js(timeout, &reconciler.state.context.metrics);
     let site = Site { shared: &shared, js };
-    let account = shared.account(&js).await?;
+    let account = account.insert(shared.account(&js).await?);
     let server = shared.server().await?;
     status.report_mut().server = Some(report::server_status(&server, account.api.level));
-    let result = compare(reconciler, &site, (&target, &desired), &account, (&mut *found, status)).await;
+    let result = compare(reconciler, &site, (&target, &desired), account, (&mut *found, status)).await;
     if let Some(found) = found {
         found.settle_leader(shared.answering(&server));
     }

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use api::jetstream::account::AccountStats;
 use crd::conditions::{ConditionType, Reason};
 use crd::jetstream::options::{DeletionProtection, DriftPolicy, Mode};
 use crd::jetstream::{Consumer, FIELD_MANAGER, KeyValue, ObjectStore, Stream};
@@ -230,6 +231,7 @@ impl<K: Asset> Reconciler<'_, K> {
         mut status: K::Status,
         result: &Result<Decision, Problem>,
         found: Option<&Found>,
+        account: Option<&AccountStats>,
     ) -> Result<Action, Error> {
         let before = self.status();
         if let Some(target) = self.object.target() {
@@ -239,7 +241,7 @@ impl<K: Asset> Reconciler<'_, K> {
             }
         }
         let was_paused = conditions::find(&before.report().conditions, ConditionType::Paused).is_some();
-        let mut findings = report::findings(result, found, self.read_only, was_paused);
+        let mut findings = report::findings(result, found, account, self.read_only, was_paused);
         if lag::is_brief(conditions::find(&before.report().conditions, ConditionType::Healthy), self.now) {
             let lagging = findings.iter_mut().filter(|finding| finding.reason == Reason::ReplicasLagging);
             lagging.for_each(|finding| finding.reason = Reason::CatchingUp);

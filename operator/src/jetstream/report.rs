@@ -1,5 +1,6 @@
 //! The conditions and events of JetStream resources. Pure.
 
+use api::jetstream::account::AccountStats;
 use api::jetstream::cluster::ClusterInfo;
 use crd::conditions::{self, ConditionType, Finding, Reason, Status as ConditionStatus, finding};
 use crd::jetstream::options::Mode;
@@ -166,10 +167,11 @@ pub fn server_status(server: &session::Server, api_level: i64) -> Server {
 pub fn findings(
     result: &Result<Decision, Problem>,
     found: Option<&Found>,
+    account: Option<&AccountStats>,
     holds: ReadOnly,
     was_paused: bool,
 ) -> Vec<Finding> {
-    let (mut ready, healthy) = (ready(result, found), healthy(result, found));
+    let (mut ready, healthy) = (ready(result, found), healthy(result, found, account));
     if ready.status == ConditionStatus::True
         && matches!(healthy.reason, Reason::StreamFull | Reason::ConsumerBlocked | Reason::NoLeader)
     {
@@ -306,7 +308,11 @@ fn synced(result: &Result<Decision, Problem>) -> Finding {
     }
 }
 
-fn healthy(result: &Result<Decision, Problem>, found: Option<&Found>) -> Finding {
+fn healthy(
+    result: &Result<Decision, Problem>,
+    found: Option<&Found>,
+    account: Option<&AccountStats>,
+) -> Finding {
     let cluster = match found {
         None => {
             let reason = match result {
@@ -324,7 +330,7 @@ fn healthy(result: &Result<Decision, Problem>, found: Option<&Found>) -> Finding
             return finding(ConditionType::Healthy, false, Reason::NoLeader, "the Raft group has no leader");
         }
         Some(Found::Stream(info)) => {
-            if let Some(message) = full::describe(info) {
+            if let Some(message) = full::describe(info, account) {
                 return finding(ConditionType::Healthy, false, Reason::StreamFull, message);
             }
             let origins = info.mirror.iter().chain(&info.sources);
@@ -510,7 +516,7 @@ mod tests {
     }
 
     fn words(result: &Result<Decision, Problem>, found: Option<&Found>) -> Vec<String> {
-        findings(result, found, ReadOnly::default(), false)
+        findings(result, found, None, ReadOnly::default(), false)
             .iter()
             .map(|finding| {
                 format!("{} {} {}", finding.type_.as_str(), finding.status.as_str(), finding.reason.as_str())
@@ -589,7 +595,7 @@ mod tests {
 
     #[test]
     fn health_is_that_of_replicas_and_origins() {
-        let reason = |found: Found| healthy(&decision(Outcome::InSync), Some(&found)).reason;
+        let reason = |found: Found| healthy(&decision(Outcome::InSync), Some(&found), None).reason;
         let peer = |current, offline| PeerInfo { current, offline, ..PeerInfo::default() };
         let cluster = |leader: &str, peers: Vec<PeerInfo>| {
             Some(ClusterInfo { leader: leader.to_owned(), replicas: peers, ..ClusterInfo::default() })
@@ -627,7 +633,7 @@ mod tests {
         let mut conditions = Vec::new();
         let now = k8s_openapi::jiff::Timestamp::UNIX_EPOCH;
         let mut reconcile = |result: &Result<Decision, Problem>| -> Vec<String> {
-            let findings = findings(result, None, ReadOnly::default(), false);
+            let findings = findings(result, None, None, ReadOnly::default(), false);
             merge(&mut conditions, &findings, 1, now).into_iter().map(|event| event.reason).collect()
         };
         assert!(reconcile(&decision(Outcome::InSync)).is_empty());

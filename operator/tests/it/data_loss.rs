@@ -197,3 +197,20 @@ async fn a_single_server_reports_the_streams_of_its_replaced_volume() {
 async fn a_cluster_reports_the_unreplicated_streams_of_a_replaced_volume() {
     a_replaced_volume_is_reported(3).await;
 }
+
+#[tokio::test]
+async fn a_stream_is_full_when_its_account_is() {
+    let world = World::with_servers().await;
+    world.secret("users", &[("app", "x")]).await;
+    let mut cluster = with(spec(1), json!({ "jetstream": {} }));
+    cluster["auth"]["accounts"][0]["jetstream"] = json!({ "maxFile": 50 });
+    world.apply("demo", cluster).await.unwrap();
+    world.until_ready("demo").await;
+    let mut connection = connect(&world).await;
+    ask(&mut connection, "$JS.API.STREAM.CREATE.orders", json!({ "name": "orders" })).await;
+    assert_eq!(ask(&mut connection, "orders", Value::Null).await["seq"], 1);
+    assert_eq!(ask(&mut connection, "orders", Value::Null).await["error"]["err_code"], 10_002);
+    apply::<Stream>(&world, "orders", orders(json!({}))).await.unwrap();
+    until_says::<Stream>(&world, "orders", ("Healthy", "False", "StreamFull")).await;
+    until_warning(&world, "orders", "StreamFull").await;
+}
