@@ -13,10 +13,10 @@ use crate::error::describe;
 
 /// The longest note that the API server accepts.
 const NOTE_BYTES_MAX: usize = 1024;
-/// Passes when linked clusters are created or restarted. Its note is part of a condition's message.
+/// Transient while linked clusters are created or restarted. Its note is part of a condition's message.
 pub const LINK_DOWN: &str = "LinkDown";
 /// The reasons that normal operations pass through. They deserve a warning only if they last.
-const PASSING: &[Reason] = &[
+const TRANSIENT: &[Reason] = &[
     // A node is drained, or a pod is deleted.
     Reason::QuorumAtRisk,
     Reason::GroupsLagging,
@@ -56,12 +56,12 @@ pub async fn publish(context: &Context, object: &impl Resource<DynamicType = ()>
     publish_as(context, &context.recorder, &object.object_ref(&()), event).await;
 }
 
-/// The same through another recorder. A passing reason gets a Normal event, and its warning if it lasts.
+/// The same through another recorder. A transient reason gets a Normal event, and its warning if it lasts.
 pub async fn publish_as(context: &Context, recorder: &Recorder, object: &ObjectReference, event: &Event) {
     let delay = context.settings.warning_delay;
-    let is_passing =
-        event.reason == LINK_DOWN || PASSING.iter().any(|reason| reason.as_str() == event.reason);
-    if event.type_ == EventType::Normal || !is_passing || delay.is_zero() {
+    let is_transient =
+        event.reason == LINK_DOWN || TRANSIENT.iter().any(|reason| reason.as_str() == event.reason);
+    if event.type_ == EventType::Normal || !is_transient || delay.is_zero() {
         return send(recorder, object, event).await;
     }
     let mut event =
