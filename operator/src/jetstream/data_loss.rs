@@ -92,7 +92,12 @@ fn replaced_volume<K: Asset>(
 
 /// The reason and the description of a loss between two states of a stream.
 fn loss(old: &StreamState, new: Option<&StreamState>) -> Option<(Reason, &'static str)> {
-    let Some(new) = new else { return Some((Reason::StreamVanished, "has vanished from the server")) };
+    let Some(new) = new else {
+        return Some((
+            Reason::StreamVanished,
+            "has vanished from the server, or the resource now leads to another account or cluster",
+        ));
+    };
     // A restore goes back in time on purpose.
     if !new.restore_id.is_empty() && new.restore_id != old.restore_id {
         return None;

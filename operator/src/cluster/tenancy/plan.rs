@@ -299,7 +299,7 @@ impl Planner<'_> {
         }
         if self.account_names.contains(name) {
             let message = format!(
-                "the cluster already has an account `{name}`: this one takes over its streams once that is removed; for a separate account, recreate the NatsAccount with another accountName"
+                "the cluster already has an account `{name}`. This NatsAccount waits until the name is free, and then takes over its streams. For a separate account, recreate it with another accountName"
             );
             return Err(Failure::new(Reason::Conflict, message));
         }

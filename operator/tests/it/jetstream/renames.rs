@@ -9,6 +9,7 @@ use serde_json::{Value, json};
 use super::{account, apply, consumer, delete, stream, until_gone, until_ready, until_says, world};
 use crate::support::broker::{Broker, Person};
 use crate::support::objects::{spec, with};
+use crate::support::until;
 use crate::support::world::{World, context};
 
 /// When the server created the resource's stream or consumer.
@@ -67,12 +68,31 @@ async fn a_stream_moves_to_a_namespace_that_cannot_connect_yet_while_the_operato
     assert_eq!(person.js().stream("s").await.unwrap().unwrap().state.messages, 1);
 }
 
+async fn second_account(world: &World, broker: &Broker) {
+    world.secret("b", &[("user", "b"), ("password", "secret-b")]).await;
+    let user = json!({ "secret": { "name": "b" }, "user": "user", "password": "password" });
+    apply::<Account>(world, "b", json!({ "servers": [broker.url()], "user": user })).await.unwrap();
+}
+
+#[tokio::test]
+async fn a_stream_is_back_when_its_account_is_changed_back() {
+    let (world, broker) = world().await;
+    second_account(&world, &broker).await;
+    apply::<Stream>(&world, "s", stream("s", json!({}))).await.unwrap();
+    until_ready::<Stream>(&world, "s").await;
+    broker.person("a").publish("s.a").await;
+    apply::<Stream>(&world, "s", stream("s", json!({ "account": "b" }))).await.unwrap();
+    let moved: Stream = until_says(&world, "s", ("Ready", "True", "DataLost")).await;
+    assert!(super::message(&moved, "DataLost").contains("another account"));
+    apply::<Stream>(&world, "s", stream("s", json!({}))).await.unwrap();
+    let messages = async || Some(world.api::<Stream>().get("s").await.ok()?.status?.state?.messages);
+    until("the message", async || messages().await.filter(|count| *count == 1)).await;
+}
+
 #[tokio::test]
 async fn neither_an_observer_nor_the_same_name_in_another_account_keeps_a_stream() {
     let (world, broker) = world().await;
-    world.secret("b", &[("user", "b"), ("password", "secret-b")]).await;
-    let user = json!({ "secret": { "name": "b" }, "user": "user", "password": "password" });
-    apply::<Account>(&world, "b", json!({ "servers": [broker.url()], "user": user })).await.unwrap();
+    second_account(&world, &broker).await;
     for (name, account) in [("a", "main"), ("b", "b")] {
         apply::<Stream>(&world, name, stream("s", json!({ "account": account }))).await.unwrap();
         until_ready::<Stream>(&world, name).await;
