@@ -14,31 +14,43 @@ use super::{block, myelin};
 const ROUND_TRIP: Duration = Duration::from_millis(200);
 const COUNT: u16 = 300;
 
-/// A relay for one connection that delays the bytes from `upstream` by [`ROUND_TRIP`].
+/// A relay that delays the bytes from `upstream` by [`ROUND_TRIP`].
 async fn distant(upstream: SocketAddr) -> SocketAddr {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap();
     tokio::spawn(async move {
-        let (mut near, mut far) = (listener.accept().await?.0, TcpStream::connect(upstream).await?);
-        let ((mut from_near, mut to_near), (mut from_far, mut to_far)) = (near.split(), far.split());
-        let (sender, mut receiver) = tokio::sync::mpsc::unbounded_channel();
-        let read = async {
-            let mut bytes = vec![0; 65536];
-            while let Ok(count @ 1..) = from_far.read(&mut bytes).await {
-                sender.send((Instant::now() + ROUND_TRIP, bytes[..count].to_vec())).unwrap();
-            }
-            Ok(())
-        };
-        let write = async {
-            while let Some((due, bytes)) = receiver.recv().await {
-                tokio::time::sleep_until(due.into()).await;
-                to_near.write_all(&bytes).await?;
-            }
-            Ok(())
-        };
-        tokio::try_join!(tokio::io::copy(&mut from_near, &mut to_far), read, write)
+        // A leafnode whose handshake has timed out connects again.
+        while let Ok((near, _)) = listener.accept().await {
+            tokio::spawn(relay(near, upstream));
+        }
     });
     address
+}
+
+async fn relay(mut near: TcpStream, upstream: SocketAddr) -> std::io::Result<()> {
+    let mut far = TcpStream::connect(upstream).await?;
+    let ((mut from_near, mut to_near), (mut from_far, mut to_far)) = (near.split(), far.split());
+    let (sender, mut receiver) = tokio::sync::mpsc::unbounded_channel();
+    let read = async {
+        let mut bytes = vec![0; 65536];
+        while let Ok(count @ 1..) = from_far.read(&mut bytes).await {
+            sender.send((Instant::now() + ROUND_TRIP, bytes[..count].to_vec())).unwrap();
+        }
+        drop(sender);
+        Ok(())
+    };
+    let write = async {
+        while let Some((due, bytes)) = receiver.recv().await {
+            tokio::time::sleep_until(due.into()).await;
+            to_near.write_all(&bytes).await?;
+        }
+        to_near.shutdown().await
+    };
+    let forward = async {
+        tokio::io::copy(&mut from_near, &mut to_far).await?;
+        to_far.shutdown().await
+    };
+    tokio::try_join!(forward, read, write).map(drop)
 }
 
 /// A hub with JetStream, and a distant leafnode that uses it.
