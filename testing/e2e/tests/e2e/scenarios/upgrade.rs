@@ -79,8 +79,12 @@ fn change_the_broker_too(cluster: &NatsCluster<'_>, load: &mut StreamLoad<'_>) -
         })?;
         let now = ready_resources(cluster)?;
         ensure!(now.iter().map(|it| &it["spec"]).eq(before.iter().map(|it| &it["spec"])), "a spec changed");
-        let interrupted = now.iter().filter(|it| !before.contains(it)).map(|it| it["kind"].to_string());
-        eprintln!("not Ready throughout, up to {image}: {}", Vec::from_iter(interrupted).join(", "));
+        // A NatsCluster is not Ready while its pods roll. Under the old operator, an autoscaler may not be either.
+        let may_change = |it: &Value| {
+            it["kind"] == "NatsCluster" || it["kind"] == "NatsAutoscaler" && image == PREVIOUS_BROKER
+        };
+        let interrupted = Vec::from_iter(now.iter().filter(|it| !before.contains(it) && !may_change(it)));
+        ensure!(interrupted.is_empty(), "not Ready throughout the rollout of {image}: {interrupted:?}");
         load.await_progress()
     };
     helm(cluster.kubernetes, "upgrade", CHARTS, "dev", BROKER_IMAGE)?;
