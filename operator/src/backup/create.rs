@@ -11,7 +11,7 @@ use kube::ResourceExt;
 use kube::runtime::controller::Action;
 
 use super::report::{self, Summary};
-use super::servers;
+use crate::connection::backup_servers;
 use crate::connection::problem::Problem;
 use crate::context::Context;
 use crate::error::Error;
@@ -46,10 +46,14 @@ pub(super) async fn reconcile(cached: Arc<NatsBackup>, context: Arc<Context>) ->
 }
 
 async fn poll(context: &Context, object: &NatsBackup, request: &Create) -> Result<Created, Problem> {
-    let target =
-        servers::target(context, &object.namespace().unwrap_or_default(), &object.spec.cluster_ref).await?;
+    let target = backup_servers::target(
+        &context.client,
+        &object.namespace().unwrap_or_default(),
+        &object.spec.cluster_ref,
+    )
+    .await?;
     context.writer.checkpoint()?;
-    backup::create(&target, request).await.map_err(servers::problem)
+    backup::create(&target, request).await.map_err(backup_servers::problem)
 }
 
 /// Records an answer. Pure.

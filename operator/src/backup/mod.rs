@@ -4,4 +4,3 @@ pub mod controller;
 mod create;
 mod report;
 mod restore;
-pub(crate) mod servers;

@@ -11,7 +11,7 @@ use kube::runtime::controller::Action;
 use kube::{Api, ResourceExt};
 
 use super::report::{self, Summary};
-use super::servers;
+use crate::connection::backup_servers;
 use crate::connection::problem::Problem;
 use crate::context::Context;
 use crate::error::Error;
@@ -86,8 +86,12 @@ pub(super) async fn cancel(context: &Context, deleted: &NatsRestore) {
 }
 
 async fn send(context: &Context, object: &NatsRestore, request: &Restore) -> Result<Restored, Problem> {
-    let target =
-        servers::target(context, &object.namespace().unwrap_or_default(), &object.spec.cluster_ref).await?;
+    let target = backup_servers::target(
+        &context.client,
+        &object.namespace().unwrap_or_default(),
+        &object.spec.cluster_ref,
+    )
+    .await?;
     context.writer.checkpoint()?;
-    backup::restore(&target, request).await.map_err(servers::problem)
+    backup::restore(&target, request).await.map_err(backup_servers::problem)
 }

@@ -28,7 +28,7 @@ use super::reconciler::{NEXT_STEP, RECREATED, Reconciler, is_converging};
 use super::report::{self, Decision, ReadOnly};
 use super::state::{State, label};
 use super::{recreation, removal, restores};
-use crate::backup::servers;
+use crate::connection::backup_servers;
 use crate::connection::problem::Problem;
 use crate::error::Error;
 
@@ -205,7 +205,7 @@ async fn await_restore<K: Asset>(
     let status = reconciler.status();
     let mut result = restores::check_unwanted(&state.context.client, &place, &target.stream).await;
     if result.is_ok() && status.existed() && place.bootstrap.is_some() {
-        result = servers::check_not_starting_over(&state.context, &place.cluster).await;
+        result = backup_servers::check_not_starting_over(&state.context.client, &place.cluster).await;
     }
     // A restore may have created the stream since the cached listing was read.
     *found = site.shared.fetch(&site.js, &state.index, target, true).await?;
