@@ -17,6 +17,8 @@ use crate::status_value::count;
 const COUNTERS_PAUSE: SignedDuration = SignedDuration::from_secs(5);
 /// The most streams that a message names.
 const NAMED_MAX: usize = 5;
+/// Starts the id of a bootstrap that is repeated after the loss of all volumes.
+pub const REPEAT_PREFIX: &str = "repeat-";
 
 /// The next request of a restore. It repeats the time and the source that the servers chose, so that a new meta leader
 /// continues with them.
@@ -159,17 +161,11 @@ pub fn follows_newest(cluster: &NatsCluster) -> bool {
     cluster.spec.bootstrap.as_ref().is_some_and(|it| it.from_newest) && cluster.spec.gateway.is_none()
 }
 
-/// Whether that is due: the servers back up under another id than the status shows, and it is not that of a lost
-/// volume which has returned.
+/// Whether the servers have another store than the status shows.
 #[must_use]
-pub fn starts_over(cluster: &NatsCluster, info: &Info) -> bool {
-    let Some(status) = &cluster.status else { return false };
-    let recorded = status.backup.as_ref().and_then(|backup| backup.cluster_id.as_ref());
-    follows_newest(cluster)
-        && !cluster.is_bootstrapping()
-        && recorded.is_some_and(|id| *id != info.cluster_id)
-        && !info.cluster_id.is_empty()
-        && status.bootstrap.as_ref().is_none_or(|done| done.source_cluster_id != info.cluster_id)
+pub fn has_other_store(cluster: &NatsCluster, info: &Info) -> bool {
+    let recorded = cluster.status.as_ref().and_then(|status| status.backup.as_ref()?.cluster_id.as_ref());
+    !info.cluster_id.is_empty() && recorded.is_some_and(|id| *id != info.cluster_id)
 }
 
 #[cfg(test)]
@@ -234,24 +230,5 @@ mod tests {
         let (reason, message) = describe(&progress);
         assert_eq!((reason, progress.existing.len()), (Reason::StreamExists, LISTED_MAX));
         assert!(message.contains("delete A/0, A/1, A/2, A/3, A/4 and more"), "{message}");
-    }
-
-    #[test]
-    fn only_a_new_store_repeats_the_bootstrap() {
-        let is_due = |from_newest: bool, id: &str| {
-            let cluster = serde_json::json!({
-                "metadata": {}, "spec": { "bootstrap": { "restore": {}, "fromNewest": from_newest } },
-                "status": {
-                    "backup": { "clusterId": "current" },
-                    "bootstrap": { "phase": "Completed", "sourceClusterId": "returned" },
-                },
-            });
-            starts_over(
-                &serde_json::from_value(cluster).unwrap(),
-                &Info { cluster_id: id.to_owned(), ..Info::default() },
-            )
-        };
-        assert!(is_due(true, "new") && !is_due(false, "new"));
-        assert!(!is_due(true, "current") && !is_due(true, "returned") && !is_due(true, ""));
     }
 }

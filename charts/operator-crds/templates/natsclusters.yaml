@@ -4624,6 +4624,11 @@ spec:
                     description: This cluster's directory under backup.url. Another cluster restores from it with sourceClusterId.
                     nullable: true
                     type: string
+                  formerClusterIds:
+                    description: Up to 32 earlier values of clusterId, newest first. They identify lost volumes that return.
+                    items:
+                      type: string
+                    type: array
                   previousClusterId:
                     description: The clusterId before all volumes were lost, unless a bootstrap has restored that backup.
                     nullable: true

@@ -179,7 +179,9 @@ async fn advance(
     }
     reload::apply(context, observed, &config.mounted, &mut outcome.config).await?;
     rollback::record(context, observed, &config, &outcome.config).await?;
-    let restore = bootstrap::plan(observed, outcome.config.is_confirmed(&observed.live.servers));
+    let is_configured =
+        outcome.config.is_confirmed(&observed.live.servers) && outcome.rollout == Some(Step::Done);
+    let restore = bootstrap::plan(observed, is_configured);
     outcome.bootstrap = Box::pin(bootstrap::apply(context, observed, restore)).await?;
     ca::apply(context, observed, ca::plan(observed, &wanted.hash)?).await
 }

@@ -38,7 +38,7 @@ pub(crate) async fn check_not_starting_over(client: &Client, cluster: &Key) -> R
         return Ok(());
     };
     let info = backup::info(&target_in(client, &cluster).await?).await.map_err(problem)?;
-    if info.cluster_id.is_empty() || restore::starts_over(&cluster, &info) {
+    if restore::has_other_store(&cluster, &info) {
         let text = format!("waiting for NatsCluster `{}` to restore its streams", cluster.name_any());
         return Err(Problem::transient(Reason::ClusterNotReady, text));
     }

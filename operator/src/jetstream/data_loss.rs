@@ -18,6 +18,7 @@ use super::reconciler::Reconciler;
 use super::{report, volume_losses};
 use crate::connection::problem::Problem;
 use crate::events;
+use crate::restore::REPEAT_PREFIX;
 
 /// Reports a loss, if `found` shows one. A memory stream is expected to lose its messages with its servers, so it
 /// gets the events but no condition that has to be acknowledged.
@@ -98,8 +99,11 @@ fn loss(old: &StreamState, new: Option<&StreamState>) -> Option<(Reason, &'stati
             "has vanished from the server, or the resource now leads to another account or cluster",
         ));
     };
-    // A restore goes back in time on purpose.
-    if !new.restore_id.is_empty() && new.restore_id != old.restore_id {
+    // A restore goes back in time on purpose, unless the operator started it after a loss.
+    if !new.restore_id.is_empty()
+        && !new.restore_id.starts_with(REPEAT_PREFIX)
+        && new.restore_id != old.restore_id
+    {
         return None;
     }
     // Publishers may already have passed the old last sequence. A sequence then belongs to a later message.
@@ -186,6 +190,8 @@ mod tests {
         }
         let restored = |last_seq| StreamState { restore_id: "r".to_owned(), ..state(1, last_seq, 0) };
         assert_eq!(reason(Some(restored(3))), None);
+        let recovered = StreamState { restore_id: format!("{REPEAT_PREFIX}1"), ..restored(3) };
+        assert_eq!(reason(Some(recovered)), Some(Reason::StreamReset));
         assert!(loss(&restored(3), Some(&restored(2))).is_some());
     }
 }

@@ -104,6 +104,9 @@ pub struct BackupStatus {
     /// The clusterId before all volumes were lost, unless a bootstrap has restored that backup.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub previous_cluster_id: Option<String>,
+    /// Up to 32 earlier values of clusterId, newest first. They identify lost volumes that return.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub former_cluster_ids: Vec<String>,
     /// The earliest time that every stream can be restored to.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub recoverable_from: Option<Time>,

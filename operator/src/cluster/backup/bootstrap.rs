@@ -14,6 +14,7 @@ use crate::context::Context;
 use crate::error::Error;
 use crate::live::server::{Server, count};
 use crate::nats::backup;
+use crate::restore::REPEAT_PREFIX;
 use crate::{digest, restore};
 
 const FORMING: &str = "waiting for all servers";
@@ -28,17 +29,20 @@ pub struct Plan {
     request: Option<Restore>,
 }
 
-/// Plans the next step. `is_configured` says whether the servers run the wanted configuration, with all accounts.
+/// Plans the next step. `is_configured` says whether the servers run the wanted image and configuration.
 #[must_use]
 pub fn plan(observed: &Observed<'_>, is_configured: bool) -> Plan {
     let (cluster, now) = (observed.cluster, observed.now);
     let Some((bootstrap, mut progress)) = cluster.spec.bootstrap.as_ref().zip(status(observed, None)) else {
         return Plan { cancel: unfinished(cluster), ..Plan::default() };
     };
-    if !cluster.is_bootstrapping() {
+    if !cluster.is_bootstrapping() || on_other_store(observed).is_some() {
         return Plan { progress: Some(progress), ..Plan::default() };
     }
-    let id = id(&observed.identity.uid, &bootstrap.restore);
+    // The spec's selection was meant for the first day, and is stale by now.
+    let is_repeat = progress.id.starts_with(REPEAT_PREFIX);
+    let selection = if is_repeat { &Selection::default() } else { &bootstrap.restore };
+    let id = if is_repeat { progress.id.clone() } else { id(&observed.identity.uid, selection) };
     let cancel = unfinished(cluster).filter(|old| *old != id);
     if progress.id != id {
         progress = Progress { id, ..Progress::default() };
@@ -50,8 +54,12 @@ pub fn plan(observed: &Observed<'_>, is_configured: bool) -> Plan {
         progress = restore::noted(&progress, Phase::Skipped, message, now);
     } else if progress.phase == Phase::Pending && !(is_configured && is_formed(observed)) {
         progress = restore::noted(&progress, Phase::Pending, FORMING.to_owned(), now);
+    } else if is_repeat && !matches!(observed.backup, Some(Ok(_))) {
+        tracing::debug!(
+            "the servers have not identified their store, which may be a lost one that has returned"
+        );
     } else if !progress.phase.is_final() {
-        match restore::request(&bootstrap.restore, &progress, now) {
+        match restore::request(selection, &progress, now) {
             Ok(next) => request = Some(Restore { bootstrap: true, newest: bootstrap.from_newest, ..next }),
             Err(message) => progress = restore::noted(&progress, Phase::Failed, message, now),
         }
@@ -100,9 +108,6 @@ pub async fn apply(
 pub fn status(observed: &Observed<'_>, progress: Option<&Progress>) -> Option<Progress> {
     let cluster = observed.cluster;
     cluster.spec.bootstrap.as_ref()?;
-    if matches!(&observed.backup, Some(Ok(info)) if restore::starts_over(cluster, info)) {
-        return Some(Progress::default());
-    }
     let first = || match cluster.is_bootstrapping() {
         true => Progress::default(),
         false => Progress {
@@ -111,7 +116,39 @@ pub fn status(observed: &Observed<'_>, progress: Option<&Progress>) -> Option<Pr
             ..Progress::default()
         },
     };
-    Some(progress.cloned().or_else(|| stored(cluster)).unwrap_or_else(first))
+    Some(
+        on_other_store(observed)
+            .or_else(|| progress.cloned())
+            .or_else(|| stored(cluster))
+            .unwrap_or_else(first),
+    )
+}
+
+/// The progress with `fromNewest` when all volumes have been exchanged: a new store is restored, and a known one is not.
+fn on_other_store(observed: &Observed<'_>) -> Option<Progress> {
+    let (cluster, info) = (observed.cluster, observed.backup.as_ref()?.as_ref().ok()?);
+    let status = cluster.status.as_ref()?;
+    let (old, backup) = status.bootstrap.as_ref().zip(status.backup.as_ref())?;
+    // A first bootstrap has had no clients, so it just continues.
+    let is_first = cluster.is_bootstrapping() && !old.id.starts_with(REPEAT_PREFIX);
+    if is_first || !restore::follows_newest(cluster) || !restore::has_other_store(cluster, info) {
+        return None;
+    }
+    if backup.former_cluster_ids.contains(&info.cluster_id) || old.source_cluster_id == info.cluster_id {
+        let message = format!("the volumes of JetStream cluster {} have returned", info.cluster_id);
+        return Some(restore::noted(old, Phase::Skipped, message, observed.now));
+    }
+    // The newest directory may be that of an empty store which ran while the operator was down.
+    let source_cluster_id = match &backup.cluster_id {
+        _ if cluster.is_bootstrapping() && old.streams_done == 0 => old.source_cluster_id.clone(),
+        Some(lost) if backup.recoverable_until.is_some() => lost.clone(),
+        _ => String::new(),
+    };
+    Some(Progress {
+        id: format!("{REPEAT_PREFIX}{}", info.cluster_id),
+        source_cluster_id,
+        ..Progress::default()
+    })
 }
 
 /// The progress in the status. A failed one is pending again once the user asks for a retry.
@@ -119,7 +156,7 @@ fn stored(cluster: &NatsCluster) -> Option<Progress> {
     let progress = cluster.status.as_ref()?.bootstrap.clone()?;
     Some(match progress.phase == Phase::Failed && is_retry_requested(cluster) {
         false => progress,
-        true if progress.streams_done == 0 => Progress::default(),
+        true if progress.streams_done == 0 => Progress { id: progress.id, ..Progress::default() },
         // The remaining streams get the same time and source.
         true => Progress { phase: Phase::Pending, message: String::new(), ..progress },
     })
@@ -142,7 +179,13 @@ pub fn stalled(observed: &Observed<'_>, progress: Option<&Progress>) -> Option<F
         && progress.updated_at.as_ref().is_some_and(|time| observed.is_overdue(time.0));
     let remedy = match progress.phase {
         Phase::Failed => format!("to try again, change the spec or the annotation {RECONCILE_AT}"),
-        Phase::Waiting => "without a client Service, connect with kubectl port-forward to a pod".to_owned(),
+        Phase::Waiting if progress.id.starts_with(REPEAT_PREFIX) => {
+            "an application has created it since the loss, so first stop it and copy its new messages"
+                .to_owned()
+        }
+        Phase::Waiting => {
+            "there is no client Service yet, so connect with kubectl port-forward to a pod".to_owned()
+        }
         Phase::Pending if is_stuck && progress.message != FORMING => {
             "it starts once that is corrected".to_owned()
         }
@@ -197,6 +240,7 @@ fn older_storage(observed: &Observed<'_>) -> Option<String> {
 
 #[cfg(test)]
 mod tests {
+    use api::jetstream::backup::Info;
     use k8s_openapi::jiff::Timestamp;
     use serde_json::{Value, json};
 
@@ -272,5 +316,34 @@ mod tests {
             planned(&json!({}), &in_phase("Running", 1), 100, true),
             Plan { cancel: old, ..Plan::default() }
         );
+    }
+
+    #[test]
+    fn another_store_is_restored_from_the_last_one_that_had_streams_unless_it_is_known() {
+        let next = |id: &str, phase: &str, streams_done: i64, store: &str| {
+            let cluster: NatsCluster = serde_json::from_value(json!({
+                "metadata": { "name": "demo", "namespace": "ns", "uid": "u" },
+                "spec": { "bootstrap": { "restore": {}, "fromNewest": true } },
+                "status": {
+                    "backup": { "clusterId": "last", "formerClusterIds": ["old"], "recoverableUntil": "2026-01-01T00:00:00Z" },
+                    "bootstrap": { "id": id, "phase": phase, "streamsDone": streams_done, "sourceClusterId": "source" },
+                },
+            }))
+            .unwrap();
+            let identity = Identity::of(&cluster).unwrap();
+            let mut observed =
+                Observed::new(&cluster, &identity, Resources::default(), Timestamp::UNIX_EPOCH);
+            observed.backup = Some(Ok(Info { cluster_id: store.to_owned(), ..Info::default() }));
+            on_other_store(&observed)
+                .map(|it| format!("{:?} {}", it.phase, it.source_cluster_id))
+                .unwrap_or_default()
+        };
+        assert_eq!(next("u-1", "Completed", 1, "last"), "");
+        assert_eq!(next("u-1", "Running", 1, "new"), "");
+        assert_eq!(next("u-1", "Completed", 1, "new"), "Pending last");
+        assert_eq!(next("repeat-last", "Waiting", 1, "new"), "Pending last");
+        assert_eq!(next("repeat-last", "Running", 0, "new"), "Pending source");
+        assert_eq!(next("repeat-last", "Running", 0, "old"), "Skipped source");
+        assert_eq!(next("u-1", "Completed", 1, "source"), "Skipped source");
     }
 }

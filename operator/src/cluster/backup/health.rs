@@ -19,6 +19,7 @@ const REFRESH: SignedDuration = SignedDuration::from_secs(20);
 const PATIENCE: SignedDuration = SignedDuration::from_mins(3);
 /// The most server errors in the message.
 const ERRORS_MAX: usize = 3;
+const FORMER_IDS_MAX: usize = 32;
 
 struct Input<'a> {
     answer: Result<&'a Info, &'a str>,
@@ -74,17 +75,19 @@ fn read(info: &Info, old: &BackupStatus, now: Timestamp) -> BackupStatus {
     let earlier = Some(old).filter(|old| old.cluster_id == cluster_id);
     // Rounded up, so that a restore to the time shown finds a point.
     let from = info.recoverable_from.map(|time| api::Time::from_unix_nanos(time.unix_nanos() + 999_999_999));
+    let is_former = |id: &&String| Some(*id) != cluster_id.as_ref();
+    let previous =
+        if earlier.is_none() && old.streams > 0 { &old.cluster_id } else { &old.previous_cluster_id };
+    let former = old.cluster_id.iter().chain(&old.former_cluster_ids).filter(is_former);
     BackupStatus {
+        previous_cluster_id: previous.as_ref().filter(is_former).cloned(),
+        former_cluster_ids: former.take(FORMER_IDS_MAX).cloned().collect(),
         recoverable_from: from.and_then(whole_seconds).or_else(|| earlier?.recoverable_from.clone()),
         recoverable_until: info
             .recoverable_until
             .and_then(whole_seconds)
             .or_else(|| earlier?.recoverable_until.clone()),
         cluster_id,
-        previous_cluster_id: match earlier {
-            None if old.streams > 0 => old.cluster_id.clone(),
-            _ => old.previous_cluster_id.clone(),
-        },
         streams: count(info.streams),
         streams_behind: count(info.streams_behind),
         uploaded_bytes: count(info.uploaded_bytes),

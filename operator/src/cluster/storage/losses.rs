@@ -12,6 +12,7 @@ use super::node_loss;
 use crate::cluster::observed::Observed;
 use crate::live::pvc::Pvc;
 use crate::live::server::Server;
+use crate::restore;
 
 /// The most streams that are named for a volume.
 const NAMES_MAX: usize = 5;
@@ -112,9 +113,16 @@ fn compare(
 fn data_lost(observed: &Observed<'_>, losses: &[String]) -> Option<Finding> {
     let (type_, identity) = (ConditionType::DataLost, observed.identity);
     if !losses.is_empty() {
+        let effect = match observed.cluster.spec.replicas == 1 && restore::follows_newest(observed.cluster) {
+            true => {
+                "Messages that were not in the backup yet are lost; status.bootstrap shows the restore of the others"
+            }
+            false => {
+                "These streams have lost their messages: stop their publishers before you restore a backup"
+            }
+        };
         let message = format!(
-            "{}. These streams have lost their messages: stop their publishers before you restore a backup. To clear this \
-             condition: kubectl -n {} annotate --overwrite natscluster {} {ACKNOWLEDGE_DATA_LOSS}={}",
+            "{}. {effect}. To clear this condition: kubectl -n {} annotate --overwrite natscluster {} {ACKNOWLEDGE_DATA_LOSS}={}",
             losses.join("; "),
             identity.namespace,
             identity.name,

@@ -7,6 +7,7 @@ use ::crd::nats_restore::Progress;
 use ::crd::{NatsAccount, NatsCluster, NatsRestore};
 use k8s_openapi::api::core::v1::{PersistentVolumeClaim, Service};
 use kube::api::DeleteParams;
+use kube::api::PostParams;
 use serde_json::{Value, json};
 
 use super::{
@@ -16,6 +17,7 @@ use super::{
 use crate::jetstream::{apply, apply_with, delete, until_ready, until_says};
 use crate::lifecycle::event_reasons;
 use crate::support::bucket::Bucket;
+use crate::support::kubelet::VOLUME_OF;
 use crate::support::objects::with;
 use crate::support::until;
 use crate::support::world::{World, is, message};
@@ -288,15 +290,20 @@ async fn a_store_that_is_too_small_is_not_blamed_on_a_tenant() {
     assert!(advice.contains("/large") && advice.contains("max_file_store"), "{advice}");
 }
 
-/// Adds a message, saves it, and deletes every PVC. Returns the id of the backup.
-async fn lose_volumes(world: &World, manifest: &Value, name: &str) -> String {
-    publish(world, 1).await;
-    let id = back_up(world, name).await.status.unwrap().cluster_id.unwrap();
+/// Leaves the cluster hibernating, without PVCs.
+async fn delete_volumes(world: &World, manifest: &Value) {
     world.apply("demo", with(manifest.clone(), json!({ "hibernate": true }))).await.unwrap();
-    world.until_condition("demo", "Ready", "True", "Hibernating").await;
+    until("the pods to stop", async || world.pods().await.is_empty().then_some(())).await;
     for ordinal in 0..manifest["replicas"].as_u64().unwrap() {
         delete::<PersistentVolumeClaim>(world, &format!("js-demo-{ordinal}")).await;
     }
+}
+
+/// Adds a message, saves it, and replaces every PVC. Returns the id of the backup.
+async fn lose_volumes(world: &World, manifest: &Value, name: &str) -> String {
+    publish(world, 1).await;
+    let id = back_up(world, name).await.status.unwrap().cluster_id.unwrap();
+    delete_volumes(world, manifest).await;
     world.apply("demo", manifest.clone()).await.unwrap();
     id
 }
@@ -341,4 +348,33 @@ async fn long_with_from_newest_a_reset_restores_the_backup_and_growing_does_not(
         world.apply_with("demo", manifest.clone(), json!({ key: value })).await.unwrap();
         assert_restored(&world, &source, messages).await;
     }
+}
+
+#[tokio::test]
+#[ignore = "long"]
+async fn long_with_from_newest_a_stale_selection_is_ignored_and_a_volume_that_returns_is_kept() {
+    let Some(bucket) = Bucket::start().await else { return };
+    let bootstrap = json!({ "bootstrap": { "restore": {}, "fromNewest": true } });
+    let world = backed_up(&bucket, bootstrap.clone()).await;
+    let claims = world.api::<PersistentVolumeClaim>();
+    let original = claims.get("js-demo-0").await.unwrap();
+    let mut manifest = cluster(&bucket, bootstrap);
+    for messages in [3, 4] {
+        let source = lose_volumes(&world, &manifest, &format!("with-{messages}")).await;
+        assert_restored(&world, &source, messages).await;
+        manifest["bootstrap"]["restore"] = json!({ "sourceClusterId": source });
+    }
+    delete_volumes(&world, &manifest).await;
+    let (labels, uid) = (original.metadata.labels, original.metadata.uid);
+    let metadata = json!({ "name": "js-demo-0", "labels": labels, "annotations": { VOLUME_OF: uid } });
+    let mut claim = json!({ "metadata": metadata, "spec": original.spec });
+    claim["spec"]["volumeName"].take();
+    claims.create(&PostParams::default(), &serde_json::from_value(claim).unwrap()).await.unwrap();
+    world.apply("demo", manifest).await.unwrap();
+    let progress = async || world.cluster("demo").await.status?.bootstrap;
+    let next =
+        until("the next phase", async || progress().await.filter(|it| it.phase != Phase::Completed)).await;
+    assert_eq!(next.phase, Phase::Skipped, "{next:?}");
+    world.until_ready("demo").await;
+    assert_eq!(request(&world, "INFO.orders").await["state"]["messages"], 3);
 }

@@ -40,6 +40,8 @@ pub(crate) const MAY_CRASH: &str = "test.myelin.dev/may-crash";
 pub(crate) const NODE: &str = "test.myelin.dev/node-";
 /// The pod of a PVC with this annotation is not scheduled.
 pub(crate) const UNREACHABLE: &str = "test.myelin.dev/unreachable";
+/// On a new PVC: the UID of the deleted PVC whose volume it gets.
+pub(crate) const VOLUME_OF: &str = "test.myelin.dev/volume-of";
 
 struct Running {
     uid: String,
@@ -60,6 +62,8 @@ pub(crate) struct Kubelet {
     running: HashMap<String, Running>,
     /// The UID and the directory of each bound PVC, by name.
     volumes: HashMap<String, (Option<String>, TempDir)>,
+    /// The directories of deleted PVCs, by their UID.
+    released: HashMap<Option<String>, TempDir>,
     /// Addresses of pods that routes lead to. There is no DNS, so these pods keep their address.
     routed: HashMap<String, String>,
     broker: PathBuf,
@@ -73,6 +77,7 @@ impl Kubelet {
             namespace: namespace.to_owned(),
             running: HashMap::new(),
             volumes: HashMap::new(),
+            released: HashMap::new(),
             routed: HashMap::new(),
             broker: broker(),
         };
@@ -124,12 +129,16 @@ impl Kubelet {
     async fn sync_claims(&mut self) -> kube::Result<()> {
         let claims = self.claims();
         let list = claims.list(&ListParams::default()).await?.items;
-        self.volumes.retain(|_, (uid, _)| list.iter().any(|claim| claim.uid() == *uid));
+        let deleted = self.volumes.extract_if(|_, (uid, _)| list.iter().all(|claim| claim.uid() != *uid));
+        self.released.extend(deleted.map(|(_, volume)| volume));
         for claim in list {
             if claim.spec.as_ref().unwrap().storage_class_name.as_deref() == Some(BROKEN) {
                 continue;
             }
-            self.volumes.entry(claim.name_any()).or_insert_with(|| (claim.uid(), TempDir::new().unwrap()));
+            self.volumes.entry(claim.name_any()).or_insert_with(|| {
+                let earlier = self.released.remove(&claim.annotations().get(VOLUME_OF).cloned());
+                (claim.uid(), earlier.unwrap_or_else(|| TempDir::new().unwrap()))
+            });
             bind_claim(&claims, &claim).await?;
         }
         Ok(())
