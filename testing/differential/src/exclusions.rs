@@ -201,6 +201,11 @@ impl Situation<'_> {
             Action::Reset if self.is_copied() && self.is_beyond_end("seq") => {
                 "a copy that reconnects removes the messages that a reset has skipped"
             }
+            Action::Reset
+                if !mode.uses_nats_server() && !self.step.has("seq") && may_raise_floor(self.consumer) =>
+            {
+                "a restart may raise the ack floor, at which a reset begins"
+            }
             Action::Nak if may_wait => "only the leader knows of a queued redelivery",
             Action::CreateStream
                 if mode == Mode::Migrate && self.any_origin(|_, link| link["external"].is_object()) =>
@@ -236,9 +241,18 @@ impl Situation<'_> {
             }
             Publish | Purge
                 if (self.rolls_up() || step.has("filter"))
-                    && self.any_consumer(|info| info["num_ack_pending"] != 0) =>
+                    && self.any_consumer(|info| {
+                        info["num_ack_pending"] != 0 || count(&info["num_redelivered"]) > 0
+                    }) =>
             {
                 "differs: a rollup or filtered purge with pending acks"
+            }
+            Purge
+                if step.has("keep")
+                    && count(&self.stream["state"]["messages"]) == count(step.field("keep")) + 1
+                    && self.any_consumer(is_filtered) =>
+            {
+                "differs: a purge of one message with a filtered consumer"
             }
             _ => return None,
         })
@@ -307,6 +321,15 @@ fn is_limited(config: &Value) -> bool {
 
 fn is_live(consumer: &Value) -> bool {
     consumer["num_waiting"] != 0 || consumer["config"]["deliver_subject"].is_string()
+}
+
+fn is_filtered(consumer: &Value) -> bool {
+    consumer["config"]["filter_subject"].is_string() || consumer["config"]["filter_subjects"].is_array()
+}
+
+/// Whether messages that were skipped or given up may lie between the ack floor and the first pending message.
+fn may_raise_floor(consumer: &Value) -> bool {
+    is_filtered(consumer) && consumer["num_ack_pending"] != 0 || count(&consumer["config"]["max_deliver"]) > 0
 }
 
 fn awaits_overflow(consumer: &Value) -> bool {
