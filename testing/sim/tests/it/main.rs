@@ -142,3 +142,9 @@ fn a_stream_that_restarts_empty_after_a_rescue_takes_the_catalogues_updates() {
 fn a_rebuilt_replica_keeps_its_vote_after_a_restart() {
     assert_eq!(Scenario::new(9_207_510).run().violation, None);
 }
+
+/// All servers restart, and most of them learn the cluster's time over a slow link.
+#[test]
+fn a_slow_heartbeat_does_not_shorten_a_ttl() {
+    assert_eq!(Scenario::new(9_413_935).run().violation, None);
+}

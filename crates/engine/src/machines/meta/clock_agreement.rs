@@ -23,6 +23,12 @@ impl Bounds {
     fn is_close_to(self, offset: i64) -> bool {
         self.earliest.abs_diff(offset).max(self.latest.abs_diff(offset)) <= SKEW_MAX
     }
+
+    /// The nearest offset in the range, unless the range contradicts `offset`. A slow heartbeat widens the range, and
+    /// is no evidence against a clock.
+    fn admit(self, offset: i64) -> Option<i64> {
+        Some(offset.clamp(self.earliest, self.latest)).filter(|nearest| nearest.abs_diff(offset) <= SKEW_MAX)
+    }
 }
 
 /// What one peer has reported.
@@ -68,10 +74,7 @@ impl Poll {
         let own = [started, self.own].map(Bounds::exactly).into_iter().find(is_plausible);
         let peers = self.peers.iter().map(|peer| peer.system).filter(is_plausible);
         let chosen = peers.chain(own).min_by_key(|clock| clock.latest);
-        // A slow heartbeat is no evidence against this server's clock.
-        let excludes =
-            |clock: &Bounds| started.clamp(clock.earliest, clock.latest).abs_diff(started) > SKEW_MAX;
-        chosen.filter(excludes).map_or(started, |clock| clock.earliest)
+        chosen.filter(|clock| clock.admit(started).is_none()).map_or(started, |clock| clock.earliest)
     }
 }
 
@@ -111,7 +114,7 @@ impl Agreement {
         };
         let inherited = || lower_median(poll.peers.iter().filter_map(|peer| peer.agreed).collect());
         match bounds.filter(|own| own.is_close_to(own.earliest)).or_else(inherited) {
-            Some(agreed) => Self::Agreed(agreed.earliest),
+            Some(agreed) => Self::Agreed(agreed.admit(started).unwrap_or(agreed.earliest)),
             None => Self::Provisional { started, offset: poll.guess(started) },
         }
     }
@@ -156,6 +159,8 @@ mod tests {
         let poll = Poll { peers: vec![delayed; 2], ..poll(3, 0, &[]) };
         assert_eq!(Agreed(0).next(&poll), Agreed(0));
         assert_eq!(Alone.next(&poll).offset(), Some(0));
+        let informed = Reading { agreed: Some(delayed.system), ..delayed };
+        assert_eq!(Alone.next(&Poll { peers: vec![informed], ..poll }), Agreed(0));
     }
 
     #[test]
