@@ -5,7 +5,7 @@ use std::time::Duration;
 use crd::conditions::Reason;
 use crd::nats_cluster::validate::SpecError;
 
-/// The longest time for one reconcile. It also ends a response that stops halfway.
+/// The longest time for one reconcile. The Kubernetes client's timeout does not cover a response body.
 const RECONCILE_DEADLINE: Duration = Duration::from_secs(120);
 
 /// Runs a reconcile and cancels it at the deadline.

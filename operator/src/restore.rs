@@ -154,14 +154,14 @@ fn named(streams: &[String]) -> String {
     if streams.len() > NAMED_MAX { format!("{names} and more") } else { names }
 }
 
-/// Whether the loss of all volumes makes the cluster repeat its bootstrap. A member of a super-cluster shares its backup
-/// with the others, and takes their id when it joins.
+/// Whether the loss of all volumes makes the cluster repeat its bootstrap. A cluster with a gateway never does,
+/// because its id also changes when it joins a super-cluster.
 #[must_use]
 pub fn follows_newest(cluster: &NatsCluster) -> bool {
     cluster.spec.bootstrap.as_ref().is_some_and(|it| it.from_newest) && cluster.spec.gateway.is_none()
 }
 
-/// Whether the servers have another store than the status shows.
+/// Whether the servers report another cluster id than `status.backup.clusterId`.
 #[must_use]
 pub fn has_other_store(cluster: &NatsCluster, info: &Info) -> bool {
     let recorded = cluster.status.as_ref().and_then(|status| status.backup.as_ref()?.cluster_id.as_ref());

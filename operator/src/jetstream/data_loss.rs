@@ -96,7 +96,7 @@ fn loss(old: &StreamState, new: Option<&StreamState>) -> Option<(Reason, &'stati
     let Some(new) = new else {
         return Some((
             Reason::StreamVanished,
-            "has vanished from the server, or the resource now leads to another account or cluster",
+            "has vanished from the server, or the resource now refers to another account or cluster",
         ));
     };
     // A restore goes back in time on purpose, unless the operator started it after a loss.

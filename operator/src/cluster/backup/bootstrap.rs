@@ -124,7 +124,8 @@ pub fn status(observed: &Observed<'_>, progress: Option<&Progress>) -> Option<Pr
     )
 }
 
-/// The progress with `fromNewest` when all volumes have been exchanged: a new store is restored, and a known one is not.
+/// With `fromNewest`, the progress after the cluster id has changed: `Pending` for new volumes, and `Skipped` for lost
+/// ones that have returned.
 fn on_other_store(observed: &Observed<'_>) -> Option<Progress> {
     let (cluster, info) = (observed.cluster, observed.backup.as_ref()?.as_ref().ok()?);
     let status = cluster.status.as_ref()?;
@@ -162,7 +163,7 @@ fn stored(cluster: &NatsCluster) -> Option<Progress> {
     })
 }
 
-/// `Ready` while the client Service is withheld, which includes the reconcile that sees the restore complete.
+/// `Ready=False` during a bootstrap, including the reconciles that see it become due and complete.
 #[must_use]
 pub fn not_ready(observed: &Observed<'_>, progress: Option<&Progress>) -> Option<Finding> {
     let is_due = |it: &Progress| observed.cluster.is_bootstrapping() || it.phase == Phase::Pending;
@@ -180,7 +181,7 @@ pub fn stalled(observed: &Observed<'_>, progress: Option<&Progress>) -> Option<F
     let remedy = match progress.phase {
         Phase::Failed => format!("to try again, change the spec or the annotation {RECONCILE_AT}"),
         Phase::Waiting if progress.id.starts_with(REPEAT_PREFIX) => {
-            "an application has created it since the loss, so first stop it and copy its new messages"
+            "an application has recreated the stream, so first stop that application and copy the new messages"
                 .to_owned()
         }
         Phase::Waiting => {

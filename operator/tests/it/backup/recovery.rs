@@ -6,8 +6,7 @@ use ::crd::nats_backup::Phase;
 use ::crd::nats_restore::Progress;
 use ::crd::{NatsAccount, NatsCluster, NatsRestore};
 use k8s_openapi::api::core::v1::{PersistentVolumeClaim, Service};
-use kube::api::DeleteParams;
-use kube::api::PostParams;
+use kube::api::{DeleteParams, PostParams};
 use serde_json::{Value, json};
 
 use super::{
