@@ -25,6 +25,9 @@ const QUIET_CHECKS: u32 = 2;
 /// The time to answer a probe, in addition to [`ROUND_TRIPS`] of the route's.
 const ANSWER_TIME: Duration = Duration::from_secs(1);
 const ROUND_TRIPS: u32 = 4;
+/// The same for a peer that sends heartbeats, whose spacing does not depend on the round trip. It has to be avoided
+/// before a new stream leader tells its clients to pull again, which is at least 1.85 s after the last heartbeat.
+const HEARTBEAT_ANSWER_TIME: Duration = Duration::from_millis(500);
 /// Checks in which a peer sends on its other routes while its replication connection is silent, before that is closed.
 const STALL_CHECKS: u32 = 12;
 
@@ -71,7 +74,7 @@ pub async fn watch_routes(bus: Arc<Bus>) {
                     Verdict::Silent => close_stalled(route),
                 }
             }
-            match watch.check(traffic, has_heartbeats, rtt) {
+            match watch.check(traffic, has_heartbeats, answer_time(has_heartbeats, rtt)) {
                 Verdict::Answering => {}
                 Verdict::Probe => routes.iter().for_each(|route| probe(route)),
                 Verdict::Silent => silent.extend(routes.iter().map(|route| route.id)),
@@ -80,6 +83,10 @@ pub async fn watch_routes(bus: Arc<Bus>) {
         bus.silent_routes.is_any.store(!silent.is_empty(), Relaxed);
         *bus.silent_routes.ids.write() = silent;
     }
+}
+
+fn answer_time(has_heartbeats: bool, rtt: Duration) -> Duration {
+    if has_heartbeats { HEARTBEAT_ANSWER_TIME } else { ANSWER_TIME + rtt * ROUND_TRIPS }
 }
 
 fn probe(route: &Link) {
@@ -129,7 +136,7 @@ struct Watch {
 }
 
 impl Watch {
-    fn check(&mut self, traffic: Traffic, has_heartbeats: bool, rtt: Duration) -> Verdict {
+    fn check(&mut self, traffic: Traffic, is_always_used: bool, answer_time: Duration) -> Verdict {
         if traffic.reads != self.heard.reads {
             *self = Self { heard: traffic, ..Self::default() };
             return Verdict::Answering;
@@ -137,10 +144,10 @@ impl Watch {
         self.quiet_checks = self.quiet_checks.saturating_add(1);
         if let Some(checks) = &mut self.probe_checks {
             *checks = checks.saturating_add(1);
-            let is_overdue = CHECK_INTERVAL * *checks >= ANSWER_TIME + rtt * ROUND_TRIPS;
+            let is_overdue = CHECK_INTERVAL * *checks >= answer_time;
             return if is_overdue { Verdict::Silent } else { Verdict::Answering };
         }
-        let is_used = has_heartbeats || traffic.messages_sent != self.heard.messages_sent;
+        let is_used = is_always_used || traffic.messages_sent != self.heard.messages_sent;
         if is_used && self.quiet_checks >= QUIET_CHECKS {
             self.probe_checks = Some(0);
             return Verdict::Probe;
@@ -162,7 +169,7 @@ impl StallWatch {
         if connection != self.connection {
             *self = Self { connection, ..Self::default() };
         }
-        let verdict = self.watch.check(Traffic { reads, messages_sent: 0 }, true, rtt);
+        let verdict = self.watch.check(Traffic { reads, messages_sent: 0 }, true, answer_time(false, rtt));
         if verdict != Verdict::Silent {
             self.stalled_checks = 0;
             return verdict;
@@ -178,7 +185,18 @@ mod tests {
 
     /// The number of checks until the verdict, if it is reached.
     fn checks_until(watch: &mut Watch, traffic: Traffic, rtt_millis: u64, verdict: Verdict) -> Option<u32> {
-        (1..100).find(|_| watch.check(traffic, false, Duration::from_millis(rtt_millis)) == verdict)
+        let answer_time = answer_time(false, Duration::from_millis(rtt_millis));
+        (1..100).find(|_| watch.check(traffic, false, answer_time) == verdict)
+    }
+
+    #[test]
+    fn a_peer_with_heartbeats_is_silent_after_one_second_at_any_distance() {
+        for rtt in [1, 500].map(Duration::from_millis) {
+            let mut watch = Watch::default();
+            let is_silent =
+                |_: &u32| watch.check(Traffic::default(), true, answer_time(true, rtt)) == Verdict::Silent;
+            assert_eq!((1..100).find(is_silent), Some(4));
+        }
     }
 
     #[test]

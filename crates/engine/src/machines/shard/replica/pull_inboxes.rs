@@ -31,7 +31,7 @@ const INTERVAL: Duration = Duration::from_secs(1);
 const INTERVAL_BYTES: usize = 64 << 10;
 /// The time that all servers get to learn the new leader's subscriptions. Clients ask again only once.
 const DELAY: Duration = Duration::from_millis(100);
-/// The delay while the former leader's routes are open. Servers send it requests until it has been silent for 1.75 s,
+/// The delay while the former leader's routes are open. Servers send it requests until it has been silent for 1.25 s,
 /// and an election can end after 1 s.
 const DELAY_IF_CONNECTED: Duration = Duration::from_millis(850);
 /// Lists for which a subject without a subscriber is kept. Its client or leafnode may be reconnecting.
