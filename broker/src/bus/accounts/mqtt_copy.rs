@@ -41,9 +41,10 @@ pub(super) fn store(
     // The copy of a request would lack the reply subject, which is the only way back to the importing account.
     let is_copied = is_from_mqtt && message.reply.is_none() && {
         let retain = mqtt::headers::is_retained(message.headers());
-        let headers = &*Metadata::read(message.headers()).live_block(qos, retain);
+        let mut headers = Metadata::read(message.headers()).live_block(qos, retain).into_owned();
+        mqtt::headers::remove_user_property(&mut headers, request_info::NAME);
         let subject = &stored_subject(subject);
-        let payload = &[headers, &message.payload[message.header_len..]].concat();
+        let payload = &[&headers, &message.payload[message.header_len..]].concat();
         dispatch.send_in(exporter, Message { subject, reply: None, header_len: headers.len(), payload })
     };
     Some(header::trace::set(message.payload, message.header_len, STORED, if is_copied { b"1" } else { b"0" }))

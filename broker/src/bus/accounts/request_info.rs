@@ -1,17 +1,18 @@
 //! The `Nats-Request-Info` header, which identifies the requester to an imported service.
 //!
-//! A header of that name set by the client or leafnode is removed, in any letter case.
+//! A header or MQTT user property of that name set by the client or leafnode is removed, in any letter case.
 
 use std::borrow::Cow;
 
 use api::event::ClientInfo;
+use protocol::mqtt::headers::remove_user_property;
 
 use crate::base::convert::time;
 use crate::bus::client_snapshot::requester_info;
 use crate::bus::{Bus, Leafnode, Link, Message, Origin};
 
 /// Name of the header.
-const NAME: &[u8] = b"Nats-Request-Info";
+pub(super) const NAME: &[u8] = b"Nats-Request-Info";
 /// First line of a header block.
 const VERSION: &[u8] = b"NATS/1.0\r\n";
 /// End of a reply whose requestor has to be known as it was.
@@ -149,6 +150,7 @@ pub(super) fn set(message: &Message<'_>, info: &ClientInfo) -> (Vec<u8>, usize) 
     payload.extend_from_slice(b": ");
     payload.extend_from_slice(json.as_bytes());
     payload.extend_from_slice(b"\r\n\r\n");
+    remove_user_property(&mut payload, NAME);
     let header_len = payload.len();
     payload.extend_from_slice(body);
     (payload, header_len)

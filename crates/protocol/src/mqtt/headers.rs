@@ -28,8 +28,6 @@ pub const RETAIN: &str = "Nmqtt-Retain";
 const RESERVED_PREFIXES: [&str; 4] = ["Nats-", "Nmqtt-", "KV-", "Myelin-"];
 /// NATS client libraries report the status of a message under these names.
 const RESERVED_NAMES: [&str; 2] = ["Status", "Description"];
-/// Tells a service which account has asked, so only the server's own header may become this user property.
-const REQUEST_INFO: &str = "Nats-Request-Info";
 
 /// The header block of a message that has nothing but a QoS.
 #[inline]
@@ -181,6 +179,22 @@ fn forwarded(block: &[u8]) -> Option<Forwarded> {
     Forwarded::new(STANDARD.decode(text).ok()?)
 }
 
+/// Removes the user properties with this name, in any letter case, from a header block.
+pub fn remove_user_property(block: &mut Vec<u8>, name: &[u8]) {
+    let Some(all) = forwarded(block) else { return };
+    let mut kept = Vec::new();
+    for (id, value) in all.get().iter() {
+        if !matches!(value, Value::Pair(own, _) if own.trim().as_bytes().eq_ignore_ascii_case(name)) {
+            properties::put(&mut kept, id, value);
+        }
+    }
+    if let Some(old) = header::find(block, PROPERTIES.as_bytes()).filter(|_| kept != all.get().as_bytes()) {
+        let start = old.as_ptr().addr() - block.as_ptr().addr();
+        let range = start..start + old.len();
+        block.splice(range, STANDARD.encode(kept).into_bytes());
+    }
+}
+
 /// How a delivery takes part in a NATS request.
 #[derive(Debug, Clone, Copy, Default)]
 pub enum Exchange<'a> {
@@ -214,7 +228,6 @@ pub(super) fn put_properties(out: &mut Vec<u8>, block: &[u8], exchange: Exchange
             }
             (Id::ResponseTopic, _) if response_topic.is_some() => {}
             (Id::CorrelationData, _) if is_response => {}
-            (Id::User, Value::Pair(name, _)) if name.trim().eq_ignore_ascii_case(REQUEST_INFO) => {}
             _ if properties::disallowed(id, value).is_some() => {}
             _ => properties::put(out, id, value),
         }

@@ -58,9 +58,12 @@ async fn a_requester_cannot_choose_the_account_that_a_service_sees() {
     let mut service = Connect::new("").user("b").to(&server).await;
     let mut requester = Connect::new("").user("a").to(&server).await;
     service.subscribe("will", 1).await;
+    let mut neighbour = Connect::new("").user("a").to(&server).await;
+    neighbour.subscribe("will", 1).await;
     for (flags, name) in [(0, "Nats-Request-Info"), (QOS_1, "nats-request-info")] {
         let properties = [user(name, r#"{"acc":"OTHER"}"#), user("k", "v")].concat();
         requester.publish(flags, "will", &properties, "x").await;
         service.consume(flags, "will", &user("k", "v"), "x").await;
+        neighbour.consume(flags, "will", &properties, "x").await;
     }
 }
