@@ -53,16 +53,15 @@ pub(crate) fn cgroup_memory_limit() -> Option<u64> {
 fn of_cgroups(root: &Path, membership: &str) -> Option<u64> {
     let of_line = |line: &str| {
         let (controllers, path) = line.split_once(':')?.1.split_once(":/")?;
-        let (mount, file) = match controllers {
-            "" => (root.to_owned(), "memory.max"),
+        let (mount, files): (_, &[&str]) = match controllers {
+            "" => (root.to_owned(), &["memory.max", "memory.high"]),
             _ if controllers.split(',').any(|name| name == "memory") => {
-                (root.join("memory"), "memory.limit_in_bytes")
+                (root.join("memory"), &["memory.limit_in_bytes"])
             }
             _ => return None,
         };
-        let read =
-            |group: &Path| fs::read_to_string(mount.join(group).join(file)).ok()?.trim().parse::<u64>().ok();
-        Path::new(path).ancestors().filter_map(read).min()
+        let paths = Path::new(path).ancestors().flat_map(|group| files.iter().map(|file| group.join(file)));
+        paths.filter_map(|path| fs::read_to_string(mount.join(path)).ok()?.trim().parse::<u64>().ok()).min()
     };
     membership.lines().filter_map(of_line).min()
 }
@@ -78,6 +77,7 @@ mod tests {
             ("pods/memory.max", "900\n"),
             ("pods/a/memory.max", "500\n"),
             ("pods/a/server/memory.max", "max\n"),
+            ("pods/b/memory.high", "400\n"),
             ("memory/memory.limit_in_bytes", "300\n"),
         ] {
             let path = root.path().join(file);
@@ -85,6 +85,7 @@ mod tests {
             fs::write(path, text).unwrap();
         }
         assert_eq!(of_cgroups(root.path(), "0::/pods/a/server\n"), Some(500));
+        assert_eq!(of_cgroups(root.path(), "0::/pods/b\n"), Some(400));
         assert_eq!(of_cgroups(root.path(), "5:cpu:/pods\n4:memory:/docker/not-mounted\n0::/\n"), Some(300));
         assert_eq!(of_cgroups(root.path(), "0::/\n"), None);
     }
