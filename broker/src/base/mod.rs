@@ -11,7 +11,6 @@ pub mod logging;
 pub mod memory_limit;
 pub(crate) mod platform;
 mod stats;
-mod syslog;
 pub mod text_file;
 pub mod time_zone;
 

@@ -13,7 +13,7 @@ use config::options::SyslogAddress;
 use socket2::{Domain, Socket, Type};
 use tracing::Level;
 
-use super::{clock, convert};
+use crate::base::{clock, convert};
 
 const QUEUE_LINES_MAX: usize = 1024;
 const LINE_BYTES_MAX: usize = 8192;

@@ -3,6 +3,8 @@
 //! Client test suites wait for some lines, so the text format is nats-server's: `[pid] date time [LVL]
 //! message`.
 
+mod syslog;
+
 use std::fs::{File, OpenOptions};
 use std::io::Write as _;
 use std::path::{Path, PathBuf};
@@ -18,8 +20,8 @@ use tracing::{Event, Level, Metadata, Subscriber};
 use tracing_subscriber::Layer;
 use tracing_subscriber::layer::{Context, SubscriberExt as _};
 
+use self::syslog::Syslog;
 use super::platform::SYSLOG_SOCKET;
-use super::syslog::Syslog;
 use super::{clock, time_zone};
 
 /// Longest name of a rotated file's date part: `2026.12.02.06.59.00.123456789`.
