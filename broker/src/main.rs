@@ -85,8 +85,9 @@ fn run(program: &str, command: CommandLine) -> ExitCode {
             return ExitCode::FAILURE;
         }
     };
-    match logging::prepare(&loaded.options.logging) {
-        Ok(log) => log.commit(),
+    match logging::prepare(&loaded.options.logging).map(logging::Prepared::start) {
+        Ok(Ok(())) => {}
+        Ok(Err(e)) => return fail(&format!("{program}: starting the log: {e}")),
         Err(e) => return fail(&format!("{program}: {e}")),
     }
     for warning in warnings {
@@ -98,7 +99,7 @@ fn run(program: &str, command: CommandLine) -> ExitCode {
         Err(e) => return fail(&format!("{program}: starting threads: {e}")),
     };
     let code = runtime.block_on(serve(program, loaded));
-    logging::close();
+    logging::flush();
     code
 }
 
@@ -126,8 +127,9 @@ async fn serve(program: &str, loaded: Loaded) -> ExitCode {
             return fail(&format!("{program}: {e}"));
         }
     };
-    // Written last, because scripts treat these files as a readiness signal.
     tracing::info!("Server is ready");
+    // Scripts treat these files as a readiness signal, and may then read the log.
+    logging::flush();
     match files::Written::write(&server) {
         Ok(files) => *server.files.lock() = files,
         Err(e) => tracing::error!("{e}"),
@@ -145,6 +147,7 @@ fn report(program: &str, diagnostics: &[Diagnostic]) {
 }
 
 fn fail(text: &str) -> ExitCode {
+    logging::flush();
     say(text);
     ExitCode::FAILURE
 }

@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use engine::{Machine, Wait};
 
 use super::linger::Linger;
-use crate::base::clock;
+use crate::base::{clock, logging};
 
 /// The engine's monotonic clock.
 pub(super) fn monotonic() -> Duration {
@@ -25,6 +25,7 @@ pub(super) fn spawn_vital(
     std::thread::Builder::new().name(name).spawn(move || {
         if catch_unwind(AssertUnwindSafe(work)).is_err() {
             tracing::error!("a JetStream thread panicked; exiting");
+            logging::flush();
             std::process::abort();
         }
     })

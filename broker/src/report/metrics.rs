@@ -22,6 +22,7 @@ use serde_json::Value;
 use super::{PageError, accounts, health, signed, subsz, varz};
 pub(crate) use jetstream::Detail;
 
+use crate::base::logging;
 use crate::base::{COMPATIBLE_VERSION, Life, VERSION};
 use crate::report::Reporter;
 
@@ -71,6 +72,11 @@ pub(crate) fn page(reporter: &Reporter, detail: Detail, prefix: &str) -> Result<
     let options = AccstatzOptions { include_unused: true, ..AccstatzOptions::default() };
     account_counters(&mut text, &accounts::accstatz(reporter, &options).account_statz);
     own(&mut text, reporter);
+    text.counter(
+        "myelin_log_dropped_lines_total",
+        "Log lines that repeated too often or could not be written",
+        logging::dropped_lines() as f64,
+    );
     kinds(
         &mut text,
         "myelin_slow_consumers_total",

@@ -1,32 +1,27 @@
 //! Sends log lines to a syslog daemon (RFC 3164 with RFC 3339 timestamps, facility `daemon`).
-//!
-//! A thread does the writing, so an unreachable daemon cannot stall the server. Lines are dropped while its
-//! queue is full or the daemon is down.
 
 use std::io::{self, Write};
 use std::net::{TcpStream, ToSocketAddrs};
 use std::os::unix::net::{UnixDatagram, UnixStream};
-use std::sync::mpsc::{self, Receiver, SyncSender};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use config::options::SyslogAddress;
 use socket2::{Domain, Socket, Type};
 use tracing::Level;
 
-use crate::base::{clock, convert};
+use crate::base::clock;
 
-const QUEUE_LINES_MAX: usize = 1024;
 const LINE_BYTES_MAX: usize = 8192;
 const FACILITY_DAEMON: u8 = 3 << 3;
-/// Limit for connecting, writing and flushing, and the minimum time between reconnects.
+/// Limit for connecting and writing, and the minimum time between reconnects.
 const TIMEOUT: Duration = Duration::from_secs(1);
 
 /// A connection to a syslog daemon.
 #[derive(Debug)]
 pub(super) struct Syslog {
-    lines: SyncSender<String>,
-    /// Disconnects when the thread ends.
-    done: Receiver<()>,
+    address: SyslogAddress,
+    socket: Socket,
+    reconnect_at: Instant,
     /// Host name for remote daemons. A local daemon adds time and host itself.
     host: Option<String>,
 }
@@ -36,49 +31,28 @@ impl Syslog {
         let socket = connect(&address)?;
         let host = (!matches!(address, SyslogAddress::Unix(_)))
             .then(|| rustix::system::uname().nodename().to_string_lossy().into_owned());
-        let (lines, queue) = mpsc::sync_channel(QUEUE_LINES_MAX);
-        let (running, done) = mpsc::channel();
-        std::thread::Builder::new().name("syslog".into()).spawn(move || {
-            forward(&address, socket, &queue);
-            drop(running);
-        })?;
-        Ok(Self { lines, done, host })
+        Ok(Self { address, socket, reconnect_at: clock::now(), host })
     }
 
-    pub(super) fn send(&self, level: Level, message: &str) {
+    pub(super) fn send(&mut self, time: jiff::Timestamp, level: Level, message: &str) -> io::Result<()> {
         let severity = match level {
             Level::ERROR => 3,
             Level::WARN => 4,
             Level::INFO => 5,
             Level::DEBUG | Level::TRACE => 7,
         };
-        let origin = self.host.as_ref().map(|host| format!("{} {host} ", convert::now())).unwrap_or_default();
+        let origin = self.host.as_ref().map(|host| format!("{time} {host} ")).unwrap_or_default();
         let message = message[..message.floor_char_boundary(LINE_BYTES_MAX)].replace(['\r', '\n'], " ");
-        let _ = self.lines.try_send(format!(
-            "<{}>{origin}myelin[{}]: {message}\n",
-            FACILITY_DAEMON | severity,
-            std::process::id()
-        ));
-    }
-
-    /// Waits briefly for queued lines to be written.
-    pub(super) fn close(self) {
-        drop(self.lines);
-        let _ = self.done.recv_timeout(TIMEOUT);
-    }
-}
-
-fn forward(address: &SyslogAddress, mut socket: Socket, queue: &Receiver<String>) {
-    let mut retry_at = clock::now();
-    for line in queue {
-        if socket.write_all(line.as_bytes()).is_ok() || clock::now() < retry_at {
-            continue;
+        let line =
+            format!("<{}>{origin}myelin[{}]: {message}\n", FACILITY_DAEMON | severity, std::process::id());
+        let result = self.socket.write_all(line.as_bytes());
+        if result.is_ok() || clock::now() < self.reconnect_at {
+            return result;
         }
-        if let Ok(new) = connect(address) {
-            socket = new;
-            let _ = socket.write_all(line.as_bytes());
-        }
-        retry_at = clock::now() + TIMEOUT;
+        let connected = connect(&self.address);
+        self.reconnect_at = clock::now() + TIMEOUT;
+        self.socket = connected?;
+        self.socket.write_all(line.as_bytes())
     }
 }
 

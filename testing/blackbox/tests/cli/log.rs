@@ -1,6 +1,6 @@
 //! Log lines that test suites of clients and scripts wait for.
 
-use testkit::{Builder, Client};
+use testkit::{Builder, Client, Server, Target};
 
 use super::program;
 use crate::{monitored, server, target};
@@ -89,4 +89,55 @@ async fn a_refused_client_is_logged_with_its_user() {
 async fn plain_passwords_are_warned_of() {
     let server = server("authorization { user: ann, password: a }").await;
     server.await_log("[WRN] Plaintext passwords detected, use nkeys or bcrypt").await;
+}
+
+const RESTRICTED: &str = "authorization { users: [{user: u, password: p, permissions: {publish: own}}] }";
+
+/// Publishes to forbidden subjects, each of which is logged.
+async fn violate(server: &Server, subjects: impl Iterator<Item = String>) {
+    let mut client = Client::user(server, "u", "p").await;
+    for subject in subjects {
+        client.publish(&subject, "").await;
+        client.expect_error(&format!("Permissions Violation for Publish to \"{subject}\"")).await;
+    }
+}
+
+async fn dropped_lines(server: &Server) -> usize {
+    let metrics = server.get("/metrics").await.body;
+    let line = metrics.lines().find(|line| line.starts_with("myelin_log_dropped_lines_total")).unwrap();
+    line.rsplit(' ').next().unwrap().parse().unwrap()
+}
+
+#[tokio::test]
+async fn repeated_lines_are_dropped_and_counted_while_others_are_kept() {
+    let mut server = Builder::new(&Target::myelin()).config(RESTRICTED).monitoring().start().await;
+    violate(&server, std::iter::repeat_n("forbidden".to_owned(), 500).chain(["rare".to_owned()])).await;
+    let copies = dropped_lines(&server).await;
+    violate(&server, (0..1000).map(|number| format!("forbidden.{number:02000}"))).await;
+    let dropped = dropped_lines(&server).await;
+    assert!(0 < copies && copies < dropped, "{copies} and {dropped}");
+
+    server.stop().await;
+    let log = server.log();
+    assert!(log.contains("rare") && log.contains("Server Exiting"));
+    assert_eq!(log.matches("forbidden").count() + dropped, 1500);
+    let count = |rest: &str| rest.split_once(" log lines")?.0.parse::<usize>().ok();
+    assert_eq!(log.split("[WRN] Dropped ").filter_map(count).sum::<usize>(), dropped);
+}
+
+#[tokio::test]
+async fn a_log_that_nobody_reads_stops_neither_clients_nor_the_shutdown() {
+    let dir = tempfile::tempdir().unwrap();
+    let pipe = dir.path().join("pipe");
+    assert!(std::process::Command::new("mkfifo").arg(&pipe).status().unwrap().success());
+    let _unread = std::fs::File::options().read(true).write(true).open(&pipe).unwrap();
+    let flags = ["-V", "-l", pipe.to_str().unwrap()];
+    let mut server = Builder::new(&Target::myelin()).args(flags).monitoring().start().await;
+    let mut client = Client::ready(&server).await;
+    for number in 0..2000 {
+        client.publish(&format!("{number:02000}"), "").await;
+        client.flush().await;
+    }
+    assert!(dropped_lines(&server).await > 0);
+    assert!(server.stop().await.success());
 }

@@ -1,6 +1,7 @@
 //! A server process: started with a configuration in its own directory, stopped when dropped.
 
 mod adapter;
+mod log_thread;
 mod ports;
 mod replicated;
 mod translate;
@@ -353,6 +354,7 @@ impl Server {
 
     /// All that this run wrote to standard output and standard error.
     pub fn log(&self) -> String {
+        log_thread::await_idle(self.pid());
         String::from_utf8_lossy(&fs::read(log_path(&self.dir, self.runs - 1)).unwrap_or_default())
             .into_owned()
     }
