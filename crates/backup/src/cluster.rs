@@ -35,6 +35,12 @@ fn parse_sorted<T: Ord>(names: &[String], parse: impl Fn(&str) -> Option<T>) -> 
 }
 
 impl Cluster {
+    /// See [`Repository::with_plain_objects`].
+    #[must_use]
+    pub fn with_plain_objects(&self) -> Self {
+        Self { repository: self.repository.with_plain_objects(), id: self.id }
+    }
+
     /// The stream lists, ascending.
     pub async fn lists(&self) -> Result<Vec<ListName>, Error> {
         let names = self.repository.objects(&format!("{}/lists", self.id)).await?;

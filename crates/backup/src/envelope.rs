@@ -16,6 +16,8 @@ const PLAIN: u8 = 0;
 const ENCRYPTED: u8 = 1;
 const HEAD_BYTES: usize = MAGIC.len() + 2;
 const CHECKSUM_BYTES: usize = 8;
+/// As an older key, this word stands for the time before encryption.
+const NO_KEY: &[u8] = b"unencrypted";
 /// More than the wrapping adds to an object.
 pub(crate) const OVERHEAD_BYTES: usize = 128;
 
@@ -39,6 +41,11 @@ impl Keys {
     /// The key that new objects are encrypted with.
     pub(crate) fn current(&self) -> Option<KeyId> {
         self.0.first().map(|(id, _)| *id)
+    }
+
+    /// Whether unencrypted objects may be restored. Anyone who can write to the bucket can create them.
+    pub(crate) fn allow_plain(&self) -> bool {
+        self.0.is_empty() || self.ids()[1..].contains(&MasterKey::new(NO_KEY).id())
     }
 
     /// Wraps `content`, in place.

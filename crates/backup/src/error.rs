@@ -42,6 +42,15 @@ pub enum Error {
         /// Describes the keys that were tried.
         configured: String,
     },
+    /// Keys are configured, and an object was written without one.
+    #[error(
+        "{object} is not encrypted, so anyone with access to the bucket may have written it; choose another time, or \
+         if it is from before the encryption, add the line \"unencrypted\" to the end of the backup key file"
+    )]
+    Unencrypted {
+        /// Its URL.
+        object: String,
+    },
     /// A later release wrote an object.
     #[error("{object} has format version {version}, which this release cannot read; upgrade Myelin")]
     Version {
@@ -74,6 +83,18 @@ impl Error {
 
     /// Whether the bucket has answered, and the object is missing or unusable.
     pub fn is_unreadable(&self) -> bool {
-        matches!(self, Self::Missing { .. } | Self::Damaged { .. } | Self::Key { .. } | Self::Version { .. })
+        self.unreadable_object().is_some()
+    }
+
+    /// The URL of that object.
+    pub fn unreadable_object(&self) -> Option<&str> {
+        match self {
+            Self::Missing { object }
+            | Self::Damaged { object, .. }
+            | Self::Key { object, .. }
+            | Self::Unencrypted { object }
+            | Self::Version { object, .. } => Some(object),
+            Self::Request { .. } | Self::NotFound(_) | Self::Store(_) | Self::Stream(_) => None,
+        }
     }
 }

@@ -120,6 +120,7 @@ impl History {
             has_garbage: newest.is_some() || !listing.segments.is_empty(),
         };
         let Some((name, object)) = newest else { return Ok(history) };
+        let repository = &repository.with_plain_objects();
         let read = async |object| Manifest::read_if_intact(repository, &history.dir, object).await;
         let manifest = read(object).await?;
         let finished = match history.point.filter(|_| progress.is_some()) {

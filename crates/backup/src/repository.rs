@@ -32,6 +32,7 @@ pub struct Stats {
 pub struct Repository {
     bucket: Arc<dyn Bucket>,
     keys: Arc<Keys>,
+    allows_plain: bool,
     stats: Arc<Stats>,
     retries: Option<mpsc::UnboundedSender<Retry>>,
 }
@@ -65,7 +66,13 @@ impl Listing {
 impl Repository {
     /// A repository that counts its requests in `stats`.
     pub fn new(bucket: Arc<dyn Bucket>, keys: Arc<Keys>, stats: Arc<Stats>) -> Self {
-        Self { bucket, keys, stats, retries: None }
+        Self { bucket, allows_plain: keys.allow_plain(), keys, stats, retries: None }
+    }
+
+    /// A repository that also reads unencrypted objects. Use it to decide what to keep, and never to restore.
+    #[must_use]
+    pub fn with_plain_objects(&self) -> Self {
+        Self { allows_plain: true, ..self.clone() }
     }
 
     /// A repository whose reads and listings wait out transient errors, so that a long search need not start again.
@@ -136,8 +143,9 @@ impl Repository {
         async move {
             let body = this.read("read", &key, request, || this.bucket.get(&key)).await?;
             let object = this.url(&key);
-            match body {
-                Some(body) => this.keys.open(&key, &object, &body),
+            match body.map(|body| this.keys.open(&key, &object, &body)).transpose()? {
+                Some((_, None)) if !this.allows_plain => Err(Error::Unencrypted { object }),
+                Some(opened) => Ok(opened),
                 None => Err(Error::Missing { object }),
             }
         }

@@ -74,6 +74,7 @@ async fn prune_listed(
     let (mut kept, mut expired): (Vec<_>, Vec<_>) =
         listing.points.iter().copied().filter(|point| point.serial <= floor).partition(is_kept);
     let (mut needed, mut unknown_up_to) = (BTreeSet::new(), 0);
+    let repository = &repository.with_plain_objects();
     while let Some(point) = kept.pop() {
         let Some(manifest) = Manifest::read_if_intact(repository, dir, Object::Point(point)).await? else {
             // The point may be readable with another key, or be repaired.
@@ -117,7 +118,7 @@ pub async fn sweep(
     cluster.repository.delete(old_holds.chain(old_lists.map(|list| list.key(cluster.id))).collect()).await?;
     let mut deleted = cluster.stream_dirs().await?;
     deleted.retain(|dir| !current.contains(dir));
-    let mut named = BTreeSet::new();
+    let (mut named, cluster) = (BTreeSet::new(), cluster.with_plain_objects());
     for list in decisive.into_iter().filter(|_| !deleted.is_empty()) {
         named.extend(cluster.read_list(list).await?.iter().map(|stream| StreamDir::new(cluster.id, stream)));
     }

@@ -140,17 +140,11 @@ impl Verifier {
         error: BackupError,
         is_kept: impl AsyncFnOnce() -> Result<bool, BackupError>,
     ) -> Result<String, BackupError> {
-        let (BackupError::Missing { object }
-        | BackupError::Damaged { object, .. }
-        | BackupError::Key { object, .. }
-        | BackupError::Version { object, .. }) = &error
-        else {
-            return Err(error);
-        };
+        let Some(object) = error.unreadable_object() else { return Err(error) };
         if !matches!(error, BackupError::Missing { .. }) || is_kept().await? {
             print(&printable(&error.to_string()));
             self.bad_objects.update(|count| count + 1);
         }
-        Ok(object.clone())
+        Ok(object.to_owned())
     }
 }

@@ -115,3 +115,27 @@ async fn a_restore_with_wrong_credentials_names_the_remedy() {
     assert_no_secret(&server.log());
     assert!(!server.log().contains("hunter2"));
 }
+
+#[tokio::test]
+async fn a_server_with_keys_restores_unencrypted_points_only_if_its_key_file_allows_them() {
+    let Some(s3) = S3::start().await else { return };
+    let mut server = builder(&s3.endpoint(), "").file("keys", "key").start().await;
+    let mut js = JetStream::connect(&server).await;
+    stream(&mut js, "orders", 3).await;
+    create(&server, "plain").await;
+    server.reload(&config(&s3.endpoint(), "key_file: \"%DIR%/keys\"")).await.unwrap();
+    create(&server, "encrypted").await;
+    js.ok("STREAM.DELETE.orders", Value::Null).await;
+    let keys = server.dir().join("keys").display().to_string();
+    let verify = |name| Run::offline(&s3.endpoint(), &["verify", "--backup", name, "--key-file", &keys]);
+    verify("encrypted").expect(0).await;
+    verify("plain").expect(1).await;
+    let texts = ["is not encrypted", "add the line \"unencrypted\""];
+    assert_unusable(&server, &mut js, &["--backup", "plain"], &texts).await;
+    assert_unusable(&server, &mut js, &["--backup", "plain", "--stream", "$G/orders"], &texts).await;
+
+    server.write_file("keys", "key\nunencrypted\n");
+    server.reload_as_is().await.unwrap();
+    Run::online(&server, &["restore", "--backup", "plain"]).expect(0).await;
+    assert_eq!(messages(&mut js, "orders").await.len(), 3);
+}

@@ -134,7 +134,7 @@ impl Lists {
     async fn find_dropped(&self, list: Option<ListName>) -> Result<Vec<StreamId>, Error> {
         let skipped = self.cx.shared.cluster.load().skipped_groups.clone();
         let Some(list) = list.filter(|_| !skipped.is_empty()) else { return Ok(Vec::new()) };
-        let mut streams = match self.cx.cluster.read_list(list).await {
+        let mut streams = match self.cx.cluster.with_plain_objects().read_list(list).await {
             Err(error @ Error::Request { .. }) => return Err(error),
             // A list that stays unreadable must not stop all later ones.
             read => read.inspect_err(|error| tracing::warn!("JetStream backup: {error}")).unwrap_or_default(),
