@@ -5,7 +5,7 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 
-use backup::{Bucket, BucketError};
+use backup::{Bucket, BucketError, Page, Repository, Stats};
 use broker::object_storage::{self, Material};
 use bytes::Bytes;
 use config::Secret;
@@ -64,16 +64,20 @@ async fn objects_keep_their_keys_and_listings_continue_after_a_thousand() {
     puts.try_collect::<()>().await.unwrap();
     s3.put("a/b=c/many/", b"").await;
     s3.put("a/b=c/many-more/x", b"").await;
-    assert_eq!(bucket.objects("many").await.unwrap(), names);
-    assert_eq!(bucket.directories("").await.unwrap(), ["!24G.x", "many", "many-more"]);
-    assert_eq!(bucket.objects("none").await, Ok(Vec::new()));
+    let first = bucket.list("many", None).await.unwrap();
+    let second = bucket.list("many", first.next.as_deref()).await.unwrap();
+    assert_eq!((&[first.objects, second.objects].concat(), second.next), (&names, None));
+    let mut directories = bucket.list("", None).await.unwrap().directories;
+    directories.sort();
+    assert_eq!(directories, ["!24G.x", "many", "many-more"]);
+    assert_eq!(bucket.list("none", None).await, Ok(Page::default()));
 
     keys[999] = "many/missing".to_owned();
     bucket.delete(keys[..1000].to_vec()).await.unwrap();
-    assert_eq!(bucket.objects("many").await.unwrap(), names[999..]);
+    assert_eq!(bucket.list("many", None).await.unwrap().objects, names[999..]);
     let root =
         open(&ObjectStorage { url: format!("s3://{BUCKET}").parse().unwrap(), ..storage(&s3.endpoint()) });
-    assert_eq!(root.directories("").await.unwrap(), ["a"]);
+    assert_eq!(root.list("", None).await.unwrap().directories, ["a"]);
 
     let unpolled = bucket.put("unpolled", Bytes::new());
     recovers("a request starts at the call", async || {
@@ -102,7 +106,7 @@ async fn refusals_name_their_remedy() {
         let bucket = open(&storage);
         assert_refused(bucket.get("key").await, remedy);
         assert_refused(bucket.put("key", "body".into()).await, remedy);
-        assert_refused(bucket.objects("directory").await, remedy);
+        assert_refused(bucket.list("directory", None).await, remedy);
         assert_refused(bucket.delete(vec!["key".to_owned()]).await, remedy);
         assert_no_secret(&format!("{bucket:?}"));
     }
@@ -147,7 +151,7 @@ async fn throttling_is_retried_a_few_times_and_refusals_are_not() {
     fail(usize::MAX, 200, "AccessDenied");
     assert_refused(bucket.delete(vec!["key".to_owned()]).await, "s3:DeleteObject");
     mock.answer(|_| Some((200, "<html></html>".to_owned())));
-    assert_refused(bucket.objects("directory").await, "S3 port");
+    assert_refused(bucket.list("directory", None).await, "S3 port");
 }
 
 #[tokio::test]
@@ -179,4 +183,27 @@ async fn web_identity_exchanges_its_token_for_keys() {
     std::fs::write(&token, "valid").unwrap();
     bucket.put("key", "body".into()).await.unwrap();
     assert_eq!(s3.keys("").await, ["a/b=c/key"]);
+}
+
+/// A bucket whose every request the rule answers.
+async fn mock_bucket(mut rule: impl FnMut(&str) -> String + Send + 'static) -> Mock {
+    let mock = Mock::start(([127, 0, 0, 1], 0).into()).await;
+    mock.answer(move |head| Some((200, format!("<ListBucketResult>{}</ListBucketResult>", rule(head)))));
+    mock
+}
+
+#[tokio::test]
+async fn a_listing_joins_its_pages_and_counts_each_as_a_request() {
+    let directory = |id: u8| format!("<CommonPrefixes><Prefix>a/b=c/{id:016x}/</Prefix></CommonPrefixes>");
+    let mock = mock_bucket(move |head| match head.contains("continuation-token=more") {
+        true => directory(2) + &directory(3),
+        false => directory(1) + &directory(2) + "<NextContinuationToken>more</NextContinuationToken>",
+    })
+    .await;
+    let stats = Arc::<Stats>::default();
+    let repository = Repository::new(open(&storage(&mock.endpoint)), Arc::default(), Arc::clone(&stats));
+    for ids in futures::future::join_all((0..20).map(|_| backup::clusters(&repository))).await {
+        assert_eq!(ids.unwrap(), [1, 2, 3].map(backup::ClusterId));
+    }
+    assert_eq!(stats.requests.load(Relaxed), 40);
 }

@@ -4,13 +4,14 @@ use std::error::Error;
 use std::sync::Arc;
 use std::time::Duration;
 
-use backup::{Bucket, BucketError, Pending};
+use backup::{Bucket, BucketError, Page, Pending};
 use bytes::Bytes;
 use config::options::Tls;
 use futures::{FutureExt as _, StreamExt as _, TryStreamExt as _, stream};
 use object_store::aws::{AmazonS3, AmazonS3Builder, AmazonS3ConfigKey};
+use object_store::list::{PaginatedListOptions, PaginatedListResult, PaginatedListStore as _};
 use object_store::path::Path;
-use object_store::{BackoffConfig, ListResult, ObjectStore as _, ObjectStoreExt as _, RetryConfig};
+use object_store::{BackoffConfig, ObjectStore as _, ObjectStoreExt as _, RetryConfig};
 use tokio::runtime::{Handle, Runtime};
 use tokio::task::JoinSet;
 
@@ -21,7 +22,7 @@ use crate::transport::http_client::{HttpClient, Limits};
 
 /// The timeout is the longest time without progress.
 const LIMITS: Limits = Limits { timeout: Duration::from_secs(30), body_bytes_max: 1 << 30 };
-/// Ends a request that never stalls, including its retries and pages.
+/// Ends a request that never stalls, including its retries.
 const REQUEST_MAX: Duration = Duration::from_secs(30 * 60);
 /// The callers retry too, with longer pauses. A request that has stalled is left to them.
 const RETRIES: RetryConfig = RetryConfig {
@@ -126,18 +127,6 @@ impl S3Bucket {
         };
         finish.boxed()
     }
-
-    /// The last components of those paths in a listing that `select` takes from it.
-    fn list(&self, directory: &str, select: fn(ListResult) -> Vec<Path>) -> Pending<Vec<String>> {
-        let (client, path) = (self.client.clone(), self.path(directory));
-        self.start(None, async move {
-            let path = path?;
-            let mut found = select(client.list_with_delimiter(Some(&path)).await?);
-            // Some tools create an empty object for the directory itself.
-            found.retain(|own| *own != path);
-            Ok(found.iter().filter_map(|own| own.filename().map(str::to_owned)).collect())
-        })
-    }
 }
 
 impl Bucket for S3Bucket {
@@ -155,12 +144,23 @@ impl Bucket for S3Bucket {
         self.start(Some(None), async move { client.get(&path?).await?.bytes().await.map(Some) })
     }
 
-    fn objects(&self, directory: &str) -> Pending<Vec<String>> {
-        self.list(directory, |listing| listing.objects.into_iter().map(|object| object.location).collect())
-    }
-
-    fn directories(&self, directory: &str) -> Pending<Vec<String>> {
-        self.list(directory, |listing| listing.common_prefixes)
+    fn list(&self, directory: &str, token: Option<&str>) -> Pending<Page> {
+        let (client, path) = (self.client.clone(), self.path(directory));
+        let page_token = token.map(str::to_owned);
+        let options = PaginatedListOptions { delimiter: Some("/".into()), page_token, ..Default::default() };
+        self.start(None, async move {
+            let path = path?;
+            let prefix = path.filename().map(|_| format!("{path}/"));
+            let PaginatedListResult { result, page_token } =
+                client.list_paginated(prefix.as_deref(), options).await?;
+            // Some tools create an empty object for the directory itself.
+            let name = |own: &Path| own.filename().filter(|_| *own != path).map(str::to_owned);
+            Ok(Page {
+                objects: result.objects.iter().filter_map(|object| name(&object.location)).collect(),
+                directories: result.common_prefixes.iter().filter_map(name).collect(),
+                next: page_token.filter(|token| !token.is_empty()),
+            })
+        })
     }
 
     fn delete(&self, keys: Vec<String>) -> Pending<()> {

@@ -19,6 +19,17 @@ pub enum BucketError {
     Unavailable(String),
 }
 
+/// A part of a directory's listing. Names are last key components, in any order.
+#[derive(Debug, Default, PartialEq, Eq)]
+pub struct Page {
+    /// The objects directly in the directory.
+    pub objects: Vec<String>,
+    /// The directories directly in it.
+    pub directories: Vec<String>,
+    /// The token of the next page, if there is one.
+    pub next: Option<String>,
+}
+
 /// The objects under a backup URL. Keys are relative to it, and consist of letters, digits, `-_.!` and `/`.
 ///
 /// A request starts at the call, whether or not its result is polled, and always ends in bounded time. A listing
@@ -30,10 +41,8 @@ pub trait Bucket: fmt::Debug + Send + Sync {
     fn put(&self, key: &str, body: Bytes) -> Pending<()>;
     /// Reads an object. `None` if it does not exist.
     fn get(&self, key: &str) -> Pending<Option<Bytes>>;
-    /// The last key components of the objects directly in a directory, in any order.
-    fn objects(&self, directory: &str) -> Pending<Vec<String>>;
-    /// The last components of the directories directly in a directory, which may be the empty root.
-    fn directories(&self, directory: &str) -> Pending<Vec<String>>;
+    /// Lists a directory, which may be the empty root. The first page needs no token.
+    fn list(&self, directory: &str, token: Option<&str>) -> Pending<Page>;
     /// Deletes up to 1,000 objects. Missing ones are no error.
     fn delete(&self, keys: Vec<String>) -> Pending<()>;
 }

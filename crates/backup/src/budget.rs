@@ -6,7 +6,7 @@ use std::sync::Arc;
 use futures::channel::oneshot;
 use parking_lot::Mutex;
 
-/// Limits the bytes of the segments that are being packed or uploaded.
+/// Limits the bytes of the segments that are being packed or uploaded, or the number of listings.
 #[derive(Debug, Clone)]
 pub struct Budget {
     bytes: u64,

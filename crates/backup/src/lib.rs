@@ -31,7 +31,7 @@ mod selection;
 mod sequences;
 
 pub use archive::Archive;
-pub use bucket::{Bucket, BucketError, Pending};
+pub use bucket::{Bucket, BucketError, Page, Pending};
 pub use budget::Budget;
 pub use capture::Capture;
 pub use cluster::{Cluster, clusters};

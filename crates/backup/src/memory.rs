@@ -1,29 +1,19 @@
 //! A bucket in memory, for tests and the simulator.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use futures::FutureExt as _;
 use futures::future::ready;
 use parking_lot::Mutex;
 
-use crate::bucket::{Bucket, Pending};
+use crate::bucket::{Bucket, Page, Pending};
 
 /// A bucket whose requests succeed at once.
 #[derive(Debug, Default)]
 pub struct MemoryBucket {
     /// The objects by key.
     pub objects: Mutex<BTreeMap<String, Bytes>>,
-}
-
-impl MemoryBucket {
-    fn children(&self, directory: &str, select: impl Fn(&str) -> Option<&str>) -> Pending<Vec<String>> {
-        let prefix = if directory.is_empty() { String::new() } else { format!("{directory}/") };
-        let objects = self.objects.lock();
-        let below = objects.range(prefix.clone()..).map_while(|(key, _)| key.strip_prefix(&prefix));
-        let names: BTreeSet<&str> = below.filter_map(select).collect();
-        ready(Ok(names.into_iter().map(str::to_owned).collect())).boxed()
-    }
 }
 
 impl Bucket for MemoryBucket {
@@ -40,12 +30,17 @@ impl Bucket for MemoryBucket {
         ready(Ok(self.objects.lock().get(key).cloned())).boxed()
     }
 
-    fn objects(&self, directory: &str) -> Pending<Vec<String>> {
-        self.children(directory, |rest| (!rest.contains('/')).then_some(rest))
-    }
-
-    fn directories(&self, directory: &str) -> Pending<Vec<String>> {
-        self.children(directory, |rest| Some(rest.split_once('/')?.0))
+    fn list(&self, directory: &str, _: Option<&str>) -> Pending<Page> {
+        let prefix = if directory.is_empty() { String::new() } else { format!("{directory}/") };
+        let (objects, mut page) = (self.objects.lock(), Page::default());
+        for name in objects.range(prefix.clone()..).map_while(|(key, _)| key.strip_prefix(&prefix)) {
+            match name.split_once('/') {
+                Some((directory, _)) => page.directories.push(directory.to_owned()),
+                None => page.objects.push(name.to_owned()),
+            }
+        }
+        page.directories.dedup();
+        ready(Ok(page)).boxed()
     }
 
     fn delete(&self, keys: Vec<String>) -> Pending<()> {

@@ -1,5 +1,6 @@
 //! Reads and writes wrapped objects, and counts the requests.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
@@ -8,13 +9,16 @@ use futures::channel::{mpsc, oneshot};
 use store::Timestamp;
 use store::crypt::KeyId;
 
-use crate::bucket::{Bucket, Pending};
+use crate::bucket::{Bucket, Page, Pending};
+use crate::budget::Budget;
 use crate::envelope::Keys;
 use crate::error::Error;
 use crate::names::{Object, PointName, SegmentName, StreamDir};
 
 /// S3 deletes at most this many objects in one request.
 const DELETES_MAX: usize = 1000;
+/// Listings of several pages that run at a time. Each grows with the retention.
+const LONG_LISTINGS_MAX: u64 = 8;
 
 /// Counters of a server's requests.
 #[derive(Debug, Default)]
@@ -34,6 +38,7 @@ pub struct Repository {
     keys: Arc<Keys>,
     allows_plain: bool,
     stats: Arc<Stats>,
+    long_listings: Budget,
     retries: Option<mpsc::UnboundedSender<Retry>>,
 }
 
@@ -57,6 +62,16 @@ pub struct Listing {
 }
 
 impl Listing {
+    fn add(&mut self, page: &Page) {
+        for object in page.objects.iter().filter_map(|name| Object::parse(name)) {
+            match object {
+                Object::Point(name) => self.points.push(name),
+                Object::Progress(name) => self.progress.push(name),
+                Object::Segment(name) => self.segments.push(name),
+            }
+        }
+    }
+
     /// The point that a restore to `time` uses.
     pub fn point_at(&self, time: Timestamp) -> Option<PointName> {
         self.points.iter().rev().find(|point| point.time <= time).copied()
@@ -66,7 +81,14 @@ impl Listing {
 impl Repository {
     /// A repository that counts its requests in `stats`.
     pub fn new(bucket: Arc<dyn Bucket>, keys: Arc<Keys>, stats: Arc<Stats>) -> Self {
-        Self { bucket, allows_plain: keys.allow_plain(), keys, stats, retries: None }
+        Self {
+            bucket,
+            allows_plain: keys.allow_plain(),
+            keys,
+            stats,
+            long_listings: Budget::new(LONG_LISTINGS_MAX),
+            retries: None,
+        }
     }
 
     /// A repository that also reads unencrypted objects. Use it to decide what to keep, and never to restore.
@@ -151,14 +173,32 @@ impl Repository {
         }
     }
 
+    async fn for_each_page(&self, directory: &str, mut take: impl FnMut(Page)) -> Result<(), Error> {
+        let (mut token, mut lease) = (None::<String>, None);
+        loop {
+            let start = || self.bucket.list(directory, token.as_deref());
+            let mut page = self.read("list", directory, start(), start).await?;
+            token = page.next.take();
+            take(page);
+            if token.is_none() {
+                return Ok(());
+            } else if lease.is_none() {
+                lease = Some(self.long_listings.lease(1).await);
+            }
+        }
+    }
+
     pub(crate) async fn objects(&self, directory: &str) -> Result<Vec<String>, Error> {
-        let start = || self.bucket.objects(directory);
-        self.read("list", directory, start(), start).await
+        let mut names = Vec::new();
+        self.for_each_page(directory, |page| names.extend(page.objects)).await?;
+        Ok(names)
     }
 
     pub(crate) async fn directories(&self, directory: &str) -> Result<Vec<String>, Error> {
-        let start = || self.bucket.directories(directory);
-        self.read("list", directory, start(), start).await
+        // A directory can appear on two pages.
+        let mut names = BTreeSet::new();
+        self.for_each_page(directory, |page| names.extend(page.directories)).await?;
+        Ok(names.into_iter().collect())
     }
 
     pub(crate) async fn delete(&self, keys: Vec<String>) -> Result<(), Error> {
@@ -171,13 +211,7 @@ impl Repository {
     /// Lists a stream's objects.
     pub async fn list(&self, dir: &StreamDir) -> Result<Listing, Error> {
         let mut listing = Listing::default();
-        for object in self.objects(dir.as_str()).await?.iter().filter_map(|name| Object::parse(name)) {
-            match object {
-                Object::Point(name) => listing.points.push(name),
-                Object::Progress(name) => listing.progress.push(name),
-                Object::Segment(name) => listing.segments.push(name),
-            }
-        }
+        self.for_each_page(dir.as_str(), |page| listing.add(&page)).await?;
         listing.points.sort_unstable();
         listing.progress.sort_unstable();
         listing.segments.sort_unstable();

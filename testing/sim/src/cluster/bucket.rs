@@ -5,7 +5,7 @@ use std::fmt;
 use std::sync::Arc;
 
 use backup::memory::MemoryBucket;
-use backup::{Bucket, BucketError, Pending};
+use backup::{Bucket, BucketError, Page, Pending};
 use bytes::Bytes;
 use futures::FutureExt as _;
 use futures::channel::oneshot;
@@ -171,13 +171,9 @@ impl Bucket for SimBucket {
         self.request(None, |contents| contents.get(key))
     }
 
-    fn objects(&self, directory: &str) -> Pending<Vec<String>> {
+    fn list(&self, directory: &str, token: Option<&str>) -> Pending<Page> {
         let is_hidden = self.world.lock().planted.is(Plant::HoldsUnlisted) && directory.ends_with("/holds");
-        self.request(None, |contents| contents.objects(if is_hidden { "none" } else { directory }))
-    }
-
-    fn directories(&self, directory: &str) -> Pending<Vec<String>> {
-        self.request(None, |contents| contents.directories(directory))
+        self.request(None, |contents| contents.list(if is_hidden { "none" } else { directory }, token))
     }
 
     fn delete(&self, keys: Vec<String>) -> Pending<()> {
