@@ -207,3 +207,21 @@ async fn a_listing_joins_its_pages_and_counts_each_as_a_request() {
     }
     assert_eq!(stats.requests.load(Relaxed), 40);
 }
+
+#[tokio::test]
+async fn listings_and_reads_report_archived_objects() {
+    let entry = |class| {
+        format!(
+            "<Contents><Key>a/b=c/{class}</Key><Size>1</Size><LastModified>2026-01-01T00:00:00Z</LastModified>\
+             <StorageClass>{class}</StorageClass></Contents>"
+        )
+    };
+    let mock =
+        mock_bucket(move |_| ["STANDARD", "GLACIER", "GLACIER_IR", "DEEP_ARCHIVE"].map(entry).concat()).await;
+    let bucket = open(&storage(&mock.endpoint));
+    let page = bucket.list("", None).await.unwrap();
+    assert_eq!(page.objects.len(), 4);
+    assert_eq!(page.archived, ["GLACIER", "DEEP_ARCHIVE"]);
+    mock.answer(|head| mock::error(403, "InvalidObjectState", head));
+    assert_eq!(bucket.get("GLACIER").await, Err(BucketError::Archived));
+}

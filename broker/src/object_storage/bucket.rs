@@ -17,7 +17,7 @@ use tokio::task::JoinSet;
 
 use super::failure::Failure;
 use super::material::{Credentials, Material, OpenError};
-use super::service::Connector;
+use super::service::{Archived, Connector};
 use crate::transport::http_client::{HttpClient, Limits};
 
 /// The timeout is the longest time without progress.
@@ -151,12 +151,13 @@ impl Bucket for S3Bucket {
         self.start(None, async move {
             let path = path?;
             let prefix = path.filename().map(|_| format!("{path}/"));
-            let PaginatedListResult { result, page_token } =
+            let PaginatedListResult { mut result, page_token } =
                 client.list_paginated(prefix.as_deref(), options).await?;
             // Some tools create an empty object for the directory itself.
             let name = |own: &Path| own.filename().filter(|_| *own != path).map(str::to_owned);
             Ok(Page {
                 objects: result.objects.iter().filter_map(|object| name(&object.location)).collect(),
+                archived: result.extensions.remove::<Archived>().unwrap_or_default().0,
                 directories: result.common_prefixes.iter().filter_map(name).collect(),
                 next: page_token.filter(|token| !token.is_empty()),
             })

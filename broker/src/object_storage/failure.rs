@@ -57,6 +57,8 @@ impl Failure {
             return None;
         } else if code == Some(NO_SUCH_KEY) {
             return Some(Self::NoSuchKey);
+        } else if code == Some("InvalidObjectState") {
+            return Some(BucketError::Archived.into());
         }
         let answer =
             format!("{host} answered {} {}", status.as_u16(), code.unwrap_or("without an S3 error code"));
@@ -112,9 +114,6 @@ fn remedy(status: StatusCode, code: &str, region: Option<&str>) -> Option<String
                 |region| format!("set region to {region:?}"),
             ));
         }
-        ("InvalidObjectState", _) => {
-            "restore the object from its archive tier, and remove that lifecycle rule"
-        }
         ("AccessDenied", _) | (_, 401 | 403) => {
             "check the credentials, and allow them s3:ListBucket, s3:GetObject, s3:PutObject and s3:DeleteObject"
         }
@@ -125,7 +124,7 @@ fn remedy(status: StatusCode, code: &str, region: Option<&str>) -> Option<String
 }
 
 /// The texts of the XML elements with this name.
-fn elements<'a>(document: &'a str, name: &str) -> impl Iterator<Item = &'a str> {
+pub(super) fn elements<'a>(document: &'a str, name: &str) -> impl Iterator<Item = &'a str> {
     let start = format!("<{name}>");
     let mut rest = document;
     std::iter::from_fn(move || {
@@ -168,7 +167,6 @@ mod tests {
             (403, "SignatureDoesNotMatch", "secret access key is wrong"),
             (403, "AccessDenied", "s3:PutObject"),
             (403, "RequestTimeTooSkewed", "correct the clock"),
-            (403, "InvalidObjectState", "archive tier"),
             (400, "ExpiredToken", "renew the session token"),
             (400, "AuthorizationHeaderMalformed", "set region to \"eu-west-1\""),
             (301, "PermanentRedirect", "set region to \"eu-west-1\""),

@@ -11,8 +11,25 @@ use object_store::client::{
     self, HttpConnector, HttpError, HttpErrorKind, HttpRequest, HttpResponse, HttpService,
 };
 
-use super::failure::Failure;
+use super::failure::{Failure, elements};
 use crate::transport::http_client::{HttpClient, Pool};
+
+/// The storage classes of AWS and Alibaba OSS whose objects cannot be read. Google's `ARCHIVE` can be.
+const ARCHIVE_CLASSES: [&str; 5] = ["GLACIER", "DEEP_ARCHIVE", "Archive", "ColdArchive", "DeepColdArchive"];
+
+/// A response extension with the names of a listing's archived objects. The library ignores storage classes.
+#[derive(Clone, Default)]
+pub(super) struct Archived(pub(super) Vec<String>);
+
+impl Archived {
+    fn in_listing(body: &[u8]) -> Self {
+        let name = |entry: &str| {
+            elements(entry, "StorageClass").find(|class| ARCHIVE_CLASSES.contains(class))?;
+            elements(entry, "Key").next()?.rsplit('/').next().map(str::to_owned)
+        };
+        Self(String::from_utf8_lossy(body).split("<Contents>").filter_map(name).collect())
+    }
+}
 
 /// The library connects once for the bucket, and once for the token service.
 #[derive(Debug)]
@@ -35,10 +52,14 @@ impl HttpService for Service {
         let is_listing = head.uri.query().is_some_and(|query| query.contains("list-type=2"));
         let is_document = head.method == Method::POST;
         let request = Request::from_parts(head, body.collect().await?.to_bytes());
-        let response =
+        let mut response =
             self.0.send(request).await.map_err(|error| wrap(Failure::of_transport(&host, &error)))?;
         let failure = Failure::of_response(&host, &response, is_document)
             .or_else(|| is_listing.then(|| Failure::of_listing(&host, response.body()))?);
+        if is_listing {
+            let archived = Archived::in_listing(response.body());
+            response.extensions_mut().insert(archived);
+        }
         failure.map_or_else(|| Ok(response.map(Into::into)), |failure| Err(wrap(failure)))
     }
 }

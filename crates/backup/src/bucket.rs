@@ -14,6 +14,9 @@ pub enum BucketError {
     /// Repeating it is useless until the configuration changes. The text includes the remedy.
     #[error("{0}")]
     Refused(String),
+    /// The object is in an archive tier.
+    #[error("the object is in an archive tier")]
+    Archived,
     /// A timeout, a connection error, throttling or a server error.
     #[error("{0}")]
     Unavailable(String),
@@ -24,6 +27,8 @@ pub enum BucketError {
 pub struct Page {
     /// The objects directly in the directory.
     pub objects: Vec<String>,
+    /// Those of them that are in an archive tier, where they cannot be read.
+    pub archived: Vec<String>,
     /// The directories directly in it.
     pub directories: Vec<String>,
     /// The token of the next page, if there is one.

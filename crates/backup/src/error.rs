@@ -24,6 +24,14 @@ pub enum Error {
         /// Its URL.
         object: String,
     },
+    /// A lifecycle rule has made an object unreadable.
+    #[error(
+        "{object} is in an archive tier; restore it from there or choose a later time, and remove that lifecycle rule"
+    )]
+    Archived {
+        /// Its URL.
+        object: String,
+    },
     /// An object is not what was written under its name.
     #[error("{object} is damaged: {reason}; recover it from the bucket's versions or choose another time")]
     Damaged {
@@ -90,6 +98,7 @@ impl Error {
     pub fn unreadable_object(&self) -> Option<&str> {
         match self {
             Self::Missing { object }
+            | Self::Archived { object }
             | Self::Damaged { object, .. }
             | Self::Key { object, .. }
             | Self::Unencrypted { object }

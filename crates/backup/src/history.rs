@@ -103,6 +103,7 @@ impl History {
         let progress = listing.progress.last().filter(|progress| progress.serial == serial);
         let newest = progress.map(|name| (*name, Object::Progress(*name)));
         let newest = newest.or_else(|| listing.points.last().map(|name| (*name, Object::Point(*name))));
+        let readable = listing.points.iter().filter(|point| listing.is_readable(Object::Point(**point)));
         let mut history = Self {
             stream,
             dir,
@@ -115,7 +116,7 @@ impl History {
             inherited: None,
             loss: None,
             unrecorded: 0,
-            first_point: listing.points.iter().map(|point| point.time).min(),
+            first_point: readable.map(|point| point.time).min(),
             rewrite_at: None,
             has_garbage: newest.is_some() || !listing.segments.is_empty(),
         };
@@ -134,7 +135,7 @@ impl History {
         // After a change of key everything is written again, so that the old key is needed only for old points.
         let is_usable = |own: &Manifest| own.epoch == epoch && own.key == repository.current_key();
         let Some(manifest) = manifest.filter(is_usable) else { return Ok(history) };
-        let exists = |segment: &&Segment| listing.segments.binary_search(&segment.name).is_ok();
+        let exists = |segment: &&Segment| listing.is_readable(Object::Segment(segment.name));
         history.segments = manifest.segments.iter().filter(exists).copied().collect();
         let is_whole = progress.is_none() && history.segments.len() == manifest.segments.len();
         history.digest = is_whole.then_some(manifest.digest);
@@ -161,12 +162,12 @@ impl History {
     }
 
     /// Checks after a finished upload that its point and segments are in the bucket. If not, it returns the URL of a
-    /// missing object, and the next upload replaces them.
+    /// missing or archived object, and the next upload replaces them.
     pub async fn find_loss(&mut self, repository: &Repository) -> Result<Option<String>, Error> {
         let listing = repository.list(&self.dir).await?;
-        let is_lost = |segment: &mut Segment| listing.segments.binary_search(&segment.name).is_err();
+        let is_lost = |segment: &mut Segment| !listing.is_readable(Object::Segment(segment.name));
         let segments: Vec<_> = self.segments.extract_if(.., is_lost).collect();
-        let point = self.point.filter(|point| !listing.points.contains(point)).map(Object::Point);
+        let point = self.point.map(Object::Point).filter(|point| !listing.is_readable(*point));
         let lost = point.or_else(|| segments.first().map(|segment| Object::Segment(segment.name)));
         if lost.is_some() {
             (self.digest, self.first_point) = (None, None);

@@ -100,7 +100,7 @@ impl Manifest {
         Ok(Self { key, ..manifest })
     }
 
-    /// `None` if the object is missing, damaged or encrypted with an unknown key.
+    /// `None` if the object is [unreadable](Error::is_unreadable).
     pub(crate) async fn read_if_intact(
         repository: &Repository,
         dir: &StreamDir,

@@ -1,19 +1,21 @@
 //! A bucket in memory, for tests and the simulator.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use futures::FutureExt as _;
 use futures::future::ready;
 use parking_lot::Mutex;
 
-use crate::bucket::{Bucket, Page, Pending};
+use crate::bucket::{Bucket, BucketError, Page, Pending};
 
 /// A bucket whose requests succeed at once.
 #[derive(Debug, Default)]
 pub struct MemoryBucket {
     /// The objects by key.
     pub objects: Mutex<BTreeMap<String, Bytes>>,
+    /// The keys of those in an archive tier.
+    pub archived: Mutex<BTreeSet<String>>,
 }
 
 impl Bucket for MemoryBucket {
@@ -27,6 +29,9 @@ impl Bucket for MemoryBucket {
     }
 
     fn get(&self, key: &str) -> Pending<Option<Bytes>> {
+        if self.archived.lock().contains(key) {
+            return ready(Err(BucketError::Archived)).boxed();
+        }
         ready(Ok(self.objects.lock().get(key).cloned())).boxed()
     }
 
@@ -40,6 +45,9 @@ impl Bucket for MemoryBucket {
             }
         }
         page.directories.dedup();
+        page.archived.extend(
+            self.archived.lock().iter().filter_map(|key| Some(key.strip_prefix(&prefix)?.to_owned())),
+        );
         ready(Ok(page)).boxed()
     }
 

@@ -131,7 +131,7 @@ pub(crate) struct SegmentName {
 }
 
 /// An object in a stream's directory.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Object {
     Point(PointName),
     /// The segments of a long upload so far, from which another leader can continue.

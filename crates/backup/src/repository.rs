@@ -9,7 +9,7 @@ use futures::channel::{mpsc, oneshot};
 use store::Timestamp;
 use store::crypt::KeyId;
 
-use crate::bucket::{Bucket, Page, Pending};
+use crate::bucket::{Bucket, BucketError, Page, Pending};
 use crate::budget::Budget;
 use crate::envelope::Keys;
 use crate::error::Error;
@@ -59,10 +59,12 @@ pub struct Listing {
     pub points: Vec<PointName>,
     pub(crate) progress: Vec<PointName>,
     pub(crate) segments: Vec<SegmentName>,
+    archived: BTreeSet<Object>,
 }
 
 impl Listing {
     fn add(&mut self, page: &Page) {
+        self.archived.extend(page.archived.iter().filter_map(|name| Object::parse(name)));
         for object in page.objects.iter().filter_map(|name| Object::parse(name)) {
             match object {
                 Object::Point(name) => self.points.push(name),
@@ -70,6 +72,16 @@ impl Listing {
                 Object::Segment(name) => self.segments.push(name),
             }
         }
+    }
+
+    /// Whether an object exists outside the archive tiers.
+    pub(crate) fn is_readable(&self, object: Object) -> bool {
+        let position = match object {
+            Object::Point(name) => self.points.binary_search(&name),
+            Object::Progress(name) => self.progress.binary_search(&name),
+            Object::Segment(name) => self.segments.binary_search(&name),
+        };
+        position.is_ok() && !self.archived.contains(&object)
     }
 
     /// The point that a restore to `time` uses.
@@ -121,7 +133,10 @@ impl Repository {
         let result = request.await;
         self.stats.requests.fetch_add(1, Relaxed);
         self.stats.failures.fetch_add(result.is_err().into(), Relaxed);
-        result.map_err(|cause| Error::Request { operation, object: self.url(key), cause })
+        result.map_err(|cause| match cause {
+            BucketError::Archived => Error::Archived { object: self.url(key) },
+            cause => Error::Request { operation, object: self.url(key), cause },
+        })
     }
 
     /// Finishes a request that `repeat` can start again.

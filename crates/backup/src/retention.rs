@@ -76,10 +76,15 @@ async fn prune_listed(
     let (mut needed, mut unknown_up_to) = (BTreeSet::new(), 0);
     let repository = &repository.with_plain_objects();
     while let Some(point) = kept.pop() {
-        let Some(manifest) = Manifest::read_if_intact(repository, dir, Object::Point(point)).await? else {
+        let manifest = match Manifest::read(repository, dir, Object::Point(point)).await {
+            // The next floor will be archived too, so passing over it would end the retention unnoticed.
+            Err(error @ Error::Archived { .. }) if point.serial == floor => return Err(error),
             // The point may be readable with another key, or be repaired.
-            unknown_up_to = point.serial.max(unknown_up_to);
-            continue;
+            Err(error) if error.is_unreadable() => {
+                unknown_up_to = point.serial.max(unknown_up_to);
+                continue;
+            }
+            result => result?,
         };
         needed.extend(manifest.segments.iter().map(|segment| segment.name));
         kept.extend(expired.extract_if(.., |own| Some(*own) == manifest.better_point()));
@@ -141,7 +146,7 @@ fn newest_time(listing: &Listing) -> Option<Timestamp> {
 }
 
 async fn delete_all(repository: &Repository, dir: &StreamDir, listing: Listing) -> Result<(), Error> {
-    let Listing { points, progress, segments } = listing;
+    let Listing { points, progress, segments, .. } = listing;
     let records = points.into_iter().map(Object::Point).chain(progress.into_iter().map(Object::Progress));
     repository.delete(records.map(|object| dir.key(object)).collect()).await?;
     repository.delete(segments.into_iter().map(|name| dir.key(Object::Segment(name))).collect()).await

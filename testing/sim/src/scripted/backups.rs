@@ -520,3 +520,33 @@ fn a_stream_that_a_rescued_catalogue_lacks_stays_in_the_backup() {
     let answer = finish(&mut bed, "RESTORE", &json!({"id": "all"}));
     assert_eq!(messages(&mut bed, "S").len(), 1, "{answer}");
 }
+
+#[test]
+fn archived_objects_are_replaced_for_a_named_backup_after_a_restart_and_while_idle() {
+    type Trigger = fn(&mut Testbed);
+    let named_backup: Trigger =
+        |bed| assert_eq!(finish(bed, "CREATE", &json!({"name": "b"}))["state"], "completed");
+    let restart: Trigger = |bed| {
+        bed.kill(0);
+        bed.start(0);
+        bed.run_for(2 * INTERVAL);
+    };
+    for trigger in [named_backup, restart, |bed| bed.run_for(9 * RETENTION)] {
+        for kind in ["/segment.", "/point.", "/lists/"] {
+            let backups = backups();
+            let mut bed = Testbed::with_backups(1, 1, &backups);
+            bed.create_stream("S", 1, json!({}));
+            publish(&mut bed, "S", "old");
+            bed.run_for(2 * INTERVAL);
+            let keys = objects(&backups).into_keys().filter(|key| key.contains(kind));
+            backups.store.lock().contents.archived.lock().extend(keys);
+            trigger(&mut bed);
+
+            let request = json!({"id": "r", "time": api_time(bed.now())});
+            bed.api(0, ACCOUNT, "STREAM.DELETE.S", "");
+            let answer = finish(&mut bed, "RESTORE", &request);
+            assert_eq!(answer["state"], "completed", "{kind}: {answer}");
+            assert_eq!(messages(&mut bed, "S").len(), 1);
+        }
+    }
+}

@@ -76,6 +76,11 @@ impl Context {
         (self.settings.retention / 8).min(Duration::from_secs(3600))
     }
 
+    /// The longest time for which an unchanged stream or list is trusted to be readable. Lifecycle rules act daily.
+    pub(super) fn idle_period(&self) -> Duration {
+        self.settings.retention.saturating_mul(8).min(Duration::from_secs(24 * 3600))
+    }
+
     pub(super) fn retry_delay(&self, failures: u32) -> Duration {
         RETRY_DELAY.saturating_mul(1 << failures.saturating_sub(1).min(6)).min(self.settings.interval)
     }

@@ -36,6 +36,8 @@ struct Newest {
     serial: u64,
     /// `None` unless this leader has written it.
     streams: Option<Vec<StreamId>>,
+    /// The monotonic time of that write.
+    written_at: Duration,
     /// Listed streams that a rescue has dropped. Nobody has deleted them, so they stay until another has their name.
     dropped: Vec<StreamId>,
 }
@@ -95,6 +97,8 @@ impl Lists {
         let mut guard = self.newest.lock().await;
         let (newest, began) = (self.loaded(&mut guard).await?, self.cx.now());
         let streams = self.current_streams();
+        // An old list is written again, before a lifecycle rule takes it.
+        newest.streams.take_if(|_| newest.written_at + self.cx.idle_period() <= began.monotonic);
         // A cluster that never had a stream leaves no trace, so a bootstrap does not take it for a source.
         let is_right = newest.streams.as_ref() == Some(&streams) || newest.serial == 0 && streams.is_empty();
         if !is_right {
@@ -126,7 +130,7 @@ impl Lists {
             }
             let serial =
                 newest.iter().map(|own| own.serial).chain(lists.last().map(|list| list.serial)).max();
-            *newest = Some(Newest { serial: serial.unwrap_or(0), streams: None, dropped });
+            *newest = Some(Newest { serial: serial.unwrap_or(0), dropped, ..Newest::default() });
         }
         Ok(newest.get_or_insert_default())
     }
@@ -157,7 +161,7 @@ impl Lists {
         let listed = [&streams[..], &newest.dropped].concat();
         self.sweep_by(time.saturating_add(self.cx.settings.retention));
         self.cx.cluster.write_list(ListName { serial: newest.serial, time }, listed).await?;
-        newest.streams = Some(streams);
+        (newest.streams, newest.written_at) = (Some(streams), self.cx.now().monotonic);
         self.first.set(self.first.get().or(Some(time)));
         Ok(())
     }

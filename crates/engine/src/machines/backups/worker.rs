@@ -92,7 +92,8 @@ impl Worker {
         others_wait: &Cell<bool>,
     ) -> Result<(), Incomplete> {
         let (shared, group, repository) = (&cx.shared, self.entry.group, &cx.cluster.repository);
-        let must_check = self.history.is_some() && (is_flush || self.losses != cx.losses());
+        let is_overdue = self.check_at + cx.idle_period() <= cx.now().monotonic;
+        let must_check = self.history.is_some() && (is_flush || is_overdue || self.losses != cx.losses());
         let history = match &mut self.history {
             Some(history) => history,
             none => {
@@ -160,7 +161,8 @@ impl Worker {
             cx.broadcast(|| BackupFrame::Loss);
         }
         Err(Incomplete::Failed(format!(
-            "{object} has disappeared, and is uploaded again; make sure that no lifecycle rule expires backup objects"
+            "{object} has disappeared or was archived, and is uploaded again; make sure that no lifecycle rule \
+             expires or archives backup objects"
         )))
     }
 
