@@ -550,3 +550,26 @@ fn archived_objects_are_replaced_for_a_named_backup_after_a_restart_and_while_id
         }
     }
 }
+
+#[test]
+fn a_retention_that_keeps_failing_backs_off_and_stays_reported() {
+    let backups = Backups { retention: Duration::from_nanos(80 * INTERVAL), ..backups() };
+    let mut bed = Testbed::with_backups(1, 1, &backups);
+    bed.create_stream("S", 1, json!({}));
+    for body in ["first", "second"] {
+        publish(&mut bed, "S", body);
+        bed.run_for(2 * INTERVAL);
+    }
+    let points = objects(&backups).into_keys().filter(|key| key.contains("/point."));
+    backups.store.lock().contents.archived.lock().extend(points);
+    bed.run_for(110 * INTERVAL);
+    let before = backups.store.lock().requests();
+    for _ in 0..20 {
+        bed.run_for(INTERVAL);
+        assert!(info(&mut bed)["errors"].to_string().contains("is in an archive tier"));
+    }
+    let requests = backups.store.lock().requests() - before;
+    assert!(requests <= 6, "{requests}");
+    backups.store.lock().contents.archived.lock().clear();
+    assert!(bed.run_until(12 * INTERVAL, |bed| info(bed)["errors"].is_null()));
+}

@@ -163,8 +163,7 @@ impl Uploader {
                 let saved = worker.save(&cx, is_flush, &others_wait).await;
                 // Only the retention makes room in a full bucket.
                 let may_prune = matches!(saved, Ok(()) | Err(Incomplete::Unwritten(_)));
-                let pruned = if may_prune { worker.prune(&cx).await } else { Ok(()) };
-                (saved, pruned.err().map(|error| error.to_string()))
+                (saved, if may_prune { worker.prune(&cx).await } else { None })
             };
             let (saved, prune_error) = match AssertUnwindSafe(work).catch_unwind().await {
                 Ok(results) => results,

@@ -50,6 +50,14 @@ impl From<Error> for Incomplete {
     }
 }
 
+/// The last of a series of failed runs of the retention. Each may cost a whole listing.
+struct PruneFailure {
+    error: String,
+    /// Its monotonic time.
+    at: Duration,
+    pause: Duration,
+}
+
 /// One stream's backup during one tenure.
 pub(super) struct Worker {
     entry: Arc<StreamEntry>,
@@ -59,6 +67,7 @@ pub(super) struct Worker {
     saved_index: Option<u64>,
     /// When the retention may have something to delete.
     prune_at: Option<Timestamp>,
+    prune_failure: Option<PruneFailure>,
     /// The monotonic time from which an upload is followed by a check that the bucket still has its objects.
     check_at: Duration,
     /// [`Context::losses`] at the last check.
@@ -73,6 +82,7 @@ impl Worker {
             history: None,
             saved_index: None,
             prune_at: None,
+            prune_failure: None,
             check_at: Duration::ZERO,
             losses: 0,
         }
@@ -166,8 +176,19 @@ impl Worker {
         )))
     }
 
-    /// Deletes what has expired, if that is due.
-    pub(super) async fn prune(&mut self, cx: &Context) -> Result<(), Error> {
+    /// Deletes what has expired, if that is due. Returns the error of the last attempt.
+    pub(super) async fn prune(&mut self, cx: &Context) -> Option<String> {
+        let now = cx.now().monotonic;
+        if self.prune_failure.as_ref().is_none_or(|last| last.at + last.pause <= now) {
+            let pause = self.prune_failure.as_ref().map_or(cx.settings.interval, |last| 2 * last.pause);
+            let error = self.try_prune(cx).await.err().map(|error| error.to_string());
+            self.prune_failure =
+                error.map(|error| PruneFailure { error, at: now, pause: pause.min(cx.prune_period()) });
+        }
+        self.prune_failure.as_ref().map(|last| last.error.clone())
+    }
+
+    async fn try_prune(&mut self, cx: &Context) -> Result<(), Error> {
         let now = cx.now().wall;
         let Some(history) = self.history.as_ref().filter(|_| self.prune_at.is_some_and(|at| at <= now))
         else {
