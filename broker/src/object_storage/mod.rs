@@ -4,6 +4,7 @@
 //! metadata address when it has no credentials, so a client is built only from a [`Material`], which always has some.
 
 mod bucket;
+mod client;
 mod failure;
 mod material;
 mod service;
