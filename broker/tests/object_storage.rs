@@ -9,7 +9,7 @@ use backup::{Bucket, BucketError, Page, Repository, Stats};
 use broker::object_storage::{self, Material};
 use bytes::Bytes;
 use config::Secret;
-use config::options::{ObjectStorage, Region, SecretSource, StorageCredentials};
+use config::options::{ObjectStorage, Region, SecretSource, ServerSideEncryption, StorageCredentials};
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 use testkit::certs::Authority;
 use testkit::jetstream_cluster::recovers;
@@ -27,6 +27,8 @@ fn storage(endpoint: &str) -> ObjectStorage {
         endpoint: Some(endpoint.parse().unwrap()),
         region: Region::default(),
         ca_file: None,
+        is_virtual_hosted: false,
+        encryption: None,
         credentials: access_key(ACCESS_KEY_ID, SECRET_ACCESS_KEY),
     }
 }
@@ -224,4 +226,57 @@ async fn listings_and_reads_report_archived_objects() {
     assert_eq!(page.archived, ["GLACIER", "DEEP_ARCHIVE"]);
     mock.answer(|head| mock::error(403, "InvalidObjectState", head));
     assert_eq!(bucket.get("GLACIER").await, Err(BucketError::Archived));
+}
+
+#[tokio::test]
+async fn pod_identity_exchanges_its_token_for_keys_once() {
+    let Some(s3) = S3::start().await else { return };
+    let (agent, token) = (Mock::start(s3.address()).await, tempfile::NamedTempFile::new().unwrap());
+    std::fs::write(&token, "valid").unwrap();
+    let mut keys = Some(serde_json::json!({
+        "AccessKeyId": ACCESS_KEY_ID, "SecretAccessKey": SECRET_ACCESS_KEY,
+        "Token": "", "Expiration": "2100-01-01T00:00:00Z",
+    }));
+    agent.answer(move |head| match keys.take().filter(|_| head.contains("authorization: valid\r")) {
+        Some(keys) => Some((200, keys.to_string())),
+        None => Some((403, String::new())),
+    });
+    let env = |name: &str| match name {
+        "AWS_CONTAINER_AUTHORIZATION_TOKEN_FILE" => Some(token.path().display().to_string()),
+        "AWS_CONTAINER_CREDENTIALS_FULL_URI" => Some(format!("{}/v1/credentials", agent.endpoint)),
+        _ => None,
+    };
+    let storage = ObjectStorage { credentials: StorageCredentials::WebIdentity, ..storage(&s3.endpoint()) };
+    let bucket = object_storage::open(&Material::read(&storage, None, env).unwrap()).unwrap();
+    for key in ["first", "second"] {
+        bucket.put(key, "body".into()).await.unwrap();
+    }
+    assert_eq!(s3.keys("").await, ["a/b=c/first", "a/b=c/second"]);
+}
+
+#[tokio::test]
+async fn an_upload_has_the_url_and_the_signed_headers_that_strict_buckets_demand() {
+    let (sender, heads) = std::sync::mpsc::channel();
+    let mock = mock_bucket(move |head| sender.send(head.to_owned()).map(|()| String::new()).unwrap()).await;
+    let bucket = open(&ObjectStorage {
+        // The loopback address is this bucket's host name.
+        url: "s3://127/nats".parse().unwrap(),
+        is_virtual_hosted: true,
+        encryption: Some(ServerSideEncryption {
+            method: "aws:kms".into(),
+            kms_key_id: Some("alias/k".into()),
+        }),
+        ..storage(&mock.endpoint)
+    });
+    bucket.put("key", "abc".into()).await.unwrap();
+    let head = heads.try_recv().unwrap();
+    for part in [
+        "PUT /nats/key ",
+        "content-md5: kAFQmDzST7DWlj99KOF/cg==",
+        "content-md5;",
+        "x-amz-server-side-encryption: aws:kms",
+        "x-amz-server-side-encryption-aws-kms-key-id: alias/k",
+    ] {
+        assert!(head.contains(part), "no {part:?} in {head}");
+    }
 }

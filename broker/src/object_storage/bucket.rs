@@ -7,14 +7,13 @@ use std::time::Duration;
 use backup::{Bucket, BucketError, Page, Pending};
 use bytes::Bytes;
 use futures::{FutureExt as _, StreamExt as _, TryStreamExt as _, stream};
-use object_store::aws::AmazonS3;
 use object_store::list::{PaginatedListOptions, PaginatedListResult, PaginatedListStore as _};
 use object_store::path::Path;
 use object_store::{ObjectStore as _, ObjectStoreExt as _};
 use tokio::runtime::{Handle, Runtime};
 use tokio::task::JoinSet;
 
-use super::client::client;
+use super::client::Client;
 use super::failure::Failure;
 use super::material::{Material, OpenError};
 use super::service::Archived;
@@ -22,14 +21,16 @@ use super::service::Archived;
 /// Ends a request that never stalls, including its retries.
 const REQUEST_MAX: Duration = Duration::from_secs(30 * 60);
 
+#[derive(Debug)]
 struct S3Bucket {
     url: String,
     prefix: String,
-    client: AmazonS3,
+    client: Arc<Client>,
     thread: Arc<Thread>,
 }
 
 /// Runs until the bucket and its requests are dropped.
+#[derive(Debug)]
 struct Thread {
     handle: Handle,
     runtime: Option<Runtime>,
@@ -37,7 +38,7 @@ struct Thread {
 
 /// Creates the client and starts its thread. It makes no request. Blocks.
 pub fn open(material: &Material) -> Result<Arc<dyn Bucket>, OpenError> {
-    let client = client(material)?;
+    let client = Arc::new(Client::new(material)?);
     let mut builder = tokio::runtime::Builder::new_multi_thread();
     let runtime = builder.worker_threads(1).thread_name("backup-s3").enable_all().build();
     let runtime = runtime.map_err(|error| OpenError::Client(error.to_string()))?;
@@ -83,24 +84,24 @@ impl Bucket for S3Bucket {
     }
 
     fn put(&self, key: &str, body: Bytes) -> Pending<()> {
-        let (client, path) = (self.client.clone(), self.path(key));
-        self.start(None, async move { client.put(&path?, body.into()).await.map(drop) })
+        let (client, path) = (Arc::clone(&self.client), self.path(key));
+        self.start(None, async move { client.put(&path?, body).await })
     }
 
     fn get(&self, key: &str) -> Pending<Option<Bytes>> {
-        let (client, path) = (self.client.clone(), self.path(key));
-        self.start(Some(None), async move { client.get(&path?).await?.bytes().await.map(Some) })
+        let (client, path) = (Arc::clone(&self.client), self.path(key));
+        self.start(Some(None), async move { client.s3.get(&path?).await?.bytes().await.map(Some) })
     }
 
     fn list(&self, directory: &str, token: Option<&str>) -> Pending<Page> {
-        let (client, path) = (self.client.clone(), self.path(directory));
+        let (client, path) = (Arc::clone(&self.client), self.path(directory));
         let page_token = token.map(str::to_owned);
         let options = PaginatedListOptions { delimiter: Some("/".into()), page_token, ..Default::default() };
         self.start(None, async move {
             let path = path?;
             let prefix = path.filename().map(|_| format!("{path}/"));
             let PaginatedListResult { mut result, page_token } =
-                client.list_paginated(prefix.as_deref(), options).await?;
+                client.s3.list_paginated(prefix.as_deref(), options).await?;
             // Some tools create an empty object for the directory itself.
             let name = |own: &Path| own.filename().filter(|_| *own != path).map(str::to_owned);
             Ok(Page {
@@ -114,15 +115,8 @@ impl Bucket for S3Bucket {
 
     fn delete(&self, keys: Vec<String>) -> Pending<()> {
         let paths: Vec<_> = keys.iter().map(|key| self.path(key)).collect();
-        let deleted = self.client.delete_stream(stream::iter(paths).boxed());
+        let deleted = self.client.s3.delete_stream(stream::iter(paths).boxed());
         self.start(Some(()), deleted.try_for_each(async |_| Ok(())))
-    }
-}
-
-/// The library's `Debug` shows the access key id.
-impl std::fmt::Debug for S3Bucket {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("S3Bucket").field("url", &self.url).finish_non_exhaustive()
     }
 }
 

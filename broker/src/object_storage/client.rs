@@ -1,10 +1,17 @@
 //! Configures the library's S3 client.
 
+use std::sync::Arc;
 use std::time::Duration;
 
-use config::options::Tls;
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use bytes::Bytes;
+use config::options::{ObjectStorage, ServerSideEncryption, Tls};
+use hyper::header::{HeaderName, HeaderValue};
+use md5::{Digest as _, Md5};
 use object_store::aws::{AmazonS3, AmazonS3Builder, AmazonS3ConfigKey};
-use object_store::{BackoffConfig, RetryConfig};
+use object_store::path::Path;
+use object_store::{BackoffConfig, ClientOptions, ObjectStoreExt as _, RetryConfig};
 
 use super::material::{Credentials, Material, OpenError};
 use super::service::Connector;
@@ -23,8 +30,46 @@ const RETRIES: RetryConfig = RetryConfig {
     },
 };
 
-pub(super) fn client(material: &Material) -> Result<AmazonS3, OpenError> {
-    let storage = &material.storage;
+/// The connections, credentials and options with which requests are made.
+pub struct Client {
+    pub(super) s3: AmazonS3,
+    /// Builds clients that share the connections and the credentials of `s3`.
+    builder: AmazonS3Builder,
+}
+
+impl Client {
+    /// It makes no request. Blocks.
+    pub fn new(material: &Material) -> Result<Self, OpenError> {
+        let builder = with_credentials(builder(&material.storage)?, &material.credentials);
+        let s3 = builder.clone().build()?;
+        Ok(Self { builder: builder.with_credentials(Arc::clone(s3.credentials())), s3 })
+    }
+
+    /// Stores an object with the `Content-MD5` that Object Lock requires.
+    pub(super) async fn put(&self, path: &Path, body: Bytes) -> object_store::Result<()> {
+        let digest = HeaderValue::try_from(STANDARD.encode(Md5::digest(&body)));
+        let headers = digest.into_iter().map(|digest| (HeaderName::from_static("content-md5"), digest));
+        // The library has no headers per request, and this one must be signed.
+        let options = ClientOptions::new().with_default_headers(headers.collect());
+        let s3 = self.builder.clone().with_client_options(options).build()?;
+        s3.put(path, body.into()).await.map(drop)
+    }
+}
+
+/// The library's `Debug` shows the access key id.
+impl std::fmt::Debug for Client {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Client").finish_non_exhaustive()
+    }
+}
+
+impl From<object_store::Error> for OpenError {
+    fn from(error: object_store::Error) -> Self {
+        Self::Client(error.to_string())
+    }
+}
+
+fn builder(storage: &ObjectStorage) -> Result<AmazonS3Builder, OpenError> {
     let http = match &storage.ca_file {
         Some(_) => {
             HttpClient::new(Some(&Tls { ca_file: storage.ca_file.clone(), ..Tls::default() }), LIMITS)?
@@ -35,15 +80,27 @@ pub(super) fn client(material: &Material) -> Result<AmazonS3, OpenError> {
         .with_bucket_name(&storage.url.bucket)
         .with_region(storage.region.as_str())
         .with_retry(RETRIES)
-        .with_http_connector(Connector(http.with_environment_proxies()));
+        .with_http_connector(Connector::new(http.with_environment_proxies()));
+    if let Some(ServerSideEncryption { method, kms_key_id }) = &storage.encryption {
+        builder = builder.with_config("aws_server_side_encryption".parse()?, method);
+        if let Some(id) = kms_key_id {
+            builder = builder.with_config("aws_sse_kms_key_id".parse()?, id);
+        }
+    }
     // AWS's certificates do not cover host names with further dots.
     let is_host_name = !storage.url.bucket.contains(|own: char| "._".contains(own) || own.is_uppercase());
-    builder = match &storage.endpoint {
+    Ok(match &storage.endpoint {
+        Some(endpoint) if storage.is_virtual_hosted => builder
+            .with_endpoint(endpoint.of_bucket(&storage.url.bucket))
+            .with_virtual_hosted_style_request(true),
         Some(endpoint) => builder.with_endpoint(endpoint.as_str()),
         None => builder.with_virtual_hosted_style_request(is_host_name),
-    };
-    // Each arm must give the builder complete credentials, or it falls back on the metadata address.
-    match &material.credentials {
+    })
+}
+
+/// Each arm must give the builder complete credentials, or it falls back on the metadata address.
+fn with_credentials(mut builder: AmazonS3Builder, credentials: &Credentials) -> AmazonS3Builder {
+    match credentials {
         Credentials::AccessKey { id, secret, session_token } => {
             builder = builder.with_access_key_id(id.expose()).with_secret_access_key(secret.expose());
             if let Some(token) = session_token {
@@ -58,6 +115,11 @@ pub(super) fn client(material: &Material) -> Result<AmazonS3, OpenError> {
                 builder = builder.with_config(AmazonS3ConfigKey::StsEndpoint, endpoint.as_str());
             }
         }
+        Credentials::PodIdentity { token_file, agent } => {
+            builder = builder
+                .with_config(AmazonS3ConfigKey::ContainerAuthorizationTokenFile, token_file)
+                .with_config(AmazonS3ConfigKey::ContainerCredentialsFullUri, agent.as_str());
+        }
     }
-    builder.build().map_err(|error| OpenError::Client(error.to_string()))
+    builder
 }

@@ -114,8 +114,10 @@ fn remedy(status: StatusCode, code: &str, region: Option<&str>) -> Option<String
                 |region| format!("set region to {region:?}"),
             ));
         }
+        ("SecondLevelDomainForbidden" | "PathStyleDomainForbidden", _) => "set virtual_hosted",
         ("AccessDenied", _) | (_, 401 | 403) => {
-            "check the credentials, and allow them s3:ListBucket, s3:GetObject, s3:PutObject and s3:DeleteObject"
+            "check the credentials, and allow them s3:ListBucket, s3:GetObject, s3:PutObject and s3:DeleteObject; \
+             an encrypted bucket may also need kms:GenerateDataKey, kms:Decrypt and server_side_encryption"
         }
         ("", _) => "check that the endpoint is an S3 server, and its choice of http or https",
         _ => "look that code up in the server's documentation",
@@ -166,6 +168,7 @@ mod tests {
             (403, "InvalidAccessKeyId", "does not know the access key id"),
             (403, "SignatureDoesNotMatch", "secret access key is wrong"),
             (403, "AccessDenied", "s3:PutObject"),
+            (403, "SecondLevelDomainForbidden", "set virtual_hosted"),
             (403, "RequestTimeTooSkewed", "correct the clock"),
             (400, "ExpiredToken", "renew the session token"),
             (400, "AuthorizationHeaderMalformed", "set region to \"eu-west-1\""),

@@ -16,6 +16,8 @@ const FILE_BYTES_MAX: u64 = 1 << 20;
 const TOKEN_FILE_VARIABLE: &str = "AWS_WEB_IDENTITY_TOKEN_FILE";
 const ROLE_VARIABLE: &str = "AWS_ROLE_ARN";
 const TOKEN_SERVICE_VARIABLE: &str = "AWS_ENDPOINT_URL_STS";
+const AGENT_VARIABLE: &str = "AWS_CONTAINER_CREDENTIALS_FULL_URI";
+const AGENT_TOKEN_FILE_VARIABLE: &str = "AWS_CONTAINER_AUTHORIZATION_TOKEN_FILE";
 
 /// Why a bucket cannot be used. No request has been made.
 #[derive(Debug, thiserror::Error)]
@@ -63,6 +65,11 @@ pub(super) enum Credentials {
         token_file: String,
         role: String,
         token_service: Option<Endpoint>,
+    },
+    /// EKS Pod Identity, whose agent exchanges the token for keys.
+    PodIdentity {
+        token_file: String,
+        agent: Endpoint,
     },
 }
 
@@ -144,12 +151,20 @@ fn web_identity(env: impl Fn(&str) -> Option<String>) -> Result<Credentials, Ope
             ))
         })
     };
+    let url = |name: &str| {
+        let parsed = env(name).map(|url| url.parse::<Endpoint>()).transpose();
+        parsed.map_err(|problem| OpenError::Invalid(format!("{name}: {problem}")))
+    };
+    if env(TOKEN_FILE_VARIABLE).is_none()
+        && let Some(agent) = url(AGENT_VARIABLE)?
+    {
+        let token_file = required(AGENT_TOKEN_FILE_VARIABLE)?;
+        read("pod identity token", &token_file)?;
+        return Ok(Credentials::PodIdentity { token_file, agent });
+    }
     let (token_file, role) = (required(TOKEN_FILE_VARIABLE)?, required(ROLE_VARIABLE)?);
     read("web identity token", &token_file)?;
-    let token_service = env(TOKEN_SERVICE_VARIABLE).map(|url| url.parse()).transpose();
-    let token_service = token_service
-        .map_err(|problem| OpenError::Invalid(format!("{TOKEN_SERVICE_VARIABLE}: {problem}")))?;
-    Ok(Credentials::WebIdentity { token_file, role, token_service })
+    Ok(Credentials::WebIdentity { token_file, role, token_service: url(TOKEN_SERVICE_VARIABLE)? })
 }
 
 #[cfg(test)]
@@ -160,7 +175,15 @@ mod tests {
 
     fn storage(credentials: StorageCredentials) -> ObjectStorage {
         let url = "s3://bucket".parse().unwrap();
-        ObjectStorage { url, endpoint: None, region: Region::default(), ca_file: None, credentials }
+        ObjectStorage {
+            url,
+            endpoint: None,
+            region: Region::default(),
+            ca_file: None,
+            is_virtual_hosted: false,
+            encryption: None,
+            credentials,
+        }
     }
 
     /// Reads files with these contents. No client is built, so nothing can be sent.

@@ -3,13 +3,17 @@
 //! Every unsuccessful answer becomes a [`Failure`] here, so the library never sees an error document and cannot put one
 //! into its own errors.
 
+use std::sync::Arc;
+
 use backup::BucketError;
+use hashbrown::HashMap;
 use http_body_util::BodyExt as _;
 use hyper::{Method, Request};
 use object_store::ClientOptions;
 use object_store::client::{
     self, HttpConnector, HttpError, HttpErrorKind, HttpRequest, HttpResponse, HttpService,
 };
+use parking_lot::Mutex;
 
 use super::failure::{Failure, elements};
 use crate::transport::http_client::{HttpClient, Pool};
@@ -31,29 +35,46 @@ impl Archived {
     }
 }
 
-/// The library connects once for the bucket, and once for the token service.
+/// Gives all of the library's clients the same connections.
 #[derive(Debug)]
-pub(super) struct Connector(pub(super) HttpClient);
+pub(super) struct Connector(client::HttpClient);
+
+impl Connector {
+    pub(super) fn new(http: HttpClient) -> Self {
+        Self(client::HttpClient::new(Service { http, pools: Mutex::default() }))
+    }
+}
 
 impl HttpConnector for Connector {
     fn connect(&self, _: &ClientOptions) -> object_store::Result<client::HttpClient> {
-        Ok(client::HttpClient::new(Service(Pool::new(self.0.clone()))))
+        Ok(self.0.clone())
     }
 }
 
 #[derive(Debug)]
-struct Service(Pool);
+struct Service {
+    http: HttpClient,
+    /// By origin: the bucket's, and that of the token service.
+    pools: Mutex<HashMap<String, Arc<Pool>>>,
+}
+
+impl Service {
+    fn pool(&self, origin: String) -> Arc<Pool> {
+        Arc::clone(self.pools.lock().entry(origin).or_insert_with(|| Arc::new(Pool::new(self.http.clone()))))
+    }
+}
 
 #[async_trait::async_trait]
 impl HttpService for Service {
     async fn call(&self, request: HttpRequest) -> Result<HttpResponse, HttpError> {
         let (head, body) = request.into_parts();
         let host = head.uri.authority().map(ToString::to_string).unwrap_or_default();
+        let pool = self.pool(format!("{}://{host}", head.uri.scheme_str().unwrap_or_default()));
         let is_listing = head.uri.query().is_some_and(|query| query.contains("list-type=2"));
         let is_document = head.method == Method::POST;
         let request = Request::from_parts(head, body.collect().await?.to_bytes());
         let mut response =
-            self.0.send(request).await.map_err(|error| wrap(Failure::of_transport(&host, &error)))?;
+            pool.send(request).await.map_err(|error| wrap(Failure::of_transport(&host, &error)))?;
         let failure = Failure::of_response(&host, &response, is_document)
             .or_else(|| is_listing.then(|| Failure::of_listing(&host, response.body()))?);
         if is_listing {

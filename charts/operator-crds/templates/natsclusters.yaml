@@ -1248,6 +1248,12 @@ spec:
                     required:
                     - name
                     type: object
+                  kmsKeyId:
+                    description: The KMS key for serverSideEncryption.
+                    maxLength: 2048
+                    minLength: 1
+                    nullable: true
+                    type: string
                   region:
                     description: The bucket's region.
                     maxLength: 64
@@ -1260,6 +1266,14 @@ spec:
                     maxLength: 32
                     pattern: ^([0-9]+(\.[0-9]+)?(ns|us|ms|s|m|h|d|w))+$
                     type: string
+                  serverSideEncryption:
+                    description: The encryption header of uploads, for a bucket policy that demands one.
+                    enum:
+                    - AES256
+                    - aws:kms
+                    - aws:kms:dsse
+                    nullable: true
+                    type: string
                   url:
                     description: The bucket and an optional prefix, as `s3://bucket/prefix`. The bucket must exist.
                     maxLength: 512
@@ -1267,10 +1281,13 @@ spec:
                     x-kubernetes-validations:
                     - message: write backup.url as s3://bucket/prefix, and put the server's address in backup.endpoint
                       rule: self.matches('^s3://[^/@:?# ]+(/[^?#]*)?$')
+                  virtualHosted:
+                    description: Puts the bucket's name in front of the endpoint's host instead of in the path.
+                    type: boolean
                   workloadIdentity:
                     description: |-
-                      Uses the pods' web identity, which the platform provides in AWS_ROLE_ARN and AWS_WEB_IDENTITY_TOKEN_FILE.
-                      Write `workloadIdentity: {}`.
+                      Uses the pods' web identity, which the platform provides in AWS_ROLE_ARN and AWS_WEB_IDENTITY_TOKEN_FILE,
+                      or EKS Pod Identity. Write `workloadIdentity: {}`.
                     nullable: true
                     type: object
                 required:

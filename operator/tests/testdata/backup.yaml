@@ -10,6 +10,9 @@ spec:
   backup:
     url: s3://backups/nats
     endpoint: https://s3.example.com
+    virtualHosted: true
+    serverSideEncryption: aws:kms
+    kmsKeyId: alias/backup
     region: eu-west-1
     caFrom: {configMap: {name: s3-ca}}
     credentials: {secretName: s3}

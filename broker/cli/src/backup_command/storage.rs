@@ -16,7 +16,7 @@ const KEY_FLAGS: [&str; 3] = ["access_key_id_file", "secret_access_key_file", "s
 pub(super) struct Storage {
     /// Take the bucket, credentials and keys from a server's configuration
     #[arg(short, long, value_name = "FILE", conflicts_with_all = KEY_FLAGS)]
-    #[arg(conflicts_with_all = ["endpoint", "region", "ca_file", "web_identity"])]
+    #[arg(conflicts_with_all = ["endpoint", "virtual_hosted", "region", "ca_file", "web_identity"])]
     config: Option<String>,
     /// s3://bucket/prefix
     #[arg(long)]
@@ -24,6 +24,9 @@ pub(super) struct Storage {
     /// The S3 server [default: AWS]
     #[arg(long, value_name = "URL")]
     endpoint: Option<String>,
+    /// Put the bucket's name in front of the endpoint's host
+    #[arg(long)]
+    virtual_hosted: bool,
     /// The bucket's region [default: us-east-1]
     #[arg(long)]
     region: Option<String>,
@@ -39,7 +42,7 @@ pub(super) struct Storage {
     /// File with a session token [default without key files: the value of AWS_SESSION_TOKEN]
     #[arg(long, value_name = "FILE", requires = "access_key_id_file")]
     session_token_file: Option<String>,
-    /// Assume the role AWS_ROLE_ARN with the token in AWS_WEB_IDENTITY_TOKEN_FILE
+    /// Assume the role AWS_ROLE_ARN with the token in AWS_WEB_IDENTITY_TOKEN_FILE, or use EKS Pod Identity
     #[arg(long, conflicts_with_all = KEY_FLAGS)]
     web_identity: bool,
     /// Encryption keys, one per line
@@ -82,7 +85,15 @@ impl Storage {
                 );
             }
         };
-        Ok(ObjectStorage { url, endpoint, region, ca_file: self.ca_file.clone(), credentials })
+        Ok(ObjectStorage {
+            url,
+            endpoint,
+            is_virtual_hosted: self.virtual_hosted,
+            encryption: None,
+            region,
+            ca_file: self.ca_file.clone(),
+            credentials,
+        })
     }
 }
 

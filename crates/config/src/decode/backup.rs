@@ -3,9 +3,9 @@
 use std::str::FromStr;
 use std::time::Duration;
 
+use super::Report;
 use super::field::Field;
-use super::{Report, set};
-use crate::options::{Backup, ObjectStorage, SecretSource, StorageCredentials};
+use crate::options::{Backup, ObjectStorage, SecretSource, ServerSideEncryption, StorageCredentials};
 use crate::schema::Section;
 use crate::{Secret, format_duration, parse_long_duration};
 
@@ -37,7 +37,18 @@ pub(super) fn decode(field: &Field<'_>, report: &mut Report) -> Option<Backup> {
     let endpoint = block.parsed("endpoint", report);
     let region = block.parsed("region", report).unwrap_or_default();
     let credentials = block.credentials(report).map_err(|problem| report.error(field.position, problem));
-    let storage = ObjectStorage { url: url?, endpoint, region, ca_file, credentials: credentials.ok()? };
+    let is_virtual_hosted = block.flag("virtual_hosted", report);
+    let encryption =
+        block.encryption(report).map_err(|problem| report.error(field.position, problem)).ok()?;
+    let storage = ObjectStorage {
+        url: url?,
+        endpoint,
+        is_virtual_hosted,
+        encryption,
+        region,
+        ca_file,
+        credentials: credentials.ok()?,
+    };
     Some(Backup { storage, key_file, interval, retention, exclude })
 }
 
@@ -49,6 +60,10 @@ impl Block<'_> {
     /// An empty text is the same as none.
     fn text(&self, name: &str, report: &mut Report) -> Option<String> {
         self.field(name)?.optional_string(report)?
+    }
+
+    fn flag(&self, name: &str, report: &mut Report) -> bool {
+        self.field(name).and_then(|field| field.boolean(report)).unwrap_or_default()
     }
 
     fn parsed<T: FromStr<Err = String>>(&self, name: &str, report: &mut Report) -> Option<T> {
@@ -87,9 +102,24 @@ impl Block<'_> {
         }
     }
 
+    fn encryption(&self, report: &mut Report) -> Result<Option<ServerSideEncryption>, String> {
+        let (method, kms_key_id) =
+            (self.text("server_side_encryption", report), self.text("kms_key_id", report));
+        match (method.as_deref(), &kms_key_id) {
+            (None | Some("AES256"), Some(_)) => {
+                Err("backup has a kms_key_id: set server_side_encryption to \"aws:kms\"".into())
+            }
+            (None | Some("AES256" | "aws:kms" | "aws:kms:dsse"), _) => {
+                Ok(method.map(|method| ServerSideEncryption { method, kms_key_id }))
+            }
+            (Some(other), _) => Err(format!(
+                "invalid backup server_side_encryption {other:?}: use AES256, aws:kms or aws:kms:dsse"
+            )),
+        }
+    }
+
     fn credentials(&self, report: &mut Report) -> Result<StorageCredentials, String> {
-        let mut is_web_identity = false;
-        set(&mut is_web_identity, self.field("web_identity").and_then(|field| field.boolean(report)));
+        let is_web_identity = self.flag("web_identity", report);
         let id = self.secret("access_key_id", report)?;
         let secret = self.secret("secret_access_key", report)?;
         match (is_web_identity, id, secret, self.secret("session_token", report)?) {

@@ -33,12 +33,25 @@ pub struct ObjectStorage {
     pub url: BucketUrl,
     /// `endpoint`; `None` is AWS.
     pub endpoint: Option<Endpoint>,
+    /// `virtual_hosted`: the bucket is named in the endpoint's host instead of the path.
+    pub is_virtual_hosted: bool,
+    /// The encryption that uploads ask for.
+    pub encryption: Option<ServerSideEncryption>,
     /// `region`.
     pub region: Region,
     /// `ca_file`; `None` is the system's CAs.
     pub ca_file: Option<String>,
     /// The credentials. There is no default, so the cloud's metadata address is never asked for any.
     pub credentials: StorageCredentials,
+}
+
+/// Encryption by the S3 server.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct ServerSideEncryption {
+    /// `server_side_encryption`.
+    pub method: String,
+    /// `kms_key_id`.
+    pub kms_key_id: Option<String>,
 }
 
 /// How requests to the bucket are signed.
@@ -111,6 +124,12 @@ impl fmt::Display for BucketUrl {
 pub struct Endpoint(String);
 
 impl Endpoint {
+    /// The URL of a virtual-hosted bucket. The endpoint may already be that.
+    pub fn of_bucket(&self, bucket: &str) -> String {
+        let start = format!("://{bucket}.");
+        if self.0.contains(&start) { self.0.clone() } else { self.0.replacen("://", &start, 1) }
+    }
+
     /// The URL.
     pub fn as_str(&self) -> &str {
         &self.0

@@ -31,7 +31,10 @@ pub use authorization::{
     SubjectPermission, SubjectRule, User,
 };
 pub(crate) use authorization::{RESPONSES_EXPIRES_DEFAULT, RESPONSES_MAX_DEFAULT};
-pub use backup::{Backup, BucketUrl, Endpoint, ObjectStorage, Region, SecretSource, StorageCredentials};
+pub use backup::{
+    Backup, BucketUrl, Endpoint, ObjectStorage, Region, SecretSource, ServerSideEncryption,
+    StorageCredentials,
+};
 pub use cluster::{
     Cluster, Compression, RTT_THRESHOLDS_DEFAULT, RouteAuthorization, RoutePermissions, RoutePool, RouteUrl,
     authority,

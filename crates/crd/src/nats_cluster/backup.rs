@@ -36,6 +36,17 @@ pub struct Backup {
     #[x_kube(validation = Rule::new("self.matches('^https?://[^/@?# ]+(/[^@?#]*)?$')")
         .message("write backup.endpoint as https://host or http://host:port, without credentials"))]
     pub endpoint: Option<String>,
+    /// Puts the bucket's name in front of the endpoint's host instead of in the path.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub virtual_hosted: bool,
+    /// The encryption header of uploads, for a bucket policy that demands one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(extend("enum" = ["AES256", "aws:kms", "aws:kms:dsse"]))]
+    pub server_side_encryption: Option<String>,
+    /// The KMS key for serverSideEncryption.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(length(min = 1, max = 2048))]
+    pub kms_key_id: Option<String>,
     /// The bucket's region.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 64))]
@@ -46,8 +57,8 @@ pub struct Backup {
     /// Static credentials. A change of their Secret is reloaded.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub credentials: Option<Credentials>,
-    /// Uses the pods' web identity, which the platform provides in AWS_ROLE_ARN and AWS_WEB_IDENTITY_TOKEN_FILE.
-    /// Write `workloadIdentity: {}`.
+    /// Uses the pods' web identity, which the platform provides in AWS_ROLE_ARN and AWS_WEB_IDENTITY_TOKEN_FILE,
+    /// or EKS Pod Identity. Write `workloadIdentity: {}`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub workload_identity: Option<Empty>,
     /// The keys that encrypt the backup: one per line, newest first. Required with jetstream.encryption.

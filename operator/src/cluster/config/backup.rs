@@ -71,10 +71,18 @@ pub fn file_name(option: &str) -> String {
 /// If a duration is invalid.
 pub fn block(settings: &Backup, files: &Files) -> Result<Value, Error> {
     let mut block = Value::from([("url", settings.url.as_str())]);
-    for (option, text) in [("endpoint", &settings.endpoint), ("region", &settings.region)] {
+    for (option, text) in [
+        ("endpoint", &settings.endpoint),
+        ("region", &settings.region),
+        ("server_side_encryption", &settings.server_side_encryption),
+        ("kms_key_id", &settings.kms_key_id),
+    ] {
         if let Some(text) = text {
             block.insert(option, text);
         }
+    }
+    if settings.virtual_hosted {
+        block.insert("virtual_hosted", true);
     }
     for option in files.keys() {
         block.insert(option, format!("{FOLDER}/{}", file_name(option)));

@@ -57,8 +57,10 @@ async fn serve(stream: TcpStream, upstream: SocketAddr, rule: Arc<Mutex<Rule>>) 
     stream.read_exact(&mut body).await?;
     let answer = rule.lock()(&head);
     if let Some((status, body)) = answer {
-        let head =
-            format!("HTTP/1.1 {status} X\r\nconnection: close\r\ncontent-length: {}\r\n\r\n", body.len());
+        let head = format!(
+            "HTTP/1.1 {status} X\r\netag: 0\r\nconnection: close\r\ncontent-length: {}\r\n\r\n",
+            body.len()
+        );
         return stream.write_all((head + &body).as_bytes()).await;
     }
     let mut upstream = TcpStream::connect(upstream).await?;

@@ -110,6 +110,8 @@ fn mistakes_name_their_remedy() {
         ("retention: '59m'", "use at least 1h and two intervals"),
         ("retention: '3h', interval: '2h'", "use at least 1h and two intervals"),
         ("exclude: ['cache']", "use account/stream, such as \"*/cache\""),
+        ("server_side_encryption: kms", "\"kms\": use AES256, aws:kms or"),
+        ("kms_key_id: key", "set server_side_encryption"),
         ("web_identity: true", "both web_identity and an access key"),
         ("access_key_id: a", "both access_key_id and access_key_id_file"),
     ] {
@@ -130,4 +132,14 @@ fn a_reload_can_add_it() {
     let changes = crate::diff(&options("jetstream {}"), &options(&block(&format!("url: 's3://b', {KEYS}"))));
     let changes: Vec<_> = changes.iter().map(|change| (change.path.as_str(), change.class)).collect();
     assert_eq!(changes, [("jetstream.backup", ReloadClass::Hot)]);
+}
+
+#[test]
+fn a_virtual_hosted_bucket_is_named_once_in_the_host() {
+    for endpoint in ["https://s3.example.com", "https://b.s3.example.com"] {
+        let storage =
+            backup(&format!("url: 's3://b', endpoint: '{endpoint}', virtual_hosted: true, {KEYS}")).storage;
+        assert!(storage.is_virtual_hosted);
+        assert_eq!(storage.endpoint.unwrap().of_bucket("b"), "https://b.s3.example.com");
+    }
 }
