@@ -2,39 +2,75 @@
 
 use std::sync::Arc;
 
-use config::options::{self, Options};
+use backup::Keys;
+use config::options::{self, ObjectStorage, Options};
 use engine::BackupSettings;
 
-use crate::object_storage::{self, Material, OpenError};
+use crate::object_storage::{self, Client, Material, OpenError, S3Bucket};
 
 /// A configured backup, or none.
 #[derive(Debug, Clone, Default)]
-pub struct Backup(Option<(Arc<BackupSettings>, options::Backup, Material)>);
+pub struct Backup(Option<Configured>);
+
+#[derive(Debug, Clone)]
+struct Configured {
+    settings: Arc<BackupSettings>,
+    storage: ObjectStorage,
+    bucket: Arc<S3Bucket>,
+    /// The client that a reload has prepared for `bucket`.
+    next_client: Option<Arc<Client>>,
+}
+
+impl Configured {
+    /// Whether uploads and restores can continue. Work that has been refused starts again, which ends its backoff.
+    fn can_continue(&self, new: &options::Backup, keys: &Keys) -> bool {
+        let BackupSettings { interval, retention, ref exclude, .. } = *self.settings;
+        (&self.storage.url, &self.storage.endpoint) == (&new.storage.url, &new.storage.endpoint)
+            && (interval, retention, exclude) == (new.interval, new.retention, &new.exclude)
+            && self.settings.keys.ids() == keys.ids()
+            && !self.bucket.has_refused()
+    }
+}
 
 impl Backup {
-    /// Reads the files. The result shares `self`'s settings if nothing has changed, so uploads continue. Blocks.
+    /// Reads the files. The result shares `self`'s settings if only the access to the bucket has changed. Blocks.
     pub fn prepare(&self, options: &Options) -> Result<Self, OpenError> {
         let Some(own) = options.jetstream.backup.as_ref().filter(|_| options.jetstream.enabled) else {
             return Ok(Self(None));
         };
         let material =
             Material::read(&own.storage, own.key_file.as_deref(), |name| std::env::var(name).ok())?;
-        if self.0.as_ref().is_some_and(|(_, old, old_material)| (old, old_material) == (own, &material)) {
-            return Ok(self.clone());
+        let keys = material.keys();
+        if let Some(old) = self.0.as_ref().filter(|old| old.can_continue(own, &keys)) {
+            let next_client = Some(Arc::new(Client::new(&material)?));
+            return Ok(Self(Some(Configured { next_client, ..old.clone() })));
         }
+        let bucket = object_storage::open(&material)?;
         let settings = BackupSettings {
-            bucket: object_storage::open(&material)?,
-            keys: material.keys(),
+            bucket: Arc::<S3Bucket>::clone(&bucket),
+            keys,
             interval: own.interval,
             retention: own.retention,
             exclude: own.exclude.clone(),
             segment_bytes: BackupSettings::SEGMENT_BYTES,
         };
-        Ok(Self(Some((Arc::new(settings), own.clone(), material))))
+        Ok(Self(Some(Configured {
+            settings: Arc::new(settings),
+            storage: own.storage.clone(),
+            bucket,
+            next_client: None,
+        })))
+    }
+
+    /// Switches the running work to the prepared credentials.
+    pub(super) fn commit(&self) {
+        if let Some(Configured { bucket, next_client: Some(client), .. }) = &self.0 {
+            bucket.set_client(Arc::clone(client));
+        }
     }
 
     pub(super) fn settings(&self) -> Option<Arc<BackupSettings>> {
-        self.0.as_ref().map(|(settings, ..)| Arc::clone(settings))
+        self.0.as_ref().map(|own| Arc::clone(&own.settings))
     }
 }
 

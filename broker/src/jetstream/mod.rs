@@ -57,6 +57,7 @@ impl JetStream {
 
     /// Applies reloaded limits, tags, accounts and backup settings.
     pub fn reload(&self, options: &Options, backup: Backup) {
+        backup.commit();
         self.engine.reload(settings::from_options(&self.host.bus, options, self.capacity, &backup));
         *self.backup.lock() = backup;
     }

@@ -2,8 +2,10 @@
 
 use std::error::Error;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::Duration;
 
+use arc_swap::ArcSwap;
 use backup::{Bucket, BucketError, Page, Pending};
 use bytes::Bytes;
 use futures::{FutureExt as _, StreamExt as _, TryStreamExt as _, stream};
@@ -21,11 +23,13 @@ use super::service::Archived;
 /// Ends a request that never stalls, including its retries.
 const REQUEST_MAX: Duration = Duration::from_secs(30 * 60);
 
+/// A bucket whose client can be replaced under running work.
 #[derive(Debug)]
-struct S3Bucket {
+pub struct S3Bucket {
     url: String,
     prefix: String,
-    client: Arc<Client>,
+    client: ArcSwap<Client>,
+    has_refused: Arc<AtomicBool>,
     thread: Arc<Thread>,
 }
 
@@ -37,17 +41,33 @@ struct Thread {
 }
 
 /// Creates the client and starts its thread. It makes no request. Blocks.
-pub fn open(material: &Material) -> Result<Arc<dyn Bucket>, OpenError> {
-    let client = Arc::new(Client::new(material)?);
+pub fn open(material: &Material) -> Result<Arc<S3Bucket>, OpenError> {
+    let client = ArcSwap::from_pointee(Client::new(material)?);
     let mut builder = tokio::runtime::Builder::new_multi_thread();
     let runtime = builder.worker_threads(1).thread_name("backup-s3").enable_all().build();
     let runtime = runtime.map_err(|error| OpenError::Client(error.to_string()))?;
     let thread = Arc::new(Thread { handle: runtime.handle().clone(), runtime: Some(runtime) });
     let url = &material.storage.url;
-    Ok(Arc::new(S3Bucket { url: url.to_string(), prefix: url.prefix.clone(), client, thread }))
+    Ok(Arc::new(S3Bucket {
+        url: url.to_string(),
+        prefix: url.prefix.clone(),
+        client,
+        has_refused: Arc::default(),
+        thread,
+    }))
 }
 
 impl S3Bucket {
+    /// Makes later requests with another client for the same bucket.
+    pub fn set_client(&self, client: Arc<Client>) {
+        self.client.store(client);
+    }
+
+    /// Whether the last request was refused.
+    pub fn has_refused(&self) -> bool {
+        self.has_refused.load(Relaxed)
+    }
+
     /// `Path::from` would encode some characters of a key a second time.
     fn path(&self, key: &str) -> object_store::Result<Path> {
         Ok(Path::parse(format!("{}/{key}", self.prefix))?)
@@ -74,7 +94,10 @@ impl S3Bucket {
                 Some(Err(_)) | None => unavailable("the S3 client failed internally"),
             }
         };
-        finish.boxed()
+        let has_refused = Arc::clone(&self.has_refused);
+        finish
+            .inspect(move |result| has_refused.store(matches!(result, Err(BucketError::Refused(_))), Relaxed))
+            .boxed()
     }
 }
 
@@ -84,17 +107,17 @@ impl Bucket for S3Bucket {
     }
 
     fn put(&self, key: &str, body: Bytes) -> Pending<()> {
-        let (client, path) = (Arc::clone(&self.client), self.path(key));
+        let (client, path) = (self.client.load_full(), self.path(key));
         self.start(None, async move { client.put(&path?, body).await })
     }
 
     fn get(&self, key: &str) -> Pending<Option<Bytes>> {
-        let (client, path) = (Arc::clone(&self.client), self.path(key));
+        let (client, path) = (self.client.load_full(), self.path(key));
         self.start(Some(None), async move { client.s3.get(&path?).await?.bytes().await.map(Some) })
     }
 
     fn list(&self, directory: &str, token: Option<&str>) -> Pending<Page> {
-        let (client, path) = (Arc::clone(&self.client), self.path(directory));
+        let (client, path) = (self.client.load_full(), self.path(directory));
         let page_token = token.map(str::to_owned);
         let options = PaginatedListOptions { delimiter: Some("/".into()), page_token, ..Default::default() };
         self.start(None, async move {
@@ -115,7 +138,7 @@ impl Bucket for S3Bucket {
 
     fn delete(&self, keys: Vec<String>) -> Pending<()> {
         let paths: Vec<_> = keys.iter().map(|key| self.path(key)).collect();
-        let deleted = self.client.s3.delete_stream(stream::iter(paths).boxed());
+        let deleted = self.client.load().s3.delete_stream(stream::iter(paths).boxed());
         self.start(Some(()), deleted.try_for_each(async |_| Ok(())))
     }
 }

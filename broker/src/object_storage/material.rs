@@ -43,14 +43,12 @@ pub enum OpenError {
     Client(String),
 }
 
-/// The options of a bucket, with the content of their files. Equal values give equal clients.
-#[derive(Debug, Clone, PartialEq, Eq)]
+/// The options of a bucket, with the content of their files.
+#[derive(Debug)]
 pub struct Material {
     pub(super) storage: ObjectStorage,
     pub(super) credentials: Credentials,
     keys: Vec<Secret>,
-    /// Only compared, so that a reload notices new CAs.
-    authorities: Option<Secret>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -96,11 +94,6 @@ impl Material {
             storage: storage.clone(),
             credentials,
             keys: keys.lines().map(str::trim).filter(|key| !key.is_empty()).map(Secret::new).collect(),
-            authorities: storage
-                .ca_file
-                .as_ref()
-                .map(|path| read("CA", path).map(Secret::new))
-                .transpose()?,
         })
     }
 

@@ -9,5 +9,6 @@ mod failure;
 mod material;
 mod service;
 
-pub use bucket::open;
+pub use bucket::{S3Bucket, open};
+pub use client::Client;
 pub use material::{Material, OpenError};

@@ -134,3 +134,15 @@ async fn the_configuration_check_reads_the_files() {
     assert_eq!(finished.code, Some(1));
     assert_has(&finished.stderr, "/id\" is empty; write the access_key_id into it");
 }
+
+#[tokio::test]
+async fn new_credentials_take_effect_without_a_restart_of_the_work() {
+    let Some(s3) = S3::start().await else { return };
+    let mut server = server(&s3).await;
+    stream(&mut JetStream::connect(&server).await, "orders", 1).await;
+    create(&server, "first").await;
+    server.reload(&config(&s3.endpoint(), "access_key_id: NEXT")).await.unwrap();
+    let is_refused = |answer: &Value| answer.to_string().contains("InvalidAccessKeyId");
+    poll(&server, "CREATE", json!({"name": "second"}), is_refused).await;
+    assert_eq!(server.log().matches("JetStream backs up to").count(), 1);
+}
