@@ -12,7 +12,7 @@ use crate::limits::{AccountUsage, Limits, ServerUsage};
 
 /// Waiting pull requests that a consumer may always have.
 pub(crate) const PULLS_FREE: usize = 16;
-/// Unacknowledged deliveries that a consumer may always have.
+/// Unacknowledged deliveries that a consumer may always have, and likewise parked messages.
 pub(crate) const ACKS_FREE: usize = 128;
 /// Bytes that an atomic batch may always have.
 pub(crate) const BATCH_BYTES_FREE: u64 = 64 << 10;

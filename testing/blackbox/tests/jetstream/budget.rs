@@ -14,10 +14,12 @@ const TURN_BYTES: u64 = 2048 * 96;
 /// More than fits.
 const MANY: usize = 100_000;
 
+fn config(memory: u64) -> String {
+    format!("server_name: js\njetstream {{ store_dir: \"%DIR%/js\", max_working_memory: {memory} }}")
+}
+
 async fn start(memory: u64) -> Server {
-    let config =
-        format!("server_name: js\njetstream {{ store_dir: \"%DIR%/js\", max_working_memory: {memory} }}");
-    Builder::new(&target()).config(&config).monitoring().start().await
+    Builder::new(&target()).config(config(memory)).monitoring().start().await
 }
 
 /// What the page says of working memory; with very much to do the shards may be too busy to tell at first.
@@ -124,17 +126,43 @@ async fn messages_beyond_the_bound_are_not_delivered_before_acks_come() {
 }
 
 #[tokio::test]
+async fn held_back_messages_stop_at_the_bound_and_are_still_delivered() {
+    if !target().is_myelin() {
+        return testkit::skip("only Myelin has ordering keys");
+    }
+    let mut server = start(MEMORY).await;
+    let mut client = JetStream::connect(&server).await;
+    fill(&mut client, MANY / 2).await;
+    let ordered = json!({"myelin.dev/ordering-key": "subject"});
+    client.consumer("S", json!({"durable_name": "HOG", "ack_policy": "explicit", "metadata": ordered})).await;
+    let mut worker = testkit::Client::ready(&server).await;
+    worker.subscribe("jobs", "1").await;
+    worker.request("$JS.API.CONSUMER.MSG.NEXT.S.HOG", "jobs", "10").await;
+    let is_held = async || Some(memory(&server).await).filter(|used| number(used, "held") > 0);
+    let used = testkit::eventually("the consumer to be held", is_held).await;
+    assert!(number(&used, "waiting") <= WAITING_MAX + 3 * TURN_BYTES, "{used}");
+    for sequence in 1..=3 {
+        let message = worker.message().await;
+        assert_eq!(jetstream::delivery(&message).stream_sequence, sequence);
+        worker.publish(ack_subject(&message), "").await;
+    }
+    worker.message().await;
+    let keys = |info: &Value| info["subjects_ack_pending"].clone();
+    client.until("CONSUMER.INFO.S.HOG", "it is blocked", |info| keys(info)["is_blocked"] == true).await;
+    server.reload(&config(32 * MEMORY)).await.unwrap();
+    client
+        .until("CONSUMER.INFO.S.HOG", "it reads on", |info| keys(info)["held_back"] == info["num_pending"])
+        .await;
+}
+
+#[tokio::test]
 async fn a_reload_gives_more_memory() {
     if !target().is_myelin() {
         return;
     }
     let mut server = start(MEMORY).await;
     assert_eq!(number(&memory(&server).await, "max"), MEMORY);
-    let config = format!(
-        "server_name: js\njetstream {{ store_dir: \"%DIR%/js\", max_working_memory: {} }}",
-        4 * MEMORY
-    );
-    server.reload(&config).await.unwrap();
+    server.reload(&config(4 * MEMORY)).await.unwrap();
     assert_eq!(number(&memory(&server).await, "max"), 4 * MEMORY);
 }
 

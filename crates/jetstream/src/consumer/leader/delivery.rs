@@ -51,6 +51,16 @@ pub(super) fn prepare(
     }
 }
 
+/// Whether a consumer with this many pending or parked messages must add no more. Counts each refusal.
+fn lacks_memory(ctx: &Context<'_>, messages: usize) -> bool {
+    let limits = ctx.outside.limits();
+    let is_exceeded = messages >= ACKS_FREE && limits.waiting_exceeded();
+    if is_exceeded {
+        limits.server_usage.waiting.held.fetch_add(1, Relaxed);
+    }
+    is_exceeded
+}
+
 impl Round<'_> {
     /// Delivers until the budget is spent, redeliveries first. Returns true if more can be delivered.
     pub(super) fn run(mut self, ctx: &mut Context<'_>, budget: &mut Budget) -> bool {
@@ -102,7 +112,7 @@ impl Round<'_> {
         if let (Some(key), Some(index)) = (candidate.key, self.working.keys().index())
             && index.must_park(message.sequence, key)
         {
-            return self.park(message, key);
+            return self.park(ctx, message, key);
         }
         let (definition, state, now) = (self.committed.definition(), self.working.state(), self.now);
         let settings = &definition.settings;
@@ -146,9 +156,7 @@ impl Round<'_> {
         if pending >= settings.pending_max {
             return Err(Idle::Blocked);
         }
-        let limits = ctx.outside.limits();
-        if pending >= ACKS_FREE && limits.waiting_exceeded() {
-            limits.server_usage.waiting.held.fetch_add(1, Relaxed);
+        if lacks_memory(ctx, pending) {
             return Err(self.pace.delay(self.now.saturating_add(PAUSE)));
         }
         if self.is_refiltering {
@@ -182,9 +190,14 @@ impl Round<'_> {
         }
     }
 
-    /// Parks a message and returns its size.
-    fn park(&mut self, message: &Message, key: Key) -> Result<u64, Idle> {
-        if self.working.state().parked.len() >= PARKED_MAX {
+    /// Parks a message and returns its size. At a limit, the parked ones are still delivered, which frees memory.
+    fn park(&mut self, ctx: &Context<'_>, message: &Message, key: Key) -> Result<u64, Idle> {
+        let parked = self.working.state().parked.len();
+        if parked >= PARKED_MAX {
+            return Err(Idle::Blocked);
+        }
+        if lacks_memory(ctx, parked) {
+            self.pace.retry_parking(self.now.saturating_add(PAUSE));
             return Err(Idle::Blocked);
         }
         self.cursor.taken(self.working.state(), message.sequence);

@@ -205,7 +205,8 @@ impl Leader {
         if let (Some(shown), Some(queue)) = (&mut info.dead_letters, &self.dead_letters) {
             queue.error().clone_into(&mut shown.last_error);
         }
-        if info.subjects_ack_pending.is_some() {
+        if let Some(keys) = &mut info.subjects_ack_pending {
+            keys.is_blocked |= self.pace.waits_to_park();
             delivery::prepare(ctx, &mut self.working, &mut self.pace, &mut { INFO_BUDGET });
             self.working.keys().describe(settings, info);
         }

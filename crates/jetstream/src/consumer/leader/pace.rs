@@ -26,6 +26,8 @@ struct Timers {
     replay_to: u64,
     /// Deliveries pause until this time.
     not_before: Option<Timestamp>,
+    /// When a consumer that lacked the memory to park a message tries again. Deliveries go on meanwhile.
+    park_at: Option<Timestamp>,
     /// The end of the configured pause, while it lasts.
     paused_until: Option<Timestamp>,
 }
@@ -51,6 +53,14 @@ impl Pace {
         Idle::Later
     }
 
+    pub(super) fn retry_parking(&mut self, at: Timestamp) {
+        self.0.get_or_insert_default().park_at = Some(at);
+    }
+
+    pub(super) fn waits_to_park(&self) -> bool {
+        self.0.as_ref().is_some_and(|timers| timers.park_at.is_some())
+    }
+
     pub(super) fn check(&self) -> Result<(), Idle> {
         let Some(timers) = &self.0 else { return Ok(()) };
         match (timers.not_before, timers.paused_until) {
@@ -62,7 +72,7 @@ impl Pace {
 
     pub(super) fn first_timeout(&self) -> Option<Timestamp> {
         let timers = self.0.as_ref()?;
-        timers.not_before.into_iter().chain(timers.paused_until).min()
+        [timers.not_before, timers.park_at, timers.paused_until].into_iter().flatten().min()
     }
 
     /// Returns true if a delay or the pause has ended.
@@ -77,7 +87,8 @@ impl Pace {
         if is_resumed {
             advisory::paused(ctx, definition, now);
         }
-        timers.not_before.take_if(|time| *time <= now).is_some() || is_resumed
+        let may_park = timers.park_at.take_if(|time| *time <= now).is_some();
+        timers.not_before.take_if(|time| *time <= now).is_some() || may_park || is_resumed
     }
 
     /// When the replay policy allows a message, or `None` for now.
