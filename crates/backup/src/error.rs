@@ -67,6 +67,12 @@ pub enum Error {
         /// Its version.
         version: u8,
     },
+    /// A stream that has had a fault cannot be compared with its newest point. A new one would let that expire.
+    #[error(
+        "the stream has had a fault, and its backup may hold lost messages, so it waits until you repair its newest \
+         point or move that point's directory elsewhere: {0}"
+    )]
+    PossibleLoss(Box<Self>),
     /// The bucket lacks the requested cluster, backup, time or stream. The text includes the alternatives.
     #[error("{0}")]
     NotFound(String),
@@ -103,7 +109,11 @@ impl Error {
             | Self::Key { object, .. }
             | Self::Unencrypted { object }
             | Self::Version { object, .. } => Some(object),
-            Self::Request { .. } | Self::NotFound(_) | Self::Store(_) | Self::Stream(_) => None,
+            Self::Request { .. }
+            | Self::PossibleLoss(_)
+            | Self::NotFound(_)
+            | Self::Store(_)
+            | Self::Stream(_) => None,
         }
     }
 }

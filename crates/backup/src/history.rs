@@ -15,7 +15,7 @@ use crate::loss::Loss;
 use crate::manifest::{Epoch, Manifest, Segment};
 use crate::names::{ClusterId, Object, PointName, SegmentName, StreamDir, StreamId};
 use crate::plan::{self, Gap, Rules};
-use crate::repository::Repository;
+use crate::repository::{Listing, Repository};
 use crate::segment;
 use crate::sequences::Sequences;
 
@@ -78,6 +78,8 @@ pub struct History {
     point: Option<PointName>,
     /// The newest point of the earlier leaderships, until the first capture has been compared with it.
     inherited: Option<Loss>,
+    /// Why that point cannot be read, and the last sequence in any segment.
+    unread: Option<(Error, u64)>,
     loss: Option<Loss>,
     /// Segments uploaded since the last point or progress record.
     unrecorded: usize,
@@ -114,6 +116,7 @@ impl History {
             digest: None,
             point: listing.points.last().copied(),
             inherited: None,
+            unread: None,
             loss: None,
             unrecorded: 0,
             first_point: readable.map(|point| point.time).min(),
@@ -122,15 +125,9 @@ impl History {
         };
         let Some((name, object)) = newest else { return Ok(history) };
         let repository = &repository.with_plain_objects();
-        let read = async |object| Manifest::read_if_intact(repository, &history.dir, object).await;
-        let manifest = read(object).await?;
-        let finished = match history.point.filter(|_| progress.is_some()) {
-            Some(point) => &read(Object::Point(point)).await?,
-            None => &manifest,
-        };
-        if let Some((point, finished)) = history.point.zip(finished.as_ref()) {
-            history.inherited = Some(Loss::candidate(point, finished.lineage(), &finished.state));
-            history.loss.clone_from(&finished.loss);
+        let mut manifest = history.inherit(repository, &listing).await?;
+        if progress.is_some() {
+            manifest = Manifest::read_if_intact(repository, &history.dir, object).await?;
         }
         // After a change of key everything is written again, so that the old key is needed only for old points.
         let is_usable = |own: &Manifest| own.epoch == epoch && own.key == repository.current_key();
@@ -144,6 +141,27 @@ impl History {
             || listing.segments.len() > history.segments.len();
         history.basis = Some(Basis::new(name, &manifest.state, Some(manifest.live)));
         Ok(history)
+    }
+
+    /// Reads the newest point, to compare the first capture with it.
+    async fn inherit(
+        &mut self,
+        repository: &Repository,
+        listing: &Listing,
+    ) -> Result<Option<Manifest>, Error> {
+        let Some(point) = self.point else { return Ok(None) };
+        match Manifest::read(repository, &self.dir, Object::Point(point)).await {
+            Ok(manifest) => {
+                self.inherited = Some(Loss::candidate(point, manifest.lineage(), &manifest.state));
+                self.loss.clone_from(&manifest.loss);
+                Ok(Some(manifest))
+            }
+            Err(error) if error.is_unreadable() => {
+                self.unread = Some((error, listing.segments.iter().map(|name| name.last).max().unwrap_or(0)));
+                Ok(None)
+            }
+            Err(error) => Err(error),
+        }
     }
 
     /// The stream's directory.
@@ -176,8 +194,14 @@ impl History {
     }
 
     /// Uploads the messages that the bucket lacks, then a point. A failed or cancelled call keeps its progress.
+    /// After [`Error::PossibleLoss`], the history has to be loaded again.
     pub async fn upload(&mut self, upload: &Upload<'_>, mut capture: Capture) -> Result<Outcome, Error> {
         let mut manifest = capture.manifest(&self.stream, self.epoch)?;
+        if let Some((cause, last_saved)) = self.unread.take()
+            && (manifest.state.last_seq < last_saved || capture.has_losses || self.epoch != Epoch::default())
+        {
+            return Err(Error::PossibleLoss(Box::new(cause)));
+        }
         if let Some(inherited) = self.inherited.take() {
             let (start, last) = (manifest.config.first_seq.saturating_sub(1), manifest.state.last_seq);
             let before_damage = capture.has_losses.then(|| inherited.clone());

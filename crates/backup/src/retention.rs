@@ -82,6 +82,11 @@ async fn prune_listed(
             // The point may be readable with another key, or be repaired.
             Err(error) if error.is_unreadable() => {
                 unknown_up_to = point.serial.max(unknown_up_to);
+                // The newest point names the one from before a loss too. Without it, any of them may be needed.
+                match listing.points.last().filter(|newest| **newest != point) {
+                    Some(newest) => kept.push(*newest),
+                    None => expired.clear(),
+                }
                 continue;
             }
             result => result?,

@@ -573,3 +573,37 @@ fn a_retention_that_keeps_failing_backs_off_and_stays_reported() {
     backups.store.lock().contents.archived.lock().clear();
     assert!(bed.run_until(12 * INTERVAL, |bed| info(bed)["errors"].is_null()));
 }
+
+#[test]
+fn an_emptied_stream_waits_while_its_newest_point_is_unreadable() {
+    for is_repaired in [true, false] {
+        let backups = backups();
+        let (mut bed, _) = emptied(&backups);
+        let contents = Arc::clone(&backups.store.lock().contents);
+        contents.archived.lock().extend(objects(&backups).into_keys().filter(|key| key.contains("/point.")));
+        bed.kill(2);
+        bed.start(2);
+        bed.run_for(3 * RETENTION);
+        assert!(info(&mut bed)["errors"].to_string().contains("may hold lost messages"));
+
+        contents.archived.lock().clear();
+        contents.objects.lock().retain(|key, _| is_repaired || !key.contains("/streams/"));
+        bed.run_for(3 * RETENTION);
+        assert!(info(&mut bed)["errors"].is_null());
+        assert_eq!(restore_copy(&mut bed, "COPY", None).0, if is_repaired { 3 } else { 1 });
+    }
+}
+
+#[test]
+fn the_point_before_a_loss_outlives_a_damaged_successor() {
+    for idle_time in [INTERVAL, 2 * RETENTION] {
+        let backups = backups();
+        let (mut bed, _) = emptied(&backups);
+        let newest = objects(&backups).into_keys().rfind(|key| key.contains("/point.")).unwrap();
+        backups.store.lock().contents.objects.lock().insert(newest, "damaged".into());
+        bed.run_for(idle_time);
+        publish(&mut bed, "S", "newer");
+        bed.run_for(3 * RETENTION);
+        assert_eq!(restore_copy(&mut bed, "COPY", None).0, 3);
+    }
+}

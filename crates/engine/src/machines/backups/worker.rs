@@ -152,6 +152,10 @@ impl Worker {
                 on_leader(shared, group, |stream, _| stream.report_damage(damage)).await;
                 return Err(error);
             }
+            Err(error @ Error::PossibleLoss(_)) => {
+                self.history = None;
+                return Err(error.into());
+            }
             Err(error) => return Err(error.into()),
         }
         Ok(())
