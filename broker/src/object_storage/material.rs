@@ -90,6 +90,12 @@ impl Material {
             StorageCredentials::WebIdentity => web_identity(|name| env(name).filter(|own| !own.is_empty()))?,
         };
         let keys = key_file.map(|path| read("key", path)).transpose()?.unwrap_or_default();
+        if keys.lines().next().map(str::trim) == Some(Keys::NONE) {
+            let (path, word) = (key_file.unwrap_or_default(), Keys::NONE);
+            return Err(OpenError::Invalid(format!(
+                "the backup's key file {path:?} begins with {word:?}; put a secret key on its first line"
+            )));
+        }
         Ok(Self {
             storage: storage.clone(),
             credentials,

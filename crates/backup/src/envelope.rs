@@ -16,8 +16,6 @@ const PLAIN: u8 = 0;
 const ENCRYPTED: u8 = 1;
 const HEAD_BYTES: usize = MAGIC.len() + 2;
 const CHECKSUM_BYTES: usize = 8;
-/// As an older key, this word stands for the time before encryption.
-const NO_KEY: &[u8] = b"unencrypted";
 /// More than the wrapping adds to an object.
 pub(crate) const OVERHEAD_BYTES: usize = 128;
 
@@ -26,6 +24,9 @@ pub(crate) const OVERHEAD_BYTES: usize = 128;
 pub struct Keys(Vec<(KeyId, Keyring)>);
 
 impl Keys {
+    /// As an older key, this word stands for the time before encryption.
+    pub const NONE: &str = "unencrypted";
+
     /// The first key encrypts. All of them decrypt.
     pub fn new<'a>(keys: impl IntoIterator<Item = &'a [u8]>, entropy: &Arc<dyn Entropy>) -> Self {
         let keyring =
@@ -45,7 +46,7 @@ impl Keys {
 
     /// Whether unencrypted objects may be restored. Anyone who can write to the bucket can create them.
     pub(crate) fn allow_plain(&self) -> bool {
-        self.0.is_empty() || self.ids()[1..].contains(&MasterKey::new(NO_KEY).id())
+        self.0.is_empty() || self.ids()[1..].contains(&MasterKey::new(Self::NONE.as_bytes()).id())
     }
 
     /// Wraps `content`, in place.

@@ -103,7 +103,7 @@ impl Repository {
         }
     }
 
-    /// A repository that also reads unencrypted objects. Use it to decide what to keep, and never to restore.
+    /// A repository that also reads unencrypted objects. Use it to list or to decide what to keep, and never to restore.
     #[must_use]
     pub fn with_plain_objects(&self) -> Self {
         Self { allows_plain: true, ..self.clone() }

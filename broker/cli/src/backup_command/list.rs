@@ -38,7 +38,7 @@ pub(super) async fn run(loader: &dyn Loader, options: &List) -> Result<(), Error
     }
     let mut lister = Lister::default();
     for id in ids {
-        let cluster = Cluster { repository: repository.clone(), id };
+        let cluster = Cluster { repository: repository.with_plain_objects(), id };
         print(&format!("Cluster {id} at {}", repository.url(&id.to_string())));
         lister.show_backups(&cluster).await?;
         lister.show_streams(&cluster, options).await?;

@@ -134,6 +134,9 @@ async fn a_server_with_keys_restores_unencrypted_points_only_if_its_key_file_all
     assert_unusable(&server, &mut js, &["--backup", "plain"], &texts).await;
     assert_unusable(&server, &mut js, &["--backup", "plain", "--stream", "$G/orders"], &texts).await;
 
+    assert_has(&Run::offline(&s3.endpoint(), &["list", "--key-file", &keys]).expect(0).await, "plain");
+    server.write_file("keys", "\nunencrypted\n");
+    assert_has(&server.reload_as_is().await.unwrap_err(), "put a secret key on its first line");
     server.write_file("keys", "key\nunencrypted\n");
     server.reload_as_is().await.unwrap();
     Run::online(&server, &["restore", "--backup", "plain"]).expect(0).await;
