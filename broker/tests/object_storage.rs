@@ -252,6 +252,10 @@ async fn pod_identity_exchanges_its_token_for_keys_once() {
         bucket.put(key, "body".into()).await.unwrap();
     }
     assert_eq!(s3.keys("").await, ["a/b=c/first", "a/b=c/second"]);
+
+    agent.answer(|_| Some((200, format!("{SECRET_ACCESS_KEY:?}"))));
+    let bucket = object_storage::open(&Material::read(&storage, None, env).unwrap()).unwrap();
+    assert_no_secret(&bucket.get("first").await.unwrap_err().to_string());
 }
 
 #[tokio::test]

@@ -155,7 +155,12 @@ fn failure(error: &object_store::Error) -> Failure {
     let causes = || std::iter::successors(Some(error as &dyn Error), |cause| (*cause).source());
     causes().find_map(|cause| cause.downcast_ref::<Failure>()).cloned().unwrap_or_else(|| {
         let text = causes().last().map(ToString::to_string).unwrap_or_default();
-        let line: String = text.chars().take_while(|own| !own.is_control()).take(200).collect();
-        BucketError::Unavailable(format!("{line}; check that the endpoint is an S3 server")).into()
+        // A parser quotes its input, which may hold credentials.
+        let line: String =
+            text.chars().take_while(|own| !own.is_control() && !"\"`".contains(*own)).take(200).collect();
+        BucketError::Unavailable(format!(
+            "{line}; check that the endpoint is an S3 server, and any identity token and its service"
+        ))
+        .into()
     })
 }

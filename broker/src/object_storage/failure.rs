@@ -119,7 +119,9 @@ fn remedy(status: StatusCode, code: &str, region: Option<&str>) -> Option<String
             "check the credentials, and allow them s3:ListBucket, s3:GetObject, s3:PutObject and s3:DeleteObject; \
              an encrypted bucket may also need kms:GenerateDataKey, kms:Decrypt and server_side_encryption"
         }
-        ("", _) => "check that the endpoint is an S3 server, and its choice of http or https",
+        ("", _) => {
+            "check that the endpoint is an S3 server, its choice of http or https, and any identity token"
+        }
         _ => "look that code up in the server's documentation",
     };
     Some(remedy.to_owned())
