@@ -148,3 +148,9 @@ fn a_rebuilt_replica_keeps_its_vote_after_a_restart() {
 fn a_slow_heartbeat_does_not_shorten_a_ttl() {
     assert_eq!(Scenario::new(9_413_935).run().violation, None);
 }
+
+/// One replica is being evacuated and another installs a snapshot when the third loses a part of its WAL.
+#[test]
+fn a_leaving_replica_with_every_entry_continues_its_stream() {
+    assert_eq!(Scenario::new(9_420_289).run().violation, None);
+}

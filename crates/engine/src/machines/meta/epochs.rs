@@ -234,9 +234,17 @@ fn intact_id((id, own): &(ReplicaId, &Survivor)) -> Option<ReplicaId> {
     own.is_intact.then_some(*id).or(own.former_id)
 }
 
-/// Half of the voters are no majority, but they share a member with every majority.
+/// Half of the voters are no majority, but they share a member with every majority. A voter that awaits a snapshot
+/// counts if it would vote for the best intact one.
 fn is_lossless(reports: &[(ReplicaId, &Survivor)]) -> bool {
-    has_share(reports, reports.iter().filter_map(intact_id), usize::ge)
+    let best =
+        reports.iter().filter(|report| intact_id(report).is_some()).filter_map(|(_, own)| own.log).max();
+    let would_vote =
+        |own: &Survivor| own.held_log.zip(best).is_some_and(|(held, best)| held.0 == best.0 && held <= best);
+    let ids = reports
+        .iter()
+        .filter_map(|report| intact_id(report).or_else(|| would_vote(report.1).then_some(report.0)));
+    has_share(reports, ids, usize::ge)
 }
 
 /// Describes a copy of a forked stream that ends differently from the founder's.
@@ -316,6 +324,17 @@ mod tests {
         assert_eq!(choose(5, &[7, 5], Rescue::IfMajorityLost), Some(1));
         assert_eq!(choose(3, &[], Rescue::No), None);
         assert_eq!(choose(3, &[], Rescue::IfMajorityLost), Some(99));
+    }
+
+    #[test]
+    fn a_voter_that_awaits_a_snapshot_counts_unless_its_log_is_longer() {
+        let voters = vec![(1..=4).map(ReplicaId).collect()];
+        let intact = Survivor { log: Some((0, 1, 7)), is_intact: true, voters, ..Survivor::default() };
+        for (index, founder) in [(7, Some(1)), (8, None)] {
+            let held = Survivor { held_log: Some((0, 1, index)), ..Survivor::default() };
+            let chosen = choose_survivor(&[(ReplicaId(1), &intact), (ReplicaId(2), &held)], Rescue::No);
+            assert_eq!(chosen.map(|(id, _)| id.0), founder);
+        }
     }
 
     #[test]

@@ -197,6 +197,9 @@ pub(crate) struct Survivor {
     pub(crate) log: Option<(u32, u64, u64)>,
     /// It still has every entry that it has acknowledged under its current id.
     pub(crate) is_intact: bool,
+    /// The end of the log with which it votes while it awaits a snapshot. It has acknowledged no later entry.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) held_log: Option<(u32, u64, u64)>,
     /// It is intact and knows of no damage, so it could lead. False from releases that do not say.
     #[serde(default)]
     pub(crate) is_sound: bool,

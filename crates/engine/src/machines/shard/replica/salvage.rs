@@ -8,6 +8,7 @@ use multiraft::{Entry, HardState, Position};
 use super::condition::StoreCondition;
 use super::integrity::Integrity;
 use super::local::Local;
+use super::stage::Stage;
 use crate::catalogue::ReplicaId;
 use crate::machines::shard::context::Context;
 use crate::peer::frame::Survivor;
@@ -92,6 +93,10 @@ impl Salvage {
     /// What the copy and these entries could contribute to a new epoch.
     pub(super) fn survivor(&self, local: &Local, integrity: &Integrity, cx: &Context) -> Survivor {
         let status = cx.raft.status(local.group).filter(|_| local.is_readable());
+        let held = cx
+            .raft
+            .status(local.group)
+            .filter(|_| local.stage() == Stage::Installing && local.descriptor.has_joined());
         let salvaged = self.end().unwrap_or(local.applied);
         let is_partial = local.condition.needs_wipe() || local.stream.is_installing();
         let (term, index) = match status {
@@ -110,6 +115,7 @@ impl Salvage {
             former_id: None,
             reachable: replicas.iter().copied().filter(|id| view.is_online(id.node())).collect(),
             log: has_data.then_some((local.descriptor.epoch, term, index)),
+            held_log: held.map(|held| (local.descriptor.epoch, held.last_term, held.last)),
             is_intact: status.is_some(),
             is_sound: status.is_some() && !integrity.is_repairing(),
             voters: voters.map(|ids| ids.iter().map(|peer| ReplicaId(peer.0)).collect()).collect(),
