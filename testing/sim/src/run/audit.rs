@@ -309,6 +309,10 @@ impl Run {
                 // The damage that brought it back affects it like every other stream.
                 let mut returned = StreamHistory::new((*replicas.config).clone());
                 returned.is_damaged = true;
+                if let Some(deleted) = self.clients.deleted.remove(name) {
+                    // Its deletion has ended every promise, but its messages must still be ones that were published.
+                    (returned.published, returned.may_lose_data) = (deleted.published, true);
+                }
                 returned
             });
             if self.is_catalogue_damaged {

@@ -60,6 +60,8 @@ pub(crate) struct Outgoing {
 
 pub(crate) struct Clients {
     pub(crate) streams: BTreeMap<String, StreamHistory>,
+    /// The last deleted stream of each name. A damaged catalogue can bring it back.
+    pub(crate) deleted: BTreeMap<String, StreamHistory>,
     pub(crate) outbox: Vec<Outgoing>,
     /// The JSON answers since the last audit, by operation.
     pub(crate) answers: BTreeMap<u64, Value>,
@@ -84,6 +86,7 @@ impl Clients {
     pub(crate) fn new(random: Random) -> Self {
         Self {
             streams: BTreeMap::new(),
+            deleted: BTreeMap::new(),
             outbox: Vec::new(),
             answers: BTreeMap::new(),
             clock: Clock::default(),
@@ -190,7 +193,7 @@ impl Clients {
 
     /// Forgets finished requests, and frees the names of deleted streams.
     pub(crate) fn end_round(&mut self) {
-        self.streams.retain(|_, stream| stream.existence != Existence::Absent);
+        self.deleted.extend(self.streams.extract_if(.., |_, stream| stream.existence == Existence::Absent));
         self.requests.retain(|_, (stream, request)| {
             matches!(request, Request::Pull { .. }) && self.streams.contains_key(stream)
         });

@@ -154,3 +154,9 @@ fn a_slow_heartbeat_does_not_shorten_a_ttl() {
 fn a_leaving_replica_with_every_entry_continues_its_stream() {
     assert_eq!(Scenario::new(9_420_289).run().violation, None);
 }
+
+/// A single server loses the WAL segment with a stream's deletion, and reports that.
+#[test]
+fn a_stream_that_damage_brings_back_has_only_its_own_messages() {
+    assert_eq!(Scenario::new(9_425_800).run().violation, None);
+}
