@@ -19,6 +19,8 @@ use crate::names::{Object, PointName, SegmentName, StreamDir};
 const DELETES_MAX: usize = 1000;
 /// Listings of several pages that run at a time. Each grows with the retention.
 const LONG_LISTINGS_MAX: u64 = 8;
+/// Ends the listing of a server that always has another page.
+const PAGES_MAX: usize = 20_000;
 
 /// Counters of a server's requests.
 #[derive(Debug, Default)]
@@ -190,7 +192,7 @@ impl Repository {
 
     async fn for_each_page(&self, directory: &str, mut take: impl FnMut(Page)) -> Result<(), Error> {
         let (mut token, mut lease) = (None::<String>, None);
-        loop {
+        for _ in 0..PAGES_MAX {
             let start = || self.bucket.list(directory, token.as_deref());
             let mut page = self.read("list", directory, start(), start).await?;
             token = page.next.take();
@@ -201,6 +203,8 @@ impl Repository {
                 lease = Some(self.long_listings.lease(1).await);
             }
         }
+        let cause = BucketError::Refused(format!("it has more than {PAGES_MAX} pages; check the S3 server"));
+        Err(Error::Request { operation: "list", object: self.url(directory), cause })
     }
 
     pub(crate) async fn objects(&self, directory: &str) -> Result<Vec<String>, Error> {
@@ -231,5 +235,45 @@ impl Repository {
         listing.progress.sort_unstable();
         listing.segments.sort_unstable();
         Ok(listing)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use futures::FutureExt as _;
+    use futures::future::{pending, ready};
+
+    use super::*;
+
+    #[derive(Debug)]
+    struct Endless;
+
+    impl Bucket for Endless {
+        fn url(&self) -> &str {
+            "memory://endless"
+        }
+
+        fn put(&self, _: &str, _: Bytes) -> Pending<()> {
+            pending().boxed()
+        }
+
+        fn get(&self, _: &str) -> Pending<Option<Bytes>> {
+            pending().boxed()
+        }
+
+        fn list(&self, _: &str, _: Option<&str>) -> Pending<Page> {
+            ready(Ok(Page { next: Some("more".to_owned()), ..Page::default() })).boxed()
+        }
+
+        fn delete(&self, _: Vec<String>) -> Pending<()> {
+            pending().boxed()
+        }
+    }
+
+    #[test]
+    fn an_endless_listing_fails() {
+        let repository = Repository::new(Arc::new(Endless), Arc::default(), Arc::default());
+        let error = repository.objects("").now_or_never().unwrap().unwrap_err();
+        assert!(error.to_string().contains("more than 20000 pages"), "{error}");
     }
 }
