@@ -137,7 +137,12 @@ pub(crate) fn recover(
     draft::clean_up(storage, |group| has_peers || catalogue.group(group).is_some())
         .map_err(StartError::Restore)?;
     let directories = storage.list_groups(STREAMS)?;
-    if !has_peers {
+    if has_peers {
+        // A replica whose removal is still in the WAL would pass for a copy of an unknown epoch.
+        groups.retain(|_, log| {
+            log.descriptor.is_some() || log.end().index > 0 || log.hard_state != HardState::default()
+        });
+    } else {
         damage.extend(quarantine(storage, &mut catalogue, &directories, &groups));
     }
     for group in directories {

@@ -95,3 +95,21 @@ fn a_crash_while_it_is_set_aside_neither_loses_it_nor_mixes_it_with_its_successo
         assert_readable(&bed);
     }
 }
+
+#[test]
+fn a_restart_sets_nothing_aside_for_a_stream_that_has_moved_away_in_a_later_epoch() {
+    let mut bed = Testbed::new(3);
+    bed.create_stream("S", 1, json!({"placement": {"tags": ["n1"]}}));
+    bed.wipe(1);
+    bed.start(1);
+    bed.run_for(10 * SECOND);
+    let mut config = bed.api(0, ACCOUNT, "STREAM.INFO.S", "")["config"].take();
+    config["placement"] = json!({"tags": ["n2"]});
+    assert!(bed.api(0, ACCOUNT, "STREAM.UPDATE.S", config)["error"].is_null());
+    bed.run_for(5 * SECOND);
+    assert!(bed.replicas("S").into_keys().eq([2]));
+    bed.kill(1);
+    bed.start(1);
+    bed.run_for(5 * SECOND);
+    assert_eq!(stores(&bed).len(), 0);
+}
