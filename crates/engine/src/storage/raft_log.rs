@@ -185,6 +185,11 @@ impl GroupLog {
         self.entries.last().map_or(self.released, position)
     }
 
+    /// Whether it has no descriptor, entry or vote, as after the replica's removal.
+    pub(crate) fn is_empty(&self) -> bool {
+        self.descriptor.is_none() && self.end().index == 0 && self.hard_state == HardState::default()
+    }
+
     /// Whether any entry after the released position is missing.
     pub(crate) fn has_hole(&self) -> bool {
         !self.entries.iter().zip(self.released.index + 1..).all(|(entry, index)| entry.index == index)

@@ -139,9 +139,7 @@ pub(crate) fn recover(
     let directories = storage.list_groups(STREAMS)?;
     if has_peers {
         // A replica whose removal is still in the WAL would pass for a copy of an unknown epoch.
-        groups.retain(|_, log| {
-            log.descriptor.is_some() || log.end().index > 0 || log.hard_state != HardState::default()
-        });
+        groups.retain(|_, log| !log.is_empty());
     } else {
         damage.extend(quarantine(storage, &mut catalogue, &directories, &groups));
     }
