@@ -84,15 +84,21 @@ async fn the_retention_makes_room_in_a_full_bucket() {
     let Some(s3) = S3::start().await else { return };
     let mock = Mock::start(s3.address()).await;
     let mut server = builder(&mock.endpoint, "").start().await;
-    stream(&mut JetStream::connect(&server).await, "orders", 1).await;
-    create(&server, "first").await;
+    let mut js = JetStream::connect(&server).await;
+    stream(&mut js, "orders", 0).await;
+    // The retention deletes nothing unless it can read the newest point, so that one has to be real.
+    for name in ["first", "second", "third"] {
+        fill(&mut js, "orders", 1).await;
+        create(&server, name).await;
+    }
     let keys = s3.keys("").await;
     let dir = keys.iter().find_map(|key| key.split_once("/point.")).unwrap().0;
     // Two points from 1970. The newer one is kept.
-    let [expired, kept] = [format!("{dir}/point.8.1.1"), format!("{dir}/point.9.2.2")];
+    let [expired, kept] = [format!("{dir}/point.1.1.1"), format!("{dir}/point.2.2.2")];
     s3.put(&expired, b"").await;
     s3.put(&kept, b"").await;
     mock.answer(|head| mock::error(507, "XMinioStorageFull", head).filter(|_| head.starts_with("PUT")));
+    fill(&mut js, "orders", 1).await;
     server.reload(&config(&mock.endpoint, "retention: \"1h\"")).await.unwrap();
     await_error(&server, "the bucket is full").await;
     testkit::eventually("the expired point is deleted", async || {
