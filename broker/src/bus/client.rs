@@ -14,6 +14,7 @@ use routing::session::client::{Settings, Subscriptions};
 
 use super::credentials::{Presented, UserJwt};
 use super::sink::{Account, Sink};
+use crate::base::budget::Holder;
 use crate::base::clock;
 use crate::transport::outbound::Outbound;
 
@@ -170,6 +171,11 @@ impl Client {
     /// The current binding, or `None` before authentication.
     pub fn binding(&self) -> Option<Arc<Binding>> {
         self.binding.lock().clone()
+    }
+
+    /// The account that is charged for this client's memory. Accounts live as long as the bus.
+    pub fn holder(&self) -> Holder {
+        self.binding().map(|binding| Holder(Arc::as_ptr(&binding.account).addr())).unwrap_or_default()
     }
 
     /// Replaces the binding.

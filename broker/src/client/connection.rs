@@ -69,7 +69,7 @@ pub(super) async fn serve(service: Arc<ClientService>, client: Arc<Client>, mut 
         }
         if let Some(own) = &mut reservation {
             let is_new = buffer.filled().len() < bytes;
-            own.adjust(&mut buffer, incomplete, is_new).await;
+            own.adjust(&mut buffer, incomplete, is_new, || client.holder()).await;
         } else if bytes == SIZE_MAX
             && !session.awaits_connect()
             && client.out.pending_max() >= WIDE_PENDING_MIN

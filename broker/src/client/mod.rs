@@ -25,10 +25,10 @@ pub(crate) use self::connection::pause;
 use self::listener::Port;
 pub(crate) use self::mqtt::Login;
 use crate::auth::{Authenticator, Refusal};
+use crate::base::budget::Budget;
 use crate::base::memory_limit;
 use crate::bus::{Bus, Client};
 use crate::transport::address::{self, BindError};
-use crate::transport::read_budget::ReadBudget;
 use crate::transport::tls::{Acceptor, TlsError};
 
 /// Large incoming messages may take one part in this many of the memory limit.
@@ -65,8 +65,8 @@ pub struct ClientService {
     bus: Arc<Bus>,
     auth: ArcSwap<Authenticator>,
     tls: ArcSwap<ClientTls>,
-    /// `None` without a memory limit.
-    read_budget: Option<Arc<ReadBudget>>,
+    /// The memory for large incoming messages. `None` without a memory limit.
+    read_budget: Option<Arc<Budget>>,
     observer: OnceLock<Arc<dyn ClientObserver>>,
     endpoints: websocket::Endpoints,
     mqtt: mqtt::Service,
@@ -80,7 +80,8 @@ impl ClientService {
         Ok(Self {
             auth: ArcSwap::from_pointee(Authenticator::new(Arc::clone(&bus))),
             tls: ArcSwap::from_pointee(Self::prepare(&options)?),
-            read_budget: memory_limit::detect().map(|limit| Arc::new(ReadBudget::new(limit / INBOUND_PART))),
+            read_budget: memory_limit::detect()
+                .map(|limit| Budget::new(usize::try_from(limit / INBOUND_PART).unwrap_or(usize::MAX))),
             observer: OnceLock::new(),
             endpoints: websocket::Endpoints::default(),
             mqtt: mqtt::Service::default(),

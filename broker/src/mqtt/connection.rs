@@ -40,7 +40,7 @@ pub(super) async fn serve(
             }
         };
     let Err(close) = match Box::pin(session.open()).await {
-        Ok(()) => run(&mut session, &mut input, &mut buffer, clients.reservation()).await,
+        Ok(()) => run(&client, &mut session, &mut input, &mut buffer, clients.reservation()).await,
         Err(close) => Err(close),
     };
     drop((input, buffer));
@@ -48,6 +48,7 @@ pub(super) async fn serve(
 }
 
 async fn run(
+    client: &Client,
     session: &mut Session,
     input: &mut Input,
     buffer: &mut ReadBuffer,
@@ -66,7 +67,7 @@ async fn run(
                 Parsed::All { incomplete } => (incomplete, buffer.filled().len() < bytes),
                 Parsed::Blocked => (0, true),
             };
-            own.adjust(buffer, size, is_new).await;
+            own.adjust(buffer, size, is_new, || client.holder()).await;
         }
         if let Some(congestion) = session.take_stall() {
             Box::pin(client::pause(congestion, bytes)).await;

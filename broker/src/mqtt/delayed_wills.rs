@@ -1,59 +1,62 @@
 //! The budget of the wills that wait for their delay on this server, and the signal that ends their wait.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 
 use tokio::sync::watch;
 
+use crate::base::budget::{Budget, Holder, Permit};
+
 /// The size of all waiting wills, beyond which a new one is published at once.
 const BYTES_MAX: usize = 64 << 20;
+/// They may take one part in this many of the memory limit.
+const MEMORY_PART: u64 = 16;
 
 /// The delayed wills of all accounts.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub struct DelayedWills {
-    bytes: AtomicUsize,
+    budget: Arc<Budget>,
+    /// Each will has a receiver.
     is_stopping: watch::Sender<bool>,
 }
 
 impl DelayedWills {
+    pub(super) fn new(memory_limit: Option<u64>) -> Self {
+        let part = memory_limit.and_then(|limit| usize::try_from(limit / MEMORY_PART).ok());
+        let budget = Budget::new(part.map_or(BYTES_MAX, |part| part.min(BYTES_MAX)));
+        Self { budget, is_stopping: watch::Sender::default() }
+    }
+
     /// Makes every will due now, because the server stops.
     pub fn end_delays(&self) {
         self.is_stopping.send_replace(true);
     }
 
-    /// The size of the wills that are neither published nor cancelled yet.
-    pub fn bytes(&self) -> usize {
-        self.bytes.load(Relaxed)
+    /// The number of wills that are neither published nor cancelled yet.
+    pub fn count(&self) -> usize {
+        self.is_stopping.receiver_count()
     }
 
     /// Counts a will until the result is dropped.
-    pub(super) fn add(self: &Arc<Self>, bytes: usize) -> Counted {
-        let has_room = self.bytes.fetch_add(bytes, Relaxed) + bytes <= BYTES_MAX;
-        Counted { wills: Arc::clone(self), bytes, has_room }
+    pub(super) fn add(&self, account: Holder, bytes: usize) -> Counted {
+        Counted { permit: self.budget.try_acquire(account, bytes), is_stopping: self.is_stopping.subscribe() }
     }
 }
 
 /// One will's part of the budget.
 #[derive(Debug)]
 pub(super) struct Counted {
-    wills: Arc<DelayedWills>,
-    bytes: usize,
-    has_room: bool,
+    /// `None` if its account has no room.
+    permit: Option<Permit>,
+    is_stopping: watch::Receiver<bool>,
 }
 
 impl Counted {
     /// Returns once the will must not wait any longer.
-    pub(super) async fn cut_short(&self) {
-        if self.has_room {
-            // The sender is part of `self.wills`, so the wait cannot fail.
-            let _ = self.wills.is_stopping.subscribe().wait_for(|is_stopping| *is_stopping).await;
+    pub(super) async fn cut_short(&mut self) {
+        if self.permit.is_some() {
+            // An error means that the server has stopped.
+            let _ = self.is_stopping.wait_for(|is_stopping| *is_stopping).await;
         }
-    }
-}
-
-impl Drop for Counted {
-    fn drop(&mut self) {
-        self.wills.bytes.fetch_sub(self.bytes, Relaxed);
     }
 }
 
@@ -64,13 +67,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_will_waits_until_the_server_stops_unless_the_budget_is_used_up() {
-        let wills = Arc::<DelayedWills>::default();
-        let (first, second) = (wills.add(BYTES_MAX), wills.add(1));
-        assert!(first.cut_short().now_or_never().is_none() && second.cut_short().now_or_never().is_some());
+    fn a_will_waits_until_the_server_stops_unless_its_account_has_no_room() {
+        let wills = DelayedWills::new(Some(4000 * MEMORY_PART));
+        let mut all = [(1, 3000), (1, 1), (2, 1)].map(|(account, bytes)| wills.add(Holder(account), bytes));
+        let is_due = |will: &mut Counted| will.cut_short().now_or_never().is_some();
+        assert_eq!(all.each_mut().map(is_due), [false, true, false]);
         wills.end_delays();
-        assert!(first.cut_short().now_or_never().is_some());
-        drop((first, second));
-        assert_eq!(wills.bytes(), 0);
+        assert_eq!((all.each_mut().map(is_due), wills.count()), ([true; 3], 3));
+        drop(all);
+        assert_eq!(wills.count(), 0);
     }
 }

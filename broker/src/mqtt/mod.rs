@@ -33,11 +33,12 @@ use std::sync::Arc;
 use config::options::{Credentials, Options};
 
 pub use self::delayed_wills::DelayedWills;
+use crate::base::memory_limit;
 use crate::client::ClientService;
 
 /// Serves the MQTT connections that `clients` accepts, if MQTT is configured. Call it before that starts.
 pub fn install(clients: &Arc<ClientService>) -> Arc<DelayedWills> {
-    let wills = Arc::<DelayedWills>::default();
+    let wills = Arc::new(DelayedWills::new(memory_limit::detect()));
     if clients.bus().options().mqtt.is_none() {
         return wills;
     }

@@ -215,7 +215,7 @@ impl Server {
         }
         drain(|| self.bus.clients.count()).await;
         self.delayed_wills.end_delays();
-        drain(|| self.delayed_wills.bytes()).await;
+        drain(|| self.delayed_wills.count()).await;
         self.with_jetstream(JetStream::stop).await;
         self.leaf_service.shut_down().await;
         drain(|| self.bus.leafnodes.count()).await;

@@ -52,8 +52,7 @@ impl Session {
         self.client.received.bytes.fetch_add(received.bytes, Relaxed);
         self.client.touch();
         if let Some(reservation) = reservation.filter(|own| own.is_held()) {
-            reservation.adjust(buffer, 0, true).await;
-            reservation.release_unused();
+            reservation.release();
             buffer.shrink();
         }
         while let Some(wait) = self.throttle.as_mut().and_then(|throttle| throttle.resume()) {

@@ -58,7 +58,7 @@ pub(super) async fn publish_will(
         bus: Arc::clone(cx.clients.bus()),
         account: Arc::clone(&cx.binding.account),
         state: Arc::clone(&cx.account),
-        counted: cx.account.wills.add(bytes),
+        counted: cx.account.wills.add(cx.client.holder(), bytes),
         watch: cx.account.registry.watch(&seat.hash),
         owner: cx.record.owner.clone(),
         lineage: cx.record.lineage.clone(),

@@ -12,4 +12,5 @@ mod limits;
 mod parser;
 mod queue;
 mod slow_consumer;
+mod slow_uploads;
 mod subscribe;

@@ -2,10 +2,12 @@
 
 use std::time::{Duration, Instant};
 
+use testkit::{Builder, Client, Target};
+
 use super::client::{Connect, WILL_DELAY, long, user};
 use super::three_servers;
 use crate::mqtt::client::{QOS_1, RETAIN};
-use crate::mqtt::myelin;
+use crate::mqtt::{config, myelin};
 
 fn delayed(id: &str, expiry: u32, delay: u32) -> Connect {
     Connect::lasting(id, expiry).will(QOS_1, "will", &long(WILL_DELAY, delay))
@@ -48,6 +50,28 @@ async fn a_delayed_will_needs_the_permission_to_publish() {
     let server = myelin("", users).await;
     drop(delayed("c", 3600, 3600).user("u").to(&server).await);
     server.await_log("Publish Violation - User \"u\", Subject \"will\"").await;
+}
+
+#[tokio::test]
+async fn one_account_cannot_use_up_the_memory_for_delayed_wills() {
+    let accounts = "accounts { A { jetstream: true, users: [{user: a, password: p}] }
+        B { jetstream: true, users: [{user: b, password: p}] } }";
+    // Wills get 2 MiB of this, and each of the large ones counts as 62 kB.
+    let builder = Builder::new(&Target::myelin()).env("GOMEMLIMIT", "32MiB");
+    let server = builder.config(config("", accounts)).monitoring().start().await;
+    let (mut own, mut other) = (Client::user(&server, "a", "p").await, Client::user(&server, "b", "p").await);
+    own.subscribe("will", "1").await;
+    other.subscribe("will", "1").await;
+    let large = [long(WILL_DELAY, 3600), user("a b", &"x".repeat(30_000))].concat();
+    let with_large_will = |id: &str| Connect::lasting(id, 3600).will(0, "will", &large);
+    for number in 0..40 {
+        drop(with_large_will(&number.to_string()).user("a").to(&server).await);
+    }
+    own.message().await;
+    drop(with_large_will("waits").user("b").to(&server).await);
+    server.await_json("/connz", "the devices have left", |connz| connz["num_connections"] == 2).await;
+    drop(Connect::new("at once").will(0, "will", &[]).user("b").to(&server).await);
+    assert_eq!(&*other.message().await.payload, "at once");
 }
 
 #[tokio::test]

@@ -1,0 +1,181 @@
+//! A memory budget that accounts share.
+//!
+//! An account may hold up to three times what it leaves free, so one account gets three quarters of the budget, and
+//! the next one three quarters of the rest. Freed memory goes to the waiting account that holds least.
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+
+use hashbrown::HashMap;
+use parking_lot::Mutex;
+use tokio::sync::oneshot;
+
+/// How many times the free memory one account may hold.
+const HELD_PER_FREE: usize = 3;
+
+/// Identifies an account within this process.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Hash)]
+pub struct Holder(pub usize);
+
+/// A number of bytes, and their holders.
+#[derive(Debug)]
+pub struct Budget {
+    total: usize,
+    state: Mutex<State>,
+}
+
+/// A request for this many bytes.
+type Waiter = (usize, oneshot::Sender<Permit>);
+
+#[derive(Debug)]
+struct State {
+    free: usize,
+    /// Neither map has empty entries.
+    held: HashMap<Holder, usize>,
+    waiting: HashMap<Holder, VecDeque<Waiter>>,
+}
+
+impl State {
+    fn held_by(&self, holder: Holder) -> usize {
+        self.held.get(&holder).copied().unwrap_or(0)
+    }
+
+    /// An account that holds nothing may take all that is free.
+    fn fits(&self, holder: Holder, bytes: usize) -> bool {
+        let (held, left) = (self.held_by(holder), self.free.checked_sub(bytes));
+        left.is_some_and(|left| held == 0 || held + bytes <= left.saturating_mul(HELD_PER_FREE))
+    }
+
+    /// Removes the oldest request of the waiting account that holds least, if that request fits.
+    fn next_waiter(&mut self) -> Option<(Holder, Waiter)> {
+        let holder = *self.waiting.keys().min_by_key(|holder| self.held_by(**holder))?;
+        let (bytes, sender) = self.waiting.get(&holder)?.front()?;
+        if !sender.is_closed() && !self.fits(holder, *bytes) {
+            return None;
+        }
+        let queue = self.waiting.get_mut(&holder)?;
+        let waiter = queue.pop_front()?;
+        if queue.is_empty() {
+            self.waiting.remove(&holder);
+        }
+        Some((holder, waiter))
+    }
+}
+
+impl Budget {
+    /// Creates a budget. A request above `total` counts as all of it.
+    pub fn new(total: usize) -> Arc<Self> {
+        let state = State { free: total.max(1), held: HashMap::new(), waiting: HashMap::new() };
+        Arc::new(Self { total: state.free, state: Mutex::new(state) })
+    }
+
+    /// Takes memory if it is available now. It does not queue behind [`Self::acquire`].
+    pub fn try_acquire(self: &Arc<Self>, holder: Holder, bytes: usize) -> Option<Permit> {
+        let (mut state, bytes) = (self.state.lock(), bytes.clamp(1, self.total));
+        state.fits(holder, bytes).then(|| self.take(&mut state, holder, bytes))
+    }
+
+    /// Waits for memory. The requests of one account are served in order.
+    pub async fn acquire(self: &Arc<Self>, holder: Holder, bytes: usize) -> Permit {
+        let (sender, receiver) = oneshot::channel();
+        self.state.lock().waiting.entry(holder).or_default().push_back((bytes.clamp(1, self.total), sender));
+        self.serve_waiters();
+        receiver.await.unwrap_or_else(|_| unreachable!("every open request is answered"))
+    }
+
+    /// Whether a request is waiting.
+    pub fn has_waiters(&self) -> bool {
+        !self.state.lock().waiting.is_empty()
+    }
+
+    /// Whether holders should return memory that they keep for later.
+    pub fn is_scarce(&self) -> bool {
+        let state = self.state.lock();
+        state.free <= self.total / 2 || !state.waiting.is_empty()
+    }
+
+    fn take(self: &Arc<Self>, state: &mut State, holder: Holder, bytes: usize) -> Permit {
+        state.free -= bytes;
+        *state.held.entry(holder).or_default() += bytes;
+        Permit { budget: Arc::clone(self), holder, bytes }
+    }
+
+    fn serve_waiters(self: &Arc<Self>) {
+        loop {
+            let mut state = self.state.lock();
+            let Some((holder, (bytes, sender))) = state.next_waiter() else { return };
+            if !sender.is_closed() {
+                let permit = self.take(&mut state, holder, bytes);
+                // A request that is cancelled just now drops its permit, which takes the lock.
+                drop(state);
+                let _ = sender.send(permit);
+            }
+        }
+    }
+}
+
+/// A part of a budget. Dropping it returns the memory.
+#[derive(Debug)]
+pub struct Permit {
+    budget: Arc<Budget>,
+    holder: Holder,
+    bytes: usize,
+}
+
+impl Permit {
+    /// Whether it is large enough for a request of this size.
+    pub fn covers(&self, bytes: usize) -> bool {
+        self.bytes >= bytes.min(self.budget.total)
+    }
+}
+
+impl Drop for Permit {
+    fn drop(&mut self) {
+        let mut state = self.budget.state.lock();
+        state.free += self.bytes;
+        match state.held_by(self.holder) - self.bytes {
+            0 => state.held.remove(&self.holder),
+            rest => state.held.insert(self.holder, rest),
+        };
+        drop(state);
+        self.budget.serve_waiters();
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use futures::FutureExt;
+
+    use super::*;
+
+    fn take_all(budget: &Arc<Budget>, holder: usize) -> Vec<Permit> {
+        std::iter::from_fn(|| budget.try_acquire(Holder(holder), 1)).collect()
+    }
+
+    #[test]
+    fn each_account_leaves_a_quarter_of_what_was_free() {
+        let budget = Budget::new(64);
+        let permits = [1, 2, 3, 4, 5].map(|holder| take_all(&budget, holder));
+        assert_eq!(permits.each_ref().map(Vec::len), [48, 12, 3, 1, 0]);
+        drop(permits);
+        assert!(budget.try_acquire(Holder(1), 1000).is_some_and(|all| all.covers(1000)));
+        assert!(budget.state.lock().held.is_empty());
+    }
+
+    #[test]
+    fn freed_memory_goes_to_the_account_that_holds_least() {
+        let budget = Budget::new(4);
+        let (mut large, _rest) = (take_all(&budget, 1), take_all(&budget, 2));
+        let [mut first, mut cancelled, mut last] =
+            [1, 3, 3].map(|holder| Box::pin(budget.acquire(Holder(holder), 1)));
+        for request in [&mut first, &mut cancelled, &mut last] {
+            assert!(request.now_or_never().is_none());
+        }
+        drop(cancelled);
+        large.pop();
+        let served = last.now_or_never();
+        assert!(served.is_some() && first.as_mut().now_or_never().is_none());
+        drop(large);
+        assert!(first.now_or_never().is_some() && !budget.has_waiters());
+    }
+}
