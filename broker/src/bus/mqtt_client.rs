@@ -259,7 +259,7 @@ impl MqttClient {
     pub(super) fn refusal(&self, text: &str, reason: CloseReason) -> Vec<u8> {
         use CloseReason::{MaximumAccountConnectionsExceeded, MaximumConnectionsExceeded};
         let code = match reason {
-            _ if self.encoder().is_5() || self.id.get().is_none() => None,
+            _ if self.encoder().is_5() || self.encoder.get().is_none() => None,
             MaximumConnectionsExceeded | MaximumAccountConnectionsExceeded => Some(Reason::ServerUnavailable),
             _ => Some(Reason::NotAuthorized),
         };

@@ -3,16 +3,21 @@
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
+use std::time::Duration;
 
 use config::options::{HandshakeFirst, Options, WriteTimeout as Configured};
 use protocol::error::{self, CloseReason};
+use protocol::mqtt::encode::Encoder;
+use protocol::mqtt::{Version, connect_version};
 use tokio::net::{TcpListener, TcpStream};
+use tokio::time::timeout;
 
 use super::{connection, websocket};
 use crate::base::clock;
 use crate::base::descriptors::Listener;
 use crate::bus::{Client, Nonce, NotAdmitted, Upgraded};
 use crate::client::ClientService;
+use crate::transport::buffer::ReadBuffer;
 use crate::transport::chunks::Lease;
 use crate::transport::input::Input;
 use crate::transport::outbound::{Limits, Outbound, WriteTimeout};
@@ -20,6 +25,9 @@ use crate::transport::proxy::{self, ProxyError};
 use crate::transport::stream::{Socket, WriteHalf, split_tls};
 use crate::transport::websocket::inflated_max;
 use crate::transport::{address, tls};
+
+/// How long a server at `max_connections` waits for the CONNECT of an MQTT client, in order to answer it.
+const MQTT_VERSION_WAIT: Duration = Duration::from_secs(2);
 
 /// The listener that a client came through.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -94,7 +102,7 @@ async fn greet(
             .map_err(|error| handshake.log(&error, error.is_noise())),
     }
     .ok()?;
-    admit(service, client).map(|client| (client, input))
+    admit(service, client, input).await
 }
 
 /// Serves an MQTT client of the WebSocket listener.
@@ -103,28 +111,47 @@ pub(super) fn accept_mqtt(service: &Arc<ClientService>, upgraded: Upgraded) {
     let handshake = Handshake { service, options, id: upgraded.id, peer: upgraded.peer, nonce };
     let (mut client, input) = handshake.framed(upgraded);
     client.mqtt = Some(Box::default());
-    if let Some(client) = admit(service, client) {
-        service.hand_to_mqtt(client, input);
-    }
+    let service = Arc::clone(service);
+    tokio::spawn(async move {
+        if let Some((client, input)) = admit(&service, client, input).await {
+            service.hand_to_mqtt(client, input);
+        }
+    });
 }
 
 /// Registers a client, or closes it if the server is full or shutting down.
-fn admit(service: &ClientService, client: Client) -> Option<Arc<Client>> {
+async fn admit(service: &ClientService, client: Client, mut input: Input) -> Option<(Arc<Client>, Input)> {
     let max = service.bus.options().limits.max_connections as usize;
     match service.bus.clients.admit(Arc::new(client), max, &service.bus.lifecycle) {
         Ok(client) => {
             service.bus.stats.total_connections.fetch_add(1, Relaxed);
-            return Some(client);
+            return Some((client, input));
         }
         // Accepted just before the listener was closed.
         Err(NotAdmitted::Leaving(client)) => client.out.abort(CloseReason::ServerShutdown),
         Err(NotAdmitted::Full(client)) => {
             service.log_client_error(&client, error::CONNECTIONS_EXCEEDED);
+            if let Some(mqtt) = &client.mqtt
+                && let Ok(Some(version)) = timeout(MQTT_VERSION_WAIT, read_mqtt_version(&mut input)).await
+            {
+                mqtt.encoder.get_or_init(|| Encoder::new(version));
+            }
             client.refuse(error::CONNECTIONS_EXCEEDED, CloseReason::MaximumConnectionsExceeded);
             service.bus.closed.add(&client, Box::default());
         }
     }
     None
+}
+
+/// Reads the start of CONNECT, because each version has its own CONNACK.
+async fn read_mqtt_version(input: &mut Input) -> Option<Version> {
+    let mut buffer = ReadBuffer::default();
+    loop {
+        input.fill(&mut buffer, usize::MAX).await.ok()?;
+        if let Some(version) = connect_version(buffer.filled()) {
+            return Some(version);
+        }
+    }
 }
 
 /// A handshake on the standard or the MQTT port failed.

@@ -11,7 +11,6 @@ use protocol::mqtt::{Connect, Limits, Packet, Qos, Reason, Version, connect_vers
 
 use super::accounts::Accounts;
 use super::close::{Close, quoted};
-use super::record;
 use super::registry::{Conflict, TAKEOVER_INTERVAL};
 use super::session::{self, Session};
 use crate::bus::{Client, Presented};
@@ -44,7 +43,7 @@ pub(super) async fn admit(
     if is_id_assigned {
         connect.client_id = clients.bus().event_id();
     }
-    check_client_id(&connect.client_id, version)?;
+    check_client_id(&connect.client_id)?;
     session::shared(client).id.get_or_init(|| connect.client_id.as_str().into());
     check_will(&connect, super::settings(&options).reject_qos2_publish)?;
     let login = clients.log_in(client, credentials(&connect)?).await;
@@ -88,14 +87,13 @@ async fn read(
     }
 }
 
-/// MQTT 3.1.1 keeps the restrictions of nats-server, which uses the identifier as a token.
-fn check_client_id(id: &str, version: Version) -> Result<(), Close> {
+fn check_client_id(id: &str) -> Result<(), Close> {
     let problem = if id.is_empty() {
         "an empty one needs a clean session".to_owned()
     } else if id.len() > CLIENT_ID_BYTES_MAX {
         format!("it is longer than {CLIENT_ID_BYTES_MAX} bytes")
-    } else if version == Version::V311 && !record::is_token(id) {
-        "it contains white space, NUL, '.', '*' or '>'".to_owned()
+    } else if id.contains('\0') {
+        "it contains NUL".to_owned()
     } else {
         return Ok(());
     };
@@ -132,13 +130,14 @@ fn check_will(connect: &Connect, rejects_qos_2: bool) -> Result<(), Close> {
     })
 }
 
-/// The password also serves as a token or, in operator mode, as a user JWT.
+/// The password also serves as a token or, in operator mode, as a user JWT. Empty fields count as absent.
 fn credentials(connect: &Connect) -> Result<Presented, Close> {
-    if connect.user.as_ref().is_some_and(|user| user.is_empty() || user.contains('\0')) {
-        return Err(Close::refuse(Reason::BadCredentials, "the user name is empty or contains NUL"));
+    let user = connect.user.clone().filter(|user| !user.is_empty());
+    if user.as_ref().is_some_and(|user| user.contains('\0')) {
+        return Err(Close::refuse(Reason::BadCredentials, "the user name contains NUL"));
     }
     let password = str::from_utf8(connect.password.as_deref().unwrap_or_default())
         .map_err(|_| Close::refuse(Reason::BadCredentials, "the password is not UTF-8"))?;
     let password = (!password.is_empty()).then(|| Secret::new(password));
-    Ok(Presented { user: connect.user.clone(), token: password.clone(), password, ..Presented::default() })
+    Ok(Presented { user, token: password.clone(), password, ..Presented::default() })
 }

@@ -1,5 +1,6 @@
 //! The names and the consumer of a shared subscription.
 
+use std::borrow::Cow;
 use std::time::Duration;
 
 use api::duration::Nanos;
@@ -12,7 +13,8 @@ use super::message::{MESSAGES, is_reserved};
 
 /// The start of a group's consumer name. The consumers of a session start with its hash, which has no `_`.
 const CONSUMER_PREFIX: &str = "share_";
-const NAME_BYTES_MAX: usize = 64;
+/// The longest group name that appears as it is in the names of its queue group and consumer.
+const PLAIN_NAME_BYTES_MAX: usize = 64;
 /// The requests that a consumer keeps waiting. A member has one, and briefly two.
 const WAITING_MAX: u32 = 8192;
 /// The shortest time for which a group without members is kept, so that it survives a restart of its members.
@@ -30,7 +32,7 @@ impl Group {
     pub(super) fn of_filter(filter: &str) -> Result<Self, String> {
         let (name, filter) = filter.split_once('/').ok_or("it must have the form $share/<group>/<filter>")?;
         if !is_name(name) {
-            return Err(format!("its group must have 1 to {NAME_BYTES_MAX} letters, digits, '-' or '_'"));
+            return Err("its group name is empty, or contains '+' or '#'".to_owned());
         }
         let subject = topic::filter_to_subject(filter).map_err(|error| error.to_string())?;
         Ok(Self { key: format!("{name}/{subject}"), name_len: name.len() })
@@ -49,8 +51,12 @@ impl Group {
         &self.key
     }
 
-    pub(super) fn name(&self) -> &str {
-        &self.key[..self.name_len]
+    /// The share name as a token of subjects: itself, or `=` and its hash.
+    pub(super) fn token(&self) -> Cow<'_, str> {
+        let name = &self.key[..self.name_len];
+        let is_plain = name.len() <= PLAIN_NAME_BYTES_MAX
+            && name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_".contains(&byte));
+        if is_plain { name.into() } else { format!("={}", short_hash(name)).into() }
     }
 
     pub(super) fn subject(&self) -> &str {
@@ -59,12 +65,12 @@ impl Group {
 
     /// The queue group for QoS 0. It includes the filter, because NATS merges equal names across subjects.
     pub(super) fn queue(&self) -> String {
-        format!("share.{}.{}", self.name(), short_hash(self.subject()))
+        format!("share.{}.{}", self.token(), short_hash(self.subject()))
     }
 
     /// The name of the consumer for QoS 1 and 2.
     pub(super) fn consumer(&self) -> String {
-        format!("{CONSUMER_PREFIX}{}_{}", self.name(), short_hash(self.subject()))
+        format!("{CONSUMER_PREFIX}{}_{}", self.token(), short_hash(self.subject()))
     }
 
     /// The configuration of that consumer. An `inactive_threshold` of zero nanoseconds keeps it forever.
@@ -101,6 +107,5 @@ pub(super) fn is_shared(consumer: &str) -> bool {
 }
 
 fn is_name(name: &str) -> bool {
-    (1..=NAME_BYTES_MAX).contains(&name.len())
-        && name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_".contains(&byte))
+    !name.is_empty() && !name.contains(['+', '#'])
 }

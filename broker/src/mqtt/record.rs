@@ -235,7 +235,7 @@ fn by_sid<T: Copy>(filters: &BTreeMap<String, T>, sid: &str) -> Option<T> {
 }
 
 /// Whether a client identifier can be a token of a subject.
-pub(super) fn is_token(id: &str) -> bool {
+fn is_token(id: &str) -> bool {
     !id.contains(|char: char| char.is_ascii_whitespace() || matches!(char, '\0' | '.' | '*' | '>'))
 }
 
@@ -302,7 +302,7 @@ mod tests {
             },
             "myelin_exchanges": [[1, true, ["other.x", 5]]],
             "myelin_options": {"b": {"id": 7}, "c": {"id": 268_435_456}, "g": {"id": 1}},
-            "myelin_groups": {"g/a.>": {}, "g.*/a": {}, "g/$MQTT.>": {}, "g/a b": {}, "g": {}},
+            "myelin_groups": {"g/a.>": {}, "g+/a": {}, "g/$MQTT.>": {}, "g/a b": {}, "g": {}},
         });
         let record = Record::decode(forged.to_string().as_bytes()).unwrap();
         assert_eq!(record.subs.keys().collect::<Vec<_>>(), ["a.>", "b", "c", "d"]);

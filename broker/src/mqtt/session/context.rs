@@ -53,6 +53,7 @@ pub(super) struct Context {
 pub(super) struct ConnectOptions {
     pub(super) clean_start: bool,
     pub(super) is_id_assigned: bool,
+    pub(super) is_bridge: bool,
     pub(super) session_expiry: u32,
     receive_max: u16,
 }
@@ -79,7 +80,7 @@ impl Context {
         connect: Connect,
         is_id_assigned: bool,
     ) -> Self {
-        let Connect { clean_start, session_expiry, receive_max, .. } = connect;
+        let Connect { clean_start, is_bridge, session_expiry, receive_max, .. } = connect;
         let encoder = shared(client).encoder();
         let expiry = granted_expiry(settings(&clients.bus().options()), session_expiry);
         let record = Record {
@@ -97,7 +98,13 @@ impl Context {
             mailbox: Arc::new(Mailbox::new(&account.memory, &shared(client).wake)),
             account,
             encoder,
-            connect_options: ConnectOptions { clean_start, is_id_assigned, session_expiry, receive_max },
+            connect_options: ConnectOptions {
+                clean_start,
+                is_id_assigned,
+                is_bridge,
+                session_expiry,
+                receive_max,
+            },
             last_input: clock::now(),
             received: Volume::default(),
             binding: Arc::clone(binding),

@@ -120,6 +120,6 @@ pub(super) fn bus_subscriptions<'a>(
     subject: &'a str,
     group: Option<&Group>,
 ) -> impl Iterator<Item = (String, &'a str)> {
-    let suffix = group.map(|group| format!(" ${}", group.name())).unwrap_or_default();
+    let suffix = group.map(|group| format!(" ${}", group.token())).unwrap_or_default();
     sids(subject).map(move |(sid, own)| (sid + &suffix, own))
 }

@@ -11,6 +11,7 @@ use protocol::mqtt::{Qos, Reason};
 use super::context::Context;
 use super::groups::ensure_consumer;
 use crate::base::clock;
+use crate::bus::MqttOptions;
 use crate::mqtt::close::Close;
 use crate::mqtt::group::Group;
 use crate::mqtt::outbox::Outbox;
@@ -131,9 +132,12 @@ impl StoredSession {
         (record.subs, record.cons, record.pubrel, record.exchanges) = (subs, cons, pubrel, exchanges);
         record.newest_exchange = newest_exchange;
         record.lineage = if lineage.is_empty() && cx.encoder.is_5() { record.owner.clone() } else { lineage };
-        // A client of MQTT 3.1.1 could not end the subscriptions and options of version 5.
-        if cx.encoder.is_5() {
-            (record.options, record.groups) = (options, groups);
+        record.groups = groups;
+        if cx.encoder.is_5() || cx.connect_options.is_bridge {
+            record.options = options;
+        } else {
+            // This client could not end the options of version 5.
+            record.groups.values_mut().for_each(|member| member.options = MqttOptions::default());
         }
         if cx.encoder.is_5() || expiry.is_some() {
             record.follow_expiry(settings(&server_options));

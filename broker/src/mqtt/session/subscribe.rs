@@ -28,6 +28,8 @@ const FILTER_BYTES_MIN: usize = 256 * 1024;
 const ACK_PENDING_MAX: u64 = u16::MAX as u64;
 /// The bytes of a filter's options or of a membership in the encoded record, at most.
 const OPTIONS_BYTES: usize = 96;
+/// A bridge's messages do not return to it, and those that it gets stay retained on its side.
+const BRIDGE_OPTIONS: MqttOptions = MqttOptions { no_local: true, retain_as_published: true, id: 0 };
 
 /// The changes that consecutive packets make to a session's subscriptions. They share round trips to JetStream.
 #[derive(Debug)]
@@ -133,14 +135,9 @@ impl<'a> Changes<'a> {
             .sum()
     }
 
-    /// The group of a shared subscription's filter. In MQTT 3.1.1, `$share` is an ordinary level.
-    fn group_of(&self, filter: &str) -> Option<Result<Group, String>> {
-        filter.strip_prefix(SHARED_PREFIX).filter(|_| self.cx.encoder.is_5()).map(Group::of_filter)
-    }
-
     fn add(&mut self, filter: &Filter) -> Result<Added, Refused> {
         let invalid = |error| Refused(Reason::InvalidTopicFilter, error);
-        let Some(group) = self.group_of(&filter.name).transpose().map_err(invalid)? else {
+        let Some(group) = group_of(&filter.name).transpose().map_err(invalid)? else {
             let subject =
                 topic::filter_to_subject(&filter.name).map_err(|error| invalid(error.to_string()))?;
             return self.add_filter(subject, filter);
@@ -148,9 +145,10 @@ impl<'a> Changes<'a> {
         let is_stored = !self.cx.record.clean && !self.cx.record.groups.contains_key(group.key());
         let bytes = if is_stored { encoded_size(group.key()) + OPTIONS_BYTES } else { 0 };
         self.check_filter(group.subject(), bytes)?;
+        let before = self.cx.record.groups.get(group.key()).copied();
         let qos = add_group(self.cx, &group, filter)?;
         self.filter_bytes += bytes;
-        self.must_save |= !self.cx.record.clean;
+        self.must_save |= !self.cx.record.clean && before.as_ref() != self.cx.record.groups.get(group.key());
         if !self.joined.contains(&group) {
             self.joined.push(group.clone());
         }
@@ -178,7 +176,8 @@ impl<'a> Changes<'a> {
     /// Subscribes on the bus and updates the record in memory.
     fn add_filter(&mut self, subject: String, filter: &Filter) -> Result<Added, Refused> {
         let server_options = self.cx.clients.bus().options();
-        let (mqtt, options) = (settings(&server_options), options_of(filter));
+        let mqtt = settings(&server_options);
+        let options = if self.cx.connect_options.is_bridge { BRIDGE_OPTIONS } else { options_of(filter) };
         let qos = if mqtt.downgrade_qos2_subscribe { filter.qos.min(Qos::AtLeastOnce) } else { filter.qos };
         let previous = self.cx.record.subs.get(&subject).copied();
         let (was_stored, is_stored) =
@@ -303,11 +302,16 @@ impl<'a> Changes<'a> {
 
     /// Returns whether the session had the filter, which an invalid one cannot be.
     fn remove(&mut self, filter: &str) -> bool {
-        let Some(group) = self.group_of(filter) else {
-            return topic::filter_to_subject(filter).is_ok_and(|subject| self.remove_filter(&subject));
-        };
-        let existed = group.is_ok_and(|group| self.deliveries.groups.remove(self.cx, &group));
-        self.must_save |= existed && !self.cx.record.clean;
-        existed
+        // For an earlier release, `$share` was an ordinary level in MQTT 3.1.1.
+        let was_own = topic::filter_to_subject(filter).is_ok_and(|subject| self.remove_filter(&subject));
+        let group = group_of(filter).and_then(Result::ok);
+        let was_member = group.is_some_and(|group| self.deliveries.groups.remove(self.cx, &group));
+        self.must_save |= was_member && !self.cx.record.clean;
+        was_own || was_member
     }
+}
+
+/// The group of a shared subscription's filter.
+fn group_of(filter: &str) -> Option<Result<Group, String>> {
+    filter.strip_prefix(SHARED_PREFIX).map(Group::of_filter)
 }

@@ -2,7 +2,7 @@
 
 use mqtt_proto::{Error, Protocol, v3};
 
-use super::error::{PacketError, forbidden, malformed};
+use super::error::{PacketError, forbidden};
 use super::fields::{self, Fields, Qos, Version};
 use super::properties::{Forwarded, Id, Properties, allowed};
 
@@ -12,6 +12,8 @@ const WILL_QOS: u8 = 0x18;
 const WILL_RETAIN: u8 = 0x20;
 const PASSWORD: u8 = 0x40;
 const USER: u8 = 0x80;
+/// The bit of the protocol level with which Mosquitto and other brokers announce a bridge.
+const BRIDGE: u8 = 0x80;
 
 /// The message to publish if a connection ends without DISCONNECT.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -35,6 +37,9 @@ pub struct Will {
 pub struct Connect {
     /// The protocol version.
     pub version: Version,
+    /// Whether the client is a bridge, which sets the highest bit of the protocol level. Its subscriptions have
+    /// No Local and Retain As Published.
+    pub is_bridge: bool,
     /// The client identifier, which may be empty.
     pub client_id: String,
     /// Whether an earlier session is discarded.
@@ -67,23 +72,28 @@ impl std::fmt::Debug for Connect {
 /// until enough of it has arrived.
 pub fn connect_version(bytes: &[u8]) -> Option<Version> {
     let Ok(length) = fields::varint(bytes.get(1..)?) else { return Some(Version::V311) };
-    let protocol = bytes[1 + length?.1..].first_chunk()?;
-    Some(if bytes[0] == 0x10 && protocol == b"\0\x04MQTT\x05" { Version::V5 } else { Version::V311 })
+    Some(match (bytes[0], bytes[1 + length?.1..].first_chunk()?) {
+        (0x10, b"\0\x04MQTT\x05") => Version::V5,
+        (0x10, b"\0\x06MQIsd") => Version::V31,
+        _ => Version::V311,
+    })
 }
 
 pub(super) fn decode(body: &[u8]) -> Result<Connect, PacketError> {
-    let mut offset = 0;
-    match Protocol::decode(body, &mut offset) {
-        Ok(Protocol::V311) => version_311(body, offset),
-        Ok(Protocol::V500) => version_5(Fields(&body[offset..])),
-        Ok(Protocol::V310) => Err(malformed("MQTT 3.1 is not supported; use MQTT 3.1.1 or 5")),
-        Err(Error::InvalidProtocol(name, level)) if &*name == "MQTT" => Err(PacketError::Version(level)),
-        Err(error) => Err(error.into()),
+    let mut fields = Fields(body);
+    let (name, level) = (fields.binary()?, fields.byte()?);
+    let is_bridge = level & BRIDGE != 0;
+    match Protocol::new(name, level & !BRIDGE) {
+        Ok(Protocol::V310) => version_3(fields.0, Version::V31, is_bridge),
+        Ok(Protocol::V311) => version_3(fields.0, Version::V311, is_bridge),
+        Ok(Protocol::V500) if !is_bridge => version_5(fields),
+        Err(error) if !matches!(name, b"MQTT" | b"MQIsdp") => Err(error.into()),
+        _ => Err(PacketError::Version(level)),
     }
 }
 
-fn version_311(body: &[u8], mut offset: usize) -> Result<Connect, PacketError> {
-    let flags = body.get(offset).copied().unwrap_or_default();
+fn version_3(body: &[u8], version: Version, is_bridge: bool) -> Result<Connect, PacketError> {
+    let (flags, mut offset) = (body.first().copied().unwrap_or_default(), 0);
     let connect = v3::Connect::decode_buffer_with_protocol(body, &mut offset, Protocol::V311)?;
     let is_will_invalid = connect.last_will.is_none() && flags & WILL_RETAIN != 0;
     if is_will_invalid || (connect.password.is_some() && connect.username.is_none()) {
@@ -94,7 +104,8 @@ fn version_311(body: &[u8], mut offset: usize) -> Result<Connect, PacketError> {
     }
     Ok(Connect {
         client_id: connect.client_id.to_string(),
-        version: Version::V311,
+        version,
+        is_bridge,
         clean_start: connect.clean_session,
         session_expiry: if connect.clean_session { 0 } else { u32::MAX },
         receive_max: u16::MAX,
@@ -128,6 +139,7 @@ fn version_5(mut fields: Fields<'_>) -> Result<Connect, PacketError> {
     let receive_max = properties.number(Id::ReceiveMaximum).and_then(|max| u16::try_from(max).ok());
     let connect = Connect {
         version: Version::V5,
+        is_bridge: false,
         clean_start: has(CLEAN_START),
         session_expiry: properties.number(Id::SessionExpiry).unwrap_or(0),
         keep_alive,

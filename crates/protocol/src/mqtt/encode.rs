@@ -111,13 +111,16 @@ impl Encoder {
         if let Some(id) = terms.assigned_id {
             properties::put(&mut list, Id::AssignedClientId, Value::Bytes(id.as_bytes()));
         }
-        self.packet(0x20, &[terms.session_present.into(), 0], &list, &[])
+        let flags = terms.session_present && self.version != Version::V31;
+        self.packet(0x20, &[flags.into(), 0], &list, &[])
     }
 
     /// A CONNACK that refuses the connection. Empty if MQTT 3.1.1 has no code for the reason.
     pub fn refused(self, reason: Reason, explanation: &str) -> Vec<u8> {
         match self.version {
-            Version::V311 => reason.return_code().map(|code| vec![0x20, 2, 0, code]).unwrap_or_default(),
+            Version::V31 | Version::V311 => {
+                reason.return_code().map(|code| vec![0x20, 2, 0, code]).unwrap_or_default()
+            }
             Version::V5 => self.explained(0x20, &[0, reason.in_connack() as u8], explanation),
         }
     }

@@ -12,7 +12,7 @@ pub enum PacketError {
     NotConnect(u8),
     #[error("received an HTTP request; MQTT over WebSocket uses the websocket port and the path /mqtt")]
     Http,
-    #[error("protocol level {0} is not supported; use MQTT 3.1.1 or 5")]
+    #[error("protocol level {0} is not supported; use MQTT 3.1, 3.1.1 or 5")]
     Version(u8),
     #[error("packet of {size} bytes exceeds the limit of {max}")]
     TooLarge { size: usize, max: usize },

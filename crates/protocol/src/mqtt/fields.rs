@@ -7,6 +7,8 @@ use super::error::{PacketError, malformed, truncated};
 /// A version of the protocol.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Version {
+    /// MQTT 3.1. It is served like 3.1.1, except for the flags of CONNACK and of repeated packets.
+    V31,
     /// MQTT 3.1.1.
     V311,
     /// MQTT 5.

@@ -9,7 +9,7 @@ use super::fields::{self, Fields, Qos, Version};
 use super::properties::{Id, Properties, allowed};
 use crate::Step;
 
-/// The start of a shared subscription's filter in MQTT 5.
+/// The start of a shared subscription's filter.
 pub const SHARED_PREFIX: &str = "$share/";
 /// The first byte of CONNECT.
 const CONNECT: u8 = 0x10;
@@ -19,6 +19,8 @@ const FIELD_BYTES_MAX: usize = 2 + u16::MAX as usize;
 const CONNECT_BYTES_MAX: usize = 100 * 1024;
 /// The first byte of AUTH, which is never expected.
 const AUTH: u8 = 0xf0;
+/// The DUP flag in the first byte.
+const DUPLICATE: u8 = 0x08;
 /// The lowest reason code that reports a failure.
 const FAILURE: u8 = 0x80;
 
@@ -130,7 +132,11 @@ pub fn parse(bytes: &[u8], limits: Limits) -> Result<Step<Packet<'_>>, PacketErr
         return Err(PacketError::Unexpected(first >> 4));
     }
     let Some((length, width)) = fields::varint(&bytes[1..])? else { return Ok(Step::NeedMore { hint: 0 }) };
-    let header = Header::new_with(first, length, 0)?;
+    let header = Header::new_with(first, length, 0).or_else(|error| match limits.version {
+        // MQTT 3.1 also marks a repeated PUBREL, SUBSCRIBE or UNSUBSCRIBE.
+        Some(Version::V31) => Header::new_with(first & !DUPLICATE, length, 0),
+        _ => Err(error),
+    })?;
     let consumed = 1 + width + length as usize;
     check_size(header, limits, first, consumed)?;
     let Some(body) = bytes.get(1 + width..consumed) else { return Ok(Step::NeedMore { hint: consumed }) };
@@ -286,6 +292,16 @@ mod tests {
         let huge = parse(b"\x30\xff\xff\xff\x7f", CONNECTED);
         assert_eq!(huge, Err(PacketError::TooLarge { size: 268_435_455, max: 66_563 }));
         assert!(matches!(parse(b"\x30\xff\xff\xff\xff", CONNECTED), Err(PacketError::Malformed(_))));
+    }
+
+    #[test]
+    fn only_version_3_1_may_mark_a_repeated_release() {
+        let (bytes, op) = (b"\x6a\x02\0\x07", Packet::Ack(Ack::Release, 7));
+        assert_eq!(
+            parse(bytes, Limits { version: Some(Version::V31), ..NEW }),
+            Ok(Step::Op { op, consumed: 4 })
+        );
+        assert!(parse(bytes, CONNECTED).is_err());
     }
 
     #[test]

@@ -1,6 +1,11 @@
 //! Converts between MQTT topics and NATS subjects.
 //!
-//! A level is a token. An empty level is the token `/`, and a dot within a level is `//`.
+//! A level is a token. An empty level is the token `/`, and a dot within a level is `//`. A space is `#20`, and the
+//! levels `*` and `>` are `#2A` and `#3E`. No topic name contains `#`, so these escapes collide with none.
+
+const SPACE: &[u8] = b"#20";
+const ASTERISK: &[u8] = b"#2A";
+const GREATER_THAN: &[u8] = b"#3E";
 
 /// A topic name or filter that has no subject.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
@@ -10,12 +15,10 @@ pub enum TopicError {
     Empty,
     #[error("it is not UTF-8")]
     Encoding,
-    #[error("it contains white space, NUL or DEL")]
+    #[error("it contains a tab, a line break, NUL or DEL")]
     Character,
     #[error("it contains a misplaced wildcard")]
     Wildcard,
-    #[error("it has a level \"*\" or \">\", which NATS reserves")]
-    NatsWildcard,
 }
 
 /// Bytes that mean the same in a topic and a subject, and need no check.
@@ -91,11 +94,13 @@ fn convert(topic: &[u8], is_filter: bool, out: &mut Vec<u8>) -> Result<(), Topic
             b"" => out.push(b'/'),
             b"+" | b"*" if is_filter => out.push(b'*'),
             b"#" | b">" if is_filter && is_last => out.push(b'>'),
-            b"*" | b">" => return Err(TopicError::NatsWildcard),
+            b"*" => out.extend_from_slice(ASTERISK),
+            b">" => out.extend_from_slice(GREATER_THAN),
             _ => {
                 for &byte in level {
                     match byte {
                         b'.' => out.extend_from_slice(b"//"),
+                        b' ' => out.extend_from_slice(SPACE),
                         b'+' | b'#' => return Err(TopicError::Wildcard),
                         0 | 0x7f => return Err(TopicError::Character),
                         _ if byte.is_ascii_whitespace() => return Err(TopicError::Character),
@@ -144,7 +149,7 @@ impl<'a> Topic<'a> {
     #[inline(always)]
     pub fn write(&self, out: &mut Vec<u8>) {
         out.extend_from_slice(&self.size.to_be_bytes());
-        // Only a slash makes a topic shorter than its subject.
+        // A slash or an escape makes a topic shorter than its subject.
         if self.size() == self.subject.len() {
             out.extend(self.subject.iter().map(|&byte| if byte == b'.' { b'/' } else { byte }));
         } else {
@@ -154,8 +159,24 @@ impl<'a> Topic<'a> {
 }
 
 fn checked_size(subject: &[u8]) -> Option<usize> {
-    let is_valid = std::str::from_utf8(subject).is_ok_and(|text| !text.contains(['+', '#', '\0']));
+    let is_valid = std::str::from_utf8(subject).is_ok_and(|text| !text.contains(['+', '\0']))
+        && (!subject.contains(&b'#') || subject.split(|byte| *byte == b'.').all(is_canonical));
     Some(unescape(subject).count()).filter(|size| is_valid && *size > 0)
+}
+
+/// Whether a level converts to this token. An escaped topic thus has one subject, which permissions can name.
+fn is_canonical(mut token: &[u8]) -> bool {
+    if matches!(token, b"/" | ASTERISK | GREATER_THAN) {
+        return true;
+    }
+    loop {
+        token = match token {
+            [] => return true,
+            [b'/', b'/', rest @ ..] | [b'#', b'2', b'0', rest @ ..] => rest,
+            [b'/' | b'#', ..] => return false,
+            [_, rest @ ..] => rest,
+        }
+    }
 }
 
 fn unescape(mut subject: &[u8]) -> impl Iterator<Item = u8> {
@@ -166,6 +187,9 @@ fn unescape(mut subject: &[u8]) -> impl Iterator<Item = u8> {
                 [b'/', b'/', rest @ ..] => (Some(b'.'), rest),
                 [b'/', rest @ ..] => (None, rest),
                 [b'.', rest @ ..] => (Some(b'/'), rest),
+                [b'#', b'2', b'0', rest @ ..] => (Some(b' '), rest),
+                [b'#', b'2', b'A', rest @ ..] => (Some(b'*'), rest),
+                [b'#', b'3', b'E', rest @ ..] => (Some(b'>'), rest),
                 [byte, rest @ ..] => (Some(*byte), rest),
             };
             subject = rest;
@@ -192,6 +216,8 @@ mod tests {
             ("a.b/.", "a//b.//"),
             ("/./", "/.//./"),
             ("a*/>b/\u{e9}", "a*.>b.\u{e9}"),
+            ("a/Hall lamp", "a.Hall#20lamp"),
+            (" /*/>", "#20.#2A.#3E"),
         ] {
             let mut out = Vec::new();
             to_subject(topic.as_bytes(), &mut out).unwrap();
@@ -209,7 +235,7 @@ mod tests {
             assert_eq!(filter_to_subject(filter), Err(TopicError::Wildcard), "{filter}");
         }
         assert_eq!(filter_to_subject("*/>").as_deref(), Ok("*.>"));
-        assert_eq!(filter_to_subject(">/a"), Err(TopicError::NatsWildcard));
+        assert_eq!(filter_to_subject(">/a b").as_deref(), Ok("#3E.a#20b"));
         assert_eq!(filter_to_subject("a\r\nPUB"), Err(TopicError::Character));
         assert_eq!(to_subject(b"a/+", &mut Vec::new()), Err(TopicError::Wildcard));
     }
@@ -218,6 +244,50 @@ mod tests {
     fn subjects_without_a_valid_topic_are_recognized() {
         for subject in [&b"a.+"[..], b"#", b"a\0", b"\xff", b"/", &[b'a'; 65_536]] {
             assert!(Topic::new(subject).is_none());
+        }
+    }
+
+    /// Every text of up to `length` pieces.
+    fn texts(pieces: &[&str], length: usize) -> Vec<String> {
+        let (mut all, mut last) = (Vec::new(), vec![String::new()]);
+        for _ in 0..length {
+            last = last
+                .iter()
+                .flat_map(|text| pieces.iter().map(move |piece| [text, *piece].concat()))
+                .collect();
+            all.extend_from_slice(&last);
+        }
+        all
+    }
+
+    fn topic_of(subject: &[u8]) -> Option<Vec<u8>> {
+        let mut packet = Vec::new();
+        Topic::new(subject)?.write(&mut packet);
+        Some(packet.split_off(2))
+    }
+
+    /// The round trip shows that no two topics share a subject.
+    #[test]
+    fn every_topic_has_a_literal_subject_of_its_own() {
+        for topic in texts(&["a", " ", "/", ".", "*", ">", "20", "2A"], 5) {
+            let mut subject = Vec::new();
+            to_subject(topic.as_bytes(), &mut subject).unwrap();
+            assert!(subject::is_literal(&subject), "{topic:?}");
+            assert_eq!(topic_of(&subject), Some(topic.clone().into_bytes()));
+            let needs_escape =
+                topic.contains(' ') || topic.split('/').any(|level| matches!(level, "*" | ">"));
+            assert_eq!(subject.contains(&b'#'), needs_escape, "{topic:?}");
+        }
+    }
+
+    #[test]
+    fn no_second_subject_reaches_an_escaped_topic() {
+        for text in texts(&["a", ".", "/", "#", "#20", "#2A", "#3E", "#2a", "#41"], 5) {
+            let is_escaped = text.contains('#') && subject::is_literal(text.as_bytes());
+            let Some(topic) = topic_of(text.as_bytes()).filter(|_| is_escaped) else { continue };
+            let mut subject = Vec::new();
+            to_subject(&topic, &mut subject).unwrap();
+            assert_eq!(subject, text.as_bytes(), "{text:?}");
         }
     }
 }

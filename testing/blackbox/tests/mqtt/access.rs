@@ -194,7 +194,8 @@ async fn internal_subjects_and_line_breaks_are_out_of_reach() {
     let mut client = Connect::clean("c").to(&server).await;
     let filters = [("$MQTT/#", 0), ("$MQTT/msgs/a", 1), ("a\r\nPUB b 0", 0), ("+/msgs/#", 0), ("a", 1)];
     assert_eq!(client.subscribe_all(&filters).await, [0x80, 0x80, 0x80, 0, 1]);
-    assert_eq!(client.subscribe_all(&[("#/a", 0), (">/a", 0), ("*/msgs/>", 0)]).await, [0x80, 0x80, 0]);
+    assert_eq!(client.subscribe_all(&[("#/a", 0), ("*/msgs/>", 0)]).await, [0x80, 0]);
+    assert_eq!(client.subscribe_all(&[(">/a", 0)]).await, [if target().is_myelin() { 0 } else { 0x80 }]);
     let mut publisher = Connect::clean("p").to(&server).await;
     if target().is_myelin() {
         publisher.publish(QOS_1, "$MQTT/msgs/a", "forged").await;
@@ -267,7 +268,7 @@ async fn connection_and_subscription_limits_apply() {
     assert_ne!(Connect::user("a", "p").code(&server).await, Some(0));
     server.await_json("/connz", "the refused client is gone", |connz| connz["num_connections"] == 1).await;
     let _others = (Connect::user("b", "p").to(&server).await, Connect::user("b", "p").to(&server).await);
-    assert_eq!(Connect::user("b", "p").code(&server).await, None);
+    assert_eq!(Connect::user("b", "p").code(&server).await, target().is_myelin().then_some(3));
 }
 
 #[tokio::test]

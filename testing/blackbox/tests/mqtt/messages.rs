@@ -2,7 +2,7 @@
 
 use testkit::Client;
 
-use super::client::{Connect, QOS_1, RETAIN, publish};
+use super::client::{Connect, QOS_1, QOS_2, RETAIN, publish};
 use super::{myelin, server};
 use crate::target;
 
@@ -23,6 +23,32 @@ async fn topics_and_subjects_map_both_ways() {
         nats.publish_with_headers(subject, "NATS/1.0\r\nA: b\r\n\r\n", "from nats").await;
         mqtt.expect(0, topic, "from nats").await;
     }
+}
+
+#[tokio::test]
+async fn spaces_and_nats_wildcards_are_escaped_on_every_path_and_in_permissions() {
+    let users = r#"authorization { users: [{user: u, password: p, permissions: {publish: {deny: "z.Front#20door"}}}] }"#;
+    let server = myelin("", users).await;
+    let (mut gateway, mut app) =
+        (Connect::user("u", "p").to(&server).await, Connect::user("u", "p").to(&server).await);
+    let mut nats = Client::user(&server, "u", "p").await;
+    nats.subscribe("z.*", "1").await;
+    app.subscribe("z/+", 2).await;
+    gateway.publish(0, "z/Front door", "forbidden").await;
+    for (topic, subject) in [("z/Hall lamp", "z.Hall#20lamp"), ("z/*", "z.#2A"), ("z/>", "z.#3E")] {
+        for qos in [0, QOS_1, QOS_2] {
+            gateway.publish(qos | RETAIN, topic, "on").await;
+            assert_eq!(&*nats.message().await.subject, subject);
+            app.consume(qos, topic, "on").await;
+        }
+    }
+    for second_spelling in ["z.Front#20do/or", "z.#46ront#20door"] {
+        nats.publish(second_spelling, "forbidden").await;
+    }
+    nats.publish("z.Hall#20lamp", "off").await;
+    app.expect(0, "z/Hall lamp", "off").await;
+    app.subscribe("z/Hall lamp", 0).await;
+    app.expect(RETAIN, "z/Hall lamp", "on").await;
 }
 
 #[tokio::test]

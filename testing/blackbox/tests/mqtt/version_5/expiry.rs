@@ -146,10 +146,13 @@ async fn a_record_of_the_previous_release_resumes_with_either_version() {
     publisher.publish(QOS_1, "a", "x").await;
     let id = client.expect(QOS_1, "a", &[], "x").await;
     client.disconnect(0, &[]).await;
-    // Version 3.1.1 keeps the session for good, without its shared subscription.
+    // Version 3.1.1 keeps the session for good, with its shared subscription.
     let mut client = old::Connect::persistent("c").to(&server).await;
     assert_eq!(client.expect(QOS_1 | DUP, "a", "x").await, id);
     publisher.publish(0, "b", "x").await;
+    client.expect(0, "b", "x").await;
+    client.unsubscribe("$share/g/b").await;
+    publisher.publish(0, "b", "y").await;
     client.expect_silence().await;
     let all = consumers(&server).await;
     let own = all.iter().find(|info| info["config"]["filter_subject"] == "$MQTT.msgs.a").unwrap();

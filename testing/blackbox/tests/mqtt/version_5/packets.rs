@@ -47,6 +47,13 @@ async fn a_refused_connect_gets_its_reason_code() {
 }
 
 #[tokio::test]
+async fn a_full_server_answers_with_a_reason_code() {
+    let server = myelin("", "max_connections: 1").await;
+    let _first = Connect::new("first").to(&server).await;
+    assert_eq!(Connect::new("second").refusal(&server).await, Some(0x97));
+}
+
+#[tokio::test]
 async fn a_bad_packet_closes_only_its_connection_and_says_why() {
     let server = myelin("", "max_payload: 1000").await;
     let mut other = Connect::new("other").to(&server).await;
@@ -54,7 +61,7 @@ async fn a_bad_packet_closes_only_its_connection_and_says_why() {
         (publish(0, 0, "a", &[1, 1, 1, 1], ""), 0x82, "property 0x01 is repeated"),
         (publish(0, 0, "a", &[0x0b, 1], ""), 0x81, "property 0x0b is not allowed"),
         (packet(0x30, b"\0\x01a\x7f"), 0x81, "beyond the remaining length"),
-        (publish(0, 0, "a b", &[], ""), 0x90, "white space"),
+        (publish(0, 0, "a\tb", &[], ""), 0x90, "a tab"),
         (publish(0, 0, "", &[], ""), 0x82, "it is empty"),
         (publish(0, 0, "a", &short(ALIAS, 0), ""), 0x94, "between 1 and 16"),
         (publish(0, 0, "a", &short(ALIAS, 17), ""), 0x94, "between 1 and 16"),
@@ -89,8 +96,7 @@ async fn a_refused_message_or_filter_keeps_the_connection() {
         "authorization { users: [{user: u, password: p, permissions: {publish: ok, subscribe: ok}}] }";
     let server = myelin("", &format!("max_payload: 50000\n{users}")).await;
     let mut client = Connect::lasting("c", 60).user("u").to(&server).await;
-    let filters =
-        [("secret", 1), ("$MQTT/#", 0), ("a+", 0), ("$share/a.b/ok", 0), ("$share/g", 0), ("ok", 0)];
+    let filters = [("secret", 1), ("$MQTT/#", 0), ("a+", 0), ("$share/a+/ok", 0), ("$share/g", 0), ("ok", 0)];
     assert_eq!(client.subscribe_all(&[], &filters).await, [0x87, 0x87, 0x8f, 0x8f, 0x8f, 0]);
     assert_eq!([client.unsubscribe("ok").await, client.unsubscribe("ok").await], [0, 0x11]);
     for qos in [QOS_1, QOS_2] {

@@ -197,13 +197,23 @@ async fn a_member_needs_permission_for_the_whole_filter() {
 }
 
 #[tokio::test]
-async fn version_3_has_no_shared_subscriptions() {
+async fn version_3_shares_with_version_5_under_any_group_name() {
     let server = myelin("", "").await;
-    let mut client = old::Connect::clean("").to(&server).await;
-    client.subscribe("$share/g/a", 0).await;
-    client.publish(0, "a", "shared").await;
-    client.send(old::publish(0, 0, "$share/g/a", "literal")).await;
-    client.expect(0, "$share/g/a", "literal").await;
+    let filter = "$share/my app.*/a";
+    let mut first = old::Connect::persistent("old").to(&server).await;
+    first.subscribe(filter, 1).await;
+    let mut publisher = old::Connect::clean("p").to(&server).await;
+    publisher.publish(0, "a", "live").await;
+    first.expect(0, "a", "live").await;
+    first.disconnect().await;
+    publisher.publish(QOS_1, "a", "queued").await;
+    let mut first = old::Connect::persistent("old").to(&server).await;
+    first.expect(QOS_1, "a", "queued").await;
+    let mut second = Connect::new("new").to(&server).await;
+    second.subscribe(filter, 1).await;
+    drop(first);
+    assert_eq!(second.receive().await.payload, "queued");
+    assert_eq!(consumers(&server).await.len(), 1);
 }
 
 /// `MYELIN_MQTT_MESSAGES` sets the number of messages for a longer run.
