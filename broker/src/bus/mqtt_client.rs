@@ -44,13 +44,15 @@ pub struct MqttClient {
     state: Mutex<State>,
 }
 
-/// A change that affects a connection's subscriptions.
+/// A change that a connection's task has to act on.
 #[derive(Debug, Clone, Copy)]
 pub enum MqttEvent {
     /// The user has new permissions.
     PermissionsChanged = 1,
     /// `$MQTT_msgs` was created or restored, so consumers may be missing.
     StreamCreated = 2,
+    /// Another connection wants the session.
+    Replaced = 4,
 }
 
 /// The options of an MQTT 5 subscription that apply to each delivery. They are part of the session record.
@@ -226,12 +228,17 @@ impl MqttClient {
         self.wake.notify_one();
     }
 
+    /// Whether the event has occurred, and was not taken.
+    #[inline]
+    pub fn has_event(&self, event: MqttEvent) -> bool {
+        self.events.load(Ordering::Acquire) & event as u8 != 0
+    }
+
     /// Whether the event has occurred since the last call.
     #[inline]
     pub fn take_event(&self, event: MqttEvent) -> bool {
         let bit = event as u8;
-        self.events.load(Ordering::Acquire) & bit != 0
-            && self.events.fetch_and(!bit, Ordering::AcqRel) & bit != 0
+        self.has_event(event) && self.events.fetch_and(!bit, Ordering::AcqRel) & bit != 0
     }
 
     /// Records that the client's login is no longer valid, so that its will is not published.

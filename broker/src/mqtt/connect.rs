@@ -11,7 +11,6 @@ use protocol::mqtt::{Connect, Limits, Packet, Qos, Reason, Version, connect_vers
 
 use super::accounts::Accounts;
 use super::close::{Close, quoted};
-use super::registry::{Conflict, TAKEOVER_INTERVAL};
 use super::session::{self, Session};
 use crate::bus::{Client, Presented};
 use crate::client::ClientService;
@@ -50,19 +49,8 @@ pub(super) async fn admit(
     let login = login.ok_or(CloseReason::AuthenticationFailure)?;
     let account = accounts.get(clients.bus(), &login.binding.account);
     let hash = jetstream::source::short_hash(&connect.client_id);
-    match account.registry.enter(&hash, client).await {
-        Ok(seat) => {
-            Ok(Box::new(Session::new(clients, client, (login, account, seat), *connect, is_id_assigned)))
-        }
-        Err(Conflict::Collision) => Err(session::collision()),
-        Err(Conflict::Flapping) => {
-            tokio::time::sleep(TAKEOVER_INTERVAL).await;
-            Err(Close::error(
-                CloseReason::DuplicateClientId,
-                "several clients keep connecting with this client ID",
-            ))
-        }
-    }
+    let seat = account.registry.enter(&hash, client).await.ok_or_else(session::collision)?;
+    Ok(Box::new(Session::new(clients, client, (login, account, seat), *connect, is_id_assigned)))
 }
 
 async fn read(

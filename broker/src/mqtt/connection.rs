@@ -4,6 +4,7 @@ use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures::FutureExt;
 use protocol::error::{self, CloseReason};
 use tokio::time::{Instant, sleep};
 
@@ -12,7 +13,7 @@ use super::close::Close;
 use super::connect;
 use super::session::{self, Parsed, Session};
 use crate::base::clock;
-use crate::bus::Client;
+use crate::bus::{Client, MqttEvent};
 use crate::client::{self, ClientService};
 use crate::transport::buffer::ReadBuffer;
 use crate::transport::input::Input;
@@ -83,6 +84,12 @@ async fn run(
             timer.as_mut().reset(deadline);
         }
         let read_max = reservation.as_ref().map_or(usize::MAX, |own| own.read_max(buffer));
+        if parsed != Parsed::Blocked && session::shared(client).has_event(MqttEvent::Replaced) {
+            // A client that reconnects at once may have sent its last messages and DISCONNECT already.
+            tokio::task::yield_now().await;
+            input.fill(buffer, read_max).now_or_never().ok_or(CloseReason::DuplicateClientId)??;
+            continue;
+        }
         tokio::select! {
             biased;
             result = input.fill(buffer, read_max), if parsed != Parsed::Blocked => {

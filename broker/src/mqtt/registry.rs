@@ -4,7 +4,7 @@
 //! those writes, and closes a connection whose own claim is older.
 
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use api::jetstream::stream::PubAck;
 use hashbrown::HashMap;
@@ -12,23 +12,10 @@ use parking_lot::Mutex;
 use protocol::error::CloseReason;
 use tokio::sync::{Notify, OwnedMutexGuard};
 
-use crate::base::clock;
 use crate::bus::{Account, Bus, Client, Delivery, Handler, MqttEvent};
 
-/// After a takeover, the time in which the session cannot be taken again. It slows down two clients that share
-/// an identifier.
-pub(super) const TAKEOVER_INTERVAL: Duration = Duration::from_secs(1);
-/// The time to write DISCONNECT to a connection that is taken over, behind a write that is in progress.
-const DISCONNECT_WITHIN: Duration = Duration::from_secs(1);
-
-/// Why a connection cannot have its session.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Conflict {
-    /// Another identifier has the same hash.
-    Collision,
-    /// The session was taken over just now.
-    Flapping,
-}
+/// The time in which a connection that is taken over may handle the packets that it has received, and write DISCONNECT.
+const CLOSE_WITHIN: Duration = Duration::from_secs(1);
 
 /// The newest connection of each session, by the hash of its identifier.
 #[derive(Debug)]
@@ -51,27 +38,17 @@ struct Slot {
     claimed: Option<u64>,
     /// The sequence of the newest claim of any connection.
     newest: u64,
-    taken_over: Option<Instant>,
     /// Held by a connection for as long as it may change the session.
     turn: Arc<tokio::sync::Mutex<()>>,
 }
 
 impl Slot {
-    fn evict(&mut self) {
-        if !self.client.out.is_closing() {
-            let (peer, id) = (self.client.peer, self.client.id);
-            tracing::warn!(
-                "{peer} - cid:{id} - Closing because another connection uses the same MQTT client ID"
-            );
-            self.taken_over = Some(clock::now());
-            // The new connection waits for this one, which therefore cannot wait for its backlog to be read.
+    fn evict(&self) {
+        if let Some(mqtt) = self.client.mqtt.as_ref().filter(|_| !self.client.out.is_closing()) {
+            mqtt.notify(MqttEvent::Replaced);
             let out = Arc::clone(&self.client.out);
-            if out.is_backlogged() || !self.client.mqtt.as_ref().is_some_and(|mqtt| mqtt.encoder().is_5()) {
-                return out.abort(CloseReason::DuplicateClientId);
-            }
-            self.client.close(CloseReason::DuplicateClientId);
             tokio::spawn(async move {
-                tokio::time::sleep(DISCONNECT_WITHIN).await;
+                tokio::time::sleep(CLOSE_WITHIN).await;
                 out.abort(CloseReason::DuplicateClientId);
             });
         }
@@ -79,12 +56,6 @@ impl Slot {
 
     fn is_outdated(&self) -> bool {
         self.claimed.is_some_and(|claimed| claimed < self.newest)
-    }
-
-    /// Whether a recent takeover keeps other connections out. It does not once the new connection has closed.
-    fn is_protected(&self) -> bool {
-        self.taken_over.is_some_and(|at| at.elapsed() < TAKEOVER_INTERVAL)
-            && (self.is_outdated() || !self.client.out.is_closing())
     }
 }
 
@@ -104,12 +75,13 @@ impl Registry {
         registry
     }
 
-    /// Closes the session's previous connection to this server, and waits until that has finished.
-    pub(super) async fn enter(self: &Arc<Self>, hash: &str, client: &Arc<Client>) -> Result<Seat, Conflict> {
+    /// Closes the session's previous connection to this server, and waits until that has finished. Returns `None`
+    /// if another identifier with the same hash is connected.
+    pub(super) async fn enter(self: &Arc<Self>, hash: &str, client: &Arc<Client>) -> Option<Seat> {
         let turn = self.replace(hash, client)?;
         let mut seat = Seat { registry: Arc::clone(self), hash: hash.into(), client: client.id, turn: None };
         seat.turn = Some(turn.lock_owned().await);
-        Ok(seat)
+        Some(seat)
     }
 
     /// Reports the claims of a session from now on. An earlier watch of it gets a last notification.
@@ -132,24 +104,19 @@ impl Registry {
         }
     }
 
-    fn replace(&self, hash: &str, client: &Arc<Client>) -> Result<Arc<tokio::sync::Mutex<()>>, Conflict> {
+    fn replace(&self, hash: &str, client: &Arc<Client>) -> Option<Arc<tokio::sync::Mutex<()>>> {
         let mut slots = self.slots.lock();
-        let (taken_over, turn) = match slots.get_mut(hash) {
-            None => (None, Arc::default()),
-            Some(slot) if slot.client.mqtt_id() != client.mqtt_id() => return Err(Conflict::Collision),
-            Some(slot) if slot.is_protected() => return Err(Conflict::Flapping),
+        let turn = match slots.get(hash) {
+            None => Arc::default(),
+            Some(slot) if slot.client.mqtt_id() != client.mqtt_id() => return None,
             Some(slot) => {
-                slot.taken_over = None;
                 slot.evict();
-                (slot.taken_over, Arc::clone(&slot.turn))
+                Arc::clone(&slot.turn)
             }
         };
         let client = Arc::clone(client);
-        slots.insert(
-            hash.into(),
-            Slot { client, claimed: None, newest: 0, taken_over, turn: Arc::clone(&turn) },
-        );
-        Ok(turn)
+        slots.insert(hash.into(), Slot { client, claimed: None, newest: 0, turn: Arc::clone(&turn) });
+        Some(turn)
     }
 }
 
@@ -221,13 +188,10 @@ impl Seat {
         }
     }
 
-    /// Frees the seat. After a takeover by another server, it keeps clients out for [`TAKEOVER_INTERVAL`].
-    pub(super) async fn leave(mut self) {
-        self.turn = None;
-        let slots = || self.registry.slots.lock();
-        if slots().get(&self.hash).is_some_and(|slot| slot.client.id == self.client && slot.is_outdated()) {
-            tokio::time::sleep(TAKEOVER_INTERVAL).await;
-        }
+    /// Whether a connection to another server is known to have claimed the session.
+    pub(super) fn is_outdated(&self) -> bool {
+        let slots = self.registry.slots.lock();
+        slots.get(&self.hash).is_some_and(|slot| slot.client.id == self.client && slot.is_outdated())
     }
 }
 

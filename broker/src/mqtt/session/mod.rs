@@ -337,7 +337,14 @@ impl Session {
         self.cx.flush();
         self.login = None;
         self.cx.refresh_binding();
-        let is_replaced = self.cx.client.out.close_reason() == Some(CloseReason::DuplicateClientId);
+        let is_replaced = self.cx.client.out.close_reason() == Some(CloseReason::DuplicateClientId)
+            || self.stored.seat.is_outdated();
+        if is_replaced {
+            let (peer, id) = (self.cx.client.peer, self.cx.client.id);
+            tracing::warn!(
+                "{peer} - cid:{id} - Closing because another connection uses the same MQTT client ID"
+            );
+        }
         // A storage error that closed the connection would only be logged again.
         if self.inbound.drain_pipeline(&mut self.cx).await.is_err() {
             self.inbound.pipeline = Pipeline::new(self.cx.account.memory.share());
@@ -365,7 +372,6 @@ impl Session {
         }
         self.cx.flush();
         self.cx.clients.on_client_closed(&self.cx.client, lost);
-        self.stored.seat.leave().await;
     }
 
     /// Deletes a session that ends with its connection, or stores its deadline and its last acknowledgements.

@@ -194,19 +194,23 @@ async fn a_second_connection_takes_the_session_over_without_the_will() {
 }
 
 #[tokio::test]
-async fn clients_that_share_an_identifier_are_slowed_down() {
-    let server = server("", "").await;
+async fn connections_in_quick_succession_are_accepted_and_lose_no_message() {
+    let server = myelin("", "").await;
+    let script = Connect { will: Some((RETAIN, "will", "x")), ..Connect::clean("c") };
     let mut open = Vec::new();
-    // A loaded machine may take longer than the second in which a takeover protects the session.
-    testkit::eventually("a connection is refused", async || {
-        let mut client = super::client::Mqtt::dial(server.mqtt_addr()).await;
-        let code = client.connect(Connect::clean("c")).await;
-        open.extend(code.map(|_| client));
-        code.is_none().then_some(())
-    })
-    .await;
-    assert!(open.len() >= 2);
-    open.pop().unwrap().expect_silence().await;
+    for number in 0..30 {
+        let mut client = script.to(&server).await;
+        client.send([publish(RETAIN, 0, &format!("meter/{number}"), "21"), vec![0xe0, 0]].concat()).await;
+        open.push(client);
+    }
+    for _ in 0..3 {
+        open.push(script.to(&server).await);
+    }
+    open.pop().unwrap().disconnect().await;
+    for mut replaced in open {
+        replaced.expect_closed().await;
+    }
+    await_state(&server, "$MQTT_rmsgs", "messages", 30).await;
 }
 
 #[tokio::test]
