@@ -64,7 +64,8 @@ pub(super) struct Record {
     /// When the session ends, in Unix milliseconds. Written only by a connection that ends.
     #[serde(rename = "myelin_expires_at", skip_serializing_if = "Option::is_none")]
     pub(super) expires_at: Option<u64>,
-    /// The owner with which MQTT 5 first used the session. It tells a resumed session from a new one.
+    /// The owner with which MQTT 5 first used the session. Servers of an earlier release cancel a delayed will
+    /// only if it is unchanged.
     #[serde(rename = "myelin_lineage", skip_serializing_if = "String::is_empty")]
     pub(super) lineage: String,
     /// The options that differ from the default, by the subject of the filter.

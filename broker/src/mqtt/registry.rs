@@ -10,7 +10,7 @@ use api::jetstream::stream::PubAck;
 use hashbrown::HashMap;
 use parking_lot::Mutex;
 use protocol::error::CloseReason;
-use tokio::sync::{Notify, OwnedMutexGuard};
+use tokio::sync::{OwnedMutexGuard, watch};
 
 use crate::bus::{Account, Bus, Client, Delivery, Handler, MqttEvent};
 
@@ -27,8 +27,8 @@ pub(super) struct Registry {
     /// so it follows the replies to this server's claims.
     domain: Mutex<String>,
     slots: Mutex<HashMap<Box<str>, Slot>>,
-    /// The sessions whose will waits for its delay.
-    watches: Mutex<HashMap<Box<str>, Arc<Notify>>>,
+    /// The sessions whose will waits for its delay. See [`Watch::is_due`].
+    watches: Mutex<HashMap<Box<str>, watch::Sender<bool>>>,
 }
 
 #[derive(Debug)]
@@ -84,13 +84,18 @@ impl Registry {
         Some(seat)
     }
 
-    /// Reports the claims of a session from now on. An earlier watch of it gets a last notification.
+    /// Reports the claims of a session from now on. An earlier watch of it is cancelled.
     pub(super) fn watch(self: &Arc<Self>, hash: &str) -> Watch {
-        let claimed = Arc::new(Notify::new());
-        if let Some(earlier) = self.watches.lock().insert(hash.into(), Arc::clone(&claimed)) {
-            earlier.notify_one();
-        }
-        Watch { registry: Arc::clone(self), hash: hash.into(), claimed }
+        let (sender, is_due) = watch::channel(false);
+        self.watches.lock().insert(hash.into(), sender);
+        Watch { registry: Arc::clone(self), hash: hash.into(), is_due }
+    }
+
+    /// Makes the session's delayed will due, and waits until it is published.
+    pub(super) async fn end_will_delay(&self, hash: &str) {
+        let Some(sender) = self.watches.lock().remove(hash) else { return };
+        sender.send_replace(true);
+        sender.closed().await;
     }
 
     pub(super) fn is_empty(&self) -> bool {
@@ -128,8 +133,8 @@ impl Handler for Registry {
     fn deliver(&self, delivery: &Delivery<'_>) -> bool {
         let hash = subject::tokens(delivery.routed_by).nth(4).and_then(|hash| str::from_utf8(hash).ok());
         let Some(hash) = hash.filter(|_| delivery.origin.client().is_none()) else { return false };
-        if let Some(claimed) = self.watches.lock().get(hash) {
-            claimed.notify_one();
+        if let Some(watch) = self.watches.lock().get(hash) {
+            watch.send_replace(false);
         }
         let mut slots = self.slots.lock();
         let Some(slot) = slots.get_mut(hash) else { return true };
@@ -154,14 +159,15 @@ impl Handler for Registry {
 pub(super) struct Watch {
     registry: Arc<Registry>,
     pub(super) hash: Box<str>,
-    /// Notified when a connection may have claimed the session. Only the record says whether one has.
-    pub(super) claimed: Arc<Notify>,
+    /// Set to true if a clean start waits for the will, and to false if a connection may have claimed the session.
+    /// Only the record says whether one has. Closed if the will is cancelled.
+    pub(super) is_due: watch::Receiver<bool>,
 }
 
 impl Drop for Watch {
     fn drop(&mut self) {
         let mut watches = self.registry.watches.lock();
-        if watches.get(&self.hash).is_some_and(|own| Arc::ptr_eq(own, &self.claimed)) {
+        if watches.get(&self.hash).is_some_and(|own| own.subscribe().same_channel(&self.is_due)) {
             watches.remove(&self.hash);
         }
     }

@@ -111,6 +111,9 @@ impl Session {
         if self.cx.encoder.is_5() {
             Box::pin(store.enable_ttl()).await;
         }
+        if self.cx.connect_options.clean_start {
+            self.cx.account.registry.end_will_delay(&self.stored.seat.hash).await;
+        }
         let resumed = self.stored.claim(&mut self.cx).await?;
         let is_present = resumed.is_some();
         // The inspection covers a stream that was created until now.
@@ -354,12 +357,11 @@ impl Session {
         // nats-server drops the will of a replaced connection, which MQTT 5 does not allow.
         if self.is_accepted
             && (!is_replaced || self.cx.encoder.is_5())
+            && !self.stored.seat.is_outdated()
             && !is_logged_out
             && let Some(will) = self.will.take()
         {
-            let outcome =
-                will::publish_will(&mut self.cx, &mut self.inbound, &self.stored.seat, will, is_replaced)
-                    .await;
+            let outcome = will::publish_will(&mut self.cx, &mut self.inbound, &self.stored, will).await;
             self.log_failure("Cannot publish the will", outcome);
         }
         self.inbound.responses.end_requests(&mut self.cx);

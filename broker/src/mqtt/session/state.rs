@@ -40,6 +40,10 @@ impl StoredSession {
         Self { seat, sequence: 0, has_stored_exchanges: false }
     }
 
+    pub(super) const fn sequence(&self) -> u64 {
+        self.sequence
+    }
+
     pub(super) const fn is_claimed(&self) -> bool {
         self.sequence > 0
     }

@@ -1,5 +1,8 @@
 //! The will of a connection that has ended.
 //!
+//! A will must not follow the messages of a newer connection. One on this server waits for the will. One on another
+//! server does not, so the will is dropped if the session's record shows such a connection.
+//!
 //! A delayed will waits in a task on this server, after it has passed the checks of a PUBLISH. It is never read from a
 //! stream: a user who may write `$MQTT.>` could then publish anywhere.
 
@@ -7,13 +10,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use protocol::mqtt::headers::Metadata;
-use protocol::mqtt::{Publish, Will};
+use protocol::mqtt::{Publish, Qos, Will};
 use tokio::sync::Notify;
 use tokio::time::{Instant, sleep_until, timeout_at};
 
 use super::admission::{Verdict, admit, metadata};
 use super::context::Context;
 use super::publish::Inbound;
+use super::state::StoredSession;
 use crate::base::clock;
 use crate::bus::{Account, Bus, Envelope, Publisher};
 use crate::mqtt::accounts::AccountState;
@@ -24,25 +28,29 @@ use crate::mqtt::forward;
 use crate::mqtt::message::{Owned, Publication, Stamp};
 use crate::mqtt::pipeline::{Entry, Pipeline, Sender, Step};
 use crate::mqtt::record::Record;
-use crate::mqtt::registry::{Seat, Watch};
+use crate::mqtt::registry::Watch;
 use crate::mqtt::requests::StoreError;
+use crate::mqtt::store::Store;
 
 /// The approximate size of a waiting will's task.
 const TASK_BYTES: usize = 2048;
 
-/// Publishes the will, or starts its delay. `is_replaced` says that another connection has the session.
+/// Publishes the will, or starts its delay.
 pub(super) async fn publish_will(
     cx: &mut Context,
     inbound: &mut Inbound,
-    seat: &Seat,
+    stored: &StoredSession,
     will: Box<Will>,
-    is_replaced: bool,
 ) -> Result<(), Close> {
     let Will { qos, retain, .. } = *will;
     let (topic, properties) = (will.topic.as_bytes(), will.properties.get());
     let publish = Publish { topic, id: 0, qos, retain, properties, payload: &will.payload };
     let delay = will.delay.min(cx.record.expiry.unwrap_or(u32::MAX));
+    let claim = Claim { owner: cx.record.owner.clone(), sequence: stored.sequence() };
     if delay == 0 {
+        if !claim.permits(&will, &cx.account.store, &stored.seat.hash).await? {
+            return Ok(());
+        }
         inbound.publish(cx, &publish)?;
         return inbound.drain_pipeline(cx).await;
     }
@@ -59,29 +67,38 @@ pub(super) async fn publish_will(
         account: Arc::clone(&cx.binding.account),
         state: Arc::clone(&cx.account),
         counted: cx.account.wills.add(cx.client.holder(), bytes),
-        watch: cx.account.registry.watch(&seat.hash),
-        owner: cx.record.owner.clone(),
-        lineage: cx.record.lineage.clone(),
+        watch: cx.account.registry.watch(&stored.seat.hash),
+        claim,
         user: cx.binding.user.clone().unwrap_or_default(),
         login_expires: cx.binding.expires,
         subject,
         metadata,
         will,
     });
-    if is_replaced {
-        delayed.watch.claimed.notify_one();
-    }
     tokio::spawn(delayed.run(Instant::now() + Duration::from_secs(delay.into())));
     Ok(())
 }
 
-/// The state of a will's session, according to its record.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Fate {
-    /// No connection has claimed it, or the record cannot be read.
-    Unchanged,
-    Resumed,
-    Ended,
+/// The claim of a will's connection on its session.
+struct Claim {
+    owner: String,
+    sequence: u64,
+}
+
+impl Claim {
+    /// Whether the record belongs to a newer connection. Claims are not announced to a server that is paused or cut off.
+    async fn is_superseded(&self, store: &Store, hash: &str) -> Result<bool, StoreError> {
+        let newer = store.session(hash).await?.filter(|stored| stored.seq > self.sequence);
+        Ok(newer.is_some_and(|stored| Record::decode(&stored.data).is_ok_and(|own| own.owner != self.owner)))
+    }
+
+    /// Whether the will may be published now. One that is not stored does not depend on JetStream.
+    async fn permits(&self, will: &Will, store: &Store, hash: &str) -> Result<bool, StoreError> {
+        match self.is_superseded(store, hash).await {
+            Err(_) if will.qos == Qos::AtMostOnce && !will.retain => Ok(true),
+            outcome => outcome.map(|is_superseded| !is_superseded),
+        }
+    }
 }
 
 /// A will that waits for its client's return.
@@ -91,8 +108,7 @@ struct Delayed {
     state: Arc<AccountState>,
     counted: Counted,
     watch: Watch,
-    owner: String,
-    lineage: String,
+    claim: Claim,
     user: String,
     /// In Unix seconds.
     login_expires: Option<i64>,
@@ -105,16 +121,19 @@ struct Delayed {
 impl Delayed {
     async fn run(mut self: Box<Self>, due: Instant) {
         loop {
-            let is_due = tokio::select! {
-                () = sleep_until(due) => true,
-                () = self.counted.cut_short() => true,
-                () = self.watch.claimed.notified() => false,
-            };
-            // The record is read at the end too, because a claim is not announced across a partition.
-            match Box::pin(self.fate()).await {
-                Fate::Resumed => return,
-                Fate::Unchanged if !is_due => {}
-                Fate::Unchanged | Fate::Ended => break,
+            tokio::select! {
+                biased;
+                changed = self.watch.is_due.changed() => match changed {
+                    Err(_) => return,
+                    Ok(()) if *self.watch.is_due.borrow() => break,
+                    Ok(()) => {}
+                },
+                () = sleep_until(due) => break,
+                () = self.counted.cut_short() => break,
+            }
+            let is_superseded = self.claim.is_superseded(&self.state.store, &self.watch.hash);
+            if matches!(Box::pin(is_superseded).await, Ok(true)) {
+                return;
             }
         }
         if self.login_expires.is_some_and(|at| at <= clock::unix_seconds()) {
@@ -126,26 +145,11 @@ impl Delayed {
         }
     }
 
-    async fn fate(&self) -> Fate {
-        let stored = match self.state.store.session(&self.watch.hash).await {
-            Ok(stored) => stored,
-            Err(error) => {
-                tracing::warn!(
-                    "Cannot read the session of the delayed MQTT will on {}: {error}",
-                    quoted(&self.subject)
-                );
-                return Fate::Unchanged;
-            }
-        };
-        match stored.and_then(|stored| Record::decode(&stored.data).ok()) {
-            Some(record) if record.owner == self.owner => Fate::Unchanged,
-            Some(record) if record.lineage == self.lineage => Fate::Resumed,
-            _ => Fate::Ended,
-        }
-    }
-
     async fn publish(&self) -> Result<(), StoreError> {
         let (store, Will { qos, retain, payload, .. }) = (&self.state.store, &*self.will);
+        if !self.claim.permits(&self.will, store, &self.watch.hash).await? {
+            return Ok(());
+        }
         let publication = Publication {
             subject: &self.subject,
             qos: *qos,

@@ -157,6 +157,31 @@ async fn a_server_that_missed_a_takeover_cannot_change_the_session() {
     new.publish(0, "a", "").await;
 }
 
+#[tokio::test]
+async fn a_server_that_missed_a_takeover_drops_the_will() {
+    let cluster = start(&myelin()).await;
+    lead_all(&cluster, 1).await;
+    let device = |id| Connect { will: Some((RETAIN, id, "offline")), ..Connect::clean(id) };
+    let mut old = Vec::new();
+    for id in ["moves", "fails"] {
+        old.push(device(id).eventually_to(&cluster[0]).await);
+    }
+    cluster.isolate(0);
+    let mut new = device("moves").eventually_to(&cluster[1]).await;
+    new.publish(QOS_1 | RETAIN, "moves", "online").await;
+    cluster.heal();
+    cluster.await_healthy().await;
+    drop(old);
+    cluster[0]
+        .await_json("/connz?mqtt_client=moves", "it has ended", |connz| connz["num_connections"] == 0)
+        .await;
+    await_state(&cluster[1], "$MQTT_rmsgs", "messages", 2).await;
+    for (topic, state) in [("moves", "online"), ("fails", "offline")] {
+        new.subscribe(topic, 0).await;
+        new.expect(RETAIN, topic, state).await;
+    }
+}
+
 /// Waits until every QoS 1 and 2 message is acknowledged.
 pub(super) async fn await_drained(cluster: &JetStreamCluster, via: usize) {
     recovers("the MQTT streams are empty", async || {

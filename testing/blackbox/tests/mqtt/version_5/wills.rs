@@ -75,12 +75,12 @@ async fn one_account_cannot_use_up_the_memory_for_delayed_wills() {
 }
 
 #[tokio::test]
-async fn a_return_to_any_server_cancels_the_will_and_a_clean_start_publishes_it() {
+async fn a_return_to_any_server_cancels_the_will_and_a_clean_start_on_its_own_publishes_it() {
     let mut cluster = three_servers("").await;
     let mut watcher = Connect::new("watcher").eventually_to(&cluster[2]).await;
     watcher.subscribe("will", 1).await;
     let mut lost = Vec::new();
-    for id in ["returns", "moves", "restarts", "stays away"] {
+    for id in ["returns", "moves", "restarts", "restarts elsewhere", "stays away"] {
         lost.push(delayed(id, 3600, 3600).eventually_to(&cluster[0]).await);
     }
     let mut moves = lost.remove(1);
@@ -92,8 +92,12 @@ async fn a_return_to_any_server_cancels_the_will_and_a_clean_start_publishes_it(
         returned.push(Connect::lasting(id, 3600).eventually_to(&cluster[1]).await);
     }
     assert_eq!(moves.disconnection().await.0, 0x8e);
-    Connect::new("restarts").eventually_to(&cluster[1]).await;
-    watcher.consume(QOS_1, "will", &[], "restarts").await;
+    returned.push(Connect::new("restarts elsewhere").eventually_to(&cluster[1]).await);
+    let mut restarted = Connect::new("restarts").eventually_to(&cluster[0]).await;
+    restarted.publish(QOS_1, "will", &[], "online").await;
+    for payload in ["restarts", "online"] {
+        watcher.consume(QOS_1, "will", &[], payload).await;
+    }
     // A server that stops publishes the wills that still wait.
     for stream in ["$MQTT_sess", "$MQTT_msgs"] {
         cluster.move_leader(stream, 2).await;
@@ -105,7 +109,7 @@ async fn a_return_to_any_server_cancels_the_will_and_a_clean_start_publishes_it(
         payloads.push(watcher.receive().await.payload);
     }
     // The watcher's consumer may have lost an acknowledgement with its leader.
-    payloads.retain(|payload| payload != "restarts");
+    payloads.retain(|payload| payload != "restarts" && payload != "online");
     payloads.dedup();
     assert_eq!(payloads, ["stays away", "end"]);
 }
