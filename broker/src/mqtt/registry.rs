@@ -1,7 +1,8 @@
 //! The sessions of one account that are connected to this server, and their takeover.
 //!
 //! A connection claims its session by writing the session record. Every server subscribes to the replies to
-//! those writes, and closes a connection whose own claim is older.
+//! those writes, and closes a connection whose own claim is older. A claim that a full store has refused counts as the
+//! newest, because its client may be admitted without it.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -12,6 +13,7 @@ use parking_lot::Mutex;
 use protocol::error::CloseReason;
 use tokio::sync::{OwnedMutexGuard, watch};
 
+use super::requests::is_full;
 use crate::bus::{Account, Bus, Client, Delivery, Handler, MqttEvent};
 
 /// The time in which a connection that is taken over may handle the packets that it has received, and write DISCONNECT.
@@ -133,19 +135,27 @@ impl Handler for Registry {
     fn deliver(&self, delivery: &Delivery<'_>) -> bool {
         let hash = subject::tokens(delivery.routed_by).nth(4).and_then(|hash| str::from_utf8(hash).ok());
         let Some(hash) = hash.filter(|_| delivery.origin.client().is_none()) else { return false };
-        if let Some(watch) = self.watches.lock().get(hash) {
+        let ack = serde_json::from_slice::<PubAck>(&delivery.message.payload[delivery.message.header_len..]);
+        let Some(ack) = ack.ok().filter(|ack| ack.error.as_ref().is_none_or(is_full)) else { return true };
+        let is_stored = ack.error.is_none();
+        if !is_stored {
+            self.watches.lock().remove(hash);
+        } else if let Some(watch) = self.watches.lock().get(hash) {
             watch.send_replace(false);
         }
         let mut slots = self.slots.lock();
         let Some(slot) = slots.get_mut(hash) else { return true };
-        let ack = serde_json::from_slice::<PubAck>(&delivery.message.payload[delivery.message.header_len..]);
-        let Some(ack) = ack.ok().filter(|ack| ack.error.is_none()) else { return true };
         let mut domain = self.domain.lock();
-        if subject::tokens(delivery.routed_by).nth(2) == Some(self.server.as_bytes()) {
+        let is_own = subject::tokens(delivery.routed_by).nth(2) == Some(self.server.as_bytes());
+        if is_own && is_stored {
             domain.clone_from(&ack.domain);
         }
-        if ack.domain == *domain {
-            slot.newest = slot.newest.max(ack.seq);
+        let sequence = match is_stored {
+            true => Some(ack.seq).filter(|_| ack.domain == *domain),
+            false => slot.claimed.filter(|_| !is_own).map(|claimed| claimed + 1),
+        };
+        if let Some(sequence) = sequence {
+            slot.newest = slot.newest.max(sequence);
             if slot.is_outdated() {
                 slot.evict();
             }

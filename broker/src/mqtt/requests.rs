@@ -55,6 +55,11 @@ impl StoreError {
         matches!(self, Self::Refused { error, .. } if codes.iter().any(|code| code.is(error)))
     }
 
+    /// Whether JetStream has no room for the message.
+    pub(super) fn is_full(&self) -> bool {
+        matches!(self, Self::Refused { error, .. } if is_full(error))
+    }
+
     /// Whether JetStream answered with this error and cause.
     pub(super) fn has_cause(&self, code: ErrorCode, cause: &str) -> bool {
         matches!(self, Self::Refused { error, .. } if code.is(error) && error.description.contains(cause))
@@ -82,6 +87,13 @@ impl StoreError {
                 ErrorCode::STREAM_WRONG_LAST_SEQUENCE_CONSTANT,
             ])
     }
+}
+
+/// Whether the error of a publish means that a server or the account is at its limit.
+pub(super) fn is_full(error: &ApiError) -> bool {
+    [ErrorCode::INSUFFICIENT_RESOURCES, ErrorCode::ACCOUNT_RESOURCES_EXCEEDED]
+        .iter()
+        .any(|code| code.is(error))
 }
 
 /// The response to `request`, or the error in it.

@@ -18,6 +18,7 @@ use crate::mqtt::outbox::Outbox;
 use crate::mqtt::reader::Reader;
 use crate::mqtt::record::{Exchange, Record, Unacknowledged, granted_expiry, inactive_threshold};
 use crate::mqtt::registry::Seat;
+use crate::mqtt::requests::StoreError;
 use crate::mqtt::scan::Cursor;
 use crate::mqtt::settings;
 use crate::mqtt::store::{self, Query, Save};
@@ -29,15 +30,15 @@ const ATTEMPTS_MAX: usize = 16;
 #[derive(Debug)]
 pub(super) struct StoredSession {
     pub(super) seat: Seat,
-    /// The sequence of the stored record; zero until the session is claimed.
+    /// The sequence of the stored record; zero until the session is claimed, and if it has none.
     sequence: u64,
-    /// Whether the stored record has QoS 2 exchanges.
-    has_stored_exchanges: bool,
+    /// Whether the end of the connection must replace the stored record: it has QoS 2 exchanges, or lacks the claim.
+    is_stale: bool,
 }
 
 impl StoredSession {
     pub(super) const fn new(seat: Seat) -> Self {
-        Self { seat, sequence: 0, has_stored_exchanges: false }
+        Self { seat, sequence: 0, is_stale: false }
     }
 
     pub(super) const fn sequence(&self) -> u64 {
@@ -74,7 +75,18 @@ impl StoredSession {
                 self.adopt(cx, resumed.unwrap_or_default()).await?;
             }
             let releases = cx.record.pubrel.take();
-            if self.write(cx, previous, Save::Claim).await? {
+            let is_written = match self.write(cx, previous, Save::Claim).await {
+                Err(error)
+                    if error.is_full()
+                        && releases.is_none()
+                        && (cx.record.clean || unacknowledged.is_some()) =>
+                {
+                    self.claim_without_write(cx, previous).await?;
+                    true
+                }
+                outcome => outcome?,
+            };
+            if is_written {
                 if let Some(consumer) = releases {
                     cx.account.store.delete_consumer(store::RELEASES, &consumer.durable_name).await?;
                 }
@@ -84,6 +96,16 @@ impl StoredSession {
             cx.record.pubrel = releases;
         }
         Err(Close::refuse(Reason::ServerUnavailable, "another connection keeps changing the session"))
+    }
+
+    /// A full store admits the sessions that need no new record: a resumed one, which may drain it, and a clean one.
+    async fn claim_without_write(&mut self, cx: &Context, previous: u64) -> Result<(), StoreError> {
+        if !cx.record.clean {
+            (self.sequence, self.is_stale) = (previous, true);
+        } else if previous > 0 {
+            cx.account.store.delete(store::SESSIONS, previous).await?;
+        }
+        Ok(())
     }
 
     /// The stored record and its sequence, which is zero for none. A clean start replaces an invalid record.
@@ -211,11 +233,11 @@ impl StoredSession {
     }
 
     /// Returns false if the stored record is no longer the one at `previous`.
-    async fn write(&mut self, cx: &Context, previous: u64, save: Save) -> Result<bool, Close> {
+    async fn write(&mut self, cx: &Context, previous: u64, save: Save) -> Result<bool, StoreError> {
         let json = cx.record.encode();
         let saved = cx.account.store.save_session(&self.seat.hash, &json, previous, save).await?;
         let Some(sequence) = saved else { return Ok(false) };
-        (self.sequence, self.has_stored_exchanges) = (sequence, !cx.record.exchanges.is_empty());
+        (self.sequence, self.is_stale) = (sequence, !cx.record.exchanges.is_empty());
         Ok(true)
     }
 
@@ -243,8 +265,7 @@ impl StoredSession {
         if let Some((seconds, ttl)) = expiry.zip(inactive_threshold(settings(&options), expiry)) {
             cx.record.expires_at = Some(clock::unix_millis() + 1000 * u64::from(seconds));
             self.save_as(cx, outbox, Save::Expiring(ttl)).await?;
-        } else if must_save || is_changed || self.has_stored_exchanges || !cx.record.unacknowledged.is_empty()
-        {
+        } else if must_save || is_changed || self.is_stale || !cx.record.unacknowledged.is_empty() {
             self.save(cx, outbox).await?;
         }
         Ok(is_changed)

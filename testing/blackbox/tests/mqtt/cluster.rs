@@ -182,6 +182,48 @@ async fn a_server_that_missed_a_takeover_drops_the_will() {
     }
 }
 
+#[tokio::test]
+async fn a_full_store_admits_the_clients_that_need_no_new_record() {
+    let accounts = "accounts { A { jetstream { max_file: 200KB }, users: [{user: a, password: a}] }
+        $SYS { users: [{user: sys, password: sys}] } }, no_auth_user: a\n";
+    let config = format!("{CONFIG}{accounts}{}", block("stream_replicas: 1"));
+    let cluster = JetStreamCluster::start_with(&myelin(), 3, |_| config.clone()).await;
+    let mut collector = Connect::persistent("collector").eventually_to(&cluster[0]).await;
+    collector.subscribe("meter", 1).await;
+    collector.disconnect().await;
+    let (mut stored, mut size, mut meter) = (0, 16_384, Connect::clean("").to(&cluster[0]).await);
+    // The last messages leave no room for a session's record.
+    while size > 0 {
+        meter.send(publish(QOS_1, 1, "meter", vec![b'x'; size])).await;
+        if meter.next().await.is_some() {
+            stored += 1;
+        } else {
+            (size, meter) = (size / 16, Connect::clean("").to(&cluster[0]).await);
+        }
+    }
+    recovers("a new persistent session is refused", async || {
+        let code = Connect::persistent(&format!("new {}", rand::random::<u64>())).code(&cluster[1]).await;
+        if code == Some(3) { Ok(()) } else { Err(format!("return code {code:?}")) }
+    })
+    .await;
+    let mut lamp = Connect::clean("lamp").to(&cluster[0]).await;
+    lamp.subscribe("switch", 0).await;
+    Connect::clean("").to(&cluster[0]).await.publish(0, "switch", "on").await;
+    lamp.expect(0, "switch", "on").await;
+    let _moved = Connect::clean("lamp").to(&cluster[1]).await;
+    lamp.expect_closed().await;
+
+    let mut collector = Connect::persistent("collector").to(&cluster[2]).await;
+    assert!(collector.session_present);
+    for _ in 0..stored {
+        let id = collector.receive().await.id;
+        collector.ack(PUBACK, id).await;
+    }
+    await_drained(&cluster, 0).await;
+    collector.subscribe("more", 1).await;
+    Connect::persistent("new").eventually_to(&cluster[1]).await;
+}
+
 /// Waits until every QoS 1 and 2 message is acknowledged.
 pub(super) async fn await_drained(cluster: &JetStreamCluster, via: usize) {
     recovers("the MQTT streams are empty", async || {
