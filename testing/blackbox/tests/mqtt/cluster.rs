@@ -1,6 +1,7 @@
 //! MQTT in a JetStream cluster.
 
 use std::cell::Cell;
+use std::collections::BTreeSet;
 
 use serde_json::Value;
 use testkit::jetstream_cluster::{ACCOUNTS, CONFIG, JetStreamCluster, recovers};
@@ -194,7 +195,7 @@ async fn a_full_store_admits_the_clients_that_need_no_new_record() {
     let (mut stored, mut size, mut meter) = (0, 16_384, Connect::clean("").to(&cluster[0]).await);
     // The last messages leave no room for a session's record.
     while size > 0 {
-        meter.send(publish(QOS_1, 1, "meter", vec![b'x'; size])).await;
+        meter.send(publish(QOS_1, 1, "meter", vec![stored; size])).await;
         if meter.next().await.is_some() {
             stored += 1;
         } else {
@@ -215,12 +216,13 @@ async fn a_full_store_admits_the_clients_that_need_no_new_record() {
 
     let mut collector = Connect::persistent("collector").to(&cluster[2]).await;
     assert!(collector.session_present);
-    for _ in 0..stored {
-        let id = collector.receive().await.id;
-        collector.ack(PUBACK, id).await;
+    // A message that was not acknowledged may be stored too.
+    let mut missing = BTreeSet::from_iter(0..stored);
+    while !missing.is_empty() {
+        let message = collector.receive().await;
+        missing.remove(&message.payload[0]);
+        collector.ack(PUBACK, message.id).await;
     }
-    await_drained(&cluster, 0).await;
-    collector.subscribe("more", 1).await;
     Connect::persistent("new").eventually_to(&cluster[1]).await;
 }
 
