@@ -98,6 +98,7 @@ lint-shell:
 
 lint-charts:
 	"$$(testing/tools/build.sh)/helm" lint charts/operator charts/operator-crds
+	testing/packaging/check-runbooks.sh
 
 lint-workflows:
 	actionlint

@@ -40,6 +40,9 @@ jobs:
       - name: Point the chart at the published images
         run: |
           sed -i -E "s#(repository|natsImage): myelin/#\1: ghcr.io/${GITHUB_REPOSITORY,,}/#" charts/operator/values.yaml
+      - name: Point the alerts at the runbooks of this release
+        run: |
+          sed -i "s#^\( *\)runbook: #\1runbook_url: $GITHUB_SERVER_URL/$GITHUB_REPOSITORY/blob/$GITHUB_REF_NAME/#" charts/operator/files/alerts.yaml
       - uses: actions/setup-go@v6
         with:
           go-version-file: testing/tools/go.mod

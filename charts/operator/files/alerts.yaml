@@ -1,5 +1,6 @@
 # Prometheus alert rules. Server targets need the labels namespace, pod and nats_cluster.
 # Each expression ends in one comparison: the tests remove it and check that the rest returns data.
+# The runbook annotation is a path in the repository. The release workflow turns it into a runbook_url.
 groups:
   - name: myelin-servers
     rules:
@@ -9,100 +10,117 @@ groups:
         labels: { severity: critical }
         annotations:
           summary: "{{ $labels.namespace }}/{{ $labels.pod }} cannot be scraped. Check the pod's events and log."
+          runbook: docs/guides/runbooks.md#myelinserverdown
       - alert: MyelinServerUnhealthy
         expr: gnatsd_healthz_status{nats_cluster!=""} > 0
         for: 10m
         labels: { severity: warning }
         annotations:
           summary: "{{ $labels.namespace }}/{{ $labels.pod }} is unhealthy. See /healthz?details=1."
+          runbook: docs/guides/runbooks.md#myelinserverunhealthy
       - alert: MyelinNoMetaLeader
         expr: myelin_jetstream_has_meta_leader == 0
         for: 2m
         labels: { severity: critical }
         annotations:
           summary: "{{ $labels.namespace }}/{{ $labels.pod }} sees no JetStream meta leader. Check quorum."
+          runbook: docs/guides/runbooks.md#myelinnometaleader
       - alert: MyelinLeaderlessStreams
         expr: myelin_jetstream_leaderless_groups > 0
         for: 2m
         labels: { severity: critical }
         annotations:
           summary: "{{ $labels.namespace }}/{{ $labels.pod }} holds streams that have no leader."
+          runbook: docs/guides/runbooks.md#myelinleaderlessstreams
       - alert: MyelinReplicasLagging
         expr: myelin_jetstream_lagging_replicas > 0
         for: 15m
         labels: { severity: warning }
         annotations:
           summary: "{{ $labels.namespace }}/{{ $labels.pod }} leads streams whose replicas are behind."
+          runbook: docs/guides/runbooks.md#myelinreplicaslagging
       - alert: MyelinReplicaDiverged
         expr: increase(myelin_jetstream_digest_mismatches_total[1h]) > 0
         for: 1m
         labels: { severity: critical }
         annotations:
           summary: "{{ $labels.namespace }}/{{ $labels.pod }} had a replica that differed from its peers."
+          runbook: docs/guides/runbooks.md#myelinreplicadiverged
       - alert: MyelinClockSkew
         expr: abs(myelin_jetstream_clock_skew_seconds) > 1
         for: 5m
         labels: { severity: warning }
         annotations:
           summary: "The clock of {{ $labels.namespace }}/{{ $labels.pod }} differs from the cluster's. Check NTP on its node."
+          runbook: docs/guides/runbooks.md#myelinclockskew
       - alert: MyelinWalFailed
         expr: myelin_jetstream_log_failed > 0
         for: 1m
         labels: { severity: critical }
         annotations:
           summary: "{{ $labels.namespace }}/{{ $labels.pod }} cannot write its WAL. Check the volume."
+          runbook: docs/guides/runbooks.md#myelinwalfailed
       - alert: MyelinStreamFault
         expr: myelin_jetstream_failed_streams + myelin_jetstream_damaged_streams > 0
         for: 5m
         labels: { severity: critical }
         annotations:
           summary: "{{ $labels.namespace }}/{{ $labels.pod }} has failed or damaged streams. See /healthz?details=1."
+          runbook: docs/guides/runbooks.md#myelinstreamfault
       - alert: MyelinCopySetAside
         expr: myelin_jetstream_set_aside_copies > 0
         for: 5m
         labels: { severity: warning }
         annotations:
           summary: "{{ $labels.namespace }}/{{ $labels.pod }} may hold messages that their stream lacks. Run myelin set-aside list."
+          runbook: docs/guides/runbooks.md#myelincopysetaside
       - alert: MyelinStorageAlmostFull
         expr: gnatsd_varz_jetstream_stats_storage{nats_cluster!=""} / gnatsd_varz_jetstream_config_max_storage > 0.85
         for: 10m
         labels: { severity: warning }
         annotations:
           summary: "{{ $labels.namespace }}/{{ $labels.pod }} uses over 85% of its file storage. Grow the volume."
+          runbook: docs/guides/runbooks.md#myelinstoragealmostfull
       - alert: MyelinBackupLagging
         expr: myelin_backup_age_seconds - 2 * myelin_backup_interval_seconds > 60
         for: 15m
         labels: { severity: warning }
         annotations:
           summary: "{{ $labels.namespace }}/{{ $labels.pod }} leads streams whose backup is behind. See the NatsCluster's BackupHealthy condition."
+          runbook: docs/guides/runbooks.md#myelinbackuplagging
       - alert: MyelinSlowDisk
         expr: increase(myelin_jetstream_slow_syncs_total[10m]) > 5
         labels: { severity: warning }
         annotations:
           summary: "WAL syncs on {{ $labels.namespace }}/{{ $labels.pod }} repeatedly take over a second."
+          runbook: docs/guides/runbooks.md#myelinslowdisk
       - alert: MyelinSlowConsumers
         expr: increase(myelin_slow_consumers_total[10m]) > 0
         labels: { severity: warning }
         annotations:
           summary: "{{ $labels.namespace }}/{{ $labels.pod }} disconnected a slow {{ $labels.kind }}."
+          runbook: docs/guides/runbooks.md#myelinslowconsumers
       - alert: MyelinConsumerBlocked
         expr: jetstream_consumer_is_blocked > 0
         for: 5m
         labels: { severity: warning }
         annotations:
           summary: "Consumer {{ $labels.consumer_name }} of stream {{ $labels.stream_name }} in {{ $labels.namespace }} holds back so many messages that new ordering keys wait. See subjects_ack_pending.busiest in its info."
+          runbook: docs/guides/runbooks.md#myelinconsumerblocked
       - alert: MyelinGatewayDown
         expr: myelin_gateway_connected == 0
         for: 5m
         labels: { severity: warning }
         annotations:
           summary: "{{ $labels.namespace }}/{{ $labels.pod }} has no gateway to {{ $labels.remote_gateway_name }}."
+          runbook: docs/guides/runbooks.md#myelingatewaydown
       - alert: MyelinLeafnodeDown
         expr: myelin_leafnode_remote_connected == 0
         for: 5m
         labels: { severity: warning }
         annotations:
           summary: "{{ $labels.namespace }}/{{ $labels.pod }} is not connected to the hub {{ $labels.remote }}."
+          runbook: docs/guides/runbooks.md#myelinleafnodedown
   - name: myelin-operator
     rules:
       - alert: MyelinResourceNotReady
@@ -111,9 +129,11 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "{{ $labels.kind }} {{ $labels.namespace }}/{{ $labels.name }} is not ready. See its conditions."
+          runbook: docs/guides/runbooks.md#myelinresourcenotready
       - alert: MyelinCertificateExpiring
         expr: natsop_certificate_expiry_seconds / clamp_max(natsop_certificate_lifetime_seconds / 4, 14 * 86400) < 1
         for: 5m
         labels: { severity: warning }
         annotations:
           summary: "The {{ $labels.listener }} certificate of {{ $labels.namespace }}/{{ $labels.name }} expires soon and has not been renewed."
+          runbook: docs/guides/runbooks.md#myelincertificateexpiring
