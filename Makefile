@@ -119,6 +119,17 @@ tidy: ## Check dependency rules, file sizes, spelling and generated files
 codegen: ## Regenerate the files that are derived from Rust types
 	$(XTASK) codegen
 
+.PHONY: docs
+docs: ## Build the manual as a site in target/site; needs Python 3.11 or later
+	@venv="$(TARGET)/site-venv"
+	if ! cmp -s testing/site/requirements.txt "$$venv/requirements.txt"; then
+	  python3 -m venv --clear "$$venv"
+	  "$$venv/bin/pip" install --quiet --disable-pip-version-check --requirement testing/site/requirements.txt
+	  cp testing/site/requirements.txt "$$venv"
+	fi
+	PYTHONDONTWRITEBYTECODE=1 "$$venv/bin/mkdocs" build --strict --site-dir "$(abspath $(TARGET))/site"
+	echo "To read it: python3 -m http.server --bind 127.0.0.1 --directory $(TARGET)/site"
+
 .PHONY: screenshots
 screenshots: ## Retake the manual's pictures of the console; needs npm, Chromium and pngquant
 	$(CARGO) build --bin myelin
