@@ -53,6 +53,7 @@ nav:
   - Build applications:
       - guides/connect.md
       - Process work:
+          - guides/work-queue.md
           - guides/ordered-work.md
           - Dead letters and ordering keys: reference/consumers.md
           - reference/autoscaler.md
