@@ -21,11 +21,12 @@ theme:
   palette:
     - { media: "(prefers-color-scheme: light)", scheme: default }
     - { media: "(prefers-color-scheme: dark)", scheme: slate }
+extra_css: [site.css]
 
 plugins:
   - search:
-      # Also split at underscores, dots and slashes, so that a part of an option or a subject finds it.
-      separator: '[\s\-_.,:;/()\[\]`"]+'
+      # Also split at dots and slashes, so that a part of a field or a subject finds it. Option names stay whole.
+      separator: '[\s\-.,:;/()\[\]`"]+'
 
 markdown_extensions:
   - tables

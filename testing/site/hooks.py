@@ -16,6 +16,15 @@ from mkdocs.structure.files import File, InclusionLevel
 ROOT = Path(__file__).resolve().parents[2]
 GENERATED = "repository/"
 UNSEARCHED = "---\nsearch: { exclude: true }\n---\n"
+# Search weights by path prefix, so that a page with the remedy ranks above those that only mention a term.
+BOOSTS = {
+    "reference/errors.md": 4.0,
+    "reference/options.md": 2.0,
+    "guides/runbooks.md": 2.0,
+    "guides/troubleshooting.md": 2.0,
+    "decisions/": 0.3,
+    "testing.md": 0.3,
+}
 LINK = re.compile(r"(?<=\]\()[^)#\s:]+(?=[)#])")
 LIST_ITEM = re.compile(r"(-|\d+\.) ")
 
@@ -100,3 +109,11 @@ def on_files(files: Any, config: Any) -> Any:
             text = render(path, targets)
             files.append(File.generated(config, uri, content=text, inclusion=InclusionLevel.NOT_IN_NAV))
     return files
+
+
+def on_page_markdown(markdown: str, page: Any, **_: Any) -> str:
+    """Sets the page's search weight. Front matter would show as a table on GitHub."""
+    for prefix, boost in BOOSTS.items():
+        if page.file.src_uri.startswith(prefix):
+            page.meta["search"] = {"boost": boost}
+    return markdown
