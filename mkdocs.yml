@@ -6,7 +6,6 @@ hooks: [testing/site/hooks.py]
 exclude_docs: /examples/
 not_in_nav: |
   /decisions/0*.md
-  /guides/mqtt-5.md
 
 validation:
   omitted_files: warn

@@ -4,6 +4,7 @@ use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures::FutureExt;
 use protocol::error::{self, CloseReason};
 use tokio::time::{Instant, sleep};
 
@@ -12,7 +13,7 @@ use super::close::Close;
 use super::connect;
 use super::session::{self, Parsed, Session};
 use crate::base::clock;
-use crate::bus::Client;
+use crate::bus::{Client, MqttEvent};
 use crate::client::{self, ClientService};
 use crate::transport::buffer::ReadBuffer;
 use crate::transport::input::Input;
@@ -40,7 +41,7 @@ pub(super) async fn serve(
             }
         };
     let Err(close) = match Box::pin(session.open()).await {
-        Ok(()) => run(&mut session, &mut input, &mut buffer, clients.reservation()).await,
+        Ok(()) => run(&client, &mut session, &mut input, &mut buffer, clients.reservation()).await,
         Err(close) => Err(close),
     };
     drop((input, buffer));
@@ -48,6 +49,7 @@ pub(super) async fn serve(
 }
 
 async fn run(
+    client: &Client,
     session: &mut Session,
     input: &mut Input,
     buffer: &mut ReadBuffer,
@@ -66,7 +68,7 @@ async fn run(
                 Parsed::All { incomplete } => (incomplete, buffer.filled().len() < bytes),
                 Parsed::Blocked => (0, true),
             };
-            own.adjust(buffer, size, is_new).await;
+            own.adjust(buffer, size, is_new, || client.holder()).await;
         }
         if let Some(congestion) = session.take_stall() {
             Box::pin(client::pause(congestion, bytes)).await;
@@ -82,6 +84,12 @@ async fn run(
             timer.as_mut().reset(deadline);
         }
         let read_max = reservation.as_ref().map_or(usize::MAX, |own| own.read_max(buffer));
+        if parsed != Parsed::Blocked && session::shared(client).has_event(MqttEvent::Replaced) {
+            // A client that reconnects at once may have sent its last messages and DISCONNECT already.
+            tokio::task::yield_now().await;
+            input.fill(buffer, read_max).now_or_never().ok_or(CloseReason::DuplicateClientId)??;
+            continue;
+        }
         tokio::select! {
             biased;
             result = input.fill(buffer, read_max), if parsed != Parsed::Blocked => {

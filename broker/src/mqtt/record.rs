@@ -64,7 +64,8 @@ pub(super) struct Record {
     /// When the session ends, in Unix milliseconds. Written only by a connection that ends.
     #[serde(rename = "myelin_expires_at", skip_serializing_if = "Option::is_none")]
     pub(super) expires_at: Option<u64>,
-    /// The owner with which MQTT 5 first used the session. It tells a resumed session from a new one.
+    /// The owner with which MQTT 5 first used the session. Servers of an earlier release cancel a delayed will
+    /// only if it is unchanged.
     #[serde(rename = "myelin_lineage", skip_serializing_if = "String::is_empty")]
     pub(super) lineage: String,
     /// The options that differ from the default, by the subject of the filter.
@@ -235,7 +236,7 @@ fn by_sid<T: Copy>(filters: &BTreeMap<String, T>, sid: &str) -> Option<T> {
 }
 
 /// Whether a client identifier can be a token of a subject.
-pub(super) fn is_token(id: &str) -> bool {
+fn is_token(id: &str) -> bool {
     !id.contains(|char: char| char.is_ascii_whitespace() || matches!(char, '\0' | '.' | '*' | '>'))
 }
 
@@ -302,7 +303,7 @@ mod tests {
             },
             "myelin_exchanges": [[1, true, ["other.x", 5]]],
             "myelin_options": {"b": {"id": 7}, "c": {"id": 268_435_456}, "g": {"id": 1}},
-            "myelin_groups": {"g/a.>": {}, "g.*/a": {}, "g/$MQTT.>": {}, "g/a b": {}, "g": {}},
+            "myelin_groups": {"g/a.>": {}, "g+/a": {}, "g/$MQTT.>": {}, "g/a b": {}, "g": {}},
         });
         let record = Record::decode(forged.to_string().as_bytes()).unwrap();
         assert_eq!(record.subs.keys().collect::<Vec<_>>(), ["a.>", "b", "c", "d"]);

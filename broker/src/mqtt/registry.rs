@@ -1,34 +1,23 @@
 //! The sessions of one account that are connected to this server, and their takeover.
 //!
 //! A connection claims its session by writing the session record. Every server subscribes to the replies to
-//! those writes, and closes a connection whose own claim is older.
+//! those writes, and closes a connection whose own claim is older. A claim that a full store has refused counts as the
+//! newest, because its client may be admitted without it.
 
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use api::jetstream::stream::PubAck;
 use hashbrown::HashMap;
 use parking_lot::Mutex;
 use protocol::error::CloseReason;
-use tokio::sync::{Notify, OwnedMutexGuard};
+use tokio::sync::{OwnedMutexGuard, watch};
 
-use crate::base::clock;
+use super::requests::is_full;
 use crate::bus::{Account, Bus, Client, Delivery, Handler, MqttEvent};
 
-/// After a takeover, the time in which the session cannot be taken again. It slows down two clients that share
-/// an identifier.
-pub(super) const TAKEOVER_INTERVAL: Duration = Duration::from_secs(1);
-/// The time to write DISCONNECT to a connection that is taken over, behind a write that is in progress.
-const DISCONNECT_WITHIN: Duration = Duration::from_secs(1);
-
-/// Why a connection cannot have its session.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Conflict {
-    /// Another identifier has the same hash.
-    Collision,
-    /// The session was taken over just now.
-    Flapping,
-}
+/// The time in which a connection that is taken over may handle the packets that it has received, and write DISCONNECT.
+const CLOSE_WITHIN: Duration = Duration::from_secs(1);
 
 /// The newest connection of each session, by the hash of its identifier.
 #[derive(Debug)]
@@ -40,8 +29,8 @@ pub(super) struct Registry {
     /// so it follows the replies to this server's claims.
     domain: Mutex<String>,
     slots: Mutex<HashMap<Box<str>, Slot>>,
-    /// The sessions whose will waits for its delay.
-    watches: Mutex<HashMap<Box<str>, Arc<Notify>>>,
+    /// The sessions whose will waits for its delay. See [`Watch::is_due`].
+    watches: Mutex<HashMap<Box<str>, watch::Sender<bool>>>,
 }
 
 #[derive(Debug)]
@@ -51,27 +40,17 @@ struct Slot {
     claimed: Option<u64>,
     /// The sequence of the newest claim of any connection.
     newest: u64,
-    taken_over: Option<Instant>,
     /// Held by a connection for as long as it may change the session.
     turn: Arc<tokio::sync::Mutex<()>>,
 }
 
 impl Slot {
-    fn evict(&mut self) {
-        if !self.client.out.is_closing() {
-            let (peer, id) = (self.client.peer, self.client.id);
-            tracing::warn!(
-                "{peer} - cid:{id} - Closing because another connection uses the same MQTT client ID"
-            );
-            self.taken_over = Some(clock::now());
-            // The new connection waits for this one, which therefore cannot wait for its backlog to be read.
+    fn evict(&self) {
+        if let Some(mqtt) = self.client.mqtt.as_ref().filter(|_| !self.client.out.is_closing()) {
+            mqtt.notify(MqttEvent::Replaced);
             let out = Arc::clone(&self.client.out);
-            if out.is_backlogged() || !self.client.mqtt.as_ref().is_some_and(|mqtt| mqtt.encoder().is_5()) {
-                return out.abort(CloseReason::DuplicateClientId);
-            }
-            self.client.close(CloseReason::DuplicateClientId);
             tokio::spawn(async move {
-                tokio::time::sleep(DISCONNECT_WITHIN).await;
+                tokio::time::sleep(CLOSE_WITHIN).await;
                 out.abort(CloseReason::DuplicateClientId);
             });
         }
@@ -79,12 +58,6 @@ impl Slot {
 
     fn is_outdated(&self) -> bool {
         self.claimed.is_some_and(|claimed| claimed < self.newest)
-    }
-
-    /// Whether a recent takeover keeps other connections out. It does not once the new connection has closed.
-    fn is_protected(&self) -> bool {
-        self.taken_over.is_some_and(|at| at.elapsed() < TAKEOVER_INTERVAL)
-            && (self.is_outdated() || !self.client.out.is_closing())
     }
 }
 
@@ -104,21 +77,27 @@ impl Registry {
         registry
     }
 
-    /// Closes the session's previous connection to this server, and waits until that has finished.
-    pub(super) async fn enter(self: &Arc<Self>, hash: &str, client: &Arc<Client>) -> Result<Seat, Conflict> {
+    /// Closes the session's previous connection to this server, and waits until that has finished. Returns `None`
+    /// if another identifier with the same hash is connected.
+    pub(super) async fn enter(self: &Arc<Self>, hash: &str, client: &Arc<Client>) -> Option<Seat> {
         let turn = self.replace(hash, client)?;
         let mut seat = Seat { registry: Arc::clone(self), hash: hash.into(), client: client.id, turn: None };
         seat.turn = Some(turn.lock_owned().await);
-        Ok(seat)
+        Some(seat)
     }
 
-    /// Reports the claims of a session from now on. An earlier watch of it gets a last notification.
+    /// Reports the claims of a session from now on. An earlier watch of it is cancelled.
     pub(super) fn watch(self: &Arc<Self>, hash: &str) -> Watch {
-        let claimed = Arc::new(Notify::new());
-        if let Some(earlier) = self.watches.lock().insert(hash.into(), Arc::clone(&claimed)) {
-            earlier.notify_one();
-        }
-        Watch { registry: Arc::clone(self), hash: hash.into(), claimed }
+        let (sender, is_due) = watch::channel(false);
+        self.watches.lock().insert(hash.into(), sender);
+        Watch { registry: Arc::clone(self), hash: hash.into(), is_due }
+    }
+
+    /// Makes the session's delayed will due, and waits until it is published.
+    pub(super) async fn end_will_delay(&self, hash: &str) {
+        let Some(sender) = self.watches.lock().remove(hash) else { return };
+        sender.send_replace(true);
+        sender.closed().await;
     }
 
     pub(super) fn is_empty(&self) -> bool {
@@ -132,24 +111,19 @@ impl Registry {
         }
     }
 
-    fn replace(&self, hash: &str, client: &Arc<Client>) -> Result<Arc<tokio::sync::Mutex<()>>, Conflict> {
+    fn replace(&self, hash: &str, client: &Arc<Client>) -> Option<Arc<tokio::sync::Mutex<()>>> {
         let mut slots = self.slots.lock();
-        let (taken_over, turn) = match slots.get_mut(hash) {
-            None => (None, Arc::default()),
-            Some(slot) if slot.client.mqtt_id() != client.mqtt_id() => return Err(Conflict::Collision),
-            Some(slot) if slot.is_protected() => return Err(Conflict::Flapping),
+        let turn = match slots.get(hash) {
+            None => Arc::default(),
+            Some(slot) if slot.client.mqtt_id() != client.mqtt_id() => return None,
             Some(slot) => {
-                slot.taken_over = None;
                 slot.evict();
-                (slot.taken_over, Arc::clone(&slot.turn))
+                Arc::clone(&slot.turn)
             }
         };
         let client = Arc::clone(client);
-        slots.insert(
-            hash.into(),
-            Slot { client, claimed: None, newest: 0, taken_over, turn: Arc::clone(&turn) },
-        );
-        Ok(turn)
+        slots.insert(hash.into(), Slot { client, claimed: None, newest: 0, turn: Arc::clone(&turn) });
+        Some(turn)
     }
 }
 
@@ -161,19 +135,27 @@ impl Handler for Registry {
     fn deliver(&self, delivery: &Delivery<'_>) -> bool {
         let hash = subject::tokens(delivery.routed_by).nth(4).and_then(|hash| str::from_utf8(hash).ok());
         let Some(hash) = hash.filter(|_| delivery.origin.client().is_none()) else { return false };
-        if let Some(claimed) = self.watches.lock().get(hash) {
-            claimed.notify_one();
+        let ack = serde_json::from_slice::<PubAck>(&delivery.message.payload[delivery.message.header_len..]);
+        let Some(ack) = ack.ok().filter(|ack| ack.error.as_ref().is_none_or(is_full)) else { return true };
+        let is_stored = ack.error.is_none();
+        if !is_stored {
+            self.watches.lock().remove(hash);
+        } else if let Some(watch) = self.watches.lock().get(hash) {
+            watch.send_replace(false);
         }
         let mut slots = self.slots.lock();
         let Some(slot) = slots.get_mut(hash) else { return true };
-        let ack = serde_json::from_slice::<PubAck>(&delivery.message.payload[delivery.message.header_len..]);
-        let Some(ack) = ack.ok().filter(|ack| ack.error.is_none()) else { return true };
         let mut domain = self.domain.lock();
-        if subject::tokens(delivery.routed_by).nth(2) == Some(self.server.as_bytes()) {
+        let is_own = subject::tokens(delivery.routed_by).nth(2) == Some(self.server.as_bytes());
+        if is_own && is_stored {
             domain.clone_from(&ack.domain);
         }
-        if ack.domain == *domain {
-            slot.newest = slot.newest.max(ack.seq);
+        let sequence = match is_stored {
+            true => Some(ack.seq).filter(|_| ack.domain == *domain),
+            false => slot.claimed.filter(|_| !is_own).map(|claimed| claimed + 1),
+        };
+        if let Some(sequence) = sequence {
+            slot.newest = slot.newest.max(sequence);
             if slot.is_outdated() {
                 slot.evict();
             }
@@ -187,14 +169,15 @@ impl Handler for Registry {
 pub(super) struct Watch {
     registry: Arc<Registry>,
     pub(super) hash: Box<str>,
-    /// Notified when a connection may have claimed the session. Only the record says whether one has.
-    pub(super) claimed: Arc<Notify>,
+    /// Set to true if a clean start waits for the will, and to false if a connection may have claimed the session.
+    /// Only the record says whether one has. Closed if the will is cancelled.
+    pub(super) is_due: watch::Receiver<bool>,
 }
 
 impl Drop for Watch {
     fn drop(&mut self) {
         let mut watches = self.registry.watches.lock();
-        if watches.get(&self.hash).is_some_and(|own| Arc::ptr_eq(own, &self.claimed)) {
+        if watches.get(&self.hash).is_some_and(|own| own.subscribe().same_channel(&self.is_due)) {
             watches.remove(&self.hash);
         }
     }
@@ -221,13 +204,10 @@ impl Seat {
         }
     }
 
-    /// Frees the seat. After a takeover by another server, it keeps clients out for [`TAKEOVER_INTERVAL`].
-    pub(super) async fn leave(mut self) {
-        self.turn = None;
-        let slots = || self.registry.slots.lock();
-        if slots().get(&self.hash).is_some_and(|slot| slot.client.id == self.client && slot.is_outdated()) {
-            tokio::time::sleep(TAKEOVER_INTERVAL).await;
-        }
+    /// Whether a connection to another server is known to have claimed the session.
+    pub(super) fn is_outdated(&self) -> bool {
+        let slots = self.registry.slots.lock();
+        slots.get(&self.hash).is_some_and(|slot| slot.client.id == self.client && slot.is_outdated())
     }
 }
 

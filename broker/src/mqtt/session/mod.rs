@@ -111,6 +111,9 @@ impl Session {
         if self.cx.encoder.is_5() {
             Box::pin(store.enable_ttl()).await;
         }
+        if self.cx.connect_options.clean_start {
+            self.cx.account.registry.end_will_delay(&self.stored.seat.hash).await;
+        }
         let resumed = self.stored.claim(&mut self.cx).await?;
         let is_present = resumed.is_some();
         // The inspection covers a stream that was created until now.
@@ -337,7 +340,14 @@ impl Session {
         self.cx.flush();
         self.login = None;
         self.cx.refresh_binding();
-        let is_replaced = self.cx.client.out.close_reason() == Some(CloseReason::DuplicateClientId);
+        let is_replaced = self.cx.client.out.close_reason() == Some(CloseReason::DuplicateClientId)
+            || self.stored.seat.is_outdated();
+        if is_replaced {
+            let (peer, id) = (self.cx.client.peer, self.cx.client.id);
+            tracing::warn!(
+                "{peer} - cid:{id} - Closing because another connection uses the same MQTT client ID"
+            );
+        }
         // A storage error that closed the connection would only be logged again.
         if self.inbound.drain_pipeline(&mut self.cx).await.is_err() {
             self.inbound.pipeline = Pipeline::new(self.cx.account.memory.share());
@@ -347,12 +357,11 @@ impl Session {
         // nats-server drops the will of a replaced connection, which MQTT 5 does not allow.
         if self.is_accepted
             && (!is_replaced || self.cx.encoder.is_5())
+            && !self.stored.seat.is_outdated()
             && !is_logged_out
             && let Some(will) = self.will.take()
         {
-            let outcome =
-                will::publish_will(&mut self.cx, &mut self.inbound, &self.stored.seat, will, is_replaced)
-                    .await;
+            let outcome = will::publish_will(&mut self.cx, &mut self.inbound, &self.stored, will).await;
             self.log_failure("Cannot publish the will", outcome);
         }
         self.inbound.responses.end_requests(&mut self.cx);
@@ -365,7 +374,6 @@ impl Session {
         }
         self.cx.flush();
         self.cx.clients.on_client_closed(&self.cx.client, lost);
-        self.stored.seat.leave().await;
     }
 
     /// Deletes a session that ends with its connection, or stores its deadline and its last acknowledgements.

@@ -2,10 +2,12 @@
 
 use std::time::{Duration, Instant};
 
+use testkit::{Builder, Client, Target};
+
 use super::client::{Connect, WILL_DELAY, long, user};
 use super::three_servers;
 use crate::mqtt::client::{QOS_1, RETAIN};
-use crate::mqtt::myelin;
+use crate::mqtt::{config, myelin};
 
 fn delayed(id: &str, expiry: u32, delay: u32) -> Connect {
     Connect::lasting(id, expiry).will(QOS_1, "will", &long(WILL_DELAY, delay))
@@ -51,12 +53,34 @@ async fn a_delayed_will_needs_the_permission_to_publish() {
 }
 
 #[tokio::test]
-async fn a_return_to_any_server_cancels_the_will_and_a_clean_start_publishes_it() {
+async fn one_account_cannot_use_up_the_memory_for_delayed_wills() {
+    let accounts = "accounts { A { jetstream: true, users: [{user: a, password: p}] }
+        B { jetstream: true, users: [{user: b, password: p}] } }";
+    // Wills get 2 MiB of this, and each of the large ones counts as 62 kB.
+    let builder = Builder::new(&Target::myelin()).env("GOMEMLIMIT", "32MiB");
+    let server = builder.config(config("", accounts)).monitoring().start().await;
+    let (mut own, mut other) = (Client::user(&server, "a", "p").await, Client::user(&server, "b", "p").await);
+    own.subscribe("will", "1").await;
+    other.subscribe("will", "1").await;
+    let large = [long(WILL_DELAY, 3600), user("a b", &"x".repeat(30_000))].concat();
+    let with_large_will = |id: &str| Connect::lasting(id, 3600).will(0, "will", &large);
+    for number in 0..40 {
+        drop(with_large_will(&number.to_string()).user("a").to(&server).await);
+    }
+    own.message().await;
+    drop(with_large_will("waits").user("b").to(&server).await);
+    server.await_json("/connz", "the devices have left", |connz| connz["num_connections"] == 2).await;
+    drop(Connect::new("at once").will(0, "will", &[]).user("b").to(&server).await);
+    assert_eq!(&*other.message().await.payload, "at once");
+}
+
+#[tokio::test]
+async fn a_return_to_any_server_cancels_the_will_and_a_clean_start_on_its_own_publishes_it() {
     let mut cluster = three_servers("").await;
     let mut watcher = Connect::new("watcher").eventually_to(&cluster[2]).await;
     watcher.subscribe("will", 1).await;
     let mut lost = Vec::new();
-    for id in ["returns", "moves", "restarts", "stays away"] {
+    for id in ["returns", "moves", "restarts", "restarts elsewhere", "stays away"] {
         lost.push(delayed(id, 3600, 3600).eventually_to(&cluster[0]).await);
     }
     let mut moves = lost.remove(1);
@@ -68,8 +92,12 @@ async fn a_return_to_any_server_cancels_the_will_and_a_clean_start_publishes_it(
         returned.push(Connect::lasting(id, 3600).eventually_to(&cluster[1]).await);
     }
     assert_eq!(moves.disconnection().await.0, 0x8e);
-    Connect::new("restarts").eventually_to(&cluster[1]).await;
-    watcher.consume(QOS_1, "will", &[], "restarts").await;
+    returned.push(Connect::new("restarts elsewhere").eventually_to(&cluster[1]).await);
+    let mut restarted = Connect::new("restarts").eventually_to(&cluster[0]).await;
+    restarted.publish(QOS_1, "will", &[], "online").await;
+    for payload in ["restarts", "online"] {
+        watcher.consume(QOS_1, "will", &[], payload).await;
+    }
     // A server that stops publishes the wills that still wait.
     for stream in ["$MQTT_sess", "$MQTT_msgs"] {
         cluster.move_leader(stream, 2).await;
@@ -81,7 +109,7 @@ async fn a_return_to_any_server_cancels_the_will_and_a_clean_start_publishes_it(
         payloads.push(watcher.receive().await.payload);
     }
     // The watcher's consumer may have lost an acknowledgement with its leader.
-    payloads.retain(|payload| payload != "restarts");
+    payloads.retain(|payload| payload != "restarts" && payload != "online");
     payloads.dedup();
     assert_eq!(payloads, ["stays away", "end"]);
 }
