@@ -19,7 +19,7 @@ pub(super) fn page(root: &Path, chart: &str) -> Result<Generated> {
         |key: &str| metadata[key].as_str().with_context(|| format!("{chart}/Chart.yaml has no {key}"));
     let schema = serde_json::from_str(&read("values.schema.json")?)?;
     let text = format!(
-        "{}# Chart `{}`\n\n{}\n\nSee [Install and upgrade](../../docs/guides/install.md) for usage.\n\n\
+        "{}# Chart `{}`\n\n{}\n\nSee [Install on Kubernetes](../../docs/guides/install.md) for usage.\n\n\
          ## Values\n\n| Value | Type | Default | Description |\n|---|---|---|---|\n{}",
         header("values.yaml and values.schema.json"),
         field("name")?,

@@ -274,7 +274,7 @@ const TOP: &[Key] = &[
     top("max_sub_tokens", &["max_subscription_tokens"], RESTART, ["integer up to 255", "0", "Maximum tokens in a subscription's subject; 0 is unlimited."]),
     top("max_traced_msg_len", &[], HOT, ["integer", "0", "Bytes of a message in a trace line; 0 is all."]),
     top("max_closed_clients", &[], RESTART, ["integer", "10000", "Closed connections kept for monitoring."]),
-    top("ping_interval", &[], HOT, ["duration", "2m", "Time between PINGs."]),
+    top("ping_interval", &[], HOT, ["duration", "`\"2m\"`", "Time between PINGs."]),
     top("ping_max", &[], HOT, ["integer", "2", "Unanswered PINGs before a connection is stale."]),
     top("write_deadline", &[], HOT, ["duration", "10s", "Timeout for one socket write."]),
     top("write_timeout", &[], RESTART, ["`default`, `close` or `retry`", "default", "Action when `write_deadline` is exceeded."]),
@@ -299,7 +299,7 @@ const TOP: &[Key] = &[
     top("no_auth_user", &[], RESTART, ["string", "", "User of clients without credentials. A reload may drop it together with the user."]),
     top("system_account", &["system"], RESTART, ["string", "$SYS", "System account."]),
     top("no_system_account", &["no_system", "no_sys_acc"], RESTART, ["boolean", "false", "No system account."]),
-    top("jetstream", &[], HOT, ["boolean, `enabled` or map", "off", "Enables and configures JetStream."]),
+    top("jetstream", &[], HOT, ["boolean, `enabled` or map", "off", "Enables and configures JetStream. Turning it on or off needs a restart."]),
     top("cluster", &[], RESTART, ["map", "", "Routes to other servers of this cluster."]),
 ];
 

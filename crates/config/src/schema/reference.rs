@@ -60,7 +60,8 @@ const PREFACE: &str = "\
 Generated from `crates/config/src/schema`; do not edit.
 
 Keys are case-insensitive. In the *Reload* column, **hot** options can be reloaded, and changing a **restart** option
-makes a reload fail. An empty cell inherits from the enclosing block.
+makes a reload fail. An empty cell inherits from the enclosing block. Quote
+[durations](../guides/quick-start.md#configuration-files): without quotes, `2m` is the number two million.
 ";
 
 /// The option reference.

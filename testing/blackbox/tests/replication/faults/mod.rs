@@ -1,7 +1,7 @@
 //! Three servers under load and faults. Each scenario ends by comparing every replica with the history of
 //! the clients; see [`testkit::workload`].
 //!
-//! The scenarios also run against nats-server, which does not pass all of them: `docs/durability.md` has
+//! The scenarios also run against nats-server, which does not pass all of them: `docs/testing.md` has
 //! the results. Power loss is in `testing/lossyfs`.
 
 mod membership;
