@@ -122,6 +122,11 @@ fn a_missing_or_truncated_file_loses_at_most_its_own_messages() {
                 }
                 let (lost, damage) = check_recovery(&disk, form, &held, &what);
                 let is_block = path.to_string_lossy().ends_with(".blk");
+                if is_block && form == Form::Plain && cut == Some(bytes - 1) {
+                    // Only the last record is cut, and that may be a deleted one.
+                    assert!(lost <= 1 && damage.len() == lost, "{what}: {lost} lost, {damage:?}");
+                    continue;
+                }
                 assert_eq!(lost > 0, is_block, "{what}: {lost} lost, {damage:?}");
                 assert_eq!(damage.is_empty(), path.ends_with("key"), "{what}");
             }
@@ -197,6 +202,12 @@ fn losses_after_deleted_messages_are_reported() {
                 assert!(cut.truncate(&block, at as u64));
                 let (lost, damage) = check_recovery(&cut, form, &held, &format!("{what}, cut"));
                 assert!(lost > 0, "{what}: {damage:?}");
+                let is_cut =
+                    |sequence: &&u64| record_offset((**sequence / step) as usize) + SMALL_RECORD > at;
+                assert!(
+                    form != Form::Plain || lost == held.keys().filter(is_cut).count(),
+                    "{what}: {lost} lost"
+                );
                 for bit in [0, 7] {
                     let flipped = disk.fork(1);
                     assert!(flipped.flip_bit(&block, at as u64 * 8 + bit));

@@ -13,7 +13,7 @@ use bytes::Bytes;
 use super::bitmap::Bitmap;
 use super::block::{Block, IndexLocation};
 use super::cache::{Cached, Miss, Part, Segment};
-use super::chunk::{ChunkCodec, HEADER};
+use super::chunk::{ChunkCodec, HEADER, pad};
 use super::index::{ChunkRef, Index};
 use super::reader::read_index;
 use super::record;
@@ -322,12 +322,7 @@ impl Blocks {
     fn read_single(&self, block: u64, index: &Index, span: RecordSpan) -> Result<Bytes, Unreadable> {
         let chunk = index.chunks[span.chunk as usize];
         let offset = u64::from(chunk.at) + HEADER as u64 + span.start as u64;
-        let bytes = read(&*self.file(block)?, offset, span.end - span.start)?;
-        if bytes.len() == span.end - span.start {
-            Ok(Bytes::from(bytes))
-        } else {
-            Err(Unreadable::Damaged("truncated chunk".to_owned()))
-        }
+        Ok(read(&*self.file(block)?, offset, span.end - span.start)?.into())
     }
 
     /// Reads a chunk, and reads ahead any small chunks that follow it.
@@ -455,7 +450,7 @@ impl Blocks {
     }
 }
 
-/// Decodes a stored chunk. A chunk with a damaged header is still usable if it must be plain.
+/// Decodes a stored chunk. A chunk that is truncated or has a damaged header is still usable if it must be plain.
 pub(super) fn decode_chunk(
     codec: &ChunkCodec,
     chunk: &Bytes,
@@ -463,7 +458,8 @@ pub(super) fn decode_chunk(
     reference: &ChunkRef,
 ) -> Result<Bytes, &'static str> {
     if chunk.len() != reference.stored as usize + HEADER {
-        return Err("truncated chunk");
+        let remains = chunk.get(HEADER..).filter(|_| codec.is_plain(reference.stored, length));
+        return remains.map(|remains| pad(remains, length)).ok_or("truncated chunk");
     }
     let stored = chunk.slice(HEADER..);
     let raw = match codec.header(reference.at, chunk) {

@@ -132,6 +132,14 @@ impl ChunkCodec {
     }
 }
 
+/// Pads the remains of a truncated plain chunk to `length`, so that its whole records stay readable. The others fail
+/// their checksums.
+pub(super) fn pad(remains: &[u8], length: u32) -> Bytes {
+    let mut records = remains.to_vec();
+    records.resize(length as usize, u8::MAX);
+    records.into()
+}
+
 fn put_header(header: &Header, out: &mut [u8]) {
     out[..4].copy_from_slice(&MAGIC.to_le_bytes());
     out[4..8].copy_from_slice(&header.stored.to_le_bytes());

@@ -19,6 +19,7 @@ use super::FileStore;
 use super::block::{Block, BlockMeta, IndexLocation};
 use super::blocks::Blocks;
 use super::checkpoint::{Checkpoints, Garbage};
+use super::chunk::{ChunkCodec, HEADER};
 use super::counters;
 use super::index::{Index, UNKNOWN};
 use super::job::{ENCRYPTED_WITH_KEY, PLAIN, body_aad, overwrite};
@@ -415,7 +416,7 @@ impl Builder {
         if meta.index.is_some()
             && let Some(index) = self.read_index(&shared, &meta)?
         {
-            let lost = truncated_messages(&index, len, meta.len);
+            let lost = truncated_messages(&shared.chunk_codec(meta.number), &index, len, meta.len);
             return Ok((meta, RecoveredIndex { index, source: IndexSource::File, lost }));
         }
         let scanned = scan::block(&shared, &meta)?;
@@ -581,13 +582,23 @@ fn covers(runs: &[RangeInclusive<u64>], range: &RangeInclusive<u64>) -> bool {
     next > *range.end()
 }
 
-/// The messages in chunks that extend beyond the end of a truncated file.
-fn truncated_messages(index: &Index, len: u32, expected: u32) -> Vec<Lost> {
+/// The messages that extend beyond the end of a truncated file, or whose compressed or encrypted chunk does.
+fn truncated_messages(codec: &ChunkCodec, index: &Index, len: u32, expected: u32) -> Vec<Lost> {
     let mut lost = Vec::new();
     for (number, chunk) in index.chunks.iter().enumerate() {
-        let end = u64::from(chunk.at) + super::chunk::HEADER as u64 + u64::from(chunk.stored);
-        let slots = index.chunk_slots(number as u32);
-        if end > u64::from(len) && !slots.is_empty() {
+        let remains = len.saturating_sub(chunk.at.saturating_add(HEADER as u32));
+        if remains >= chunk.stored {
+            continue;
+        }
+        let mut slots = index.chunk_slots(number as u32);
+        if codec.is_plain(chunk.stored, index.chunk_length(number as u32)) {
+            let is_cut = |slot: &u32| {
+                let (position, length) = index.position_and_length(*slot);
+                position - chunk.raw + length > remains
+            };
+            slots.start = slots.clone().find(is_cut).unwrap_or(slots.end);
+        }
+        if !slots.is_empty() {
             let reason = if len == 0 {
                 "file is missing or empty".to_owned()
             } else {

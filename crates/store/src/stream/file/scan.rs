@@ -9,7 +9,7 @@ use std::ops::RangeInclusive;
 use bytes::Bytes;
 
 use super::block::BlockMeta;
-use super::chunk::{ChunkCodec, HEADER, Header, MAGIC};
+use super::chunk::{ChunkCodec, HEADER, Header, MAGIC, pad};
 use super::index::{Entry, Index};
 use super::record;
 use super::shared::{Shared, read};
@@ -20,6 +20,7 @@ use crate::stream::Expiry;
 
 /// The most bytes to hash while searching for the record after a damaged one.
 const SEARCH_BYTES_MAX: usize = 16 << 20;
+const TRUNCATED: &str = "truncated chunk";
 
 /// A range of unreadable sequences.
 #[derive(Debug)]
@@ -47,6 +48,7 @@ struct Piece {
     stored: u32,
     header: Option<Header>,
     raw: Result<Bytes, &'static str>,
+    is_truncated: bool,
 }
 
 /// Rebuilds the index of a block. A missing file counts as empty.
@@ -89,13 +91,18 @@ fn pieces(codec: &ChunkCodec, bytes: &Bytes, may_be_plain: bool) -> Vec<Piece> {
             None => next_header(codec, bytes, at + 1),
         };
         let stored = bytes.slice((at + HEADER).min(end).min(bytes.len())..end.min(bytes.len()));
+        let is_truncated = end > bytes.len();
         let raw = match &header {
-            Some(_) if end > bytes.len() => Err("truncated chunk"),
+            Some(header) if is_truncated && codec.is_plain(header.stored, header.raw) => {
+                Ok(pad(&stored, header.raw))
+            }
+            Some(_) if is_truncated => Err(TRUNCATED),
             Some(header) => codec.decode(header, stored.clone()),
             None if may_be_plain => Ok(stored.clone()),
             None => Err("chunk header is damaged"),
         };
-        pieces.push(Piece { at: at as u32, stored: stored.len() as u32, header, raw });
+        let stored = header.map_or(stored.len() as u32, |header| header.stored);
+        pieces.push(Piece { at: at as u32, stored, header, raw, is_truncated });
         at = end;
     }
     pieces
@@ -155,6 +162,7 @@ impl Scan {
                 Ok(parts) => {
                     format!("record has sequence {}, expected {} to {limit}", parts.sequence, self.next)
                 }
+                Err(_) if piece.is_truncated => TRUNCATED.to_owned(),
                 Err(reason) => reason.to_owned(),
             };
             let (after, sequence) = self.resume(raw, at, limit);
