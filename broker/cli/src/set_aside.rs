@@ -105,6 +105,7 @@ fn list(store: &SetAside) -> Outcome {
 fn export(store: &SetAside, id: &str, directory: Option<&Path>) -> Outcome {
     let (mut stream, damage) = store.open(id)?;
     let (image, expected) = (Image::of_remains(&mut stream)?, stream.state().messages);
+    let earlier = stream.last_loss().map(|_| "it had lost messages before it was set aside".to_owned());
     let mut reader = Reader { stream, image, count: 0 };
     match directory {
         Some(directory) => write_backup(&mut reader, directory)?,
@@ -112,7 +113,7 @@ fn export(store: &SetAside, id: &str, directory: Option<&Path>) -> Outcome {
     }
     let unreadable = expected.saturating_sub(reader.count);
     let unreadable = (unreadable > 0).then(|| format!("{} cannot be read", counted(unreadable, "message")));
-    match damage.first().map(ToString::to_string).or(unreadable) {
+    match damage.first().map(ToString::to_string).or(unreadable).or(earlier) {
         Some(cause) => {
             Err(format!("the copy is damaged, and the export has only its readable part: {cause}").into())
         }

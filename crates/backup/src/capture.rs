@@ -26,8 +26,8 @@ pub struct Capture {
     /// The sequence and timestamp of the newest message up to [`crate::History::probe`].
     pub(crate) probed: Option<(u64, Timestamp)>,
     pub(crate) snapshot: Box<dyn Snapshot>,
-    /// Damage has taken messages from the stream.
-    pub(crate) has_losses: bool,
+    /// See [`Stream::last_loss`].
+    pub(crate) last_loss: Option<u64>,
     digest: u64,
     config: StreamConfig,
     state: StreamState,
@@ -62,7 +62,7 @@ impl Capture {
             index: stream.applied(),
             probed: message.map(|message| (message.sequence, message.timestamp)),
             snapshot,
-            has_losses: stream.has_losses(),
+            last_loss: stream.last_loss(),
             digest: stream.digest(),
             config: (**stream.config()).clone(),
             state: stream.committed_api_state(),

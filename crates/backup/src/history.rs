@@ -198,13 +198,18 @@ impl History {
     pub async fn upload(&mut self, upload: &Upload<'_>, mut capture: Capture) -> Result<Outcome, Error> {
         let mut manifest = capture.manifest(&self.stream, self.epoch)?;
         if let Some((cause, last_saved)) = self.unread.take()
-            && (manifest.state.last_seq < last_saved || capture.has_losses || self.epoch != Epoch::default())
+            && (manifest.state.last_seq < last_saved
+                || capture.last_loss.is_some()
+                || self.epoch != Epoch::default())
         {
             return Err(Error::PossibleLoss(Box::new(cause)));
         }
         if let Some(inherited) = self.inherited.take() {
             let (start, last) = (manifest.config.first_seq.saturating_sub(1), manifest.state.last_seq);
-            let before_damage = capture.has_losses.then(|| inherited.clone());
+            let before_damage = capture
+                .last_loss
+                .filter(|index| *index >= inherited.point().index)
+                .map(|_| inherited.clone());
             self.loss = match manifest.config.mirror {
                 Some(_) => inherited.find_in_mirror(self.loss.take(), &manifest.lineage(), &manifest.state),
                 None => inherited.find(self.loss.take(), &manifest.lineage(), start, last),

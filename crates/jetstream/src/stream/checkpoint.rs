@@ -54,7 +54,8 @@ impl Stream {
                 reason: "this replica lost data and must be rebuilt".to_owned(),
             });
         }
-        self.state.checkpoint(Vec::from_iter(self.transfer.take_change()))
+        let loss = self.health.last_loss.take_change(self.state.applied);
+        self.state.checkpoint(self.transfer.take_change().into_iter().chain(loss).collect())
     }
 
     /// Takes the result of a checkpoint's job.

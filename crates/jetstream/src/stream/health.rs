@@ -4,10 +4,16 @@ use std::collections::BTreeSet;
 use std::ops::RangeInclusive;
 
 use api::jetstream::stream::LostMessages;
+use bytes::Bytes;
 use store::disk::Failure;
+use store::stream::Items;
+
+use crate::outside::Outside;
+use crate::version::ClusterVersion;
 
 /// Most lost sequences that a stream info lists.
 const LOST_MAX: usize = 1_000;
+const LOSS_ITEM: &str = "loss";
 
 #[derive(Debug, Default)]
 pub(super) struct Health {
@@ -21,6 +27,53 @@ pub(super) struct Health {
     pub(super) returned: Vec<RangeInclusive<u64>>,
     /// Sequences that were found lost since the store was opened.
     lost: BTreeSet<u64>,
+    pub(super) last_loss: LastLoss,
+}
+
+/// The checkpoint item `loss`: the log index of the first checkpoint after messages were last found lost. Afterwards they
+/// count as deleted, so only this tells a later run that the backup may have more than the stream.
+#[derive(Debug, Default)]
+pub(super) struct LastLoss {
+    index: Option<u64>,
+    stage: Stage,
+}
+
+#[derive(Debug, Default, PartialEq, Eq)]
+enum Stage {
+    #[default]
+    Saved,
+    /// It waits for the cluster version that has the item.
+    Found,
+    /// The next checkpoint saves it.
+    Due,
+}
+
+impl LastLoss {
+    pub(super) fn restore(items: &Items) -> Self {
+        let index = items.get(LOSS_ITEM).and_then(|item| item.first_chunk().copied()).map(u64::from_le_bytes);
+        Self { index, stage: Stage::Saved }
+    }
+
+    pub(super) const fn index(&self) -> Option<u64> {
+        self.index
+    }
+
+    /// Returns true once for each loss that the next checkpoint has to save.
+    pub(super) fn becomes_due(&mut self, outside: &dyn Outside) -> bool {
+        let is_due = self.stage == Stage::Found && outside.cluster_version() >= ClusterVersion::V4;
+        if is_due {
+            self.stage = Stage::Due;
+        }
+        is_due
+    }
+
+    /// The item for a checkpoint at this log index, if it is due.
+    pub(super) fn take_change(&mut self, index: u64) -> Option<(Box<str>, Option<Bytes>)> {
+        (self.stage == Stage::Due).then(|| {
+            *self = Self { index: Some(index), stage: Stage::Saved };
+            (LOSS_ITEM.into(), Some(index.to_le_bytes().to_vec().into()))
+        })
+    }
 }
 
 impl Health {
@@ -31,8 +84,12 @@ impl Health {
     }
 
     pub(super) fn note_lost(&mut self, sequences: Option<RangeInclusive<u64>>, last_sequence: u64) {
-        let sequences = sequences.into_iter().flatten().take(LOST_MAX - self.lost.len());
+        let Some(sequences) = sequences else { return };
+        let sequences = sequences.take(LOST_MAX - self.lost.len());
         self.lost.extend(sequences.filter(|sequence| (1..=last_sequence).contains(sequence)));
+        if !self.lost.is_empty() && self.last_loss.stage == Stage::Saved {
+            self.last_loss.stage = Stage::Found;
+        }
     }
 
     /// The size of lost messages is not known, and is reported as zero.

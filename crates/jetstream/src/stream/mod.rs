@@ -40,7 +40,7 @@ use apply::EntryQueue;
 pub use branch::{Branch, Rival};
 pub use checkpoint::CheckpointId;
 use context::Context;
-use health::Health;
+use health::{Health, LastLoss};
 pub use input::Incoming;
 use leader::{Leader, SourceIds};
 pub use leader::{Publish, check_purgeable, publish_error};
@@ -94,6 +94,7 @@ impl Stream {
         };
         let restored = stream.state.restore(&recovered);
         stream.transfer.tolerate_damage(restored)?;
+        stream.health.last_loss = LastLoss::restore(&recovered.items);
         for damage in &recovered.damage {
             stream.health.note_lost(damage.sequences.clone(), stream.state().last_sequence);
         }
@@ -230,6 +231,9 @@ impl Stream {
         for damage in self.state.store.take_damage() {
             self.health.note_lost(damage.sequences.clone(), self.state().last_sequence);
             effects.push(Effect::Damaged(damage));
+        }
+        if self.health.last_loss.becomes_due(outside) {
+            self.record_losses();
         }
         if self.state.checkpoints.watch_garbage(&*self.state.store, self.state.facts.now(outside)) {
             effects.push(Effect::Checkpoint);

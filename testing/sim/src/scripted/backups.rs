@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use serde_json::{Value, json};
+use store::disk::Disk as _;
 use store::stream::Message as Stored;
 
 use super::testbed::{KIB, Testbed};
@@ -426,10 +427,9 @@ fn the_point_before_a_disk_loss_expires_once_the_stream_has_outgrown_it() {
     assert_eq!(restore_copy(&mut bed, "LATER", None), (4, String::new()));
 }
 
-#[test]
-fn the_point_before_the_loss_of_a_block_stays_the_default_until_it_is_put_back() {
-    use store::disk::Disk as _;
-    let mut bed = Testbed::with_backups(1, 1, &backups());
+/// A stopped server, and the block of `S` with three saved messages, which has been renamed.
+fn without_block(backups: &Backups) -> (Testbed, std::path::PathBuf) {
+    let mut bed = Testbed::with_backups(1, 1, backups);
     bed.create_stream("S", 1, json!({}));
     for _ in 0..3 {
         publish(&mut bed, "S", "old");
@@ -438,14 +438,41 @@ fn the_point_before_the_loss_of_a_block_stays_the_default_until_it_is_put_back()
     bed.stop(0);
     let disk = &bed.cluster.servers[0].disk;
     let block = disk.files().into_iter().find(|file| file.ends_with("1.blk")).unwrap();
-    let away = block.with_extension("away");
-    disk.rename(&block, &away).unwrap();
+    disk.rename(&block, &block.with_extension("away")).unwrap();
+    (bed, block)
+}
+
+#[test]
+fn a_restart_forgets_no_loss_while_the_bucket_is_down_or_the_newest_point_unreadable() {
+    for is_down in [true, false] {
+        let backups = backups();
+        let (mut bed, _) = without_block(&backups);
+        set_conditions(&backups, MILLISECOND, if is_down { 100 } else { 0 });
+        bed.start(0);
+        publish(&mut bed, "S", "new");
+        bed.run_for(2 * INTERVAL);
+        bed.stop(0);
+        set_conditions(&backups, MILLISECOND, 0);
+        let contents = Arc::clone(&backups.store.lock().contents);
+        let newest = objects(&backups).into_keys().rfind(|key| key.contains("/point."));
+        contents.archived.lock().extend(newest.filter(|_| !is_down));
+        bed.start(0);
+        bed.run_for(2 * INTERVAL);
+        contents.archived.lock().clear();
+        bed.run_for(3 * RETENTION);
+        assert_eq!(restore_copy(&mut bed, "COPY", None).0, 3, "{is_down}");
+    }
+}
+
+#[test]
+fn the_point_before_the_loss_of_a_block_stays_the_default_until_it_is_put_back() {
+    let (mut bed, block) = without_block(&backups());
     bed.start(0);
     publish(&mut bed, "S", "new");
     bed.run_for(3 * RETENTION);
     assert_eq!((messages(&mut bed, "S").len(), restore_copy(&mut bed, "COPY", None).0), (1, 3));
     bed.stop(0);
-    bed.cluster.servers[0].disk.rename(&away, &block).unwrap();
+    bed.cluster.servers[0].disk.rename(&block.with_extension("away"), &block).unwrap();
     bed.start(0);
     bed.run_for(2 * INTERVAL);
     assert_eq!(restore_copy(&mut bed, "WHOLE", None), (4, String::new()));

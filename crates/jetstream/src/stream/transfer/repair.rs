@@ -25,14 +25,14 @@ impl Stream {
         self.state.store.set_replicated(is_repairable);
     }
 
-    /// Whether messages were found lost since the stream was opened.
-    pub fn has_losses(&self) -> bool {
-        self.health.lost_messages().is_some()
+    /// The log index by which damage last took messages. `u64::MAX` if that was found since the stream was opened.
+    pub fn last_loss(&self) -> Option<u64> {
+        self.health.lost_messages().map(|_| u64::MAX).or_else(|| self.health.last_loss.index())
     }
 
     /// Makes the next checkpoint record the messages that were found lost. Returns false if there are none.
     pub fn record_losses(&mut self) -> bool {
-        let has_losses = self.has_losses();
+        let has_losses = self.health.lost_messages().is_some();
         if has_losses {
             self.state.checkpoints.mark(Unsaved::Entries);
         }
