@@ -46,13 +46,12 @@ impl State {
         left.is_some_and(|left| held == 0 || held + bytes <= left.saturating_mul(HELD_PER_FREE))
     }
 
-    /// Removes the oldest request of the waiting account that holds least, if that request fits.
+    /// Removes the oldest request of the account that holds least, among the accounts whose oldest request fits.
     fn next_waiter(&mut self) -> Option<(Holder, Waiter)> {
-        let holder = *self.waiting.keys().min_by_key(|holder| self.held_by(**holder))?;
-        let (bytes, sender) = self.waiting.get(&holder)?.front()?;
-        if !sender.is_closed() && !self.fits(holder, *bytes) {
-            return None;
-        }
+        let ready = self.waiting.iter().filter(|(holder, queue)| {
+            queue.front().is_some_and(|(bytes, sender)| sender.is_closed() || self.fits(**holder, *bytes))
+        });
+        let holder = ready.map(|(holder, _)| *holder).min_by_key(|holder| self.held_by(*holder))?;
         let queue = self.waiting.get_mut(&holder)?;
         let waiter = queue.pop_front()?;
         if queue.is_empty() {
@@ -63,7 +62,7 @@ impl State {
 }
 
 impl Budget {
-    /// Creates a budget. A request above `total` counts as all of it.
+    /// Creates a budget.
     pub fn new(total: usize) -> Arc<Self> {
         let state = State { free: total.max(1), held: HashMap::new(), waiting: HashMap::new() };
         Arc::new(Self { total: state.free, state: Mutex::new(state) })
@@ -71,14 +70,14 @@ impl Budget {
 
     /// Takes memory if it is available now. It does not queue behind [`Self::acquire`].
     pub fn try_acquire(self: &Arc<Self>, holder: Holder, bytes: usize) -> Option<Permit> {
-        let (mut state, bytes) = (self.state.lock(), bytes.clamp(1, self.total));
+        let (mut state, bytes) = (self.state.lock(), self.charge(bytes));
         state.fits(holder, bytes).then(|| self.take(&mut state, holder, bytes))
     }
 
     /// Waits for memory. The requests of one account are served in order.
     pub async fn acquire(self: &Arc<Self>, holder: Holder, bytes: usize) -> Permit {
         let (sender, receiver) = oneshot::channel();
-        self.state.lock().waiting.entry(holder).or_default().push_back((bytes.clamp(1, self.total), sender));
+        self.state.lock().waiting.entry(holder).or_default().push_back((self.charge(bytes), sender));
         self.serve_waiters();
         receiver.await.unwrap_or_else(|_| unreachable!("every open request is answered"))
     }
@@ -92,6 +91,11 @@ impl Budget {
     pub fn is_scarce(&self) -> bool {
         let state = self.state.lock();
         state.free <= self.total / 2 || !state.waiting.is_empty()
+    }
+
+    /// A request of any size is served in the end, and counts as at most one account's share.
+    fn charge(&self, bytes: usize) -> usize {
+        bytes.clamp(1, self.total - self.total / (HELD_PER_FREE + 1))
     }
 
     fn take(self: &Arc<Self>, state: &mut State, holder: Holder, bytes: usize) -> Permit {
@@ -125,7 +129,7 @@ pub struct Permit {
 impl Permit {
     /// Whether it is large enough for a request of this size.
     pub fn covers(&self, bytes: usize) -> bool {
-        self.bytes >= bytes.min(self.budget.total)
+        self.bytes >= self.budget.charge(bytes)
     }
 }
 
@@ -160,6 +164,15 @@ mod tests {
         drop(permits);
         assert!(budget.try_acquire(Holder(1), 1000).is_some_and(|all| all.covers(1000)));
         assert!(budget.state.lock().held.is_empty());
+    }
+
+    #[test]
+    fn large_requests_do_not_hold_up_a_small_one() {
+        let budget = Budget::new(64);
+        let _largest = budget.try_acquire(Holder(1), 1000).unwrap();
+        let mut large = Box::pin(budget.acquire(Holder(2), 32));
+        assert!(large.as_mut().now_or_never().is_none());
+        assert!(budget.acquire(Holder(3), 1).now_or_never().is_some());
     }
 
     #[test]

@@ -21,6 +21,7 @@ use crate::transport::read_budget::Reservation;
 
 /// The time without work after which a connection frees its buffers.
 const SHRINK_AFTER: Duration = Duration::from_secs(1);
+const CLOSE_POLL: Duration = Duration::from_millis(250);
 /// The timer of a connection that has no deadline.
 const LONG_SLEEP: Duration = Duration::from_secs(86_400);
 
@@ -68,7 +69,11 @@ async fn run(
                 Parsed::All { incomplete } => (incomplete, buffer.filled().len() < bytes),
                 Parsed::Blocked => (0, true),
             };
-            own.adjust(buffer, size, is_new, || client.holder()).await;
+            tokio::select! {
+                biased;
+                () = own.adjust(buffer, size, is_new, || client.holder()) => {}
+                () = closed(client) => return Err(CloseReason::ClientClosed.into()),
+            }
         }
         if let Some(congestion) = session.take_stall() {
             Box::pin(client::pause(congestion, bytes)).await;
@@ -108,6 +113,13 @@ async fn run(
                 }
             }
         }
+    }
+}
+
+/// Returns once the connection was closed, for example by a takeover. One that does not read has to poll for that.
+async fn closed(client: &Client) {
+    while !client.out.is_closing() {
+        Box::pin(sleep(CLOSE_POLL)).await;
     }
 }
 

@@ -214,6 +214,22 @@ async fn connections_in_quick_succession_are_accepted_and_lose_no_message() {
 }
 
 #[tokio::test]
+async fn a_connection_that_waits_for_memory_is_taken_over() {
+    // An account has room for one of these messages.
+    let builder = Builder::new(&testkit::Target::myelin()).env("GOMEMLIMIT", "16MiB");
+    let server = builder.config(config("", "")).start().await;
+    let (message, mut open) = (publish(0, 0, "a", vec![0; 900_000]), Vec::new());
+    for id in ["first", "second", "third"] {
+        let mut client = Connect::clean(id).to(&server).await;
+        client.send(&message[..70_000]).await;
+        open.push(client);
+    }
+    Connect::clean("third").to(&server).await.expect_silence().await;
+    // It did not have to wait until a stalled upload was closed.
+    assert!(!server.log().contains("Stale Connection"));
+}
+
+#[tokio::test]
 async fn the_record_of_another_identifier_is_not_resumed() {
     let server = server("", "").await;
     Connect::clean("first").to(&server).await;
