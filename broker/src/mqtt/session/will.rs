@@ -30,7 +30,7 @@ use crate::mqtt::pipeline::{Entry, Pipeline, Sender, Step};
 use crate::mqtt::record::Record;
 use crate::mqtt::registry::Watch;
 use crate::mqtt::requests::StoreError;
-use crate::mqtt::store::Store;
+use crate::mqtt::store::{SESSIONS, Store};
 
 /// The approximate size of a waiting will's task.
 const TASK_BYTES: usize = 2048;
@@ -46,7 +46,8 @@ pub(super) async fn publish_will(
     let (topic, properties) = (will.topic.as_bytes(), will.properties.get());
     let publish = Publish { topic, id: 0, qos, retain, properties, payload: &will.payload };
     let delay = will.delay.min(cx.record.expiry.unwrap_or(u32::MAX));
-    let claim = Claim { owner: cx.record.owner.clone(), sequence: stored.sequence() };
+    let must_exist = stored.is_claimed() && (delay == 0 || Some(delay) != cx.record.expiry);
+    let claim = Claim { owner: cx.record.owner.clone(), sequence: stored.sequence(), must_exist };
     if delay == 0 {
         if !claim.permits(&will, &cx.account.store, &stored.seat.hash).await? {
             return Ok(());
@@ -83,13 +84,19 @@ pub(super) async fn publish_will(
 struct Claim {
     owner: String,
     sequence: u64,
+    /// The record was stored, and does not expire by the time that the will is due.
+    must_exist: bool,
 }
 
 impl Claim {
     /// Whether the record belongs to a newer connection. Claims are not announced to a server that is paused or cut off.
     async fn is_superseded(&self, store: &Store, hash: &str) -> Result<bool, StoreError> {
-        let newer = store.session(hash).await?.filter(|stored| stored.seq > self.sequence);
-        Ok(newer.is_some_and(|stored| Record::decode(&stored.data).is_ok_and(|own| own.owner != self.owner)))
+        match store.session(hash).await? {
+            Some(stored) => Ok(stored.seq > self.sequence
+                && Record::decode(&stored.data).is_ok_and(|own| own.owner != self.owner)),
+            // A newer clean session has ended already, unless the stream itself has gone back.
+            None => Ok(self.must_exist && store.summary(SESSIONS).await?.state.last_seq > self.sequence),
+        }
     }
 
     /// Whether the will may be published now. One that is not stored does not depend on JetStream.

@@ -164,20 +164,21 @@ async fn a_server_that_missed_a_takeover_drops_the_will() {
     lead_all(&cluster, 1).await;
     let device = |id| Connect { will: Some((RETAIN, id, "offline")), ..Connect::clean(id) };
     let mut old = Vec::new();
-    for id in ["moves", "fails"] {
+    for id in ["moves", "visits", "fails"] {
         old.push(device(id).eventually_to(&cluster[0]).await);
     }
     cluster.isolate(0);
     let mut new = device("moves").eventually_to(&cluster[1]).await;
     new.publish(QOS_1 | RETAIN, "moves", "online").await;
+    let mut visit = device("visits").eventually_to(&cluster[1]).await;
+    visit.publish(QOS_1 | RETAIN, "visits", "asleep").await;
+    visit.disconnect().await;
     cluster.heal();
     cluster.await_healthy().await;
     drop(old);
-    cluster[0]
-        .await_json("/connz?mqtt_client=moves", "it has ended", |connz| connz["num_connections"] == 0)
-        .await;
-    await_state(&cluster[1], "$MQTT_rmsgs", "messages", 2).await;
-    for (topic, state) in [("moves", "online"), ("fails", "offline")] {
+    cluster[0].await_json("/connz", "they have ended", |connz| connz["num_connections"] == 0).await;
+    await_state(&cluster[1], "$MQTT_rmsgs", "messages", 3).await;
+    for (topic, state) in [("moves", "online"), ("visits", "asleep"), ("fails", "offline")] {
         new.subscribe(topic, 0).await;
         new.expect(RETAIN, topic, state).await;
     }
