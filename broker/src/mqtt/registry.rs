@@ -1,8 +1,8 @@
 //! The sessions of one account that are connected to this server, and their takeover.
 //!
 //! A connection claims its session by writing the session record. Every server subscribes to the replies to
-//! those writes, and closes a connection whose own claim is older. A claim that a full store has refused counts as the
-//! newest, because its client may be admitted without it.
+//! those writes, and closes a connection whose own claim is older. A connection that a full store admits without
+//! that write announces itself on the same subjects.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -13,11 +13,13 @@ use parking_lot::Mutex;
 use protocol::error::CloseReason;
 use tokio::sync::{OwnedMutexGuard, watch};
 
-use super::requests::is_full;
 use crate::bus::{Account, Bus, Client, Delivery, Handler, MqttEvent};
 
 /// The time in which a connection that is taken over may handle the packets that it has received, and write DISCONNECT.
 const CLOSE_WITHIN: Duration = Duration::from_secs(1);
+
+/// The last token of the subject that announces a claim which was not stored.
+pub(super) const UNSTORED: &str = "unstored";
 
 /// The newest connection of each session, by the hash of its identifier.
 #[derive(Debug)]
@@ -135,27 +137,30 @@ impl Handler for Registry {
     fn deliver(&self, delivery: &Delivery<'_>) -> bool {
         let hash = subject::tokens(delivery.routed_by).nth(4).and_then(|hash| str::from_utf8(hash).ok());
         let Some(hash) = hash.filter(|_| delivery.origin.client().is_none()) else { return false };
-        let ack = serde_json::from_slice::<PubAck>(&delivery.message.payload[delivery.message.header_len..]);
-        let Some(ack) = ack.ok().filter(|ack| ack.error.as_ref().is_none_or(is_full)) else { return true };
-        let is_stored = ack.error.is_none();
-        if !is_stored {
+        let is_own = subject::tokens(delivery.routed_by).nth(2) == Some(self.server.as_bytes());
+        if subject::tokens(delivery.routed_by).nth(5) == Some(UNSTORED.as_bytes()) {
             self.watches.lock().remove(hash);
-        } else if let Some(watch) = self.watches.lock().get(hash) {
+            if let Some(slot) =
+                self.slots.lock().get_mut(hash).filter(|slot| !is_own && slot.claimed.is_some())
+            {
+                slot.newest = u64::MAX;
+                slot.evict();
+            }
+            return true;
+        }
+        if let Some(watch) = self.watches.lock().get(hash) {
             watch.send_replace(false);
         }
         let mut slots = self.slots.lock();
         let Some(slot) = slots.get_mut(hash) else { return true };
+        let ack = serde_json::from_slice::<PubAck>(&delivery.message.payload[delivery.message.header_len..]);
+        let Some(ack) = ack.ok().filter(|ack| ack.error.is_none()) else { return true };
         let mut domain = self.domain.lock();
-        let is_own = subject::tokens(delivery.routed_by).nth(2) == Some(self.server.as_bytes());
-        if is_own && is_stored {
+        if is_own {
             domain.clone_from(&ack.domain);
         }
-        let sequence = match is_stored {
-            true => Some(ack.seq).filter(|_| ack.domain == *domain),
-            false => slot.claimed.filter(|_| !is_own).map(|claimed| claimed + 1),
-        };
-        if let Some(sequence) = sequence {
-            slot.newest = slot.newest.max(sequence);
+        if ack.domain == *domain {
+            slot.newest = slot.newest.max(ack.seq);
             if slot.is_outdated() {
                 slot.evict();
             }

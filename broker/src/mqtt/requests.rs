@@ -55,9 +55,9 @@ impl StoreError {
         matches!(self, Self::Refused { error, .. } if codes.iter().any(|code| code.is(error)))
     }
 
-    /// Whether JetStream has no room for the message.
+    /// Whether a publish has failed because a server or the account is at its limit.
     pub(super) fn is_full(&self) -> bool {
-        matches!(self, Self::Refused { error, .. } if is_full(error))
+        self.is(&[ErrorCode::INSUFFICIENT_RESOURCES, ErrorCode::ACCOUNT_RESOURCES_EXCEEDED])
     }
 
     /// Whether JetStream answered with this error and cause.
@@ -87,13 +87,6 @@ impl StoreError {
                 ErrorCode::STREAM_WRONG_LAST_SEQUENCE_CONSTANT,
             ])
     }
-}
-
-/// Whether the error of a publish means that a server or the account is at its limit.
-pub(super) fn is_full(error: &ApiError) -> bool {
-    [ErrorCode::INSUFFICIENT_RESOURCES, ErrorCode::ACCOUNT_RESOURCES_EXCEEDED]
-        .iter()
-        .any(|code| code.is(error))
 }
 
 /// The response to `request`, or the error in it.
@@ -175,6 +168,12 @@ impl Requests {
     /// Sends a message that needs no reply.
     pub(super) fn notify(&self, publisher: &mut Publisher, subject: &[u8], payload: &[u8]) {
         self.post(publisher, subject, None, payload);
+    }
+
+    /// Sends a message on a reply subject of this server, which other servers may watch.
+    pub(super) fn announce(&self, suffix: &str) {
+        let subject = format!("{}{suffix}", self.reply_prefix);
+        self.notify(&mut Publisher::new(Arc::clone(&self.bus)), subject.as_bytes(), b"{}");
     }
 
     /// Sends a message whose replies the caller receives itself. Returns whether it has a receiver.

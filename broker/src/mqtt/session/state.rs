@@ -17,7 +17,7 @@ use crate::mqtt::group::Group;
 use crate::mqtt::outbox::Outbox;
 use crate::mqtt::reader::Reader;
 use crate::mqtt::record::{Exchange, Record, Unacknowledged, granted_expiry, inactive_threshold};
-use crate::mqtt::registry::Seat;
+use crate::mqtt::registry::{Seat, UNSTORED};
 use crate::mqtt::requests::StoreError;
 use crate::mqtt::scan::Cursor;
 use crate::mqtt::settings;
@@ -105,6 +105,7 @@ impl StoredSession {
         } else if previous > 0 {
             cx.account.store.delete(store::SESSIONS, previous).await?;
         }
+        cx.account.store.requests.announce(&format!("SP.{}.{UNSTORED}", self.seat.hash));
         Ok(())
     }
 

@@ -212,6 +212,10 @@ async fn a_full_store_admits_the_clients_that_need_no_new_record() {
     lamp.subscribe("switch", 0).await;
     Connect::clean("").to(&cluster[0]).await.publish(0, "switch", "on").await;
     lamp.expect(0, "switch", "on").await;
+    // A connection that is refused takes nothing over. Room for it may have appeared meanwhile.
+    if Connect::persistent("lamp").code(&cluster[1]).await == Some(3) {
+        lamp.expect_silence().await;
+    }
     let _moved = Connect::clean("lamp").to(&cluster[1]).await;
     lamp.expect_closed().await;
 
