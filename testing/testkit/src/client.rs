@@ -212,6 +212,19 @@ impl Client {
         self.next().await.message()
     }
 
+    /// The next message on this subject. Frames that come before it stay readable.
+    pub async fn message_on(&mut self, subject: &str) -> Message {
+        let mut before = Vec::new();
+        loop {
+            let frame = self.next().await;
+            if frame.line().split(' ').nth(1) == Some(subject) {
+                before.into_iter().rev().for_each(|frame| self.pending.push_front(frame));
+                return frame.message();
+            }
+            before.push(frame);
+        }
+    }
+
     /// This many next frames.
     pub async fn take(&mut self, count: usize) -> Vec<Frame> {
         let mut frames = Vec::with_capacity(count);

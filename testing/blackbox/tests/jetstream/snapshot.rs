@@ -32,7 +32,10 @@ pub(crate) async fn begin(js: &mut JetStream, stream: &str, mut request: Value) 
     let inbox = js.new_inbox().replace("_INBOX", "COPY");
     js.client.subscribe(&inbox, &inbox).await;
     request["deliver_subject"] = json!(inbox);
-    (js.api(&format!("STREAM.SNAPSHOT.{stream}"), &request).await, inbox)
+    let reply = js.new_inbox();
+    js.send(&format!("$JS.API.STREAM.SNAPSHOT.{stream}"), &reply, "", &request.to_string()).await;
+    // nats-server sends the answer and the chunks from different queues, so a chunk may come first.
+    (serde_json::from_str(&js.client.message_on(&reply).await.payload).unwrap(), inbox)
 }
 
 /// Takes a copy to its end, acknowledging each chunk.
