@@ -4,6 +4,9 @@ use super::{FRAME_BYTES_MAX, Link};
 use crate::error::ParseError;
 use crate::scan::{self, After, Args, Row};
 
+/// The start of the subjects on which JetStream answers a server for its MQTT clients.
+const MQTT_REPLIES: &[u8] = b"$MQTT.JSA.";
+
 /// How lines on this connection look, and what is refused.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct PeerLimits {
@@ -11,7 +14,8 @@ pub struct PeerLimits {
     pub link: Link,
     /// Most bytes of arguments on a line.
     pub control_line_max: usize,
-    /// Most bytes of header block and body; `None` is unlimited.
+    /// Most bytes of header block and body; `None` is unlimited. JetStream's replies for MQTT may have twice as many,
+    /// because they carry stored messages in base64.
     pub payload_max: Option<usize>,
     /// Whether lines name the account. They do not on leafnodes and on routes that belong to one account.
     pub account: bool,
@@ -296,7 +300,8 @@ fn message<'a>(
     if header_len > size {
         return Err(ParseError::BadArguments("header size is larger than the total size"));
     }
-    if limits.payload_max.is_some_and(|max| size > max) {
+    let is_too_large = |max: usize| size > max && !(subject.starts_with(MQTT_REPLIES) && size - max <= max);
+    if limits.payload_max.is_some_and(is_too_large) {
         return Err(ParseError::PayloadViolation { size });
     }
     Ok(match scan::payload(buf, start, size)? {

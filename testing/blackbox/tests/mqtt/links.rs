@@ -70,6 +70,22 @@ async fn sessions_span_a_super_cluster() {
 }
 
 #[tokio::test]
+async fn a_retained_message_of_max_payload_is_read_through_a_leafnode() {
+    let myelin = Target::myelin();
+    let network = Network::start(vec![
+        Site::new("hub", [&myelin]).top("jetstream { store_dir: \"%DIR%/js\", domain: hub }").hub(""),
+        Site::new("edge", [&myelin]).top(&block("js_domain: hub")).leaf_of("hub", "", ""),
+    ])
+    .await;
+    let (edge, devices) = (&network["edge"][0], "x".repeat(1_040_000));
+    let mut client = Connect::clean("c").eventually_to(edge).await;
+    client.publish(QOS_1 | RETAIN, "devices", &devices).await;
+    client.subscribe("devices", 0).await;
+    client.expect(RETAIN, "devices", &devices).await;
+    assert!(!edge.log().contains("Leafnode connection closed"));
+}
+
+#[tokio::test]
 async fn messages_that_wait_for_suback_count_in_the_total_of_all_connections() {
     let myelin = Target::myelin();
     let edge = format!("max_pending_total: 4MB\n{}", block("js_domain: hub"));
