@@ -54,9 +54,13 @@ impl Group {
     /// The share name as a token of subjects: itself, or `=` and its hash.
     pub(super) fn token(&self) -> Cow<'_, str> {
         let name = &self.key[..self.name_len];
-        let is_plain = name.len() <= PLAIN_NAME_BYTES_MAX
-            && name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_".contains(&byte));
-        if is_plain { name.into() } else { format!("={}", short_hash(name)).into() }
+        if self.has_plain_name() { name.into() } else { format!("={}", short_hash(name)).into() }
+    }
+
+    /// Whether the share name is its own token.
+    pub(super) fn has_plain_name(&self) -> bool {
+        let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || b"-_".contains(&byte);
+        self.name_len <= PLAIN_NAME_BYTES_MAX && self.key[..self.name_len].bytes().all(is_plain)
     }
 
     pub(super) fn subject(&self) -> &str {

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use api::error::jetstream::ErrorCode;
 use api::jetstream::stream::{PubAck, StoredMessage};
+use api::jetstream::{MQTT_MESSAGES, metadata};
 use jetstream::source::short_hash;
 use parking_lot::Mutex;
 use serde::de::{DeserializeOwned, IgnoredAny};
@@ -19,7 +20,7 @@ use crate::bus::{Account, Bus, Publisher};
 /// One record per session.
 pub(super) const SESSIONS: &str = "$MQTT_sess";
 /// QoS 1 and 2 messages, until every subscription has acknowledged them.
-pub(super) const MESSAGES: &str = "$MQTT_msgs";
+pub(super) const MESSAGES: &str = MQTT_MESSAGES;
 /// One retained message per topic.
 pub(super) const RETAINED: &str = "$MQTT_rmsgs";
 /// QoS 2 messages that wait for PUBREL.
@@ -71,7 +72,7 @@ pub(super) struct Summary {
 impl Summary {
     /// Changes whenever the stream may use its sequences again.
     pub(super) fn history(&self) -> String {
-        format!("{} {}", self.created, self.config["metadata"][api::jetstream::metadata::LINEAGE])
+        format!("{} {}", self.created, self.config["metadata"][metadata::LINEAGE])
     }
 
     pub(super) fn has_sources(&self) -> bool {
@@ -112,6 +113,8 @@ pub(super) struct Store {
     /// Whether enabling TTLs was tried since then, and whether the streams accept them.
     is_ttl_settled: AtomicBool,
     allows_ttl: AtomicBool,
+    /// Whether JetStream has reported cluster version 4 or later.
+    is_upgraded: AtomicBool,
     preparing: tokio::sync::Mutex<()>,
     /// The history of the stream of messages for which the sessions have made their consumers.
     messages_history: Mutex<Option<String>>,
@@ -134,6 +137,7 @@ impl Store {
             is_ready: AtomicBool::new(false),
             is_ttl_settled: AtomicBool::new(false),
             allows_ttl: AtomicBool::new(false),
+            is_upgraded: AtomicBool::new(false),
             preparing: tokio::sync::Mutex::new(()),
             messages_history: Mutex::default(),
         }
@@ -209,6 +213,23 @@ impl Store {
         }
     }
 
+    /// Whether sessions and messages may use what servers before cluster version 4 would discard.
+    pub(super) fn is_upgraded(&self) -> bool {
+        self.is_upgraded.load(Relaxed)
+    }
+
+    /// Refuses such a feature until the upgrade is finalized.
+    pub(super) fn require_upgrade(&self, feature: &str) -> Result<(), String> {
+        if self.is_upgraded() {
+            return Ok(());
+        }
+        // The version is polled only while a client stays connected, so the next one asks again.
+        self.is_ready.store(false, Relaxed);
+        Err(format!(
+            "{feature} needs JetStream at cluster version 4; upgrade all servers and finalize the upgrade"
+        ))
+    }
+
     pub(super) fn allows_ttl(&self) -> bool {
         self.allows_ttl.load(Relaxed)
     }
@@ -254,7 +275,7 @@ impl Store {
     ) -> Result<Option<Summary>, StoreError> {
         if let Some(summary) = optional(self.summary(name).await, &[ErrorCode::STREAM_NOT_FOUND])? {
             self.check_replicas(name, &summary);
-            self.note_history(name, &summary);
+            self.note_stream(name, &summary);
             return Ok(Some(summary));
         }
         let replicas = self.replicas();
@@ -266,24 +287,29 @@ impl Store {
         match optional(created.await, &[ErrorCode::STREAM_NAME_EXIST])? {
             Some(summary) => {
                 tracing::info!("Created the MQTT stream {name:?} with {replicas} replicas");
-                self.note_history(name, &summary);
+                self.note_stream(name, &summary);
             }
             // Another server has just created it, with a different configuration.
-            None if name == MESSAGES => self.note_history(name, &self.summary(name).await?),
+            None if name == MESSAGES => self.note_stream(name, &self.summary(name).await?),
             None => {}
         }
         Ok(None)
     }
 
-    fn note_history(&self, name: &str, summary: &Summary) {
+    /// Records the cluster version and the first history that the stream of messages shows.
+    fn note_stream(&self, name: &str, summary: &Summary) {
         if name == MESSAGES {
             self.messages_history.lock().get_or_insert_with(|| summary.history());
+            self.is_upgraded
+                .fetch_or(summary.config["metadata"][metadata::CLUSTER_VERSION].is_string(), Relaxed);
         }
     }
 
     /// Whether the stream of messages has begun another history since the last call, or since its first use.
     pub(super) async fn is_message_stream_new(&self) -> Result<bool, StoreError> {
-        let history = self.summary(MESSAGES).await?.history();
+        let summary = self.summary(MESSAGES).await?;
+        self.note_stream(MESSAGES, &summary);
+        let history = summary.history();
         Ok(self.messages_history.lock().replace(history.clone()).is_some_and(|known| known != history))
     }
 

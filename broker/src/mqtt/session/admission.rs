@@ -11,6 +11,7 @@ use crate::bus::Binding;
 use crate::mqtt::aliases::Aliases;
 use crate::mqtt::close::{Close, quoted};
 use crate::mqtt::message::is_reserved;
+use crate::mqtt::store::Store;
 
 /// The outcome of the checks of a message.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -48,6 +49,10 @@ pub(super) fn admit(
 ) -> Result<Verdict, Close> {
     subject.clear();
     aliases.resolve(publish, subject)?;
+    // An escape makes the subject longer than the topic.
+    if subject.len() > publish.topic.len() {
+        check_topic(cx, subject)?;
+    }
     // The mark of a retained message does not lower the limit of MQTT 3.1.1.
     let header_len = if cx.encoder.is_5() { header_len } else { headers::plain(publish.qos).len() };
     let size = header_len + publish.payload.len();
@@ -76,6 +81,21 @@ pub(super) fn admit(
         }
     }
     Ok(check_permission(cx, subject))
+}
+
+/// Refuses an escaped topic while a server may run that would discard its messages.
+pub(super) fn check_topic(cx: &Context, subject: &[u8]) -> Result<(), Close> {
+    check_escapes(&cx.account.store, subject).map_err(|error| {
+        Close::refuse(
+            Reason::InvalidTopicName,
+            format_args!("cannot publish to {}: {error}", quoted(subject)),
+        )
+    })
+}
+
+/// The same for the subject of a topic or a filter.
+pub(super) fn check_escapes(store: &Store, subject: &[u8]) -> Result<(), String> {
+    if subject.contains(&b'#') { store.require_upgrade("a space, or a level '*' or '>',") } else { Ok(()) }
 }
 
 #[cold]

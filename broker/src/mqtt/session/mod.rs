@@ -108,6 +108,9 @@ impl Session {
         if store.prepare(Box::pin(session_streams::convert(store))).await? {
             sweeper::start(&self.cx.account);
         }
+        if let Some(will) = &self.will {
+            will::check_will(&self.cx, will)?;
+        }
         if self.cx.encoder.is_5() {
             Box::pin(store.enable_ttl()).await;
         }

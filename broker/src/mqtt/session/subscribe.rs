@@ -7,6 +7,7 @@ use std::collections::BTreeSet;
 
 use protocol::mqtt::{Filter, Qos, Reason, RetainHandling, SHARED_PREFIX, topic};
 
+use super::admission::check_escapes;
 use super::context::{Context, shared};
 use super::deliver::Deliveries;
 use super::filters::{Refusals, Refused, listen, options_of, stop_listening};
@@ -169,7 +170,8 @@ impl<'a> Changes<'a> {
                 format!("the session's stored filters would exceed {bytes_max} bytes; raise max_payload");
             Err(Refused(Reason::QuotaExceeded, error))
         } else {
-            Ok(())
+            check_escapes(&self.cx.account.store, subject.as_bytes())
+                .map_err(|error| Refused(Reason::InvalidTopicFilter, error))
         }
     }
 

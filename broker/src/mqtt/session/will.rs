@@ -10,11 +10,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use protocol::mqtt::headers::Metadata;
-use protocol::mqtt::{Publish, Qos, Will};
+use protocol::mqtt::{Publish, Qos, Will, topic};
 use tokio::sync::Notify;
 use tokio::time::{Instant, sleep_until, timeout_at};
 
-use super::admission::{Verdict, admit, metadata};
+use super::admission::{Verdict, admit, check_topic, metadata};
 use super::context::Context;
 use super::publish::Inbound;
 use super::state::StoredSession;
@@ -34,6 +34,12 @@ use crate::mqtt::store::{SESSIONS, Store};
 
 /// The approximate size of a waiting will's task.
 const TASK_BYTES: usize = 2048;
+
+/// Refuses a will that could not be published before the upgrade is finalized. CONNECT has checked the rest.
+pub(super) fn check_will(cx: &Context, will: &Will) -> Result<(), Close> {
+    let mut subject = Vec::new();
+    topic::to_subject(will.topic.as_bytes(), &mut subject).map_or(Ok(()), |()| check_topic(cx, &subject))
+}
 
 /// Publishes the will, or starts its delay.
 pub(super) async fn publish_will(

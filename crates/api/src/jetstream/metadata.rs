@@ -23,6 +23,10 @@ pub const SYNC_INTERVAL: &str = "_myelin.sync_interval";
 /// In the metadata of a consumer with an ordering key, so that a client can see that the server applies it.
 pub const ORDERING_KEY: &str = "_myelin.ordering_key";
 
+/// In the metadata of [`MQTT_MESSAGES`](super::MQTT_MESSAGES), from cluster version 4 on: the active version. A server
+/// with MQTT clients need not be a member of the JetStream cluster.
+pub const CLUSTER_VERSION: &str = "_myelin.cluster_version";
+
 /// In the metadata of a stream that was restored from a continuous backup: the id of the restore.
 pub const RESTORE_ID: &str = "_myelin.restore";
 /// In the same streams: the earlier streams whose messages they have, for their sources and mirrors.
@@ -75,6 +79,7 @@ pub fn remove_dynamic(metadata: &mut Metadata) {
     metadata.remove(SERVER_LEVEL);
     metadata.remove(SYNC_INTERVAL);
     metadata.remove(ORDERING_KEY);
+    metadata.remove(CLUSTER_VERSION);
 }
 
 /// Takes out everything that servers put in.

@@ -23,6 +23,9 @@ mod subjects;
 /// Level of the API that this server speaks. Clients choose features by it.
 pub const API_LEVEL: i64 = 5;
 
+/// The stream of an account's MQTT messages with QoS 1 and 2.
+pub const MQTT_MESSAGES: &str = "$MQTT_msgs";
+
 /// A policy with a fixed set of texts.
 ///
 /// Reading is left to the derive, which a decoder may take over to answer unknown texts with its own words.

@@ -43,10 +43,16 @@ async fn a_source_position_without_earlier_origins_is_kept() {
     assert_eq!(get(&mut js, "all", json!({"seq": 4})).await, "new");
 }
 
-pub(crate) async fn start_on(fixture: &str, options: &str) -> (TempDir, Server) {
+/// Extracts an archive of `fixtures` into a new directory.
+pub(crate) fn unpack(fixture: &str) -> TempDir {
     let store = tempfile::tempdir().unwrap();
     let archive = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/jetstream/fixtures").join(fixture);
     assert!(Command::new("tar").arg("-xzf").arg(archive).current_dir(&store).status().unwrap().success());
+    store
+}
+
+pub(crate) async fn start_on(fixture: &str, options: &str) -> (TempDir, Server) {
+    let store = unpack(fixture);
     let config = format!("jetstream {{ store_dir: \"{}\"\n{options} }}\n", store.path().display());
     (store, Builder::new(&target()).config(config).monitoring().start().await)
 }

@@ -7,23 +7,16 @@
 //! before upgrades were finalized.
 
 use std::path::Path;
-use std::process::Command;
 
 use serde_json::{Value, json};
 use testkit::jetstream_cluster::{ACCOUNTS, CONFIG, JetStreamCluster, recovers};
 use testkit::{Builder, Server};
 
 use super::myelin;
+use crate::jetstream::old_stores::unpack;
 
 fn gateway(name: &str, lines: &str) -> String {
     format!("gateway {{ name: {name}, listen: \"127.0.0.1:%GATEWAY_PORT%\"\n{lines} }}")
-}
-
-fn unpack(fixture: &str) -> tempfile::TempDir {
-    let stores = tempfile::tempdir().unwrap();
-    let archive = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/jetstream/fixtures").join(fixture);
-    assert!(Command::new("tar").arg("-xzf").arg(archive).current_dir(&stores).status().unwrap().success());
-    stores
 }
 
 async fn assert_whole(cluster: &JetStreamCluster) {

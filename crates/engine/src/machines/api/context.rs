@@ -11,9 +11,9 @@ use api::jetstream::decode::{self, Mode};
 use api::jetstream::request::{StreamInfoDetails, StreamRequest};
 use api::jetstream::response::{Body, Response as Document};
 use api::jetstream::stream::Storage;
-use api::jetstream::{API_LEVEL, metadata};
+use api::jetstream::{API_LEVEL, MQTT_MESSAGES, metadata};
 use jetstream::source::{LINEAGE_HEADER, Lineage};
-use jetstream::{Request, Response, Stream};
+use jetstream::{ClusterVersion, Request, Response, Stream};
 use multiraft::{GroupId, NodeId};
 use serde::de::DeserializeOwned;
 
@@ -239,7 +239,7 @@ impl Ctx {
         });
     }
 
-    /// Adds the server's version and sync mode to the metadata. They are not stored.
+    /// Adds the server's version, its sync mode and the cluster version to the metadata. They are not stored.
     pub(super) fn with_metadata(&self, mut response: Response) -> Response {
         let config = &self.shared.config;
         match &mut response {
@@ -249,6 +249,11 @@ impl Ctx {
                 let is_affected = stream.storage == Storage::File && stream.num_replicas <= 1;
                 if let Some(interval) = config.sync_interval_text.clone().filter(|_| is_affected) {
                     stream.metadata.insert(metadata::SYNC_INTERVAL.to_owned(), interval);
+                }
+                // A client sends the metadata back in an update, and earlier releases would store this entry.
+                let version = self.shared.cluster_version();
+                if stream.name == MQTT_MESSAGES && version >= ClusterVersion::V4 {
+                    stream.metadata.insert(metadata::CLUSTER_VERSION.to_owned(), version.to_string());
                 }
             }
             Response::Consumer(info) | Response::Reset { info, .. } => {

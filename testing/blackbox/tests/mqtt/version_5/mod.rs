@@ -9,6 +9,7 @@ mod recovery;
 mod requests;
 mod shared;
 mod subscriptions;
+mod upgrade;
 mod wills;
 
 use serde_json::Value;

@@ -1,0 +1,83 @@
+//! Sessions of the last release, and what waits for the finalization of an upgrade.
+//!
+//! Commit 08d23c8 wrote `mqtt-sessions.tar.gz`. Its persistent 3.1.1 session `lamp` has the QoS 1 filters `cmnd/lamp/#`,
+//! `all` and `$share/g/jobs`, which was an ordinary filter. A message waits for each.
+
+use std::collections::BTreeSet;
+
+use testkit::{Builder, Server, Target, eventually_ok};
+
+use super::client::Connect;
+use crate::jetstream::old_stores::unpack;
+use crate::mqtt::block;
+use crate::mqtt::client::{self as old, PUBACK, QOS_1, publish};
+
+const REMEDY: &str = "needs JetStream at cluster version 4; upgrade all servers and finalize the upgrade";
+
+fn config(store: &tempfile::TempDir, finalize_after: &str) -> String {
+    format!(
+        "server_name: m\njetstream {{ store_dir: {:?} }}\n{}\
+         server_metadata {{ \"myelin.dev/finalize-upgrade-after\": {finalize_after:?} }}",
+        store.path(),
+        block("")
+    )
+}
+
+async fn start(store: &tempfile::TempDir) -> Server {
+    Builder::new(&Target::myelin()).config(config(store, "never")).monitoring().start().await
+}
+
+async fn finalize(server: &mut Server, store: &tempfile::TempDir) {
+    server.reload(&config(store, "0s")).await.unwrap();
+    server.await_json("/jsz", "it is finalized", |jsz| jsz["upgrade"]["state"] == "finalized").await;
+}
+
+#[tokio::test]
+async fn a_session_of_the_last_release_resumes_before_and_after_finalization() {
+    for is_finalized in [false, true] {
+        let store = unpack("mqtt-sessions.tar.gz");
+        let mut server = start(&store).await;
+        if is_finalized {
+            finalize(&mut server, &store).await;
+        }
+        let mut lamp = old::Connect::persistent("lamp").to(&server).await;
+        assert!(lamp.session_present);
+        let mut topics = BTreeSet::new();
+        for _ in 0..3 {
+            let message = lamp.receive().await;
+            lamp.ack(PUBACK, message.id).await;
+            topics.insert(message.topic);
+        }
+        assert_eq!(Vec::from_iter(topics), ["$share/g/jobs", "all", "cmnd/lamp/power"]);
+        lamp.unsubscribe("$share/g/jobs").await;
+        let mut publisher = old::Connect::clean("p").to(&server).await;
+        publisher.publish(QOS_1, "$share/g/jobs", "new").await;
+        publisher.publish(QOS_1, "cmnd/lamp", "new").await;
+        lamp.consume(QOS_1, "cmnd/lamp", "new").await;
+        lamp.expect_silence().await;
+    }
+}
+
+#[tokio::test]
+async fn what_the_last_release_would_discard_is_refused_until_finalization() {
+    let store = unpack("mqtt-sessions.tar.gz");
+    let mut server = start(&store).await;
+    let mut client = old::Connect::persistent("c").to(&server).await;
+    assert_eq!(client.subscribe_all(&[("a b", 1), ("$share/g/a", 1), ("a//b.c", 1)]).await, [0x80, 0x80, 1]);
+    server.await_log(REMEDY).await;
+    client.send(publish(QOS_1, 1, "Hall lamp", "on")).await;
+    client.expect_closed().await;
+    let mut member = Connect::new("m").to(&server).await;
+    assert_eq!(member.subscribe_all(&[], &[("$share/g.h/a", 1), ("$share/g/a", 1)]).await, [0x8f, 1]);
+    member.disconnect(0, &[]).await;
+    let with_will = Connect::new("w").will(QOS_1, "a/*", &[]);
+    assert_eq!(with_will.refusal(&server).await, Some(0x90));
+
+    finalize(&mut server, &store).await;
+    eventually_ok("the will is accepted", async || with_will.refusal(&server).await.map_or(Ok(()), Err))
+        .await;
+    let mut client = old::Connect::persistent("c").to(&server).await;
+    assert_eq!(client.subscribe_all(&[("Hall lamp", 1), ("$share/g.h/a", 1)]).await, [1, 1]);
+    old::Connect::clean("p").to(&server).await.publish(QOS_1, "Hall lamp", "on").await;
+    client.consume(QOS_1, "Hall lamp", "on").await;
+}
