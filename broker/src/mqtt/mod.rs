@@ -24,6 +24,7 @@ mod requests;
 mod scan;
 mod session;
 mod session_streams;
+mod sid;
 mod store;
 mod stream_watch;
 mod sweeper;

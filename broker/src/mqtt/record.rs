@@ -6,18 +6,17 @@ use std::time::Duration;
 
 use config::options::Mqtt;
 use jetstream::source::short_hash;
-use protocol::mqtt::{Qos, topic};
+use protocol::mqtt::Qos;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
 use super::group::Group;
 use super::message::{MESSAGES, is_reserved};
+use super::sid::{by_sid, sids};
 use crate::bus::MqttOptions;
 
 /// The prefix of the subjects on which consumers deliver.
 pub(super) const INBOXES: &str = "$MQTT.sub.";
-/// The end of the SID for the parent of a filter that ends in `/#`.
-const PARENT_SUFFIX: &str = " fwc";
 /// The shortest `inactive_threshold` of a session that expires. The threshold removes its consumers even if its server
 /// has failed, but a short partition must spare those of a connected client.
 const INACTIVE_THRESHOLD_MIN: Duration = Duration::from_secs(3600);
@@ -226,15 +225,6 @@ impl Record {
     }
 }
 
-/// Looks a subscription up in a map by the subjects of filters.
-fn by_sid<T: Copy>(filters: &BTreeMap<String, T>, sid: &str) -> Option<T> {
-    match sid.strip_suffix(PARENT_SUFFIX) {
-        _ if filters.is_empty() => None,
-        Some(parent) => filters.get(&format!("{parent}.>")).copied(),
-        None => filters.get(sid).copied(),
-    }
-}
-
 /// Whether a client identifier can be a token of a subject.
 fn is_token(id: &str) -> bool {
     !id.contains(|char: char| char.is_ascii_whitespace() || matches!(char, '\0' | '.' | '*' | '>'))
@@ -269,17 +259,6 @@ fn remove_nulls(document: &mut Value) {
 pub(super) fn encoded_size(subject: &str) -> usize {
     let escaped = subject.bytes().filter(|byte| matches!(byte, ..b' ' | b'"' | b'\\')).count();
     subject.len() + escaped * "u0000".len() + r#""":0,"#.len()
-}
-
-/// The SID and the subject of each subscription that a filter needs.
-pub(super) fn sids(subject: &str) -> impl Iterator<Item = (String, &str)> {
-    let parent = topic::parent(subject).map(|parent| (format!("{parent}{PARENT_SUFFIX}"), parent));
-    parent.into_iter().chain([(subject.to_owned(), subject)])
-}
-
-/// The subject of the subscription with this SID.
-pub(super) fn subject_of(sid: &str) -> &str {
-    sid.strip_suffix(PARENT_SUFFIX).unwrap_or(sid)
 }
 
 #[cfg(test)]

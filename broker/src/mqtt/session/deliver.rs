@@ -19,8 +19,8 @@ use crate::mqtt::group::is_shared;
 use crate::mqtt::mailbox::{Arrival, Inbox};
 use crate::mqtt::message::Owned;
 use crate::mqtt::outbox::{Action, Outbox, Outgoing, Source};
-use crate::mqtt::record::subject_of;
 use crate::mqtt::requests::{PLAIN, Pending};
+use crate::mqtt::sid::subject_of;
 
 /// Bytes that one turn sends before it looks at the client's backlog again.
 const TURN_BYTES: usize = 256 * 1024;

@@ -10,8 +10,8 @@ use super::context::{Context, shared};
 use crate::bus::{MqttOptions, Sink, Subscription};
 use crate::mqtt::close::quoted;
 use crate::mqtt::group::Group;
-use crate::mqtt::record::sids;
 use crate::mqtt::requests::StoreError;
+use crate::mqtt::sid::sids;
 
 /// Why a filter is refused: the code for the client, and the text for the log.
 #[derive(Debug)]

@@ -13,9 +13,9 @@ use crate::mqtt::close::Close;
 use crate::mqtt::group::Group;
 use crate::mqtt::outbox::Outbox;
 use crate::mqtt::reader::Reader;
-use crate::mqtt::record::sids;
 use crate::mqtt::requests::StoreError;
 use crate::mqtt::scan::Cursor;
+use crate::mqtt::sid::sids;
 use crate::mqtt::store::{self, Progress};
 
 /// The sequences per unacknowledged message up to which it is cheaper to request a whole range than to read it.

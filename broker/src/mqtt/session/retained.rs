@@ -10,8 +10,8 @@ use super::context::{Context, shared};
 use crate::mqtt::close::Close;
 use crate::mqtt::outbox::{Outbox, Outgoing};
 use crate::mqtt::reader::Reader;
-use crate::mqtt::record::subject_of;
 use crate::mqtt::scan::Cursor;
+use crate::mqtt::sid::subject_of;
 use crate::mqtt::store::{self, Query};
 use crate::mqtt::{message, sweeper};
 

@@ -18,8 +18,9 @@ use crate::bus::MqttOptions;
 use crate::mqtt::close::Close;
 use crate::mqtt::group::Group;
 use crate::mqtt::message::is_reserved;
-use crate::mqtt::record::{Consumer, Record, encoded_size, sids};
+use crate::mqtt::record::{Consumer, Record, encoded_size};
 use crate::mqtt::requests::StoreError;
+use crate::mqtt::sid::sids;
 use crate::mqtt::{settings, store};
 
 /// The room for filters in a record when half of `max_payload` is less. The other half is for its consumers and
