@@ -4,6 +4,7 @@
 //! and keep replicating, but accept and deliver nothing.
 
 use std::collections::BTreeMap;
+use std::ops::Bound::{Included, Unbounded};
 use std::sync::Arc;
 use std::sync::atomic::Ordering::{Relaxed, SeqCst};
 
@@ -60,7 +61,11 @@ pub(crate) fn entry(shared: &Arc<Shared>, name: &str) -> Arc<AccountEntry> {
             groups.iter().for_each(|group| shared.post(*group, ClientInput::Interest(subject.clone())));
         };
         if subject::has_wildcard(subject) {
-            watched.iter().filter(|(own, _)| subject::matches(own, subject)).for_each(notify);
+            // Only subjects with the same start can match, and an account may watch one for each MQTT session.
+            let start = subject.split(|byte| matches!(byte, b'*' | b'>')).next().unwrap_or_default();
+            let candidates = watched.range::<[u8], _>((Included(start), Unbounded));
+            let candidates = candidates.take_while(|(own, _)| own.starts_with(start));
+            candidates.filter(|(own, _)| subject::matches(own, subject)).for_each(notify);
         } else {
             watched.get_key_value(subject).into_iter().for_each(notify);
         }
