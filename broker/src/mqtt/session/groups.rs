@@ -32,7 +32,8 @@ const BATCH_MAX: usize = 256;
 const PULL_WAIT: Duration = Duration::from_secs(5);
 /// The time without messages after which a member checks that the consumer still exists.
 const CHECK_AFTER: Duration = Duration::from_secs(60);
-const NAK: &[u8] = b"-NAK";
+/// With a delay, the consumer stores when the message is due. It would otherwise wait for `ack_wait` after a restart.
+const NAK: &[u8] = br#"-NAK {"delay":1}"#;
 const IN_PROGRESS: &[u8] = b"+WPI";
 
 /// A connection's part in a group.

@@ -216,6 +216,20 @@ async fn version_3_shares_with_version_5_under_any_group_name() {
     assert_eq!(consumers(&server).await.len(), 1);
 }
 
+#[tokio::test]
+async fn a_message_that_a_member_has_given_back_is_due_at_once_after_a_restart() {
+    let mut server = myelin("ack_wait: 1h", "").await;
+    let connect = Connect::lasting("m", 3600);
+    let mut member = connect.to(&server).await;
+    member.subscribe("$share/g/a", 1).await;
+    Connect::new("p").to(&server).await.publish(QOS_1, "a", &[], "x").await;
+    member.expect(QOS_1, "a", &[], "x").await;
+    member.disconnect(0, &[]).await;
+    server.stop().await;
+    server.restart().await;
+    assert_eq!(connect.to(&server).await.receive().await.payload, "x");
+}
+
 /// `MYELIN_MQTT_MESSAGES` sets the number of messages for a longer run.
 #[tokio::test]
 async fn no_acknowledged_message_is_lost_with_a_server() {
