@@ -98,9 +98,20 @@ impl<'c, 'd> Crossing<'c, 'd> {
         match import {
             Import::Service(service) => self.request(service),
             Import::Responses => self.answer(),
-            // Imported requests and responses are not forwarded to stream imports.
-            Import::Shadow(shadow) => self.via.is_none() && self.follow(shadow, pattern),
+            Import::Shadow(shadow) => self.may_follow(import) && self.follow(shadow, pattern),
         }
+    }
+
+    /// Imported requests and responses are not forwarded to stream imports. An MQTT message without a reply subject is
+    /// neither, but goes to no further import, so that it cannot circulate.
+    fn may_follow(&self, import: &Import) -> bool {
+        let message = &self.dispatch.message;
+        self.via.is_none_or(|hop| {
+            hop.info.is_some()
+                && message.reply.is_none()
+                && mqtt_copy::is_from_mqtt(message)
+                && matches!(import, Import::Shadow(shadow) if !matches!(shadow.original().sink, Sink::Import(_)))
+        })
     }
 
     fn is_trace_only(&self) -> bool {
@@ -315,7 +326,7 @@ impl<'c, 'd> Crossing<'c, 'd> {
     /// destination is in the exporting account.
     fn follow_to_leaf(&mut self, import: &Import, queues: &[&[u8]]) -> bool {
         let Some((link, subject)) = link_of(import, self.dispatch.routed_by) else { return false };
-        let Some(leaf) = link.leafnode().filter(|_| self.via.is_none()) else { return false };
+        let Some(leaf) = link.leafnode().filter(|_| self.may_follow(import)) else { return false };
         if let Some(trace) = &mut self.trace {
             trace.record_stream_export(&leaf.account, &subject);
         }
@@ -351,7 +362,11 @@ impl Deliver<Sink> for Crossing<'_, '_> {
     }
 
     fn accepts(&self, route: &Sink, queue: &[u8]) -> bool {
-        (self.via.is_none() || matches!(route, Sink::Link(_))) && self.dispatch.accepts(route, queue)
+        let is_open = match route {
+            Sink::Import(import) => self.may_follow(import),
+            _ => true,
+        };
+        is_open && self.dispatch.accepts(route, queue)
     }
 
     fn is_silent(&self, route: &Sink) -> bool {

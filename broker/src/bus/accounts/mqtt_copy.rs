@@ -67,6 +67,11 @@ pub(super) fn mark_unstored(
         .then(|| header::trace::set(message.payload, message.header_len, STORED, b"0"))
 }
 
+/// Whether an MQTT client has published the message, on any server.
+pub(super) fn is_from_mqtt(message: &Message<'_>) -> bool {
+    header::find(message.headers(), mqtt::headers::QOS.as_bytes()).is_some()
+}
+
 fn stored_subject(subject: &[u8]) -> Vec<u8> {
     [MqttClient::STORED_PREFIX.as_bytes(), subject].concat()
 }

@@ -26,6 +26,26 @@ async fn a_stream_import_reaches_every_subscription_once_with_qos_0() {
 }
 
 #[tokio::test]
+async fn a_message_crosses_a_service_import_and_then_a_stream_import_but_does_not_circulate() {
+    let accounts = "accounts {
+        A { jetstream: true, users: [{user: a, password: p}]
+            imports: [{service: {account: B, subject: 'in.>'}}, {stream: {account: B, subject: in.a}, prefix: in}] }
+        B { jetstream: true, exports: [{service: 'in.>'}, {stream: 'in.>'}] }
+        C { jetstream: true, users: [{user: c, password: p}], imports: [{stream: {account: B, subject: 'in.>'}}] } }";
+    let server = myelin("", accounts).await;
+    let mut publisher = Connect::new("").user("a").to(&server).await;
+    for (filter, qos) in [("in/+", 0), ("in/#", 1), ("$share/g/in/a", 1)] {
+        let mut subscriber = Connect::new("").user("c").to(&server).await;
+        subscriber.subscribe(filter, qos).await;
+        for flags in [0, QOS_1] {
+            publisher.publish(flags, "in/a", &[], filter).await;
+            subscriber.expect(0, "in/a", &[], filter).await;
+        }
+        subscriber.expect_silence().await;
+    }
+}
+
+#[tokio::test]
 async fn a_will_keeps_its_qos_across_a_service_import() {
     let server = myelin("", ACCOUNTS).await;
     let mut watcher = Connect::new("").user("b").to(&server).await;
