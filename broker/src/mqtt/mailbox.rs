@@ -22,7 +22,7 @@ const DROP_BYTES_MIN: usize = 16 << 20;
 /// A message for the connection's task.
 #[derive(Debug)]
 pub(super) enum Arrival {
-    /// From a consumer, with the SID or the group of its subscription.
+    /// From a consumer, with its [`Inbox::key`].
     Stored(Arc<str>, Outgoing),
     /// A response, with the number of its request.
     Response(u64, Owned),
@@ -87,7 +87,8 @@ impl Mailbox {
 pub(super) struct Inbox {
     pub(super) client: Arc<Client>,
     pub(super) mailbox: Arc<Mailbox>,
-    pub(super) sid: Arc<str>,
+    /// The key of the consumer's group, or its own name.
+    pub(super) key: Arc<str>,
     pub(super) consumer: Arc<str>,
 }
 
@@ -130,7 +131,7 @@ impl Handler for Inbox {
         }
         let Some(outgoing) = self.read(delivery) else { return false };
         let size = outgoing.size();
-        self.mailbox.put(Arrival::Stored(Arc::clone(&self.sid), outgoing), size);
+        self.mailbox.put(Arrival::Stored(Arc::clone(&self.key), outgoing), size);
         true
     }
 

@@ -9,6 +9,7 @@ mod aliases;
 mod close;
 mod connect;
 mod connection;
+mod consumers;
 mod delayed_wills;
 mod forward;
 mod group;

@@ -1,7 +1,7 @@
 //! The stored record of a session: nats-server's JSON document, with `myelin_*` fields that it ignores.
 
 use std::borrow::Cow;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use config::options::Mqtt;
@@ -10,13 +10,12 @@ use protocol::mqtt::Qos;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
+use super::consumers::{Consumer, Consumers, is_name};
 use super::group::Group;
-use super::message::{MESSAGES, is_reserved};
+use super::message::is_reserved;
 use super::sid::{by_sid, sids};
 use crate::bus::MqttOptions;
 
-/// The prefix of the subjects on which consumers deliver.
-pub(super) const INBOXES: &str = "$MQTT.sub.";
 /// The shortest `inactive_threshold` of a session that expires. The threshold removes its consumers even if its server
 /// has failed, but a short partition must spare those of a connected client.
 const INACTIVE_THRESHOLD_MIN: Duration = Duration::from_secs(3600);
@@ -39,9 +38,9 @@ pub(super) struct Record {
     /// The granted QoS, by the subject of the filter.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub(super) subs: BTreeMap<String, u8>,
-    /// The consumers, by SID.
-    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
-    pub(super) cons: BTreeMap<String, Consumer>,
+    /// The consumers of the filters with QoS 1 or 2.
+    #[serde(skip_serializing_if = "Consumers::is_empty")]
+    pub(super) cons: Consumers,
     /// nats-server's consumer of outgoing PUBREL packets.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) pubrel: Option<Box<Consumer>>,
@@ -92,47 +91,6 @@ pub(super) type Unacknowledged = BTreeMap<String, Vec<(u16, u64)>>;
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Exchange(pub(super) u16, pub(super) bool, pub(super) Option<(String, u64)>);
 
-/// The configuration of a subscription's consumer.
-#[derive(Debug, Clone, Default, Serialize, Deserialize)]
-#[serde(default)]
-pub(super) struct Consumer {
-    pub(super) durable_name: String,
-    pub(super) deliver_subject: String,
-    pub(super) filter_subject: String,
-    deliver_policy: String,
-    ack_policy: String,
-    ack_wait: u64,
-    pub(super) max_ack_pending: u32,
-    mem_storage: bool,
-    pub(super) inactive_threshold: u64,
-    /// Whether the threshold follows a session expiry interval that may have changed.
-    #[serde(skip)]
-    pub(super) follows_expiry: bool,
-}
-
-impl Consumer {
-    /// A consumer for `subject` in the session with this `hash`. `unique` is a token that was never used.
-    pub(super) fn new(
-        settings: &Mqtt,
-        (hash, expiry): (&str, Option<u32>),
-        subject: &str,
-        unique: &str,
-    ) -> Self {
-        Self {
-            durable_name: format!("{hash}_{unique}"),
-            deliver_subject: format!("{INBOXES}{unique}"),
-            filter_subject: format!("{MESSAGES}{subject}"),
-            deliver_policy: "new".to_owned(),
-            ack_policy: "explicit".to_owned(),
-            ack_wait: nanos(settings.ack_wait),
-            max_ack_pending: settings.max_ack_pending.into(),
-            mem_storage: settings.consumer_memory_storage,
-            inactive_threshold: inactive_threshold(settings, expiry).map_or(0, nanos),
-            follows_expiry: false,
-        }
-    }
-}
-
 impl Record {
     /// Reads a record and drops its invalid entries. Any client with access to the stream can write one, and
     /// its names become parts of subjects.
@@ -142,22 +100,15 @@ impl Record {
             remove_nulls(&mut document);
             serde_json::from_value(document)
         })?;
-        let is_name = |name: &str| subject::is_literal(name.as_bytes()) && !name.contains('.');
         record.subs.retain(|subject, qos| {
             subject::is_valid(subject.as_bytes()) && !is_reserved(subject.as_bytes()) && *qos <= 2
         });
-        let mut stored = std::mem::take(&mut record.cons);
         let with_consumers = record.subs.iter().filter(|(_, qos)| **qos > 0);
-        for (sid, subject) in with_consumers.flat_map(|(subject, _)| sids(subject)) {
-            let consumer = stored.remove(&sid).filter(|consumer| {
-                is_name(&consumer.durable_name)
-                    && consumer.deliver_subject.strip_prefix(INBOXES).is_some_and(is_name)
-                    && consumer.filter_subject.strip_prefix(MESSAGES) == Some(subject)
-            });
-            record.cons.extend(consumer.map(|consumer| (sid, consumer)));
-        }
+        let mut unserved: BTreeSet<_> =
+            with_consumers.flat_map(|(subject, _)| sids(subject)).map(|(sid, _)| sid).collect();
+        record.cons.retain(|sid| unserved.remove(sid));
         record.pubrel.take_if(|consumer| !is_name(&consumer.durable_name));
-        let is_own = |name: &str| record.cons.values().any(|consumer| consumer.durable_name == name);
+        let is_own = |name: &str| record.cons.named(name).is_some();
         for Exchange(_, _, source) in &mut record.exchanges {
             source.take_if(|(name, _)| !is_own(name));
         }
@@ -180,7 +131,7 @@ impl Record {
     /// Derives the thresholds of the consumers from the expiry interval.
     pub(super) fn follow_expiry(&mut self, settings: &Mqtt) {
         let threshold = inactive_threshold(settings, self.expiry).map_or(0, nanos);
-        for consumer in self.cons.values_mut() {
+        for consumer in self.cons.iter_mut() {
             (consumer.inactive_threshold, consumer.follows_expiry) = (threshold, true);
         }
     }
@@ -271,11 +222,13 @@ mod tests {
     fn a_forged_record_cannot_name_other_subjects() {
         let own = "any_x";
         let consumer = |name: &str, inbox: &str, filter: &str| json!({"durable_name": name, "deliver_subject": inbox, "filter_subject": filter});
+        let mut shared = consumer(own, "$MQTT.sub.x", "$MQTT.msgs.a");
+        shared["myelin_sids"] = json!(["a.>", "a.>", "$MQTT.msgs.>", "unknown"]);
         let forged = json!({
             "id": "c",
             "subs": {"a.>": 2, "b": 1, "c": 1, "d": 1, "$MQTT.msgs.>": 0, "e f": 0, "g": 3},
             "cons": {
-                "a fwc": consumer(own, "$MQTT.sub.x", "$MQTT.msgs.a"),
+                "a fwc": shared,
                 "b": consumer("other.x", "$MQTT.sub.x", "$MQTT.msgs.b"),
                 "c": consumer(own, "secrets", "$MQTT.msgs.c"),
                 "d": consumer(own, "$MQTT.sub.x", "$MQTT.msgs.>"),
@@ -286,7 +239,7 @@ mod tests {
         });
         let record = Record::decode(forged.to_string().as_bytes()).unwrap();
         assert_eq!(record.subs.keys().collect::<Vec<_>>(), ["a.>", "b", "c", "d"]);
-        assert_eq!(record.cons.keys().collect::<Vec<_>>(), ["a fwc"]);
+        assert_eq!(record.cons.iter().map(|own| &own.sids[..]).collect::<Vec<_>>(), [["a fwc", "a.>"]]);
         assert_eq!(record.qos("a fwc"), Some(Qos::ExactlyOnce));
         assert_eq!(record.options.keys().collect::<Vec<_>>(), ["b"]);
         assert_eq!(record.groups.keys().collect::<Vec<_>>(), ["g/a.>"]);

@@ -9,10 +9,11 @@ use api::jetstream::stream::{PubAck, StoredMessage};
 use api::jetstream::{MQTT_MESSAGES, metadata};
 use jetstream::source::short_hash;
 use parking_lot::Mutex;
+use serde::Deserialize;
 use serde::de::{DeserializeOwned, IgnoredAny};
-use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
+use super::consumers::Consumer;
 use super::message::{self, Owned};
 use super::requests::{PLAIN, Requests, StoreError};
 use crate::bus::{Account, Bus, Publisher};
@@ -464,16 +465,13 @@ impl Store {
         Ok(optional::<PubAck>(ack, &[ErrorCode::STREAM_WRONG_LAST_SEQUENCE])?.map(|ack| ack.seq))
     }
 
-    /// Creates a consumer of the messages, or updates it.
-    pub(super) async fn put_consumer(
-        &self,
-        name: &str,
-        config: &(impl Serialize + Sync),
-    ) -> Result<(), StoreError> {
-        self.write_consumer(name, config).await.map(|IgnoredAny| ())
+    /// Creates a session's consumer.
+    pub(super) async fn create_consumer(&self, consumer: &Consumer) -> Result<(), StoreError> {
+        self.write_consumer(&consumer.durable_name, &consumer.config()).await.map(|IgnoredAny| ())
     }
 
-    /// The same, but lowers `max_ack_pending` to JetStream's limits. Returns the configuration with its defaults.
+    /// Creates or updates a consumer, with `max_ack_pending` lowered to JetStream's limits. Returns the configuration with
+    /// its defaults.
     pub(super) async fn put_within_limits(&self, name: &str, mut config: Value) -> Result<Value, StoreError> {
         // The server, the account and the stream each have a limit, and an error names only one.
         for _ in 0..3 {
@@ -486,29 +484,19 @@ impl Store {
         Ok(self.write_consumer::<Progress>(name, &config).await?.config)
     }
 
-    async fn write_consumer<T: DeserializeOwned>(
-        &self,
-        name: &str,
-        config: &(impl Serialize + Sync),
-    ) -> Result<T, StoreError> {
+    async fn write_consumer<T: DeserializeOwned>(&self, name: &str, config: &Value) -> Result<T, StoreError> {
         let body = json!({"stream_name": MESSAGES, "config": config});
         let created = self.api(format_args!("CONSUMER.DURABLE.CREATE.{MESSAGES}.{name}"), &body);
         created.await
     }
 
-    /// Changes the threshold, in nanoseconds, of a consumer that has this configuration.
-    pub(super) async fn set_inactive_threshold(
-        &self,
-        name: &str,
-        config: &Value,
-        threshold: u64,
-    ) -> Result<(), StoreError> {
-        let Some(mut config) = config.as_object().cloned() else { return Ok(()) };
-        let before = config.insert("inactive_threshold".to_owned(), threshold.into());
-        if before.and_then(|before| before.as_u64()).unwrap_or(0) == threshold {
-            return Ok(());
+    /// Brings a session's consumer up to date, and returns its position. A missing one is not created.
+    pub(super) async fn update_consumer(&self, consumer: &Consumer) -> Result<Option<Progress>, StoreError> {
+        let progress = self.progress(&consumer.durable_name).await?;
+        if let Some(config) = progress.as_ref().and_then(|own| consumer.changed_config(&own.config)) {
+            self.write_consumer::<IgnoredAny>(&consumer.durable_name, &config).await?;
         }
-        self.put_consumer(name, &config).await
+        Ok(progress)
     }
 
     /// Asks a pull consumer to send up to `batch` messages to `inbox` within `wait`. Returns whether the request has a

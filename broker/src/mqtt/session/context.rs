@@ -17,8 +17,9 @@ use crate::bus::{Binding, Client, MqttClient, Publisher, trace};
 use crate::client::ClientService;
 use crate::mqtt::accounts::AccountState;
 use crate::mqtt::close::quoted;
+use crate::mqtt::consumers::Consumer;
 use crate::mqtt::mailbox::Mailbox;
-use crate::mqtt::record::{Record, granted_expiry};
+use crate::mqtt::record::{Record, granted_expiry, inactive_threshold, nanos};
 use crate::mqtt::settings;
 
 #[derive(Debug)]
@@ -175,6 +176,13 @@ impl Context {
     /// Sends JetStream a message that needs no reply.
     pub(super) fn notify(&mut self, subject: &[u8], payload: &[u8]) {
         self.account.store.requests.notify(&mut self.publisher, subject, payload);
+    }
+
+    /// A new consumer without subscriptions. `hash` is that of the client ID.
+    pub(super) fn plan_consumer(&self, hash: &str) -> Consumer {
+        let (bus, options) = (self.clients.bus(), self.clients.bus().options());
+        let threshold = inactive_threshold(settings(&options), self.record.expiry).map_or(0, nanos);
+        Consumer::new(settings(&options), hash, &bus.event_id(), threshold)
     }
 
     /// Decides whether the client's messages must name its session.

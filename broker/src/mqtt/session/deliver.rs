@@ -15,6 +15,7 @@ use super::state::StoredSession;
 use crate::base::{Tally, clock};
 use crate::bus::Subscription;
 use crate::mqtt::close::Close;
+use crate::mqtt::consumers::Consumer;
 use crate::mqtt::group::is_shared;
 use crate::mqtt::mailbox::{Arrival, Inbox};
 use crate::mqtt::message::Owned;
@@ -40,8 +41,10 @@ pub(super) struct Deliveries {
     pub(super) outbox: Outbox,
     pub(super) groups: Groups,
     pub(super) replays: Replays,
-    /// The subscriptions on the consumers' deliver subjects, by SID.
-    inboxes: HashMap<String, Arc<Subscription>>,
+    /// The SIDs of the subscriptions that get the messages of their consumer.
+    attached: HashSet<Box<str>>,
+    /// The subscriptions on those consumers' deliver subjects, by the consumer's name.
+    inboxes: HashMap<Arc<str>, Arc<Subscription>>,
     /// The binding whose permissions the inboxes were checked against.
     checked_binding: Option<u32>,
     confirmations: Confirmations,
@@ -52,31 +55,41 @@ pub(super) struct Deliveries {
 impl Deliveries {
     /// Subscribes to the deliveries of a subscription's consumer, if it has one.
     pub(super) fn attach_consumer(&mut self, cx: &mut Context, sid: &str) {
-        let Some(consumer) = cx.record.cons.get(sid) else { return };
+        let Some(consumer) = cx.record.cons.of(sid) else { return };
         shared(&cx.client).set_has_consumer(sid.as_bytes(), true);
-        if self.inboxes.contains_key(sid) {
+        self.attached.insert(sid.into());
+        if self.inboxes.contains_key(consumer.durable_name.as_str()) {
             return;
         }
+        let name: Arc<str> = consumer.durable_name.as_str().into();
         let inbox = Arc::new(Inbox {
             client: Arc::clone(&cx.client),
             mailbox: Arc::clone(&cx.mailbox),
-            sid: sid.into(),
-            consumer: consumer.durable_name.as_str().into(),
+            key: Arc::clone(&name),
+            consumer: Arc::clone(&name),
         });
         let subscribed =
             cx.publisher.subscribe(&cx.binding.account, consumer.deliver_subject.as_bytes(), None, inbox);
         let subscription = subscribed.unwrap_or_else(|_| unreachable!("records hold valid deliver subjects"));
-        self.inboxes.insert(sid.to_owned(), subscription);
+        self.inboxes.insert(name, subscription);
     }
 
     pub(super) fn is_attached(&self, sid: &str) -> bool {
-        self.inboxes.contains_key(sid)
+        self.attached.contains(sid)
     }
 
-    /// Stops the deliveries of a subscription's consumer.
+    /// Stops the deliveries to a subscription that the record no longer gives a consumer.
     pub(super) fn detach_consumer(&mut self, cx: &mut Context, sid: &str) {
         shared(&cx.client).set_has_consumer(sid.as_bytes(), false);
-        if let Some(inbox) = self.inboxes.remove(sid) {
+        if self.attached.remove(sid) {
+            self.close_unused_inboxes(cx);
+        }
+    }
+
+    fn close_unused_inboxes(&mut self, cx: &mut Context) {
+        let is_used = |own: &Consumer| own.sids.iter().any(|sid| self.attached.contains(sid.as_str()));
+        for (_, inbox) in self.inboxes.extract_if(|name, _| !cx.record.cons.named(name).is_some_and(is_used))
+        {
             cx.publisher.unsubscribe(&cx.binding.account, &inbox);
         }
     }
@@ -88,20 +101,19 @@ impl Deliveries {
         let subscriptions = cx.client.subscriptions.lock();
         let active: HashSet<&[u8]> = subscriptions.iter().map(|subscription| &*subscription.sid).collect();
         let rules = cx.binding.permissions.as_deref();
-        let is_ended = |sid: &String, _: &mut Arc<Subscription>| {
-            !active.contains(sid.as_bytes())
-                || rules.is_some_and(|rules| !rules.can_subscribe(subject_of(sid).as_bytes(), None))
-        };
-        for (_, inbox) in self.inboxes.extract_if(is_ended) {
-            cx.publisher.unsubscribe(&cx.binding.account, &inbox);
-        }
+        self.attached.retain(|sid| {
+            active.contains(sid.as_bytes())
+                && rules.is_none_or(|rules| rules.can_subscribe(subject_of(sid).as_bytes(), None))
+        });
+        drop(active);
+        drop(subscriptions);
+        self.close_unused_inboxes(cx);
     }
 
     /// Stops all deliveries to an ending connection.
     pub(super) fn detach_all(&mut self, cx: &mut Context) {
-        for (_, inbox) in self.inboxes.drain() {
-            cx.publisher.unsubscribe(&cx.binding.account, &inbox);
-        }
+        self.attached.clear();
+        self.close_unused_inboxes(cx);
         let acknowledgements = self.outbox.take_acknowledgements();
         self.perform(cx, acknowledgements);
         self.groups.leave(cx, &mut self.outbox);
@@ -182,7 +194,7 @@ impl Deliveries {
                         self.enqueue(cx, outgoing, flags);
                     }
                 }
-                Arrival::Stored(sid, outgoing) => self.offer(cx, &sid, outgoing),
+                Arrival::Stored(_, outgoing) => self.offer(cx, outgoing),
                 Arrival::Response(number, response) => responses.respond(cx, number, &response),
             }
         }
@@ -199,13 +211,15 @@ impl Deliveries {
         }
     }
 
-    fn offer(&mut self, cx: &mut Context, sid: &str, outgoing: Outgoing) {
-        let Some((source, _)) = &outgoing.origin else { return };
-        let is_current = cx.record.cons.get(sid).is_some_and(|own| *own.durable_name == *source.consumer);
-        let Some(granted) = cx.record.qos(sid).filter(|_| is_current && self.inboxes.contains_key(sid))
-        else {
-            return;
+    fn offer(&mut self, cx: &mut Context, outgoing: Outgoing) {
+        let Some((source, ack)) = &outgoing.origin else { return };
+        let Some(consumer) = cx.record.cons.named(&source.consumer) else { return };
+        let Some(sid) = consumer.sid_for(outgoing.message.subject()) else {
+            // The subscription has left the consumer.
+            self.outbox.confirmed(source);
+            return cx.notify(ack, b"");
         };
+        let Some(granted) = cx.record.qos(sid).filter(|_| self.attached.contains(sid)) else { return };
         let flags = cx.record.options(sid).flags(outgoing.message.headers(), &cx.mark);
         let flags = flags.filter(|_| cx.may_receive(sid, outgoing.message.subject()));
         let (qos, is_duplicate) = (outgoing.flags.qos.min(granted), outgoing.flags.is_duplicate);

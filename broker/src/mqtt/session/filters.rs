@@ -13,6 +13,8 @@ use crate::mqtt::group::Group;
 use crate::mqtt::requests::StoreError;
 use crate::mqtt::sid::sids;
 
+const CONSUMERS_REMEDY: &str = "; raise jetstream.limits.default_max_consumers, or the max_consumers of the account or the stream if it has one";
+
 /// Why a filter is refused: the code for the client, and the text for the log.
 #[derive(Debug)]
 pub(super) struct Refused(pub(super) Reason, pub(super) String);
@@ -24,7 +26,9 @@ impl Refused {
             Err(error @ StoreError::Refused { .. })
                 if !error.is_transient() && !error.is(&[ErrorCode::STREAM_NOT_FOUND]) =>
             {
-                Ok(Some(Self(Reason::QuotaExceeded, error.to_string())))
+                let remedy =
+                    if error.is(&[ErrorCode::MAXIMUM_CONSUMERS_LIMIT]) { CONSUMERS_REMEDY } else { "" };
+                Ok(Some(Self(Reason::QuotaExceeded, format!("{error}{remedy}"))))
             }
             outcome => outcome.map(|()| None),
         }

@@ -18,10 +18,11 @@ use super::filters::{Refused, bus_subscriptions, listen, options_of, stop_listen
 use crate::base::clock;
 use crate::bus::{MqttOptions, Subscription};
 use crate::mqtt::close::Close;
+use crate::mqtt::consumers::INBOXES;
 use crate::mqtt::group::{Group, INACTIVE_THRESHOLD_MIN, is_shared};
 use crate::mqtt::mailbox::{Arrival, Inbox};
 use crate::mqtt::outbox::{Outbox, Outgoing};
-use crate::mqtt::record::{GROUPS_MAX, INBOXES, Membership, nanos};
+use crate::mqtt::record::{GROUPS_MAX, Membership, nanos};
 use crate::mqtt::requests::{RETRY_PAUSE, StoreError};
 use crate::mqtt::settings;
 use crate::mqtt::store::ack_subject;
@@ -107,7 +108,7 @@ impl Groups {
         let handler = Arc::new(Inbox {
             client: Arc::clone(&cx.client),
             mailbox: Arc::clone(&cx.mailbox),
-            sid: group.key().into(),
+            key: group.key().into(),
             consumer: consumer.as_str().into(),
         });
         let subscribed = cx.publisher.subscribe(&cx.binding.account, inbox.as_bytes(), None, handler);

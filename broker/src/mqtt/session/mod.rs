@@ -121,7 +121,7 @@ impl Session {
         let is_present = resumed.is_some();
         // The inspection covers a stream that was created until now.
         shared(&self.cx.client).take_event(MqttEvent::StreamCreated);
-        let progress = resume::inspect_consumers(&self.cx).await?;
+        let progress = resume::inspect_consumers(&mut self.cx).await?;
         let is_pending = |source: &Source| {
             progress.get(&*source.consumer).is_some_and(|own| source.sequence > own.ack_floor.stream_seq)
         };
@@ -133,7 +133,8 @@ impl Session {
         }
         self.accept(is_present);
         self.cx.update_marking();
-        resume::resume_subscriptions(&mut self.cx, &mut self.deliveries, &progress).await
+        resume::resume_subscriptions(&mut self.cx, &mut self.deliveries, &progress).await?;
+        resume::separate_forbidden(&mut self.cx, &mut self.stored, &self.deliveries).await
     }
 
     fn accept(&mut self, session_present: bool) {
@@ -293,6 +294,7 @@ impl Session {
         }
         if shared(&self.cx.client).take_event(MqttEvent::PermissionsChanged) {
             Box::pin(resume::resume_permitted(&mut self.cx, &mut self.deliveries)).await?;
+            Box::pin(resume::separate_forbidden(&mut self.cx, &mut self.stored, &self.deliveries)).await?;
         }
         self.deliveries.deliver(&mut self.cx, &mut self.stored, &mut self.inbound.responses).await?;
         self.cx.flush();

@@ -6,10 +6,12 @@ use hashbrown::{HashMap, HashSet};
 
 use super::context::Context;
 use super::deliver::Deliveries;
-use super::filters::{Refusals, listen};
+use super::filters::{Refusals, Refused, listen};
 use super::groups::{listen_in_group, may_join};
+use super::state::StoredSession;
 use crate::base::clock;
 use crate::mqtt::close::Close;
+use crate::mqtt::consumers::{Consumer, Stage};
 use crate::mqtt::group::Group;
 use crate::mqtt::outbox::Outbox;
 use crate::mqtt::reader::Reader;
@@ -24,25 +26,62 @@ const DENSE_RANGE: u64 = 4;
 const ACKNOWLEDGED_MAX: u64 = 4096;
 const PAGE_MESSAGES: usize = 512;
 
-/// The positions of the session's consumers, by name. Missing consumers are created again, and the thresholds of
-/// the others are updated.
-pub(super) async fn inspect_consumers(cx: &Context) -> Result<HashMap<String, Progress>, Close> {
-    let (store, mut calls) = (&cx.account.store, Vec::new());
-    for consumer in cx.record.cons.values() {
-        calls.push(async move {
-            let name = &consumer.durable_name;
-            let progress = store.progress(name).await?;
-            match &progress {
-                None => store.put_consumer(name, consumer).await?,
-                Some(own) if consumer.follows_expiry => {
-                    store.set_inactive_threshold(name, &own.config, consumer.inactive_threshold).await?;
-                }
-                Some(_) => {}
-            }
-            Ok::<_, StoreError>(progress.map(|progress| (consumer.durable_name.clone(), progress)))
-        });
+/// The positions of the session's consumers, by name. Missing consumers are created again, and the others are updated.
+pub(super) async fn inspect_consumers(cx: &mut Context) -> Result<HashMap<String, Progress>, Close> {
+    let (store, mut progress) = (&cx.account.store, HashMap::new());
+    let inspect = async |consumer: &Consumer| {
+        let found = store.update_consumer(consumer).await?;
+        if found.is_none() {
+            store.create_consumer(consumer).await?;
+        }
+        Ok::<_, StoreError>(found.map(|own| (consumer.durable_name.clone(), own)))
+    };
+    // A consumer that takes subscriptions over must exist before the other one gives up their messages.
+    let (successors, others): (Vec<_>, _) =
+        cx.record.cons.iter().partition(|own| own.opt_start_seq.is_some());
+    for consumers in [successors, others] {
+        let mut calls = Vec::new();
+        for consumer in consumers {
+            calls.push(inspect(consumer));
+        }
+        progress.extend(store.requests.join(calls).await?.into_iter().flatten());
     }
-    Ok(store.requests.join(calls).await?.into_iter().flatten().collect())
+    cx.record.cons.iter_mut().for_each(|consumer| consumer.opt_start_seq = None);
+    Ok(progress)
+}
+
+/// Gives the subscriptions that are not permitted a consumer of their own. Their messages would otherwise use up the
+/// `max_ack_pending` of the ones that they share it with.
+pub(super) async fn separate_forbidden(
+    cx: &mut Context,
+    stored: &mut StoredSession,
+    deliveries: &Deliveries,
+) -> Result<(), Close> {
+    let is_forbidden = |sid: &String| !deliveries.is_attached(sid);
+    let is_mixed = |own: &&Consumer| own.sids.iter().any(is_forbidden) && !own.sids.iter().all(is_forbidden);
+    let mixed: Vec<_> = cx.record.cons.iter().filter(is_mixed).cloned().collect();
+    for consumer in mixed {
+        let Some(own) = cx.account.store.progress(&consumer.durable_name).await? else { continue };
+        let done = if own.num_ack_pending == 0 { own.delivered } else { own.ack_floor };
+        let (before, mut successor) = (cx.record.cons.clone(), cx.plan_consumer(&stored.seat.hash));
+        successor.sids = consumer.sids.into_iter().filter(is_forbidden).collect();
+        (successor.opt_start_seq, successor.stage) = (Some(done.stream_seq + 1), Stage::Inherited);
+        cx.record.cons.retain(|sid| !successor.serves(sid));
+        cx.record.cons.push(successor.clone());
+        stored.save(cx, &deliveries.outbox).await?;
+        if let Some(Refused(_, error)) =
+            Refused::of_storage(cx.account.store.create_consumer(&successor).await)?
+        {
+            cx.log_error(format_args!(
+                "The messages of a forbidden filter may hold up the session's others: {error}"
+            ));
+            cx.record.cons = before;
+        } else {
+            inspect_consumers(cx).await?;
+        }
+        stored.save(cx, &deliveries.outbox).await?;
+    }
+    Ok(())
 }
 
 /// Starts the deliveries for the record's filters. `progress` is from [`inspect_consumers`].
@@ -63,7 +102,7 @@ pub(super) async fn resume_permitted(cx: &mut Context, deliveries: &mut Deliveri
     let listening: HashSet<_> = cx.client.subscriptions.lock().iter().map(|own| own.sid.to_vec()).collect();
     let is_ended = |(sid, _): (String, _)| {
         !listening.contains(sid.as_bytes())
-            || (cx.record.cons.contains_key(&sid) && !deliveries.is_attached(&sid))
+            || (cx.record.cons.of(&sid).is_some() && !deliveries.is_attached(&sid))
     };
     let rules = cx.binding.permissions.as_deref();
     let is_permitted =
@@ -96,9 +135,9 @@ async fn resume(
     mut groups: Vec<Group>,
     progress: &HashMap<String, Progress>,
 ) -> Result<(), Close> {
-    let (mut active, mut refusals) = (Vec::new(), Refusals::default());
+    let (mut active, mut refusals) = (BTreeSet::new(), Refusals::default());
     for subject in subjects {
-        let has_consumers = sids(&subject).all(|(sid, _)| cx.record.cons.contains_key(&sid));
+        let has_consumers = sids(&subject).all(|(sid, _)| cx.record.cons.of(&sid).is_some());
         let options = cx.record.options(&subject);
         match listen(cx, &subject, None, has_consumers, options) {
             Ok(()) => active.extend(sids(&subject).map(|(sid, _)| sid)),
@@ -131,13 +170,14 @@ async fn resume(
 async fn request_unacknowledged(
     cx: &mut Context,
     outbox: &Outbox,
-    sids: &[String],
+    sids: &BTreeSet<String>,
     progress: &HashMap<String, Progress>,
 ) -> Result<(), Close> {
     let (mut names, mut cursors, mut budget) = (Vec::new(), Vec::new(), ACKNOWLEDGED_MAX);
-    let consumers: Vec<_> = sids.iter().filter_map(|sid| cx.record.cons.get(sid).cloned()).collect();
+    let is_resumed = |own: &&Consumer| own.sids.iter().any(|sid| sids.contains(sid));
+    let consumers: Vec<_> = cx.record.cons.iter().filter(is_resumed).cloned().collect();
     for consumer in consumers {
-        let name = consumer.durable_name;
+        let name = consumer.durable_name.clone();
         let Some(own) = progress.get(&name).filter(|own| own.num_ack_pending > 0) else { continue };
         let (first, last) = (own.ack_floor.stream_seq.saturating_add(1), own.delivered.stream_seq);
         let pending = own.num_ack_pending.min(u16::MAX.into());
@@ -147,8 +187,8 @@ async fn request_unacknowledged(
         } else if last.saturating_sub(first) < DENSE_RANGE * pending {
             request_again(cx, &name, first..=last);
         } else {
-            cursors.push(Cursor { filter: consumer.filter_subject, first, last, is_single: false });
-            names.push(name);
+            cursors.extend(consumer.filters().map(|filter| Cursor { filter, first, last, is_single: false }));
+            names.resize(cursors.len(), name);
             budget += pending;
         }
     }

@@ -294,14 +294,14 @@ async fn is_alive(cx: &Context, stored: &Record) -> Result<bool, Close> {
         return Ok(true);
     }
     let store = &cx.account.store;
-    let calls = stored.cons.values().map(|consumer| store.progress(&consumer.durable_name)).collect();
+    let calls = stored.cons.iter().map(|consumer| store.progress(&consumer.durable_name)).collect();
     Ok(store.requests.join(calls).await?.iter().any(Option::is_some))
 }
 
 /// Deletes everything of a session except its record.
 async fn discard(cx: &Context, record: &Record) -> Result<(), Close> {
     let store = &cx.account.store;
-    let of_messages = record.cons.values().map(|consumer| (store::MESSAGES, consumer));
+    let of_messages = record.cons.iter().map(|consumer| (store::MESSAGES, consumer));
     let consumers = of_messages.chain(record.pubrel.as_deref().map(|consumer| (store::RELEASES, consumer)));
     let mut deletions = Vec::new();
     for (stream, consumer) in consumers {
@@ -317,16 +317,11 @@ async fn discard(cx: &Context, record: &Record) -> Result<(), Close> {
 /// Applies an expiry interval that DISCONNECT has changed. A missing consumer is not created, since the next
 /// connection may have deleted it.
 pub(super) async fn update_thresholds(cx: &Context) -> Result<(), Close> {
-    let (store, mut calls) = (&cx.account.store, Vec::new());
-    for consumer in cx.record.cons.values() {
-        calls.push(async move {
-            let Some(own) = store.progress(&consumer.durable_name).await? else { return Ok(()) };
-            store
-                .set_inactive_threshold(&consumer.durable_name, &own.config, consumer.inactive_threshold)
-                .await
-        });
-    }
-    store.requests.join(calls).await?;
+    let store = &cx.account.store;
+    store
+        .requests
+        .join(cx.record.cons.iter().map(|consumer| store.update_consumer(consumer)).collect())
+        .await?;
     for group in cx.record.groups.keys().filter_map(|key| Group::of_key(key)) {
         if let Err(refused) = ensure_consumer(cx, &group).await? {
             cx.log_error(format_args!(

@@ -1,9 +1,10 @@
 //! SUBSCRIBE and UNSUBSCRIBE.
 //!
-//! Each filter has a subscription on the bus for QoS 0 messages and, with QoS 1 or 2, a durable consumer. The
-//! record names a consumer before it is created and until it is deleted, so that a crash leaves none behind.
+//! Each filter has a subscription on the bus for QoS 0 messages and, with QoS 1 or 2, a place in a durable consumer.
+//! The record names a consumer before it is created and until it is deleted, so that a crash leaves none behind.
+//! A consumer's filters change after the record, so that only the session's owner changes them.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use protocol::mqtt::{Filter, Qos, Reason, RetainHandling, SHARED_PREFIX, topic};
 
@@ -16,12 +17,14 @@ use super::lookahead::Run;
 use super::state::StoredSession;
 use crate::bus::MqttOptions;
 use crate::mqtt::close::Close;
+use crate::mqtt::consumers::{Stage, filter_of};
 use crate::mqtt::group::Group;
 use crate::mqtt::message::is_reserved;
-use crate::mqtt::record::{Consumer, Record, encoded_size};
+use crate::mqtt::record::{Record, encoded_size};
 use crate::mqtt::requests::StoreError;
+use crate::mqtt::settings;
 use crate::mqtt::sid::sids;
-use crate::mqtt::{settings, store};
+use crate::mqtt::store::{self, Query};
 
 /// The room for filters in a record when half of `max_payload` is less. The other half is for its consumers and
 /// exchanges, and for the base64 encoding in which it is read: a leafnode carries no larger message.
@@ -40,10 +43,11 @@ pub(super) struct Changes<'a> {
     stored: &'a mut StoredSession,
     deliveries: &'a mut Deliveries,
     filter_bytes: usize,
-    ack_pending: u64,
     must_save: bool,
-    /// The subject of the filter and the SID of each new consumer.
-    created: Vec<(String, String)>,
+    /// The subject of the filter and the SID of each subscription that has got a place in a consumer.
+    placed: Vec<(String, String)>,
+    /// The names of the consumers to create or update.
+    changed: BTreeSet<String>,
     /// The names of the consumers to delete.
     deleted: Vec<String>,
     /// The groups whose consumer is needed.
@@ -63,25 +67,13 @@ impl<'a> Changes<'a> {
         stored: &'a mut StoredSession,
         deliveries: &'a mut Deliveries,
     ) -> Self {
-        let (created, deleted, joined) = (Vec::new(), Vec::new(), Vec::new());
-        Self {
-            cx,
-            stored,
-            deliveries,
-            filter_bytes: 0,
-            ack_pending: 0,
-            must_save: false,
-            created,
-            deleted,
-            joined,
-        }
+        let (placed, changed, deleted, joined) = Default::default();
+        Self { cx, stored, deliveries, filter_bytes: 0, must_save: false, placed, changed, deleted, joined }
     }
 
     /// Handles SUBSCRIBE packets together. The new subscriptions' messages are held until the caller releases them.
     pub(super) async fn subscribe(mut self, run: &Run<Filter>) -> Result<(), Close> {
         self.filter_bytes = self.stored_filter_bytes();
-        self.ack_pending =
-            self.cx.record.cons.values().map(|consumer| u64::from(consumer.max_ack_pending)).sum();
         let mut refusals = Refusals::default();
         let mut accepted = Vec::new();
         for filter in run.packets.iter().flat_map(|(_, filters)| filters) {
@@ -91,11 +83,12 @@ impl<'a> Changes<'a> {
         }
         self.cx.update_marking();
         self.cx.publisher.flush();
-        self.store_changes().await?;
+        self.avoid_earlier_messages(&mut refusals).await?;
+        self.store_changes(&mut refusals).await?;
         let failed = self.deliveries.groups.attach(self.cx, std::mem::take(&mut self.joined)).await?;
         failed.iter().for_each(|(group, refused)| refusals.add(group.key(), refused));
         self.must_save |= !failed.is_empty() && !self.cx.record.clean;
-        self.create_consumers(&mut refusals).await?;
+        self.store_changes(&mut refusals).await?;
         refusals.log(self.cx, "subscribe to");
         let (mut granted, mut replayed) = (Vec::with_capacity(accepted.len()), BTreeSet::new());
         for added in accepted {
@@ -190,40 +183,32 @@ impl<'a> Changes<'a> {
         if stores_options && !self.cx.record.options.contains_key(&subject) {
             bytes += encoded_size(&subject) + OPTIONS_BYTES;
         }
-        let missing = sids(&subject)
-            .filter(|(sid, _)| qos != Qos::AtMostOnce && !self.cx.record.cons.contains_key(sid));
-        let ack_pending = self.ack_pending + missing.count() as u64 * u64::from(mqtt.max_ack_pending);
         self.check_filter(&subject, bytes)?;
-        if ack_pending > ACK_PENDING_MAX.max(self.ack_pending) {
-            let error = format!(
-                "the session's max_ack_pending would add up to more than {ACK_PENDING_MAX}; lower it"
-            );
-            return Err(Refused(Reason::QuotaExceeded, error));
-        }
         let has_consumer = qos != Qos::AtMostOnce;
+        let missing = sids(&subject).map(|(sid, _)| sid);
+        let missing: Vec<_> =
+            missing.filter(|sid| has_consumer && self.cx.record.cons.of(sid).is_none()).collect();
         for (sid, _) in sids(&subject) {
             shared(&self.cx.client).hold(sid.as_bytes(), &self.cx.account.memory);
         }
-        listen(self.cx, &subject, None, previous.is_none() && has_consumer, options)?;
-        (self.filter_bytes, self.ack_pending) = (self.filter_bytes + bytes, ack_pending);
+        let outcome = missing
+            .iter()
+            .try_for_each(|sid| self.place(sid, &[Stage::Planned, Stage::Created]))
+            .and_then(|()| listen(self.cx, &subject, None, previous.is_none() && has_consumer, options));
+        if outcome.is_err() {
+            self.cx.record.cons.retain(|sid| missing.iter().all(|own| own != sid));
+        }
+        outcome?;
+        self.filter_bytes += bytes;
         if options == MqttOptions::default() {
             self.cx.record.options.remove(&subject);
         } else {
             self.cx.record.options.insert(subject.clone(), options);
         }
         self.cx.record.subs.insert(subject.clone(), qos as u8);
-        self.must_save |= was_stored != is_stored || stores_options;
-        for (sid, own) in sids(&subject) {
-            if !has_consumer {
-                self.remove_consumer(&sid);
-            } else if !self.cx.record.cons.contains_key(&sid) {
-                let session = (&*self.stored.seat.hash, self.cx.record.expiry);
-                let consumer = Consumer::new(mqtt, session, own, &self.cx.clients.bus().event_id());
-                self.cx.record.cons.insert(sid.clone(), consumer);
-                self.created.push((subject.clone(), sid));
-                self.must_save = true;
-            }
-        }
+        self.must_save |= was_stored != is_stored || stores_options || !missing.is_empty();
+        self.placed.extend(missing.into_iter().map(|sid| (subject.clone(), sid)));
+        sids(&subject).filter(|_| !has_consumer).for_each(|(sid, _)| self.remove_consumer(&sid));
         let replays = match filter.retain_handling {
             RetainHandling::Always => true,
             RetainHandling::IfNew => previous.is_none(),
@@ -232,12 +217,66 @@ impl<'a> Changes<'a> {
         Ok(Added::Own { subject, qos, replays })
     }
 
+    /// Adds a subscription to a consumer that is at one of these stages, or to a new one.
+    fn place(&mut self, sid: &str, stages: &[Stage]) -> Result<(), Refused> {
+        let stages = if self.cx.account.store.is_upgraded() { stages } else { &[] };
+        if let Some(consumer) = self.cx.record.cons.share(sid, stages) {
+            self.changed.insert(consumer.durable_name.clone());
+            return Ok(());
+        }
+        let mut consumer = self.cx.plan_consumer(&self.stored.seat.hash);
+        if self.cx.record.cons.ack_pending_max() + u64::from(consumer.max_ack_pending) > ACK_PENDING_MAX {
+            let error = format!(
+                "the session's max_ack_pending would add up to more than {ACK_PENDING_MAX}; lower it"
+            );
+            return Err(Refused(Reason::QuotaExceeded, error));
+        }
+        consumer.sids.push(sid.to_owned());
+        self.changed.insert(consumer.durable_name.clone());
+        self.cx.record.cons.push(consumer);
+        Ok(())
+    }
+
+    /// Moves a subscription to a new consumer if the stream keeps matching messages for other sessions. The consumer
+    /// that exists would deliver them, although they precede the subscription.
+    async fn avoid_earlier_messages(&mut self, refusals: &mut Refusals) -> Result<(), Close> {
+        let (store, mut calls) = (&self.cx.account.store, Vec::new());
+        for (subject, sid) in &self.placed {
+            if self.cx.record.cons.of(sid).is_some_and(|own| own.stage == Stage::Created) {
+                calls.push(async move {
+                    let found = store.get(store::MESSAGES, Query::Last(&filter_of(sid))).await?;
+                    Ok::<_, StoreError>(found.map(|_| (subject.clone(), sid.clone())))
+                });
+            }
+        }
+        for (subject, sid) in store.requests.join(calls).await?.into_iter().flatten() {
+            if self.cx.record.cons.of(&sid).is_none() {
+                continue;
+            }
+            self.vacate(&sid);
+            if let Err(refused) = self.place(&sid, &[Stage::Planned]) {
+                refusals.add(&subject, &refused);
+                self.remove_filter(&subject);
+            }
+        }
+        Ok(())
+    }
+
+    /// Ends a subscription's deliveries with QoS 1 and 2.
     fn remove_consumer(&mut self, sid: &str) {
+        self.vacate(sid);
         self.deliveries.detach_consumer(self.cx, sid);
-        let Some(consumer) = self.cx.record.cons.remove(sid) else { return };
-        self.deliveries.outbox.forget(&consumer.durable_name);
-        self.ack_pending = self.ack_pending.saturating_sub(consumer.max_ack_pending.into());
-        self.deleted.push(consumer.durable_name);
+    }
+
+    /// Takes a subscription out of its consumer, which is deleted if it has no other.
+    fn vacate(&mut self, sid: &str) {
+        let Some(name) = self.cx.record.cons.remove(sid) else { return };
+        if self.cx.record.cons.named(&name).is_some() {
+            self.changed.insert(name);
+        } else {
+            self.deliveries.outbox.forget(&name);
+            self.deleted.push(name);
+        }
         self.must_save = true;
     }
 
@@ -254,35 +293,45 @@ impl<'a> Changes<'a> {
         removed.is_some()
     }
 
-    async fn store_changes(&mut self) -> Result<(), Close> {
-        let (store, deleted) = (&self.cx.account.store, std::mem::take(&mut self.deleted));
-        let deletions = deleted.iter().map(|name| store.delete_consumer(store::MESSAGES, name)).collect();
-        store.requests.join(deletions).await?;
-        if std::mem::take(&mut self.must_save) {
-            self.stored.save(self.cx, &self.deliveries.outbox).await
-        } else {
-            Ok(())
-        }
-    }
-
-    /// Removes the filters whose consumer JetStream refuses.
-    async fn create_consumers(&mut self, refusals: &mut Refusals) -> Result<(), Close> {
-        let (store, mut creations) = (&self.cx.account.store, Vec::new());
-        for (subject, sid) in std::mem::take(&mut self.created) {
-            let Some(consumer) = self.cx.record.cons.get(&sid) else { continue };
-            creations.push(async move {
-                let refusal =
-                    Refused::of_storage(store.put_consumer(&consumer.durable_name, consumer).await)?;
-                Ok::<_, StoreError>(refusal.map(|refused| (subject, refused)))
-            });
-        }
-        for (subject, error) in store.requests.join(creations).await?.into_iter().flatten() {
-            if self.cx.record.subs.contains_key(&subject) {
-                refusals.add(&subject, &error);
-                self.remove_filter(&subject);
+    /// Saves the record and changes the consumers. Removes the new filters whose consumer JetStream refuses.
+    async fn store_changes(&mut self, refusals: &mut Refusals) -> Result<(), Close> {
+        while std::mem::take(&mut self.must_save) {
+            let (store, deleted) = (&self.cx.account.store, std::mem::take(&mut self.deleted));
+            let deletions = deleted.iter().map(|name| store.delete_consumer(store::MESSAGES, name)).collect();
+            store.requests.join(deletions).await?;
+            self.stored.save(self.cx, &self.deliveries.outbox).await?;
+            let failed = self.write_consumers().await?;
+            for (subject, sid) in std::mem::take(&mut self.placed) {
+                if let Some(refused) =
+                    self.cx.record.cons.of(&sid).and_then(|own| failed.get(&own.durable_name))
+                {
+                    refusals.add(&subject, refused);
+                    self.remove_filter(&subject);
+                }
             }
         }
-        self.store_changes().await
+        Ok(())
+    }
+
+    /// Creates and updates the consumers that have changed. Returns JetStream's refusals by name.
+    async fn write_consumers(&mut self) -> Result<BTreeMap<String, Refused>, Close> {
+        let (store, changed, mut calls) =
+            (&self.cx.account.store, std::mem::take(&mut self.changed), Vec::new());
+        for consumer in self.cx.record.cons.iter().filter(|own| changed.contains(&own.durable_name)) {
+            calls.push(async move {
+                let write = async {
+                    let exists =
+                        consumer.stage != Stage::Planned && store.update_consumer(consumer).await?.is_some();
+                    if exists { Ok(()) } else { store.create_consumer(consumer).await }
+                };
+                let refusal = Refused::of_storage(write.await)?;
+                Ok::<_, StoreError>(refusal.map(|refused| (consumer.durable_name.clone(), refused)))
+            });
+        }
+        let failed = store.requests.join(calls).await?.into_iter().flatten().collect();
+        let planned = self.cx.record.cons.iter_mut().filter(|own| own.stage == Stage::Planned);
+        planned.for_each(|consumer| consumer.stage = Stage::Created);
+        Ok(failed)
     }
 
     /// Handles UNSUBSCRIBE packets together.
@@ -298,7 +347,7 @@ impl<'a> Changes<'a> {
         }
         self.cx.update_marking();
         self.cx.publisher.flush();
-        self.store_changes().await?;
+        self.store_changes(&mut Refusals::default()).await?;
         self.cx.send(&packets);
         Ok(())
     }

@@ -4,6 +4,7 @@ mod access;
 pub(crate) mod client;
 mod cluster;
 mod connect;
+mod consumers;
 mod links;
 mod messages;
 mod programs;

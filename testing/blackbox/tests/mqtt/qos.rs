@@ -168,7 +168,7 @@ async fn the_options_shape_consumers_and_follow_a_reload() {
     let mut client = Connect::persistent("c").to(&server).await;
     server.reload(&config(options, "")).await.unwrap();
     // A second consumer would need more packet identifiers than there are.
-    assert_eq!(client.subscribe_all(&[("a", 2), ("b", 1), ("c", 0)]).await, [1, 0x80, 0]);
+    assert_eq!(client.subscribe_all(&[("a", 2), ("+", 1), ("c", 0)]).await, [1, 0x80, 0]);
     let list = api(&server, "CONSUMER.LIST.$MQTT_msgs", "").await;
     assert_eq!(list["total"], 1);
     let consumer = &list["consumers"][0]["config"];
@@ -201,7 +201,7 @@ async fn a_subscription_fails_at_the_limit_of_consumers() {
         "accounts { A { jetstream { max_consumers: 1 }, users: [{user: a, password: a}] } }, no_auth_user: a";
     let server = server("", account).await;
     let mut client = Connect::persistent("c").to(&server).await;
-    assert_eq!(client.subscribe_all(&[("a", 1), ("b", 1)]).await, [1, 0x80]);
+    assert_eq!(client.subscribe_all(&[("a", 1), ("+", 1)]).await, [1, 0x80]);
     client.publish(0, "b", "").await;
     client.disconnect().await;
     let mut client = Connect::persistent("c").to(&server).await;

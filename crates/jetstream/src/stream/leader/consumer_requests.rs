@@ -9,7 +9,7 @@ use api::jetstream::consumer::{
 };
 use api::jetstream::limits::{AccountLimits, ServerLimits, tier_name};
 use api::jetstream::stream::{Retention, StreamConfig};
-use api::jetstream::{account, metadata};
+use api::jetstream::{MQTT_MESSAGES, account, metadata};
 use codec::base62;
 
 use super::pending::PendingCommand;
@@ -25,6 +25,8 @@ use crate::stream::state::Consumers;
 
 /// Length of a generated name.
 const NAME_LENGTH: usize = 8;
+/// The multiple of `default_max_consumers` for MQTT, where every session needs a consumer of the same stream.
+const MQTT_CONSUMERS_FACTOR: i64 = 100;
 
 /// The immediate answer to a request; `None` if it is answered when its command is applied.
 pub(super) type Handled = Result<Option<Response>, ApiError>;
@@ -189,7 +191,7 @@ pub(crate) fn admit_consumer(
     let view = StreamView {
         config: stream,
         consumers: &Existing { consumers, outside },
-        server: &server_limits(outside.limits()),
+        server: &server_limits(outside.limits(), stream),
         limits: &account_limits(outside.limits()),
     };
     let admission = admit(config, action, view, pedantic)?;
@@ -237,12 +239,13 @@ impl api::jetstream::consumer::Consumers for Existing<'_> {
 }
 
 /// The server's limits in the form that admission takes.
-fn server_limits(limits: &Limits) -> ServerLimits {
+fn server_limits(limits: &Limits, stream: &StreamConfig) -> ServerLimits {
     let server = &limits.server;
+    let factor = if stream.name == MQTT_MESSAGES { MQTT_CONSUMERS_FACTOR } else { 1 };
     ServerLimits {
         max_ack_pending: server.ack_pending_max.unwrap_or(0),
         max_request_batch: server.request_batch_max.unwrap_or(0),
-        default_max_consumers: server.consumers_default.unwrap_or(0),
+        default_max_consumers: server.consumers_default.unwrap_or(0).saturating_mul(factor),
         clustered: server.clustered,
         ..ServerLimits::default()
     }

@@ -9,8 +9,8 @@ use testkit::{Builder, Server, Target, eventually_ok};
 
 use super::client::Connect;
 use crate::jetstream::old_stores::unpack;
-use crate::mqtt::block;
 use crate::mqtt::client::{self as old, PUBACK, QOS_1, publish};
+use crate::mqtt::{await_state, block};
 
 const REMEDY: &str = "needs JetStream at cluster version 4; upgrade all servers and finalize the upgrade";
 
@@ -67,6 +67,10 @@ async fn what_the_last_release_would_discard_is_refused_until_finalization() {
     server.await_log(REMEDY).await;
     client.send(publish(QOS_1, 1, "Hall lamp", "on")).await;
     client.expect_closed().await;
+    let mut device = old::Connect::persistent("d").to(&server).await;
+    device.subscribe("d/#", 1).await;
+    await_state(&server, "$MQTT_msgs", "consumer_count", 4 + 1 + 2).await;
+    device.disconnect().await;
     let mut member = Connect::new("m").to(&server).await;
     assert_eq!(member.subscribe_all(&[], &[("$share/g.h/a", 1), ("$share/g/a", 1)]).await, [0x8f, 1]);
     member.disconnect(0, &[]).await;

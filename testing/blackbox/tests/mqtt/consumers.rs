@@ -1,0 +1,171 @@
+//! The filters of a session share consumers, which only Myelin does.
+
+use serde_json::{Value, json};
+use testkit::{Builder, Server, Target};
+
+use super::client::{Connect, DUP, Mqtt, PUBACK, QOS_1, QOS_2};
+use super::{api, await_state, config, myelin};
+
+async fn consumer_configs(server: &Server) -> Vec<Value> {
+    let list = api(server, "CONSUMER.LIST.$MQTT_msgs", "").await;
+    list["consumers"].as_array().unwrap().iter().map(|info| info["config"].clone()).collect()
+}
+
+/// Acknowledges this many QoS 1 messages, and returns their sorted payloads.
+async fn take_sorted(client: &mut Mqtt, count: usize) -> Vec<String> {
+    let mut payloads = Vec::new();
+    for _ in 0..count {
+        let message = client.receive().await;
+        client.ack(PUBACK, message.id).await;
+        payloads.push(String::from_utf8(message.payload).unwrap());
+    }
+    payloads.sort();
+    payloads
+}
+
+#[tokio::test]
+async fn filters_share_one_consumer_and_keep_their_qos_and_order_across_a_crash() {
+    let mut server = myelin("", "").await;
+    let mut client = Connect::persistent("c").to(&server).await;
+    assert_eq!(client.subscribe_all(&[("a/#", 1), ("b/+", 2)]).await, [1, 2]);
+    client.subscribe("c", 1).await;
+    await_state(&server, "$MQTT_msgs", "consumer_count", 1).await;
+    server.kill().await;
+    server.restart().await;
+    let (mut publisher, messages) =
+        (Connect::clean("p").to(&server).await, [(QOS_1, "c"), (QOS_1, "a"), (QOS_1, "a/b"), (QOS_2, "b/x")]);
+    for (_, topic) in messages {
+        publisher.publish(QOS_2, topic, "x").await;
+    }
+    let mut client = Connect::persistent("c").to(&server).await;
+    for (flags, topic) in messages {
+        client.consume(flags, topic, "x").await;
+    }
+    await_state(&server, "$MQTT_msgs", "messages", 0).await;
+}
+
+#[tokio::test]
+async fn overlapping_filters_each_get_a_copy() {
+    let server = myelin("", "").await;
+    let mut client = Connect::clean("c").to(&server).await;
+    assert_eq!(client.subscribe_all(&[("a/+", 1), ("+/b", 1), ("c", 1)]).await, [1; 3]);
+    await_state(&server, "$MQTT_msgs", "consumer_count", 2).await;
+    let mut publisher = Connect::clean("p").to(&server).await;
+    for topic in ["a/b", "c"] {
+        publisher.publish(QOS_1, topic, topic).await;
+    }
+    assert_eq!(take_sorted(&mut client, 3).await, ["a/b", "a/b", "c"]);
+    await_state(&server, "$MQTT_msgs", "messages", 0).await;
+    client.expect_silence().await;
+}
+
+#[tokio::test]
+async fn a_new_filter_gets_no_message_that_waits_for_another_session() {
+    let server = myelin("max_ack_pending: 1", "").await;
+    let mut absent = Connect::persistent("absent").to(&server).await;
+    absent.subscribe("b", 1).await;
+    absent.disconnect().await;
+    let (mut client, mut publisher) =
+        (Connect::persistent("c").to(&server).await, Connect::clean("p").to(&server).await);
+    client.subscribe("a", 1).await;
+    // The full window keeps the consumer in front of the message on `b`.
+    for topic in ["a", "a", "b"] {
+        publisher.publish(QOS_1, topic, "before").await;
+    }
+    let id = client.expect(QOS_1, "a", "before").await;
+    client.subscribe("b", 1).await;
+    client.ack(PUBACK, id).await;
+    client.consume(QOS_1, "a", "before").await;
+    publisher.publish(QOS_1, "b", "after").await;
+    assert_eq!(take_sorted(&mut client, 1).await, ["after"]);
+}
+
+#[tokio::test]
+async fn an_ended_filter_leaves_no_message_behind_and_takes_none_of_the_others() {
+    let server = myelin("ack_wait: 1h", "").await;
+    let (mut client, mut publisher) =
+        (Connect::persistent("c").to(&server).await, Connect::clean("p").to(&server).await);
+    assert_eq!(client.subscribe_all(&[("a", 1), ("b", 1), ("c", 1)]).await, [1; 3]);
+    for topic in ["a", "b", "c"] {
+        publisher.publish(QOS_1, topic, "x").await;
+        client.expect(QOS_1, topic, "x").await;
+    }
+    client.unsubscribe("a").await;
+    client.subscribe("c", 0).await;
+    assert_eq!(consumer_configs(&server).await[0]["filter_subject"], "$MQTT.msgs.b");
+    client.disconnect().await;
+    let mut client = Connect::persistent("c").to(&server).await;
+    client.consume(QOS_1 | DUP, "b", "x").await;
+    await_state(&server, "$MQTT_msgs", "messages", 0).await;
+    client.expect_silence().await;
+}
+
+/// A server that fails between the record and the consumer leaves this state, and so does a restore.
+#[tokio::test]
+async fn a_consumer_that_lacks_a_filter_gets_it_when_its_session_resumes() {
+    let server = myelin("", "").await;
+    let mut client = Connect::persistent("c").to(&server).await;
+    assert_eq!(client.subscribe_all(&[("a", 1), ("b", 1)]).await, [1, 1]);
+    client.disconnect().await;
+    let mut consumer = consumer_configs(&server).await.remove(0);
+    consumer["filter_subjects"] = json!(["$MQTT.msgs.a"]);
+    let path = format!("CONSUMER.DURABLE.CREATE.$MQTT_msgs.{}", consumer["durable_name"].as_str().unwrap());
+    let answer =
+        api(&server, &path, &json!({"stream_name": "$MQTT_msgs", "config": consumer}).to_string()).await;
+    assert!(answer["error"].is_null(), "{answer}");
+    let mut client = Connect::persistent("c").to(&server).await;
+    Connect::clean("p").to(&server).await.publish(QOS_1, "b", "x").await;
+    client.consume(QOS_1, "b", "x").await;
+}
+
+#[tokio::test]
+async fn the_messages_of_a_forbidden_filter_wait_without_holding_up_the_others() {
+    let config = |rules: &str| {
+        let users = format!("[{{user: all, password: p}}, {{user: device, password: p, {rules}}}]");
+        config("ack_wait: 1s, max_ack_pending: 2", &format!("authorization {{ users: {users} }}"))
+    };
+    for is_connected in [false, true] {
+        let mut server = Builder::new(&Target::myelin()).config(config("")).start().await;
+        let connect = Connect { id: "d", is_persistent: true, ..Connect::user("device", "p") };
+        let (mut device, mut all) = (connect.to(&server).await, Connect::user("all", "p").to(&server).await);
+        assert_eq!(device.subscribe_all(&[("a", 1), ("b", 1)]).await, [1, 1]);
+        if !is_connected {
+            device.send([0xe0, 0]).await;
+            device.expect_closed().await;
+        }
+        server.reload(&config("permissions { subscribe { deny: a } }")).await.unwrap();
+        let kept = ["1", "2", "3", "4"];
+        for payload in kept {
+            all.publish(QOS_1, "a", payload).await;
+        }
+        all.publish(QOS_1, "b", "other").await;
+        if !is_connected {
+            device = connect.to(&server).await;
+        }
+        assert_eq!(take_sorted(&mut device, 1).await, ["other"]);
+        server.reload(&config("")).await.unwrap();
+        // The short `ack_wait` may repeat a message.
+        let mut missing = Vec::from(kept);
+        while !missing.is_empty() {
+            let received = take_sorted(&mut device, 1).await;
+            missing.retain(|payload| *payload != received[0]);
+        }
+    }
+}
+
+#[tokio::test]
+async fn an_account_has_a_hundred_times_the_default_consumers_for_its_sessions() {
+    let config = config("", "").replace("store_dir", "limits { default_max_consumers: 1 }, store_dir");
+    let mut server = Builder::new(&Target::myelin()).config(&config).start().await;
+    for number in 0..100 {
+        let mut device = Connect::persistent(&format!("d{number}")).to(&server).await;
+        device.subscribe(&format!("cmnd/d{number}/#"), 1).await;
+    }
+    let mut last = Connect::persistent("last").to(&server).await;
+    assert_eq!(last.subscribe_all(&[("a/#", 1), ("b", 1), ("c", 0)]).await, [0x80, 0x80, 0]);
+    server.await_log("raise jetstream.limits.default_max_consumers").await;
+    server.stop().await;
+    server.write_config(&config.replace("default_max_consumers: 1", "default_max_consumers: 2"));
+    server.restart().await;
+    Connect::persistent("last").to(&server).await.subscribe("a/#", 1).await;
+}
