@@ -64,13 +64,25 @@ impl Client {
 
     /// Connects as an MQTT client with a clean session.
     pub(crate) fn mqtt(address: SocketAddr, version: mqtt::Version, id: &str) -> Result<Self> {
-        let mut client = Self { is_mqtt: true, ..Self::new(Stream::Tcp(dial(address)?)) };
-        client.send(&version.connect(id))?;
+        Ok(Self::mqtt_over(dial(address)?, &version.connect(id, true))?.0)
+    }
+
+    /// Connects with a persistent session of MQTT 3.1.1, and returns whether that was present.
+    pub(crate) fn persistent_mqtt(address: SocketAddr, id: &str) -> Result<(Self, bool)> {
+        let socket = dial(address)?;
+        socket.set_read_timeout(Some(STORE_PATIENCE))?;
+        Self::mqtt_over(socket, &mqtt::Version::V311.connect(id, false))
+    }
+
+    fn mqtt_over(socket: TcpStream, connect: &[u8]) -> Result<(Self, bool)> {
+        let mut client = Self { is_mqtt: true, ..Self::new(Stream::Tcp(socket)) };
+        client.send(connect)?;
         // The properties of version 5 differ between servers, but take less than 128 bytes.
         let header = client.bytes(2).context("handshake")?.to_vec();
         let body = client.bytes(header[1].into()).context("handshake")?;
-        ensure!(header[0] == 0x20 && body.starts_with(&[0, 0]), "the server refuses CONNECT with {body:?}");
-        Ok(client)
+        ensure!(header[0] == 0x20 && body.get(1) == Some(&0), "the server refuses CONNECT with {body:?}");
+        let is_present = body[0] == 1;
+        Ok((client, is_present))
     }
 
     /// Sends a packet and checks that exactly `answer` comes back.

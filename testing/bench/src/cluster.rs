@@ -30,6 +30,16 @@ pub(crate) struct Cluster {
 impl Cluster {
     /// Starts the servers and waits until they can host an R3 stream.
     pub(crate) fn start(program: &Path, setup: Setup, pinning: Option<Pinning>) -> Result<Self> {
+        Self::start_with(program, setup, pinning, |_| String::new())
+    }
+
+    /// The same, with further configuration for the server of each index.
+    pub(crate) fn start_with(
+        program: &Path,
+        setup: Setup,
+        pinning: Option<Pinning>,
+        extra: impl Fn(usize) -> String,
+    ) -> Result<Self> {
         let addresses = free_addresses(3 * NAMES.len())?;
         let (addresses, _) = addresses.as_chunks::<3>();
         let routes: Vec<_> = addresses.iter().map(|[_, route, _]| format!("nats://{route}")).collect();
@@ -37,7 +47,8 @@ impl Cluster {
         for (name, [client, route, monitor]) in NAMES.iter().zip(addresses) {
             let config = format!(
                 "server_name: {name}\nhttp: \"{monitor}\"\n\
-                 cluster {{ name: bench, listen: \"{route}\", routes: {routes:?} }}\n"
+                 cluster {{ name: bench, listen: \"{route}\", routes: {routes:?} }}\n{}",
+                extra(cluster.servers.len())
             );
             cluster.servers.push(Server::start_at(program, setup, pinning, *client, &config)?);
             cluster.monitors.push(*monitor);

@@ -11,15 +11,18 @@ pub(crate) enum Version {
 }
 
 impl Version {
-    /// CONNECT with a clean session and no keep-alive.
-    pub(crate) fn connect(self, id: &str) -> Vec<u8> {
-        packet(0x10, &[&string("MQTT"), &[self as u8, 2, 0, 0], self.no_properties(), &string(id)])
+    /// CONNECT without a keep-alive.
+    pub(crate) fn connect(self, id: &str, is_clean: bool) -> Vec<u8> {
+        let flags = u8::from(is_clean) << 1;
+        packet(0x10, &[&string("MQTT"), &[self as u8, flags, 0, 0], self.no_properties(), &string(id)])
     }
 
     /// SUBSCRIBE, and the SUBACK that grants it.
-    pub(crate) fn subscribe(self, filter: &str, qos: u8) -> (Vec<u8>, Vec<u8>) {
+    pub(crate) fn subscribe(self, filters: &[impl AsRef<str>], qos: u8) -> (Vec<u8>, Vec<u8>) {
         let head = [&[0, 1], self.no_properties()].concat();
-        (packet(0x82, &[&head, &string(filter), &[qos]]), packet(0x90, &[&head, &[qos]]))
+        let list: Vec<_> =
+            filters.iter().flat_map(|filter| [string(filter.as_ref()), vec![qos]].concat()).collect();
+        (packet(0x82, &[&head, &list]), packet(0x90, &[&head, &vec![qos; filters.len()]]))
     }
 
     /// PUBLISH, with QoS 1 if it has a packet identifier.

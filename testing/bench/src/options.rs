@@ -46,6 +46,7 @@ Sizes of the workloads and scale groups:
   --entities N            ids in their subjects (default 100000)
   --overwritten-keys N    keys that are overwritten (default 200000)
   --json-mib N            JSON in the compressed stream (default 500)
+  --fleet-sessions N      persistent MQTT sessions, of which --connections stay connected (default 30000)
   --scale-connections N   connections (default 100000)
   --scale-subjects N      subjects (default 10000000)
   --replay-mib N          stream that is replayed from a cold cache (default 20480)
@@ -69,6 +70,7 @@ Groups and their cases (default: all but mqtt5 and scale; run leaves out cases t
              kv-overwrite json-s2 service, and deliver-16k js-acks js-interior from above
   mqtt5      mqtt5-qos0 mqtt5-qos1-100 mqtt5-connections
   scale      scale-connections scale-subjects scale-replay
+  (no group) mqtt-fleet
 
 Stores are created in TMPDIR: point it at the disk you want to measure. The cli cases run `nats` from PATH,
 and the r3-leader cases and the workloads and scale groups `bench-driver`, which is built from testing/bench/driver.
@@ -122,6 +124,7 @@ const DEFAULTS: Settings = Settings {
         entities: 100_000,
         overwritten_keys: 200_000,
         json_mebibytes: 500,
+        fleet_sessions: 30_000,
         scale_connections: 100_000,
         scale_subjects: 10_000_000,
         replay_mebibytes: 20 * 1024,
@@ -184,7 +187,7 @@ pub(crate) fn parse(mut arguments: impl Iterator<Item = String>) -> Result<Optio
     options.command = match verb.as_str() {
         "compare" => {
             let programs = [ours.context("--ours is missing")?, reference.context("--reference is missing")?];
-            let other = options.cases.iter().find(|(_, case)| !matches!(case, Case::Mqtt(..)));
+            let other = options.cases.iter().find(|(_, case)| !matches!(case, Case::Mqtt(..) | Case::Fleet));
             if let Some((name, _)) = other.filter(|_| is_mosquitto(&programs[1])) {
                 bail!(
                     "Mosquitto cannot run the case {name}; choose MQTT cases, as in --cases mqtt5,mqtt-qos0"
@@ -213,6 +216,7 @@ fn size_option<'a>(sizes: &'a mut Sizes, name: &str) -> Option<&'a mut u64> {
         "--entities" => &mut sizes.entities,
         "--overwritten-keys" => &mut sizes.overwritten_keys,
         "--json-mib" => &mut sizes.json_mebibytes,
+        "--fleet-sessions" => &mut sizes.fleet_sessions,
         "--scale-connections" => &mut sizes.scale_connections,
         "--scale-subjects" => &mut sizes.scale_subjects,
         "--replay-mib" => &mut sizes.replay_mebibytes,

@@ -19,7 +19,8 @@ pub(crate) struct Row {
     pub(crate) name: &'static str,
     pub(crate) unit: Unit,
     pub(crate) ours: f64,
-    pub(crate) reference: f64,
+    /// `None` if the reference lacks this figure.
+    pub(crate) reference: Option<f64>,
     /// Median, least and greatest of the rounds' ratios; none where the reference measured zero.
     pub(crate) ratio: Option<[f64; 3]>,
 }
@@ -35,13 +36,14 @@ impl Comparison {
         let value = |measures: &[Measure]| measures.iter().find(|m| m.name == name).map(|m| m.value);
         let pairs: Vec<(f64, f64)> =
             self.rounds.iter().filter_map(|[ours, reference]| value(ours).zip(value(reference))).collect();
-        let (ours, reference): (Vec<f64>, Vec<f64>) = pairs.iter().copied().unzip();
+        let middle =
+            |side: usize| median(&Vec::from_iter(self.rounds.iter().filter_map(|round| value(&round[side]))));
         // Rounds are neighbours in time, so their ratio is steadier than the ratio of two medians.
         let ratios: Vec<f64> = pairs.iter().filter(|pair| pair.1 > 0.0).map(|pair| pair.0 / pair.1).collect();
         let least = ratios.iter().copied().fold(f64::INFINITY, f64::min);
         let greatest = ratios.iter().copied().fold(0.0, f64::max);
         let ratio = median(&ratios).map(|middle| [middle, least, greatest]);
-        Some(Row { case: self.case, name, unit, ours: median(&ours)?, reference: median(&reference)?, ratio })
+        Some(Row { case: self.case, name, unit, ours: middle(0)?, reference: middle(1), ratio })
     }
 }
 
@@ -54,7 +56,8 @@ pub(crate) fn markdown(rows: &[Row], peer: &str) -> String {
             || ("-".to_owned(), "-".to_owned()),
             |[middle, least, greatest]| (format!("{middle:.2}"), format!("{least:.2}-{greatest:.2}")),
         );
-        let (ours, reference) = (row.unit.format(row.ours), row.unit.format(row.reference));
+        let ours = row.unit.format(row.ours);
+        let reference = row.reference.map_or_else(|| "-".to_owned(), |value| row.unit.format(value));
         // Writing to a string cannot fail.
         let _ = writeln!(text, "| {} | {} | {ours} | {reference} | {ratio} | {spread} |", row.case, row.name);
     }
@@ -119,7 +122,7 @@ mod tests {
     fn ratio_is_the_median_of_the_rounds_with_its_extremes() {
         let rows = sample();
         assert_eq!(rows.len(), 2);
-        assert_eq!((rows[0].ours, rows[0].reference), (4e6, 2e6));
+        assert_eq!((rows[0].ours, rows[0].reference), (4e6, Some(2e6)));
         assert_eq!(rows[0].ratio, Some([2.5, 2.0, 3.0]));
         assert_eq!(rows[1].ratio, None);
         assert_eq!(Comparison { case: "publish-16", rounds: Vec::new() }.rows(), []);

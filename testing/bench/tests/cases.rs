@@ -165,11 +165,13 @@ fn compare_measures_both_versions_of_mqtt_against_mosquitto() {
     // Debian installs it outside the `PATH` of most users.
     let mut command = program();
     command.env("PATH", format!("{}:/usr/sbin", std::env::var("PATH").unwrap_or_default()));
-    let results = compare_with(command, "mqtt5,mqtt-qos0", "--reference mosquitto");
-    for case in ["mqtt5-qos0", "mqtt5-qos1-100", "mqtt-qos0"] {
+    let results =
+        compare_with(command, "mqtt5,mqtt-qos0,mqtt-fleet", "--reference mosquitto --fleet-sessions 30");
+    for case in ["mqtt5-qos0", "mqtt5-qos1-100", "mqtt-qos0", "mqtt-fleet"] {
         assert!(figure(&results, case, "rate") > 0.0, "rate of {case}");
     }
     assert!(figure(&results, "mqtt5-connections", "RSS per connection") >= 0.0);
+    assert!(results.iter().any(|row| row["figure"] == "resumed after" && row["ours"].as_f64() > Some(0.0)));
 }
 
 #[test]

@@ -3,6 +3,7 @@
 mod cli;
 mod connections;
 mod deliver;
+mod fleet;
 mod jetstream;
 mod lagging;
 mod mqtt;
@@ -93,6 +94,8 @@ pub(crate) enum Case {
     Transport(Transport),
     /// MQTT clients.
     Mqtt(Mqtt, Version),
+    /// Very many persistent MQTT sessions on three servers.
+    Fleet,
     /// JWT users and accounts.
     OperatorMode(OperatorMode),
     /// Something with streams.
@@ -260,7 +263,7 @@ pub(crate) fn defaults() -> impl Iterator<Item = (&'static str, Case)> {
 
 /// All cases.
 pub(crate) fn all() -> impl Iterator<Item = (&'static str, Case)> {
-    defaults().chain(MQTT_5).chain(SCALE)
+    defaults().chain(MQTT_5).chain(SCALE).chain([("mqtt-fleet", Case::Fleet)])
 }
 
 /// The case or the group of cases with this name.
@@ -293,7 +296,7 @@ impl Case {
     /// Whether the case starts or stops servers, and so cannot use one that is already running.
     pub(crate) fn controls_servers(self) -> bool {
         matches!(self, Self::Replicated(_) | Self::Transport(_) | Self::Mqtt(..) | Self::OperatorMode(_))
-            || matches!(self, Self::Workload(_))
+            || matches!(self, Self::Workload(_) | Self::Fleet)
             || matches!(self, Self::JetStream(case) if case.restarts())
     }
 
@@ -304,6 +307,7 @@ impl Case {
             Self::Connections
                 | Self::Transport(Transport::WebSocketConnections | Transport::LeafnodeConnections)
                 | Self::Mqtt(Mqtt::Connections, _)
+                | Self::Fleet
         )
     }
 
@@ -321,6 +325,7 @@ impl Case {
             }
             Self::Transport(case) => return case.run(Launcher { program, pinning }, settings),
             Self::Mqtt(case, version) => return case.run(version, Launcher { program, pinning }, settings),
+            Self::Fleet => return fleet::run(Launcher { program, pinning }, settings),
             Self::OperatorMode(case) => return case.run(Launcher { program, pinning }, settings),
             Self::Workload(case) => return case.run(Launcher { program, pinning }, settings),
             Self::JetStream(case) => case.setup(),
@@ -345,6 +350,7 @@ impl Case {
             Self::Replicated(_)
             | Self::Transport(_)
             | Self::Mqtt(..)
+            | Self::Fleet
             | Self::OperatorMode(_)
             | Self::Workload(_) => {
                 anyhow::bail!("the case starts its own servers: use bench compare")

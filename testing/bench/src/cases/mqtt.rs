@@ -64,7 +64,7 @@ fn idle(target: Target, address: SocketAddr, version: Version, settings: &Settin
 
 fn subscriber(address: SocketAddr, version: Version, qos: u8) -> Result<Client> {
     let mut client = Client::mqtt(address, version, "subscriber")?;
-    let (subscribe, granted) = version.subscribe(TOPIC, qos);
+    let (subscribe, granted) = version.subscribe(&[TOPIC], qos);
     client.exchange(&subscribe, &granted)?;
     Ok(client)
 }

@@ -30,6 +30,8 @@ pub(crate) struct Sizes {
     pub(crate) overwritten_keys: u64,
     /// The compressed stream, before compression.
     pub(crate) json_mebibytes: u64,
+    /// Persistent MQTT sessions.
+    pub(crate) fleet_sessions: u64,
     pub(crate) scale_connections: u64,
     pub(crate) scale_subjects: u64,
     /// The stream that is replayed from a cold cache.
