@@ -9,6 +9,7 @@
 use std::path::Path;
 
 use serde_json::{Value, json};
+use testkit::jetstream::JetStream;
 use testkit::jetstream_cluster::{ACCOUNTS, CONFIG, JetStreamCluster, recovers};
 use testkit::{Builder, Server};
 
@@ -132,6 +133,22 @@ async fn a_single_server_finalizes_after_its_time_or_a_reload_and_for_good() {
         server.write_config(&config("never"));
         server.restart().await;
         await_upgrade(&server, 4, "finalized").await;
+    }
+}
+
+#[tokio::test]
+async fn a_checkpoint_records_a_loss_only_after_finalization() {
+    for (after, version, state) in [("never", 3, "held"), ("0s", 4, "finalized")] {
+        let store = unpack("source-position.tar.gz");
+        let orders = store.path().join("jetstream/streams/0000000000000010");
+        std::fs::remove_file(orders.join("1.blk")).unwrap();
+        let mut server =
+            Builder::new(&myelin()).config(config(store.path(), "", after)).monitoring().start().await;
+        await_upgrade(&server, version, state).await;
+        assert_eq!(JetStream::connect(&server).await.publish("orders", "new").await, 4);
+        server.stop().await;
+        let checkpoint = std::fs::read(orders.join("checkpoint")).unwrap();
+        assert_eq!(checkpoint.windows(4).any(|item| item == b"loss"), version == 4, "{after}");
     }
 }
 

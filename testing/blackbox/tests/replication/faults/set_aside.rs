@@ -1,6 +1,7 @@
 //! A rescue gives up volumes that later return. Their copies are set aside, and the administrator recovers them.
 
 use std::fs;
+use std::path::PathBuf;
 
 use serde_json::{Value, json};
 use testkit::jetstream::JetStream;
@@ -8,6 +9,7 @@ use testkit::jetstream_cluster::{ACCOUNTS, JetStreamCluster, recovers};
 use testkit::{Client, Server};
 
 use crate::backup::Nats;
+use crate::jetstream::files;
 use crate::target;
 
 /// Runs `myelin set-aside` on the server's store, and returns its output.
@@ -85,6 +87,9 @@ async fn the_copy_that_a_rescued_stream_lacks_is_reported_exported_and_removed()
     let data = lines.lines().map(|line| serde_json::from_str::<Value>(line).unwrap()["data"].take());
     assert_eq!(Vec::from_iter(data), ["ZWFybHk=", "bGF0ZQ=="]);
     command(server, &["export", id, "out"], 0).await;
+    let is_own_block = |file: &PathBuf| file.to_string_lossy().contains(id) && file.ends_with("1.blk");
+    fs::remove_file(files(server.dir()).into_iter().find(is_own_block).unwrap()).unwrap();
+    assert!(command(server, &["export", id], 1).await.contains("the export has only its readable part"));
     assert!(command(server, &["remove", "../streams"], 1).await.contains("no copy \"../streams\""));
     command(server, &["remove", id], 0).await;
     await_count(server, " 0").await;
