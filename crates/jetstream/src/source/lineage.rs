@@ -14,7 +14,7 @@ use bytes::Bytes;
 use codec::header;
 use serde::{Deserialize, Serialize};
 use store::Timestamp;
-use store::stream::State;
+use store::stream::{Filter, State, StreamStore};
 
 use super::hash;
 use super::mark::ANCESTORS_MAX;
@@ -97,14 +97,7 @@ impl Lineage {
         Vec::from_iter(self.ancestors.iter().map(Ancestor::to_string)).join(" ")
     }
 
-    /// Whether an earlier history may have had a message with this sequence and timestamp that this one lacks.
-    pub(crate) fn may_have_undone(&self, sequence: u64, time: Timestamp) -> bool {
-        self.ancestors.iter().any(|own| {
-            own.contested.contains(&sequence) || sequence > own.sequence && own.undone.contains(&time)
-        })
-    }
-
-    pub(crate) fn has_ancestors(&self) -> bool {
+    pub(super) fn has_ancestors(&self) -> bool {
         !self.ancestors.is_empty()
     }
 
@@ -195,6 +188,14 @@ impl TryFrom<String> for Lineage {
         let parts = parse_identity(identity).zip(parse_ancestors(ancestors));
         parts.map(|(identity, ancestors)| Self { identity, ancestors }).ok_or("invalid stream lineage")
     }
+}
+
+/// Whether a stored message shows that the store's history never had one with this sequence and timestamp.
+pub(crate) fn contradicts(store: &dyn StreamStore, sequence: u64, time: Timestamp) -> bool {
+    let next = store.next(&Filter::All, sequence).ok().flatten();
+    next.is_some_and(
+        |next| if next.sequence == sequence { next.timestamp != time } else { next.timestamp < time },
+    )
 }
 
 fn parse_identity(text: &str) -> Option<String> {

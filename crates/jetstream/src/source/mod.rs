@@ -24,8 +24,8 @@ mod rewrite;
 
 pub(crate) use context::Context;
 pub use hash::{identity, short as short_hash};
-pub(crate) use lineage::Lineages;
 pub use lineage::{LINEAGE_HEADER, Lineage};
+pub(crate) use lineage::{Lineages, contradicts};
 pub(crate) use machine::Source;
 pub use message::Sourced;
 pub(crate) use message::{Kind, Outcome, Taken};

@@ -11,7 +11,10 @@ use super::state::Unsaved;
 use crate::consumer::AckTokens;
 use crate::effect::Effects;
 use crate::outside::Outside;
-use crate::source::Lineage;
+use crate::source::{Lineage, contradicts};
+
+/// A program that builds an ack subject itself puts in a small number for the timestamp. This one is in 2001.
+const REAL_TIME_MIN: Timestamp = Timestamp(1_000_000_000_000_000_000);
 
 /// The driver's decision to begin a history. Times are Unix nanoseconds.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -62,13 +65,15 @@ impl Stream {
         self.state.checkpoints.mark(Unsaved::Metadata);
     }
 
-    /// Whether an ack is for a message that was undone, and whose sequence now names another one.
+    /// Whether an ack is for a message that this history never had. Its sequence may name another one.
     pub(super) fn is_from_another_history(&self, ack: AckTokens) -> bool {
         let (sequence, time) = (ack.stream_sequence, Timestamp(ack.timestamp.cast_signed()));
-        let lineage = self.leader.as_ref().and_then(|leader| leader.lineage.as_deref());
-        // The lineage only saves the read.
-        lineage.is_some_and(|lineage| time.0 > 0 && lineage.may_have_undone(sequence, time))
-            && self.store().load(sequence).ok().flatten().is_some_and(|message| message.timestamp != time)
+        // A history begins with a term, so only a message from before this one needs the read.
+        if !self.leader.as_ref().is_some_and(|leader| (REAL_TIME_MIN..leader.since).contains(&time)) {
+            return false;
+        }
+        let stored = self.store().state();
+        stored.last_sequence < sequence || contradicts(self.store(), sequence, time)
     }
 
     /// The sequence and timestamp of the last message before `time`. Zero if there is none, or it cannot be read.

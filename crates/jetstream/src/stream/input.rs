@@ -126,11 +126,13 @@ impl Stream {
         effects: &mut Effects,
         ack: &Acknowledgement<'_>,
     ) {
+        let mut ack = *ack;
         if self.is_from_another_history(ack.tokens) {
-            return;
+            // No message has this sequence, and the client still gets its confirmation.
+            ack.tokens.stream_sequence = 0;
         }
         self.context(outside, effects).call_consumer(ack.consumer, |consumer, ctx| {
-            consumer.on_leader(|leader| leader.handle_ack(ctx, ack))
+            consumer.on_leader(|leader| leader.handle_ack(ctx, &ack))
         });
     }
 

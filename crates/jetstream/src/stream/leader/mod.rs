@@ -58,7 +58,6 @@ use crate::consumer::{Budget, Handover, HandoverWriter};
 use crate::effect::{Effect, Effects, Send};
 use crate::limits::Limits;
 use crate::outside::Outside;
-use crate::source::Lineage;
 use crate::source::Sourced;
 
 /// The leader of one stream, for one term.
@@ -84,17 +83,15 @@ pub(super) struct Leader {
     info_waits_since: Option<Timestamp>,
     /// `first_seq` was configured when the term began.
     has_first_seq: bool,
-    /// The stream's lineage, if it has earlier histories.
-    pub(super) lineage: Option<Box<Lineage>>,
+    /// When the term began.
+    pub(super) since: Timestamp,
 }
 
 impl Leader {
     /// Starts a term. `initial_version` is the catalogue version of a new stream's configuration.
     pub(super) fn start(ctx: &mut Context<'_>, initial_version: u64, source_ids: SourceIds) -> Box<Self> {
         let mut leader = Box::new(Self {
-            lineage: Some(ctx.state.lineages.current(&ctx.state.facts, 0))
-                .filter(Lineage::has_ancestors)
-                .map(Box::new),
+            since: ctx.now(),
             proposer: Proposer::new(&ctx.state),
             backlog: Backlog::default(),
             reads: ReadQueue::default(),
