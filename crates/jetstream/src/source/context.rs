@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use codec::base62;
 use store::Timestamp;
-use store::stream::State;
+use store::stream::{State, StreamStore};
 
 use super::lineage::Lineages;
 use crate::effect::{Effect, Effects, Send};
@@ -19,7 +19,8 @@ pub(crate) struct Context<'a> {
     pub(crate) effects: &'a mut Effects,
     pub(crate) facts: &'a StreamFacts,
     pub(crate) lineages: &'a Lineages,
-    /// The counters of the stream's store.
+    pub(crate) store: &'a dyn StreamStore,
+    /// The counters of that store.
     pub(crate) state: State,
     /// The last assigned sequence, which may not be committed yet.
     pub(crate) last_sequence: u64,

@@ -15,7 +15,7 @@ use super::context::{Context, Inboxes};
 use super::cursor::{Cursor, Order};
 use super::delivery::{Delivery, Status};
 use super::flow_control::FlowControl;
-use super::lineage::Lineage;
+use super::lineage::{Lineage, contradicts};
 use super::mark::Position;
 use super::message::{Kind, Outcome, Sourced, Taken};
 use super::origin::{self, ConsumerRequest, Level};
@@ -456,7 +456,8 @@ impl Source {
         let reason = format!(
             "stream {:?} was restored or went back after a fault, and shares only the sequences up to {shared} with \
              this mirror, which ends at {}; bring back its lost copy, or copy the messages that you need, then \
-             delete the mirror and create it again",
+             delete the mirror and create it again. With interest retention, give that stream another consumer \
+             meanwhile, or it deletes the messages that wait for the mirror",
             self.config.name, ctx.state.last_sequence
         );
         self.set_direct_gets(ctx, DirectGets::No);
@@ -481,7 +482,14 @@ impl Source {
         let Some(delivery) = reply.and_then(|reply| Delivery::parse(reply)) else { return Outcome::Nothing };
         match self.cursor.advance(&delivery) {
             Order::Next => {}
-            Order::Stale => return Outcome::Nothing,
+            Order::Stale => {
+                // Passing it would acknowledge it, and an interest or work queue origin would then delete it. This finds
+                // the histories that no lineage records, as before cluster version 4.
+                if self.kind == Kind::Mirror && contradicts(ctx.store, delivery.stream, delivery.timestamp) {
+                    self.fail_as_diverged(ctx, delivery.stream.saturating_sub(1));
+                }
+                return Outcome::Nothing;
+            }
             Order::Gap => {
                 self.restart(ctx);
                 return Outcome::Nothing;

@@ -5,7 +5,7 @@
 
 use std::time::Duration;
 
-use api::jetstream::stream::Storage;
+use api::jetstream::stream::{Retention, Storage};
 use jetstream::ClusterVersion;
 use jetstream::stream::Rival;
 use multiraft::NodeId;
@@ -142,12 +142,14 @@ pub(super) fn refound(leader: &Leader, cx: &mut Context, asset: &Asset) -> Optio
             asset.config.storage == Storage::Memory && !survivor.is_intact && !is_forked,
         ),
     };
-    if is_new_history {
-        next.emptied = cx.now.wall.0;
-    }
     let keeps_all =
         if is_forked { next.contained.len() == next.replicas.len() } else { is_lossless(&census.reports) };
-    if (is_new_history || !keeps_all) && cx.shared.cluster_version() >= ClusterVersion::V4 {
+    let saves_lineage = cx.shared.cluster_version() >= ClusterVersion::V4;
+    // Without a lineage, only a new identity keeps a source from acknowledging other messages under the sequences it has.
+    if is_new_history || (!keeps_all && !saves_lineage && asset.config.retention != Retention::Limits) {
+        next.emptied = cx.now.wall.0;
+    }
+    if (is_new_history || !keeps_all) && saves_lineage {
         let rivals = census.reports.iter().filter_map(|(_, other)| rival(survivor, other)).collect();
         next.begin_history(&asset.assignment, asset.config.storage, cx.now.wall.0, rivals);
     }

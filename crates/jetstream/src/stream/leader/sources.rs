@@ -264,6 +264,7 @@ fn source_context<'a>(ctx: &'a mut Context<'_>, proposer: &Proposer) -> source::
         effects: ctx.env.effects,
         facts: &ctx.state.facts,
         lineages: &ctx.state.lineages,
+        store: &*ctx.state.store,
         state: ctx.state.store.state(),
         last_sequence: proposer.pending.last_sequence(),
     }

@@ -6,6 +6,7 @@
 
 mod membership;
 mod processes;
+mod reused_sequences;
 mod set_aside;
 mod stores;
 
