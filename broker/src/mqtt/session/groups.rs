@@ -4,7 +4,7 @@
 //! whatever its own QoS, so that each message has exactly one way to the group. The consumer belongs to no session:
 //! JetStream deletes it once it has been unused for the longest session expiry interval of its members.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -16,11 +16,11 @@ use serde_json::Value;
 use super::context::{Context, shared};
 use super::filters::{Refused, bus_subscriptions, listen, options_of, stop_listening};
 use crate::base::clock;
-use crate::bus::{MqttOptions, Subscription};
+use crate::bus::{MqttOptions, Publisher, Subscription};
 use crate::mqtt::close::Close;
 use crate::mqtt::consumers::INBOXES;
 use crate::mqtt::group::{Group, INACTIVE_THRESHOLD_MIN, is_shared};
-use crate::mqtt::mailbox::{Arrival, Inbox};
+use crate::mqtt::mailbox::{Arrival, Inbox, Mailbox};
 use crate::mqtt::outbox::{Outbox, Outgoing};
 use crate::mqtt::record::{GROUPS_MAX, Membership, nanos};
 use crate::mqtt::requests::{RETRY_PAUSE, StoreError};
@@ -60,11 +60,14 @@ struct Member {
 pub(super) struct Groups {
     /// By the key of their group.
     members: BTreeMap<String, Member>,
+    /// The inboxes of ended memberships, each until its open pull ends. A pull cannot be cancelled, and a message that
+    /// finds no subscriber on arrival would wait for `ack_wait`.
+    draining: VecDeque<(Instant, Arc<Subscription>)>,
 }
 
 impl Groups {
     pub(super) fn is_empty(&self) -> bool {
-        self.members.is_empty()
+        self.members.is_empty() && self.draining.is_empty()
     }
 
     pub(super) fn contains(&self, group: &Group) -> bool {
@@ -79,7 +82,9 @@ impl Groups {
 
     /// When [`Self::pull`] is due without a delivery.
     pub(super) fn deadline(&self) -> Option<Instant> {
-        self.members.values().map(|member| member.pull.map_or(member.keep_alive_at, |(_, ends)| ends)).min()
+        let due =
+            self.members.values().map(|member| member.pull.map_or(member.keep_alive_at, |(_, ends)| ends));
+        due.chain(self.draining.front().map(|(ends, _)| *ends)).min()
     }
 
     /// Starts to pull from the groups' consumers. Removes and returns the groups whose consumer JetStream refuses.
@@ -132,7 +137,14 @@ impl Groups {
             shared(&cx.client).set_has_consumer(sid.as_bytes(), false);
         }
         if let Some(member) = self.members.remove(group.key()) {
-            cx.publisher.unsubscribe(&cx.binding.account, &member.subscription);
+            self.drain(cx, member);
+        }
+    }
+
+    fn drain(&mut self, cx: &mut Context, member: Member) {
+        match member.pull.filter(|_| self.draining.len() < GROUPS_MAX) {
+            Some(_) => self.draining.push_back((clock::now() + PULL_WAIT, member.subscription)),
+            None => cx.publisher.unsubscribe(&cx.binding.account, &member.subscription),
         }
     }
 
@@ -146,17 +158,32 @@ impl Groups {
     /// Passes the unacknowledged messages of an ending connection on to the other members.
     pub(super) fn leave(&mut self, cx: &mut Context, outbox: &mut Outbox) {
         for member in std::mem::take(&mut self.members).into_values() {
-            cx.publisher.unsubscribe(&cx.binding.account, &member.subscription);
+            self.drain(cx, member);
         }
-        let mut acks = outbox.withdraw(is_shared);
-        for arrival in cx.mailbox.take() {
-            if let Arrival::Stored(_, Outgoing { origin: Some((source, ack)), .. }) = arrival
-                && is_shared(&source.consumer)
-            {
-                acks.push(ack);
-            }
-        }
+        let acks = outbox.withdraw(is_shared).into_iter().chain(take_shared(&cx.mailbox));
         give_back(cx, acks);
+    }
+
+    /// Gives back what the open pulls of an ended connection still bring. Nothing else may wait for its mailbox.
+    pub(super) fn finish_pulls(self, cx: &Context) {
+        let Some(&(ends, _)) = self.draining.back() else { return };
+        let (state, account) = (Arc::clone(&cx.account), Arc::clone(&cx.binding.account));
+        let (mailbox, mut publisher) =
+            (Arc::clone(&cx.mailbox), Publisher::new(Arc::clone(cx.clients.bus())));
+        tokio::spawn(async move {
+            let give_back = |publisher: &mut Publisher| {
+                take_shared(&mailbox).for_each(|ack| state.store.requests.notify(publisher, &ack, NAK));
+                mailbox.set_queued_bytes(0);
+                publisher.flush();
+            };
+            while clock::now() < ends {
+                give_back(&mut publisher);
+                // The end of the loop handles the timeout.
+                let _ = tokio::time::timeout_at(ends.into(), mailbox.wake.notified()).await;
+            }
+            self.draining.iter().for_each(|(_, inbox)| publisher.unsubscribe(&account, inbox));
+            give_back(&mut publisher);
+        });
     }
 
     /// Takes a delivery from a group's consumer. Returns it with its flags for the outbox, unless it went back to the group.
@@ -187,6 +214,9 @@ impl Groups {
     /// Asks each group without an open pull for up to `room` messages. Without room, keeps its consumer in use.
     pub(super) async fn pull(&mut self, cx: &mut Context, room: usize) {
         let (now, mut silent) = (clock::now(), Vec::new());
+        while let Some((_, inbox)) = self.draining.pop_front_if(|(ends, _)| *ends <= now) {
+            cx.publisher.unsubscribe(&cx.binding.account, &inbox);
+        }
         for member in self.members.values_mut() {
             member.pull.take_if(|(_, ends)| *ends <= now);
             let batch = room.min(member.batch_max);
@@ -295,6 +325,16 @@ pub(super) async fn ensure_consumer(
     };
     let batch_max = outcome.as_ref().map_or(BATCH_MAX, batch_max);
     Ok(Refused::of_storage(outcome.map(drop))?.map_or(Ok(batch_max), Err))
+}
+
+/// Empties the mailbox of an ending connection, and returns the ack subjects of the groups' messages.
+fn take_shared(mailbox: &Mailbox) -> impl Iterator<Item = Box<[u8]>> + use<> {
+    mailbox.take().into_iter().filter_map(|arrival| match arrival {
+        Arrival::Stored(_, Outgoing { origin: Some((source, ack)), .. }) if is_shared(&source.consumer) => {
+            Some(ack)
+        }
+        _ => None,
+    })
 }
 
 fn give_back(cx: &mut Context, acks: impl IntoIterator<Item = Box<[u8]>>) {

@@ -379,6 +379,7 @@ impl Session {
         }
         self.cx.flush();
         self.cx.clients.on_client_closed(&self.cx.client, lost);
+        self.deliveries.groups.finish_pulls(&self.cx);
     }
 
     /// Deletes a session that ends with its connection, or stores its deadline and its last acknowledgements.

@@ -3,13 +3,14 @@
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
-use testkit::{Builder, Client, Server, Target};
+use serde_json::Value;
+use testkit::{Builder, Client, Server, Target, eventually_ok};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 
 use super::client::{Connect, DUP, Mqtt, PUBACK, PUBCOMP, PUBREC, PUBREL, QOS_1, QOS_2, RETAIN};
 use super::client::{field, packet, publish};
-use super::{block, myelin};
+use super::{api, block, myelin};
 
 const ROUND_TRIP: Duration = Duration::from_millis(200);
 const COUNT: u16 = 300;
@@ -64,7 +65,7 @@ async fn hub_and_edge() -> (Server, Server) {
     let hub = Builder::new(&target).config(hub).start().await;
     let edge = format!(
         "server_name: edge\n{}leafnodes {{ remotes: [{{url: \"nats://{}\"}}] }}",
-        block("js_domain: hub, max_ack_pending: 200"),
+        block("js_domain: hub, max_ack_pending: 200, ack_wait: 1h"),
         distant(hub.leafnode_addr()).await
     );
     (hub, Builder::new(&target).config(edge).start().await)
@@ -162,6 +163,32 @@ async fn a_persistent_session_releases_qos_2_messages_between_new_ones() {
         subscriber.consume(QOS_1, "a", &payload).await;
     }
     subscriber.expect_silence().await;
+}
+
+#[tokio::test]
+async fn a_shared_message_on_its_way_to_a_member_that_leaves_goes_to_another() {
+    let (hub, edge) = hub_and_edge().await;
+    let mut publisher = Connect::clean("p").to(&hub).await;
+    for (filter, stays_connected) in [("$share/g/a", false), ("$share/h/b", true)] {
+        let (topic, mut leaving) = (&filter[9..], Connect::clean(filter).eventually_to(&edge).await);
+        leaving.subscribe(filter, 1).await;
+        eventually_ok("the member has asked for messages", async || {
+            let list = api(&hub, "CONSUMER.LIST.$MQTT_msgs", "").await;
+            let is_own = |info: &&Value| info["config"].to_string().contains(&format!("msgs.{topic}"));
+            let own = list["consumers"].as_array().unwrap().iter().find(is_own);
+            if own.is_some_and(|info| info["num_waiting"] != 0) { Ok(()) } else { Err(list) }
+        })
+        .await;
+        // The packet reaches the edge long before the message does.
+        let last =
+            if stays_connected { packet(0xa2, &[vec![0, 8], field(filter)].concat()) } else { vec![0xe0, 0] };
+        publisher.send(publish(QOS_1, 1, topic, "x")).await;
+        leaving.send(last).await;
+        publisher.expect_ack(PUBACK, 1).await;
+        let mut staying = Connect::clean("").to(&hub).await;
+        staying.subscribe(filter, 1).await;
+        staying.consume(QOS_1, topic, "x").await;
+    }
 }
 
 #[tokio::test]
