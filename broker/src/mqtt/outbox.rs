@@ -376,6 +376,19 @@ impl Outbox {
         acks
     }
 
+    /// Removes the messages of some consumers that wait for room.
+    pub(super) fn take_queued(&mut self, is_selected: impl Fn(&str) -> bool) -> VecDeque<Outgoing> {
+        let is_taken =
+            |own: &Outgoing| own.origin.as_ref().is_some_and(|(source, _)| is_selected(&source.consumer));
+        let (taken, kept): (VecDeque<_>, _) = std::mem::take(&mut self.queue).into_iter().partition(is_taken);
+        for (source, _) in taken.iter().filter_map(|own| own.origin.as_ref()) {
+            self.known.remove(source);
+        }
+        self.queue = kept;
+        self.queued_bytes = self.queue.iter().map(Outgoing::size).sum();
+        taken
+    }
+
     /// Removes the pending [`Action::Acknowledge`]s, which do not depend on the stored exchanges.
     pub(super) fn take_acknowledgements(&mut self) -> Vec<Action> {
         self.actions.extract_if(.., |action| matches!(action, Action::Acknowledge(_))).collect()

@@ -41,6 +41,9 @@ pub(super) struct Record {
     /// The consumers of the filters with QoS 1 or 2.
     #[serde(skip_serializing_if = "Consumers::is_empty")]
     pub(super) cons: Consumers,
+    /// The names of consumers that the session has given up, and that may still exist.
+    #[serde(rename = "myelin_retired", skip_serializing_if = "Vec::is_empty")]
+    pub(super) retired: Vec<String>,
     /// nats-server's consumer of outgoing PUBREL packets.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) pubrel: Option<Box<Consumer>>,
@@ -113,6 +116,7 @@ impl Record {
             source.take_if(|(name, _)| !is_own(name));
         }
         record.unacknowledged.retain(|name, _| is_own(name));
+        record.retired.retain(|name| is_name(name) && !is_own(name));
         record
             .options
             .retain(|subject, own| record.subs.contains_key(subject) && own.id <= SUBSCRIPTION_ID_MAX);
@@ -156,6 +160,7 @@ impl Record {
                 clean: true,
                 subs: subs.map(|(subject, qos)| (subject.clone(), *qos)).collect(),
                 cons: self.cons.clone(),
+                retired: self.retired.clone(),
                 owner: self.owner.clone(),
                 ..Self::default()
             })

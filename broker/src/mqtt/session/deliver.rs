@@ -45,6 +45,10 @@ pub(super) struct Deliveries {
     attached: HashSet<Box<str>>,
     /// The subscriptions on those consumers' deliver subjects, by the consumer's name.
     inboxes: HashMap<Arc<str>, Arc<Subscription>>,
+    /// Whether a subscription has ended since the queued messages were checked.
+    has_detached: bool,
+    /// The deliveries for forbidden subscriptions, which stay unacknowledged.
+    withheld: HashSet<Source>,
     /// The binding whose permissions the inboxes were checked against.
     checked_binding: Option<u32>,
     confirmations: Confirmations,
@@ -86,7 +90,15 @@ impl Deliveries {
         }
     }
 
+    /// The withheld messages, once they use half of the `max_ack_pending` of a consumer.
+    pub(super) fn take_withheld(&mut self, cx: &Context) -> Option<HashSet<Source>> {
+        let consumer = cx.record.cons.named(&self.withheld.iter().next()?.consumer);
+        let max = consumer.map_or(0, |own| own.max_ack_pending as usize);
+        (2 * self.withheld.len() >= max).then(|| std::mem::take(&mut self.withheld))
+    }
+
     fn close_unused_inboxes(&mut self, cx: &mut Context) {
+        self.has_detached = true;
         let is_used = |own: &Consumer| own.sids.iter().any(|sid| self.attached.contains(sid.as_str()));
         for (_, inbox) in self.inboxes.extract_if(|name, _| !cx.record.cons.named(name).is_some_and(is_used))
         {
@@ -179,6 +191,12 @@ impl Deliveries {
         if self.checked_binding.replace(cx.binding_epoch) != Some(cx.binding_epoch) {
             self.detach_forbidden(cx);
         }
+        if std::mem::take(&mut self.has_detached) {
+            self.outbox
+                .take_queued(|name| !is_shared(name))
+                .into_iter()
+                .for_each(|queued| self.offer(cx, queued));
+        }
         // A repeated delivery may precede its confirmation, and must still find the exchange.
         let open = &mut self.confirmations.open;
         let is_answered = |_: &Source, (_, pending): &mut (Owned, Option<Pending>)| {
@@ -219,7 +237,10 @@ impl Deliveries {
             self.outbox.confirmed(source);
             return cx.notify(ack, b"");
         };
-        let Some(granted) = cx.record.qos(sid).filter(|_| self.attached.contains(sid)) else { return };
+        let Some(granted) = cx.record.qos(sid).filter(|_| self.attached.contains(sid)) else {
+            self.withheld.insert(source.clone());
+            return;
+        };
         let flags = cx.record.options(sid).flags(outgoing.message.headers(), &cx.mark);
         let flags = flags.filter(|_| cx.may_receive(sid, outgoing.message.subject()));
         let (qos, is_duplicate) = (outgoing.flags.qos.min(granted), outgoing.flags.is_duplicate);

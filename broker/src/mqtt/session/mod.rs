@@ -133,8 +133,7 @@ impl Session {
         }
         self.accept(is_present);
         self.cx.update_marking();
-        resume::resume_subscriptions(&mut self.cx, &mut self.deliveries, &progress).await?;
-        resume::separate_forbidden(&mut self.cx, &mut self.stored, &self.deliveries).await
+        resume::resume_subscriptions(&mut self.cx, &mut self.deliveries, &progress).await
     }
 
     fn accept(&mut self, session_present: bool) {
@@ -294,9 +293,12 @@ impl Session {
         }
         if shared(&self.cx.client).take_event(MqttEvent::PermissionsChanged) {
             Box::pin(resume::resume_permitted(&mut self.cx, &mut self.deliveries)).await?;
-            Box::pin(resume::separate_forbidden(&mut self.cx, &mut self.stored, &self.deliveries)).await?;
         }
         self.deliveries.deliver(&mut self.cx, &mut self.stored, &mut self.inbound.responses).await?;
+        if let Some(withheld) = self.deliveries.take_withheld(&self.cx) {
+            Box::pin(resume::separate_forbidden(&mut self.cx, &mut self.stored, &self.deliveries, withheld))
+                .await?;
+        }
         self.cx.flush();
         if self.cx.client.out.is_closing() { Err(CloseReason::ClientClosed.into()) } else { Ok(()) }
     }

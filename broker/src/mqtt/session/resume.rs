@@ -13,7 +13,7 @@ use crate::base::clock;
 use crate::mqtt::close::Close;
 use crate::mqtt::consumers::{Consumer, Stage};
 use crate::mqtt::group::Group;
-use crate::mqtt::outbox::Outbox;
+use crate::mqtt::outbox::{Outbox, Source};
 use crate::mqtt::reader::Reader;
 use crate::mqtt::requests::StoreError;
 use crate::mqtt::scan::Cursor;
@@ -50,13 +50,15 @@ pub(super) async fn inspect_consumers(cx: &mut Context) -> Result<HashMap<String
     Ok(progress)
 }
 
-/// Gives the subscriptions that are not permitted a consumer of their own. Their messages would otherwise use up the
-/// `max_ack_pending` of the ones that they share it with.
+/// Gives the subscriptions that are not permitted a consumer of their own. Their `withheld` messages would otherwise use
+/// up the `max_ack_pending` of the ones that they share it with.
 pub(super) async fn separate_forbidden(
     cx: &mut Context,
     stored: &mut StoredSession,
     deliveries: &Deliveries,
+    withheld: HashSet<Source>,
 ) -> Result<(), Close> {
+    cx.flush();
     let is_forbidden = |sid: &String| !deliveries.is_attached(sid);
     let is_mixed = |own: &&Consumer| own.sids.iter().any(is_forbidden) && !own.sids.iter().all(is_forbidden);
     let mixed: Vec<_> = cx.record.cons.iter().filter(is_mixed).cloned().collect();
@@ -68,18 +70,22 @@ pub(super) async fn separate_forbidden(
         (successor.opt_start_seq, successor.stage) = (Some(done.stream_seq + 1), Stage::Inherited);
         cx.record.cons.retain(|sid| !successor.serves(sid));
         cx.record.cons.push(successor.clone());
-        stored.save(cx, &deliveries.outbox).await?;
-        if let Some(Refused(_, error)) =
-            Refused::of_storage(cx.account.store.create_consumer(&successor).await)?
-        {
+        let refusal = match stored.try_save(cx, &deliveries.outbox).await? {
+            true => Refused::of_storage(cx.account.store.create_consumer(&successor).await)?.map(|own| own.1),
+            false => Some("the store is full".to_owned()),
+        };
+        if let Some(error) = refusal {
             cx.log_error(format_args!(
                 "The messages of a forbidden filter may hold up the session's others: {error}"
             ));
             cx.record.cons = before;
         } else {
             inspect_consumers(cx).await?;
+            // They return without a subscription, and are then acknowledged.
+            let own = withheld.iter().filter(|source| *source.consumer == *consumer.durable_name);
+            request_again(cx, &consumer.durable_name, own.map(|source| source.sequence));
         }
-        stored.save(cx, &deliveries.outbox).await?;
+        stored.try_save(cx, &deliveries.outbox).await?;
     }
     Ok(())
 }

@@ -61,6 +61,9 @@ impl StoredSession {
                     _ => false,
                 };
                 let mut resumed = stored.take_if(|_| continues);
+                if let Some(resumed) = &resumed {
+                    delete_retired(cx, resumed).await?;
+                }
                 // A resumed session may have stored QoS 2 state, even if it ends with this connection.
                 cx.record.clean = cx.record.expiry == Some(0) && !continues;
                 unacknowledged = resumed.as_mut().map(|own| std::mem::take(&mut own.unacknowledged));
@@ -201,6 +204,12 @@ impl StoredSession {
         self.save_as(cx, outbox, Save::Update).await
     }
 
+    /// The same, but returns false if the store is full and the session is still this connection's.
+    pub(super) async fn try_save(&mut self, cx: &mut Context, outbox: &Outbox) -> Result<bool, Close> {
+        let Err(full) = self.replace(cx, outbox, Save::Update).await? else { return Ok(true) };
+        if self.load(cx).await?.0 == self.sequence { Ok(false) } else { Err(full.into()) }
+    }
+
     /// Stores a persistent session again that a restore or a rescue has undone.
     pub(super) async fn save_if_lost(&mut self, cx: &mut Context, outbox: &Outbox) -> Result<(), Close> {
         if cx.record.clean {
@@ -216,13 +225,27 @@ impl StoredSession {
     }
 
     async fn save_as(&mut self, cx: &mut Context, outbox: &Outbox, save: Save) -> Result<(), Close> {
+        Ok(self.replace(cx, outbox, save).await??)
+    }
+
+    /// The inner error is that of a full store.
+    async fn replace(
+        &mut self,
+        cx: &mut Context,
+        outbox: &Outbox,
+        save: Save,
+    ) -> Result<Result<(), StoreError>, Close> {
         cx.record.exchanges = if cx.record.clean { Vec::new() } else { outbox.exchanges() };
         cx.record.newest_exchange = outbox.newest_exchange();
         let mut previous = self.sequence;
         for _ in 0..ATTEMPTS_MAX {
-            if self.write(cx, previous, save).await? {
+            let is_written = match self.write(cx, previous, save).await {
+                Err(error) if error.is_full() => return Ok(Err(error)),
+                outcome => outcome?,
+            };
+            if is_written {
                 cx.record.exchanges = Vec::new();
-                return Ok(());
+                return Ok(Ok(()));
             }
             // The conflict may be with an attempt whose reply was lost.
             match self.load(cx).await? {
@@ -298,8 +321,17 @@ async fn is_alive(cx: &Context, stored: &Record) -> Result<bool, Close> {
     Ok(store.requests.join(calls).await?.iter().any(Option::is_some))
 }
 
+/// Deletes the consumers that a session has given up.
+pub(super) async fn delete_retired(cx: &Context, record: &Record) -> Result<(), Close> {
+    let store = &cx.account.store;
+    let deletions = record.retired.iter().map(|name| store.delete_consumer(store::MESSAGES, name)).collect();
+    store.requests.join(deletions).await?;
+    Ok(())
+}
+
 /// Deletes everything of a session except its record.
 async fn discard(cx: &Context, record: &Record) -> Result<(), Close> {
+    delete_retired(cx, record).await?;
     let store = &cx.account.store;
     let of_messages = record.cons.iter().map(|consumer| (store::MESSAGES, consumer));
     let consumers = of_messages.chain(record.pubrel.as_deref().map(|consumer| (store::RELEASES, consumer)));

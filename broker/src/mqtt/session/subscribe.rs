@@ -2,7 +2,7 @@
 //!
 //! Each filter has a subscription on the bus for QoS 0 messages and, with QoS 1 or 2, a place in a durable consumer.
 //! The record names a consumer before it is created and until it is deleted, so that a crash leaves none behind.
-//! A consumer's filters change after the record, so that only the session's owner changes them.
+//! The record is saved before the consumers change, so that only the session's owner changes them.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -14,7 +14,7 @@ use super::deliver::Deliveries;
 use super::filters::{Refusals, Refused, listen, options_of, stop_listening};
 use super::groups::add_group;
 use super::lookahead::Run;
-use super::state::StoredSession;
+use super::state::{StoredSession, delete_retired};
 use crate::bus::MqttOptions;
 use crate::mqtt::close::Close;
 use crate::mqtt::consumers::{Stage, filter_of};
@@ -48,8 +48,6 @@ pub(super) struct Changes<'a> {
     placed: Vec<(String, String)>,
     /// The names of the consumers to create or update.
     changed: BTreeSet<String>,
-    /// The names of the consumers to delete.
-    deleted: Vec<String>,
     /// The groups whose consumer is needed.
     joined: Vec<Group>,
 }
@@ -67,8 +65,8 @@ impl<'a> Changes<'a> {
         stored: &'a mut StoredSession,
         deliveries: &'a mut Deliveries,
     ) -> Self {
-        let (placed, changed, deleted, joined) = Default::default();
-        Self { cx, stored, deliveries, filter_bytes: 0, must_save: false, placed, changed, deleted, joined }
+        let (placed, changed, joined) = Default::default();
+        Self { cx, stored, deliveries, filter_bytes: 0, must_save: false, placed, changed, joined }
     }
 
     /// Handles SUBSCRIBE packets together. The new subscriptions' messages are held until the caller releases them.
@@ -275,7 +273,7 @@ impl<'a> Changes<'a> {
             self.changed.insert(name);
         } else {
             self.deliveries.outbox.forget(&name);
-            self.deleted.push(name);
+            self.cx.record.retired.push(name);
         }
         self.must_save = true;
     }
@@ -296,11 +294,18 @@ impl<'a> Changes<'a> {
     /// Saves the record and changes the consumers. Removes the new filters whose consumer JetStream refuses.
     async fn store_changes(&mut self, refusals: &mut Refusals) -> Result<(), Close> {
         while std::mem::take(&mut self.must_save) {
-            let (store, deleted) = (&self.cx.account.store, std::mem::take(&mut self.deleted));
-            let deletions = deleted.iter().map(|name| store.delete_consumer(store::MESSAGES, name)).collect();
-            store.requests.join(deletions).await?;
-            self.stored.save(self.cx, &self.deliveries.outbox).await?;
+            // A full store gets room for the record from the messages of the filters that end.
+            let is_saved = if self.placed.is_empty() {
+                self.stored.try_save(self.cx, &self.deliveries.outbox).await?
+            } else {
+                self.stored.save(self.cx, &self.deliveries.outbox).await.map(|()| true)?
+            };
+            delete_retired(self.cx, &self.cx.record).await?;
+            self.cx.record.retired = Vec::new();
             let failed = self.write_consumers().await?;
+            if !is_saved {
+                self.stored.save(self.cx, &self.deliveries.outbox).await?;
+            }
             for (subject, sid) in std::mem::take(&mut self.placed) {
                 if let Some(refused) =
                     self.cx.record.cons.of(&sid).and_then(|own| failed.get(&own.durable_name))

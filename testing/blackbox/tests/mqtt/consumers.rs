@@ -1,10 +1,10 @@
 //! The filters of a session share consumers, which only Myelin does.
 
 use serde_json::{Value, json};
-use testkit::{Builder, Server, Target};
+use testkit::{Builder, Server, Target, Wire};
 
-use super::client::{Connect, DUP, Mqtt, PUBACK, QOS_1, QOS_2};
-use super::{api, await_state, config, myelin};
+use super::client::{Connect, DUP, Mqtt, PUBACK, QOS_1, QOS_2, field, packet};
+use super::{api, await_state, config, myelin, short_hash};
 
 async fn consumer_configs(server: &Server) -> Vec<Value> {
     let list = api(server, "CONSUMER.LIST.$MQTT_msgs", "").await;
@@ -118,12 +118,74 @@ async fn a_consumer_that_lacks_a_filter_gets_it_when_its_session_resumes() {
     client.consume(QOS_1, "b", "x").await;
 }
 
+/// A configuration in which the user `device` has these rules.
+fn with_rules(options: &str, rules: &str) -> String {
+    let users = format!("[{{user: all, password: p}}, {{user: device, password: p, {rules}}}]");
+    config(options, &format!("authorization {{ users: {users} }}"))
+}
+
+#[tokio::test]
+async fn a_filter_that_was_forbidden_for_a_while_gets_no_message_again() {
+    let config = |rules| with_rules("ack_wait: 1h", rules);
+    let mut server = Builder::new(&Target::myelin()).config(config("")).start().await;
+    let lasting = |id, user| Connect { id, is_persistent: true, ..Connect::user(user, "p") };
+    let mut absent = lasting("absent", "all").to(&server).await;
+    absent.subscribe("a", 1).await;
+    absent.disconnect().await;
+    let (mut device, mut all) =
+        (lasting("d", "device").to(&server).await, lasting("p", "all").to(&server).await);
+    assert_eq!(device.subscribe_all(&[("a", 2), ("b", 1)]).await, [2, 1]);
+    all.publish(QOS_1, "b", "open").await;
+    device.expect(QOS_1, "b", "open").await;
+    all.publish(QOS_2, "a", "done").await;
+    device.consume(QOS_2, "a", "done").await;
+    server.reload(&config("permissions { subscribe { deny: a } }")).await.unwrap();
+    all.publish(QOS_1, "a", "kept").await;
+    all.publish(QOS_1, "b", "later").await;
+    device.consume(QOS_1, "b", "later").await;
+    server.reload(&config("")).await.unwrap();
+    let mut next = device.receive().await;
+    while next.topic == "b" {
+        next = device.receive().await;
+    }
+    assert_eq!(next.payload, b"kept");
+}
+
+#[tokio::test]
+async fn a_session_frees_a_full_store_by_unsubscribing() {
+    let account =
+        "accounts { A { jetstream { max_file: 200KB }, users: [{user: a, password: a}] } }, no_auth_user: a";
+    let server = myelin("max_ack_pending: 1", account).await;
+    let mut device = Connect::persistent("d").to(&server).await;
+    assert_eq!(device.subscribe_all(&[("a", 1), ("b", 1)]).await, [1, 1]);
+    let mut publisher = Connect::clean("p").to(&server).await;
+    publisher.publish(QOS_1, "a", "open").await;
+    device.expect(QOS_1, "a", "open").await;
+    let mut wire = Wire::login(server.client_addr(), None).await.unwrap();
+    for size in [10_000, 100] {
+        while wire.ask("$MQTT.msgs.b", "r", "", &"x".repeat(size)).await.unwrap()["error"].is_null() {}
+    }
+    device.unsubscribe("b").await;
+    await_state(&server, "$MQTT_msgs", "messages", 1).await;
+}
+
+#[tokio::test]
+async fn a_connection_that_has_lost_its_session_deletes_no_consumer() {
+    let server = myelin("", "").await;
+    let mut device = Connect::persistent("d").to(&server).await;
+    device.subscribe("a", 1).await;
+    // The claim of another server, whose announcement this one has missed.
+    let (subject, mut wire) =
+        (format!("$MQTT.sess.{}", short_hash("d")), Wire::login(server.client_addr(), None).await.unwrap());
+    wire.ask(&subject, "r", "", &json!({"id": "d", "myelin_owner": "other"}).to_string()).await.unwrap();
+    device.send(packet(0xa2, &[vec![0, 8], field("a")].concat())).await;
+    device.expect_closed().await;
+    assert_eq!(consumer_configs(&server).await.len(), 1);
+}
+
 #[tokio::test]
 async fn the_messages_of_a_forbidden_filter_wait_without_holding_up_the_others() {
-    let config = |rules: &str| {
-        let users = format!("[{{user: all, password: p}}, {{user: device, password: p, {rules}}}]");
-        config("ack_wait: 1s, max_ack_pending: 2", &format!("authorization {{ users: {users} }}"))
-    };
+    let config = |rules| with_rules("ack_wait: 1s, max_ack_pending: 2", rules);
     for is_connected in [false, true] {
         let mut server = Builder::new(&Target::myelin()).config(config("")).start().await;
         let connect = Connect { id: "d", is_persistent: true, ..Connect::user("device", "p") };

@@ -1,8 +1,8 @@
 //! The options and identifiers of subscriptions.
 
-use super::client::{Connect, publish};
-use crate::mqtt::client::{self as old, QOS_1, RETAIN};
-use crate::mqtt::{await_state, myelin};
+use super::client::{Connect, RECEIVE_MAX, publish, short};
+use crate::mqtt::client::{self as old, PUBACK, QOS_1, RETAIN};
+use crate::mqtt::{await_state, config, myelin};
 
 const NO_LOCAL: u8 = 0x04;
 const AS_PUBLISHED: u8 = 0x08;
@@ -106,4 +106,27 @@ async fn no_local_keeps_the_messages_of_the_same_client_id_in_another_account() 
     importer.subscribe("t", NO_LOCAL).await;
     exporter.publish(0, "t", &[], "imported").await;
     importer.expect(0, "t", &[], "imported").await;
+}
+
+#[tokio::test]
+async fn messages_that_wait_for_the_receive_maximum_end_with_their_subscription() {
+    let users = |rules: &str| format!("authorization {{ users: [{{user: u, password: p, {rules}}}] }}");
+    for is_forbidden in [false, true] {
+        let mut server = myelin("", &users("")).await;
+        let connect = Connect::new("").user("u");
+        let mut device = connect.clone().with(short(RECEIVE_MAX, 1)).to(&server).await;
+        assert_eq!(device.subscribe_all(&[], &[("a", 1), ("b", 1)]).await, [1, 1]);
+        let mut publisher = connect.to(&server).await;
+        for topic in ["b", "a", "a", "b"] {
+            publisher.publish(QOS_1, topic, &[], "x").await;
+        }
+        let id = device.expect(QOS_1, "b", &[], "x").await;
+        if is_forbidden {
+            server.reload(&config("", &users("permissions { subscribe { deny: a } }"))).await.unwrap();
+        } else {
+            assert_eq!(device.unsubscribe("a").await, 0);
+        }
+        device.ack(PUBACK, id).await;
+        device.consume(QOS_1, "b", &[], "x").await;
+    }
 }
