@@ -53,6 +53,7 @@ struct Member {
     keep_alive_at: Instant,
     /// When the consumer was last known to exist.
     seen_at: Instant,
+    delivered_at: Option<Instant>,
 }
 
 /// The active shared subscriptions of a connection.
@@ -120,8 +121,17 @@ impl Groups {
         let subscription = subscribed.unwrap_or_else(|_| unreachable!("an event ID is a valid token"));
         let (key, seen_at) = (group.key().to_owned(), clock::now());
         let keep_alive_at = seen_at;
-        let member =
-            Member { group, consumer, inbox, subscription, pull: None, batch_max, keep_alive_at, seen_at };
+        let member = Member {
+            group,
+            consumer,
+            inbox,
+            subscription,
+            pull: None,
+            batch_max,
+            keep_alive_at,
+            seen_at,
+            delivered_at: None,
+        };
         self.members.insert(key, member);
     }
 
@@ -141,10 +151,14 @@ impl Groups {
         }
     }
 
+    /// The pull of an idle member ends at once, so that a new backlog stays undelivered, which autoscalers may count.
     fn drain(&mut self, cx: &mut Context, member: Member) {
-        match member.pull.filter(|_| self.draining.len() < GROUPS_MAX) {
-            Some(_) => self.draining.push_back((clock::now() + PULL_WAIT, member.subscription)),
-            None => cx.publisher.unsubscribe(&cx.binding.account, &member.subscription),
+        let now = clock::now();
+        let is_busy = member.pull.is_some() && member.delivered_at.is_some_and(|at| now < at + PULL_WAIT);
+        if is_busy && self.draining.len() < GROUPS_MAX {
+            self.draining.push_back((now + PULL_WAIT, member.subscription));
+        } else {
+            cx.publisher.unsubscribe(&cx.binding.account, &member.subscription);
         }
     }
 
@@ -198,6 +212,7 @@ impl Groups {
             return None;
         };
         member.seen_at = clock::now();
+        member.delivered_at = Some(member.seen_at);
         member.pull = member.pull.filter(|(owed, _)| *owed > 1).map(|(owed, ends)| (owed - 1, ends));
         let (subject, filter) = (outgoing.message.subject(), member.group.subject().as_bytes());
         // A consumer that was edited may bring subjects that the member's permissions do not cover.

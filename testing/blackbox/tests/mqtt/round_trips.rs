@@ -3,14 +3,13 @@
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
-use serde_json::Value;
-use testkit::{Builder, Client, Server, Target, eventually_ok};
+use testkit::{Builder, Client, Server, Target};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 
 use super::client::{Connect, DUP, Mqtt, PUBACK, PUBCOMP, PUBREC, PUBREL, QOS_1, QOS_2, RETAIN};
 use super::client::{field, packet, publish};
-use super::{api, block, myelin};
+use super::{block, myelin};
 
 const ROUND_TRIP: Duration = Duration::from_millis(200);
 const COUNT: u16 = 300;
@@ -172,13 +171,8 @@ async fn a_shared_message_on_its_way_to_a_member_that_leaves_goes_to_another() {
     for (filter, stays_connected) in [("$share/g/a", false), ("$share/h/b", true)] {
         let (topic, mut leaving) = (&filter[9..], Connect::clean(filter).eventually_to(&edge).await);
         leaving.subscribe(filter, 1).await;
-        eventually_ok("the member has asked for messages", async || {
-            let list = api(&hub, "CONSUMER.LIST.$MQTT_msgs", "").await;
-            let is_own = |info: &&Value| info["config"].to_string().contains(&format!("msgs.{topic}"));
-            let own = list["consumers"].as_array().unwrap().iter().find(is_own);
-            if own.is_some_and(|info| info["num_waiting"] != 0) { Ok(()) } else { Err(list) }
-        })
-        .await;
+        publisher.publish(QOS_1, topic, "first").await;
+        leaving.consume(QOS_1, topic, "first").await;
         // The packet reaches the edge long before the message does.
         let last =
             if stays_connected { packet(0xa2, &[vec![0, 8], field(filter)].concat()) } else { vec![0xe0, 0] };
