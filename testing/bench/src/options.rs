@@ -279,7 +279,11 @@ mod tests {
         );
         assert_eq!(
             read("compare --ours a --reference b").unwrap().cases.len(),
-            all().count() - find("scale").unwrap().len() - find("mqtt5").unwrap().len()
+            all().count()
+                - ["scale", "mqtt5", "mqtt-fleet"]
+                    .map(|name| find(name).unwrap().len())
+                    .iter()
+                    .sum::<usize>()
         );
         assert!(matches!(read("sync --directory /x").unwrap().command, Command::Sync { .. }));
     }
