@@ -5,6 +5,7 @@
 //! take a filter away.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use config::options::Mqtt;
 use serde::{Deserialize, Serialize};
@@ -19,7 +20,7 @@ pub(super) const INBOXES: &str = "$MQTT.sub.";
 const SHARED_MAX: usize = 32;
 const SHARED_BYTES_MAX: usize = 4096;
 
-/// How far this connection is with a consumer.
+/// Whether a consumer exists, and which connection has created it.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(super) enum Stage {
     /// An earlier connection has created it.
@@ -27,6 +28,7 @@ pub(super) enum Stage {
     Inherited,
     /// It does not exist yet.
     Planned,
+    /// This connection has created it.
     Created,
 }
 
@@ -63,7 +65,7 @@ impl Consumer {
             deliver_subject: format!("{INBOXES}{unique}"),
             deliver_policy: "new".to_owned(),
             ack_policy: "explicit".to_owned(),
-            ack_wait: u64::try_from(settings.ack_wait.as_nanos()).unwrap_or(i64::MAX as u64),
+            ack_wait: nanos(settings.ack_wait),
             max_ack_pending: settings.max_ack_pending.into(),
             mem_storage: settings.consumer_memory_storage,
             inactive_threshold,
@@ -125,6 +127,11 @@ impl Consumer {
         members.remove(unused);
         members.insert(key.to_owned(), filters);
     }
+}
+
+/// A duration as JetStream's API has it.
+pub(super) fn nanos(duration: Duration) -> u64 {
+    u64::try_from(duration.as_nanos()).unwrap_or(i64::MAX as u64)
 }
 
 /// A subscription's filter in the stream.

@@ -10,7 +10,7 @@ use protocol::mqtt::Qos;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
-use super::consumers::{Consumer, Consumers, is_name};
+use super::consumers::{Consumer, Consumers, is_name, nanos};
 use super::group::Group;
 use super::message::is_reserved;
 use super::sid::{by_sid, sids};
@@ -196,11 +196,6 @@ pub(super) fn granted_expiry(settings: &Mqtt, seconds: u32) -> Option<u32> {
 pub(super) fn inactive_threshold(settings: &Mqtt, expiry: Option<u32>) -> Option<Duration> {
     let of_expiry = expiry.map(|seconds| Duration::from_secs(seconds.into()).max(INACTIVE_THRESHOLD_MIN));
     settings.consumer_inactive_threshold.or(of_expiry)
-}
-
-/// A duration as JetStream's API has it.
-pub(super) fn nanos(duration: Duration) -> u64 {
-    u64::try_from(duration.as_nanos()).unwrap_or(i64::MAX as u64)
 }
 
 /// nats-server reads a member that is `null` as absent.

@@ -102,14 +102,14 @@ impl<'c, 'd> Crossing<'c, 'd> {
         }
     }
 
-    /// Imported requests and responses are not forwarded to stream imports. An MQTT message without a reply subject is
-    /// neither, but goes to no further import, so that it cannot circulate.
+    /// Whether the message may cross a stream import. After a service import, only an MQTT message without a reply
+    /// subject may. It must not reach a third import, through which it could circulate.
     fn may_follow(&self, import: &Import) -> bool {
         let message = &self.dispatch.message;
         self.via.is_none_or(|hop| {
             hop.info.is_some()
                 && message.reply.is_none()
-                && mqtt_copy::is_from_mqtt(message)
+                && mqtt_copy::has_mqtt_header(message)
                 && matches!(import, Import::Shadow(shadow) if !matches!(shadow.original().sink, Sink::Import(_)))
         })
     }

@@ -67,8 +67,8 @@ pub(super) fn mark_unstored(
         .then(|| header::trace::set(message.payload, message.header_len, STORED, b"0"))
 }
 
-/// Whether an MQTT client has published the message, on any server.
-pub(super) fn is_from_mqtt(message: &Message<'_>) -> bool {
+/// Whether the message has `Nmqtt-Pub`, which every message of an MQTT client has.
+pub(super) fn has_mqtt_header(message: &Message<'_>) -> bool {
     header::find(message.headers(), mqtt::headers::QOS.as_bytes()).is_some()
 }
 

@@ -17,9 +17,9 @@ use crate::bus::{Binding, Client, MqttClient, Publisher, trace};
 use crate::client::ClientService;
 use crate::mqtt::accounts::AccountState;
 use crate::mqtt::close::quoted;
-use crate::mqtt::consumers::Consumer;
+use crate::mqtt::consumers::{Consumer, nanos};
 use crate::mqtt::mailbox::Mailbox;
-use crate::mqtt::record::{Record, granted_expiry, inactive_threshold, nanos};
+use crate::mqtt::record::{Record, granted_expiry, inactive_threshold};
 use crate::mqtt::settings;
 
 #[derive(Debug)]

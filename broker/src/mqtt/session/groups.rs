@@ -18,11 +18,11 @@ use super::filters::{Refused, bus_subscriptions, listen, options_of, stop_listen
 use crate::base::clock;
 use crate::bus::{MqttOptions, Publisher, Subscription};
 use crate::mqtt::close::Close;
-use crate::mqtt::consumers::INBOXES;
+use crate::mqtt::consumers::{INBOXES, nanos};
 use crate::mqtt::group::{Group, INACTIVE_THRESHOLD_MIN, is_shared};
 use crate::mqtt::mailbox::{Arrival, Inbox, Mailbox};
 use crate::mqtt::outbox::{Outbox, Outgoing};
-use crate::mqtt::record::{GROUPS_MAX, Membership, nanos};
+use crate::mqtt::record::{GROUPS_MAX, Membership};
 use crate::mqtt::requests::{RETRY_PAUSE, StoreError};
 use crate::mqtt::settings;
 use crate::mqtt::store::ack_subject;
@@ -151,7 +151,8 @@ impl Groups {
         }
     }
 
-    /// The pull of an idle member ends at once, so that a new backlog stays undelivered, which autoscalers may count.
+    /// Keeps a busy member's inbox until its pull ends. An idle member's inbox is closed at once, so that new messages
+    /// stay in `num_pending`, which autoscalers read.
     fn drain(&mut self, cx: &mut Context, member: Member) {
         let now = clock::now();
         let is_busy = member.pull.is_some() && member.delivered_at.is_some_and(|at| now < at + PULL_WAIT);
