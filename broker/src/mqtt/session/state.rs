@@ -257,8 +257,11 @@ impl StoredSession {
     }
 
     /// Returns false if the stored record is no longer the one at `previous`.
-    async fn write(&mut self, cx: &Context, previous: u64, save: Save) -> Result<bool, StoreError> {
+    async fn write(&mut self, cx: &mut Context, previous: u64, save: Save) -> Result<bool, StoreError> {
+        // The last release has no such field. Until the upgrade is finalized, a crash leaves these consumers behind.
+        let unlisted = (!cx.account.store.is_upgraded()).then(|| std::mem::take(&mut cx.record.retired));
         let json = cx.record.encode();
+        cx.record.retired.extend(unlisted.into_iter().flatten());
         let saved = cx.account.store.save_session(&self.seat.hash, &json, previous, save).await?;
         let Some(sequence) = saved else { return Ok(false) };
         (self.sequence, self.is_stale) = (sequence, !cx.record.exchanges.is_empty());

@@ -5,12 +5,15 @@
 
 use std::collections::BTreeSet;
 
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+use serde_json::{Value, json};
 use testkit::{Builder, Server, Target, eventually_ok};
 
 use super::client::Connect;
 use crate::jetstream::old_stores::unpack;
 use crate::mqtt::client::{self as old, PUBACK, QOS_1, publish};
-use crate::mqtt::{await_state, block};
+use crate::mqtt::{api, await_state, block, short_hash};
 
 const REMEDY: &str = "needs JetStream at cluster version 4; upgrade all servers and finalize the upgrade";
 
@@ -50,6 +53,11 @@ async fn a_session_of_the_last_release_resumes_before_and_after_finalization() {
         }
         assert_eq!(Vec::from_iter(topics), ["$share/g/jobs", "all", "cmnd/lamp/power"]);
         lamp.unsubscribe("$share/g/jobs").await;
+        let request = json!({"last_by_subj": format!("$MQTT.sess.{}", short_hash("lamp"))}).to_string();
+        let stored = api(&server, "STREAM.MSG.GET.$MQTT_sess", &request).await;
+        let record = STANDARD.decode(stored["message"]["data"].as_str().unwrap()).unwrap();
+        let record: Value = serde_json::from_slice(&record).unwrap();
+        assert_eq!(record.get("myelin_retired").is_some(), is_finalized, "{record}");
         let mut publisher = old::Connect::clean("p").to(&server).await;
         publisher.publish(QOS_1, "$share/g/jobs", "new").await;
         publisher.publish(QOS_1, "cmnd/lamp", "new").await;
