@@ -6,6 +6,7 @@
 use std::collections::VecDeque;
 use std::io;
 use std::net::SocketAddr;
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
 use serde_json::{Map, Value, json};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
@@ -22,6 +23,12 @@ impl<T: AsyncRead + AsyncWrite + Send + Unpin> Io for T {}
 
 /// Frames of the past that are shown when an expectation breaks.
 const HISTORY_MAX: usize = 40;
+
+/// A reply subject that no other client of this process uses. Clients that share one get each other's answers.
+pub fn inbox() -> String {
+    static NEXT: AtomicU64 = AtomicU64::new(0);
+    format!("_INBOX.c{}", NEXT.fetch_add(1, Relaxed))
+}
 
 /// One connection to a server.
 pub struct Client {
@@ -146,6 +153,16 @@ impl Client {
     /// Publishes with a reply subject.
     pub async fn request(&mut self, subject: &str, reply: &str, payload: &str) {
         self.send(format!("PUB {subject} {reply} {}\r\n{payload}\r\n", payload.len())).await;
+    }
+
+    /// Sends a request, and returns the first answer as JSON. Requires that no other message arrives before it.
+    pub async fn ask(&mut self, subject: &str, body: &str) -> Value {
+        let inbox = inbox();
+        self.send(format!("SUB {inbox} ask\r\nUNSUB ask 1\r\n")).await;
+        self.request(subject, &inbox, body).await;
+        let answer = self.message().await;
+        assert_eq!(answer.subject, inbox, "before: {}", self.story());
+        serde_json::from_str(&answer.payload).unwrap_or_else(|error| panic!("{subject}: {error}: {answer:?}"))
     }
 
     /// Publishes with a header block (`NATS/1.0\r\n...\r\n\r\n`).

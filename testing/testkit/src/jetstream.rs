@@ -46,17 +46,17 @@ pub fn header<'a>(block: &'a str, name: &str) -> Option<&'a str> {
 impl JetStream {
     /// A new connection to this server.
     pub async fn connect(server: &Server) -> Self {
-        Self::over(Client::ready(server).await, "js").await
+        Self::over(Client::ready(server).await).await
     }
 
     /// A new connection with this user.
     pub async fn user(server: &Server, user: &str, password: &str) -> Self {
-        Self::over(Client::user(server, user, password).await, user).await
+        Self::over(Client::user(server, user, password).await).await
     }
 
-    /// Over a connection that is there already; `name` makes its inboxes unlike those of others.
-    pub async fn over(mut client: Client, name: &str) -> Self {
-        let inbox = format!("_INBOX.{name}");
+    /// Over a connection that is there already.
+    pub async fn over(mut client: Client) -> Self {
+        let inbox = crate::inbox();
         client.subscribe(&format!("{inbox}.*"), "js").await;
         Self { client, inbox, requests: 0 }
     }

@@ -35,7 +35,7 @@ mod wire;
 pub mod workload;
 
 pub use broker::broker;
-pub use client::{Client, Io};
+pub use client::{Client, Io, inbox};
 pub use cluster::{Cluster, Member};
 pub use frame::{Frame, Message};
 pub use network::{Network, Proxies, Site};

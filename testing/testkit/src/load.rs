@@ -47,12 +47,12 @@ impl Load {
             [(&self.log, "log"), (&self.work, "work"), (&self.bucket, "$KV.B"), (&self.log, "log")];
         for (number, (history, subject)) in publishers.into_iter().enumerate() {
             let name = format!("r{round}p{number}");
-            let wire = connect(server, &name).await;
+            let wire = connect(server).await;
             clients.spawn(history.clone().publish(wire, name, subject.to_owned(), KEYS));
         }
-        let wire = connect(server, &format!("r{round}purge")).await;
+        let wire = connect(server).await;
         clients.spawn(self.log.clone().remove(wire, Duration::from_millis(7)));
-        let (wire, work) = (connect(server, &format!("r{round}work")).await, self.work.clone());
+        let (wire, work) = (connect(server).await, self.work.clone());
         clients.spawn(async move { work.work(wire, "w").await });
         clients
     }
@@ -81,11 +81,11 @@ impl Load {
     }
 }
 
-/// A connection whose inbox has this name.
-pub async fn connect(server: &Server, name: &str) -> Wire {
-    match Wire::connect(server.client_addr(), &format!("_INBOX.{name}")).await {
+/// A connection to this server.
+pub async fn connect(server: &Server) -> Wire {
+    match Wire::login(server.client_addr(), None).await {
         Ok(wire) => wire,
-        Err(error) => panic!("connect {name}: {error}"),
+        Err(error) => panic!("connect {}: {error}", server.client_addr()),
     }
 }
 

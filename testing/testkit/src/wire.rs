@@ -2,7 +2,6 @@
 
 use std::io;
 use std::net::SocketAddr;
-use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use serde_json::{Value, json};
@@ -22,22 +21,12 @@ pub struct Wire {
 }
 
 impl Wire {
-    /// Connects and listens to `<inbox>.*`; `inbox` must be unlike those of others.
-    pub async fn connect(address: SocketAddr, inbox: &str) -> io::Result<Self> {
-        Self::open(address, inbox, None).await
-    }
-
-    /// Connects with a unique inbox, and with a user and password if given.
+    /// Connects, with a user and password if given.
     pub async fn login(address: SocketAddr, login: Option<(&str, &str)>) -> io::Result<Self> {
-        static CONNECTIONS: AtomicU64 = AtomicU64::new(0);
-        Self::open(address, &format!("_INBOX.wire{}", CONNECTIONS.fetch_add(1, Ordering::Relaxed)), login)
-            .await
-    }
-
-    async fn open(address: SocketAddr, inbox: &str, login: Option<(&str, &str)>) -> io::Result<Self> {
+        let inbox = crate::inbox();
         let stream = TcpStream::connect(address).await?;
         stream.set_nodelay(true)?;
-        let mut wire = Self { stream, unread: Vec::new(), inbox: inbox.to_owned() };
+        let mut wire = Self { stream, unread: Vec::new(), inbox: inbox.clone() };
         let mut options =
             json!({"verbose": false, "headers": true, "no_responders": true, "lang": "testkit"});
         if let Some((user, password)) = login {

@@ -21,9 +21,8 @@ async fn start(hub: &Target, edge: &Target) -> Network {
     Network::start(vec![site(HUB, hub).hub(""), site(EDGE, edge).leaf_of(HUB, "", "")]).await
 }
 
-/// Each site has its own inbox, because replies cross the link too.
 async fn connect(network: &Network, site: &str) -> JetStream {
-    JetStream::over(testkit::Client::ready(&network[site][0]).await, site).await
+    JetStream::connect(&network[site][0]).await
 }
 
 fn origin(name: &str, domain: &str) -> Value {

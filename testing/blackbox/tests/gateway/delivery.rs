@@ -1,6 +1,5 @@
 //! Messages, requests, queue groups and mappings across real clusters.
 
-use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use std::time::Duration;
 
 use serde_json::Value;
@@ -17,9 +16,8 @@ const ACCOUNTS: &str = "accounts {
 
 /// Sends requests whose inbox is subscribed in the same write, so that its interest cannot have spread.
 async fn assert_requests_are_answered(requester: &mut Client, responder: &mut Client) {
-    static INBOXES: AtomicUsize = AtomicUsize::new(0);
     for _ in 0..5 {
-        let inbox = format!("_INBOX.{}", INBOXES.fetch_add(1, Relaxed));
+        let inbox = testkit::inbox();
         requester.send(format!("SUB {inbox} in\r\nPUB help {inbox} 1\r\n?\r\n")).await;
         let reply = responder.message().await.reply.unwrap();
         assert!(!reply.starts_with("_GR_"), "{reply}");

@@ -54,9 +54,10 @@ async fn requests_beyond_the_bound_are_refused_and_others_go_on() {
     let config = json!({"durable_name": "HOG", "ack_policy": "explicit", "max_waiting": MANY});
     client.consumer("S", config).await;
     client.consumer("S", json!({"durable_name": "C", "ack_policy": "explicit"})).await;
-    let mut hog = JetStream::over(testkit::Client::ready(&server).await, "hog").await;
+    let mut hog = JetStream::connect(&server).await;
     let body = r#"{"batch":1,"expires":600000000000}"#;
-    let pull = format!("PUB $JS.API.CONSUMER.MSG.NEXT.S.HOG _INBOX.hog.x {}\r\n{body}\r\n", body.len());
+    let pull =
+        format!("PUB $JS.API.CONSUMER.MSG.NEXT.S.HOG {} {}\r\n{body}\r\n", hog.new_inbox(), body.len());
     // Waiting in steps keeps each wait short on a loaded machine.
     const STEP: usize = 10_000;
     for sent in (STEP..=MANY).step_by(STEP) {
@@ -89,11 +90,12 @@ async fn messages_beyond_the_bound_are_not_delivered_before_acks_come() {
     let server = start(MEMORY).await;
     let mut client = JetStream::connect(&server).await;
     fill(&mut client, MANY).await;
-    let mut hog = JetStream::over(testkit::Client::ready(&server).await, "hog").await;
+    let mut hog = JetStream::connect(&server).await;
     let config = json!({"durable_name": "HOG", "ack_policy": "all", "max_ack_pending": -1});
     hog.consumer("S", config).await;
     let body = json!({"batch": MANY, "expires": 600_000_000_000_u64}).to_string();
-    hog.send("$JS.API.CONSUMER.MSG.NEXT.S.HOG", "_INBOX.hog.x", "", &body).await;
+    let inbox = hog.new_inbox();
+    hog.send("$JS.API.CONSUMER.MSG.NEXT.S.HOG", &inbox, "", &body).await;
     let (mut got, mut last) = (0, None);
     let used = eventually_ok("the consumer to be held", async || {
         let mut frames = hog.client.drain().await;
@@ -189,7 +191,7 @@ async fn a_fast_queue_needs_little_memory() {
             json!({"durable_name": name, "ack_policy": "explicit", "filter_subject": format!("w.{number}")}),
         )
         .await;
-        let mut worker = JetStream::over(testkit::Client::ready(&server).await, &name).await;
+        let mut worker = JetStream::connect(&server).await;
         workers.spawn(async move {
             let mut done = 0;
             while done < count / 2 {
@@ -202,7 +204,7 @@ async fn a_fast_queue_needs_little_memory() {
         });
     }
     let body = "x".repeat(FLOW_MESSAGE);
-    let mut publisher = JetStream::over(testkit::Client::ready(&server).await, "publisher").await;
+    let mut publisher = JetStream::connect(&server).await;
     for number in 0..count + FLOW_WINDOW {
         if number >= FLOW_WINDOW {
             let stored = publisher.client.message().await;

@@ -4,8 +4,8 @@
 use std::collections::BTreeSet;
 
 use serde_json::{Value, json};
+use testkit::Message;
 use testkit::jetstream::{JetStream, delivery, server};
-use testkit::{Client, Message};
 
 use crate::target;
 
@@ -28,17 +28,13 @@ const CREATORS: usize = 20;
 /// Rounds of what has to be right every time.
 const ROUNDS: u64 = 300;
 
-async fn connect(server: &testkit::Server, name: &str) -> JetStream {
-    JetStream::over(Client::ready(server).await, name).await
-}
-
 /// When clients create one name with two configurations, only those with one of the two succeed.
 #[tokio::test]
 async fn creations_at_once_have_one_winner() {
     let server = server(&target()).await;
     let mut creators = Vec::new();
     for number in 0..CREATORS {
-        let mut client = connect(&server, &format!("c{number}")).await;
+        let mut client = JetStream::connect(&server).await;
         creators.push(tokio::spawn(async move {
             let limit = number % 2 + 1;
             let config = json!({"name": "S", "subjects": ["s"], "max_msgs": limit});
@@ -49,9 +45,10 @@ async fn creations_at_once_have_one_winner() {
     for creator in creators {
         answers.push(creator.await.unwrap());
     }
-    let winner = connect(&server, "js").await.api("STREAM.INFO.S", &Value::Null).await["config"]["max_msgs"]
-        .as_u64()
-        .unwrap();
+    let winner =
+        JetStream::connect(&server).await.api("STREAM.INFO.S", &Value::Null).await["config"]["max_msgs"]
+            .as_u64()
+            .unwrap();
     for (limit, answer) in answers {
         if limit as u64 == winner {
             assert_eq!(answer["config"]["max_msgs"], winner, "{answer}");
@@ -65,7 +62,7 @@ async fn creations_at_once_have_one_winner() {
 #[tokio::test]
 async fn what_was_created_is_found_at_once() {
     let server = server(&target()).await;
-    let (mut one, mut other) = (connect(&server, "one").await, connect(&server, "other").await);
+    let (mut one, mut other) = (JetStream::connect(&server).await, JetStream::connect(&server).await);
     for round in 0..ROUNDS {
         let stream = format!("S{round}");
         one.stream(json!({"name": stream, "subjects": [format!("s.{round}")], "storage": "memory"})).await;
@@ -79,7 +76,7 @@ async fn what_was_created_is_found_at_once() {
 #[tokio::test]
 async fn confirmed_message_leaves_room_for_the_next() {
     let server = server(&target()).await;
-    let mut client = connect(&server, "js").await;
+    let mut client = JetStream::connect(&server).await;
     let limits = json!({"name": "W", "subjects": ["w.>"], "retention": "workqueue", "discard": "new",
         "max_msgs_per_subject": 1, "discard_new_per_subject": true, "storage": "memory"});
     client.stream(limits).await;
@@ -96,7 +93,7 @@ async fn confirmed_message_leaves_room_for_the_next() {
 #[tokio::test]
 async fn filtered_consumers_see_every_message() {
     let server = server(&target()).await;
-    let mut client = connect(&server, "js").await;
+    let mut client = JetStream::connect(&server).await;
     client.stream(json!({"name": "W", "subjects": ["w.>"], "retention": "workqueue"})).await;
     for name in ["a", "b"] {
         let filter = format!("w.{name}.*");

@@ -62,7 +62,8 @@ async fn requests_that_find_no_room_are_told_of() {
     watcher.subscribe("$JS.EVENT.ADVISORY.API.LIMIT_REACHED", "told").await;
     watcher.flush().await;
     let mut client = JetStream::user(&server, "a", "p").await;
-    client.client.send("PUB $JS.API.STREAM.NAMES _INBOX.a.burst 0\r\n\r\n".repeat(BURST as usize)).await;
+    let request = format!("PUB $JS.API.STREAM.NAMES {} 0\r\n\r\n", client.new_inbox());
+    client.client.send(request.repeat(BURST as usize)).await;
     let (mut answered, mut dropped) = (0, 0);
     eventually_ok("each request to be answered or dropped", async || {
         answered += client.client.drain().await.len() as u64;

@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 use serde_json::{Value, json};
 use testkit::jetstream::{self, JetStream};
 use testkit::jetstream_cluster::RECOVERY;
-use testkit::{Client, Server, Target};
+use testkit::{Server, Target};
 
 use crate::{reference, target};
 
@@ -21,11 +21,6 @@ pub(crate) struct Copy {
 
 /// A message as a client sees it in a store.
 pub(super) type Stored = (u64, String, String, String, String);
-
-/// A second connection, with inboxes of its own.
-pub(crate) async fn second(server: &Server) -> JetStream {
-    JetStream::over(Client::ready(server).await, "second").await
-}
 
 /// Asks for a copy, and returns the answer and the inbox that it goes to.
 pub(crate) async fn begin(js: &mut JetStream, stream: &str, mut request: Value) -> (Value, String) {
@@ -215,7 +210,7 @@ async fn a_copy_makes_the_same_stream() {
     for storage in ["file", "memory"] {
         let server = jetstream::server(&target()).await;
         let mut js = JetStream::connect(&server).await;
-        let mut other = second(&server).await;
+        let mut other = JetStream::connect(&server).await;
         copy_and_compare(&mut js, &mut other, storage, target().is_myelin()).await;
     }
 }
@@ -363,7 +358,7 @@ async fn advisories_tell_of_copies() {
     let mut js = JetStream::connect(&server).await;
     js.stream(json!({"name": "S", "subjects": ["s"]})).await;
     js.publish("s", "x").await;
-    let mut events = second(&server).await;
+    let mut events = JetStream::connect(&server).await;
     events.client.subscribe("$JS.EVENT.ADVISORY.STREAM.>", "e").await;
     events.client.flush().await;
     let copy = take(&mut js, "S", json!({})).await;
@@ -393,7 +388,7 @@ async fn advisories_tell_of_copies() {
 async fn a_copy_ends_where_the_stream_ended_when_it_began() {
     let server = jetstream::server(&target()).await;
     let mut js = JetStream::connect(&server).await;
-    let mut other = second(&server).await;
+    let mut other = JetStream::connect(&server).await;
     fill_with_noise(&mut js).await;
     let (answer, inbox) = begin(&mut js, "N", json!({"chunk_size": 1024, "window_size": 1024})).await;
     let mut archive = Vec::new();

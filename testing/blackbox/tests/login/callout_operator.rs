@@ -7,7 +7,7 @@ use testkit::{Cluster, Member, Server};
 
 use super::scopes::scoped;
 use super::service::{SUBJECT, Service};
-use super::{ask, attempt, may_publish, refused, user_info, user_refused};
+use super::{attempt, may_publish, refused, user_info, user_refused};
 use crate::{monitored, target};
 
 /// An account with a callout service, an account that it may use, and one that it may not.
@@ -134,7 +134,7 @@ async fn the_target_account_can_revoke_users_of_the_service() {
     let mut system = accounts.operator.system_client(&server).await;
     let subject = format!("$SYS.REQ.ACCOUNT.{}.CLAIMS.UPDATE", accounts.app.public());
     let claims = json!({"nats": {"revocations": {"*": now() + 600}}});
-    ask(&mut system, &subject, &accounts.operator.account(&accounts.app, claims)).await;
+    system.ask(&subject, &accounts.operator.account(&accounts.app, claims)).await;
     client.expect_fatal("User Authentication Revoked").await;
     // nats-server does not check revocations when it admits such a user.
     if target().is_myelin() {

@@ -72,20 +72,13 @@ async fn is_permitted(client: &mut Client, operation: &str) -> bool {
     lines.is_empty()
 }
 
-/// Sends a request and returns the JSON response.
-async fn ask(client: &mut Client, subject: &str, body: &str) -> Value {
-    client.send("SUB _INBOX.login reply\r\nUNSUB reply 1\r\n").await;
-    client.request(subject, "_INBOX.login", body).await;
-    next_json(client).await
-}
-
 async fn next_json(client: &mut Client) -> Value {
     serde_json::from_str(&client.message().await.payload).unwrap()
 }
 
 /// The client's user, account and permissions.
 async fn user_info(client: &mut Client) -> Value {
-    ask(client, "$SYS.REQ.USER.INFO", "").await["data"].take()
+    client.ask("$SYS.REQ.USER.INFO", "").await["data"].take()
 }
 
 /// A server in operator mode with one account besides the system account.
@@ -112,7 +105,7 @@ impl Tenant {
     async fn update(&self, claims: Value) {
         let mut system = self.operator.system_client(&self.server).await;
         let subject = format!("$SYS.REQ.ACCOUNT.{}.CLAIMS.UPDATE", self.account.public());
-        let response = ask(&mut system, &subject, &self.operator.account(&self.account, claims)).await;
+        let response = system.ask(&subject, &self.operator.account(&self.account, claims)).await;
         assert_eq!(response["data"]["code"], 200, "{response}");
     }
 

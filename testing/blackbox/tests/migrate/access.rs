@@ -74,7 +74,7 @@ async fn user_jwts_nkeys_and_client_certificates_work() {
     let old =
         Builder::new(&old_target()).config(format!("{CONFIG}{config}")).file("user.creds", user.creds());
     let old = old.start().await;
-    seed(&mut JetStream::over(user.connect(&old).await, "js").await).await;
+    seed(&mut JetStream::over(user.connect(&old).await).await).await;
     let tls = "tls { cert_file: \"%DIR%/own-cert.pem\", key_file: \"%DIR%/own-key.pem\", \
                ca_file: \"%DIR%/ca.pem\", verify: true, handshake_first: true, timeout: 15 }";
     let new = Builder::new(&myelin())

@@ -2,7 +2,7 @@
 
 use serde_json::{Value, json};
 use testkit::jetstream::{CONFIG, JetStream, is_status};
-use testkit::{Client, Network, Site, eventually};
+use testkit::{Network, Site, eventually};
 
 use super::{READY, Run, messages, myelin, old_target, url};
 
@@ -20,7 +20,7 @@ async fn publishes_reach_the_source_before_the_cutover_and_the_target_after_it()
     let old = Site::new("old", [&old_target()]).top(CONFIG).hub("");
     let new = Site::new("new", [&myelin()]).top("jetstream { store_dir: \"%DIR%/js\", domain: myelin }");
     let network = Network::start(vec![old, new.leaf_of("old", "", "")]).await;
-    let connect = async |site| JetStream::over(Client::ready(&network[site][0]).await, site).await;
+    let connect = async |site| JetStream::connect(&network[site][0]).await;
     let mut sides = [connect("old").await, connect("new").await];
     let (from, to) = (url(&network["old"][0]), url(&network["new"][0]));
     sides[0].stream(json!({"name": "A"})).await;

@@ -35,7 +35,7 @@ async fn domains_select_both_sides_through_one_server() {
         Site::new("new", [&myelin()]).top(&top("new")).leaf_of("hub", "", ""),
     ])
     .await;
-    let connect = async |site| JetStream::over(Client::ready(&network[site][0]).await, site).await;
+    let connect = async |site| JetStream::connect(&network[site][0]).await;
     let mut old = connect("old").await;
     old.stream(json!({"name": "A"})).await;
     fill(&mut old, "A", 3).await;

@@ -225,22 +225,13 @@ async fn other_pages_and_info_tell_of_jetstream() {
     assert_eq!(client.info()["api_lvl"], 5);
 }
 
-/// Sends a request into the system account and reads its answer.
-async fn ask(client: &mut Client, subject: &str, body: &str) -> Value {
-    client.subscribe("_INBOX.ask", "ask").await;
-    client.request(subject, "_INBOX.ask", body).await;
-    let message = client.message().await;
-    client.op("UNSUB ask").await;
-    serde_json::from_str(&message.payload).unwrap()
-}
-
 #[tokio::test]
 async fn the_page_can_be_asked_for_over_the_system_account() {
     let server = with_streams().await;
     let mut system = Client::user(&server, "s", "s").await;
     let id = system.infos[0]["server_id"].as_str().unwrap().to_owned();
     for subject in ["$SYS.REQ.SERVER.PING.JSZ".to_owned(), format!("$SYS.REQ.SERVER.{id}.JSZ")] {
-        let answer = ask(&mut system, &subject, "{\"streams\":true,\"account\":\"A\"}").await;
+        let answer = system.ask(&subject, "{\"streams\":true,\"account\":\"A\"}").await;
         assert_eq!(
             (&answer["server"]["jetstream"], &answer["server"]["domain"]),
             (&json!(true), &json!("hub"))
@@ -249,7 +240,7 @@ async fn the_page_can_be_asked_for_over_the_system_account() {
         assert_eq!((&answer["data"]["streams"], &answer["data"]["server_id"]), (&json!(3), &json!(id)));
         assert_eq!(stream(account(&answer["data"], "A"), "S1")["state"]["messages"], 3);
     }
-    let statsz = ask(&mut system, "$SYS.REQ.SERVER.PING.STATSZ", "").await;
+    let statsz = system.ask("$SYS.REQ.SERVER.PING.STATSZ", "").await;
     let shown = &statsz["statsz"]["jetstream"];
     assert_eq!((&shown["stats"]["accounts"], &shown["limits"]["max_ack_pending"]), (&json!(2), &json!(5000)));
     assert_eq!(shown["config"]["max_storage"], 200_000_000);
@@ -260,18 +251,18 @@ async fn the_page_can_be_asked_for_over_the_system_account() {
 async fn jetstream_of_one_account_can_be_asked_for() {
     let server = with_streams().await;
     let mut system = Client::user(&server, "s", "s").await;
-    let answer = ask(&mut system, "$SYS.REQ.ACCOUNT.A.JSZ", "").await;
+    let answer = system.ask("$SYS.REQ.ACCOUNT.A.JSZ", "").await;
     let data = &answer["data"];
     assert_eq!((&data["name"], &data["reserved_storage"]), (&json!("A"), &json!(20_000_000)));
     assert!(data.get("stream_detail").is_none(), "{data:#}");
     // The subject names the account, whatever the body says.
-    let alone = ask(&mut system, "$SYS.REQ.ACCOUNT.A.JSZ", "{\"consumer\":true}").await;
+    let alone = system.ask("$SYS.REQ.ACCOUNT.A.JSZ", "{\"consumer\":true}").await;
     assert!(alone["data"].get("stream_detail").is_none(), "{alone:#}");
     let body = "{\"account\":\"B\",\"streams\":true,\"consumer\":true}";
-    let answer = ask(&mut system, "$SYS.REQ.ACCOUNT.A.JSZ", body).await;
+    let answer = system.ask("$SYS.REQ.ACCOUNT.A.JSZ", body).await;
     assert_eq!(stream(&answer["data"], "S1")["consumer_detail"][0]["num_pending"], 3, "{answer:#}");
     for (name, text) in [("C", "account \"C\" not jetstream enabled"), ("NO", "account \"NO\" not found")] {
-        let answer = ask(&mut system, &format!("$SYS.REQ.ACCOUNT.{name}.JSZ"), "").await;
+        let answer = system.ask(&format!("$SYS.REQ.ACCOUNT.{name}.JSZ"), "").await;
         assert_eq!((&answer["error"]["code"], &answer["error"]["description"]), (&json!(500), &json!(text)));
     }
 }

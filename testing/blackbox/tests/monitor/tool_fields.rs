@@ -94,7 +94,7 @@ async fn an_account_has_the_name_of_its_jwt_and_is_unavailable_once_that_expires
     let claims = json!({"name": "APP", "exp": now() + 8, "nats": {"limits": {"disk_storage": -1}}});
     let config = operator.memory_config(&[&operator.account(&key, claims)]);
     let server = monitored(&format!("{CONFIG}{config}")).await;
-    let mut js = JetStream::over(key.issue_user(json!({})).connect(&server).await, "app").await;
+    let mut js = JetStream::over(key.issue_user(json!({})).connect(&server).await).await;
     js.stream(json!({"name": "S"})).await;
     let jsz = server.get_json("/jsz?accounts=1").await;
     let account = &jsz["account_details"][0];

@@ -97,7 +97,7 @@ async fn a_backup_is_a_point_in_time_and_restores_as_r3(cluster: &JetStreamClust
 
 /// Overwrites a key before acknowledging each chunk, starting with the key that the backup reads last.
 async fn back_up_under_writes(cluster: &JetStreamCluster, via: usize) -> snapshot::Copy {
-    let mut js = snapshot::second(&cluster[via]).await;
+    let mut js = JetStream::connect(&cluster[via]).await;
     let request = json!({"chunk_size": 131_072, "window_size": 131_072});
     let (answer, _) = snapshot::begin(&mut js, "KV_b", request).await;
     assert!(answer.get("error").is_none(), "{answer}");

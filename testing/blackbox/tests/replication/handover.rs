@@ -35,7 +35,7 @@ async fn info(cluster: &JetStreamCluster, stream: &str, consumer: &str) -> Value
 
 /// A client of n0 with one waiting pull request for each consumer of these streams.
 async fn pull(cluster: &JetStreamCluster, streams: &[&str], batch: usize) -> JetStream {
-    let mut js = JetStream::over(Client::ready(&cluster[0]).await, "puller").await;
+    let mut js = JetStream::connect(&cluster[0]).await;
     for (stream, consumer) in streams.iter().flat_map(|stream| CONSUMERS.map(|consumer| (stream, consumer))) {
         let (subject, inbox) = (format!("$JS.API.CONSUMER.MSG.NEXT.{stream}.{consumer}"), js.new_inbox());
         js.send(&subject, &inbox, "", &json!({"batch": batch, "expires": 600_000_000_000u64}).to_string())

@@ -108,7 +108,7 @@ async fn start(links: &ShapedLinks, bytes_per_second: u64) -> JetStreamCluster {
         cluster.api(0, &format!("STREAM.CREATE.{name}"), &json!({"name": name, "num_replicas": 3})).await;
         cluster.await_replicas(0, &name).await;
         cluster.move_leader(&name, number % 3).await;
-        let mut client = JetStream::over(Client::ready(&cluster[number % 3]).await, &name).await;
+        let mut client = JetStream::connect(&cluster[number % 3]).await;
         // Several messages per round trip, but far fewer than would fill a link's queue.
         for count in (0..bytes_per_second / 4 / PAYLOAD_BYTES).rev() {
             let payload = payloads.next().unwrap();

@@ -83,7 +83,7 @@ async fn a_strict_operator_needs_a_signing_key() {
     operator.system_jwt = signer.issue_account(&operator.system, nats);
     let server = crate::server(&operator.config(FULL, &[])).await;
     let user = system_signer.issue_user(json!({"nats": {"issuer_account": operator.system.public()}}));
-    let mut system = testkit::jetstream::JetStream::over(user.connect(&server).await, "strict").await;
+    let mut system = testkit::jetstream::JetStream::over(user.connect(&server).await).await;
     let refused = system.request(UPDATE, "", &operator.account(&key, json!({}))).await.payload;
     assert!(refused.contains("operator requires issuer to be a signing key"), "{refused}");
     let accepted = system.request(UPDATE, "", &signer.issue_account(&key, json!({}))).await.payload;

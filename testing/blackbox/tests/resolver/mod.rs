@@ -70,7 +70,7 @@ impl Issuer {
     /// Sends a change, and requires that this many servers accept it.
     async fn change(&self, server: &Server, subject: &str, body: &str, servers: usize) {
         let mut client = self.operator.system_client(server).await;
-        let inbox = unique("_INBOX.change");
+        let inbox = testkit::inbox();
         client.subscribe(&inbox, "1").await;
         client.request(subject, &inbox, body).await;
         for _ in 0..servers {
@@ -90,11 +90,6 @@ impl Issuer {
     }
 }
 
-fn unique(prefix: &str) -> String {
-    static NEXT: AtomicU64 = AtomicU64::new(0);
-    format!("{prefix}{}", NEXT.fetch_add(1, Relaxed))
-}
-
 /// A client of a new user of the account.
 async fn connect(server: &Server, account: &Key) -> Client {
     account.issue_user(json!({})).connect(server).await
@@ -102,7 +97,7 @@ async fn connect(server: &Server, account: &Key) -> Client {
 
 /// The same with an inbox for requests.
 async fn requester(server: &Server, account: &Key) -> JetStream {
-    JetStream::over(connect(server, account).await, &unique("r")).await
+    JetStream::over(connect(server, account).await).await
 }
 
 async fn is_admitted(server: &Server, account: &Key) -> bool {

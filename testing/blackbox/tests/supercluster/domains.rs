@@ -3,7 +3,7 @@
 use serde_json::{Value, json};
 use testkit::jetstream::JetStream;
 use testkit::jetstream_cluster::recovers;
-use testkit::{Client, Network, Server, Site};
+use testkit::{Network, Server, Site};
 
 use super::{ACCOUNTS, create, leaf_of, myelin, publish, request, site, top, try_request};
 use crate::reference;
@@ -26,7 +26,7 @@ async fn assert_separate(sides: [(&Server, &str); 2]) {
         let consumer =
             json!({"stream_name": "KV_B", "config": {"durable_name": own, "ack_policy": "explicit"}});
         request(server, "app", &format!("{prefix}.CONSUMER.CREATE.KV_B.{own}"), consumer).await;
-        let mut js = JetStream::over(Client::user(server, "app", "app").await, own).await;
+        let mut js = JetStream::user(server, "app", "app").await;
         for path in ["DIRECT.GET.KV_B.$KV.B.key".to_owned(), format!("CONSUMER.MSG.NEXT.KV_B.{own}")] {
             recovers(&path, async || {
                 let got = js.request(&format!("{prefix}.{path}"), "", "").await;
@@ -40,7 +40,7 @@ async fn assert_separate(sides: [(&Server, &str); 2]) {
         assert_eq!(publish(server, "$KV.B.local", &format!("local {domain}")).await["domain"], domain);
     }
     for (server, domain) in sides {
-        let mut js = JetStream::over(Client::user(server, "app", "app").await, &format!("{domain}2")).await;
+        let mut js = JetStream::user(server, "app", "app").await;
         let got = js.request("$JS.API.DIRECT.GET.KV_B.$KV.B.local", "", "").await;
         assert_eq!(got.payload, format!("local {domain}"));
         assert_eq!(js.ok("STREAM.INFO.KV_B", Value::Null).await["state"]["messages"], 2);

@@ -129,7 +129,7 @@ async fn publish_body(server: &Server, subject: &str, id: &str, body: &str) -> V
 /// Creates a key-value stream in `cluster` through `server`, and uses it at once without repeating any request.
 /// Each answer is matched with its request, so that a second one fails the test.
 async fn assert_usable(server: &Server, name: &str, cluster: &str) {
-    let mut js = JetStream::over(Client::user(server, "app", "app").await, name).await;
+    let mut js = JetStream::user(server, "app", "app").await;
     let subject = format!("$KV.{name}.key");
     let config = json!({"name": name, "subjects": [format!("$KV.{name}.>")], "allow_direct": true,
         "placement": {"cluster": cluster}});

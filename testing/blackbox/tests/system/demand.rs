@@ -3,7 +3,7 @@
 use serde_json::{Value, json};
 use testkit::{Client, Cluster, Member, Server};
 
-use super::{ask, server_id, system_client};
+use super::{server_id, system_client};
 use crate::{server, target};
 
 const CONFIG: &str = "accounts {
@@ -15,7 +15,7 @@ const CONFIG: &str = "accounts {
 /// What is published at the server that this client is connected to.
 async fn published(system: &mut Client, subjects: &[&str]) -> Vec<u64> {
     let subject = format!("$SYS.REQ.SERVER.{}.DEMANDZ", server_id(system));
-    let answer = ask(system, &subject, &json!({"acc": "A", "subjects": subjects}).to_string()).await;
+    let answer = system.ask(&subject, &json!({"acc": "A", "subjects": subjects}).to_string()).await;
     let counts = answer["data"]["subjects"].as_array().unwrap_or_else(|| panic!("{answer}"));
     let of = |(subject, count): (&&str, &Value)| {
         assert_eq!(count["subject"], **subject);
@@ -122,11 +122,11 @@ async fn what_cannot_be_counted_is_refused() {
     }
     let server = server(CONFIG).await;
     let mut system = system_client(&server).await;
-    let answer = ask(&mut system, "$SYS.REQ.ACCOUNT.nope.DEMANDZ", r#"{"subjects":["a"]}"#).await;
+    let answer = system.ask("$SYS.REQ.ACCOUNT.nope.DEMANDZ", r#"{"subjects":["a"]}"#).await;
     assert_eq!(answer["error"]["description"], "Account nope does not exist", "{answer}");
     assert!(answer["data"].is_null(), "{answer}");
     let body = json!({"subjects": ["a..b", "", vec!["t"; 2100].join("."), "a.b"]}).to_string();
-    let answer = ask(&mut system, "$SYS.REQ.ACCOUNT.A.DEMANDZ", &body).await;
+    let answer = system.ask("$SYS.REQ.ACCOUNT.A.DEMANDZ", &body).await;
     let counts = answer["data"]["subjects"].as_array().unwrap();
     for count in &counts[..3] {
         assert_eq!(count["error"], "invalid subject", "{answer}");

@@ -19,16 +19,6 @@ async fn system_client(server: &Server) -> Client {
     Client::user(server, "s", "s").await
 }
 
-/// Sends a request and reads one answer.
-async fn ask(client: &mut Client, subject: &str, body: &str) -> Value {
-    client.subscribe("_INBOX.ask", "ask").await;
-    client.request(subject, "_INBOX.ask", body).await;
-    let message = client.message().await;
-    client.op("UNSUB ask").await;
-    assert_eq!(message.subject, "_INBOX.ask");
-    serde_json::from_str(&message.payload).unwrap()
-}
-
 fn server_id(client: &Client) -> String {
     client.infos[0]["server_id"].as_str().unwrap().to_owned()
 }

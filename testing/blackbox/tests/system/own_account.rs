@@ -3,7 +3,7 @@
 use serde_json::{Value, json};
 use testkit::{Client, Cluster, Member};
 
-use super::{CONFIG, ask};
+use super::CONFIG;
 use crate::{server, target};
 
 #[tokio::test]
@@ -13,19 +13,19 @@ async fn an_account_learns_of_itself_only() {
     let mut client = Client::user(&server, "a", "a").await;
     for subject in ["$SYS.REQ.ACCOUNT.PING.CONNZ", "$SYS.REQ.SERVER.PING.CONNZ"] {
         for body in ["{\"auth\":true}", "{\"auth\":true,\"acc\":\"$SYS\"}"] {
-            let connz = ask(&mut client, subject, body).await;
+            let connz = client.ask(subject, body).await;
             let connections = connz["data"]["connections"].as_array().unwrap();
             assert_eq!(connections.len(), 1, "{subject} {body}: {connz}");
             assert_eq!(connections[0]["account"], "A");
         }
     }
     for body in ["", "{\"accounts\":[\"$SYS\"]}"] {
-        let statz = ask(&mut client, "$SYS.REQ.ACCOUNT.PING.STATZ", body).await;
+        let statz = client.ask("$SYS.REQ.ACCOUNT.PING.STATZ", body).await;
         let accounts = statz["data"]["account_statz"].as_array().unwrap();
         assert_eq!(accounts.len(), 1, "{body}: {statz}");
         assert_eq!((&accounts[0]["acc"], &accounts[0]["conns"]), (&json!("A"), &json!(1)));
     }
-    let info = ask(&mut client, "$SYS.REQ.USER.INFO", "").await;
+    let info = client.ask("$SYS.REQ.USER.INFO", "").await;
     assert_eq!((&info["data"]["user"], &info["data"]["account"]), (&json!("a"), &json!("A")));
 }
 
@@ -58,7 +58,7 @@ async fn each_server_of_a_cluster_answers_once() {
     }
     assert_ne!(servers[0], servers[1]);
     // Its own answer would come before this one.
-    let info = ask(&mut client, "$SYS.REQ.USER.INFO", "").await;
+    let info = client.ask("$SYS.REQ.USER.INFO", "").await;
     assert_eq!(info["data"]["user"], "a");
     client.expect_silence().await;
 }

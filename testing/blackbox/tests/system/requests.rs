@@ -3,7 +3,7 @@
 use serde_json::{Value, json};
 use testkit::{Client, Cluster, Member, Server};
 
-use super::{CONFIG, ask, server_id, system_client};
+use super::{CONFIG, server_id, system_client};
 use crate::{monitored, server, target};
 
 /// Everything that one request brings from this many servers.
@@ -26,7 +26,7 @@ async fn a_client_can_be_closed_by_its_number() {
     let mut client = Client::user(&server, "a", "a").await;
     let id = client.infos[0]["client_id"].clone();
     let kick = format!("$SYS.REQ.SERVER.{}.KICK", server_id(&system));
-    let answer = ask(&mut system, &kick, &json!({"cid": id}).to_string()).await;
+    let answer = system.ask(&kick, &json!({"cid": id}).to_string()).await;
     assert!(answer.get("error").is_none(), "{answer}");
     client.read_to_end().await;
     let closed = server
@@ -36,7 +36,7 @@ async fn a_client_can_be_closed_by_its_number() {
         (&closed["connections"][0]["cid"], &closed["connections"][0]["reason"]),
         (&id, &json!("Kicked"))
     );
-    let answer = ask(&mut system, &kick, &json!({"cid": id}).to_string()).await;
+    let answer = system.ask(&kick, &json!({"cid": id}).to_string()).await;
     assert_eq!(answer["error"]["code"], 500, "{answer}");
     assert_eq!(answer["error"]["description"], "no such client or leafnode id");
 }
@@ -49,11 +49,11 @@ async fn a_client_can_be_told_to_go_elsewhere() {
     client.flush().await;
     let id = client.infos[0]["client_id"].clone();
     let subject = format!("$SYS.REQ.SERVER.{}.LDM", server_id(&system));
-    let answer = ask(&mut system, &subject, &json!({"cid": id}).to_string()).await;
+    let answer = system.ask(&subject, &json!({"cid": id}).to_string()).await;
     assert!(answer.get("error").is_none(), "{answer}");
     client.flush().await;
     assert_eq!(client.info()["ldm"], true, "{}", client.info());
-    let answer = ask(&mut system, &subject, "{\"cid\":9999}").await;
+    let answer = system.ask(&subject, "{\"cid\":9999}").await;
     assert_eq!(answer["error"]["description"], "no such client id");
 }
 
@@ -61,10 +61,10 @@ async fn a_client_can_be_told_to_go_elsewhere() {
 async fn a_system_user_can_ask_who_it_is() {
     let server = server(CONFIG).await;
     let mut system = system_client(&server).await;
-    let answer = ask(&mut system, "$SYS.REQ.USER.INFO", "").await;
+    let answer = system.ask("$SYS.REQ.USER.INFO", "").await;
     assert_eq!(answer["data"], json!({"user": "s", "account": "$SYS", "account_name": "$SYS"}));
     let mut restricted = Client::user(&server, "r", "r").await;
-    let answer = ask(&mut restricted, "$SYS.REQ.USER.INFO", "").await;
+    let answer = restricted.ask("$SYS.REQ.USER.INFO", "").await;
     assert_eq!(answer["data"]["user"], "r");
     let rights = &answer["data"]["permissions"];
     assert_eq!(rights["publish"], json!({"allow": ["$SYS.>"]}));
@@ -79,24 +79,24 @@ async fn each_page_of_an_account_can_be_asked_for() {
     client.send("SUB foo 1\r\nPUB foo 3\r\nabc\r\n").await;
     client.expect("MSG foo 1 3\r\nabc\r\n").await;
     client.flush().await;
-    let connz = ask(&mut system, "$SYS.REQ.ACCOUNT.A.CONNZ", "{\"auth\":true,\"acc\":\"$SYS\"}").await;
+    let connz = system.ask("$SYS.REQ.ACCOUNT.A.CONNZ", "{\"auth\":true,\"acc\":\"$SYS\"}").await;
     assert_eq!(connz["data"]["num_connections"], 1, "{connz}");
     assert_eq!(connz["data"]["connections"][0]["account"], "A");
-    let subsz = ask(&mut system, "$SYS.REQ.ACCOUNT.A.SUBSZ", "").await;
+    let subsz = system.ask("$SYS.REQ.ACCOUNT.A.SUBSZ", "").await;
     assert!(subsz["data"]["subscriptions_list"].to_string().contains("\"foo\""), "{subsz}");
-    let info = ask(&mut system, "$SYS.REQ.ACCOUNT.A.INFO", "").await;
+    let info = system.ask("$SYS.REQ.ACCOUNT.A.INFO", "").await;
     assert_eq!(
         (&info["data"]["account_name"], &info["data"]["client_connections"]),
         (&json!("A"), &json!(1))
     );
-    let statz = ask(&mut system, "$SYS.REQ.ACCOUNT.A.STATZ", "").await;
+    let statz = system.ask("$SYS.REQ.ACCOUNT.A.STATZ", "").await;
     let stat = &statz["data"]["account_statz"][0];
     assert_eq!((&stat["acc"], &stat["conns"]), (&json!("A"), &json!(1)));
     assert_eq!((&stat["received"]["msgs"], &stat["received"]["bytes"]), (&json!(1), &json!(3)));
     assert_eq!((&stat["sent"]["msgs"], &stat["sent"]["bytes"]), (&json!(1), &json!(3)));
-    let conns = ask(&mut system, "$SYS.REQ.ACCOUNT.A.CONNS", "").await;
+    let conns = system.ask("$SYS.REQ.ACCOUNT.A.CONNS", "").await;
     assert_eq!((&conns["acc"], &conns["conns"]), (&json!("A"), &json!(1)));
-    let every = ask(&mut system, "$SYS.REQ.ACCOUNT.PING.STATZ", "{\"accounts\":[\"A\",\"nope\"]}").await;
+    let every = system.ask("$SYS.REQ.ACCOUNT.PING.STATZ", "{\"accounts\":[\"A\",\"nope\"]}").await;
     assert_eq!(every["data"]["account_statz"].as_array().map(Vec::len), Some(1), "{every}");
 }
 
@@ -107,7 +107,7 @@ async fn an_account_that_is_not_there_is_an_error() {
     for (subject, body) in
         [("$SYS.REQ.ACCOUNT.nope.INFO", ""), ("$SYS.REQ.SERVER.PING.ACCOUNTZ", "{\"account\":\"nope\"}")]
     {
-        let answer = ask(&mut system, subject, body).await;
+        let answer = system.ask(subject, body).await;
         assert_eq!(answer["error"]["description"], "Account nope does not exist", "{subject}: {answer}");
         assert!(answer["data"].is_null(), "{answer}");
     }
@@ -170,7 +170,7 @@ async fn a_server_can_be_asked_from_another() {
     let cluster = cluster().await;
     let mut clients = system_clients(cluster.servers()).await;
     let id = server_id(&clients[2]);
-    let answer = ask(&mut clients[0], &format!("$SYS.REQ.SERVER.{id}.VARZ"), "").await;
+    let answer = clients[0].ask(&format!("$SYS.REQ.SERVER.{id}.VARZ"), "").await;
     assert_eq!(answer["data"]["server_name"], "n2");
     let who = ask_all(&mut clients[0], "$SYS.REQ.USER.INFO", "", 1).await;
     assert_eq!(names(&who), ["n0"]);

@@ -68,10 +68,10 @@ impl Loads {
     /// Starts all clients of a round. They end with the server.
     async fn start(&self, server: &Server, round: u32) -> JoinSet<std::io::Result<()>> {
         let mut clients = self.common.start(server, round).await;
-        let wire = connect(server, &format!("r{round}id")).await;
+        let wire = connect(server).await;
         clients.spawn(self.window.clone().publish(wire, format!("r{round}id")));
-        clients.spawn(self.window.clone().work(connect(server, &format!("r{round}floor")).await));
-        let wire = connect(server, &format!("r{round}big")).await;
+        clients.spawn(self.window.clone().work(connect(server).await));
+        let wire = connect(server).await;
         clients.spawn(self.big.clone().publish(wire, format!("r{round}big")));
         clients
     }
