@@ -4,6 +4,7 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use budget::Backoff;
 use kube::Client;
 use kube::runtime::events::{Recorder, Reporter};
 use parking_lot::Mutex;
@@ -15,8 +16,8 @@ use crate::metrics::Metrics;
 use crate::settings::Settings;
 use crate::sources::read::{Reader, Sessions};
 
-/// The first and the longest backoff after a failed reconcile.
-const BACKOFF: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(300));
+/// The delay after a failed reconcile.
+const BACKOFF: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(300));
 
 /// The context of every reconcile.
 pub struct Context {
@@ -80,8 +81,7 @@ impl Context {
         let mut failures = self.failures.lock();
         let count = failures.entry(object.to_owned()).or_insert(0);
         *count = count.saturating_add(1);
-        let doubled = BACKOFF.0.saturating_mul(1 << (*count - 1).min(16));
-        doubled.min(BACKOFF.1).mul_f64(rand::random_range(0.8..1.2))
+        BACKOFF.after(*count).mul_f64(rand::random_range(0.8..1.2))
     }
 
     /// Resets an object's backoff.

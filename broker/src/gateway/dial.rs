@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
+use budget::Backoff;
 use config::options::RouteUrl;
 use rand::seq::SliceRandom;
 use tokio::time::{Instant, sleep, sleep_until};
@@ -61,7 +62,7 @@ pub(super) async fn maintain(running: Arc<Running>, cluster: String) {
         }
         let mut pause = dial::pause(failures - 1, running.options.connect_backoff);
         if is_configured && matches!(error, ConnectError::Io(_)) {
-            pause = pause.min(RETRY_MIN * 2u32.pow(failures.min(10)));
+            pause = Backoff::new(RETRY_MIN, pause).delay(failures);
         }
         sleep(pause + dial::jitter(JITTER_MAX)).await;
     }

@@ -8,6 +8,7 @@ use std::time::Duration;
 use api::ApiError;
 use api::error::jetstream::ErrorCode;
 use api::jetstream::stream::PubAck;
+use budget::Backoff;
 use futures::{StreamExt, TryStreamExt};
 use hashbrown::HashMap;
 use parking_lot::Mutex;
@@ -33,7 +34,7 @@ pub(super) const PLAIN: &str = "MS";
 
 /// The pause after a number of transient refusals. It grows, because JetStream may be overloaded.
 pub(super) fn pause_after(refusals: u32) -> Duration {
-    RETRY_PAUSE.saturating_mul(2_u32.saturating_pow(refusals.saturating_sub(1))).min(REFUSED_PAUSE_MAX)
+    Backoff::new(RETRY_PAUSE, REFUSED_PAUSE_MAX).after(refusals)
 }
 
 /// A request to JetStream failed.

@@ -4,6 +4,7 @@ use std::io;
 use std::net::SocketAddr;
 use std::time::Duration;
 
+use budget::Backoff;
 use rand::seq::SliceRandom;
 use tokio::net::TcpStream;
 
@@ -42,11 +43,7 @@ pub async fn connect_host(host: &str, port: u16, timeout: Duration) -> io::Resul
 
 /// The pause after a number of consecutive failures.
 pub fn pause(failures: u32, has_backoff: bool) -> Duration {
-    if has_backoff {
-        (ATTEMPT_INTERVAL * 2u32.pow(failures.min(5))).min(BACKOFF_MAX)
-    } else {
-        ATTEMPT_INTERVAL
-    }
+    if has_backoff { Backoff::new(ATTEMPT_INTERVAL, BACKOFF_MAX).delay(failures) } else { ATTEMPT_INTERVAL }
 }
 
 /// A random delay up to `max`, which keeps servers from dialling in lockstep.

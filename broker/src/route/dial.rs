@@ -5,6 +5,7 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use budget::Backoff;
 use config::options::RouteUrl;
 use protocol::info::Info;
 use tokio::time::{Instant, sleep, timeout};
@@ -89,7 +90,7 @@ async fn maintain(service: Arc<RouteService>, mut target: Target) {
         };
         if unreachable && target.origin == Origin::Configured {
             // A new peer may be the one that this route leads to, so a change ends the wait early.
-            let delay = (RETRY_MIN * 2u32.pow(failures.min(10))).min(pause(&service, failures));
+            let delay = Backoff::new(RETRY_MIN, pause(&service, failures)).delay(failures);
             sleep(RETRY_MIN).await;
             let _ = timeout(delay, changes.changed()).await;
         } else if let Some(last) = attempted.get(&slot) {

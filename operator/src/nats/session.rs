@@ -6,6 +6,7 @@
 use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
+use budget::Backoff;
 use rustls::ClientConfig;
 use rustls::pki_types::ServerName;
 use tokio::sync::Notify;
@@ -17,8 +18,8 @@ use super::link::{Link, MESSAGE_LENGTH_MAX, Tls, When};
 use super::login::Login;
 use super::multiplexer::{Event, Multiplexer};
 
-/// The first and the longest reconnect delay.
-const BACKOFF: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(5));
+/// The delay before a reconnect, without jitter.
+const BACKOFF: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(5));
 /// The most addresses tried in one attempt. Later attempts begin with the others.
 const ADDRESSES_PER_ATTEMPT: usize = 3;
 /// The most addresses used from one DNS lookup.
@@ -200,7 +201,7 @@ impl Inner {
             }
             Err(error) => {
                 attempts.failures = attempts.failures.saturating_add(1);
-                let pause = pause_after(attempts.failures).mul_f64(rand::random_range(0.8..1.2));
+                let pause = BACKOFF.after(attempts.failures).mul_f64(rand::random_range(0.8..1.2));
                 attempts.not_before = Some(Instant::now() + pause);
                 attempts.last_error = Some(error.repeated());
                 // The reconnect task keeps trying, so that resources recover soon after the server does.
@@ -213,7 +214,7 @@ impl Inner {
     async fn pause(&self) -> Duration {
         let attempts = self.link.lock().await;
         let left = attempts.not_before.map(|time| time.saturating_duration_since(Instant::now()));
-        left.unwrap_or(BACKOFF.0).max(Duration::from_millis(50))
+        left.unwrap_or(BACKOFF.first).max(Duration::from_millis(50))
     }
 
     /// Tries the addresses in turn within one connect timeout. Each attempt begins with another address.
@@ -268,12 +269,6 @@ impl Inner {
         };
         Tls { config: Arc::clone(&options.tls), server_name: ServerName::try_from(name).ok(), when }
     }
-}
-
-/// The backoff after this many consecutive failures, without jitter.
-fn pause_after(failures: u32) -> Duration {
-    let doubled = BACKOFF.0.saturating_mul(1 << failures.saturating_sub(1).min(8));
-    doubled.min(BACKOFF.1)
 }
 
 fn report_advisory(listener: &dyn Listener, subject: &str) {

@@ -234,7 +234,8 @@ async fn requests_have_a_bound() {
 
 #[test]
 fn attempts_to_connect_become_rarer_up_to_a_bound() {
-    assert_eq!(pause_after(0), BACKOFF.0);
-    assert_eq!([1, 2, 3, 4].map(|failures| pause_after(failures).as_secs()), [1, 2, 4, 5]);
-    assert_eq!(pause_after(u32::MAX), BACKOFF.1);
+    assert_eq!(
+        [0, 1, 2, 3, 4, u32::MAX].map(|failures| BACKOFF.after(failures).as_secs()),
+        [1, 1, 2, 4, 5, 5]
+    );
 }

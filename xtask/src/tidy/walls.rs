@@ -20,6 +20,7 @@ struct Room {
 /// The table. A package that is not in it may not exist.
 const ROOMS: &[Room] = &[
     Room { name: "subject", uses: &[], tests_use: &[] },
+    Room { name: "budget", uses: &[], tests_use: &[] },
     Room { name: "codec", uses: &[], tests_use: &[] },
     Room { name: "api", uses: &["subject"], tests_use: &[] },
     Room { name: "protocol", uses: &["subject", "codec"], tests_use: &[] },
@@ -29,11 +30,11 @@ const ROOMS: &[Room] = &[
     Room { name: "routing", uses: &["subject", "codec", "protocol"], tests_use: &[] },
     Room { name: "store", uses: &["subject", "codec"], tests_use: &[] },
     Room { name: "multiraft", uses: &["codec"], tests_use: &[] },
-    Room { name: "jetstream", uses: &["subject", "codec", "api", "store"], tests_use: &[] },
+    Room { name: "jetstream", uses: &["subject", "budget", "codec", "api", "store"], tests_use: &[] },
     Room { name: "backup", uses: &["codec", "api", "store", "jetstream"], tests_use: &[] },
     Room {
         name: "engine",
-        uses: &["subject", "codec", "api", "protocol", "store", "multiraft", "jetstream", "backup"],
+        uses: &["subject", "budget", "codec", "api", "protocol", "store", "multiraft", "jetstream", "backup"],
         tests_use: &[],
     },
     Room { name: "crd", uses: &["subject", "api"], tests_use: &[] },
@@ -46,6 +47,7 @@ const ROOMS: &[Room] = &[
         name: "broker",
         uses: &[
             "subject",
+            "budget",
             "codec",
             "api",
             "protocol",
@@ -64,7 +66,7 @@ const ROOMS: &[Room] = &[
     },
     Room {
         name: "operator",
-        uses: &["subject", "api", "jwt", "pki", "config", "crd"],
+        uses: &["subject", "budget", "api", "jwt", "pki", "config", "crd"],
         tests_use: &["testkit"],
     },
     Room { name: "testkit", uses: &["api", "protocol"], tests_use: &[] },

@@ -6,6 +6,7 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use budget::Backoff;
 use pki::oidc::KeySet;
 use tokio::sync::{Notify, watch};
 use tokio::task::AbortHandle;
@@ -20,9 +21,8 @@ const WAIT_MAX: Duration = Duration::from_secs(1);
 /// Least time between two loads that are caused by unknown keys.
 const REFETCH_INTERVAL: Duration = Duration::from_secs(5);
 
-/// Bounds of the delay after a failed load, which doubles with each failure.
-const RETRY_MIN: Duration = Duration::from_secs(1);
-const RETRY_MAX: Duration = Duration::from_secs(30);
+/// The delay after a failed load.
+const RETRY: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(30));
 
 #[derive(Debug)]
 struct State {
@@ -89,21 +89,22 @@ impl Drop for KeyCache {
 }
 
 async fn refresh(shared: Arc<Shared>, source: KeySource, interval: Duration) {
-    let (mut refetch_from, mut retry) = (clock::now(), RETRY_MIN);
+    let (mut refetch_from, mut failures) = (clock::now(), 0_u32);
     loop {
         let mut keys = shared.state.borrow().keys.clone();
         let mut delay = interval;
         match source.load().await {
             Ok(loaded) => {
-                if keys.as_deref() != Some(&loaded) || retry > RETRY_MIN {
+                if keys.as_deref() != Some(&loaded) || failures > 0 {
                     log_keys(&source.issuer, loaded.count());
                 }
-                (keys, retry) = (Some(Arc::new(loaded)), RETRY_MIN);
+                (keys, failures) = (Some(Arc::new(loaded)), 0);
             }
             Err(error) => {
                 let effect = if keys.is_some() { "using cached keys" } else { "refusing its tokens" };
                 tracing::warn!("Cannot load the keys of OIDC issuer {:?} ({effect}): {error}", source.issuer);
-                (delay, retry) = (retry.min(interval), RETRY_MAX.min(retry * 2));
+                failures = failures.saturating_add(1);
+                delay = RETRY.after(failures).min(interval);
             }
         }
         shared.state.send_replace(State { keys, phase: Phase::Idle { refetch_from } });

@@ -6,6 +6,7 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::{Arc, mpsc};
 use std::time::{Duration, Instant};
 
+use budget::Backoff;
 use hashbrown::HashMap;
 use tokio::sync::{oneshot, watch};
 
@@ -18,8 +19,8 @@ use crate::bus::accounts::{AccountLoader, AccountSpec, Changes};
 const BATCH_MAX: usize = 1024;
 /// Interval at which deadlines are compared with the wall clock, which can jump.
 const TICK: Duration = Duration::from_millis(250);
-const RETRY_MIN: Duration = Duration::from_secs(1);
-const RETRY_MAX: Duration = Duration::from_secs(30);
+/// The delay before a missing account is fetched again.
+const RETRY: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(30));
 
 /// Work for the installer.
 #[derive(Debug)]
@@ -81,7 +82,7 @@ struct Installer {
 struct Retry {
     /// `None` while the attempt runs.
     due: Option<Instant>,
-    pause: Duration,
+    failures: u32,
 }
 
 #[derive(Default)]
@@ -119,7 +120,7 @@ impl Installer {
             self.peers.iter_mut().for_each(watch::Receiver::mark_unchanged);
             let soon = clock::now() + TICK;
             for retry in self.retries.values_mut() {
-                *retry = Retry { due: retry.due.map(|due| due.min(soon)), pause: RETRY_MIN };
+                *retry = Retry { due: retry.due.map(|due| due.min(soon)), failures: 0 };
             }
         }
         let now = clock::now();
@@ -221,9 +222,8 @@ impl Installer {
             tracing::warn!("Cannot load account {key}: {failure}");
         }
         if is_missing && !self.resolver.is_memory() {
-            let pause = earlier.map_or(RETRY_MIN, |earlier| earlier.pause);
-            self.retries
-                .insert(key, Retry { due: Some(clock::now() + pause), pause: (2 * pause).min(RETRY_MAX) });
+            let failures = earlier.map_or(0, |earlier| earlier.failures).saturating_add(1);
+            self.retries.insert(key, Retry { due: Some(clock::now() + RETRY.after(failures)), failures });
         }
     }
 }

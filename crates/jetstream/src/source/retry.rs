@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use api::ApiError;
 use api::error::jetstream::ErrorCode;
+use budget::Backoff;
 use store::Timestamp;
 
 use super::context::Context;
@@ -54,17 +55,17 @@ impl Retry {
         let now = ctx.now();
         let allowed = self.requested_at.map_or(now, |at| at.saturating_add(REQUEST_PAUSE)).max(now);
         let jitter = Duration::from_nanos(JITTER_NANOS + ctx.outside.random() % JITTER_NANOS);
-        allowed.saturating_add(backoff(self.failures).min(BACKOFF_MAX) + jitter)
+        allowed.saturating_add(backoff(self.failures, BACKOFF_MAX) + jitter)
     }
 
     pub(super) fn silence_timeout(&self) -> Duration {
-        doubled(SILENCE_TIMEOUT, self.replacements).min(TIMEOUT_MAX)
+        Backoff::new(SILENCE_TIMEOUT, TIMEOUT_MAX).delay(self.replacements)
     }
 
     /// Records a request for a consumer, and returns when it times out.
     pub(super) fn handle_request(&mut self, now: Timestamp) -> Timestamp {
         (self.requested_at, self.probes) = (Some(now), 0);
-        now.saturating_add(doubled(RESPONSE_TIMEOUT, self.replacements).min(TIMEOUT_MAX))
+        now.saturating_add(Backoff::new(RESPONSE_TIMEOUT, TIMEOUT_MAX).delay(self.replacements))
     }
 
     /// Records a probe, and returns when the next one is due.
@@ -103,14 +104,11 @@ impl Retry {
     pub(super) fn handle_refused(&mut self, sequence: u64) -> Duration {
         let (last, repeats) = self.refused;
         self.refused = (sequence, if last == sequence { repeats.saturating_add(1) } else { 0 });
-        backoff(self.refused.1).min(REFUSAL_BACKOFF_MAX)
+        backoff(self.refused.1, REFUSAL_BACKOFF_MAX)
     }
 }
 
-fn backoff(failures: u32) -> Duration {
-    failures.checked_sub(1).map_or(Duration::ZERO, |times| doubled(BACKOFF_MIN, times))
-}
-
-fn doubled(time: Duration, times: u32) -> Duration {
-    time.saturating_mul(1 << times.min(16))
+/// The additional pause after this many failures.
+fn backoff(failures: u32, max: Duration) -> Duration {
+    if failures == 0 { Duration::ZERO } else { Backoff::new(BACKOFF_MIN, max).after(failures) }
 }

@@ -9,6 +9,7 @@ use std::time::Duration;
 use api::jetstream::staging;
 use api::jetstream::stream::Storage;
 use backup::{Budget, Cluster, ClusterId, Hold, Policy, Repository, StreamId};
+use budget::Backoff;
 use multiraft::NodeId;
 
 use super::timers::Timers;
@@ -21,7 +22,8 @@ use crate::runtime::shared::Shared;
 
 pub(super) type SharedOutgoing = Rc<RefCell<Box<Outgoing>>>;
 
-/// The first delay after a failure, which is the shortest interval. It doubles up to the configured one.
+/// The first delay after a failure, which is the shortest interval. It doubles up to the configured one, and six
+/// times at most.
 const RETRY_DELAY: Duration = Duration::from_secs(10);
 
 pub(super) struct Context {
@@ -82,7 +84,7 @@ impl Context {
     }
 
     pub(super) fn retry_delay(&self, failures: u32) -> Duration {
-        RETRY_DELAY.saturating_mul(1 << failures.saturating_sub(1).min(6)).min(self.settings.interval)
+        Backoff::new(RETRY_DELAY, self.settings.interval.min(64 * RETRY_DELAY)).after(failures)
     }
 
     /// Whether the server may act for its streams. With a doubtful clock, retention could delete too much.

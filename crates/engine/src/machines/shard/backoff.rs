@@ -5,8 +5,7 @@ use std::time::Duration;
 
 use multiraft::GroupId;
 
-const DELAY_MIN: Duration = Duration::from_secs(5);
-const DELAY_MAX: Duration = Duration::from_secs(600);
+const DELAY: budget::Backoff = budget::Backoff::new(Duration::from_secs(5), Duration::from_secs(600));
 /// A replica that has worked for this long starts again with the shortest delay.
 const FORGET_AFTER: Duration = Duration::from_secs(3600);
 
@@ -20,7 +19,7 @@ impl Backoff {
         self.0.retain(|_, (_, last)| now < *last + FORGET_AFTER);
         let (count, last) = self.0.entry(group).or_default();
         (*count, *last) = (count.saturating_add(1), now);
-        DELAY_MIN.saturating_mul(2u32.saturating_pow(*count - 1)).min(DELAY_MAX)
+        DELAY.after(*count)
     }
 }
 
@@ -33,7 +32,7 @@ mod tests {
         let mut backoff = Backoff::default();
         let delays = [0; 40].map(|_| backoff.record(GroupId(1), Duration::ZERO).as_secs());
         assert_eq!((&delays[..3], delays[39]), (&[5, 10, 20][..], 600));
-        assert_eq!(backoff.record(GroupId(2), Duration::ZERO), DELAY_MIN);
-        assert_eq!(backoff.record(GroupId(1), FORGET_AFTER), DELAY_MIN);
+        assert_eq!(backoff.record(GroupId(2), Duration::ZERO), DELAY.first);
+        assert_eq!(backoff.record(GroupId(1), FORGET_AFTER), DELAY.first);
     }
 }

@@ -1,0 +1,5 @@
+//! Bounds on the load that clients and retries can cause.
+
+mod backoff;
+
+pub use backoff::Backoff;
