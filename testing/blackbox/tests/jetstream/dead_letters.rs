@@ -301,7 +301,7 @@ async fn limits_leave_messages_whose_letters_are_open() {
 #[tokio::test]
 async fn age_leaves_messages_whose_letters_are_open() {
     let Some((_server, mut js)) = with_queue().await else { return };
-    js.stream(json!({"name": "LOG", "subjects": ["log.>"], "max_age": 1_000_000_000, "duplicate_window": 0}))
+    js.stream(json!({"name": "LOG", "subjects": ["log.>"], "max_age": 3_000_000_000, "duplicate_window": 0}))
         .await;
     let letters = json!({"durable_name": "w", "ack_policy": "explicit", "dead_letter_subject": "dead.log"});
     js.consumer("LOG", letters).await;
@@ -465,6 +465,8 @@ async fn a_restore_keeps_messages_that_only_their_pending_dead_letter_holds() {
         let letters = js.fetch_wait("DEAD", "r", 2).await;
         assert_eq!(headers(&letters[0])["Nats-Dead-Letter-Term-Reason"], "broken");
         assert_eq!(headers(&letters[1])["Nats-Dead-Letter-Reason"], "max_deliver");
+        // Consumer info counts a dead letter before the commit that lets the limit remove its message.
+        js.until("STREAM.INFO.WORK", "the limit applies", |info| info["state"]["messages"] == 1).await;
         assert_eq!(snapshot::messages(&mut js, "WORK").await, before[2..]);
         for stream in ["WORK", "DEAD"] {
             js.ok(&format!("STREAM.DELETE.{stream}"), Value::Null).await;

@@ -326,10 +326,11 @@ async fn no_more_is_sent_than_fits_into_the_window() {
     let [_, second] = [js.client.next().await, js.client.next().await];
     js.client.expect_silence().await;
     let reply = second.line().split(' ').nth(3).unwrap().to_owned();
+    // The server's timer starts with the third chunk, which cannot be sent before this ack.
+    let began = Instant::now();
     js.client.publish(&reply, "").await;
     let third = js.client.next().await;
     assert!(third.line().contains(".1024.3 1024"), "{}", third.line());
-    let began = Instant::now();
     let end = js.client.next_within(Duration::from_secs(10)).await.unwrap();
     assert_eq!(end.payload(), b"NATS/1.0 408 No Flow Response\r\n\r\n");
     assert!(began.elapsed() > Duration::from_secs(4), "{:?}", began.elapsed());

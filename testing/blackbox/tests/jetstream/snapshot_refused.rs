@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use serde_json::{Value, json};
-use testkit::Server;
 use testkit::jetstream::{self, JetStream};
+use testkit::{Server, eventually};
 
 use super::snapshot::{fill, fill_with_noise, messages, noise, offer, put, send, take};
 use crate::target;
@@ -52,13 +52,25 @@ fn directories(server: &Server) -> usize {
     server.peers().iter().map(count).fold(count(server), usize::max)
 }
 
+async fn await_no_directories(server: &Server) {
+    if target().is_myelin() {
+        eventually("the directories are removed", async || (directories(server) == 0).then_some(())).await;
+    }
+}
+
+/// Deletes the stream `ALL`. On a slow disk, a worker removes its directory after the answer.
+async fn delete_with_files(server: &Server, js: &mut JetStream) {
+    js.ok("STREAM.DELETE.ALL", Value::Null).await;
+    await_no_directories(server).await;
+}
+
 #[tokio::test]
 async fn a_restore_that_fails_leaves_nothing() {
     let server = jetstream::server(&target()).await;
     let mut js = JetStream::connect(&server).await;
     fill_files(&mut js).await;
     let mut copy = take(&mut js, "ALL", json!({})).await;
-    js.ok("STREAM.DELETE.ALL", Value::Null).await;
+    delete_with_files(&server, &mut js).await;
     let whole = copy.archive.clone();
     let mut damaged = whole.clone();
     damaged[whole.len() / 2] ^= 0x40;
@@ -90,11 +102,13 @@ async fn a_client_that_stops_sending_is_given_up() {
     let mut js = JetStream::connect(&server).await;
     fill_files(&mut js).await;
     let copy = take(&mut js, "ALL", json!({})).await;
-    js.ok("STREAM.DELETE.ALL", Value::Null).await;
+    delete_with_files(&server, &mut js).await;
     let subject = offer(&mut js, "ALL", &copy).await;
     let half = copy.archive.len() / 2;
     assert_eq!(send(&mut js, &subject, &copy.archive[..half]).await, "");
     assert!(js.client.next_within(Duration::from_millis(5500)).await.is_none());
+    // The server's timer may be late. It removes the directory after it has stopped listening for chunks.
+    await_no_directories(&server).await;
     let answer = send(&mut js, &subject, &copy.archive[half..]).await;
     assert!(answer.starts_with("NATS/1.0 503"), "{answer}");
     if target().is_myelin() {
@@ -117,7 +131,7 @@ async fn of_two_restores_of_one_name_one_wins() {
     let mut js = JetStream::connect(&server).await;
     fill(&mut js, "ALL", "file").await;
     let copy = take(&mut js, "ALL", json!({})).await;
-    js.ok("STREAM.DELETE.ALL", Value::Null).await;
+    delete_with_files(&server, &mut js).await;
     let (first, second) = (offer(&mut js, "ALL", &copy).await, offer(&mut js, "ALL", &copy).await);
     let mut answers = Vec::new();
     for subject in [&first, &second] {
@@ -146,7 +160,7 @@ async fn what_a_crash_leaves_of_a_restore_is_removed() {
     let copy = take(&mut js, "ALL", json!({})).await;
     js.stream(json!({"name": "KEPT", "subjects": ["kept"]})).await;
     js.publish("kept", "x").await;
-    js.ok("STREAM.DELETE.ALL", Value::Null).await;
+    delete_with_files(&server, &mut js).await;
     let subject = offer(&mut js, "ALL", &copy).await;
     assert_eq!(send(&mut js, &subject, &copy.archive[..copy.archive.len() - 1]).await, "");
     assert_eq!(directories(&server), 1, "that of the restore");
