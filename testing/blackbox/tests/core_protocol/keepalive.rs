@@ -23,10 +23,13 @@ async fn a_client_that_does_not_answer_is_stale() {
 
 #[tokio::test]
 async fn a_client_that_answers_stays() {
-    let server = server("ping_interval: \"50ms\"\nping_max: 1").await;
+    // This leaves 1.5 s for an answer.
+    const PING_MAX: u32 = 30;
+    let server = server(&format!("ping_interval: \"50ms\"\nping_max: {PING_MAX}")).await;
     let mut client = Client::open(server.client_addr()).await;
     client.raw().send("CONNECT {\"verbose\":false,\"protocol\":0}\r\n").await;
-    for _ in 0..10 {
+    // The last of these comes only if the answers count.
+    for _ in 0..=PING_MAX {
         client.expect("PING\r\n").await;
         client.send("PONG\r\n").await;
     }

@@ -6,6 +6,7 @@ use testkit::{Client, Cluster, Member, Server};
 
 use crate::cluster::pairs;
 use crate::cluster::settle;
+use crate::system::await_system_routes;
 use crate::{server, target};
 
 const CONFIG: &str = "accounts {
@@ -250,11 +251,7 @@ async fn the_server_of_the_responder_adds_its_half() {
             Cluster::start(pair.iter().map(|target| Member::new(target).top(CONFIG)).collect()).await;
         let mut setup = Setup::new(&cluster[0], &cluster[1]).await;
         settle(&mut setup.results, &mut setup.service).await;
-        settle(
-            &mut Client::user(&cluster[1], "sys", "sys").await,
-            &mut Client::user(&cluster[0], "sys", "sys").await,
-        )
-        .await;
+        await_system_routes(cluster.servers(), "sys").await;
         for _ in 0..20 {
             setup.call("all", &[]).await;
             let metric = setup.metric().await;

@@ -5,11 +5,13 @@ use testkit::jetstream::JetStream;
 use testkit::jetstream_cluster::{JetStreamCluster, recovers};
 use testkit::{Server, Target, tools};
 
+use crate::system::await_system_routes;
 use crate::target;
 
 /// Three servers with an R3 stream `S`, its consumer `C`, one message, and an R1 stream.
 async fn populated(target: &Target) -> JetStreamCluster {
     let cluster = JetStreamCluster::start(target, 3).await;
+    await_system_routes(cluster.servers(), "sys").await;
     let mut js = JetStream::connect(&cluster[0]).await;
     js.stream(json!({"name": "S", "num_replicas": 3})).await;
     js.stream(json!({"name": "SINGLE"})).await;

@@ -28,7 +28,9 @@ async fn a_connection_shows_what_its_client_said_and_did() {
     client.send("SUB foo 1\r\nSUB bar q 2\r\nPUB foo 3\r\nabc\r\n").await;
     client.expect("MSG foo 1 3\r\nabc\r\n").await;
     client.flush().await;
-    let connz = server.get_json("/connz?subs=1").await;
+    // The PONG counts as pending until the write has returned.
+    let is_written = |connz: &Value| connz["connections"][0]["pending_bytes"] == 0;
+    let connz = server.await_json("/connz?subs=1", "no bytes are pending", is_written).await;
     let connection = &connections(&connz)[0];
     assert_eq!(connection["cid"], client.infos[0]["client_id"]);
     assert_eq!(connection["name"], "worker");
@@ -41,7 +43,6 @@ async fn a_connection_shows_what_its_client_said_and_did() {
     assert_eq!(connection["in_bytes"], 3);
     assert_eq!(connection["out_msgs"], 1);
     assert_eq!(connection["out_bytes"], 3);
-    assert_eq!(connection["pending_bytes"], 0);
     assert_eq!(connection["subscriptions"], 2);
     let mut list: Vec<&str> = connection["subscriptions_list"]
         .as_array()
@@ -151,12 +152,13 @@ async fn connections_are_ordered_as_asked() {
     ears.send("SUB noise 1\r\nSUB x 2\r\nSUB y 3\r\n").await;
     ears.flush().await;
     quiet.publish("noise", "a much longer payload than all of the others taken together").await;
-    quiet.flush().await;
     for _ in 0..5 {
         loud.publish("noise", "x").await;
     }
-    loud.flush().await;
     ears.take(6).await;
+    // The server counts the messages of a read after it has answered that read, so the PINGs must come later.
+    quiet.flush().await;
+    loud.flush().await;
     assert_eq!(names(&server, "/connz?sort=cid").await, ["quiet", "loud", "ears"]);
     assert_eq!(names(&server, "/connz?sort=start").await, ["quiet", "loud", "ears"]);
     assert_eq!(names(&server, "/connz?sort=subs&limit=1").await, ["ears"]);
@@ -207,12 +209,13 @@ async fn closed_connections_are_kept_with_their_reason() {
 async fn as_many_closed_connections_are_kept_as_configured() {
     let server = monitored("max_closed_clients: 3").await;
     for number in 0..6 {
-        drop(named(&server, &format!("c{number}")).await);
-        server.await_json("/varz", "the connection is closed", |varz| varz["connections"] == 0).await;
+        let name = format!("c{number}");
+        drop(named(&server, &name).await);
+        let is_listed = |connz: &Value| connections(connz).iter().any(|closed| closed["name"] == name);
+        server.await_json("/connz?state=closed", "the connection is listed as closed", is_listed).await;
     }
-    let closed = server
-        .await_json("/connz?state=closed", "the last three", |connz| connz["num_connections"] == 3)
-        .await;
+    let closed = server.get_json("/connz?state=closed").await;
+    assert_eq!(closed["num_connections"], 3, "{closed}");
     assert_eq!(closed["total"].as_u64().map(|total| total >= 3), Some(true), "{closed}");
     let mut kept = names(&server, "/connz?state=closed").await;
     kept.sort();

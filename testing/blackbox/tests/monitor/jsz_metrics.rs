@@ -80,6 +80,9 @@ async fn the_log_and_its_syncs_are_measured() {
     let syncs = sample(&body, "myelin_jetstream_log_sync_seconds_count", &[]).unwrap();
     assert!(syncs >= 2.0, "{syncs}");
     assert_eq!(sample(&body, "myelin_jetstream_log_sync_seconds_bucket", &[("le", "+Inf")]), Some(syncs));
+    // On a busy machine, a sync may take more than a second.
+    let brief = sample(&body, "myelin_jetstream_log_sync_seconds_bucket", &[("le", "1")]).unwrap();
+    assert_eq!(sample(&body, "myelin_jetstream_slow_syncs_total", &[]), Some(syncs - brief));
     assert!(sample(&body, "myelin_jetstream_log_sync_seconds_sum", &[]).unwrap() > 0.0);
     assert!(sample(&body, "myelin_jetstream_log_written_bytes_total", &[]).unwrap() > 0.0);
     for (name, labels) in [
@@ -90,7 +93,6 @@ async fn the_log_and_its_syncs_are_measured() {
         ("myelin_jetstream_recovering", &[]),
         ("myelin_jetstream_silent", &[]),
         ("myelin_jetstream_api_dropped_total", &[]),
-        ("myelin_jetstream_slow_syncs_total", &[]),
         ("myelin_jetstream_inbox_messages", &[("shard", "0")]),
         ("myelin_jetstream_inbox_bytes", &[("shard", "0")]),
         ("myelin_jetstream_api_errors_total", &[("account", "A")]),

@@ -83,8 +83,9 @@ async fn replication_traffic_is_listed_beside_the_routes() {
     js.publish("S", &"x".repeat(100_000)).await;
     let leader = cluster.stream_leader(0, "S").await;
     for (at, counter) in [(leader, "out_bytes"), (1 - leader, "in_bytes")] {
-        let routez = cluster[at].get_json("/routez").await;
-        assert!(routez["replication"][0][counter].as_u64() >= Some(100_000), "{routez}");
+        // The sender counts a frame after it has queued it.
+        let is_counted = |routez: &Value| routez["replication"][0][counter].as_u64() >= Some(100_000);
+        cluster[at].await_json("/routez", "the message is counted", is_counted).await;
     }
 }
 

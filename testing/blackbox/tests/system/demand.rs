@@ -3,7 +3,7 @@
 use serde_json::{Value, json};
 use testkit::{Client, Cluster, Member, Server};
 
-use super::{server_id, system_client};
+use super::{await_system_routes, server_id, system_client};
 use crate::{server, target};
 
 const CONFIG: &str = "accounts {
@@ -83,6 +83,7 @@ async fn each_server_counts_what_is_published_to_it() {
     }
     let member = || Member::new(&target()).top(CONFIG);
     let cluster = Cluster::start(vec![member(), member()]).await;
+    await_system_routes(cluster.servers(), "s").await;
     let [one, other] = cluster.servers() else { panic!("two servers") };
     let (mut at_one, mut at_other) = (system_client(one).await, system_client(other).await);
     published(&mut at_one, &["work.a"]).await;

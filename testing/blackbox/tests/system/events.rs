@@ -51,16 +51,20 @@ async fn a_client_that_comes_and_goes_is_told_of() {
 async fn the_connections_of_an_account_are_counted_at_every_change() {
     let server = server(CONFIG).await;
     let mut system = system_client(&server).await;
-    for subject in ["$SYS.SERVER.ACCOUNT.A.CONNS", "$SYS.ACCOUNT.A.SERVER.CONNS"] {
-        system.subscribe(subject, "1").await;
-        let client = Client::user(&server, "a", "a").await;
+    let subjects = ["$SYS.SERVER.ACCOUNT.A.CONNS", "$SYS.ACCOUNT.A.SERVER.CONNS"];
+    for subject in subjects {
+        system.subscribe(subject, subject).await;
+    }
+    let client = Client::user(&server, "a", "a").await;
+    for subject in subjects {
         let one = await_event(&mut system, subject).await;
         assert_eq!(one["type"], "io.nats.server.advisory.v1.account_connections");
         assert_eq!((&one["acc"], &one["conns"], &one["total_conns"]), (&json!("A"), &json!(1), &json!(1)));
-        drop(client);
+    }
+    drop(client);
+    for subject in subjects {
         let none = await_event(&mut system, subject).await;
         assert_eq!(none["conns"], 0, "{none}");
-        system.op("UNSUB 1").await;
     }
 }
 

@@ -8,6 +8,8 @@ mod requests;
 use serde_json::Value;
 use testkit::{Client, Server};
 
+use crate::cluster::settle;
+
 const CONFIG: &str = "server_name: alpha
 accounts { A { users: [{user: a, password: a}] }, $SYS { users: [
     {user: s, password: s}
@@ -17,6 +19,21 @@ accounts { A { users: [{user: a, password: a}] }, $SYS { users: [
 /// A user of the system account.
 async fn system_client(server: &Server) -> Client {
     Client::user(server, "s", "s").await
+}
+
+/// Waits until all servers know each other's subscriptions in the system account, which has a route of its own that
+/// opens after the others. `user` is in that account, and is also the password.
+pub(crate) async fn await_system_routes(servers: &[Server], user: &str) {
+    for (at, server) in servers.iter().enumerate() {
+        for peer in &servers[..at] {
+            let mut one = Client::user(server, user, user).await;
+            let mut other = Client::user(peer, user, user).await;
+            // A new route sends the existing interest in any order, so the first probe shows only that it is open.
+            settle(&mut one, &mut other).await;
+            settle(&mut other, &mut one).await;
+            settle(&mut one, &mut other).await;
+        }
+    }
 }
 
 fn server_id(client: &Client) -> String {

@@ -3,7 +3,7 @@
 use serde_json::{Value, json};
 use testkit::{Client, Cluster, Member};
 
-use super::CONFIG;
+use super::{CONFIG, await_system_routes};
 use crate::{server, target};
 
 #[tokio::test]
@@ -45,6 +45,7 @@ async fn other_requests_of_the_system_account_stay_there() {
 async fn each_server_of_a_cluster_answers_once() {
     let top = CONFIG.replace("server_name: alpha\n", "");
     let cluster = Cluster::start((0..2).map(|_| Member::new(&target()).top(&top)).collect()).await;
+    await_system_routes(cluster.servers(), "s").await;
     let mut there = Client::user(&cluster[1], "a", "a").await;
     there.flush().await;
     let mut client = Client::user(&cluster[0], "a", "a").await;

@@ -1,9 +1,9 @@
 //! Requests about clients and accounts, and those that make the server do something.
 
 use serde_json::{Value, json};
-use testkit::{Client, Cluster, Member, Server};
+use testkit::{Client, Cluster, Member, Server, eventually_ok};
 
-use super::{CONFIG, server_id, system_client};
+use super::{CONFIG, await_system_routes, server_id, system_client};
 use crate::{monitored, server, target};
 
 /// Everything that one request brings from this many servers.
@@ -135,7 +135,9 @@ async fn cluster() -> Cluster {
             "accounts { A { users: [{user: a, password: a}] }, $SYS { users: [{user: s, password: s}] } }",
         )
     };
-    Cluster::start(vec![member(), member(), member()]).await
+    let cluster = Cluster::start(vec![member(), member(), member()]).await;
+    await_system_routes(cluster.servers(), "s").await;
+    cluster
 }
 
 fn names(answers: &[Value]) -> Vec<&str> {
@@ -186,13 +188,15 @@ async fn subscribers_are_counted_over_all_servers() {
         client.queue_subscribe("orders.new", "workers", "3").await;
     }
     for (body, count) in
-        [("orders.new", "9"), ("orders.new workers", "3"), ("orders.old", "3"), ("stock", "0"), ("", "0")]
+        [("orders.new", 9_u64), ("orders.new workers", 3), ("orders.old", 3), ("stock", 0), ("", 0)]
     {
-        let first = &mut clients[0];
-        first.subscribe("_INBOX.n", "n").await;
-        first.request("$SYS.DEBUG.SUBSCRIBERS", "_INBOX.n", body).await;
-        assert_eq!(first.message().await.payload, count, "{body:?}");
-        first.op("UNSUB n").await;
+        // A server that takes more than half a second to answer is missing from the sum.
+        let sum = eventually_ok("every server is counted", async || {
+            let sum = clients[0].ask("$SYS.DEBUG.SUBSCRIBERS", body).await;
+            if sum.as_u64() >= Some(count) { Ok(sum) } else { Err(format!("{sum} for {body:?}")) }
+        })
+        .await;
+        assert_eq!(sum, count, "{body:?}");
     }
 }
 
