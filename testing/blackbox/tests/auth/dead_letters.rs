@@ -114,6 +114,8 @@ async fn every_server_of_a_cluster_checks_its_own_clients() {
     for jetstream in [CONFIG, CONFIG, ""] {
         cluster.add(&myelin(), &format!("{jetstream}{ACCOUNTS}")).await;
     }
+    // A request may be forwarded, and its answer then needs the route from the other server.
+    cluster[2].await_json("/routez", "routes to both", |routez| routez["num_routes"] == 8).await;
     let mut root = JetStream::user(&cluster[0], "root", "p").await;
     testkit::jetstream_cluster::recovers("the stream is created", async || {
         let answer = root.api("STREAM.CREATE.S", &json!({"name": "S"})).await;

@@ -109,9 +109,13 @@ async fn a_stream_is_followed_from_every_server() {
         far.next_within(std::time::Duration::from_millis(20)).await
     })
     .await;
-    far.drain().await;
     out.publish("pub.x", "m").await;
-    far.expect("MSG in.x 1 1\r\nm\r\n").await;
+    // Probes may still be on the route.
+    let mut frame = far.next().await;
+    while frame.payload() == b"probe" {
+        frame = far.next().await;
+    }
+    assert_eq!(frame.text(), "MSG in.x 1 1\r\nm\r\n");
     near.expect("MSG in.x 1 1\r\nm\r\n").await;
     out.publish("pub.y", "m").await;
     near.expect("MSG in.y 1 1\r\nm\r\n").await;

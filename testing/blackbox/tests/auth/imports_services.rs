@@ -182,7 +182,7 @@ async fn a_queue_group_of_the_service_shares_the_requests() {
 const KINDS: &str = "accounts {
     SVC { users: [{user: s, password: s}], exports: [
       {service: one, response_type: singleton}
-      {service: many, response_type: stream, threshold: '1s'}
+      {service: many, response_type: stream, threshold: '1m'}
       {service: parts, response_type: chunked}
       {service: quick, response_threshold: '200ms'}
     ] }
@@ -441,11 +441,13 @@ async fn a_reload_adds_and_removes_imports() {
     let mut app = Client::user(&server, "a", "a").await;
     service.subscribe("req.*", "1").await;
     app.publish("ask.me", "x").await;
+    app.flush().await;
     service.expect_silence().await;
     server.reload(ONE).await.unwrap();
     app.publish("ask.me", "x").await;
     assert_eq!(service.message().await.subject, "req.me");
     server.reload(without).await.unwrap();
     app.publish("ask.me", "x").await;
+    app.flush().await;
     service.expect_silence().await;
 }

@@ -213,12 +213,14 @@ async fn a_reload_lets_subscriptions_that_are_there_follow_and_leave() {
     inside.subscribe("in.*.*", "1").await;
     inside.flush().await;
     out.publish("pub.a.b", "x").await;
+    out.flush().await;
     inside.expect_silence().await;
     server.reload(ONE).await.unwrap();
     out.publish("pub.a.b", "x").await;
     inside.expect("MSG in.b.a 1 1\r\nx\r\n").await;
     server.reload(without).await.unwrap();
     out.publish("pub.a.b", "x").await;
+    out.flush().await;
     inside.expect_silence().await;
 }
 

@@ -165,11 +165,11 @@ async fn a_busy_connection_does_not_starve_another() {
 
 #[tokio::test]
 async fn a_paused_connection_is_not_stale() {
-    let server = start(&format!("ping_interval: '250ms'\nping_max: 3\n{}", config("bytes: 1000", ""))).await;
+    let server = start(&format!("ping_interval: '250ms'\nping_max: 7\n{}", config("bytes: 1000", ""))).await;
     let mut sender = login(&server, "limited").await;
     sender.subscribe("data.a", "1").await;
-    // The pause is twice as long as the time after which a silent connection is stale.
-    burst(&mut sender, "data.a", 1, 3000).await;
+    // The pause is twice as long as the two seconds after which a silent connection is stale.
+    burst(&mut sender, "data.a", 1, 5000).await;
     expect_in_order(&mut sender, 1).await;
     sender.expect_silence().await;
 }

@@ -2,7 +2,7 @@
 
 use serde_json::{Value, json};
 use testkit::jetstream::{JetStream, is_status};
-use testkit::{Builder, Server};
+use testkit::{Builder, Server, eventually};
 
 use crate::target;
 
@@ -112,6 +112,13 @@ async fn an_account_that_loses_jetstream_gets_it_back_with_all_it_had() {
 
     server.reload(&without).await.unwrap();
     client.until("INFO", "it has none", |answer| answer["error"]["err_code"] == 10039).await;
+    // The stream unsubscribes on its own thread. Until then it drops messages without an answer.
+    eventually("the stream has unsubscribed", async || {
+        let inbox = client.new_inbox();
+        client.send("s", &inbox, "", "").await;
+        client.client.drain().await.pop()
+    })
+    .await;
     for subject in ["s", "$JS.API.CONSUMER.MSG.NEXT.S.C"] {
         let answer = client.request(subject, "", "").await;
         assert!(is_status(&answer) && answer.headers.contains("503"), "{subject}: {answer:?}");

@@ -1,7 +1,7 @@
 //! JetStream in accounts that come and go.
 
 use serde_json::{Value, json};
-use testkit::jetstream::JetStream;
+use testkit::jetstream::{JetStream, is_status};
 use testkit::jetstream_cluster::{CONFIG, JetStreamCluster, recovers};
 use testkit::jwt::Key;
 use testkit::{Server, eventually};
@@ -283,6 +283,12 @@ async fn a_server_without_jetstream_reaches_a_peer_that_has_not_loaded_the_accou
         .await;
     }
     let mut client = requester(&edge, &key).await;
+    // A login waits for the peers' interest for only a second.
+    eventually("a peer serves the API", async || {
+        let answer = client.request("$JS.API.STREAM.NAMES", "", "").await;
+        (!is_status(&answer)).then_some(())
+    })
+    .await;
     client.stream(json!({"name": "S"})).await;
 }
 

@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 
 use serde_json::json;
 use testkit::jwt::payload;
-use testkit::{Client, Cluster, Member, Server, eventually, tools};
+use testkit::{Client, Cluster, Member, Server, eventually, eventually_ok, tools};
 
 use crate::target;
 
@@ -24,14 +24,29 @@ impl Nsc {
         Some(Self { program, home: tempfile::tempdir().unwrap() })
     }
 
-    /// Runs a command line, requires success, and returns the output.
-    async fn run(&self, line: &str) -> String {
+    /// Runs a command line, and returns the output, as an error if the command fails.
+    async fn try_run(&self, line: &str) -> Result<String, String> {
         let mut command = tokio::process::Command::new(&self.program);
         command.env_clear().env("HOME", self.home.path()).current_dir(self.home.path()).kill_on_drop(true);
         let output = command.args(line.split(' ')).output().await.unwrap();
         let text = [output.stdout, output.stderr].map(|bytes| String::from_utf8(bytes).unwrap()).concat();
-        assert!(output.status.success(), "nsc {line}: {text}");
-        text
+        if output.status.success() { Ok(text) } else { Err(text) }
+    }
+
+    /// Runs a command line, requires success, and returns the output.
+    async fn run(&self, line: &str) -> String {
+        self.try_run(line).await.unwrap_or_else(|text| panic!("nsc {line}: {text}"))
+    }
+
+    /// Pushes, and does so again if no server answers within the second that `nsc` waits.
+    async fn push(&self, arguments: &str) {
+        let line = format!("push {arguments}");
+        eventually_ok("a server answers nsc in time", async || {
+            self.try_run(&line).await.inspect_err(|text| {
+                assert!(text.contains("nats: timeout"), "nsc {line}: {text}");
+            })
+        })
+        .await;
     }
 
     async fn creds(&self, account: &str, user: &str) -> String {
@@ -80,7 +95,7 @@ async fn nsc_pushes_accounts_to_three_servers_and_revokes_a_connected_user() {
     nsc.run(&format!("generate activation -a billing --subject invoice -t {shop} -o activation.jwt")).await;
     nsc.run("add import -a shop --token activation.jwt").await;
     let url = format!("-u nats://{}", cluster[0].client_addr());
-    nsc.run(&format!("push --all {url}")).await;
+    nsc.push(&format!("--all {url}")).await;
     for server in cluster.servers() {
         let has_both = || has_account(server.dir(), &ann) && has_account(server.dir(), &worker);
         eventually("the accounts are stored", async || has_both().then_some(())).await;
@@ -97,13 +112,13 @@ async fn nsc_pushes_accounts_to_three_servers_and_revokes_a_connected_user() {
     .await;
 
     nsc.run("revocations add-user -a shop -n ann").await;
-    nsc.run(&format!("push -a shop {url}")).await;
+    nsc.push(&format!("-a shop {url}")).await;
     revoked.expect_fatal("User Authentication Revoked").await;
     stays.flush().await;
     for server in cluster.servers() {
         eventually("the user is refused", async || login(server, &ann).await.is_none().then_some(())).await;
     }
 
-    nsc.run(&format!("push --account-removal {shop} {url}")).await;
+    nsc.push(&format!("--account-removal {shop} {url}")).await;
     stays.expect_fatal(super::EXPIRED).await;
 }
