@@ -237,6 +237,8 @@ async fn a_session_keeps_its_messages_while_its_filter_is_forbidden() {
     all.publish(QOS_1, "a", "kept").await;
     all.publish(QOS_1, "b", "").await;
     limited.consume(QOS_1, "b", "").await;
+    // A reload that overtakes the PUBACK would make the server repeat that message too.
+    limited.expect_silence().await;
     server.reload(&config("", &users(""))).await.unwrap();
     assert_eq!(limited.receive().await.payload, b"kept");
     all.publish(0, "a", "live").await;

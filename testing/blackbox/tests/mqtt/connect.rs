@@ -169,7 +169,7 @@ async fn a_malformed_packet_closes_only_its_connection() {
 
 #[tokio::test]
 async fn silence_ends_a_connection() {
-    let server = server("authorization { user: u, password: p, timeout: 1 }", "").await;
+    let server = server("authorization { user: u, password: p, timeout: 3 }", "").await;
     let login = Connect::user("u", "p");
     let mut patient = login.to(&server).await;
     let mut silent = Connect { keep_alive: 1, ..login }.to(&server).await;

@@ -179,6 +179,10 @@ async fn a_shared_message_on_its_way_to_a_member_that_leaves_goes_to_another() {
         publisher.send(publish(QOS_1, 1, topic, "x")).await;
         leaving.send(last).await;
         publisher.expect_ack(PUBACK, 1).await;
+        // An edge that is held up may still send the message first. It then returns only when the connection ends.
+        if leaving.next().await.is_some_and(|(first, _)| first != 0xb0) {
+            leaving.disconnect().await;
+        }
         let mut staying = Connect::clean("").to(&hub).await;
         staying.subscribe(filter, 1).await;
         staying.consume(QOS_1, topic, "x").await;

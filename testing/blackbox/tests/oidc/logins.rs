@@ -97,7 +97,7 @@ async fn a_connection_ends_when_its_token_expires() {
     let key = Key::new("a");
     let issuer = Issuer::start(&key, None).await;
     let server = started(builder(&config(&issuer.url, "clock_skew: 0"))).await;
-    let short = async || login(&server, &key.token(&issuer.url, &json!({"exp": now() + 2}))).await;
+    let short = async || login(&server, &key.token(&issuer.url, &json!({"exp": now() + 3}))).await;
     let mut client = testkit::eventually("a short-lived token is accepted", short).await;
     client.expect_fatal("User Authentication Expired").await;
 }

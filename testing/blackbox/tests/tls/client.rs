@@ -125,7 +125,11 @@ async fn automatic_tls_first_serves_both_kinds_of_clients() {
     let authority = Authority::new("ca");
     for option in ["auto", "\"300ms\""] {
         let server = server(&authority, &format!("handshake_first: {option}"), "").await;
-        let stream = certs::connect(server.client_addr(), &authority, None).await.unwrap();
+        // A client whose handshake begins after the delay is greeted in clear, and has to connect again.
+        let stream = testkit::eventually_ok("a handshake begins within the delay", async || {
+            certs::connect(server.client_addr(), &authority, None).await
+        })
+        .await;
         let mut first = Client::over(stream);
         first.greet().await;
         first.connect(serde_json::json!({})).await;

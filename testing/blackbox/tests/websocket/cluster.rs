@@ -8,7 +8,9 @@ use crate::{reference, target};
 
 fn member(target: &Target, advertise: &str) -> Member {
     let slow = "lame_duck_grace_period: \"29s\"\nlame_duck_duration: \"30s\"";
-    Member::new(target).top(&(block(&format!("advertise: \"{advertise}\"")) + slow))
+    // A reserved port, so that no other test can listen on it once a lame duck has closed it.
+    let listener = block(&format!("advertise: \"{advertise}\"")).replace(":-1", ":%MQTT_PORT%");
+    Member::new(target).top(&(listener + slow))
 }
 
 fn sorted(urls: &Value) -> Vec<&str> {

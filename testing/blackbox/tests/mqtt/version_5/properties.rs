@@ -6,6 +6,7 @@ use testkit::jetstream::JetStream;
 
 use super::client::{CONTENT_TYPE, CORRELATION, Connect, RESPONSE_TOPIC, text, user};
 use super::three_servers;
+use crate::cluster::settle;
 use crate::mqtt::client::{self as old, QOS_1, QOS_2, RETAIN};
 use crate::mqtt::{await_state, myelin};
 
@@ -26,6 +27,8 @@ async fn properties_cross_a_cluster_unchanged_on_every_path() {
     let mut subscriber = Connect::new("s").eventually_to(&cluster[1]).await;
     version_3.subscribe("a", 0).await;
     subscriber.subscribe("a", 2).await;
+    // A delivery with QoS 0 needs the interest on the publishers' server, which SUBACK does not wait for.
+    settle(&mut Client::ready(&cluster[0]).await, &mut Client::ready(&cluster[1]).await).await;
     // The second publisher stores its QoS 2 message until PUBREL, under an identifier that is no token.
     for connect in [Connect::new("p"), Connect::lasting("p.* >", 60)] {
         let mut publisher = connect.eventually_to(&cluster[0]).await;

@@ -219,7 +219,8 @@ async fn version_3_shares_with_version_5_under_any_group_name() {
 #[tokio::test]
 async fn a_message_that_a_member_has_given_back_is_due_at_once_after_a_restart() {
     let mut server = myelin("ack_wait: 1h", "").await;
-    let connect = Connect::lasting("m", 3600);
+    // A larger window leaves a pull open that takes the message again and again, perhaps just as the server stops.
+    let connect = Connect::lasting("m", 3600).with(short(RECEIVE_MAX, 1));
     let mut member = connect.to(&server).await;
     member.subscribe("$share/g/a", 1).await;
     Connect::new("p").to(&server).await.publish(QOS_1, "a", &[], "x").await;
