@@ -23,16 +23,14 @@ async fn interest_and_messages_stay_inside_their_account() {
     let mut b = Client::user(&cluster[0], "b", "b").await;
     a_far.subscribe(">", "1").await;
     b_far.subscribe("only.b", "1").await;
+    // Each account may have another route. `a_far` would get every probe twice, so another client takes them.
+    settle(&mut a, &mut Client::user(&cluster[1], "a", "a").await).await;
     settle(&mut b, &mut b_far).await;
     b.publish("foo", "not for a").await;
     b.publish("only.b", "x").await;
     b_far.expect("MSG only.b 1 1\r\nx\r\n").await;
     a.publish("only.a", "y").await;
-    testkit::eventually("the message of account A", async || {
-        let frame = a_far.next().await;
-        (frame.message().subject == "only.a").then_some(())
-    })
-    .await;
+    a_far.message_on("only.a").await;
     b_far.expect_silence().await;
     b_far.op("UNSUB 1").await;
     await_nobody(&mut b, "only.b").await;
@@ -63,10 +61,16 @@ async fn the_system_account_reaches_every_server() {
     client.subscribe("_INBOX.*", "1").await;
     let mut names = Vec::new();
     testkit::eventually("both answer one ping", async || {
-        client.request("$SYS.REQ.SERVER.PING.VARZ", "_INBOX.1", "").await;
+        let inbox = testkit::inbox();
+        client.request("$SYS.REQ.SERVER.PING.VARZ", &inbox, "").await;
         names.clear();
         while let Some(frame) = client.next_within(std::time::Duration::from_millis(500)).await {
-            let answer: serde_json::Value = serde_json::from_str(&frame.message().payload).unwrap();
+            let message = frame.message();
+            // A late answer to an earlier ping would count its server twice.
+            if message.subject != inbox {
+                continue;
+            }
+            let answer: serde_json::Value = serde_json::from_str(&message.payload).unwrap();
             names.push(answer["server"]["name"].as_str().unwrap().to_owned());
             if names.len() == 2 {
                 break;

@@ -160,6 +160,8 @@ async fn single_lost_connections_of_a_gossiped_route_are_made_again() {
         proxy.forward_to(server.cluster_addr());
         proxies.push(proxy);
         servers.push(server);
+        // Servers that join at once may dial each other, and a duplicate that is cut is not dialed again.
+        pools_are_full(&[&seed[0]], servers.len()).await;
     }
     let proxies: Vec<&Proxy> = proxies.iter().collect();
     cut_single_connections(&proxies, &[&servers[0], &servers[1], &seed[0]], 2).await;

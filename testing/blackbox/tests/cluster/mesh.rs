@@ -68,13 +68,10 @@ async fn the_first_server_may_die_and_return() {
 
 #[tokio::test]
 async fn a_route_to_itself_is_noticed_and_dropped() {
-    let cluster = Cluster::start_unmeshed(vec![Member::new(&target())]).await;
-    let own = cluster[0].cluster_addr();
+    let own = "127.0.0.1:%CLUSTER_PORT%";
     let text = format!(
-        "server_name: n0\ncluster {{ name: c1, listen: \"127.0.0.1:{}\", routes: [\"nats-route://{own}\"] }}",
-        own.port()
+        "server_name: n0\ncluster {{ name: c1, listen: \"{own}\", routes: [\"nats-route://{own}\"] }}"
     );
-    drop(cluster);
     let server = testkit::Builder::new(&target()).config(text).monitoring().start().await;
     let mut client = Client::ready(&server).await;
     client.send("SUB foo 1\r\nPUB foo 1\r\nx\r\n").await;

@@ -128,6 +128,11 @@ async fn queue_groups_are_fair_over_both_kinds_of_server() {
             let counts = super::queue::spread(&mut publisher, &mut members, 1500).await;
             // Mean 500, standard deviation 18.
             assert!(counts.iter().all(|count| (380..620).contains(count)), "{counts:?}");
+            // A closed connection stays a member until its server notices, and would take messages of the next round.
+            for member in &mut members {
+                member.op("UNSUB 1").await;
+                member.flush().await;
+            }
         }
     }
 }

@@ -33,14 +33,32 @@ pub(crate) fn pairs() -> Vec<[Target; 2]> {
 
 /// Waits until all that `subscriber` has subscribed to so far is known where `publisher` is connected.
 ///
-/// Interest of one account travels in order, so it is enough to see a probe subscribed to last come through.
+/// Changes of one account's interest travel in order, but a new link announces the existing interest in any order.
+/// The first probe may be part of that, and the second one follows all of it.
 pub(crate) async fn settle(publisher: &mut Client, subscriber: &mut Client) {
+    for _ in 0..2 {
+        probe(publisher, subscriber).await;
+    }
+}
+
+/// Subscribes to a new subject, and publishes to it until a message arrives and no other is in flight.
+async fn probe(publisher: &mut Client, subscriber: &mut Client) {
     static PROBES: AtomicUsize = AtomicUsize::new(0);
     let subject = format!("settle.{}", PROBES.fetch_add(1, Ordering::Relaxed));
-    subscriber.op(&format!("SUB {subject} settle")).await;
+    subscriber.subscribe(&subject, "settle").await;
     eventually("interest has spread", async || {
         publisher.publish(&subject, "").await;
-        subscriber.next_within(Duration::from_millis(20)).await
+        subscriber.next_within(Duration::from_millis(10)).await?;
+        // A message that another thread is delivering can arrive after UNSUB and its PONG, so wait for a last one.
+        // It is lost only if the link breaks.
+        publisher.request(&subject, "settle.last", "").await;
+        loop {
+            let message = subscriber.next_within(Duration::from_secs(5)).await?.message();
+            assert_eq!(message.sid, "settle", "unexpected: {message:?}");
+            if message.reply.is_some() {
+                return Some(());
+            }
+        }
     })
     .await;
     subscriber.op("UNSUB settle").await;

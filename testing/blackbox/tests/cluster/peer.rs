@@ -111,8 +111,10 @@ async fn the_greeting_of_a_route_holds_what_peers_need() {
 #[tokio::test]
 async fn a_peer_without_pooling_is_taken_and_pinged() {
     let server = alone("", "").await;
-    let mut peer = Peer::connected(&server).await;
+    let mut peer = Peer::dial(server.cluster_addr()).await;
+    // The PING may arrive before the PONG that ends the handshake.
     peer.wire.raw();
+    peer.send(&(connect_line(json!({})) + &info_line(json!({})))).await;
     testkit::eventually("a PING from the server", async || {
         (peer.wire.next().await.bytes == b"PING\r\n").then_some(())
     })

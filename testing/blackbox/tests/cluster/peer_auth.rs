@@ -5,7 +5,7 @@ use testkit::Client;
 
 use super::peer::{Peer, alone, connect_line, info_line};
 
-const AUTHORIZATION: &str = "authorization { user: r, password: p, timeout: 0.3 }";
+const AUTHORIZATION: &str = "authorization { user: r, password: p, timeout: 30 }";
 
 #[tokio::test]
 async fn a_route_asks_for_credentials_when_it_needs_them() {
@@ -41,7 +41,7 @@ async fn wrong_or_missing_credentials_are_refused() {
 
 #[tokio::test]
 async fn a_peer_that_says_nothing_is_timed_out() {
-    let server = alone("", AUTHORIZATION).await;
+    let server = alone("", "authorization { user: r, password: p, timeout: 0.3 }").await;
     let mut peer = Peer::dial(server.cluster_addr()).await;
     peer.wire.expect_fatal("Authentication Timeout").await;
 }

@@ -25,8 +25,12 @@ async fn gatewayz_shows_the_same_as_nats_server() {
         let (server, mut subscriber) = (&network[near][0], Client::ready(&network[far][0]).await);
         subscriber.send("SUB t.plain 1\r\nSUB t.work q 2\r\n").await;
         settle(&mut Client::ready(server).await, &mut subscriber).await;
-        let has_rtt = |page: &Value| page["outbound_gateways"][far]["connection"]["rtt"].is_string();
-        let page = server.await_json("/gatewayz?acc_name=APP&subs=1", "an RTT", has_rtt).await;
+        let is_complete = |page: &Value| {
+            page["outbound_gateways"][far]["connection"]["rtt"].is_string()
+                && page["inbound_gateways"][far].is_array()
+        };
+        let page =
+            server.await_json("/gatewayz?acc_name=APP&subs=1", "an RTT and an inbound", is_complete).await;
         let outbound = &page["outbound_gateways"][far];
         assert_eq!((&page["name"], &outbound["configured"]), (&json!(near), &json!(true)));
         assert_eq!(page["port"], network.proxies(near)[0].gateway.address().port());

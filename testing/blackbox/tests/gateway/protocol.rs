@@ -215,7 +215,8 @@ async fn a_server_of_another_cluster_gets_no_connect() {
 #[tokio::test]
 async fn a_silent_peer_is_closed_as_stale() {
     let far = Far::listen().await;
-    let server = far.near("ping_interval: \"50ms\", ping_max: 1").await;
+    // The greeting must arrive within two intervals. A handshake that ends as stale is not counted.
+    let server = far.near("ping_interval: \"1s\", ping_max: 1").await;
     let mut outbound = far.greet(json!({})).await;
     assert!(outbound.raw().read_until_lost().await.contains("Stale Connection"));
     if target().is_myelin() {

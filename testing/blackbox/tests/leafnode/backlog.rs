@@ -18,10 +18,7 @@ async fn survives(near: &Server, start_peer: impl Future<Output = Server>) {
     subscriber.flush().await;
     let far = start_peer.await;
     let mut publisher = Client::ready(&far).await;
-    // The first probe may be part of the initial interest, which has no order. The second one follows all of it.
-    for _ in 0..2 {
-        settle(&mut publisher, &mut subscriber).await;
-    }
+    settle(&mut publisher, &mut subscriber).await;
     publisher.publish(&subject(1999), "").await;
     assert_eq!(subscriber.message().await.sid, "1999");
     drop(subscriber);

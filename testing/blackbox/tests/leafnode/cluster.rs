@@ -18,7 +18,7 @@ async fn each_subscriber_and_queue_group_of_two_clusters_gets_a_message_once() {
         let mut subscribers = Vec::new();
         for server in network.servers() {
             let mut client = Client::ready(server).await;
-            client.send("SUB data plain\r\nSUB data workers queue\r\n").await;
+            client.send("SUB data plain\r\nSUB data workers queue\r\nSUB end end\r\n").await;
             subscribers.push(client);
         }
         for server in network.servers() {
@@ -26,11 +26,12 @@ async fn each_subscriber_and_queue_group_of_two_clusters_gets_a_message_once() {
             for subscriber in &mut subscribers {
                 settle(&mut publisher, subscriber).await;
             }
-            publisher.send("PUB data 1\r\nx\r\nPUB data 3\r\nend\r\n").await;
+            // The marker has no queue group, whose copy could arrive after the plain one.
+            publisher.send("PUB data 1\r\nx\r\nPUB end 0\r\n\r\n").await;
             let mut queued = 0;
             for subscriber in &mut subscribers {
                 let mut frames = Vec::new();
-                while frames.last().is_none_or(|frame: &testkit::Frame| frame.line() != "MSG data plain 3") {
+                while frames.last().is_none_or(|frame: &testkit::Frame| frame.line() != "MSG end end 0") {
                     frames.push(subscriber.next().await);
                 }
                 frames.extend(subscriber.drain().await);

@@ -110,7 +110,9 @@ async fn crossing(from: &mut Client, to: &mut Client, subjects: &[&str]) -> Vec<
 async fn eventually_crosses(from: &mut Client, to: &mut Client) {
     testkit::eventually("a message crosses", async || {
         from.publish("settle.start", "").await;
-        to.next_within(std::time::Duration::from_millis(20)).await
+        // The subscriber also gets the advisories of its own server.
+        let frame = to.next_within(std::time::Duration::from_millis(20)).await?;
+        (frame.message().subject == "settle.start").then_some(())
     })
     .await;
 }

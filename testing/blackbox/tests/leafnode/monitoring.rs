@@ -40,7 +40,10 @@ async fn endpoints_count_a_leafnode_and_its_traffic() {
 
     let of_a =
         |page: &Value| page["account_statz"].as_array()?.iter().find(|stat| stat["acc"] == "A").cloned();
-    let is_left = |page: &Value| of_a(page).is_some_and(|stat| stat["conns"] == 0);
+    // A link adds to the account's counters after it has written its PONG.
+    let is_left = |page: &Value| {
+        of_a(page).is_some_and(|stat| stat["conns"] == 0 && stat["received"]["leafs"]["bytes"] == 2)
+    };
     let stat = of_a(&hub.await_json("/accstatz", "an account with only a leafnode", is_left).await).unwrap();
     assert_has(&stat, &json!({"leafnodes": 1, "total_conns": 1}));
     assert_eq!(stat["received"]["leafs"], json!({"msgs": 1, "bytes": 2}));

@@ -91,7 +91,10 @@ async fn a_mirror_answers_direct_gets_in_its_cluster_and_is_the_first_alternate(
     let (origin, mirror) = (json!({"name": "S", "cluster": "east"}), json!({"name": "M", "cluster": "west"}));
     for (server, order) in [(east, [&origin, &mirror]), (west, [&mirror, &origin])] {
         let mut js = JetStream::user(server, "app", "app").await;
-        assert_eq!(js.ok("STREAM.INFO.S", Value::Null).await["alternates"], json!(order));
+        // The origin's server answers from its own catalogue, which may not have the mirror yet.
+        let info =
+            js.until("STREAM.INFO.S", "the mirror is listed", |info| info["alternates"].is_array()).await;
+        assert_eq!(info["alternates"], json!(order));
         recovers("the nearest copy answers", async || {
             let got = js.request("$JS.API.DIRECT.GET.S.S", "", "").await;
             assert_eq!(got.subject, js.inbox(), "a request was answered twice");

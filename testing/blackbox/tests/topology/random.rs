@@ -168,7 +168,10 @@ impl Run {
                 for message in first.into_iter().chain(node.client.drain().await).map(|frame| frame.message())
                 {
                     assert_eq!(message.sid, "barrier", "a late copy: {message:?}; {}", self.story);
-                    missing.remove(&(message.payload.parse().unwrap(), to));
+                    // A late probe of the previous barrier has the same SID.
+                    if message.subject == subject {
+                        missing.remove(&(message.payload.parse().unwrap(), to));
+                    }
                 }
             }
             if missing.is_empty() { Ok(()) } else { Err(format!("(from, to) {missing:?}")) }
