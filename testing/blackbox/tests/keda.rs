@@ -80,9 +80,13 @@ fn leader(consumer: &Value) -> &str {
     consumer.get("cluster").map_or("", |cluster| text(cluster, "leader"))
 }
 
+fn stream_config(replicas: usize) -> Value {
+    json!({"name": "work", "subjects": ["work.>"], "num_replicas": replicas})
+}
+
 /// A stream `work` with messages and a consumer `worker`.
 async fn work(client: &mut JetStream, messages: usize, replicas: usize) {
-    client.stream(json!({"name": "work", "subjects": ["work.>"], "num_replicas": replicas})).await;
+    client.stream(stream_config(replicas)).await;
     client.consumer("work", json!({"durable_name": "worker", "ack_policy": "explicit"})).await;
     for number in 0..messages {
         client.publish(&format!("work.{number}"), "to do").await;
@@ -157,11 +161,13 @@ async fn a_server_alone_is_asked_once() {
 #[tokio::test]
 async fn every_server_of_a_cluster_names_the_leader_that_knows_the_lag() {
     let cluster = testkit::jetstream_cluster::JetStreamCluster::start(&crate::target(), 3).await;
+    // A cluster can be healthy before the account's routes are up, so the first answer may be lost.
+    cluster.api(0, "STREAM.CREATE.work", &stream_config(3)).await;
     work(&mut JetStream::connect(&cluster[0]).await, 5, 3).await;
     for server in cluster.servers() {
+        server.await_json(&page("%24G"), "it counts three servers", |answer| cluster_size(answer) == 3).await;
         testkit::eventually("the leader reports the lag", async || {
             let answer = server.get_json(&page("%24G")).await;
-            assert_eq!(cluster_size(&answer), 3);
             let name = leader(consumer(&answer, "$G", "work", "worker")?);
             // The scaler visits `connect_urls` until `/varz` shows the leader's name.
             let varz = server.get_json("/varz").await;

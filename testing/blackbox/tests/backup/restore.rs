@@ -13,6 +13,8 @@ async fn a_new_cluster_restores_the_replicated_streams_of_a_lost_one() {
     for (leader, name) in ["orders", "events"].into_iter().enumerate() {
         old.api(0, &format!("STREAM.CREATE.{name}"), &json!({"name": name, "num_replicas": 3})).await;
         old.move_leader(name, leader).await;
+        // The leader is asked through n0, so its subscriptions have reached n0 too.
+        old.stream_leader(0, name).await;
     }
     let mut js = JetStream::connect(&old[0]).await;
     fill(&mut js, "orders", 20).await;
@@ -21,6 +23,7 @@ async fn a_new_cluster_restores_the_replicated_streams_of_a_lost_one() {
     assert_has(&Run::online(&old[2], &["create", "first"]).expect(0).await, "Saved 2 streams");
     // Another leader continues the upload.
     old.move_leader("orders", 2).await;
+    old.stream_leader(0, "orders").await;
     fill(&mut js, "orders", 5).await;
     Run::online(&old[1], &["create", "second", "--keep-for", "90d"]).expect(0).await;
     let info = poll(&old[0], "INFO", Value::Null, |info| info["cluster_id"].is_string()).await;

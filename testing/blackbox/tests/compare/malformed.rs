@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use testkit::{Client, Frame, Server};
+use testkit::{Client, PATIENCE, Server};
 
 use super::start_both;
 
@@ -83,25 +83,44 @@ const ODD: &[&str] = &[
     "SUBSCRIBE foo 1",
 ];
 
-/// Sends the script and a PING, and tells what came and whether the connection survived.
-async fn outcome(server: &Server, script: &[u8]) -> (Vec<String>, bool) {
-    let mut client = Client::ready(server).await;
-    // One write, so that both servers see it in one read; the line end keeps an open line from swallowing the PING.
-    client.send([script, b"\r\nPING\r\n"].concat()).await;
-    let mut texts = Vec::new();
-    // A server that neither answers nor closes (it waits for more of a payload) shows as not alive, like a closed one.
-    while let Some(frame) = client.next_within(Duration::from_secs(1)).await {
+/// What came, and whether the connection survived. A server that neither answers nor closes (it waits for more of a
+/// payload) shows as not alive, like a closed one.
+type Outcome = (Vec<String>, bool);
+
+/// Reads until a PONG, the end of the connection, or a silence of this length.
+async fn read(client: &mut Client, (texts, is_alive): &mut Outcome, bound: Duration) {
+    while !*is_alive {
+        let Some(frame) = client.next_within(bound).await else { return };
         if frame.bytes == b"PONG\r\n" {
-            return (texts, true);
+            *is_alive = true;
+        } else {
+            texts.push(frame.text());
         }
-        texts.push(Frame::text(&frame));
     }
-    (texts, false)
+}
+
+/// Sends the script and a PING to both servers, and returns their outcomes if those differ.
+async fn difference(servers: &[Server; 2], script: &[u8]) -> Option<(String, [Outcome; 2])> {
+    let mut clients = [Client::ready(&servers[0]).await, Client::ready(&servers[1]).await];
+    for client in &mut clients {
+        // One write, so that both servers see it in one read; the line end keeps an open line from swallowing the PING.
+        client.send([script, b"\r\nPING\r\n"].concat()).await;
+    }
+    let mut outcomes: [Outcome; 2] = Default::default();
+    // A silent server may only be slow, so it gets more time before a difference counts.
+    for bound in [Duration::from_secs(1), PATIENCE] {
+        let ([ours, theirs], [mine, reference]) = (&mut clients, &mut outcomes);
+        tokio::join!(read(ours, mine, bound), read(theirs, reference, bound));
+        if outcomes[0] == outcomes[1] {
+            return None;
+        }
+    }
+    Some((String::from_utf8_lossy(script).into_owned(), outcomes))
 }
 
 #[tokio::test]
 async fn odd_input_is_answered_alike() {
-    let Some([ours, theirs]) = start_both("max_payload: 1000\nmax_control_line: 256").await else { return };
+    let Some(servers) = start_both("max_payload: 1000\nmax_control_line: 256").await else { return };
     let long = "x".repeat(300);
     let mut all: Vec<Vec<u8>> = ODD.iter().map(|script| script.as_bytes().to_vec()).collect();
     all.extend(
@@ -118,18 +137,14 @@ async fn odd_input_is_answered_alike() {
     all.push(vec![0xff, 0xfe, b'\r', b'\n']);
     let mut differences = Vec::new();
     for script in &all {
-        let mine = outcome(&ours, script).await;
-        let reference = outcome(&theirs, script).await;
-        if mine != reference {
-            differences.push((String::from_utf8_lossy(script).into_owned(), mine, reference));
-        }
+        differences.extend(difference(&servers, script).await);
     }
-    assert!(differences.is_empty(), "(input, ours, reference): {differences:#?}");
+    assert!(differences.is_empty(), "(input, [ours, reference]): {differences:#?}");
 }
 
 #[tokio::test]
 async fn damaged_operations_are_answered_alike() {
-    let Some([ours, theirs]) = start_both("").await else { return };
+    let Some(servers) = start_both("").await else { return };
     let operations = [
         "SUB foo.bar 1\r\n",
         "SUB foo q 12\r\n",
@@ -149,13 +164,9 @@ async fn damaged_operations_are_answered_alike() {
             for &damage in damages {
                 let mut script = operation.as_bytes().to_vec();
                 script[position] = damage;
-                let mine = outcome(&ours, &script).await;
-                let reference = outcome(&theirs, &script).await;
-                if mine != reference {
-                    differences.push((String::from_utf8_lossy(&script).into_owned(), mine, reference));
-                }
+                differences.extend(difference(&servers, &script).await);
             }
         }
     }
-    assert!(differences.is_empty(), "(input, ours, reference): {differences:#?}");
+    assert!(differences.is_empty(), "(input, [ours, reference]): {differences:#?}");
 }

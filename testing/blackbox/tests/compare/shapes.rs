@@ -105,17 +105,18 @@ async fn documents_of_a_cluster_have_the_same_fields() {
         let mut client = Client::ready(&cluster[0]).await;
         client.send("SUB foo 1\r\nSUB bar q 2\r\n").await;
         client.flush().await;
-        let listed = |routez: &Value| {
-            let text = routez.to_string();
-            text.contains("\"foo\"")
-                && routez["routes"].as_array().unwrap().iter().all(|route| route.get("rtt").is_some())
+        let is_measured = |routez: &Value| {
+            routez["routes"].as_array().unwrap().iter().all(|route| route.get("rtt").is_some())
         };
+        // The queue subscription arrives last, and has a field of its own.
+        let listed = |routez: &Value| routez.to_string().contains("\"bar\"") && is_measured(routez);
         let lists = cluster[1].await_json("/routez?subs=1", "the subscription shows", listed).await;
         let details = cluster[1].await_json("/routez?subs=detail", "the subscription shows", listed).await;
+        let plain = cluster[0].await_json("/routez", "the round trips are known", is_measured).await;
         seen.push([
             comparable(&lists),
             comparable(&details),
-            comparable(&cluster[0].get_json("/routez").await),
+            comparable(&plain),
             comparable(&cluster[1].get_json("/varz").await),
         ]);
     }

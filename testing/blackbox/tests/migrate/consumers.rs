@@ -1,9 +1,9 @@
 //! Consumers continue where they were, whether the source reveals their state or only a summary.
 
 use serde_json::{Value, json};
-use testkit::Server;
 use testkit::jetstream::{CONFIG, JetStream, ack_subject, delivery};
 use testkit::jetstream_cluster::JetStreamCluster;
+use testkit::{Client, Server};
 
 use super::{Run, assert_has, durable, fetched, fill, myelin, old_target, sequences, url};
 
@@ -23,7 +23,8 @@ struct Sides {
     old: JetStream,
     new: JetStream,
     urls: [String; 2],
-    _servers: (Vec<Server>, Option<JetStreamCluster>),
+    cluster: Option<JetStreamCluster>,
+    _servers: Vec<Server>,
 }
 
 impl Sides {
@@ -48,10 +49,29 @@ async fn start(source: Source, retention: &str) -> Sides {
         config["num_replicas"] = 3.into();
         cluster.api(0, "STREAM.CREATE.A", &config).await;
         cluster.await_replicas(0, "A").await;
+        catch_up(Some(cluster), 0).await;
     } else {
         old.stream(config).await;
     }
-    Sides { old, new, urls: [from, to].map(url), _servers: (servers, cluster) }
+    Sides { old, new, urls: [from, to].map(url), cluster, _servers: servers }
+}
+
+/// Waits until every server of a cluster has this many messages, and its subscriptions have reached n0.
+///
+/// In nats-server, a consumer may take its start from a replica that lags, and an API response travels on another
+/// route than the subscriptions of the new stream or consumer.
+async fn catch_up(cluster: Option<&JetStreamCluster>, messages: u64) {
+    let Some(cluster) = cluster else { return };
+    let mut near = Client::ready(&cluster[0]).await;
+    for server in cluster.servers() {
+        server.await_json("/jsz", "the replica has the messages", |jsz| jsz["messages"] == messages).await;
+        crate::cluster::settle(&mut near, &mut Client::ready(server).await).await;
+    }
+}
+
+/// A cluster of nats-server confirms an ack before the info of the consumer `c` shows it.
+async fn await_unacknowledged(js: &mut JetStream, count: u64) {
+    js.until("CONSUMER.INFO.A.c", "the ack is applied", |info| info["num_ack_pending"] == count).await;
 }
 
 async fn put(js: &mut JetStream, name: &str, fields: Value) {
@@ -66,6 +86,7 @@ async fn messages_before_a_consumers_start_are_not_replayed() {
         let mut sides = start(source, "limits").await;
         let old = &mut sides.old;
         fill(old, "a.x", 3).await;
+        catch_up(sides.cluster.as_ref(), 3).await;
         for policy in ["new", "last", "last_per_subject"] {
             put(old, policy, json!({"deliver_policy": policy, "filter_subject": "a.x"})).await;
         }
@@ -80,6 +101,7 @@ async fn messages_before_a_consumers_start_are_not_replayed() {
         }
         fill(old, "a.x", 1).await;
         fill(old, "a.y", 2).await;
+        catch_up(sides.cluster.as_ref(), 6).await;
         let pending = [("new", &[4][..]), ("time", &[4]), ("last", &[3, 4]), ("last_per_subject", &[3, 4])];
         for (name, expected) in pending {
             let batch = old.fetch_wait("A", name, expected.len()).await;
@@ -132,10 +154,13 @@ async fn verify_tells_apart_consumers_with_the_same_info() {
 async fn a_dry_run_reports_what_a_summary_does_not_show() {
     let mut sides = start(Source::Cluster, "limits").await;
     fill(&mut sides.old, "a.x", 3).await;
+    catch_up(sides.cluster.as_ref(), 3).await;
     put(&mut sides.old, "c", json!({"deliver_policy": "new"})).await;
     fill(&mut sides.old, "a.x", 2).await;
+    catch_up(sides.cluster.as_ref(), 5).await;
     let batch = sides.old.fetch_wait("A", "c", 2).await;
     sides.old.ack(&batch[1]).await;
+    await_unacknowledged(&mut sides.old, 1).await;
     let output = sides.migrate("--dry-run").expect(0).await;
     // A cluster of Myelin reveals everything.
     assert_eq!(output.contains("warning"), crate::reference().is_some());
@@ -148,5 +173,6 @@ async fn a_dry_run_reports_what_a_summary_does_not_show() {
         );
     }
     sides.old.ack(&batch[0]).await;
+    await_unacknowledged(&mut sides.old, 0).await;
     assert!(!sides.migrate("--cutover").expect(0).await.contains("warning"));
 }

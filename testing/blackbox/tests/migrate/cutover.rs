@@ -86,21 +86,15 @@ async fn a_cutover_that_cannot_settle_is_undone() {
     let mut sides = Sides::start().await;
     sides.old.stream(json!({"name": "A"})).await;
     fill(&mut sides.old, "A", 1).await;
-    // Its message is delivered again and again, as to a consumer that was not stopped.
-    sides
-        .old
-        .consumer("A", json!({"durable_name": "C", "ack_policy": "explicit", "deliver_subject": "out"}))
-        .await;
+    // Its message is delivered again and again, as to a consumer that was not stopped. The server's own timer does
+    // that, because a short pause of a client would let the source settle.
+    let config = json!({"durable_name": "C", "ack_policy": "explicit", "deliver_subject": "out",
+        "ack_wait": 5_000_000});
+    sides.old.consumer("A", config).await;
     let mut worker = testkit::Client::ready(&sides.servers[0]).await;
     worker.subscribe("out", "1").await;
-    let refuse = async {
-        loop {
-            let message = worker.message().await;
-            worker.publish(&message.reply.unwrap(), "-NAK 1ms").await;
-        }
-    };
-    let mut run = sides.migrate(&["--cutover", "--timeout", "0"]);
-    let output = tokio::select! { output = run.expect(1) => output, () = refuse => unreachable!() };
+    worker.take(2).await;
+    let output = sides.migrate(&["--cutover", "--timeout", "0"]).expect(1).await;
     assert_has(&output, "A: it is still changing; stop its consumers");
     assert_eq!(sides.old.publish("A", "x").await, 2);
     assert!(is_status(&sides.new.request("A", "", "x").await), "the copy takes publishes");

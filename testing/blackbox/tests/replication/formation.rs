@@ -15,6 +15,11 @@ async fn await_health_error(cluster: &JetStreamCluster, at: usize, text: &str) {
     .await;
 }
 
+/// The refusal of a request that waits for a leader first. That takes almost as long as `try_api` allows.
+async fn late_refusal(cluster: &JetStreamCluster, at: usize, subject: &str) -> String {
+    JetStream::connect(&cluster[at]).await.api(subject, &Value::Null).await["error"].to_string()
+}
+
 /// Two servers that ran standalone and are then routed. Those in `populated` have the stream `S`.
 async fn formerly_standalone(populated: &[usize]) -> JetStreamCluster {
     let mut cluster = JetStreamCluster::plan(2).await;
@@ -49,10 +54,16 @@ async fn two_populated_stores_never_merge() {
         await_health_error(&cluster, at, "clusters never merge").await;
     }
     await_holders(&cluster, &[0, 1]).await;
-    let statuses = [cluster[0].get("/healthz").await.status, cluster[1].get("/healthz").await.status];
-    let fenced = usize::from(statuses[0] == 200);
-    assert_eq!((statuses[fenced], statuses[1 - fenced]), (503, 200));
-    let error = cluster.try_api(fenced, "STREAM.INFO.S", &Value::Null).await.unwrap_err();
+    // The restarted server may not lead its stream yet.
+    let fenced: usize = recovers("exactly one server is healthy", async || {
+        match [cluster[0].get("/healthz").await.status, cluster[1].get("/healthz").await.status] {
+            [503, 200] => Ok(0),
+            [200, 503] => Ok(1),
+            statuses => Err(format!("{statuses:?}")),
+        }
+    })
+    .await;
+    let error = late_refusal(&cluster, fenced, "STREAM.INFO.S").await;
     assert!(error.contains("clusters never merge"), "{error}");
     assert_eq!(JetStream::connect(&cluster[fenced]).await.publish_with("S", &[], "").await["seq"], 2);
     await_holders(&cluster, &[fenced]).await;
@@ -145,7 +156,7 @@ async fn a_new_server_names_the_routes_that_it_waits_for() {
         "{}",
         health.body
     );
-    let error = cluster.try_api(0, "INFO", &Value::Null).await.unwrap_err();
+    let error = late_refusal(&cluster, 0, "INFO").await;
     assert!(error.contains(cause), "{error}");
     cluster.add(&myelin(), &format!("{CONFIG}{ACCOUNTS}")).await;
     cluster.await_healthy().await;

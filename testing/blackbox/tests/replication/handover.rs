@@ -37,6 +37,8 @@ async fn info(cluster: &JetStreamCluster, stream: &str, consumer: &str) -> Value
 async fn pull(cluster: &JetStreamCluster, streams: &[&str], batch: usize) -> JetStream {
     let mut js = JetStream::connect(&cluster[0]).await;
     for (stream, consumer) in streams.iter().flat_map(|stream| CONSUMERS.map(|consumer| (stream, consumer))) {
+        // The leader is asked through n0, so its subscription to pull requests has reached n0 too.
+        info(cluster, stream, consumer).await;
         let (subject, inbox) = (format!("$JS.API.CONSUMER.MSG.NEXT.{stream}.{consumer}"), js.new_inbox());
         js.send(&subject, &inbox, "", &json!({"batch": batch, "expires": 600_000_000_000u64}).to_string())
             .await;
@@ -101,8 +103,10 @@ async fn pulls_and_activity_times_follow_a_stepdown() {
 #[tokio::test]
 async fn pulls_outlast_a_clean_stop_of_the_leader() {
     let mut cluster = JetStreamCluster::start(&myelin(), 3).await;
-    create(&cluster, "S").await;
+    cluster.api(0, "STREAM.CREATE.S", &json!({"name": "S", "num_replicas": 3})).await;
+    // A former leader of the consumers could lose a pull request that n0 still sends to it.
     cluster.move_leader("S", 2).await;
+    create_consumers(&cluster, "S").await;
     let mut js = pull(&cluster, &["S"], 10).await;
     assert_delivered(&cluster, &mut js, &["S"], 1).await;
     cluster[2].stop().await;

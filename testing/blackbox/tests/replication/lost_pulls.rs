@@ -76,6 +76,14 @@ async fn workers_continue_after(fault: fn(&JetStreamCluster, usize)) {
         worker.pull().await;
         worker.await_waiting(&cluster, other).await;
     }
+    // Followers do not confirm the pull requests that they are told of. A later log entry follows them on the link.
+    let request =
+        json!({"stream_name": "S", "config": {"durable_name": "barrier", "ack_policy": "explicit"}});
+    cluster.api(other, "CONSUMER.CREATE.S.barrier", &request).await;
+    for at in &replicas[1..] {
+        let has_entry = |jsz: &Value| jsz["consumers"] == workers.len() + 1;
+        cluster[*at].await_json("/jsz", "the follower knows every pull request", has_entry).await;
+    }
 
     fault(&cluster, replicas[0]);
     for worker in &mut workers {

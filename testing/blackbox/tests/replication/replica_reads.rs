@@ -23,7 +23,7 @@ async fn request(server: &Server, subject: &str, body: &str) -> Result<Value, St
 async fn put(server: &Server, value: u64) {
     recovers("the value is stored", async || {
         let ack = request(server, "key", &value.to_string()).await?;
-        ack["seq"].as_u64().ok_or_else(|| ack.to_string())
+        ack["seq"].as_u64().filter(|sequence| *sequence > 0).ok_or_else(|| ack.to_string())
     })
     .await;
 }

@@ -44,7 +44,7 @@ async fn the_leader_is_partitioned_with_its_clients() {
     let leader = common_leader(&cluster, &load).await;
     cluster.isolate(leader);
     load.await_progress().await;
-    assert_eq!(cluster[leader].get_json("/routez").await["num_routes"], 0);
+    cluster[leader].await_json("/routez", "it has no routes", |routez| routez["num_routes"] == 0).await;
     cluster.heal();
     load.verify(&cluster).await;
 }

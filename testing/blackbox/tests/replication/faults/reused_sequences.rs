@@ -88,6 +88,8 @@ async fn readers_delete_nothing_from_an_origin_that_is_rescued_before_finalizati
         await_info(&cluster, origin, "it has its reader", |info| info["state"]["consumer_count"] == 1).await;
         cluster.move_leader(origin, 0).await;
         cluster.assert_same_digest(origin, &[0, 1, 2]).await;
+        // The rescue keeps only the streams that are in the catalogue of n2.
+        cluster.await_replicas(0, reader).await;
     }
     cluster[2].stop().await;
     publish(&cluster, 0, &["lost1", "lost2"]).await;

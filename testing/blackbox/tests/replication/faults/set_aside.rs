@@ -65,13 +65,15 @@ async fn rescued_cluster() -> JetStreamCluster {
 #[tokio::test]
 async fn the_copy_that_a_rescued_stream_lacks_is_reported_exported_and_removed() {
     let mut cluster = rescued_cluster().await;
-    let mut watcher = Client::ready(&cluster[2]).await;
-    watcher.subscribe("$JS.EVENT.ADVISORY.STREAM.SET_ASIDE.S", "1").await;
-    watcher.flush().await;
     cluster[0].stop().await;
     fs::remove_dir_all(cluster.store_dir(0)).unwrap();
     fs::rename(cluster[0].dir().join("volume"), cluster.store_dir(0)).unwrap();
+    // The advisory can precede the account's routes, so the watcher subscribes on n0 before that meets its peers.
+    cluster.isolate(0);
     cluster[0].restart().await;
+    let mut watcher = Client::ready(&cluster[0]).await;
+    watcher.subscribe("$JS.EVENT.ADVISORY.STREAM.SET_ASIDE.S", "1").await;
+    cluster.heal();
     await_count(&cluster[0], " 1").await;
     let advisory: Value = serde_json::from_str(&watcher.message().await.payload).unwrap();
     let id = advisory["file"].as_str().unwrap();
