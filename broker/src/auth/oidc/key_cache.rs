@@ -92,11 +92,11 @@ async fn refresh(shared: Arc<Shared>, source: KeySource, interval: Duration) {
     let (mut refetch_from, mut failures) = (clock::now(), 0_u32);
     loop {
         let mut keys = shared.state.borrow().keys.clone();
-        let mut delay = interval;
+        let (mut delay, mut announced) = (interval, None);
         match source.load().await {
             Ok(loaded) => {
                 if keys.as_deref() != Some(&loaded) || failures > 0 {
-                    log_keys(&source.issuer, loaded.count());
+                    announced = Some(loaded.count());
                 }
                 (keys, failures) = (Some(Arc::new(loaded)), 0);
             }
@@ -108,6 +108,10 @@ async fn refresh(shared: Arc<Shared>, source: KeySource, interval: Duration) {
             }
         }
         shared.state.send_replace(State { keys, phase: Phase::Idle { refetch_from } });
+        // A login that follows this line must find the keys.
+        if let Some(count) = announced {
+            log_keys(&source.issuer, count);
+        }
         let requested = async {
             sleep_until(refetch_from.into()).await;
             shared.refetch.notified().await;
