@@ -158,7 +158,7 @@ impl Client {
     /// Sends a request, and returns the first answer as JSON. Requires that no other message arrives before it.
     pub async fn ask(&mut self, subject: &str, body: &str) -> Value {
         let inbox = inbox();
-        self.send(format!("SUB {inbox} ask\r\nUNSUB ask 1\r\n")).await;
+        self.send(format!("SUB {inbox} {inbox}\r\nUNSUB {inbox} 1\r\n")).await;
         self.request(subject, &inbox, body).await;
         let answer = self.message().await;
         assert_eq!(answer.subject, inbox, "before: {}", self.story());
@@ -349,10 +349,18 @@ impl Client {
     }
 
     async fn read_frame(&mut self) -> Frame {
-        let what = format!("a frame from the server; before: {}", self.story());
-        match within(PATIENCE, &what, self.try_read_frame()).await {
-            Some(frame) => frame,
-            None => panic!("the server closed; before: {}", self.story()),
+        loop {
+            let received = self.unread.len();
+            match tokio::time::timeout(PATIENCE, self.try_read_frame()).await {
+                Ok(Some(frame)) => return frame,
+                Ok(None) => panic!("the server closed; before: {}", self.story()),
+                // A large frame may take longer, as long as it grows.
+                Err(_) => assert!(
+                    self.unread.len() > received,
+                    "no frame within {PATIENCE:?}; before: {}",
+                    self.story()
+                ),
+            }
         }
     }
 

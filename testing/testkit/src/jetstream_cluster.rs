@@ -28,6 +28,8 @@ pub const ACCOUNTS: &str = "accounts { $SYS { users: [{user: sys, password: sys}
 /// Bound for elections and catch-up on a loaded machine.
 pub const RECOVERY: Duration = Duration::from_secs(90);
 const POLL_EVERY: Duration = Duration::from_millis(50);
+/// The default pool, and the route of the system account.
+const ROUTES_PER_PEER: usize = 4;
 /// Log lines per server that a failed test prints.
 const LOG_LINES: usize = 40;
 
@@ -62,6 +64,11 @@ impl JetStreamCluster {
         let mut cluster = Self::plan(size).await;
         for at in 0..size {
             cluster.add(target, &config(at)).await;
+        }
+        // A cluster can be healthy before the routes of its accounts are open, and then loses answers.
+        for server in &cluster.servers {
+            let is_whole = |routez: &Value| routez["num_routes"] == ROUTES_PER_PEER * (size - 1);
+            server.await_json("/routez", "all routes are open", is_whole).await;
         }
         cluster.await_healthy().await;
         cluster

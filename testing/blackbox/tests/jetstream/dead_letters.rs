@@ -301,8 +301,10 @@ async fn limits_leave_messages_whose_letters_are_open() {
 #[tokio::test]
 async fn age_leaves_messages_whose_letters_are_open() {
     let Some((_server, mut js)) = with_queue().await else { return };
-    js.stream(json!({"name": "LOG", "subjects": ["log.>"], "max_age": 3_000_000_000, "duplicate_window": 0}))
-        .await;
+    js.stream(
+        json!({"name": "LOG", "subjects": ["log.>"], "max_age": 3_000_000_000_u64, "duplicate_window": 0}),
+    )
+    .await;
     let letters = json!({"durable_name": "w", "ack_policy": "explicit", "dead_letter_subject": "dead.log"});
     js.consumer("LOG", letters).await;
     js.publish("log.a", "condemned").await;
