@@ -1,7 +1,6 @@
-//! A memory budget that accounts share.
+//! A limit of buffer memory that accounts can wait for.
 //!
-//! An account may hold up to three times what it leaves free, so one account gets three quarters of the budget, and
-//! the next one three quarters of the rest. Freed memory goes to the waiting account that holds least.
+//! They share it by the rule of [`budget::fits`]. Freed memory goes to the waiting account that holds least.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -10,9 +9,6 @@ use hashbrown::HashMap;
 use parking_lot::Mutex;
 use tokio::sync::oneshot;
 
-/// How many times the free memory one account may hold.
-const HELD_PER_FREE: usize = 3;
-
 /// Identifies an account within this process.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Hash)]
 pub struct Holder(pub usize);
@@ -20,7 +16,6 @@ pub struct Holder(pub usize);
 /// A number of bytes, and their holders.
 #[derive(Debug)]
 pub struct Budget {
-    total: usize,
     state: Mutex<State>,
 }
 
@@ -29,7 +24,8 @@ type Waiter = (usize, oneshot::Sender<Permit>);
 
 #[derive(Debug)]
 struct State {
-    free: usize,
+    total: usize,
+    used: usize,
     /// Neither map has empty entries.
     held: HashMap<Holder, usize>,
     waiting: HashMap<Holder, VecDeque<Waiter>>,
@@ -42,8 +38,14 @@ impl State {
 
     /// An account that holds nothing may take all that is free.
     fn fits(&self, holder: Holder, bytes: usize) -> bool {
-        let (held, left) = (self.held_by(holder), self.free.checked_sub(bytes));
-        left.is_some_and(|left| held == 0 || held + bytes <= left.saturating_mul(HELD_PER_FREE))
+        let (held, bytes) = (self.held_by(holder), self.charge(bytes));
+        let held = if held == 0 { 0 } else { held + bytes };
+        budget::fits(self.total as u64, (self.used + bytes) as u64, held as u64)
+    }
+
+    /// A request of any size is served in the end, and counts as at most one account's share.
+    fn charge(&self, bytes: usize) -> usize {
+        bytes.min(self.total - self.total / 4).max(1)
     }
 
     /// Removes the oldest request of the account that holds least, among the accounts whose oldest request fits.
@@ -64,20 +66,31 @@ impl State {
 impl Budget {
     /// Creates a budget.
     pub fn new(total: usize) -> Arc<Self> {
-        let state = State { free: total.max(1), held: HashMap::new(), waiting: HashMap::new() };
-        Arc::new(Self { total: state.free, state: Mutex::new(state) })
+        let state = State { total: total.max(1), used: 0, held: HashMap::new(), waiting: HashMap::new() };
+        Arc::new(Self { state: Mutex::new(state) })
+    }
+
+    /// Changes the limit. Permits stay valid.
+    pub fn resize(self: &Arc<Self>, total: usize) {
+        self.state.lock().total = total.max(1);
+        self.serve_waiters();
+    }
+
+    /// The bytes of all permits.
+    pub fn used(&self) -> usize {
+        self.state.lock().used
     }
 
     /// Takes memory if it is available now. It does not queue behind [`Self::acquire`].
     pub fn try_acquire(self: &Arc<Self>, holder: Holder, bytes: usize) -> Option<Permit> {
-        let (mut state, bytes) = (self.state.lock(), self.charge(bytes));
+        let mut state = self.state.lock();
         state.fits(holder, bytes).then(|| self.take(&mut state, holder, bytes))
     }
 
     /// Waits for memory. The requests of one account are served in order.
     pub async fn acquire(self: &Arc<Self>, holder: Holder, bytes: usize) -> Permit {
         let (sender, receiver) = oneshot::channel();
-        self.state.lock().waiting.entry(holder).or_default().push_back((self.charge(bytes), sender));
+        self.state.lock().waiting.entry(holder).or_default().push_back((bytes, sender));
         self.serve_waiters();
         receiver.await.unwrap_or_else(|_| unreachable!("every open request is answered"))
     }
@@ -90,18 +103,14 @@ impl Budget {
     /// Whether holders should return memory that they keep for later.
     pub fn is_scarce(&self) -> bool {
         let state = self.state.lock();
-        state.free <= self.total / 2 || !state.waiting.is_empty()
+        state.used >= state.total - state.total / 2 || !state.waiting.is_empty()
     }
 
-    /// A request of any size is served in the end, and counts as at most one account's share.
-    fn charge(&self, bytes: usize) -> usize {
-        bytes.clamp(1, self.total - self.total / (HELD_PER_FREE + 1))
-    }
-
-    fn take(self: &Arc<Self>, state: &mut State, holder: Holder, bytes: usize) -> Permit {
-        state.free -= bytes;
+    fn take(self: &Arc<Self>, state: &mut State, holder: Holder, asked: usize) -> Permit {
+        let bytes = state.charge(asked);
+        state.used += bytes;
         *state.held.entry(holder).or_default() += bytes;
-        Permit { budget: Arc::clone(self), holder, bytes }
+        Permit { budget: Arc::clone(self), holder, asked, bytes }
     }
 
     fn serve_waiters(self: &Arc<Self>) {
@@ -123,20 +132,21 @@ impl Budget {
 pub struct Permit {
     budget: Arc<Budget>,
     holder: Holder,
+    asked: usize,
     bytes: usize,
 }
 
 impl Permit {
     /// Whether it is large enough for a request of this size.
     pub fn covers(&self, bytes: usize) -> bool {
-        self.bytes >= self.budget.charge(bytes)
+        self.asked >= bytes
     }
 }
 
 impl Drop for Permit {
     fn drop(&mut self) {
         let mut state = self.budget.state.lock();
-        state.free += self.bytes;
+        state.used -= self.bytes;
         match state.held_by(self.holder) - self.bytes {
             0 => state.held.remove(&self.holder),
             rest => state.held.insert(self.holder, rest),
@@ -157,10 +167,10 @@ mod tests {
     }
 
     #[test]
-    fn each_account_leaves_a_quarter_of_what_was_free() {
+    fn later_accounts_still_get_memory() {
         let budget = Budget::new(64);
         let permits = [1, 2, 3, 4, 5].map(|holder| take_all(&budget, holder));
-        assert_eq!(permits.each_ref().map(Vec::len), [48, 12, 3, 1, 0]);
+        assert_eq!(permits.each_ref().map(Vec::len), [48, 8, 1, 1, 1]);
         drop(permits);
         assert!(budget.try_acquire(Holder(1), 1000).is_some_and(|all| all.covers(1000)));
         assert!(budget.state.lock().held.is_empty());

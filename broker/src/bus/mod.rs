@@ -4,6 +4,7 @@
 //! only the write side of connections; handshakes and read loops belong to higher layers.
 
 pub mod accounts;
+pub mod buffers;
 mod client;
 pub mod client_snapshot;
 mod clients;
@@ -71,12 +72,8 @@ pub use silence::watch_routes;
 pub use sink::{Account, Sink, Subscription};
 pub use websocket_client::{Upgraded, WebSocketClient};
 
-use crate::base::{Identity, Life, Lifecycle, Stats, memory_limit};
-use crate::transport::chunks::ChunkPool;
+use crate::base::{Identity, Life, Lifecycle, Stats};
 use crate::transport::flush::DirtySet;
-
-/// The default `max_pending_total` is one part in this many of the memory limit.
-pub const OUTBOUND_PART: u64 = 4;
 
 /// Routing state shared by all connections and services.
 #[derive(Debug)]
@@ -99,8 +96,8 @@ pub struct Bus {
     pub leafnodes: leafnodes::Leafnodes,
     /// Server-wide counters.
     pub stats: Stats,
-    /// Memory for outbound buffers.
-    pub chunks: Arc<ChunkPool>,
+    /// The memory of clients' buffers.
+    pub buffers: buffers::Buffers,
     /// Publish rate limits.
     pub rate_limits: rate_limit::RateLimits,
     /// Shared state of message traces.
@@ -142,7 +139,7 @@ impl Bus {
             gateways: gateways::Gateways::new(&options),
             leafnodes: leafnodes::Leafnodes::default(),
             stats: Stats::default(),
-            chunks: Arc::new(ChunkPool::new(outbound_budget(&options))),
+            buffers: buffers::Buffers::new(&options),
             rate_limits: rate_limit::RateLimits::new(&options),
             traces: message_trace::Traces::default(),
             latency: latency::Tracker::default(),
@@ -162,7 +159,7 @@ impl Bus {
     pub fn reload(&self, options: Arc<Options>) {
         self.rate_limits.update(&options);
         self.accounts.update(&options);
-        self.chunks.set_budget(outbound_budget(&options));
+        self.buffers.resize(&options, 0);
         self.options.store(options);
         for account in self.accounts.all() {
             self.links.attach_account(&account);
@@ -271,9 +268,4 @@ impl Bus {
         publisher.flush();
         receivers
     }
-}
-
-fn outbound_budget(options: &Options) -> usize {
-    let bytes = options.limits.max_pending_total.or_else(|| Some(memory_limit::detect()? / OUTBOUND_PART));
-    bytes.and_then(|bytes| usize::try_from(bytes).ok()).unwrap_or(usize::MAX)
 }

@@ -29,7 +29,7 @@ const WIDE_PENDING_MIN: usize = 64 * SIZE_WIDE;
 
 /// Serves a client until the connection ends.
 pub(super) async fn serve(service: Arc<ClientService>, client: Arc<Client>, mut input: Input) {
-    let mut reservation = service.read_budget.clone().map(Reservation::new);
+    let mut reservation = service.reservation();
     let mut session = Session::new(service, Arc::clone(&client));
     let mut buffer = ReadBuffer::default();
     let timer = sleep_until(Instant::from_std(session.deadline()));

@@ -308,7 +308,11 @@ impl Handshake<'_> {
     }
 
     fn outbound(&self, write: WriteHalf) -> Outbound {
-        Outbound::new(write, outbound_limits(&self.options), Lease::budgeted(&self.service.bus.chunks))
+        Outbound::new(
+            write,
+            outbound_limits(&self.options),
+            Lease::budgeted(&self.service.bus.buffers.outbound),
+        )
     }
 
     fn client(&self, out: Outbound) -> Client {

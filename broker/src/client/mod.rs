@@ -25,14 +25,9 @@ pub(crate) use self::connection::pause;
 use self::listener::Port;
 pub(crate) use self::mqtt::Login;
 use crate::auth::{Authenticator, Refusal};
-use crate::base::budget::Budget;
-use crate::base::memory_limit;
 use crate::bus::{Bus, Client};
 use crate::transport::address::{self, BindError};
 use crate::transport::tls::{Acceptor, TlsError};
-
-/// Large incoming messages may take one part in this many of the memory limit.
-const INBOUND_PART: u64 = 8;
 
 /// Receives lifecycle events of client connections. Methods must not block.
 pub trait ClientObserver: std::fmt::Debug + Send + Sync {
@@ -65,8 +60,6 @@ pub struct ClientService {
     bus: Arc<Bus>,
     auth: ArcSwap<Authenticator>,
     tls: ArcSwap<ClientTls>,
-    /// The memory for large incoming messages. `None` without a memory limit.
-    read_budget: Option<Arc<Budget>>,
     observer: OnceLock<Arc<dyn ClientObserver>>,
     endpoints: websocket::Endpoints,
     mqtt: mqtt::Service,
@@ -80,8 +73,6 @@ impl ClientService {
         Ok(Self {
             auth: ArcSwap::from_pointee(Authenticator::new(Arc::clone(&bus))),
             tls: ArcSwap::from_pointee(Self::prepare(&options)?),
-            read_budget: memory_limit::detect()
-                .map(|limit| Budget::new(usize::try_from(limit / INBOUND_PART).unwrap_or(usize::MAX))),
             observer: OnceLock::new(),
             endpoints: websocket::Endpoints::default(),
             mqtt: mqtt::Service::default(),
@@ -194,7 +185,7 @@ impl ClientService {
                 "{} - cid:{} - Slow Consumer Detected: max_pending_total of {} Exceeded",
                 client.peer,
                 client.id,
-                self.bus.chunks.budget()
+                self.bus.buffers.outbound.budget()
             ),
             Some(SlowConsumerPendingBytes) => tracing::info!(
                 "{} - cid:{} - Slow Consumer Detected: MaxPending of {} Exceeded",

@@ -75,7 +75,7 @@ impl ClientService {
 
     /// A connection's part of the memory for large messages. `None` without a memory limit.
     pub(crate) fn reservation(&self) -> Option<Reservation> {
-        self.read_budget.clone().map(Reservation::new)
+        self.bus.buffers.inbound.clone().map(Reservation::new)
     }
 
     /// The time that a client has to send CONNECT.

@@ -6,6 +6,7 @@ use std::path::Path;
 use config::options::JetStream as Options;
 use store::disk::Disk;
 use store::state_file::{self, Kind};
+use store::stream::BLOCK_BYTES_DEFAULT;
 use store::wal::SEGMENT_BYTES_DEFAULT;
 
 use super::store_dir::{entries, os_disk};
@@ -46,18 +47,35 @@ impl Capacity {
 
     /// `max_memory_store`.
     pub(super) fn memory_store(self, options: &Options) -> u64 {
-        options.max_memory_store.unwrap_or_else(|| self.default_memory_store())
-    }
-
-    fn default_memory_store(self) -> u64 {
         let quarter = self.memory / 4;
-        self.memory.saturating_sub(SERVER_MEMORY).clamp(quarter, 3 * quarter)
+        options
+            .max_memory_store
+            .unwrap_or_else(|| self.memory.saturating_sub(SERVER_MEMORY).clamp(quarter, 3 * quarter))
     }
 
-    /// Memory for memory streams together with the indexes of all streams. A small `max_memory_store` does not
-    /// lower it, and a full memory store still leaves room for the indexes of file streams.
-    pub(super) fn indexed_memory(self, options: &Options) -> u64 {
-        self.memory_store(options).max(self.default_memory_store()).saturating_add(self.memory / 16)
+    /// The memory budget. The rest of the limit is for the kernel. A larger `max_memory_store` raises the budget, so
+    /// that the store can be filled.
+    pub(super) fn memory_budget(self, options: &Options) -> u64 {
+        let store = self.memory_store(options);
+        (self.memory - self.memory / 16).max(store.saturating_add(store / 4))
+    }
+
+    /// The memory that is assumed to be in use besides what is charged. Replication and backups take it in bursts, which
+    /// may come after the state has grown. It leaves room for a configured `max_memory_store`.
+    pub(super) fn uncharged_min(self, options: &Options, is_clustered: bool) -> u64 {
+        let store = options.max_memory_store.unwrap_or(0);
+        let room = (self.memory_budget(options) / 8 * 7).saturating_sub(store.saturating_add(store / 16));
+        if is_clustered || options.backup.is_some() {
+            SERVER_MEMORY.min(self.memory / 4).min(room)
+        } else {
+            0
+        }
+    }
+
+    /// The size of a block. The index of a block with many subjects takes as much memory, and several are read at once.
+    pub(super) fn block_bytes(self, options: &Options) -> u32 {
+        let bytes = self.segment_bytes(options).min((self.memory / 128).max(MIB));
+        u32::try_from(bytes).unwrap_or(u32::MAX).min(BLOCK_BYTES_DEFAULT)
     }
 
     /// Disk space for file streams together with their indexes and message ids. Those count against
@@ -77,9 +95,10 @@ impl Capacity {
         options.max_working_memory.unwrap_or_else(|| (self.memory / 8).min(1024 * MIB))
     }
 
-    /// Bytes of the memory store that message ids may borrow.
-    pub(super) fn id_allowance(self, options: &Options) -> u64 {
-        self.memory_store(options).min(self.memory / 4)
+    /// The cap of message ids, which have one only if `max_working_memory` is set.
+    pub(super) fn id_bytes(self, options: &Options) -> u64 {
+        let borrowed = self.memory_store(options).min(self.memory / 4);
+        options.max_working_memory.map_or(u64::MAX, |bytes| bytes.saturating_add(borrowed))
     }
 
     /// The limit of each queue that is usually empty, such as API requests or the chunks of a restore.
@@ -179,6 +198,19 @@ mod tests {
     }
 
     #[test]
+    fn a_cluster_sets_memory_aside_unless_the_memory_store_needs_it() {
+        let small = Capacity { memory: 256 * MIB, ..LARGE };
+        let aside = |store: Option<u64>, is_clustered| {
+            let options = Options { max_memory_store: store.map(|size| size * MIB), ..Options::default() };
+            small.uncharged_min(&options, is_clustered) / MIB
+        };
+        assert_eq!(
+            [aside(None, false), aside(None, true), aside(Some(64), true), aside(Some(192), true)],
+            [0, 64, 64, 6]
+        );
+    }
+
+    #[test]
     fn segments_follow_the_volume_and_the_limit() {
         for (space, limit, expected) in [
             (32, 24, 512 * KIB),
@@ -201,8 +233,8 @@ mod tests {
         let limit = Some(24 * MIB);
         let options = Options { max_file_store: limit, max_memory_store: limit, ..Options::default() };
         let small = Capacity { memory: 128 * MIB, space: 32 * MIB, usable: 32 * MIB };
-        assert_eq!([small.indexed_storage(&options), small.indexed_memory(&options)], [24 * MIB, 72 * MIB]);
-        assert!(LARGE.indexed_storage(&options) > 1000 << 30 && LARGE.indexed_memory(&options) > 48 << 30);
+        assert_eq!([small.indexed_storage(&options), small.memory_budget(&options)], [24 * MIB, 120 * MIB]);
+        assert!(LARGE.indexed_storage(&options) > 1000 << 30 && LARGE.memory_budget(&options) > 48 << 30);
     }
 
     #[test]
@@ -218,8 +250,8 @@ mod tests {
             let shards = capacity.shards_max().min(16);
             let per_shard =
                 capacity.buffered_bytes(&options, shards, MIB) + capacity.inflight_bytes(&options, shards);
-            let sum = capacity.id_allowance(&options).max(memory / 4)
-                + memory / crate::bus::OUTBOUND_PART
+            let sum = memory / 4
+                + memory / crate::bus::buffers::OUTBOUND_PART
                 + capacity.working_memory(&options)
                 + capacity.catchup_bytes(&options)
                 + per_shard * shards as u64;

@@ -22,6 +22,7 @@ use engine::Engine;
 use parking_lot::Mutex;
 
 use crate::base::clock;
+use crate::bus::extension;
 pub use backup::Backup;
 use capacity::Capacity;
 use host::BrokerHost;
@@ -48,6 +49,12 @@ impl JetStream {
     /// The engine, for monitoring.
     pub fn engine(&self) -> &Engine {
         &self.engine
+    }
+
+    /// Records the size of the process in the memory budget.
+    pub fn measure_memory(&self, options: &Options, process_bytes: u64) {
+        let bursts = self.capacity.uncharged_min(&options.jetstream, extension::is_clustered(options));
+        self.engine.usage().memory.measure(process_bytes, bursts);
     }
 
     /// The active backup, from which a reload prepares the next.

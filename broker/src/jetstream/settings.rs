@@ -78,14 +78,14 @@ fn of_server(options: &Options, capacity: Capacity) -> ServerLimits {
     ServerLimits {
         memory_bytes_max: capacity.memory_store(&options.jetstream),
         storage_bytes_max: capacity.file_store(&options.jetstream),
-        indexed_memory_bytes_max: capacity.indexed_memory(&options.jetstream),
+        memory_budget: capacity.memory_budget(&options.jetstream),
         indexed_storage_bytes_max: capacity.indexed_storage(&options.jetstream),
         step_removals_max: ServerLimits::default().step_removals_max,
         duplicate_window_max: configured.duplicate_window,
         ack_pending_max: configured.max_ack_pending.map(i64::from),
         request_batch_max: configured.max_request_batch.map(i64::from),
         waiting_bytes_max: engine::waiting_max(capacity.working_memory(&options.jetstream)),
-        id_allowance: capacity.id_allowance(&options.jetstream),
+        id_bytes_max: capacity.id_bytes(&options.jetstream),
         payload_max: options.limits.max_payload as usize,
         queue_bytes_max: capacity.queue_bytes(options.limits.max_payload.into()),
         is_shared: options.trust.is_enabled()

@@ -8,7 +8,6 @@ use config::options::{Cipher, Options, SyncMode};
 use engine::{Config, Engine, Health, Opened, SyncPolicy};
 use store::crypt::{self, Keyring, MasterKey};
 use store::disk::reserve::ReserveDisk;
-use store::stream::BLOCK_BYTES_DEFAULT;
 use store::wal;
 
 use super::backup::Backup;
@@ -144,7 +143,7 @@ fn engine_config(
         requests_max: jetstream.request_queue_limit.max(1) as usize,
         inflight_bytes_max: capacity.inflight_bytes(jetstream, shards),
         checkpoint_bytes: segment_bytes / 2,
-        block_bytes: (segment_bytes as u32).min(BLOCK_BYTES_DEFAULT),
+        block_bytes: capacity.block_bytes(jetstream),
         reserve: Some(disk.clone()),
         ..Config::new(&bus.identity.name, Arc::new(disk), dir.to_owned(), wal)
     })

@@ -58,7 +58,7 @@ pub(super) fn begin(
         peer::outbound(bus, write, options.leafnodes.write_deadline, options.leafnodes.write_timeout);
     if !is_solicited {
         // There may be thousands of these, so they share `max_pending_total` with clients.
-        out = out.charged_to(Lease::budgeted(&bus.chunks));
+        out = out.charged_to(Lease::budgeted(&bus.buffers.outbound));
     }
     let (input, out) = match framing {
         None => (Input::new(read), Arc::new(out)),

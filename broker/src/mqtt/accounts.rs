@@ -36,7 +36,11 @@ pub(super) struct Accounts {
 
 impl Accounts {
     pub(super) fn new(bus: &Bus, wills: &Arc<DelayedWills>) -> Self {
-        Self { by_address: Mutex::default(), memory: Memory::new(&bus.chunks), wills: Arc::clone(wills) }
+        Self {
+            by_address: Mutex::default(),
+            memory: Memory::new(&bus.buffers.outbound),
+            wills: Arc::clone(wills),
+        }
     }
 
     pub(super) fn get(&self, bus: &Arc<Bus>, account: &Arc<Account>) -> Arc<AccountState> {

@@ -22,8 +22,8 @@ use serde_json::Value;
 use super::{PageError, accounts, health, signed, subsz, varz};
 pub(crate) use jetstream::Detail;
 
-use crate::base::logging;
 use crate::base::{COMPATIBLE_VERSION, Life, VERSION};
+use crate::base::{logging, platform};
 use crate::report::Reporter;
 
 /// Type of the text.
@@ -175,7 +175,7 @@ fn own(text: &mut Exposition, reporter: &Reporter) {
         "Servers this one is connected to",
         reporter.bus.links.peer_count() as f64,
     );
-    let chunks = &reporter.bus.chunks;
+    let chunks = &reporter.bus.buffers.outbound;
     text.gauge(
         "myelin_client_buffer_bytes",
         "Pooled memory holding data not yet written to clients",
@@ -184,6 +184,31 @@ fn own(text: &mut Exposition, reporter: &Reporter) {
     text.gauge("myelin_client_buffer_limit_bytes", "Effective max_pending_total", chunks.budget() as f64);
     let closed = reporter.bus.closed.total() as f64;
     text.counter("myelin_closed_connections_total", "Client connections that have ended", closed);
+    memory(text, reporter);
+}
+
+/// The process's memory. Buffers and caches have no account.
+fn memory(text: &mut Exposition, reporter: &Reporter) {
+    const NAME: &str = "myelin_memory_bytes";
+    text.family(NAME, "gauge", "Memory by purpose and account");
+    let mut other = platform::anonymous_memory().unwrap_or(0);
+    let mut sample = |purpose: &str, account: &str, bytes: u64| {
+        other = other.saturating_sub(bytes);
+        text.sample(NAME, &[("purpose", purpose), ("account", account)], bytes as f64);
+    };
+    let buffers = &reporter.bus.buffers;
+    sample("outbound_buffers", "", buffers.outbound.used() as u64);
+    sample("read_buffers", "", buffers.inbound_bytes() as u64);
+    if let Some(engine) = reporter.engine() {
+        sample("caches", "", engine.cache().bytes() as u64);
+        sample("queued_publishes", "", engine.backlog().iter().map(|(_, bytes)| *bytes as u64).sum());
+        for account in engine.directory().accounts() {
+            for (purpose, name) in budget::Purpose::ALL {
+                sample(name, &account.name, account.usage.memory.get(purpose));
+            }
+        }
+    }
+    text.sample(NAME, &[("purpose", "other"), ("account", "")], other as f64);
 }
 
 fn kinds(text: &mut Exposition, name: &str, help: &str, counts: KindCounts) {

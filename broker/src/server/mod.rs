@@ -3,6 +3,7 @@
 pub mod files;
 pub mod health_check;
 mod lame_duck;
+mod memory;
 mod ocsp;
 pub mod reload;
 pub mod signal_sender;
@@ -115,6 +116,9 @@ impl Server {
         tokio::spawn(Arc::clone(&server).serve_reloads(reload_requests));
         tokio::spawn(crate::bus::watch_routes(Arc::clone(&server.bus)));
         tokio::spawn(clean_up(Arc::clone(&server.bus)));
+        if let Some(limit) = crate::base::memory_limit::detect() {
+            tokio::spawn(memory::watch(Arc::clone(&server), limit));
+        }
         Ok(server)
     }
 
@@ -246,7 +250,7 @@ async fn drain(open: impl Fn() -> usize) {
 async fn clean_up(bus: Arc<Bus>) {
     while bus.life() < Life::Stopping {
         tokio::time::sleep(CLEANUP_INTERVAL).await;
-        bus.chunks.trim();
+        bus.buffers.outbound.trim();
         for account in bus.accounts.everywhere() {
             account.responses.expire(clock::now());
         }

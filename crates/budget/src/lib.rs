@@ -1,5 +1,9 @@
 //! Bounds on the load that clients and retries can cause.
 
 mod backoff;
+mod memory;
+mod share;
 
 pub use backoff::Backoff;
+pub use memory::{Memory, Permit, Purpose, Usage};
+pub use share::{fits, reserve};

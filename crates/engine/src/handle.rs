@@ -107,7 +107,7 @@ impl Engine {
 
     /// Applies new settings to a serving engine.
     pub fn reload(&self, settings: Settings) {
-        self.shared.memory.resize(settings.working_memory);
+        self.shared.memory.resize(settings.working_memory, settings.limits.memory_budget);
         self.shared.settings.store(Arc::new(settings));
         self.accounts.lock().configure(&self.shared);
         self.shared.meta.push(MetaInput::SettingsChanged);
@@ -301,7 +301,7 @@ impl Engine {
         api::monitor::WorkingMemory {
             max: self.shared.memory.bytes_max(),
             caches: self.cache().bytes() as u64,
-            waiting: waiting.bytes(),
+            waiting: self.shared.usage.memory.charged.get(budget::Purpose::Clients),
             pull_requests: waiting.pulls(),
             ack_pending: waiting.acks(),
             refused: waiting.refused.load(Relaxed),

@@ -9,6 +9,7 @@ use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering::Relaxed};
 use std::time::Duration;
 
 use api::jetstream::stream::Storage;
+use budget::{Memory, Permit, Purpose, Usage};
 
 use crate::version::ActiveVersion;
 
@@ -30,6 +31,9 @@ const BATCH_TIMEOUT_DEFAULT: Duration = Duration::from_secs(10);
 
 /// Messages that a stream removes before other streams get a turn.
 const STEP_REMOVALS_DEFAULT: u64 = 8192;
+
+/// One part in this many of the memory budget always stays free.
+const MARGIN_PART: u64 = 32;
 
 /// The active limits for one account on one server.
 #[derive(Debug, Clone, Default)]
@@ -53,8 +57,8 @@ pub struct ServerLimits {
     pub memory_bytes_max: u64,
     /// Bytes of file streams.
     pub storage_bytes_max: u64,
-    /// Memory for the messages of memory streams plus the indexes of all streams.
-    pub indexed_memory_bytes_max: u64,
+    /// The memory budget, which all purposes and accounts share.
+    pub memory_budget: u64,
     /// Disk space for the messages of file streams plus their indexes and message ids.
     pub indexed_storage_bytes_max: u64,
     /// Messages that a stream removes before other streams get a turn.
@@ -67,10 +71,10 @@ pub struct ServerLimits {
     pub request_batch_max: Option<i64>,
     /// Default `max_consumers` of a stream.
     pub consumers_default: Option<i64>,
-    /// Bytes of working memory.
+    /// Bytes of [`Purpose::Clients`].
     pub waiting_bytes_max: u64,
-    /// Bytes of the unused memory store that message ids may take before they count as working memory.
-    pub id_allowance: u64,
+    /// Bytes of [`Purpose::MessageIds`].
+    pub id_bytes_max: u64,
     /// Bytes of any one queue of messages or requests, where that is less than the queue's own limit.
     pub queue_bytes_max: usize,
     /// Several accounts have JetStream, so none of them may use up a server-wide limit.
@@ -90,7 +94,7 @@ impl Default for ServerLimits {
         Self {
             memory_bytes_max: u64::MAX,
             storage_bytes_max: u64::MAX,
-            indexed_memory_bytes_max: u64::MAX,
+            memory_budget: u64::MAX,
             indexed_storage_bytes_max: u64::MAX,
             step_removals_max: STEP_REMOVALS_DEFAULT,
             duplicate_window_max: None,
@@ -98,7 +102,7 @@ impl Default for ServerLimits {
             request_batch_max: None,
             consumers_default: None,
             waiting_bytes_max: u64::MAX,
-            id_allowance: 0,
+            id_bytes_max: u64::MAX,
             queue_bytes_max: usize::MAX,
             is_shared: false,
             payload_max: 1 << 20,
@@ -268,16 +272,11 @@ impl Bytes {
     }
 }
 
-/// Working memory that leaders hold for clients: pull requests, pending acks, open batches and message ids.
+/// Counts of the work that consumers hold in working memory.
 #[derive(Debug, Default)]
 pub struct Waiting {
-    pub(crate) bytes: AtomicU64,
     pub(crate) pulls: AtomicU64,
     pub(crate) acks: AtomicU64,
-    /// Bytes of deduplication windows.
-    pub(crate) id_bytes: AtomicU64,
-    /// Bytes of deduplication windows that do not count as working memory.
-    pub id_allowance: AtomicU64,
     /// Pull requests refused for lack of working memory.
     pub refused: AtomicU64,
     /// Times that a consumer paused delivery for lack of working memory.
@@ -285,11 +284,6 @@ pub struct Waiting {
 }
 
 impl Waiting {
-    /// Estimated bytes in use.
-    pub fn bytes(&self) -> u64 {
-        self.bytes.load(Relaxed) + self.id_bytes.load(Relaxed).saturating_sub(self.id_allowance.load(Relaxed))
-    }
-
     /// Waiting pull requests.
     pub fn pulls(&self) -> u64 {
         self.pulls.load(Relaxed)
@@ -306,8 +300,10 @@ impl Waiting {
 pub struct ServerUsage {
     /// Bytes of stored messages.
     pub used: Bytes,
-    /// Estimated memory of all streams' indexes, and disk space of indexes and message ids. The API does not report it.
-    pub overhead: Bytes,
+    /// Estimated disk space of indexes, message ids and set-aside copies. The API does not report it.
+    pub disk_overhead: AtomicU64,
+    /// The memory of the process.
+    pub memory: Arc<Memory>,
     /// Bytes reserved by `max_bytes`.
     pub reserved: Bytes,
     /// Streams.
@@ -365,12 +361,8 @@ impl TierUsage {
 #[derive(Debug, Default)]
 pub struct AccountUsage {
     tiers: [TierUsage; REPLICAS_MAX],
-    /// Bytes of the account's deduplication windows on this server.
-    pub(crate) id_bytes: AtomicU64,
-    /// Memory of the account's indexes on this server.
-    pub(crate) index_bytes: AtomicU64,
-    /// Bytes of the account's waiting pulls, pending acks and open batches on this server.
-    pub(crate) waiting_bytes: AtomicU64,
+    /// The account's memory on this server.
+    pub memory: Arc<Usage>,
 }
 
 impl AccountUsage {
@@ -414,36 +406,42 @@ impl Limits {
         used.saturating_add(size.saturating_mul(replicas as u64)) > max
     }
 
-    /// Whether message ids have used up their share of the working memory. The shares leave room for consumers
-    /// and for the ids of other accounts.
-    pub(crate) fn ids_exceeded(&self) -> bool {
-        let eighth = self.server.waiting_bytes_max / 8;
-        let unused = self.server.memory_bytes_max.saturating_sub(self.server_usage.used.get(Storage::Memory));
-        let allowance = self.server.id_allowance.min(unused).min(self.indexed_room(Storage::Memory));
-        self.server_usage.waiting.id_bytes.load(Relaxed).saturating_sub(allowance) >= 7 * eighth
-            || self.account_usage.id_bytes.load(Relaxed).saturating_sub(allowance) >= 6 * eighth
+    /// An empty charge to the account's memory.
+    pub(crate) fn permit(&self, purpose: Purpose) -> Permit {
+        Permit::new(&self.server_usage.memory, &self.account_usage.memory, purpose)
     }
 
-    /// The memory or disk space that messages and their overhead leave free.
-    pub fn indexed_room(&self, storage: Storage) -> u64 {
-        let max = match storage {
-            Storage::File => self.server.indexed_storage_bytes_max,
-            Storage::Memory => self.server.indexed_memory_bytes_max,
+    /// Whether the account may take `bytes` more memory, by the budget and by the purpose's own cap.
+    #[inline]
+    pub(crate) fn has_memory(&self, purpose: Purpose, bytes: u64) -> bool {
+        let (server, account) = (&self.server_usage.memory, &self.account_usage.memory);
+        let is_within = |cap: u64| {
+            let held = if self.server.is_shared { account.get(purpose) + bytes } else { 0 };
+            budget::fits(cap, server.charged.get(purpose) + bytes, held)
         };
-        max.saturating_sub(self.server_usage.used.get(storage) + self.server_usage.overhead.get(storage))
+        let is_within_cap = match purpose {
+            Purpose::Clients => is_within(self.server.waiting_bytes_max),
+            Purpose::MessageIds => is_within(self.server.id_bytes_max),
+            Purpose::MemoryStreams | Purpose::Indexes => true,
+        };
+        is_within_cap && server.admits(self.server.memory_budget, account, purpose, bytes)
     }
 
-    /// Whether `size` more bytes would exceed the memory for streams, or the account's indexes have used their share.
-    pub(crate) fn index_memory_exceeded(&self, size: u64) -> bool {
-        let share = self.server.account_share(self.server.indexed_memory_bytes_max);
-        size > self.indexed_room(Storage::Memory) || self.account_usage.index_bytes.load(Relaxed) >= share
+    /// Whether `bytes` more fit if no share and no room for copies is left free.
+    pub(crate) fn has_spare_memory(&self, bytes: u64) -> bool {
+        let budget = self.server.memory_budget;
+        self.server_usage.memory.free(budget) >= bytes + budget / MARGIN_PART
     }
 
-    /// Whether the working memory, or the account's share of it, is used up.
+    /// The disk space that messages and their overhead leave free.
+    pub fn disk_room(&self) -> u64 {
+        let used = self.server_usage.used.get(Storage::File) + self.server_usage.disk_overhead.load(Relaxed);
+        self.server.indexed_storage_bytes_max.saturating_sub(used)
+    }
+
+    /// Whether the account gets no more working memory.
     pub fn waiting_exceeded(&self) -> bool {
-        let max = self.server.waiting_bytes_max;
-        self.server_usage.waiting.bytes() >= max
-            || self.account_usage.waiting_bytes.load(Relaxed) >= self.server.account_share(max)
+        !self.has_memory(Purpose::Clients, 1)
     }
 
     /// Whether `size` more bytes would exceed the server's limit, or the disk is full.
@@ -480,22 +478,5 @@ mod tests {
         assert!(!limits.account_exceeded(Storage::Memory, 1, 5));
         assert!(limits.account_exceeded(Storage::Memory, 1, 6));
         assert!(limits.account_exceeded(Storage::Memory, 3, 0));
-    }
-
-    #[test]
-    fn message_ids_borrow_the_unused_memory_store() {
-        let server = ServerLimits {
-            waiting_bytes_max: 800,
-            memory_bytes_max: 2000,
-            id_allowance: 2000,
-            ..ServerLimits::default()
-        };
-        let limits = Limits { server, ..Limits::default() };
-        limits.server_usage.waiting.id_allowance.store(2000, Relaxed);
-        limits.server_usage.waiting.id_bytes.store(2500, Relaxed);
-        assert!(!limits.ids_exceeded());
-        limits.server_usage.used.replace(Storage::Memory, 0, 200);
-        assert!(limits.ids_exceeded());
-        assert!(!limits.waiting_exceeded());
     }
 }

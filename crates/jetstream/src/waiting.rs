@@ -1,14 +1,16 @@
 //! Accounts for working memory: waiting pull requests, unacknowledged deliveries, open batches and imports.
 //!
-//! Each leading consumer reports its share at the end of a turn. When the server's total reaches the limit,
-//! consumers are held to [`PULLS_FREE`] and [`ACKS_FREE`]. A client that hoards thus stops itself, while
+//! Each leading consumer reports its share at the end of a turn. When its account gets no more memory,
+//! a consumer is held to [`PULLS_FREE`] and [`ACKS_FREE`]. A client that hoards thus stops itself, while
 //! others continue.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
-use crate::limits::{AccountUsage, Limits, ServerUsage};
+use budget::{Permit, Purpose};
+
+use crate::limits::{Limits, ServerUsage};
 
 /// Waiting pull requests that a consumer may always have.
 pub(crate) const PULLS_FREE: usize = 16;
@@ -23,65 +25,59 @@ pub(crate) const PAUSE: Duration = Duration::from_millis(100);
 const ACK_BYTES: u64 = 96;
 /// Memory per waiting pull request, without its reply subject.
 const PULL_BYTES: u64 = 256;
+/// Memory per message in the index of ordering keys, if each has a key of its own.
+pub(crate) const KEYED_BYTES: usize = 96;
 
-/// One holder's share of the working memory. Dropping it refunds the share.
+/// The working memory that a follower of a consumer needs to become its leader, which it cannot refuse.
+#[derive(Debug, Default)]
+pub(crate) struct Standby(Option<Box<Permit>>);
+
+impl Standby {
+    /// Sets it from the pending acks and the messages with ordering keys. Small consumers are not charged.
+    #[inline]
+    pub(crate) fn set(&mut self, limits: &Limits, acks: usize, keyed: usize) {
+        if acks.max(keyed) > ACKS_FREE {
+            let permit = self.0.get_or_insert_with(|| Box::new(limits.permit(Purpose::Clients)));
+            permit.set(acks as u64 * ACK_BYTES + (keyed * KEYED_BYTES) as u64);
+        } else {
+            self.0 = None;
+        }
+    }
+}
+
+/// A leading consumer's share of the working memory. Dropping it refunds the share.
 #[derive(Debug)]
 pub(crate) struct Charge {
+    permit: Permit,
     usage: Arc<ServerUsage>,
-    account: Arc<AccountUsage>,
-    bytes: u64,
-    pulls: u32,
-    acks: u32,
+    pulls: u64,
+    acks: u64,
 }
 
 impl Charge {
     /// An empty share.
     pub(crate) fn new(limits: &Limits) -> Self {
-        Self {
-            usage: Arc::clone(&limits.server_usage),
-            account: Arc::clone(&limits.account_usage),
-            bytes: 0,
-            pulls: 0,
-            acks: 0,
-        }
+        let usage = Arc::clone(&limits.server_usage);
+        Self { permit: limits.permit(Purpose::Clients), usage, pulls: 0, acks: 0 }
     }
 
-    /// Adds bytes, and returns the new size of the share.
-    pub(crate) fn add(&mut self, bytes: usize) -> u64 {
-        self.usage.waiting.bytes.fetch_add(bytes as u64, Relaxed);
-        self.account.waiting_bytes.fetch_add(bytes as u64, Relaxed);
-        self.bytes += bytes as u64;
-        self.bytes
-    }
-
-    /// Sets a consumer's share from its pull requests, the bytes of their reply subjects, and its pending
-    /// acks.
-    pub(crate) fn set(&mut self, pulls: usize, replies_bytes: usize, acks: usize) {
-        let (pulls, acks) = (pulls.min(u32::MAX as usize) as u32, acks.min(u32::MAX as usize) as u32);
-        let bytes = u64::from(pulls) * PULL_BYTES + replies_bytes as u64 + u64::from(acks) * ACK_BYTES;
-        if (self.bytes, self.pulls, self.acks) == (bytes, pulls, acks) {
-            return;
+    /// Sets the share from the consumer's pull requests, its other bytes, and its pending acks.
+    pub(crate) fn set(&mut self, pulls: usize, bytes: usize, acks: usize) {
+        let (pulls, acks, waiting) = (pulls as u64, acks as u64, &self.usage.waiting);
+        self.permit.set(pulls * PULL_BYTES + bytes as u64 + acks * ACK_BYTES);
+        for (sum, own, count) in
+            [(&waiting.pulls, &mut self.pulls, pulls), (&waiting.acks, &mut self.acks, acks)]
+        {
+            if *own != count {
+                sum.fetch_add(count.wrapping_sub(std::mem::replace(own, count)), Relaxed);
+            }
         }
-        let waiting = &self.usage.waiting;
-        replace(&waiting.bytes, self.bytes, bytes);
-        replace(&self.account.waiting_bytes, self.bytes, bytes);
-        replace(&waiting.pulls, u64::from(self.pulls), u64::from(pulls));
-        replace(&waiting.acks, u64::from(self.acks), u64::from(acks));
-        (self.bytes, self.pulls, self.acks) = (bytes, pulls, acks);
     }
 }
 
 impl Drop for Charge {
     fn drop(&mut self) {
         self.set(0, 0, 0);
-    }
-}
-
-pub(crate) fn replace(sum: &AtomicU64, before: u64, after: u64) {
-    match after.checked_sub(before) {
-        Some(0) => {}
-        Some(more) => drop(sum.fetch_add(more, Relaxed)),
-        None => drop(sum.fetch_sub(before - after, Relaxed)),
     }
 }
 
@@ -97,20 +93,21 @@ mod tests {
             ..Limits::default()
         };
         let waiting = &limits.server_usage.waiting;
+        let bytes = || limits.server_usage.memory.charged.get(Purpose::Clients);
         let (mut one, mut other) = (Charge::new(&limits), Charge::new(&limits));
         one.set(2, 30, 0);
         other.set(0, 0, 3);
         assert_eq!((waiting.pulls(), waiting.acks()), (2, 3));
-        assert_eq!(waiting.bytes(), 2 * PULL_BYTES + 30 + 3 * ACK_BYTES);
+        assert_eq!(bytes(), 2 * PULL_BYTES + 30 + 3 * ACK_BYTES);
         assert!(!limits.waiting_exceeded());
         other.set(0, 0, 5);
         assert!(limits.waiting_exceeded());
         one.set(1, 10, 0);
         assert!(!limits.waiting_exceeded());
         drop(other);
-        assert_eq!((waiting.pulls(), waiting.acks(), waiting.bytes()), (1, 0, PULL_BYTES + 10));
+        assert_eq!((waiting.pulls(), waiting.acks(), bytes()), (1, 0, PULL_BYTES + 10));
         drop(one);
-        assert_eq!((waiting.pulls(), waiting.bytes()), (0, 0));
+        assert_eq!((waiting.pulls(), bytes()), (0, 0));
     }
 
     #[test]

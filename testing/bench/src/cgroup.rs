@@ -2,10 +2,12 @@
 
 use std::fs;
 use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
 use anyhow::{Context, Result};
 
 const ROOT: &str = "/sys/fs/cgroup";
+static CREATED: AtomicU64 = AtomicU64::new(0);
 
 /// An empty cgroup. Dropping it removes it, so its processes must end first.
 pub(crate) struct Cgroup {
@@ -17,18 +19,18 @@ impl Cgroup {
     /// Creates the cgroup as close to that of this process as possible, so that outer limits still apply.
     pub(crate) fn create(limit_bytes: u64) -> Result<Self> {
         let membership = fs::read_to_string("/proc/self/cgroup")?;
-        Self::create_in(Path::new(ROOT), &membership, limit_bytes).context(
-            "cannot limit the server's memory: run as root or in a delegated cgroup, or pass --replay-memory-mib 0",
-        )
+        Self::create_in(Path::new(ROOT), &membership, limit_bytes)
+            .context("cannot limit the server's memory: run as root or in a delegated cgroup")
     }
 
     fn create_in(root: &Path, membership: &str, limit_bytes: u64) -> Result<Self> {
         let (parent, limit_file) = parent(root, membership).context("no cgroup has the memory controller")?;
-        let directory = parent.join(format!("bench-{}", std::process::id()));
+        let directory =
+            parent.join(format!("myelin-{}-{}", std::process::id(), CREATED.fetch_add(1, Relaxed)));
         fs::create_dir(&directory).with_context(|| directory.display().to_string())?;
         let cgroup = Self { directory, limit_bytes };
         let path = cgroup.directory.join(limit_file);
-        fs::write(&path, limit_bytes.to_string()).with_context(|| path.display().to_string())?;
+        fs::write(&path, cgroup.limit_bytes.to_string()).with_context(|| path.display().to_string())?;
         Ok(cgroup)
     }
 

@@ -21,6 +21,7 @@ mod keda;
 mod latency;
 mod leafnode;
 mod login;
+mod memory;
 mod message_trace;
 mod migrate;
 mod monitor;

@@ -17,9 +17,18 @@ pub(crate) fn machine_memory() -> u64 {
 
 /// The resident memory of this process in bytes.
 pub(crate) fn resident_memory() -> Option<u64> {
+    resident_and_file_backed().map(|[resident, _]| resident)
+}
+
+/// The resident memory that the kernel cannot reclaim without swap.
+pub(crate) fn anonymous_memory() -> Option<u64> {
+    resident_and_file_backed().map(|[resident, file_backed]| resident.saturating_sub(file_backed))
+}
+
+fn resident_and_file_backed() -> Option<[u64; 2]> {
     let statm = fs::read_to_string("/proc/self/statm").ok()?;
-    let pages: u64 = statm.split_ascii_whitespace().nth(1)?.parse().ok()?;
-    Some(pages * rustix::param::page_size() as u64)
+    let mut pages = statm.split_ascii_whitespace().skip(1).map_while(|field| field.parse::<u64>().ok());
+    Some([pages.next()?, pages.next()?].map(|pages| pages * rustix::param::page_size() as u64))
 }
 
 /// The id and first argument of each process.

@@ -29,7 +29,12 @@ mod tests {
         const TOUCHED: u64 = 32 << 20;
         let _touched = std::hint::black_box(vec![1u8; TOUCHED as usize]);
         assert_eq!(portable::machine_memory(), linux::machine_memory());
-        for resident in [linux::resident_memory(), portable::resident_memory()] {
+        for resident in [
+            linux::resident_memory(),
+            linux::anonymous_memory(),
+            portable::resident_memory(),
+            portable::anonymous_memory(),
+        ] {
             assert!((TOUCHED..linux::machine_memory()).contains(&resident.unwrap()), "{resident:?}");
         }
     }

@@ -32,6 +32,11 @@ pub(crate) fn resident_memory() -> Option<u64> {
     Some(system.process(own)?.memory())
 }
 
+/// Other systems do not report it apart from the program's own pages.
+pub(crate) fn anonymous_memory() -> Option<u64> {
+    resident_memory()
+}
+
 /// The id and first argument of each process.
 pub(crate) fn processes() -> Vec<(i32, PathBuf)> {
     let system = inspect(ProcessesToUpdate::All, ProcessRefreshKind::nothing().with_cmd(UpdateKind::Always));

@@ -327,7 +327,7 @@ fn own(text: &mut Exposition, engine: &Engine, (detail, wanted): (Detail, Detail
     for (part, bytes) in engine.cache().bytes_by_part() {
         text.sample("myelin_jetstream_cache_bytes", &[("part", part)], bytes as f64);
     }
-    memory(text, engine);
+    working_memory(text, engine);
     accounts(text, engine);
 }
 
@@ -357,7 +357,7 @@ fn shards(text: &mut Exposition, engine: &Engine) {
     );
 }
 
-fn memory(text: &mut Exposition, engine: &Engine) {
+fn working_memory(text: &mut Exposition, engine: &Engine) {
     let memory = engine.working_memory();
     for (name, help, value) in [
         ("myelin_jetstream_working_memory_max_bytes", "Effective max_working_memory", memory.max),

@@ -1,12 +1,13 @@
 //! `max_working_memory`: one budget for caches and for state held on behalf of clients.
 //!
 //! Client state takes memory from the caches, down to their minimum share. When it has used the rest,
-//! consumers accept no more work.
+//! consumers accept no more work. The caches also shrink when the server's memory budget is short.
 
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering::Relaxed};
 use std::time::Duration;
 
-use jetstream::limits::Waiting;
+use budget::Purpose;
+use jetstream::limits::ServerUsage;
 use store::Timestamp;
 use store::stream::Cache;
 
@@ -25,6 +26,7 @@ const AGE: Duration = Duration::from_secs(1);
 #[derive(Debug)]
 pub(crate) struct WorkingMemory {
     bytes_max: AtomicU64,
+    server_budget: AtomicU64,
     is_short: AtomicBool,
     /// When the next cache generation begins.
     age_at: AtomicI64,
@@ -36,15 +38,17 @@ pub fn waiting_max(bytes_max: u64) -> u64 {
 }
 
 impl WorkingMemory {
-    pub(crate) fn new(bytes_max: u64) -> Self {
+    pub(crate) fn new(bytes_max: u64, server_budget: u64) -> Self {
         Self {
             bytes_max: AtomicU64::new(bytes_max),
+            server_budget: AtomicU64::new(server_budget),
             is_short: AtomicBool::new(false),
             age_at: AtomicI64::new(0),
         }
     }
 
-    pub(crate) fn resize(&self, bytes_max: u64) {
+    pub(crate) fn resize(&self, bytes_max: u64, server_budget: u64) {
+        self.server_budget.store(server_budget, Relaxed);
         self.bytes_max.store(bytes_max, Relaxed);
     }
 
@@ -76,12 +80,13 @@ impl WorkingMemory {
     }
 
     /// Ages and resizes the cache. Called in every turn of a shard.
-    pub(crate) fn balance(&self, cache: &Cache, waiting: &Waiting, now: Timestamp) {
+    pub(crate) fn balance(&self, cache: &Cache, usage: &ServerUsage, now: Timestamp) {
         if self.begin_age(now) {
             cache.age();
         }
-        let bytes = waiting.bytes();
-        let cache_max = self.cache_max(bytes);
+        let (bytes, waiting) = (usage.memory.charged.get(Purpose::Clients), &usage.waiting);
+        let is_server_short = usage.memory.is_short(self.server_budget.load(Relaxed));
+        let cache_max = self.cache_max(if is_server_short { u64::MAX } else { bytes });
         if cache_max != cache.bytes_max() {
             cache.resize(cache_max);
         }
@@ -111,20 +116,20 @@ mod tests {
 
     #[test]
     fn caches_have_what_is_left_within_their_shares() {
-        let memory = WorkingMemory::new(6400);
+        let memory = WorkingMemory::new(6400, u64::MAX);
         assert_eq!(waiting_max(6400), 5600);
         for (waiting, expected) in
             [(0, 1600), (4800, 1600), (4900, 1500), (5000, 1400), (5600, 800), (9999, 800)]
         {
             assert_eq!(memory.cache_max(waiting), expected, "{waiting}");
         }
-        memory.resize(3);
+        memory.resize(3, u64::MAX);
         assert_eq!(memory.cache_max(0), 0);
     }
 
     #[test]
     fn an_age_begins_once_a_second_whoever_asks() {
-        let memory = WorkingMemory::new(6400);
+        let memory = WorkingMemory::new(6400, u64::MAX);
         let at = |millis: i64| Timestamp(1_000_000_000 + millis * 1_000_000);
         let began = [0, 0, 999, 1000, 1000, 9000, 9999].map(|millis| memory.begin_age(at(millis)));
         assert_eq!(began, [true, false, false, true, false, true, false]);
@@ -132,7 +137,7 @@ mod tests {
 
     #[test]
     fn a_shortage_is_told_when_it_begins_and_when_it_is_over() {
-        let memory = WorkingMemory::new(6400);
+        let memory = WorkingMemory::new(6400, u64::MAX);
         let told = [5599, 5600, 5599, 5041, 5040, 5599, 5600].map(|waiting| memory.note(waiting));
         assert_eq!(told, [None, Some(true), None, None, Some(false), None, Some(true)]);
     }

@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 use std::ops::Bound::{Included, Unbounded};
 use std::sync::Arc;
-use std::sync::atomic::Ordering::{Relaxed, SeqCst};
+use std::sync::atomic::Ordering::SeqCst;
 
 use jetstream::limits::{AccountLimits, Limits, ServerLimits};
 use multiraft::GroupId;
@@ -106,7 +106,6 @@ impl Accounts {
     pub(crate) fn configure(&self, shared: &Arc<Shared>) {
         let settings = shared.settings.load();
         let known = Self::by_name(&settings, &self.resolved);
-        shared.usage.waiting.id_allowance.store(settings.limits.id_allowance, Relaxed);
         for name in known.keys() {
             entry(shared, name);
         }

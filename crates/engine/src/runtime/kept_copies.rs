@@ -1,6 +1,7 @@
 //! The running server's list of the copies that it has set aside. Their size counts against the volume.
 
-use api::jetstream::stream::Storage as StorageType;
+use std::sync::atomic::Ordering::Relaxed;
+
 use jetstream::limits::ServerUsage;
 use parking_lot::Mutex;
 
@@ -21,7 +22,7 @@ impl KeptCopies {
 
     pub(crate) fn add(&self, usage: &ServerUsage, copy: SetAsideCopy) {
         tracing::warn!("{copy}");
-        usage.overhead.replace(StorageType::File, 0, copy.bytes);
+        usage.disk_overhead.fetch_add(copy.bytes, Relaxed);
         self.0.lock().push(copy);
     }
 
@@ -31,7 +32,7 @@ impl KeptCopies {
         let known = self.0.lock().len();
         let Some(Ok(ids)) = (known > 0).then(|| set_aside::ids(storage)) else { return };
         for copy in self.0.lock().extract_if(..known, |copy| ids.binary_search(&copy.id).is_err()) {
-            usage.overhead.replace(StorageType::File, copy.bytes, 0);
+            usage.disk_overhead.fetch_sub(copy.bytes, Relaxed);
         }
     }
 }

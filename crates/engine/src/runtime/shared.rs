@@ -117,7 +117,7 @@ pub(crate) struct Shared {
 
 impl Shared {
     pub(crate) fn new(host: Arc<dyn Host>, config: Config, settings: Settings, health: Arc<Health>) -> Self {
-        let memory = WorkingMemory::new(settings.working_memory);
+        let memory = WorkingMemory::new(settings.working_memory, settings.limits.memory_budget);
         let turn_bytes = (config.inflight_bytes_max / 4) as usize;
         let mailbox = |_| {
             Arc::new(

@@ -40,11 +40,15 @@ use state::definition::Definition;
 use state::progress::State;
 use state::report::Report;
 
+use crate::limits::Limits;
+use crate::waiting::Standby;
+
 /// A consumer.
 #[derive(Debug)]
 pub struct Consumer {
     committed: Committed,
     leader: Option<Box<Leader>>,
+    standby: Standby,
 }
 
 impl Consumer {
@@ -54,6 +58,7 @@ impl Consumer {
         Self {
             committed: Committed::new(Definition::new(name, created, config), start.into_state(), true),
             leader: None,
+            standby: Standby::default(),
         }
     }
 
@@ -173,10 +178,20 @@ impl Consumer {
         }
     }
 
+    /// Charges a follower for the memory that it needs to become the leader. A leader has its own charge.
+    pub(crate) fn charge_standby(&mut self, limits: &Limits) {
+        let state = self.committed.state();
+        let (pending, parked) =
+            if self.leader.is_some() { (0, 0) } else { (state.pending.len(), state.parked.len()) };
+        let keyed = if self.committed.definition().settings.limits_keys() { pending + parked } else { 0 };
+        self.standby.set(limits, pending, keyed);
+    }
+
     /// Becomes the leader.
     pub fn lead(&mut self, ctx: &mut Context<'_>) {
         let is_fresh = self.committed.take_fresh();
         self.leader = Some(Box::new(Leader::new(ctx, &self.committed, is_fresh)));
+        self.charge_standby(ctx.outside.limits());
     }
 
     /// Becomes a follower. Waiting pull requests end, and uncommitted changes are discarded.
@@ -185,6 +200,7 @@ impl Consumer {
             let (working, report) = leader.view();
             self.committed.resume_report(report, working);
             leader.close(ctx, false);
+            self.charge_standby(ctx.outside.limits());
         }
     }
 
@@ -231,6 +247,7 @@ impl Consumer {
     ) -> Result<Applied, CommandError> {
         let applied = self.committed.apply(ctx.store, command, self.leader.is_none())?;
         self.on_leader(|leader| leader.handle_applied(ctx, &applied, live));
+        self.charge_standby(ctx.outside.limits());
         Ok(applied)
     }
 
@@ -239,6 +256,7 @@ impl Consumer {
         let end = self.committed.state().ack_step_end(last, count.max(1));
         let applied = self.committed.apply_acks(ctx.store, end);
         self.on_leader(|leader| leader.handle_ack_step(end));
+        self.charge_standby(ctx.outside.limits());
         (applied, end == last)
     }
 
@@ -246,6 +264,7 @@ impl Consumer {
     pub fn handle_removed(&mut self, ctx: &mut Context<'_>, removed: &Removed, reason: RemoveReason) {
         self.committed.remove(removed.sequence, reason);
         self.on_leader(|leader| leader.handle_removed(ctx, removed, reason));
+        self.charge_standby(ctx.outside.limits());
     }
 
     /// Handles the removal of messages, given in ascending order. The cost follows their number or that of
@@ -272,6 +291,7 @@ impl Consumer {
     pub fn handle_purged(&mut self, ctx: &mut Context<'_>, up_to: u64) {
         self.committed.purge(up_to);
         self.on_leader(|leader| leader.handle_purged(ctx, up_to));
+        self.charge_standby(ctx.outside.limits());
     }
 
     /// Handles a change of the stream's retention policy.
@@ -292,6 +312,7 @@ impl Consumer {
         if let Some(leader) = &mut self.leader {
             leader.handle_update(ctx, self.committed.definition(), &update);
         }
+        self.charge_standby(ctx.outside.limits());
     }
 
     /// Validates a reset to `sequence`, and returns the start. Zero stands for the message after the ack floor.
@@ -318,6 +339,7 @@ impl Consumer {
         if let Some(leader) = &mut self.leader {
             leader.handle_reset(ctx, &self.committed);
         }
+        self.charge_standby(ctx.outside.limits());
     }
 }
 
@@ -329,6 +351,6 @@ mod tests {
     fn an_idle_leader_is_small() {
         let config = size_of::<ConsumerConfig>();
         let sizes = [size_of::<Consumer>(), size_of::<Leader>(), size_of::<Definition>(), config];
-        assert!(sizes.iter().sum::<usize>() <= 1_632, "{sizes:?}");
+        assert!(sizes.iter().sum::<usize>() <= 1_664, "{sizes:?}");
     }
 }

@@ -34,7 +34,11 @@ impl Consumer {
     /// Reads what `encode_state` wrote.
     pub fn restore(bytes: &[u8]) -> Result<Self, StateError> {
         let (definition, state) = checkpoint::read(bytes)?;
-        Ok(Self { committed: Committed::new(definition, state, false), leader: None })
+        Ok(Self {
+            committed: Committed::new(definition, state, false),
+            leader: None,
+            standby: Default::default(),
+        })
     }
 
     /// The messages whose dead letter is not confirmed, according to the committed state.
@@ -63,7 +67,11 @@ impl Consumer {
         let state = backup::read(&config, document, range)?;
         let created = document.last_per_subject_created.map_or(created, Timestamp);
         let definition = Definition::new(config.effective_name().into(), created, Arc::new(config));
-        Ok(Self { committed: Committed::new(definition, state, true), leader: None })
+        Ok(Self {
+            committed: Committed::new(definition, state, true),
+            leader: None,
+            standby: Default::default(),
+        })
     }
 
     pub(crate) fn import_unfinished(

@@ -255,6 +255,7 @@ impl Stream {
     /// Updates the usage counters of server and account. `turn` and `apply` call it too.
     pub fn settle(&mut self, outside: &dyn Outside) {
         self.usage.update(&self.state, outside.limits());
+        self.state.consumers.charge_inserted(outside.limits());
     }
 
     /// Stops all changes, because proposals can no longer commit. Waiting input is refused. Publishers of pending

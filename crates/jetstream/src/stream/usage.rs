@@ -4,11 +4,10 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
 use api::jetstream::stream::Storage;
-use store::stream::Overhead;
+use budget::{Permit, Purpose};
 
 use super::state::ReplicatedState;
 use crate::limits::{AccountUsage, Limits, ServerUsage};
-use crate::waiting::replace;
 
 /// Keeps the counters up to date with one replica.
 #[derive(Debug, Default)]
@@ -32,11 +31,16 @@ impl Usage {
         // A cluster of nats-server does not count the direct consumers of mirrors and sources.
         let consumers =
             if limits.server.clustered { state.consumers.visible_count() } else { state.consumers.len() };
-        share.set(state.store.state().bytes, consumers as i64);
-        share.set_id_bytes(state.dedupe.bytes());
-        let overhead = state.store.overhead();
-        let id_bytes = if storage == Storage::File { state.dedupe.disk_bytes() } else { 0 };
-        share.set_overhead(Overhead { disk: overhead.disk + id_bytes, ..overhead });
+        let (bytes, overhead) = (state.store.state().bytes, state.store.overhead());
+        share.set(bytes, consumers as i64);
+        share.ids.set(state.dedupe.bytes());
+        match storage {
+            Storage::Memory => share.memory.set(bytes + overhead.memory),
+            Storage::File => {
+                share.memory.set(overhead.memory);
+                share.set_disk_overhead(overhead.disk + state.dedupe.disk_bytes());
+            }
+        }
     }
 
     pub(super) fn close(&mut self) {
@@ -53,13 +57,15 @@ pub(super) struct Share {
     replicas: usize,
     bytes: u64,
     consumers: i64,
-    id_bytes: u64,
-    overhead: Overhead,
+    disk_overhead: u64,
+    memory: Permit,
+    ids: Permit,
 }
 
 impl Share {
     fn new(limits: &Limits, storage: Storage, replicas: usize) -> Self {
         let (server, account) = (Arc::clone(&limits.server_usage), Arc::clone(&limits.account_usage));
+        let purpose = if storage == Storage::Memory { Purpose::MemoryStreams } else { Purpose::Indexes };
         Self {
             server,
             account,
@@ -67,8 +73,9 @@ impl Share {
             replicas,
             bytes: 0,
             consumers: 0,
-            id_bytes: 0,
-            overhead: Overhead::default(),
+            disk_overhead: 0,
+            memory: limits.permit(purpose),
+            ids: limits.permit(Purpose::MessageIds),
         }
     }
 
@@ -79,22 +86,11 @@ impl Share {
             && (self.storage, self.replicas) == (storage, replicas)
     }
 
-    /// Sets the working memory of the deduplication window.
-    fn set_id_bytes(&mut self, bytes: u64) {
-        let before = std::mem::replace(&mut self.id_bytes, bytes);
-        replace(&self.server.waiting.id_bytes, before, bytes);
-        replace(&self.account.id_bytes, before, bytes);
-    }
-
-    /// Sets what the stream takes in addition to the bytes that the API reports.
-    fn set_overhead(&mut self, after: Overhead) {
-        let before = std::mem::replace(&mut self.overhead, after);
-        if before.memory != after.memory {
-            self.server.overhead.replace(Storage::Memory, before.memory, after.memory);
-            replace(&self.account.index_bytes, before.memory, after.memory);
-        }
-        if before.disk != after.disk {
-            self.server.overhead.replace(Storage::File, before.disk, after.disk);
+    /// Sets the disk space that the stream takes in addition to the bytes that the API reports.
+    fn set_disk_overhead(&mut self, bytes: u64) {
+        let before = std::mem::replace(&mut self.disk_overhead, bytes);
+        if before != bytes {
+            self.server.disk_overhead.fetch_add(bytes.wrapping_sub(before), Relaxed);
         }
     }
 
@@ -115,7 +111,6 @@ impl Share {
 impl Drop for Share {
     fn drop(&mut self) {
         self.set(0, 0);
-        self.set_id_bytes(0);
-        self.set_overhead(Overhead::default());
+        self.set_disk_overhead(0);
     }
 }

@@ -2,6 +2,7 @@
 
 use api::jetstream::request::StreamInfoDetails;
 use api::jetstream::stream::StreamConfig;
+use budget::Purpose;
 use bytes::Bytes;
 use jetstream::effect::Effect;
 use jetstream::stream::Incoming;
@@ -85,7 +86,7 @@ fn open_batches_take_working_memory_and_small_ones_are_exempt() {
     assert!(is_refused(&mut bench, "second", MEBIBYTE));
     assert!(!is_refused(&mut bench, "small", 10_000));
     bench.pass(60 * SECOND);
-    assert_eq!(bench.world.limits.server_usage.waiting.bytes(), 0);
+    assert_eq!(bench.world.limits.server_usage.memory.charged.get(Purpose::Clients), 0);
 }
 
 #[test]
@@ -129,9 +130,9 @@ fn a_pull_with_an_invalid_pin_id_does_not_wait() {
 }
 
 #[test]
-fn message_ids_are_bounded_by_the_working_memory() {
+fn message_ids_are_bounded_by_their_cap() {
     let mut bench = Bench::with(r#""duplicate_window":5000000000"#);
-    bench.world.limits.server.waiting_bytes_max = 400 * 96;
+    bench.world.limits.server.id_bytes_max = 300 * 96;
     let publish = |bench: &mut Bench, header: &str| {
         bench.publish("s.a", block(&[header]), Bytes::new(), Some("r"));
         bench.settle()
@@ -143,7 +144,7 @@ fn message_ids_are_bounded_by_the_working_memory() {
     assert_eq!(answers_with(&publish(&mut bench, "Nats-Msg-Id: 0"), r#""duplicate""#), 1);
     assert_eq!(answers_with(&publish(&mut bench, "No-Id: 0"), r#""seq":301"#), 1);
     bench.pass(7 * SECOND);
-    assert_eq!(bench.world.limits.server_usage.waiting.bytes(), 0);
+    assert_eq!(bench.world.limits.server_usage.memory.charged.get(Purpose::MessageIds), 0);
     assert_eq!(answers_with(&publish(&mut bench, "Nats-Msg-Id: 309"), r#""seq":302"#), 1);
 }
 

@@ -28,7 +28,10 @@ fn send_part(bench: &mut Bench, number: usize) -> Option<u32> {
 /// Bytes of working memory and of the account's storage.
 fn charged(bench: &Bench) -> (u64, u64) {
     let limits = &bench.world.limits;
-    (limits.server_usage.waiting.bytes(), limits.account_usage.used(Storage::File))
+    (
+        limits.server_usage.memory.charged.get(budget::Purpose::Clients),
+        limits.account_usage.used(Storage::File),
+    )
 }
 
 #[test]

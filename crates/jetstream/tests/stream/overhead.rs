@@ -1,6 +1,7 @@
 //! Indexes and message ids count against the server's real memory and disk, but not in what the API reports.
 
 use api::jetstream::stream::Storage;
+use budget::Purpose;
 use bytes::Bytes;
 use jetstream::Request;
 
@@ -16,27 +17,26 @@ fn is_refused(bench: &mut Bench, subject: &str, headers: &[&str], reason: &str) 
 fn a_file_stream_without_memory_refuses_new_subjects_and_ttls_only() {
     let mut bench = Bench::with(r#""allow_msg_ttl":true"#);
     bench.checkpoint();
-    bench.world.limits.server.indexed_memory_bytes_max = 20_000;
+    bench.world.limits.server.memory_budget = 40_000;
     let refused = (0..1000).find(|number| is_refused(&mut bench, &format!("s.{number}"), &[], "memory"));
     assert!(refused.is_some_and(|subjects| (300..450).contains(&subjects)), "{refused:?}");
     assert!(!is_refused(&mut bench, "s.0", &[], "memory"));
     assert!(is_refused(&mut bench, "s.0", &["Nats-TTL: 1h"], "memory"));
     // The limit is the leader's alone.
-    bench.world.limits.server.indexed_memory_bytes_max = 0;
+    bench.world.limits.server.memory_budget = 0;
     assert_eq!(bench.replayed().state(), bench.stream.state());
     bench.request(Request::Purge(Default::default()));
     bench.settle();
-    assert_eq!(bench.world.limits.server_usage.overhead.get(Storage::Memory), 0);
+    assert_eq!(bench.world.limits.server_usage.memory.charged.get(Purpose::Indexes), 0);
     assert!(!is_refused(&mut bench, "s.new", &[], "memory"), "every stream has room for some subjects");
 }
 
 #[test]
 fn one_account_leaves_index_memory_for_the_others() {
     let mut bench = Bench::with(r#""max_msgs":-1"#);
-    bench.world.limits.server.indexed_memory_bytes_max = 20_000;
-    bench.world.limits.server.is_shared = true;
+    bench.world.limits.server.memory_budget = 20_000;
     assert!((0..1000).any(|number| is_refused(&mut bench, &format!("s.{number}"), &[], "memory")));
-    assert_eq!(bench.world.limits.server_usage.overhead.get(Storage::Memory) / 1000, 15);
+    assert_eq!(bench.world.limits.server_usage.memory.charged.get(Purpose::Indexes) / 1000, 10);
 }
 
 #[test]

@@ -56,7 +56,7 @@ mod push;
 mod recovery;
 mod redelivery;
 mod remedies;
-mod resources;
+pub(crate) mod resources;
 mod shards;
 pub(crate) mod snapshot;
 mod snapshot_cli;

@@ -107,7 +107,7 @@ async fn the_default_limit_is_reached_before_the_disk_is_full_and_survives_a_res
 }
 
 /// Publishes in batches until a message is refused, and returns the error's description.
-pub(super) async fn flood(js: &mut JetStream, message: impl Fn(u64) -> (String, String, String)) -> String {
+pub(crate) async fn flood(js: &mut JetStream, message: impl Fn(u64) -> (String, String, String)) -> String {
     const BATCH: u64 = 100;
     let inbox = js.new_inbox();
     for first in (0..1_000_000).step_by(BATCH as usize) {
@@ -150,7 +150,7 @@ async fn tiny_messages_and_many_subjects_are_refused_before_the_memory_runs_out(
     if !target().is_myelin() {
         return;
     }
-    // Streams and their indexes may use 640 KiB.
+    // Streams and their indexes may use up to 1,680 KiB.
     let config = "jetstream { store_dir: \"%DIR%/js\" }";
     let server = Builder::new(&target()).config(config).env("GOMEMLIMIT", "2MiB").start().await;
     let mut js = JetStream::connect(&server).await;
@@ -160,7 +160,7 @@ async fn tiny_messages_and_many_subjects_are_refused_before_the_memory_runs_out(
             flood(&mut js, |number| (format!("s.{}", number % subjects), String::new(), "x".into())).await;
         assert!(refusal.contains("used up the server's memory"), "{refusal}");
         let messages = js.ok("STREAM.INFO.S", Value::Null).await["state"]["messages"].as_u64().unwrap();
-        assert!((3_500..13_000).contains(&messages), "{storage}: {messages}");
+        assert!((9_000..35_000).contains(&messages), "{storage}: {messages}");
         js.ok("STREAM.PURGE.S", Value::Null).await;
         assert_eq!(js.publish("s.after", "x").await, messages + 1);
         js.ok("STREAM.DELETE.S", Value::Null).await;

@@ -182,7 +182,13 @@ pub(super) fn info(ctx: Ctx, outgoing: &mut Outgoing, name: &str) {
         };
         let total = i64::try_from(subjects).unwrap_or(i64::MAX);
         let page = if is_filtered && total > 0 {
-            Paged { total, offset, limit: SUBJECTS_LIMIT }
+            // Some clients add the limit to their offset, so it is the length of a page that was cut short.
+            let length = info.state.subjects.len() as i64;
+            Paged {
+                total,
+                offset,
+                limit: if offset.saturating_add(length) < total { length } else { SUBJECTS_LIMIT },
+            }
         } else {
             Paged::default()
         };

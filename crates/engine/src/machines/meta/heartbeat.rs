@@ -43,13 +43,15 @@ fn room(shared: &Shared, storage: Storage) -> u64 {
 /// The bytes that rebalancing may add to this server.
 fn rebalancing_room(shared: &Shared, storage: Storage) -> u64 {
     let (settings, usage) = (shared.settings.load(), &shared.usage);
-    let (max, indexed_max) = match storage {
-        Storage::File => (settings.limits.storage_bytes_max, settings.limits.indexed_storage_bytes_max),
-        Storage::Memory => (settings.limits.memory_bytes_max, settings.limits.indexed_memory_bytes_max),
+    let used = usage.used.get(storage);
+    let (total_max, total) = match storage {
+        Storage::File => {
+            (settings.limits.indexed_storage_bytes_max, used + usage.disk_overhead.load(Relaxed))
+        }
+        Storage::Memory => (settings.limits.memory_budget, usage.memory.charged.total()),
     };
     let room = |max: u64, used: u64| (max - max / HEADROOM_PART).saturating_sub(used);
-    let used = usage.used.get(storage);
-    let allowed = room(max, used).min(room(indexed_max, used + usage.overhead.get(storage)));
+    let allowed = room(settings.limits.bytes_max(storage), used).min(room(total_max, total));
     match storage {
         Storage::File if usage.is_disk_low.load(Relaxed) => 0,
         // The limit may exceed the volume.

@@ -6,8 +6,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use api::jetstream::consumer::BusyKey;
 use hashbrown::HashMap;
 
-/// Memory per indexed message, if each has a key of its own.
-const MESSAGE_BYTES: usize = 96;
 /// Keys that consumer info lists.
 const BUSIEST: usize = 5;
 
@@ -132,7 +130,7 @@ impl KeyIndex {
     }
 
     pub(super) fn bytes(&self) -> usize {
-        self.len() * MESSAGE_BYTES
+        self.len() * crate::waiting::KEYED_BYTES
     }
 
     /// The number of keys with pending messages in the stream.

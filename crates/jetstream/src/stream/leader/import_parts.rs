@@ -9,10 +9,10 @@ use api::ApiError;
 use api::error::jetstream::{ErrorCode, MAX_PAYLOAD};
 use api::jetstream::staging::Import;
 use api::jetstream::stream::{Storage, StreamConfig};
+use budget::{Permit, Purpose};
 use store::Timestamp;
 
 use crate::limits::{AccountUsage, Limits};
-use crate::waiting::Charge;
 
 /// A request may have twice `max_payload`, for the encoding, and this much more.
 const EXTRA_BYTES: usize = 1 << 20;
@@ -26,7 +26,7 @@ struct Buffer {
     id: u64,
     text: String,
     deadline: Timestamp,
-    working_memory: Charge,
+    working_memory: Permit,
     account: Arc<AccountUsage>,
     storage: Storage,
     replicas: usize,
@@ -92,7 +92,7 @@ impl Buffer {
             id,
             text: String::new(),
             deadline: Timestamp::default(),
-            working_memory: Charge::new(limits),
+            working_memory: limits.permit(Purpose::Clients),
             account: Arc::clone(&limits.account_usage),
             storage: config.storage,
             replicas: usize::try_from(config.num_replicas).unwrap_or(1).max(1),

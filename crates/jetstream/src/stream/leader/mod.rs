@@ -304,5 +304,5 @@ pub(super) fn check_restored(
 ) -> Result<(), ApiError> {
     let pending = &PendingCommands::default();
     let view = View { state, health, pending, last_id: &[], limits, now: Timestamp::default(), batch: None };
-    validate::check_overhead(&view, subject, 1, has_ttl)
+    validate::check_restored(&view, subject, has_ttl)
 }

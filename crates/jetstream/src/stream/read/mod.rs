@@ -39,7 +39,9 @@ pub(super) fn answer(
         Request::DirectGet { reply, request } => {
             return direct_gets.start(&ctx.state, ctx.env.effects, reply, &request);
         }
-        Request::StreamInfo(details) => Ok(info::with_details(stream_info(ctx), &*ctx.state.store, &details)),
+        Request::StreamInfo(details) => {
+            Ok(info::with_details(stream_info(ctx), &*ctx.state.store, &details, ctx.limits()))
+        }
         Request::Lineage { emptied } => {
             let lineage = ctx.state.lineages.current(&ctx.state.facts, emptied);
             Ok(Response::Lineage { identity: lineage.identity().to_owned(), headers: lineage.headers() })

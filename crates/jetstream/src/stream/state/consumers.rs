@@ -21,6 +21,7 @@ use crate::consumer::{
     Applied, Budget, CommandError, Consumer, Context, Handover, HandoverWriter, Leader, RemoveReason, Update,
 };
 use crate::effect::Effect;
+use crate::limits::Limits;
 
 /// From this many consumers on, subjects are matched with the trie instead of one by one.
 const TRIE_MIN: usize = 8;
@@ -51,6 +52,7 @@ pub(crate) struct Consumers {
     next_id: u64,
     /// The consumers serve clients. It affects advisories and deliveries, never committed state.
     is_leading: bool,
+    uncharged: Vec<u64>,
     /// The rule under which the leader proposes acks.
     removal: QueueRemoval,
     filtered: Sublist<u64>,
@@ -137,7 +139,16 @@ impl Consumers {
         self.insert_slot(id, Slot { consumer, timeout: None, deleting: false, saved: true });
     }
 
+    /// Charges the consumers that were inserted since the last call. They update their charges themselves.
+    #[inline]
+    pub(crate) fn charge_inserted(&mut self, limits: &Limits) {
+        for id in std::mem::take(&mut self.uncharged) {
+            self.slots.get_mut(&id).into_iter().for_each(|slot| slot.consumer.charge_standby(limits));
+        }
+    }
+
     fn insert_slot(&mut self, id: u64, slot: Slot) {
+        self.uncharged.push(id);
         let consumer = &slot.consumer;
         self.next_id = self.next_id.max(id + 1);
         self.index(id, consumer.filter());

@@ -13,6 +13,7 @@ use std::collections::VecDeque;
 use std::hash::BuildHasher;
 use std::time::Duration;
 
+use budget::Purpose;
 use bytes::{Buf, BufMut, Bytes};
 use hashbrown::{DefaultHashBuilder, HashTable};
 use sha2::{Digest as _, Sha256};
@@ -96,7 +97,9 @@ impl Dedupe {
     /// Whether further ids must be refused until some have expired. `pending` counts the proposed ones.
     pub(crate) fn is_full(&self, limits: &Limits, pending: usize) -> bool {
         let ids = self.order.len() + pending;
-        ids >= IDS_MAX || (ids >= IDS_FREE && limits.ids_exceeded())
+        ids >= IDS_MAX
+            || (ids >= IDS_FREE
+                && !limits.has_memory(Purpose::MessageIds, (pending as u64 + 1) * ID_MEMORY_BYTES))
     }
 
     /// Estimated memory of the window.

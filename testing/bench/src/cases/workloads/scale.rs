@@ -33,7 +33,8 @@ pub(super) fn subjects(rig: &Rig<'_>, settings: &Settings) -> Result<Vec<Measure
 pub(super) fn replay(launcher: Launcher<'_>, settings: &Settings) -> Result<Vec<Measure>> {
     // The cgroup comes first: a missing privilege shows before the stream is filled, and the server ends before it.
     let limit = settings.sizes.replay_memory_mebibytes << 20;
-    let cgroup = (limit > 0).then(|| Cgroup::create(limit)).transpose()?;
+    let cgroup = (limit > 0).then(|| Cgroup::create(limit)).transpose();
+    let cgroup = cgroup.context("--replay-memory-mib 0 runs this case without a memory limit")?;
     let mut server = Server::start(launcher.program, Setup::JetStream, launcher.pinning)?;
     fill_and_replay(&mut server, cgroup.as_ref(), settings)
         .with_context(|| format!("server log: {}", server.log_tail()))

@@ -3,7 +3,6 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
-use api::jetstream::stream::Storage as StorageType;
 use jetstream::Stream;
 use jetstream::stream::transfer::{InstallError, Installed};
 use multiraft::{Membership, NodeId, Position, SnapshotMeta};
@@ -195,7 +194,7 @@ impl Replica {
 fn has_room_for_two(local: &Local, cx: &Context) -> bool {
     let storage = &cx.shared.storage;
     let on_volume = storage.disk.free_space(&storage.dir).ok().flatten().unwrap_or(u64::MAX);
-    let free = on_volume.min(local.account.limits.load().indexed_room(StorageType::File));
+    let free = on_volume.min(local.account.limits.load().disk_room());
     set_aside::size(storage, local.group) <= free / 2
 }
 

@@ -7,6 +7,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use api::ApiError;
 use api::error::jetstream::ErrorCode;
 use api::jetstream::advisory::{BatchAbandonReason, StreamBatchAbandoned};
+use budget::Purpose;
 use bytes::Bytes;
 use codec::header::Builder;
 use hashbrown::HashMap;
@@ -20,7 +21,7 @@ use crate::stream::leader::message::{Publish, PublishRequest, parse_number};
 use crate::stream::leader::proposer::{Proposer, ack_subject};
 use crate::stream::leader::pub_ack::{Ack, DetailedAck};
 use crate::stream::leader::validate::{self, Accepted, BatchView, Rejection, View};
-use crate::waiting::{BATCH_BYTES_FREE, Charge};
+use crate::waiting::BATCH_BYTES_FREE;
 
 /// Most bytes that one batch may buffer.
 const BYTES_MAX: u64 = 64 << 20;
@@ -36,7 +37,7 @@ pub(crate) struct AtomicBatches {
 struct Batch {
     /// The messages, with the subjects to store.
     messages: Vec<Publish>,
-    working_memory: Charge,
+    working_memory: budget::Permit,
     deadline: Timestamp,
     _permit: Permit,
 }
@@ -176,13 +177,17 @@ impl AtomicBatches {
                 let permit =
                     Permit::acquire(limits, |usage| &usage.atomic_batches, limits.server.batch.atomic_total);
                 let _permit = permit.ok_or(ErrorCode::ATOMIC_PUBLISH_TOO_MANY_INFLIGHT)?;
-                let batch =
-                    Batch { messages: Vec::new(), working_memory: Charge::new(limits), deadline, _permit };
+                let batch = Batch {
+                    messages: Vec::new(),
+                    working_memory: limits.permit(Purpose::Clients),
+                    deadline,
+                    _permit,
+                };
                 self.open.entry(Bytes::copy_from_slice(id)).or_insert(batch)
             }
         };
-        let bytes =
-            batch.working_memory.add(message.subject.len() + message.headers.len() + message.payload.len());
+        batch.working_memory.add(message.subject.len() + message.headers.len() + message.payload.len());
+        let bytes = batch.working_memory.bytes();
         batch.messages.push(message);
         batch.deadline = deadline;
         arm(&mut self.timer, deadline);

@@ -6,6 +6,7 @@
 use api::ApiError;
 use api::error::jetstream::{ErrorCode, SUBJECT_FULL};
 use api::jetstream::stream::{Discard, Storage};
+use budget::Purpose;
 
 use super::{Rejection, View};
 use crate::command::{Rollup, SUBJECT_BYTES_MAX};
@@ -16,7 +17,8 @@ const PENDING_MESSAGE_BYTES: u64 = 96;
 /// Subjects that a file stream may always have, so that another stream cannot stop it.
 const SUBJECTS_FREE: u64 = 128;
 
-const NO_ID_MEMORY: &str = "too many message ids, shorten duplicate_window or raise max_working_memory";
+const NO_ID_MEMORY: &str = "too many message ids, shorten duplicate_window or raise max_working_memory if it is set, \
+                            or else the memory limit";
 const NO_MEMORY: &str = "stream indexes and memory streams have used up the server's memory; remove messages, \
                          lower max_bytes, use fewer subjects, or raise the memory limit and restart";
 const NO_SPACE: &str = "messages, indexes and message ids have reached the storage limit; remove messages, \
@@ -76,13 +78,38 @@ pub(in crate::stream::leader) fn check_overhead(
     size: u64,
     has_ttl: bool,
 ) -> Result<(), ApiError> {
+    // A memory stream that stopped below its reserved `max_bytes` would never replace old messages again.
+    let is_reserved = view.config().storage == Storage::Memory && view.config().max_bytes > 0;
+    check_room(view, subject, size, has_ttl, is_reserved)
+}
+
+/// The same for a restored message, whose own bytes are reserved already. It may use the spare memory, so that a
+/// server can restore what another one of its size has stored.
+pub(in crate::stream::leader) fn check_restored(
+    view: &View<'_>,
+    subject: &[u8],
+    has_ttl: bool,
+) -> Result<(), ApiError> {
+    check_room(view, subject, 1, has_ttl, true)
+}
+
+#[inline]
+fn check_room(
+    view: &View<'_>,
+    subject: &[u8],
+    size: u64,
+    has_ttl: bool,
+    may_use_spare: bool,
+) -> Result<(), ApiError> {
     let (limits, pending) = (view.limits, view.pending.messages() * PENDING_MESSAGE_BYTES);
+    let fits =
+        |purpose, bytes| limits.has_memory(purpose, bytes) || may_use_spare && limits.has_spare_memory(bytes);
     let needed = view.pending.bytes() + size + pending;
     let reason = match view.config().storage {
-        Storage::Memory if limits.index_memory_exceeded(needed) => NO_MEMORY,
-        Storage::File if needed > limits.indexed_room(Storage::File) => NO_SPACE,
+        Storage::Memory if !fits(Purpose::MemoryStreams, needed) => NO_MEMORY,
+        Storage::File if needed > limits.disk_room() => NO_SPACE,
         Storage::File
-            if limits.index_memory_exceeded(pending + subject.len() as u64)
+            if !fits(Purpose::Indexes, pending + subject.len() as u64)
                 && grows_index(view, subject, has_ttl) =>
         {
             NO_MEMORY

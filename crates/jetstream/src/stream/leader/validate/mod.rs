@@ -17,7 +17,7 @@ use num_bigint::BigInt;
 use store::Timestamp;
 use store::stream::Expiry;
 
-pub(super) use capacity::{check_overhead, check_resources};
+pub(super) use capacity::{check_overhead, check_resources, check_restored};
 pub(super) use view::{BatchView, Rejection, View};
 
 use super::counter::{self, Counter};

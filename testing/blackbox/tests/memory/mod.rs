@@ -1,0 +1,189 @@
+//! The memory budget that all purposes and accounts share.
+
+#[path = "../../../bench/src/cgroup.rs"]
+mod cgroup;
+mod loads;
+mod overload;
+
+use serde_json::{Value, json};
+use testkit::jetstream::JetStream;
+use testkit::jetstream_cluster::{JetStreamCluster, recovers};
+use testkit::{Builder, Server, Target, eventually_ok};
+
+use crate::jetstream::resources::flood;
+use crate::jetstream::snapshot;
+
+const MIB: u64 = 1 << 20;
+const ACCOUNTS: &str = "accounts {
+    A { jetstream: enabled, users: [{user: a, password: a}] }
+    B { jetstream: enabled, users: [{user: b, password: b}] }
+    C { jetstream: enabled, users: [{user: c, password: c}] }
+    MODEST { jetstream: enabled, users: [{user: modest, password: modest}] }
+    $SYS { users: [{user: sys, password: sys}] }
+}";
+
+async fn start(limit: &str, options: &str) -> Server {
+    let config = format!("jetstream {{ store_dir: \"%DIR%/js\"\n{options} }}\n{ACCOUNTS}");
+    Builder::new(&Target::myelin()).config(config).env("GOMEMLIMIT", limit).monitoring().start().await
+}
+
+/// A client with the file stream `S`.
+async fn tenant(server: &Server, user: &str) -> JetStream {
+    let mut js = JetStream::user(server, user, user).await;
+    js.stream(json!({"name": "S", "subjects": ["s.>"], "duplicate_window": 3_600_000_000_000_u64})).await;
+    js
+}
+
+/// The value of the first series whose line starts with `name` and has all these labels.
+async fn metric(server: &Server, name: &str, labels: &[&str]) -> u64 {
+    let page = server.get("/metrics").await.body;
+    let is_wanted = |line: &&str| line.starts_with(name) && labels.iter().all(|label| line.contains(label));
+    let line = page.lines().find(is_wanted).unwrap_or_else(|| panic!("no {name} {labels:?} in {page}"));
+    line.rsplit(' ').next().unwrap().parse().unwrap()
+}
+
+async fn memory(server: &Server, purpose: &str, account: &str) -> u64 {
+    metric(server, "myelin_memory_bytes", &[&format!("\"{purpose}\""), &format!("\"{account}\"")]).await
+}
+
+/// A subject of 3,000 bytes that shares no long prefix with others.
+fn long_subject(number: u64) -> (String, String, String) {
+    (format!("s.{number}.{}", "x".repeat(3000)), String::new(), String::new())
+}
+
+/// Stores messages with ids until one is refused, and returns their number.
+async fn store_ids(js: &mut JetStream, count: usize) -> usize {
+    let inbox = js.new_inbox();
+    for id in 0..count {
+        js.send("s.a", &inbox, &format!("NATS/1.0\r\nNats-Msg-Id: {id}\r\n\r\n"), "").await;
+    }
+    js.client.take(count).await.iter().filter(|ack| !ack.message().payload.contains("error")).count()
+}
+
+#[tokio::test]
+async fn accounts_that_have_filled_the_memory_with_ids_do_not_stop_a_modest_one() {
+    // The budget has room for 20,480 ids.
+    let server = start("2MiB", "max_memory_store: 0, max_buffered_size: 8MB").await;
+    let mut stored = Vec::new();
+    for (user, count) in [("a", 11_000), ("b", 2000), ("c", 1000), ("modest", 300)] {
+        stored.push(store_ids(&mut tenant(&server, user).await, count).await);
+    }
+    assert_eq!(memory(&server, "message_ids", "B").await, stored[1] as u64 * 96);
+    // The streams' indexes take a few bytes too.
+    assert_eq!(Vec::from_iter(stored.iter().map(|ids| ids.next_multiple_of(10))), [10_240, 1710, 320, 300]);
+}
+
+#[tokio::test]
+async fn full_indexes_shrink_the_buffers_and_are_listed_in_short_pages() {
+    let server = start("64MiB", "").await;
+    let mut js = tenant(&server, "a").await;
+    assert!(flood(&mut js, long_subject).await.contains("used up the server's memory"));
+    let indexes = memory(&server, "indexes", "A").await;
+    assert!((10 * MIB..30 * MIB).contains(&indexes), "{indexes}");
+    eventually_ok("the buffers shrink", async || {
+        let limit = metric(&server, "myelin_client_buffer_limit_bytes", &[]).await;
+        if limit < 16 * MIB { Ok(()) } else { Err(limit) }
+    })
+    .await;
+
+    let (mut listed, mut pages) = (std::collections::BTreeSet::new(), 0);
+    let total = js.ok("STREAM.INFO.S", Value::Null).await["state"]["num_subjects"].clone();
+    while total != listed.len() {
+        let page = js.ok("STREAM.INFO.S", json!({"subjects_filter": ">", "offset": listed.len()})).await;
+        let (subjects, before) = (page["state"]["subjects"].as_object().unwrap(), listed.len());
+        listed.extend(subjects.keys().cloned());
+        assert!(!subjects.is_empty() && listed.len() == before + subjects.len());
+        assert!(page["total"] == total && (page["limit"] == subjects.len() || total == listed.len()));
+        pages += 1;
+    }
+    assert!(pages > 2, "{pages} pages");
+
+    let mut modest = tenant(&server, "modest").await;
+    for number in 0..300 {
+        modest.publish(&format!("s.{number}"), "x").await;
+    }
+    js.ok("STREAM.PURGE.S", Value::Null).await;
+    assert_eq!(memory(&server, "indexes", "A").await, 0);
+}
+
+#[tokio::test]
+async fn memory_that_is_not_charged_stops_a_large_account() {
+    let server = start("64MiB", "").await;
+    let (mut large, mut modest) = (tenant(&server, "a").await, tenant(&server, "modest").await);
+    for (subject, ..) in (0..400).map(long_subject) {
+        large.publish(&subject, "").await;
+    }
+    let mut subscriber = testkit::Client::user(&server, "b", "b").await;
+    for sid in 0..8000 {
+        subscriber.op(&format!("SUB {} {sid}", long_subject(sid).0)).await;
+    }
+    subscriber.flush().await;
+    let mut numbers = 400..;
+    eventually_ok("a new subject is refused", async || {
+        let ack = large.publish_with(&format!("s.{}", numbers.next().unwrap()), &[], "").await;
+        if ack["error"]["err_code"] == 10023 { Ok(()) } else { Err(memory(&server, "other", "").await) }
+    })
+    .await;
+    for number in 0..300 {
+        modest.publish(&format!("s.{number}"), "x").await;
+    }
+}
+
+#[tokio::test]
+async fn followers_are_charged_for_the_pending_acks_that_they_would_take_over() {
+    let mut cluster = JetStreamCluster::start(&Target::myelin(), 3).await;
+    cluster.api(0, "STREAM.CREATE.S", &json!({"name": "S", "subjects": ["s.a"], "num_replicas": 3})).await;
+    let follower = (cluster.stream_leader(0, "S").await + 1) % 3;
+    let mut js = JetStream::connect(&cluster[0]).await;
+    assert_eq!(store_ids(&mut js, 500).await, 500);
+    js.consumer("S", json!({"durable_name": "c", "ack_policy": "all", "ack_wait": 3_600_000_000_000_u64}))
+        .await;
+    let batch = js.fetch_wait("S", "c", 500).await;
+    let await_charge = async |cluster: &JetStreamCluster, bytes| {
+        recovers("the follower's charge", async || {
+            let charged = memory(&cluster[follower], "consumers_and_batches", "$G").await;
+            if charged == bytes { Ok(()) } else { Err(charged.to_string()) }
+        })
+        .await;
+    };
+    await_charge(&cluster, 500 * 96).await;
+    cluster[follower].stop().await;
+    cluster[follower].restart().await;
+    cluster.await_healthy().await;
+    await_charge(&cluster, 500 * 96).await;
+    JetStream::connect(&cluster[cluster.stream_leader(0, "S").await]).await.ack(&batch[499]).await;
+    await_charge(&cluster, 0).await;
+}
+
+#[tokio::test]
+async fn a_full_stream_is_restored_on_a_server_of_the_same_size_and_refused_on_a_smaller_one() {
+    let full = start("4MiB", "max_buffered_size: 8MB").await;
+    let mut js = tenant(&full, "a").await;
+    flood(&mut js, long_subject).await;
+    let copy = snapshot::take(&mut js, "S", json!({})).await;
+    for (limit, fits) in [("4MiB", true), ("1MiB", false)] {
+        let server = start(limit, "").await;
+        // Another account has some of the memory.
+        assert_eq!(store_ids(&mut tenant(&server, "b").await, 500).await, 500);
+        let answer = snapshot::put(&mut JetStream::user(&server, "a", "a").await, "S", &copy, 1 << 16).await;
+        assert_eq!(answer["error"].is_null(), fits, "{answer}");
+        assert!(fits || answer.to_string().contains("used up the server's memory"), "{answer}");
+    }
+}
+
+#[tokio::test]
+async fn a_memory_stream_reaches_its_reserved_size_and_replaces_old_messages() {
+    let server = start("2MiB", "max_memory_store: 1572864").await;
+    let mut js = JetStream::user(&server, "a", "a").await;
+    js.stream(json!({"name": "S", "storage": "memory", "max_bytes": 1_500_000})).await;
+    // With their indexes, these messages take more than seven eighths of the budget.
+    let inbox = js.new_inbox();
+    for _ in 0..60 {
+        for _ in 0..100 {
+            js.send("S", &inbox, "", &"x".repeat(250)).await;
+        }
+        assert!(js.client.take(100).await.iter().all(|ack| !ack.message().payload.contains("error")));
+    }
+    assert!(memory(&server, "memory_streams", "A").await > 2 * MIB / 16 * 15 / 8 * 7);
+    assert!(js.ok("STREAM.INFO.S", Value::Null).await["state"]["first_seq"].as_u64() > Some(1));
+}
