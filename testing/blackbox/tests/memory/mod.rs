@@ -51,13 +51,17 @@ fn long_subject(number: u64) -> (String, String, String) {
     (format!("s.{number}.{}", "x".repeat(3000)), String::new(), String::new())
 }
 
-/// Stores messages with ids until one is refused, and returns their number.
+/// Publishes a multiple of 100 messages with ids, and returns how many were stored.
 async fn store_ids(js: &mut JetStream, count: usize) -> usize {
-    let inbox = js.new_inbox();
-    for id in 0..count {
-        js.send("s.a", &inbox, &format!("NATS/1.0\r\nNats-Msg-Id: {id}\r\n\r\n"), "").await;
+    let (inbox, mut stored) = (js.new_inbox(), 0);
+    for first in (0..count).step_by(100) {
+        for id in first..first + 100 {
+            js.send("s.a", &inbox, &format!("NATS/1.0\r\nNats-Msg-Id: {id}\r\n\r\n"), "").await;
+        }
+        let acks = js.client.take(100).await;
+        stored += acks.iter().filter(|ack| !ack.message().payload.contains("error")).count();
     }
-    js.client.take(count).await.iter().filter(|ack| !ack.message().payload.contains("error")).count()
+    stored
 }
 
 #[tokio::test]
