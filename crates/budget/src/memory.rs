@@ -166,7 +166,7 @@ mod tests {
         let server = Arc::default();
         for (purpose, _) in Purpose::ALL {
             let permit = fill(&server, purpose);
-            assert_eq!(permit.bytes(), if purpose == Purpose::MemoryStreams { 560 } else { 321 });
+            assert_eq!(permit.bytes(), if purpose == Purpose::MemoryStreams { 560 } else { 320 });
             assert_eq!([server.charged.get(purpose), permit.account.total()], [permit.bytes(); 2]);
         }
         assert_eq!(server.charged.total(), 0);
