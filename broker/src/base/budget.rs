@@ -1,6 +1,6 @@
-//! A limit of buffer memory that accounts can wait for.
+//! A byte semaphore for buffers.
 //!
-//! They share it by the rule of [`budget::fits`]. Freed memory goes to the waiting account that holds least.
+//! Accounts share it by the rule of [`budget::fits`]. Freed memory goes to the waiting account that holds least.
 
 use std::collections::VecDeque;
 use std::sync::Arc;

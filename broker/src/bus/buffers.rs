@@ -12,7 +12,7 @@ use crate::transport::chunks::ChunkPool;
 pub const OUTBOUND_PART: u64 = 4;
 /// Incoming large messages may take one part in this many.
 const INBOUND_PART: u64 = 8;
-/// A limit shrinks to one part in this many at most.
+/// A limit never shrinks below its full size divided by this.
 const SMALLEST_PART: u64 = 8;
 
 /// The memory of all clients' buffers.

@@ -56,7 +56,7 @@ pub struct Memory {
     /// The sum of all permits.
     pub charged: Usage,
     uncharged: AtomicU64,
-    /// The same, or the bursts that are expected if those are larger.
+    /// The uncharged bytes that admission assumes: the measured ones, or the expected bursts if those are larger.
     expected: AtomicU64,
 }
 
@@ -79,7 +79,7 @@ impl Memory {
         self.free(limit) <= reserve_min(limit)
     }
 
-    /// Whether an account may take `bytes` more for a purpose. Each purpose is shared by itself, so that an account
+    /// Whether an account may take `bytes` more for a purpose. Shares are per purpose, so that an account
     /// with large indexes can still consume.
     #[inline]
     pub fn admits(&self, limit: u64, account: &Usage, purpose: Purpose, bytes: u64) -> bool {

@@ -32,7 +32,7 @@ pub(crate) fn resident_memory() -> Option<u64> {
     Some(system.process(own)?.memory())
 }
 
-/// Other systems do not report it apart from the program's own pages.
+/// All resident memory, because other systems do not report anonymous memory separately.
 pub(crate) fn anonymous_memory() -> Option<u64> {
     resident_memory()
 }

@@ -258,7 +258,8 @@ impl StoredSession {
 
     /// Returns false if the stored record is no longer the one at `previous`.
     async fn write(&mut self, cx: &mut Context, previous: u64, save: Save) -> Result<bool, StoreError> {
-        // The last release has no such field. Until the upgrade is finalized, a crash leaves these consumers behind.
+        // The last release does not know the list of retired consumers, so it is stored only after finalization.
+        // Until then, a crash before their deletion leaves them behind.
         let unlisted = (!cx.account.store.is_upgraded()).then(|| std::mem::take(&mut cx.record.retired));
         let json = cx.record.encode();
         cx.record.retired.extend(unlisted.into_iter().flatten());

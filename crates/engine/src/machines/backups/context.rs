@@ -22,8 +22,8 @@ use crate::runtime::shared::Shared;
 
 pub(super) type SharedOutgoing = Rc<RefCell<Box<Outgoing>>>;
 
-/// The first delay after a failure, which is the shortest interval. It doubles up to the configured one, and six
-/// times at most.
+/// The first delay after a failure, which is the shortest backup interval. The delay doubles at most six times, and
+/// never exceeds the configured interval.
 const RETRY_DELAY: Duration = Duration::from_secs(10);
 
 pub(super) struct Context {
