@@ -140,27 +140,29 @@ async fn greet(tcp: TcpStream, tls: Option<&Tls>) -> Result<(BufReader<Box<dyn S
         let info = parse_info(&read_line(&mut stream).await?)?;
         return Ok((stream, info));
     }
-    // A one-byte buffer reads nothing beyond the line.
-    let mut plain = BufReader::with_capacity(1, tcp);
+    let mut plain = buffered(tcp);
     let info = parse_info(&read_line(&mut plain).await?)?;
-    let tcp = plain.into_inner();
     let required = when == When::Required;
     match tls {
         Some(tls) if info.tls_required || (required && info.tls_available) => {
-            Ok((encrypted(tcp, tls).await?, info))
+            // Clear text that was read behind the INFO goes to the handshake, which rejects it.
+            Ok((encrypted(plain, tls).await?, info))
         }
         _ if required => Err(Error::Plain),
-        _ => Ok((BufReader::new(Box::new(tcp)), info)),
+        _ => Ok((plain, info)),
     }
 }
 
-async fn encrypted(tcp: TcpStream, tls: &Tls) -> Result<BufReader<Box<dyn Stream>>, Error> {
+fn buffered(stream: impl Stream + 'static) -> BufReader<Box<dyn Stream>> {
+    BufReader::new(Box::new(stream))
+}
+
+async fn encrypted(plain: impl Stream + 'static, tls: &Tls) -> Result<BufReader<Box<dyn Stream>>, Error> {
     let name = tls
         .server_name
         .clone()
         .ok_or_else(|| Error::Unreachable("the host is not a valid TLS server name".to_owned()))?;
-    let stream = TlsConnector::from(Arc::clone(&tls.config)).connect(name, tcp).await?;
-    Ok(BufReader::new(Box::new(stream)))
+    Ok(buffered(TlsConnector::from(Arc::clone(&tls.config)).connect(name, plain).await?))
 }
 
 fn parse_info(line: &str) -> Result<Info, Error> {
@@ -352,18 +354,30 @@ mod tests {
         }
     }
 
+    /// Greets a server that has already sent this text.
+    async fn greeted(text: &str, host: &'static str) -> Result<BufReader<Box<dyn Stream>>, Error> {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let tcp = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
+        let (mut socket, _) = listener.accept().await.unwrap();
+        socket.write_all(text.as_bytes()).await.unwrap();
+        let config = trust::with_roots(Some(""), None).unwrap();
+        let tls = Tls { config, server_name: ServerName::try_from(host).ok(), when: When::Asked };
+        greet(tcp, Some(&tls)).await.map(|(stream, _)| stream)
+    }
+
     #[tokio::test]
     async fn a_host_that_no_certificate_can_name_is_reached_where_none_is_needed() {
-        let config = trust::with_roots(Some(""), None).unwrap();
-        let greeted = async |info: &'static str| {
-            let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-            let tcp = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
-            let (mut socket, _) = listener.accept().await.unwrap();
-            socket.write_all(info.as_bytes()).await.unwrap();
-            let tls = Tls { config: Arc::clone(&config), server_name: None, when: When::Asked };
-            greet(tcp, Some(&tls)).await.map(|_| ())
-        };
-        greeted("INFO {}\r\n").await.unwrap();
-        assert!(matches!(greeted("INFO {\"tls_required\":true}\r\n").await, Err(Error::Unreachable(_))));
+        greeted("INFO {}\r\n", "a b").await.unwrap();
+        assert!(matches!(
+            greeted("INFO {\"tls_required\":true}\r\n", "a b").await,
+            Err(Error::Unreachable(_))
+        ));
+    }
+
+    #[tokio::test]
+    async fn a_line_behind_the_info_is_read_with_it_and_fails_a_tls_handshake() {
+        assert_eq!(greeted("INFO {}\r\nPING\r\n", "host").await.unwrap().buffer(), b"PING\r\n");
+        let error = greeted("INFO {\"tls_required\":true}\r\nPONG\r\n", "host").await.err().unwrap();
+        assert!(error.to_string().contains("corrupt message"), "{error}");
     }
 }
