@@ -5,6 +5,8 @@
 export MYELIN_BROKER=$target/debug/myelin
 # These tests start broker processes.
 broker_tests='package(broker) | package(blackbox) | package(bench) | package(lossyfs) | package(testkit)'
+# These have sockets and timeouts too, so they must not run at low priority.
+broker_tests+=' | (package(operator) & kind(lib) & test(/^(nats|kubernetes|jetstream::pool)::/))'
 # They mostly wait, so more of them run at once than there are cores.
 waiting_threads=${RUST_TEST_THREADS:-$(($(nproc) + 4))}
 # Unlike --tests, this includes the suites that run only by name.

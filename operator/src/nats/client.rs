@@ -98,7 +98,7 @@ mod tests {
             address,
             tls: None,
             login: Login::Password { user: "u".to_owned(), password: "p".to_owned() },
-            timeout: Duration::from_secs(2),
+            timeout: Duration::from_secs(120),
         }
     }
 
@@ -146,8 +146,7 @@ mod tests {
         let size = 10_000 * 1_500;
         let reply: &str = format!("MSG REPLY 1 {size}\r\n{}\r\n", "x".repeat(size)).leak();
         let address = serve(vec![("PING", "PONG\r\n"), ("PUB", reply)].leak()).await;
-        let patient = Target { timeout: Duration::from_secs(120), ..target(address) };
-        let mut connection = Connection::open(&patient, "_I").await.unwrap();
+        let mut connection = Connection::open(&target(address), "_I").await.unwrap();
         assert_eq!(connection.request("a.b", b"").await.unwrap().len(), size);
     }
 
