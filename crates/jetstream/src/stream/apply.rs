@@ -95,8 +95,7 @@ impl Stream {
         }
     }
 
-    /// Whether an entry is partly applied or queued. Such a stream cannot be checkpointed, exported or compared, and
-    /// the driver should hold its messages back.
+    /// Whether an entry is partly applied or queued. Such a stream cannot be checkpointed, exported or compared.
     #[inline]
     pub fn is_applying(&self) -> bool {
         !self.entries.entries.is_empty()

@@ -28,6 +28,13 @@ pub struct Incoming<'a> {
 }
 
 impl Stream {
+    /// Whether the stream can validate another published or sourced message now. If not, the driver must hold such
+    /// messages back, because the stream has no limit for those that wait.
+    #[inline]
+    pub fn takes_messages(&self) -> bool {
+        !self.is_applying() && !self.leader.as_ref().is_some_and(|leader| leader.has_waiting_input())
+    }
+
     /// Handles a client's publish. A follower drops it.
     pub fn handle_publish(&mut self, outside: &mut dyn Outside, effects: &mut Effects, publish: Publish) {
         if let Some((leader, mut ctx)) = self.as_leader(outside, effects) {

@@ -60,7 +60,7 @@ fn a_schedule_waits_while_the_server_has_no_room() {
 }
 
 #[test]
-fn the_backlog_is_bounded_in_bytes_and_drains_in_several_entries() {
+fn waiting_input_drains_in_several_entries() {
     // An interest stream without consumers does not store the messages.
     let mut bench = Bench::with(r#""retention":"interest""#);
     bench.request(Request::DeleteMessage { sequence: 1, erase: false });
@@ -69,8 +69,8 @@ fn the_backlog_is_bounded_in_bytes_and_drains_in_several_entries() {
     for _ in 0..130 {
         bench.publish("s.a", Bytes::new(), payload.clone(), Some("r"));
     }
-    assert_eq!(answers_with(&bench.settle(), "too many requests"), 2);
-    assert_eq!((bench.stream.state().last_sequence, largest_entry(&bench) / MEBIBYTE), (129, 1));
+    assert_eq!(answers_with(&bench.settle(), "error"), 0);
+    assert_eq!((bench.stream.state().last_sequence, largest_entry(&bench) / MEBIBYTE), (131, 1));
 }
 
 #[test]
@@ -207,15 +207,14 @@ fn the_flow_control_window_follows_the_memory_limit() {
 }
 
 #[test]
-fn the_backlog_follows_the_memory_limit() {
+fn no_further_message_is_taken_while_one_waits_for_a_removal() {
     let mut bench = Bench::with(r#""retention":"interest""#);
-    bench.world.limits.server.queue_bytes_max = 3000;
     bench.request(Request::DeleteMessage { sequence: 1, erase: false });
-    bench.publish("s.a", block(&["Nats-Expected-Last-Subject-Sequence: 0"]), Bytes::new(), None);
-    for _ in 0..5 {
-        bench.publish("s.a", Bytes::new(), vec![0; 1000].into(), Some("r"));
-    }
-    assert_eq!(answers_with(&bench.settle(), "too many requests"), 2);
+    assert!(bench.stream.takes_messages());
+    bench.publish("s.a", block(&["Nats-Expected-Last-Subject-Sequence: 0"]), Bytes::new(), Some("r"));
+    assert!(!bench.stream.takes_messages());
+    assert_eq!(answers_with(&bench.settle(), r#""seq":1"#), 1);
+    assert!(bench.stream.takes_messages());
 }
 
 fn purge(bench: &mut Bench, request: &str) {

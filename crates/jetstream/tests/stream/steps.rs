@@ -132,15 +132,14 @@ fn a_leader_that_steps_down_between_steps_finishes_without_an_answer() {
 #[test]
 fn waiting_publishes_do_not_lengthen_a_step() {
     let (mut bench, _) = filled(LIMITS);
-    bench.world.limits.server.queue_bytes_max = 3000;
     purge(&mut bench, "{}");
     begin(&mut bench);
     for _ in 0..5 {
         bench.publish("s.a", Bytes::new(), vec![0; 1000].into(), Some("r"));
     }
     assert!(bench.stream.state().messages >= 300 - 2 * STEP);
-    assert_eq!(answers_with(&bench.settle(), r#""error""#), 2);
-    assert_eq!(bench.stream.state().messages, 3);
+    assert_eq!(answers_with(&bench.settle(), r#""error""#), 0);
+    assert_eq!(bench.stream.state().messages, 5);
 }
 
 #[test]

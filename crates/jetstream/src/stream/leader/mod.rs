@@ -4,7 +4,6 @@
 //! when they are applied. It can read the replicated state but not change it. Stepping down drops the leader, so no
 //! uncommitted state survives.
 
-mod backlog;
 mod batch;
 mod consumer_requests;
 mod counter;
@@ -26,13 +25,14 @@ mod sources;
 mod update_reply;
 mod validate;
 
+use std::collections::VecDeque;
+
 use api::ApiError;
 use api::jetstream::stream::{Retention, StreamInfo};
 use bytes::Bytes;
 use store::Timestamp;
 use store::stream::Error as StoreError;
 
-use backlog::{Backlog, Input};
 use batch::{AtomicBatches, FastBatches};
 pub(super) use consumer_requests::admit_consumer;
 use expiry::Expirer;
@@ -42,6 +42,7 @@ pub use message::Publish;
 use pending::{PendingCommand, PendingCommands};
 use proposer::{Proposer, ack_subject};
 pub use pub_ack::publish_error;
+use publish::Input;
 use read_queue::ReadQueue;
 pub use requests::check_purgeable;
 use scheduler::Scheduler;
@@ -64,7 +65,8 @@ use crate::source::Sourced;
 #[derive(Debug)]
 pub(super) struct Leader {
     proposer: Proposer,
-    backlog: Backlog,
+    /// A publish that depends on a pending removal, and the requests behind it.
+    waiting: VecDeque<Input>,
     reads: ReadQueue,
     atomic_batches: AtomicBatches,
     fast_batches: FastBatches,
@@ -93,7 +95,7 @@ impl Leader {
         let mut leader = Box::new(Self {
             since: ctx.now(),
             proposer: Proposer::new(&ctx.state),
-            backlog: Backlog::default(),
+            waiting: VecDeque::new(),
             reads: ReadQueue::default(),
             atomic_batches: AtomicBatches::default(),
             fast_batches: FastBatches::default(),
@@ -161,10 +163,16 @@ impl Leader {
         self.proposer.pending.has_changes() || self.holds_input(state)
     }
 
-    /// Whether new input must join the backlog.
+    /// Whether a message waits for a pending command.
+    #[inline]
+    pub(super) fn has_waiting_input(&self) -> bool {
+        !self.waiting.is_empty() || self.sources.has_backlog()
+    }
+
+    /// Whether new input must wait.
     #[inline]
     fn holds_input(&self, state: &ReplicatedState) -> bool {
-        !self.backlog.is_empty() || state.is_paused()
+        !self.waiting.is_empty() || state.is_paused()
     }
 
     /// The stream's info, with the parts that only the leader knows.
@@ -266,7 +274,7 @@ impl Leader {
         for token in reads.chain(self.proposer.pending.take_requests()) {
             effects.push(Effect::Reply(token, Err(to_requests.clone())));
         }
-        while let Some(input) = self.backlog.pop_front() {
+        while let Some(input) = self.waiting.pop_front() {
             match input {
                 Input::Request(token, _) => effects.push(Effect::Reply(token, Err(to_requests.clone()))),
                 Input::Publish(publish) => {

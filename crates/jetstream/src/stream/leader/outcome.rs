@@ -81,8 +81,8 @@ impl Leader {
     /// Continues the work that waited for pending commands.
     pub(crate) fn entry_applied(&mut self, ctx: &mut Context<'_>, direct_gets: &mut DirectGets) {
         self.scheduler.retry_blocked();
-        // The rest of the backlog continues after the entry that this fills.
-        while !ctx.env.effects.is_entry_full() && self.retry_backlog(ctx, direct_gets) {}
+        // The rest of the waiting input continues after the entry that this fills.
+        while !ctx.env.effects.is_entry_full() && self.retry_waiting(ctx, direct_gets) {}
         self.sources.entry_applied(ctx, &mut self.proposer);
     }
 

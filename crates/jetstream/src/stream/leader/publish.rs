@@ -1,48 +1,47 @@
 //! Routes a client's publish to validation or to its batch, in arrival order.
 //!
-//! A publish whose validation depends on a pending removal waits in the backlog, and later input waits behind it.
+//! A publish whose validation depends on a pending removal waits here. The driver holds later messages back.
 
 use api::ApiError;
 use api::error::jetstream::ErrorCode;
 use bytes::Bytes;
 
-use super::backlog::Input;
 use super::batch::is_fast_reply;
 use super::message::{Publish, PublishRequest};
 use super::proposer::ack_subject;
 use super::pub_ack::{Ack, DetailedAck};
 use super::validate::{self, Rejection, View};
 use super::{Leader, request_info};
-use crate::effect::{Effect, Send};
 use crate::headers::Known;
+use crate::request::{Request, Token};
 use crate::stream::context::Context;
 use crate::stream::read::direct::DirectGets;
 
-const TOO_MANY_REQUESTS: &[u8] = b"NATS/1.0 429 Too Many Requests\r\n\r\n";
+/// Input that waits for a pending removal.
+#[derive(Debug)]
+pub(super) enum Input {
+    Publish(Publish),
+    Request(Token, Box<Request>),
+}
 
 impl Leader {
     #[inline]
     pub(crate) fn handle_publish(&mut self, ctx: &mut Context<'_>, publish: Publish) {
         let waiting =
             if self.holds_input(&ctx.state) { Some(publish) } else { self.try_publish(ctx, publish) };
-        let Some(publish) = waiting else { return };
-        if !self.backlog.is_full(ctx.limits()) {
-            self.backlog.push_back(Input::Publish(publish));
-        } else if let Some(subject) = publish.reply {
-            let payload = self.proposer.acks.refused(&ErrorCode::STREAM_TOO_MANY_REQUESTS.into());
-            let headers = Bytes::from_static(TOO_MANY_REQUESTS);
-            ctx.env.effects.push(Effect::Send(Send { subject, reply: None, headers, payload }));
+        if let Some(publish) = waiting {
+            self.waiting.push_back(Input::Publish(publish));
         }
     }
 
-    /// Handles the oldest input of the backlog. Returns false if there is none, or if it must wait again.
-    pub(super) fn retry_backlog(&mut self, ctx: &mut Context<'_>, direct_gets: &mut DirectGets) -> bool {
-        match self.backlog.pop_front() {
+    /// Handles the oldest waiting input. Returns false if there is none, or if it must wait again.
+    pub(super) fn retry_waiting(&mut self, ctx: &mut Context<'_>, direct_gets: &mut DirectGets) -> bool {
+        match self.waiting.pop_front() {
             None => return false,
             Some(Input::Request(token, request)) => self.order_request(ctx, direct_gets, token, *request),
             Some(Input::Publish(publish)) => {
                 if let Some(publish) = self.try_publish(ctx, publish) {
-                    self.backlog.push_front(Input::Publish(publish));
+                    self.waiting.push_front(Input::Publish(publish));
                     return false;
                 }
             }

@@ -7,9 +7,9 @@ use api::error::jetstream::ErrorCode;
 use api::jetstream::request::{MsgGet, Purge};
 use api::jetstream::stream::{Retention, SEQUENCE_MAX, StreamConfig};
 
-use super::backlog::Input;
 use super::consumer_requests::Handled;
 use super::pending::PendingCommand;
+use super::publish::Input;
 use super::validate::{View, staged_error};
 use super::{Leader, consumer_requests as consumers, import};
 use crate::command::Command;
@@ -35,10 +35,10 @@ impl Leader {
             return self.order_request(ctx, direct_gets, token, request);
         }
         // An update cannot be refused, because the catalogue has it already.
-        if self.backlog.is_full(ctx.limits()) && !matches!(request, Request::UpdateStream { .. }) {
+        if self.waiting.len() >= REQUESTS_MAX && !matches!(request, Request::UpdateStream { .. }) {
             return refuse_as_busy(ctx, token, request);
         }
-        self.backlog.push_back(Input::Request(token, Box::new(request)));
+        self.waiting.push_back(Input::Request(token, Box::new(request)));
     }
 
     /// Executes a request, or queues it behind the pending commands.

@@ -78,6 +78,33 @@ fn a_full_backlog_refuses_only_its_own_messages() {
 }
 
 #[test]
+fn the_messages_that_wait_for_removals_in_many_streams_share_one_limit() {
+    let mut bed = cluster(1);
+    let names = ["A", "B", "C", "D", "E", "F"];
+    for name in names {
+        bed.create_stream(name, 1, json!({"discard": "new", "max_msgs": 1}));
+        latency(&mut bed, name);
+    }
+    bed.world().hardware[0].disk = DiskSpeed::syncing_in(2 * SECOND);
+    // After one slow sync, the shard leaves the syncs to the WAL writer.
+    let slow = bed.send_api(0, ACCOUNT, "STREAM.PURGE.A", json!({"keep": 1}));
+    bed.wait(slow);
+    let bursts = names.map(|name| {
+        bed.send_api(0, ACCOUNT, &format!("STREAM.PURGE.{name}"), json!({}));
+        bed.run_for(10 * MILLISECOND);
+        burst(&mut bed, name, 50)
+    });
+    let waiting = bursts.iter().flatten().filter(|ticket| bed.answers(**ticket).is_empty()).count();
+    assert!((3 * MIB..=4 * MIB).contains(&((waiting - names.len()) * 32 * KIB)), "{waiting} messages wait");
+    bed.world().hardware[0].disk = DiskSpeed::UNLIMITED;
+    assert!(bed.run_until(30 * SECOND, |bed| {
+        bursts.iter().flatten().all(|ticket| !bed.answers(*ticket).is_empty())
+    }));
+    assert_eq!(sequences(&bed, &bursts[0][..2]), [2, 0], "the stream has room for one");
+    assert_eq!(bed.engine(0).backlog(), [(0, 0)]);
+}
+
+#[test]
 fn a_snapshot_waits_for_a_purge_instead_of_finishing_it_in_one_turn() {
     let mut bed = Testbed::with(3, 1, |_, settings| settings.limits.step_removals_max = 1);
     bed.create_stream("S", 3, json!({}));

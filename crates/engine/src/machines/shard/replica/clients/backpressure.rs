@@ -1,4 +1,4 @@
-//! Holds back the messages of one stream while its disk or its followers are behind, or it applies a long command.
+//! Holds back the messages of one stream while its disk or its followers are behind, or a removal is unfinished.
 //!
 //! Requests queue behind waiting messages, so that they see them. Pulls, acks and direct gets never wait.
 
@@ -88,7 +88,7 @@ impl Clients {
 fn takes_message(local: &Local, log: &Log, cx: &Context) -> bool {
     let pending = local.effects.proposal.len() as u64;
     let has_share = !local.is_replicated() || cx.admission.may_propose(log.uncommitted_bytes(), pending);
-    has_share && !(local.is_durable() && cx.is_disk_behind()) && !local.stream.is_applying()
+    has_share && !(local.is_durable() && cx.is_disk_behind()) && local.stream.takes_messages()
 }
 
 pub(in crate::machines::shard::replica) fn refuse_publish(local: &Local, cx: &mut Context, reply: &[u8]) {
