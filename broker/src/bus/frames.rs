@@ -9,9 +9,11 @@ use bytes::Bytes;
 use protocol::info::VersionRange;
 
 /// Frame versions that this server advertises in route INFO. Version 2 adds the `FLOW` operation.
-pub const FRAME_VERSIONS: VersionRange = VersionRange { min: 1, max: REPLICATION_SLOT_VERSION };
+pub const FRAME_VERSIONS: VersionRange = VersionRange { min: 1, max: CREDIT_VERSION };
 /// The frame version that adds a connection for replication.
 pub const REPLICATION_SLOT_VERSION: u32 = 3;
+/// The frame version that adds the `CREDIT` operation.
+pub(super) const CREDIT_VERSION: u32 = 4;
 
 /// Selects the connection that carries a frame, so that small frames do not wait behind large ones.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -14,6 +14,7 @@ use routing::interest::{Announce, Line};
 use routing::permission::Permissions;
 
 use super::congestion::PAUSED_MAX;
+use super::frames::CREDIT_VERSION;
 use super::frames::Lane;
 use super::layout::{Layout, Slot};
 use super::link_kind::{Gateway, Kind, Leafnode};
@@ -429,6 +430,11 @@ impl Link {
     /// Whether the peer understands `FLOW`.
     pub fn has_flow_control(&self) -> bool {
         self.agreement.frame_version.is_some_and(|version| version >= 2)
+    }
+
+    /// Whether the peer understands `CREDIT`.
+    pub fn has_credit(&self) -> bool {
+        self.agreement.frame_version >= Some(CREDIT_VERSION)
     }
 
     /// Records the peer's request to pause or resume a subject.

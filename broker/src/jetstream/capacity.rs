@@ -144,6 +144,12 @@ impl Capacity {
     }
 }
 
+/// The window of a route or gateway. A stream pauses its publishers at 25 % of `max_buffered_size` and refuses them at
+/// 80 %, so there is room for the windows of four peers.
+pub(super) fn link_window(buffered_bytes: usize) -> usize {
+    (buffered_bytes / 8).clamp(2 << 20, 64 << 20)
+}
+
 /// The space available to the store. An earlier start's value is kept unless the volume was resized or has
 /// much more room now, so that other users of the volume do not change the limits at every restart.
 fn stable_space(dir: &Path, space: u64) -> Option<u64> {

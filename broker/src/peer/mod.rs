@@ -1,6 +1,7 @@
 //! The parts that routes, gateways and leafnodes share: dialling, the I/O of a handshake, and the read loop.
 
 pub mod dial;
+mod flow_control;
 mod handshake;
 mod session;
 

@@ -10,13 +10,14 @@ use config::options::Options;
 use hashbrown::HashMap;
 use protocol::client::encode as text;
 use protocol::error::{self, CloseReason, ParseError};
-use protocol::peer::{Link as LinkKind, Message, PeerLimits, PeerOp as Op, Step, encode, parse};
+use protocol::peer::{Link as LinkKind, Message, PeerLimits, PeerOp as Op, Step, parse};
 use tokio::task::JoinHandle;
 use tokio::time::{sleep, sleep_until};
 
 use super::Label;
+use super::flow_control::FlowControl;
 use crate::base::{Volume, clock};
-use crate::bus::{Account, Bus, Congestion, Kind, Link, PAUSED_MAX, Publisher};
+use crate::bus::{Account, Bus, Kind, Link, Publisher};
 use crate::transport::Flow;
 use crate::transport::buffer::ReadBuffer;
 use crate::transport::input;
@@ -128,8 +129,7 @@ impl AccountCache {
 pub struct Session<D> {
     driver: D,
     context: Context,
-    /// Receivers for which the peer was asked to pause.
-    paused: Vec<Congestion>,
+    flow_control: FlowControl,
     /// The frame being received, and its full size.
     frame: Option<(Vec<u8>, usize)>,
     /// The buffer starts with a message that the driver has not admitted yet.
@@ -148,11 +148,12 @@ impl<D: Driver> Session<D> {
         };
         let label = Label { kind, peer: link.peer, id: link.id };
         let publisher = Publisher::new(Arc::clone(&bus));
+        let window = bus.buffers.link_window.get().copied().filter(|_| link.has_credit());
         let context = Context { bus, link, label, publisher, accounts: AccountCache::default() };
         Self {
             driver,
             context,
-            paused: Vec::new(),
+            flow_control: FlowControl::new(window),
             frame: None,
             is_held: false,
             ping_sent: None,
@@ -186,7 +187,7 @@ impl<D: Driver> Session<D> {
             if std::mem::take(&mut self.is_held) {
                 continue;
             }
-            self.update_flow();
+            self.flow_control.update(&self.context.link, self.context.publisher.take_congestion());
             tokio::select! {
                 biased;
                 result = input.read.fill(&mut input.buffer, usize::MAX) => match result {
@@ -200,32 +201,10 @@ impl<D: Driver> Session<D> {
                     input.buffer.shrink();
                     timer.as_mut().reset((clock::now() + interval).into());
                 }
-                () = resume_poll(), if !self.paused.is_empty() => {}
+                () = resume_poll(), if self.flow_control.has_paused() => {}
             }
         }
         self.end()
-    }
-
-    /// Asks the peer to resume the subjects of receivers that have caught up, and to pause a congested one.
-    fn update_flow(&mut self) {
-        let Context { link, publisher, .. } = &mut self.context;
-        let mut lines = Vec::new();
-        for over in self.paused.extract_if(.., |congestion| !congestion.persists()) {
-            encode::flow(&mut lines, over.account.as_bytes(), &over.subject, false);
-        }
-        if let Some(new) = publisher.take_congestion()
-            && link.has_flow_control()
-            && self.paused.len() < PAUSED_MAX
-            && (new.is_local() || (new.is_route() && link.gateway().is_some()))
-            && !self.paused.iter().any(|known| known.account == new.account && known.subject == new.subject)
-        {
-            encode::flow(&mut lines, new.account.as_bytes(), &new.subject, true);
-            self.paused.push(*new);
-        }
-        if !lines.is_empty() {
-            link.out.append(&lines);
-            link.out.flush();
-        }
     }
 
     /// Handles every complete operation in the buffer.
@@ -255,6 +234,7 @@ impl<D: Driver> Session<D> {
         };
         input.buffer.settle();
         if received.messages > 0 {
+            self.flow_control.count(received.bytes as usize);
             self.context.link.received.messages.fetch_add(received.messages, Relaxed);
             self.context.link.received.bytes.fetch_add(received.bytes, Relaxed);
         }
@@ -295,10 +275,11 @@ impl<D: Driver> Session<D> {
             Op::Flow { account, subject, is_paused } if link.has_flow_control() => {
                 link.set_paused(account, subject, *is_paused);
             }
-            Op::Frame { .. } | Op::Flow { .. } => {
+            Op::Credit { bytes } if link.has_credit() => link.out.add_credit(*bytes),
+            Op::Frame { .. } | Op::Flow { .. } | Op::Credit { .. } => {
                 return self
                     .context
-                    .violation("FRAME and FLOW were not negotiated", error::UNKNOWN_OPERATION);
+                    .violation("FRAME, FLOW or CREDIT was not negotiated", error::UNKNOWN_OPERATION);
             }
             Op::Ok => {}
             _ => return self.driver.operation(&mut self.context, op),

@@ -47,7 +47,7 @@ async fn frames_ignore_message_limits_and_are_dropped_under_backlog() {
     let peer = b.bus.links.peers().remove(0);
     assert_eq!(
         (peer.jetstream, peer.domain.as_deref(), peer.frame_version, peer.tls),
-        (true, Some("hub"), Some(3), false)
+        (true, Some("hub"), Some(4), false)
     );
 
     let mut publisher = Publisher::new(Arc::clone(&b.bus));
@@ -142,6 +142,33 @@ async fn a_congested_receiver_pauses_only_its_subjects_on_the_peer() {
     stream.0.store(false, Ordering::SeqCst);
     eventually("the subjects resume", async || (!publisher().is_congested(&on_b, b"orders.2")).then_some(()))
         .await;
+}
+
+#[tokio::test]
+async fn publishers_wait_while_a_window_of_messages_is_in_transit() {
+    let (a, _) = start("server_name: a", None).await;
+    a.bus.buffers.link_window.set(1000).unwrap();
+    let (b, _) = start("server_name: b", a.address()).await;
+    let [on_a, on_b] = [&a, &b].map(|service| service.bus.accounts.for_peer("$G").unwrap());
+    let (mut publisher, to) = (Publisher::new(Arc::clone(&b.bus)), b"orders");
+    // This interest follows the first grant on the connection.
+    eventually("the pool is complete", async || (a.bus.links.all().len() == 4).then_some(())).await;
+    tokio::task::yield_now().await;
+    a.bus.subscribe(&on_a, to, None, Arc::new(Congested(false.into()))).unwrap();
+    eventually("the interest arrives", async || publisher.has_interest(&on_b, to).then_some(())).await;
+    for _ in 0..3 {
+        // Both servers run on this thread, so the peer reads nothing until the next await.
+        let stalls = [600, 400, 1].map(|size| {
+            publisher.send(
+                &on_b,
+                &Envelope { to, subject: to, reply: None, headers: b"", payload: &vec![0; size] },
+            );
+            publisher.is_congested(&on_b, to)
+        });
+        assert_eq!(stalls, [false, false, true]);
+        publisher.flush();
+        eventually("the credit returns", async || (!publisher.is_congested(&on_b, to)).then_some(())).await;
+    }
 }
 
 #[test]

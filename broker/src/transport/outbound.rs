@@ -8,6 +8,7 @@
 //! then the WebSocket writer.
 
 use std::io::{self, ErrorKind, IoSlice};
+use std::num::NonZeroU64;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
@@ -71,6 +72,8 @@ struct State {
     writing: bool,
     reason: Option<CloseReason>,
     sent: Sent,
+    /// The value of `sent.bytes` above which publishers are slowed down, if the peer grants credit.
+    credit: Option<NonZeroU64>,
     /// Bytes of peer frames and interest in `queue` and in the current batch. They do not count against `pending_max`.
     queued_exempt: usize,
     batch_exempt: usize,
@@ -253,7 +256,23 @@ impl Outbound {
             self.abort(CloseReason::SlowConsumerPendingBytes);
             return Appended::Overflow;
         }
-        if pending > self.stall_bytes || pressure == Pressure::High { Appended::Stall } else { Appended::Ok }
+        if self.stalls(&state, pending) || pressure == Pressure::High {
+            Appended::Stall
+        } else {
+            Appended::Ok
+        }
+    }
+
+    #[inline]
+    fn stalls(&self, state: &State, pending: usize) -> bool {
+        pending > self.stall_bytes || state.credit.is_some_and(|credit| state.sent.bytes > credit.get())
+    }
+
+    /// Allows this many more message bytes before publishers are slowed down. Until the first call, only the
+    /// backlog slows them.
+    pub fn add_credit(&self, bytes: u32) {
+        let credit = &mut self.state.lock().credit;
+        *credit = NonZeroU64::new(credit.map_or(0, NonZeroU64::get).saturating_add(bytes.into()));
     }
 
     /// Appends a peer frame, unless more than `backlog_max` bytes are pending. Never closes the connection.
@@ -371,9 +390,10 @@ impl Outbound {
         self.pending() > self.stall_bytes || self.lease.pressure() != Pressure::None
     }
 
-    /// Whether a route has enough messages queued to slow down publishers.
+    /// Whether a route has enough messages queued or in transit to slow down publishers.
     pub fn is_stalled(&self) -> bool {
-        self.pending_messages(&self.state.lock()) > self.stall_bytes
+        let state = self.state.lock();
+        self.stalls(&state, self.pending_messages(&state))
     }
 
     /// Whether consumers should wait for a client. They stop early, because more deliveries are under way.

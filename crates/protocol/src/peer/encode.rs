@@ -130,6 +130,13 @@ pub fn flow(out: &mut Vec<u8>, account: &[u8], subject: &[u8], is_paused: bool) 
     }
 }
 
+/// Appends a grant of this many message bytes.
+pub fn credit(out: &mut Vec<u8>, bytes: usize) {
+    out.extend_from_slice(b"CREDIT");
+    number(out, bytes);
+    out.extend_from_slice(b"\r\n");
+}
+
 /// A CONNECT line.
 pub fn connect(options: &ConnectOptions) -> Vec<u8> {
     let mut line = b"CONNECT ".to_vec();

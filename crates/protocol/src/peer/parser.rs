@@ -84,6 +84,11 @@ pub enum PeerOp<'a> {
         /// Whether publishers to the subject should wait.
         is_paused: bool,
     },
+    /// `CREDIT <bytes>`, a Myelin extension for routes and gateways.
+    Credit {
+        /// Further bytes of headers and payloads that the peer may send before it slows its publishers.
+        bytes: u32,
+    },
 }
 
 /// A message from another server.
@@ -133,6 +138,7 @@ enum Name {
     Message(Form),
     Frame,
     Flow,
+    Credit,
     Subscribe { leaf: bool },
     Unsubscribe { leaf: bool },
     Account { interest: bool },
@@ -170,6 +176,7 @@ const NAMES: &[Row<Name>] = &[
     (b"+OK", After::Anything, Name::Ok),
     (b"-ERR", After::Blank, Name::Err),
     (b"FLOW", After::Blank, Name::Flow),
+    (b"CREDIT", After::Blank, Name::Credit),
 ];
 
 const WRONG_COUNT: ParseError = ParseError::BadArguments("wrong number of arguments");
@@ -192,6 +199,10 @@ pub fn parse<'a>(buf: &'a [u8], limits: &PeerLimits) -> Result<Step<'a>, ParseEr
         }
         Name::Frame => frame(line)?,
         Name::Flow => flow(line)?,
+        Name::Credit => {
+            let bytes = Args::new(line).only().and_then(scan::number);
+            PeerOp::Credit { bytes: bytes.ok_or(ParseError::BadArguments("bad or missing size"))? }
+        }
         Name::Ping => PeerOp::Ping,
         Name::Pong => PeerOp::Pong,
         Name::Connect => PeerOp::Connect(line),
@@ -212,7 +223,7 @@ fn check_link(name: Name, link: Link) -> Result<(), ParseError> {
             link != Link::Leaf
         }
         Name::Frame => link == Link::Route,
-        Name::Flow => link != Link::Leaf,
+        Name::Flow | Name::Credit => link != Link::Leaf,
         Name::Account { .. } => link == Link::Gateway,
         _ => true,
     };
