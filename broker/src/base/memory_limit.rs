@@ -8,6 +8,8 @@ use super::platform;
 
 /// cgroup v1 reports "no limit" as a number close to `i64::MAX`.
 const UNLIMITED_FROM: u64 = 1 << 60;
+/// The smallest limit that the process as a whole can keep. Under a lower one, only charged memory is limited.
+const MEASURED_LIMIT_MIN: u64 = 64 << 20;
 
 /// The limit in bytes, if there is one. It is read once.
 pub fn detect() -> Option<u64> {
@@ -16,6 +18,11 @@ pub fn detect() -> Option<u64> {
         limits.into_iter().flatten().filter(|limit| (1..UNLIMITED_FROM).contains(limit)).min()
     });
     *LIMIT
+}
+
+/// The size of the process, if it has a limit that it can keep.
+pub fn measure() -> Option<u64> {
+    (detect()? >= MEASURED_LIMIT_MIN).then(|| platform::anonymous_memory().unwrap_or(0))
 }
 
 fn of_environment() -> Option<u64> {

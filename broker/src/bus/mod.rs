@@ -72,7 +72,7 @@ pub use silence::watch_routes;
 pub use sink::{Account, Sink, Subscription};
 pub use websocket_client::{Upgraded, WebSocketClient};
 
-use crate::base::{Identity, Life, Lifecycle, Stats};
+use crate::base::{Identity, Life, Lifecycle, Stats, memory_limit};
 use crate::transport::flush::DirtySet;
 
 /// Routing state shared by all connections and services.
@@ -159,7 +159,7 @@ impl Bus {
     pub fn reload(&self, options: Arc<Options>) {
         self.rate_limits.update(&options);
         self.accounts.update(&options);
-        self.buffers.resize(&options, 0);
+        self.buffers.resize(&options, memory_limit::measure().unwrap_or(0));
         self.options.store(options);
         for account in self.accounts.all() {
             self.links.attach_account(&account);

@@ -4,16 +4,16 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::Server;
-use crate::base::{Life, platform};
+use crate::base::{Life, memory_limit};
 
 const INTERVAL: Duration = Duration::from_millis(100);
-/// The smallest limit that the process as a whole can keep. Under a lower one, only charged memory is limited.
-const MEASURED_LIMIT_MIN: u64 = 64 << 20;
 
-/// Runs until the server stops.
-pub(super) async fn watch(server: Arc<Server>, limit: u64) {
-    while limit >= MEASURED_LIMIT_MIN && server.bus.life() < Life::Stopping {
-        let (options, size) = (server.bus.options(), platform::anonymous_memory().unwrap_or(0));
+/// Runs until the server stops, if it has a memory limit.
+pub(super) async fn watch(server: Arc<Server>) {
+    while server.bus.life() < Life::Stopping
+        && let Some(size) = memory_limit::measure()
+    {
+        let options = server.bus.options();
         if let Some(jetstream) = server.reporter.jetstream.get() {
             jetstream.measure_memory(&options, size);
         }

@@ -116,9 +116,7 @@ impl Server {
         tokio::spawn(Arc::clone(&server).serve_reloads(reload_requests));
         tokio::spawn(crate::bus::watch_routes(Arc::clone(&server.bus)));
         tokio::spawn(clean_up(Arc::clone(&server.bus)));
-        if let Some(limit) = crate::base::memory_limit::detect() {
-            tokio::spawn(memory::watch(Arc::clone(&server), limit));
-        }
+        tokio::spawn(memory::watch(Arc::clone(&server)));
         Ok(server)
     }
 
