@@ -107,7 +107,6 @@ impl Engine {
 
     /// Applies new settings to a serving engine.
     pub fn reload(&self, settings: Settings) {
-        self.shared.memory.resize(settings.working_memory, settings.limits.memory_budget);
         self.shared.settings.store(Arc::new(settings));
         self.accounts.lock().configure(&self.shared);
         self.shared.meta.push(MetaInput::SettingsChanged);
@@ -299,7 +298,7 @@ impl Engine {
     pub fn working_memory(&self) -> api::monitor::WorkingMemory {
         let waiting = &self.shared.usage.waiting;
         api::monitor::WorkingMemory {
-            max: self.shared.memory.bytes_max(),
+            max: self.shared.settings.load().working_memory,
             caches: self.cache().bytes() as u64,
             waiting: self.shared.usage.memory.charged.get(budget::Purpose::Clients),
             pull_requests: waiting.pulls(),

@@ -304,12 +304,6 @@ pub struct ServerUsage {
     pub disk_overhead: AtomicU64,
     /// The memory of the process.
     pub memory: Arc<Memory>,
-    /// Bytes reserved by `max_bytes`.
-    pub reserved: Bytes,
-    /// Streams.
-    pub streams: AtomicI64,
-    /// Consumers.
-    pub consumers: AtomicI64,
     /// Open atomic batches.
     pub atomic_batches: AtomicI64,
     /// Open fast batches.
@@ -327,10 +321,6 @@ pub struct ServerUsage {
 pub struct TierUsage {
     /// Bytes of stored messages.
     pub used: Bytes,
-    /// Bytes reserved by `max_bytes`.
-    pub reserved: Bytes,
-    /// Streams.
-    pub streams: AtomicI64,
     /// Consumers.
     pub consumers: AtomicI64,
     /// Usage of the streams without a replica on this server.
@@ -374,16 +364,6 @@ impl AccountUsage {
     /// Bytes stored in all tiers.
     pub fn used(&self, storage: Storage) -> u64 {
         self.tiers.iter().map(|tier| tier.bytes(storage)).fold(0, u64::saturating_add)
-    }
-
-    /// Bytes reserved in all tiers.
-    pub fn reserved(&self, storage: Storage) -> u64 {
-        self.tiers.iter().map(|tier| tier.reserved.get(storage)).sum()
-    }
-
-    /// Streams, over all tiers.
-    pub fn streams(&self) -> i64 {
-        self.tiers.iter().map(|tier| tier.streams.load(Relaxed)).sum()
     }
 
     /// Consumers, over all tiers.

@@ -3,13 +3,15 @@
 //! Client state takes memory from the caches, down to their minimum share. When it has used the rest,
 //! consumers accept no more work. The caches also shrink when the server's memory budget is short.
 
-use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering::Relaxed};
+use std::sync::atomic::{AtomicBool, AtomicI64, Ordering::Relaxed};
 use std::time::Duration;
 
 use budget::Purpose;
 use jetstream::limits::ServerUsage;
 use store::Timestamp;
 use store::stream::Cache;
+
+use super::settings::Settings;
 
 /// The caches get at most one part in this many.
 const CACHE_PART_MOST: u64 = 4;
@@ -23,10 +25,8 @@ const RELIEF_PERCENT: u64 = 90;
 /// Length of a cache generation. Entries unused for five generations are dropped.
 const AGE: Duration = Duration::from_secs(1);
 
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(crate) struct WorkingMemory {
-    bytes_max: AtomicU64,
-    server_budget: AtomicU64,
     is_short: AtomicBool,
     /// When the next cache generation begins.
     age_at: AtomicI64,
@@ -37,33 +37,15 @@ pub fn waiting_max(bytes_max: u64) -> u64 {
     bytes_max - bytes_max / CACHE_PART_LEAST
 }
 
+/// The cache limit, given the size of the working memory and the bytes of client state.
+pub(crate) fn cache_max(bytes_max: u64, waiting: u64) -> usize {
+    let free =
+        bytes_max.saturating_sub(waiting).clamp(bytes_max / CACHE_PART_LEAST, bytes_max / CACHE_PART_MOST);
+    let step = (bytes_max / STEP_PART).max(1);
+    usize::try_from(free / step * step).unwrap_or(usize::MAX)
+}
+
 impl WorkingMemory {
-    pub(crate) fn new(bytes_max: u64, server_budget: u64) -> Self {
-        Self {
-            bytes_max: AtomicU64::new(bytes_max),
-            server_budget: AtomicU64::new(server_budget),
-            is_short: AtomicBool::new(false),
-            age_at: AtomicI64::new(0),
-        }
-    }
-
-    pub(crate) fn resize(&self, bytes_max: u64, server_budget: u64) {
-        self.server_budget.store(server_budget, Relaxed);
-        self.bytes_max.store(bytes_max, Relaxed);
-    }
-
-    pub(crate) fn bytes_max(&self) -> u64 {
-        self.bytes_max.load(Relaxed)
-    }
-
-    /// The cache limit, given the bytes of client state.
-    pub(crate) fn cache_max(&self, waiting: u64) -> usize {
-        let all = self.bytes_max();
-        let free = all.saturating_sub(waiting).clamp(all / CACHE_PART_LEAST, all / CACHE_PART_MOST);
-        let step = (all / STEP_PART).max(1);
-        usize::try_from(free / step * step).unwrap_or(usize::MAX)
-    }
-
     /// Returns true for exactly one caller per generation.
     fn begin_age(&self, now: Timestamp) -> bool {
         let at = self.age_at.load(Relaxed);
@@ -72,25 +54,25 @@ impl WorkingMemory {
     }
 
     /// Returns `Some` when a shortage begins or ends.
-    fn note(&self, waiting: u64) -> Option<bool> {
-        let (max, was_short) = (waiting_max(self.bytes_max()), self.is_short.load(Relaxed));
+    fn note(&self, bytes_max: u64, waiting: u64) -> Option<bool> {
+        let (max, was_short) = (waiting_max(bytes_max), self.is_short.load(Relaxed));
         let is_short = if was_short { waiting > max / 100 * RELIEF_PERCENT } else { waiting >= max };
         let changed = is_short != was_short && self.is_short.swap(is_short, Relaxed) == was_short;
         changed.then_some(is_short)
     }
 
     /// Ages and resizes the cache. Called in every turn of a shard.
-    pub(crate) fn balance(&self, cache: &Cache, usage: &ServerUsage, now: Timestamp) {
+    pub(crate) fn balance(&self, settings: &Settings, cache: &Cache, usage: &ServerUsage, now: Timestamp) {
         if self.begin_age(now) {
             cache.age();
         }
         let (bytes, waiting) = (usage.memory.charged.get(Purpose::Clients), &usage.waiting);
-        let is_server_short = usage.memory.is_short(self.server_budget.load(Relaxed));
-        let cache_max = self.cache_max(if is_server_short { u64::MAX } else { bytes });
+        let is_server_short = usage.memory.is_short(settings.limits.memory_budget);
+        let cache_max = cache_max(settings.working_memory, if is_server_short { u64::MAX } else { bytes });
         if cache_max != cache.bytes_max() {
             cache.resize(cache_max);
         }
-        match self.note(bytes) {
+        match self.note(settings.working_memory, bytes) {
             None => {}
             Some(false) => tracing::info!("JetStream is below max_working_memory again"),
             Some(true) => tracing::warn!(
@@ -99,7 +81,7 @@ impl WorkingMemory {
                  batches are refused",
                 waiting.pulls(),
                 waiting.acks(),
-                self.bytes_max()
+                settings.working_memory
             ),
         }
     }
@@ -116,20 +98,18 @@ mod tests {
 
     #[test]
     fn caches_have_what_is_left_within_their_shares() {
-        let memory = WorkingMemory::new(6400, u64::MAX);
         assert_eq!(waiting_max(6400), 5600);
         for (waiting, expected) in
             [(0, 1600), (4800, 1600), (4900, 1500), (5000, 1400), (5600, 800), (9999, 800)]
         {
-            assert_eq!(memory.cache_max(waiting), expected, "{waiting}");
+            assert_eq!(cache_max(6400, waiting), expected, "{waiting}");
         }
-        memory.resize(3, u64::MAX);
-        assert_eq!(memory.cache_max(0), 0);
+        assert_eq!(cache_max(3, 0), 0);
     }
 
     #[test]
     fn an_age_begins_once_a_second_whoever_asks() {
-        let memory = WorkingMemory::new(6400, u64::MAX);
+        let memory = WorkingMemory::default();
         let at = |millis: i64| Timestamp(1_000_000_000 + millis * 1_000_000);
         let began = [0, 0, 999, 1000, 1000, 9000, 9999].map(|millis| memory.begin_age(at(millis)));
         assert_eq!(began, [true, false, false, true, false, true, false]);
@@ -137,8 +117,8 @@ mod tests {
 
     #[test]
     fn a_shortage_is_told_when_it_begins_and_when_it_is_over() {
-        let memory = WorkingMemory::new(6400, u64::MAX);
-        let told = [5599, 5600, 5599, 5041, 5040, 5599, 5600].map(|waiting| memory.note(waiting));
+        let memory = WorkingMemory::default();
+        let told = [5599, 5600, 5599, 5041, 5040, 5599, 5600].map(|waiting| memory.note(6400, waiting));
         assert_eq!(told, [None, Some(true), None, None, Some(false), None, Some(true)]);
     }
 }

@@ -18,7 +18,7 @@ use crate::base::disk_state::DiskState;
 use crate::base::health::Health;
 use crate::base::host::{Host, Lane, Now, Outgoing};
 use crate::base::mailbox::{Locked, Mailbox};
-use crate::base::memory::WorkingMemory;
+use crate::base::memory::{WorkingMemory, cache_max};
 use crate::base::message::Inbound;
 use crate::base::settings::{Config, Settings};
 use crate::base::shard_load::ShardLoad;
@@ -117,7 +117,7 @@ pub(crate) struct Shared {
 
 impl Shared {
     pub(crate) fn new(host: Arc<dyn Host>, config: Config, settings: Settings, health: Arc<Health>) -> Self {
-        let memory = WorkingMemory::new(settings.working_memory, settings.limits.memory_budget);
+        let cache_max = cache_max(settings.working_memory, 0);
         let turn_bytes = (config.inflight_bytes_max / 4) as usize;
         let mailbox = |_| {
             Arc::new(
@@ -127,7 +127,7 @@ impl Shared {
         };
         let now = host.now();
         Self {
-            storage: Arc::new(Storage::new(&config, memory.cache_max(0))),
+            storage: Arc::new(Storage::new(&config, cache_max)),
             shards: Arc::new(Shards::new((0..config.shards).map(mailbox).collect())),
             shard_loads: (0..config.shards).map(|_| ShardLoad::default()).collect(),
             meta: Mailbox::new(0, 0),
@@ -157,7 +157,7 @@ impl Shared {
             config,
             health,
             kept_copies: KeptCopies::default(),
-            memory,
+            memory: WorkingMemory::default(),
         }
     }
 

@@ -102,7 +102,6 @@ impl Share {
         }
         if consumers != self.consumers {
             tier.consumers.fetch_add(consumers - self.consumers, Relaxed);
-            self.server.consumers.fetch_add(consumers - self.consumers, Relaxed);
         }
         (self.bytes, self.consumers) = (bytes, consumers);
     }

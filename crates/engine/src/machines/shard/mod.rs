@@ -373,7 +373,7 @@ impl Machine for Shard {
         cx.mailbox.set_held_bytes(cx.admission.backlog_bytes);
         self.advance_shutdown();
         let Context { shared, now, .. } = &self.replicas.cx;
-        shared.memory.balance(&shared.storage.cache, &shared.usage, now.wall);
+        shared.memory.balance(&shared.settings.load(), &shared.storage.cache, &shared.usage, now.wall);
         if let Some(job) = shared.storage.write_back.take_job() {
             shared.host.spawn(Box::new(job));
         }
