@@ -9,6 +9,11 @@ use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
 use crate::share::{reserve, reserve_min};
 
+/// An account with up to one part in this many of the limit is refused only when charged state fills all of it.
+const SMALLEST_PART: u64 = 512;
+/// Any other modest account must leave this many times its own bytes free.
+const FREE_PER_MODEST: u64 = 6;
+
 /// A kind of charged state.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Purpose {
@@ -85,8 +90,9 @@ impl Memory {
     pub fn admits(&self, limit: u64, account: &Usage, purpose: Purpose, bytes: u64) -> bool {
         let (held, total) = (account.get(purpose).saturating_add(bytes), self.charged.total());
         if reserve(limit, held) == 0 {
-            // The buffers of other accounts must not stop a modest one.
-            return total.saturating_add(bytes) <= limit;
+            // Many modest accounts can fill the memory too, but the buffers of others never stop the smallest.
+            let is_smallest = held <= limit / SMALLEST_PART && total.saturating_add(bytes) <= limit;
+            return is_smallest || held * FREE_PER_MODEST <= self.free(limit);
         }
         let streams = self.charged.get(Purpose::MemoryStreams);
         let needed = match purpose {
@@ -173,13 +179,24 @@ mod tests {
     }
 
     #[test]
-    fn uncharged_memory_stops_large_holders_only() {
+    fn uncharged_memory_stops_the_larger_holders_first() {
         let server = Arc::new(Memory::default());
         server.measure(100, 240);
         let large = fill(&server, Purpose::Indexes);
         assert_eq!((large.bytes(), server.free(LIMIT), server.is_short(LIMIT)), (200, 340, false));
-        server.measure(2 * LIMIT, 240);
+        server.measure(LIMIT - 70, 240);
         assert_eq!((fill(&server, Purpose::Indexes).bytes(), server.is_short(LIMIT)), (10, true));
         assert!(server.admits(LIMIT, &large.account, Purpose::Clients, 10));
+        server.measure(2 * LIMIT, 240);
+        assert_eq!(fill(&server, Purpose::Indexes).bytes(), 1);
+    }
+
+    #[test]
+    fn many_modest_accounts_leave_room_for_the_uncharged_memory() {
+        let server = Arc::new(Memory::default());
+        server.measure(100, 0);
+        let permits = [(); 20].map(|()| fill(&server, Purpose::MemoryStreams));
+        let held = permits.each_ref().map(Permit::bytes);
+        assert_eq!(held, [460, 10, 10, 8, 7, 6, 5, 5, 4, 3, 3, 2, 2, 2, 2, 1, 1, 1, 1, 1]);
     }
 }

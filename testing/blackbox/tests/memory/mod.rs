@@ -134,6 +134,27 @@ async fn memory_that_is_not_charged_stops_a_large_account() {
 }
 
 #[tokio::test]
+async fn many_modest_accounts_together_stay_within_the_limit() {
+    let users = Vec::from_iter((0..60).map(|number| format!("u{number}")));
+    let account =
+        |user| format!("{user} {{ jetstream: enabled, users: [{{user: {user}, password: {user}}}] }}\n");
+    let config = format!(
+        "jetstream {{ store_dir: \"%DIR%/js\" }}\naccounts {{\n{}}}",
+        String::from_iter(users.iter().map(account))
+    );
+    let server =
+        Builder::new(&Target::myelin()).config(config).env("GOMEMLIMIT", "64MiB").monitoring().start().await;
+    let mut indexes = 0;
+    for user in &users {
+        let subject = |number| (format!("s.{number}.{}", "x".repeat(800)), String::new(), String::new());
+        flood(&mut tenant(&server, user).await, subject).await;
+        indexes += memory(&server, "indexes", user).await;
+    }
+    // The rest of the process takes more than 10 MiB.
+    assert!(indexes < 54 * MIB, "{indexes}");
+}
+
+#[tokio::test]
 async fn followers_are_charged_for_the_pending_acks_that_they_would_take_over() {
     let mut cluster = JetStreamCluster::start(&Target::myelin(), 3).await;
     cluster.api(0, "STREAM.CREATE.S", &json!({"name": "S", "subjects": ["s.a"], "num_replicas": 3})).await;
