@@ -1,6 +1,7 @@
 //! The MQTT state of each account, created when its first client connects.
 
 use std::sync::Arc;
+use std::sync::atomic::AtomicUsize;
 
 use hashbrown::HashMap;
 use parking_lot::Mutex;
@@ -19,7 +20,6 @@ pub(super) struct AccountState {
     pub(super) store: Store,
     pub(super) registry: Arc<Registry>,
     pub(super) sweeper: Sweeper,
-    /// Shared by all accounts.
     pub(super) memory: Arc<Memory>,
     /// Shared by all accounts.
     pub(super) wills: Arc<DelayedWills>,
@@ -30,17 +30,13 @@ pub(super) struct AccountState {
 pub(super) struct Accounts {
     /// Accounts live as long as the bus.
     by_address: Mutex<HashMap<usize, Arc<AccountState>>>,
-    memory: Arc<Memory>,
+    memory_used: Arc<AtomicUsize>,
     wills: Arc<DelayedWills>,
 }
 
 impl Accounts {
-    pub(super) fn new(bus: &Bus, wills: &Arc<DelayedWills>) -> Self {
-        Self {
-            by_address: Mutex::default(),
-            memory: Memory::new(&bus.buffers.outbound),
-            wills: Arc::clone(wills),
-        }
+    pub(super) fn new(wills: &Arc<DelayedWills>) -> Self {
+        Self { by_address: Mutex::default(), memory_used: Arc::default(), wills: Arc::clone(wills) }
     }
 
     pub(super) fn get(&self, bus: &Arc<Bus>, account: &Arc<Account>) -> Arc<AccountState> {
@@ -52,7 +48,7 @@ impl Accounts {
                 store,
                 registry,
                 sweeper: Sweeper::default(),
-                memory: Arc::clone(&self.memory),
+                memory: Memory::new(&self.memory_used, &bus.buffers.outbound),
                 wills: Arc::clone(&self.wills),
             });
             let (watch, watched) = (StreamWatch::subscribe(bus, account), Arc::clone(&state));

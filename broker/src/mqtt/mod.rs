@@ -50,7 +50,7 @@ pub fn install(clients: &Arc<ClientService>) -> Arc<DelayedWills> {
              decides how they log in; set the same there"
         );
     }
-    let accounts = Arc::new(accounts::Accounts::new(clients.bus(), &wills));
+    let accounts = Arc::new(accounts::Accounts::new(&wills));
     clients.serve_mqtt(Box::new(move |clients, client, input| {
         tokio::spawn(connection::serve(clients, Arc::clone(&accounts), client, input));
     }));
