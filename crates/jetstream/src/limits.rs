@@ -114,9 +114,10 @@ impl Default for ServerLimits {
 }
 
 impl ServerLimits {
-    /// The part of a server-wide limit that one account may use.
-    pub fn account_share(&self, limit: u64) -> u64 {
-        if self.is_shared { limit - limit / 4 } else { limit }
+    /// Whether an account may hold `held` of a server-wide limit, of which all accounts together use `used`.
+    #[inline]
+    pub fn fits_share(&self, limit: u64, used: u64, held: u64) -> bool {
+        budget::fits(limit, used, if self.is_shared { held } else { 0 })
     }
 
     /// The byte limit for this storage type.
@@ -395,9 +396,8 @@ impl Limits {
     #[inline]
     pub(crate) fn has_memory(&self, purpose: Purpose, bytes: u64) -> bool {
         let (server, account) = (&self.server_usage.memory, &self.account_usage.memory);
-        let is_within = |cap: u64| {
-            let held = if self.server.is_shared { account.get(purpose) + bytes } else { 0 };
-            budget::fits(cap, server.charged.get(purpose) + bytes, held)
+        let is_within = |cap| {
+            self.server.fits_share(cap, server.charged.get(purpose) + bytes, account.get(purpose) + bytes)
         };
         let is_within_cap = match purpose {
             Purpose::Clients => is_within(self.server.waiting_bytes_max),

@@ -22,6 +22,10 @@ pub(crate) struct Permit {
 }
 
 impl Quota {
+    fn used(&self) -> usize {
+        self.0.load(Relaxed)
+    }
+
     pub(crate) fn take(&self, amount: usize, max: usize) -> Option<Permit> {
         self.0.fetch_update(Relaxed, Relaxed, |used| Some(used + amount).filter(|used| *used <= max)).ok()?;
         Some(Permit { used: Arc::clone(&self.0), amount })
@@ -36,22 +40,24 @@ pub(crate) struct AccountRequests {
 }
 
 impl AccountRequests {
-    /// Admits a request whose message has this size, unless the account has `count_max` requests, or the
-    /// server's memory for requests or the account's share of it is used up.
-    pub(crate) fn admit(
-        &self,
-        server: &Quota,
-        limits: &ServerLimits,
-        size: usize,
-        count_max: usize,
-    ) -> Option<[Permit; 3]> {
+    /// Whether the account's share of the API queue has room for another request.
+    pub(crate) fn may_queue(&self, limits: &ServerLimits, queued: usize, queued_max: usize) -> bool {
+        // Some of its unanswered requests have left the queue.
+        let own = self.count.used().min(queued);
+        limits.fits_share(queued_max as u64, queued as u64 + 1, own as u64 + 1)
+    }
+
+    /// Admits a request whose message has this size, unless the account's share of the memory for requests is used up.
+    pub(crate) fn admit(&self, server: &Quota, limits: &ServerLimits, size: usize) -> Option<[Permit; 3]> {
         let (bytes, bytes_max) = (size + OVERHEAD_BYTES, UNANSWERED_BYTES_MAX.min(limits.queue_bytes_max));
-        let share = limits.account_share(bytes_max as u64) as usize;
-        Some([
-            self.count.take(1, count_max)?,
-            self.memory.take(bytes, share)?,
+        let permits = [
             server.take(bytes, bytes_max)?,
-        ])
+            self.memory.take(bytes, bytes_max)?,
+            self.count.take(1, usize::MAX)?,
+        ];
+        limits
+            .fits_share(bytes_max as u64, server.used() as u64, self.memory.used() as u64)
+            .then_some(permits)
     }
 }
 
@@ -68,7 +74,7 @@ mod tests {
     #[test]
     fn a_request_holds_its_memory_until_it_is_dropped() {
         let (server, account) = (Quota::default(), AccountRequests::default());
-        let admit = || account.admit(&server, &ServerLimits::default(), 1 << 20, usize::MAX);
+        let admit = || account.admit(&server, &ServerLimits::default(), 1 << 20);
         let mut admitted: Vec<_> = (0..300).filter_map(|_| admit()).collect();
         assert_eq!(admitted.len(), 255);
         admitted.pop();
@@ -76,15 +82,21 @@ mod tests {
     }
 
     #[test]
-    fn requests_follow_the_memory_limit_and_the_account_share() {
-        for (is_shared, count_max, expected) in [(false, 99, [8, 0]), (true, 99, [6, 2]), (true, 3, [3, 3])] {
-            let limits =
-                ServerLimits { queue_bytes_max: 8 * OVERHEAD_BYTES, is_shared, ..ServerLimits::default() };
-            let server = Quota::default();
-            let admitted = [AccountRequests::default(), AccountRequests::default()].map(|account| {
-                (0..10).filter_map(|_| account.admit(&server, &limits, 0, count_max)).collect::<Vec<_>>()
-            });
-            assert_eq!(admitted.each_ref().map(Vec::len), expected);
+    fn two_accounts_leave_memory_and_room_in_the_queue_for_a_third() {
+        for (is_shared, expected) in [(false, [128, 0, 0]), (true, [96, 16, 2])] {
+            for (queue_bytes_max, queued_max) in [(128 * OVERHEAD_BYTES, 10_000), (usize::MAX, 128)] {
+                let limits = ServerLimits { queue_bytes_max, is_shared, ..ServerLimits::default() };
+                let (server, mut queue) = (Quota::default(), Vec::new());
+                let admitted = <[AccountRequests; 3]>::default().map(|account| {
+                    while account.may_queue(&limits, queue.len(), queued_max)
+                        && let Some(permits) = account.admit(&server, &limits, 0)
+                    {
+                        queue.push(permits);
+                    }
+                    account.count.used()
+                });
+                assert_eq!(admitted, expected);
+            }
         }
     }
 }

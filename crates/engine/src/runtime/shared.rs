@@ -240,14 +240,10 @@ impl Shared {
 
     /// Queues an API request, or drops it if too many are unanswered.
     pub(crate) fn submit(&self, mut request: ApiRequest) {
-        let settings = self.settings.load();
-        let share = settings.limits.account_share(self.config.requests_max as u64) as usize;
-        // The end of the queue is kept for the accounts that did not fill it.
-        let is_crowded = matches!(request.itinerary.stage, Stage::New) && self.api.backlog().0 >= share;
-        let count_max = if is_crowded { share } else { usize::MAX };
-        let size = request.message.size();
-        request.permit =
-            request.account.requests.admit(&self.request_memory, &settings.limits, size, count_max);
+        let (limits, own) = (&self.settings.load().limits, &request.account.requests);
+        let has_room = !matches!(request.itinerary.stage, Stage::New)
+            || own.may_queue(limits, self.api.backlog().0, self.config.requests_max);
+        request.permit = own.admit(&self.request_memory, limits, request.message.size()).filter(|_| has_room);
         let is_queued = match request.itinerary.stage {
             _ if request.permit.is_none() => false,
             Stage::New => self.api.lock().push_message(0, || ApiInput::Request(Box::new(request))),

@@ -212,3 +212,23 @@ async fn a_memory_stream_reaches_its_reserved_size_and_replaces_old_messages() {
     assert!(memory(&server, "memory_streams", "A").await > 2 * MIB / 16 * 15 / 8 * 7);
     assert!(js.ok("STREAM.INFO.S", Value::Null).await["state"]["first_seq"].as_u64() > Some(1));
 }
+
+#[tokio::test]
+async fn accounts_that_fill_the_api_queue_do_not_cost_a_modest_one_its_requests() {
+    let server = start("256MiB", "request_queue_limit: 256").await;
+    let (mut modest, mut floods) = (tenant(&server, "modest").await, tokio::task::JoinSet::new());
+    for user in ["a", "b", "c"] {
+        let mut client = testkit::Client::user(&server, user, user).await;
+        floods.spawn(async move {
+            for _ in 0..40 {
+                client.send("PUB $JS.API.INFO unread 0\r\n\r\n".repeat(1000)).await;
+                client.flush().await;
+            }
+        });
+    }
+    while !floods.is_empty() {
+        modest.ok("STREAM.PURGE.S", Value::Null).await;
+        floods.try_join_next().transpose().unwrap();
+    }
+    assert!(metric(&server, "myelin_jetstream_api_dropped_total", &[]).await > 0);
+}
