@@ -28,8 +28,8 @@ pub struct Incoming<'a> {
 }
 
 impl Stream {
-    /// Whether the stream can validate another published or sourced message now. If not, the driver must hold such
-    /// messages back, because the stream has no limit for those that wait.
+    /// Whether the stream can validate another message now. If not, the driver must hold messages back, because
+    /// the stream has no limit for waiting publishes.
     #[inline]
     pub fn takes_messages(&self) -> bool {
         !self.is_applying() && !self.leader.as_ref().is_some_and(|leader| leader.has_waiting_input())

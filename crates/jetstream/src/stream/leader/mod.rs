@@ -163,10 +163,10 @@ impl Leader {
         self.proposer.pending.has_changes() || self.holds_input(state)
     }
 
-    /// Whether a message waits for a pending command.
+    /// Whether a publish or a request waits for a removal.
     #[inline]
     pub(super) fn has_waiting_input(&self) -> bool {
-        !self.waiting.is_empty() || self.sources.has_backlog()
+        !self.waiting.is_empty()
     }
 
     /// Whether new input must wait.

@@ -1,6 +1,6 @@
 //! Runs the mirror and the sources of a stream, and proposes the messages that they fetch.
 //!
-//! A message whose validation depends on a pending removal waits in a backlog. The driver holds later ones back. The
+//! A message whose validation depends on a pending removal waits in a backlog, with all messages after it. The
 //! origin gets its flow control answer only when the messages before the request are applied.
 
 use std::collections::VecDeque;
@@ -25,6 +25,9 @@ use crate::source::{self, Kind, Outcome, Source, Sourced, Taken, index_name};
 use crate::stream::context::Context;
 use crate::stream::state::ReplicatedState;
 
+/// Most bytes in the backlog. The origin has to send further messages again.
+const BACKLOG_BYTES_MAX: usize = 64 << 20;
+
 /// Assigns source ids. It outlives a term, so that a late message never reaches a later source.
 #[derive(Debug, Clone, Copy, Default)]
 pub(crate) struct SourceIds(u32);
@@ -35,16 +38,12 @@ pub(super) struct Sources {
     list: Vec<Source>,
     ids: SourceIds,
     backlog: VecDeque<Taken>,
+    backlog_bytes: usize,
 }
 
 impl Sources {
     pub(super) fn new(ids: SourceIds) -> Self {
-        Self { list: Vec::new(), ids, backlog: VecDeque::new() }
-    }
-
-    #[inline]
-    pub(super) fn has_backlog(&self) -> bool {
-        !self.backlog.is_empty()
+        Self { list: Vec::new(), ids, backlog: VecDeque::new(), backlog_bytes: 0 }
     }
 
     /// Starts, updates and removes sources to match the configuration.
@@ -158,9 +157,11 @@ impl Sources {
         if self.list.is_empty() {
             return;
         }
-        let had_backlog = self.has_backlog();
+        let had_backlog = !self.backlog.is_empty();
         while let Some(message) = self.backlog.pop_front() {
+            self.backlog_bytes -= size(&message);
             if !self.try_propose(ctx, proposer, &message) {
+                self.backlog_bytes += size(&message);
                 return self.backlog.push_front(message);
             }
         }
@@ -176,7 +177,7 @@ impl Sources {
 
     /// Answers the flow control requests of one source, or of all, as far as their messages are applied.
     fn answer_flow_control(&mut self, ctx: &mut Context<'_>, id: Option<u32>) {
-        if self.has_backlog() {
+        if !self.backlog.is_empty() {
             return;
         }
         let applied = ctx.state.store.state().last_sequence;
@@ -186,9 +187,14 @@ impl Sources {
     }
 
     fn receive(&mut self, ctx: &mut Context<'_>, proposer: &mut Proposer, message: Taken) {
-        if self.has_backlog() || !self.try_propose(ctx, proposer, &message) {
-            self.backlog.push_back(message);
+        if self.backlog.is_empty() && self.try_propose(ctx, proposer, &message) {
+            return;
         }
+        if self.backlog_bytes + size(&message) > BACKLOG_BYTES_MAX.min(ctx.limits().server.queue_bytes_max) {
+            return self.refuse(ctx, proposer, &message);
+        }
+        self.backlog_bytes += size(&message);
+        self.backlog.push_back(message);
     }
 
     /// Proposes, skips or refuses a message. Returns false if it must wait.
@@ -235,6 +241,7 @@ impl Sources {
     /// Drops the waiting messages of a source from this origin sequence on.
     fn discard_backlog(&mut self, source: u32, from: u64) {
         self.backlog.retain(|message| message.source != source || message.sequence < from);
+        self.backlog_bytes = self.backlog.iter().map(size).sum();
     }
 }
 
@@ -261,4 +268,8 @@ fn source_context<'a>(ctx: &'a mut Context<'_>, proposer: &Proposer) -> source::
         state: ctx.state.store.state(),
         last_sequence: proposer.pending.last_sequence(),
     }
+}
+
+fn size(message: &Taken) -> usize {
+    message.subject.len() + message.headers.len() + message.payload.len()
 }
