@@ -22,8 +22,8 @@ pub struct Buffers {
     pub outbound: Arc<ChunkPool>,
     /// Read buffers that hold a large message. `None` without a memory limit.
     pub inbound: Option<Arc<Budget>>,
-    /// The message bytes that may be in transit to this server on one route or gateway. JetStream sets it.
-    pub link_window: OnceLock<usize>,
+    /// The message bytes that may be in transit to this server on one route connection. JetStream sets it.
+    pub route_window: OnceLock<usize>,
 }
 
 impl Buffers {
@@ -31,7 +31,7 @@ impl Buffers {
         let buffers = Self {
             outbound: Arc::new(ChunkPool::new(0)),
             inbound: memory_limit::detect().map(|_| Budget::new(0)),
-            link_window: OnceLock::new(),
+            route_window: OnceLock::new(),
         };
         buffers.resize(options, 0);
         buffers

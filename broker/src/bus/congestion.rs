@@ -40,7 +40,9 @@ impl Congestion {
 
     /// Whether the receiver is still congested.
     pub fn persists(&self) -> bool {
+        // Only publishers wait for credit. They can overdraw it, which would stop the consumers of all accounts.
         is_congested(&self.sink, &self.account, &self.subject)
+            || matches!(&self.sink, Sink::Link(link) if !link.out.is_closing() && link.out.lacks_credit())
     }
 }
 

@@ -432,9 +432,9 @@ impl Link {
         self.agreement.frame_version.is_some_and(|version| version >= 2)
     }
 
-    /// Whether the peer understands `CREDIT`.
-    pub fn has_credit(&self) -> bool {
-        self.agreement.frame_version >= Some(CREDIT_VERSION)
+    /// Whether the link uses `CREDIT`. On a gateway, a window per round trip would be too low a rate.
+    pub fn uses_credit(&self) -> bool {
+        matches!(self.kind, Kind::Route) && self.agreement.frame_version >= Some(CREDIT_VERSION)
     }
 
     /// Records the peer's request to pause or resume a subject.

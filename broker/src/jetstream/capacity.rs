@@ -144,9 +144,9 @@ impl Capacity {
     }
 }
 
-/// The window of a route or gateway. A stream pauses its publishers at 25 % of `max_buffered_size` and refuses them at
+/// The window of a route connection. A stream pauses its publishers at 25 % of `max_buffered_size` and refuses them at
 /// 80 %, so there is room for the windows of four peers.
-pub(super) fn link_window(buffered_bytes: usize) -> usize {
+pub(super) fn route_window(buffered_bytes: usize) -> usize {
     (buffered_bytes / 8).clamp(2 << 20, 64 << 20)
 }
 

@@ -11,7 +11,7 @@ use store::disk::reserve::ReserveDisk;
 use store::wal;
 
 use super::backup::Backup;
-use super::capacity::{Capacity, link_window};
+use super::capacity::{Capacity, route_window};
 use super::host::{BrokerHost, Frames};
 use super::store_dir::{DIRECTORY, StoreDir, StoreDirError, WAL_DIR, os_disk};
 use super::tunnel::TunnelDriver;
@@ -59,7 +59,7 @@ pub async fn start(bus: &Arc<Bus>, health: Arc<Health>) -> Result<Option<JetStre
     descriptors::reserve();
     let config = engine_config(bus, &options, &store_dir.path, capacity)?;
     let settings = settings::from_options(bus, &options, capacity, &backup);
-    bus.buffers.link_window.get_or_init(|| link_window(config.buffered_bytes_max));
+    bus.buffers.route_window.get_or_init(|| route_window(config.buffered_bytes_max));
     announce(&config, &options, capacity);
     let tunnel = TunnelDriver::new(bus, &config);
     let host = Arc::new(BrokerHost {

@@ -1,7 +1,7 @@
 //! Slows the publishers on the other end of a route or gateway, which never stops reading.
 //!
-//! `FLOW` pauses the subjects of a congested receiver. `CREDIT` limits the messages that are in transit by then: the
-//! buffers of a TCP connection alone can hold more than a stream's queue.
+//! `FLOW` pauses the subjects of a congested receiver. On a route, `CREDIT` limits the messages in transit by then:
+//! the buffers of a TCP connection alone can hold more than a stream's queue.
 
 use protocol::peer::encode;
 

@@ -148,7 +148,7 @@ impl<D: Driver> Session<D> {
         };
         let label = Label { kind, peer: link.peer, id: link.id };
         let publisher = Publisher::new(Arc::clone(&bus));
-        let window = bus.buffers.link_window.get().copied().filter(|_| link.has_credit());
+        let window = bus.buffers.route_window.get().copied().filter(|_| link.uses_credit());
         let context = Context { bus, link, label, publisher, accounts: AccountCache::default() };
         Self {
             driver,
@@ -275,7 +275,7 @@ impl<D: Driver> Session<D> {
             Op::Flow { account, subject, is_paused } if link.has_flow_control() => {
                 link.set_paused(account, subject, *is_paused);
             }
-            Op::Credit { bytes } if link.has_credit() => link.out.add_credit(*bytes),
+            Op::Credit { bytes } if link.uses_credit() => link.out.add_credit(*bytes),
             Op::Frame { .. } | Op::Flow { .. } | Op::Credit { .. } => {
                 return self
                     .context

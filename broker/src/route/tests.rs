@@ -145,9 +145,9 @@ async fn a_congested_receiver_pauses_only_its_subjects_on_the_peer() {
 }
 
 #[tokio::test]
-async fn publishers_wait_while_a_window_of_messages_is_in_transit() {
+async fn a_window_of_messages_in_transit_uses_up_the_credit_but_pauses_no_consumer() {
     let (a, _) = start("server_name: a", None).await;
-    a.bus.buffers.link_window.set(1000).unwrap();
+    a.bus.buffers.route_window.set(1000).unwrap();
     let (b, _) = start("server_name: b", a.address()).await;
     let [on_a, on_b] = [&a, &b].map(|service| service.bus.accounts.for_peer("$G").unwrap());
     let (mut publisher, to) = (Publisher::new(Arc::clone(&b.bus)), b"orders");
@@ -156,6 +156,7 @@ async fn publishers_wait_while_a_window_of_messages_is_in_transit() {
     tokio::task::yield_now().await;
     a.bus.subscribe(&on_a, to, None, Arc::new(Congested(false.into()))).unwrap();
     eventually("the interest arrives", async || publisher.has_interest(&on_b, to).then_some(())).await;
+    let lacks_credit = || b.bus.links.all().iter().any(|link| link.out.lacks_credit());
     for _ in 0..3 {
         // Both servers run on this thread, so the peer reads nothing until the next await.
         let stalls = [600, 400, 1].map(|size| {
@@ -163,11 +164,12 @@ async fn publishers_wait_while_a_window_of_messages_is_in_transit() {
                 &on_b,
                 &Envelope { to, subject: to, reply: None, headers: b"", payload: &vec![0; size] },
             );
-            publisher.is_congested(&on_b, to)
+            lacks_credit()
         });
         assert_eq!(stalls, [false, false, true]);
+        assert!(!publisher.is_congested(&on_b, to));
         publisher.flush();
-        eventually("the credit returns", async || (!publisher.is_congested(&on_b, to)).then_some(())).await;
+        eventually("the credit returns", async || (!lacks_credit()).then_some(())).await;
     }
 }
 

@@ -89,6 +89,11 @@ struct State {
 
 impl State {
     #[inline]
+    fn lacks_credit(&self) -> bool {
+        self.credit.is_some_and(|credit| self.sent.bytes > credit.get())
+    }
+
+    #[inline]
     fn has_output(&self) -> bool {
         !self.queue.is_empty() || self.owes_pongs || self.owes_close
     }
@@ -256,16 +261,16 @@ impl Outbound {
             self.abort(CloseReason::SlowConsumerPendingBytes);
             return Appended::Overflow;
         }
-        if self.stalls(&state, pending) || pressure == Pressure::High {
+        if pending > self.stall_bytes || state.lacks_credit() || pressure == Pressure::High {
             Appended::Stall
         } else {
             Appended::Ok
         }
     }
 
-    #[inline]
-    fn stalls(&self, state: &State, pending: usize) -> bool {
-        pending > self.stall_bytes || state.credit.is_some_and(|credit| state.sent.bytes > credit.get())
+    /// Whether more message bytes were appended than the peer has granted.
+    pub fn lacks_credit(&self) -> bool {
+        self.state.lock().lacks_credit()
     }
 
     /// Allows this many more message bytes before publishers are slowed down. Until the first call, only the
@@ -390,10 +395,9 @@ impl Outbound {
         self.pending() > self.stall_bytes || self.lease.pressure() != Pressure::None
     }
 
-    /// Whether a route has enough messages queued or in transit to slow down publishers.
+    /// Whether a route has enough messages queued to slow down publishers.
     pub fn is_stalled(&self) -> bool {
-        let state = self.state.lock();
-        self.stalls(&state, self.pending_messages(&state))
+        self.pending_messages(&self.state.lock()) > self.stall_bytes
     }
 
     /// Whether consumers should wait for a client. They stop early, because more deliveries are under way.

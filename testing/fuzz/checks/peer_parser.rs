@@ -72,7 +72,8 @@ fn check_op(op: &PeerOp<'_>, limits: &PeerLimits) {
             assert!(text.len() <= limits.control_line_max);
         }
         PeerOp::Frame { size } => assert!(*size <= FRAME_BYTES_MAX && limits.link == Link::Route),
-        PeerOp::Flow { .. } | PeerOp::Credit { .. } => assert_ne!(limits.link, Link::Leaf),
+        PeerOp::Credit { .. } => assert_eq!(limits.link, Link::Route),
+        PeerOp::Flow { .. } => assert_ne!(limits.link, Link::Leaf),
         PeerOp::Ping | PeerOp::Pong | PeerOp::Ok => {}
     }
 }

@@ -84,7 +84,7 @@ pub enum PeerOp<'a> {
         /// Whether publishers to the subject should wait.
         is_paused: bool,
     },
-    /// `CREDIT <bytes>`, a Myelin extension for routes and gateways.
+    /// `CREDIT <bytes>`, a Myelin extension for routes.
     Credit {
         /// Further bytes of headers and payloads that the peer may send before it slows its publishers.
         bytes: u32,
@@ -222,8 +222,8 @@ fn check_link(name: Name, link: Link) -> Result<(), ParseError> {
         Name::Message(Form::Plain) | Name::Subscribe { leaf: false } | Name::Unsubscribe { leaf: false } => {
             link != Link::Leaf
         }
-        Name::Frame => link == Link::Route,
-        Name::Flow | Name::Credit => link != Link::Leaf,
+        Name::Frame | Name::Credit => link == Link::Route,
+        Name::Flow => link != Link::Leaf,
         Name::Account { .. } => link == Link::Gateway,
         _ => true,
     };
