@@ -113,7 +113,7 @@ impl Source {
             inboxes: Inboxes::new(id),
             phase: Phase::Waiting,
             timeout: retry.next_request(ctx),
-            cursor: Cursor::new(position.cloned().unwrap_or_default()),
+            cursor: Cursor::new(position.cloned().unwrap_or_default(), &ctx.state),
             unrecorded: None,
             flow_control: FlowControl::default(),
             probe: Probe::default(),

@@ -451,3 +451,21 @@ fn a_source_that_is_restored_from_a_snapshot_does_not_take_its_removed_messages_
     net.pass(5 * SECOND);
     assert_eq!(net.bodies("S"), ["m1", "m3"]);
 }
+
+#[test]
+fn a_source_that_connects_late_skips_nothing_because_of_newer_messages_in_its_stream() {
+    for start in ["", r#","opt_start_time":"2001-01-01T00:00:00Z""#] {
+        let mut net = Network::new(1);
+        net.create(&format!(
+            r#"{{"name":"S","subjects":["s"],"max_msgs_per_subject":1,"sources":[{{"name":"O"{start}}}]}}"#
+        ));
+        net.pass(SECOND);
+        net.create(ORIGIN);
+        net.publish("O", "o.1", &[], "m1");
+        net.pass(SECOND / 1000);
+        net.publish("S", "s", &[], "replaced");
+        net.publish("S", "s", &[], "own");
+        net.pass(60 * SECOND);
+        assert_eq!(net.bodies("S"), ["own", "m1"], "{start}");
+    }
+}
