@@ -12,6 +12,7 @@ transcripts! { "groups":
     overflow_by_ack_pending,
     overflow_by_either,
     overflow_among_others,
+    overflow_in_turn,
     requests_refused,
     pinned,
     unpin_rules,

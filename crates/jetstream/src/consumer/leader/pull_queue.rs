@@ -259,7 +259,16 @@ impl Pulls {
             } else {
                 pull.seen = choice.turn;
                 match pull.eligibility(choice, pinned) {
-                    Eligibility::Served => return Ok(index),
+                    Eligibility::Served
+                        if matches!(choice.policy, PriorityPolicy::None | PriorityPolicy::Prioritized) =>
+                    {
+                        return Ok(index);
+                    }
+                    Eligibility::Served => {
+                        // The requests that stand by have had their turn, as on nats-server.
+                        self.waiting.rotate_left(index);
+                        return Ok(0);
+                    }
                     Eligibility::Waits => {
                         index += 1;
                         continue;
