@@ -215,7 +215,9 @@ async fn a_memory_stream_reaches_its_reserved_size_and_replaces_old_messages() {
 
 #[tokio::test]
 async fn accounts_that_fill_the_api_queue_do_not_cost_a_modest_one_its_requests() {
-    let server = start("256MiB", "request_queue_limit: 256").await;
+    // Unanswered requests may take 2 MiB, which is about 2,000 small ones.
+    let server = start("16MiB", "").await;
+    let purge = json!({"filter": format!("s.{}", "x".repeat(10_000))});
     let (mut modest, mut floods) = (tenant(&server, "modest").await, tokio::task::JoinSet::new());
     for user in ["a", "b", "c"] {
         let mut client = testkit::Client::user(&server, user, user).await;
@@ -227,7 +229,7 @@ async fn accounts_that_fill_the_api_queue_do_not_cost_a_modest_one_its_requests(
         });
     }
     while !floods.is_empty() {
-        modest.ok("STREAM.PURGE.S", Value::Null).await;
+        modest.ok("STREAM.PURGE.S", purge.clone()).await;
         floods.try_join_next().transpose().unwrap();
     }
     assert!(metric(&server, "myelin_jetstream_api_dropped_total", &[]).await > 0);
