@@ -469,3 +469,16 @@ fn a_source_that_connects_late_skips_nothing_because_of_newer_messages_in_its_st
         assert_eq!(net.bodies("S"), ["own", "m1"], "{start}");
     }
 }
+
+#[test]
+fn a_start_sequence_holds_for_a_stream_that_has_removed_messages_and_restarts() {
+    let mut net = with_origin(1);
+    net.create(r#"{"name":"S","subjects":["s"]}"#);
+    net.publish("S", "s", &[], "removed");
+    net.publish("S", "s", &[], "own");
+    net.remove("S", 1);
+    net.update(r#"{"name":"S","subjects":["s"],"sources":[{"name":"O","opt_start_seq":1}]}"#);
+    net.restart("S");
+    net.pass(5 * SECOND);
+    assert_eq!(net.bodies("S"), ["own", "m1"]);
+}

@@ -128,6 +128,8 @@ async fn memory_that_is_not_charged_stops_a_large_account() {
         if ack["error"]["err_code"] == 10023 { Ok(()) } else { Err(memory(&server, "other", "").await) }
     })
     .await;
+    server.reload_as_is().await.unwrap();
+    assert!(metric(&server, "myelin_client_buffer_limit_bytes", &[]).await < 16 * MIB);
     for number in 0..300 {
         modest.publish(&format!("s.{number}"), "x").await;
     }
