@@ -135,11 +135,13 @@ async fn reconnects_back_off_and_succeed_when_the_server_returns() {
     reserved.bind(([127, 0, 0, 1], 0).into()).unwrap();
     let port = reserved.local_addr().unwrap().port();
     let (session, mut events) = session(port);
-    let started = Instant::now();
     assert!(session.request("a", b"", SOON).await.is_err());
-    // The second request fails without an attempt, unless this process has stalled for the whole backoff.
-    let error = session.request("a", b"", SOON).await.unwrap_err();
-    assert!(matches!(error, Error::Unreachable(_)) || started.elapsed() > SOON, "{error}");
+    // A request fails at its first poll during the backoff, which is extended so that no stall can outlast it.
+    let set_backoff = |end| session.inner.link.try_lock().unwrap().not_before.replace(end).unwrap();
+    let end = set_backoff(Instant::now() + PATIENCE);
+    let result = tokio::task::unconstrained(session.request("a", b"", SOON)).now_or_never();
+    assert!(matches!(result, Some(Err(Error::Unreachable(_)))), "{result:?}");
+    set_backoff(end);
     let listener = reserved.listen(8).unwrap();
     tokio::spawn(async move {
         let (socket, _) = listener.accept().await.unwrap();
