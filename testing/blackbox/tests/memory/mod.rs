@@ -136,7 +136,7 @@ async fn memory_that_is_not_charged_stops_a_large_account() {
 }
 
 #[tokio::test]
-async fn many_modest_accounts_together_stay_within_the_limit() {
+async fn the_indexes_of_many_modest_accounts_leave_room_for_other_memory() {
     let users = Vec::from_iter((0..60).map(|number| format!("u{number}")));
     let account =
         |user| format!("{user} {{ jetstream: enabled, users: [{{user: {user}, password: {user}}}] }}\n");
