@@ -29,7 +29,7 @@ pub struct Clients {
 type Accepted = (u64, SocketAddr, i64);
 
 impl Clients {
-    /// Lists a connection in [`Self::handshakes`] until the guard is dropped or its client is admitted.
+    /// Lists a connection in [`Self::handshakes`] until the guard is dropped.
     pub fn begin_handshake(&self, accepted: Accepted) -> impl Drop {
         struct Guard<'a>(&'a Clients, u64);
         impl Drop for Guard<'_> {
@@ -41,12 +41,9 @@ impl Clients {
         Guard(self, accepted.0)
     }
 
-    /// The connections that have no client yet, in no particular order.
+    /// The connections in their handshake, in no particular order. One that was just admitted is a client too.
     pub fn handshakes(&self) -> Vec<Accepted> {
-        let mut all: Vec<_> = self.handshakes.lock().values().copied().collect();
-        let open = self.open.read();
-        all.retain(|(id, ..)| !open.contains_key(id));
-        all
+        self.handshakes.lock().values().copied().collect()
     }
 
     /// All clients, in no particular order.

@@ -27,33 +27,40 @@ impl ClosedClients {
         Self { max, clients: Mutex::default(), total: AtomicU64::new(0) }
     }
 
-    /// A client went now; `lost` is what [`super::client_snapshot::lost`] said of it.
-    pub fn add(&self, client: &Client, lost: Box<[SubDetail]>) {
-        self.total.fetch_add(1, Relaxed);
-        if self.max > 0 {
-            self.keep(Snapshot { lost, ..Snapshot::closed(client, now()) });
-        }
+    /// Records a client that has closed, unless `unregister` returns false. `lost` is the result of
+    /// [`super::client_snapshot::lost`].
+    pub fn add(&self, client: &Client, lost: Box<[SubDetail]>, unregister: impl FnOnce() -> bool) -> bool {
+        self.take_over(Snapshot { lost, ..Snapshot::closed(client, now()) }, || {
+            let was_open = unregister();
+            self.total.fetch_add(was_open.into(), Relaxed);
+            was_open
+        })
     }
 
     /// Records a connection that closed during its handshake.
     pub fn add_unserved(&self, (cid, peer, accepted): (u64, SocketAddr, i64), reason: CloseReason) {
         self.total.fetch_add(1, Relaxed);
-        if self.max == 0 {
-            return;
-        }
         let start = time(accepted);
         let stop = Some(now());
         let reason = reason.as_str();
         self.keep(Snapshot { cid, peer, start, last_activity: start, stop, reason, ..Snapshot::default() });
     }
 
-    /// Remembers a closed connection of any kind.
+    /// Remembers a connection that was never registered as open.
     pub fn keep(&self, snapshot: Snapshot) {
+        self.take_over(snapshot, || true);
+    }
+
+    /// Remembers a connection if `unregister` returns true. That runs under the list's lock, so a reader that misses
+    /// the connection among the open ones finds it here.
+    pub fn take_over(&self, snapshot: Snapshot, unregister: impl FnOnce() -> bool) -> bool {
         let mut clients = self.clients.lock();
-        if clients.len() >= self.max {
+        let was_open = unregister();
+        clients.extend(was_open.then(|| Arc::new(snapshot)));
+        if clients.len() > self.max {
             clients.pop_front();
         }
-        clients.push_back(Arc::new(snapshot));
+        was_open
     }
 
     /// All that are remembered, oldest first.

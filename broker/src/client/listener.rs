@@ -137,7 +137,7 @@ async fn admit(service: &ClientService, client: Client, mut input: Input) -> Opt
                 mqtt.encoder.get_or_init(|| Encoder::new(version));
             }
             client.refuse(error::CONNECTIONS_EXCEEDED, CloseReason::MaximumConnectionsExceeded);
-            service.bus.closed.add(&client, Box::default());
+            service.bus.closed.add(&client, Box::default(), || true);
         }
     }
     None

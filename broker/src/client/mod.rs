@@ -177,7 +177,6 @@ impl ClientService {
     /// A client's connection is over, and with it the subscriptions that it `lost` as a slow consumer.
     pub(crate) fn on_client_closed(&self, client: &Arc<Client>, lost: Box<[SubDetail]>) {
         use CloseReason::{SlowConsumerPendingBytes, SlowConsumerWriteDeadline};
-        let known = self.bus.clients.remove(client.id);
         let reason = client.out.close_reason();
         let limits = client.out.limits();
         match reason {
@@ -204,8 +203,7 @@ impl ClientService {
         if reason.is_some_and(CloseReason::is_slow_consumer) {
             self.bus.stats.slow_clients.fetch_add(1, Relaxed);
         }
-        if known {
-            self.bus.closed.add(client, lost);
+        if self.bus.closed.add(client, lost, || self.bus.clients.remove(client.id)) {
             self.notify(|observer| observer.disconnected(client));
         }
         let reason = reason.map_or("Client Closed", |reason| reason.as_str());

@@ -248,9 +248,11 @@ impl Drop for LeafDriver {
             link.out.abort(CloseReason::ReadError);
         }
         bus.detach(link);
-        bus.leafnodes.remove(link.id);
         let snapshot = self.leaf.snapshot();
+        bus.closed.take_over(snapshot.clone(), || {
+            bus.leafnodes.remove(link.id);
+            true
+        });
         self.service.notify(|observer| observer.leaf_disconnected(&self.leaf, &snapshot));
-        bus.closed.keep(snapshot);
     }
 }

@@ -1,6 +1,7 @@
 //! `/connz`: clients and leafnodes, open and closed, filtered, ordered and paged.
 
 use std::cmp::Reverse;
+use std::collections::HashSet;
 use std::sync::Arc;
 
 use api::Time;
@@ -61,7 +62,15 @@ pub fn connz(reporter: &Reporter, options: &ConnzOptions) -> Result<Connz, PageE
 
 /// All connections that the filters let through.
 fn rows(reporter: &Reporter, options: &ConnzOptions) -> Vec<Row> {
+    // Connections move on meanwhile, so the lists are read in the order of their lives, and the last entry counts.
     let mut rows = Vec::new();
+    if options.state != ConnState::Closed && options.filter_subject.is_empty() {
+        for (cid, peer, accepted) in reporter.bus.clients.handshakes() {
+            let start = time(accepted);
+            let facts = Snapshot { cid, peer, start, last_activity: start, ..Snapshot::default() };
+            rows.push(Row { facts: Arc::new(facts), open: None });
+        }
+    }
     if options.state != ConnState::Closed {
         let (clients, leaves) = (&reporter.bus.clients, &reporter.bus.leafnodes);
         let (clients, leaves) = match options.cid {
@@ -80,18 +89,13 @@ fn rows(reporter: &Reporter, options: &ConnzOptions) -> Vec<Row> {
             add(Open::Leafnode(Arc::clone(&leaf.link)), &|| leaf.snapshot());
         }
     }
-    if options.state != ConnState::Closed && options.filter_subject.is_empty() {
-        for (cid, peer, accepted) in reporter.bus.clients.handshakes() {
-            let start = time(accepted);
-            let facts = Snapshot { cid, peer, start, last_activity: start, ..Snapshot::default() };
-            rows.push(Row { facts: Arc::new(facts), open: None });
-        }
-    }
     // Of a closed client hardly any subscriptions are kept, so a question about them is about open ones.
     if options.state != ConnState::Open && options.filter_subject.is_empty() {
         rows.extend(reporter.bus.closed.all().into_iter().map(|facts| Row { facts, open: None }));
     }
-    rows.retain(|row| matches(&row.facts, options));
+    let mut seen = HashSet::new();
+    rows.reverse();
+    rows.retain(|row| seen.insert(row.facts.cid) && matches(&row.facts, options));
     rows
 }
 

@@ -1,7 +1,7 @@
 //! `/connz`: who is connected, who was, and how to pick and order them.
 
 use serde_json::{Value, json};
-use testkit::{Client, Server};
+use testkit::{Builder, Client, Server, Target};
 
 use crate::monitored;
 
@@ -203,6 +203,25 @@ async fn closed_connections_are_kept_with_their_reason() {
     assert_eq!(by_id["num_connections"], 1, "{by_id}");
     assert_eq!(connections(&by_id)[0]["reason"], "Client Closed");
     drop(open);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_connection_is_listed_exactly_once_while_it_closes() {
+    let server = Builder::new(&Target::myelin()).monitoring().start().await;
+    for round in 1..=20 {
+        let mut clients = Vec::new();
+        for _ in 0..40 {
+            clients.push(named(&server, "leaving").await);
+        }
+        let closing = tokio::spawn(async move { drop(clients) });
+        let has_all_closed = |connz: &Value| {
+            let leaving = Vec::from_iter(connections(connz).iter().filter(|own| own["name"] == "leaving"));
+            assert_eq!(leaving.len(), 40 * round);
+            leaving.iter().all(|own| own["stop"].is_string())
+        };
+        server.await_json("/connz?state=all", "all have closed", has_all_closed).await;
+        closing.await.unwrap();
+    }
 }
 
 #[tokio::test]
