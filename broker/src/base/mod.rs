@@ -1,6 +1,5 @@
 //! Process-wide basics: clock, identity, lifecycle state, counters and logging.
 
-pub mod budget;
 pub mod clock;
 pub mod convert;
 pub mod descriptors;

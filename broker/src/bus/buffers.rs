@@ -2,9 +2,9 @@
 
 use std::sync::{Arc, OnceLock};
 
+use budget::Semaphore;
 use config::options::Options;
 
-use crate::base::budget::Budget;
 use crate::base::memory_limit;
 use crate::transport::chunks::ChunkPool;
 
@@ -21,7 +21,7 @@ pub struct Buffers {
     /// Outbound buffers.
     pub outbound: Arc<ChunkPool>,
     /// Read buffers that hold a large message. `None` without a memory limit.
-    pub inbound: Option<Arc<Budget>>,
+    pub inbound: Option<Arc<Semaphore>>,
     /// The message bytes that may be in transit to this server on one route connection. JetStream sets it.
     pub route_window: OnceLock<usize>,
 }
@@ -30,7 +30,7 @@ impl Buffers {
     pub(super) fn new(options: &Options) -> Self {
         let buffers = Self {
             outbound: Arc::new(ChunkPool::new(0)),
-            inbound: memory_limit::detect().map(|_| Budget::new(0)),
+            inbound: memory_limit::detect().map(|_| Semaphore::new(0)),
             route_window: OnceLock::new(),
         };
         buffers.resize(options, 0);

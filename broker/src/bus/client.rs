@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering::Relaxed};
 use std::time::{Duration, Instant};
 
+use budget::Holder;
 use config::options::Options;
 use parking_lot::Mutex;
 use protocol::error::CloseReason;
@@ -14,7 +15,6 @@ use routing::session::client::{Settings, Subscriptions};
 
 use super::credentials::{Presented, UserJwt};
 use super::sink::{Account, Sink};
-use crate::base::budget::Holder;
 use crate::base::clock;
 use crate::transport::outbound::Outbound;
 

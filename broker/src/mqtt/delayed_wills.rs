@@ -2,9 +2,8 @@
 
 use std::sync::Arc;
 
+use budget::{Holder, Lease, Semaphore};
 use tokio::sync::watch;
-
-use crate::base::budget::{Budget, Holder, Permit};
 
 /// The size of all waiting wills, beyond which a new one is published at once.
 const BYTES_MAX: usize = 64 << 20;
@@ -14,7 +13,7 @@ const MEMORY_PART: u64 = 16;
 /// The delayed wills of all accounts.
 #[derive(Debug)]
 pub struct DelayedWills {
-    budget: Arc<Budget>,
+    budget: Arc<Semaphore>,
     /// Each will has a receiver.
     is_stopping: watch::Sender<bool>,
 }
@@ -22,7 +21,7 @@ pub struct DelayedWills {
 impl DelayedWills {
     pub(super) fn new(memory_limit: Option<u64>) -> Self {
         let part = memory_limit.and_then(|limit| usize::try_from(limit / MEMORY_PART).ok());
-        let budget = Budget::new(part.map_or(BYTES_MAX, |part| part.min(BYTES_MAX)));
+        let budget = Semaphore::new(part.map_or(BYTES_MAX, |part| part.min(BYTES_MAX)));
         Self { budget, is_stopping: watch::Sender::default() }
     }
 
@@ -38,7 +37,7 @@ impl DelayedWills {
 
     /// Counts a will until the result is dropped.
     pub(super) fn add(&self, account: Holder, bytes: usize) -> Counted {
-        Counted { permit: self.budget.try_acquire(account, bytes), is_stopping: self.is_stopping.subscribe() }
+        Counted { lease: self.budget.try_acquire(account, bytes), is_stopping: self.is_stopping.subscribe() }
     }
 }
 
@@ -46,14 +45,14 @@ impl DelayedWills {
 #[derive(Debug)]
 pub(super) struct Counted {
     /// `None` if its account has no room.
-    permit: Option<Permit>,
+    lease: Option<Lease>,
     is_stopping: watch::Receiver<bool>,
 }
 
 impl Counted {
     /// Returns once the will must not wait any longer.
     pub(super) async fn cut_short(&mut self) {
-        if self.permit.is_some() {
+        if self.lease.is_some() {
             // An error means that the server has stopped.
             let _ = self.is_stopping.wait_for(|is_stopping| *is_stopping).await;
         }

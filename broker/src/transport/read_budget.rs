@@ -7,8 +7,9 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use budget::{Holder, Lease, Semaphore};
+
 use super::buffer::{ReadBuffer, SIZE_MAX};
-use crate::base::budget::{Budget, Holder, Permit};
 use crate::base::clock;
 
 /// While other connections wait for its memory, a message has to grow by [`PROGRESS_BYTES`] within this time.
@@ -18,8 +19,8 @@ const PROGRESS_BYTES: usize = 4096;
 /// One connection's part of the budget.
 #[derive(Debug)]
 pub struct Reservation {
-    budget: Arc<Budget>,
-    permit: Option<Permit>,
+    budget: Arc<Semaphore>,
+    lease: Option<Lease>,
     message: Option<Arriving>,
 }
 
@@ -40,8 +41,8 @@ impl Arriving {
 
 impl Reservation {
     /// An empty reservation.
-    pub const fn new(budget: Arc<Budget>) -> Self {
-        Self { budget, permit: None, message: None }
+    pub const fn new(budget: Arc<Semaphore>) -> Self {
+        Self { budget, lease: None, message: None }
     }
 
     /// Limits a read, so that little of the next message arrives without a reservation.
@@ -66,28 +67,28 @@ impl Reservation {
         }
         self.message = None;
         let needed = if size > SIZE_MAX { size.next_power_of_two() } else { 0 };
-        if self.permit.take_if(|permit| !permit.covers(needed) || self.budget.is_scarce()).is_some() {
+        if self.lease.take_if(|lease| !lease.covers(needed) || self.budget.is_scarce()).is_some() {
             buffer.shrink();
         }
-        if needed > 0 && self.permit.is_none() {
-            self.permit = Some(self.budget.acquire(account(), needed).await);
+        if needed > 0 && self.lease.is_none() {
+            self.lease = Some(self.budget.acquire(account(), needed).await);
         }
         self.message = (needed > 0).then(|| Arriving::now(size, buffer));
     }
 
     /// Call after the buffer has shrunk. Keeps the reservation only for a message that is arriving.
     pub fn release_unused(&mut self) {
-        self.permit.take_if(|_| self.message.is_none());
+        self.lease.take_if(|_| self.message.is_none());
     }
 
     /// Returns the memory, because the connection stops reading for a while.
     pub fn release(&mut self) {
-        (self.permit, self.message) = (None, None);
+        (self.lease, self.message) = (None, None);
     }
 
     /// Whether it holds memory.
     pub const fn is_held(&self) -> bool {
-        self.permit.is_some()
+        self.lease.is_some()
     }
 
     /// Whether the message makes no progress while other connections wait.
@@ -111,7 +112,7 @@ mod tests {
 
     #[test]
     fn a_large_message_waits_for_memory_and_a_small_one_does_not() {
-        let budget = Budget::new(MIB);
+        let budget = Semaphore::new(MIB);
         let [mut first, mut second, mut third] =
             [(); 3].map(|()| (Reservation::new(Arc::clone(&budget)), ReadBuffer::default()));
         let late = || clock::now() + 2 * STALL_MAX;

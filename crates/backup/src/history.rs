@@ -1,14 +1,15 @@
 //! Continues one stream's series of restore points. A [`History`] is valid for one leadership.
 
 use std::collections::VecDeque;
+use std::sync::Arc;
 use std::time::Duration;
 
 use api::jetstream::stream::StreamState;
+use budget::{Holder, Semaphore};
 use futures::{TryStreamExt as _, stream};
 use store::Timestamp;
 use store::stream::Snapshot;
 
-use crate::budget::Budget;
 use crate::capture::Capture;
 use crate::error::Error;
 use crate::loss::Loss;
@@ -31,7 +32,7 @@ pub struct Upload<'a> {
     /// The destination.
     pub repository: &'a Repository,
     /// The server's memory for segments.
-    pub budget: &'a Budget,
+    pub budget: &'a Arc<Semaphore>,
     /// The size at which a segment is closed, before compression.
     pub segment_bytes: u64,
     /// How long restore points are kept.
@@ -337,7 +338,7 @@ impl Source<'_> {
         // Most uploads are small, and many of those fit into the budget.
         let expected = messages.saturating_mul(self.message_bytes).saturating_mul(2);
         let bytes_max = expected.clamp(segment_bytes / SMALL_SEGMENT_DIVISOR, segment_bytes);
-        let lease = budget.lease(bytes_max).await;
+        let lease = budget.acquire(Holder::SOLE, bytes_max as usize).await;
         let packed = segment::pack(self.snapshot, range.clone(), bytes_max)?;
         let remaining = messages.checked_sub(packed.messages).filter(|_| packed.messages > 0);
         let Some(messages) = remaining else {

@@ -10,7 +10,6 @@
 
 mod archive;
 mod bucket;
-mod budget;
 mod capture;
 mod cluster;
 mod copy;
@@ -32,7 +31,6 @@ mod sequences;
 
 pub use archive::Archive;
 pub use bucket::{Bucket, BucketError, Page, Pending};
-pub use budget::Budget;
 pub use capture::Capture;
 pub use cluster::{Cluster, clusters};
 pub use envelope::Keys;

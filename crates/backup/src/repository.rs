@@ -4,13 +4,13 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
+use budget::{Holder, Semaphore};
 use bytes::Bytes;
 use futures::channel::{mpsc, oneshot};
 use store::Timestamp;
 use store::crypt::KeyId;
 
 use crate::bucket::{Bucket, BucketError, Page, Pending};
-use crate::budget::Budget;
 use crate::envelope::Keys;
 use crate::error::Error;
 use crate::names::{Object, PointName, SegmentName, StreamDir};
@@ -18,7 +18,7 @@ use crate::names::{Object, PointName, SegmentName, StreamDir};
 /// S3 deletes at most this many objects in one request.
 const DELETES_MAX: usize = 1000;
 /// Listings of several pages that run at a time. Each grows with the retention.
-const LONG_LISTINGS_MAX: u64 = 8;
+const LONG_LISTINGS_MAX: usize = 8;
 /// Ends the listing of a server that always has another page.
 const PAGES_MAX: usize = 20_000;
 
@@ -40,7 +40,7 @@ pub struct Repository {
     keys: Arc<Keys>,
     allows_plain: bool,
     stats: Arc<Stats>,
-    long_listings: Budget,
+    long_listings: Arc<Semaphore>,
     retries: Option<mpsc::UnboundedSender<Retry>>,
 }
 
@@ -100,7 +100,7 @@ impl Repository {
             allows_plain: keys.allow_plain(),
             keys,
             stats,
-            long_listings: Budget::new(LONG_LISTINGS_MAX),
+            long_listings: Semaphore::new(LONG_LISTINGS_MAX),
             retries: None,
         }
     }
@@ -200,7 +200,7 @@ impl Repository {
             if token.is_none() {
                 return Ok(());
             } else if lease.is_none() {
-                lease = Some(self.long_listings.lease(1).await);
+                lease = Some(self.long_listings.acquire(Holder::SOLE, 1).await);
             }
         }
         let cause = BucketError::Refused(format!("it has more than {PAGES_MAX} pages; check the S3 server"));

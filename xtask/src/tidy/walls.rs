@@ -31,7 +31,7 @@ const ROOMS: &[Room] = &[
     Room { name: "store", uses: &["subject", "codec"], tests_use: &[] },
     Room { name: "multiraft", uses: &["codec"], tests_use: &[] },
     Room { name: "jetstream", uses: &["subject", "budget", "codec", "api", "store"], tests_use: &[] },
-    Room { name: "backup", uses: &["codec", "api", "store", "jetstream"], tests_use: &[] },
+    Room { name: "backup", uses: &["budget", "codec", "api", "store", "jetstream"], tests_use: &[] },
     Room {
         name: "engine",
         uses: &["subject", "budget", "codec", "api", "protocol", "store", "multiraft", "jetstream", "backup"],

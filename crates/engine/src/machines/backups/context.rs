@@ -8,8 +8,8 @@ use std::time::Duration;
 
 use api::jetstream::staging;
 use api::jetstream::stream::Storage;
-use backup::{Budget, Cluster, ClusterId, Hold, Policy, Repository, StreamId};
-use budget::Backoff;
+use backup::{Cluster, ClusterId, Hold, Policy, Repository, StreamId};
+use budget::{Backoff, Semaphore};
 use multiraft::NodeId;
 
 use super::timers::Timers;
@@ -31,7 +31,7 @@ pub(super) struct Context {
     pub(super) outgoing: SharedOutgoing,
     pub(super) settings: Arc<BackupSettings>,
     pub(super) cluster: Cluster,
-    pub(super) budget: Budget,
+    pub(super) budget: Arc<Semaphore>,
     pub(super) timers: Timers,
     /// The named backups, with the monotonic time of their listing.
     holds: RefCell<Option<(Duration, Vec<Hold>)>>,
@@ -50,7 +50,7 @@ impl Context {
         let memory = (shared.settings.load().working_memory / 4).min(8 * settings.segment_bytes);
         Self {
             cluster: Cluster { repository, id },
-            budget: Budget::new(memory),
+            budget: Semaphore::new(memory as usize),
             timers: Timers::default(),
             holds: RefCell::default(),
             losses: Cell::new(0),
