@@ -2,7 +2,7 @@
 
 use std::sync::{Arc, OnceLock};
 
-use budget::Semaphore;
+use budget::{Counter, Semaphore};
 use config::options::Options;
 
 use crate::base::memory_limit;
@@ -22,6 +22,8 @@ pub struct Buffers {
     pub outbound: Arc<ChunkPool>,
     /// Read buffers that hold a large message. `None` without a memory limit.
     pub inbound: Option<Arc<Semaphore>>,
+    /// The total of [`super::mqtt_memory`].
+    pub mqtt: Counter,
     /// The message bytes that may be in transit to this server on one route connection. JetStream sets it.
     pub route_window: OnceLock<usize>,
 }
@@ -31,6 +33,7 @@ impl Buffers {
         let buffers = Self {
             outbound: Arc::new(ChunkPool::new(0)),
             inbound: memory_limit::detect().map(|_| Semaphore::new(0)),
+            mqtt: Counter::default(),
             route_window: OnceLock::new(),
         };
         buffers.resize(options, 0);

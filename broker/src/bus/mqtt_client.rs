@@ -176,7 +176,7 @@ impl MqttClient {
     }
 
     /// Keeps a subscription's messages back until [`Self::release`].
-    pub fn hold(&self, sid: &[u8], memory: &Arc<Memory>) {
+    pub fn hold(&self, sid: &[u8], memory: &Memory) {
         let mut state = self.state.lock();
         state.held_bytes.get_or_insert_with(|| memory.share());
         state.holding.insert(sid.into());

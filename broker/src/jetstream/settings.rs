@@ -98,7 +98,7 @@ fn of_server(options: &Options, capacity: Capacity) -> ServerLimits {
             atomic_per_stream: batch
                 .max_inflight_per_stream
                 .map_or(default.atomic_per_stream, |max| max as usize),
-            atomic_total: batch.max_inflight_total.map_or(default.atomic_total, i64::from),
+            atomic_total: batch.max_inflight_total.map_or(default.atomic_total, u64::from),
             atomic_messages: batch.max_messages.map_or(default.atomic_messages, u64::from),
             timeout: batch.timeout.unwrap_or(default.timeout),
             ..default

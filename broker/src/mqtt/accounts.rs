@@ -1,7 +1,6 @@
 //! The MQTT state of each account, created when its first client connects.
 
 use std::sync::Arc;
-use std::sync::atomic::AtomicUsize;
 
 use hashbrown::HashMap;
 use parking_lot::Mutex;
@@ -20,7 +19,7 @@ pub(super) struct AccountState {
     pub(super) store: Store,
     pub(super) registry: Arc<Registry>,
     pub(super) sweeper: Sweeper,
-    pub(super) memory: Arc<Memory>,
+    pub(super) memory: Memory,
     /// Shared by all accounts.
     pub(super) wills: Arc<DelayedWills>,
 }
@@ -30,13 +29,12 @@ pub(super) struct AccountState {
 pub(super) struct Accounts {
     /// Accounts live as long as the bus.
     by_address: Mutex<HashMap<usize, Arc<AccountState>>>,
-    memory_used: Arc<AtomicUsize>,
     wills: Arc<DelayedWills>,
 }
 
 impl Accounts {
     pub(super) fn new(wills: &Arc<DelayedWills>) -> Self {
-        Self { by_address: Mutex::default(), memory_used: Arc::default(), wills: Arc::clone(wills) }
+        Self { by_address: Mutex::default(), wills: Arc::clone(wills) }
     }
 
     pub(super) fn get(&self, bus: &Arc<Bus>, account: &Arc<Account>) -> Arc<AccountState> {
@@ -48,7 +46,7 @@ impl Accounts {
                 store,
                 registry,
                 sweeper: Sweeper::default(),
-                memory: Memory::new(&self.memory_used, &bus.buffers.outbound),
+                memory: Memory::new(&bus.buffers.mqtt, &bus.buffers.outbound),
                 wills: Arc::clone(&self.wills),
             });
             let (watch, watched) = (StreamWatch::subscribe(bus, account), Arc::clone(&state));

@@ -41,7 +41,7 @@ pub(super) struct Mailbox {
 }
 
 impl Mailbox {
-    pub(super) fn new(memory: &Arc<Memory>, wake: &Arc<Notify>) -> Self {
+    pub(super) fn new(memory: &Memory, wake: &Arc<Notify>) -> Self {
         Self {
             wake: Arc::clone(wake),
             deliveries: Mutex::default(),

@@ -87,8 +87,9 @@ mod tests {
 
     #[test]
     fn requests_are_forgotten_by_age_and_by_size() {
-        let mut open =
-            OpenRequests::new(Memory::new(&Arc::default(), &Arc::new(ChunkPool::new(usize::MAX))).share());
+        let mut open = OpenRequests::new(
+            Memory::new(&Default::default(), &Arc::new(ChunkPool::new(usize::MAX))).share(),
+        );
         let request = |byte| Request { subject: vec![byte], correlation: Some(vec![0; BYTES_MAX / 3]) };
         let now = clock::now();
         let numbers = [0, 1, 2].map(|byte| open.add(request(byte), now + Duration::from_secs(byte.into())));

@@ -199,6 +199,8 @@ fn memory(text: &mut Exposition, reporter: &Reporter) {
     let buffers = &reporter.bus.buffers;
     sample("outbound_buffers", "", buffers.outbound.used() as u64);
     sample("read_buffers", "", buffers.inbound_bytes() as u64);
+    sample("mqtt", "", buffers.mqtt.get());
+    sample("logins", "", crate::transport::login_budget::USED.get());
     if let Some(engine) = reporter.engine() {
         sample("caches", "", engine.cache().bytes() as u64);
         sample("queued_publishes", "", engine.backlog().iter().map(|(_, bytes)| *bytes as u64).sum());

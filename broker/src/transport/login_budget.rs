@@ -4,7 +4,9 @@
 //! The first bytes of each connection are free, so ordinary logins succeed while the budget is used up.
 
 use std::io;
-use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
+use std::sync::LazyLock;
+
+use budget::{Counter, Permit};
 
 use crate::base::memory_limit;
 
@@ -15,7 +17,7 @@ const MEMORY_PART: u64 = 16;
 const BUDGET_MAX: u64 = 64 << 20;
 
 /// The budget belongs to the process, like the memory limit.
-static USED: AtomicUsize = AtomicUsize::new(0);
+pub static USED: LazyLock<Counter> = LazyLock::new(Counter::default);
 
 /// The budget has no room.
 #[derive(Debug, thiserror::Error)]
@@ -32,6 +34,8 @@ impl From<Exhausted> for io::Error {
 #[derive(Debug, Default)]
 pub struct Charge {
     held: usize,
+    /// The part of `held` that is not free.
+    permit: Option<Permit<1>>,
 }
 
 impl Charge {
@@ -42,24 +46,13 @@ impl Charge {
 
     /// Records that the connection holds `bytes` in all. After an error, it must be closed.
     pub fn raise_to(&mut self, bytes: usize) -> Result<(), Exhausted> {
-        let more = counted(bytes).saturating_sub(counted(self.held));
-        if more > 0 {
-            let take = |used: usize| used.checked_add(more).filter(|used| *used as u64 <= budget());
-            USED.fetch_update(Relaxed, Relaxed, take).map_err(|_| Exhausted)?;
+        if bytes > self.held.max(FREE_BYTES) {
+            self.permit = None;
+            self.permit = Some(USED.try_take((bytes - FREE_BYTES) as u64, budget()).ok_or(Exhausted)?);
         }
         self.held = self.held.max(bytes);
         Ok(())
     }
-}
-
-impl Drop for Charge {
-    fn drop(&mut self) {
-        USED.fetch_sub(counted(self.held), Relaxed);
-    }
-}
-
-fn counted(bytes: usize) -> usize {
-    bytes.saturating_sub(FREE_BYTES)
 }
 
 fn budget() -> u64 {

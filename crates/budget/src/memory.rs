@@ -1,12 +1,12 @@
 //! The memory of a server, by purpose and account.
 //!
-//! State that stays until a client removes it is charged to a [`Permit`]. All other memory, such as buffers, caches and
+//! State that stays until a client removes it is charged to a [`Permit`](crate::Permit). All other memory, such as buffers, caches and
 //! the allocator's own waste, is known from [`Memory::measure`]. A check and the following charge can race, which
 //! exceeds the limit by one turn of each thread.
 
-use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
+use crate::Counter;
 use crate::share::{reserve, reserve_min};
 
 /// An account with up to one part in this many of the limit is refused only when charged state fills all of it.
@@ -14,7 +14,7 @@ const SMALLEST_PART: u64 = 512;
 /// Any other modest account must leave this many times its own bytes free.
 const FREE_PER_MODEST: u64 = 6;
 
-/// A kind of charged state.
+/// A kind of charged memory.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Purpose {
     /// The messages and indexes of memory streams.
@@ -25,33 +25,36 @@ pub enum Purpose {
     MessageIds,
     /// Waiting pull requests, pending acks, held-back messages, and open batches and imports.
     Clients,
+    /// Unanswered API requests.
+    Requests,
 }
 
 impl Purpose {
     /// All purposes, with their names in metrics.
-    pub const ALL: [(Self, &str); 4] = [
+    pub const ALL: [(Self, &str); 5] = [
         (Self::MemoryStreams, "memory_streams"),
         (Self::Indexes, "indexes"),
         (Self::MessageIds, "message_ids"),
         (Self::Clients, "consumers_and_batches"),
+        (Self::Requests, "api_requests"),
     ];
 }
 
 /// The charged bytes of one account, or of all.
 #[derive(Debug, Default)]
-pub struct Usage([AtomicU64; Purpose::ALL.len()]);
+pub struct Usage([Counter; Purpose::ALL.len()]);
 
 impl Usage {
     /// The bytes of one purpose.
     #[inline]
     pub fn get(&self, purpose: Purpose) -> u64 {
-        self.0[purpose as usize].load(Relaxed)
+        self.0[purpose as usize].get()
     }
 
-    /// The bytes of all purposes.
+    /// The bytes that stay until a client removes them. The other purposes are buffers, which drain by themselves.
     #[inline]
-    pub fn total(&self) -> u64 {
-        self.0.iter().map(|bytes| bytes.load(Relaxed)).sum()
+    pub fn state(&self) -> u64 {
+        self.0[..=Purpose::Clients as usize].iter().map(Counter::get).sum()
     }
 }
 
@@ -66,9 +69,15 @@ pub struct Memory {
 }
 
 impl Memory {
+    /// The counters of the server and an account for one purpose.
+    #[inline]
+    pub fn counters<'a>(&'a self, account: &'a Usage, purpose: Purpose) -> [&'a Counter; 2] {
+        [&self.charged, account].map(|usage| &usage.0[purpose as usize])
+    }
+
     /// Records the size of the process. Large accounts leave at least `bursts` bytes for memory that is not charged.
     pub fn measure(&self, bytes: u64, bursts: u64) {
-        let uncharged = bytes.saturating_sub(self.charged.total());
+        let uncharged = bytes.saturating_sub(self.charged.state());
         self.uncharged.store(uncharged, Relaxed);
         self.expected.store(uncharged.max(bursts), Relaxed);
     }
@@ -76,7 +85,7 @@ impl Memory {
     /// The part of `limit` that the process does not use.
     #[inline]
     pub fn free(&self, limit: u64) -> u64 {
-        limit.saturating_sub(self.charged.total()).saturating_sub(self.uncharged.load(Relaxed))
+        limit.saturating_sub(self.charged.state()).saturating_sub(self.uncharged.load(Relaxed))
     }
 
     /// Whether no more is free than the reserve of modest accounts.
@@ -88,7 +97,7 @@ impl Memory {
     /// with large indexes can still consume.
     #[inline]
     pub fn admits(&self, limit: u64, account: &Usage, purpose: Purpose, bytes: u64) -> bool {
-        let (held, total) = (account.get(purpose).saturating_add(bytes), self.charged.total());
+        let (held, total) = (account.get(purpose).saturating_add(bytes), self.charged.state());
         if reserve(limit, held) == 0 {
             // Many modest accounts can fill the memory too, but the buffers of others never stop the smallest.
             let is_smallest = held <= limit / SMALLEST_PART && total.saturating_add(bytes) <= limit;
@@ -109,59 +118,21 @@ fn with_copies(bytes: u64) -> u64 {
     bytes + bytes / 2
 }
 
-/// Bytes that are charged to a server and an account. Dropping it refunds them.
-#[derive(Debug)]
-pub struct Permit {
-    server: Arc<Memory>,
-    account: Arc<Usage>,
-    purpose: Purpose,
-    bytes: u64,
-}
-
-impl Permit {
-    /// A permit for no bytes.
-    pub fn new(server: &Arc<Memory>, account: &Arc<Usage>, purpose: Purpose) -> Self {
-        Self { server: Arc::clone(server), account: Arc::clone(account), purpose, bytes: 0 }
-    }
-
-    /// Its size.
-    pub fn bytes(&self) -> u64 {
-        self.bytes
-    }
-
-    /// Changes its size, whatever the limit: a replica must hold what its leader has admitted.
-    #[inline]
-    pub fn set(&mut self, bytes: u64) {
-        let change = bytes.wrapping_sub(std::mem::replace(&mut self.bytes, bytes));
-        if change != 0 {
-            for usage in [&self.server.charged, &self.account] {
-                usage.0[self.purpose as usize].fetch_add(change, Relaxed);
-            }
-        }
-    }
-
-    /// Increases its size.
-    pub fn add(&mut self, bytes: usize) {
-        self.set(self.bytes + bytes as u64);
-    }
-}
-
-impl Drop for Permit {
-    fn drop(&mut self) {
-        self.set(0);
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::Permit;
 
     const LIMIT: u64 = 640;
 
     /// Takes all that a new account gets.
-    fn fill(server: &Arc<Memory>, purpose: Purpose) -> Permit {
-        let mut permit = Permit::new(server, &Arc::default(), purpose);
-        while server.admits(LIMIT, &permit.account, purpose, 1) {
+    fn fill(server: &Memory, purpose: Purpose) -> Permit {
+        fill_account(server, &Usage::default(), purpose)
+    }
+
+    fn fill_account(server: &Memory, account: &Usage, purpose: Purpose) -> Permit {
+        let mut permit = Permit::new(server.counters(account, purpose), 0);
+        while server.admits(LIMIT, account, purpose, 1) {
             permit.add(1);
         }
         permit
@@ -169,34 +140,35 @@ mod tests {
 
     #[test]
     fn any_purpose_can_use_what_another_has_returned() {
-        let server = Arc::default();
-        for (purpose, _) in Purpose::ALL {
+        let server = Memory::default();
+        for purpose in [Purpose::MemoryStreams, Purpose::Indexes, Purpose::MessageIds, Purpose::Clients] {
             let permit = fill(&server, purpose);
-            assert_eq!(permit.bytes(), if purpose == Purpose::MemoryStreams { 560 } else { 320 });
-            assert_eq!([server.charged.get(purpose), permit.account.total()], [permit.bytes(); 2]);
+            assert_eq!(permit.get(), if purpose == Purpose::MemoryStreams { 560 } else { 320 });
+            assert_eq!([server.charged.get(purpose), permit.totals()[1]], [permit.get(); 2]);
         }
-        assert_eq!(server.charged.total(), 0);
+        assert_eq!(server.charged.state(), 0);
     }
 
     #[test]
     fn uncharged_memory_stops_the_larger_holders_first() {
-        let server = Arc::new(Memory::default());
+        let server = Memory::default();
         server.measure(100, 240);
-        let large = fill(&server, Purpose::Indexes);
-        assert_eq!((large.bytes(), server.free(LIMIT), server.is_short(LIMIT)), (200, 340, false));
+        let account = Usage::default();
+        let large = fill_account(&server, &account, Purpose::Indexes);
+        assert_eq!((large.get(), server.free(LIMIT), server.is_short(LIMIT)), (200, 340, false));
         server.measure(LIMIT - 70, 240);
-        assert_eq!((fill(&server, Purpose::Indexes).bytes(), server.is_short(LIMIT)), (10, true));
-        assert!(server.admits(LIMIT, &large.account, Purpose::Clients, 10));
+        assert_eq!((fill(&server, Purpose::Indexes).get(), server.is_short(LIMIT)), (10, true));
+        assert!(server.admits(LIMIT, &account, Purpose::Clients, 10));
         server.measure(2 * LIMIT, 240);
-        assert_eq!(fill(&server, Purpose::Indexes).bytes(), 1);
+        assert_eq!(fill(&server, Purpose::Indexes).get(), 1);
     }
 
     #[test]
     fn many_modest_accounts_leave_room_for_the_uncharged_memory() {
-        let server = Arc::new(Memory::default());
+        let server = Memory::default();
         server.measure(100, 0);
         let permits = [(); 20].map(|()| fill(&server, Purpose::MemoryStreams));
-        let held = permits.each_ref().map(Permit::bytes);
+        let held = permits.each_ref().map(Permit::get);
         assert_eq!(held, [460, 10, 10, 8, 7, 6, 5, 5, 4, 3, 3, 2, 2, 2, 2, 1, 1, 1, 1, 1]);
     }
 }

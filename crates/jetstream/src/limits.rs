@@ -9,7 +9,7 @@ use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering::Relaxed};
 use std::time::Duration;
 
 use api::jetstream::stream::Storage;
-use budget::{Memory, Permit, Purpose, Usage};
+use budget::{Counter, Memory, Permit, Purpose, Usage};
 
 use crate::version::ActiveVersion;
 
@@ -19,13 +19,13 @@ pub const REPLICAS_MAX: usize = 5;
 /// Open atomic batches of one stream, unless configured.
 const ATOMIC_PER_STREAM_DEFAULT: usize = 50;
 /// Open atomic batches of the server, unless configured.
-const ATOMIC_TOTAL_DEFAULT: i64 = 1_000;
+const ATOMIC_TOTAL_DEFAULT: u64 = 1_000;
 /// Messages of one atomic batch, unless configured.
 const ATOMIC_MESSAGES_DEFAULT: u64 = 1_000;
 /// Open fast batches of one stream.
 const FAST_PER_STREAM_DEFAULT: usize = 1_000;
 /// Open fast batches of the server.
-const FAST_TOTAL_DEFAULT: i64 = 50_000;
+const FAST_TOTAL_DEFAULT: u64 = 50_000;
 /// Default idle timeout of a batch.
 const BATCH_TIMEOUT_DEFAULT: Duration = Duration::from_secs(10);
 
@@ -135,13 +135,13 @@ pub struct BatchLimits {
     /// Open atomic batches of one stream.
     pub atomic_per_stream: usize,
     /// Open atomic batches of the server.
-    pub atomic_total: i64,
+    pub atomic_total: u64,
     /// Messages of one atomic batch.
     pub atomic_messages: u64,
     /// Open fast batches of one stream.
     pub fast_per_stream: usize,
     /// Open fast batches of the server.
-    pub fast_total: i64,
+    pub fast_total: u64,
     /// Idle timeout of a batch, and of an import in parts.
     pub timeout: Duration,
 }
@@ -276,8 +276,8 @@ impl Bytes {
 /// Counts of the work that consumers hold in working memory.
 #[derive(Debug, Default)]
 pub struct Waiting {
-    pub(crate) pulls: AtomicU64,
-    pub(crate) acks: AtomicU64,
+    pub(crate) pulls: Counter,
+    pub(crate) acks: Counter,
     /// Pull requests refused for lack of working memory.
     pub refused: AtomicU64,
     /// Times that a consumer paused delivery for lack of working memory.
@@ -287,12 +287,12 @@ pub struct Waiting {
 impl Waiting {
     /// Waiting pull requests.
     pub fn pulls(&self) -> u64 {
-        self.pulls.load(Relaxed)
+        self.pulls.get()
     }
 
     /// Deliveries that are not acknowledged yet.
     pub fn acks(&self) -> u64 {
-        self.acks.load(Relaxed)
+        self.acks.get()
     }
 }
 
@@ -304,11 +304,11 @@ pub struct ServerUsage {
     /// Estimated disk space of indexes, message ids and set-aside copies. The API does not report it.
     pub disk_overhead: AtomicU64,
     /// The memory of the process.
-    pub memory: Arc<Memory>,
+    pub memory: Memory,
     /// Open atomic batches.
-    pub atomic_batches: AtomicI64,
+    pub atomic_batches: Counter,
     /// Open fast batches.
-    pub fast_batches: AtomicI64,
+    pub fast_batches: Counter,
     /// Working memory.
     pub waiting: Waiting,
     /// The volume is nearly full, whatever the limits allow.
@@ -353,7 +353,7 @@ impl TierUsage {
 pub struct AccountUsage {
     tiers: [TierUsage; REPLICAS_MAX],
     /// The account's memory on this server.
-    pub memory: Arc<Usage>,
+    pub memory: Usage,
 }
 
 impl AccountUsage {
@@ -389,7 +389,7 @@ impl Limits {
 
     /// An empty charge to the account's memory.
     pub(crate) fn permit(&self, purpose: Purpose) -> Permit {
-        Permit::new(&self.server_usage.memory, &self.account_usage.memory, purpose)
+        Permit::new(self.server_usage.memory.counters(&self.account_usage.memory, purpose), 0)
     }
 
     /// Whether the account may take `bytes` more memory, by the budget and by the purpose's own cap.
@@ -402,7 +402,7 @@ impl Limits {
         let is_within_cap = match purpose {
             Purpose::Clients => is_within(self.server.waiting_bytes_max),
             Purpose::MessageIds => is_within(self.server.id_bytes_max),
-            Purpose::MemoryStreams | Purpose::Indexes => true,
+            _ => true,
         };
         is_within_cap && server.admits(self.server.memory_budget, account, purpose, bytes)
     }

@@ -4,13 +4,11 @@
 //! a consumer is held to [`PULLS_FREE`] and [`ACKS_FREE`]. A client that hoards thus stops itself, while
 //! others continue.
 
-use std::sync::Arc;
-use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use budget::{Permit, Purpose};
 
-use crate::limits::{Limits, ServerUsage};
+use crate::limits::Limits;
 
 /// Waiting pull requests that a consumer may always have.
 pub(crate) const PULLS_FREE: usize = 16;
@@ -48,36 +46,25 @@ impl Standby {
 /// A leading consumer's share of the working memory. Dropping it refunds the share.
 #[derive(Debug)]
 pub(crate) struct Charge {
-    permit: Permit,
-    usage: Arc<ServerUsage>,
-    pulls: u64,
-    acks: u64,
+    bytes: Permit,
+    pulls: Permit<1>,
+    acks: Permit<1>,
 }
 
 impl Charge {
     /// An empty share.
     pub(crate) fn new(limits: &Limits) -> Self {
-        let usage = Arc::clone(&limits.server_usage);
-        Self { permit: limits.permit(Purpose::Clients), usage, pulls: 0, acks: 0 }
+        let waiting = &limits.server_usage.waiting;
+        let [pulls, acks] = [&waiting.pulls, &waiting.acks].map(|counter| Permit::new([counter], 0));
+        Self { bytes: limits.permit(Purpose::Clients), pulls, acks }
     }
 
     /// Sets the share from the consumer's pull requests, its other bytes, and its pending acks.
     pub(crate) fn set(&mut self, pulls: usize, bytes: usize, acks: usize) {
-        let (pulls, acks, waiting) = (pulls as u64, acks as u64, &self.usage.waiting);
-        self.permit.set(pulls * PULL_BYTES + bytes as u64 + acks * ACK_BYTES);
-        for (sum, own, count) in
-            [(&waiting.pulls, &mut self.pulls, pulls), (&waiting.acks, &mut self.acks, acks)]
-        {
-            if *own != count {
-                sum.fetch_add(count.wrapping_sub(std::mem::replace(own, count)), Relaxed);
-            }
-        }
-    }
-}
-
-impl Drop for Charge {
-    fn drop(&mut self) {
-        self.set(0, 0, 0);
+        let (pulls, acks) = (pulls as u64, acks as u64);
+        self.bytes.set(pulls * PULL_BYTES + bytes as u64 + acks * ACK_BYTES);
+        self.pulls.set(pulls);
+        self.acks.set(acks);
     }
 }
 
@@ -116,7 +103,7 @@ mod tests {
             let server =
                 ServerLimits { waiting_bytes_max: 100 * ACK_BYTES, is_shared, ..ServerLimits::default() };
             let busy = Limits { server, ..Limits::default() };
-            let other = Limits { account_usage: Arc::default(), ..busy.clone() };
+            let other = Limits { account_usage: Default::default(), ..busy.clone() };
             let mut charge = Charge::new(&busy);
             charge.set(0, 0, 75);
             assert_eq!((busy.waiting_exceeded(), other.waiting_exceeded()), (is_shared, false));

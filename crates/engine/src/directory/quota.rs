@@ -1,8 +1,6 @@
 //! Limits on the number and memory of unanswered API requests.
 
-use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
-
+use budget::{Counter, Permit};
 use jetstream::limits::ServerLimits;
 
 /// Bytes of all unanswered requests.
@@ -10,60 +8,33 @@ const UNANSWERED_BYTES_MAX: usize = 256 << 20;
 /// What a request counts in addition to its message.
 const OVERHEAD_BYTES: usize = 1024;
 
-/// A counting semaphore that never waits.
+/// The memory of an unanswered request, and its place in the account's count.
+pub(crate) type RequestPermit = (Permit, Permit<1>);
+
+/// The number of an account's unanswered requests.
 #[derive(Debug, Default)]
-pub(crate) struct Quota(Arc<AtomicUsize>);
-
-/// A share of a [`Quota`], returned when dropped.
-#[derive(Debug)]
-pub(crate) struct Permit {
-    used: Arc<AtomicUsize>,
-    amount: usize,
-}
-
-impl Quota {
-    fn used(&self) -> usize {
-        self.0.load(Relaxed)
-    }
-
-    pub(crate) fn take(&self, amount: usize, max: usize) -> Option<Permit> {
-        self.0.fetch_update(Relaxed, Relaxed, |used| Some(used + amount).filter(|used| *used <= max)).ok()?;
-        Some(Permit { used: Arc::clone(&self.0), amount })
-    }
-}
-
-/// An account's unanswered requests.
-#[derive(Debug, Default)]
-pub(crate) struct AccountRequests {
-    count: Quota,
-    memory: Quota,
-}
+pub(crate) struct AccountRequests(Counter);
 
 impl AccountRequests {
     /// Whether the account's share of the API queue has room for another request.
     pub(crate) fn may_queue(&self, limits: &ServerLimits, queued: usize, queued_max: usize) -> bool {
         // Some of its unanswered requests have left the queue.
-        let own = self.count.used().min(queued);
-        limits.fits_share(queued_max as u64, queued as u64 + 1, own as u64 + 1)
+        let own = self.0.get().min(queued as u64);
+        limits.fits_share(queued_max as u64, queued as u64 + 1, own + 1)
     }
 
     /// Admits a request whose message has this size, unless the account's share of the memory for requests is used up.
-    pub(crate) fn admit(&self, server: &Quota, limits: &ServerLimits, size: usize) -> Option<[Permit; 3]> {
-        let (bytes, bytes_max) = (size + OVERHEAD_BYTES, UNANSWERED_BYTES_MAX.min(limits.queue_bytes_max));
-        let permits = [
-            server.take(bytes, bytes_max)?,
-            self.memory.take(bytes, bytes_max)?,
-            self.count.take(1, usize::MAX)?,
-        ];
+    pub(crate) fn admit(
+        &self,
+        memory: [&Counter; 2],
+        limits: &ServerLimits,
+        size: usize,
+    ) -> Option<RequestPermit> {
+        let bytes = (size + OVERHEAD_BYTES) as u64;
+        let [used, held] = memory.map(|counter| counter.get() + bytes);
         limits
-            .fits_share(bytes_max as u64, server.used() as u64, self.memory.used() as u64)
-            .then_some(permits)
-    }
-}
-
-impl Drop for Permit {
-    fn drop(&mut self) {
-        self.used.fetch_sub(self.amount, Relaxed);
+            .fits_share(UNANSWERED_BYTES_MAX.min(limits.queue_bytes_max) as u64, used, held)
+            .then(|| (Permit::new(memory, bytes), Permit::new([&self.0], 1)))
     }
 }
 
@@ -73,8 +44,8 @@ mod tests {
 
     #[test]
     fn a_request_holds_its_memory_until_it_is_dropped() {
-        let (server, account) = (Quota::default(), AccountRequests::default());
-        let admit = || account.admit(&server, &ServerLimits::default(), 1 << 20);
+        let (memory, account) = (<[Counter; 2]>::default(), AccountRequests::default());
+        let admit = || account.admit(memory.each_ref(), &ServerLimits::default(), 1 << 20);
         let mut admitted: Vec<_> = (0..300).filter_map(|_| admit()).collect();
         assert_eq!(admitted.len(), 255);
         admitted.pop();
@@ -86,14 +57,15 @@ mod tests {
         for (is_shared, expected) in [(false, [128, 0, 0]), (true, [96, 16, 2])] {
             for (queue_bytes_max, queued_max) in [(128 * OVERHEAD_BYTES, 10_000), (usize::MAX, 128)] {
                 let limits = ServerLimits { queue_bytes_max, is_shared, ..ServerLimits::default() };
-                let (server, mut queue) = (Quota::default(), Vec::new());
+                let (server, mut queue) = (Counter::default(), Vec::new());
                 let admitted = <[AccountRequests; 3]>::default().map(|account| {
+                    let own = Counter::default();
                     while account.may_queue(&limits, queue.len(), queued_max)
-                        && let Some(permits) = account.admit(&server, &limits, 0)
+                        && let Some(permits) = account.admit([&server, &own], &limits, 0)
                     {
                         queue.push(permits);
                     }
-                    account.count.used()
+                    account.0.get()
                 });
                 assert_eq!(admitted, expected);
             }

@@ -11,8 +11,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::base::message::Inbound;
 use crate::directory::AccountEntry;
-use crate::directory::quota::Permit;
-pub(crate) use crate::directory::quota::Quota;
+use crate::directory::quota::RequestPermit;
 
 /// The work that has already been done for a request.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
@@ -87,7 +86,7 @@ pub(crate) struct ApiRequest {
     pub(crate) waiting_since: Option<Duration>,
     /// The stream has no leader, and the local replica answers from its own state.
     pub(crate) is_leaderless: bool,
-    pub(crate) permit: Option<[Permit; 3]>,
+    pub(crate) permit: Option<RequestPermit>,
     /// Lets the holder of a weak reference see whether the request is still on this server.
     pub(crate) claim: Option<Arc<()>>,
 }

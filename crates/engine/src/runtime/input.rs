@@ -9,6 +9,7 @@ use api::jetstream::backup::{Create, Created, Info, Restore, Restored};
 use api::jetstream::consumer::ConsumerConfig;
 use api::jetstream::request::{StreamMove, StreamRequest};
 use api::jetstream::stream::{Placement, StreamConfig, StreamInfo};
+use budget::Permit;
 use bytes::Bytes;
 use jetstream::{Request, Response, Stream};
 use multiraft::{Entry, GroupId, NodeId, Ticket};
@@ -20,7 +21,6 @@ use crate::base::mailbox::Weighted;
 use crate::base::message::{Ack, Inbound};
 use crate::base::wal_batch::Receipt;
 use crate::catalogue::Asset;
-use crate::directory::quota::Permit;
 use crate::directory::{AccountEntry, StreamEntry};
 use crate::peer::cluster::GroupStatus;
 use crate::peer::frame::{BackupFrame, Flow, Hello, MetaFrame, StreamFrame, Survey};
@@ -344,7 +344,7 @@ pub(crate) enum ApiInput {
         info: Result<Box<StreamInfo>, ApiError>,
     },
     /// The copy of a request that another server has taken, for the clients that watch the API.
-    Watched(Box<(Inbound, Permit)>),
+    Watched(Box<(Inbound, Permit<1>)>),
     Task(Box<dyn Task>),
     /// A leader or the catalogue has changed, or a task has new input.
     Wake,

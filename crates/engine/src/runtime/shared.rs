@@ -5,6 +5,7 @@ use std::sync::atomic::Ordering::{Relaxed, SeqCst};
 use std::sync::atomic::{AtomicBool, AtomicU64};
 
 use arc_swap::ArcSwap;
+use budget::{Counter, Purpose};
 use bytes::Bytes;
 use codec::base62;
 use jetstream::limits::ServerUsage;
@@ -30,7 +31,7 @@ use crate::peer::api_totals::ApiTotals;
 use crate::peer::cluster::ClusterView;
 use crate::peer::frame::{self, ApiFrame, Body, Header, LinkFrame, StreamFrame};
 use crate::peer::link::Links;
-use crate::peer::request::{ApiRequest, Quota, Stage};
+use crate::peer::request::{ApiRequest, Stage};
 use crate::runtime::input::{
     ApiInput, BackupInput, ClientInput, ControlInput, LinkInput, MetaInput, ShardInput, StreamInput, WalEvent,
 };
@@ -42,7 +43,7 @@ use crate::storage::draft::Isolated;
 use crate::storage::layout::Storage;
 
 /// Bytes of other servers' requests that may wait to be shown to the system account. Further ones are not shown.
-const WATCHED_BYTES_MAX: usize = 8 << 20;
+const WATCHED_BYTES_MAX: u64 = 8 << 20;
 
 /// Counters for monitoring.
 #[derive(Debug, Default)]
@@ -110,8 +111,7 @@ pub(crate) struct Shared {
     pub(crate) is_leaving: AtomicBool,
     /// The API machine has requests that wait for a leader or for the catalogue.
     pub(crate) is_api_waiting: AtomicBool,
-    request_memory: Quota,
-    watched_memory: Quota,
+    watched_memory: Counter,
     pub(crate) clock: SteadyClock,
 }
 
@@ -150,8 +150,7 @@ impl Shared {
             is_time_doubtful: false.into(),
             is_leaving: false.into(),
             is_api_waiting: false.into(),
-            request_memory: Quota::default(),
-            watched_memory: Quota::default(),
+            watched_memory: Counter::default(),
             clock: SteadyClock::new(now),
             host,
             config,
@@ -243,7 +242,8 @@ impl Shared {
         let (limits, own) = (&self.settings.load().limits, &request.account.requests);
         let has_room = !matches!(request.itinerary.stage, Stage::New)
             || own.may_queue(limits, self.api.backlog().0, self.config.requests_max);
-        request.permit = own.admit(&self.request_memory, limits, request.message.size()).filter(|_| has_room);
+        let memory = self.usage.memory.counters(&request.account.usage.memory, Purpose::Requests);
+        request.permit = has_room.then(|| own.admit(memory, limits, request.message.size())).flatten();
         let is_queued = match request.itinerary.stage {
             _ if request.permit.is_none() => false,
             Stage::New => self.api.lock().push_message(0, || ApiInput::Request(Box::new(request))),
@@ -411,7 +411,8 @@ impl Shared {
                 ApiFrame::Watched { lengths } => {
                     let [subject, headers] = lengths.map(|length| data.split_to(length.min(data.len())));
                     let copy = Inbound { subject, reply: None, headers, payload: data };
-                    if let Some(permit) = self.watched_memory.take(copy.size(), WATCHED_BYTES_MAX) {
+                    if let Some(permit) = self.watched_memory.try_take(copy.size() as u64, WATCHED_BYTES_MAX)
+                    {
                         self.api.lock().push_optional(ApiInput::Watched(Box::new((copy, permit))));
                     }
                 }

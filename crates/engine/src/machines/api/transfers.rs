@@ -3,10 +3,10 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use crate::directory::quota::{Permit, Quota};
+use budget::{Counter, Permit};
 
 /// The server's limit is this multiple of an account's, so that one account cannot block the others.
-const ACCOUNT_SHARES: usize = 4;
+const ACCOUNT_SHARES: u64 = 4;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Transfer {
@@ -15,11 +15,11 @@ pub(super) enum Transfer {
 }
 
 /// Held while a transfer runs.
-pub(super) type Slot = [Permit; 2];
+pub(super) type Slot = [Permit<1>; 2];
 
 /// Running transfers, per account and (`None`) for the server.
 #[derive(Default)]
-pub(super) struct Transfers(BTreeMap<(Transfer, Option<Arc<str>>), Quota>);
+pub(super) struct Transfers(BTreeMap<(Transfer, Option<Arc<str>>), Counter>);
 
 impl Transfers {
     pub(super) fn begin(&mut self, transfer: Transfer, account: &Arc<str>) -> Option<Slot> {
@@ -27,7 +27,7 @@ impl Transfers {
             Transfer::Backup => 64,
             Transfer::Restore => 32,
         };
-        let mut take = |scope, max| self.0.entry((transfer, scope)).or_default().take(1, max);
+        let mut take = |scope, max| self.0.entry((transfer, scope)).or_default().try_take(1, max);
         Some([take(Some(Arc::clone(account)), per_account)?, take(None, ACCOUNT_SHARES * per_account)?])
     }
 }

@@ -48,7 +48,7 @@ fn rebalancing_room(shared: &Shared, storage: Storage) -> u64 {
         Storage::File => {
             (settings.limits.indexed_storage_bytes_max, used + usage.disk_overhead.load(Relaxed))
         }
-        Storage::Memory => (settings.limits.memory_budget, usage.memory.charged.total()),
+        Storage::Memory => (settings.limits.memory_budget, usage.memory.charged.state()),
     };
     let room = |max: u64, used: u64| (max - max / HEADROOM_PART).saturating_sub(used);
     let allowed = room(settings.limits.bytes_max(storage), used).min(room(total_max, total));

@@ -2,18 +2,16 @@
 //!
 //! A batch is in one log entry, so neither a reader nor a crash sees a part of it.
 
-use std::sync::atomic::Ordering::Relaxed;
-
 use api::ApiError;
 use api::error::jetstream::ErrorCode;
 use api::jetstream::advisory::{BatchAbandonReason, StreamBatchAbandoned};
-use budget::Purpose;
+use budget::{Permit, Purpose};
 use bytes::Bytes;
 use codec::header::Builder;
 use hashbrown::HashMap;
 use store::Timestamp;
 
-use super::{ID_BYTES_MAX, Permit, arm, supports_level, without_level};
+use super::{ID_BYTES_MAX, arm, supports_level, without_level};
 use crate::effect::{Advisory, Effect};
 use crate::headers::{BATCH_COMMIT, Known};
 use crate::stream::context::Context;
@@ -37,9 +35,9 @@ pub(crate) struct AtomicBatches {
 struct Batch {
     /// The messages, with the subjects to store.
     messages: Vec<Publish>,
-    working_memory: budget::Permit,
+    working_memory: Permit,
     deadline: Timestamp,
-    _permit: Permit,
+    _permit: Permit<1>,
 }
 
 /// The value of `Nats-Batch-Commit`.
@@ -134,7 +132,7 @@ impl AtomicBatches {
             if sequence != 1 {
                 return Err(ErrorCode::ATOMIC_PUBLISH_INCOMPLETE_BATCH.into());
             }
-            let total = ctx.limits().server_usage.atomic_batches.load(Relaxed);
+            let total = ctx.limits().server_usage.atomic_batches.get();
             if self.open.len() >= limits.atomic_per_stream || total >= limits.atomic_total {
                 return Err(ErrorCode::ATOMIC_PUBLISH_TOO_MANY_INFLIGHT.into());
             }
@@ -174,8 +172,7 @@ impl AtomicBatches {
         let batch = match self.open.get_mut(id) {
             Some(batch) => batch,
             None => {
-                let permit =
-                    Permit::acquire(limits, |usage| &usage.atomic_batches, limits.server.batch.atomic_total);
+                let permit = limits.server_usage.atomic_batches.try_take(1, limits.server.batch.atomic_total);
                 let _permit = permit.ok_or(ErrorCode::ATOMIC_PUBLISH_TOO_MANY_INFLIGHT)?;
                 let batch = Batch {
                     messages: Vec::new(),
@@ -187,7 +184,7 @@ impl AtomicBatches {
             }
         };
         batch.working_memory.add(message.subject.len() + message.headers.len() + message.payload.len());
-        let bytes = batch.working_memory.bytes();
+        let bytes = batch.working_memory.get();
         batch.messages.push(message);
         batch.deadline = deadline;
         arm(&mut self.timer, deadline);

@@ -7,11 +7,12 @@
 
 use api::ApiError;
 use api::error::jetstream::ErrorCode;
+use budget::Permit;
 use bytes::Bytes;
 use hashbrown::HashMap;
 use store::Timestamp;
 
-use super::{ID_BYTES_MAX, Permit, arm, supports_level, without_level};
+use super::{ID_BYTES_MAX, arm, supports_level, without_level};
 use crate::consumer::{BatchProgress, HandoverWriter};
 use crate::headers::Known;
 use crate::stream::context::Context;
@@ -55,7 +56,7 @@ struct Batch {
     /// The current group size.
     group: u64,
     deadline: Timestamp,
-    _permit: Permit,
+    _permit: Permit<1>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -255,9 +256,9 @@ impl FastBatches {
     }
 
     /// A place for another batch, unless the stream or the server has too many.
-    fn permit(&self, ctx: &Context<'_>) -> Option<Permit> {
+    fn permit(&self, ctx: &Context<'_>) -> Option<Permit<1>> {
         let limits = &ctx.limits().server.batch;
-        let permit = Permit::acquire(ctx.limits(), |usage| &usage.fast_batches, limits.fast_total);
+        let permit = ctx.limits().server_usage.fast_batches.try_take(1, limits.fast_total);
         permit.filter(|_| self.open.len() < limits.fast_per_stream)
     }
 

@@ -4,10 +4,6 @@
 mod atomic;
 mod fast;
 
-use std::sync::Arc;
-use std::sync::atomic::AtomicI64;
-use std::sync::atomic::Ordering::Relaxed;
-
 use api::jetstream::API_LEVEL;
 use codec::header;
 use store::Timestamp;
@@ -17,30 +13,9 @@ pub(super) use fast::{FastBatches, is_fast_reply};
 
 use super::message::{Publish, parse_number};
 use crate::headers::{self, Known};
-use crate::limits::{Limits, ServerUsage};
 
 /// Longest id of a batch.
 const ID_BYTES_MAX: usize = 64;
-
-/// Counts one open batch against a server-wide limit until it is dropped.
-#[derive(Debug)]
-struct Permit {
-    usage: Arc<ServerUsage>,
-    counter: fn(&ServerUsage) -> &AtomicI64,
-}
-
-impl Permit {
-    fn acquire(limits: &Limits, counter: fn(&ServerUsage) -> &AtomicI64, max: i64) -> Option<Self> {
-        let before = counter(&limits.server_usage).fetch_add(1, Relaxed);
-        Some(Self { usage: Arc::clone(&limits.server_usage), counter }).filter(|_| before < max)
-    }
-}
-
-impl Drop for Permit {
-    fn drop(&mut self) {
-        (self.counter)(&self.usage).fetch_sub(1, Relaxed);
-    }
-}
 
 /// Moves a timer forward to `deadline` if that is earlier. A timer may fire before any batch is due.
 fn arm(timer: &mut Option<Timestamp>, deadline: Timestamp) {
