@@ -5,9 +5,10 @@
 
 use std::collections::VecDeque;
 use std::sync::OnceLock;
-use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::Relaxed};
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::Duration;
 
+use budget::Counter;
 use parking_lot::{Mutex, MutexGuard};
 
 use crate::base::host::{Wait, Waker};
@@ -31,7 +32,8 @@ pub(crate) struct Mailbox<T> {
     queue: Mutex<Queue<T>>,
     waker: OnceLock<Waker>,
     is_congested: AtomicBool,
-    held_bytes: AtomicUsize,
+    /// The client input that the machine has taken and still holds. It counts against the limit.
+    pub(crate) held_bytes: Counter,
 }
 
 struct Queue<T> {
@@ -67,7 +69,7 @@ impl<T: Weighted> Mailbox<T> {
             queue: Mutex::new(queue),
             waker: OnceLock::new(),
             is_congested: false.into(),
-            held_bytes: 0.into(),
+            held_bytes: Counter::default(),
         }
     }
 
@@ -79,13 +81,6 @@ impl<T: Weighted> Mailbox<T> {
     /// The bytes of client input that make a turn. At least one.
     pub(crate) fn turn_bytes(&self) -> usize {
         self.turn_bytes.max(1)
-    }
-
-    /// Sets the bytes of client input that the machine has taken and still holds. They count against the limit.
-    pub(crate) fn set_held_bytes(&self, bytes: usize) {
-        if self.held_bytes.load(Relaxed) != bytes {
-            self.held_bytes.store(bytes, Relaxed);
-        }
     }
 
     pub(crate) fn set_waker(&self, waker: Waker) {
@@ -151,7 +146,7 @@ impl<T: Weighted> Mailbox<T> {
     /// Number of queued client messages, and their bytes including the held ones.
     pub(crate) fn backlog(&self) -> (usize, usize) {
         let queue = self.queue.lock();
-        (queue.clients.len(), queue.bytes + self.held_bytes.load(Relaxed))
+        (queue.clients.len(), queue.bytes + self.held_bytes.get() as usize)
     }
 
     /// Drops all queued input.
@@ -214,7 +209,7 @@ impl<T: Weighted> Locked<'_, T> {
         input: impl FnOnce() -> T,
     ) -> bool {
         let fits = self.queue.clients.len() < messages_max
-            && self.queue.bytes + self.mailbox.held_bytes.load(Relaxed) + size <= bytes_max;
+            && self.queue.bytes + self.mailbox.held_bytes.get() as usize + size <= bytes_max;
         if fits {
             self.set_bytes(self.queue.bytes + size);
             self.push_in_order(input());

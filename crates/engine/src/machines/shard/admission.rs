@@ -6,6 +6,7 @@
 
 use std::collections::VecDeque;
 
+use budget::Counter;
 use multiraft::GroupId;
 
 use crate::base::settings::Config;
@@ -19,7 +20,7 @@ pub(super) struct Admission {
     /// Bytes proposed to replicated groups and not yet committed.
     pub(super) uncommitted_bytes: u64,
     /// Bytes in the backlogs of all leaders.
-    pub(super) backlog_bytes: usize,
+    pub(super) backlog_bytes: Counter,
     /// The leaders that have a backlog, in the order of their next chance. May name others too.
     pub(super) waiting: VecDeque<GroupId>,
     uncommitted_bytes_max: u64,
@@ -28,10 +29,10 @@ pub(super) struct Admission {
 }
 
 impl Admission {
-    pub(super) fn new(config: &Config) -> Self {
+    pub(super) fn new(config: &Config, backlog_bytes: Counter) -> Self {
         Self {
             uncommitted_bytes: 0,
-            backlog_bytes: 0,
+            backlog_bytes,
             waiting: VecDeque::new(),
             uncommitted_bytes_max: config.inflight_bytes_max,
             backlog_bytes_max: config.buffered_bytes_max,
@@ -70,7 +71,7 @@ impl Admission {
     }
 
     fn free_backlog_bytes(&self) -> usize {
-        self.backlog_bytes_max.saturating_sub(self.backlog_bytes)
+        self.backlog_bytes_max.saturating_sub(self.backlog_bytes.get() as usize)
     }
 }
 
@@ -83,7 +84,7 @@ mod tests {
     fn admission() -> Admission {
         Admission {
             uncommitted_bytes: 0,
-            backlog_bytes: 0,
+            backlog_bytes: Counter::default(),
             waiting: VecDeque::new(),
             uncommitted_bytes_max: MAX,
             backlog_bytes_max: MAX as usize,
@@ -111,8 +112,9 @@ mod tests {
 
     #[test]
     fn a_backlog_slows_its_publishers_long_before_it_refuses_them() {
-        let state = |bytes| {
-            let admission = Admission { backlog_bytes: bytes, ..admission() };
+        let state = |bytes: usize| {
+            let admission = admission();
+            let _backlog = admission.backlog_bytes.try_take(bytes as u64, MAX);
             (admission.is_congested(bytes), admission.may_queue(1, bytes), admission.may_queue(0, 0))
         };
         assert_eq!([300, 301].map(state), [(false, true, true), (true, true, true)]);

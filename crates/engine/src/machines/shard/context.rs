@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
 use api::jetstream::stream::Storage;
+use budget::Counter;
 use multiraft::{GroupId, NodeConfig, NodeId, PeerId};
 
 use super::admission::Admission;
@@ -55,7 +56,7 @@ pub(super) struct Context {
     /// Leaders without a quorum that can append. They refuse messages, and do not count as uncommitted.
     pub(super) blocked: BTreeSet<GroupId>,
     /// The size of all retained logs of memory streams.
-    pub(super) retained_bytes: usize,
+    pub(super) retained_bytes: Counter,
     /// Running background jobs.
     pub(super) jobs: usize,
     /// The time at the start of the turn.
@@ -79,9 +80,9 @@ impl Context {
             catch_ups: CatchUps::default(),
             exports: Exports::default(),
             reopens: Reopens::default(),
-            admission: Admission::new(&shared.config),
+            admission: Admission::new(&shared.config, shared.shards[number].held_bytes.clone()),
             blocked: BTreeSet::new(),
-            retained_bytes: 0,
+            retained_bytes: Counter::default(),
             jobs: 0,
             now: shared.now(),
             phase: Phase::Running,

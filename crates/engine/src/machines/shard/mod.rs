@@ -370,7 +370,6 @@ impl Machine for Shard {
         self.spread();
         let (received, cx) = (std::mem::take(&mut self.received_bytes), &self.replicas.cx);
         cx.shared.shard_loads[self.number].finish_turn(received, cx.wal.unsynced_bytes());
-        cx.mailbox.set_held_bytes(cx.admission.backlog_bytes);
         self.advance_shutdown();
         let Context { shared, now, .. } = &self.replicas.cx;
         shared.memory.balance(&shared.settings.load(), &shared.storage.cache, &shared.usage, now.wall);

@@ -8,6 +8,7 @@ use api::ApiError;
 use api::error::jetstream::ErrorCode;
 
 use super::Clients;
+use crate::base::mailbox::Weighted;
 use crate::base::message::Outbound;
 use crate::machines::shard::context::Context;
 use crate::machines::shard::replica::local::Local;
@@ -34,11 +35,12 @@ impl Clients {
         let is_blocked = is_message(&input) && cx.blocked.contains(&local.group);
         // The API bounds the number of requests.
         let is_bounded = matches!(input, ClientInput::Request(..) | ClientInput::Reconfigure);
-        if is_bounded || !is_blocked && self.backlog.has_room(&cx.admission) {
+        if is_bounded || !is_blocked && cx.admission.may_queue(self.backlog.len(), self.backlog.bytes()) {
             if self.backlog.is_empty() {
                 cx.admission.waiting.push_back(local.group);
             }
-            self.backlog.push(input, &mut cx.admission);
+            let bytes = size_of::<ClientInput>() + input.size();
+            self.backlog.push_back(input, bytes, [&cx.admission.backlog_bytes]);
             self.publish_congestion(local, cx);
         } else if let ClientInput::Publish(message) = input {
             // A mirror or source sees the gap instead, and asks again.
@@ -53,7 +55,7 @@ impl Clients {
 
     /// Whether the first input of the backlog can be handled now.
     pub(crate) fn can_resume(&self, local: &Local, log: &Log, cx: &Context) -> bool {
-        let first = self.backlog.front();
+        let first = self.backlog.iter().next();
         // A failed stream refuses messages at once.
         first.is_some_and(|input| {
             !is_message(input) || takes_message(local, log, cx) || local.failure().is_some()
@@ -62,7 +64,7 @@ impl Clients {
 
     /// Drops the waiting messages, and answers the waiting requests with `error`.
     pub(crate) fn refuse_backlog(&mut self, local: &Local, cx: &mut Context, error: &ApiError) {
-        while let Some(input) = self.backlog.pop(&mut cx.admission) {
+        while let Some(input) = self.backlog.pop_front() {
             if let ClientInput::Request(_, respond) = input {
                 respond(&mut *cx.outgoing, Err(error.clone()));
             }
@@ -71,7 +73,7 @@ impl Clients {
     }
 
     pub(crate) fn publish_congestion(&self, local: &Local, cx: &Context) {
-        let is_congested = self.backlog.is_congested(&cx.admission);
+        let is_congested = cx.admission.is_congested(self.backlog.bytes());
         // Publishers read it for every message, so it is written only when it changes.
         if local.entry.is_congested.load(Relaxed) != is_congested {
             local.entry.is_congested.store(is_congested, Relaxed);
@@ -79,8 +81,8 @@ impl Clients {
     }
 
     /// Takes the first input of the backlog, if it can be handled now.
-    pub(crate) fn resume(&mut self, local: &Local, log: &Log, cx: &mut Context) -> Option<ClientInput> {
-        self.can_resume(local, log, cx).then(|| self.backlog.pop(&mut cx.admission))?
+    pub(crate) fn resume(&mut self, local: &Local, log: &Log, cx: &Context) -> Option<ClientInput> {
+        self.can_resume(local, log, cx).then(|| self.backlog.pop_front())?
     }
 }
 

@@ -1,6 +1,5 @@
 //! A replica's clients: its subscriptions, and the input and output that wait for it.
 
-mod backlog;
 mod backpressure;
 mod handover;
 mod interest;
@@ -13,6 +12,7 @@ use std::time::Duration;
 
 use api::ApiError;
 use api::error::jetstream::ErrorCode;
+use budget::Queue;
 use jetstream::{ClusterVersion, Request, Token};
 
 use super::leadership::Leadership;
@@ -22,7 +22,6 @@ use super::stage::Stage;
 use crate::base::message::Inbound;
 use crate::machines::shard::context::Context;
 use crate::runtime::input::{ClientInput, Respond};
-use backlog::Backlog;
 pub(super) use backpressure::refuse_publish;
 use handover::{Courier, Handover};
 use interest::Interest;
@@ -40,8 +39,9 @@ const DRAIN_MAX: Duration = Duration::from_millis(500);
 pub(in crate::machines::shard) struct Clients {
     interest: Interest,
     requests: Requests,
-    /// These two are empty unless the stream leads.
-    backlog: Backlog,
+    /// The messages that a leader cannot propose yet, and the requests that came after them.
+    backlog: Queue<ClientInput, 1>,
+    /// Empty unless the stream leads.
     barriers: ReadBarriers,
     handover: Handover,
 }
@@ -184,11 +184,10 @@ impl Clients {
 
     pub(super) fn leave_shard(&self, local: &Local, cx: &mut Context) {
         cx.admission.waiting.retain(|group| *group != local.group);
-        cx.admission.backlog_bytes -= self.backlog.bytes();
     }
 
-    pub(super) fn join_shard(&self, local: &Local, cx: &mut Context) {
+    pub(super) fn join_shard(&mut self, local: &Local, cx: &mut Context) {
         cx.admission.waiting.extend(self.has_backlog().then_some(local.group));
-        cx.admission.backlog_bytes += self.backlog.bytes();
+        self.backlog.transfer([&cx.admission.backlog_bytes]);
     }
 }

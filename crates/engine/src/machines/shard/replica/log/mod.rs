@@ -37,7 +37,7 @@ impl Log {
     }
 
     pub(super) fn retains_entries(&self) -> bool {
-        !self.retained.is_empty()
+        !self.retained.entries.is_empty()
     }
 
     pub(crate) fn count_uncommitted(&mut self, local: &Local, cx: &mut Context) {
@@ -60,7 +60,7 @@ impl Log {
                 local.descriptor.membership = membership;
             }
             if local.is_replicated() && local.stage().is_leader() {
-                self.retained.append(persist.entries, &mut cx.retained_bytes);
+                self.retained.append(persist.entries, &cx.retained_bytes);
             }
             cx.raft.persisted(local.group, ticket);
             return Ok(());
@@ -112,7 +112,7 @@ impl Log {
         if self.retains_entries() {
             let (floor, bytes_max) =
                 (cx.retention_floor(local.group), cx.shared.config.inflight_bytes_max / 2);
-            self.retained.trim(floor, &mut cx.retained_bytes, bytes_max as usize);
+            self.retained.trim(floor, &cx.retained_bytes, bytes_max);
         }
     }
 
@@ -133,18 +133,17 @@ impl Log {
     }
 
     pub(super) fn end_leadership(&mut self, cx: &mut Context) {
-        std::mem::take(&mut self.retained).discard(&mut cx.retained_bytes);
+        self.retained = RetainedLog::default();
         cx.admission.uncommitted_bytes -= std::mem::take(&mut self.uncommitted_bytes);
     }
 
     pub(super) fn leave_shard(&self, cx: &mut Context) {
         cx.admission.uncommitted_bytes -= self.uncommitted_bytes;
-        cx.retained_bytes -= self.retained.bytes();
     }
 
-    pub(super) fn join_shard(&self, cx: &mut Context) {
+    pub(super) fn join_shard(&mut self, cx: &mut Context) {
         cx.admission.uncommitted_bytes += self.uncommitted_bytes;
-        cx.retained_bytes += self.retained.bytes();
+        self.retained.entries.transfer([&cx.retained_bytes]);
     }
 }
 
