@@ -27,16 +27,19 @@ pub enum Purpose {
     Clients,
     /// Unanswered API requests.
     Requests,
+    /// Input that waits within a stream: direct gets, sourced messages, committed entries and the chunks of a restore.
+    Queues,
 }
 
 impl Purpose {
     /// All purposes, with their names in metrics.
-    pub const ALL: [(Self, &str); 5] = [
+    pub const ALL: [(Self, &str); 6] = [
         (Self::MemoryStreams, "memory_streams"),
         (Self::Indexes, "indexes"),
         (Self::MessageIds, "message_ids"),
         (Self::Clients, "consumers_and_batches"),
         (Self::Requests, "api_requests"),
+        (Self::Queues, "stream_queues"),
     ];
 }
 

@@ -32,6 +32,11 @@ const BATCH_TIMEOUT_DEFAULT: Duration = Duration::from_secs(10);
 /// Messages that a stream removes before other streams get a turn.
 const STEP_REMOVALS_DEFAULT: u64 = 8192;
 
+/// Bytes that any queue of a stream may hold, however full the others are.
+const QUEUE_BYTES_FREE: usize = 64 << 10;
+/// Bytes of one such queue.
+const QUEUE_BYTES_MAX: usize = 64 << 20;
+
 /// One part in this many of the memory budget always stays free.
 const MARGIN_PART: u64 = 32;
 
@@ -75,7 +80,7 @@ pub struct ServerLimits {
     pub waiting_bytes_max: u64,
     /// Bytes of [`Purpose::MessageIds`].
     pub id_bytes_max: u64,
-    /// Bytes of any one queue of messages or requests, where that is less than the queue's own limit.
+    /// Bytes of [`Purpose::Queues`], and likewise of [`Purpose::Requests`].
     pub queue_bytes_max: usize,
     /// Several accounts have JetStream, so none of them may use up a server-wide limit.
     pub is_shared: bool,
@@ -405,6 +410,24 @@ impl Limits {
             _ => true,
         };
         is_within_cap && server.admits(self.server.memory_budget, account, purpose, bytes)
+    }
+
+    /// The counters of a stream's queues.
+    pub fn queues(&self) -> [&Counter; 2] {
+        self.server_usage.memory.counters(&self.account_usage.memory, Purpose::Queues)
+    }
+
+    /// Whether a queue that has `queued` bytes may take `bytes` more.
+    pub fn may_queue(&self, queued: usize, bytes: usize) -> bool {
+        let (own, cap) = (queued + bytes, self.server.queue_bytes_max);
+        let [used, held] = self.queues().map(|counter| counter.get() + bytes as u64);
+        own <= QUEUE_BYTES_FREE.min(cap)
+            || own <= QUEUE_BYTES_MAX && self.server.fits_share(cap as u64, used, held)
+    }
+
+    /// How many times over their limits a queue of this size, or all queues, are.
+    pub(crate) fn queue_excess(&self, queued: usize) -> usize {
+        (queued / QUEUE_BYTES_MAX).max(self.queues()[0].get() as usize / self.server.queue_bytes_max.max(1))
     }
 
     /// Whether `bytes` more fit if no share and no room for copies is left free.

@@ -1,12 +1,11 @@
 //! The state machine of one source or mirror on the stream's leader.
 
-use std::collections::VecDeque;
-
 use api::ApiError;
 use api::duration::Nanos;
 use api::error::jetstream::ErrorCode;
 use api::jetstream::consumer::{AckPolicy, ConsumerConfig, SequenceInfo};
 use api::jetstream::stream::{SEQUENCE_MAX, StreamSource, StreamSourceInfo};
+use budget::Queue;
 use bytes::Bytes;
 use serde::Deserialize;
 use store::Timestamp;
@@ -25,8 +24,6 @@ use super::rewrite::Rewriter;
 use crate::effect::{Effect, Effects, Send};
 use crate::facts::StreamFacts;
 
-/// Bytes of deliveries that may arrive before the response. The origin's first window is smaller.
-const EARLY_BYTES_MAX: usize = 8 << 20;
 /// A mirror that lags by fewer messages serves direct gets for its origin.
 const CAUGHT_UP_LAG: u64 = 10;
 
@@ -77,8 +74,7 @@ pub(crate) struct Source {
     probe: Probe,
     retry: Retry,
     /// Messages that arrived before the response.
-    early: VecDeque<Sourced>,
-    early_bytes: usize,
+    early: Queue<Sourced>,
     /// When the last message from a consumer arrived.
     heard_at: Option<Timestamp>,
     /// Why the last request failed.
@@ -118,8 +114,7 @@ impl Source {
             flow_control: FlowControl::default(),
             probe: Probe::default(),
             retry,
-            early: VecDeque::new(),
-            early_bytes: 0,
+            early: Queue::default(),
             heard_at: None,
             error: None,
             direct_gets: DirectGets::No,
@@ -172,10 +167,14 @@ impl Source {
                 return self.handle_response(ctx, &message);
             }
             Phase::Requested { early: Some(own), .. } if own == inbox => {
-                let bytes = message.headers.len() + message.payload.len();
-                if self.early_bytes + bytes <= EARLY_BYTES_MAX {
-                    self.early_bytes += bytes;
-                    self.early.push_back(message);
+                let bytes = size_of::<Sourced>()
+                    + message.subject.len()
+                    + message.headers.len()
+                    + message.payload.len();
+                let limits = ctx.outside.limits();
+                // A dropped message shows as a gap, and is fetched again.
+                if self.early.is_empty() || limits.may_queue(self.early.bytes(), bytes) {
+                    self.early.push_back(message, bytes, limits.queues());
                 }
             }
             _ => match self.probe.handle_response(ctx, inbox) {
@@ -323,7 +322,7 @@ impl Source {
         };
         inboxes.into_iter().flatten().for_each(|inbox| ctx.unsubscribe(inbox));
         self.probe.cancel(ctx);
-        (self.early, self.early_bytes) = Default::default();
+        self.early = Queue::default();
         self.flow_control = FlowControl::default();
         self.timeout = ctx.now();
     }

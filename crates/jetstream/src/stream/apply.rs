@@ -4,9 +4,8 @@
 //! before that entry, the state must not be saved or sent, and the leader holds back publishes, requests and
 //! deliveries. Clients therefore see one change, which survives a crash whole.
 
-use std::collections::VecDeque;
-
 use api::jetstream::stream::StreamConfig;
+use budget::Queue;
 use bytes::Bytes;
 use store::stream::{Append, Error as StoreError, WrittenAhead};
 
@@ -17,10 +16,9 @@ use crate::command::{Command, Store, commands, offset_after};
 use crate::effect::{Effect, Effects};
 use crate::outside::Outside;
 
-/// Bytes of committed entries that may queue behind a paused command. Each further entry takes a step itself.
-const QUEUED_BYTES_MAX: usize = 64 << 20;
-/// Such a step has one removal for this many bytes of the entry. That rate doubles with each further multiple of the
-/// limit, so the queue grows with the logarithm of the command's work, and a turn's work follows its input.
+/// An entry that finds the queue full takes a step itself, with one removal for this many of its bytes. That rate
+/// doubles with each further multiple of the limit, so the queue grows with the logarithm of the command's work, and a
+/// turn's work follows its input.
 const OVERFLOW_BYTES_PER_REMOVAL: u64 = 8;
 /// A step applies this many bytes of queued entries for each removal of its allowance.
 const APPLIED_BYTES_PER_REMOVAL: u64 = 512;
@@ -30,26 +28,9 @@ const PREFETCH: usize = 32;
 /// The commands after the paused one, then later entries, each with its log index.
 #[derive(Debug, Default)]
 pub(super) struct EntryQueue {
-    entries: VecDeque<(u64, Bytes)>,
-    bytes: usize,
+    entries: Queue<(u64, Bytes)>,
     /// The applied index once all entries are done.
     covered: u64,
-}
-
-impl EntryQueue {
-    fn push_front(&mut self, index: u64, entry: Bytes) {
-        self.bytes += entry.len();
-        self.entries.push_front((index, entry));
-    }
-
-    fn push_back(&mut self, index: u64, entry: Bytes) {
-        self.bytes += entry.len();
-        self.entries.push_back((index, entry));
-    }
-
-    fn pop_front(&mut self) -> Option<(u64, Bytes)> {
-        self.entries.pop_front().inspect(|(_, entry)| self.bytes -= entry.len())
-    }
 }
 
 impl Stream {
@@ -79,18 +60,19 @@ impl Stream {
         index: u64,
         entry: &Bytes,
     ) {
-        let last = self.entries.entries.back().map_or(self.state.applied, |(index, _)| *index);
+        let last = self.entries.entries.iter().next_back().map_or(self.state.applied, |(index, _)| *index);
         assert!(index > last, "entry {index} after {last}");
-        let limits = &outside.limits().server;
+        let limits = outside.limits();
         if self.is_applying() {
-            self.entries.push_back(index, entry.clone());
-            let times_full = self.entries.bytes / limits.queue_bytes_max.clamp(1, QUEUED_BYTES_MAX);
-            if let Some(doublings) = times_full.checked_sub(1) {
+            let queue = &mut self.entries.entries;
+            queue.push_back((index, entry.clone()), entry.len(), limits.queues());
+            if !limits.may_queue(queue.bytes(), 0) {
+                let doublings = limits.queue_excess(queue.bytes()).saturating_sub(1);
                 let removals = (entry.len() as u64).div_ceil(OVERFLOW_BYTES_PER_REMOVAL);
                 self.take_step(outside, effects, removals.saturating_mul(1 << doublings.min(63)));
             }
         } else if self.failure().is_none() {
-            self.state.begin_step(limits.step_removals_max);
+            self.state.begin_step(limits.server.step_removals_max);
             self.apply_entry(outside, effects, index, entry);
         }
     }
@@ -126,7 +108,7 @@ impl Stream {
         let mut bytes_left = allowance.saturating_mul(APPLIED_BYTES_PER_REMOVAL);
         while bytes_left > 0
             && !self.state.is_paused()
-            && let Some((index, entry)) = self.entries.pop_front()
+            && let Some((index, entry)) = self.entries.entries.pop_front()
         {
             bytes_left = bytes_left.saturating_sub(entry.len() as u64);
             self.apply_entry(outside, effects, index, &entry);
@@ -228,7 +210,8 @@ impl Stream {
                 return self.fail(effects, &error);
             }
             if self.state.is_paused() {
-                self.entries.push_front(index, entry.slice(offset_after(entry, at + 1)..));
+                let rest = entry.slice(offset_after(entry, at + 1)..);
+                self.entries.entries.push_front((index, rest), entry.len(), outside.limits().queues());
                 break;
             }
         }

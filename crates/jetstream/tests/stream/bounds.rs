@@ -272,3 +272,24 @@ fn assert_counts(bench: &mut Bench, consumers: [(&str, (i64, u64)); 2]) {
         assert_eq!(counts, Some(expected));
     }
 }
+
+#[test]
+fn the_waiting_gets_of_all_streams_share_one_limit() {
+    let mut limits = jetstream::limits::Limits::default();
+    (limits.server.queue_bytes_max, limits.server.is_shared) = (MEBIBYTE, true);
+    let other_account = jetstream::limits::Limits { account_usage: Default::default(), ..limits.clone() };
+    let mut benches = [&limits, &limits, &other_account].map(|limits| {
+        let mut bench = Bench::with(r#""allow_direct":true"#);
+        bench.world.limits = limits.clone();
+        bench.publish("s.a", Bytes::new(), "found".into(), None);
+        for _ in 0..50 {
+            let request = serde_json::from_str(r#"{"last_by_subj":"s.a"}"#).unwrap();
+            bench.request(Request::DirectGet { reply: vec![b'r'; 30_000].into(), request });
+        }
+        bench.request(Request::Purge(Default::default()));
+        bench
+    });
+    assert_eq!(benches.each_mut().map(|bench| answers_with(&bench.settle(), "found")), [25, 2, 3]);
+    assert!(benches.iter().all(|bench| bench.stream.state().messages == 0));
+    assert_eq!(limits.queues().map(budget::Counter::get), [0, 0]);
+}

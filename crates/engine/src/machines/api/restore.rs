@@ -3,7 +3,6 @@
 //! The meta leader builds a draft, and the catalogue takes it once it is complete and durable. Until then it
 //! is invisible, and a failure leaves nothing behind.
 
-use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -34,9 +33,8 @@ use crate::runtime::shared::Shared;
 use crate::storage::draft::Draft;
 
 const CHUNK_WITHIN: Duration = Duration::from_secs(5);
-/// Chunks that may wait: a backup's largest window, in bytes and in its smallest chunks.
-const QUEUED_BYTES_MAX: usize = 32 << 20;
-const QUEUED_CHUNKS_MAX: usize = 32 << 10;
+/// The charge for a waiting chunk in addition to its payload.
+const CHUNK_OVERHEAD_BYTES: usize = 512;
 
 pub(super) fn begin(ctx: Ctx, outgoing: &mut Outgoing, name: &str, transfers: &mut Transfers) {
     let mut config = match ctx.required_body::<request::Restore>() {
@@ -72,13 +70,13 @@ enum Step {
 /// Receives the client's chunks and the results of background steps.
 struct Inbox {
     shared: Arc<Shared>,
+    account: Arc<AccountEntry>,
     queue: Mutex<Queue>,
 }
 
 #[derive(Default)]
 struct Queue {
-    chunks: VecDeque<Inbound>,
-    bytes: usize,
+    chunks: budget::Queue<Inbound>,
     has_overflowed: bool,
     is_closed: bool,
     step: Option<Result<Step, ApiError>>,
@@ -97,12 +95,12 @@ impl Handler for Inbox {
         if queue.is_closed {
             return false;
         }
-        queue.bytes += message.payload.len();
-        let bytes_max = QUEUED_BYTES_MAX.min(self.shared.settings.load().limits.queue_bytes_max);
-        queue.has_overflowed = queue.bytes > bytes_max || queue.chunks.len() >= QUEUED_CHUNKS_MAX;
+        let (limits, bytes) = (self.account.limits.load(), CHUNK_OVERHEAD_BYTES + message.payload.len());
+        // A client that waits for each answer is never refused.
+        queue.has_overflowed = !queue.chunks.is_empty() && !limits.may_queue(queue.chunks.bytes(), bytes);
         queue.is_closed = queue.has_overflowed || message.reply.is_none() || message.payload.is_empty();
         if !queue.has_overflowed {
-            queue.chunks.push_back(Inbound::copy(message));
+            queue.chunks.push_back(Inbound::copy(message), bytes, limits.queues());
         }
         self.shared.api.lock().push_optional(ApiInput::Wake);
         !queue.has_overflowed
@@ -144,7 +142,7 @@ impl Restore {
                 client: ctx.client(),
                 domain: shared.domain(),
             },
-            inbox: Arc::new(Inbox { shared, queue: Mutex::default() }),
+            inbox: Arc::new(Inbox { shared, account: Arc::clone(&account), queue: Mutex::default() }),
             origin: ctx.origin(),
             ctx: Some(ctx),
             draft: None,
@@ -194,8 +192,7 @@ impl Restore {
         let Some(mut draft) = self.draft.take_if(|_| queue.has_overflowed || !queue.chunks.is_empty()) else {
             return;
         };
-        let Inbound { reply, headers, payload, .. } = queue.chunks.pop_front().unwrap_or_default();
-        queue.bytes -= headers.len() + payload.len();
+        let Inbound { reply, payload, .. } = queue.chunks.pop_front().unwrap_or_default();
         let refusal = if queue.has_overflowed {
             Some("too many unacknowledged chunks".to_owned())
         } else {

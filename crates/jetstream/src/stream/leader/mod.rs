@@ -25,10 +25,9 @@ mod sources;
 mod update_reply;
 mod validate;
 
-use std::collections::VecDeque;
-
 use api::ApiError;
 use api::jetstream::stream::{Retention, StreamInfo};
+use budget::Queue;
 use bytes::Bytes;
 use store::Timestamp;
 use store::stream::Error as StoreError;
@@ -66,7 +65,7 @@ use crate::source::Sourced;
 pub(super) struct Leader {
     proposer: Proposer,
     /// A publish that depends on a pending removal, and the requests behind it.
-    waiting: VecDeque<Input>,
+    waiting: Queue<Input>,
     reads: ReadQueue,
     atomic_batches: AtomicBatches,
     fast_batches: FastBatches,
@@ -95,7 +94,7 @@ impl Leader {
         let mut leader = Box::new(Self {
             since: ctx.now(),
             proposer: Proposer::new(&ctx.state),
-            waiting: VecDeque::new(),
+            waiting: Queue::default(),
             reads: ReadQueue::default(),
             atomic_batches: AtomicBatches::default(),
             fast_batches: FastBatches::default(),
@@ -270,7 +269,7 @@ impl Leader {
         to_publishes: &ApiError,
     ) {
         self.import_parts.clear();
-        let reads = std::iter::from_fn(|| self.reads.pop()).map(|(token, _)| token);
+        let reads = std::iter::from_fn(|| self.reads.waiting.pop_front()).map(|(token, _)| token);
         for token in reads.chain(self.proposer.pending.take_requests()) {
             effects.push(Effect::Reply(token, Err(to_requests.clone())));
         }

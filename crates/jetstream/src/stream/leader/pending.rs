@@ -6,6 +6,7 @@
 use std::cell::OnceCell;
 use std::collections::VecDeque;
 
+use budget::Permit;
 use bytes::Bytes;
 use hashbrown::HashMap;
 use store::Timestamp;
@@ -33,7 +34,7 @@ pub(super) enum PendingCommand {
     /// The progress of a fast batch, with the length of its command.
     BatchProgress(usize),
     /// Not a command, but a request that must see the commands before it.
-    Request(Token, Box<Request>),
+    Request(Token, Box<(Request, Permit)>),
     /// Not a command, but the answer to an update that must reflect the commands before it.
     UpdateReply(UpdateReply),
 }

@@ -30,7 +30,8 @@ impl Leader {
         let waiting =
             if self.holds_input(&ctx.state) { Some(publish) } else { self.try_publish(ctx, publish) };
         if let Some(publish) = waiting {
-            self.waiting.push_back(Input::Publish(publish));
+            let bytes = publish.headers.len() + publish.payload.len();
+            self.waiting.push_back(Input::Publish(publish), bytes, ctx.limits().queues());
         }
     }
 
@@ -41,7 +42,8 @@ impl Leader {
             Some(Input::Request(token, request)) => self.order_request(ctx, direct_gets, token, *request),
             Some(Input::Publish(publish)) => {
                 if let Some(publish) = self.try_publish(ctx, publish) {
-                    self.waiting.push_front(Input::Publish(publish));
+                    let bytes = publish.headers.len() + publish.payload.len();
+                    self.waiting.push_front(Input::Publish(publish), bytes, ctx.limits().queues());
                     return false;
                 }
             }

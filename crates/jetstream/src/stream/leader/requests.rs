@@ -6,6 +6,7 @@ use api::ApiError;
 use api::error::jetstream::ErrorCode;
 use api::jetstream::request::{MsgGet, Purge};
 use api::jetstream::stream::{Retention, SEQUENCE_MAX, StreamConfig};
+use budget::Permit;
 
 use super::consumer_requests::Handled;
 use super::pending::PendingCommand;
@@ -20,9 +21,6 @@ use crate::stream::context::Context;
 use crate::stream::read;
 use crate::stream::read::direct::{self, DirectGets};
 
-/// Most requests that may wait for pending commands. Further ones are refused.
-const REQUESTS_MAX: usize = 20_000;
-
 impl Leader {
     pub(crate) fn handle_request(
         &mut self,
@@ -34,11 +32,9 @@ impl Leader {
         if !self.holds_input(&ctx.state) {
             return self.order_request(ctx, direct_gets, token, request);
         }
-        // An update cannot be refused, because the catalogue has it already.
-        if self.waiting.len() >= REQUESTS_MAX && !matches!(request, Request::UpdateStream { .. }) {
-            return refuse_as_busy(ctx, token, request);
+        if let Some(bytes) = admit(ctx, &request, self.waiting.bytes()) {
+            self.waiting.push_back(Input::Request(token, Box::new(request)), bytes, ctx.limits().queues());
         }
-        self.waiting.push_back(Input::Request(token, Box::new(request)));
     }
 
     /// Executes a request, or queues it behind the pending commands.
@@ -56,10 +52,9 @@ impl Leader {
         }
         if !self.must_wait(ctx, &request) {
             self.execute(ctx, direct_gets, token, request);
-        } else if self.proposer.pending.requests() >= REQUESTS_MAX {
-            refuse_as_busy(ctx, token, request);
-        } else {
-            self.proposer.pending.push(PendingCommand::Request(token, Box::new(request)));
+        } else if let Some(bytes) = admit(ctx, &request, self.proposer.pending.requests() * size(&request)) {
+            let permit = Permit::new(ctx.limits().queues(), bytes as u64);
+            self.proposer.pending.push(PendingCommand::Request(token, Box::new((request, permit))));
         }
     }
 
@@ -86,12 +81,12 @@ impl Leader {
             match waiting {
                 PendingCommand::UpdateReply(reply) => self.continue_update_reply(ctx, reply),
                 PendingCommand::Request(token, request)
-                    if matches!(*request, Request::StreamInfo(_)) && self.info_awaits_expiry(ctx) =>
+                    if matches!(request.0, Request::StreamInfo(_)) && self.info_awaits_expiry(ctx) =>
                 {
                     self.proposer.pending.push(PendingCommand::Request(token, request));
                 }
                 PendingCommand::Request(token, request) if !self.proposer.pending.has_consumer_changes() => {
-                    self.execute(ctx, direct_gets, token, *request);
+                    self.execute(ctx, direct_gets, token, request.0);
                 }
                 held_up => self.proposer.pending.push(held_up),
             }
@@ -156,10 +151,8 @@ impl Leader {
     ) {
         if !self.reads.is_busy() {
             self.answer_read(ctx, direct_gets, token, request);
-        } else if self.reads.is_full() {
-            refuse_as_busy(ctx, token, request);
-        } else {
-            self.reads.push(token, request);
+        } else if let Some(bytes) = admit(ctx, &request, self.reads.waiting.bytes()) {
+            self.reads.waiting.push_back((token, request), bytes, ctx.limits().queues());
         }
     }
 
@@ -288,9 +281,24 @@ fn is_unaffected(view: &View<'_>, request: &MsgGet) -> bool {
     }
 }
 
-fn refuse_as_busy(ctx: &mut Context<'_>, token: Token, request: Request) {
-    match request {
-        Request::DirectGet { reply, .. } => direct::send_status(ctx.env.effects, reply, direct::BUSY),
-        _ => ctx.reply(token, Err(ErrorCode::CLUSTER_NOT_AVAIL.into())),
+/// Returns the charge for a request that joins a queue of `queued` bytes, or refuses a direct get that does not fit.
+fn admit(ctx: &mut Context<'_>, request: &Request, queued: usize) -> Option<usize> {
+    let bytes = size(request);
+    if let Request::DirectGet { reply, .. } = request
+        && !ctx.limits().may_queue(queued, bytes)
+    {
+        direct::send_status(ctx.env.effects, reply.clone(), direct::BUSY);
+        return None;
     }
+    Some(bytes)
+}
+
+/// The API has charged all requests except direct gets.
+fn size(request: &Request) -> usize {
+    let Request::DirectGet { reply, request: get } = request else { return 0 };
+    let subjects = get.multi_last.iter().chain([&get.last_by_subj, &get.next_by_subj]);
+    size_of::<Request>()
+        + size_of::<MsgGet>()
+        + reply.len()
+        + subjects.map(|subject| size_of::<String>() + subject.len()).sum::<usize>()
 }

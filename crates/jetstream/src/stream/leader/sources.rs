@@ -3,11 +3,10 @@
 //! A message whose validation depends on a pending removal waits in a backlog, with all messages after it. The
 //! origin gets its flow control answer only when the messages before the request are applied.
 
-use std::collections::VecDeque;
-
 use api::jetstream::consumer::AckPolicy;
 use api::jetstream::metadata::LINEAGE;
 use api::jetstream::stream::StreamSourceInfo;
+use budget::Queue;
 use bytes::Bytes;
 use store::Timestamp;
 
@@ -25,9 +24,6 @@ use crate::source::{self, Kind, Outcome, Source, Sourced, Taken, index_name};
 use crate::stream::context::Context;
 use crate::stream::state::ReplicatedState;
 
-/// Most bytes in the backlog. The origin has to send further messages again.
-const BACKLOG_BYTES_MAX: usize = 64 << 20;
-
 /// Assigns source ids. It outlives a term, so that a late message never reaches a later source.
 #[derive(Debug, Clone, Copy, Default)]
 pub(crate) struct SourceIds(u32);
@@ -37,13 +33,12 @@ pub(super) struct Sources {
     /// In the order of the configuration.
     list: Vec<Source>,
     ids: SourceIds,
-    backlog: VecDeque<Taken>,
-    backlog_bytes: usize,
+    backlog: Queue<Taken>,
 }
 
 impl Sources {
     pub(super) fn new(ids: SourceIds) -> Self {
-        Self { list: Vec::new(), ids, backlog: VecDeque::new(), backlog_bytes: 0 }
+        Self { list: Vec::new(), ids, backlog: Queue::default() }
     }
 
     /// Starts, updates and removes sources to match the configuration.
@@ -159,10 +154,9 @@ impl Sources {
         }
         let had_backlog = !self.backlog.is_empty();
         while let Some(message) = self.backlog.pop_front() {
-            self.backlog_bytes -= size(&message);
             if !self.try_propose(ctx, proposer, &message) {
-                self.backlog_bytes += size(&message);
-                return self.backlog.push_front(message);
+                let bytes = size(&message);
+                return self.backlog.push_front(message, bytes, ctx.limits().queues());
             }
         }
         if had_backlog {
@@ -190,11 +184,11 @@ impl Sources {
         if self.backlog.is_empty() && self.try_propose(ctx, proposer, &message) {
             return;
         }
-        if self.backlog_bytes + size(&message) > BACKLOG_BYTES_MAX.min(ctx.limits().server.queue_bytes_max) {
+        let bytes = size(&message);
+        if !ctx.limits().may_queue(self.backlog.bytes(), bytes) {
             return self.refuse(ctx, proposer, &message);
         }
-        self.backlog_bytes += size(&message);
-        self.backlog.push_back(message);
+        self.backlog.push_back(message, bytes, ctx.limits().queues());
     }
 
     /// Proposes, skips or refuses a message. Returns false if it must wait.
@@ -241,7 +235,6 @@ impl Sources {
     /// Drops the waiting messages of a source from this origin sequence on.
     fn discard_backlog(&mut self, source: u32, from: u64) {
         self.backlog.retain(|message| message.source != source || message.sequence < from);
-        self.backlog_bytes = self.backlog.iter().map(size).sum();
     }
 }
 

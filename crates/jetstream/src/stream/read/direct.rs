@@ -7,6 +7,7 @@ use std::collections::VecDeque;
 
 use api::jetstream::request::MsgGet;
 use api::jetstream::stream::Storage;
+use budget::Queue;
 use bytes::Bytes;
 use codec::header::Builder;
 use store::Timestamp;
@@ -16,6 +17,7 @@ use super::get;
 use crate::clock::{api_time, timestamp};
 use crate::consumer::Budget;
 use crate::effect::{Effect, Effects, Send};
+use crate::limits::Limits;
 use crate::stream::state::ReplicatedState;
 
 /// Most subjects that a `multi_last` request may match.
@@ -38,7 +40,7 @@ pub(crate) const OFFLINE: &str = "503 Stream Offline";
 /// The unfinished batches of one stream.
 #[derive(Debug, Default)]
 pub(crate) struct DirectGets {
-    batches: VecDeque<Batch>,
+    batches: Queue<Batch>,
 }
 
 #[derive(Debug)]
@@ -56,6 +58,8 @@ struct Batch {
     /// Sequence of the last message sent.
     last: u64,
     omits_headers: bool,
+    /// The memory that it takes.
+    size: usize,
 }
 
 /// The messages that a batch has yet to send.
@@ -94,6 +98,7 @@ impl DirectGets {
     pub(super) fn start(
         &mut self,
         state: &ReplicatedState,
+        limits: &Limits,
         effects: &mut Effects,
         reply: Bytes,
         request: &MsgGet,
@@ -110,23 +115,33 @@ impl DirectGets {
             Batch::range(&*state.store, &reply, request)
         };
         match batch {
-            Ok(batch) if self.batches.len() < BATCHES_MAX => self.batches.push_back(batch),
+            Ok(batch)
+                if self.batches.len() < BATCHES_MAX && limits.may_queue(self.batches.bytes(), batch.size) =>
+            {
+                self.push(batch, limits)
+            }
             Ok(_) => send_status(effects, reply, BUSY),
             Err(refusal) => refusal.send(effects, reply),
         }
+    }
+
+    fn push(&mut self, batch: Batch, limits: &Limits) {
+        let size = batch.size;
+        self.batches.push_back(batch, size, limits.queues());
     }
 
     /// Continues the batches within the budget. Returns true if some are unfinished.
     pub(crate) fn send(
         &mut self,
         state: &ReplicatedState,
+        limits: &Limits,
         effects: &mut Effects,
         budget: &mut Budget,
     ) -> bool {
         while let Some(mut batch) = self.batches.pop_front() {
             loop {
                 if budget.is_spent() {
-                    self.batches.push_back(batch);
+                    self.push(batch, limits);
                     return true;
                 }
                 match batch.next(&*state.store) {
@@ -166,6 +181,7 @@ impl Batch {
             pending,
             last: 0,
             omits_headers: request.no_hdr,
+            size: size_of::<Self>() + reply.len() + request.next_by_subj.len(),
         })
     }
 
@@ -198,6 +214,7 @@ impl Batch {
             found.into_iter().filter(|sequence| *sequence >= request.seq).collect();
         Ok(Self {
             reply: reply.clone(),
+            size: size_of::<Self>() + reply.len() + sequences.len() * size_of::<u64>(),
             pending: sequences.len() as u64,
             selection: Selection::List(sequences),
             up_to,

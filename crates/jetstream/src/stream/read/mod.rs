@@ -37,7 +37,7 @@ pub(super) fn answer(
 ) {
     let answer = match request {
         Request::DirectGet { reply, request } => {
-            return direct_gets.start(&ctx.state, ctx.env.effects, reply, &request);
+            return direct_gets.start(&ctx.state, ctx.env.outside.limits(), ctx.env.effects, reply, &request);
         }
         Request::StreamInfo(details) => {
             Ok(info::with_details(stream_info(ctx), &*ctx.state.store, &details, ctx.limits()))
