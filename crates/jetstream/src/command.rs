@@ -36,6 +36,7 @@ const QUEUE_CONSUMER: u8 = 16;
 const SEEK_CONSUMER: u8 = 17;
 const CONFIGURE_CONSUMER: u8 = 18;
 const FOLLOW_ORIGIN: u8 = 20;
+const START_SOURCES: u8 = 21;
 
 const EXPIRY_MAX_AGE: u8 = 0;
 const EXPIRY_AT: u8 = 1;
@@ -110,6 +111,11 @@ pub enum Command<'a> {
     FollowOrigin {
         /// The source's index name and the origin's lineage, as a JSON pair.
         origin: &'a [u8],
+    },
+    /// Record the state of the stream that decides where new sources begin. It needs cluster version 4.
+    StartSources {
+        /// A JSON object with that state for each source's index name.
+        baselines: &'a [u8],
     },
     /// Delete a message at a client's request.
     Remove {
@@ -274,29 +280,21 @@ impl Command<'_> {
                 out.put_u64_le(*sequence);
                 out.put_i64_le(timestamp.0);
             }
-            Self::FollowOrigin { origin } => {
-                out.put_u8(FOLLOW_ORIGIN);
-                out.put_slice(origin);
-            }
+            Self::FollowOrigin { origin } => put_bytes(out, FOLLOW_ORIGIN, origin),
+            Self::StartSources { baselines } => put_bytes(out, START_SOURCES, baselines),
             Self::Remove { sequence, erase } => {
                 out.put_u8(REMOVE);
                 out.put_u64_le(*sequence);
                 out.put_u8(u8::from(*erase));
             }
-            Self::Expire(sequences) => {
-                out.put_u8(EXPIRE);
-                out.put_slice(sequences.0);
-            }
+            Self::Expire(sequences) => put_bytes(out, EXPIRE, sequences.0),
             Self::Purge { filter, below, keep } => {
                 out.put_u8(PURGE);
                 out.put_u64_le(*below);
                 out.put_u64_le(*keep);
                 out.put_slice(filter);
             }
-            Self::Update { config, version: 0 } => {
-                out.put_u8(UPDATE);
-                out.put_slice(config);
-            }
+            Self::Update { config, version: 0 } => put_bytes(out, UPDATE, config),
             Self::Update { config, version } => {
                 out.put_u8(UPDATE_VERSIONED);
                 out.put_u64_le(*version);
@@ -321,10 +319,7 @@ impl Command<'_> {
                 put_consumer(out, RESET_CONSUMER, *id);
                 out.put_u64_le(*sequence);
             }
-            Self::Import { change } => {
-                out.put_u8(IMPORT);
-                out.put_slice(change);
-            }
+            Self::Import { change } => put_bytes(out, IMPORT, change),
             Self::Consumer { id, bytes } => put_consumer(out, CONSUMER, *id).put_slice(bytes),
             Self::QueueConsumer { id, bytes } => put_consumer(out, QUEUE_CONSUMER, *id).put_slice(bytes),
             Self::SeekConsumer { id, sequence } => {
@@ -335,6 +330,12 @@ impl Command<'_> {
             }
         }
     }
+}
+
+/// Writes a command whose only field takes the rest of it.
+fn put_bytes(out: &mut BytesMut, kind: u8, bytes: &[u8]) {
+    out.put_u8(kind);
+    out.put_slice(bytes);
 }
 
 /// Writes the start of a command about one consumer.
@@ -502,6 +503,7 @@ fn decode(bytes: &[u8]) -> Result<Command<'_>, CommandError> {
     Ok(match kind {
         STORE => Command::Store(decode_store(&mut reader)?),
         SKIP => Command::Skip { sequence: reader.u64()?, timestamp: Timestamp(reader.i64()?) },
+        START_SOURCES => Command::StartSources { baselines: reader.rest() },
         FOLLOW_ORIGIN => Command::FollowOrigin { origin: reader.rest() },
         REMOVE => Command::Remove { sequence: reader.u64()?, erase: reader.u8()? != 0 },
         EXPIRE if reader.rest().len().is_multiple_of(8) => Command::Expire(Sequences(reader.rest())),

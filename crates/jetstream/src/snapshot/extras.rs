@@ -8,6 +8,7 @@ use api::jetstream::stream::{StreamConfig, StreamState};
 use serde::{Deserialize, Serialize};
 
 use super::document::SourcePosition;
+use crate::source::mark::Baselines;
 use crate::source::{Lineage, index_name};
 
 /// With more schedules, the state entry could exceed the size that a restore accepts.
@@ -26,6 +27,9 @@ pub struct Extras {
     /// The positions of its sources, by index name. Their last messages may have been removed.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub(crate) sources: BTreeMap<String, SourcePosition>,
+    /// Where its sources begin while they have no position.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub(crate) baselines: Baselines,
     /// When each active schedule is due, by sequence. If this is absent, a restore goes by the messages.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) schedules: Option<BTreeMap<u64, i64>>,

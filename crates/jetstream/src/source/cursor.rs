@@ -2,12 +2,11 @@
 
 use api::jetstream::stream::StreamSource;
 use store::Timestamp;
-use store::stream::State;
 
 use super::context::Context;
 use super::delivery::Delivery;
 use super::lineage::Lineage;
-use super::mark::{EarlierOrigins, Position};
+use super::mark::{Baseline, EarlierOrigins, Position};
 use super::message::Kind;
 use super::origin::Start;
 use crate::clock::api_time;
@@ -40,17 +39,12 @@ pub(super) struct Cursor {
     earlier: EarlierOrigins,
     /// Where the source has continued after it last left an origin.
     resumed_at: u64,
-    /// The time of the stream's last message when the source began. Messages that other sources store before this
-    /// one's first must not move its start.
-    initial_last: Option<Timestamp>,
-    /// Whether the stream had removed messages by then.
-    had_removed: bool,
+    baseline: Baseline,
 }
 
 impl Cursor {
-    pub(super) fn new(Position { sequence, identity, earlier }: Position, stream: &State) -> Self {
-        let (initial_last, had_removed) = (stream.last_timestamp, stream.first_sequence > 1);
-        Self { sequence, identity, earlier, initial_last, had_removed, ..Self::default() }
+    pub(super) fn new(Position { sequence, identity, earlier }: Position, baseline: Baseline) -> Self {
+        Self { sequence, identity, earlier, baseline, ..Self::default() }
     }
 
     pub(super) fn identity(&self) -> &str {
@@ -137,11 +131,11 @@ impl Cursor {
             return Start::Sequence(config.opt_start_seq);
         }
         // A stream that has removed messages is assumed to have had everything older than its last one.
-        let last = self.initial_last.map(api_time);
+        let last = self.baseline.last.map(|time| api_time(Timestamp(time)));
         match (wanted, last) {
             (Some(time), Some(last)) if time < last => Start::Time(last),
             (Some(time), _) => Start::Time(time),
-            (None, Some(last)) if self.had_removed && !self.is_recreated => Start::Time(last),
+            (None, Some(last)) if self.baseline.had_removed && !self.is_recreated => Start::Time(last),
             (None, _) => Start::First,
         }
     }

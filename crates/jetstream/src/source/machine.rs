@@ -15,7 +15,7 @@ use super::cursor::{Cursor, Order};
 use super::delivery::{Delivery, Status};
 use super::flow_control::FlowControl;
 use super::lineage::{Lineage, contradicts};
-use super::mark::Position;
+use super::mark::{Baseline, Position};
 use super::message::{Kind, Outcome, Sourced, Taken};
 use super::origin::{self, ConsumerRequest, Level};
 use super::probe::{Probe, Suspicion};
@@ -99,7 +99,8 @@ impl Source {
         id: u32,
         kind: Kind,
         config: StreamSource,
-        position: Option<&Position>,
+        position: Position,
+        baseline: Baseline,
     ) -> Self {
         let retry = Retry::default();
         Self {
@@ -109,7 +110,7 @@ impl Source {
             inboxes: Inboxes::new(id),
             phase: Phase::Waiting,
             timeout: retry.next_request(ctx),
-            cursor: Cursor::new(position.cloned().unwrap_or_default(), &ctx.state),
+            cursor: Cursor::new(position, baseline),
             unrecorded: None,
             flow_control: FlowControl::default(),
             probe: Probe::default(),

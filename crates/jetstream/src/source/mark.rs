@@ -7,6 +7,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use api::jetstream::stream::SEQUENCE_MAX;
 use bytes::{Buf, BufMut, Bytes, BytesMut};
+use serde::{Deserialize, Serialize};
+use store::stream::State;
 
 use super::delivery::decimal;
 
@@ -102,10 +104,30 @@ impl From<Mark<'_>> for Position {
     }
 }
 
+/// The state of a stream when a source was added. It decides where the source begins, so that messages which the stream
+/// stores before the source's first one do not move that point.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Baseline {
+    /// The time of the stream's last message, in Unix nanoseconds.
+    pub(super) last: Option<i64>,
+    /// Whether the stream had removed messages.
+    pub(super) had_removed: bool,
+}
+
+impl From<State> for Baseline {
+    fn from(stream: State) -> Self {
+        Self { last: stream.last_timestamp.map(|time| time.0), had_removed: stream.first_sequence > 1 }
+    }
+}
+
+/// By index name. Empty before cluster version 4.
+pub(crate) type Baselines = BTreeMap<Box<str>, Baseline>;
+
 /// The positions of a stream's sources, by index name.
 #[derive(Debug, Default)]
 pub(crate) struct Positions {
     known: BTreeMap<Box<str>, Position>,
+    baselines: Baselines,
     /// They changed since the last checkpoint.
     dirty: bool,
     scratch: Vec<u8>,
@@ -120,6 +142,23 @@ impl Positions {
 
     pub(crate) fn get(&self, index: &str) -> Option<&Position> {
         self.known.get(index)
+    }
+
+    pub(crate) fn baselines(&self) -> &Baselines {
+        &self.baselines
+    }
+
+    /// Records the baselines of configured sources that have none.
+    pub(crate) fn add_baselines(&mut self, baselines: Baselines) {
+        for (index, baseline) in baselines.into_iter().filter(|(index, _)| self.known.contains_key(index)) {
+            self.baselines.entry(index).or_insert(baseline);
+            self.dirty = true;
+        }
+    }
+
+    /// The checkpoint item of the baselines, if there are any.
+    pub(crate) fn encode_baselines(&self) -> Option<Bytes> {
+        serde_json::to_vec(Some(&self.baselines).filter(|all| !all.is_empty())?).ok().map(Bytes::from)
     }
 
     /// Records a stored message with this value of the header.
@@ -143,6 +182,7 @@ impl Positions {
     pub(crate) fn configure(&mut self, indexes: &[Box<str>]) -> Vec<Box<str>> {
         let configured: BTreeSet<&Box<str>> = indexes.iter().collect();
         self.known.retain(|index, _| configured.contains(index));
+        self.baselines.retain(|index, _| configured.contains(index));
         let fresh: Vec<Box<str>> =
             indexes.iter().filter(|index| !self.known.contains_key(*index)).cloned().collect();
         self.known.extend(fresh.iter().map(|index| (index.clone(), Position::default())));

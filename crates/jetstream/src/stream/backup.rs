@@ -49,6 +49,7 @@ impl Stream {
         Extras {
             lineage: None,
             sources: Default::default(),
+            baselines: self.state.positions.baselines().clone(),
             origins: self.state.lineages.origins.clone(),
             schedules: is_listed.then(|| firings.map(|firing| (firing.sequence, firing.due.0)).collect()),
         }

@@ -482,3 +482,39 @@ fn a_start_sequence_holds_for_a_stream_that_has_removed_messages_and_restarts() 
     net.pass(5 * SECOND);
     assert_eq!(net.bodies("S"), ["own", "m1"]);
 }
+
+#[test]
+fn a_source_without_messages_keeps_its_start_through_a_restart_and_a_restore() {
+    let config = r#"{"name":"S","subjects":["s"],"max_msgs_per_subject":1,"sources":[{"name":"O"}]}"#;
+    for is_restored in [false, true] {
+        let mut net = with_origin(1);
+        let origin = net.archive("O");
+        net.create(config);
+        net.pass(SECOND);
+        net.publish("S", "s", &[], "replaced");
+        net.publish("S", "s", &[], "own");
+        if is_restored {
+            let archive = net.archive("S");
+            net.restore(config, &archive);
+        } else {
+            net.restart("S");
+        }
+        net.restore(ORIGIN, &origin);
+        net.pass(60 * SECOND);
+        assert_eq!(net.bodies("S"), ["own", "m1"], "{is_restored}");
+    }
+}
+
+#[test]
+fn the_start_of_a_source_is_recorded_only_at_cluster_version_4_and_while_it_is_configured() {
+    let mut net = Network::new(1);
+    let has_recorded = |net: &Network| net.stream("S").extras() != Default::default();
+    net.limits().cluster_version.set(jetstream::ClusterVersion::V3);
+    net.create(r#"{"name":"S","subjects":["s"],"sources":[{"name":"O"}]}"#);
+    assert!(!has_recorded(&net));
+    net.limits().cluster_version.set(jetstream::ClusterVersion::V4);
+    net.restart("S");
+    assert!(has_recorded(&net));
+    net.update(r#"{"name":"S","subjects":["s"]}"#);
+    assert!(!has_recorded(&net));
+}

@@ -494,3 +494,30 @@ async fn a_reset_after_a_restore_skips_only_the_values_from_before_the_consumer(
     put(&mut js, "S", &copy, 4096).await;
     assert_eq!(js.ok("CONSUMER.RESET.S.c", Value::Null).await["num_pending"], 3);
 }
+
+#[tokio::test]
+async fn a_source_that_restarts_before_its_origin_is_restored_skips_nothing() {
+    let mut server = jetstream::server(&Target::myelin()).await;
+    let mut js = JetStream::connect(&server).await;
+    js.stream(json!({"name": "ORIGIN"})).await;
+    js.publish("ORIGIN", "old").await;
+    let copy = take(&mut js, "ORIGIN", json!({})).await;
+    js.ok("STREAM.DELETE.ORIGIN", Value::Null).await;
+    js.stream(
+        json!({"name": "S", "subjects": ["s"], "max_msgs_per_subject": 1, "sources": [{"name": "ORIGIN"}]}),
+    )
+    .await;
+    js.publish("s", "replaced").await;
+    js.publish("s", "own").await;
+    server.stop().await;
+    server.restart().await;
+    assert_eq!(
+        put(&mut JetStream::connect(&server).await, "ORIGIN", &copy, 1 << 16).await["error"],
+        Value::Null
+    );
+    // The source would otherwise wait for its next attempt.
+    server.stop().await;
+    server.restart().await;
+    let has_both = |info: &Value| info["state"]["messages"] == 2;
+    JetStream::connect(&server).await.until("STREAM.INFO.S", "the old message arrives", has_both).await;
+}

@@ -118,7 +118,7 @@ impl Leader {
         sources::dismiss_readers(ctx);
         let (consumers, mut consumer_ctx) = ctx.consumers();
         let ended = consumers.lead(&mut consumer_ctx);
-        leader.sources.configure(ctx, &leader.proposer);
+        leader.sources.configure(ctx, &mut leader.proposer);
         for id in ended {
             leader.proposer.propose_consumer_change(ctx, &Command::ForgetConsumer { id }, None);
         }

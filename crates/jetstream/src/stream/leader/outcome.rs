@@ -119,7 +119,7 @@ impl Leader {
                     self.late_ttls.handle_timeout(ctx, &mut self.proposer);
                 }
                 self.import_parts.clear();
-                self.sources.configure(ctx, &self.proposer);
+                self.sources.configure(ctx, &mut self.proposer);
             }
             _ => {}
         }

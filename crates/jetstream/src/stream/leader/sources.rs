@@ -20,6 +20,7 @@ use crate::command::{Command, Store};
 use crate::consumer::LEADERSHIP_CHANGE;
 use crate::effect::{Effect, Send};
 use crate::headers::Known;
+use crate::source::mark::Baselines;
 use crate::source::{self, Kind, Outcome, Source, Sourced, Taken, index_name};
 use crate::stream::context::Context;
 use crate::stream::state::ReplicatedState;
@@ -42,13 +43,13 @@ impl Sources {
     }
 
     /// Starts, updates and removes sources to match the configuration.
-    pub(super) fn configure(&mut self, ctx: &mut Context<'_>, proposer: &Proposer) {
+    pub(super) fn configure(&mut self, ctx: &mut Context<'_>, proposer: &mut Proposer) {
         if ctx.state.rules.is_staged {
             return;
         }
         let config = ctx.state.facts.config.clone();
         let mirror = config.mirror.iter().map(|mirror| (Kind::Mirror, mirror));
-        let mut old = std::mem::take(&mut self.list);
+        let (mut old, mut unrecorded) = (std::mem::take(&mut self.list), Baselines::new());
         for (kind, config) in mirror.chain(config.sources.iter().map(|source| (Kind::Source, source))) {
             let index = index_name(config);
             if let Some(at) = old.iter().position(|source| source.kind() == kind && source.index() == index) {
@@ -59,10 +60,32 @@ impl Sources {
             }
             self.ids.0 += 1;
             let position = ctx.state.positions.get(&index).filter(|_| kind == Kind::Source).cloned();
+            let recorded = ctx.state.positions.baselines().get(&*index).copied();
+            let baseline = recorded.unwrap_or_else(|| ctx.state.store.state().into());
+            if recorded.is_none() && position.as_ref().is_some_and(|position| position.sequence == 0) {
+                unrecorded.insert(index.into(), baseline);
+            }
             let ctx = &mut source_context(ctx, proposer);
-            self.list.push(Source::new(ctx, self.ids.0, kind, config.clone(), position.as_ref()));
+            self.list.push(Source::new(
+                ctx,
+                self.ids.0,
+                kind,
+                config.clone(),
+                position.unwrap_or_default(),
+                baseline,
+            ));
         }
         self.remove(ctx, proposer, old);
+        if !unrecorded.is_empty()
+            && ctx.env.outside.cluster_version() >= ClusterVersion::V4
+            && let Ok(baselines) = serde_json::to_vec(&unrecorded)
+        {
+            proposer.propose(
+                ctx,
+                &Command::StartSources { baselines: &baselines },
+                PendingCommand::Background,
+            );
+        }
     }
 
     /// Stops all sources because the term ends. The next leader continues them.

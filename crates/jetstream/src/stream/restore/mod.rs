@@ -159,6 +159,7 @@ impl Restore {
         self.finish_consumers(outside)?;
         self.finish_sources();
         if outside.cluster_version() >= ClusterVersion::V4 {
+            self.stream.state.positions.add_baselines(std::mem::take(&mut self.extras.baselines));
             self.finish_lineages();
         }
         self.stream.state.read_ids()?;

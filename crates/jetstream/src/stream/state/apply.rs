@@ -87,6 +87,10 @@ impl ReplicatedState {
                 self.checkpoints.mark(Unsaved::Metadata);
                 Outcome::OriginFollowed
             }
+            Command::StartSources { baselines } => {
+                self.positions.add_baselines(serde_json::from_slice(baselines)?);
+                Outcome::OriginFollowed
+            }
             Command::Remove { sequence, erase } => self.delete_message(env, sequence, erase)?,
             Command::Expire(sequences) => {
                 for sequence in sequences.iter() {

@@ -17,6 +17,7 @@ use crate::consumer::Consumer;
 use crate::facts::Identity;
 use crate::headers::Known;
 
+const BASELINES: &str = "baselines";
 const CONFIG: &str = "config";
 const METADATA: &str = "facts";
 const LATEST: &str = "latest";
@@ -184,6 +185,10 @@ impl ReplicatedState {
         let mut scan = SourceScan::new(&self.facts.config, &mut self.positions);
         self.begin_step(u64::MAX);
         while scan.step(&*self.store, &mut self.positions, &mut self.steps)? == Progress::Paused {}
+        if let Some(item) = items.get(BASELINES) {
+            self.positions
+                .add_baselines(serde_json::from_slice(item).map_err(|error| unreadable(BASELINES, error))?);
+        }
         for (name, run) in with_prefix(items, IDS_PREFIX) {
             if !self.dedupe.restore(run) {
                 return Err(truncated(name));
@@ -263,7 +268,9 @@ impl ReplicatedState {
             }
         }
         changes.extend(self.schedules.changes().map(|item| (SCHEDULES.into(), Some(item))));
-        changes.extend(self.positions.changes().map(|item| (SOURCES.into(), item)));
+        if let Some(item) = self.positions.changes() {
+            changes.extend([(SOURCES.into(), item), (BASELINES.into(), self.positions.encode_baselines())]);
+        }
         let runs = self.dedupe.changes(self.store.state().last_sequence);
         changes.extend(runs.into_iter().map(|(last, run)| (ids_item(last), run)));
         let job = self.store.begin_checkpoint(self.applied, changes)?;
@@ -281,6 +288,7 @@ impl ReplicatedState {
         ]);
         items.extend(self.encode_config().map(|config| (CONFIG.into(), config)));
         items.extend(self.positions.encode().map(|positions| (SOURCES.into(), positions)));
+        items.extend(self.positions.encode_baselines().map(|item| (BASELINES.into(), item)));
         items.extend(self.unindexed_ttls_item());
         items.extend(self.lineages.encode().map(|item| (LINEAGES.into(), item)));
         let ids = self.dedupe.run(0, self.store.state().last_sequence);
