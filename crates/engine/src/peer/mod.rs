@@ -4,5 +4,6 @@ pub(crate) mod api_totals;
 pub(crate) mod cluster;
 pub(crate) mod frame;
 pub(crate) mod link;
+mod reassembly;
 pub(crate) mod request;
 pub mod tunnel;

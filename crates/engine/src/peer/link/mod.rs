@@ -6,7 +6,6 @@
 
 mod admission;
 mod queue;
-mod reassembly;
 mod sender;
 #[cfg(test)]
 mod tests;
@@ -23,7 +22,7 @@ use multiraft::{GroupId, NodeId};
 use parking_lot::Mutex;
 
 use crate::peer::frame::{Fragment, LinkStatus};
-use reassembly::Reassembly;
+use crate::peer::reassembly::Reassembly;
 pub(crate) use sender::{Sender, Wire};
 
 /// The state shared with one process of a peer.
