@@ -19,17 +19,24 @@ struct Partial {
     data: Vec<u8>,
 }
 
-#[derive(Debug, Default)]
-pub(super) struct Reassembly {
-    partials: BTreeMap<Flow, Partial>,
+/// The unfinished frame of each flow `F`.
+#[derive(Debug)]
+pub(super) struct Reassembly<F = Flow> {
+    partials: BTreeMap<F, Partial>,
     bytes: usize,
     /// A fragment has arrived since the sender last reported an empty queue.
     is_active: bool,
 }
 
-impl Reassembly {
+impl<F> Default for Reassembly<F> {
+    fn default() -> Self {
+        Self { partials: BTreeMap::new(), bytes: 0, is_active: false }
+    }
+}
+
+impl<F: Copy + Ord> Reassembly<F> {
     /// Returns the frame that this fragment completes.
-    pub(super) fn add(&mut self, fragment: Fragment, data: &[u8]) -> Option<Bytes> {
+    pub(super) fn add(&mut self, fragment: Fragment<F>, data: &[u8]) -> Option<Bytes> {
         let Fragment { flow, frame: number, offset, total } = fragment;
         self.is_active = true;
         if offset == 0 && self.partials.get(&flow).is_none_or(|partial| partial.number < number) {
@@ -48,7 +55,7 @@ impl Reassembly {
         if partial.data.len() == partial.total { self.remove(flow) } else { None }
     }
 
-    fn remove(&mut self, flow: Flow) -> Option<Bytes> {
+    fn remove(&mut self, flow: F) -> Option<Bytes> {
         let partial = self.partials.remove(&flow)?;
         self.bytes -= partial.total + OVERHEAD_BYTES;
         Some(partial.data.into())

@@ -33,8 +33,8 @@ pub(crate) enum LinkFrame {
 
 /// The place of a fragment in its frame.
 #[derive(Debug, Clone, Copy, Serialize, Deserialize)]
-pub(crate) struct Fragment {
-    pub(crate) flow: Flow,
+pub(crate) struct Fragment<F = Flow> {
+    pub(crate) flow: F,
     /// Tells the frames of a flow apart.
     pub(crate) frame: u64,
     pub(crate) offset: usize,

@@ -16,6 +16,8 @@ use bytes::Bytes;
 use protocol::peer::FRAME_BYTES_MAX;
 
 use crate::base::host::{Lane, RoutedPeer};
+use crate::peer::frame::Fragment;
+use crate::peer::reassembly::Reassembly;
 pub use wire::Announcement;
 use wire::{OVERHEAD_BYTES, Packet};
 
@@ -73,29 +75,17 @@ struct Peer {
     status_at: Duration,
     /// A frame that can never be sent has been logged.
     has_refused_size: bool,
-    /// Number and start of the frame that is arriving.
-    partial: (u64, Vec<u8>),
+    /// Frames arrive one after the other, as a single flow.
+    reassembly: Reassembly<()>,
 }
 
 impl Peer {
     fn append(&mut self, number: u64, (offset, total): (usize, usize), data: &[u8]) -> Option<Bytes> {
-        if offset == 0 {
-            self.partial = (number, Vec::new());
-        }
         let end = offset + data.len();
         self.unreported_bytes += data.len();
         self.is_status_owed = true;
         self.received = self.received.max(if end >= total { number } else { number.saturating_sub(1) });
-        let (expected, mut frame) = std::mem::take(&mut self.partial);
-        if (expected, frame.len()) != (number, offset) || end > total || total > FRAME_BYTES_MAX {
-            return None;
-        }
-        frame.extend_from_slice(data);
-        if end == total {
-            return Some(frame.into());
-        }
-        self.partial = (number, frame);
-        None
+        self.reassembly.add(Fragment { flow: (), frame: number, offset, total }, data)
     }
 
     fn acknowledge(&mut self, received: u64) {
