@@ -59,7 +59,7 @@ pub(crate) async fn take(js: &mut JetStream, stream: &str, request: Value) -> Co
 }
 
 /// Begins to send a copy, and returns where its chunks go.
-pub(super) async fn offer(js: &mut JetStream, stream: &str, copy: &Copy) -> String {
+pub(crate) async fn offer(js: &mut JetStream, stream: &str, copy: &Copy) -> String {
     let body = json!({"config": copy.config, "state": copy.state});
     let answer = js.ok(&format!("STREAM.RESTORE.{stream}"), body).await;
     assert_eq!(answer["type"], "io.nats.jetstream.api.v1.stream_restore_response");

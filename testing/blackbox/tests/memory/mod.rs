@@ -236,3 +236,42 @@ async fn accounts_that_fill_the_api_queue_do_not_cost_a_modest_one_its_requests(
     }
     assert!(metric(&server, "myelin_jetstream_api_dropped_total", &[]).await > 0);
 }
+
+#[tokio::test]
+async fn gets_that_wait_in_many_streams_share_one_limit() {
+    // The queues may take 2 MiB. Each get takes 3 KB there, and a turn answers three.
+    let server = start("16MiB", "max_buffered_size: 64MB").await;
+    let mut js = JetStream::user(&server, "a", "a").await;
+    let (streams, long) = (["S1", "S2", "S3", "S4"], "r".repeat(3000));
+    for name in streams {
+        js.stream(json!({"name": name, "allow_direct": true})).await;
+        js.publish(name, &"x".repeat(400_000)).await;
+    }
+    let gets = streams.map(|name| format!("PUB $JS.API.DIRECT.GET.{name}.{name} {long} 0\r\n\r\n")).concat();
+    let probe = json!({"last_by_subj": long.repeat(100)}).to_string();
+    recovers("a get is refused", async || {
+        js.client.send(gets.repeat(300)).await;
+        let answer = js.request("$JS.API.DIRECT.GET.S1", "", &probe).await;
+        if answer.headers.contains(" 429 ") { Ok(()) } else { Err(answer.headers) }
+    })
+    .await;
+    assert!(memory(&server, "stream_queues", "A").await < 2 * MIB);
+    js.ok("STREAM.PURGE.S1", Value::Null).await;
+}
+
+#[tokio::test]
+async fn a_restore_that_fills_the_queues_is_told_to_wait_for_each_answer() {
+    let server = start("16MiB", "").await;
+    let mut js = tenant(&server, "a").await;
+    js.publish("s.a", &String::from_iter((0..8000).map(|_| rand::random::<u64>().to_string()))).await;
+    let copy = snapshot::take(&mut js, "S", json!({})).await;
+    js.ok("STREAM.DELETE.S", Value::Null).await;
+    let (subject, inbox) = (snapshot::offer(&mut js, "S", &copy).await, js.new_inbox());
+    let (mut hasty, line) =
+        (testkit::Client::user(&server, "a", "a").await, format!("PUB {subject} {inbox} 1\r\n"));
+    let chunks = copy.archive[..30_000].iter().flat_map(|byte| [line.as_bytes(), &[*byte], b"\r\n"].concat());
+    hasty.send(Vec::from_iter(chunks)).await;
+    while !js.client.message().await.payload.contains("wait for the answer to each") {}
+    let answer = snapshot::put(&mut JetStream::user(&server, "a", "a").await, "S", &copy, 1 << 20).await;
+    assert_eq!(answer["state"]["messages"], 1, "{answer}");
+}

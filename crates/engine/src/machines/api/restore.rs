@@ -193,10 +193,10 @@ impl Restore {
             return;
         };
         let Inbound { reply, payload, .. } = queue.chunks.pop_front().unwrap_or_default();
+        self.reply = reply;
         let refusal = if queue.has_overflowed {
-            Some("too many unacknowledged chunks".to_owned())
+            Some("too many unacknowledged chunks; wait for the answer to each".to_owned())
         } else {
-            self.reply = reply;
             let (account, name) = (&self.account.name, &self.advisory.stream);
             self.reply.is_none().then(|| {
                 format!("restore for stream '{account} > {name}' requires reply subject for each chunk")
