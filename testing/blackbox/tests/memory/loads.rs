@@ -2,6 +2,7 @@
 
 use std::io;
 use std::net::SocketAddr;
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::Duration;
 
 use serde_json::{Value, json};
@@ -16,6 +17,9 @@ const DAY: u64 = 86_400_000_000_000;
 /// The shortest time between two rounds of a load.
 const ROUND: Duration = Duration::from_millis(20);
 
+/// The number of stored and of refused messages of all loads.
+pub(super) static ANSWERS: [AtomicU64; 2] = [const { AtomicU64::new(0) }; 2];
+
 #[derive(Debug, Clone, Copy)]
 pub(super) enum Load {
     Subjects,
@@ -26,12 +30,13 @@ pub(super) enum Load {
     MemoryStream,
     LargeMessages,
     Sources,
+    Gets,
     SlowReaders,
     SlowWriters,
     MqttSessions,
 }
 
-pub(super) const ALL: [Load; 11] = [
+pub(super) const ALL: [Load; 12] = [
     Load::Subjects,
     Load::Ids,
     Load::PendingAcks,
@@ -40,6 +45,7 @@ pub(super) const ALL: [Load; 11] = [
     Load::MemoryStream,
     Load::LargeMessages,
     Load::Sources,
+    Load::Gets,
     Load::SlowReaders,
     Load::SlowWriters,
     Load::MqttSessions,
@@ -92,7 +98,8 @@ async fn round(wire: &mut Wire, messages: impl Iterator<Item = [String; 3]>) -> 
         count += 1;
     }
     for _ in 0..count {
-        wire.response().await?;
+        let is_refused = wire.response().await?.payload.contains("error");
+        ANSWERS[usize::from(is_refused)].fetch_add(1, Relaxed);
     }
     Ok(())
 }
@@ -143,6 +150,7 @@ impl Load {
                 }
                 pour(wire, 50, || plain(&subject, 32_000)).await
             }
+            Self::Gets => gets(stream(json!({})).await?, tenant).await,
             Self::SlowReaders => slow_readers(tenant).await,
             Self::SlowWriters => slow_writers(tenant).await,
             Self::MqttSessions => mqtt_sessions(tenant).await,
@@ -174,6 +182,22 @@ async fn hoard(mut wire: Wire, stream: &str, mut config: Value) -> io::Result<()
     }
     loop {
         wire.message().await?;
+    }
+}
+
+/// Sends direct gets to many streams, faster than they are answered.
+async fn gets(mut wire: Wire, tenant: Tenant) -> io::Result<()> {
+    let mut requests = String::new();
+    for name in (0..40).map(|number| format!("Gets{number}")) {
+        tenant.stream(&name, json!({"allow_direct": true, "max_msgs": 1})).await?;
+        round(&mut wire, [plain(&format!("{name}.a"), 100_000)].into_iter()).await?;
+        requests +=
+            &format!("PUB $JS.API.DIRECT.GET.{name}.{name}.a {} 0\r\n\r\n", "r".repeat(3000)).repeat(20);
+    }
+    let mut rounds = interval(ROUND);
+    loop {
+        rounds.tick().await;
+        wire.send(&requests).await?;
     }
 }
 

@@ -22,7 +22,7 @@ use super::loads::{self, Tenant, api};
 use super::{ACCOUNTS, MIB};
 
 const SECOND: Duration = Duration::from_secs(1);
-/// Seconds of a run for each 256 MiB of the limit.
+/// Seconds of a run for each 256 MiB of the limit, unless `MYELIN_MEMORY_SECONDS` sets the length of a run.
 const SECONDS: u64 = 90;
 /// A server is killed this often, and stays down for a fifth of that time.
 const RESTART_SECONDS: u64 = 40;
@@ -107,6 +107,13 @@ async fn start(cgroups: &[Cgroup], scripts: &std::path::Path, s3: &S3) -> JetStr
     cluster
 }
 
+/// The memory that the kernel cannot reclaim.
+fn anonymous_memory(server: &testkit::Server) -> u64 {
+    let status = std::fs::read_to_string(format!("/proc/{}/status", server.pid())).unwrap();
+    let mut words = status.split_whitespace().skip_while(|word| *word != "RssAnon:");
+    words.nth(1).map_or(0, |kib| kib.parse::<u64>().unwrap() << 10)
+}
+
 async fn run(seed: u64, limit: u64) {
     let cgroups = match (0..3).map(|_| Cgroup::create(limit)).collect::<Result<Vec<_>, _>>() {
         Ok(cgroups) => cgroups,
@@ -139,11 +146,13 @@ async fn run(seed: u64, limit: u64) {
     let shared = Arc::clone(&modest);
     tasks.spawn(async move { repeat(own, |tenant| shared.run(tenant)).await });
 
-    let (mut ticks, mut stopped) = (interval(SECOND), None);
-    for second in 1..=SECONDS * limit / (256 * MIB) {
+    let seconds = std::env::var("MYELIN_MEMORY_SECONDS").map(|text| text.parse().unwrap());
+    let (mut ticks, mut stopped, mut peak) = (interval(SECOND), None, 0);
+    for second in 1..=seconds.unwrap_or(SECONDS * limit / (256 * MIB)) {
         ticks.tick().await;
         for at in (0..3).filter(|at| Some(*at) != stopped) {
             assert!(cluster[at].is_running(), "{what}: n{at} has ended after {second} s");
+            peak = anonymous_memory(&cluster[at]).max(peak);
         }
         if second % RESTART_SECONDS == RESTART_SECONDS / 5 * 4 {
             cluster[*stopped.insert(random.random_range(0..3))].kill().await;
@@ -152,7 +161,9 @@ async fn run(seed: u64, limit: u64) {
         }
     }
     tasks.shutdown().await;
-    eprintln!("{what}: {modest:?}");
+    let [stored, refused] = loads::ANSWERS.each_ref().map(|count| count.swap(0, Relaxed));
+    eprintln!("{what}: {stored} stored, {refused} refused, peak {} MiB, {modest:?}", peak / MIB);
+    assert!(stored > 0, "{what}: the loads have made no progress");
     assert!(modest.jobs.load(Relaxed) > 0 && modest.refusals.lock().is_empty(), "{what}: {modest:?}");
     stopped.into_iter().for_each(|at| cluster[at].begin_restart());
     for at in 0..3 {
