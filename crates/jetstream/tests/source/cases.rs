@@ -513,7 +513,7 @@ fn the_start_of_a_source_is_recorded_only_at_cluster_version_4_and_while_it_is_c
     net.create(r#"{"name":"S","subjects":["s"],"sources":[{"name":"O"}]}"#);
     assert!(!has_recorded(&net));
     net.limits().cluster_version.set(jetstream::ClusterVersion::V4);
-    net.restart("S");
+    net.pass(60 * SECOND);
     assert!(has_recorded(&net));
     net.update(r#"{"name":"S","subjects":["s"]}"#);
     assert!(!has_recorded(&net));

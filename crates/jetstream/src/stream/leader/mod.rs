@@ -230,6 +230,7 @@ impl Leader {
         let (consumers, mut consumer_ctx) = ctx.consumers();
         let has_more = may_deliver && consumers.deliver(&mut consumer_ctx, budget);
         self.proposer.propose_consumer_states(ctx);
+        self.sources.record_baselines(ctx, &mut self.proposer);
         let pending = &self.proposer.pending;
         // Where acks remove messages, a publisher may be waiting for the space.
         let frees_space = ctx.state.config().retention != Retention::Limits && !pending.is_empty();

@@ -35,11 +35,12 @@ pub(super) struct Sources {
     list: Vec<Source>,
     ids: SourceIds,
     backlog: Queue<Taken>,
+    unrecorded: Baselines,
 }
 
 impl Sources {
     pub(super) fn new(ids: SourceIds) -> Self {
-        Self { list: Vec::new(), ids, backlog: Queue::default() }
+        Self { list: Vec::new(), ids, backlog: Queue::default(), unrecorded: Baselines::new() }
     }
 
     /// Starts, updates and removes sources to match the configuration.
@@ -49,7 +50,7 @@ impl Sources {
         }
         let config = ctx.state.facts.config.clone();
         let mirror = config.mirror.iter().map(|mirror| (Kind::Mirror, mirror));
-        let (mut old, mut unrecorded) = (std::mem::take(&mut self.list), Baselines::new());
+        let mut old = std::mem::take(&mut self.list);
         for (kind, config) in mirror.chain(config.sources.iter().map(|source| (Kind::Source, source))) {
             let index = index_name(config);
             if let Some(at) = old.iter().position(|source| source.kind() == kind && source.index() == index) {
@@ -63,7 +64,7 @@ impl Sources {
             let recorded = ctx.state.positions.baselines().get(&*index).copied();
             let baseline = recorded.unwrap_or_else(|| ctx.state.store.state().into());
             if recorded.is_none() && position.as_ref().is_some_and(|position| position.sequence == 0) {
-                unrecorded.insert(index.into(), baseline);
+                self.unrecorded.insert(index.into(), baseline);
             }
             let ctx = &mut source_context(ctx, proposer);
             self.list.push(Source::new(
@@ -76,15 +77,18 @@ impl Sources {
             ));
         }
         self.remove(ctx, proposer, old);
-        if !unrecorded.is_empty()
+        self.record_baselines(ctx, proposer);
+    }
+
+    /// Logs where the sources without a position begin, once the cluster version allows it.
+    #[inline]
+    pub(super) fn record_baselines(&mut self, ctx: &mut Context<'_>, proposer: &mut Proposer) {
+        if !self.unrecorded.is_empty()
             && ctx.env.outside.cluster_version() >= ClusterVersion::V4
-            && let Ok(baselines) = serde_json::to_vec(&unrecorded)
+            && let Ok(baselines) = serde_json::to_vec(&std::mem::take(&mut self.unrecorded))
         {
-            proposer.propose(
-                ctx,
-                &Command::StartSources { baselines: &baselines },
-                PendingCommand::Background,
-            );
+            let command = Command::StartSources { baselines: &baselines };
+            proposer.propose(ctx, &command, PendingCommand::Background);
         }
     }
 
@@ -106,6 +110,7 @@ impl Sources {
             self.list.iter().filter_map(|source| source.lasting_consumer(&ctx.state.facts)).collect();
         for source in removed {
             self.discard_backlog(source.id(), 0);
+            self.unrecorded.remove(source.index());
             source.remove(&mut source_context(ctx, proposer), &in_use);
         }
     }
