@@ -249,6 +249,7 @@ impl Stream {
         let has_direct_gets = self.direct_gets.send(&self.state, outside.limits(), effects, budget);
         let has_deliveries =
             self.as_leader(outside, effects).is_some_and(|(leader, mut ctx)| leader.turn(&mut ctx, budget));
+        self.state.store.end_reads();
         has_deliveries || has_direct_gets || has_reads
     }
 

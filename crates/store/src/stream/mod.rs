@@ -423,6 +423,9 @@ pub trait StreamStore: ReplicaStore + fmt::Debug + Send {
     /// Makes the next checkpoint rewrite that block, even if most of it is live.
     fn request_compaction(&mut self, _is_urgent: bool) {}
 
+    /// Frees the buffer of a series of reads. It is outside the cache's limit, and every stream would keep one.
+    fn end_reads(&mut self) {}
+
     /// Returns the damage that reads have found since the last call.
     fn take_damage(&mut self) -> Vec<Damage>;
 }

@@ -275,3 +275,22 @@ async fn a_restore_that_fills_the_queues_is_told_to_wait_for_each_answer() {
     let answer = snapshot::put(&mut JetStream::user(&server, "a", "a").await, "S", &copy, 1 << 20).await;
     assert_eq!(answer["state"]["messages"], 1, "{answer}");
 }
+
+#[tokio::test]
+async fn streams_do_not_keep_the_message_that_they_read_last() {
+    let server = start("64MiB", "").await;
+    let mut js = JetStream::user(&server, "a", "a").await;
+    for name in (0..80).map(|number| format!("S{number}")) {
+        js.stream(json!({"name": name, "allow_direct": true})).await;
+        js.publish(&name, &"x".repeat(900_000)).await;
+        assert_eq!(
+            js.request(&format!("$JS.API.DIRECT.GET.{name}.{name}"), "", "").await.payload.len(),
+            900_000
+        );
+    }
+    eventually_ok("the memory is free", async || {
+        let bytes = memory(&server, "other", "").await;
+        if bytes < 64 * MIB { Ok(()) } else { Err(bytes) }
+    })
+    .await;
+}

@@ -37,7 +37,8 @@ const DAMAGE_MAX: usize = 1024;
 #[derive(Debug, Default)]
 struct ReadCursor {
     index: Option<(u64, Arc<Index>)>,
-    chunk: Option<(u64, u32, Bytes)>,
+    /// Block, chunk and content. The position outlasts the content, and identifies a sequential reader.
+    chunk: Option<(u64, u32, Option<Bytes>)>,
     /// Block and chunk of the last record that was read by itself.
     single: Option<(u64, u32)>,
 }
@@ -220,6 +221,16 @@ impl Blocks {
         }
     }
 
+    pub(super) fn release_chunk(&mut self) {
+        if let Some((.., content)) = &mut self.cursor.get_mut().chunk {
+            *content = None;
+        }
+    }
+
+    pub(super) fn release_index(&mut self) {
+        self.cursor.get_mut().index = None;
+    }
+
     pub(super) fn take_damage(&mut self) -> Vec<Damage> {
         std::mem::take(self.damage.get_mut())
     }
@@ -265,7 +276,7 @@ impl Blocks {
     /// The record at a position of a chunk that has been written; `None` if it is damaged, which is noted.
     fn stored(&self, block: &Block, index: &Index, span: RecordSpan) -> Result<Option<Bytes>, Error> {
         let (name, RecordSpan { chunk: number, start, end }) = (block.meta.number, span);
-        if let Some((cached_block, chunk, bytes)) = &self.cursor.borrow().chunk
+        if let Some((cached_block, chunk, Some(bytes))) = &self.cursor.borrow().chunk
             && *cached_block == name
             && *chunk == number
         {
@@ -287,7 +298,7 @@ impl Blocks {
         match found {
             Ok(bytes) => {
                 let record = bytes.slice(start..end);
-                self.cursor.borrow_mut().chunk = Some((name, number, bytes));
+                self.cursor.borrow_mut().chunk = Some((name, number, Some(bytes)));
                 Ok(Some(record))
             }
             Err(Unreadable::Disk(error)) => Err(error.into()),

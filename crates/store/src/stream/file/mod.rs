@@ -374,6 +374,10 @@ impl StreamStore for FileStore {
         self.checkpoints.is_erasing()
     }
 
+    fn end_reads(&mut self) {
+        self.blocks.release_chunk();
+    }
+
     fn take_damage(&mut self) -> Vec<Damage> {
         if self.blocks.is_replicated { self.blocks.take_damage() } else { self.write_off() }
     }

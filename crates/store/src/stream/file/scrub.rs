@@ -16,6 +16,7 @@ impl FileStore {
             let at = self.blocks.position_from(*cursor);
             let Some(last) = self.blocks.list.get(at).map(|block| block.meta.last) else {
                 self.scrub_checkpoint();
+                self.blocks.release_index();
                 *cursor = 0;
                 return true;
             };
