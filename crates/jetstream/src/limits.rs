@@ -431,7 +431,7 @@ impl Limits {
     }
 
     /// Whether `bytes` more fit if no share and no room for copies is left free.
-    pub(crate) fn has_spare_memory(&self, bytes: u64) -> bool {
+    pub fn has_spare_memory(&self, bytes: u64) -> bool {
         let budget = self.server.memory_budget;
         self.server_usage.memory.free(budget) >= bytes + budget / MARGIN_PART
     }

@@ -294,3 +294,20 @@ async fn streams_do_not_keep_the_message_that_they_read_last() {
     })
     .await;
 }
+
+#[tokio::test]
+async fn no_more_restores_run_than_the_memory_has_room_for() {
+    let server = start("16MiB", "").await;
+    for (user, expected) in [("a", 3), ("modest", 1)] {
+        let mut js = JetStream::user(&server, user, user).await;
+        let inbox = js.new_inbox();
+        for name in (0..5).map(|number| format!("S{number}")) {
+            let request = json!({"config": {"name": name}, "state": {}}).to_string();
+            js.send(&format!("$JS.API.STREAM.RESTORE.{name}"), &inbox, "", &request).await;
+        }
+        let answers = js.client.take(5).await;
+        let refused =
+            answers.iter().filter(|answer| answer.message().payload.contains("too many concurrent"));
+        assert_eq!(5 - refused.count(), expected, "{user}");
+    }
+}

@@ -46,7 +46,7 @@ pub(super) fn begin(ctx: Ctx, outgoing: &mut Outgoing, name: &str, transfers: &m
         if !subject::is_literal(request.deliver_subject.as_bytes()) {
             return Err(ErrorCode::SNAPSHOT_DELIVER_SUBJECT_INVALID.into());
         }
-        let slot = transfers.begin(Transfer::Backup, &ctx.request.account.name);
+        let slot = transfers.begin(Transfer::Backup, &ctx.request.account);
         Ok((
             stream,
             request,

@@ -44,7 +44,7 @@ pub(super) fn begin(ctx: Ctx, outgoing: &mut Outgoing, name: &str, transfers: &m
     if config.name.is_empty() {
         name.clone_into(&mut config.name);
     }
-    let Some(slot) = transfers.begin(Transfer::Restore, &ctx.request.account.name) else {
+    let Some(slot) = transfers.begin(Transfer::Restore, &ctx.request.account) else {
         let error = ErrorCode::STREAM_RESTORE.because("too many concurrent restores");
         return ctx.answer::<response::StreamRestore>(outgoing, Err(error));
     };

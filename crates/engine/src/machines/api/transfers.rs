@@ -5,6 +5,8 @@ use std::sync::Arc;
 
 use budget::{Counter, Permit};
 
+use crate::directory::AccountEntry;
+
 /// The server's limit is this multiple of an account's, so that one account cannot block the others.
 const ACCOUNT_SHARES: u64 = 4;
 
@@ -15,20 +17,26 @@ pub(super) enum Transfer {
 }
 
 /// Held while a transfer runs.
-pub(super) type Slot = [Permit<1>; 2];
+pub(super) type Slot = Permit;
 
 /// Running transfers, per account and (`None`) for the server.
 #[derive(Default)]
 pub(super) struct Transfers(BTreeMap<(Transfer, Option<Arc<str>>), Counter>);
 
 impl Transfers {
-    pub(super) fn begin(&mut self, transfer: Transfer, account: &Arc<str>) -> Option<Slot> {
-        let per_account = match transfer {
-            Transfer::Backup => 64,
-            Transfer::Restore => 32,
+    /// An account's first transfer is admitted however little memory is free.
+    pub(super) fn begin(&mut self, transfer: Transfer, account: &AccountEntry) -> Option<Slot> {
+        let (per_account, buffer_bytes) = match transfer {
+            Transfer::Backup => (64, 2 << 20),
+            Transfer::Restore => (32, 4 << 20),
         };
-        let mut take = |scope, max| self.0.entry((transfer, scope)).or_default().try_take(1, max);
-        Some([take(Some(Arc::clone(account)), per_account)?, take(None, ACCOUNT_SHARES * per_account)?])
+        let counters = [None, Some(Arc::clone(&account.name))]
+            .map(|scope| self.0.entry((transfer, scope)).or_default().clone());
+        let slot = Permit::new(counters.each_ref(), 1);
+        let [all, own] = slot.totals();
+        // The running ones may not have filled their buffers yet.
+        let has_memory = own == 1 || account.limits.load().has_spare_memory(all * buffer_bytes);
+        (has_memory && own <= per_account && all <= ACCOUNT_SHARES * per_account).then_some(slot)
     }
 }
 
@@ -40,7 +48,8 @@ mod tests {
     fn one_account_cannot_take_all_slots() {
         let mut transfers = Transfers::default();
         let slots = ["A", "B", "C", "D", "E"].map(|name| {
-            (0..40).filter_map(|_| transfers.begin(Transfer::Restore, &name.into())).collect::<Vec<_>>()
+            let account = AccountEntry::new(name, false);
+            (0..40).filter_map(|_| transfers.begin(Transfer::Restore, &account)).collect::<Vec<_>>()
         });
         assert_eq!(slots.each_ref().map(Vec::len), [32, 32, 32, 32, 0]);
     }
