@@ -1,5 +1,6 @@
 //! The limits of the clients' buffers, which shrink as the rest of the server fills the memory.
 
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::sync::{Arc, OnceLock};
 
 use budget::{Counter, Semaphore};
@@ -14,6 +15,8 @@ pub const OUTBOUND_PART: u64 = 4;
 const INBOUND_PART: u64 = 8;
 /// A limit never shrinks below its full size divided by this.
 const SMALLEST_PART: u64 = 8;
+/// Subscriptions that a client may have however little memory is free.
+const SUBSCRIPTIONS_FREE: u32 = 1000;
 
 /// The memory of all clients' buffers.
 #[derive(Debug)]
@@ -26,6 +29,8 @@ pub struct Buffers {
     pub mqtt: Counter,
     /// The message bytes that may be in transit to this server on one route connection. JetStream sets it.
     pub route_window: OnceLock<usize>,
+    /// The process takes more than seven eighths of the memory limit, even without the buffers.
+    is_exhausted: AtomicBool,
 }
 
 impl Buffers {
@@ -35,6 +40,7 @@ impl Buffers {
             inbound: memory_limit::detect().map(|_| Semaphore::new(0)),
             mqtt: Counter::default(),
             route_window: OnceLock::new(),
+            is_exhausted: false.into(),
         };
         buffers.resize(options, 0);
         buffers
@@ -45,10 +51,16 @@ impl Buffers {
         self.inbound.as_ref().map_or(0, |inbound| inbound.used())
     }
 
+    /// The subscriptions that a client may have, if the memory limits them now.
+    pub fn subscriptions_max(&self) -> Option<u32> {
+        self.is_exhausted.load(Relaxed).then_some(SUBSCRIPTIONS_FREE)
+    }
+
     /// Sets the limits for a process of this size.
     pub fn resize(&self, options: &Options, process_bytes: u64) {
         let rest = process_bytes.saturating_sub((self.outbound.used() + self.inbound_bytes()) as u64);
         let memory = memory_limit::detect();
+        self.is_exhausted.store(memory.is_some_and(|memory| rest > memory / 8 * 7), Relaxed);
         let fit = |limit: u64| {
             let floor = limit.min(4 * u64::from(options.limits.max_payload));
             let bytes = memory.map_or(limit, |memory| shrink(limit, memory, rest).max(floor));

@@ -422,7 +422,12 @@ impl Session {
         let Some(binding) = self.binding.as_ref() else { return Flow::Close };
         let subscription = Subscription::local(Sink::Client(Arc::clone(&client)), subject, queue, sid);
         let options = self.service.bus.options();
-        let count_max = options.limits.max_subscriptions.into_iter().chain(binding.subscriptions_max()).min();
+        let by_memory = self.service.bus.buffers.subscriptions_max();
+        let lacks_memory = by_memory.is_some_and(|max| subscriptions.len() >= max as usize);
+        let count_max = [options.limits.max_subscriptions, binding.subscriptions_max(), by_memory]
+            .into_iter()
+            .flatten()
+            .min();
         let tokens_max = options.limits.max_sub_tokens.map(usize::from);
         let permissions = binding.permissions.as_deref();
         let result = subscriptions.add(&binding.account, subscription, permissions, (count_max, tokens_max));
@@ -433,6 +438,11 @@ impl Session {
             Err(refusal) => {
                 if matches!(refusal, SubscribeError::Denied { .. }) {
                     self.violation("Subscription", subject);
+                } else if lacks_memory {
+                    self.service.log_client_error(
+                        &client,
+                        "Subscription refused: the server is nearly out of memory",
+                    );
                 }
                 self.send_error(&refusal.to_string());
                 Flow::Continue

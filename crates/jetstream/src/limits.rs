@@ -8,8 +8,11 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering::Relaxed};
 use std::time::Duration;
 
+use api::ApiError;
+use api::error::jetstream::ErrorCode;
 use api::jetstream::stream::Storage;
 use budget::{Counter, Memory, Permit, Purpose, Usage};
+use serde::Serialize;
 
 use crate::version::ActiveVersion;
 
@@ -31,6 +34,11 @@ const BATCH_TIMEOUT_DEFAULT: Duration = Duration::from_secs(10);
 
 /// Messages that a stream removes before other streams get a turn.
 const STEP_REMOVALS_DEFAULT: u64 = 8192;
+
+/// A stream or consumer takes about this many times the size of its configuration.
+const CONFIG_COPIES: u64 = 8;
+/// An update that adds no more than this is never refused for lack of memory.
+const SMALL_UPDATE_BYTES: u64 = 256;
 
 /// Bytes that any queue of a stream may hold, however full the others are.
 const QUEUE_BYTES_FREE: usize = 64 << 10;
@@ -378,6 +386,12 @@ impl AccountUsage {
     }
 }
 
+/// The error for a lack of memory or disk space.
+pub(crate) fn insufficient(reason: &str) -> ApiError {
+    let error = ApiError::from(ErrorCode::INSUFFICIENT_RESOURCES);
+    ApiError { description: format!("{}: {reason}", error.description), ..error }
+}
+
 impl Limits {
     /// Whether `size` more bytes in a stream with this many replicas would exceed the account's limit.
     pub fn account_exceeded(&self, storage: Storage, replicas: usize, size: u64) -> bool {
@@ -434,6 +448,31 @@ impl Limits {
     pub fn has_spare_memory(&self, bytes: u64) -> bool {
         let budget = self.server.memory_budget;
         self.server_usage.memory.free(budget) >= bytes + budget / MARGIN_PART
+    }
+
+    /// Refuses a stream or consumer while memory is short, if `count` of its size would make the account large.
+    /// Configurations are not charged, so this goes by the measured memory. `old` is the one that it replaces.
+    pub fn check_config<C: Serialize>(
+        &self,
+        count: usize,
+        config: &C,
+        old: Option<&C>,
+    ) -> Result<(), ApiError> {
+        let budget = self.server.memory_budget;
+        let free = self.server_usage.memory.free(budget);
+        if free >= budget / 4 {
+            return Ok(());
+        }
+        let size = |config| serde_json::to_vec::<C>(config).map_or(0, |json| json.len() as u64);
+        let held = (count as u64 + 1) * CONFIG_COPIES * size(config);
+        let is_small_update = old.is_some_and(|old| size(config) <= size(old) + SMALL_UPDATE_BYTES);
+        if is_small_update || free >= budget::reserve(budget, held) / 2 {
+            return Ok(());
+        }
+        Err(insufficient(
+            "the server has no memory for more streams or consumers of this size; delete some, shorten their \
+             configurations, or raise the memory limit and restart",
+        ))
     }
 
     /// The disk space that messages and their overhead leave free.

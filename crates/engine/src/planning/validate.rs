@@ -60,15 +60,19 @@ pub(crate) fn update(
     })
 }
 
-fn with_view<T>(
+/// Runs a check of the API, and then that of the memory.
+fn with_view(
     catalogue: &Catalogue,
     entry: &AccountEntry,
-    check: impl FnOnce(&ServerLimits, &AccountView<'_>) -> T,
-) -> T {
+    check: impl FnOnce(&ServerLimits, &AccountView<'_>) -> Result<StreamConfig, ApiError>,
+) -> Result<StreamConfig, ApiError> {
     let limits = entry.limits.load();
     let streams = OfAccount { catalogue, account: &entry.name };
     let view = AccountView { streams: &streams, limits: &of_account(&limits) };
-    check(&of_server(&limits, catalogue), &view)
+    let config = check(&of_server(&limits, catalogue), &view)?;
+    let count = entry.streams.read().len();
+    limits.check_config(count, &config, streams.stream(&config.name))?;
+    Ok(config)
 }
 
 fn of_server(limits: &Limits, catalogue: &Catalogue) -> ServerLimits {

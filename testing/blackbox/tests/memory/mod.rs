@@ -311,3 +311,40 @@ async fn no_more_restores_run_than_the_memory_has_room_for() {
         assert_eq!(5 - refused.count(), expected, "{user}");
     }
 }
+
+#[tokio::test]
+async fn subscriptions_streams_and_consumers_are_refused_when_they_have_filled_the_memory() {
+    let server = start("64MiB", "").await;
+    let (mut js, mut hoarder) = (tenant(&server, "a").await, testkit::Client::user(&server, "a", "a").await);
+    let subscribe = |number| format!("SUB {} {number}\r\n", long_subject(number).0);
+    let mut numbers = 0..;
+    while hoarder.drain().await.is_empty() {
+        assert!(numbers.start < 100_000, "no subscription was refused");
+        hoarder.send(String::from_iter(numbers.by_ref().take(100).map(subscribe))).await;
+    }
+    server.await_log("Subscription refused: the server is nearly out of memory").await;
+    let large = json!({"a": "x".repeat(100_000)});
+    for is_stream in [true, false] {
+        let mut names = (0..).map(|number| format!("N{number}"));
+        recovers("a large configuration is refused", async || {
+            let name = names.next().unwrap();
+            let config = json!({"name": name, "metadata": large});
+            let answer = match is_stream {
+                true => js.api(&format!("STREAM.CREATE.{name}"), &config).await,
+                false => {
+                    js.api(
+                        &format!("CONSUMER.CREATE.S.{name}"),
+                        &json!({"stream_name": "S", "config": config}),
+                    )
+                    .await
+                }
+            };
+            if answer["error"]["err_code"] == 10023 { Ok(()) } else { Err(answer["error"].to_string()) }
+        })
+        .await;
+    }
+    js.ok("STREAM.UPDATE.S", json!({"name": "S", "subjects": ["s.>"], "max_msgs": 1})).await;
+    let mut modest = tenant(&server, "modest").await;
+    modest.consumer("S", json!({"durable_name": "c"})).await;
+    modest.publish("s.a", "").await;
+}

@@ -196,6 +196,13 @@ pub(crate) fn admit_consumer(
     };
     let admission = admit(config, action, view, pedantic)?;
     outside.cluster_version().check_consumer(config)?;
+    let (limits, Admission::Create(new) | Admission::Update(new)) = (outside.limits(), &admission);
+    let old = consumers.find(new.effective_name()).and_then(|id| consumers.get(id));
+    limits.check_config(
+        limits.account_usage.consumers().max(0) as usize,
+        new,
+        old.map(|old| &**old.config()),
+    )?;
     Ok(admission)
 }
 

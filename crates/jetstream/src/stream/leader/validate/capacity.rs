@@ -10,6 +10,7 @@ use budget::Purpose;
 
 use super::{Rejection, View};
 use crate::command::{Rollup, SUBJECT_BYTES_MAX};
+use crate::limits::insufficient;
 use crate::stream::leader::message::PublishRequest;
 
 /// Overhead assumed for each pending message, which no index holds yet.
@@ -120,11 +121,6 @@ fn check_room(
         return Ok(());
     }
     Err(insufficient(reason))
-}
-
-fn insufficient(reason: &str) -> ApiError {
-    let error = ApiError::from(ErrorCode::INSUFFICIENT_RESOURCES);
-    ApiError { description: format!("{}: {reason}", error.description), ..error }
 }
 
 /// In a file stream, only new subjects and TTLs take memory.
