@@ -7,6 +7,8 @@ use jetstream::limits::ServerLimits;
 const UNANSWERED_BYTES_MAX: usize = 256 << 20;
 /// What a request counts in addition to its message.
 const OVERHEAD_BYTES: usize = 1024;
+/// These requests free resources. They have more room, so that other requests cannot keep them out.
+const REMOVALS: [&str; 4] = ["STREAM.PURGE.", "STREAM.DELETE.", "STREAM.MSG.DELETE.", "CONSUMER.DELETE."];
 
 /// The memory of an unanswered request, and its place in the account's count.
 pub(crate) type RequestPermit = (Permit, Permit<1>);
@@ -23,17 +25,19 @@ impl AccountRequests {
         limits.fits_share(queued_max as u64, queued as u64 + 1, own + 1)
     }
 
-    /// Admits a request whose message has this size, unless the account's share of the memory for requests is used up.
+    /// Admits a request with this API path and size, unless the account's share of the memory for requests is used up.
     pub(crate) fn admit(
         &self,
         memory: [&Counter; 2],
         limits: &ServerLimits,
-        size: usize,
+        (path, size): (&str, usize),
     ) -> Option<RequestPermit> {
         let bytes = (size + OVERHEAD_BYTES) as u64;
+        let bytes_max = UNANSWERED_BYTES_MAX.min(limits.queue_bytes_max) as u64;
+        let extra = if REMOVALS.iter().any(|prefix| path.starts_with(prefix)) { bytes_max / 32 } else { 0 };
         let [used, held] = memory.map(|counter| counter.get() + bytes);
         limits
-            .fits_share(UNANSWERED_BYTES_MAX.min(limits.queue_bytes_max) as u64, used, held)
+            .fits_share(bytes_max + extra, used, held)
             .then(|| (Permit::new(memory, bytes), Permit::new([&self.0], 1)))
     }
 }
@@ -45,11 +49,12 @@ mod tests {
     #[test]
     fn a_request_holds_its_memory_until_it_is_dropped() {
         let (memory, account) = (<[Counter; 2]>::default(), AccountRequests::default());
-        let admit = || account.admit(memory.each_ref(), &ServerLimits::default(), 1 << 20);
-        let mut admitted: Vec<_> = (0..300).filter_map(|_| admit()).collect();
+        let admit = |path| account.admit(memory.each_ref(), &ServerLimits::default(), (path, 1 << 20));
+        let mut admitted: Vec<_> = (0..300).filter_map(|_| admit("INFO")).collect();
         assert_eq!(admitted.len(), 255);
+        assert!(admit("STREAM.PURGE.S").is_some());
         admitted.pop();
-        assert!(admit().is_some());
+        assert!(admit("INFO").is_some());
     }
 
     #[test]
@@ -61,7 +66,7 @@ mod tests {
                 let admitted = <[AccountRequests; 3]>::default().map(|account| {
                     let own = Counter::default();
                     while account.may_queue(&limits, queue.len(), queued_max)
-                        && let Some(permits) = account.admit([&server, &own], &limits, 0)
+                        && let Some(permits) = account.admit([&server, &own], &limits, ("INFO", 0))
                     {
                         queue.push(permits);
                     }
