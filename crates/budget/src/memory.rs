@@ -27,7 +27,7 @@ pub enum Purpose {
     Clients,
     /// Unanswered API requests.
     Requests,
-    /// Input that waits within a stream: direct gets, sourced messages, committed entries and the chunks of a restore.
+    /// The queues within streams: direct gets, unconfirmed answers, sourced messages, entries and restore chunks.
     Queues,
 }
 

@@ -431,12 +431,16 @@ impl Limits {
         self.server_usage.memory.counters(&self.account_usage.memory, Purpose::Queues)
     }
 
-    /// Whether a queue that has `queued` bytes may take `bytes` more.
+    /// Whether a queue that has `queued` bytes may take `bytes` more. The limit shrinks with the free memory.
+    #[inline]
     pub fn may_queue(&self, queued: usize, bytes: usize) -> bool {
-        let (own, cap) = (queued + bytes, self.server.queue_bytes_max);
+        let (own, cap) = (queued + bytes, self.server.queue_bytes_max as u64);
+        if own <= QUEUE_BYTES_FREE.min(self.server.queue_bytes_max) {
+            return true;
+        }
+        let limit = (self.server_usage.memory.free(self.server.memory_budget) / 4).clamp(cap / 8, cap);
         let [used, held] = self.queues().map(|counter| counter.get() + bytes as u64);
-        own <= QUEUE_BYTES_FREE.min(cap)
-            || own <= QUEUE_BYTES_MAX && self.server.fits_share(cap as u64, used, held)
+        own <= QUEUE_BYTES_MAX && self.server.fits_share(limit, used, held)
     }
 
     /// How many times over their limits a queue of this size, or all queues, are.

@@ -5,6 +5,7 @@
 
 use budget::Queue;
 
+use crate::limits::Limits;
 use crate::request::{Request, Token};
 
 /// Reads are answered until their answers have exceeded this size.
@@ -23,8 +24,13 @@ impl ReadQueue {
     }
 
     /// Whether a new read has to wait.
-    pub(super) fn is_busy(&self) -> bool {
-        self.answered_bytes >= TURN_BYTES || !self.is_empty()
+    pub(super) fn is_busy(&self, limits: &Limits) -> bool {
+        !self.has_room(limits) || !self.is_empty()
+    }
+
+    /// Answers may have to wait for a quorum, so a turn has fewer while the account's queues are full.
+    fn has_room(&self, limits: &Limits) -> bool {
+        self.answered_bytes < TURN_BYTES && limits.may_queue(0, self.answered_bytes)
     }
 
     pub(super) fn count_answer(&mut self, bytes: usize) {
@@ -36,7 +42,7 @@ impl ReadQueue {
     }
 
     /// Takes the next read, if this turn has room for its answer.
-    pub(super) fn pop_due(&mut self) -> Option<(Token, Request)> {
-        if self.answered_bytes < TURN_BYTES { self.waiting.pop_front() } else { None }
+    pub(super) fn pop_due(&mut self, limits: &Limits) -> Option<(Token, Request)> {
+        if self.has_room(limits) { self.waiting.pop_front() } else { None }
     }
 }

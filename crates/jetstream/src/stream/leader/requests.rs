@@ -149,7 +149,7 @@ impl Leader {
         token: Token,
         request: Request,
     ) {
-        if !self.reads.is_busy() {
+        if !self.reads.is_busy(ctx.limits()) {
             self.answer_read(ctx, direct_gets, token, request);
         } else if let Some(bytes) = admit(ctx, &request, self.reads.waiting.bytes()) {
             self.reads.waiting.push_back((token, request), bytes, ctx.limits().queues());
@@ -163,7 +163,7 @@ impl Leader {
         if ctx.state.is_paused() {
             return false;
         }
-        while let Some((token, request)) = self.reads.pop_due() {
+        while let Some((token, request)) = self.reads.pop_due(ctx.limits()) {
             self.answer_read(ctx, direct_gets, token, request);
         }
         !self.reads.is_empty()

@@ -54,7 +54,7 @@ impl Clients {
         let Some(token) = barrier.filter(|_| is_output(&effect)) else { return Some(effect) };
         // An earlier effect may have ended the leadership, and the barrier then never passes.
         if local.stage().is_leader() {
-            self.barriers.hold(token, effect);
+            self.barriers.hold(token, effect, &local.account.limits.load());
         }
         None
     }

@@ -3,9 +3,9 @@
 //! A leader may have been deposed without knowing it. Answers that depend on its state therefore wait for a read
 //! barrier, and later output waits behind them to keep its order.
 
-use std::collections::VecDeque;
-
+use budget::Queue;
 use jetstream::effect::Effect;
+use jetstream::limits::Limits;
 
 /// Deliveries and reads pause while this much output waits.
 const HELD_BYTES_MAX: usize = 1 << 20;
@@ -13,8 +13,9 @@ const HELD_BYTES_MAX: usize = 1 << 20;
 #[derive(Default)]
 pub(super) struct ReadBarriers {
     /// Each effect with the token of the barrier that it waits for. Tokens never decrease.
-    held: VecDeque<(u64, Effect)>,
-    bytes: usize,
+    held: Queue<(u64, Effect)>,
+    /// The queues of the account were full when the last effect came.
+    is_over_share: bool,
 }
 
 impl ReadBarriers {
@@ -23,27 +24,24 @@ impl ReadBarriers {
     }
 
     pub(super) fn is_full(&self) -> bool {
-        self.bytes >= HELD_BYTES_MAX
+        self.held.bytes() >= HELD_BYTES_MAX || self.is_over_share && !self.is_empty()
     }
 
     /// The barrier that new output has to wait for.
     pub(super) fn last_token(&self) -> Option<u64> {
-        self.held.back().map(|(token, _)| *token)
+        self.held.iter().next_back().map(|(token, _)| *token)
     }
 
-    pub(super) fn hold(&mut self, token: u64, effect: Effect) {
-        self.bytes += effect.size();
-        self.held.push_back((token, effect));
+    pub(super) fn hold(&mut self, token: u64, effect: Effect, limits: &Limits) {
+        let bytes = effect.size();
+        self.is_over_share = !limits.may_queue(self.held.bytes(), bytes);
+        self.held.push_back((token, effect), bytes, limits.queues());
     }
 
     /// Takes the next effect whose barrier is at most `token`.
     pub(super) fn release(&mut self, token: u64) -> Option<Effect> {
-        let Some((_, effect)) = self.held.pop_front_if(|(own, _)| *own <= token) else {
-            self.held.shrink_to(2 * self.held.len());
-            return None;
-        };
-        self.bytes -= effect.size();
-        Some(effect)
+        self.held.iter().next().filter(|(own, _)| *own <= token)?;
+        self.held.pop_front().map(|(_, effect)| effect)
     }
 }
 
