@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::Server;
-use crate::base::{Life, memory_limit};
+use crate::base::{Life, memory_limit, platform};
 
 const INTERVAL: Duration = Duration::from_millis(100);
 
@@ -18,6 +18,10 @@ pub(super) async fn watch(server: Arc<Server>) {
             jetstream.measure_memory(&options, size);
         }
         server.bus.buffers.resize(&options, size);
+        // The allocator keeps freed pages for a second, which under load can be a sixth of a small server.
+        if memory_limit::detect().is_some_and(|limit| size > limit / 3 * 2) {
+            platform::release_free_memory();
+        }
         tokio::time::sleep(INTERVAL).await;
     }
 }

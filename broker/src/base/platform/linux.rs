@@ -4,6 +4,8 @@ use std::os::fd::BorrowedFd;
 use std::path::{Path, PathBuf};
 use std::{fs, io};
 
+use tikv_jemalloc_ctl::{Access, AsName};
+
 /// Allocates the first bytes of a file without changing its length.
 pub(crate) fn preallocate(file: BorrowedFd<'_>, bytes: u64) -> io::Result<()> {
     Ok(rustix::fs::fallocate(file, rustix::fs::FallocateFlags::KEEP_SIZE, 0, bytes)?)
@@ -23,6 +25,17 @@ pub(crate) fn resident_memory() -> Option<u64> {
 /// The resident memory that the kernel cannot reclaim without swap.
 pub(crate) fn anonymous_memory() -> Option<u64> {
     resident_and_file_backed().map(|[resident, file_backed]| resident.saturating_sub(file_backed))
+}
+
+/// Makes the allocator return its free pages to the system now.
+pub(crate) fn release_free_memory() {
+    let arenas: u32 = b"arenas.narenas\0".name().read().unwrap_or(0);
+    for option in (0..arenas).map(|arena| format!("arena.{arena}.dirty_decay_ms\0")) {
+        // A delay of zero purges the arena. One that no thread has used has no options.
+        if let Ok(delay @ 1_isize..) = option.name().read() {
+            let _ = option.name().write(0_isize).and_then(|()| option.name().write(delay));
+        }
+    }
 }
 
 fn resident_and_file_backed() -> Option<[u64; 2]> {

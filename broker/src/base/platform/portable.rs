@@ -37,6 +37,10 @@ pub(crate) fn anonymous_memory() -> Option<u64> {
     resident_memory()
 }
 
+/// The system allocator has no such call.
+#[cfg(not(target_os = "linux"))]
+pub(crate) fn release_free_memory() {}
+
 /// The id and first argument of each process.
 pub(crate) fn processes() -> Vec<(i32, PathBuf)> {
     let system = inspect(ProcessesToUpdate::All, ProcessRefreshKind::nothing().with_cmd(UpdateKind::Always));
