@@ -117,9 +117,12 @@ async fn create_streams(old: &JetStreamCluster) {
 /// The numbers that a stream's consumer delivers on the target, by sequence.
 async fn drain(new: &JetStreamCluster, stream: &str) -> BTreeMap<u64, u64> {
     let (mut js, mut found) = (JetStream::connect(&new[0]).await, BTreeMap::new());
-    let count = new.api(0, &format!("CONSUMER.INFO.{stream}.C"), &Value::Null).await["num_pending"].as_u64();
-    while Some(found.len() as u64) < count {
-        let batch = js.fetch_wait(stream, "C", count.unwrap() as usize - found.len()).await;
+    let info = new.api(0, &format!("CONSUMER.INFO.{stream}.C"), &Value::Null).await;
+    // Pending acks that were migrated are delivered again.
+    let count = (info["num_pending"].as_u64().unwrap() + info["num_ack_pending"].as_u64().unwrap()) as usize;
+    while found.len() < count {
+        let batch = js.fetch_wait(stream, "C", count - found.len()).await;
+        assert!(!batch.is_empty(), "{stream} has delivered {} of {count} messages", found.len());
         found.extend(
             batch
                 .iter()
