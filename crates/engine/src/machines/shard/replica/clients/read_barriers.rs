@@ -14,7 +14,7 @@ const HELD_BYTES_MAX: usize = 1 << 20;
 pub(super) struct ReadBarriers {
     /// Each effect with the token of the barrier that it waits for. Tokens never decrease.
     held: Queue<(u64, Effect)>,
-    /// The queues of the account were full when the last effect came.
+    /// The queues of the account were full. Only a release ends this, because that also wakes the stream.
     is_over_share: bool,
 }
 
@@ -24,7 +24,7 @@ impl ReadBarriers {
     }
 
     pub(super) fn is_full(&self) -> bool {
-        self.held.bytes() >= HELD_BYTES_MAX || self.is_over_share && !self.is_empty()
+        self.held.bytes() >= HELD_BYTES_MAX || self.is_over_share
     }
 
     /// The barrier that new output has to wait for.
@@ -34,13 +34,14 @@ impl ReadBarriers {
 
     pub(super) fn hold(&mut self, token: u64, effect: Effect, limits: &Limits) {
         let bytes = effect.size();
-        self.is_over_share = !limits.may_queue(self.held.bytes(), bytes);
+        self.is_over_share |= !limits.may_queue(self.held.bytes(), bytes);
         self.held.push_back((token, effect), bytes, limits.queues());
     }
 
     /// Takes the next effect whose barrier is at most `token`.
     pub(super) fn release(&mut self, token: u64) -> Option<Effect> {
         self.held.iter().next().filter(|(own, _)| *own <= token)?;
+        self.is_over_share = false;
         self.held.pop_front().map(|(_, effect)| effect)
     }
 }
