@@ -21,6 +21,8 @@ var steps = map[string]func(options) error{
 	"publish":       publish,
 	"read":          read,
 	"publish-acked": publishAcked,
+	"publish-paced": publishSteadily,
+	"get":           getRandom,
 	"latency":       latency,
 	"background":    background,
 	"object-store":  createObjectStore,

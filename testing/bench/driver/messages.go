@@ -45,6 +45,9 @@ func (o options) subject(number int) string {
 	if o.shape == "event" {
 		return o.eventSubject(number)
 	}
+	if o.streams > 1 {
+		return fmt.Sprintf("%s%d.data", o.stream, number%o.streams)
+	}
 	return o.stream + ".data"
 }
 

@@ -61,6 +61,16 @@ func (o options) publishPaced(js jetstream.JetStream, s schedule, more func(numb
 	return latencies, sendError
 }
 
+// publishSteadily measures the time from publish to ack.
+func publishSteadily(o options) error {
+	js := o.connect(0)
+	noise()
+	return measure(func() (result, error) {
+		latencies, err := o.publishPaced(js, schedule{time.Now(), o.rate}, func(number int) bool { return number < o.count })
+		return result{Count: o.count, Latencies: latencies}, err
+	})
+}
+
 // latency measures the time from publish to delivery. The consumer has the stream's name, and its client uses
 // the second server.
 func latency(o options) error {

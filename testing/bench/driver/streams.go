@@ -3,7 +3,9 @@
 package main
 
 import (
+	"bytes"
 	"fmt"
+	"math/rand/v2"
 	"strconv"
 
 	"github.com/nats-io/nats.go/jetstream"
@@ -73,6 +75,30 @@ func read(o options) error {
 			outcome.Bytes += len(message.Data())
 		}
 		return outcome, nil
+	})
+}
+
+// getRandom has each client get and check one random message after another.
+func getRandom(o options) error {
+	var streams []jetstream.Stream
+	for _, js := range o.connectAll() {
+		stream, err := js.Stream(ctx, o.stream)
+		if err != nil {
+			return err
+		}
+		streams = append(streams, stream)
+	}
+	noise()
+	order := rand.New(rand.NewPCG(0, 0)).Perm(o.count)
+	return measure(func() (result, error) {
+		return repeat(o.clients, o.duration, func(client, turn int) error {
+			number := order[turn%o.count]
+			message, err := streams[client].GetMsg(ctx, uint64(number+1))
+			if err == nil && !bytes.Equal(message.Data, o.payload(number)) {
+				return fmt.Errorf("message %d has another payload", number)
+			}
+			return err
+		})
 	})
 }
 

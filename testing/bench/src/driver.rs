@@ -58,14 +58,6 @@ impl Driver {
         Ok(driver)
     }
 
-    /// Runs a whole step.
-    pub(crate) fn run(servers: &[SocketAddr], processes: Processes, step: &str) -> Result<Outcome> {
-        let mut driver = Self::start(servers, step)?;
-        let outcome = driver.measure(processes)?;
-        driver.finish()?;
-        Ok(outcome)
-    }
-
     /// Waits until the step is ready for a measured part.
     pub(crate) fn await_ready(&mut self) -> Result<()> {
         let line = self.reply()?;

@@ -20,6 +20,7 @@ mod session;
 mod store;
 mod stream;
 mod sync;
+mod volume;
 
 use std::io::{Write, stderr, stdout};
 use std::path::PathBuf;
@@ -32,7 +33,8 @@ use crate::cases::Case;
 use crate::measure::{Measure, Target};
 use crate::options::{Command, Options};
 use crate::report::Comparison;
-use crate::server::Pinning;
+use crate::server::{Pinning, Storage};
+use crate::volume::Volume;
 
 /// Descriptors besides those of the idle connections; a server needs some more than we do.
 const DESCRIPTORS_SPARE: u64 = 256;
@@ -46,6 +48,7 @@ fn main() -> Result<()> {
         Command::Sync { directory } => {
             report::markdown_single(&[("sync", sync::run(directory, options.settings.duration)?)])
         }
+        Command::Volume { mebibytes } => return volume::serve(*mebibytes),
         Command::Run { server, process } => run(&options, Target::single(*server, *process))?,
     };
     Ok(stdout().write_all(output.as_bytes())?)
@@ -55,6 +58,10 @@ fn compare(options: &Options, programs: &[PathBuf; 2], rounds: usize) -> Result<
     prepare(options)?;
     let pinning = options.pin.then(Pinning::choose).transpose()?;
     let setup = setup(options, pinning);
+    let volumes = cluster::NAMES.iter().filter_map(|_| options.volume_mebibytes.map(Volume::create));
+    let volumes = volumes.collect::<Result<Vec<_>>>()?;
+    let paths = volumes.iter().map(|volume| volume.path.clone()).collect();
+    server::STORAGE.get_or_init(|| Storage { volumes: paths, always_syncs: options.always_syncs });
     let versions = [server::version(&programs[0])?, server::version(&programs[1])?];
     let peer = if server::is_mosquitto(&programs[1]) { "Mosquitto" } else { "nats-server" };
     let mut comparisons =
@@ -153,5 +160,10 @@ fn setup(options: &Options, pinning: Option<Pinning>) -> String {
         || "not pinned".to_owned(),
         |pinning| format!("server on core {}, generator on core {}", pinning.server, pinning.generator),
     );
-    format!("{model}, {cores} cores, {pinned}, {} s per case", options.settings.duration.as_secs_f64())
+    let volumes = if options.volume_mebibytes.is_some() { ", cloud volumes" } else { "" };
+    let sync = if options.always_syncs { ", sync_interval: always" } else { "" };
+    format!(
+        "{model}, {cores} cores, {pinned}{volumes}{sync}, {} s per case",
+        options.settings.duration.as_secs_f64()
+    )
 }

@@ -6,6 +6,8 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result};
 
+use crate::session::Session;
+
 /// One measured figure of one case.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct Measure {
@@ -174,8 +176,11 @@ impl Meter {
         self.finish_after(count, elapsed)
     }
 
-    /// Ends after `count` operations that took `elapsed`.
-    pub(crate) fn finish_after(self, count: u64, elapsed: Duration) -> Result<Vec<Measure>> {
+    /// Ends after `count` operations that took `elapsed`, plus the time until all replicas are current.
+    pub(crate) fn finish_after(self, count: u64, mut elapsed: Duration) -> Result<Vec<Measure>> {
+        if self.target.replicas > 1 {
+            elapsed += Session::connect(self.target.address)?.await_replicas()?;
+        }
         anyhow::ensure!(count > 0, "nothing was done within {elapsed:?}");
         let count = count as f64;
         let each = |spent: Duration| spent.as_nanos() as f64 / count;

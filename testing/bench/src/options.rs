@@ -1,7 +1,7 @@
 //! The command line.
 
 use std::net::SocketAddr;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail, ensure};
@@ -20,6 +20,8 @@ Load generator for NATS servers.
       Runs cases against a server that is running; with its process id also CPU and memory.
   bench sync [--directory DIRECTORY] [--seconds N]
       What the disk can do: the cost of one synced write, and synced bytes per second.
+  bench volume --volume-mib N
+      Mounts a model of a cloud volume, prints its path, and keeps it until the standard input ends.
 
 Options:
   --seconds N         measured time of each case (default 3, fractions allowed, at most 60)
@@ -33,10 +35,13 @@ Options:
   --consumers N       idle consumers of one stream (default 10000)
   --r3-streams N      idle R3 streams (default 1000)
   --catch-up-mib N    size of the stream that an empty replica copies (default 2048)
+  --volume-mib N      give each server a model of a cloud volume of this size; needs root and three times that memory
+  --always-sync       give both servers sync_interval: always
   --pin               server and generator on one core each
   --json              JSON instead of a Markdown table
 
-Sizes of the workloads and scale groups:
+Sizes of the workloads, disk and scale groups:
+  --disk-mib N            payloads that a disk case publishes (default 384)
   --large-mib N           stream of large messages (default 1024)
   --message-kib N         one large message (default 64, at most 1000)
   --object-mib N          object (default 256)
@@ -52,7 +57,7 @@ Sizes of the workloads and scale groups:
   --replay-mib N          stream that is replayed from a cold cache (default 20480)
   --replay-memory-mib N   the server's cgroup limit meanwhile, which needs root; 0 for none (default 512)
 
-Groups and their cases (default: all but mqtt5 and scale; run leaves out cases that start or stop servers):
+Groups and their cases (default: all but mqtt5, disk and scale; run leaves out cases that start or stop servers):
   core       publish-16 publish-128 publish-1024 deliver-16 deliver-128 deliver-1024 deliver-16k deliver-256k
              lagging-1k lagging-16k lagging-256k cli-1k cli-16k cli-256k fan-out-5 fan-out-100 queue-8
              request connections subscriptions
@@ -69,11 +74,13 @@ Groups and their cases (default: all but mqtt5 and scale; run leaves out cases t
   workloads  large-r1 large-r3 object-r3 latency-alone latency-mixed publishers-48 kv-watches events
              kv-overwrite json-s2 service, and deliver-16k js-acks js-interior from above
   mqtt5      mqtt5-qos0 mqtt5-qos1-100 mqtt5-connections
+  disk       write-1k-r1 write-1k-r3 write-events write-32k-encrypted write-32k-r3 spread-r3 cold-gets
+             cold-replay
   scale      scale-connections scale-subjects scale-replay
   (no group) mqtt-fleet
 
 Stores are created in TMPDIR: point it at the disk you want to measure. The cli cases run `nats` from PATH,
-and the r3-leader cases and the workloads and scale groups `bench-driver`, which is built from testing/bench/driver.
+and the r3-leader cases and the workloads, disk and scale groups `bench-driver`, which is built from testing/bench/driver.
 ";
 
 /// What to do.
@@ -84,6 +91,7 @@ pub(crate) enum Command {
     Compare { programs: [PathBuf; 2], rounds: usize },
     Run { server: SocketAddr, process: Option<u32> },
     Sync { directory: PathBuf },
+    Volume { mebibytes: u64 },
 }
 
 /// The whole command line.
@@ -92,6 +100,8 @@ pub(crate) struct Options {
     pub(crate) command: Command,
     pub(crate) cases: Vec<(&'static str, Case)>,
     pub(crate) settings: Settings,
+    pub(crate) volume_mebibytes: Option<u64>,
+    pub(crate) always_syncs: bool,
     pub(crate) pin: bool,
     pub(crate) json: bool,
 }
@@ -115,6 +125,7 @@ const DEFAULTS: Settings = Settings {
     replicated_streams: 1000,
     catch_up_mebibytes: 2048,
     sizes: Sizes {
+        disk_mebibytes: 384,
         large_mebibytes: 1024,
         message_kibibytes: 64,
         object_mebibytes: 256,
@@ -132,13 +143,21 @@ const DEFAULTS: Settings = Settings {
     },
 };
 
+const NO_OPTIONS: Options = Options {
+    command: Command::Help,
+    cases: Vec::new(),
+    settings: DEFAULTS,
+    volume_mebibytes: None,
+    always_syncs: false,
+    pin: false,
+    json: false,
+};
+
 /// Reads the arguments after the program's name.
 pub(crate) fn parse(mut arguments: impl Iterator<Item = String>) -> Result<Options> {
     let (mut ours, mut reference, mut server, mut process, mut rounds) = (None, None, None, None, 3);
     let mut directory = std::env::temp_dir();
-    let settings = DEFAULTS;
-    let mut options =
-        Options { command: Command::Help, cases: Vec::new(), settings, pin: false, json: false };
+    let mut options = NO_OPTIONS;
     let verb = arguments.next().unwrap_or_else(|| "--help".into());
     while let Some(name) = arguments.next() {
         let mut value = || arguments.next().with_context(|| format!("{name} needs a value"));
@@ -165,6 +184,8 @@ pub(crate) fn parse(mut arguments: impl Iterator<Item = String>) -> Result<Optio
                     options.cases.extend(find(case)?);
                 }
             }
+            "--volume-mib" => options.volume_mebibytes = Some(count(&name, &value()?)?),
+            "--always-sync" => options.always_syncs = true,
             "--pin" => options.pin = true,
             "--json" => options.json = true,
             "--help" | "-h" => return Ok(options),
@@ -187,15 +208,13 @@ pub(crate) fn parse(mut arguments: impl Iterator<Item = String>) -> Result<Optio
     options.command = match verb.as_str() {
         "compare" => {
             let programs = [ours.context("--ours is missing")?, reference.context("--reference is missing")?];
-            let other = options.cases.iter().find(|(_, case)| !matches!(case, Case::Mqtt(..) | Case::Fleet));
-            if let Some((name, _)) = other.filter(|_| is_mosquitto(&programs[1])) {
-                bail!(
-                    "Mosquitto cannot run the case {name}; choose MQTT cases, as in --cases mqtt5,mqtt-qos0"
-                );
-            }
+            check_reference(&programs[1], &options.cases)?;
             Command::Compare { programs, rounds }
         }
         "run" => Command::Run { server: server.context("--server is missing")?, process },
+        "volume" => {
+            Command::Volume { mebibytes: options.volume_mebibytes.context("--volume-mib is missing")? }
+        }
         "sync" => Command::Sync { directory },
         "--help" | "-h" | "help" => Command::Help,
         "--version" => Command::Version,
@@ -204,9 +223,18 @@ pub(crate) fn parse(mut arguments: impl Iterator<Item = String>) -> Result<Optio
     Ok(options)
 }
 
+fn check_reference(program: &Path, cases: &[(&str, Case)]) -> Result<()> {
+    let other = cases.iter().find(|(_, case)| !matches!(case, Case::Mqtt(..) | Case::Fleet));
+    if let Some((name, _)) = other.filter(|_| is_mosquitto(program)) {
+        bail!("Mosquitto cannot run the case {name}; choose MQTT cases, as in --cases mqtt5,mqtt-qos0");
+    }
+    Ok(())
+}
+
 /// The size that an option sets.
 fn size_option<'a>(sizes: &'a mut Sizes, name: &str) -> Option<&'a mut u64> {
     Some(match name {
+        "--disk-mib" => &mut sizes.disk_mebibytes,
         "--large-mib" => &mut sizes.large_mebibytes,
         "--message-kib" => &mut sizes.message_kibibytes,
         "--object-mib" => &mut sizes.object_mebibytes,
@@ -280,7 +308,7 @@ mod tests {
         assert_eq!(
             read("compare --ours a --reference b").unwrap().cases.len(),
             all().count()
-                - ["scale", "mqtt5", "mqtt-fleet"]
+                - ["disk", "scale", "mqtt5", "mqtt-fleet"]
                     .map(|name| find(name).unwrap().len())
                     .iter()
                     .sum::<usize>()

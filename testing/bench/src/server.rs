@@ -4,6 +4,7 @@ use std::fs::{self, File};
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
+use std::sync::OnceLock;
 use std::thread;
 use std::time::{Duration, Instant};
 
@@ -23,6 +24,17 @@ use crate::store::evict;
 const POLL: Duration = Duration::from_millis(2);
 /// The end of the log that an error shows.
 const LOG_TAIL_BYTES: usize = 2000;
+
+/// The storage of all JetStream servers of this run.
+pub(crate) static STORAGE: OnceLock<Storage> = OnceLock::new();
+
+#[derive(Debug, Default)]
+pub(crate) struct Storage {
+    /// Each server gets the emptiest one. Without any, stores are in the temporary directory.
+    pub(crate) volumes: Vec<PathBuf>,
+    /// Every server gets `sync_interval: always`.
+    pub(crate) always_syncs: bool,
+}
 
 /// Which core runs what.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -59,6 +71,8 @@ pub(crate) enum Setup {
     JetStream,
     /// The same, and a message is acknowledged once it is on stable storage, whatever the default is.
     Synced,
+    /// Like `JetStream`, with an encrypted store.
+    Encrypted,
 }
 
 /// How a process is ended.
@@ -109,12 +123,17 @@ impl Server {
         address: SocketAddr,
         extra: &str,
     ) -> Result<Self> {
-        let directory = tempfile::Builder::new().prefix("bench-").tempdir()?;
+        let storage = STORAGE.get_or_init(Storage::default);
+        let volume = storage.volumes.iter().min_by_key(|path| fs::read_dir(path).map_or(0, Iterator::count));
+        let parent = volume.cloned().unwrap_or_else(std::env::temp_dir);
+        let directory = tempfile::Builder::new().prefix("bench-").tempdir_in(parent)?;
         let mut config = format!("host: \"{}\"\nport: {}\n{extra}", address.ip(), address.port());
         if setup != Setup::Plain {
             let store = directory.path().join("store");
-            let sync = if setup == Setup::Synced { "sync_interval: always" } else { "" };
-            config.push_str(&format!("jetstream {{\n  store_dir: {store:?}\n  {sync}\n}}\n"));
+            let sync =
+                if setup == Setup::Synced || storage.always_syncs { "sync_interval: always" } else { "" };
+            let key = if setup == Setup::Encrypted { "key: bench" } else { "" };
+            config.push_str(&format!("jetstream {{\n  store_dir: {store:?}\n  {sync}\n  {key}\n}}\n"));
         }
         Self::launch(Launcher { program, pinning }, directory, address, &config)
     }

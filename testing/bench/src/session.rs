@@ -141,6 +141,21 @@ impl Session {
         Ok(answer)
     }
 
+    /// Waits until no online replica of the first page of streams lags, and returns the time that took.
+    pub(crate) fn await_replicas(&mut self) -> Result<Duration> {
+        let started = Instant::now();
+        loop {
+            let (waited, list) = (started.elapsed(), self.request("$JS.API.STREAM.LIST", "")?);
+            let streams = list["streams"].as_array().into_iter().flatten();
+            let mut replicas =
+                streams.filter_map(|stream| stream["cluster"]["replicas"].as_array()).flatten();
+            let lagging = replicas.find(|own| own["offline"] != true && own["lag"].as_u64() > Some(0));
+            let Some(lagging) = lagging else { return Ok(waited) };
+            ensure!(waited < STORE_PATIENCE, "a replica does not catch up: {lagging}");
+            std::thread::sleep(Duration::from_millis(2));
+        }
+    }
+
     /// Asks the API and returns its answer, be it an error or not.
     pub(crate) fn ask(&mut self, subject: &str, payload: &str) -> Result<Value> {
         self.requests += 1;

@@ -6,9 +6,9 @@ use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
 use anyhow::{Context, Result};
-use rustix::fs::{Advice, fadvise};
+use rustix::fs::{Advice, fadvise, major, minor, syncfs};
 
-/// The unit of `st_blocks`.
+/// The unit of `st_blocks`, and of the counters of a device.
 const BLOCK_BYTES: u64 = 512;
 
 /// The space allocated to all files, as `du` counts it.
@@ -31,6 +31,18 @@ pub(crate) fn evict(directory: &Path) -> Result<()> {
         Ok(fadvise(&file, 0, None, Advice::DontNeed)?)
     })
     .with_context(|| directory.display().to_string())
+}
+
+/// Writes out the directory's file system, and returns the bytes that its device has written so far.
+pub(crate) fn flush_device(directory: &Path) -> Result<u64> {
+    syncfs(File::open(directory)?)?;
+    let device = fs::metadata(directory)?.dev();
+    let counters = fs::read_to_string(format!("/sys/dev/block/{}:{}/stat", major(device), minor(device)))
+        .with_context(|| {
+            format!("{} is not on a block device; set TMPDIR or --volume-mib", directory.display())
+        })?;
+    let sectors: u64 = counters.split_ascii_whitespace().nth(6).unwrap_or_default().parse()?;
+    Ok(sectors * BLOCK_BYTES)
 }
 
 fn visit_files(

@@ -335,6 +335,20 @@ fn long_compare_replays_a_stream_larger_than_the_memory_limit() {
     assert!(figure(&results, "scale-replay", "peak RSS") < f64::from(256 << 20));
 }
 
+/// Needs root.
+#[test]
+#[ignore = "long"]
+fn long_compare_measures_the_disk_cases_on_cloud_volumes() {
+    let results = compare_workloads("", "disk", "--volume-mib 256 --disk-mib 4");
+    for case in ["write-1k-r1", "write-1k-r3", "write-events", "write-32k-encrypted", "write-32k-r3"] {
+        assert!((1.0..10.0).contains(&figure(&results, case, "device bytes per byte")), "{case}");
+    }
+    // An ack takes at least one request to the device.
+    for case in ["spread-r3", "cold-gets", "cold-replay"] {
+        assert!(figure(&results, case, "latency p50") > 800_000.0, "{case}");
+    }
+}
+
 #[test]
 fn each_round_runs_all_cases() {
     let server = reference();

@@ -242,6 +242,22 @@ pub(crate) const WORKLOADS: [(&str, Case); 11] = [
 /// Cases of other groups that the `workloads` group includes.
 const WORKLOADS_SHARED: [&str; 3] = ["deliver-16k", "js-acks", "js-interior"];
 
+const fn write(replicas: usize, setup: Setup, size: u64, subjects: u64) -> Case {
+    Case::Workload(Workload::Write { replicas, setup, size, subjects })
+}
+
+/// Cases for `--volume-mib` or a real cloud volume, which run only when named.
+const DISK: [(&str, Case); 8] = [
+    ("write-1k-r1", write(1, Setup::JetStream, 1 << 10, 1)),
+    ("write-1k-r3", write(3, Setup::JetStream, 1 << 10, 1)),
+    ("write-events", write(1, Setup::JetStream, 200, 100_000)),
+    ("write-32k-encrypted", write(1, Setup::Encrypted, 32 << 10, 1)),
+    ("write-32k-r3", write(3, Setup::JetStream, 32 << 10, 1)),
+    ("spread-r3", Case::Workload(Workload::Spread)),
+    ("cold-gets", Case::Workload(Workload::Cold { step: "get" })),
+    ("cold-replay", Case::Workload(Workload::Cold { step: "read" })),
+];
+
 /// Cases that need much time, disk space or a privilege, and so run only when named.
 const SCALE: [(&str, Case); 3] = [
     ("scale-connections", Case::Workload(Workload::ScaleConnections)),
@@ -263,7 +279,7 @@ pub(crate) fn defaults() -> impl Iterator<Item = (&'static str, Case)> {
 
 /// All cases.
 pub(crate) fn all() -> impl Iterator<Item = (&'static str, Case)> {
-    defaults().chain(MQTT_5).chain(SCALE).chain([("mqtt-fleet", Case::Fleet)])
+    defaults().chain(MQTT_5).chain(DISK).chain(SCALE).chain([("mqtt-fleet", Case::Fleet)])
 }
 
 /// The case or the group of cases with this name.
@@ -279,6 +295,7 @@ pub(crate) fn find(name: &str) -> Result<Vec<(&'static str, Case)>> {
             return Ok(WORKLOADS.into_iter().chain(shared).collect());
         }
         "mqtt5" => return Ok(MQTT_5.to_vec()),
+        "disk" => return Ok(DISK.to_vec()),
         "scale" => return Ok(SCALE.to_vec()),
         _ => {}
     }
@@ -286,7 +303,7 @@ pub(crate) fn find(name: &str) -> Result<Vec<(&'static str, Case)>> {
     let found = all().find(|(known, _)| *known == name);
     Ok(vec![found.with_context(|| {
         format!(
-            "unknown case {name}; known: core, access, edge, jetstream, cluster, workloads, mqtt5, scale, {}",
+            "unknown case {name}; known: core, access, edge, jetstream, cluster, workloads, mqtt5, disk, scale, {}",
             names()
         )
     })?])

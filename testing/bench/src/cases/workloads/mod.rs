@@ -1,5 +1,6 @@
 //! Workloads shaped like applications. The official Go client generates the load; see [`crate::driver`].
 
+mod disk;
 mod interactive;
 mod rig;
 mod scale;
@@ -10,11 +11,13 @@ use anyhow::Result;
 use self::rig::Rig;
 use super::Settings;
 use crate::measure::Measure;
-use crate::server::Launcher;
+use crate::server::{Launcher, Setup};
 
 /// The sizes of the workloads.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Sizes {
+    /// The payloads that a case of the `disk` group publishes.
+    pub(crate) disk_mebibytes: u64,
     /// The stream of large messages.
     pub(crate) large_mebibytes: u64,
     /// One large message.
@@ -61,6 +64,12 @@ pub(crate) enum Workload {
     Compressed,
     /// Request and reply with a queue group on three servers.
     Service,
+    /// Pipelined publishes, until they are on the devices.
+    Write { replicas: usize, setup: Setup, size: u64, subjects: u64 },
+    /// A steady load on many R3 streams.
+    Spread,
+    /// A step of the driver reads messages that are not cached.
+    Cold { step: &'static str },
     /// Very many connections.
     ScaleConnections,
     /// `Events` with a subject for each message.
@@ -84,6 +93,11 @@ impl Workload {
             Self::Overwrite => Rig::with(launcher, 1, |rig| storage::overwrite(rig, settings)),
             Self::Compressed => Rig::with(launcher, 1, |rig| storage::compressed(rig, settings)),
             Self::Service => Rig::with(launcher, 3, |rig| interactive::service(rig, settings)),
+            Self::Write { replicas, setup, size, subjects } => {
+                Rig::with_setup(launcher, replicas, setup, |rig| disk::write(rig, settings, size, subjects))
+            }
+            Self::Spread => Rig::with(launcher, 3, |rig| disk::spread(rig, settings)),
+            Self::Cold { step } => Rig::with(launcher, 1, |rig| disk::cold(rig, settings, step)),
             Self::ScaleConnections => scale::connections(launcher, settings),
             Self::ScaleSubjects => Rig::with(launcher, 1, |rig| scale::subjects(rig, settings)),
             Self::ScaleReplay => scale::replay(launcher, settings),

@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 use crate::cases::Settings;
 use crate::cluster::{Cluster, lead_on};
 use crate::driver::{Driver, Outcome};
-use crate::measure::{Measure, Processes, Unit, peak_rss, written_bytes};
+use crate::measure::{Measure, Processes, Unit, cpu_time, peak_rss, written_bytes};
 use crate::server::{Launcher, Server, Setup};
 use crate::session::Session;
 use crate::store::disk_space;
@@ -26,6 +26,15 @@ impl Rig<'_> {
         servers: usize,
         workload: impl FnOnce(&Rig<'_>) -> Result<Vec<Measure>>,
     ) -> Result<Vec<Measure>> {
+        Self::with_setup(launcher, servers, Setup::JetStream, workload)
+    }
+
+    pub(super) fn with_setup(
+        launcher: Launcher<'_>,
+        servers: usize,
+        setup: Setup,
+        workload: impl FnOnce(&Rig<'_>) -> Result<Vec<Measure>>,
+    ) -> Result<Vec<Measure>> {
         let run = |servers: &[Server]| -> Result<_> {
             let rig = Rig { servers };
             let mut measures = workload(&rig)?;
@@ -33,10 +42,10 @@ impl Rig<'_> {
             Ok(measures)
         };
         if servers == 1 {
-            let server = [Server::start(launcher.program, Setup::JetStream, launcher.pinning)?];
+            let server = [Server::start(launcher.program, setup, launcher.pinning)?];
             return run(&server).with_context(|| format!("server log: {}", server[0].log_tail()));
         }
-        let cluster = Cluster::start(launcher.program, Setup::JetStream, launcher.pinning)?;
+        let cluster = Cluster::start(launcher.program, setup, launcher.pinning)?;
         run(&cluster.servers).with_context(|| cluster.log_tails())
     }
 
@@ -52,9 +61,14 @@ impl Rig<'_> {
         Session::connect(self.servers[0].target().address)
     }
 
-    /// Runs a step of the driver.
+    /// Runs a step of the driver. Its time ends when all replicas are current.
     pub(super) fn run(&self, step: &str) -> Result<Outcome> {
-        Driver::run(&self.addresses(), self.processes(), step)
+        let mut driver = Driver::start(&self.addresses(), step)?;
+        let mut outcome = driver.measure(self.processes())?;
+        let before = cpu_time(self.processes())?;
+        outcome.elapsed += self.session()?.await_replicas()?;
+        outcome.server_cpu += cpu_time(self.processes())?.saturating_sub(before);
+        driver.finish().map(|()| outcome)
     }
 
     /// Creates a stream for the subjects below its name, led by the server with this index.

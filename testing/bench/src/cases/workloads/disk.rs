@@ -1,0 +1,62 @@
+//! Workloads whose speed depends on the disk's bandwidth and latency.
+
+use std::time::Instant;
+
+use anyhow::Result;
+use serde_json::json;
+
+use super::interactive::{PACED_RATE, beside_publishers};
+use super::rig::Rig;
+use crate::cases::Settings;
+use crate::measure::{Measure, Unit};
+use crate::store::{evict, flush_device};
+
+/// A publisher has at most this many messages in flight, as the Go client by default, and this many bytes.
+const WINDOW: (u64, u64) = (4000, 8 << 20);
+const MESSAGE_BYTES: u64 = 8 << 10;
+const SPREAD_RATE: u64 = 1000;
+
+/// Pipelined publishes, until every replica has them on its device.
+pub(super) fn write(rig: &Rig<'_>, settings: &Settings, size: u64, subjects: u64) -> Result<Vec<Measure>> {
+    rig.create_stream(json!({"name": "S"}), 0)?;
+    let flush = || rig.servers.iter().map(|server| flush_device(&server.store())).sum::<Result<u64>>();
+    let before = flush()?;
+    let (count, window) = ((settings.sizes.disk_mebibytes << 20) / size, WINDOW.0.min(WINDOW.1 / size));
+    let shape = if subjects > 1 { format!("-shape event -entities {subjects}") } else { String::new() };
+    let mut outcome =
+        rig.run(&format!("publish -stream S -count {count} -size {size} -window {window} {shape}"))?;
+    let acknowledged = Instant::now();
+    let value = (flush()? - before) as f64 / (outcome.bytes * rig.servers.len() as u64) as f64;
+    outcome.elapsed += acknowledged.elapsed();
+    let [rate, cpu] = outcome.per_byte("rate", "CPU per MiB");
+    Ok(vec![rate, cpu, Measure { name: "device bytes per byte", unit: Unit::Factor, value }])
+}
+
+/// A steady load on many streams.
+pub(super) fn spread(rig: &Rig<'_>, settings: &Settings) -> Result<Vec<Measure>> {
+    let (mut session, streams) = (rig.session()?, settings.replicated_streams.div_ceil(5));
+    for name in (0..streams).map(|number| format!("S{number}")) {
+        let config =
+            json!({"name": name, "subjects": [format!("{name}.>")], "num_replicas": rig.servers.len()});
+        session.request(&format!("$JS.API.STREAM.CREATE.{name}"), &config.to_string())?;
+    }
+    let count = (settings.sizes.disk_mebibytes << 20) / MESSAGE_BYTES;
+    let flags =
+        format!("-stream S -streams {streams} -count {count} -size {MESSAGE_BYTES} -rate {SPREAD_RATE}");
+    rig.run(&format!("publish-paced {flags}"))?.latencies()
+}
+
+/// A step that reads messages which are not cached, and the ack latency of other streams meanwhile.
+pub(super) fn cold(rig: &Rig<'_>, settings: &Settings, step: &str) -> Result<Vec<Measure>> {
+    rig.create_stream(json!({"name": "OLD", "allow_direct": true}), 0)?;
+    let count = (settings.sizes.large_mebibytes << 20) / MESSAGE_BYTES;
+    let flags = format!("-stream OLD -count {count} -size {MESSAGE_BYTES}");
+    rig.store(settings, &format!("publish {flags} -window 1024"))?;
+    evict(&rig.servers[0].store())?;
+    let step = format!("{step} {flags} -clients 32 -duration {}ms", settings.duration.as_millis());
+    let (read, others) = beside_publishers(rig, [(128, PACED_RATE as f64 / 5.0); _], &step)?;
+    // The stream that shares a thread with the reads is the slower one.
+    let [first, second] = [others[0].latencies()?, others[1].latencies()?];
+    let worse = first.into_iter().zip(second).map(|(a, b)| if a.value > b.value { a } else { b });
+    Ok(read.per_operation("read rate", "read CPU each").into_iter().chain(worse).collect())
+}
