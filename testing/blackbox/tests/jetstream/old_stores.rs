@@ -43,6 +43,25 @@ async fn a_source_position_without_earlier_origins_is_kept() {
     assert_eq!(get(&mut js, "all", json!({"seq": 4})).await, "new");
 }
 
+/// Commit 08d23c8 wrote the fixture, and was killed before a checkpoint. The WAL has stubs of the last five messages.
+#[tokio::test]
+async fn stubs_that_refer_to_single_payloads_are_expanded() {
+    if !target().is_myelin() {
+        return;
+    }
+    let (_store, mut server) = start_on("wal4-stubs.tar.gz", "").await;
+    for last in [8, 9] {
+        let mut js = JetStream::connect(&server).await;
+        let payload = |seq: u64| seq.to_string().repeat(300_000);
+        for seq in 1..=last {
+            assert!(get(&mut js, "LARGE", json!({"seq": seq})).await == payload(seq), "message {seq}");
+        }
+        assert_eq!(js.publish("LARGE", &payload(last + 1)).await, last + 1);
+        server.kill().await;
+        server.restart().await;
+    }
+}
+
 /// Extracts an archive of `fixtures` into a new directory.
 pub(crate) fn unpack(fixture: &str) -> TempDir {
     let store = tempfile::tempdir().unwrap();
