@@ -358,6 +358,17 @@ impl Publisher {
             || plan.routes.iter().any(|route| route.plain && is_full(&route.sink))
     }
 
+    /// Whether a stream that stores this literal subject, here or behind a route, has a long queue.
+    pub fn is_stream_congested(&mut self, account: &Arc<Account>, subject: &[u8]) -> bool {
+        let plan = self.plan(account, subject);
+        let is_full = |sink: &Sink| match sink {
+            Sink::Handler(handler) => handler.is_congested(),
+            Sink::Link(link) => link.out.lacks_credit() || link.is_paused(account.name(), subject),
+            Sink::Client(_) | Sink::Import(_) => false,
+        };
+        plan.plain.iter().map(|own| &own.sink).chain(plan.routes.iter().map(|own| &own.sink)).any(is_full)
+    }
+
     /// Writes everything that was buffered and updates the shared counters. Needs a tokio runtime context.
     pub fn flush(&mut self) {
         self.bus.unflushed.drain_into(&mut self.dirty);

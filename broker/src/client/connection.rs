@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use protocol::client::{Op, ParseError, Step, parse};
+use protocol::client::{Op, ParseError, Publish, Step, parse};
 use protocol::error::{self, CloseReason};
 use tokio::time::{Instant, sleep, sleep_until};
 
@@ -147,7 +147,12 @@ async fn work(session: &mut Session, buffer: &mut ReadBuffer) -> (Flow, usize) {
             trace::received(session.client(), &bytes[..*consumed], session.traced_payload_max());
         }
         let (flow, consumed) = match parsed {
-            Ok(Step::Op { op: Op::Publish(publish), consumed }) => (session.publish(&publish), consumed),
+            Ok(Step::Op { op: Op::Publish(publish), consumed }) if consumed <= SIZE_MAX => {
+                (session.publish(&publish), consumed)
+            }
+            Ok(Step::Op { op: Op::Publish(publish), consumed }) => {
+                (Box::pin(publish_large(session, publish)).await, consumed)
+            }
             Ok(Step::Op { op: Op::Connect(json), consumed }) => (session.connect(json).await, consumed),
             Ok(Step::Op { op, consumed }) => (session.handle(&op), consumed),
             Ok(Step::NeedMore { hint }) => return (Flow::Continue, hint),
@@ -160,6 +165,11 @@ async fn work(session: &mut Session, buffer: &mut ReadBuffer) -> (Flow, usize) {
     }
     buffer.settle();
     (Flow::Continue, 0)
+}
+
+async fn publish_large(session: &mut Session, publish: Publish<'_>) -> Flow {
+    session.await_streams(publish.subject).await;
+    session.publish(&publish)
 }
 
 fn refuse(session: &mut Session, error: &ParseError, bytes: &[u8]) -> Flow {

@@ -64,6 +64,8 @@ pub(super) struct Session {
     /// Whether a PONG has measured the RTT. Until then it is the time from accept to CONNECT.
     measured: bool,
     greeted: bool,
+    /// The last large message waited in vain for a stream, so the next one does not wait.
+    has_stalled_stream: bool,
 }
 
 impl Session {
@@ -104,6 +106,7 @@ impl Session {
             ping_sent: None,
             measured: false,
             greeted: false,
+            has_stalled_stream: false,
         }
     }
 

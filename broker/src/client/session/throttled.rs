@@ -1,7 +1,7 @@
-//! Pauses a connection that exceeds a publish rate limit.
+//! Pauses a connection that exceeds a publish rate limit, or has a large message for a congested stream.
 //!
-//! The read task waits in front of the message, so nothing is dropped and TCP slows the client down. A paused
-//! connection holds none of the read budget, which all accounts share.
+//! The read task waits in front of the message, so nothing is dropped and TCP slows the client down. A connection
+//! above its rate holds none of the read budget, which all accounts share.
 
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
@@ -14,8 +14,27 @@ use crate::transport::read_budget::Reservation;
 
 /// Interval at which a paused connection checks whether it was closed or its limit has changed.
 const POLL: Duration = Duration::from_millis(250);
+/// A large message checks its stream at this interval, and this often.
+const STREAM_POLL: Duration = Duration::from_millis(2);
+const STREAM_POLLS_MAX: usize = 1000;
 
 impl Session {
+    /// Waits until the streams of a subject have room. Slowing a publisher after its message is too late for
+    /// many large messages that are completed together.
+    pub(in crate::client) async fn await_streams(&mut self, subject: &[u8]) {
+        let Some(binding) = &self.binding else { return };
+        for _ in 0..STREAM_POLLS_MAX {
+            let is_congested = self.publisher.is_stream_congested(&binding.account, subject);
+            self.has_stalled_stream &= is_congested;
+            if !is_congested || self.has_stalled_stream || self.client.out.is_closing() {
+                return;
+            }
+            self.publisher.flush();
+            tokio::time::sleep(STREAM_POLL).await;
+        }
+        self.has_stalled_stream = true;
+    }
+
     /// Looks up the limits of a new binding.
     pub(super) fn update_throttle(&mut self) {
         let (limits, previous) = (&self.service.bus.rate_limits, self.throttle.take());

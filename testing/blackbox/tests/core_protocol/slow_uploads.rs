@@ -2,6 +2,8 @@
 
 use std::time::{Duration, Instant};
 
+use serde_json::json;
+use testkit::jetstream::JetStream;
 use testkit::{Builder, Client, PATIENCE, Server, Target};
 use tokio::task::JoinSet;
 
@@ -51,4 +53,25 @@ async fn an_upload_that_stalls_is_closed_while_others_wait() {
     let listen = |mut camera: Client| async move { camera.next_within(DURATION + PATIENCE).await };
     let first = JoinSet::from_iter(cameras.into_iter().map(listen)).join_next().await.unwrap().unwrap();
     assert_eq!(first.unwrap().bytes, b"-ERR 'Stale Connection'\r\n");
+}
+
+#[tokio::test]
+async fn uploads_that_finish_together_do_not_overflow_the_queue_of_their_stream() {
+    let config = r#"jetstream { store_dir: "%DIR%/js", max_buffered_size: 8MB }"#;
+    let server = Builder::new(&Target::myelin()).config(config).start().await;
+    JetStream::connect(&server).await.stream(json!({"name": "pictures"})).await;
+    let mut cameras = Vec::new();
+    for _ in 0..32 {
+        let mut camera = JetStream::connect(&server).await;
+        let inbox = camera.new_inbox();
+        camera.client.send(format!("PUB pictures {inbox} {SIZE}\r\n{}", "x".repeat(SIZE))).await;
+        cameras.push(camera.client);
+    }
+    for camera in &mut cameras {
+        camera.send("\r\n").await;
+    }
+    for camera in &mut cameras {
+        let ack = camera.message().await.payload;
+        assert!(!ack.contains("error"), "{ack}");
+    }
 }
