@@ -21,6 +21,8 @@ use crate::transport::read_budget::Reservation;
 
 /// The time without work after which a connection frees its buffers.
 const SHRINK_AFTER: Duration = Duration::from_secs(1);
+/// While memory is scarce, a connection whose read buffer is larger frees them after each read.
+const BUFFER_BYTES_FREE: usize = 4096;
 const CLOSE_POLL: Duration = Duration::from_millis(250);
 /// The timer of a connection that has no deadline.
 const LONG_SLEEP: Duration = Duration::from_secs(86_400);
@@ -74,6 +76,9 @@ async fn run(
                 () = own.adjust(buffer, size, is_new, || client.holder()) => {}
                 () = closed(client) => return Err(CloseReason::ClientClosed.into()),
             }
+        }
+        if buffer.size() > BUFFER_BYTES_FREE && buffer.filled().is_empty() && session.is_memory_scarce() {
+            shrink(session, buffer, reservation.as_mut());
         }
         if let Some(congestion) = session.take_stall() {
             Box::pin(client::pause(congestion, bytes)).await;

@@ -314,6 +314,11 @@ impl Pipeline {
         Some(self.retry_at.map_or(silent_at, |at| at.min(silent_at)))
     }
 
+    /// Whether the account should take no more of the memory for MQTT.
+    pub(super) fn is_memory_scarce(&self) -> bool {
+        self.bytes.is_scarce()
+    }
+
     /// Frees the memory of an empty pipeline.
     pub(super) fn shrink(&mut self) {
         if self.is_empty() {

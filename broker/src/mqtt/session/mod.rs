@@ -331,6 +331,11 @@ impl Session {
         Err(Close::error(CloseReason::StaleConnection, "no packet within 1.5 times the keep-alive interval"))
     }
 
+    /// Whether the connection should keep no buffers for later packets.
+    pub(super) fn is_memory_scarce(&self) -> bool {
+        self.inbound.pipeline.is_memory_scarce()
+    }
+
     /// Frees the memory that an idle connection does not need.
     pub(super) fn shrink(&mut self) {
         self.inbound.shrink();
