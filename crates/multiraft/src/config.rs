@@ -8,9 +8,9 @@ use crate::types::{NodeId, PeerId};
 pub struct Limits {
     /// Bytes proposed and not yet handed out as committed.
     pub inflight_bytes_max: u64,
-    /// Bytes of entries cached for lagging followers. Unapplied entries always stay in memory.
+    /// Bytes of cached entries that every follower has been sent. Unapplied entries always stay in memory.
     pub tail_bytes_max: u64,
-    /// The same for the whole node. The groups that are awake get equal shares.
+    /// Bytes of all cached entries of the node. The groups that are awake get equal shares.
     pub cache_bytes_max: u64,
     /// Bytes of entries in one append message.
     pub append_bytes_max: u64,

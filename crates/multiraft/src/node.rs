@@ -245,8 +245,7 @@ impl Node {
         self.shared.slow_peers = self.shared.network.slow_peers();
         self.early_messages.retain(|(expiry, _)| *expiry > self.ticks);
         let limits = &self.shared.config.limits;
-        let share = limits.cache_bytes_max / self.schedule.awake.len().max(1) as u64;
-        self.shared.tail_bytes = share.min(limits.tail_bytes_max);
+        self.shared.tail_bytes = limits.cache_bytes_max / self.schedule.awake.len().max(1) as u64;
         for id in self.schedule.awake.iter().copied().collect::<Vec<_>>() {
             let Some(group) = self.groups.get_mut(&id) else { continue };
             if !group.tick(&self.shared) {

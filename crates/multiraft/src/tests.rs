@@ -412,6 +412,21 @@ fn entries_are_read_only_when_the_network_has_room_for_them() {
 }
 
 #[test]
+fn a_follower_that_is_several_windows_late_is_served_from_memory() {
+    let mut node = leader();
+    node.tick();
+    for index in 2..20 {
+        node.propose(GROUP, vec![0; 1 << 20].into()).unwrap();
+        settle(&mut node);
+        exchange(&mut node, &Message { from: PeerId(3), ..ack(index) });
+    }
+    // The window holds four entries.
+    for index in 2..16 {
+        assert_eq!(exchange(&mut node, &ack(index))[0].entries[0].index, index + 4);
+    }
+}
+
+#[test]
 fn a_follower_gives_a_slow_leader_a_longer_timeout_and_lease() {
     let mut node = node(trio()).with_network(Scripted::slow(50, 0));
     exchange(&mut node, &message(Kind::Heartbeat));

@@ -38,11 +38,9 @@ impl Replica {
 
     pub(crate) fn take_committed(&mut self, shared: &Shared) -> Option<Committed> {
         let (limit, change) = (self.apply_limit(), self.pending_change().cloned());
-        let committed = self.log_mut().take_committed(
-            limit,
-            shared.config.limits.committed_bytes_max,
-            shared.tail_bytes,
-        )?;
+        let cache_bytes = self.cache_bytes(shared, limit);
+        let committed =
+            self.log_mut().take_committed(limit, shared.config.limits.committed_bytes_max, cache_bytes)?;
         self.raft.raft_log.applied = committed.through.index;
         if let Some(entry) = change.filter(|entry| entry.index == committed.through.index) {
             self.install_membership(membership_of(&entry));

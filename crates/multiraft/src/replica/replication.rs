@@ -83,6 +83,20 @@ impl Replica {
         })
     }
 
+    /// The size of the cache once the entries up to `applied` are applied. A follower that falls behind the cache waits for
+    /// the leader's WAL between any two appends, so the cache grows for a follower that is just a little late.
+    pub(super) fn cache_bytes(&self, shared: &Shared, applied: u64) -> u64 {
+        let is_late = |follower: &Follower| {
+            let progress = self.tracked(follower.id);
+            progress.state == ProgressState::Replicate
+                && progress.next_idx <= applied
+                && !shared.is_down(follower.id)
+        };
+        let limit =
+            if self.followers().iter().any(is_late) { u64::MAX } else { shared.config.limits.tail_bytes_max };
+        shared.tail_bytes.min(limit)
+    }
+
     /// The last index that a follower has, unless messages were lost.
     fn sent_through(&self, peer: PeerId) -> u64 {
         let progress = self.tracked(peer);
