@@ -7,7 +7,7 @@ use api::jetstream::stream::SEQUENCE_MAX;
 use bytes::{BufMut, BytesMut};
 use codec::{ReadError, Reader};
 use store::Timestamp;
-use store::stream::Expiry;
+use store::stream::{Append, Expiry};
 
 /// Size of a command's length prefix.
 const LENGTH: usize = 4;
@@ -93,6 +93,15 @@ pub struct Store<'a> {
     pub headers: &'a [u8],
     /// The body.
     pub payload: &'a [u8],
+}
+
+impl<'a> Store<'a> {
+    /// The message as the store takes it.
+    #[inline]
+    pub fn as_append(&self) -> Append<'a> {
+        let Self { sequence, timestamp, expiry, subject, headers, payload, .. } = *self;
+        Append { sequence, timestamp, subject, headers, payload, expiry }
+    }
 }
 
 /// One command.
@@ -478,6 +487,55 @@ pub fn commands(entry: &[u8]) -> impl Iterator<Item = Result<Command<'_>, Comman
         rest = if command.is_ok() { reader.rest() } else { &[] };
         Some(command)
     })
+}
+
+/// The messages of an entry, up to the first command that cannot be read.
+pub(crate) fn messages(entry: &[u8]) -> impl Iterator<Item = Append<'_>> {
+    commands(entry).filter_map(|command| match command {
+        Ok(Command::Store(store)) => Some(store.as_append()),
+        _ => None,
+    })
+}
+
+/// Appends the entry without its [`messages`] to `out`. A message leaves its kind and its flags. Any other command
+/// follows a zero byte and its whole length as a `u32`.
+pub fn encode_outline(mut entry: &[u8], out: &mut Vec<u8>) {
+    for command in commands(entry) {
+        let own;
+        (own, entry) = entry.split_at(if command.is_ok() { offset_after(entry, 1) } else { entry.len() });
+        if matches!(command, Ok(Command::Store(_))) {
+            out.put_slice(&own[LENGTH..LENGTH + 2]);
+        } else {
+            out.put_u8(0);
+            out.put_u32_le(own.len() as u32);
+            out.put_slice(own);
+        }
+    }
+}
+
+/// Reverses [`encode_outline`] up to and including the next message, or with `None` to the end. Returns the rest of
+/// the outline, unless it does not fit.
+pub fn fill_outline<'a>(
+    mut outline: &'a [u8],
+    message: Option<Append<'_>>,
+    out: &mut BytesMut,
+) -> Option<&'a [u8]> {
+    while let [0, rest @ ..] = outline {
+        let mut reader = Reader::new(rest);
+        out.put_slice(take_command(&mut reader).ok()?);
+        outline = reader.rest();
+    }
+    let Some(Append { sequence, timestamp, subject, headers, payload, expiry }) = message else {
+        return outline.is_empty().then_some(outline);
+    };
+    let (start, [STORE, flags, rest @ ..]) = (out.len(), outline) else { return None };
+    encode_store(
+        &Store { sequence, timestamp, expiry, traits: Traits::default(), subject, headers, payload },
+        out,
+    );
+    // They may include flags that this release does not know.
+    out[start + LENGTH + 1] = *flags;
+    Some(rest)
 }
 
 /// Where the commands after the first `count` begin in an entry.

@@ -13,26 +13,38 @@ use file_common::{DIR, Form, Random, check_counters, checkpoint, messages, optio
 use store::Timestamp;
 use store::disk::fault::{EIO, Effect, FaultDisk, Loss, Operation, Rule};
 use store::stream::{
-    Append, Error, Expiry, FileOptions, FileStore, PayloadReader, RecordRef, References, StreamStore,
+    Append, Error, Expiry, FileOptions, FileStore, Reference, ReferenceReader, References, StreamStore,
 };
 
 const LARGE: usize = 100;
+const FORMS: [Form; 3] = [Form::Plain, Form::Compressed, Form::Encrypted];
 
-/// A log entry with one message, whose sequence is the entry's index.
+/// A log entry with two messages that have the same payload. The first one's sequence is twice the entry's index.
 #[derive(Debug, Clone)]
 struct Entry {
     index: u64,
     /// The subject `s`, then the payload.
     bytes: Bytes,
-    /// Set once the payload is durable in a block.
-    reference: Option<RecordRef>,
+    /// Set once the messages are durable in blocks.
+    references: Vec<Reference>,
 }
 
 impl Entry {
-    fn message(&self) -> Append<'_> {
-        let (subject, payload) = self.bytes.split_at(1);
-        let (sequence, timestamp) = (self.index, Timestamp(1));
-        Append { sequence, timestamp, subject, headers: b"", payload, expiry: Expiry::MaxAge }
+    fn messages(&self) -> impl Iterator<Item = Append<'_>> {
+        let ((subject, payload), timestamp) = (self.bytes.split_at(1), Timestamp(1));
+        let message = move |sequence| Append {
+            sequence,
+            timestamp,
+            subject,
+            headers: b"",
+            payload,
+            expiry: Expiry::MaxAge,
+        };
+        (2 * self.index..).take(2).map(message)
+    }
+
+    fn is_stub(&self) -> bool {
+        !self.references.is_empty()
     }
 }
 
@@ -52,9 +64,9 @@ struct Replica {
 fn open(disk: &FaultDisk, form: Form, log: &VecDeque<Entry>) -> (FileStore, u64) {
     let mut referenced = References::default();
     for entry in log {
-        entry.reference.into_iter().for_each(|record| referenced.add(entry.index, record));
+        entry.references.iter().for_each(|own| referenced.add(entry.index, *own));
     }
-    let options = FileOptions { large_message_bytes: LARGE, referenced, is_replayed: true, ..options(form) };
+    let options = FileOptions { busy_bytes: LARGE, referenced, is_replayed: true, ..options(form) };
     let (store, recovered) = FileStore::open(Arc::new(disk.clone()), Path::new(DIR), options).unwrap();
     assert_eq!(recovered.damage, []);
     (store, recovered.applied)
@@ -71,11 +83,11 @@ impl Replica {
         (self.last_index, self.proposals) = (self.last_index + 1, self.proposals + 1);
         let text = format!("s{}", format!("<{}>", self.proposals).repeat(bytes));
         let (index, bytes) = (self.last_index, Bytes::from(text).slice(..=bytes));
-        let mut entry = Entry { index, bytes, reference: None };
-        let written = self.store.write_ahead(index, &entry.bytes, &mut [entry.message()].into_iter());
-        assert!(written.iter().all(|written| written.payload == (1..entry.bytes.len())));
-        entry.reference =
-            written.first().filter(|written| written.sync().is_ok()).map(|written| written.record);
+        let mut entry = Entry { index, bytes, references: Vec::new() };
+        let written = self.store.write_ahead(index, &entry.bytes, &mut entry.messages());
+        if written.iter().all(|chunk| chunk.sync().is_ok()) {
+            entry.references.extend(written.iter().map(|chunk| chunk.reference));
+        }
         self.log.push_back(entry.clone());
         entry
     }
@@ -86,15 +98,26 @@ impl Replica {
         self.last_index = self.applied;
     }
 
-    fn apply_next(&mut self) -> Result<(), Error> {
+    /// Skips the message with the sequence `unwanted`, and reads each other one before its chunk is complete.
+    fn apply_next(&mut self, unwanted: u64) -> Result<(), Error> {
         let Some(entry) = self.log.iter().find(|entry| entry.index > self.applied) else { return Ok(()) };
         self.applied = entry.index;
-        self.store.append(entry.message())
+        self.store.begin_entry(entry.index, &entry.bytes, &mut entry.messages());
+        for message in entry.messages() {
+            if message.sequence == unwanted {
+                self.store.skip(message)?;
+                assert_eq!(self.store.load(unwanted)?, None);
+            } else {
+                self.store.append(message)?;
+                assert_eq!(self.store.load(message.sequence)?.unwrap().payload, message.payload);
+            }
+        }
+        Ok(())
     }
 
     fn apply_all(&mut self) {
         while self.applied < self.last_index {
-            self.apply_next().unwrap();
+            self.apply_next(0).unwrap();
         }
     }
 
@@ -105,11 +128,11 @@ impl Replica {
     }
 
     fn step(&mut self, random: &mut Random) -> Result<(), Error> {
-        let any = self.applied.saturating_sub(random.below(8));
+        let any = (2 * self.applied + 1).saturating_sub(random.below(16));
         match random.below(100) {
             0..35 => drop(self.propose(LARGE + random.below(900) as usize)),
             35..42 => drop(self.propose(10)),
-            42..80 => self.apply_next()?,
+            42..80 => self.apply_next(any + 2)?,
             80..83 => self.truncate(),
             83..88 => drop(self.store.remove(any, false)?),
             88..92 => drop(self.store.remove(any, true)?),
@@ -127,13 +150,22 @@ impl Replica {
 
     /// Every reference of the log can be read, and every stored message is that of its entry.
     fn check(&self, proposed: &BTreeMap<u64, Bytes>) {
-        let mut reader = PayloadReader::new(Arc::new(self.disk.clone()), Path::new(DIR), 9);
+        let mut reader =
+            ReferenceReader::new(Arc::new(self.disk.clone()), Path::new(DIR), options(self.form));
         for entry in &self.log {
-            let read = entry.reference.map(|reference| reader.read(reference).unwrap());
-            assert!(read.is_none_or(|payload| payload == entry.bytes[1..]), "entry {}", entry.index);
+            let mut read = Vec::new();
+            for reference in &entry.references {
+                reader.read_chunk(*reference, |message| read.push(message.payload.to_vec())).unwrap();
+            }
+            assert!(!entry.is_stub() || read == [&entry.bytes[1..]; 2], "entry {}", entry.index);
         }
         for message in messages(&self.store) {
-            assert_eq!(message.payload, proposed[&message.sequence][1..], "sequence {}", message.sequence);
+            assert_eq!(
+                message.payload,
+                proposed[&(message.sequence / 2)][1..],
+                "sequence {}",
+                message.sequence
+            );
         }
     }
 
@@ -145,7 +177,7 @@ impl Replica {
 
     fn copies(&self, entry: &Entry) -> usize {
         let payload = &entry.bytes[1..];
-        self.block_bytes().windows(payload.len()).filter(|window| *window == payload).count()
+        self.block_bytes().windows(payload.len()).filter(|window| *window == payload).count().div_ceil(2)
     }
 }
 
@@ -153,7 +185,8 @@ impl Replica {
 fn references_survive_crashes_truncations_and_deletions_until_a_checkpoint_covers_them() {
     let mut references = 0;
     for seed in 0..150 {
-        let (mut replica, mut random) = (Replica::new(seed, Form::Plain), Random(seed));
+        let (mut replica, mut random) =
+            (Replica::new(seed, FORMS[seed as usize % FORMS.len()]), Random(seed));
         let mut proposed = BTreeMap::new();
         for round in 0..6 {
             replica.disk.crash_at(1 + random.below(150));
@@ -167,11 +200,11 @@ fn references_survive_crashes_truncations_and_deletions_until_a_checkpoint_cover
                 replica.restart([Loss::Nothing, Loss::Everything, Loss::Random][round % 3]);
                 replica.check(&proposed);
             }
-            references += replica.log.iter().filter(|entry| entry.reference.is_some()).count();
+            references += replica.log.iter().filter(|entry| entry.is_stub()).count();
         }
         replica.apply_all();
         replica.check(&proposed);
-        replica.store.purge(replica.applied, &mut |_| {}).unwrap();
+        replica.store.purge(2 * replica.applied + 1, &mut |_| {}).unwrap();
         replica.propose(1);
         replica.apply_all();
         (0..3).for_each(|_| replica.checkpoint().unwrap());
@@ -185,14 +218,14 @@ fn a_message_that_was_written_ahead_is_not_written_again() {
     let mut replica = Replica::new(1, Form::Plain);
     let entries: Vec<_> =
         [600, 700, 10, 800].repeat(5).into_iter().map(|bytes| replica.propose(bytes)).collect();
-    assert_eq!(entries.iter().filter(|entry| entry.reference.is_some()).count(), 15);
+    assert_eq!(entries.iter().filter(|entry| entry.is_stub()).count(), 20);
     assert_eq!(replica.store.state().messages, 0);
     let before = replica.disk.changes();
     replica.apply_all();
     assert_eq!(replica.disk.changes(), before);
     replica.checkpoint().unwrap();
     replica.restart(Loss::Everything);
-    let stored = messages(&replica.store).into_iter().map(|message| message.payload);
+    let stored = messages(&replica.store).into_iter().step_by(2).map(|message| message.payload);
     assert!(stored.eq(entries.iter().map(|entry| entry.bytes.slice(1..))));
 }
 
@@ -210,7 +243,7 @@ fn a_replay_writes_no_message_again() {
     replica.checkpoint().unwrap();
     replica.restart(Loss::Everything);
     assert!(entries.iter().all(|entry| replica.copies(entry) == 1));
-    assert_eq!(messages(&replica.store).len(), 21);
+    assert_eq!(messages(&replica.store).len(), 42);
 }
 
 #[test]
@@ -238,27 +271,29 @@ fn a_message_that_was_adopted_after_a_restart_can_be_erased() {
     let secret = replica.propose(600);
     replica.restart(Loss::Everything);
     replica.apply_all();
-    replica.store.remove(secret.index, true).unwrap();
+    secret.messages().for_each(|message| drop(replica.store.remove(message.sequence, true).unwrap()));
     replica.checkpoint().unwrap();
     assert_eq!(replica.copies(&secret), 0);
 }
 
 #[test]
-fn compressed_and_encrypted_streams_and_occasional_large_messages_are_not_written_ahead() {
-    for form in [Form::Compressed, Form::Encrypted] {
+fn the_bytes_in_flight_decide_whatever_the_size_and_form_of_the_messages() {
+    for form in FORMS {
         let mut replica = Replica::new(1, form);
-        assert!((0..10).all(|_| replica.propose(600).reference.is_none()));
-        assert_eq!(replica.disk.files(), [] as [&Path; 0]);
+        for _ in 0..100 {
+            assert!(!replica.propose(10).is_stub());
+            replica.apply_all();
+        }
+        let burst = Vec::from_iter((0..100).map(|_| replica.propose(10)));
+        assert!(burst[50..].iter().all(Entry::is_stub));
     }
-    let mut replica = Replica::new(1, Form::Plain);
-    assert!([200, 10, 10].repeat(20).into_iter().all(|bytes| replica.propose(bytes).reference.is_none()));
 }
 
 #[test]
 fn a_failed_sync_on_another_thread_fails_the_next_checkpoint() {
     let mut replica = Replica::new(1, Form::Plain);
     replica.disk.inject(Rule::new(Operation::Sync, Effect::Fail(EIO)).at(".blk").once());
-    assert_eq!([replica.propose(600).reference, replica.propose(600).reference], [None, None]);
+    assert!(!replica.propose(600).is_stub() && !replica.propose(600).is_stub());
     replica.apply_all();
     assert!(replica.checkpoint().is_err());
 }

@@ -327,6 +327,6 @@ fn use_production_sizes(config: &mut Config, settings: &mut Settings) {
     config.wal.segment_bytes = SEGMENT_BYTES;
     config.checkpoint_bytes = SEGMENT_BYTES / 2;
     config.block_bytes = SEGMENT_BYTES as u32;
-    config.large_message_bytes = defaults.large_message_bytes;
+    config.busy_bytes = defaults.busy_bytes;
     settings.limits.step_removals_max = Settings::default().limits.step_removals_max;
 }

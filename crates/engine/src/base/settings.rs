@@ -68,8 +68,9 @@ pub struct Config {
     pub checkpoint_bytes: u64,
     /// Size at which a stream's block file is closed.
     pub block_bytes: u32,
-    /// Payloads from this size on can be written once, to their block, instead of to the WAL too.
-    pub large_message_bytes: usize,
+    /// A commit logs stubs for a stream whose messages in it have this size. The sync of their block costs about as
+    /// much as writing them to the WAL too.
+    pub busy_bytes: usize,
     /// API requests that may wait.
     pub requests_max: usize,
 }
@@ -98,15 +99,9 @@ impl Config {
             append_backlog_bytes: 8 << 20,
             checkpoint_bytes: 32 << 20,
             block_bytes: store::stream::BLOCK_BYTES_DEFAULT,
-            large_message_bytes: store::stream::LARGE_MESSAGE_BYTES_DEFAULT,
+            busy_bytes: store::stream::BUSY_BYTES_DEFAULT,
             requests_max: 10_000,
         }
-    }
-
-    /// A commit logs stubs for a stream that has this many bytes of large payloads in it. The sync of its block costs
-    /// about as much as writing them again.
-    pub(crate) fn stub_bytes_min(&self) -> usize {
-        64 * self.large_message_bytes
     }
 }
 

@@ -20,8 +20,8 @@ pub const SYNC_BUCKETS: [u64; 10] = [100, 250, 500, 1_000, 2_500, 5_000, 10_000,
 #[derive(Debug, Clone)]
 pub(crate) enum Record {
     Entry(Entry),
-    /// An entry with payloads that are in the stream's blocks already. The WAL writer may log a stub of it.
-    WrittenAhead(Entry, Payloads),
+    /// An entry whose messages are in the stream's blocks already. The WAL writer may log a stub of it.
+    WrittenAhead(Entry, Vec<WrittenAhead>),
     HardState(HardState),
     /// An encoded `raft_log::Descriptor`.
     Descriptor(Bytes),
@@ -40,22 +40,6 @@ pub(crate) enum Record {
     Erased,
     /// Read entries back, up to this many bytes.
     Read(Range<u64>, usize),
-}
-
-/// The payloads of one entry that were written ahead, in order.
-#[derive(Debug, Clone)]
-pub(crate) struct Payloads {
-    pub(crate) written: Vec<WrittenAhead>,
-    /// Their total length.
-    pub(crate) bytes: usize,
-}
-
-impl Payloads {
-    /// `None` if there are none.
-    pub(crate) fn new(written: Vec<WrittenAhead>) -> Option<Self> {
-        let bytes = written.iter().map(|own| own.payload.len()).sum();
-        (!written.is_empty()).then_some(Self { written, bytes })
-    }
 }
 
 /// The machine that wrote a batch.
@@ -85,7 +69,7 @@ pub struct Batch {
     pub(crate) records: Vec<(GroupId, Record)>,
     /// A replicated group wrote to it, so it is synced under every policy.
     pub(crate) must_sync: bool,
-    /// Bytes of the payloads that are in blocks already.
+    /// Bytes of the messages that are in blocks already.
     pub(crate) bytes_written_ahead: usize,
     pub(crate) receipt: Receipt,
 }

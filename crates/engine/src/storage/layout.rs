@@ -13,7 +13,7 @@ use store::crypt::Keyring;
 use store::disk::{self, Disk};
 use store::state_file::{self, Kind};
 use store::stream::{
-    Cache, ClosingDisk, Damage, FileOptions, FileStore, MemoryStore, PayloadReader, Recovered, References,
+    Cache, ClosingDisk, Damage, FileOptions, FileStore, MemoryStore, Recovered, ReferenceReader, References,
     SharedDirSync, StreamStore, WriteBack,
 };
 
@@ -51,7 +51,7 @@ pub(crate) struct Storage {
     pub(crate) write_back: Arc<WriteBack>,
     keyring: Option<Arc<Keyring>>,
     block_bytes: u32,
-    large_message_bytes: usize,
+    busy_bytes: usize,
     pub(super) is_clustered: bool,
     domain: Option<Arc<str>>,
     /// Lets streams share the syncs of their parent directory.
@@ -69,7 +69,7 @@ impl Storage {
             write_back,
             keyring: config.wal.crypt.clone(),
             block_bytes: config.block_bytes,
-            large_message_bytes: config.large_message_bytes,
+            busy_bytes: config.busy_bytes,
             is_clustered: config.clustered,
             domain: config.domain.as_deref().map(Arc::from),
             parent_syncs: Arc::default(),
@@ -85,8 +85,12 @@ impl Storage {
         self.dir.join(STREAMS).join(format!("{group}"))
     }
 
-    pub(crate) fn payload_reader(&self, group: GroupId) -> PayloadReader {
-        PayloadReader::new(Arc::clone(&self.disk), &self.stream_dir(group), group.0)
+    pub(crate) fn reference_reader(&self, group: GroupId) -> ReferenceReader {
+        let options = FileOptions {
+            keyring: self.keyring.clone(),
+            ..FileOptions::new(group.0, Arc::clone(&self.cache))
+        };
+        ReferenceReader::new(Arc::clone(&self.disk), &self.stream_dir(group), options)
     }
 
     /// The names of a stream's files; none if its directory cannot be listed.
@@ -123,7 +127,7 @@ impl Storage {
                 let options = FileOptions {
                     keyring: self.keyring.clone(),
                     block_bytes: self.block_bytes,
-                    large_message_bytes: self.large_message_bytes,
+                    busy_bytes: self.busy_bytes,
                     referenced: hints.referenced,
                     confirmed: hints.confirmed,
                     is_replayed: hints.is_replayed,

@@ -4,7 +4,7 @@ use bytes::{Buf, BufMut, Bytes};
 use jetstream::stream::CheckpointId;
 use multiraft::GroupId;
 use multiraft::{Entry, HardState, Membership, PeerId, Position, Start};
-use store::stream::{Error as StoreError, PayloadReader, References};
+use store::stream::{Error as StoreError, ReferenceReader, References};
 use store::wal;
 
 use crate::base::wal_batch::{Batch, Record};
@@ -215,9 +215,9 @@ impl GroupLog {
 
     /// Replaces stubs by their entries. A stub whose payloads are gone stays, which matters only if no checkpoint
     /// covers it. Fails if another attempt may succeed.
-    pub(crate) fn expand_stubs(&mut self, reader: &mut PayloadReader) -> Result<(), StoreError> {
+    pub(crate) fn expand_stubs(&mut self, reader: &mut ReferenceReader) -> Result<(), StoreError> {
         for entry in self.entries.iter_mut().filter(|entry| stub::is_stub(entry)) {
-            stub::records(&entry.payload).for_each(|record| self.referenced.add(entry.index, record));
+            stub::references(&entry.payload).for_each(|own| self.referenced.add(entry.index, own));
             match stub::expand(&entry.payload, reader) {
                 Ok(payload) => entry.payload = payload,
                 Err(StoreError::Disk(error)) if error.is_transient() => return Err(error.into()),

@@ -38,7 +38,7 @@ pub(crate) fn load(storage: &Storage, node: NodeId, source: Source<'_>) -> Loade
     let descriptor = log.descriptor.clone().unwrap_or_else(|| initial_descriptor(&asset.assignment, own));
     let is_member = own == Some(descriptor.replica);
     let is_usable = is_member && !is_suspended && !descriptor.is_retired;
-    let expanded = log.expand_stubs(&mut storage.payload_reader(asset.group));
+    let expanded = log.expand_stubs(&mut storage.reference_reader(asset.group));
     let is_alone = is_usable && (descriptor.is_alone() || has_only_learners(&descriptor, log));
     let referenced = log.referenced.clone();
     let hints = OpenHints { confirmed: log.checkpoint, is_replayed, is_replicated: !is_alone, referenced };

@@ -1,75 +1,92 @@
-//! Stubs: WAL entries whose large payloads are in the stream's blocks.
+//! Stubs: WAL entries whose messages are in the stream's blocks.
 //!
 //! ```text
-//! 0 u32 | references u32 | per reference: position u32, block u64, offset u32, length u32, checksum u32 | the rest
+//! 0 u32 | 0xffffffff u32 | chunks u32 | per chunk: reference | the entry's outline (`command::encode_outline`)
+//! reference: block u64, offset u32, length u32, checksum u32
 //! ```
 //!
-//! *The rest* is the entry without those payloads, and *position* is the offset in it at which a payload belongs.
 //! No command has length zero, so no other entry begins like this. Stubs never leave the server: they are expanded
 //! before Raft or the stream sees them.
+//!
+//! That form needs cluster version 4. Earlier releases referred to single payloads, each with the offset in the rest
+//! of the entry at which it belongs:
+//!
+//! ```text
+//! 0 u32 | payloads u32 | per payload: offset u32, reference | the rest
+//! ```
 
-use bytes::{Buf, BufMut, Bytes};
+use bytes::{Buf, BufMut, Bytes, BytesMut};
+use jetstream::command::{encode_outline, fill_outline};
 use multiraft::Entry;
-use store::stream::{Damage, Error, PayloadReader, RecordRef, WrittenAhead};
-use store::wal::PAYLOAD_BYTES_MAX;
+use store::stream::{Damage, Error, Reference, ReferenceReader, WrittenAhead};
 
 const MARKER: [u8; 4] = [0; 4];
-const REFERENCE_BYTES: usize = 24;
+const CHUNKS: [u8; 4] = [0xff; 4];
+const REFERENCE_BYTES: usize = 20;
 
 pub(crate) fn is_stub(entry: &Entry) -> bool {
     !entry.is_membership && entry.payload.starts_with(&MARKER)
 }
 
-/// The stub of an entry. `payloads` are in order.
-pub(crate) fn encode(entry: &[u8], payloads: &[WrittenAhead]) -> Vec<u8> {
-    let mut stub = MARKER.to_vec();
-    stub.put_u32_le(payloads.len() as u32);
-    let mut removed = 0;
-    for WrittenAhead { payload, record, .. } in payloads {
-        stub.put_u32_le((payload.start - removed) as u32);
-        stub.put_u64_le(record.block);
-        [record.offset, record.length, record.checksum].into_iter().for_each(|field| stub.put_u32_le(field));
-        removed += payload.len();
+/// The stub of an entry. `chunks` hold all its messages, in order.
+pub(crate) fn encode(entry: &[u8], chunks: &[WrittenAhead]) -> Vec<u8> {
+    let mut stub = [MARKER, CHUNKS, (chunks.len() as u32).to_le_bytes()].concat();
+    for Reference { block, offset, length, checksum } in chunks.iter().map(|chunk| chunk.reference) {
+        stub.put_u64_le(block);
+        [offset, length, checksum].into_iter().for_each(|field| stub.put_u32_le(field));
     }
-    let mut next = 0;
-    for WrittenAhead { payload, .. } in payloads {
-        stub.put_slice(&entry[next..payload.start]);
-        next = payload.end;
-    }
-    stub.put_slice(&entry[next..]);
+    encode_outline(entry, &mut stub);
     stub
 }
 
-/// The references of a stub with their positions, and the rest of the entry.
-fn decode(stub: &[u8]) -> Option<(impl Iterator<Item = (usize, RecordRef)> + Clone, &[u8])> {
-    let mut fields = stub.strip_prefix(&MARKER)?;
-    let count = fields.try_get_u32_le().ok()? as usize;
-    let (table, rest) = fields.split_at_checked(count.checked_mul(REFERENCE_BYTES)?)?;
-    let references = table.chunks_exact(REFERENCE_BYTES).map(|mut row| {
-        let (position, block) = (row.get_u32_le() as usize, row.get_u64_le());
-        let [offset, length, checksum] = [(); 3].map(|()| row.get_u32_le());
-        (position, RecordRef { block, offset, length, checksum })
-    });
-    Some((references, rest))
+struct Stub<'a> {
+    has_chunks: bool,
+    /// Each with the offset of its payload, or zero for a chunk.
+    references: Vec<(usize, Reference)>,
+    rest: &'a [u8],
 }
 
-/// The records that a stub refers to.
-pub(crate) fn records(stub: &[u8]) -> impl Iterator<Item = RecordRef> {
-    decode(stub).into_iter().flat_map(|(references, _)| references.map(|(_, record)| record))
+fn decode(stub: &[u8]) -> Option<Stub<'_>> {
+    let fields = stub.strip_prefix(&MARKER)?;
+    let (has_chunks, mut fields) = fields.strip_prefix(&CHUNKS).map_or((false, fields), |rest| (true, rest));
+    let row_bytes = REFERENCE_BYTES + if has_chunks { 0 } else { size_of::<u32>() };
+    let count = fields.try_get_u32_le().ok()? as usize;
+    let (table, rest) = fields.split_at_checked(count.checked_mul(row_bytes)?)?;
+    let references = table.chunks_exact(row_bytes).map(|mut row| {
+        let (position, block) = (if has_chunks { 0 } else { row.get_u32_le() as usize }, row.get_u64_le());
+        let [offset, length, checksum] = [(); 3].map(|()| row.get_u32_le());
+        (position, Reference { block, offset, length, checksum })
+    });
+    Some(Stub { has_chunks, references: references.collect(), rest })
+}
+
+/// The parts of blocks that a stub refers to.
+pub(crate) fn references(stub: &[u8]) -> impl Iterator<Item = Reference> {
+    decode(stub).into_iter().flat_map(|stub| stub.references).map(|(_, reference)| reference)
 }
 
 /// The entry that a stub stands for.
-pub(crate) fn expand(stub: &[u8], reader: &mut PayloadReader) -> Result<Bytes, Error> {
+pub(crate) fn expand(stub: &[u8], reader: &mut ReferenceReader) -> Result<Bytes, Error> {
     let malformed = || Error::Damaged(Damage::somewhere("malformed stub in the WAL".to_owned()));
-    let (references, rest) = decode(stub).ok_or_else(malformed)?;
-    let record_bytes: usize = references.clone().map(|(_, record)| record.length as usize).sum();
-    let mut entry = Vec::with_capacity((rest.len() + record_bytes).min(PAYLOAD_BYTES_MAX));
-    let mut next = 0;
-    for (position, record) in references {
-        entry.extend_from_slice(rest.get(next..position).ok_or_else(malformed)?);
-        entry.extend_from_slice(&reader.read(record)?);
-        next = position;
+    let Stub { has_chunks, references, rest } = decode(stub).ok_or_else(malformed)?;
+    let stored: usize = references.iter().map(|(_, reference)| reference.length as usize).sum();
+    let mut entry = BytesMut::with_capacity((rest.len() + stored).min(store::wal::PAYLOAD_BYTES_MAX));
+    if has_chunks {
+        let mut outline = Some(rest);
+        for (_, reference) in references {
+            reader.read_chunk(reference, |message| {
+                outline = outline.and_then(|outline| fill_outline(outline, Some(message), &mut entry));
+            })?;
+        }
+        outline.and_then(|outline| fill_outline(outline, None, &mut entry)).ok_or_else(malformed)?;
+    } else {
+        let mut next = 0;
+        for (position, reference) in references {
+            entry.put_slice(rest.get(next..position).ok_or_else(malformed)?);
+            reader.read_record(reference, |message| entry.put_slice(message.payload))?;
+            next = position;
+        }
+        entry.put_slice(&rest[next..]);
     }
-    entry.extend_from_slice(&rest[next..]);
-    Ok(entry.into())
+    Ok(entry.freeze())
 }

@@ -7,12 +7,12 @@
 use api::jetstream::stream::StreamConfig;
 use budget::Queue;
 use bytes::Bytes;
-use store::stream::{Append, Error as StoreError, WrittenAhead};
+use store::stream::{Error as StoreError, WrittenAhead};
 
 use super::Stream;
 use super::context::Context;
 use super::state::{ApplyError, Env, Outcome};
-use crate::command::{Command, Store, commands, offset_after};
+use crate::command::{Command, commands, messages, offset_after};
 use crate::effect::{Effect, Effects};
 use crate::outside::Outside;
 
@@ -34,16 +34,10 @@ pub(super) struct EntryQueue {
 }
 
 impl Stream {
-    /// Lets the store write the large messages of an entry that is not committed yet. Returns the payloads that the
-    /// WAL need not hold. The stream's state does not change.
+    /// Lets the store write the messages of an entry that is not committed yet, and returns their chunks if it has.
+    /// The stream's state does not change.
     pub fn write_ahead(&mut self, index: u64, entry: &Bytes) -> Vec<WrittenAhead> {
-        let mut messages = commands(entry).filter_map(|command| match command {
-            Ok(Command::Store(Store { sequence, timestamp, expiry, subject, headers, payload, .. })) => {
-                Some(Append { sequence, timestamp, subject, headers, payload, expiry })
-            }
-            _ => None,
-        });
-        self.state.store.write_ahead(index, entry, &mut messages)
+        self.state.store.write_ahead(index, entry, &mut messages(entry))
     }
 
     /// Applies an entry of the log completely. Entries come in order, each once after the stream's checkpoint.
@@ -195,6 +189,7 @@ impl Stream {
     /// Applies the commands of an entry until one is paused.
     fn apply_entry(&mut self, outside: &mut dyn Outside, effects: &mut Effects, index: u64, entry: &Bytes) {
         let failed_lookups = self.state.store.integrity().failed_lookups;
+        self.state.store.begin_entry(index, entry, &mut messages(entry));
         let mut subjects = commands(entry).map(|command| match command {
             Ok(Command::Store(message)) => message.subject,
             _ => &[],

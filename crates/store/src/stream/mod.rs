@@ -27,8 +27,8 @@ use std::ops::RangeInclusive;
 use bytes::Bytes;
 
 pub use file::{
-    BLOCK_BYTES_DEFAULT, BLOCK_BYTES_MAX, BLOCK_BYTES_MIN, CHECKPOINT, Cache, ClosingDisk, Compression,
-    FileOptions, FileStore, LARGE_MESSAGE_BYTES_DEFAULT, PayloadReader, RecordRef, References, SharedDirSync,
+    BLOCK_BYTES_DEFAULT, BLOCK_BYTES_MAX, BLOCK_BYTES_MIN, BUSY_BYTES_DEFAULT, CHECKPOINT, Cache,
+    ClosingDisk, Compression, FileOptions, FileStore, Reference, ReferenceReader, References, SharedDirSync,
     WriteBack, WrittenAhead, has_returned_block,
 };
 pub use memory::MemoryStore;
@@ -301,17 +301,25 @@ pub trait StreamStore: ReplicaStore + fmt::Debug + Send {
     /// Sets the compression of future writes. Existing data is unchanged.
     fn set_compression(&mut self, compression: Compression);
 
-    /// Offers the messages of the uncommitted log entry `index`, which are slices of `entry`. The store may
-    /// write them now instead of when they are appended, and returns the payloads that the WAL need not hold.
-    /// They stay readable, also after a crash, from [`WrittenAhead::sync`] until a checkpoint covers `index`.
-    /// No answer of the store changes.
-    fn write_ahead<'a>(
+    /// Offers the messages of the uncommitted log entry `index`. The store may write all of them now instead of when
+    /// they are appended, and then returns their chunks. These stay readable, also after a crash, from
+    /// [`WrittenAhead::sync`] until a checkpoint covers `index`. No answer of the store changes.
+    fn write_ahead(
         &mut self,
         _index: u64,
-        _entry: &'a Bytes,
-        _messages: &mut dyn Iterator<Item = Append<'a>>,
+        _entry: &Bytes,
+        _messages: &mut dyn Iterator<Item = Append<'_>>,
     ) -> Vec<WrittenAhead> {
         Vec::new()
+    }
+
+    /// Announces the messages of a committed entry. Each of them must be appended or skipped before the next entry
+    /// and the next checkpoint. A second call for the same index is ignored.
+    fn begin_entry(&mut self, _index: u64, _entry: &Bytes, _messages: &mut dyn Iterator<Item = Append<'_>>) {}
+
+    /// Marks a message's sequence as used and deleted.
+    fn skip(&mut self, message: Append<'_>) -> Result<(), Error> {
+        self.skip_to(message.sequence, message.timestamp)
     }
 
     /// Stores a message.

@@ -172,7 +172,7 @@ impl Server {
             append_backlog_bytes: 0,
             block_bytes: store::stream::BLOCK_BYTES_MIN,
             // With the small values, most commits log stubs. A restart changes it.
-            large_message_bytes: [1, 8, 1, 4 << 10][boot as usize % 4],
+            busy_bytes: [64, 512, 64, 256 << 10][boot as usize % 4],
             ..Config::new(&name, disk, "/store".into(), wal)
         }
     }

@@ -197,7 +197,7 @@ impl Shard {
         let is_idle = is_awaited
             && self.is_small_turn
             && !has_memory_stream
-            && batch.bytes_written_ahead < cx.shared.config.stub_bytes_min()
+            && batch.bytes_written_ahead < cx.shared.config.busy_bytes
             && cx.shared.wal.are_syncs_brief()
             && cx.agenda.unfinished.is_empty()
             && cx.agenda.applying.is_empty()

@@ -12,9 +12,9 @@ pub(super) struct BlockSyncs<'a>(BTreeMap<GroupId, Files<'a>>);
 
 #[derive(Default)]
 struct Files<'a> {
-    payload_bytes: usize,
-    /// One payload of each file.
-    payloads: Vec<&'a WrittenAhead>,
+    bytes: usize,
+    /// One chunk of each file.
+    chunks: Vec<&'a WrittenAhead>,
 }
 
 impl<'a> BlockSyncs<'a> {
@@ -22,16 +22,16 @@ impl<'a> BlockSyncs<'a> {
     pub(super) fn of(records: impl Iterator<Item = &'a (GroupId, Record)>, bytes_min: usize) -> Self {
         let mut groups: BTreeMap<GroupId, Files<'a>> = BTreeMap::new();
         for (group, record) in records {
-            let Record::WrittenAhead(_, payloads) = record else { continue };
+            let Record::WrittenAhead(_, chunks) = record else { continue };
             let files = groups.entry(*group).or_default();
-            files.payload_bytes += payloads.bytes;
-            for written in &payloads.written {
-                if files.payloads.last().is_none_or(|last| !last.shares_file(written)) {
-                    files.payloads.push(written);
+            for written in chunks {
+                files.bytes += written.bytes;
+                if files.chunks.last().is_none_or(|last| !last.shares_file(written)) {
+                    files.chunks.push(written);
                 }
             }
         }
-        groups.retain(|_, files| files.payload_bytes >= bytes_min);
+        groups.retain(|_, files| files.bytes >= bytes_min);
         Self(groups)
     }
 
@@ -41,12 +41,12 @@ impl<'a> BlockSyncs<'a> {
 
     /// Syncs the files, and returns the groups for which that succeeded.
     ///
-    /// A stub must never be durable before its payloads, so this comes before the WAL write. If a sync fails, the
+    /// A stub must never be durable before its chunks, so this comes before the WAL write. If a sync fails, the
     /// group's entries are logged whole, and only its own next checkpoint fails.
     pub(super) fn run(mut self) -> BTreeSet<GroupId> {
         self.0.retain(|group, files| {
-            (files.payloads.iter().try_for_each(|payload| payload.sync()))
-                .inspect_err(|error| tracing::debug!("JetStream logs the payloads of group {group}: {error}"))
+            (files.chunks.iter().try_for_each(|chunk| chunk.sync()))
+                .inspect_err(|error| tracing::debug!("JetStream logs the messages of group {group}: {error}"))
                 .is_ok()
         });
         self.0.into_keys().collect()

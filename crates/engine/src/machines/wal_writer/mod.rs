@@ -20,10 +20,11 @@ use std::time::Duration;
 
 use multiraft::{Entry, GroupId, Position};
 use store::disk::Failure;
+use store::stream::WrittenAhead;
 use store::wal::{self, Wal};
 
 use crate::base::settings::SyncPolicy;
-use crate::base::wal_batch::{Batch, Owner, Payloads, Record};
+use crate::base::wal_batch::{Batch, Owner, Record};
 use crate::runtime::input::{ControlInput, WalEvent};
 use crate::runtime::shared::Shared;
 use crate::storage::raft_log::GroupLog;
@@ -222,8 +223,8 @@ impl WalWriter {
         let synced = self.sync_blocks(records.clone());
         for (group, record) in records {
             match record {
-                Record::WrittenAhead(entry, payloads) if synced.contains(group) => {
-                    self.append_stub(*group, entry, payloads)?;
+                Record::WrittenAhead(entry, chunks) if synced.contains(group) => {
+                    self.append_stub(*group, entry, chunks)?;
                 }
                 _ => self.append(*group, record)?,
             }
@@ -249,7 +250,7 @@ impl WalWriter {
 
     /// Returns the groups whose entries can be logged as stubs.
     fn sync_blocks<'a>(&mut self, records: impl Iterator<Item = &'a (GroupId, Record)>) -> BTreeSet<GroupId> {
-        let blocks = BlockSyncs::of(records, self.shared.config.stub_bytes_min());
+        let blocks = BlockSyncs::of(records, self.shared.config.busy_bytes);
         if blocks.is_empty() {
             return BTreeSet::new();
         }
@@ -259,10 +260,10 @@ impl WalWriter {
         synced
     }
 
-    fn append_stub(&mut self, id: GroupId, entry: &Entry, payloads: &Payloads) -> Result<(), wal::Error> {
-        let payload = stub::encode(&entry.payload, &payloads.written).into();
-        self.append(id, &Record::Entry(Entry { payload, ..*entry }))?;
-        let bytes = payloads.bytes as u64;
+    fn append_stub(&mut self, id: GroupId, entry: &Entry, chunks: &[WrittenAhead]) -> Result<(), wal::Error> {
+        let stub = stub::encode(&entry.payload, chunks);
+        let bytes = entry.payload.len().saturating_sub(stub.len()) as u64;
+        self.append(id, &Record::Entry(Entry { payload: stub.into(), ..*entry }))?;
         self.wal.count_referenced(bytes);
         self.shared.wal.bytes_in_blocks.fetch_add(bytes, Relaxed);
         Ok(())
@@ -344,7 +345,7 @@ impl WalWriter {
             is_membership,
             payload,
         };
-        let (mut reader, mut bytes) = (self.shared.storage.payload_reader(group), 0);
+        let (mut reader, mut bytes) = (self.shared.storage.reference_reader(group), 0);
         let expand = |mut entry: Entry| {
             if bytes >= bytes_max.max(1) {
                 return None;

@@ -4,10 +4,11 @@ use std::path::Path;
 use std::sync::OnceLock;
 
 use api::event::ClientInfo;
+use jetstream::command::{Store, Traits, encode_store};
 use parking_lot::Mutex;
 use store::crypt::SeededEntropy;
 use store::disk::fault::{ENOSPC, Effect, FaultDisk, Operation, Rule};
-use store::stream::{Append, Cache, Expiry, FileOptions, FileStore, StreamStore};
+use store::stream::{Cache, Expiry, FileOptions, FileStore, StreamStore};
 
 use super::*;
 use crate::base::host::{Host, InterestObserver, Job, Now, Publisher, Routes};
@@ -160,21 +161,21 @@ fn the_sync_of_a_block_counts_towards_the_sync_time() {
         let (mut writer, clock, disk) = start(SyncPolicy::BeforeAck);
         let options = FileOptions::new(1, Arc::new(Cache::new(0)));
         let (mut store, _) = FileStore::open(disk.clone(), Path::new("/stream"), options).unwrap();
-        let payload = bytes::Bytes::from(vec![1; if is_written_ahead { 2 << 20 } else { 1 }]);
-        let message = Append {
+        let message = Store {
             sequence: 1,
             timestamp: store::Timestamp(1),
-            subject: &payload[..1],
+            subject: b"s",
             headers: b"",
-            payload: &payload[1..],
+            payload: &vec![1; if is_written_ahead { 2 << 20 } else { 1 }],
             expiry: Expiry::MaxAge,
+            traits: Traits::default(),
         };
-        let written = Payloads::new(store.write_ahead(1, &payload, &mut [message].into_iter()));
-        let entry = Entry { index: 1, term: 1, is_membership: false, payload };
-        let record = match written {
-            Some(payloads) => Record::WrittenAhead(entry, payloads),
-            None => Record::Entry(entry),
-        };
+        let mut payload = bytes::BytesMut::new();
+        encode_store(&message, &mut payload);
+        let entry = Entry { index: 1, term: 1, is_membership: false, payload: payload.freeze() };
+        let chunks = store.write_ahead(1, &entry.payload, &mut [message.as_append()].into_iter());
+        let record =
+            if chunks.is_empty() { Record::Entry(entry) } else { Record::WrittenAhead(entry, chunks) };
         assert!(clock.1.set(disk).is_ok() && writer.write_in_place(&batch([record])));
         let stats = &writer.shared.wal;
         assert_eq!(

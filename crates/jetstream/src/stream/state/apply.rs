@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use api::jetstream::stream::{Retention, StreamConfig};
 use codec::header;
-use store::stream::{Append, Error as StoreError, Filter};
+use store::stream::{Error as StoreError, Filter};
 
 use super::consumer_commands::Unneeded;
 use super::retention::QueueRemoval;
@@ -150,7 +150,7 @@ impl ReplicatedState {
     }
 
     fn store_message(&mut self, env: &mut Env<'_>, message: &Store<'_>) -> Result<Outcome, StoreError> {
-        let Store { sequence, timestamp, expiry, traits, subject, headers, payload } = *message;
+        let Store { sequence, timestamp, traits, subject, headers, .. } = *message;
         let is_wanted = self.config().retention != Retention::Interest
             || self.rules.is_staged
             || self.consumers.needs(sequence, subject);
@@ -161,10 +161,12 @@ impl ReplicatedState {
             // a new `first_seq`.
             outcome = Outcome::SequenceUsed;
         } else if is_kept {
-            self.store.append(Append { sequence, timestamp, subject, headers, payload, expiry })?;
-        } else {
-            self.discarded = self.discarded.map(|count| count + u64::from(is_wanted));
+            self.store.append(message.as_append())?;
+        } else if let Some(count) = &mut self.discarded {
+            *count += u64::from(is_wanted);
             self.store.skip_to(sequence, timestamp)?;
+        } else {
+            self.store.skip(message.as_append())?;
         }
         let id = if traits.id { header::find(headers, headers::MESSAGE_ID) } else { None };
         self.latest.note_message(sequence, id);

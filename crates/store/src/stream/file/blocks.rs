@@ -389,7 +389,7 @@ impl Blocks {
         let end = start + length as usize;
         let bytes = match (&block.index_location, &self.active) {
             (IndexLocation::Active, Some(active)) if index.chunks[number as usize].stored == 0 => {
-                Bytes::copy_from_slice(&active.pending()[start..end])
+                Bytes::copy_from_slice(&active.open_records(&self.shared)?[start..end])
             }
             _ => match self.stored(block, index, RecordSpan { chunk: number, start, end })? {
                 Some(bytes) => bytes,

@@ -20,6 +20,8 @@ use crate::record::{Identity, checksum};
 
 /// Length of a header.
 pub(super) const HEADER: usize = 32;
+/// The decoded length that a chunk of several records does not exceed.
+pub(super) const CHUNK_BYTES: usize = 128 << 10;
 /// First bytes of every chunk.
 pub(super) const MAGIC: u32 = u32::from_le_bytes(*b"MyCk");
 /// The maximum length of a decoded chunk, and so of a message.

@@ -3,7 +3,9 @@
 
 use std::sync::Arc;
 
-use super::shared::{KEY, KEY_NEW, Shared};
+use super::job::ENCRYPTED_WITH_KEY;
+use super::journal::{self, Frames};
+use super::shared::{CHECKPOINT, KEY, KEY_NEW, Shared};
 use crate::crypt::{self, ENVELOPE_BYTES, Envelope, FileKey, Keyring};
 use crate::disk::{self, File};
 use crate::stream::{Damage, Error};
@@ -18,7 +20,7 @@ fn key_error(reason: String) -> Error {
     Error::Damaged(Damage { file: KEY.to_owned(), sequences: None, reason })
 }
 
-/// Gives a new stream a key if keys are configured. Its first checkpoint makes the key durable.
+/// Gives a new stream a key if keys are configured. Its first checkpoint or stub makes the key durable.
 pub(super) fn create(shared: &mut Shared) {
     let Some(keyring) = &shared.options.keyring else { return };
     let (key, envelope) = keyring.create(&context(shared.options.identity));
@@ -50,6 +52,22 @@ pub(super) fn open(shared: &mut Shared, spare: Option<&[u8]>) -> Result<bool, Er
     shared.key = Some(Arc::new(key));
     // An earlier start may have rewrapped the key and stopped before its next checkpoint.
     Ok(spare.is_some_and(|spare| spare != &stored[..ENVELOPE_BYTES]))
+}
+
+/// The copy of the wrapped key in a checkpoint file.
+pub(super) fn spare(checkpoint: &Frames) -> Option<&[u8]> {
+    let base = checkpoint.frames.iter().find(|frame| frame.body.first() == Some(&ENCRYPTED_WITH_KEY));
+    base?.body.get(1..=ENVELOPE_BYTES)
+}
+
+/// Reads a stream's key, if it has a usable one, and changes no file.
+pub(super) fn peek(shared: &Shared) -> disk::Result<Option<FileKey>> {
+    let Some(keyring) = &shared.options.keyring else { return Ok(None) };
+    let open = |copy: &[u8]| keyring.open(&context(shared.options.identity), copy).ok();
+    if let Some(key) = read(shared, KEY)?.chunks(ENVELOPE_BYTES).find_map(open) {
+        return Ok(Some(key));
+    }
+    Ok(spare(&journal::frames(shared.identity, &read(shared, CHECKPOINT)?)).and_then(open))
 }
 
 fn unwrap(keyring: &Keyring, context: &str, copies: &[&[u8]]) -> Result<FileKey, Error> {
@@ -89,7 +107,7 @@ pub(super) fn recover(shared: &mut Shared) -> Result<(), Error> {
     Ok(())
 }
 
-/// The bytes of a key file; none if it is missing.
+/// The bytes of a file; none if it is missing.
 fn read(shared: &Shared, name: &str) -> disk::Result<Vec<u8>> {
     match shared.read_all(&shared.path(name)) {
         Err(error) if error.is_not_found() => Ok(Vec::new()),

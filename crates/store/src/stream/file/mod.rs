@@ -71,10 +71,10 @@ pub use cache::Cache;
 pub use closing_disk::ClosingDisk;
 pub use missing::has_returned_block;
 pub use options::{
-    BLOCK_BYTES_DEFAULT, BLOCK_BYTES_MAX, BLOCK_BYTES_MIN, Compression, FileOptions,
-    LARGE_MESSAGE_BYTES_DEFAULT, SharedDirSync,
+    BLOCK_BYTES_DEFAULT, BLOCK_BYTES_MAX, BLOCK_BYTES_MIN, BUSY_BYTES_DEFAULT, Compression, FileOptions,
+    SharedDirSync,
 };
-pub use reference::{PayloadReader, RecordRef, References, WrittenAhead};
+pub use reference::{Reference, ReferenceReader, References, WrittenAhead};
 pub use shared::CHECKPOINT;
 
 use blocks::Blocks;
@@ -203,20 +203,32 @@ impl StreamStore for FileStore {
         self.blocks.shared.set_compression(compression);
     }
 
-    fn write_ahead<'a>(
+    fn write_ahead(
         &mut self,
         index: u64,
-        entry: &'a Bytes,
-        messages: &mut dyn Iterator<Item = Append<'a>>,
+        entry: &Bytes,
+        messages: &mut dyn Iterator<Item = Append<'_>>,
     ) -> Vec<WrittenAhead> {
         let Blocks { shared, ahead, .. } = &mut self.blocks;
-        if self.failed.is_some() || !shared.is_plain() {
-            ahead.stop();
+        if self.failed.is_some() {
             return Vec::new();
         }
         // If the disk stays bad, the append reports it.
         let written = ahead.write(shared, &mut self.checkpoints.next_block, (index, entry), messages);
         written.inspect_err(|_| ahead.stop()).unwrap_or_default()
+    }
+
+    fn begin_entry(&mut self, index: u64, entry: &Bytes, messages: &mut dyn Iterator<Item = Append<'_>>) {
+        self.blocks.ahead.confirm(&self.blocks.shared, (index, entry), messages);
+    }
+
+    fn skip(&mut self, message: Append<'_>) -> Result<(), Error> {
+        if !self.blocks.has_written(message.sequence) {
+            return self.skip_to(message.sequence, message.timestamp);
+        }
+        // Every record of a chunk needs a slot.
+        self.append(message)?;
+        self.remove(message.sequence, false).map(drop)
     }
 
     fn append(&mut self, message: Append<'_>) -> Result<(), Error> {
@@ -242,7 +254,6 @@ impl StreamStore for FileStore {
 
     fn skip_to(&mut self, last: u64, timestamp: Timestamp) -> Result<(), Error> {
         self.check()?;
-        self.blocks.ahead.skip_to(last);
         if last > self.last_sequence {
             self.last_sequence = last;
             self.last_timestamp = Some(timestamp);

@@ -17,8 +17,8 @@ pub const BLOCK_BYTES_DEFAULT: u32 = 8 << 20;
 pub const BLOCK_BYTES_MIN: u32 = 4 << 10;
 /// The maximum block size, which keeps offsets within 32 bits. A block's last message may extend beyond it.
 pub const BLOCK_BYTES_MAX: u32 = 1 << 30;
-/// The default of [`FileOptions::large_message_bytes`].
-pub const LARGE_MESSAGE_BYTES_DEFAULT: usize = 4 << 10;
+/// The default of [`FileOptions::busy_bytes`].
+pub const BUSY_BYTES_DEFAULT: usize = 256 << 10;
 
 /// The compression of a block's chunks.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -42,8 +42,8 @@ pub struct FileOptions {
     pub keyring: Option<Arc<Keyring>>,
     /// The size at which a block is closed.
     pub block_bytes: u32,
-    /// Payloads from this size on can be written ahead. At least one.
-    pub large_message_bytes: usize,
+    /// Messages are written ahead while the entries that are logged and not yet applied reach this size.
+    pub busy_bytes: usize,
     /// Opening keeps the messages that the WAL refers to.
     pub referenced: References,
     /// The cache of recently read and written data; one for all streams.
@@ -99,7 +99,7 @@ impl FileOptions {
             compression: Compression::None,
             keyring: None,
             block_bytes: BLOCK_BYTES_DEFAULT,
-            large_message_bytes: LARGE_MESSAGE_BYTES_DEFAULT,
+            busy_bytes: BUSY_BYTES_DEFAULT,
             referenced: References::default(),
             cache,
             confirmed: 0,

@@ -59,14 +59,7 @@ impl BlockReader {
         if parts.sequence != self.index.sequence(slot) || parts.erased {
             return Err(damage("unexpected record at this offset"));
         }
-        Ok(Append {
-            sequence: parts.sequence,
-            timestamp: parts.timestamp,
-            subject: &bytes[parts.subject..parts.headers],
-            headers: &bytes[parts.headers..parts.payload],
-            payload: &bytes[parts.payload..parts.end],
-            expiry: parts.expiry,
-        })
+        Ok(parts.borrow(bytes))
     }
 
     pub(super) fn damage(&self, slots: Range<u32>, reason: &str) -> Damage {

@@ -166,6 +166,18 @@ fn layout(record: &[u8]) -> Option<Parts> {
 }
 
 impl Parts {
+    /// The message, borrowed from its record.
+    pub(super) fn borrow<'a>(&self, record: &'a [u8]) -> Append<'a> {
+        Append {
+            sequence: self.sequence,
+            timestamp: self.timestamp,
+            subject: &record[self.subject..self.headers],
+            headers: &record[self.headers..self.payload],
+            payload: &record[self.payload..self.end],
+            expiry: self.expiry,
+        }
+    }
+
     /// The message, as slices of its record.
     pub(super) fn message(&self, mut record: Bytes) -> Message {
         // The payload reuses the handle, which saves one reference count update.

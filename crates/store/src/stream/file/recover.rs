@@ -98,13 +98,16 @@ impl History {
             Err(error) => return Err(error.into()),
         };
         let found = journal::frames(shared.identity, &bytes);
-        let spare = found.frames.iter().find(|frame| frame.body.first() == Some(&ENCRYPTED_WITH_KEY));
-        let spare = spare.and_then(|frame| frame.body.get(1..=ENVELOPE_BYTES));
+        let spare = key::spare(&found);
         let has_blocks = names.iter().any(|name| matches!(name, Name::Block(_)));
         let is_new = missing && (!has_blocks || shared.options.is_replayed);
         let is_key_rewrapped = if is_new {
             shared.mark_new();
-            key::create(shared);
+            if names.contains(&Name::Key) && !shared.options.referenced.0.is_empty() {
+                key::open(shared, None)?;
+            } else {
+                key::create(shared);
+            }
             false
         } else if missing && !names.contains(&Name::Key) {
             key::recover(shared)?;
@@ -258,7 +261,9 @@ impl History {
                 }
                 Name::Index(number) if !indexed(number) => shared.remove(&shared.index_path(*number))?,
                 Name::Leftover(file) => shared.remove(&shared.path(file))?,
-                Name::Key if self.is_new => shared.remove(&shared.path(KEY))?,
+                Name::Key if self.is_new && shared.options.referenced.0.is_empty() => {
+                    shared.remove(&shared.path(KEY))?
+                }
                 _ => {}
             }
         }

@@ -1,36 +1,35 @@
 //! References from the WAL to messages that were written ahead.
 
 use std::collections::BTreeMap;
-use std::ops::Range;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::sync::Arc;
 
 use bytes::Bytes;
 
 use super::block_file::BlockFile;
-use super::record;
+use super::chunk::HEADER;
+use super::options::FileOptions;
 use super::shared::{Shared, block_name, read};
+use super::{key, record};
 use crate::disk::{self, Disk, File, Open};
-use crate::record::Identity;
-use crate::stream::{Damage, Error};
+use crate::stream::{Append, Damage, Error};
 
-/// The location of a message's record.
+/// The location of a chunk or, before cluster version 4, of a record.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct RecordRef {
+pub struct Reference {
     /// The number of the block.
     pub block: u64,
-    /// The record's offset in the block's file.
+    /// The offset in the block's file.
     pub offset: u32,
-    /// The record's length.
+    /// The length in that file.
     pub length: u32,
-    /// The record's checksum, which distinguishes it from another message at the same location.
+    /// Combines the checksums of the records, which distinguishes them from others at the same location.
     pub checksum: u32,
 }
 
-impl RecordRef {
-    pub(super) fn of(block: u64, offset: u32, record: &[u8]) -> Self {
-        Self { block, offset, length: record.len() as u32, checksum: record::stored_checksum(record) }
-    }
+/// Adds the record at the start of `bytes` to the checksum of a reference.
+pub(super) fn add_checksum(sum: u32, bytes: &[u8]) -> u32 {
+    sum.rotate_left(1) ^ record::stored_checksum(bytes)
 }
 
 /// The parts of block files that a WAL refers to.
@@ -41,25 +40,25 @@ pub struct References(pub(super) BTreeMap<u64, Referenced>);
 pub(super) struct Referenced {
     /// The last log entry that refers to the file.
     pub last_index: u64,
-    /// The end of the last referenced record. The file was synced up to here.
+    /// The end of the last reference. The file was synced up to here.
     pub end: u32,
 }
 
 impl References {
     /// Adds a reference of log entry `index`.
-    pub fn add(&mut self, index: u64, record: RecordRef) {
-        let Referenced { last_index, end } = self.0.entry(record.block).or_default();
-        (*last_index, *end) = (index.max(*last_index), record.offset.saturating_add(record.length).max(*end));
+    pub fn add(&mut self, index: u64, Reference { block, offset, length, .. }: Reference) {
+        let Referenced { last_index, end } = self.0.entry(block).or_default();
+        (*last_index, *end) = (index.max(*last_index), offset.saturating_add(length).max(*end));
     }
 }
 
-/// A payload that is in a block's file as well as in its log entry.
+/// A chunk with messages of an uncommitted log entry.
 #[derive(Debug, Clone)]
 pub struct WrittenAhead {
-    /// The payload's range in the entry.
-    pub payload: Range<usize>,
-    /// The location of its record in the block.
-    pub record: RecordRef,
+    /// Its location.
+    pub reference: Reference,
+    /// Its decoded length.
+    pub bytes: usize,
     pub(super) file: Arc<BlockFile>,
     pub(super) shared: Arc<Shared>,
 }
@@ -71,45 +70,91 @@ impl WrittenAhead {
         Arc::ptr_eq(&self.file, &other.file)
     }
 
-    /// Makes the block's file and its name durable. It may be called on any thread.
+    /// Makes the block's file, its name and its key durable. It may be called on any thread.
     pub fn sync(&self) -> disk::Result<()> {
         self.file.sync()?;
         self.file.sync_name(|| self.shared.sync_names())
     }
 }
 
-/// Reads referenced payloads, whether their stream is open or not.
+/// Reads referenced messages, whether their stream is open or not. They may be gone once a checkpoint covers their entry.
 #[derive(Debug)]
-pub struct PayloadReader {
-    disk: Arc<dyn Disk>,
-    dir: PathBuf,
-    identity: Identity,
+pub struct ReferenceReader {
+    shared: Shared,
     open: Option<(u64, Arc<dyn File>)>,
 }
 
-impl PayloadReader {
-    /// A reader for the stream in `dir`, with the identity of its [`FileOptions`](super::FileOptions).
-    pub fn new(disk: Arc<dyn Disk>, dir: &Path, identity: u64) -> Self {
-        Self { disk, dir: dir.to_owned(), identity: Identity::new(&[identity]), open: None }
+impl ReferenceReader {
+    /// A reader for the stream in `dir`. It needs the identity and the keyring of the options.
+    pub fn new(disk: Arc<dyn Disk>, dir: &Path, options: FileOptions) -> Self {
+        Self { shared: Shared::new(disk, dir, options), open: None }
     }
 
-    /// Reads and verifies a payload. It may be gone once a checkpoint covers its entry.
-    pub fn read(&mut self, reference: RecordRef) -> Result<Bytes, Error> {
-        let RecordRef { block, offset, length, checksum } = reference;
-        let file = match self.open.take().filter(|(open, _)| *open == block) {
-            Some((_, file)) => file,
-            None => self.disk.open(&self.dir.join(block_name(block)), Open::Read)?,
-        };
-        let (_, file) = self.open.insert((block, file));
-        let bytes = Bytes::from(read(&**file, offset.into(), length as usize)?);
-        let reason = match record::parse(self.identity, &bytes) {
-            Ok(parts) if record::stored_checksum(&bytes) == checksum => {
-                return Ok(parts.message(bytes).payload);
-            }
-            Ok(_) => "another record is in its place",
-            Err(reason) => reason,
-        };
-        let reason = format!("offset {offset}: {reason}");
-        Err(Error::Damaged(Damage { file: block_name(block), sequences: None, reason }))
+    /// Visits the messages of a chunk. They are valid only if this succeeds.
+    pub fn read_chunk(&mut self, reference: Reference, visit: impl FnMut(Append<'_>)) -> Result<(), Error> {
+        let Reference { block, offset, length, .. } = reference;
+        let file = self.file(block)?;
+        self.visit(reference, &read_chunk(&self.shared, &*file, block, offset, length)?, visit)
     }
+
+    /// The same for a single record of a plain chunk.
+    pub fn read_record(&mut self, reference: Reference, visit: impl FnMut(Append<'_>)) -> Result<(), Error> {
+        let bytes = read(&*self.file(reference.block)?, reference.offset.into(), reference.length as usize)?;
+        self.visit(reference, &bytes, visit)
+    }
+
+    fn file(&mut self, block: u64) -> disk::Result<Arc<dyn File>> {
+        match &self.open {
+            Some((open, file)) if *open == block => return Ok(Arc::clone(file)),
+            Some(_) => {}
+            None => self.shared.key = key::peek(&self.shared)?.map(Arc::new),
+        }
+        let file = self.shared.disk.open(&self.shared.block_path(block), Open::Read)?;
+        Ok(Arc::clone(&self.open.insert((block, file)).1))
+    }
+
+    fn visit(
+        &self,
+        reference: Reference,
+        mut records: &[u8],
+        mut visit: impl FnMut(Append<'_>),
+    ) -> Result<(), Error> {
+        let (damaged, mut checksum) = (|reason| damaged(reference.block, reference.offset, reason), 0);
+        loop {
+            let parts = record::parse(self.shared.identity, records).map_err(damaged)?;
+            visit(parts.borrow(records));
+            (checksum, records) = (add_checksum(checksum, records), &records[parts.end..]);
+            if records.is_empty() {
+                return if checksum == reference.checksum {
+                    Ok(())
+                } else {
+                    Err(damaged("other records are in its place"))
+                };
+            }
+        }
+    }
+}
+
+/// Reads and decodes a chunk that is in no index.
+pub(super) fn read_chunk(
+    shared: &Shared,
+    file: &dyn File,
+    block: u64,
+    offset: u32,
+    length: u32,
+) -> Result<Bytes, Error> {
+    let (bytes, codec) =
+        (Bytes::from(read(file, offset.into(), length as usize)?), shared.chunk_codec(block));
+    let header = codec.header(offset, &bytes).ok_or("chunk header is damaged");
+    header
+        .and_then(|header| codec.decode(&header, bytes.slice(HEADER..)))
+        .map_err(|reason| damaged(block, offset, reason))
+}
+
+fn damaged(block: u64, offset: u32, reason: &str) -> Error {
+    Error::Damaged(Damage {
+        file: block_name(block),
+        sequences: None,
+        reason: format!("offset {offset}: {reason}"),
+    })
 }

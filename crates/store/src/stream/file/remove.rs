@@ -59,7 +59,7 @@ impl FileStore {
         }
         if matches!(block.index_location, IndexLocation::Active) {
             let is_small = block.meta.len < self.blocks.shared.options.block_bytes / EARLY_CLOSE_DIVISOR;
-            if is_small || self.blocks.ahead.continues(block.meta.number) {
+            if is_small || self.blocks.is_adopting() || self.blocks.ahead.continues(block.meta.number) {
                 return Ok(false);
             }
             self.blocks.close()?;

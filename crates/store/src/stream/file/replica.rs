@@ -17,7 +17,7 @@ use crate::stream::{Append, Damage, Error, Integrity, Items, ReplicaStore, Snaps
 
 impl ReplicaStore for FileStore {
     fn pin(&mut self, range: RangeInclusive<u64>) -> Result<Box<dyn Snapshot>, Error> {
-        Ok(self.checkpoints.pins.add(&self.blocks, &range))
+        self.checkpoints.pins.add(&self.blocks, &range)
     }
 
     fn set_last(&mut self, sequence: u64, timestamp: Option<Timestamp>) -> Result<(), Error> {
@@ -126,6 +126,10 @@ impl FileStore {
         let old = self.blocks.list[at].meta.number;
         let Some(unreadable) = self.blocks.unreadable.get_mut().get(&old).cloned() else { return Ok(()) };
         if matches!(self.blocks.list[at].index_location, IndexLocation::Active) {
+            if self.blocks.is_adopting() {
+                // The repair is requested again.
+                return Ok(());
+            }
             let closed = self.blocks.close();
             self.guard(closed)?;
         }

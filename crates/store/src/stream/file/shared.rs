@@ -47,6 +47,8 @@ pub(super) struct Shared {
     dir_state: Mutex<DirState>,
     /// [`Self::sync_names`] has synced the name of the directory.
     is_dir_synced: AtomicBool,
+    /// Locked during the sync, for which both a checkpoint and the WAL writer have to wait.
+    is_key_synced: Mutex<bool>,
 }
 
 /// The state of a store's directory. It is created at the first write, so a stream without messages needs
@@ -54,22 +56,12 @@ pub(super) struct Shared {
 #[derive(Debug, Default)]
 struct DirState {
     exists: bool,
-    key: KeyFile,
+    /// The key is in `key` or `key.new`, or a running sync puts it there.
+    has_key_file: bool,
     /// The ancestors with unsynced new names, parent first, and the directory's number for the parent's
     /// shared sync.
     unsynced: Vec<PathBuf>,
     number: u64,
-}
-
-/// The durability of a new store's key.
-#[derive(Debug, Default, PartialEq, Eq)]
-enum KeyFile {
-    #[default]
-    Absent,
-    /// It is in `key.new`, and not synced.
-    Provisional,
-    /// It is in `key`, or the running checkpoint puts it there.
-    Final,
 }
 
 /// A parsed file name in the store's directory.
@@ -91,7 +83,7 @@ impl Shared {
     pub(super) fn new(disk: Arc<dyn Disk>, dir: &Path, mut options: FileOptions) -> Self {
         options.block_bytes = options.block_bytes.clamp(BLOCK_BYTES_MIN, BLOCK_BYTES_MAX);
         let (identity, store) = (Identity::new(&[options.identity]), options.cache.register());
-        let dir_state = Mutex::new(DirState { exists: true, key: KeyFile::Final, ..DirState::default() });
+        let dir_state = Mutex::new(DirState { exists: true, has_key_file: true, ..DirState::default() });
         let compression = Mutex::new(options.compression);
         Self {
             disk,
@@ -104,6 +96,7 @@ impl Shared {
             compression,
             dir_state,
             is_dir_synced: AtomicBool::new(false),
+            is_key_synced: Mutex::new(true),
         }
     }
 
@@ -113,7 +106,7 @@ impl Shared {
 
     /// Marks the store as new, with no directory or key file yet.
     pub(super) fn mark_new(&mut self) {
-        self.dir_state = Mutex::default();
+        (self.dir_state, self.is_key_synced) = Default::default();
     }
 
     fn dir_state(&self) -> MutexGuard<'_, DirState> {
@@ -131,22 +124,26 @@ impl Shared {
         Ok(())
     }
 
-    /// Writes a new store's key before its first file. Both may be lost until the first checkpoint, so
+    /// Writes a new store's key before its first file. Both may be lost until the first checkpoint or stub, so
     /// neither is synced.
     fn write_provisional_key(&self) -> disk::Result<()> {
         let mut dir_state = self.dir_state();
-        if dir_state.key == KeyFile::Absent {
+        if !dir_state.has_key_file {
             self.envelope.iter().try_for_each(|envelope| key::write_provisional(self, envelope).map(drop))?;
-            dir_state.key = KeyFile::Provisional;
+            dir_state.has_key_file = true;
         }
         Ok(())
     }
 
     /// Makes a new store's key durable.
     pub(super) fn sync_key(&self) -> disk::Result<()> {
-        let before = std::mem::replace(&mut self.dir_state().key, KeyFile::Final);
-        let unsynced = self.envelope.filter(|_| before != KeyFile::Final);
-        unsynced.iter().try_for_each(|envelope| key::write(self, envelope))
+        let mut is_synced = self.is_key_synced.lock().unwrap_or_else(PoisonError::into_inner);
+        if !*is_synced {
+            self.dir_state().has_key_file = true;
+            self.envelope.iter().try_for_each(|envelope| key::write(self, envelope))?;
+            *is_synced = true;
+        }
+        Ok(())
     }
 
     /// Makes the directory's name durable, unless it already is.
@@ -160,9 +157,9 @@ impl Shared {
         self.options.parent_sync.sync(number, &*self.disk, parent)
     }
 
-    /// Makes the names of the store's files durable without a checkpoint, and so the name of its directory
-    /// too.
+    /// Makes the key and the names of the store's files and directory durable without a checkpoint.
     pub(super) fn sync_names(&self) -> disk::Result<()> {
+        self.sync_key()?;
         self.disk.sync_dir(&self.dir)?;
         if !self.is_dir_synced.load(Relaxed) {
             let unsynced = self.dir_state().unsynced.clone();
@@ -172,12 +169,6 @@ impl Shared {
             self.is_dir_synced.store(true, Relaxed);
         }
         Ok(())
-    }
-
-    /// Whether new chunks are neither compressed nor encrypted.
-    pub(super) fn is_plain(&self) -> bool {
-        self.key.is_none()
-            && *self.compression.lock().unwrap_or_else(PoisonError::into_inner) == Compression::None
     }
 
     /// Encrypts a whole file or record, if the stream has a key.

@@ -35,7 +35,13 @@ pub(super) struct Pins(Vec<Arc<Pin>>);
 
 impl Pins {
     /// Pins the blocks that overlap `range`.
-    pub(super) fn add(&mut self, blocks: &Blocks, range: &RangeInclusive<u64>) -> Box<dyn Snapshot> {
+    pub(super) fn add(
+        &mut self,
+        blocks: &Blocks,
+        range: &RangeInclusive<u64>,
+    ) -> Result<Box<dyn Snapshot>, Error> {
+        let open_records =
+            blocks.active.as_ref().map_or(Ok(&[][..]), |active| active.open_records(&blocks.shared))?;
         let overlapping = blocks.list.range(blocks.position_from(*range.start())..);
         let pinned: VecDeque<_> = overlapping
             .take_while(|block| block.meta.base <= *range.end())
@@ -43,7 +49,7 @@ impl Pins {
             .map(|block| {
                 let (index, unwritten) = match (&block.index_location, &blocks.active) {
                     (IndexLocation::Active, Some(active)) => {
-                        (Some(Arc::new(active.index.clone())), active.pending().to_vec())
+                        (Some(Arc::new(active.index.clone())), open_records.to_vec())
                     }
                     (IndexLocation::Memory(index), _) => (Some(Arc::clone(index)), Vec::new()),
                     _ => (None, Vec::new()),
@@ -59,7 +65,7 @@ impl Pins {
         let snapshot = FileSnapshot { shared, pin: Arc::downgrade(&pin), blocks: pinned, reader: None };
         self.0.retain(|pin| Arc::weak_count(pin) > 0);
         self.0.push(pin);
-        Box::new(snapshot)
+        Ok(Box::new(snapshot))
     }
 
     /// Whether a snapshot still needs the files of this block.

@@ -1,5 +1,6 @@
 //! The append path: records are buffered, a full buffer is written as a chunk, and a full block is closed.
 
+use std::cell::OnceCell;
 use std::sync::{Arc, Weak};
 
 use bytes::Bytes;
@@ -8,18 +9,14 @@ use super::block::{Block, IndexLocation};
 use super::block_file::BlockFile;
 use super::blocks::Blocks;
 use super::cache::{Cached, Part};
-use super::chunk::{HEADER, RAW_MAX};
+use super::chunk::{CHUNK_BYTES, HEADER, RAW_MAX};
 use super::index::{Entry, Index};
 use super::record;
 use super::shared::Shared;
-use super::write_ahead::Target;
+use super::write_ahead::{Chunk, SPAN_MAX, Target};
 use crate::Timestamp;
 use crate::disk::File;
 use crate::stream::{Append, Error, Expiry};
-
-/// Records are written to the file when the buffer would exceed this; a single larger one is a chunk by
-/// itself.
-pub(super) const CHUNK_BYTES: usize = 128 << 10;
 
 /// The writer of the active block, which is the last one.
 #[derive(Debug)]
@@ -32,7 +29,9 @@ pub(super) struct ActiveBlock {
     last_file: Weak<BlockFile>,
     /// Space for a chunk header, followed by the unwritten records. Empty if there are none.
     buffer: Vec<u8>,
-    /// Slot of the first record in the buffer.
+    /// Instead of the buffer: a chunk that was written ahead and is partly appended, with its records once they are read.
+    adopted: Option<Box<(Chunk, OnceCell<Bytes>)>>,
+    /// Slot of the first record in the open chunk.
     first: u32,
     /// Length of the last buffer, as a guess for the next.
     capacity_hint: usize,
@@ -40,7 +39,15 @@ pub(super) struct ActiveBlock {
 
 impl ActiveBlock {
     pub(super) fn new(index: Index) -> Self {
-        Self { index, file: None, last_file: Weak::new(), buffer: Vec::new(), first: 0, capacity_hint: 0 }
+        Self {
+            index,
+            file: None,
+            last_file: Weak::new(),
+            buffer: Vec::new(),
+            adopted: None,
+            first: 0,
+            capacity_hint: 0,
+        }
     }
 
     /// Opens or creates the block's file.
@@ -71,9 +78,13 @@ impl ActiveBlock {
         (self.file, self.last_file) = (Some(Arc::clone(file)), Arc::downgrade(file));
     }
 
-    /// Records that are not written yet.
-    pub(super) fn pending(&self) -> &[u8] {
-        self.buffer.get(HEADER..).unwrap_or(&[])
+    /// The records of the open chunk.
+    pub(super) fn open_records(&self, shared: &Shared) -> Result<&[u8], Error> {
+        let Some((chunk, records)) = self.adopted.as_deref() else {
+            return Ok(self.buffer.get(HEADER..).unwrap_or(&[]));
+        };
+        let read = records.get().cloned().map_or_else(|| chunk.read(shared), Ok)?;
+        Ok(records.get_or_init(|| read))
     }
 }
 
@@ -83,12 +94,16 @@ impl Blocks {
     pub(super) fn append(&mut self, message: &Append<'_>, next_number: &mut u64) -> Result<u64, Error> {
         let length = record::length(message);
         assert!(length <= RAW_MAX, "message of {length} bytes");
+        if self.is_adopting() {
+            return self.append_adopted(message);
+        }
         if !self.ahead.is_idle() {
-            match self.ahead.take(message) {
-                Some(target) if self.can_adopt(&target, message.sequence) => {
-                    return self.adopt(&target, message);
+            match self.ahead.take(message.sequence) {
+                Some(chunk) if self.can_adopt(&chunk.target, message.sequence) => {
+                    self.adopt(chunk)?;
+                    return self.append_adopted(message);
                 }
-                Some(target) => self.ahead.end_block(target.block),
+                Some(chunk) => self.ahead.end_block(chunk.target.block),
                 None => {}
             }
             self.leave_held_file()?;
@@ -121,29 +136,55 @@ impl Blocks {
     /// Whether a chunk that was written ahead begins a block or directly follows the active one.
     fn can_adopt(&self, target: &Target, sequence: u64) -> bool {
         let follows = |(active, block): (&ActiveBlock, &Block)| {
-            (block.meta.number, block.meta.len) == (target.block, target.at) && active.index.reaches(sequence)
+            (block.meta.number, block.meta.len) == (target.block, target.at)
+                && active.index.reaches(sequence.saturating_add(SPAN_MAX))
         };
         target.at == 0 || self.active.as_ref().zip(self.list.back()).is_some_and(follows)
     }
 
-    /// Extends the stream over a chunk that was written ahead.
-    fn adopt(&mut self, target: &Target, message: &Append<'_>) -> Result<u64, Error> {
-        if target.at == 0 {
+    /// Whether a chunk that was written ahead is partly appended. Its block cannot be closed then.
+    #[inline]
+    pub(super) fn is_adopting(&self) -> bool {
+        self.active.as_ref().is_some_and(|active| active.adopted.is_some())
+    }
+
+    /// Whether the next message, which has this sequence, can be appended without a write.
+    pub(super) fn has_written(&mut self, sequence: u64) -> bool {
+        let target = self.ahead.chunk_at(sequence).map(|chunk| chunk.target.clone());
+        self.is_adopting() || target.is_some_and(|target| self.can_adopt(&target, sequence))
+    }
+
+    /// Makes a chunk that was written ahead the open one.
+    fn adopt(&mut self, chunk: Chunk) -> Result<(), Error> {
+        if chunk.target.at == 0 {
             self.close()?;
-            self.begin(target.block, message.sequence);
-            self.ahead.adopt(target.block);
+            self.begin(chunk.target.block, chunk.header.first);
+            self.ahead.adopt(chunk.target.block);
         }
+        let Some(active) = &mut self.active else { unreachable!("a block was begun") };
+        active.use_file(&chunk.target.file);
+        active.index.open_chunk(chunk.target.at);
+        (active.first, active.adopted) = (active.index.slots(), Some(Box::new((chunk, OnceCell::new()))));
+        Ok(())
+    }
+
+    /// Indexes the next record of the adopted chunk. With the last one, the block grows over the chunk.
+    fn append_adopted(&mut self, message: &Append<'_>) -> Result<u64, Error> {
         let (Some(active), Some(block)) = (&mut self.active, self.list.back_mut()) else {
             unreachable!("a block was begun")
         };
-        let length = record::length(message) as u32;
-        active.use_file(&target.file);
-        active.index.open_chunk(target.at);
-        let size = active.push(block, message, length);
-        active.index.close_chunk(length);
-        block.meta.len = target.at + HEADER as u32 + length;
-        block.is_new_file |= target.at == 0;
-        block.unsynced = true;
+        let size = active.push(block, message, record::length(message) as u32);
+        let records = active.index.slots() - active.first;
+        if let Some(adopted) = active.adopted.take_if(|adopted| adopted.0.header.records == records) {
+            let Chunk { target, header } = adopted.0;
+            if active.index.chunk_length(active.index.chunks.len() as u32 - 1) != header.raw {
+                return Err(incomplete_entry());
+            }
+            active.index.close_chunk(header.stored);
+            block.meta.len = target.at + HEADER as u32 + header.stored;
+            block.is_new_file |= target.at == 0;
+            block.unsynced = true;
+        }
         Ok(size)
     }
 
@@ -169,6 +210,9 @@ impl Blocks {
     /// Writes the buffered records to the file.
     pub(super) fn flush(&mut self) -> Result<(), Error> {
         let (Some(active), Some(block)) = (&mut self.active, self.list.back_mut()) else { return Ok(()) };
+        if active.adopted.is_some() {
+            return Err(incomplete_entry());
+        }
         if active.buffer.is_empty() {
             return Ok(());
         }
@@ -207,6 +251,10 @@ impl Blocks {
         block.writer = active.file;
         Ok(())
     }
+}
+
+fn incomplete_entry() -> Error {
+    Error::Failed { reason: "an entry was not applied as it was written ahead".to_owned() }
 }
 
 impl Block {

@@ -1,4 +1,4 @@
-//! Large messages, which are written to their blocks only, and the WAL's size.
+//! Busy streams, whose messages are written to their blocks only, and the WAL's size.
 
 use std::path::PathBuf;
 use std::sync::atomic::Ordering::Relaxed;
@@ -55,7 +55,10 @@ fn large_messages_stay_out_of_the_wal_and_survive_repeated_power_cuts() {
         store(&mut bed, "S", 21, MESSAGE);
         bed.run_for(SECOND / 2);
         for server in 0..servers {
-            assert_eq!(bed.engine(server).wal_stats().bytes_in_blocks.load(Relaxed), 20 * MESSAGE as u64);
+            assert_eq!(
+                bed.engine(server).wal_stats().bytes_in_blocks.load(Relaxed).div_ceil(MESSAGE as u64),
+                20
+            );
             assert_eq!(files(&bed, server, "/checkpoint"), [] as [PathBuf; 0]);
         }
         for _ in 0..2 {
@@ -66,6 +69,26 @@ fn large_messages_stay_out_of_the_wal_and_survive_repeated_power_cuts() {
         bed.run_for(SECOND);
         assert_eq!(counts(&mut bed), vec![21; servers]);
         assert!((0..servers).all(|server| bed.engine(server).health().faults().is_empty()));
+    }
+}
+
+#[test]
+fn bursts_of_small_messages_stay_out_of_the_wal_too() {
+    for fields in [json!({}), json!({"compression": "s2"}), json!({"max_msgs": 3})] {
+        let mut bed = Testbed::with(3, 1, |config, _| config.checkpoint_bytes = u64::MAX / 4);
+        bed.create_stream("S", 3, fields.clone());
+        bed.move_leader("S", 0);
+        let tickets = Vec::from_iter((0..4000).map(|_| bed.publish(0, "S", KIB)));
+        assert_eq!(bed.wait(tickets[3999])["seq"], 4000);
+        bed.run_for(SECOND / 2);
+        assert!(
+            (0..3).all(|own| bed.engine(own).wal_stats().bytes_in_blocks.load(Relaxed) > 2 * MIB as u64),
+            "{fields}"
+        );
+        bed.cluster.servers.iter_mut().for_each(|server| server.cut_power());
+        (0..3).for_each(|server| bed.start(server));
+        bed.run_for(10 * SECOND);
+        assert_eq!(counts(&mut bed), [fields["max_msgs"].as_u64().unwrap_or(4000) as usize; 3]);
     }
 }
 
@@ -115,9 +138,9 @@ fn a_block_that_cannot_be_synced_loses_nothing_and_spares_other_streams() {
 #[test]
 fn an_idle_wal_gives_its_space_back() {
     let mut bed = testbed(3);
-    for _ in 0..20 {
-        let tickets: Vec<_> = (0..200).map(|_| bed.publish(0, "S", 2 * KIB)).collect();
-        assert!(bed.wait(tickets[199])["seq"].is_u64());
+    for _ in 0..80 {
+        let tickets: Vec<_> = (0..50).map(|_| bed.publish(0, "S", 2 * KIB)).collect();
+        assert!(bed.wait(tickets[49])["seq"].is_u64());
     }
     assert!(wal_bytes(&bed, 0) > 7 * MIB);
     bed.run_for(8 * SECOND);

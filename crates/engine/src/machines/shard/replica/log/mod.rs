@@ -6,13 +6,14 @@ mod retained_log;
 use std::ops::Range;
 use std::sync::atomic::Ordering::Relaxed;
 
+use jetstream::ClusterVersion;
 use multiraft::{Entry, Ticket};
 use store::disk::Failure;
 
 use super::local::{Local, Replication};
 use super::stage::Stage;
 use crate::base::settings::SyncPolicy;
-use crate::base::wal_batch::{Payloads, Record};
+use crate::base::wal_batch::Record;
 use crate::machines::shard::context::Context;
 use crate::storage::raft_log::{Persist, is_command};
 pub(super) use checkpointer::Checkpointer;
@@ -97,7 +98,8 @@ impl Log {
             let must_sync = has_peers || local.asset.config.num_replicas > 1;
             wal.batch.must_sync |= must_sync;
             wal.is_awaited |= must_sync || !local.stream.is_leading();
-            if must_sync || cx.shared.config.sync == SyncPolicy::BeforeAck {
+            let is_synced = must_sync || cx.shared.config.sync == SyncPolicy::BeforeAck;
+            if is_synced && cx.shared.cluster_version() >= ClusterVersion::V4 {
                 write_ahead(local, cx, before);
             }
         }
@@ -147,7 +149,7 @@ impl Log {
     }
 }
 
-/// Offers the entries among the WAL batch's records from `first` on to the store, which may write their large
+/// Offers the entries among the WAL batch's records from `first` on to the store, which may write their
 /// messages now. It does not on a nearly full volume, where an uncommitted entry should take space only in the WAL.
 fn write_ahead(local: &mut Local, cx: &mut Context, first: usize) {
     if !local.is_readable() || local.failure().is_some() || cx.shared.usage.is_disk_low.load(Relaxed) {
@@ -156,10 +158,11 @@ fn write_ahead(local: &mut Local, cx: &mut Context, first: usize) {
     for (_, record) in &mut cx.wal.batch.records[first..] {
         if let Record::Entry(entry) = record
             && is_command(entry)
-            && let Some(payloads) = Payloads::new(local.stream.write_ahead(entry.index, &entry.payload))
+            && let chunks = local.stream.write_ahead(entry.index, &entry.payload)
+            && !chunks.is_empty()
         {
-            cx.wal.batch.bytes_written_ahead += payloads.bytes;
-            *record = Record::WrittenAhead(std::mem::take(entry), payloads);
+            cx.wal.batch.bytes_written_ahead += chunks.iter().map(|chunk| chunk.bytes).sum::<usize>();
+            *record = Record::WrittenAhead(std::mem::take(entry), chunks);
         }
     }
 }
