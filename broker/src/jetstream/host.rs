@@ -21,6 +21,7 @@ pub(super) struct BrokerHost {
     pub(super) bus: Arc<Bus>,
     pub(super) wal: Arc<WalThread>,
     pub(super) workers: Workers,
+    pub(super) readers: Workers,
     /// Absent without clustering or without a system account.
     pub(super) tunnel: Option<Arc<TunnelDriver>>,
 }
@@ -78,6 +79,10 @@ impl Host for BrokerHost {
 
     fn spawn(&self, job: Job) {
         self.workers.spawn(job);
+    }
+
+    fn spawn_read(&self, job: Job) {
+        self.readers.spawn(job);
     }
 }
 

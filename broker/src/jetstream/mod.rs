@@ -96,6 +96,7 @@ impl JetStream {
         self.machines.lock().drain(..).for_each(threads::join);
         self.host.tunnel.iter().for_each(|tunnel| tunnel.close());
         self.host.workers.stop();
+        self.host.readers.stop();
         self.host.wal.stop();
     }
 }

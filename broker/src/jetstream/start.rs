@@ -24,6 +24,10 @@ use crate::object_storage::OpenError;
 
 /// There is one shard per core, up to this number.
 const SHARDS_MAX: usize = 16;
+/// Enough to keep the disk busy while one thread waits for it.
+const WORKERS_MIN: usize = 2;
+/// A cloud volume reaches its request rate with this many reads at a time.
+const READERS_MIN: usize = 4;
 const PROGRESS_POLL: Duration = Duration::from_millis(2);
 const PROGRESS_LOG: Duration = Duration::from_secs(2);
 
@@ -65,7 +69,8 @@ pub async fn start(bus: &Arc<Bus>, health: Arc<Health>) -> Result<Option<JetStre
     let host = Arc::new(BrokerHost {
         bus: Arc::clone(bus),
         wal: Arc::default(),
-        workers: Workers::start()?,
+        workers: Workers::start("checkpoint", WORKERS_MIN.max(config.shards / 2))?,
+        readers: Workers::start("read", READERS_MIN.max(config.shards))?,
         tunnel,
     });
     let for_engine = Arc::clone(&host);

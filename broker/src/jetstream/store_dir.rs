@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use store::disk::os::{Calls, FILE_MODE, OsDisk};
 use store::disk::{self, Disk};
 
-use crate::base::platform::preallocate;
+use crate::base::platform::{preallocate, read_cached};
 
 /// The store's directory inside `store_dir`.
 pub(super) const DIRECTORY: &str = "jetstream";
@@ -165,7 +165,11 @@ fn lock(dir: &Path) -> Result<File, StoreDirError> {
 
 /// The file system, with the platform calls that the standard library lacks.
 pub(super) fn os_disk() -> OsDisk {
-    OsDisk::with_calls(Calls { reserve: Some(preallocate), free_space: Some(free_space) })
+    OsDisk::with_calls(Calls {
+        reserve: Some(preallocate),
+        free_space: Some(free_space),
+        read_cached: Some(read_cached),
+    })
 }
 
 fn free_space(path: &Path) -> io::Result<u64> {

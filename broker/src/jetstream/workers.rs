@@ -1,4 +1,4 @@
-//! A thread pool for the engine's disk jobs. Each stream, each restore and the write-back have at most one job queued.
+//! A thread pool for the engine's disk jobs. The engine bounds their number.
 
 use std::sync::Arc;
 use std::sync::mpsc::{Receiver, Sender, channel};
@@ -9,33 +9,33 @@ use parking_lot::Mutex;
 
 use super::threads;
 
-/// Enough to keep the disk busy while one thread waits for it.
-const THREADS: usize = 2;
 /// Added at shutdown, when no client competes for the disk and many streams can share its syncs.
 const SHUTDOWN_THREADS: usize = 14;
 
 pub(super) struct Workers {
+    name: &'static str,
     sender: Mutex<Option<Sender<Job>>>,
     jobs: Arc<Mutex<Receiver<Job>>>,
     threads: Mutex<Vec<JoinHandle<()>>>,
 }
 
 impl Workers {
-    pub(super) fn start() -> std::io::Result<Self> {
+    pub(super) fn start(name: &'static str, threads: usize) -> std::io::Result<Self> {
         let (sender, receiver) = channel();
         let workers = Self {
+            name,
             sender: Mutex::new(Some(sender)),
             jobs: Arc::new(Mutex::new(receiver)),
             threads: Mutex::default(),
         };
-        workers.add(THREADS)?;
+        workers.add(threads)?;
         Ok(workers)
     }
 
     fn add(&self, count: usize) -> std::io::Result<()> {
         let mut threads = self.threads.lock();
         for _ in 0..count {
-            let (jobs, name) = (Arc::clone(&self.jobs), format!("checkpoint-{}", threads.len()));
+            let (jobs, name) = (Arc::clone(&self.jobs), format!("{}-{}", self.name, threads.len()));
             let next = move || jobs.lock().recv().ok();
             threads.push(threads::spawn_vital(name, || std::iter::from_fn(next).for_each(|job| job()))?);
         }

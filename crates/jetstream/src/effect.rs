@@ -4,13 +4,13 @@
 //! queue. The driver empties both at least once per turn.
 
 use std::collections::VecDeque;
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 
 use api::ApiError;
 use api::jetstream::advisory;
 use api::jetstream::consumer::ConsumerConfig;
 use bytes::{Bytes, BytesMut};
-use store::stream::Damage;
+use store::stream::{ColdRead, Damage};
 
 use crate::request::{Response, Token};
 
@@ -50,6 +50,8 @@ pub enum Effect {
     Unsubscribe(u64),
     /// Start or stop answering direct gets for the mirror's origin.
     AnswerForOrigin(bool),
+    /// Run this read in the background, unless its reader is gone. Give the stream a turn afterwards in either case.
+    Read(Weak<ColdRead>),
     /// Take a checkpoint, so that unused files can be removed.
     Checkpoint,
     /// A message was erased. A checkpoint must overwrite it in its block, and the log must drop it.

@@ -13,6 +13,7 @@ pub mod facts;
 mod headers;
 pub mod limits;
 pub mod outside;
+mod reader;
 pub mod request;
 pub mod snapshot;
 pub mod source;

@@ -11,6 +11,16 @@ pub(crate) fn preallocate(file: BorrowedFd<'_>, bytes: u64) -> io::Result<()> {
     Ok(rustix::fs::fallocate(file, rustix::fs::FallocateFlags::KEEP_SIZE, 0, bytes)?)
 }
 
+/// Reads from the page cache, or fails with `WouldBlock`.
+pub(crate) fn read_cached(file: BorrowedFd<'_>, buffer: &mut [u8], offset: u64) -> io::Result<usize> {
+    Ok(rustix::io::preadv2(
+        file,
+        &mut [io::IoSliceMut::new(buffer)],
+        offset,
+        rustix::io::ReadWriteFlags::NOWAIT,
+    )?)
+}
+
 /// The machine's memory in bytes.
 pub(crate) fn machine_memory() -> u64 {
     let system = rustix::system::sysinfo();

@@ -46,6 +46,17 @@ mod tests {
     }
 
     #[test]
+    fn both_implementations_read_a_cached_file_to_its_end() {
+        for read_cached in [linux::read_cached, portable::read_cached] {
+            let path = tempfile::NamedTempFile::new().unwrap().into_temp_path();
+            let disk = OsDisk::with_calls(Calls { read_cached: Some(read_cached), ..Calls::default() });
+            let (file, mut buffer) = (disk.open(&path, Open::Write).unwrap(), [0; 6]);
+            file.write_at(b"cached", 0).unwrap();
+            assert_eq!((file.read_cached(&mut buffer, 2).unwrap(), &buffer), (Some(4), b"ched\0\0"));
+        }
+    }
+
+    #[test]
     fn only_linux_has_thread_lists_and_cgroups() {
         assert!(linux::threads()[0].starts_with(&format!("thread {} [", std::process::id())));
         assert_eq!((portable::threads().len(), portable::cgroup_memory_limit()), (0, None));
@@ -56,7 +67,7 @@ mod tests {
         const BYTES: u64 = 300_000;
         for preallocate in [linux::preallocate, portable::preallocate] {
             let path = tempfile::NamedTempFile::new().unwrap().into_temp_path();
-            let disk = OsDisk::with_calls(Calls { reserve: Some(preallocate), free_space: None });
+            let disk = OsDisk::with_calls(Calls { reserve: Some(preallocate), ..Calls::default() });
             let file = disk.open(&path, Open::Write).unwrap();
             file.write_at(b"end", BYTES).unwrap();
             let contents = std::fs::read(&path).unwrap();

@@ -11,6 +11,11 @@ pub(crate) fn preallocate(_: BorrowedFd<'_>, _: u64) -> io::Result<()> {
     Err(io::ErrorKind::Unsupported.into())
 }
 
+/// Makes the store wait for the read instead.
+pub(crate) fn read_cached(_: BorrowedFd<'_>, _: &mut [u8], _: u64) -> io::Result<usize> {
+    Err(io::ErrorKind::Unsupported.into())
+}
+
 /// The machine's memory in bytes.
 pub(crate) fn machine_memory() -> u64 {
     match System::new() {

@@ -68,6 +68,10 @@ pub trait Host: Send + Sync {
     fn write_wal_in_place(&self, batch: &Batch) -> Option<bool>;
     /// Runs a job in the background.
     fn spawn(&self, job: Job);
+    /// Runs a job that only reads. A client waits for it, so it should not queue behind other jobs.
+    fn spawn_read(&self, job: Job) {
+        self.spawn(job);
+    }
 }
 
 /// Sends messages and frames. Output may be buffered until [`Publisher::flush`].

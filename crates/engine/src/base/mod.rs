@@ -2,6 +2,7 @@
 
 pub(crate) mod backup_status;
 pub(crate) mod clock;
+pub(crate) mod cold_reads;
 pub(crate) mod disk_state;
 pub(crate) mod health;
 pub(crate) mod host;

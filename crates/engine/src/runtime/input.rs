@@ -145,6 +145,8 @@ pub(crate) enum ControlInput {
     /// Close the local replica, and delete its files or set them aside.
     Depart(Departure),
     JobDone(Box<JobResult>),
+    /// Data that a reader of the stream waits for is in the page cache.
+    ReadDone,
     /// The WAL has confirmed a write that the replica made on another shard.
     Persisted(Ticket),
     /// Move the replica to the shard with this number, if that is possible soon.

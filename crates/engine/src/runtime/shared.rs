@@ -15,6 +15,7 @@ use store::Timestamp;
 
 use crate::base::backup_status::BackupStatus;
 use crate::base::clock::SteadyClock;
+use crate::base::cold_reads::ColdReads;
 use crate::base::disk_state::DiskState;
 use crate::base::health::Health;
 use crate::base::host::{Host, Lane, Now, Outgoing};
@@ -90,6 +91,7 @@ pub(crate) struct Shared {
     pub(crate) usage: Arc<ServerUsage>,
     pub(crate) memory: WorkingMemory,
     pub(crate) wal: WalStats,
+    pub(crate) cold_reads: parking_lot::Mutex<ColdReads>,
     pub(crate) counters: Counters,
     pub(crate) api_totals: ApiTotals,
     pub(crate) shards: Arc<Shards>,
@@ -142,6 +144,7 @@ impl Shared {
             active_version: Arc::default(),
             usage: Arc::default(),
             wal: WalStats::default(),
+            cold_reads: Default::default(),
             counters: Counters::default(),
             api_totals: ApiTotals::default(),
             started: now.wall,

@@ -53,7 +53,7 @@ impl Budget {
         self.messages == 0 || self.bytes == 0
     }
 
-    pub(super) fn take(&mut self, size: u64) {
+    pub(crate) fn take(&mut self, size: u64) {
         self.messages = self.messages.saturating_sub(1);
         self.bytes = self.bytes.saturating_sub(size);
     }

@@ -272,6 +272,7 @@ impl Stream {
         self.health.failure = Some(Failure::of(cause));
         self.abandon_apply();
         let error = ErrorCode::STREAM_STORE_FAILED.because(cause);
+        self.direct_gets.refuse(effects, &error);
         self.refuse_waiting(effects, &error, &error);
     }
 

@@ -48,6 +48,10 @@ pub enum Open {
 pub trait File: fmt::Debug + Send + Sync {
     /// Fills `buffer` from `offset` on. Returns the bytes read, fewer only at the end of the file.
     fn read_at(&self, buffer: &mut [u8], offset: u64) -> Result<usize>;
+    /// Like `read_at`, but returns `None` if the file system reports that the read would wait for the device.
+    fn read_cached(&self, buffer: &mut [u8], offset: u64) -> Result<Option<usize>> {
+        self.read_at(buffer, offset).map(Some)
+    }
     /// Writes all of `bytes` at `offset`, growing the file if needed. They are not durable until `sync`.
     fn write_at(&self, bytes: &[u8], offset: u64) -> Result<()>;
     /// Makes all earlier writes and the length durable (`fdatasync`).

@@ -1,9 +1,8 @@
 //! The real file system. No other module of the core crates accesses files.
 //!
 //! Reads and writes are positional, `sync` is `fdatasync`, and a directory is opened in order to sync it. The
-//! standard library cannot preallocate or query free space, so the caller supplies those as [`Calls`].
+//! standard library lacks a few operations, so the caller supplies those as [`Calls`].
 
-use std::fmt;
 use std::fs;
 use std::io;
 use std::os::fd::{AsFd, BorrowedFd};
@@ -19,14 +18,18 @@ const DIRECTORY_MODE: u32 = 0o700;
 
 /// Platform file operations that the caller supplies. A missing one does nothing or returns `None`, as the
 /// traits allow.
-#[derive(Clone, Copy, Default)]
+#[derive(Debug, Clone, Copy, Default)]
 pub struct Calls {
     /// Preallocates the first bytes of a file without changing its length (`fallocate` with
     /// `FALLOC_FL_KEEP_SIZE`).
     pub reserve: Option<fn(BorrowedFd<'_>, u64) -> io::Result<()>>,
     /// Bytes that this process can still write to the file system of a path (`statvfs`).
     pub free_space: Option<fn(&Path) -> io::Result<u64>>,
+    /// Reads from the page cache, or fails with `WouldBlock` (`preadv2` with `RWF_NOWAIT`).
+    pub read_cached: Option<ReadAt>,
 }
+
+type ReadAt = fn(BorrowedFd<'_>, &mut [u8], u64) -> io::Result<usize>;
 
 /// The operating system's file system.
 #[derive(Debug, Clone, Copy, Default)]
@@ -45,15 +48,6 @@ impl OsDisk {
     #[must_use]
     pub fn with_calls(calls: Calls) -> Self {
         Self { calls }
-    }
-}
-
-impl fmt::Debug for Calls {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Calls")
-            .field("reserve", &self.reserve.is_some())
-            .field("free_space", &self.free_space.is_some())
-            .finish()
     }
 }
 
@@ -152,6 +146,19 @@ impl File for OsFile {
             }
         }
         Ok(filled)
+    }
+
+    fn read_cached(&self, buffer: &mut [u8], offset: u64) -> Result<Option<usize>> {
+        let mut filled = 0;
+        while let Some(call) = self.calls.read_cached.filter(|_| filled < buffer.len()) {
+            match call(self.file.as_fd(), &mut buffer[filled..], offset + filled as u64) {
+                Err(error) if error.kind() == io::ErrorKind::WouldBlock => return Ok(None),
+                // The file system may lack support, and Linux 5.9 and 5.10 can report a false end of the file.
+                Ok(0) | Err(_) => break,
+                Ok(count) => filled += count,
+            }
+        }
+        self.read_at(&mut buffer[filled..], offset + filled as u64).map(|rest| Some(filled + rest))
     }
 
     fn write_at(&self, bytes: &[u8], offset: u64) -> Result<()> {
@@ -256,7 +263,11 @@ mod tests {
                 Err(io::ErrorKind::Unsupported.into())
             }
         };
-        let disk = OsDisk::with_calls(Calls { reserve: Some(refuse), free_space: Some(|_| Ok(7)) });
+        let disk = OsDisk::with_calls(Calls {
+            reserve: Some(refuse),
+            free_space: Some(|_| Ok(7)),
+            read_cached: None,
+        });
         assert_eq!(disk.free_space(directory.path()).unwrap(), Some(7));
         let file = disk.open(&directory.path().join("f"), Open::Create).unwrap();
         file.allocate(10).unwrap();

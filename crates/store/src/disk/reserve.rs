@@ -196,6 +196,10 @@ struct ReserveFile {
 }
 
 impl File for ReserveFile {
+    fn read_cached(&self, buffer: &mut [u8], offset: u64) -> Result<Option<usize>> {
+        self.file.read_cached(buffer, offset)
+    }
+
     fn read_at(&self, buffer: &mut [u8], offset: u64) -> Result<usize> {
         self.file.read_at(buffer, offset)
     }

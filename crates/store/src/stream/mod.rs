@@ -23,13 +23,14 @@ mod cost_tests;
 use std::collections::BTreeMap;
 use std::fmt;
 use std::ops::RangeInclusive;
+use std::sync::Arc;
 
 use bytes::Bytes;
 
 pub use file::{
     BLOCK_BYTES_DEFAULT, BLOCK_BYTES_MAX, BLOCK_BYTES_MIN, BUSY_BYTES_DEFAULT, CHECKPOINT, Cache,
-    ClosingDisk, Compression, FileOptions, FileStore, Reference, ReferenceReader, References, SharedDirSync,
-    WriteBack, WrittenAhead, has_returned_block,
+    ClosingDisk, ColdRead, Compression, FileOptions, FileStore, Reference, ReferenceReader, References,
+    SharedDirSync, WriteBack, WrittenAhead, has_returned_block,
 };
 pub use memory::MemoryStore;
 pub use snapshot::{Integrity, ReplicaStore, Snapshot};
@@ -239,6 +240,9 @@ pub enum Error {
     /// A replicated store cannot read a message. It is not lost, so readers must not skip it.
     #[error("{0}")]
     AwaitsRepair(Damage),
+    /// A cached read would have to wait for the device. It can be repeated after [`ColdRead::run`].
+    #[error("the data is not cached")]
+    Cold(Arc<ColdRead>),
     /// The snapshot can no longer be read.
     #[error("the snapshot was cancelled because a message was erased or the stream was closed")]
     Cancelled,
@@ -337,6 +341,16 @@ pub trait StreamStore: ReplicaStore + fmt::Debug + Send {
 
     /// The first message at or after `from` that the filter lets through.
     fn next(&self, filter: &Filter, from: u64) -> Result<Option<Message>, Error>;
+
+    /// Like `load`, but fails with [`Error::Cold`] instead of waiting for the device.
+    fn load_cached(&self, sequence: u64) -> Result<Option<Message>, Error> {
+        self.load(sequence)
+    }
+
+    /// The same for `next`.
+    fn next_cached(&self, filter: &Filter, from: u64) -> Result<Option<Message>, Error> {
+        self.next(filter, from)
+    }
 
     /// Sequence of the newest message at or before `up_to` that the filter lets through.
     fn last(&self, filter: &Filter, up_to: u64) -> Result<Option<u64>, Error>;

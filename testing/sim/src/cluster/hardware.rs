@@ -5,14 +5,20 @@
 //! for another thread of the same process is not delayed, so the WAL thread and background jobs, whose results take
 //! that way, run at the end of their first sync instead of at its start.
 
+use std::ops::Range;
+use std::path::Path;
+
 use super::world::World;
 use crate::time::SECOND;
+
+/// The page caches of all servers together hold the data of this many reads.
+const CACHED_READS: usize = 32;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct DiskSpeed {
     /// The time of a sync once all earlier writes have reached the disk. Syncs of several threads overlap.
     pub(crate) sync_latency: u64,
-    /// The write throughput, which all threads share. Reads come from the page cache.
+    /// The write throughput, which all threads share.
     pub(crate) bytes_per_second: u64,
 }
 
@@ -43,6 +49,8 @@ impl CpuCost {
 pub(crate) struct Hardware {
     pub(crate) disk: DiskSpeed,
     pub(crate) cpu: CpuCost,
+    /// The time of a read of a block or an index that is not in the page cache.
+    pub(crate) read_latency: u64,
     /// How far the wall clock is ahead of the true time.
     pub(crate) clock_offset: i64,
     /// When the disk has stored all writes so far.
@@ -51,7 +59,13 @@ pub(crate) struct Hardware {
 
 impl Default for Hardware {
     fn default() -> Self {
-        Self { disk: DiskSpeed::UNLIMITED, cpu: CpuCost::FREE, clock_offset: 0, written_at: 0 }
+        Self {
+            disk: DiskSpeed::UNLIMITED,
+            cpu: CpuCost::FREE,
+            read_latency: 0,
+            clock_offset: 0,
+            written_at: 0,
+        }
     }
 }
 
@@ -87,6 +101,25 @@ impl World {
     pub(super) fn charge_operation(&mut self, server: usize, bytes: usize) {
         let CpuCost { operation, kibibyte, .. } = self.hardware[server].cpu;
         self.task.iter_mut().for_each(|task| task.now += operation + kibibyte * bytes as u64 / 1024);
+    }
+
+    /// Whether a read has to wait for the disk.
+    pub(super) fn is_cold(&self, server: usize, path: &Path, range: &Range<u64>) -> bool {
+        let mut cached = self
+            .page_cache
+            .iter()
+            .filter(|own| own.0 == server && own.2.start <= range.start && range.end <= own.2.end);
+        self.hardware[server].read_latency > 0
+            && path.extension().is_some_and(|end| end == "blk" || end == "idx")
+            && !cached.any(|own| own.1 == path)
+    }
+
+    pub(super) fn charge_read(&mut self, server: usize, path: &Path, range: Range<u64>) {
+        if self.is_cold(server, path, &range) {
+            self.task.iter_mut().for_each(|task| task.now += self.hardware[server].read_latency);
+            self.page_cache.push_front((server, path.to_owned(), range));
+            self.page_cache.truncate(CACHED_READS);
+        }
     }
 
     pub(super) fn charge_write(&mut self, server: usize, bytes: usize) {

@@ -86,6 +86,16 @@ impl Host for SimHost {
         Some(is_written)
     }
 
+    fn spawn_read(&self, job: Job) {
+        let world = &mut *self.world.lock();
+        let begins_at = world.soon(world.conditions.thread_delay).max(world.thread_time());
+        world.schedule(
+            self.server,
+            begins_at + world.hardware[self.server].read_latency,
+            Event::Job(begins_at, job),
+        );
+    }
+
     fn spawn(&self, job: Job) {
         let world = &mut *self.world.lock();
         assert!(!world.planted.is(Plant::JobsPanic), "planted panic");

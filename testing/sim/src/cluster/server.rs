@@ -196,6 +196,10 @@ impl Server {
             ..Settings::default()
         };
         self.configure.iter().for_each(|configure| configure(&mut config, &mut settings));
+        if self.configure.is_none() {
+            self.world.lock().hardware[self.index].read_latency =
+                [2, 0, 1][self.index % 3] * crate::time::MILLISECOND;
+        }
         self.disk.set_capacity(self.capacity);
         let host = SimHost {
             world: Arc::clone(&self.world),

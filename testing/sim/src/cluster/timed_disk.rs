@@ -34,8 +34,16 @@ impl<T: std::fmt::Debug + ?Sized> std::fmt::Debug for Timed<T> {
 impl File for Timed<dyn File> {
     fn read_at(&self, buffer: &mut [u8], offset: u64) -> Result<usize> {
         let count = self.inner.read_at(buffer, offset)?;
-        self.world.lock().charge_operation(self.server, count);
+        let mut world = self.world.lock();
+        world.charge_read(self.server, &self.path, offset..offset + buffer.len() as u64);
+        world.charge_operation(self.server, count);
         Ok(count)
+    }
+
+    fn read_cached(&self, buffer: &mut [u8], offset: u64) -> Result<Option<usize>> {
+        let is_cold =
+            self.world.lock().is_cold(self.server, &self.path, &(offset..offset + buffer.len() as u64));
+        if is_cold { Ok(None) } else { self.read_at(buffer, offset).map(Some) }
     }
 
     fn write_at(&self, bytes: &[u8], offset: u64) -> Result<()> {

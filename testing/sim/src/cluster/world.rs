@@ -4,6 +4,8 @@
 //! checks.
 
 use std::collections::{BTreeMap, VecDeque};
+use std::ops::Range;
+use std::path::PathBuf;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -97,6 +99,8 @@ pub(crate) struct World {
     pub(super) lingering: Vec<(usize, Arc<str>, u64)>,
     pub(super) endpoints: Vec<Endpoint>,
     pub(crate) hardware: Vec<Hardware>,
+    /// The server, file and bytes of the latest reads from disk.
+    pub(super) page_cache: VecDeque<(usize, PathBuf, Range<u64>)>,
     pub(super) network: Network,
     pub(super) task: Option<TaskClock>,
     pub(super) shard_syncs: ShardSyncs,
@@ -115,6 +119,7 @@ impl World {
             lingering: Vec::new(),
             endpoints: Vec::new(),
             hardware: Vec::new(),
+            page_cache: VecDeque::new(),
             network: Network::default(),
             task: None,
             shard_syncs: ShardSyncs::default(),

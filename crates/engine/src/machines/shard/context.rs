@@ -1,12 +1,13 @@
 //! The part of a shard that its replicas share.
 
 use std::collections::BTreeSet;
-use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
+use std::sync::{Arc, Weak};
 
 use api::jetstream::stream::Storage;
 use budget::Counter;
 use multiraft::{GroupId, NodeConfig, NodeId, PeerId};
+use store::stream::ColdRead;
 
 use super::admission::Admission;
 use super::agenda::Agenda;
@@ -129,6 +130,17 @@ impl Context {
             .host
             .spawn(Box::new(move || shared.post(group, ControlInput::JobDone(Box::new(work(&shared))))));
         self.jobs += 1;
+    }
+
+    /// Has a reader thread load data into the page cache. The group gets a turn afterwards.
+    pub(super) fn spawn_read(&self, group: GroupId, read: Weak<ColdRead>) {
+        let shared = Arc::clone(&self.shared);
+        shared.cold_reads.lock().push(group, read);
+        self.shared.host.spawn_read(Box::new(move || {
+            let Some((group, read)) = shared.cold_reads.lock().pop() else { return };
+            read.upgrade().iter().for_each(|read| read.run());
+            shared.post(group, ControlInput::ReadDone);
+        }));
     }
 
     /// Ends the group's snapshot transfers in both directions.

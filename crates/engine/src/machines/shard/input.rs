@@ -42,6 +42,7 @@ pub(super) fn handle(replicas: &mut Replicas, tasks: &mut Tasks, group: GroupId,
 fn control(replicas: &mut Replicas, tasks: &mut Tasks, group: GroupId, input: ControlInput) {
     match input {
         ControlInput::Persisted(ticket) => replicas.cx.raft.persisted(group, ticket),
+        ControlInput::ReadDone => _ = replicas.with(group, |replica, cx| replica.local.touch(cx)),
         ControlInput::Task(task) => tasks.push(group, task),
         ControlInput::Reopen(log) => lifecycle::reopen(replicas, group, *log),
         ControlInput::Assign(assign) => lifecycle::assign(replicas, assign),

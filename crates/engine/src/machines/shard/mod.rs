@@ -406,7 +406,9 @@ impl Machine for Shard {
 
 impl ShardView for Shard {
     fn streams(&self) -> Vec<(&AccountEntry, &Stream)> {
-        self.replicas.iter().map(|replica| (&*replica.local.account, &replica.local.stream)).collect()
+        let in_order =
+            self.replicas.select(|_| true).into_iter().filter_map(|group| self.replicas.get(group));
+        in_order.map(|replica| (&*replica.local.account, &replica.local.stream)).collect()
     }
 
     fn groups(&self) -> Vec<GroupStatus> {

@@ -1,10 +1,11 @@
 //! The search for the next message that has never been delivered.
 
-use store::stream::{Error, Filter, Message, Removed, StreamStore};
+use store::stream::{Error, Filter, Message, Removed};
 
 use crate::consumer::context::Context;
 use crate::consumer::state::backlog::Backlog;
 use crate::consumer::state::progress::State;
+use crate::reader::Reader;
 
 #[derive(Debug)]
 pub(super) struct Cursor {
@@ -43,22 +44,23 @@ impl Cursor {
 
     pub(super) fn peek(
         &mut self,
-        store: &dyn StreamStore,
+        ctx: &mut Context<'_>,
+        reader: &mut Reader,
         filter: &Filter,
         state: &State,
     ) -> Result<Option<Message>, Error> {
         if let Some(initial) = &state.initial {
             for sequence in initial.sequences.after(state.delivered.stream) {
-                if let Some(message) = store.load(sequence)? {
+                if let Some(message) = reader.load(ctx.store, ctx.effects, sequence)? {
                     return Ok(Some(message));
                 }
             }
             self.next = self.next.max(initial.up_to.saturating_add(1));
         }
-        let message = store.next(filter, self.next)?;
+        let message = reader.next(ctx.store, ctx.effects, filter, self.next)?;
         self.next = match &message {
             Some(message) => message.sequence,
-            None => self.next.max(store.state().last_sequence.saturating_add(1)),
+            None => self.next.max(ctx.store.state().last_sequence.saturating_add(1)),
         };
         Ok(message)
     }

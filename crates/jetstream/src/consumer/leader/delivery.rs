@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use store::Timestamp;
-use store::stream::{Filter, Message};
+use store::stream::{Error, Filter, Message};
 
 use super::ack_subjects::AckSubjects;
 use super::cursor::Cursor;
@@ -21,6 +21,7 @@ use crate::consumer::context::{Budget, Context};
 use crate::consumer::state::committed::Committed;
 use crate::consumer::state::progress::PARKED_MAX;
 use crate::effect::{Deliver, Effect};
+use crate::reader::Reader;
 use crate::waiting::{ACKS_FREE, PAUSE};
 
 /// Pause before a consumer checks a congested receiver again.
@@ -31,6 +32,7 @@ pub(super) struct Round<'a> {
     pub(super) committed: &'a Committed,
     pub(super) working: &'a mut WorkingCopy,
     pub(super) cursor: &'a mut Cursor,
+    pub(super) reader: &'a mut Reader,
     pub(super) receivers: &'a mut Receivers,
     pub(super) pace: &'a mut Pace,
     pub(super) ack_subjects: &'a mut AckSubjects,
@@ -146,11 +148,13 @@ impl Round<'_> {
 
     /// The message to deliver next.
     fn candidate(&mut self, ctx: &mut Context<'_>) -> Result<Candidate, Idle> {
-        if self.working.has_deferred_ack() {
+        if self.working.has_deferred_ack() || self.reader.is_waiting() {
             return Err(Idle::Later);
         }
-        if let Some(candidate) = self.working.next_redelivery(ctx) {
+        if let Some(candidate) = self.working.next_redelivery(ctx, self.reader) {
             return Ok(candidate);
+        } else if self.reader.is_waiting() {
+            return Err(Idle::Later);
         }
         let (settings, pending) = (&self.committed.definition().settings, self.working.state().pending.len());
         if pending >= settings.pending_max {
@@ -174,12 +178,13 @@ impl Round<'_> {
     /// The next message that has never been delivered.
     fn next_new(&mut self, ctx: &mut Context<'_>, filter: &Filter) -> Result<Message, Idle> {
         loop {
-            let found = match self.working.keys().next_freed(ctx.store) {
-                Ok(None) => self.cursor.peek(ctx.store, filter, self.working.state()),
+            let found = match self.working.keys().next_freed(ctx, self.reader) {
+                Ok(None) => self.cursor.peek(ctx, self.reader, filter, self.working.state()),
                 freed => freed,
             };
             let error = match found {
                 Ok(message) => return message.ok_or(Idle::Empty),
+                Err(Error::Cold(_)) => return Err(Idle::Later),
                 Err(error) => error,
             };
             ctx.effects.push(Effect::Damaged(error.damage()));

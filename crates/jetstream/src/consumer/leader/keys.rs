@@ -7,10 +7,11 @@ use codec::header;
 use store::stream::{Error, Message, StreamStore};
 
 use super::key_index::{Key, KeyIndex};
-use crate::consumer::context::Budget;
+use crate::consumer::context::{Budget, Context};
 use crate::consumer::state::displaced::Displaced;
 use crate::consumer::state::progress::State;
 use crate::consumer::state::settings::Settings;
+use crate::reader::Reader;
 
 /// The messages that one info request may read for their keys.
 pub(super) const INFO_BUDGET: Budget = Budget { messages: 256, bytes: 1 << 20 };
@@ -67,11 +68,15 @@ impl Keys {
     }
 
     /// The first parked message that may be delivered.
-    pub(super) fn next_freed(&mut self, store: &dyn StreamStore) -> Result<Option<Message>, Error> {
+    pub(super) fn next_freed(
+        &mut self,
+        ctx: &mut Context<'_>,
+        reader: &mut Reader,
+    ) -> Result<Option<Message>, Error> {
         while let Some(index) = &mut self.0
             && let Some(sequence) = index.freed()
         {
-            if let Some(message) = store.load(sequence)? {
+            if let Some(message) = reader.load(ctx.store, ctx.effects, sequence)? {
                 return Ok(Some(message));
             }
             index.remove(sequence);

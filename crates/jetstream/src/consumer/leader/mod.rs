@@ -49,6 +49,7 @@ use super::state::committed::Committed;
 use super::state::progress::State;
 use super::state::report::Report;
 use super::state::settings::Settings;
+use crate::reader::Reader;
 use crate::waiting::Charge;
 
 /// A consumer while this replica leads its stream.
@@ -56,6 +57,7 @@ use crate::waiting::Charge;
 pub struct Leader {
     working: WorkingCopy,
     cursor: Cursor,
+    reader: Reader,
     receivers: Receivers,
     pace: Pace,
     ack_subjects: AckSubjects,
@@ -76,6 +78,7 @@ impl Leader {
         let mut leader = Self {
             working: WorkingCopy::new(committed, Journal::default(), now),
             cursor: Cursor::new(committed.state()),
+            reader: Reader::default(),
             receivers: Receivers::new(now),
             pace: Pace::default(),
             ack_subjects: AckSubjects::new(ctx, &definition.name),
@@ -118,6 +121,11 @@ impl Leader {
     /// Whether `Consumer::deliver` may find something to do.
     pub fn is_ready(&self) -> bool {
         self.working.is_ready
+    }
+
+    /// Whether deliveries wait for the disk.
+    pub(crate) fn is_reading(&self) -> bool {
+        self.reader.is_waiting()
     }
 
     /// Whether the consumer has been unused for its inactive threshold.
@@ -166,8 +174,8 @@ impl Leader {
     ) -> bool {
         self.with_ordered_output(ctx, |leader, ctx| {
             let (is_refiltering, now) = (leader.is_refiltering, ctx.now());
-            let Self { working, cursor, receivers, pace, ack_subjects, .. } = leader;
-            Round { committed, working, cursor, receivers, pace, ack_subjects, is_refiltering, now }
+            let Self { working, cursor, reader, receivers, pace, ack_subjects, .. } = leader;
+            Round { committed, working, cursor, reader, receivers, pace, ack_subjects, is_refiltering, now }
                 .run(ctx, budget)
         })
     }

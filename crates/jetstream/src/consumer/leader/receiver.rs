@@ -21,7 +21,7 @@ pub(super) enum Idle {
     Blocked,
     /// No pull request waits, the deliver subject has no subscriber, or its window is full.
     NoReceiver,
-    /// The next message has to wait for a timer or a commit.
+    /// The next message has to wait for a timer, a commit or the disk.
     Later,
     /// The receivers have not read earlier deliveries yet.
     Congested,

@@ -1,10 +1,12 @@
 //! Direct gets (ADR-31): stored messages sent to a reply subject, with headers that give their position.
 //!
 //! A batch is sent over several turns, so that it does not hold up the shard. It skips messages that are removed
-//! meanwhile, and leaves out those stored after the request.
+//! meanwhile, and leaves out those stored after the request. A get that has to wait for the disk lets later ones pass, and
+//! so does `STREAM.MSG.GET`.
 
 use std::collections::VecDeque;
 
+use api::ApiError;
 use api::jetstream::request::MsgGet;
 use api::jetstream::stream::Storage;
 use budget::Queue;
@@ -18,6 +20,8 @@ use crate::clock::{api_time, timestamp};
 use crate::consumer::Budget;
 use crate::effect::{Effect, Effects, Send};
 use crate::limits::Limits;
+use crate::reader::Reader;
+use crate::request::{Response, Token};
 use crate::stream::state::ReplicatedState;
 
 /// Most subjects that a `multi_last` request may match.
@@ -26,6 +30,10 @@ const SUBJECTS_MAX: usize = 1_024;
 const BYTES_DEFAULT: u64 = 64 << 20;
 /// Most concurrent batches of one stream.
 const BATCHES_MAX: usize = 4_096;
+/// Gets of one stream that wait for the disk at a time. Even the attempt to read from the page cache starts a request to
+/// the device, and commits wait behind those.
+const READS_MAX: usize = 4;
+const ONE_MESSAGE: Budget = Budget { messages: 1, bytes: 1 };
 /// Capacity reserved for the added headers.
 const ADDED_HEADER_BYTES: usize = 224;
 
@@ -37,10 +45,26 @@ const TOO_MANY_RESULTS: &str = "413 Too Many Results";
 pub(crate) const BUSY: &str = "429 Too Many Requests";
 pub(crate) const OFFLINE: &str = "503 Stream Offline";
 
-/// The unfinished batches of one stream.
+/// The unfinished gets of one stream.
 #[derive(Debug, Default)]
 pub(crate) struct DirectGets {
-    batches: Queue<Batch>,
+    queue: Queue<(Get, Reader)>,
+    /// Those that wait for the disk.
+    reading: Vec<(Get, Reader)>,
+}
+
+#[derive(Debug)]
+enum Get {
+    One(Bytes, Box<MsgGet>),
+    Batch(Batch),
+    Request(Token, Box<MsgGet>),
+}
+
+/// How far a get has come in this turn.
+enum Progress {
+    Done,
+    Reading,
+    OutOfBudget,
 }
 
 #[derive(Debug)]
@@ -58,8 +82,6 @@ struct Batch {
     /// Sequence of the last message sent.
     last: u64,
     omits_headers: bool,
-    /// The memory that it takes.
-    size: usize,
 }
 
 /// The messages that a batch has yet to send.
@@ -101,36 +123,70 @@ impl DirectGets {
         limits: &Limits,
         effects: &mut Effects,
         reply: Bytes,
-        request: &MsgGet,
+        request: Box<MsgGet>,
     ) {
         let batch = if state.rules.is_staged {
             Err(Refusal::Status(OFFLINE))
         } else if !request.multi_last.is_empty() {
-            Batch::last_per_subject(state, &reply, request)
-        } else if let Err(refusal) = check_range(request) {
+            Batch::last_per_subject(state, &reply, &request)
+        } else if let Err(refusal) = check_range(&request) {
             Err(refusal)
         } else if request.batch == 0 {
-            return send_one(state, effects, reply, request);
+            return self.start_single(state, limits, effects, Get::One(reply, request));
         } else {
-            Batch::range(&*state.store, &reply, request)
+            Batch::range(&*state.store, &reply, &request)
         };
         match batch {
-            Ok(batch)
-                if self.batches.len() < BATCHES_MAX && limits.may_queue(self.batches.bytes(), batch.size) =>
-            {
-                self.push(batch, limits)
-            }
+            Ok(batch) if self.queue.len() < BATCHES_MAX => self.admit(limits, effects, Get::Batch(batch)),
             Ok(_) => send_status(effects, reply, BUSY),
             Err(refusal) => refusal.send(effects, reply),
         }
     }
 
-    fn push(&mut self, batch: Batch, limits: &Limits) {
-        let size = batch.size;
-        self.batches.push_back(batch, size, limits.queues());
+    /// Answers a valid `STREAM.MSG.GET`. Without a token, it does so at once.
+    pub(super) fn start_request(
+        &mut self,
+        state: &ReplicatedState,
+        limits: &Limits,
+        effects: &mut Effects,
+        token: Token,
+        request: Box<MsgGet>,
+    ) {
+        let mut get = Get::Request(token, request);
+        match token {
+            Token::NoReply => _ = get.advance(state, effects, &mut Reader::blocking(), &mut { ONE_MESSAGE }),
+            Token::Reply(_) => self.start_single(state, limits, effects, get),
+        }
     }
 
-    /// Continues the batches within the budget. Returns true if some are unfinished.
+    fn start_single(
+        &mut self,
+        state: &ReplicatedState,
+        limits: &Limits,
+        effects: &mut Effects,
+        mut get: Get,
+    ) {
+        let mut reader = Reader::default();
+        if self.reading.len() >= READS_MAX {
+            self.admit(limits, effects, get);
+        } else if let Progress::Reading = get.advance(state, effects, &mut reader, &mut { ONE_MESSAGE }) {
+            self.reading.push((get, reader));
+        }
+    }
+
+    fn admit(&mut self, limits: &Limits, effects: &mut Effects, get: Get) {
+        let size = get.size();
+        match get {
+            Get::One(reply, _) | Get::Batch(Batch { reply, .. })
+                if !limits.may_queue(self.queue.bytes(), size) =>
+            {
+                send_status(effects, reply, BUSY)
+            }
+            _ => self.queue.push_back((get, Reader::default()), size, limits.queues()),
+        }
+    }
+
+    /// Continues the gets within the budget. Returns true if another turn can do more.
     pub(crate) fn send(
         &mut self,
         state: &ReplicatedState,
@@ -138,20 +194,96 @@ impl DirectGets {
         effects: &mut Effects,
         budget: &mut Budget,
     ) -> bool {
-        while let Some(mut batch) = self.batches.pop_front() {
-            loop {
-                if budget.is_spent() {
-                    self.push(batch, limits);
-                    return true;
-                }
-                match batch.next(&*state.store) {
-                    Ok(Some(message)) => batch.send(effects, state.facts.name(), message, budget),
-                    Ok(None) => break batch.send_end(effects),
-                    Err(error) => break Refusal::Store(error).send(effects, batch.reply),
-                }
+        for (get, reader) in self.reading.extract_if(.., |(_, reader)| !reader.is_waiting()) {
+            // A batch reads again and again, and must not keep the others from their first read.
+            let (size, push) =
+                (get.size(), if let Get::Batch(_) = get { Queue::push_back } else { Queue::push_front });
+            push(&mut self.queue, (get, reader), size, limits.queues());
+        }
+        while self.reading.len() < READS_MAX
+            && !budget.is_spent()
+            && let Some((mut get, mut reader)) = self.queue.pop_front()
+        {
+            match (get.advance(state, effects, &mut reader, budget), get.size()) {
+                (Progress::Done, _) => {}
+                (Progress::Reading, _) => self.reading.push((get, reader)),
+                (Progress::OutOfBudget, size) => self.queue.push_back((get, reader), size, limits.queues()),
             }
         }
-        false
+        self.reading.len() < READS_MAX && !self.queue.is_empty()
+    }
+
+    /// Ends all gets, because the stream has failed.
+    pub(crate) fn refuse(&mut self, effects: &mut Effects, error: &ApiError) {
+        for (get, _) in self.reading.drain(..).chain(std::iter::from_fn(|| self.queue.pop_front())) {
+            match get {
+                Get::One(reply, _) | Get::Batch(Batch { reply, .. }) => send_status(effects, reply, OFFLINE),
+                Get::Request(token, _) => effects.push(Effect::Reply(token, Err(error.clone()))),
+            }
+        }
+    }
+}
+
+impl Get {
+    /// The memory that it takes. The API has charged its own requests.
+    fn size(&self) -> usize {
+        let rest = match self {
+            Self::One(reply, get) => {
+                reply.len() + size_of::<MsgGet>() + get.last_by_subj.len() + get.next_by_subj.len()
+            }
+            Self::Batch(Batch { reply, selection, .. }) => reply.len() + selection.size(),
+            Self::Request(..) => return 0,
+        };
+        size_of::<(Self, Reader)>() + rest
+    }
+
+    fn advance(
+        &mut self,
+        state: &ReplicatedState,
+        effects: &mut Effects,
+        reader: &mut Reader,
+        budget: &mut Budget,
+    ) -> Progress {
+        while !budget.is_spent() {
+            let found = match self {
+                Self::One(_, request) | Self::Request(_, request) => {
+                    get::find(&*state.store, reader, effects, request)
+                }
+                Self::Batch(batch) => batch.next(&*state.store, reader, effects),
+            };
+            if let Ok(Some(message)) = &found {
+                budget.take(size(message));
+            }
+            match (&mut *self, found) {
+                (_, Err(StoreError::Cold(_))) => return Progress::Reading,
+                (Self::Batch(batch), Ok(Some(message))) => {
+                    batch.send(effects, state.facts.name(), message);
+                    continue;
+                }
+                (Self::Batch(batch), Ok(None)) => batch.send_end(effects),
+                (Self::Batch(batch), Err(error)) => Refusal::Store(error).send(effects, batch.reply.clone()),
+                (Self::One(reply, request), found) => {
+                    send_one(state, effects, std::mem::take(reply), request, found)
+                }
+                (Self::Request(token, request), found) => {
+                    let answer =
+                        get::answer(request, found).map(|message| Response::Message(Box::new(message)));
+                    effects.push(Effect::Reply(*token, answer));
+                }
+            }
+            return Progress::Done;
+        }
+        Progress::OutOfBudget
+    }
+}
+
+impl Selection {
+    fn size(&self) -> usize {
+        match self {
+            Self::Range { filter: Filter::Any(patterns), .. } => patterns[0].len(),
+            Self::Range { .. } => 0,
+            Self::List(sequences) => sequences.capacity() * size_of::<u64>(),
+        }
     }
 }
 
@@ -181,7 +313,6 @@ impl Batch {
             pending,
             last: 0,
             omits_headers: request.no_hdr,
-            size: size_of::<Self>() + reply.len() + request.next_by_subj.len(),
         })
     }
 
@@ -214,7 +345,6 @@ impl Batch {
             found.into_iter().filter(|sequence| *sequence >= request.seq).collect();
         Ok(Self {
             reply: reply.clone(),
-            size: size_of::<Self>() + reply.len() + sequences.len() * size_of::<u64>(),
             pending: sequences.len() as u64,
             selection: Selection::List(sequences),
             up_to,
@@ -225,20 +355,29 @@ impl Batch {
         })
     }
 
-    fn next(&mut self, store: &dyn StreamStore) -> Result<Option<Message>, StoreError> {
+    fn next(
+        &mut self,
+        store: &dyn StreamStore,
+        reader: &mut Reader,
+        effects: &mut Effects,
+    ) -> Result<Option<Message>, StoreError> {
         if self.messages == 0 || self.bytes == 0 {
             return Ok(None);
         }
         match &mut self.selection {
             Selection::Range { filter, next } => {
-                let found = store.next(filter, *next)?.filter(|message| message.sequence <= self.up_to);
+                let found = reader
+                    .next(store, effects, filter, *next)?
+                    .filter(|message| message.sequence <= self.up_to);
                 *next = found.as_ref().map_or(u64::MAX, |message| message.sequence + 1);
                 Ok(found)
             }
             Selection::List(sequences) => {
-                while let Some(sequence) = sequences.pop_front() {
-                    if let Some(message) = store.load(sequence)? {
-                        return Ok(Some(message));
+                while let Some(sequence) = sequences.front() {
+                    let found = reader.load(store, effects, *sequence)?;
+                    sequences.pop_front();
+                    if found.is_some() {
+                        return Ok(found);
                     }
                     self.pending -= 1;
                 }
@@ -247,12 +386,9 @@ impl Batch {
         }
     }
 
-    fn send(&mut self, effects: &mut Effects, stream: &str, message: Message, budget: &mut Budget) {
-        let size = (message.subject.len() + message.headers.len() + message.payload.len()) as u64;
+    fn send(&mut self, effects: &mut Effects, stream: &str, message: Message) {
         self.messages -= 1;
-        self.bytes = self.bytes.saturating_sub(size);
-        budget.messages = budget.messages.saturating_sub(1);
-        budget.bytes = budget.bytes.saturating_sub(size);
+        self.bytes = self.bytes.saturating_sub(size(&message));
         let headers = if self.omits_headers {
             Bytes::new()
         } else {
@@ -265,7 +401,7 @@ impl Batch {
         send(effects, self.reply.clone(), headers, message.payload);
     }
 
-    fn send_end(self, effects: &mut Effects) {
+    fn send_end(&self, effects: &mut Effects) {
         let Self { reply, pending, last, up_to, .. } = self;
         let mut block =
             format!("NATS/1.0 204 EOB\r\nNats-Num-Pending: {pending}\r\nNats-Last-Sequence: {last}\r\n");
@@ -273,8 +409,12 @@ impl Batch {
             block.push_str(&format!("Nats-UpTo-Sequence: {up_to}\r\n"));
         }
         block.push_str("\r\n");
-        send(effects, reply, block.into(), Bytes::new());
+        send(effects, reply.clone(), block.into(), Bytes::new());
     }
+}
+
+fn size(message: &Message) -> u64 {
+    (message.subject.len() + message.headers.len() + message.payload.len()) as u64
 }
 
 /// Checks a request without `multi_last`.
@@ -304,8 +444,14 @@ fn bytes_max(request: &MsgGet) -> u64 {
     }
 }
 
-fn send_one(state: &ReplicatedState, effects: &mut Effects, reply: Bytes, request: &MsgGet) {
-    match get::find(&*state.store, request) {
+fn send_one(
+    state: &ReplicatedState,
+    effects: &mut Effects,
+    reply: Bytes,
+    request: &MsgGet,
+    found: Result<Option<Message>, StoreError>,
+) {
+    match found {
         Ok(Some(message)) if request.no_hdr => send(effects, reply, Bytes::new(), message.payload),
         Ok(Some(message)) => {
             let headers = message_headers(state.facts.name(), &message).finish();

@@ -7,7 +7,8 @@ use api::jetstream::stream::StoredMessage;
 use store::stream::{Filter, Message, StreamStore};
 
 use crate::clock::{api_time, timestamp};
-use crate::request::check_get;
+use crate::effect::Effects;
+use crate::reader::Reader;
 
 /// A filter for one subject, which may have wildcards; `None` if it is invalid.
 pub(super) fn filter(subject: &str) -> Option<Filter> {
@@ -18,10 +19,12 @@ pub(super) fn filter(subject: &str) -> Option<Filter> {
     }
 }
 
-/// Answers the request.
-pub(super) fn message(store: &dyn StreamStore, request: &MsgGet) -> Result<StoredMessage, ApiError> {
-    check_get(request)?;
-    match find(store, request) {
+/// The answer to a request.
+pub(super) fn answer(
+    request: &MsgGet,
+    found: Result<Option<Message>, store::stream::Error>,
+) -> Result<StoredMessage, ApiError> {
+    match found {
         Ok(Some(message)) if request.no_hdr => Ok(StoredMessage { hdrs: Vec::new(), ..stored(message) }),
         Ok(Some(message)) => Ok(stored(message)),
         Ok(None) => Err(ErrorCode::NO_MESSAGE_FOUND.into()),
@@ -32,6 +35,8 @@ pub(super) fn message(store: &dyn StreamStore, request: &MsgGet) -> Result<Store
 /// Finds the message that a valid request selects.
 pub(super) fn find(
     store: &dyn StreamStore,
+    reader: &mut Reader,
+    effects: &mut Effects,
     request: &MsgGet,
 ) -> Result<Option<Message>, store::stream::Error> {
     if !request.last_by_subj.is_empty() {
@@ -42,7 +47,7 @@ pub(super) fn find(
             }
             _ => store.last(&filter, u64::MAX)?,
         };
-        return last.map_or(Ok(None), |sequence| store.load(sequence));
+        return last.map_or(Ok(None), |sequence| reader.load(store, effects, sequence));
     }
     let from = match request.start_time {
         Some(time) => store.sequence_at(timestamp(time))?,
@@ -50,12 +55,12 @@ pub(super) fn find(
     };
     if !request.next_by_subj.is_empty() {
         let Some(filter) = filter(&request.next_by_subj) else { return Ok(None) };
-        return store.next(&filter, from);
+        return reader.next(store, effects, &filter, from);
     }
     if request.start_time.is_some() {
-        return store.next(&Filter::All, from);
+        return reader.next(store, effects, &Filter::All, from);
     }
-    store.load(from)
+    reader.load(store, effects, from)
 }
 
 /// Converts a message to its API document.

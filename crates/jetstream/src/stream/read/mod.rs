@@ -12,7 +12,7 @@ pub(super) use consumers::{consumer_info, find_consumer};
 use direct::DirectGets;
 
 use super::context::Context;
-use crate::request::{Request, Response, Token};
+use crate::request::{Request, Response, Token, check_get};
 
 /// Whether [`answer`] serves this request.
 pub(super) fn is_read(request: &Request) -> bool {
@@ -37,7 +37,7 @@ pub(super) fn answer(
 ) {
     let answer = match request {
         Request::DirectGet { reply, request } => {
-            return direct_gets.start(&ctx.state, ctx.env.outside.limits(), ctx.env.effects, reply, &request);
+            return direct_gets.start(&ctx.state, ctx.env.outside.limits(), ctx.env.effects, reply, request);
         }
         Request::StreamInfo(details) => {
             Ok(info::with_details(stream_info(ctx), &*ctx.state.store, &details, ctx.limits()))
@@ -46,9 +46,18 @@ pub(super) fn answer(
             let lineage = ctx.state.lineages.current(&ctx.state.facts, emptied);
             Ok(Response::Lineage { identity: lineage.identity().to_owned(), headers: lineage.headers() })
         }
-        Request::GetMessage(request) => {
-            get::message(&*ctx.state.store, &request).map(|message| Response::Message(Box::new(message)))
-        }
+        Request::GetMessage(request) => match check_get(&request) {
+            Ok(()) => {
+                return direct_gets.start_request(
+                    &ctx.state,
+                    ctx.env.outside.limits(),
+                    ctx.env.effects,
+                    token,
+                    request,
+                );
+            }
+            Err(error) => Err(error),
+        },
         Request::ConsumerInfo { consumer } => {
             find_consumer(&ctx.state, &consumer).and_then(|id| consumer_info(ctx, id)).map(Response::Consumer)
         }

@@ -3,7 +3,7 @@
 //! Every consumer in `slots` is in `names`, and either in `filtered` under each of its filters or in
 //! `unindexed`.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
 use api::jetstream::advisory::Action;
@@ -69,6 +69,8 @@ pub(crate) struct Consumers {
     waited_for: BTreeSet<u64>,
     /// Consumers that may have messages to deliver.
     ready: BTreeSet<u64>,
+    /// Consumers that wait for the disk, in the order of their reads.
+    reading: VecDeque<u64>,
     /// The first to deliver in the next turn.
     cursor: u64,
     /// Consumers that may have a command to propose.
@@ -579,6 +581,10 @@ impl Consumers {
 
     /// Lets consumers deliver what they can within the budget. True if there is more to deliver.
     pub(crate) fn deliver(&mut self, ctx: &mut Context<'_>, budget: &mut Budget) -> bool {
+        let is_reading = |slot: &Slot| slot.consumer.leader().is_some_and(Leader::is_reading);
+        while let Some(id) = self.reading.pop_front_if(|id| !self.slots.get(id).is_some_and(is_reading)) {
+            self.ready.extend(self.slots.contains_key(&id).then_some(id));
+        }
         // Continue where the last turn ran out of budget, so that no consumer starves.
         let mut turn: Vec<u64> = self.ready.range(self.cursor..).copied().collect();
         turn.extend(self.ready.range(..self.cursor));
@@ -588,9 +594,11 @@ impl Consumers {
                 break;
             }
             let Some(slot) = self.slots.get_mut(&id) else { continue };
+            let was_reading = is_reading(slot);
             if !slot.consumer.deliver(ctx, budget) {
                 self.ready.remove(&id);
             }
+            self.reading.extend((!was_reading && is_reading(slot)).then_some(id));
             self.cursor = id + 1;
             self.touched.insert(id);
             self.arm(id);

@@ -6,6 +6,7 @@
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::{Deref, Range, RangeInclusive};
+use std::path::PathBuf;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -14,8 +15,9 @@ use super::bitmap::Bitmap;
 use super::block::{Block, IndexLocation};
 use super::cache::{Cached, Miss, Part, Segment};
 use super::chunk::{ChunkCodec, HEADER, pad};
+use super::cold::ColdRead;
 use super::index::{ChunkRef, Index};
-use super::reader::read_index;
+use super::reader::parse_index;
 use super::record;
 use super::scan::{self, Lost, Scanned};
 use super::select::Selections;
@@ -26,10 +28,8 @@ use crate::disk::{self, File, Open};
 use crate::stream::work::{self, Work};
 use crate::stream::{Damage, Error, Message};
 
-/// Neighbouring chunks are read in one go up to this many bytes.
+/// A sequential reader gets neighbouring chunks in one read, up to this many bytes.
 const READ_AHEAD: u32 = 256 << 10;
-/// A record is read on its own if it is smaller than `1 / SCATTERED_DIVISOR` of its chunk.
-const SCATTERED_DIVISOR: usize = 8;
 /// The most damage reports to queue. Later reads find any further damage again.
 const DAMAGE_MAX: usize = 1024;
 
@@ -52,6 +52,7 @@ pub(super) struct Blocks {
     pub active: Option<ActiveBlock>,
     pub ahead: WriteAhead,
     cursor: RefCell<ReadCursor>,
+    may_wait: Cell<bool>,
     damage: RefCell<Vec<Damage>>,
     pub selections: RefCell<Selections>,
     pub is_replicated: bool,
@@ -104,13 +105,17 @@ struct RecordSpan {
 
 /// A reason why a chunk cannot be read.
 enum Unreadable {
-    Disk(disk::Error),
+    Failed(Error),
     Damaged(String),
 }
 
 impl From<disk::Error> for Unreadable {
     fn from(error: disk::Error) -> Self {
-        if error.is_not_found() { Self::Damaged("file is missing".to_owned()) } else { Self::Disk(error) }
+        if error.is_not_found() {
+            Self::Damaged("file is missing".to_owned())
+        } else {
+            Self::Failed(error.into())
+        }
     }
 }
 
@@ -127,9 +132,41 @@ impl Blocks {
             active: None,
             ahead: WriteAhead::default(),
             cursor,
+            may_wait: Cell::new(true),
             damage,
             selections,
         }
+    }
+
+    /// Runs a query whose reads fail with [`Error::Cold`] instead of waiting. The query must not ignore errors.
+    #[inline]
+    pub(super) fn without_waiting<T>(&self, query: impl FnOnce() -> T) -> T {
+        self.may_wait.set(false);
+        let result = query();
+        self.may_wait.set(true);
+        result
+    }
+
+    fn read(
+        &self,
+        file: &Arc<dyn File>,
+        path: impl FnOnce() -> PathBuf,
+        at: u64,
+        length: usize,
+    ) -> Result<Vec<u8>, Error> {
+        if self.may_wait.get() {
+            return Ok(read(&**file, at, length)?);
+        }
+        let mut bytes = vec![0; length];
+        let cold = || Error::Cold(ColdRead::new(&self.shared.disk, path(), file, at..at + length as u64));
+        let count = file.read_cached(&mut bytes, at)?.ok_or_else(cold)?;
+        bytes.truncate(count);
+        Ok(bytes)
+    }
+
+    fn read_block(&self, number: u64, at: u64, length: usize) -> Result<Bytes, Unreadable> {
+        let bytes = self.read(&self.file(number)?, || self.shared.block_path(number), at, length);
+        bytes.map(Bytes::from).map_err(Unreadable::Failed)
     }
 
     /// Position of the last block that starts at or before a sequence.
@@ -160,8 +197,9 @@ impl Blocks {
         match (&block.index_location, &self.active) {
             (IndexLocation::Active, Some(active)) => Ok(IndexRef::Active(&active.index)),
             (IndexLocation::Memory(index), _) => Ok(IndexRef::Held(index)),
-            _ => self.index_at_hand(block).map(IndexRef::Shared).inspect_err(|_| {
-                self.failed_lookups.set(self.failed_lookups.get() + u64::from(self.is_replicated));
+            _ => self.index_at_hand(block).map(IndexRef::Shared).inspect_err(|error| {
+                let counts = self.is_replicated && !matches!(error, Error::Cold(_));
+                self.failed_lookups.set(self.failed_lookups.get() + u64::from(counts));
             }),
         }
     }
@@ -191,7 +229,10 @@ impl Blocks {
     fn load_index(&self, block: &Block) -> Result<Index, Error> {
         work::count(Work::BlockIndex);
         let meta = &block.meta;
-        match read_index(&self.shared, meta) {
+        let path = self.shared.index_path(meta.number);
+        let file = self.shared.disk.open(&path, Open::Read).map_err(Error::from);
+        let bytes = file.and_then(|file| self.read(&file, || path, 0, file.len()? as usize));
+        match parse_index(&self.shared, meta, bytes) {
             Err(Error::Damaged(damage)) => self.note(damage),
             read => return read,
         }
@@ -301,7 +342,10 @@ impl Blocks {
                 self.cursor.borrow_mut().chunk = Some((name, number, Some(bytes)));
                 Ok(Some(record))
             }
-            Err(Unreadable::Disk(error)) => Err(error.into()),
+            Err(Unreadable::Failed(error)) => {
+                cache.forget_misses(key);
+                Err(error)
+            }
             Err(Unreadable::Damaged(reason)) => {
                 let slots = index.chunk_slots(number);
                 let sequences = index.sequence(slots.start)..=index.sequence(slots.end - 1);
@@ -311,32 +355,30 @@ impl Blocks {
         }
     }
 
-    /// Whether this is a random read of a small record in a plain chunk, whose neighbours are unlikely to be
+    /// Whether this is a random read of a record in a plain chunk, whose neighbours are unlikely to be
     /// needed.
     fn is_scattered(&self, block: u64, index: &Index, span: RecordSpan) -> bool {
         let chunk = index.chunks[span.chunk as usize];
         let plain = self.shared.chunk_codec(block).is_plain(chunk.stored, index.chunk_length(span.chunk));
-        let mut cursor = self.cursor.borrow_mut();
-        let again = cursor.single == Some((block, span.chunk));
-        let next = cursor
-            .chunk
-            .as_ref()
-            .is_some_and(|(cached_block, number, _)| *cached_block == block && number + 1 == span.chunk);
-        cursor.single = Some((block, span.chunk));
-        plain
-            && !again
-            && !next
-            && span.start > 0
-            && (span.end - span.start) * SCATTERED_DIVISOR < chunk.stored as usize
+        plain && !self.is_sequential(block, span.chunk) && span.end - span.start < chunk.stored as usize
+    }
+
+    /// Whether the last read was of a record in this chunk, or of the chunk before it.
+    fn is_sequential(&self, block: u64, chunk: u32) -> bool {
+        let cursor = self.cursor.borrow();
+        let next = cursor.chunk.as_ref().map(|(block, last, _)| (*block, last + 1));
+        [cursor.single, next].contains(&Some((block, chunk)))
     }
 
     fn read_single(&self, block: u64, index: &Index, span: RecordSpan) -> Result<Bytes, Unreadable> {
         let chunk = index.chunks[span.chunk as usize];
         let offset = u64::from(chunk.at) + HEADER as u64 + span.start as u64;
-        Ok(read(&*self.file(block)?, offset, span.end - span.start)?.into())
+        let record = self.read_block(block, offset, span.end - span.start)?;
+        self.cursor.borrow_mut().single = Some((block, span.chunk));
+        Ok(record)
     }
 
-    /// Reads a chunk, and reads ahead any small chunks that follow it.
+    /// Reads a chunk and, for a sequential reader, any small chunks that follow it.
     fn read_chunks(
         &self,
         block: &Block,
@@ -348,15 +390,15 @@ impl Blocks {
         let whole = |chunk: &ChunkRef| chunk.stored + HEADER as u32;
         let mut length = whole(&first);
         let mut count = 1;
+        let length_max = if self.is_sequential(block.meta.number, number) { READ_AHEAD } else { 0 };
         for chunk in &index.chunks[number as usize + 1..] {
-            if chunk.stored == 0 || chunk.at != first.at + length || length + whole(chunk) > READ_AHEAD {
+            if chunk.stored == 0 || chunk.at != first.at + length || length + whole(chunk) > length_max {
                 break;
             }
             length += whole(chunk);
             count += 1;
         }
-        let file = self.file(block.meta.number)?;
-        let bytes = Bytes::from(read(&*file, u64::from(first.at), length as usize)?);
+        let bytes = self.read_block(block.meta.number, first.at.into(), length as usize)?;
         let codec = self.shared.chunk_codec(block.meta.number);
         let chunks = (number..number + count).rev();
         let mut result = Err(Unreadable::Damaged("truncated chunk".to_owned()));

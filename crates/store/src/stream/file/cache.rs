@@ -217,6 +217,11 @@ impl Cache {
         Segment::Main
     }
 
+    /// Forgets the misses of a chunk that is not even in the page cache. Its reader's retry is no second use.
+    pub(super) fn forget_misses(&self, key: Key) {
+        self.lock().misses.remove(&key);
+    }
+
     /// Caches a chunk on probation, or anything else in the main segment.
     pub(super) fn put(&self, key: Key, cached: Cached) {
         let segment = if matches!(cached, Cached::Chunk(_)) { Segment::Probation } else { Segment::Main };

@@ -25,6 +25,7 @@ mod cache;
 mod checkpoint;
 mod chunk;
 mod closing_disk;
+mod cold;
 mod compact;
 mod count;
 mod counters;
@@ -69,6 +70,7 @@ use bytes::Bytes;
 pub use block_file::WriteBack;
 pub use cache::Cache;
 pub use closing_disk::ClosingDisk;
+pub use cold::ColdRead;
 pub use missing::has_returned_block;
 pub use options::{
     BLOCK_BYTES_DEFAULT, BLOCK_BYTES_MAX, BLOCK_BYTES_MIN, BUSY_BYTES_DEFAULT, Compression, FileOptions,
@@ -275,6 +277,14 @@ impl StreamStore for FileStore {
 
     fn next(&self, filter: &Filter, from: u64) -> Result<Option<Message>, Error> {
         self.next_message(filter, from)
+    }
+
+    fn load_cached(&self, sequence: u64) -> Result<Option<Message>, Error> {
+        self.blocks.without_waiting(|| self.load(sequence))
+    }
+
+    fn next_cached(&self, filter: &Filter, from: u64) -> Result<Option<Message>, Error> {
+        self.blocks.without_waiting(|| self.next_message(filter, from))
     }
 
     fn last(&self, filter: &Filter, up_to: u64) -> Result<Option<u64>, Error> {

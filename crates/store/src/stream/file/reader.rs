@@ -70,8 +70,17 @@ impl BlockReader {
 
 /// Reads and verifies the index file of a closed block.
 pub(super) fn read_index(shared: &Shared, meta: &BlockMeta) -> Result<Index, Error> {
-    let opened = match shared.read_all(&shared.index_path(meta.number)) {
-        Err(error) if error.is_not_found() => Err("file is missing"),
+    parse_index(shared, meta, shared.read_all(&shared.index_path(meta.number)).map_err(Error::from))
+}
+
+/// Verifies the result of reading an index file.
+pub(super) fn parse_index(
+    shared: &Shared,
+    meta: &BlockMeta,
+    read: Result<Vec<u8>, Error>,
+) -> Result<Index, Error> {
+    let opened = match read {
+        Err(Error::Disk(error)) if error.is_not_found() => Err("file is missing"),
         read => index_file::open(shared, meta, read?),
     };
     opened.map_err(|reason| {

@@ -1,4 +1,4 @@
-//! Pipelined reads with large answers delay no other stream.
+//! Reads with large answers, or of messages that are not cached, delay no other stream.
 
 use serde_json::json;
 
@@ -33,5 +33,50 @@ fn a_burst_of_gets_is_answered_in_steps() {
         assert!(bed.answers(reads[READS - 1])[0].latency > SECOND, "{path}");
         assert!(longest < 300 * MILLISECOND, "{path} on {servers} servers: {longest} ns");
         assert!(reads.iter().all(|read| bed.answers(*read)[0].message.body.len() >= 256 * KIB), "{path}");
+    }
+}
+
+#[test]
+fn reads_from_a_slow_disk_overlap_and_delay_no_other_stream() {
+    const LATENCY: u64 = 50 * MILLISECOND;
+    const MESSAGES: usize = 24;
+    let gets = Vec::from_iter((1..=MESSAGES).rev().map(|seq| json!({"seq": seq})));
+    for (path, requests) in [
+        ("DIRECT.GET.OLD", gets.clone()),
+        ("STREAM.MSG.GET.OLD", gets),
+        ("DIRECT.GET.OLD", vec![json!({"seq": 1, "batch": MESSAGES})]),
+        ("CONSUMER.MSG.NEXT.OLD.C", vec![json!({"batch": MESSAGES, "no_wait": true})]),
+    ] {
+        let mut bed = Testbed::new(1);
+        bed.create_stream("OLD", 1, json!({"allow_direct": true}));
+        bed.create_stream("OTHER", 1, json!({}));
+        (0..MESSAGES).for_each(|_| _ = bed.publish(0, "OLD", 200 * KIB));
+        bed.run_for(SECOND);
+        bed.stop(0);
+        bed.start(0);
+        bed.api(
+            0,
+            ACCOUNT,
+            "CONSUMER.CREATE.OLD.C",
+            json!({"stream_name": "OLD", "config": {"durable_name": "C"}}),
+        );
+        bed.world().hardware[0].read_latency = LATENCY;
+        let (began, reads) =
+            (bed.now(), Vec::from_iter(requests.iter().map(|body| bed.send_api(0, ACCOUNT, path, body))));
+        let received = |bed: &Testbed| {
+            reads
+                .iter()
+                .flat_map(|read| bed.answers(*read))
+                .filter(|own| own.message.body.len() >= 200 * KIB)
+                .count()
+        };
+        let rounds = if requests.len() > 1 { MESSAGES / 2 } else { 2 * MESSAGES };
+        while received(&bed) < MESSAGES {
+            let ticket = bed.publish(0, "OTHER", 10);
+            bed.wait(ticket);
+            assert!(bed.acked(ticket).unwrap() < LATENCY / 5, "{path}");
+            assert!(bed.now() < began + rounds as u64 * LATENCY, "{path}");
+        }
+        assert!(bed.now() > began + 4 * LATENCY, "{path}");
     }
 }

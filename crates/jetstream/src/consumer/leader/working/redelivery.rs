@@ -4,6 +4,7 @@
 //! its dead letter is stored.
 
 use store::Timestamp;
+use store::stream::Error;
 
 use super::{Candidate, READ_AGAIN, WorkingCopy};
 use crate::consumer::context::Context;
@@ -13,6 +14,7 @@ use crate::consumer::leader::redelivery_queue::RedeliveryQueue;
 use crate::consumer::state::command::Operation;
 use crate::consumer::state::progress::Cause;
 use crate::effect::Effect;
+use crate::reader::Reader;
 
 /// Overdue messages that one call handles, which bounds its duration.
 const OVERDUE_PER_CALL: usize = 4_096;
@@ -109,10 +111,16 @@ impl WorkingCopy {
         self.journal.record(Operation::Postponed { sequence, at }, now);
     }
 
-    pub(crate) fn next_redelivery(&mut self, ctx: &mut Context<'_>) -> Option<Candidate> {
+    /// Also `None` if `reader` has begun to wait.
+    pub(crate) fn next_redelivery(
+        &mut self,
+        ctx: &mut Context<'_>,
+        reader: &mut Reader,
+    ) -> Option<Candidate> {
         while let Some(sequence) = self.queue.first() {
             let count = self.state.pending.get(&sequence).map(|pending| pending.count);
-            match (count, ctx.store.load(sequence)) {
+            match (count, reader.load(ctx.store, ctx.effects, sequence)) {
+                (_, Err(Error::Cold(_))) => return None,
                 (Some(count), _) if count >= self.definition.settings.deliver_max => {
                     self.give_up(ctx, sequence)
                 }
