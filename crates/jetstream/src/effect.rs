@@ -138,6 +138,8 @@ pub struct Effects {
     /// A client waits for a command to commit. Otherwise the driver may delay the consumers' commands to
     /// batch them.
     pub awaited: bool,
+    /// If the proposal has this length, nothing waits for it, and the driver may keep it briefly for further commands.
+    pub deferrable_bytes: usize,
     /// A queued answer depends on the leader's state without following a commit of its own. The driver holds the
     /// queue until a quorum has confirmed the leadership, and clears this flag.
     pub needs_barrier: bool,
@@ -163,6 +165,7 @@ impl Effects {
 
     /// Takes the proposed commands as one entry, which may be empty. An idle stream keeps no large buffer.
     pub fn take_entry(&mut self) -> Bytes {
+        self.deferrable_bytes = 0;
         if self.proposal.capacity() <= SHARED_ENTRY_BYTES {
             return if self.proposal.is_empty() { Bytes::new() } else { self.proposal.split().freeze() };
         }

@@ -229,12 +229,17 @@ impl Leader {
         let may_deliver = !ctx.state.is_paused() && !ctx.state.rules.is_staged;
         let (consumers, mut consumer_ctx) = ctx.consumers();
         let has_more = may_deliver && consumers.deliver(&mut consumer_ctx, budget);
+        let was_deferrable = ctx.env.effects.deferrable_bytes == ctx.env.effects.proposal.len();
         self.proposer.propose_consumer_states(ctx);
+        let acks_end = ctx.env.effects.proposal.len();
         self.sources.record_baselines(ctx, &mut self.proposer);
         let pending = &self.proposer.pending;
         // Where acks remove messages, a publisher may be waiting for the space.
         let frees_space = ctx.state.config().retention != Retention::Limits && !pending.is_empty();
-        ctx.env.effects.awaited |= frees_space || pending.is_awaited();
+        let effects = &mut *ctx.env.effects;
+        let is_urgent = effects.awaited || frees_space || pending.requests() > 0 || self.has_waiting_input();
+        effects.deferrable_bytes = if was_deferrable && !is_urgent { acks_end } else { 0 };
+        effects.awaited |= frees_space || pending.is_awaited();
         has_more
     }
 

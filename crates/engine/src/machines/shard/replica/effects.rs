@@ -29,12 +29,16 @@ impl Replica {
         if self.local.is_readable() {
             self.clients.deliver(&mut self.local, cx);
         }
-        self.propose(cx);
+        let proposal_due = self.log.defer_proposal(&self.local, cx, || self.clients.has_reply(&self.local));
+        if proposal_due.is_none() {
+            self.propose(cx);
+        }
         self.run_effects(cx);
         count_replication(&mut self.local, cx);
         release_if_small(&mut self.local.effects.queue);
         let inboxes_due = self.pull_inboxes.advance(cx, &self.local.asset, &self.local.stream);
-        let deadline = self.local.stream.poll_timeout().into_iter().chain(inboxes_due).min();
+        let deadline =
+            self.local.stream.poll_timeout().into_iter().chain(inboxes_due).chain(proposal_due).min();
         let deadline = deadline.filter(|_| self.local.is_readable());
         self.local.set_deadline(cx, deadline);
     }

@@ -110,7 +110,7 @@ impl Replica {
         self.clients.refuse_taken(cx, error);
         self.clients.drop_unconfirmed(&mut self.local);
         self.local.call(cx, Stream::follow);
-        self.local.effects.proposal.clear();
+        self.local.effects.take_entry();
         // Clients that hear of the change retry at once, and must not reach this server.
         self.subscriber(cx).update(cx);
         self.run_effects(cx);

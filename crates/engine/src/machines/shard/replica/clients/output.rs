@@ -43,7 +43,7 @@ impl Clients {
         self.barriers.last_token()
     }
 
-    fn has_reply(&self, local: &Local) -> bool {
+    pub(crate) fn has_reply(&self, local: &Local) -> bool {
         self.requests.has_responders()
             && local.effects.queue.iter().any(|effect| matches!(effect, Effect::Reply(..)))
     }

@@ -5,16 +5,19 @@ mod retained_log;
 
 use std::ops::Range;
 use std::sync::atomic::Ordering::Relaxed;
+use std::time::Duration;
 
 use jetstream::ClusterVersion;
 use multiraft::{Entry, Ticket};
+use store::Timestamp;
 use store::disk::Failure;
 
 use super::local::{Local, Replication};
 use super::stage::Stage;
 use crate::base::settings::SyncPolicy;
 use crate::base::wal_batch::Record;
-use crate::machines::shard::context::Context;
+use crate::machines::shard::context::{Context, Phase};
+use crate::machines::shard::wal_queue::BATCH_DELAY;
 use crate::storage::raft_log::{Persist, is_command};
 pub(super) use checkpointer::Checkpointer;
 use retained_log::RetainedLog;
@@ -30,6 +33,8 @@ pub(in crate::machines::shard) struct Log {
     retained: RetainedLog,
     /// A leader's part of the shard's uncommitted bytes.
     uncommitted_bytes: u64,
+    /// When a deferred proposal becomes an entry.
+    proposal_due: Option<Duration>,
 }
 
 impl Log {
@@ -46,6 +51,25 @@ impl Log {
         let bytes = cx.raft.status(local.group).filter(|_| counts).map_or(0, |status| status.inflight_bytes);
         cx.admission.uncommitted_bytes += bytes;
         cx.admission.uncommitted_bytes -= std::mem::replace(&mut self.uncommitted_bytes, bytes);
+    }
+
+    /// The time until which the stream's proposal waits for further commands, if it may. Unconfirmed acks then need
+    /// no Raft round of their own. They are not deferred if an answer may show them.
+    pub(super) fn defer_proposal(
+        &mut self,
+        local: &Local,
+        cx: &Context,
+        has_answer: impl FnOnce() -> bool,
+    ) -> Option<Timestamp> {
+        let (bytes, now) = (local.effects.proposal.len(), cx.now.monotonic);
+        let may_wait = bytes > 0
+            && bytes == local.effects.deferrable_bytes
+            && local.is_replicated()
+            && (local.stage(), cx.phase) == (Stage::Leading, Phase::Running)
+            && !has_answer();
+        self.proposal_due =
+            may_wait.then(|| self.proposal_due.unwrap_or(now + BATCH_DELAY)).filter(|due| now < *due);
+        self.proposal_due.map(|due| cx.now.wall.saturating_add(due - now))
     }
 
     pub(crate) fn persist(
