@@ -1,7 +1,7 @@
 //! What a consumer gets from its stream.
 
 use store::Timestamp;
-use store::stream::StreamStore;
+use store::stream::{Message, StreamStore};
 
 use crate::effect::Effects;
 use crate::facts::StreamFacts;
@@ -15,6 +15,9 @@ pub struct Context<'a> {
     pub effects: &'a mut Effects,
     /// The stream's messages.
     pub store: &'a dyn StreamStore,
+    /// The newest proposed messages, with consecutive sequences. A delivery that follows them in the log need not wait
+    /// until they are stored.
+    pub proposed: &'a [Message],
     /// The stream's identity and configuration.
     pub facts: &'a StreamFacts,
     /// Whether another consumer needs a message. It is set only where any logged ack would remove the message: on a

@@ -137,7 +137,8 @@ impl Replica {
         call: impl FnOnce(&mut Consumer, &mut Context<'_>) -> T,
     ) -> T {
         let Self { store, facts, consumer, effects, .. } = self;
-        let mut ctx = Context { outside: world, effects, store, facts, needed_by_others: None };
+        let mut ctx =
+            Context { outside: world, effects, store, facts, proposed: &[], needed_by_others: None };
         call(consumer, &mut ctx)
     }
 

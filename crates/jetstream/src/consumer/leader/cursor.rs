@@ -65,6 +65,17 @@ impl Cursor {
         Ok(message)
     }
 
+    /// The matching ones of the proposed messages, if the search has reached them.
+    pub(super) fn proposed<'a>(
+        &self,
+        proposed: &'a [Message],
+        filter: &'a Filter,
+    ) -> impl Iterator<Item = &'a Message> {
+        let passed = proposed.first().and_then(|first| self.next.checked_sub(first.sequence));
+        let rest = passed.and_then(|passed| proposed.get(passed as usize..)).unwrap_or_default();
+        rest.iter().filter(|message| filter.matches(&message.subject))
+    }
+
     /// Takes a message out of the backlog, before the state records its delivery.
     pub(super) fn taken(&mut self, state: &State, sequence: u64) {
         if !state.is_initial(sequence) && !state.parked.contains(&sequence) {

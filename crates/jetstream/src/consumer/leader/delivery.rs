@@ -9,6 +9,7 @@ use store::stream::{Error, Filter, Message};
 
 use super::ack_subjects::AckSubjects;
 use super::cursor::Cursor;
+use super::journal::holds_deliveries;
 use super::key_index::Key;
 use super::keys::key_of;
 use super::pace::Pace;
@@ -118,7 +119,8 @@ impl Round<'_> {
         }
         let (definition, state, now) = (self.committed.definition(), self.working.state(), self.now);
         let settings = &definition.settings;
-        let pending = self.cursor.num_pending(ctx, &settings.filter, state);
+        let pending = self.cursor.num_pending(ctx, &settings.filter, state)
+            + self.cursor.proposed(self.proposed(ctx), &settings.filter).count() as u64;
         if let Some(time) = self.pace.wait(message.timestamp, message.sequence, now) {
             return Err(self.pace.delay(time));
         }
@@ -183,7 +185,15 @@ impl Round<'_> {
                 freed => freed,
             };
             let error = match found {
-                Ok(message) => return message.ok_or(Idle::Empty),
+                Ok(Some(message)) => return Ok(message),
+                Ok(None) => {
+                    return self
+                        .cursor
+                        .proposed(self.proposed(ctx), filter)
+                        .next()
+                        .cloned()
+                        .ok_or(Idle::Empty);
+                }
                 Err(Error::Cold(_)) => return Err(Idle::Later),
                 Err(error) => error,
             };
@@ -193,6 +203,18 @@ impl Round<'_> {
                 return Err(Idle::NoReceiver);
             }
         }
+    }
+
+    /// The proposed messages, if the consumer's deliveries wait for their commit. The key index needs stored ones.
+    #[inline]
+    fn proposed<'a>(&self, ctx: &Context<'a>) -> &'a [Message] {
+        let definition = self.committed.definition();
+        let may_deliver = !ctx.proposed.is_empty()
+            && holds_deliveries(ctx, definition)
+            && self.working.journal.logs_deliveries
+            && !definition.settings.limits_keys()
+            && self.working.state().parked.is_empty();
+        if may_deliver { ctx.proposed } else { &[] }
     }
 
     /// Parks a message and returns its size. At a limit, the parked ones are still delivered, which frees memory.

@@ -227,7 +227,9 @@ impl Leader {
     /// Lets consumers deliver within the budget and proposes their changes. Returns true if more can be delivered.
     pub(super) fn turn(&mut self, ctx: &mut Context<'_>, budget: &mut Budget) -> bool {
         let may_deliver = !ctx.state.is_paused() && !ctx.state.rules.is_staged;
+        let proposed = self.proposer.offered(&ctx.state);
         let (consumers, mut consumer_ctx) = ctx.consumers();
+        consumer_ctx.proposed = proposed;
         let has_more = may_deliver && consumers.deliver(&mut consumer_ctx, budget);
         let was_deferrable = ctx.env.effects.deferrable_bytes == ctx.env.effects.proposal.len();
         self.proposer.propose_consumer_states(ctx);

@@ -10,6 +10,7 @@ use api::error::jetstream::ErrorCode;
 use api::jetstream::stream::{PersistMode, Retention};
 use bytes::Bytes;
 use codec::header;
+use store::stream::Message;
 
 use super::message::Publish;
 use super::pending::{PendingCommand, PendingCommands, PendingMessage};
@@ -27,6 +28,10 @@ use crate::stream::state::{LoggedBatch, LoggedBatches, ReplicatedState};
 
 /// Most answers that may wait for another publisher's message. Further publishes are refused.
 const HELD_ANSWERS_MAX: usize = 10_000;
+/// Consumers get proposed messages while fewer than this many are pending, with fewer than these bytes. Under more load,
+/// deliveries share the rounds of later messages anyway.
+const OFFERED_MESSAGES_MAX: u64 = 32;
+const OFFERED_BYTES_MAX: u64 = 256 << 10;
 
 /// Errors from which a client concludes that another message is stored.
 const CONFLICTS: [ErrorCode; 3] = [
@@ -55,6 +60,8 @@ pub(super) struct Proposer {
     /// Answers by the sequence that they wait for.
     held: BTreeMap<u64, Vec<Answer>>,
     held_count: usize,
+    /// See [`Self::offered`].
+    offered: Vec<Message>,
 }
 
 impl Proposer {
@@ -65,6 +72,7 @@ impl Proposer {
             last_id: state.latest.id.clone(),
             held: BTreeMap::new(),
             held_count: 0,
+            offered: Vec::new(),
         }
     }
 
@@ -181,6 +189,9 @@ impl Proposer {
         }
         encode_store(&store, &mut ctx.env.effects.proposal);
         let (size, removes) = (stored_size(&ctx.state, &store), removes_others(&store));
+        if ctx.state.facts.replicated && ctx.state.consumers.are_waited_for() {
+            self.offer(ctx, sequence, &message, &accepted);
+        }
         if let Some(counter) = accepted.counter {
             self.pending.set_counter(message.subject.clone(), sequence, counter);
         }
@@ -197,6 +208,28 @@ impl Proposer {
             ack,
         }));
         sequence
+    }
+
+    fn offer(&mut self, ctx: &mut Context<'_>, sequence: u64, message: &Publish, accepted: &Accepted) {
+        if self.pending.messages() >= OFFERED_MESSAGES_MAX || self.pending.bytes() >= OFFERED_BYTES_MAX {
+            return self.offered.clear();
+        }
+        if self.offered.last().is_some_and(|last| last.sequence + 1 != sequence) {
+            self.offered.clear();
+        }
+        ctx.consumers().0.appended(&message.subject);
+        self.offered.push(accepted.stored(sequence, message));
+    }
+
+    /// The pending messages that consumers may deliver, so that a message and its delivery commit in one round. There are
+    /// none while a pending command could remove one, or release a delivery before its commit.
+    pub(super) fn offered(&mut self, state: &ReplicatedState) -> &[Message] {
+        if !self.offered.is_empty() {
+            let stored = state.store.state().last_sequence;
+            self.offered.retain(|message| message.sequence > stored);
+            self.offered.shrink_to(2 * self.offered.len());
+        }
+        if self.pending.has_removals() || self.pending.has_consumer_changes() { &[] } else { &self.offered }
     }
 
     /// Proposes a mirrored or imported message, which keeps the sequence of its original.

@@ -284,7 +284,8 @@ impl Consumers {
             Err(_) => true,
         };
         let (outside, effects) = (&mut *ctx.outside, &mut *ctx.effects);
-        let mut ctx = Context { outside, effects, store, facts, needed_by_others: Some(&is_needed) };
+        let mut ctx =
+            Context { outside, effects, store, proposed: &[], facts, needed_by_others: Some(&is_needed) };
         let result = f(&mut slot.consumer, &mut ctx);
         self.slots.insert(id, slot);
         Some(result)
@@ -399,7 +400,13 @@ impl Consumers {
         ids.0.iter().any(needs)
     }
 
-    /// Notifies the waiting consumers of a stored message.
+    /// Whether a client waits for the messages of any consumer.
+    #[inline]
+    pub(crate) fn are_waited_for(&self) -> bool {
+        !self.waited_for.is_empty()
+    }
+
+    /// Notifies the waiting consumers of a stored or proposed message.
     pub(crate) fn appended(&mut self, subject: &[u8]) {
         if self.waited_for.is_empty() {
             return;

@@ -154,6 +154,7 @@ impl ReplicatedState {
                 effects,
                 store: &*self.store,
                 facts: &self.facts,
+                proposed: &[],
                 needed_by_others: None,
             },
         )

@@ -9,4 +9,5 @@ mod large_messages;
 mod leaders;
 mod quarantine;
 mod reads;
+mod rounds;
 mod spreading;

@@ -127,6 +127,12 @@ impl WorkingCopy {
                 (Some(count), Ok(Some(message))) => {
                     return Some(Candidate { message, delivery: count + 1, key: None });
                 }
+                // The message waits for its commit, together with its first delivery.
+                (Some(_), Ok(None))
+                    if self.journal.held_bytes() > 0 && sequence > ctx.store.state().last_sequence =>
+                {
+                    return None;
+                }
                 // The message was lost to damage.
                 (Some(_), Ok(None)) => self.exhaust(sequence, ctx.now()),
                 (_, Err(error)) => {

@@ -62,6 +62,17 @@ impl Accepted {
             payload: self.payload.as_ref().unwrap_or(&message.payload),
         }
     }
+
+    /// The message as that command stores it.
+    pub(super) fn stored(&self, sequence: u64, message: &Publish) -> store::stream::Message {
+        store::stream::Message {
+            sequence,
+            timestamp: self.timestamp,
+            subject: message.subject.clone(),
+            headers: self.headers.as_ref().unwrap_or(&message.headers).clone(),
+            payload: self.payload.as_ref().unwrap_or(&message.payload).clone(),
+        }
+    }
 }
 
 /// The validated options in a message's headers.
