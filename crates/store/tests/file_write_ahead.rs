@@ -320,3 +320,18 @@ fn write_back_syncs_a_block_before_its_checkpoint_and_keeps_its_error() {
         check_counters(&store);
     }
 }
+
+#[test]
+fn many_files_are_written_back_sooner_than_one() {
+    let (disk, options) = (FaultDisk::new(1), FileOptions { block_bytes: 8 << 20, ..options(Form::Plain) });
+    let entry = Entry { index: 1, bytes: vec![b's'; 100 << 10].into(), references: Vec::new() };
+    let mut stores = Vec::new();
+    while options.write_back.take_job().is_none() && stores.len() < 100 {
+        let dir = format!("/{}", stores.len());
+        let mut store = FileStore::open(Arc::new(disk.clone()), Path::new(&dir), options.clone()).unwrap().0;
+        entry.messages().for_each(|message| store.append(message).unwrap());
+        stores.push(store);
+    }
+    // Each has written its first message, which makes 8 MiB.
+    assert_eq!(stores.len(), 81);
+}

@@ -14,6 +14,9 @@ use std::sync::{Arc, Mutex, PoisonError, RwLock, Weak};
 
 use crate::disk::{self, Disk, File, Open};
 
+/// With more files than this, each is written back after a smaller amount, so that the total stays the same.
+const FULL_SHARES: u64 = 8;
+
 /// A file that several threads may sync. The kernel reports a failed write to one sync only, so this handle
 /// repeats the error to every later caller.
 #[derive(Debug)]
@@ -24,6 +27,8 @@ pub(super) struct BlockFile {
     path: PathBuf,
     /// Bytes written since the last sync began.
     dirty_bytes: AtomicU64,
+    /// Shared by all files of a server, and so counts them.
+    siblings: Arc<()>,
     is_queued: AtomicBool,
     is_name_synced: AtomicBool,
     /// Locked during a sync.
@@ -57,8 +62,10 @@ impl BlockFile {
         true
     }
 
-    pub(super) fn dirty_bytes(&self) -> u64 {
-        self.dirty_bytes.load(SeqCst)
+    /// Whether the file is due for write-back, if a single one would be after `bytes`.
+    pub(super) fn is_due(&self, bytes: u64) -> bool {
+        let files = Arc::strong_count(&self.siblings) as u64;
+        self.dirty_bytes.load(SeqCst) * files.max(FULL_SHARES) >= bytes * FULL_SHARES
     }
 
     /// Calls `sync` to make the file's name durable, unless that has been done.
@@ -126,6 +133,7 @@ impl File for BlockFile {
 pub struct WriteBack {
     /// All of them, in the order in which they are closed.
     tracked: Mutex<VecDeque<Weak<BlockFile>>>,
+    siblings: Arc<()>,
     /// The next job closes all of them.
     closes_all: AtomicBool,
     /// Those due for write-back, each at most once. A file that its store has closed meanwhile needs nothing more.
@@ -138,8 +146,17 @@ impl WriteBack {
     /// Takes over a block's file that is open for writing.
     pub(super) fn track(&self, disk: Arc<dyn Disk>, file: Arc<dyn File>, path: PathBuf) -> Arc<BlockFile> {
         let (dirty_bytes, is_queued, is_name_synced, failure) = Default::default();
-        let file = RwLock::new(Some(file));
-        let file = Arc::new(BlockFile { disk, file, path, dirty_bytes, is_queued, is_name_synced, failure });
+        let (file, siblings) = (RwLock::new(Some(file)), Arc::clone(&self.siblings));
+        let file = Arc::new(BlockFile {
+            disk,
+            file,
+            path,
+            dirty_bytes,
+            siblings,
+            is_queued,
+            is_name_synced,
+            failure,
+        });
         let mut tracked = self.tracked.lock().unwrap_or_else(PoisonError::into_inner);
         if tracked.len() == tracked.capacity() {
             tracked.retain(|file| file.strong_count() > 0);

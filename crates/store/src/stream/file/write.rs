@@ -224,7 +224,7 @@ impl Blocks {
         let transformed = transformed.map_err(|error| Error::Failed { reason: error.to_string() })?;
         let chunk = transformed.as_deref().unwrap_or(&active.buffer);
         file.write_at(chunk, u64::from(at))?;
-        if file.dirty_bytes() >= self.shared.write_back_bytes() && block.is_mostly_live() {
+        if file.is_due(self.shared.write_back_bytes()) && block.is_mostly_live() {
             self.shared.options.write_back.queue(&file);
         }
         block.meta.len += chunk.len() as u32;

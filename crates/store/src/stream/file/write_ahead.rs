@@ -145,7 +145,7 @@ impl WriteAhead {
             let held = self.held.entry(target.block).or_default();
             (held.last_index, held.len) = (index, target.at);
             // Large commits are synced by the WAL writer, and leave nothing to write back.
-            if target.file.dirty_bytes() >= shared.write_back_bytes() {
+            if target.file.is_due(shared.write_back_bytes()) {
                 shared.options.write_back.queue(&target.file);
             }
             target.file.write_at(&buffer, start.into())?;
