@@ -11,6 +11,7 @@ use api::jetstream::request::{StreamMove, StreamRequest};
 use api::jetstream::stream::{Placement, StreamConfig, StreamInfo};
 use budget::Permit;
 use bytes::Bytes;
+use jetstream::stream::transfer::{Export, ExportError};
 use jetstream::{Request, Response, Stream};
 use multiraft::{Entry, GroupId, NodeId, Ticket};
 use store::disk::Failure;
@@ -147,11 +148,20 @@ pub(crate) enum ControlInput {
     JobDone(Box<JobResult>),
     /// Data that a reader of the stream waits for is in the page cache.
     ReadDone,
+    Exported(Box<Exported>),
     /// The WAL has confirmed a write that the replica made on another shard.
     Persisted(Ticket),
     /// Move the replica to the shard with this number, if that is possible soon.
     MoveTo(usize),
     Frame(NodeId, Box<StreamFrame>, Bytes),
+}
+
+/// The next chunk of a snapshot, or its end, as a reader thread has read it.
+pub(crate) struct Exported {
+    pub(crate) to: NodeId,
+    pub(crate) pin: u64,
+    pub(crate) export: Export,
+    pub(crate) chunk: std::thread::Result<Result<Option<Bytes>, ExportError>>,
 }
 
 /// Why a replica leaves this server.

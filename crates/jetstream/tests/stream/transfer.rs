@@ -100,7 +100,7 @@ impl Replica {
 
 fn chunks(sender: &mut Stream, basis: &[u8]) -> Vec<Bytes> {
     let mut export = sender.pin(basis).unwrap();
-    std::iter::from_fn(|| sender.export(&mut export, 1000).unwrap()).collect()
+    std::iter::from_fn(|| export.read(1000).unwrap()).collect()
 }
 
 /// A leader with 100 messages of 200 bytes that start with `<sequence>`.
@@ -125,7 +125,7 @@ fn transfer_under_load(bench: &mut Bench, replica: &mut Replica, random: &mut Ra
     let digest = bench.stream.content_digest().unwrap();
     loop {
         step(bench, random, &mut unacked);
-        let chunk = match bench.stream.export(&mut export, 400) {
+        let chunk = match export.read(400) {
             Err(ExportError::Store(StoreError::Cancelled)) => return false,
             chunk => chunk.unwrap().unwrap(),
         };

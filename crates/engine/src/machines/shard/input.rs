@@ -43,6 +43,9 @@ fn control(replicas: &mut Replicas, tasks: &mut Tasks, group: GroupId, input: Co
     match input {
         ControlInput::Persisted(ticket) => replicas.cx.raft.persisted(group, ticket),
         ControlInput::ReadDone => _ = replicas.with(group, |replica, cx| replica.local.touch(cx)),
+        ControlInput::Exported(read) => {
+            _ = replicas.with(group, |replica, cx| snapshot_source::chunk_read(replica, cx, *read))
+        }
         ControlInput::Task(task) => tasks.push(group, task),
         ControlInput::Reopen(log) => lifecycle::reopen(replicas, group, *log),
         ControlInput::Assign(assign) => lifecycle::assign(replicas, assign),

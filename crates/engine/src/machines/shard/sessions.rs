@@ -73,13 +73,21 @@ pub(super) struct Fetch {
 
 pub(super) struct Sending {
     pub(super) id: u64,
-    pub(super) export: Export,
+    /// Identifies the pinned state. A repeated request can pin another one under the same id.
+    pub(super) pin: u64,
+    /// `None` while a reader thread has it.
+    pub(super) export: Option<Export>,
     /// Sent with the first chunk.
     pub(super) point: Option<SnapshotPoint>,
-    /// A chunk that the route had no room for.
-    pub(super) refused: Option<Bytes>,
+    /// Has been read, and waits for room on the link.
+    pub(super) next: Option<Next>,
     pub(super) sent: u64,
     pub(super) acknowledged: u64,
+}
+
+pub(super) enum Next {
+    Chunk(Bytes),
+    End,
 }
 
 impl Exports {

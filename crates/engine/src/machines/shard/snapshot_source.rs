@@ -1,14 +1,18 @@
 //! The sending side of a snapshot. The state is pinned at one log index while the stream keeps working.
 
+use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
+use std::sync::Arc;
+
 use multiraft::{GroupId, NodeId};
 
 use super::context::Context;
 use super::raft;
 use super::replica::Replica;
 use super::replicas::Replicas;
-use super::sessions::{Exports, Fetch, Sending, WINDOW_CHUNKS};
+use super::sessions::{Exports, Fetch, Next, Sending, WINDOW_CHUNKS};
 use crate::base::host::Lane;
 use crate::peer::frame::{Body, Flow, SnapshotPoint, StreamFrame};
+use crate::runtime::input::{ControlInput, Exported};
 use crate::runtime::timeouts::ticks;
 
 const CHUNK_BYTES: usize = 512 << 10;
@@ -69,9 +73,18 @@ fn pin(replica: &mut Replica, cx: &mut Context, fetch: Fetch) {
             let (index, term) = (meta.position.index, meta.position.term);
             assert_eq!(export.index(), index, "{replica} and its Raft group disagree on the applied index");
             let point = Some(SnapshotPoint { index, term, membership: members.encode().into() });
-            cx.exports
-                .sending
-                .insert(key, Sending { id, export, point, refused: None, sent: 0, acknowledged: 0 });
+            cx.exports.sending.insert(
+                key,
+                Sending {
+                    id,
+                    pin: cx.shared.host.random(),
+                    export: Some(export),
+                    point,
+                    next: None,
+                    sent: 0,
+                    acknowledged: 0,
+                },
+            );
             cx.exports.pins.insert(key, (index, 0));
             send_chunks(replica, cx, to.node());
         }
@@ -91,41 +104,68 @@ pub(super) fn acknowledged(replica: &mut Replica, cx: &mut Context, from: NodeId
     }
 }
 
-/// Sends chunks while the receiver and the link to it have room.
+pub(super) fn chunk_read(
+    replica: &mut Replica,
+    cx: &mut Context,
+    Exported { to, pin, export, chunk }: Exported,
+) {
+    let key = (replica.local.group, to);
+    let is_waiting = |own: &&mut Sending| own.pin == pin;
+    let Some(session) = cx.exports.sending.get_mut(&key).filter(is_waiting) else { return };
+    // A panic quarantines the replica, as if it had happened on this thread.
+    match chunk.unwrap_or_else(|panic| resume_unwind(panic)) {
+        Ok(chunk) => {
+            (session.export, session.next) = (Some(export), Some(chunk.map_or(Next::End, Next::Chunk)));
+            send_chunks(replica, cx, to);
+        }
+        Err(error) => {
+            tracing::info!("{replica} cancels a snapshot: {error}");
+            replica.local.stream.export_failed(&error);
+            end(replica, cx, to);
+        }
+    }
+}
+
+fn end(replica: &mut Replica, cx: &mut Context, to: NodeId) {
+    cx.exports.sending.remove(&(replica.local.group, to));
+    cx.shared.discard_transfer(to, replica.local.group);
+    replica.local.touch(cx);
+}
+
+/// Sends the next chunk if the link has room, and has another one read if the receiver has.
 pub(super) fn send_chunks(replica: &mut Replica, cx: &mut Context, to: NodeId) {
     // The sessions share `max_outstanding_catchup`, but each may always have one chunk in flight.
     let share = CHUNK_BYTES * cx.shared.shards.len() * cx.exports.sending.len().max(1);
     let window = (cx.shared.settings.load().catchup_bytes_max / share as u64).clamp(1, WINDOW_CHUNKS);
-    let key = (replica.local.group, to);
-    let Some(session) = cx.exports.sending.get_mut(&key) else { return };
-    while session.sent - session.acknowledged < window
-        && cx.shared.admit(to, Flow::Transfer(replica.local.group), CHUNK_BYTES)
-    {
-        let chunk = session.refused.take().or_else(|| {
-            let chunk = replica.local.stream.export(&mut session.export, CHUNK_BYTES);
-            chunk.inspect_err(|error| tracing::info!("{replica} cancels a snapshot: {error}")).ok()?
-        });
-        let Some(chunk) = chunk else {
-            if session.export.is_done() && replica.local.is_replicated() {
+    let group = replica.local.group;
+    let Some(session) = cx.exports.sending.get_mut(&(group, to)) else { return };
+    match &session.next {
+        None => {}
+        Some(_) if !cx.shared.admit(to, Flow::Transfer(group), CHUNK_BYTES) => return,
+        Some(Next::End) => {
+            if replica.local.is_replicated() {
                 replica.local.stream.set_repairable(true);
             }
-            cx.exports.sending.remove(&key);
-            cx.shared.discard_transfer(to, replica.local.group);
-            return replica.local.touch(cx);
-        };
-        let frame =
-            StreamFrame::Chunk { session: session.id, number: session.sent, point: session.point.clone() };
-        if !cx.shared.send(
-            &mut *cx.outgoing,
-            to,
-            Lane::Bulk,
-            Body::Stream(replica.local.group, frame),
-            &chunk,
-        ) {
-            session.refused = Some(chunk);
-            return;
+            return end(replica, cx, to);
         }
-        (session.sent, session.point) = (session.sent + 1, None);
+        Some(Next::Chunk(chunk)) => {
+            let frame = StreamFrame::Chunk {
+                session: session.id,
+                number: session.sent,
+                point: session.point.clone(),
+            };
+            if !cx.shared.send(&mut *cx.outgoing, to, Lane::Bulk, Body::Stream(group, frame), chunk) {
+                return;
+            }
+            (session.sent, session.point, session.next) = (session.sent + 1, None, None);
+        }
+    }
+    if let Some(mut export) = session.export.take_if(|_| session.sent - session.acknowledged < window) {
+        let (shared, pin) = (Arc::clone(&cx.shared), session.pin);
+        cx.shared.host.spawn_read(Box::new(move || {
+            let chunk = catch_unwind(AssertUnwindSafe(|| export.read(CHUNK_BYTES)));
+            shared.post(group, ControlInput::Exported(Box::new(Exported { to, pin, export, chunk })));
+        }));
     }
 }
 

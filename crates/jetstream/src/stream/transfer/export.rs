@@ -20,6 +20,7 @@ const RANGES_MAX: usize = 8192;
 /// The state of a stream at one log index, being sent to one receiver. Dropping it unpins the state.
 #[derive(Debug)]
 pub struct Export {
+    group: u64,
     header: Header,
     snapshot: Box<dyn Snapshot>,
     /// Items not sent yet.
@@ -58,7 +59,8 @@ impl Stream {
             last_sequence: state.last_sequence,
             last_timestamp: state.last_timestamp,
         };
-        Ok(Export { header, snapshot, items: self.items(), stage: Stage::Header, previous: 0 })
+        let group = self.state.facts.identity.group;
+        Ok(Export { group, header, snapshot, items: self.items(), stage: Stage::Header, previous: 0 })
     }
 
     /// Pins all messages of a replica that has lost none.
@@ -69,31 +71,31 @@ impl Stream {
         Ok(self.state.store.pin(0..=u64::MAX)?)
     }
 
-    /// The next chunk, or `None` after the last. A chunk exceeds `bytes_max` by at most one message.
-    pub fn export(&mut self, export: &mut Export, bytes_max: usize) -> Result<Option<Bytes>, ExportError> {
-        let next = export.next(bytes_max.clamp(CHUNK_BYTES_MIN, CHUNK_BYTES_MAX));
-        if let Err(StoreError::Damaged(damage)) = &next {
+    /// Records the damage that an export has run into, if that is why it has failed.
+    pub fn export_failed(&mut self, error: &ExportError) {
+        if let ExportError::Store(StoreError::Damaged(damage)) = error {
             self.state.store.report_damage(damage.clone());
             if let Some(lost) = &damage.sequences {
                 self.state.store.scrub(&mut lost.end().saturating_add(1), SCRUB_BYTES);
             }
         }
-        let Some(out) = next? else { return Ok(None) };
-        let (chunk, checksum) = wire::finish(self.state.facts.identity.group, out);
-        export.previous = checksum;
-        Ok(Some(chunk))
     }
 }
 
 impl Export {
+    /// Reads the next chunk, on any thread. `None` follows the last. A chunk exceeds `bytes_max` by at most one message.
+    pub fn read(&mut self, bytes_max: usize) -> Result<Option<Bytes>, ExportError> {
+        let Some(out) = self.next(bytes_max.clamp(CHUNK_BYTES_MIN, CHUNK_BYTES_MAX))? else {
+            return Ok(None);
+        };
+        let (chunk, checksum) = wire::finish(self.group, out);
+        self.previous = checksum;
+        Ok(Some(chunk))
+    }
+
     /// The log index of the pinned state.
     pub fn index(&self) -> u64 {
         self.header.index
-    }
-
-    /// Whether the last chunk has been read.
-    pub fn is_done(&self) -> bool {
-        matches!(self.stage, Stage::Done)
     }
 
     fn next(&mut self, bytes_max: usize) -> Result<Option<Vec<u8>>, StoreError> {

@@ -1,5 +1,7 @@
 //! Reads with large answers, or of messages that are not cached, delay no other stream.
 
+use std::sync::atomic::Ordering::Relaxed;
+
 use serde_json::json;
 
 use crate::message::ACCOUNT;
@@ -79,4 +81,26 @@ fn reads_from_a_slow_disk_overlap_and_delay_no_other_stream() {
         }
         assert!(bed.now() > began + 4 * LATENCY, "{path}");
     }
+}
+
+#[test]
+fn a_snapshot_from_a_slow_disk_delays_no_other_stream() {
+    const LATENCY: u64 = 20 * MILLISECOND;
+    let mut bed = Testbed::new(3);
+    let placement = json!({"placement": {"tags": ["n0"]}});
+    bed.create_stream("OTHER", 1, placement.clone());
+    bed.create_stream("OLD", 1, placement);
+    (0..40).for_each(|_| _ = bed.publish(0, "OLD", 200 * KIB));
+    bed.run_for(10 * SECOND);
+    bed.world().hardware[0].read_latency = LATENCY;
+    bed.send_api(0, ACCOUNT, "STREAM.UPDATE.OLD", json!({"name": "OLD", "num_replicas": 3}));
+    let mut latencies = Vec::new();
+    while bed.engine(1).counters().snapshots.load(Relaxed) == 0 {
+        let ticket = bed.publish(0, "OTHER", 10);
+        bed.wait(ticket);
+        latencies.extend(bed.acked(ticket));
+        assert!(latencies.len() < 10_000, "no snapshot was installed");
+    }
+    // The scrub and the digests still read on the shard, once a second.
+    assert!(latencies.iter().filter(|own| **own > LATENCY).count() <= 1, "{latencies:?}");
 }
