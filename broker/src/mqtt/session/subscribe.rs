@@ -151,6 +151,7 @@ impl<'a> Changes<'a> {
     /// Checks a filter that adds `bytes` to the record.
     fn check_filter(&self, subject: &str, bytes: usize) -> Result<(), Refused> {
         let bytes_max = FILTER_BYTES_MIN.max(self.cx.clients.bus().options().limits.max_payload as usize / 2);
+        let (filters, by_memory) = (&self.cx.record.subs, self.cx.clients.bus().buffers.subscriptions_max());
         if is_reserved(subject.as_bytes()) {
             Err(Refused(Reason::NotAuthorized, "topics under $MQTT and $JS are reserved".to_owned()))
         } else if subject.len() > self.cx.settings.subject_max {
@@ -161,6 +162,9 @@ impl<'a> Changes<'a> {
             let error =
                 format!("the session's stored filters would exceed {bytes_max} bytes; raise max_payload");
             Err(Refused(Reason::QuotaExceeded, error))
+        } else if by_memory.is_some_and(|max| filters.len() >= max as usize) && !filters.contains_key(subject)
+        {
+            Err(Refused(Reason::QuotaExceeded, "the server is nearly out of memory".to_owned()))
         } else {
             check_escapes(&self.cx.account.store, subject.as_bytes())
                 .map_err(|error| Refused(Reason::InvalidTopicFilter, error))

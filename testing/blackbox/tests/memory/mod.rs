@@ -12,6 +12,7 @@ use testkit::{Builder, Server, Target, eventually_ok};
 
 use crate::jetstream::resources::flood;
 use crate::jetstream::snapshot;
+use crate::mqtt::client::{Connect, Mqtt};
 
 const MIB: u64 = 1 << 20;
 const ACCOUNTS: &str = "accounts {
@@ -347,4 +348,28 @@ async fn subscriptions_streams_and_consumers_are_refused_when_they_have_filled_t
     let mut modest = tenant(&server, "modest").await;
     modest.consumer("S", json!({"durable_name": "c"})).await;
     modest.publish("s.a", "").await;
+}
+
+#[tokio::test]
+async fn mqtt_filters_are_refused_when_they_have_filled_the_memory() {
+    let server = Builder::new(&Target::myelin())
+        .config(crate::mqtt::config("", ""))
+        .env("GOMEMLIMIT", "64MiB")
+        .start()
+        .await;
+    let mut hoarder = Mqtt::dial(server.mqtt_addr()).await;
+    assert_eq!(hoarder.connect(Connect::default()).await, Some(0));
+    let mut numbers = 0..;
+    loop {
+        assert!(numbers.start < 50_000, "no filter was refused");
+        let topics = Vec::from_iter(numbers.by_ref().take(100).map(|number| format!("{number:02000}")));
+        if hoarder
+            .subscribe_all(&Vec::from_iter(topics.iter().map(|topic| (&**topic, 0))))
+            .await
+            .contains(&0x80)
+        {
+            break;
+        }
+    }
+    server.await_log("the server is nearly out of memory").await;
 }

@@ -24,7 +24,7 @@ fn block(options: &str) -> String {
     format!("mqtt {{ listen: \"127.0.0.1:%MQTT_PORT%\", js_api_timeout: 20s\n{options} }}\n")
 }
 
-fn config(options: &str, top: &str) -> String {
+pub(crate) fn config(options: &str, top: &str) -> String {
     format!("server_name: m\njetstream {{ store_dir: \"%DIR%/js\" }}\n{}{top}", block(options))
 }
 
