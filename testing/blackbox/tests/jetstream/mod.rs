@@ -26,6 +26,7 @@ macro_rules! transcripts {
 mod ack;
 mod api;
 mod budget;
+mod busy;
 mod capacity_remedies;
 mod cases;
 mod consumer;

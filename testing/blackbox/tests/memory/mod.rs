@@ -36,7 +36,7 @@ async fn tenant(server: &Server, user: &str) -> JetStream {
 }
 
 /// The value of the first series whose line starts with `name` and has all these labels.
-async fn metric(server: &Server, name: &str, labels: &[&str]) -> u64 {
+pub(crate) async fn metric(server: &Server, name: &str, labels: &[&str]) -> u64 {
     let page = server.get("/metrics").await.body;
     let is_wanted = |line: &&str| line.starts_with(name) && labels.iter().all(|label| line.contains(label));
     let line = page.lines().find(is_wanted).unwrap_or_else(|| panic!("no {name} {labels:?} in {page}"));

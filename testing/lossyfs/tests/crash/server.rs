@@ -190,7 +190,9 @@ fn run(plan: &Plan) {
 pub(crate) fn nothing_acknowledged_is_lost() {
     let count = number(ROUNDS_VARIABLE).map_or(ROUNDS, |count| u32::try_from(count).unwrap());
     let ends = &[End::Kill, End::Kill, End::Stop, End::KillWhileStopping];
-    run(&Plan { rounds: count, options: "", ends, forgets_names: false });
+    for options in ["", ", key: secret"] {
+        run(&Plan { rounds: count, options, ends, forgets_names: false });
+    }
 }
 
 /// A planted fault: whoever acknowledges before the sync loses messages, and this test sees it.

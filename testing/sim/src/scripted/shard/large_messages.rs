@@ -55,10 +55,7 @@ fn large_messages_stay_out_of_the_wal_and_survive_repeated_power_cuts() {
         store(&mut bed, "S", 21, MESSAGE);
         bed.run_for(SECOND / 2);
         for server in 0..servers {
-            assert_eq!(
-                bed.engine(server).wal_stats().bytes_in_blocks.load(Relaxed).div_ceil(MESSAGE as u64),
-                20
-            );
+            assert_eq!(bed.engine(server).wal_stats().bytes_in_blocks.load(Relaxed) / MESSAGE as u64, 20);
             assert_eq!(files(&bed, server, "/checkpoint"), [] as [PathBuf; 0]);
         }
         for _ in 0..2 {
