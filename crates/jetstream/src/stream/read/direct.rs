@@ -1,8 +1,8 @@
 //! Direct gets (ADR-31): stored messages sent to a reply subject, with headers that give their position.
 //!
 //! A batch is sent over several turns, so that it does not hold up the shard. It skips messages that are removed
-//! meanwhile, and leaves out those stored after the request. A get that has to wait for the disk lets later ones pass, and
-//! so does `STREAM.MSG.GET`.
+//! meanwhile, and leaves out those stored after the request. It does not park for the disk, because it would then miss
+//! the keys that are overwritten meanwhile.
 
 use std::collections::VecDeque;
 
@@ -16,7 +16,9 @@ use store::Timestamp;
 use store::stream::{Error as StoreError, Filter, Message, StreamStore};
 
 use super::get;
+use super::parked::{Found, Get, ParkedGets, Requester};
 use crate::clock::{api_time, timestamp};
+use crate::command::Command;
 use crate::consumer::Budget;
 use crate::effect::{Effect, Effects, Send};
 use crate::limits::Limits;
@@ -30,10 +32,8 @@ const SUBJECTS_MAX: usize = 1_024;
 const BYTES_DEFAULT: u64 = 64 << 20;
 /// Most concurrent batches of one stream.
 const BATCHES_MAX: usize = 4_096;
-/// Gets of one stream that wait for the disk at a time. Even the attempt to read from the page cache starts a request to
-/// the device, and commits wait behind those.
-const READS_MAX: usize = 4;
-const ONE_MESSAGE: Budget = Budget { messages: 1, bytes: 1 };
+/// Parked gets are answered ahead of a command until the queued effects have this size.
+const BEFORE_COMMAND_BYTES: usize = 4 << 20;
 /// Capacity reserved for the added headers.
 const ADDED_HEADER_BYTES: usize = 224;
 
@@ -45,26 +45,11 @@ const TOO_MANY_RESULTS: &str = "413 Too Many Results";
 pub(crate) const BUSY: &str = "429 Too Many Requests";
 pub(crate) const OFFLINE: &str = "503 Stream Offline";
 
-/// The unfinished gets of one stream.
+/// The unfinished gets of one stream, including those of `STREAM.MSG.GET`.
 #[derive(Debug, Default)]
 pub(crate) struct DirectGets {
-    queue: Queue<(Get, Reader)>,
-    /// Those that wait for the disk.
-    reading: Vec<(Get, Reader)>,
-}
-
-#[derive(Debug)]
-enum Get {
-    One(Bytes, Box<MsgGet>),
-    Batch(Batch),
-    Request(Token, Box<MsgGet>),
-}
-
-/// How far a get has come in this turn.
-enum Progress {
-    Done,
-    Reading,
-    OutOfBudget,
+    batches: Queue<Batch>,
+    parked: ParkedGets,
 }
 
 #[derive(Debug)]
@@ -82,6 +67,8 @@ struct Batch {
     /// Sequence of the last message sent.
     last: u64,
     omits_headers: bool,
+    /// The memory that it takes.
+    size: usize,
 }
 
 /// The messages that a batch has yet to send.
@@ -132,12 +119,16 @@ impl DirectGets {
         } else if let Err(refusal) = check_range(&request) {
             Err(refusal)
         } else if request.batch == 0 {
-            return self.start_single(state, limits, effects, Get::One(reply, request));
+            return self.start_one(state, limits, effects, Get { from: Requester::Direct(reply), request });
         } else {
             Batch::range(&*state.store, &reply, &request)
         };
         match batch {
-            Ok(batch) if self.queue.len() < BATCHES_MAX => self.admit(limits, effects, Get::Batch(batch)),
+            Ok(batch)
+                if self.batches.len() < BATCHES_MAX && limits.may_queue(self.batches.bytes(), batch.size) =>
+            {
+                self.push(batch, limits)
+            }
             Ok(_) => send_status(effects, reply, BUSY),
             Err(refusal) => refusal.send(effects, reply),
         }
@@ -152,38 +143,57 @@ impl DirectGets {
         token: Token,
         request: Box<MsgGet>,
     ) {
-        let mut get = Get::Request(token, request);
+        let get = Get { from: Requester::Api(token), request };
         match token {
-            Token::NoReply => _ = get.advance(state, effects, &mut Reader::blocking(), &mut { ONE_MESSAGE }),
-            Token::Reply(_) => self.start_single(state, limits, effects, get),
+            Token::NoReply => _ = send_now(state, effects, get),
+            Token::Reply(_) => self.start_one(state, limits, effects, get),
         }
     }
 
-    fn start_single(
+    fn start_one(&mut self, state: &ReplicatedState, limits: &Limits, effects: &mut Effects, get: Get) {
+        if let Requester::Direct(reply) = &get.from
+            && !self.parked.has_room(limits, &get)
+        {
+            send_status(effects, reply.clone(), BUSY);
+        } else if let Some((get, found)) = self.parked.start(&*state.store, limits, effects, get) {
+            send_one(state, effects, get, found);
+        }
+    }
+
+    /// Answers the parked gets that must not see this command, even if that waits for the disk.
+    #[inline]
+    pub(crate) fn before_command(
         &mut self,
         state: &ReplicatedState,
-        limits: &Limits,
         effects: &mut Effects,
-        mut get: Get,
+        command: &Command<'_>,
     ) {
-        let mut reader = Reader::default();
-        if self.reading.len() >= READS_MAX {
-            self.admit(limits, effects, get);
-        } else if let Progress::Reading = get.advance(state, effects, &mut reader, &mut { ONE_MESSAGE }) {
-            self.reading.push((get, reader));
+        if self.parked.is_empty() {
+            return;
+        }
+        let messages @ 1.. = self.parked.count_before(command) as u32 else { return };
+        let bytes = BEFORE_COMMAND_BYTES.saturating_sub(effects.queue.iter().map(Effect::size).sum());
+        let mut budget = Budget { messages, bytes: bytes as u64 };
+        while !budget.is_spent()
+            && let Some((get, _)) = self.parked.pop()
+        {
+            budget.take(send_now(state, effects, get));
         }
     }
 
-    fn admit(&mut self, limits: &Limits, effects: &mut Effects, get: Get) {
-        let size = get.size();
-        match get {
-            Get::One(reply, _) | Get::Batch(Batch { reply, .. })
-                if !limits.may_queue(self.queue.bytes(), size) =>
-            {
-                send_status(effects, reply, BUSY)
+    /// Ends the parked gets, because the stream has failed.
+    pub(crate) fn refuse(&mut self, effects: &mut Effects, error: &ApiError) {
+        while let Some((get, _)) = self.parked.pop() {
+            match get.from {
+                Requester::Direct(reply) => send_status(effects, reply, OFFLINE),
+                Requester::Api(token) => effects.push(Effect::Reply(token, Err(error.clone()))),
             }
-            _ => self.queue.push_back((get, Reader::default()), size, limits.queues()),
         }
+    }
+
+    fn push(&mut self, batch: Batch, limits: &Limits) {
+        let size = batch.size;
+        self.batches.push_back(batch, size, limits.queues());
     }
 
     /// Continues the gets within the budget. Returns true if another turn can do more.
@@ -194,96 +204,27 @@ impl DirectGets {
         effects: &mut Effects,
         budget: &mut Budget,
     ) -> bool {
-        for (get, reader) in self.reading.extract_if(.., |(_, reader)| !reader.is_waiting()) {
-            // A batch reads again and again, and must not keep the others from their first read.
-            let (size, push) =
-                (get.size(), if let Get::Batch(_) = get { Queue::push_back } else { Queue::push_front });
-            push(&mut self.queue, (get, reader), size, limits.queues());
-        }
-        while self.reading.len() < READS_MAX
-            && !budget.is_spent()
-            && let Some((mut get, mut reader)) = self.queue.pop_front()
+        // Single gets have a budget of their own, so that a batch begins in the turn of its request.
+        let mut own = *budget;
+        while !own.is_spent()
+            && let Some((get, found)) = self.parked.poll(&*state.store, effects)
         {
-            match (get.advance(state, effects, &mut reader, budget), get.size()) {
-                (Progress::Done, _) => {}
-                (Progress::Reading, _) => self.reading.push((get, reader)),
-                (Progress::OutOfBudget, size) => self.queue.push_back((get, reader), size, limits.queues()),
-            }
+            own.take(send_one(state, effects, get, found));
         }
-        self.reading.len() < READS_MAX && !self.queue.is_empty()
-    }
-
-    /// Ends all gets, because the stream has failed.
-    pub(crate) fn refuse(&mut self, effects: &mut Effects, error: &ApiError) {
-        for (get, _) in self.reading.drain(..).chain(std::iter::from_fn(|| self.queue.pop_front())) {
-            match get {
-                Get::One(reply, _) | Get::Batch(Batch { reply, .. }) => send_status(effects, reply, OFFLINE),
-                Get::Request(token, _) => effects.push(Effect::Reply(token, Err(error.clone()))),
-            }
-        }
-    }
-}
-
-impl Get {
-    /// The memory that it takes. The API has charged its own requests.
-    fn size(&self) -> usize {
-        let rest = match self {
-            Self::One(reply, get) => {
-                reply.len() + size_of::<MsgGet>() + get.last_by_subj.len() + get.next_by_subj.len()
-            }
-            Self::Batch(Batch { reply, selection, .. }) => reply.len() + selection.size(),
-            Self::Request(..) => return 0,
-        };
-        size_of::<(Self, Reader)>() + rest
-    }
-
-    fn advance(
-        &mut self,
-        state: &ReplicatedState,
-        effects: &mut Effects,
-        reader: &mut Reader,
-        budget: &mut Budget,
-    ) -> Progress {
-        while !budget.is_spent() {
-            let found = match self {
-                Self::One(_, request) | Self::Request(_, request) => {
-                    get::find(&*state.store, reader, effects, request)
+        while let Some(mut batch) = self.batches.pop_front() {
+            loop {
+                if budget.is_spent() {
+                    self.push(batch, limits);
+                    return true;
                 }
-                Self::Batch(batch) => batch.next(&*state.store, reader, effects),
-            };
-            if let Ok(Some(message)) = &found {
-                budget.take(size(message));
-            }
-            match (&mut *self, found) {
-                (_, Err(StoreError::Cold(_))) => return Progress::Reading,
-                (Self::Batch(batch), Ok(Some(message))) => {
-                    batch.send(effects, state.facts.name(), message);
-                    continue;
-                }
-                (Self::Batch(batch), Ok(None)) => batch.send_end(effects),
-                (Self::Batch(batch), Err(error)) => Refusal::Store(error).send(effects, batch.reply.clone()),
-                (Self::One(reply, request), found) => {
-                    send_one(state, effects, std::mem::take(reply), request, found)
-                }
-                (Self::Request(token, request), found) => {
-                    let answer =
-                        get::answer(request, found).map(|message| Response::Message(Box::new(message)));
-                    effects.push(Effect::Reply(*token, answer));
+                match batch.next(&*state.store) {
+                    Ok(Some(message)) => batch.send(effects, state.facts.name(), message, budget),
+                    Ok(None) => break batch.send_end(effects),
+                    Err(error) => break Refusal::Store(error).send(effects, batch.reply),
                 }
             }
-            return Progress::Done;
         }
-        Progress::OutOfBudget
-    }
-}
-
-impl Selection {
-    fn size(&self) -> usize {
-        match self {
-            Self::Range { filter: Filter::Any(patterns), .. } => patterns[0].len(),
-            Self::Range { .. } => 0,
-            Self::List(sequences) => sequences.capacity() * size_of::<u64>(),
-        }
+        own.is_spent() && !self.parked.is_empty()
     }
 }
 
@@ -313,6 +254,7 @@ impl Batch {
             pending,
             last: 0,
             omits_headers: request.no_hdr,
+            size: size_of::<Self>() + reply.len() + request.next_by_subj.len(),
         })
     }
 
@@ -345,6 +287,7 @@ impl Batch {
             found.into_iter().filter(|sequence| *sequence >= request.seq).collect();
         Ok(Self {
             reply: reply.clone(),
+            size: size_of::<Self>() + reply.len() + sequences.len() * size_of::<u64>(),
             pending: sequences.len() as u64,
             selection: Selection::List(sequences),
             up_to,
@@ -355,29 +298,20 @@ impl Batch {
         })
     }
 
-    fn next(
-        &mut self,
-        store: &dyn StreamStore,
-        reader: &mut Reader,
-        effects: &mut Effects,
-    ) -> Result<Option<Message>, StoreError> {
+    fn next(&mut self, store: &dyn StreamStore) -> Result<Option<Message>, StoreError> {
         if self.messages == 0 || self.bytes == 0 {
             return Ok(None);
         }
         match &mut self.selection {
             Selection::Range { filter, next } => {
-                let found = reader
-                    .next(store, effects, filter, *next)?
-                    .filter(|message| message.sequence <= self.up_to);
+                let found = store.next(filter, *next)?.filter(|message| message.sequence <= self.up_to);
                 *next = found.as_ref().map_or(u64::MAX, |message| message.sequence + 1);
                 Ok(found)
             }
             Selection::List(sequences) => {
-                while let Some(sequence) = sequences.front() {
-                    let found = reader.load(store, effects, *sequence)?;
-                    sequences.pop_front();
-                    if found.is_some() {
-                        return Ok(found);
+                while let Some(sequence) = sequences.pop_front() {
+                    if let Some(message) = store.load(sequence)? {
+                        return Ok(Some(message));
                     }
                     self.pending -= 1;
                 }
@@ -386,9 +320,11 @@ impl Batch {
         }
     }
 
-    fn send(&mut self, effects: &mut Effects, stream: &str, message: Message) {
+    fn send(&mut self, effects: &mut Effects, stream: &str, message: Message, budget: &mut Budget) {
+        let size = (message.subject.len() + message.headers.len() + message.payload.len()) as u64;
         self.messages -= 1;
-        self.bytes = self.bytes.saturating_sub(size(&message));
+        self.bytes = self.bytes.saturating_sub(size);
+        budget.take(size);
         let headers = if self.omits_headers {
             Bytes::new()
         } else {
@@ -401,7 +337,7 @@ impl Batch {
         send(effects, self.reply.clone(), headers, message.payload);
     }
 
-    fn send_end(&self, effects: &mut Effects) {
+    fn send_end(self, effects: &mut Effects) {
         let Self { reply, pending, last, up_to, .. } = self;
         let mut block =
             format!("NATS/1.0 204 EOB\r\nNats-Num-Pending: {pending}\r\nNats-Last-Sequence: {last}\r\n");
@@ -409,12 +345,8 @@ impl Batch {
             block.push_str(&format!("Nats-UpTo-Sequence: {up_to}\r\n"));
         }
         block.push_str("\r\n");
-        send(effects, reply.clone(), block.into(), Bytes::new());
+        send(effects, reply, block.into(), Bytes::new());
     }
-}
-
-fn size(message: &Message) -> u64 {
-    (message.subject.len() + message.headers.len() + message.payload.len()) as u64
 }
 
 /// Checks a request without `multi_last`.
@@ -444,22 +376,27 @@ fn bytes_max(request: &MsgGet) -> u64 {
     }
 }
 
-fn send_one(
-    state: &ReplicatedState,
-    effects: &mut Effects,
-    reply: Bytes,
-    request: &MsgGet,
-    found: Result<Option<Message>, StoreError>,
-) {
-    match found {
-        Ok(Some(message)) if request.no_hdr => send(effects, reply, Bytes::new(), message.payload),
-        Ok(Some(message)) => {
-            let headers = message_headers(state.facts.name(), &message).finish();
-            send(effects, reply, headers.into(), message.payload);
+fn send_now(state: &ReplicatedState, effects: &mut Effects, get: Get) -> u64 {
+    let found = get::find(&*state.store, &mut Reader::blocking(), effects, &get.request);
+    send_one(state, effects, get, found)
+}
+
+/// Returns the size of the answer.
+fn send_one(state: &ReplicatedState, effects: &mut Effects, Get { from, request }: Get, found: Found) -> u64 {
+    match (from, found) {
+        (Requester::Api(token), found) => {
+            let answer = get::answer(&request, found).map(|message| Response::Message(Box::new(message)));
+            effects.push(Effect::Reply(token, answer));
         }
-        Ok(None) => send_status(effects, reply, NOT_FOUND),
-        Err(_) => send_status(effects, reply, OFFLINE),
+        (Requester::Direct(reply), Ok(Some(message))) => {
+            let headers =
+                (!request.no_hdr).then(|| message_headers(state.facts.name(), &message).finish().into());
+            send(effects, reply, headers.unwrap_or_default(), message.payload);
+        }
+        (Requester::Direct(reply), Ok(None)) => send_status(effects, reply, NOT_FOUND),
+        (Requester::Direct(reply), Err(_)) => send_status(effects, reply, OFFLINE),
     }
+    effects.queue.back().map_or(0, Effect::size) as u64
 }
 
 fn message_headers(stream: &str, message: &Message) -> Builder {

@@ -4,6 +4,7 @@ mod consumers;
 pub(super) mod direct;
 mod get;
 pub(super) mod info;
+mod parked;
 
 use api::error::jetstream::ErrorCode;
 use api::jetstream::stream::StreamInfo;

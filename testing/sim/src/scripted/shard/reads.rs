@@ -4,7 +4,7 @@ use std::sync::atomic::Ordering::Relaxed;
 
 use serde_json::json;
 
-use crate::message::ACCOUNT;
+use crate::message::{ACCOUNT, Message};
 use crate::scripted::testbed::{KIB, Testbed};
 use crate::time::{MILLISECOND, SECOND};
 
@@ -46,7 +46,6 @@ fn reads_from_a_slow_disk_overlap_and_delay_no_other_stream() {
     for (path, requests) in [
         ("DIRECT.GET.OLD", gets.clone()),
         ("STREAM.MSG.GET.OLD", gets),
-        ("DIRECT.GET.OLD", vec![json!({"seq": 1, "batch": MESSAGES})]),
         ("CONSUMER.MSG.NEXT.OLD.C", vec![json!({"batch": MESSAGES, "no_wait": true})]),
     ] {
         let mut bed = Testbed::new(1);
@@ -103,4 +102,31 @@ fn a_snapshot_from_a_slow_disk_delays_no_other_stream() {
     }
     // The scrub and the digests still read on the shard, once a second.
     assert!(latencies.iter().filter(|own| **own > LATENCY).count() <= 1, "{latencies:?}");
+}
+
+#[test]
+fn a_get_that_waits_for_the_disk_does_not_see_a_later_write() {
+    let gets = [json!({"last_by_subj": "key"}), json!({"multi_last": ["key"]})];
+    for (get, write) in gets.iter().flat_map(|get| [(get, "key"), (get, "$JS.API.STREAM.PURGE.KV")]) {
+        let mut bed = Testbed::new(1);
+        bed.create_stream(
+            "KV",
+            1,
+            json!({"subjects": ["key", "other"], "allow_direct": true, "max_msgs_per_subject": 1}),
+        );
+        for (key, value) in [("other", "x".repeat(200 * KIB)), ("key", "old".to_owned())] {
+            let stored = bed.send(0, ACCOUNT, Message::new(key, value));
+            bed.wait(stored);
+        }
+        bed.stop(0);
+        bed.start(0);
+        bed.run_for(10 * SECOND);
+        bed.world().hardware[0].read_latency = 50 * MILLISECOND;
+        let read = bed.send_api(0, ACCOUNT, "DIRECT.GET.KV", get);
+        bed.run_for(MILLISECOND);
+        assert!(bed.answers(read).is_empty());
+        bed.send(0, ACCOUNT, Message::new(write, "{}"));
+        bed.run_for(SECOND);
+        assert_eq!(&bed.answers(read)[0].message.body[..], b"old", "{get} before {write}");
+    }
 }
