@@ -211,7 +211,11 @@ impl Proposer {
     }
 
     fn offer(&mut self, ctx: &mut Context<'_>, sequence: u64, message: &Publish, accepted: &Accepted) {
-        if self.pending.messages() >= OFFERED_MESSAGES_MAX || self.pending.bytes() >= OFFERED_BYTES_MAX {
+        // An atomic batch must not show a value that it overwrites itself.
+        if ctx.state.config().allow_atomic
+            || self.pending.messages() >= OFFERED_MESSAGES_MAX
+            || self.pending.bytes() >= OFFERED_BYTES_MAX
+        {
             return self.offered.clear();
         }
         if self.offered.last().is_some_and(|last| last.sequence + 1 != sequence) {

@@ -62,3 +62,17 @@ fn a_message_without_a_quorum_is_not_delivered() {
     let [status] = bed.answers(pull) else { panic!("{} answers", bed.answers(pull).len()) };
     assert!(status.message.headers.contains("409 Leadership Change"));
 }
+
+#[test]
+fn a_value_that_its_own_atomic_batch_overwrites_is_not_delivered() {
+    let (mut bed, pull) = testbed(60 * SECOND);
+    let config = json!({"name": "S", "num_replicas": 3, "allow_atomic": true, "max_msgs_per_subject": 1});
+    bed.api(0, ACCOUNT, "STREAM.UPDATE.S", config);
+    for (number, commit) in [("1", ""), ("2", "Nats-Batch-Commit: 1\r\n")] {
+        let headers =
+            format!("NATS/1.0\r\nNats-Batch-Id: b\r\nNats-Batch-Sequence: {number}\r\n{commit}\r\n");
+        bed.send(0, ACCOUNT, Message { headers, ..Message::new("S", number) });
+        bed.run_for(SECOND);
+    }
+    assert!(bed.answers(pull).iter().map(|own| &own.message.body[..]).eq([b"2"]));
+}
