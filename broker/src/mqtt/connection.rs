@@ -64,7 +64,12 @@ async fn run(
     let mut shrink_at = Some(clock::now() + SHRINK_AFTER);
     loop {
         let bytes = buffer.filled().len();
-        let parsed = session.handle_packets(buffer).await?;
+        let has_lease = reservation.as_ref().is_some_and(Reservation::is_held);
+        let parsed = if has_lease {
+            Box::pin(session.handle_large_packets(buffer)).await?
+        } else {
+            session.handle_packets(buffer).await?
+        };
         session.advance().await?;
         if let Some(own) = &mut reservation {
             let (size, is_new) = match parsed {

@@ -209,6 +209,24 @@ impl Session {
         Ok(Parsed::Blocked)
     }
 
+    /// The same for a connection that holds a lease for a large message. While memory is scarce, it returns only when
+    /// the message is stored, so that the lease also bounds the copies in the pipeline.
+    pub(super) async fn handle_large_packets(&mut self, buffer: &mut ReadBuffer) -> Result<Parsed, Close> {
+        self.drain_if_scarce(buffer).await?;
+        let parsed = self.handle_packets(buffer).await?;
+        self.inbound.free_scratch();
+        self.drain_if_scarce(buffer).await.map(|()| parsed)
+    }
+
+    async fn drain_if_scarce(&mut self, buffer: &mut ReadBuffer) -> Result<(), Close> {
+        if self.is_memory_scarce() && !self.inbound.pipeline.is_empty() {
+            buffer.shrink();
+            self.inbound.drain_pipeline(&mut self.cx).await?;
+            self.cx.last_input = clock::now();
+        }
+        Ok(())
+    }
+
     /// Handles the SUBSCRIBE packets at the start of `input` together, and returns their size.
     async fn subscribe(&mut self, input: &[u8]) -> Result<usize, Close> {
         let run = lookahead::subscribes(input, self.cx.limits(), |packet| trace(&self.cx.client, packet));

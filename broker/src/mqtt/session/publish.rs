@@ -69,10 +69,14 @@ impl Inbound {
 
     /// Frees the memory that an idle connection does not need.
     pub(super) fn shrink(&mut self) {
-        self.scratch = Vec::new();
+        self.free_scratch();
         self.pipeline.shrink();
         self.unreleased.shrink_to_fit();
         self.prefetched = None;
+    }
+
+    pub(super) fn free_scratch(&mut self) {
+        self.scratch = Vec::new();
     }
 
     /// Whether a PUBLISH must wait for the end of an earlier exchange with its identifier.

@@ -12,7 +12,7 @@ use testkit::{Builder, Server, Target, eventually_ok};
 
 use crate::jetstream::resources::flood;
 use crate::jetstream::snapshot;
-use crate::mqtt::client::{Connect, Mqtt};
+use crate::mqtt::client::{Connect, QOS_1, RETAIN};
 
 const MIB: u64 = 1 << 20;
 const ACCOUNTS: &str = "accounts {
@@ -357,8 +357,7 @@ async fn mqtt_filters_are_refused_when_they_have_filled_the_memory() {
         .env("GOMEMLIMIT", "64MiB")
         .start()
         .await;
-    let mut hoarder = Mqtt::dial(server.mqtt_addr()).await;
-    assert_eq!(hoarder.connect(Connect::default()).await, Some(0));
+    let mut hoarder = Connect::clean("hoarder").to(&server).await;
     let mut numbers = 0..;
     loop {
         assert!(numbers.start < 50_000, "no filter was refused");
@@ -372,4 +371,27 @@ async fn mqtt_filters_are_refused_when_they_have_filled_the_memory() {
         }
     }
     server.await_log("the server is nearly out of memory").await;
+}
+
+#[tokio::test]
+async fn a_burst_of_large_mqtt_messages_stays_within_the_memory() {
+    let server = Builder::new(&Target::myelin())
+        .config(crate::mqtt::config("", ""))
+        .env("GOMEMLIMIT", "128MiB")
+        .start()
+        .await;
+    let mut devices = Vec::new();
+    for topic in (0..100).map(|number| format!("device{number}")) {
+        devices.push((Connect::clean(&topic).to(&server).await, topic));
+    }
+    let before = server.memory_peak();
+    let mut uploads = tokio::task::JoinSet::new();
+    for (mut device, topic) in devices {
+        uploads.spawn(async move {
+            device.publish(QOS_1 | RETAIN, &topic, vec![0; 1_000_000]).await;
+            device
+        });
+    }
+    uploads.join_all().await;
+    assert!(server.memory_peak() - before < 128 * MIB, "{before} to {}", server.memory_peak());
 }
