@@ -104,6 +104,11 @@ impl Publisher {
         receivers
     }
 
+    /// Like [`Self::send`], for headers and a body that are in one piece already. It keeps no copy.
+    pub fn send_joined(&mut self, account: &Arc<Account>, message: Message<'_>) -> u32 {
+        self.dispatch(account, message, message.subject, Origin::Internal)
+    }
+
     /// Counts an inbound message, whether or not it is delivered.
     #[inline]
     pub fn count_received(&mut self, account: &Arc<Account>, bytes: usize) {

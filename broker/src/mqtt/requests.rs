@@ -21,7 +21,7 @@ use tokio::time::{Instant, sleep, timeout_at};
 use super::close::quoted;
 use super::message::Owned;
 use crate::base::gate::Gate;
-use crate::bus::{Account, Bus, Delivery, Envelope, Handler, Publisher};
+use crate::bus::{Account, Bus, Delivery, Envelope, Handler, Message, Publisher};
 
 /// The pause before a request that found no leader is sent again.
 pub(super) const RETRY_PAUSE: Duration = Duration::from_millis(100);
@@ -203,14 +203,8 @@ impl Requests {
         self.replies.waiting.lock().insert(token, (sender, wake.cloned()));
         let pending = Pending { token, receiver, replies: Arc::clone(&self.replies) };
         let reply = format!("{}{kind}.{token:x}", self.reply_prefix);
-        let envelope = Envelope {
-            to: subject,
-            subject,
-            reply: Some(reply.as_bytes()),
-            headers: request.message().headers(),
-            payload: request.body(),
-        };
-        (publisher.send(&self.account, &envelope) > 0).then_some(pending)
+        let message = Message { subject, reply: Some(reply.as_bytes()), ..request.message() };
+        (publisher.send_joined(&self.account, message) > 0).then_some(pending)
     }
 
     /// Sends an idempotent request until it is answered or `js_api_timeout` has passed.

@@ -375,23 +375,30 @@ async fn mqtt_filters_are_refused_when_they_have_filled_the_memory() {
 
 #[tokio::test]
 async fn a_burst_of_large_mqtt_messages_stays_within_the_memory() {
+    for flags in [QOS_1, QOS_1 | RETAIN] {
+        let growth = growth_by_mqtt_burst(flags).await;
+        assert!(growth < 128 * MIB, "{growth} bytes with the flags {flags}");
+    }
+}
+
+async fn growth_by_mqtt_burst(flags: u8) -> u64 {
     let server = Builder::new(&Target::myelin())
         .config(crate::mqtt::config("", ""))
         .env("GOMEMLIMIT", "128MiB")
         .start()
         .await;
     let mut devices = Vec::new();
-    for topic in (0..100).map(|number| format!("device{number}")) {
+    for topic in (0..140).map(|number| format!("device{number}")) {
         devices.push((Connect::clean(&topic).to(&server).await, topic));
     }
     let before = server.memory_peak();
     let mut uploads = tokio::task::JoinSet::new();
     for (mut device, topic) in devices {
         uploads.spawn(async move {
-            device.publish(QOS_1 | RETAIN, &topic, vec![0; 1_000_000]).await;
+            device.publish(flags, &topic, vec![0; 1_000_000]).await;
             device
         });
     }
     uploads.join_all().await;
-    assert!(server.memory_peak() - before < 128 * MIB, "{before} to {}", server.memory_peak());
+    server.memory_peak() - before
 }
