@@ -1,12 +1,13 @@
 //! The task of an MQTT connection: it waits for input, JetStream and timers, and runs the session.
 
 use std::convert::Infallible;
+use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
 use futures::FutureExt;
 use protocol::error::{self, CloseReason};
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, Sleep, sleep};
 
 use super::accounts::Accounts;
 use super::close::Close;
@@ -92,12 +93,7 @@ async fn run(
             tokio::task::coop::consume_budget().await;
             continue;
         }
-        // An early timer only costs a turn of this loop, so it is never moved back.
-        let deadline = session.deadline().into_iter().chain(shrink_at).min();
-        let deadline = Instant::from_std(deadline.unwrap_or_else(|| clock::now() + LONG_SLEEP));
-        if timer.is_elapsed() || deadline < timer.deadline() {
-            timer.as_mut().reset(deadline);
-        }
+        set_timer(timer.as_mut(), session.deadline().into_iter().chain(shrink_at).min());
         let read_max = reservation.as_ref().map_or(usize::MAX, |own| own.read_max(buffer));
         if parsed != Parsed::Blocked && session::shared(client).has_event(MqttEvent::Replaced) {
             // A client that reconnects at once may have sent its last messages and DISCONNECT already.
@@ -123,6 +119,14 @@ async fn run(
                 }
             }
         }
+    }
+}
+
+/// An early timer only costs a turn of the loop, so it is never moved back.
+fn set_timer(timer: Pin<&mut Sleep>, deadline: Option<std::time::Instant>) {
+    let deadline = Instant::from_std(deadline.unwrap_or_else(|| clock::now() + LONG_SLEEP));
+    if timer.is_elapsed() || deadline < timer.deadline() {
+        timer.reset(deadline);
     }
 }
 
