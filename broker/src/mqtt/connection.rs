@@ -22,7 +22,7 @@ use crate::transport::read_budget::Reservation;
 
 /// The time without work after which a connection frees its buffers.
 const SHRINK_AFTER: Duration = Duration::from_secs(1);
-/// While memory is scarce, a connection whose read buffer is larger frees them after each read.
+/// While memory is scarce, a connection with a read buffer above this size frees its buffers after each read.
 const BUFFER_BYTES_FREE: usize = 4096;
 const CLOSE_POLL: Duration = Duration::from_millis(250);
 /// The timer of a connection that has no deadline.
@@ -122,7 +122,7 @@ async fn run(
     }
 }
 
-/// An early timer only costs a turn of the loop, so it is never moved back.
+/// Makes the timer fire by `deadline`. A running timer is never postponed, because firing early is harmless.
 fn set_timer(timer: Pin<&mut Sleep>, deadline: Option<std::time::Instant>) {
     let deadline = Instant::from_std(deadline.unwrap_or_else(|| clock::now() + LONG_SLEEP));
     if timer.is_elapsed() || deadline < timer.deadline() {

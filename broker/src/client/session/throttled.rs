@@ -14,7 +14,7 @@ use crate::transport::read_budget::Reservation;
 
 /// Interval at which a paused connection checks whether it was closed or its limit has changed.
 const POLL: Duration = Duration::from_millis(250);
-/// A large message checks its stream at this interval, and this often.
+/// The interval and the maximum number of checks while a large message waits for a congested stream.
 const STREAM_POLL: Duration = Duration::from_millis(2);
 const STREAM_POLLS_MAX: usize = 1000;
 
