@@ -13,7 +13,8 @@ use codec::{Put, Reader};
 
 use super::block::BlockMeta;
 use super::encoding::{Malformed, put_u32s, take_u32s};
-use super::index::{ChunkRef, Index, Parts, UNKNOWN};
+use super::index::{Index, UNKNOWN};
+use super::layout::{ChunkRef, ChunksAndTtls, Layout};
 use super::names::Names;
 use super::shared::{Shared, index_name};
 use crate::Timestamp;
@@ -133,17 +134,10 @@ fn read(block: u64, body: &[u8]) -> Result<Index, Malformed> {
     let subjects = take_u32s(&mut reader, slots)?;
     let count = reader.count(1)?;
     let names: Names = (0..count).map(|_| reader.string()).collect::<Result<_, _>>()?;
-    let parts = Parts { base, relative, positions, end, subjects };
-    if !parts.is_valid(count as u32) {
-        return Err(Malformed);
-    }
-    let mut index = Index::from_parts(parts, names);
-    let (chunks, own) = read_chunks(&mut reader)?;
-    index.complete(chunks, own);
-    Ok(index)
+    let layout =
+        Layout::from_parts(base, relative, positions, end, read_chunks(&mut reader)?).ok_or(Malformed)?;
+    Index::from_parts(layout, subjects, names).ok_or(Malformed)
 }
-
-type ChunksAndTtls = (Vec<ChunkRef>, Vec<(u32, Expiry)>);
 
 fn read_chunks(reader: &mut Reader<'_>) -> Result<ChunksAndTtls, Malformed> {
     let count = reader.count(32)?;
@@ -172,7 +166,7 @@ fn read_chunks(reader: &mut Reader<'_>) -> Result<ChunksAndTtls, Malformed> {
 
 #[cfg(test)]
 mod tests {
-    use super::super::index::Entry;
+    use super::super::layout::Entry;
     use super::*;
 
     fn sample() -> Index {

@@ -36,6 +36,7 @@ mod index_file;
 mod job;
 mod journal;
 mod key;
+mod layout;
 mod missing;
 mod names;
 mod options;

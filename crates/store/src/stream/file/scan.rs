@@ -10,7 +10,8 @@ use bytes::Bytes;
 
 use super::block::BlockMeta;
 use super::chunk::{ChunkCodec, HEADER, Header, MAGIC, pad};
-use super::index::{Entry, Index};
+use super::index::Index;
+use super::layout::Entry;
 use super::record;
 use super::shared::{Shared, read};
 use crate::Timestamp;
