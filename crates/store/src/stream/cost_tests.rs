@@ -34,7 +34,11 @@ fn append(store: &mut dyn StreamStore, sequence: u64, template: &str) {
 
 /// A memory store, and a file store that has about 60 blocks and no cache.
 fn stores(common: &str, rare: &str) -> [Box<dyn StreamStore>; 2] {
-    let options = FileOptions { block_bytes: 64 << 10, ..FileOptions::new(1, Arc::new(Cache::new(0))) };
+    stores_with_cache(common, rare, 0)
+}
+
+fn stores_with_cache(common: &str, rare: &str, bytes: usize) -> [Box<dyn StreamStore>; 2] {
+    let options = FileOptions { block_bytes: 64 << 10, ..FileOptions::new(1, Arc::new(Cache::new(bytes))) };
     let (file, _) = FileStore::open(Arc::new(FaultDisk::new(1)), Path::new("/s"), options).unwrap();
     [Box::new(MemoryStore::new()) as Box<dyn StreamStore>, Box::new(file)].map(|mut store| {
         for sequence in 1..=MESSAGES {
@@ -155,4 +159,20 @@ fn a_cached_plan_follows_removals_appends_and_rewinds() {
         append(&mut *store, 5000, "E.#.rare");
         assert_eq!(read(&*store, filter), [5000]);
     }
+}
+
+#[test]
+fn reading_and_purging_a_few_subjects_needs_a_cache_for_the_layouts_only() {
+    // Their blocks take 32 KiB each as open files, and more than that for the subjects.
+    let [_, mut store] = stores_with_cache("E.#.#.#.paid", "E.one.#", 500 << 10);
+    let filter = &Filter::one("E.one.*");
+    (0..2).for_each(|_| assert_eq!(read(&*store, filter), MATCHES));
+    assert_eq!(within(filter, [SUBJECTS_MAX, 0], || read(&*store, filter)), MATCHES);
+    within(filter, [SUBJECTS_MAX, 0], || {
+        for sequence in search(&*store, filter, 8192) {
+            let subject = store.load(sequence).unwrap().unwrap().subject;
+            assert_eq!(store.remove(sequence, false).unwrap().unwrap().subject, subject);
+        }
+    });
+    assert_eq!((read(&*store, filter), store.state().subjects), (vec![], MESSAGES - 10));
 }

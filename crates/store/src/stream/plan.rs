@@ -25,6 +25,11 @@ const CACHED_COST_MIN: usize = 64;
 const BUDGET_GROWTH: usize = 4;
 /// Subjects change, so the same budget is tried again once scanning has cost this many times as much.
 const RETRY_FACTOR: usize = 64;
+/// With more matches than this in a block, its index is worth loading.
+const EXACT_POINTS_MAX: usize = 16;
+
+/// The sequence and subject of a message.
+pub(super) type Point = (u64, SubjectId);
 
 /// A subject whose sequences are known only by their bounds.
 #[derive(Debug, Clone, Copy)]
@@ -42,7 +47,7 @@ pub(super) struct Plan {
     /// The store's last sequence when the plan was built.
     pub through: u64,
     /// The messages of subjects that have only one or two.
-    points: Vec<(u64, SubjectId)>,
+    points: Vec<Point>,
     /// The other subjects, sorted by `first`.
     spans: Vec<Span>,
 }
@@ -86,11 +91,24 @@ impl Plan {
         index: &SubjectIndex,
         range: &RangeInclusive<u64>,
     ) -> impl Iterator<Item = u64> {
+        self.points_in(index, range).map(|(sequence, _)| sequence)
+    }
+
+    /// All matches in a range, if they are few and the subject index proves each of them.
+    pub(super) fn exact(&self, index: &SubjectIndex, range: &RangeInclusive<u64>) -> Option<Vec<Point>> {
+        if self.subjects(index, range).next().is_some() {
+            return None;
+        }
+        let points = self.points_in(index, range).enumerate();
+        points
+            .map(|(count, point)| (count < EXACT_POINTS_MAX && is_stored(index, point)).then_some(point))
+            .collect()
+    }
+
+    fn points_in(&self, index: &SubjectIndex, range: &RangeInclusive<u64>) -> impl Iterator<Item = Point> {
         let start = self.points.partition_point(|(sequence, _)| sequence < range.start());
         let points = self.points[start..].iter().take_while(|(sequence, _)| sequence <= range.end());
-        points
-            .filter(|(sequence, id)| overlaps(index, *id, *sequence, *sequence))
-            .map(|(sequence, _)| *sequence)
+        points.filter(|(sequence, id)| overlaps(index, *id, *sequence, *sequence)).copied()
     }
 
     /// The other matching subjects that may have messages in a range.
@@ -115,6 +133,11 @@ impl Plan {
 /// after the plan's last sequence, so it does not.
 fn overlaps(index: &SubjectIndex, id: SubjectId, from: u64, to: u64) -> bool {
     index.find_state(id).is_some_and(|state| bound(state.first) <= to && from <= bound(state.last))
+}
+
+/// Whether the message is known to be the first or last of its subject. A stale bound equals no sequence.
+fn is_stored(index: &SubjectIndex, (sequence, id): Point) -> bool {
+    index.find_state(id).is_some_and(|state| state.first == sequence || state.last == sequence)
 }
 
 /// A query's request for a plan. Costs are counted in subjects or messages examined.
@@ -146,9 +169,18 @@ struct Entry {
 pub(super) struct Planner {
     /// The most recently used entry is first.
     entries: VecDeque<Entry>,
+    /// The messages that the last search took from [`Plan::exact`], in order. A purge removes them next.
+    pub searched: Vec<Point>,
 }
 
 impl Planner {
+    /// The subject of a stored message, if the last search has found it.
+    #[inline]
+    pub(super) fn subject_of(&self, index: &SubjectIndex, sequence: u64) -> Option<SubjectId> {
+        let point = self.searched[self.searched.binary_search_by_key(&sequence, |point| point.0).ok()?];
+        is_stored(index, point).then_some(point.1)
+    }
+
     /// A cached or new plan, or `None` if the query should scan.
     pub(super) fn plan(&mut self, index: &SubjectIndex, request: Request<'_>) -> Option<Arc<Plan>> {
         let Request { filter, through, last_sequence, scan_cost, budget_max } = request;

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use super::bitmap::Bitmap;
 use super::block_file::BlockFile;
 use super::index::Index;
+use super::layout::Layout;
 use crate::Timestamp;
 
 /// The metadata of a block that a checkpoint records.
@@ -107,19 +108,19 @@ impl Block {
     }
 
     /// Deleted slots since the last capture, as ranges of sequences, ascending.
-    pub(super) fn newly_dead_runs(&self, index: &Index) -> Vec<RangeInclusive<u64>> {
+    pub(super) fn newly_dead_runs(&self, index: &Layout) -> Vec<RangeInclusive<u64>> {
         let mut newly_dead = self.newly_dead.clone();
         newly_dead.sort_unstable();
         runs(newly_dead.into_iter(), index)
     }
 
     /// All deleted slots as ranges of sequences, ascending.
-    pub(super) fn all_dead(&self, index: &Index) -> Vec<RangeInclusive<u64>> {
+    pub(super) fn all_dead(&self, index: &Layout) -> Vec<RangeInclusive<u64>> {
         self.dead.runs().map(|run| index.sequence(run.start)..=index.sequence(run.end - 1)).collect()
     }
 }
 
-fn runs(slots: impl Iterator<Item = u32>, index: &Index) -> Vec<RangeInclusive<u64>> {
+fn runs(slots: impl Iterator<Item = u32>, index: &Layout) -> Vec<RangeInclusive<u64>> {
     let mut runs: Vec<RangeInclusive<u64>> = Vec::new();
     let mut previous = None;
     for slot in slots {

@@ -16,8 +16,8 @@ use super::block::{Block, IndexLocation};
 use super::cache::{Cached, Miss, Part, Segment};
 use super::chunk::{ChunkCodec, HEADER, pad};
 use super::cold::ColdRead;
-use super::index::Index;
-use super::layout::ChunkRef;
+use super::index::{Detail, Index};
+use super::layout::{ChunkRef, Layout};
 use super::reader::parse_index;
 use super::record;
 use super::scan::{self, Lost, Scanned};
@@ -93,6 +93,18 @@ impl IndexRef<'_> {
             Self::Held(index) => Arc::clone(index),
             Self::Shared(index) => index.clone(),
         }
+    }
+}
+
+/// An index that may lack its subjects.
+pub(super) struct LayoutRef<'a>(IndexRef<'a>);
+
+impl Deref for LayoutRef<'_> {
+    type Target = Layout;
+
+    #[inline]
+    fn deref(&self) -> &Layout {
+        &self.0
     }
 }
 
@@ -194,46 +206,64 @@ impl Blocks {
 
     /// Index of the block at a position.
     pub(super) fn index(&self, at: usize) -> Result<IndexRef<'_>, Error> {
+        self.index_with(at, Detail::Subjects)
+    }
+
+    /// Layout of the block at a position.
+    pub(super) fn layout(&self, at: usize) -> Result<LayoutRef<'_>, Error> {
+        self.index_with(at, Detail::Layout).map(LayoutRef)
+    }
+
+    /// Whether [`Self::index`] would read no file.
+    pub(super) fn has_index(&self, block: &Block) -> bool {
+        !matches!(block.index_location, IndexLocation::File)
+            || self.cached_index(block.meta.number, Detail::Subjects).is_some()
+    }
+
+    #[inline]
+    fn index_with(&self, at: usize, detail: Detail) -> Result<IndexRef<'_>, Error> {
         let block = &self.list[at];
         match (&block.index_location, &self.active) {
             (IndexLocation::Active, Some(active)) => Ok(IndexRef::Active(&active.index)),
             (IndexLocation::Memory(index), _) => Ok(IndexRef::Held(index)),
-            _ => self.index_at_hand(block).map(IndexRef::Shared).inspect_err(|error| {
+            _ => self.stored_index(block, detail).map(IndexRef::Shared).inspect_err(|error| {
                 let counts = self.is_replicated && !matches!(error, Error::Cold(_));
                 self.failed_lookups.set(self.failed_lookups.get() + u64::from(counts));
             }),
         }
     }
 
-    fn index_at_hand(&self, block: &Block) -> Result<Arc<Index>, Error> {
-        let number = block.meta.number;
-        let mut cursor = self.cursor.borrow_mut();
-        if let Some((cached_block, index)) = &cursor.index
-            && *cached_block == number
-        {
-            return Ok(index.clone());
+    #[inline]
+    fn cached_index(&self, number: u64, detail: Detail) -> Option<Arc<Index>> {
+        let latest = &mut self.cursor.borrow_mut().index;
+        if latest.as_ref().is_none_or(|(block, _)| *block != number) {
+            let Cached::Index(index) = self.shared.cache().get(self.shared.key(number, Part::Index))? else {
+                return None;
+            };
+            *latest = Some((number, index));
         }
-        let key = self.shared.key(number, Part::Index);
-        let index = match self.shared.cache().get(key) {
-            Some(Cached::Index(index)) => index,
-            _ => {
-                let index = Arc::new(self.load_index(block)?);
-                self.shared.cache().put(key, Cached::Index(index.clone()));
-                index
-            }
-        };
-        cursor.index = Some((number, index.clone()));
+        latest.as_ref().map(|(_, index)| index).filter(|index| index.has(detail)).cloned()
+    }
+
+    fn stored_index(&self, block: &Block, detail: Detail) -> Result<Arc<Index>, Error> {
+        let number = block.meta.number;
+        if let Some(index) = self.cached_index(number, detail) {
+            return Ok(index);
+        }
+        let index = Arc::new(self.load_index(block, detail)?);
+        self.shared.cache().put(self.shared.key(number, Part::Index), Cached::Index(index.clone()));
+        self.cursor.borrow_mut().index = Some((number, index.clone()));
         Ok(index)
     }
 
     /// Reads the index file, or scans the block if that file is damaged.
-    fn load_index(&self, block: &Block) -> Result<Index, Error> {
+    fn load_index(&self, block: &Block, detail: Detail) -> Result<Index, Error> {
         work::count(Work::BlockIndex);
         let meta = &block.meta;
         let path = self.shared.index_path(meta.number);
         let file = self.shared.disk.open(&path, Open::Read).map_err(Error::from);
         let bytes = file.and_then(|file| self.read(&file, || path, 0, file.len()? as usize));
-        match parse_index(&self.shared, meta, bytes) {
+        match parse_index(&self.shared, meta, bytes, detail) {
             Err(Error::Damaged(damage)) => self.note(damage),
             read => return read,
         }
@@ -316,7 +346,7 @@ impl Blocks {
     }
 
     /// The record at a position of a chunk that has been written; `None` if it is damaged, which is noted.
-    fn stored(&self, block: &Block, index: &Index, span: RecordSpan) -> Result<Option<Bytes>, Error> {
+    fn stored(&self, block: &Block, index: &Layout, span: RecordSpan) -> Result<Option<Bytes>, Error> {
         let (name, RecordSpan { chunk: number, start, end }) = (block.meta.number, span);
         if let Some((cached_block, chunk, Some(bytes))) = &self.cursor.borrow().chunk
             && *cached_block == name
@@ -358,7 +388,7 @@ impl Blocks {
 
     /// Whether this is a random read of a record in a plain chunk, whose neighbours are unlikely to be
     /// needed.
-    fn is_scattered(&self, block: u64, index: &Index, span: RecordSpan) -> bool {
+    fn is_scattered(&self, block: u64, index: &Layout, span: RecordSpan) -> bool {
         let chunk = index.chunks[span.chunk as usize];
         let plain = self.shared.chunk_codec(block).is_plain(chunk.stored, index.chunk_length(span.chunk));
         plain && !self.is_sequential(block, span.chunk) && span.end - span.start < chunk.stored as usize
@@ -371,7 +401,7 @@ impl Blocks {
         [cursor.single, next].contains(&Some((block, chunk)))
     }
 
-    fn read_single(&self, block: u64, index: &Index, span: RecordSpan) -> Result<Bytes, Unreadable> {
+    fn read_single(&self, block: u64, index: &Layout, span: RecordSpan) -> Result<Bytes, Unreadable> {
         let chunk = index.chunks[span.chunk as usize];
         let offset = u64::from(chunk.at) + HEADER as u64 + span.start as u64;
         let record = self.read_block(block, offset, span.end - span.start)?;
@@ -383,7 +413,7 @@ impl Blocks {
     fn read_chunks(
         &self,
         block: &Block,
-        index: &Index,
+        index: &Layout,
         number: u32,
         segment: Segment,
     ) -> Result<Bytes, Unreadable> {
@@ -422,7 +452,7 @@ impl Blocks {
     pub(super) fn record(
         &self,
         at: usize,
-        index: &Index,
+        index: &Layout,
         slot: u32,
     ) -> Result<Option<(Bytes, record::Parts)>, Error> {
         let block = &self.list[at];
@@ -460,18 +490,28 @@ impl Blocks {
     }
 
     /// The message in a slot; `None` if it is damaged.
-    pub(super) fn message(&self, at: usize, index: &Index, slot: u32) -> Result<Option<Message>, Error> {
+    pub(super) fn message(&self, at: usize, index: &Layout, slot: u32) -> Result<Option<Message>, Error> {
         Ok(self.record(at, index, slot)?.map(|(bytes, parts)| parts.message(bytes)))
     }
 
     /// The block position, index and slot of a live message.
     pub(super) fn find(&self, sequence: u64) -> Result<Option<(usize, IndexRef<'_>, u32)>, Error> {
+        self.find_with(sequence, Detail::Subjects)
+    }
+
+    /// The same with the block's layout.
+    pub(super) fn locate(&self, sequence: u64) -> Result<Option<(usize, LayoutRef<'_>, u32)>, Error> {
+        Ok(self.find_with(sequence, Detail::Layout)?.map(|(at, index, slot)| (at, LayoutRef(index), slot)))
+    }
+
+    #[inline]
+    fn find_with(&self, sequence: u64, detail: Detail) -> Result<Option<(usize, IndexRef<'_>, u32)>, Error> {
         let Some(at) = self.position(sequence) else { return Ok(None) };
         let block = &self.list[at];
         if block.meta.last < sequence || block.live == 0 {
             return Ok(None);
         }
-        let index = self.index(at)?;
+        let index = self.index_with(at, detail)?;
         let found = index.find(sequence).filter(|slot| !block.dead.contains(*slot));
         Ok(found.map(|slot| (at, index, slot)))
     }
@@ -483,7 +523,7 @@ impl Blocks {
             if block.live == 0 {
                 continue;
             }
-            let index = self.index(at)?;
+            let index = self.layout(at)?;
             if let Some(slot) = block.live_from(index.slot_from(from)) {
                 return Ok(Some(index.sequence(slot)));
             }

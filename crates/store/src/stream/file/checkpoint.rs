@@ -15,6 +15,7 @@ use super::compact;
 use super::index::Index;
 use super::job::{Outcome, Wipe, Work};
 use super::journal::{Journal, Record, Sequences};
+use super::layout::Layout;
 use super::record;
 use super::snapshot::Pins;
 use super::write_ahead::WriteAhead;
@@ -238,7 +239,7 @@ impl FileStore {
                 continue;
             }
             let number = block.meta.number;
-            let index = self.blocks.index(at)?;
+            let index = self.blocks.layout(at)?;
             let runs = if all { block.all_dead(&index) } else { block.newly_dead_runs(&index) };
             if !runs.is_empty() {
                 dead.push((number, runs));
@@ -396,7 +397,7 @@ fn closed_indexes(blocks: &Blocks) -> Vec<(u64, Arc<Index>)> {
 
 /// The file offset and length of a record that can be overwritten in place. That needs a plain chunk, and a
 /// slot long enough for a record, which the slot of a lost message may not be.
-fn plain_range(codec: &ChunkCodec, index: &Index, slot: u32) -> Option<(u64, u32)> {
+fn plain_range(codec: &ChunkCodec, index: &Layout, slot: u32) -> Option<(u64, u32)> {
     let number = index.chunk_of(slot);
     let chunk = index.chunks[number as usize];
     let (position, length) = index.position_and_length(slot);

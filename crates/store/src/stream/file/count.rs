@@ -7,7 +7,7 @@
 use std::ops::RangeInclusive;
 
 use super::FileStore;
-use super::selector::{Selected, Selector, length};
+use super::selector::{Found, Selected, Selector, length};
 use crate::stream::subjects::stale::{bound, is_stale};
 use crate::stream::{Error, Filter};
 
@@ -84,8 +84,13 @@ impl FileStore {
             if *filter == Filter::All && range.contains(&block.meta.base) && range.contains(&block.meta.last)
             {
                 count += u64::from(block.live);
-            } else if let Some(Selected { index, selection, slots, .. }) = selector.select(at)? {
-                count += selection.count(block, &index, slots);
+            } else {
+                count += match selector.select(at)? {
+                    Found::Known(points) => points.len() as u64,
+                    Found::Selected(Selected { index, selection, slots, .. }) => {
+                        selection.count(block, &index, slots)
+                    }
+                };
             }
         }
         Ok(count)

@@ -8,10 +8,17 @@ use super::names::Names;
 /// The subject id of a slot whose record was unreadable when the index was rebuilt.
 pub(super) const UNKNOWN: u32 = u32::MAX;
 
+/// How much of an index is loaded. The subjects can take ten times the memory and time of the layout.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Detail {
+    Layout,
+    Subjects,
+}
+
 #[derive(Debug, Clone)]
 pub(super) struct Index {
     layout: Layout,
-    /// The subject id of each slot.
+    /// The subject id of each slot; empty if only the layout was loaded.
     subjects: Vec<u32>,
     pub names: Names,
 }
@@ -42,6 +49,11 @@ impl Index {
             (*id < names.len()).then(|| names.add_slot(*id, slot as u32))?;
         }
         Some(Self { layout, subjects, names })
+    }
+
+    #[inline]
+    pub(super) fn has(&self, detail: Detail) -> bool {
+        detail == Detail::Layout || self.subjects.len() == self.slots() as usize
     }
 
     /// Adds a slot to the last chunk.

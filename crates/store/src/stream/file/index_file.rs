@@ -13,7 +13,7 @@ use codec::{Put, Reader};
 
 use super::block::BlockMeta;
 use super::encoding::{Malformed, put_u32s, take_u32s};
-use super::index::{Index, UNKNOWN};
+use super::index::{Detail, Index, UNKNOWN};
 use super::layout::{ChunkRef, ChunksAndTtls, Layout};
 use super::names::Names;
 use super::shared::{Shared, index_name};
@@ -91,6 +91,7 @@ pub(super) fn decode(
     block: u64,
     expected: u64,
     bytes: &[u8],
+    detail: Detail,
 ) -> Result<Index, &'static str> {
     let (body, sum) = stored_checksum(bytes).ok_or("truncated index")?;
     if sum != expected {
@@ -99,7 +100,7 @@ pub(super) fn decode(
     if sum != checksum(identity, block, body) {
         return Err("index checksum differs");
     }
-    read(block, body).map_err(|_| "index content is malformed")
+    read(block, body, detail).map_err(|_| "index content is malformed")
 }
 
 /// The file's content, encrypted if the stream is, and the checksum for the checkpoint.
@@ -109,10 +110,15 @@ pub(super) fn to_stored(shared: &Shared, block: u64, index: &Index) -> Result<(V
 }
 
 /// Decrypts and decodes the index of a block.
-pub(super) fn open(shared: &Shared, meta: &BlockMeta, stored: Vec<u8>) -> Result<Index, &'static str> {
+pub(super) fn open(
+    shared: &Shared,
+    meta: &BlockMeta,
+    stored: Vec<u8>,
+    detail: Detail,
+) -> Result<Index, &'static str> {
     let expected = meta.index.ok_or("index of a block that was not closed")?;
     let plain = shared.decrypt(&index_name(meta.number), stored).ok_or("index does not decrypt")?;
-    let index = decode(shared.identity, meta.number, expected, &plain)?;
+    let index = decode(shared.identity, meta.number, expected, &plain, detail)?;
     if index.slots() == meta.slots {
         Ok(index)
     } else {
@@ -120,7 +126,7 @@ pub(super) fn open(shared: &Shared, meta: &BlockMeta, stored: Vec<u8>) -> Result
     }
 }
 
-fn read(block: u64, body: &[u8]) -> Result<Index, Malformed> {
+fn read(block: u64, body: &[u8], detail: Detail) -> Result<Index, Malformed> {
     let mut reader = Reader::new(body);
     if reader.u32()? != MAGIC || reader.u8()? != VERSION || reader.u64()? != block {
         return Err(Malformed);
@@ -131,8 +137,12 @@ fn read(block: u64, body: &[u8]) -> Result<Index, Malformed> {
     let sparse = reader.u8()? == 1;
     let relative = take_u32s(&mut reader, if sparse { slots } else { 0 })?;
     let positions = take_u32s(&mut reader, slots)?;
-    let subjects = take_u32s(&mut reader, slots)?;
-    let count = reader.count(1)?;
+    let mut subjects = take_u32s(&mut reader, slots)?;
+    let mut count = reader.count(1)?;
+    if detail == Detail::Layout {
+        (0..count).try_for_each(|_| reader.string().map(drop))?;
+        (subjects, count) = (Vec::new(), 0);
+    }
     let names: Names = (0..count).map(|_| reader.string()).collect::<Result<_, _>>()?;
     let layout =
         Layout::from_parts(base, relative, positions, end, read_chunks(&mut reader)?).ok_or(Malformed)?;
@@ -195,7 +205,7 @@ mod tests {
     fn an_index_round_trips() {
         let index = sample();
         let (bytes, sum) = encode(Identity::new(&[5]), 3, &index);
-        let back = decode(Identity::new(&[5]), 3, sum, &bytes).unwrap();
+        let back = decode(Identity::new(&[5]), 3, sum, &bytes, Detail::Subjects).unwrap();
         assert_eq!(back.slots(), 15);
         for slot in 0..15 {
             assert_eq!(back.sequence(slot), index.sequence(slot));
@@ -214,15 +224,18 @@ mod tests {
     fn damage_and_other_blocks_are_refused() {
         let (bytes, sum) = encode(Identity::new(&[5]), 3, &sample());
         assert!(
-            decode(Identity::new(&[5]), 4, sum, &bytes).is_err()
-                && decode(Identity::new(&[6]), 3, sum, &bytes).is_err()
+            decode(Identity::new(&[5]), 4, sum, &bytes, Detail::Subjects).is_err()
+                && decode(Identity::new(&[6]), 3, sum, &bytes, Detail::Subjects).is_err()
         );
-        assert!(decode(Identity::new(&[5]), 3, sum ^ 1, &bytes).is_err());
+        assert!(decode(Identity::new(&[5]), 3, sum ^ 1, &bytes, Detail::Subjects).is_err());
         for at in 0..bytes.len() {
             let mut damaged = bytes.clone();
             damaged[at] ^= 0x10;
-            assert!(decode(Identity::new(&[5]), 3, sum, &damaged).is_err(), "byte {at}");
-            assert!(decode(Identity::new(&[5]), 3, sum, &bytes[..at]).is_err(), "cut at {at}");
+            assert!(decode(Identity::new(&[5]), 3, sum, &damaged, Detail::Subjects).is_err(), "byte {at}");
+            assert!(
+                decode(Identity::new(&[5]), 3, sum, &bytes[..at], Detail::Subjects).is_err(),
+                "cut at {at}"
+            );
         }
     }
 }

@@ -161,7 +161,7 @@ impl FileStore {
     }
 
     fn time_of(&self, sequence: u64) -> Result<Option<Timestamp>, Error> {
-        let Some((at, index, slot)) = self.blocks.find(sequence)? else { return Ok(None) };
+        let Some((at, index, slot)) = self.blocks.locate(sequence)? else { return Ok(None) };
         Ok(self.blocks.record(at, &index, slot)?.map(|(_, parts)| parts.timestamp))
     }
 }
@@ -265,7 +265,7 @@ impl StreamStore for FileStore {
     }
 
     fn load(&self, sequence: u64) -> Result<Option<Message>, Error> {
-        match self.blocks.find(sequence)? {
+        match self.blocks.locate(sequence)? {
             Some((at, index, slot)) => self.blocks.message(at, &index, slot),
             None => Ok(None),
         }

@@ -2,7 +2,7 @@
 
 use super::FileStore;
 use super::select::{Selection, Walk};
-use super::selector::{Selected, Selector};
+use super::selector::{Found, Selected, Selector};
 use crate::Timestamp;
 use crate::stream::subjects::stale::{bound, is_stale};
 use crate::stream::{Error, Filter, Message, StreamStore, SubjectId, SubjectState};
@@ -45,7 +45,7 @@ impl FileStore {
             if block.live == 0 {
                 continue;
             }
-            let index = blocks.index(at)?;
+            let index = blocks.layout(at)?;
             let mut slot = index.slot_from(from);
             while let Some(live) = block.live_from(slot) {
                 if let Some(message) = blocks.message(at, &index, live)? {
@@ -79,10 +79,14 @@ impl FileStore {
         }
         let mut selector = Selector::new(self, filter, from..=to, usize::MAX);
         for at in self.blocks.overlapping(&(from..=to)) {
-            if let Some(Selected { index, selection, slots, .. }) = selector.select(at)?
-                && let Some(slot) = selection.first(&self.blocks.list[at], &index, slots)
-            {
-                return Ok(Some(index.sequence(slot)));
+            let found = match selector.select(at)? {
+                Found::Known(points) => points.first().map(|(sequence, _)| *sequence),
+                Found::Selected(Selected { index, selection, slots, .. }) => {
+                    selection.first(&self.blocks.list[at], &index, slots).map(|slot| index.sequence(slot))
+                }
+            };
+            if found.is_some() {
+                return Ok(found);
             }
         }
         Ok(None)
@@ -108,10 +112,14 @@ impl FileStore {
         }
         let mut selector = Selector::new(self, filter, range.clone(), usize::MAX);
         for at in self.blocks.overlapping(&range).rev() {
-            if let Some(Selected { index, selection, slots, .. }) = selector.select(at)?
-                && let Some(slot) = selection.last(&self.blocks.list[at], &index, slots)
-            {
-                return Ok(Some(index.sequence(slot)));
+            let found = match selector.select(at)? {
+                Found::Known(points) => points.last().map(|(sequence, _)| *sequence),
+                Found::Selected(Selected { index, selection, slots, .. }) => {
+                    selection.last(&self.blocks.list[at], &index, slots).map(|slot| index.sequence(slot))
+                }
+            };
+            if found.is_some() {
+                return Ok(found);
             }
         }
         Ok(None)
@@ -218,7 +226,7 @@ impl FileStore {
             if block.live == 0 || block.meta.newest < time {
                 continue;
             }
-            let index = self.blocks.index(at)?;
+            let index = self.blocks.layout(at)?;
             for (number, chunk) in index.chunks.iter().enumerate().filter(|(_, chunk)| chunk.newest >= time) {
                 let slots = index.chunk_slots(number as u32);
                 let mut slot = chunk.slot;

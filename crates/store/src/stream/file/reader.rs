@@ -8,7 +8,7 @@ use bytes::Bytes;
 use super::block::BlockMeta;
 use super::blocks::decode_chunk;
 use super::chunk::{ChunkCodec, HEADER};
-use super::index::Index;
+use super::index::{Detail, Index};
 use super::shared::{Shared, block_name, index_name, read};
 use super::{index_file, record};
 use crate::disk::{File, Open};
@@ -70,7 +70,12 @@ impl BlockReader {
 
 /// Reads and verifies the index file of a closed block.
 pub(super) fn read_index(shared: &Shared, meta: &BlockMeta) -> Result<Index, Error> {
-    parse_index(shared, meta, shared.read_all(&shared.index_path(meta.number)).map_err(Error::from))
+    parse_index(
+        shared,
+        meta,
+        shared.read_all(&shared.index_path(meta.number)).map_err(Error::from),
+        Detail::Subjects,
+    )
 }
 
 /// Verifies the result of reading an index file.
@@ -78,10 +83,11 @@ pub(super) fn parse_index(
     shared: &Shared,
     meta: &BlockMeta,
     read: Result<Vec<u8>, Error>,
+    detail: Detail,
 ) -> Result<Index, Error> {
     let opened = match read {
         Err(Error::Disk(error)) if error.is_not_found() => Err("file is missing"),
-        read => index_file::open(shared, meta, read?),
+        read => index_file::open(shared, meta, read?, detail),
     };
     opened.map_err(|reason| {
         Error::Damaged(Damage { file: index_name(meta.number), sequences: None, reason: reason.to_owned() })

@@ -21,7 +21,7 @@ use super::blocks::Blocks;
 use super::checkpoint::{Checkpoints, Garbage};
 use super::chunk::{ChunkCodec, HEADER};
 use super::counters;
-use super::index::{Index, UNKNOWN};
+use super::index::{Detail, Index, UNKNOWN};
 use super::job::{ENCRYPTED_WITH_KEY, PLAIN, body_aad, overwrite};
 use super::journal::{self, Frame, Frames, Journal, Record};
 use super::options::FileOptions;
@@ -453,7 +453,7 @@ impl Builder {
 
     fn read_index(&mut self, shared: &Shared, meta: &BlockMeta) -> Result<Option<Index>, Error> {
         let reason = match shared.read_all(&shared.index_path(meta.number)) {
-            Ok(bytes) => match index_file::open(shared, meta, bytes) {
+            Ok(bytes) => match index_file::open(shared, meta, bytes, Detail::Subjects) {
                 Ok(index) => return Ok(Some(index)),
                 Err(reason) => reason,
             },

@@ -9,6 +9,7 @@ use super::block::IndexLocation;
 use super::checkpoint::Garbage;
 use super::counters;
 use super::index::Index;
+use super::layout::Layout;
 use crate::stream::{Damage, Error, Expiry, Removed};
 
 /// An active block without live messages is closed and dropped once it has one part in this many of the block
@@ -17,9 +18,15 @@ const EARLY_CLOSE_DIVISOR: u32 = 4;
 
 impl FileStore {
     pub(super) fn remove_one(&mut self, sequence: u64, erase: bool) -> Result<Option<Removed>, Error> {
-        let Some((at, index, slot)) = self.blocks.find(sequence)? else { return Ok(None) };
-        let deleted = Deletion::of(&index, slot);
-        drop(index);
+        let found = match self.planner.get_mut().subject_of(&self.subjects, sequence) {
+            Some(id) => self.blocks.locate(sequence)?.map(|(at, layout, slot)| {
+                (at, slot, Deletion::new(&layout, slot, Some(self.subjects.read_name(id, &mut Vec::new()))))
+            }),
+            None => {
+                self.blocks.find(sequence)?.map(|(at, index, slot)| (at, slot, Deletion::of(&index, slot)))
+            }
+        };
+        let Some((at, slot, deleted)) = found else { return Ok(None) };
         self.delete_slot(at, slot, &deleted);
         if erase {
             self.blocks.list[at].erase.push(slot);
@@ -173,7 +180,7 @@ impl FileStore {
         for at in self.blocks.position_from(expected)..self.blocks.list.len() {
             let block = &self.blocks.list[at];
             // An unreadable index has been reported. Its block counts as a gap.
-            let Ok(index) = self.blocks.index(at) else { continue };
+            let Ok(index) = self.blocks.layout(at) else { continue };
             let mut slot = index.slot_from(expected);
             while let Some(live) = block.live_from(slot) {
                 let sequence = index.sequence(live);
@@ -210,11 +217,15 @@ struct Deletion {
 
 impl Deletion {
     fn of(index: &Index, slot: u32) -> Self {
+        Self::new(index, slot, index.subject(slot))
+    }
+
+    fn new(layout: &Layout, slot: u32, subject: Option<&[u8]>) -> Self {
         Self {
-            sequence: index.sequence(slot),
-            subject: index.subject(slot).map(Bytes::copy_from_slice),
-            size: index.size(slot),
-            expiry: index.expiry(slot),
+            sequence: layout.sequence(slot),
+            subject: subject.map(Bytes::copy_from_slice),
+            size: layout.size(slot),
+            expiry: layout.expiry(slot),
         }
     }
 

@@ -3,7 +3,7 @@
 use std::ops::RangeInclusive;
 
 use super::FileStore;
-use super::selector::{BLOCK_COST, Selected, Selector};
+use super::selector::{BLOCK_COST, Found, Selected, Selector};
 use crate::stream::{EXAMINED_PER_MATCH, Error, Filter, Matches, STEPS_PER_PLAN};
 
 /// Slots that are checked against a block's selection for the cost of examining one message.
@@ -18,12 +18,27 @@ impl FileStore {
     ) -> Result<Matches, Error> {
         let (mut sequences, mut work) = (Vec::new(), max.saturating_mul(EXAMINED_PER_MATCH));
         let mut selector = Selector::new(self, filter, range.clone(), work.saturating_mul(STEPS_PER_PLAN));
+        self.planner.borrow_mut().searched.clear();
         for at in self.blocks.overlapping(range) {
             let block = &self.blocks.list[at];
             if work == 0 {
                 return Ok(Matches { sequences, next: Some(block.meta.base) });
             }
-            let Some(Selected { index, selection, slots, cost }) = selector.select(at)? else { continue };
+            let Selected { index, selection, slots, cost } = match selector.select(at)? {
+                Found::Selected(selected) => selected,
+                Found::Known(points) => {
+                    // The caller is likely to load the block's layout.
+                    work = work.saturating_sub(if points.is_empty() { 0 } else { BLOCK_COST });
+                    for (sequence, id) in points {
+                        if sequences.len() == max {
+                            return Ok(Matches { sequences, next: Some(sequence) });
+                        }
+                        sequences.push(sequence);
+                        self.planner.borrow_mut().searched.push((sequence, id));
+                    }
+                    continue;
+                }
+            };
             let (mut scanned, mut rest) = (selection.clamp(slots), None);
             let mut scan_cost = scanned.len() / SLOTS_PER_EXAMINED;
             if selection.matches_each_slot() {

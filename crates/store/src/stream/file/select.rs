@@ -309,13 +309,16 @@ pub(super) enum Walk {
 }
 
 impl Blocks {
-    /// Examines up to `steps` messages from a sequence upwards.
+    /// Examines up to `steps` messages from a sequence upwards, as far as their indexes are loaded.
     pub(super) fn walk_up(&self, filter: &Filter, from: u64, steps: usize) -> Result<Walk, Error> {
         let mut left = steps;
         for at in self.position_from(from)..self.list.len() {
             let block = &self.list[at];
             if block.live == 0 {
                 continue;
+            }
+            if !self.has_index(block) {
+                return Ok(Walk::Exhausted(from.max(block.meta.base).saturating_sub(1)));
             }
             let index = self.index(at)?;
             let mut slot = index.slot_from(from);

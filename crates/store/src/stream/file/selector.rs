@@ -2,7 +2,7 @@
 //!
 //! | Way | Cost |
 //! |---|---|
-//! | A [`Plan`] shows that the block has no match | None; the block's index is not read |
+//! | A [`Plan`] lists the block's matches | None; the block's index is not read |
 //! | Look up the plan's subjects in the block's index | The subjects that match |
 //! | Match the block's names | Its distinct subjects that have the filter's prefix |
 //! | Match the subject of each slot | The slots that the search passes |
@@ -15,7 +15,7 @@ use super::block::{Block, IndexLocation};
 use super::blocks::IndexRef;
 use super::index::Index;
 use super::select::{LOOKUP_COST, Selection};
-use crate::stream::plan::{Plan, Request};
+use crate::stream::plan::{Plan, Point, Request};
 use crate::stream::{Error, Filter};
 
 /// The cost of loading a block's index, in examined messages.
@@ -32,6 +32,14 @@ pub(super) struct Selector<'a> {
     /// The most that a plan, or the selection of one block, may cost.
     budget_max: usize,
     plan: Option<Arc<Plan>>,
+}
+
+/// The matches of a query in one block.
+#[derive(Debug)]
+pub(super) enum Found<'a> {
+    /// Exactly these, in order.
+    Known(Vec<Point>),
+    Selected(Selected<'a>),
 }
 
 /// The part of a block that a query has to search.
@@ -55,18 +63,14 @@ impl<'a> Selector<'a> {
         Self { store, filter, range, budget_max, plan: None }
     }
 
-    /// Selects the matches in the block at a position, which overlaps the range. `None` if it has none.
-    pub(super) fn select(&mut self, at: usize) -> Result<Option<Selected<'a>>, Error> {
+    /// Selects the matches in the block at a position, which overlaps the range.
+    pub(super) fn select(&mut self, at: usize) -> Result<Found<'a>, Error> {
         let (blocks, subjects, filter) = (&self.store.blocks, &self.store.subjects, self.filter);
         let block = &blocks.list[at];
         let needs_plan = *filter != Filter::All && !blocks.selections.borrow().contains(block, filter);
         let plan = if needs_plan { self.plan_for(block) } else { None };
-        let part = self.part_of(block);
-        if let Some(plan) = &plan
-            && plan.points(subjects, &part).next().is_none()
-            && plan.subjects(subjects, &part).next().is_none()
-        {
-            return Ok(None);
+        if let Some(points) = plan.as_ref().and_then(|plan| plan.exact(subjects, &self.part_of(block))) {
+            return Ok(Found::Known(points));
         }
         let index = blocks.index(at)?;
         let slots = index.slots_of(&self.range);
@@ -82,7 +86,7 @@ impl<'a> Selector<'a> {
                 None => (Arc::new(Selection::lazy(filter)), 0),
             },
         };
-        Ok(Some(Selected { index, selection, slots, cost }))
+        Ok(Found::Selected(Selected { index, selection, slots, cost }))
     }
 
     /// The sequences that the block and the query have in common.
