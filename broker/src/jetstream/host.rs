@@ -7,6 +7,7 @@ use api::event::ClientInfo;
 use bytes::Bytes;
 use engine::{Batch, Engine, Host, Job, Lane, Now, Outbound, Routes, Watchers};
 use hashbrown::HashMap;
+use jetstream::effect::Priority;
 use tokio::sync::oneshot;
 
 use super::tunnel::TunnelDriver;
@@ -22,6 +23,7 @@ pub(super) struct BrokerHost {
     pub(super) wal: Arc<WalThread>,
     pub(super) workers: Workers,
     pub(super) readers: Workers,
+    pub(super) background_readers: Workers,
     /// Absent without clustering or without a system account.
     pub(super) tunnel: Option<Arc<TunnelDriver>>,
 }
@@ -81,8 +83,11 @@ impl Host for BrokerHost {
         self.workers.spawn(job);
     }
 
-    fn spawn_read(&self, job: Job) {
-        self.readers.spawn(job);
+    fn spawn_read(&self, priority: Priority, job: Job) {
+        match priority {
+            Priority::Foreground => self.readers.spawn(job),
+            Priority::Background => self.background_readers.spawn(job),
+        }
     }
 }
 

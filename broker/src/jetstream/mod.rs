@@ -97,6 +97,7 @@ impl JetStream {
         self.host.tunnel.iter().for_each(|tunnel| tunnel.close());
         self.host.workers.stop();
         self.host.readers.stop();
+        self.host.background_readers.stop();
         self.host.wal.stop();
     }
 }

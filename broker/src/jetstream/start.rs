@@ -71,6 +71,7 @@ pub async fn start(bus: &Arc<Bus>, health: Arc<Health>) -> Result<Option<JetStre
         wal: Arc::default(),
         workers: Workers::start("checkpoint", WORKERS_MIN.max(config.shards / 2))?,
         readers: Workers::start("read", READERS_MIN.max(config.shards))?,
+        background_readers: Workers::start("scan", WORKERS_MIN.max(config.shards / 4))?,
         tunnel,
     });
     let for_engine = Arc::clone(&host);

@@ -14,6 +14,15 @@ use store::stream::{ColdRead, Damage};
 
 use crate::request::{Response, Token};
 
+/// The urgency of a read.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Priority {
+    /// A client or a commit may be waiting for it.
+    Foreground,
+    /// It runs on fewer threads, and never queues ahead of those.
+    Background,
+}
+
 /// The size at which the proposed commands become an entry at once. Several entries then fit into a follower's
 /// window, and their buffers are small enough for the allocator to reuse.
 const ENTRY_BYTES: usize = 256 << 10;
@@ -51,7 +60,7 @@ pub enum Effect {
     /// Start or stop answering direct gets for the mirror's origin.
     AnswerForOrigin(bool),
     /// Run this read in the background, unless its reader is gone. Give the stream a turn afterwards in either case.
-    Read(Weak<ColdRead>),
+    Read(Weak<ColdRead>, Priority),
     /// Take a checkpoint, so that unused files can be removed.
     Checkpoint,
     /// A message was erased. A checkpoint must overwrite it in its block, and the log must drop it.

@@ -23,6 +23,7 @@ mod waiting;
 
 pub use clock::{api_time, timestamp};
 pub use outside::Outside;
+pub use reader::Reader;
 pub use request::{Request, Response, Token};
 pub use stream::{Publish, Stream};
 pub use version::{ActiveVersion, ClusterVersion};

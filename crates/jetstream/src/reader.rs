@@ -1,10 +1,11 @@
-//! Reads messages for a client without making the shard wait for the device.
+//! Queries a store without making the shard wait for the device.
 
+use std::ops::Deref;
 use std::sync::Arc;
 
 use store::stream::{ColdRead, Error, Filter, Message, StreamStore};
 
-use crate::effect::{Effect, Effects};
+use crate::effect::{Effect, Effects, Priority};
 
 /// A search has usually found its message after two indexes and a chunk. After this many waits it blocks instead, so
 /// that it ends even if the page cache keeps nothing.
@@ -12,7 +13,7 @@ const WAITS_MAX: u8 = 16;
 
 /// Its reads fail with [`Error::Cold`] while the driver loads their data. The owner tries again after that.
 #[derive(Debug, Default)]
-pub(crate) struct Reader(Option<Box<Waits>>);
+pub struct Reader(Option<Box<Waits>>);
 
 /// The waits since the last result.
 #[derive(Debug, Default)]
@@ -27,12 +28,41 @@ impl Reader {
         Self(Some(Box::new(Waits { count: WAITS_MAX, latest: None })))
     }
 
-    pub(crate) fn is_waiting(&self) -> bool {
+    /// Whether the data of the last attempt is still being loaded.
+    pub fn is_waiting(&self) -> bool {
         self.0.as_ref().and_then(|waits| waits.latest.as_ref()).is_some_and(|read| !read.is_done())
     }
 
-    fn may_park(&self) -> bool {
-        self.0.as_ref().is_none_or(|waits| waits.count < WAITS_MAX)
+    /// Starts to count waits again, because the next attempt continues where the last one stopped.
+    pub(crate) fn note_progress(&mut self) {
+        self.0.iter_mut().for_each(|waits| waits.count = 0);
+    }
+
+    /// Gives up the current wait, which still counts.
+    pub(crate) fn stop_waiting(&mut self) {
+        self.0.iter_mut().for_each(|waits| waits.latest = None);
+    }
+
+    /// Attempts a query.
+    #[inline]
+    pub fn read<'a, S: Deref<Target = dyn StreamStore + 'a>, T>(
+        &mut self,
+        mut store: S,
+        effects: &mut Effects,
+        priority: Priority,
+        query: impl FnOnce(&mut S) -> Result<T, Error>,
+    ) -> Result<T, Error> {
+        store.set_may_wait(self.0.as_ref().is_some_and(|waits| waits.count >= WAITS_MAX));
+        let result = query(&mut store);
+        store.set_may_wait(true);
+        if let Err(Error::Cold(read)) = &result {
+            effects.push(Effect::Read(Arc::downgrade(read), priority));
+            let waits = self.0.get_or_insert_default();
+            (waits.count, waits.latest) = (waits.count + 1, Some(Arc::clone(read)));
+        } else {
+            self.0 = None;
+        }
+        result
     }
 
     #[inline]
@@ -42,9 +72,7 @@ impl Reader {
         effects: &mut Effects,
         sequence: u64,
     ) -> Result<Option<Message>, Error> {
-        let result = if self.may_park() { store.load_cached(sequence) } else { store.load(sequence) };
-        self.note(effects, result.as_ref().err());
-        result
+        self.read(store, effects, Priority::Foreground, |store| store.load(sequence))
     }
 
     #[inline]
@@ -55,19 +83,6 @@ impl Reader {
         filter: &Filter,
         from: u64,
     ) -> Result<Option<Message>, Error> {
-        let result = if self.may_park() { store.next_cached(filter, from) } else { store.next(filter, from) };
-        self.note(effects, result.as_ref().err());
-        result
-    }
-
-    #[inline]
-    fn note(&mut self, effects: &mut Effects, error: Option<&Error>) {
-        if let Some(Error::Cold(read)) = error {
-            effects.push(Effect::Read(Arc::downgrade(read)));
-            let waits = self.0.get_or_insert_default();
-            (waits.count, waits.latest) = (waits.count + 1, Some(Arc::clone(read)));
-        } else {
-            self.0 = None;
-        }
+        self.read(store, effects, Priority::Foreground, |store| store.next(filter, from))
     }
 }

@@ -7,6 +7,7 @@ use std::time::Duration;
 use api::ApiError;
 use api::event::ClientInfo;
 use bytes::Bytes;
+use jetstream::effect::Priority;
 use store::Timestamp;
 
 use crate::base::message::{Message, Outbound};
@@ -68,8 +69,8 @@ pub trait Host: Send + Sync {
     fn write_wal_in_place(&self, batch: &Batch) -> Option<bool>;
     /// Runs a job in the background.
     fn spawn(&self, job: Job);
-    /// Runs a job that only reads. A client waits for it, so it should not queue behind other jobs.
-    fn spawn_read(&self, job: Job) {
+    /// Runs a job that only reads. It should queue only behind reads of the same priority.
+    fn spawn_read(&self, _priority: Priority, job: Job) {
         self.spawn(job);
     }
 }

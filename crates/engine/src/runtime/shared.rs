@@ -91,7 +91,8 @@ pub(crate) struct Shared {
     pub(crate) usage: Arc<ServerUsage>,
     pub(crate) memory: WorkingMemory,
     pub(crate) wal: WalStats,
-    pub(crate) cold_reads: parking_lot::Mutex<ColdReads>,
+    /// By `Priority`.
+    pub(crate) cold_reads: [parking_lot::Mutex<ColdReads>; 2],
     pub(crate) counters: Counters,
     pub(crate) api_totals: ApiTotals,
     pub(crate) shards: Arc<Shards>,

@@ -228,7 +228,7 @@ impl Stream {
         effects: &mut Effects,
         command: &Command<'_>,
     ) -> Result<(), ApplyError> {
-        self.direct_gets.before_command(&self.state, effects, command);
+        self.direct_gets.before_command(&self.state, outside, effects, command);
         let previous_sequence =
             self.leader.as_mut().map_or(0, |leader| leader.before_command(&self.state, command));
         let outcome = self.state.apply(&mut Env { outside, effects }, command)?;

@@ -283,7 +283,7 @@ fn two_damaged_replicas_repair_each_other() {
     one.corrupt("<3>");
     one.corrupt("<5>");
     other.corrupt("<4>");
-    assert!(one.stream.scrub(&mut 0, usize::MAX));
+    assert!(one.stream.scrub(&mut Default::default(), &mut Default::default(), &mut { usize::MAX }));
     assert_eq!(one.stream.damaged(), Some(3..=5));
     one.stream.repair(other.stream.read_repair(3..=5, 1000).unwrap()).unwrap();
     assert_eq!(other.stream.damaged(), Some(4..=4));

@@ -342,15 +342,9 @@ pub trait StreamStore: ReplicaStore + fmt::Debug + Send {
     /// The first message at or after `from` that the filter lets through.
     fn next(&self, filter: &Filter, from: u64) -> Result<Option<Message>, Error>;
 
-    /// Like `load`, but fails with [`Error::Cold`] instead of waiting for the device.
-    fn load_cached(&self, sequence: u64) -> Result<Option<Message>, Error> {
-        self.load(sequence)
-    }
-
-    /// The same for `next`.
-    fn next_cached(&self, filter: &Filter, from: u64) -> Result<Option<Message>, Error> {
-        self.next(filter, from)
-    }
+    /// While this is false, a query that can fail does so with [`Error::Cold`] instead of waiting for the device. No
+    /// message may be added or removed meanwhile.
+    fn set_may_wait(&self, _may_wait: bool) {}
 
     /// Sequence of the newest message at or before `up_to` that the filter lets through.
     fn last(&self, filter: &Filter, up_to: u64) -> Result<Option<u64>, Error>;

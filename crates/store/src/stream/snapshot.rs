@@ -57,10 +57,10 @@ pub trait ReplicaStore {
         Ok(())
     }
 
-    /// Verifies about `bytes_max` bytes on disk, starting at the sequence `cursor`, and advances the cursor.
-    /// At the end of a pass it returns true and resets the cursor to zero.
-    fn scrub(&mut self, _cursor: &mut u64, _bytes_max: usize) -> bool {
-        true
+    /// Verifies the files from the sequence `cursor` on, until it has spent the budget of bytes, and advances the cursor.
+    /// At the end of a pass it returns true and resets the cursor to zero. The only error is [`Error::Cold`].
+    fn scrub(&mut self, _cursor: &mut u64, _budget: &mut usize) -> Result<bool, Error> {
+        Ok(true)
     }
 
     /// Deletes the messages known to be unreadable and accepts the rest as complete. Returns the losses.

@@ -86,7 +86,7 @@ impl Host for SimHost {
         Some(is_written)
     }
 
-    fn spawn_read(&self, job: Job) {
+    fn spawn_read(&self, _: jetstream::effect::Priority, job: Job) {
         let world = &mut *self.world.lock();
         let begins_at = world.soon(world.conditions.thread_delay).max(world.thread_time());
         world.schedule(

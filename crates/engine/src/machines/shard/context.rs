@@ -6,6 +6,7 @@ use std::sync::{Arc, Weak};
 
 use api::jetstream::stream::Storage;
 use budget::Counter;
+use jetstream::effect::Priority;
 use multiraft::{GroupId, NodeConfig, NodeId, PeerId};
 use store::stream::ColdRead;
 
@@ -133,14 +134,17 @@ impl Context {
     }
 
     /// Has a reader thread load data into the page cache. The group gets a turn afterwards.
-    pub(super) fn spawn_read(&self, group: GroupId, read: Weak<ColdRead>) {
+    pub(super) fn spawn_read(&self, group: GroupId, read: Weak<ColdRead>, priority: Priority) {
         let shared = Arc::clone(&self.shared);
-        shared.cold_reads.lock().push(group, read);
-        self.shared.host.spawn_read(Box::new(move || {
-            let Some((group, read)) = shared.cold_reads.lock().pop() else { return };
-            read.upgrade().iter().for_each(|read| read.run());
-            shared.post(group, ControlInput::ReadDone);
-        }));
+        shared.cold_reads[priority as usize].lock().push(group, read);
+        self.shared.host.spawn_read(
+            priority,
+            Box::new(move || {
+                let Some((group, read)) = shared.cold_reads[priority as usize].lock().pop() else { return };
+                read.upgrade().iter().for_each(|read| read.run());
+                shared.post(group, ControlInput::ReadDone);
+            }),
+        );
     }
 
     /// Ends the group's snapshot transfers in both directions.

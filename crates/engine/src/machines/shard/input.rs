@@ -42,7 +42,12 @@ pub(super) fn handle(replicas: &mut Replicas, tasks: &mut Tasks, group: GroupId,
 fn control(replicas: &mut Replicas, tasks: &mut Tasks, group: GroupId, input: ControlInput) {
     match input {
         ControlInput::Persisted(ticket) => replicas.cx.raft.persisted(group, ticket),
-        ControlInput::ReadDone => _ = replicas.with(group, |replica, cx| replica.local.touch(cx)),
+        ControlInput::ReadDone => {
+            _ = replicas.with(group, |replica, cx| {
+                replica.integrity.read_done(&mut replica.local, cx);
+                replica.local.touch(cx);
+            })
+        }
         ControlInput::Exported(read) => {
             _ = replicas.with(group, |replica, cx| snapshot_source::chunk_read(replica, cx, *read))
         }

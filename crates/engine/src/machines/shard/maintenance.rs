@@ -43,7 +43,7 @@ impl Maintenance {
     pub(super) fn run(&mut self, replicas: &mut Replicas, shard: usize) {
         let cx = &replicas.cx;
         if !cx.shared.config.clustered || cx.now.monotonic < self.due {
-            return;
+            return self.scrub.advance(replicas);
         }
         self.due = cx.now.monotonic + ROUND;
         cx.shared.shard_loads[shard].rounds.fetch_add(1, Relaxed);
@@ -64,6 +64,7 @@ impl Maintenance {
             );
         }
         self.review_leaders(replicas);
+        self.scrub.begin_round(replicas);
         self.scrub.advance(replicas);
         Self::compare_replicas(replicas);
     }

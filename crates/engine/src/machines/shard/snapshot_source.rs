@@ -3,6 +3,7 @@
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 use std::sync::Arc;
 
+use jetstream::effect::Priority;
 use multiraft::{GroupId, NodeId};
 
 use super::context::Context;
@@ -162,10 +163,13 @@ pub(super) fn send_chunks(replica: &mut Replica, cx: &mut Context, to: NodeId) {
     }
     if let Some(mut export) = session.export.take_if(|_| session.sent - session.acknowledged < window) {
         let (shared, pin) = (Arc::clone(&cx.shared), session.pin);
-        cx.shared.host.spawn_read(Box::new(move || {
-            let chunk = catch_unwind(AssertUnwindSafe(|| export.read(CHUNK_BYTES)));
-            shared.post(group, ControlInput::Exported(Box::new(Exported { to, pin, export, chunk })));
-        }));
+        cx.shared.host.spawn_read(
+            Priority::Background,
+            Box::new(move || {
+                let chunk = catch_unwind(AssertUnwindSafe(|| export.read(CHUNK_BYTES)));
+                shared.post(group, ControlInput::Exported(Box::new(Exported { to, pin, export, chunk })));
+            }),
+        );
     }
 }
 

@@ -1,8 +1,8 @@
 //! Direct gets (ADR-31): stored messages sent to a reply subject, with headers that give their position.
 //!
 //! A batch is sent over several turns, so that it does not hold up the shard. It skips messages that are removed
-//! meanwhile, and leaves out those stored after the request. It does not park for the disk, because it would then miss
-//! the keys that are overwritten meanwhile.
+//! meanwhile, and leaves out those stored after the request. While it waits for the disk, a command that could remove
+//! one of its messages makes it read at once.
 
 use std::collections::VecDeque;
 
@@ -16,12 +16,13 @@ use store::Timestamp;
 use store::stream::{Error as StoreError, Filter, Message, StreamStore};
 
 use super::get;
-use super::parked::{Found, Get, ParkedGets, Requester};
+use super::parked::{COMPARED_MAX, Found, Get, ParkedGets, READS_MAX, Requester};
 use crate::clock::{api_time, timestamp};
-use crate::command::Command;
+use crate::command::{Command, Rollup};
 use crate::consumer::Budget;
 use crate::effect::{Effect, Effects, Send};
 use crate::limits::Limits;
+use crate::outside::Outside;
 use crate::reader::Reader;
 use crate::request::{Response, Token};
 use crate::stream::state::ReplicatedState;
@@ -49,13 +50,17 @@ pub(crate) const OFFLINE: &str = "503 Stream Offline";
 #[derive(Debug, Default)]
 pub(crate) struct DirectGets {
     batches: Queue<Batch>,
+    /// A batch was waiting for the disk at the end of the last turn.
+    has_cold_batch: bool,
     parked: ParkedGets,
 }
 
 #[derive(Debug)]
 struct Batch {
     reply: Bytes,
+    filter: Filter,
     selection: Selection,
+    reader: Reader,
     /// The sequence at which the batch ends.
     up_to: u64,
     /// Messages that may still be sent.
@@ -74,7 +79,7 @@ struct Batch {
 /// The messages that a batch has yet to send.
 #[derive(Debug)]
 enum Selection {
-    Range { filter: Filter, next: u64 },
+    Range { next: u64 },
     List(VecDeque<u64>),
 }
 
@@ -165,19 +170,36 @@ impl DirectGets {
     pub(crate) fn before_command(
         &mut self,
         state: &ReplicatedState,
+        outside: &dyn Outside,
         effects: &mut Effects,
         command: &Command<'_>,
     ) {
-        if self.parked.is_empty() {
+        if self.parked.is_empty() && !self.has_cold_batch {
             return;
         }
-        let messages @ 1.. = self.parked.count_before(command) as u32 else { return };
+        let gets = self.parked.count_before(command);
+        let has_batches = self.has_cold_batch
+            && self.batches.iter().take(COMPARED_MAX).any(|batch| batch.precedes(state, command));
+        if gets == 0 && !has_batches {
+            return;
+        }
         let bytes = BEFORE_COMMAND_BYTES.saturating_sub(effects.queue.iter().map(Effect::size).sum());
-        let mut budget = Budget { messages, bytes: bytes as u64 };
+        let mut budget = Budget { messages: gets as u32, bytes: bytes as u64 };
         while !budget.is_spent()
             && let Some((get, _)) = self.parked.pop()
         {
             budget.take(send_now(state, effects, get));
+        }
+        budget.messages = SUBJECTS_MAX as u32 + 1;
+        for _ in 0..if has_batches && !budget.is_spent() { self.batches.len() } else { 0 } {
+            let rest = self.batches.pop_front().and_then(|batch| {
+                if batch.precedes(state, command) {
+                    batch.advance(state, effects, &mut budget, true)
+                } else {
+                    Some(batch)
+                }
+            });
+            rest.into_iter().for_each(|batch| self.push(batch, outside.limits()));
         }
     }
 
@@ -211,20 +233,23 @@ impl DirectGets {
         {
             own.take(send_one(state, effects, get, found));
         }
-        while let Some(mut batch) = self.batches.pop_front() {
-            loop {
-                if budget.is_spent() {
-                    self.push(batch, limits);
-                    return true;
-                }
-                match batch.next(&*state.store) {
-                    Ok(Some(message)) => batch.send(effects, state.facts.name(), message, budget),
-                    Ok(None) => break batch.send_end(effects),
-                    Err(error) => break Refusal::Store(error).send(effects, batch.reply),
-                }
+        // The batches that wait for the disk stay in front, which limits their number.
+        let mut waiting = Vec::new();
+        while !budget.is_spent()
+            && waiting.len() < READS_MAX
+            && let Some(batch) = self.batches.pop_front()
+        {
+            match batch.advance(state, effects, budget, false) {
+                Some(batch) if budget.is_spent() => self.push(batch, limits),
+                rest => waiting.extend(rest),
             }
         }
-        own.is_spent() && !self.parked.is_empty()
+        self.has_cold_batch = !waiting.is_empty();
+        for batch in waiting.into_iter().rev() {
+            let size = batch.size;
+            self.batches.push_front(batch, size, limits.queues());
+        }
+        budget.is_spent() && !self.batches.is_empty() || own.is_spent() && !self.parked.is_empty()
     }
 }
 
@@ -247,7 +272,9 @@ impl Batch {
         }
         Ok(Self {
             reply: reply.clone(),
-            selection: Selection::Range { filter, next },
+            filter,
+            selection: Selection::Range { next },
+            reader: Reader::default(),
             up_to,
             messages: u64::try_from(request.batch).unwrap_or(0),
             bytes: bytes_max(request),
@@ -278,7 +305,8 @@ impl Batch {
         if patterns.is_empty() || up_to < stored.first_sequence {
             return Err(Refusal::Status(NO_RESULTS));
         }
-        let found = state.store.last_per_subject(&Filter::Any(patterns), up_to, SUBJECTS_MAX)?;
+        let filter = Filter::Any(patterns);
+        let found = state.store.last_per_subject(&filter, up_to, SUBJECTS_MAX)?;
         let found = found.ok_or(Refusal::Status(TOO_MANY_RESULTS))?;
         if found.is_empty() {
             return Err(Refusal::Status(NO_RESULTS));
@@ -287,9 +315,14 @@ impl Batch {
             found.into_iter().filter(|sequence| *sequence >= request.seq).collect();
         Ok(Self {
             reply: reply.clone(),
-            size: size_of::<Self>() + reply.len() + sequences.len() * size_of::<u64>(),
+            size: size_of::<Self>()
+                + reply.len()
+                + sequences.len() * size_of::<u64>()
+                + request.multi_last.iter().map(|subject| size_of::<String>() + subject.len()).sum::<usize>(),
             pending: sequences.len() as u64,
+            filter,
             selection: Selection::List(sequences),
+            reader: Reader::default(),
             up_to,
             messages: if request.batch > 0 { request.batch.unsigned_abs() } else { u64::MAX },
             bytes: bytes_max(request),
@@ -298,20 +331,68 @@ impl Batch {
         })
     }
 
-    fn next(&mut self, store: &dyn StreamStore) -> Result<Option<Message>, StoreError> {
+    /// Whether a client may have meant the command to follow this batch, and it could change the answer.
+    fn precedes(&self, state: &ReplicatedState, command: &Command<'_>) -> bool {
+        match command {
+            Command::Store(message) => {
+                message.traits.rollup != Rollup::None
+                    || state.config().max_msgs_per_subject > 0 && self.filter.matches(message.subject)
+            }
+            _ => matches!(command, Command::Remove { .. } | Command::Purge { .. } | Command::Update { .. }),
+        }
+    }
+
+    /// Sends messages within the budget. Returns the batch unless it has ended.
+    fn advance(
+        mut self,
+        state: &ReplicatedState,
+        effects: &mut Effects,
+        budget: &mut Budget,
+        blocks: bool,
+    ) -> Option<Self> {
+        while !budget.is_spent() && (blocks || !self.reader.is_waiting()) {
+            if blocks {
+                self.reader = Reader::blocking();
+            }
+            match self.next(&*state.store, effects) {
+                Ok(Some(message)) => self.send(effects, state.facts.name(), message, budget),
+                Err(StoreError::Cold(_)) => {}
+                Ok(None) => {
+                    self.send_end(effects);
+                    return None;
+                }
+                Err(error) => {
+                    Refusal::Store(error).send(effects, self.reply);
+                    return None;
+                }
+            }
+        }
+        Some(self)
+    }
+
+    fn next(
+        &mut self,
+        store: &dyn StreamStore,
+        effects: &mut Effects,
+    ) -> Result<Option<Message>, StoreError> {
         if self.messages == 0 || self.bytes == 0 {
             return Ok(None);
         }
         match &mut self.selection {
-            Selection::Range { filter, next } => {
-                let found = store.next(filter, *next)?.filter(|message| message.sequence <= self.up_to);
+            Selection::Range { next } => {
+                let found = self
+                    .reader
+                    .next(store, effects, &self.filter, *next)?
+                    .filter(|message| message.sequence <= self.up_to);
                 *next = found.as_ref().map_or(u64::MAX, |message| message.sequence + 1);
                 Ok(found)
             }
             Selection::List(sequences) => {
-                while let Some(sequence) = sequences.pop_front() {
-                    if let Some(message) = store.load(sequence)? {
-                        return Ok(Some(message));
+                while let Some(sequence) = sequences.front() {
+                    let found = self.reader.load(store, effects, *sequence)?;
+                    sequences.pop_front();
+                    if found.is_some() {
+                        return Ok(found);
                     }
                     self.pending -= 1;
                 }

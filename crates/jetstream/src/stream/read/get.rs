@@ -7,7 +7,7 @@ use api::jetstream::stream::StoredMessage;
 use store::stream::{Filter, Message, StreamStore};
 
 use crate::clock::{api_time, timestamp};
-use crate::effect::Effects;
+use crate::effect::{Effects, Priority};
 use crate::reader::Reader;
 
 /// A filter for one subject, which may have wildcards; `None` if it is invalid.
@@ -39,28 +39,18 @@ pub(super) fn find(
     effects: &mut Effects,
     request: &MsgGet,
 ) -> Result<Option<Message>, store::stream::Error> {
-    if !request.last_by_subj.is_empty() {
-        let Some(filter) = filter(&request.last_by_subj) else { return Ok(None) };
-        let last = match &filter {
-            Filter::Any(patterns) if !subject::has_wildcard(&patterns[0]) => {
-                store.subject_state(&patterns[0]).map(|state| state.last)
-            }
-            _ => store.last(&filter, u64::MAX)?,
-        };
-        return last.map_or(Ok(None), |sequence| reader.load(store, effects, sequence));
-    }
-    let from = match request.start_time {
-        Some(time) => store.sequence_at(timestamp(time))?,
-        None => request.seq,
-    };
-    if !request.next_by_subj.is_empty() {
-        let Some(filter) = filter(&request.next_by_subj) else { return Ok(None) };
-        return reader.next(store, effects, &filter, from);
-    }
-    if request.start_time.is_some() {
-        return reader.next(store, effects, &Filter::All, from);
-    }
-    reader.load(store, effects, from)
+    reader.read(store, effects, Priority::Foreground, |store| {
+        if !request.last_by_subj.is_empty() {
+            let Some(filter) = filter(&request.last_by_subj) else { return Ok(None) };
+            return store.last(&filter, u64::MAX)?.map_or(Ok(None), |sequence| store.load(sequence));
+        }
+        let from = request.start_time.map_or(Ok(request.seq), |time| store.sequence_at(timestamp(time)))?;
+        match request.next_by_subj.as_str() {
+            "" if request.start_time.is_none() => store.load(from),
+            "" => store.next(&Filter::All, from),
+            subject => filter(subject).map_or(Ok(None), |filter| store.next(&filter, from)),
+        }
+    })
 }
 
 /// Converts a message to its API document.

@@ -16,9 +16,9 @@ use crate::request::Token;
 
 /// Gets whose data is read at a time. Even the attempt to read from the page cache starts a request to the device, and
 /// commits wait behind those.
-const READS_MAX: usize = 4;
+pub(super) const READS_MAX: usize = 4;
 /// A command is compared with this many gets. Later ones can see its effect.
-const COMPARED_MAX: usize = 1024;
+pub(super) const COMPARED_MAX: usize = 1024;
 
 pub(super) type Found = Result<Option<Message>, Error>;
 

@@ -15,6 +15,7 @@ use store::stream::{Error as StoreError, Items};
 
 pub use export::Export;
 pub use install::Installed;
+pub use repair::ScrubCursor;
 pub use wire::Malformed;
 
 #[cfg(doc)]

@@ -10,8 +10,29 @@ use store::stream::{Damage, Error as StoreError};
 
 use super::wire::{self, Chunk, Kind};
 use super::{ExportError, InstallError};
+use crate::effect::{Effects, Priority};
+use crate::reader::Reader;
 use crate::stream::Stream;
 use crate::stream::state::Unsaved;
+
+/// The position of [`Stream::scrub`].
+#[derive(Debug, Default)]
+pub struct ScrubCursor {
+    sequence: u64,
+    reader: Reader,
+}
+
+impl ScrubCursor {
+    /// Cancels the loading of the next part.
+    pub fn stop_waiting(&mut self) {
+        self.reader.stop_waiting();
+    }
+
+    /// Whether the next part is being loaded.
+    pub fn is_waiting(&self) -> bool {
+        self.reader.is_waiting()
+    }
+}
 
 impl Stream {
     /// The next range of sequences to fetch from a peer.
@@ -91,10 +112,20 @@ impl Stream {
         Ok(())
     }
 
-    /// Verifies about `bytes_max` bytes on disk. Start with `cursor` at zero. Returns true, and resets the
-    /// cursor, when a pass is finished.
-    pub fn scrub(&mut self, cursor: &mut u64, bytes_max: usize) -> bool {
-        self.state.store.scrub(cursor, bytes_max)
+    /// Verifies the next part of the files, until it has spent the budget of bytes or has to wait for the disk. Returns
+    /// true when a pass is finished.
+    pub fn scrub(&mut self, effects: &mut Effects, cursor: &mut ScrubCursor, budget: &mut usize) -> bool {
+        if cursor.is_waiting() {
+            return false;
+        }
+        let (ScrubCursor { sequence, reader }, before) = (cursor, *budget);
+        let result = reader.read(&mut *self.state.store, effects, Priority::Background, |store| {
+            store.scrub(sequence, budget)
+        });
+        if *budget < before {
+            reader.note_progress();
+        }
+        result.unwrap_or(false)
     }
 
     /// Gives up unreadable data in a rescue. The replica then differs from its log, so all other replicas

@@ -30,7 +30,7 @@ use crate::stream::work::{self, Work};
 use crate::stream::{Damage, Error, Message};
 
 /// A sequential reader gets neighbouring chunks in one read, up to this many bytes.
-const READ_AHEAD: u32 = 256 << 10;
+pub(super) const READ_AHEAD: u32 = 256 << 10;
 /// The most damage reports to queue. Later reads find any further damage again.
 const DAMAGE_MAX: usize = 1024;
 
@@ -53,7 +53,7 @@ pub(super) struct Blocks {
     pub active: Option<ActiveBlock>,
     pub ahead: WriteAhead,
     cursor: RefCell<ReadCursor>,
-    may_wait: Cell<bool>,
+    pub may_wait: Cell<bool>,
     damage: RefCell<Vec<Damage>>,
     pub selections: RefCell<Selections>,
     pub is_replicated: bool,
@@ -151,34 +151,40 @@ impl Blocks {
         }
     }
 
-    /// Runs a query whose reads fail with [`Error::Cold`] instead of waiting. The query must not ignore errors.
+    /// Runs a query that ignores errors, and so must not meet [`Error::Cold`].
     #[inline]
-    pub(super) fn without_waiting<T>(&self, query: impl FnOnce() -> T) -> T {
-        self.may_wait.set(false);
+    pub(super) fn waiting<T>(&self, query: impl FnOnce() -> T) -> T {
+        let before = self.may_wait.replace(true);
         let result = query();
-        self.may_wait.set(true);
+        self.may_wait.set(before);
         result
     }
 
-    fn read(
+    /// Reads `length` bytes at `at`. If they are cold, at least `load_min` are loaded.
+    pub(super) fn read(
         &self,
         file: &Arc<dyn File>,
         path: impl FnOnce() -> PathBuf,
-        at: u64,
-        length: usize,
+        (at, length): (u64, usize),
+        load_min: u32,
     ) -> Result<Vec<u8>, Error> {
         if self.may_wait.get() {
             return Ok(read(&**file, at, length)?);
         }
-        let mut bytes = vec![0; length];
-        let cold = || Error::Cold(ColdRead::new(&self.shared.disk, path(), file, at..at + length as u64));
+        let (mut bytes, end) = (vec![0; length], at + (length as u64).max(load_min.into()));
+        let cold = || Error::Cold(ColdRead::new(&self.shared.disk, path(), file, at..end));
         let count = file.read_cached(&mut bytes, at)?.ok_or_else(cold)?;
         bytes.truncate(count);
         Ok(bytes)
     }
 
+    pub(super) fn read_file(&self, path: PathBuf) -> Result<Vec<u8>, Error> {
+        let file = self.shared.disk.open(&path, Open::Read)?;
+        self.read(&file, || path, (0, file.len()? as usize), 0)
+    }
+
     fn read_block(&self, number: u64, at: u64, length: usize) -> Result<Bytes, Unreadable> {
-        let bytes = self.read(&self.file(number)?, || self.shared.block_path(number), at, length);
+        let bytes = self.read(&self.file(number)?, || self.shared.block_path(number), (at, length), 0);
         bytes.map(Bytes::from).map_err(Unreadable::Failed)
     }
 
@@ -260,10 +266,7 @@ impl Blocks {
     fn load_index(&self, block: &Block, detail: Detail) -> Result<Index, Error> {
         work::count(Work::BlockIndex);
         let meta = &block.meta;
-        let path = self.shared.index_path(meta.number);
-        let file = self.shared.disk.open(&path, Open::Read).map_err(Error::from);
-        let bytes = file.and_then(|file| self.read(&file, || path, 0, file.len()? as usize));
-        match parse_index(&self.shared, meta, bytes, detail) {
+        match parse_index(&self.shared, meta, self.read_file(self.shared.index_path(meta.number)), detail) {
             Err(Error::Damaged(damage)) => self.note(damage),
             read => return read,
         }
@@ -322,7 +325,10 @@ impl Blocks {
         let Some(number) = number.filter(|number| block_name(*number) == damage.file) else { return };
         if !self.is_replicated {
             self.note(damage);
-        } else if self.index(at).is_ok_and(|index| self.mark_unreadable(number, index.slots_of(sequences))) {
+        } else if self
+            .waiting(|| self.index(at))
+            .is_ok_and(|index| self.mark_unreadable(number, index.slots_of(sequences)))
+        {
             self.note(damage.repairable());
         }
     }

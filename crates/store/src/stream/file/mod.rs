@@ -153,9 +153,9 @@ impl FileStore {
             return (sequence, Some(timestamp));
         }
         // A read error leaves the first message unknown.
-        let sequence = self.blocks.first_from(0).ok().flatten();
+        let sequence = self.blocks.waiting(|| self.blocks.first_from(0)).ok().flatten();
         let sequence = sequence.unwrap_or_else(|| self.last_sequence.saturating_add(1));
-        let timestamp = self.time_of(sequence).ok().flatten();
+        let timestamp = self.blocks.waiting(|| self.time_of(sequence)).ok().flatten();
         self.first.set(Some((sequence, timestamp)));
         (sequence, timestamp)
     }
@@ -280,12 +280,8 @@ impl StreamStore for FileStore {
         self.next_message(filter, from)
     }
 
-    fn load_cached(&self, sequence: u64) -> Result<Option<Message>, Error> {
-        self.blocks.without_waiting(|| self.load(sequence))
-    }
-
-    fn next_cached(&self, filter: &Filter, from: u64) -> Result<Option<Message>, Error> {
-        self.blocks.without_waiting(|| self.next_message(filter, from))
+    fn set_may_wait(&self, may_wait: bool) {
+        self.blocks.may_wait.set(may_wait);
     }
 
     fn last(&self, filter: &Filter, up_to: u64) -> Result<Option<u64>, Error> {
@@ -323,7 +319,7 @@ impl StreamStore for FileStore {
     }
 
     fn subject_state(&self, literal: &[u8]) -> Option<SubjectState> {
-        self.subjects.get(literal).map(|state| self.exact_state(literal, state))
+        self.subjects.get(literal).map(|state| self.blocks.waiting(|| self.exact_state(literal, state)))
     }
 
     fn for_each_subject(&self, filter: &Filter, visit: &mut dyn FnMut(&[u8], u64) -> bool) {
@@ -331,7 +327,7 @@ impl StreamStore for FileStore {
     }
 
     fn deleted(&self, from: u64, max: usize) -> Vec<RangeInclusive<u64>> {
-        self.gaps(from, max)
+        self.blocks.waiting(|| self.gaps(from, max))
     }
 
     fn remove(&mut self, sequence: u64, erase: bool) -> Result<Option<Removed>, Error> {
@@ -347,7 +343,7 @@ impl StreamStore for FileStore {
     }
 
     fn expired(&self, now: Timestamp, max_age_before: Option<Timestamp>, max: usize) -> Vec<u64> {
-        self.due(now, max_age_before, max)
+        self.blocks.waiting(|| self.due(now, max_age_before, max))
     }
 
     fn next_expiry(&self) -> Option<Timestamp> {

@@ -37,10 +37,19 @@ impl BlockReader {
 
     /// The decrypted and decompressed records of a chunk that has at least one slot.
     pub(super) fn chunk(&self, chunk: u32) -> Result<Bytes, Error> {
+        self.chunk_with(chunk, |file, (at, length)| Ok(read(&**file, at, length)?))
+    }
+
+    /// The same with a function that reads an offset and length.
+    pub(super) fn chunk_with(
+        &self,
+        chunk: u32,
+        read: impl FnOnce(&Arc<dyn File>, (u64, usize)) -> Result<Vec<u8>, Error>,
+    ) -> Result<Bytes, Error> {
         let damaged = |reason| Error::Damaged(self.damage(self.index.chunk_slots(chunk), reason));
         let file = self.file.as_ref().ok_or_else(|| damaged("file is missing"))?;
         let reference = &self.index.chunks[chunk as usize];
-        let stored = read(&**file, u64::from(reference.at), HEADER + reference.stored as usize)?;
+        let stored = read(file, (u64::from(reference.at), HEADER + reference.stored as usize))?;
         decode_chunk(&self.codec, &stored.into(), self.index.chunk_length(chunk), reference).map_err(damaged)
     }
 

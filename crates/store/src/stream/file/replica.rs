@@ -55,7 +55,7 @@ impl ReplicaStore for FileStore {
 
     fn integrity(&self) -> Integrity {
         Integrity {
-            damaged: self.next_damaged(),
+            damaged: self.blocks.waiting(|| self.next_damaged()),
             is_incomplete: self.blocks.is_incomplete.get(),
             failed_lookups: self.blocks.failed_lookups.get(),
         }
@@ -77,8 +77,8 @@ impl ReplicaStore for FileStore {
         Ok(())
     }
 
-    fn scrub(&mut self, cursor: &mut u64, bytes_max: usize) -> bool {
-        self.scrub_from(cursor, bytes_max)
+    fn scrub(&mut self, cursor: &mut u64, budget: &mut usize) -> Result<bool, Error> {
+        self.scrub_from(cursor, budget)
     }
 
     fn write_off_damage(&mut self) -> Vec<Damage> {

@@ -4,56 +4,70 @@
 //! reported in the same way as by a read.
 
 use super::block::IndexLocation;
-use super::reader::{BlockReader, read_index};
+use super::blocks::READ_AHEAD;
+use super::index::Detail;
+use super::reader::{BlockReader, parse_index};
 use super::shared::CHECKPOINT;
 use super::{FileStore, journal};
 use crate::stream::{Damage, Error};
 
 impl FileStore {
-    pub(super) fn scrub_from(&mut self, cursor: &mut u64, bytes_max: usize) -> bool {
-        let mut budget = bytes_max.max(1);
-        while budget > 0 {
+    pub(super) fn scrub_from(&mut self, cursor: &mut u64, budget: &mut usize) -> Result<bool, Error> {
+        while *budget > 0 {
             let at = self.blocks.position_from(*cursor);
             let Some(last) = self.blocks.list.get(at).map(|block| block.meta.last) else {
-                self.scrub_checkpoint();
+                self.scrub_checkpoint()?;
                 self.blocks.release_index();
                 *cursor = 0;
-                return true;
+                return Ok(true);
             };
-            // A block that cannot be opened now, for example for lack of descriptors, waits for the next
-            // pass.
-            *cursor = self.scrub_block(at, *cursor, &mut budget).ok().flatten().unwrap_or(last + 1);
+            match self.scrub_block(at, cursor, budget) {
+                Ok(false) => {}
+                cold @ Err(Error::Cold(_)) => return cold,
+                // A block that cannot be opened now, for example for lack of descriptors, waits for the next pass.
+                Ok(true) | Err(_) => *cursor = last + 1,
+            }
         }
-        false
+        Ok(false)
     }
 
-    /// Returns the sequence to continue with if the budget runs out inside the block.
-    fn scrub_block(&mut self, at: usize, from: u64, budget: &mut usize) -> Result<Option<u64>, Error> {
+    /// Returns false if the budget runs out inside the block.
+    fn scrub_block(&mut self, at: usize, cursor: &mut u64, budget: &mut usize) -> Result<bool, Error> {
         let index = self.blocks.index(at)?.to_shared();
-        let meta = self.blocks.list[at].meta;
-        if from <= meta.base
-            && matches!(self.blocks.list[at].index_location, IndexLocation::File)
-            && let Err(Error::Damaged(damage)) = read_index(&self.blocks.shared, &meta)
-        {
-            self.blocks.note(damage);
-            let block = &mut self.blocks.list[at];
-            (block.index_location, block.meta.index, block.changed) =
-                (IndexLocation::Memory(index.clone()), None, true);
+        let (meta, shared) = (self.blocks.list[at].meta, &self.blocks.shared);
+        if *cursor <= meta.base && matches!(self.blocks.list[at].index_location, IndexLocation::File) {
+            match parse_index(
+                shared,
+                &meta,
+                self.blocks.read_file(shared.index_path(meta.number)),
+                Detail::Layout,
+            ) {
+                Err(Error::Damaged(damage)) => {
+                    self.blocks.note(damage);
+                    let block = &mut self.blocks.list[at];
+                    (block.index_location, block.meta.index, block.changed) =
+                        (IndexLocation::Memory(index.clone()), None, true);
+                }
+                Err(cold @ Error::Cold(_)) => return Err(cold),
+                _ => {}
+            }
         }
         let reader = BlockReader::open(&self.blocks.shared, meta.number, index)?;
         let (block, index) = (&self.blocks.list[at], &reader.index);
-        let mut next = index.slot_from(from);
+        let mut next = index.slot_from(*cursor);
         while let Some(first) = block.live_from(next) {
+            *cursor = index.sequence(first);
             if *budget == 0 {
-                return Ok(Some(index.sequence(first)));
+                return Ok(false);
             }
             let chunk = index.chunk_of(first);
             if index.chunks[chunk as usize].stored == 0 {
                 break;
             }
             next = index.chunk_slots(chunk).end;
-            *budget = budget.saturating_sub(index.chunk_length(chunk) as usize);
-            match reader.chunk(chunk) {
+            let path = || self.blocks.shared.block_path(meta.number);
+            match reader.chunk_with(chunk, |file, span| self.blocks.read(file, path, span, READ_AHEAD)) {
+                Err(cold @ Error::Cold(_)) => return Err(cold),
                 Ok(records) => (first..next)
                     .filter(|slot| !block.dead.contains(*slot))
                     .filter_map(|slot| reader.message(&records, chunk, slot).err())
@@ -65,26 +79,29 @@ impl FileStore {
                 }
                 Err(error) => self.blocks.note(error.damage()),
             }
+            *budget = budget.saturating_sub(index.chunk_length(chunk) as usize);
         }
-        Ok(None)
+        Ok(true)
     }
 
-    fn scrub_checkpoint(&mut self) {
+    fn scrub_checkpoint(&mut self) -> Result<(), Error> {
         let (shared, expected) = (&self.blocks.shared, self.checkpoints.journal);
         if self.checkpoints.running.is_some() || self.checkpoints.needs_base || expected.base == 0 {
-            return;
+            return Ok(());
         }
-        let is_damaged = match shared.read_all(&shared.path(CHECKPOINT)) {
+        let is_damaged = match self.blocks.read_file(shared.path(CHECKPOINT)) {
             Ok(bytes) => {
                 let found = journal::frames(shared.identity, &bytes);
                 found.has_bad_copy || found.damaged || found.len != expected.len
             }
-            Err(error) => error.is_not_found(),
+            Err(Error::Disk(error)) => error.is_not_found(),
+            Err(cold) => return Err(cold),
         };
         if is_damaged {
             self.checkpoints.needs_base = true;
             let reason = "a record is damaged; the next checkpoint rewrites the file".to_owned();
             self.blocks.note(Damage { file: CHECKPOINT.to_owned(), sequences: None, reason });
         }
+        Ok(())
     }
 }

@@ -46,6 +46,7 @@ fn reads_from_a_slow_disk_overlap_and_delay_no_other_stream() {
     for (path, requests) in [
         ("DIRECT.GET.OLD", gets.clone()),
         ("STREAM.MSG.GET.OLD", gets),
+        ("DIRECT.GET.OLD", vec![json!({"seq": 1, "batch": MESSAGES})]),
         ("CONSUMER.MSG.NEXT.OLD.C", vec![json!({"batch": MESSAGES, "no_wait": true})]),
     ] {
         let mut bed = Testbed::new(1);
@@ -83,7 +84,7 @@ fn reads_from_a_slow_disk_overlap_and_delay_no_other_stream() {
 }
 
 #[test]
-fn a_snapshot_from_a_slow_disk_delays_no_other_stream() {
+fn copying_and_verifying_a_stream_on_a_slow_disk_delays_no_other_stream() {
     const LATENCY: u64 = 20 * MILLISECOND;
     let mut bed = Testbed::new(3);
     let placement = json!({"placement": {"tags": ["n0"]}});
@@ -100,8 +101,14 @@ fn a_snapshot_from_a_slow_disk_delays_no_other_stream() {
         latencies.extend(bed.acked(ticket));
         assert!(latencies.len() < 10_000, "no snapshot was installed");
     }
-    // The scrub and the digests still read on the shard, once a second.
-    assert!(latencies.iter().filter(|own| **own > LATENCY).count() <= 1, "{latencies:?}");
+    // The scrub and the digests follow.
+    for _ in 0..1000 {
+        let ticket = bed.publish(0, "OTHER", 10);
+        bed.wait(ticket);
+        latencies.extend(bed.acked(ticket));
+        bed.run_for(LATENCY / 4);
+    }
+    assert_eq!(latencies.iter().enumerate().find(|(_, own)| **own > LATENCY / 2), None);
 }
 
 #[test]

@@ -107,7 +107,7 @@ impl Replica {
                 announce_mirror_state(&self.local, cx);
                 self.subscriber(cx).update_fallback(cx);
             }
-            Effect::Read(read) => cx.spawn_read(self.local.group, read),
+            Effect::Read(read, priority) => cx.spawn_read(self.local.group, read, priority),
             Effect::Checkpoint => self.begin_checkpoint(cx),
             Effect::Erased => {
                 if self.local.is_durable() {

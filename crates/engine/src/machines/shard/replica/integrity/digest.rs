@@ -9,10 +9,11 @@ use std::time::Duration;
 
 use jetstream::ClusterVersion;
 use multiraft::NodeId;
-use store::stream::{Error as StoreError, Filter, StreamStore};
+use store::stream::{Error as StoreError, StreamStore};
 use twox_hash::XxHash3_64;
 
-use super::comparison::{DIGEST_VERSION, Progress, RANGE_BYTES, RANGE_MESSAGES, Step};
+use super::comparison::{DIGEST_VERSION, Progress, Step};
+use super::prefetch::{Prefetch, Range};
 use super::{Integrity, PendingCheck};
 use crate::base::host::Lane;
 use crate::catalogue::ReplicaId;
@@ -92,9 +93,24 @@ impl Integrity {
 
     fn check_requested(&mut self, local: &mut Local, cx: &mut Context, leader: NodeId, check: Check) {
         self.pending_check = Some(Box::new(PendingCheck { check, leader }));
-        if local.applied.index >= check.index || !local.is_readable() {
+        if local.applied.index > check.index || !local.is_readable() {
             let is_at_index = local.applied.index == check.index;
             self.answer_check(local, cx, is_at_index);
+        } else if local.applied.index == check.index {
+            // The next entry would end the wait, so the digest is still that of this index.
+            self.prefetch = Some(Prefetch::new(check.sweep_from.into_iter().chain([check.newest_from])));
+            self.continue_prefetch(local, cx);
+        }
+    }
+
+    pub(super) fn continue_prefetch(&mut self, local: &mut Local, cx: &mut Context) {
+        let Some(prefetch) = self.prefetch.as_mut().filter(|_| local.is_readable()) else { return };
+        local.touch(cx);
+        if local.call(cx, |stream, _, effects| prefetch.advance(stream.store(), effects)) {
+            self.prefetch = None;
+            if self.check_index() == Some(local.applied.index) {
+                self.answer_check(local, cx, true);
+            }
         }
     }
 
@@ -124,6 +140,13 @@ impl Integrity {
             leader,
             DigestFrame::Answer { check, replica: local.descriptor.replica, result },
         );
+        // The next check of a busy stream leaves no time to load its range.
+        if let Some(next) =
+            result.and_then(|own| own.sweep_next).filter(|_| local.applied.index < check.index)
+        {
+            self.prefetch = Some(Prefetch::new([next]));
+            self.continue_prefetch(local, cx);
+        }
         local.touch(cx);
     }
 
@@ -190,20 +213,14 @@ fn hash_range(
     from: u64,
     hasher: &mut XxHash3_64,
 ) -> Result<Option<u64>, StoreError> {
-    let (mut next, mut bytes) = (from, 0);
-    for _ in 0..RANGE_MESSAGES {
-        let Some(message) = store.next(&Filter::All, next)? else { return Ok(None) };
+    let mut range = Range::new(from);
+    while let Some(message) = range.read(store)? {
         hasher.write(&message.sequence.to_le_bytes());
         hasher.write(&message.timestamp.0.to_le_bytes());
         for part in [&message.subject, &message.headers, &message.payload] {
             hasher.write(&(part.len() as u64).to_le_bytes());
             hasher.write(part);
-            bytes += part.len() as u64;
-        }
-        next = message.sequence + 1;
-        if bytes >= RANGE_BYTES {
-            break;
         }
     }
-    Ok(Some(next))
+    Ok(range.next)
 }

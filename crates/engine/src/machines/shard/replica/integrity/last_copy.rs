@@ -1,5 +1,7 @@
 //! Verifies a leader's copy before a scale-down deletes all others, while they can still repair it.
 
+use jetstream::stream::transfer::ScrubCursor;
+
 use crate::machines::shard::context::{Context, Phase};
 use crate::machines::shard::replica::local::Local;
 
@@ -11,9 +13,8 @@ pub(super) enum LastCopy {
     /// No scale-down waits.
     #[default]
     Idle,
-    /// The scrub continues at the sequence `cursor`.
     Reading {
-        cursor: u64,
+        cursor: ScrubCursor,
         was_damaged: bool,
     },
     /// All is read, and the damage has to be repaired durably.
@@ -35,17 +36,18 @@ impl LastCopy {
             && cx.raft.membership(local.group).is_some_and(|members| members.voters.len() > 1);
         match self {
             _ if !is_last => *self = Self::Idle,
-            Self::Idle => *self = Self::Reading { cursor: 0, was_damaged: false },
+            Self::Idle => *self = Self::Reading { cursor: ScrubCursor::default(), was_damaged: false },
             _ => {}
         }
         let is_damaged = |local: &Local| local.stream.damaged().is_some() || local.stream.needs_rebuild();
         match self {
             Self::Reading { cursor, was_damaged } => {
-                let is_read = local.stream.scrub(cursor, STEP_BYTES);
+                let is_read =
+                    local.call(cx, |stream, _, effects| stream.scrub(effects, cursor, &mut { STEP_BYTES }));
                 *was_damaged |= is_damaged(local);
                 if is_read {
                     *self = if *was_damaged { Self::Repairing } else { Self::Verified };
-                } else if cx.phase == Phase::Running {
+                } else if cx.phase == Phase::Running && !cursor.is_waiting() {
                     cx.agenda.applying.insert(local.group);
                 }
                 local.touch(cx);

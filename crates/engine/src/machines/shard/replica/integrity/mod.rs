@@ -3,6 +3,7 @@
 mod comparison;
 mod digest;
 mod last_copy;
+mod prefetch;
 mod repair;
 
 use multiraft::NodeId;
@@ -15,6 +16,7 @@ use crate::machines::shard::context::Context;
 use crate::peer::frame::Check;
 use comparison::Comparison;
 use last_copy::LastCopy;
+use prefetch::Prefetch;
 pub(in crate::machines::shard) use repair::serve_repair;
 
 #[derive(Default)]
@@ -22,12 +24,13 @@ pub(in crate::machines::shard) struct Integrity {
     /// Only a leader compares.
     comparison: Comparison,
     pending_check: Option<Box<PendingCheck>>,
+    prefetch: Option<Box<Prefetch>>,
     /// Repair requests sent for the current damage.
     repair_attempts: u32,
     last_copy: LastCopy,
 }
 
-/// A check whose index the replica has not applied yet.
+/// A check whose index the replica has not applied yet, or whose messages are being loaded.
 struct PendingCheck {
     check: Check,
     leader: NodeId,
@@ -58,6 +61,14 @@ impl Integrity {
         self.last_copy.advance(local, cx, is_busy);
     }
 
+    /// Continues the verifications that have waited for the disk.
+    pub(crate) fn read_done(&mut self, local: &mut Local, cx: &mut Context) {
+        if self.holds_scale_down() {
+            cx.agenda.applying.insert(local.group);
+        }
+        self.continue_prefetch(local, cx);
+    }
+
     /// Accepts the copy as it is, in a rescue.
     pub(super) fn write_off_damage(&mut self, local: &mut Local) {
         local.condition.enter(StoreCondition::Intact);
@@ -67,7 +78,7 @@ impl Integrity {
 
     pub(super) fn stage_changed(&mut self, stage: Stage) {
         if !stage.applies() {
-            self.pending_check = None;
+            (self.pending_check, self.prefetch) = (None, None);
         }
         if !stage.is_leader() {
             self.comparison = Comparison::default();
