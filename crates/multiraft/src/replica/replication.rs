@@ -187,10 +187,12 @@ impl Replica {
             entry.index == index
                 && (index <= self.log().start().index || self.log().term_at(index) == Some(entry.term))
         });
-        if let Some(leadership) = &mut self.leadership {
-            leadership.requested.retain(|requested| *requested != first);
-            leadership.has_read_failed |= !is_valid || entries.is_empty();
-        }
+        // The read of an earlier leadership can end late, and be of another history.
+        let Some(leadership) = self.leadership.as_mut().filter(|own| own.requested.contains(&first)) else {
+            return is_valid;
+        };
+        leadership.requested.retain(|requested| *requested != first);
+        leadership.has_read_failed |= !is_valid || entries.is_empty();
         if is_valid {
             self.replicate(shared, entries);
         }

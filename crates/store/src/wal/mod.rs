@@ -96,6 +96,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
+pub use self::read::Located;
 use crate::crypt::{self, Entropy, Keyring};
 use crate::disk::{self, Disk};
 use groups::Table;

@@ -2,11 +2,13 @@
 
 use std::borrow::Cow;
 use std::ops::Range;
+use std::sync::Arc;
 
 use bytes::Bytes;
 
 use crate::crypt::FileKey;
-use crate::record::{self, HEADER_BYTES};
+use crate::disk::File;
+use crate::record::{self, HEADER_BYTES, Identity};
 
 use super::format::{Body, aligned};
 use super::groups::Run;
@@ -21,49 +23,95 @@ impl Wal {
     /// `bytes_max`, but returns at least one entry. A missing first entry is an error; a later missing entry
     /// ends the result.
     pub fn read(&self, group: GroupId, range: Range<u64>, bytes_max: usize) -> Result<Vec<Entry>, Error> {
-        let mut entries = Vec::new();
-        let mut bytes = 0;
-        let mut next = range.start;
-        while next < range.end && (entries.is_empty() || bytes < bytes_max) {
-            let Some(run) = self.run(group, next) else {
-                if entries.is_empty() {
-                    return Err(Error::Missing { group, index: next });
-                }
-                break;
-            };
-            let end = run.end().min(range.end);
-            self.read_run(group, run, next..end, &mut |entry| {
-                bytes += entry.payload.len();
-                next = entry.index + 1;
-                entries.push(entry);
-                bytes < bytes_max
-            })?;
-        }
+        let (mut entries, mut bytes) = (Vec::new(), 0);
+        self.locate(group, range, usize::MAX)?.read_with(&self.buffer, &mut |entry| {
+            bytes += entry.payload.len();
+            entries.push(entry);
+            bytes < bytes_max
+        })?;
         Ok(entries)
+    }
+
+    /// Finds the first entries of `range` for a read on another thread. Those that were not flushed are unreadable there.
+    pub fn locate(&self, group: GroupId, range: Range<u64>, runs_max: usize) -> Result<Located, Error> {
+        let (mut runs, mut next) = (Vec::new(), range.start);
+        while next < range.end
+            && runs.len() < runs_max
+            && let Some(run) = self.run(group, next)
+        {
+            let segment =
+                self.table.segment(run.segment).ok_or(Error::Missing { group, index: run.first })?;
+            let Segment { sequence, identity, end, .. } = *segment;
+            let (file, key) = (Arc::clone(&segment.file), segment.key.clone());
+            let is_newest = sequence == self.table.newest().sequence;
+            runs.push((
+                run,
+                next..run.end().min(range.end),
+                Source { sequence, identity, file, key, end, is_newest },
+            ));
+            next = run.end();
+        }
+        if runs.is_empty() && !range.is_empty() {
+            return Err(Error::Missing { group, index: next });
+        }
+        Ok(Located { group, runs })
     }
 
     fn run(&self, group: GroupId, index: u64) -> Option<Run> {
         let group = self.table.get(group).filter(|group| index > group.released)?;
         group.run(index).copied()
     }
+}
 
-    /// Passes the `wanted` entries of a run to `take`, until it returns false.
+/// The places of consecutive entries. If their segment is reused meanwhile, its checksums no longer match.
+#[derive(Debug)]
+pub struct Located {
+    group: GroupId,
+    /// Each with the entries that are wanted from it.
+    runs: Vec<(Run, Range<u64>, Source)>,
+}
+
+/// The part of a [`Segment`] that a read needs.
+#[derive(Debug)]
+struct Source {
+    sequence: u64,
+    identity: Identity,
+    file: Arc<dyn File>,
+    key: Option<Arc<FileKey>>,
+    end: u64,
+    is_newest: bool,
+}
+
+impl Located {
+    /// Passes the entries to `take`, until it returns false.
+    pub fn read(&self, take: &mut dyn FnMut(Entry) -> bool) -> Result<(), Error> {
+        self.read_with(&[], take)
+    }
+
+    fn read_with(&self, unwritten: &[u8], take: &mut dyn FnMut(Entry) -> bool) -> Result<(), Error> {
+        for (run, wanted, segment) in &self.runs {
+            let window = Window { unwritten, segment, start: u64::from(run.offset), bytes: Vec::new() };
+            if !self.read_run(window, run, wanted, take)? {
+                break;
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns false as soon as `take` does.
     fn read_run(
         &self,
-        group: GroupId,
-        run: Run,
-        wanted: Range<u64>,
+        mut window: Window<'_>,
+        run: &Run,
+        wanted: &Range<u64>,
         take: &mut dyn FnMut(Entry) -> bool,
-    ) -> Result<(), Error> {
-        let Some(segment) = self.table.segment(run.segment) else {
-            return Err(Error::Missing { group, index: run.first });
-        };
-        let mut window = Window { wal: self, segment, start: u64::from(run.offset), bytes: Vec::new() };
+    ) -> Result<bool, Error> {
+        let (group, segment) = (self.group, window.segment);
         let mut offset = window.start;
         let mut expected = run.first;
         while expected < wanted.end {
             let (bytes, next) = window.frame(offset)?;
-            let body = decrypt_body(segment.key.as_ref(), segment.sequence, offset, bytes);
+            let body = decrypt_body(segment.key.as_deref(), segment.sequence, offset, bytes);
             let body = body.map_err(|reason| damaged(segment, offset..next, reason))?;
             let Some(decoded) = Body::decode(&body) else {
                 return Err(damaged(segment, offset..next, "undecodable frame".to_owned()));
@@ -84,21 +132,22 @@ impl Wal {
                     let entry =
                         || Entry { index, term, is_membership, payload: Bytes::copy_from_slice(payload) };
                     if index >= wanted.start && !take(entry()) {
-                        return Ok(());
+                        return Ok(false);
                     }
                 }
                 _ => {}
             }
             offset = next;
         }
-        Ok(())
+        Ok(true)
     }
 }
 
 /// A read buffer over part of a segment.
 struct Window<'a> {
-    wal: &'a Wal,
-    segment: &'a Segment,
+    /// The frames that follow the end of the newest segment's file.
+    unwritten: &'a [u8],
+    segment: &'a Source,
     start: u64,
     bytes: Vec<u8>,
 }
@@ -126,7 +175,6 @@ impl Window<'_> {
         if self.at(offset).len() >= length {
             return Ok(());
         }
-        let is_newest = self.segment.sequence == self.wal.table.newest().sequence;
         let on_disk = self.segment.end;
         self.start = offset;
         self.bytes.clear();
@@ -135,9 +183,9 @@ impl Window<'_> {
         self.bytes.resize(from_disk as usize, 0);
         let read = self.segment.file.read_at(&mut self.bytes, offset)?;
         self.bytes.truncate(read);
-        if is_newest && offset + want > on_disk && read as u64 == from_disk {
+        if self.segment.is_newest && offset + want > on_disk && read as u64 == from_disk {
             let skip = offset.saturating_sub(on_disk) as usize;
-            let rest = self.wal.buffer.get(skip..).unwrap_or_default();
+            let rest = self.unwritten.get(skip..).unwrap_or_default();
             self.bytes.extend_from_slice(&rest[..rest.len().min((want - from_disk) as usize)]);
         }
         Ok(())
@@ -156,7 +204,7 @@ pub(super) fn decrypt_body<'a>(
     opened.map(Cow::Owned).map_err(|error| error.to_string())
 }
 
-fn damaged(segment: &Segment, range: Range<u64>, reason: String) -> Error {
+fn damaged(segment: &Source, range: Range<u64>, reason: String) -> Error {
     let file = segment_name(segment.sequence);
     Error::Damaged(Damage { segment: segment.sequence, file, range: Some(range), reason })
 }

@@ -290,7 +290,7 @@ impl Recovery<'_> {
             ScanResult::default()
         };
         let segment = self.wal.table.newest_mut();
-        segment.key = key;
+        segment.key = key.map(Arc::new);
         segment.end = outcome.end;
         if base.is_none() {
             segment.unsummarized.skip_to(outcome.end);

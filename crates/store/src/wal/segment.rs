@@ -20,7 +20,7 @@ pub(super) struct Segment {
     pub(super) sequence: u64,
     pub(super) identity: Identity,
     pub(super) file: Arc<dyn File>,
-    pub(super) key: Option<FileKey>,
+    pub(super) key: Option<Arc<FileKey>>,
     /// The length of the file, including zero-filled space and stale data.
     pub(super) len: u64,
     /// The end of the frames written to the file.
@@ -154,8 +154,10 @@ impl Wal {
                 (link.sequence, file)
             }
         };
-        let mut segment =
-            Segment { key, ..Segment::new(link.sequence, header.identity(), file, 0, self.position) };
+        let mut segment = Segment {
+            key: key.map(Arc::new),
+            ..Segment::new(link.sequence, header.identity(), file, 0, self.position)
+        };
         let mut bytes = header.encode();
         if let Some(previous) = self.table.segment(link.previous) {
             let summary = previous.unsummarized.encode(previous.sequence, previous.end);

@@ -7,13 +7,13 @@
 //! other error, and every failed sync, ends it until the server restarts.
 
 mod block_syncs;
+mod follower_read;
 mod idle;
 mod space;
 #[cfg(test)]
 mod tests;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
-use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
@@ -299,7 +299,8 @@ impl WalWriter {
                 return Ok(());
             }
             Record::Read(ref range, bytes_max) => {
-                self.read(id, range.clone(), bytes_max);
+                self.wal.flush()?;
+                follower_read::spawn(&self.shared, &self.wal, id, range.clone(), bytes_max);
                 return Ok(());
             }
         };
@@ -330,35 +331,6 @@ impl WalWriter {
         }
         self.shared.health.require_restart(format!("group {group} is unreadable: {error}"));
         Ok(())
-    }
-
-    /// Reads entries for a lagging follower. If they are unreadable, the follower gets a snapshot instead.
-    fn read(&self, group: GroupId, range: Range<u64>, bytes_max: usize) {
-        let first = range.start;
-        let read = self.wal.read(in_wal(group), range, bytes_max).unwrap_or_else(|error| {
-            tracing::debug!("JetStream cannot read entry {first} of group {group}: {error}");
-            Vec::new()
-        });
-        let convert = |wal::Entry { index, term, is_membership, payload }| Entry {
-            index,
-            term,
-            is_membership,
-            payload,
-        };
-        let (mut reader, mut bytes) = (self.shared.storage.reference_reader(group), 0);
-        let expand = |mut entry: Entry| {
-            if bytes >= bytes_max.max(1) {
-                return None;
-            }
-            if stub::is_stub(&entry) {
-                // The messages may have been deleted since a checkpoint covered them.
-                entry.payload = stub::expand(&entry.payload, &mut reader).ok()?;
-            }
-            bytes += entry.payload.len();
-            Some(entry)
-        };
-        let entries = read.into_iter().map(convert).map_while(expand).collect();
-        self.shared.post_wal_event(self.shared.owner(group), WalEvent::Entries { group, first, entries });
     }
 
     fn sync(&mut self) -> Result<(), wal::Error> {

@@ -17,9 +17,9 @@ use crate::runtime::input::ShardInput;
 
 const GROUP: GroupId = GroupId(16);
 
-/// A host that only has a clock. With a disk, each change to that takes a millisecond.
+/// A host that has a clock, and collects jobs. With a disk, each change to that takes a millisecond.
 #[derive(Default)]
-struct Clock(Mutex<Now>, OnceLock<Arc<FaultDisk>>);
+struct Clock(Mutex<Now>, OnceLock<Arc<FaultDisk>>, Mutex<Vec<Job>>);
 
 impl Host for Clock {
     fn now(&self) -> Now {
@@ -48,8 +48,8 @@ impl Host for Clock {
     fn write_wal_in_place(&self, _: &Batch) -> Option<bool> {
         unreachable!()
     }
-    fn spawn(&self, _: Job) {
-        unreachable!()
+    fn spawn(&self, job: Job) {
+        self.2.lock().push(job);
     }
 }
 
@@ -186,4 +186,17 @@ fn the_sync_of_a_block_counts_towards_the_sync_time() {
     };
     // The block's file and the two directories above it.
     assert_eq!(sync_micros(true) - sync_micros(false), 3000);
+}
+
+#[test]
+fn a_commit_does_not_wait_for_the_read_of_a_follower() {
+    let (mut writer, host, _) = start(SyncPolicy::BeforeAck);
+    writer.write(vec![batch((1..=60).map(entry).chain([Record::Read(2..61, 58_500)]))]);
+    assert_eq!(writer.shared.wal.syncs.load(Relaxed), 1);
+    assert!(!events(&writer).iter().any(|event| matches!(event, WalEvent::Entries { .. })));
+    host.2.lock().pop().unwrap()();
+    let [WalEvent::Entries { first: 2, entries, .. }] = &events(&writer)[..] else {
+        panic!("expected entries")
+    };
+    assert!(entries.iter().map(|entry| entry.index).eq(2..=60));
 }
