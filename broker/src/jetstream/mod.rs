@@ -99,6 +99,7 @@ impl JetStream {
         self.host.readers.stop();
         self.host.background_readers.stop();
         self.host.wal.stop();
+        self.host.syncers.stop();
     }
 }
 

@@ -69,6 +69,10 @@ pub trait Host: Send + Sync {
     fn write_wal_in_place(&self, batch: &Batch) -> Option<bool>;
     /// Runs a job in the background.
     fn spawn(&self, job: Job);
+    /// Runs the syncs of a commit, if possible at the same time, and returns after the last.
+    fn sync_together(&self, syncs: Vec<Job>) {
+        syncs.into_iter().for_each(|sync| sync());
+    }
     /// Runs a job that only reads. It should queue only behind reads of the same priority.
     fn spawn_read(&self, _priority: Priority, job: Job) {
         self.spawn(job);

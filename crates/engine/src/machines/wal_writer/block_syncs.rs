@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use multiraft::GroupId;
 use store::stream::WrittenAhead;
 
+use crate::base::host::{Host, Job};
 use crate::base::wal_batch::Record;
 
 /// The block files that a commit syncs, by group.
@@ -43,12 +44,16 @@ impl<'a> BlockSyncs<'a> {
     ///
     /// A stub must never be durable before its chunks, so this comes before the WAL write. If a sync fails, the
     /// group's entries are logged whole, and only its own next checkpoint fails.
-    pub(super) fn run(mut self) -> BTreeSet<GroupId> {
-        self.0.retain(|group, files| {
-            (files.chunks.iter().try_for_each(|chunk| chunk.sync()))
-                .inspect_err(|error| tracing::debug!("JetStream logs the messages of group {group}: {error}"))
-                .is_ok()
-        });
-        self.0.into_keys().collect()
+    pub(super) fn run(self, host: &dyn Host) -> BTreeSet<GroupId> {
+        let (sender, synced) = std::sync::mpsc::channel();
+        let job = |(group, files): (GroupId, Files<'_>)| -> Job {
+            let (sender, chunks) = (sender.clone(), Vec::from_iter(files.chunks.into_iter().cloned()));
+            Box::new(move || match chunks.iter().try_for_each(WrittenAhead::sync) {
+                Ok(()) => _ = sender.send(group),
+                Err(error) => tracing::debug!("JetStream logs the messages of group {group}: {error}"),
+            })
+        };
+        host.sync_together(self.0.into_iter().map(job).collect());
+        synced.try_iter().collect()
     }
 }

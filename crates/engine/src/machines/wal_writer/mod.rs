@@ -255,7 +255,7 @@ impl WalWriter {
             return BTreeSet::new();
         }
         let began = self.now();
-        let synced = blocks.run();
+        let synced = blocks.run(&*self.shared.host);
         self.block_sync_time += self.now().saturating_sub(began);
         synced
     }
