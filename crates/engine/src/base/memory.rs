@@ -88,7 +88,7 @@ impl WorkingMemory {
 
     /// When `balance` has to run even if the shard is idle.
     pub(crate) fn deadline(&self, cache: &Cache) -> Option<Timestamp> {
-        (cache.bytes() > 0).then(|| Timestamp(self.age_at.load(Relaxed)))
+        cache.needs_aging().then(|| Timestamp(self.age_at.load(Relaxed)))
     }
 }
 

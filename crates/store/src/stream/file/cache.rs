@@ -9,7 +9,7 @@
 //! message.
 
 use std::collections::{BTreeMap, VecDeque};
-use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::Relaxed};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use bytes::Bytes;
@@ -118,12 +118,14 @@ struct Entries {
 pub struct Cache {
     bytes_max: AtomicUsize,
     entries: Mutex<Entries>,
+    /// Changed under the lock.
+    needs_aging: AtomicBool,
 }
 
 impl Cache {
     /// A cache that holds at most this many bytes.
     pub fn new(bytes_max: usize) -> Self {
-        Self { bytes_max: AtomicUsize::new(bytes_max), entries: Mutex::default() }
+        Self { bytes_max: AtomicUsize::new(bytes_max), entries: Mutex::default(), needs_aging: false.into() }
     }
 
     /// The size limit.
@@ -142,6 +144,11 @@ impl Cache {
         self.lock().bytes()
     }
 
+    /// Whether [`Self::age`] may have entries left to drop. It takes no lock.
+    pub fn needs_aging(&self) -> bool {
+        self.needs_aging.load(Relaxed)
+    }
+
     /// Drops the entries that were not used during the last five calls. Calling this periodically frees the
     /// memory of idle streams.
     pub fn age(&self) {
@@ -157,6 +164,7 @@ impl Cache {
         let dropped: Vec<Entry> = unused.into_iter().filter_map(|key| entries.remove(key)).collect();
         if entries.by_key.is_empty() {
             entries.misses = HashMap::new();
+            self.needs_aging.store(false, Relaxed);
         }
         // Freeing takes time, so it happens outside the lock.
         drop(entries);
@@ -243,6 +251,7 @@ impl Cache {
         let queue = &mut entries.queues[segment as usize];
         queue.keys.insert(used, key);
         queue.bytes += weight;
+        self.needs_aging.store(true, Relaxed);
         entries.shrink(bytes_max);
     }
 
