@@ -3,6 +3,7 @@
 //! The server publishes dead letters with its own rights. Only the server where a request enters knows the
 //! requester's permissions, so the check runs there, whichever server, cluster or domain holds the stream. The
 //! consumers of a backup arrive later and compressed, so a restore request takes the permissions along instead.
+//! So does `PROBLEMS`, whose answer must show only what the requester may read.
 
 use std::sync::Arc;
 
@@ -22,22 +23,24 @@ use serde::Deserialize;
 use super::dispatch::Dispatch;
 use super::{Account, Message, Origin, Sink, Subscription};
 
-/// The requests that bring a consumer's configuration.
+/// The requests that bring a consumer's configuration, or need the requester's permissions.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Endpoint {
     Create,
     Import,
     Restore,
+    Problems,
 }
 
 impl Endpoint {
     #[inline(never)]
     fn of(subject: &[u8]) -> Option<Self> {
-        let paths: [(&[u8], Self); 4] = [
+        let paths: [(&[u8], Self); 5] = [
             (b"API.CONSUMER.CREATE.", Self::Create),
             (b"API.CONSUMER.DURABLE.CREATE.", Self::Create),
             (b"API.STREAM.IMPORT.", Self::Import),
             (b"API.STREAM.RESTORE.", Self::Restore),
+            (b"API.PROBLEMS", Self::Problems),
         ];
         let rest = subject.strip_prefix(b"$JS.")?;
         let after_domain = rest.splitn(2, |byte| *byte == b'.').nth(1).unwrap_or_default();
@@ -93,7 +96,7 @@ fn is_provisioner(permissions: &Permissions) -> bool {
 
 /// Whether a message needs [`Dispatch::guard_dead_letters`]. It is cheap enough for the publish path.
 #[inline]
-pub(super) fn may_create_consumer(subject: &[u8], message: &Message<'_>) -> bool {
+pub(super) fn needs_guard(subject: &[u8], message: &Message<'_>) -> bool {
     message.reply.is_some() && subject.starts_with(b"$JS.") && Endpoint::of(subject).is_some()
 }
 
@@ -117,7 +120,13 @@ impl Dispatch<'_> {
                 }
                 Err(_) => Verdict::Passed,
             },
-            Some(Endpoint::Restore) => self.add_scopes(exporter),
+            Some(Endpoint::Restore) => self.add_scopes(exporter, ""),
+            Some(Endpoint::Problems) => {
+                match str::from_utf8(to).ok().and_then(|to| to.strip_suffix("PROBLEMS")) {
+                    Some(api_prefix) => self.add_scopes(exporter, api_prefix),
+                    None => Verdict::Passed,
+                }
+            }
             None => Verdict::Passed,
         }
     }
@@ -149,9 +158,11 @@ impl Dispatch<'_> {
     }
 
     /// Adds the limits that [`Self::check`] would apply to the request's headers.
-    fn add_scopes(&mut self, exporter: Option<&Account>) -> Verdict {
+    fn add_scopes(&mut self, exporter: Option<&Account>, api_prefix: &str) -> Verdict {
         let imported = exporter.map(|exporter| self.imported_scope(exporter));
-        let scopes = Vec::from_iter(self.publisher_scope().into_iter().chain(imported));
+        let scopes = self.publisher_scope(!api_prefix.is_empty()).into_iter().chain(imported);
+        let scopes =
+            Vec::from_iter(scopes.map(|scope| PublishScope { api_prefix: api_prefix.into(), ..scope }));
         if scopes.is_empty() {
             return Verdict::Passed;
         }
@@ -172,13 +183,13 @@ impl Dispatch<'_> {
     }
 
     /// `None` if the publisher has no publish rules.
-    fn publisher_scope(&self) -> Option<PublishScope> {
+    fn publisher_scope(&self, with_api: bool) -> Option<PublishScope> {
         match self.origin {
             Origin::Client(client) => match client.binding() {
-                Some(binding) => scope_of(&binding.permissions.as_ref()?.publish),
+                Some(binding) => scope_of(&binding.permissions.as_ref()?.publish, with_api),
                 None => Some(PublishScope::default()),
             },
-            origin => scope_of(&origin.leaf()?.permissions()?.receive),
+            origin => scope_of(&origin.leaf()?.permissions()?.receive, with_api),
         }
     }
 
@@ -192,7 +203,7 @@ impl Dispatch<'_> {
         let is_whole = |pattern: &[u8]| !(exporter.has_mappings() && subject::has_wildcard(pattern));
         imports.retain(|import| is_whole(&import.subject) && leads_to(import, exporter, &import.subject));
         let allow = imports.iter().filter_map(|import| str::from_utf8(&import.subject).ok());
-        PublishScope { allow: allow.map(str::to_owned).collect(), deny: Vec::new() }
+        PublishScope { allow: allow.map(str::to_owned).collect(), ..PublishScope::default() }
     }
 
     fn may_publish(&self, subject: &[u8]) -> bool {
@@ -223,15 +234,18 @@ fn leads_to(subscription: &Subscription, exporter: &Account, subject: &[u8]) -> 
 }
 
 /// `None` if the rules allow everything.
-fn scope_of(rules: &Rules) -> Option<PublishScope> {
+fn scope_of(rules: &Rules, with_api: bool) -> Option<PublishScope> {
     // A dead-letter subject is UTF-8, and never starts with `$JS.`.
     let texts = |patterns: &PatternList| {
         let texts = patterns.iter().filter_map(|pattern| str::from_utf8(&pattern.subject).ok());
-        Vec::from_iter(texts.filter(|text| !text.starts_with("$JS.")).map(str::to_owned))
+        Vec::from_iter(texts.filter(|text| with_api || !text.starts_with("$JS.")).map(str::to_owned))
     };
     let (allow, deny) = (rules.allow.as_ref().map(texts), texts(&rules.deny));
-    (allow.is_some() || !deny.is_empty())
-        .then(|| PublishScope { allow: allow.unwrap_or_else(|| vec![">".to_owned()]), deny })
+    (allow.is_some() || !deny.is_empty()).then(|| PublishScope {
+        allow: allow.unwrap_or_else(|| vec![">".to_owned()]),
+        deny,
+        ..PublishScope::default()
+    })
 }
 
 #[cfg(test)]

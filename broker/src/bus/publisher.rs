@@ -18,7 +18,7 @@ use subject::InvalidSubject;
 
 use super::accounts::deliver::{Crossing, Import, requester_of};
 use super::congestion::{Congestion, Stall, is_congested, paces_consumer};
-use super::dead_letter_guard::{Verdict, may_create_consumer};
+use super::dead_letter_guard::{Verdict, needs_guard};
 use super::dispatch::{Dispatch, Finished, remove_finished};
 use super::message_trace::{self, Trace};
 use super::routed_replies::{INTERNAL, Prefix};
@@ -120,7 +120,7 @@ impl Publisher {
     /// receivers.
     #[inline]
     pub fn send_from_client(&mut self, account: &Arc<Account>, client: &Client, message: Message<'_>) -> u32 {
-        if may_create_consumer(message.subject, &message) {
+        if needs_guard(message.subject, &message) {
             return self.send_guarded(account, client, message);
         }
         self.send_admitted(account, client, message)

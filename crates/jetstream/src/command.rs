@@ -37,6 +37,7 @@ const SEEK_CONSUMER: u8 = 17;
 const CONFIGURE_CONSUMER: u8 = 18;
 const FOLLOW_ORIGIN: u8 = 20;
 const START_SOURCES: u8 = 21;
+const NOTE: u8 = 22;
 
 const EXPIRY_MAX_AGE: u8 = 0;
 const EXPIRY_AT: u8 = 1;
@@ -125,6 +126,11 @@ pub enum Command<'a> {
     StartSources {
         /// A JSON object with that state for each source's index name.
         baselines: &'a [u8],
+    },
+    /// Record facts that only the leader knows, such as rejected publishes. It needs cluster version 4.
+    Note {
+        /// The changed notes, as JSON.
+        changes: &'a [u8],
     },
     /// Delete a message at a client's request.
     Remove {
@@ -290,6 +296,7 @@ impl Command<'_> {
                 out.put_i64_le(timestamp.0);
             }
             Self::FollowOrigin { origin } => put_bytes(out, FOLLOW_ORIGIN, origin),
+            Self::Note { changes } => put_bytes(out, NOTE, changes),
             Self::StartSources { baselines } => put_bytes(out, START_SOURCES, baselines),
             Self::Remove { sequence, erase } => {
                 out.put_u8(REMOVE);
@@ -562,6 +569,7 @@ fn decode(bytes: &[u8]) -> Result<Command<'_>, CommandError> {
         STORE => Command::Store(decode_store(&mut reader)?),
         SKIP => Command::Skip { sequence: reader.u64()?, timestamp: Timestamp(reader.i64()?) },
         START_SOURCES => Command::StartSources { baselines: reader.rest() },
+        NOTE => Command::Note { changes: reader.rest() },
         FOLLOW_ORIGIN => Command::FollowOrigin { origin: reader.rest() },
         REMOVE => Command::Remove { sequence: reader.u64()?, erase: reader.u8()? != 0 },
         EXPIRE if reader.rest().len().is_multiple_of(8) => Command::Expire(Sequences(reader.rest())),

@@ -13,6 +13,7 @@ pub mod facts;
 mod headers;
 pub mod limits;
 pub mod outside;
+pub mod problems;
 mod reader;
 pub mod request;
 pub mod snapshot;

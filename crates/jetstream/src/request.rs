@@ -36,11 +36,22 @@ pub enum Token {
     NoReply,
 }
 
+/// How much the health of a stream covers.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum HealthDetail {
+    /// The stream itself.
+    Own,
+    /// Its consumers too. A client's permissions have to be applied to the result.
+    Consumers,
+}
+
 /// An API request to a stream.
 #[derive(Debug)]
 pub enum Request {
     /// `STREAM.INFO`.
     StreamInfo(StreamInfoDetails),
+    /// A request whose infos get their health.
+    WithHealth(Box<Self>, HealthDetail),
     /// Second half of `STREAM.UPDATE`: the catalogue has accepted this configuration.
     UpdateStream {
         /// The whole configuration.

@@ -5,7 +5,8 @@ use std::collections::BTreeMap;
 use config::options::{Destination, Mapping, Options};
 
 /// The subjects below `$JS.API.` that a domain serves.
-const API: [&str; 7] = ["INFO", "STREAM.>", "CONSUMER.>", "DIRECT.>", "META.>", "SERVER.>", "ACCOUNT.>"];
+const API: [&str; 8] =
+    ["INFO", "PROBLEMS", "STREAM.>", "CONSUMER.>", "DIRECT.>", "META.>", "SERVER.>", "ACCOUNT.>"];
 /// Subjects that keep their first token below a domain's prefix.
 const BUCKETS: [&str; 2] = ["$KV.>", "$OBJ.>"];
 

@@ -17,7 +17,7 @@ use routing::trace::DESTINATION;
 
 use super::{mqtt_copy, request_info};
 use crate::base::clock;
-use crate::bus::dead_letter_guard::{Verdict, may_create_consumer};
+use crate::bus::dead_letter_guard::{Verdict, needs_guard};
 use crate::bus::dispatch::Dispatch;
 use crate::bus::latency::{self, Failure, Measurement};
 use crate::bus::message_trace::{self, Trace};
@@ -132,7 +132,7 @@ impl<'c, 'd> Crossing<'c, 'd> {
         if is_from_server && is_for_jetstream_api(&subject) {
             return false;
         }
-        let verdict = may_create_consumer(&subject, &message)
+        let verdict = needs_guard(&subject, &message)
             .then(|| self.dispatch.guard_dead_letters(&subject, Some(&exporter)));
         let Some(message) = verdict.as_ref().unwrap_or(&Verdict::Passed).admit(message) else { return true };
         if let Some(trace) = &mut self.trace {

@@ -11,7 +11,7 @@ use routing::session::client::is_reserved_subject;
 use super::Publisher;
 use crate::bus::accounts::deliver::Crossing;
 use crate::bus::accounts::request_info;
-use crate::bus::dead_letter_guard::{Verdict, may_create_consumer};
+use crate::bus::dead_letter_guard::{Verdict, needs_guard};
 use crate::bus::dispatch::Dispatch;
 use crate::bus::message_trace::{self, Start, Trace};
 use crate::bus::routed_replies::{self, Prefix};
@@ -113,7 +113,7 @@ impl Publisher {
         if subject_prefix.is_some()
             || message.header_len > 0
             || account.has_mappings()
-            || may_create_consumer(routed_by, &message)
+            || needs_guard(routed_by, &message)
         {
             return self.send_from_leaf_slowly((link, leaf), arrival);
         }
@@ -193,7 +193,7 @@ impl Publisher {
         origin: Origin<'_>,
         arrival: Arrival<'_>,
     ) -> Verdict {
-        if !may_create_consumer(arrival.routed_by, &arrival.message) {
+        if !needs_guard(arrival.routed_by, &arrival.message) {
             return Verdict::Passed;
         }
         self.guard_dead_letters(account, arrival.message, arrival.routed_by, origin)

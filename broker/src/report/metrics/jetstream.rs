@@ -11,6 +11,7 @@ use api::query::Query;
 use engine::{AccountEntry, Engine, Progress, SYNC_BUCKETS};
 
 use super::Exposition;
+use super::stream_health::Health;
 use crate::report::{PageError, Reporter, jsz};
 
 /// Streams that have series of their own, at most. Each has a few kilobytes of text.
@@ -171,7 +172,11 @@ pub(super) fn show(text: &mut Exposition, reporter: &Reporter, wanted: Detail) {
         ..JszOptions::default()
     };
     let page = jsz::jsz(reporter, &options);
-    let silent = if page.is_ok() { 0.0 } else { 1.0 };
+    let health = engine
+        .filter(|_| page.is_ok())
+        .and_then(|engine| Health::gather(engine, options.streams, options.consumer));
+    let silent = f64::from(u8::from(health.is_none()));
+    health.into_iter().for_each(|health| health.show(text));
     if let Ok(page) = page {
         documents(text, reporter, &page);
     }

@@ -9,6 +9,7 @@ pub mod backup;
 pub mod cluster;
 pub mod consumer;
 pub mod decode;
+pub mod health;
 pub mod limits;
 pub mod metadata;
 pub mod name;

@@ -1,4 +1,4 @@
-//! The subjects that a requester may publish to, as a header of its `STREAM.RESTORE` request.
+//! The subjects that a requester may publish to, as a header of its `STREAM.RESTORE` or `PROBLEMS` request.
 //!
 //! Only the server where the request enters knows the requester's permissions, and only the server that unpacks the
 //! backup sees its dead-letter subjects. Each client connection, leafnode and service import on the way adds a header,
@@ -16,6 +16,9 @@ pub struct PublishScope {
     pub allow: Vec<String>,
     /// None of these may match.
     pub deny: Vec<String>,
+    /// For `PROBLEMS`, the start of the API's subjects as these patterns see them, such as `$JS.hub.API.`.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub api_prefix: String,
 }
 
 impl PublishScope {
@@ -45,7 +48,8 @@ mod tests {
 
     #[test]
     fn a_scope_is_found_whatever_the_block_held() {
-        let scope = PublishScope { allow: vec!["a.>".into()], deny: vec!["a.b".into()] };
+        let scope =
+            PublishScope { allow: vec!["a.>".into()], deny: vec!["a.b".into()], ..Default::default() };
         assert_eq!(["a.a", "a.b", "b"].map(|subject| scope.permits(subject)), [true, false, false]);
         for block in ["", "NATS/1.0\r\n\r\n", "NATS/1.0\r\n\r\nA: b\r\n\r\n", "no block"] {
             assert_eq!(PublishScope::read_all(&scope.add_to(block.as_bytes())), std::slice::from_ref(&scope));

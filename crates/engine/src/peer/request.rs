@@ -40,7 +40,7 @@ pub(crate) enum Stage {
     ServerRemoved(NodeId),
     /// Another server has answered a `META.RESCUE`, and this one adds its refusal. Needs protocol version 3.
     RescueRefused(ApiError),
-    /// One stream's part of a `STREAM.LIST` that runs on `node`.
+    /// One stream's part of a `STREAM.LIST` or `PROBLEMS` that runs on `node`.
     ListItem { name: String, node: NodeId, list: u64 },
 }
 
@@ -130,13 +130,18 @@ impl ApiRequest {
         self.itinerary.path.strip_prefix("CONSUMER.")?.split('.').nth(1)
     }
 
+    /// Whether it asks for an account's problems, or is one stream's part of that.
+    pub(crate) fn is_health_check(&self) -> bool {
+        self.itinerary.path == "PROBLEMS"
+    }
+
     /// Whether its answer is its only effect.
     pub(crate) fn is_read(&self) -> bool {
         let mut tokens = self.itinerary.path.split('.');
         matches!(self.itinerary.stage, Stage::ListItem { .. })
             || matches!(
                 [(); 3].map(|()| tokens.next().unwrap_or_default()),
-                ["INFO", ..]
+                ["INFO" | "PROBLEMS", ..]
                     | ["STREAM" | "CONSUMER", "INFO" | "NAMES" | "LIST", _]
                     | ["STREAM", "MSG", "GET"]
             )

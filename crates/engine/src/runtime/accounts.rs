@@ -20,8 +20,9 @@ use crate::runtime::shared::Shared;
 
 /// In a cluster, one server takes each of these requests and forwards it. Leaders subscribe to the rest, so
 /// that a pull or direct get without a receiver gets "no responders".
-const FORWARDED: [&str; 16] = [
+const FORWARDED: [&str; 17] = [
     "INFO",
+    "PROBLEMS",
     "STREAM.>",
     "CONSUMER.CREATE.>",
     "CONSUMER.DURABLE.>",

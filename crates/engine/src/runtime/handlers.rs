@@ -22,8 +22,17 @@ const API: &str = "$JS.API.";
 const NEXT: &[u8] = b"CONSUMER.MSG.NEXT.";
 const DIRECT: &[u8] = b"DIRECT.GET.";
 /// The endpoints that exist under a domain's prefix.
-const ROOTS: [&[u8]; 8] =
-    [b"INFO", b"BACKUP.", b"STREAM.", b"CONSUMER.", b"DIRECT.", b"META.", b"SERVER.", b"ACCOUNT."];
+const ROOTS: [&[u8]; 9] = [
+    b"INFO",
+    b"PROBLEMS",
+    b"BACKUP.",
+    b"STREAM.",
+    b"CONSUMER.",
+    b"DIRECT.",
+    b"META.",
+    b"SERVER.",
+    b"ACCOUNT.",
+];
 /// Bucket subjects, which clients may also publish to under a domain's prefix.
 pub(crate) const BUCKETS: [&str; 2] = ["$KV.", "$OBJ."];
 

@@ -67,6 +67,8 @@ impl Budget {
 pub enum RemoveReason {
     /// A limit on size, count or age, or a TTL.
     Limits,
+    /// A newer value of its subject, in a stream with limits retention.
+    Replaced,
     /// A request deleted it.
     Deleted,
     /// A request purged its subject.
@@ -75,4 +77,16 @@ pub enum RemoveReason {
     Purged,
     /// No consumer of an interest or work queue stream needs it.
     Acked,
+}
+
+/// A way in which a consumer fails to finish a message.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, serde::Serialize, serde::Deserialize)]
+pub(crate) enum Loss {
+    RemovedUnread,
+    Exhausted,
+    DeadLettered,
+}
+
+impl Loss {
+    pub(crate) const ALL: [Self; 3] = [Self::RemovedUnread, Self::Exhausted, Self::DeadLettered];
 }

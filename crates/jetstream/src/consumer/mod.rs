@@ -15,9 +15,11 @@ use std::sync::Arc;
 use api::ApiError;
 use api::jetstream::advisory::Action;
 use api::jetstream::consumer::{ConsumerConfig, ConsumerInfo};
+use api::jetstream::stream::Retention;
 use store::Timestamp;
 use store::stream::{Error as StoreError, Filter, Removed, StreamStore};
 
+pub(crate) use context::Loss;
 pub use context::{Budget, Context, RemoveReason};
 pub use leader::Leader;
 pub use leader::ack::Acknowledgement;
@@ -37,10 +39,11 @@ pub use subjects::{AckSubject, AckTokens, FlowControlSubject};
 
 use state::committed::Committed;
 use state::definition::Definition;
-use state::progress::State;
+use state::progress::{ACKED_AND_KEPT, State};
 use state::report::Report;
 
 use crate::limits::Limits;
+use crate::problems::ConsumerFacts;
 use crate::waiting::Standby;
 
 /// A consumer.
@@ -161,6 +164,20 @@ impl Consumer {
         info
     }
 
+    /// What the rules for its problems need beyond its info.
+    pub(crate) fn facts(&self, ctx: &Context<'_>) -> ConsumerFacts {
+        let State { pending, exhausted, .. } = self.view().0;
+        ConsumerFacts {
+            oldest_delivery: pending
+                .values()
+                .next()
+                .map(|own| (own.count, ctx.now().saturating_since(own.at)))
+                .unwrap_or_default(),
+            holds_exhausted: exhausted.values().any(|count| *count != ACKED_AND_KEPT),
+            is_queue: ctx.facts.config.retention != Retention::Limits,
+        }
+    }
+
     /// Announces that the consumer was created or deleted.
     pub(crate) fn advise_action(&self, ctx: &mut Context<'_>, action: Action) {
         leader::advisory::action(ctx, self.committed.definition(), action);
@@ -276,6 +293,8 @@ impl Consumer {
         let mut held = Vec::from_iter(held.take(removed.len()));
         if held.len() == removed.len() {
             held = removed.iter().map(|message| message.sequence).collect();
+        } else if reason == RemoveReason::Limits {
+            self.on_leader(|leader| leader.count_removed(removed));
         }
         held.sort_unstable();
         held.dedup();

@@ -170,7 +170,7 @@ impl Stream {
         let mut ctx = Context::new(&mut self.state, &self.health, outside, effects);
         match &mut self.leader {
             Some(leader) => leader.answer_read(&mut ctx, &mut self.direct_gets, token, request),
-            None => read::answer(&mut ctx, &mut self.direct_gets, token, request, |ctx| {
+            None => read::answer(&mut ctx, &mut self.direct_gets, token, request, None, |ctx| {
                 read::info::stream_info(&ctx.state, ctx.health, ctx.now())
             }),
         }

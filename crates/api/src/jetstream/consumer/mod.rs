@@ -310,6 +310,9 @@ pub struct ConsumerInfo {
     /// Its subjects, if there is a limit for each.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub subjects_ack_pending: Option<SubjectsAckPending>,
+    /// Its health, on request.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub health: Option<Box<super::health::ConsumerHealth>>,
 }
 
 /// What became of the messages that a consumer gave up.

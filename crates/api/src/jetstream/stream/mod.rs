@@ -370,6 +370,9 @@ pub struct StreamInfo {
     /// When this was written.
     #[serde(default)]
     pub ts: Time,
+    /// Its health, on request.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub health: Option<Box<super::health::StreamHealth>>,
 }
 
 /// How far a mirror or source is.

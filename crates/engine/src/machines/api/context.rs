@@ -11,7 +11,8 @@ use api::jetstream::decode::{self, Mode};
 use api::jetstream::request::{StreamInfoDetails, StreamRequest};
 use api::jetstream::response::{Body, Response as Document};
 use api::jetstream::stream::Storage;
-use api::jetstream::{API_LEVEL, MQTT_MESSAGES, metadata};
+use api::jetstream::{API_LEVEL, MQTT_MESSAGES, health, metadata};
+use jetstream::request::HealthDetail;
 use jetstream::source::{LINEAGE_HEADER, Lineage};
 use jetstream::{ClusterVersion, Request, Response, Stream};
 use multiraft::{GroupId, NodeId};
@@ -204,6 +205,23 @@ impl Ctx {
         })
     }
 
+    /// Whether the client asks for the health of the streams or consumers in the answer.
+    pub(super) fn wants_health(&self) -> bool {
+        codec::header::find(&self.request.message.headers, health::HEADER.as_bytes()).is_some()
+    }
+
+    fn with_health(&self, request: Request) -> Box<Request> {
+        let has_infos = matches!(
+            request,
+            Request::StreamInfo(_) | Request::ConsumerInfo { .. } | Request::ListConsumers { .. }
+        );
+        Box::new(if has_infos && self.wants_health() {
+            Request::WithHealth(Box::new(request), HealthDetail::Own)
+        } else {
+            request
+        })
+    }
+
     /// Sends a request to the local replica.
     pub(super) fn ask_then(
         self,
@@ -212,7 +230,7 @@ impl Ctx {
         next: impl FnOnce(Self, &mut Outgoing, Result<Response, ApiError>) + Send + 'static,
     ) {
         let shards = Arc::clone(&self.shared.shards);
-        let input = ClientInput::Request(Box::new(request), self.then(next));
+        let input = ClientInput::Request(self.with_health(request), self.then(next));
         shards.lock(stream.group).push_request(ShardInput::Stream(stream.group, input.into()));
     }
 
@@ -223,7 +241,7 @@ impl Ctx {
         request: Request,
         next: impl FnOnce(Self, &mut Outgoing, Result<Response, ApiError>) + Send + 'static,
     ) {
-        Arc::clone(&self.shared).post(group, ClientInput::Glance(Box::new(request), self.then(next)));
+        Arc::clone(&self.shared).post(group, ClientInput::Glance(self.with_health(request), self.then(next)));
     }
 
     /// Sends a request to the local replica, and answers with the document made from its response.

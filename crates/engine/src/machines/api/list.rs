@@ -6,11 +6,14 @@ use std::time::Duration;
 
 use api::ApiError;
 use api::error::jetstream::ErrorCode;
+use api::jetstream::health::HEADER_BLOCK;
 use api::jetstream::request::{StreamList, StreamNames};
 use api::jetstream::response::{self, LIST_LIMIT, NAMES_LIMIT, Paged};
 use api::jetstream::stream::StreamInfo;
+use jetstream::request::{HealthDetail, Request, Response};
 
 use super::context::{Ctx, plain_info};
+use super::problems::Survey;
 use super::stream::info_of;
 use crate::base::host::{Lane, Now, Outgoing};
 use crate::base::message::Inbound;
@@ -20,7 +23,7 @@ use crate::runtime::input::{Join, ShardInput};
 
 /// Streams that have not answered by then are listed as missing.
 const GATHER_WITHIN: Duration = Duration::from_secs(4);
-/// Lists that are gathered at a time. Each makes up to 256 requests.
+/// Lists that are gathered at a time. Each has up to 256 requests in flight.
 const LISTS_MAX: usize = 1024;
 /// Unanswered requests of an account's lists at which its next list waits. Lists that all began at once would
 /// share the shards until each had run out of time.
@@ -63,7 +66,7 @@ fn select(ctx: &Ctx, offset: i64, limit: i64, subject: &str) -> (Paged, Vec<Stri
     (Paged { total, offset, limit }, page.map(|stream| stream.name.to_string()).collect())
 }
 
-/// The `STREAM.LIST` requests in progress, oldest first.
+/// The `STREAM.LIST` and `PROBLEMS` requests in progress, oldest first.
 #[derive(Default)]
 pub(super) struct Lists {
     open: BTreeMap<u64, List>,
@@ -73,16 +76,49 @@ pub(super) struct Lists {
 struct List {
     ctx: Ctx,
     deadline: Duration,
+    unasked: std::vec::IntoIter<String>,
     waiting: BTreeSet<String>,
-    answer: response::StreamList,
+    answer: Answer,
+}
+
+enum Answer {
+    Streams(response::StreamList),
+    Problems(Survey),
 }
 
 impl List {
+    /// Asks further streams, so that a page of them is unanswered.
+    fn ask(&mut self, list: u64) {
+        let Ctx { shared, request, .. } = &self.ctx;
+        let (node, now) = (shared.cluster.load().node, shared.host.now().monotonic);
+        for name in self.unasked.by_ref().take(LIST_LIMIT as usize - self.waiting.len()) {
+            self.waiting.insert(name.clone());
+            let stage = Stage::ListItem { name, node, list };
+            let path = if request.is_health_check() { request.itinerary.path.clone() } else { String::new() };
+            let itinerary = Itinerary { path, stage: stage.clone(), ..Itinerary::default() };
+            let headers = if self.ctx.wants_health() { HEADER_BLOCK } else { "" }.into();
+            let item = ApiRequest::new(
+                Arc::clone(&request.account),
+                itinerary,
+                Inbound { headers, ..Inbound::default() },
+                now,
+            );
+            Ctx::new(Arc::clone(shared), item).advance(stage);
+        }
+    }
+
     fn finish(mut self, outgoing: &mut Outgoing) {
-        self.waiting.extend(self.answer.offline.keys().cloned());
-        self.answer.missing = self.waiting.into_iter().collect();
-        self.answer.streams.sort_by(|a, b| a.config.name.cmp(&b.config.name));
-        self.ctx.answer(outgoing, Ok(self.answer));
+        match self.answer {
+            Answer::Streams(mut answer) => {
+                self.waiting.extend(answer.offline.keys().cloned());
+                answer.missing = self.waiting.into_iter().collect();
+                answer.streams.sort_by(|a, b| a.config.name.cmp(&b.config.name));
+                self.ctx.answer(outgoing, Ok(answer));
+            }
+            Answer::Problems(survey) => {
+                self.ctx.answer(outgoing, Ok(survey.finish(self.waiting.into_iter().chain(self.unasked))))
+            }
+        }
     }
 }
 
@@ -91,31 +127,26 @@ impl Lists {
         if self.open.len() >= LISTS_MAX || self.unanswered_items(&ctx) >= ITEMS_MAX {
             return ctx.retry();
         }
-        let (page, names) = match ctx.lax_body::<StreamList>() {
-            Ok(body) => select(&ctx, body.offset, LIST_LIMIT, &body.subject),
-            Err(error) => return ctx.answer::<response::StreamList>(outgoing, Err(error)),
+        let (answer, names) = if ctx.request.is_health_check() {
+            let (survey, names) = Survey::begin(&ctx);
+            (Answer::Problems(survey), names)
+        } else {
+            let (page, names) = match ctx.lax_body::<StreamList>() {
+                Ok(body) => select(&ctx, body.offset, LIST_LIMIT, &body.subject),
+                Err(error) => return ctx.answer::<response::StreamList>(outgoing, Err(error)),
+            };
+            (Answer::Streams(response::StreamList { page, ..response::StreamList::default() }), names)
         };
         // Ids follow the clock, so that late answers to an earlier process match nothing.
         self.last_id = (self.last_id + 1).max(now.wall.0.unsigned_abs());
-        let node = ctx.shared.cluster.load().node;
-        for name in &names {
-            let stage = Stage::ListItem { name: name.clone(), node, list: self.last_id };
-            let itinerary = Itinerary { stage: stage.clone(), ..Itinerary::default() };
-            let request = ApiRequest::new(
-                Arc::clone(&ctx.request.account),
-                itinerary,
-                Inbound::default(),
-                now.monotonic,
-            );
-            Ctx::new(Arc::clone(&ctx.shared), request).advance(stage);
-        }
-        let answer = response::StreamList { page, ..response::StreamList::default() };
-        let list = List {
+        let mut list = List {
             ctx,
             deadline: now.monotonic + GATHER_WITHIN,
-            waiting: names.into_iter().collect(),
+            unasked: names.into_iter(),
+            waiting: BTreeSet::new(),
             answer,
         };
+        list.ask(self.last_id);
         if list.waiting.is_empty() {
             list.finish(outgoing);
         } else {
@@ -139,11 +170,13 @@ impl Lists {
         if !list.waiting.remove(&name) {
             return;
         }
-        match info {
-            Ok(info) => list.answer.streams.push(*info),
-            Err(error) if ErrorCode::STREAM_NOT_FOUND.is(&error) => {}
-            Err(error) => drop(list.answer.offline.insert(name, error.description)),
+        match (&mut list.answer, info) {
+            (_, Err(error)) if ErrorCode::STREAM_NOT_FOUND.is(&error) => {}
+            (Answer::Problems(survey), info) => survey.add(name, info),
+            (Answer::Streams(answer), Ok(info)) => answer.streams.push(*info),
+            (Answer::Streams(answer), Err(error)) => drop(answer.offline.insert(name, error.description)),
         }
+        list.ask(id);
         if list.waiting.is_empty()
             && let Some(list) = self.open.remove(&id)
         {
@@ -165,11 +198,18 @@ impl Lists {
 
 /// Answers a `Stage::ListItem` on the stream's leader.
 pub(super) fn item(ctx: Ctx, outgoing: &mut Outgoing, name: &str) {
+    let answer = |ctx, outgoing: &mut Outgoing, result: Result<Response, ApiError>| {
+        send_item(ctx, outgoing, result.map(|response| Box::new(info_of(response).unwrap_or_default())));
+    };
     match ctx.stream(name) {
         Err(error) => send_item(ctx, outgoing, Err(error)),
-        Ok(stream) => ctx.ask_then(&stream, plain_info(), |ctx, outgoing, result| {
-            send_item(ctx, outgoing, result.map(|response| Box::new(info_of(response).unwrap_or_default())));
-        }),
+        // A read barrier would wake every idle Raft group, and a stream that is stuck would not answer.
+        Ok(stream) if ctx.request.is_health_check() => ctx.glance(
+            stream.group,
+            Request::WithHealth(Box::new(plain_info()), HealthDetail::Consumers),
+            answer,
+        ),
+        Ok(stream) => ctx.ask_then(&stream, plain_info(), answer),
     }
 }
 

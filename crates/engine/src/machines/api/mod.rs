@@ -9,6 +9,7 @@ mod consumer;
 mod context;
 mod continuous_backup;
 mod list;
+mod problems;
 mod refusal;
 mod removal;
 mod rescue;
@@ -211,7 +212,7 @@ impl Api {
             ["STREAM", "CREATE", name] => stream::create(ctx, outgoing, name),
             ["STREAM", "UPDATE", name] => stream::update(ctx, outgoing, name),
             ["STREAM", "NAMES"] => list::stream_names(ctx, outgoing),
-            ["STREAM", "LIST"] => self.lists.begin(ctx, outgoing, self.now),
+            ["STREAM", "LIST"] | ["PROBLEMS"] => self.lists.begin(ctx, outgoing, self.now),
             ["STREAM", "INFO", name] => stream::info(ctx, outgoing, name),
             ["STREAM", "DELETE", name] => stream::delete(ctx, outgoing, name),
             ["STREAM", "PURGE", name] => stream::purge(ctx, outgoing, name),

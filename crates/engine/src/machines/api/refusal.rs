@@ -35,6 +35,7 @@ pub(super) fn refuse(ctx: Ctx, outgoing: &mut Outgoing, tokens: &[&str], error: 
             fail::<response::StreamCancelMove>(ctx, outgoing, error)
         }
         ["ACCOUNT" | "META" | "SERVER", ..] if !ctx.request.account.is_system => ctx.ignore(),
+        ["PROBLEMS"] => fail::<api::jetstream::health::Problems>(ctx, outgoing, error),
         ["INFO"] => fail::<response::AccountInfo>(ctx, outgoing, error),
         ["STREAM", "CREATE", _] => fail::<response::StreamCreate>(ctx, outgoing, error),
         ["STREAM", "UPDATE", _] => fail::<response::StreamUpdate>(ctx, outgoing, error),

@@ -41,7 +41,9 @@ pub(super) fn patience(shared: &Shared, request: &ApiRequest, code: ErrorCode) -
     match request.itinerary.stage {
         _ if request.itinerary.hops >= HOPS_MAX => Duration::ZERO,
         // The other streams of the list would wait too.
-        Stage::ListItem { .. } if code == ErrorCode::STREAM_OFFLINE => Duration::ZERO,
+        Stage::ListItem { .. } if request.is_health_check() || code == ErrorCode::STREAM_OFFLINE => {
+            Duration::ZERO
+        }
         _ if code == ErrorCode::STREAM_OFFLINE || code == ErrorCode::CONSUMER_OFFLINE => {
             Duration::from_millis(500)
         }

@@ -20,21 +20,23 @@ const ACK_TOKENS_BYTES_MAX: usize = 5 * 21;
 pub(super) struct AckSubjects {
     /// `$JS.ACK.<stream>.<consumer>.`
     prefix: Box<[u8]>,
-    scratch: BytesMut,
+    /// Boxed to keep an unused consumer small.
+    scratch: Option<Box<BytesMut>>,
 }
 
 impl AckSubjects {
     pub(super) fn new(ctx: &Context<'_>, name: &str) -> Self {
         let prefix = format!("$JS.ACK.{}.{name}.", ctx.stream_tokens()).into_bytes().into();
-        Self { prefix, scratch: BytesMut::new() }
+        Self { prefix, scratch: None }
     }
 
     pub(super) fn build(&mut self, message: &Message, delivery: u32, position: u64, pending: u64) -> Bytes {
-        if self.scratch.capacity() < SCRATCH_REST_BYTES {
-            let first = self.scratch.capacity() == 0;
-            self.scratch = BytesMut::with_capacity(if first { SCRATCH_FIRST_BYTES } else { SCRATCH_BYTES });
+        let scratch = &mut **self.scratch.get_or_insert_default();
+        if scratch.capacity() < SCRATCH_REST_BYTES {
+            let first = scratch.capacity() == 0;
+            *scratch = BytesMut::with_capacity(if first { SCRATCH_FIRST_BYTES } else { SCRATCH_BYTES });
         }
-        let (out, time) = (&mut self.scratch, message.timestamp.0.max(0) as u64);
+        let (out, time) = (scratch, message.timestamp.0.max(0) as u64);
         out.reserve(self.prefix.len() + ACK_TOKENS_BYTES_MAX);
         out.extend_from_slice(&self.prefix);
         put_decimal(out, u64::from(delivery));
@@ -47,6 +49,6 @@ impl AckSubjects {
 
     /// Frees the memory that only a busy consumer needs.
     pub(super) fn shrink(&mut self) {
-        self.scratch = BytesMut::new();
+        self.scratch = None;
     }
 }

@@ -8,12 +8,16 @@ use store::stream::Removed;
 use super::cursor::Cursor;
 use super::working::WorkingCopy;
 use super::{Leader, advisory};
-use crate::consumer::context::{Context, RemoveReason};
+use crate::consumer::context::{Context, Loss, RemoveReason};
 use crate::consumer::state::apply::Applied;
 use crate::consumer::state::committed::Committed;
 use crate::consumer::state::definition::Definition;
+use crate::consumer::state::progress::ACKED_AND_KEPT;
 use crate::consumer::state::settings::keeps_messages;
 use crate::consumer::state::update::Update;
+
+/// Subjects that each consumer examines when many consumers lose many messages.
+const SAMPLE_MAX: usize = 64;
 
 impl Leader {
     /// A matching message has been stored.
@@ -34,6 +38,14 @@ impl Leader {
         if !live {
             return;
         }
+        let acked: u64 = applied.acked.iter().map(|range| range.end() + 1 - range.start()).sum();
+        if acked > 0 && !self.working.definition().is_unacknowledged() {
+            self.statistics.get_or_insert_default().finished += acked - applied.dead_lettered;
+        }
+        let is_failure =
+            |sequence: &&u64| self.working.state().exhausted.get(sequence) != Some(&ACKED_AND_KEPT);
+        self.count(Loss::Exhausted, applied.exhausted.iter().filter(is_failure).count());
+        self.count(Loss::DeadLettered, applied.dead_lettered as usize);
         for sequence in &applied.given_up {
             let now = ctx.now();
             self.dead_letters.get_or_insert_default().add(*sequence, now);
@@ -53,8 +65,24 @@ impl Leader {
         removed: &Removed,
         reason: RemoveReason,
     ) {
-        self.cursor.removed(&self.working.definition().settings.filter, self.working.state(), removed);
+        let (state, sequence) = (self.working.state(), removed.sequence);
+        let is_undelivered = self.cursor.removed(&self.working.definition().settings.filter, state, removed);
+        if reason == RemoveReason::Limits
+            && (is_undelivered || state.pending.contains_key(&sequence) || state.parked.contains(&sequence))
+        {
+            self.count(Loss::RemovedUnread, 1);
+        }
         self.working.remove(ctx, removed.sequence, reason);
+    }
+
+    /// Counts the undelivered ones of many messages that limits have removed. With a filter, it estimates from a sample.
+    pub(in crate::consumer) fn count_removed(&mut self, removed: &[Removed]) {
+        let unread =
+            &removed[removed.partition_point(|message| message.sequence <= self.cursor.searched())..];
+        let (sample, filter) =
+            (&unread[..unread.len().min(SAMPLE_MAX)], &self.working.definition().settings.filter);
+        let matches = sample.iter().filter(|message| filter.matches(&message.subject)).count();
+        self.count(Loss::RemovedUnread, unread.len() * matches / sample.len().max(1));
     }
 
     /// Invalidates the count of the backlog.
@@ -131,6 +159,7 @@ impl Leader {
             // them too.
             self.cursor = Cursor::new(self.working.state());
             self.working.report.forget_skipped();
+            self.statistics.iter_mut().for_each(|own| own.oldest_waiting = Default::default());
         }
         let is_redirected = before.deliver_subject != config.deliver_subject;
         if is_redirected {

@@ -84,12 +84,14 @@ impl Cursor {
         self.pass(sequence);
     }
 
-    pub(super) fn removed(&mut self, filter: &Filter, state: &State, removed: &Removed) {
-        if removed.sequence >= self.next
+    /// Returns whether the message was in the backlog.
+    pub(super) fn removed(&mut self, filter: &Filter, state: &State, removed: &Removed) -> bool {
+        let is_ahead = removed.sequence >= self.next
             && !state.is_initial(removed.sequence)
-            && filter.matches(&removed.subject)
-        {
+            && filter.matches(&removed.subject);
+        if is_ahead {
             self.backlog.removed(removed.sequence);
         }
+        is_ahead
     }
 }

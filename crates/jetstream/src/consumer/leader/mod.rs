@@ -6,6 +6,7 @@
 pub(super) mod ack;
 mod ack_subjects;
 pub(super) mod advisory;
+mod ages;
 mod changes;
 mod cursor;
 mod dead_letters;
@@ -29,11 +30,15 @@ mod redelivery_queue;
 pub(super) mod wire;
 mod working;
 
+use api::duration::Nanos;
 use api::jetstream::consumer::ConsumerInfo;
+use api::jetstream::health::ConsumerHealth;
 use bytes::BytesMut;
 use store::Timestamp;
+use store::stream::Filter;
 
 use self::ack_subjects::AckSubjects;
+use self::ages::OldestMessage;
 use self::cursor::Cursor;
 use self::dead_letters::{DeadLetterQueue, cancel_dead_letters};
 use self::delivery::Round;
@@ -44,7 +49,7 @@ use self::pace::Pace;
 use self::receivers::Receivers;
 use self::wire::{CONSUMER_DELETED, LEADERSHIP_CHANGE};
 use self::working::WorkingCopy;
-use super::context::{Budget, Context};
+use super::context::{Budget, Context, Loss};
 use super::state::committed::Committed;
 use super::state::progress::State;
 use super::state::report::Report;
@@ -69,6 +74,18 @@ pub struct Leader {
     /// When this replica became the leader.
     since: Timestamp,
     charge: Charge,
+    /// An unused consumer needs none.
+    statistics: Option<Box<Statistics>>,
+}
+
+#[derive(Debug, Default)]
+struct Statistics {
+    /// Clients' acks that have committed in this term.
+    finished: u64,
+    /// The events that the stream has not taken yet, in the order of [`Loss::ALL`].
+    losses: [u64; 3],
+    oldest_held: OldestMessage,
+    oldest_waiting: OldestMessage,
 }
 
 impl Leader {
@@ -87,6 +104,7 @@ impl Leader {
             hands_over_pulls: true,
             since: now,
             charge: Charge::new(ctx.outside.limits()),
+            statistics: None,
         };
         leader.handle_retention(ctx, committed);
         for sequence in committed.state().dead_letters.iter().flat_map(|log| log.open.keys()) {
@@ -219,6 +237,44 @@ impl Leader {
             self.working.keys().describe(settings, info);
         }
         self.with_ordered_output(ctx, |leader, ctx| leader.receivers.describe(ctx, info));
+    }
+
+    /// The parts of the consumer's health that only its leader knows.
+    pub(crate) fn health(&mut self, ctx: &mut Context<'_>, info: &ConsumerInfo) -> ConsumerHealth {
+        let (state, filter) = (self.working.state(), &self.working.definition().settings.filter);
+        let (mut oldest_held, mut oldest_waiting) = (Some(Nanos::ZERO), Some(Nanos::ZERO));
+        if let Some(first) = state.pending.keys().next().into_iter().chain(state.parked.first()).min() {
+            oldest_held = self.statistics.get_or_insert_default().oldest_held.age(ctx, &Filter::All, *first);
+        }
+        if info.num_pending > state.parked.len() as u64 {
+            let initial = state
+                .initial
+                .as_ref()
+                .map(|own| own.sequences.after(state.delivered.stream).next().unwrap_or(own.up_to + 1));
+            let from = initial.unwrap_or(0).max(self.cursor.searched() + 1);
+            oldest_waiting = self.statistics.get_or_insert_default().oldest_waiting.age(ctx, filter, from);
+        }
+        ConsumerHealth {
+            oldest_unfinished: oldest_held
+                .and_then(|held| if held.is_zero() { oldest_waiting } else { Some(held) }),
+            oldest_waiting,
+            retrying: state.redelivered,
+            finished: self.statistics.as_ref().map_or(0, |own| own.finished),
+            ..ConsumerHealth::default()
+        }
+    }
+
+    #[inline]
+    fn count(&mut self, loss: Loss, count: usize) {
+        if count > 0 {
+            self.statistics.get_or_insert_default().losses[loss as usize] += count as u64;
+        }
+    }
+
+    /// The events since the last call, in the order of [`Loss::ALL`].
+    #[inline]
+    pub(crate) fn take_losses(&mut self) -> [u64; 3] {
+        self.statistics.as_mut().map(|own| std::mem::take(&mut own.losses)).unwrap_or_default()
     }
 
     /// Makes a handover leave the pull requests with this leader, which ends them when it steps down.

@@ -18,6 +18,8 @@ pub struct Applied {
     pub given_up: Vec<u64>,
     /// Messages that have reached `max_deliver` and get no dead letter.
     pub exhausted: Vec<u64>,
+    /// How many of `acked` are done because their dead letter is stored.
+    pub dead_lettered: u64,
     /// The leader's time when it wrote the command.
     pub time: Timestamp,
     /// The highest sequence up to which it acknowledged all messages.
@@ -103,6 +105,7 @@ impl<'a> Transition<'a> {
             }
             Operation::DeadLettered { sequence } => {
                 self.state.count_dead_letter();
+                self.applied.dead_lettered += 1;
                 self.ack(sequence);
             }
             Operation::Skipped { .. } => {}

@@ -22,6 +22,7 @@ mod request_info;
 mod requests;
 mod scheduler;
 mod sources;
+mod tallies;
 mod update_reply;
 mod validate;
 
@@ -200,6 +201,7 @@ impl Leader {
             self.atomic_batches.poll_timeout(),
             self.fast_batches.poll_timeout(),
             self.sources.poll_timeout(),
+            self.proposer.tallies.due,
             state.consumers.poll_timeout(),
         ];
         deadlines.into_iter().flatten().min()
@@ -217,6 +219,9 @@ impl Leader {
         self.atomic_batches.handle_timeout(ctx);
         self.fast_batches.handle_timeout(ctx, &mut self.proposer);
         self.sources.handle_timeout(ctx, &self.proposer);
+        if self.proposer.tallies.due.is_some_and(|due| due <= ctx.now()) {
+            self.proposer.propose_tallies(ctx);
+        }
         let (consumers, mut consumer_ctx) = ctx.consumers();
         for id in consumers.handle_timeout(&mut consumer_ctx) {
             self.proposer.propose_consumer_change(ctx, &Command::DeleteConsumer { id }, None);
@@ -265,6 +270,7 @@ impl Leader {
     /// Proposes the consumers' changes, and asks the driver to commit everything pending without delay.
     fn flush_consumers(&mut self, ctx: &mut Context<'_>) {
         self.proposer.propose_consumer_states(ctx);
+        self.proposer.propose_tallies(ctx);
         ctx.env.effects.awaited |= self.has_pending(&ctx.state);
     }
 

@@ -15,6 +15,7 @@ use store::stream::Message;
 use super::message::Publish;
 use super::pending::{PendingCommand, PendingCommands, PendingMessage};
 use super::pub_ack::{Ack, FastAck, PubAcks};
+use super::tallies::Tallies;
 use super::validate::{Accepted, View};
 use crate::ClusterVersion;
 use crate::command::{Command, Rollup, Store, encode_expire, encode_store};
@@ -55,6 +56,7 @@ pub(super) enum Answer {
 pub(super) struct Proposer {
     pub(super) pending: PendingCommands,
     pub(super) acks: PubAcks,
+    pub(super) tallies: Tallies,
     /// The id of the newest message, pending or applied; empty if it had none.
     last_id: Vec<u8>,
     /// Answers by the sequence that they wait for.
@@ -69,6 +71,7 @@ impl Proposer {
         Self {
             pending: PendingCommands::new(state.store.state().last_sequence),
             acks: PubAcks::new(&state.facts.identity),
+            tallies: Tallies::default(),
             last_id: state.latest.id.clone(),
             held: BTreeMap::new(),
             held_count: 0,
@@ -124,12 +127,28 @@ impl Proposer {
     /// Proposes the deliveries and acks that consumers have handled since the last call.
     pub(super) fn propose_consumer_states(&mut self, ctx: &mut Context<'_>) {
         let is_stopped = ctx.health.stopped.is_some();
-        let (consumers, ctx) = ctx.consumers();
+        let (consumers, consumer_ctx) = ctx.consumers();
         if is_stopped {
             return consumers.drop_commands();
         }
         let proposed = || self.pending.push(PendingCommand::Background);
-        ctx.effects.awaited |= consumers.take_commands(&mut ctx.effects.proposal, proposed);
+        let (effects, mut losses) = (consumer_ctx.effects, Vec::new());
+        effects.awaited |= consumers
+            .take_commands(&mut effects.proposal, proposed, |id, loss, count| losses.push((id, loss, count)));
+        losses.into_iter().for_each(|(id, loss, count)| self.tallies.count_loss(ctx, id, loss, count));
+    }
+
+    pub(super) fn propose_tallies(&mut self, ctx: &mut Context<'_>) {
+        if let Some(changes) = &self.tallies.take_changes(ctx) {
+            self.propose(ctx, &Command::Note { changes }, PendingCommand::Background);
+        }
+    }
+
+    /// Counts a refused message, unless its publisher expects such an answer.
+    pub(super) fn count_rejection(&mut self, ctx: &Context<'_>, error: &ApiError) {
+        if !CONFLICTS.iter().any(|code| code.is(error)) {
+            self.tallies.count_rejection(ctx, error);
+        }
     }
 
     /// Proposes the progress of a fast batch, or its end.
@@ -274,6 +293,7 @@ impl Proposer {
 
     /// Tells a publisher that its message will not be stored.
     pub(super) fn refuse(&mut self, ctx: &mut Context<'_>, reply: Option<Bytes>, error: &ApiError) {
+        self.count_rejection(ctx, error);
         let Some(reply) = ack_subject(&ctx.state, reply) else { return };
         // The conflicting message may be pending, and a crash or an election may still lose it.
         let conflict = self.pending.last_message().filter(|_| CONFLICTS.iter().any(|code| code.is(error)));

@@ -131,6 +131,7 @@ impl Leader {
                 consumers::reset(ctx, proposer, token, &consumer, sequence)
             }
             Request::StreamInfo(_)
+            | Request::WithHealth(..)
             | Request::Lineage { .. }
             | Request::GetMessage(_)
             | Request::DirectGet { .. }
@@ -184,7 +185,7 @@ impl Leader {
     ) {
         let start = ctx.env.effects.queue.len();
         let info = |ctx: &Context<'_>| self.stream_info(&ctx.state, ctx.health, ctx.now());
-        read::answer(ctx, direct_gets, token, request, info);
+        read::answer(ctx, direct_gets, token, request, Some(&self.proposer.tallies.changed), info);
         self.reads.count_answer(ctx.env.effects.queue.range(start..).map(Effect::size).sum());
     }
 

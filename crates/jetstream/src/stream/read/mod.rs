@@ -3,6 +3,7 @@
 mod consumers;
 pub(super) mod direct;
 mod get;
+mod health;
 pub(super) mod info;
 mod parked;
 
@@ -13,6 +14,7 @@ pub(super) use consumers::{consumer_info, find_consumer};
 use direct::DirectGets;
 
 use super::context::Context;
+use super::state::Notes;
 use crate::request::{Request, Response, Token, check_get};
 
 /// Whether [`answer`] serves this request.
@@ -20,6 +22,7 @@ pub(super) fn is_read(request: &Request) -> bool {
     matches!(
         request,
         Request::StreamInfo(_)
+            | Request::WithHealth(..)
             | Request::Lineage { .. }
             | Request::GetMessage(_)
             | Request::DirectGet { .. }
@@ -28,15 +31,21 @@ pub(super) fn is_read(request: &Request) -> bool {
     )
 }
 
-/// Answers a read. `stream_info` supplies the stream's info, of which only a leader knows all.
+/// Answers a read. `stream_info` supplies the stream's info, of which only a leader knows all. A leader also passes its
+/// `unlogged` notes.
 pub(super) fn answer(
     ctx: &mut Context<'_>,
     direct_gets: &mut DirectGets,
     token: Token,
     request: Request,
+    unlogged: Option<&Notes>,
     stream_info: impl FnOnce(&Context<'_>) -> StreamInfo,
 ) {
-    let answer = match request {
+    let (request, detail) = match request {
+        Request::WithHealth(request, detail) => (*request, Some(detail)),
+        request => (request, None),
+    };
+    let mut answer = match request {
         Request::DirectGet { reply, request } => {
             return direct_gets.start(&ctx.state, ctx.env.outside.limits(), ctx.env.effects, reply, request);
         }
@@ -67,5 +76,8 @@ pub(super) fn answer(
         }
         _ => Err(ErrorCode::BAD_REQUEST.into()),
     };
+    if let (Ok(response), Some(detail)) = (&mut answer, detail) {
+        health::add(ctx, unlogged, response, detail);
+    }
     ctx.reply(token, answer);
 }

@@ -27,6 +27,7 @@ pub(crate) enum Outcome {
     SequenceUsed,
     Skipped,
     OriginFollowed,
+    Noted,
     Deleted {
         is_erased: bool,
     },
@@ -91,15 +92,12 @@ impl ReplicatedState {
                 self.positions.add_baselines(serde_json::from_slice(baselines)?);
                 Outcome::OriginFollowed
             }
-            Command::Remove { sequence, erase } => self.delete_message(env, sequence, erase)?,
-            Command::Expire(sequences) => {
-                for sequence in sequences.iter() {
-                    if !self.dead_letters.contains(sequence) {
-                        self.remove(env, sequence, RemoveReason::Limits)?;
-                    }
-                }
-                Outcome::Expired
+            Command::Note { changes } => {
+                self.notes.merge(serde_json::from_slice(changes)?, &self.consumers);
+                Outcome::Noted
             }
+            Command::Remove { sequence, erase } => self.delete_message(env, sequence, erase)?,
+            Command::Expire(sequences) => self.expire(env, sequences.iter())?,
             Command::RemoveUnneeded => {
                 self.remove_unneeded(env, Filter::All, None)?;
                 Outcome::UnneededRemoved
@@ -139,6 +137,19 @@ impl ReplicatedState {
                 self.advance_consumer(env, id, bytes, QueueRemoval::LastAck)?
             }
         })
+    }
+
+    fn expire(
+        &mut self,
+        env: &mut Env<'_>,
+        sequences: impl Iterator<Item = u64>,
+    ) -> Result<Outcome, ApplyError> {
+        for sequence in sequences {
+            if !self.dead_letters.contains(sequence) {
+                self.remove(env, sequence, RemoveReason::Limits)?;
+            }
+        }
+        Ok(Outcome::Expired)
     }
 
     /// Records that every command of an entry is applied.

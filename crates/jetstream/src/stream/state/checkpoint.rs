@@ -22,6 +22,7 @@ const CONFIG: &str = "config";
 const METADATA: &str = "facts";
 const LATEST: &str = "latest";
 const LINEAGES: &str = "lineages";
+const NOTES: &str = "notes";
 const SCHEDULES: &str = "schedules";
 const SOURCES: &str = "sources";
 const UNINDEXED_TTLS: &str = "ttls";
@@ -172,6 +173,9 @@ impl ReplicatedState {
         if let Some(item) = items.get(LINEAGES) {
             self.lineages = serde_json::from_slice(item).map_err(|error| unreadable(LINEAGES, error))?;
         }
+        if let Some(item) = items.get(NOTES) {
+            self.notes = serde_json::from_slice(item).map_err(|error| unreadable(NOTES, error))?;
+        }
         if let Some(item) = items.get(SCHEDULES) {
             self.schedules = Schedules::decode(item.clone()).ok_or_else(|| truncated(SCHEDULES))?;
         }
@@ -267,6 +271,8 @@ impl ReplicatedState {
                 changes.push((consumer_item(&name), None));
             }
         }
+        changes
+            .extend(std::mem::take(&mut self.notes.is_unsaved).then(|| (NOTES.into(), self.notes.encode())));
         changes.extend(self.schedules.changes().map(|item| (SCHEDULES.into(), Some(item))));
         if let Some(item) = self.positions.changes() {
             changes.extend([(SOURCES.into(), item), (BASELINES.into(), self.positions.encode_baselines())]);
@@ -289,6 +295,7 @@ impl ReplicatedState {
         items.extend(self.encode_config().map(|config| (CONFIG.into(), config)));
         items.extend(self.positions.encode().map(|positions| (SOURCES.into(), positions)));
         items.extend(self.positions.encode_baselines().map(|item| (BASELINES.into(), item)));
+        items.extend(self.notes.encode().map(|item| (NOTES.into(), item)));
         items.extend(self.unindexed_ttls_item());
         items.extend(self.lineages.encode().map(|item| (LINEAGES.into(), item)));
         let ids = self.dedupe.run(0, self.store.state().last_sequence);

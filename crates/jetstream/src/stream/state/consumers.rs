@@ -18,7 +18,8 @@ use super::retention::QueueRemoval;
 use crate::ClusterVersion;
 use crate::command::{encode_consumer, encode_queue_consumer};
 use crate::consumer::{
-    Applied, Budget, CommandError, Consumer, Context, Handover, HandoverWriter, Leader, RemoveReason, Update,
+    Applied, Budget, CommandError, Consumer, Context, Handover, HandoverWriter, Leader, Loss, RemoveReason,
+    Update,
 };
 use crate::effect::Effect;
 use crate::limits::Limits;
@@ -614,9 +615,14 @@ impl Consumers {
         !self.ready.is_empty()
     }
 
-    /// Appends the consumers' commands to an entry, calling `proposed` for each. Returns true if a client
-    /// waits for one to commit.
-    pub(crate) fn take_commands(&mut self, out: &mut BytesMut, mut proposed: impl FnMut()) -> bool {
+    /// Appends the consumers' commands to an entry, calling `proposed` for each, and passes their new losses to `lost`.
+    /// Returns true if a client waits for a command to commit.
+    pub(crate) fn take_commands(
+        &mut self,
+        out: &mut BytesMut,
+        mut proposed: impl FnMut(),
+        mut lost: impl FnMut(u64, Loss, u64),
+    ) -> bool {
         let mut awaited = false;
         while let Some(id) = self.touched.pop_first() {
             let Some(slot) = self.slots.get_mut(&id) else { continue };
@@ -628,6 +634,8 @@ impl Consumers {
             if is_written {
                 proposed();
             }
+            let losses = Loss::ALL.into_iter().zip(slot.consumer.on_leader(Leader::take_losses));
+            losses.filter(|(_, count)| *count > 0).for_each(|(loss, count)| lost(id, loss, count));
             awaited |= slot.consumer.leader().is_some_and(Leader::is_awaited);
         }
         awaited

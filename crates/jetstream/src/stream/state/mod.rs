@@ -15,6 +15,7 @@ mod fast_batches;
 mod history;
 mod import;
 mod latest;
+mod notes;
 mod removal;
 mod retention;
 mod rules;
@@ -39,6 +40,7 @@ pub(super) use dedupe::IdDigest;
 pub(super) use fast_batches::{LoggedBatch, LoggedBatches};
 use history::{FirstSequence, History};
 use latest::Latest;
+pub(super) use notes::Notes;
 use rules::Rules;
 pub(super) use schedules::{Advance, Firing, Schedules};
 use steps::Steps;
@@ -70,6 +72,7 @@ pub(super) struct ReplicatedState {
     pub(super) positions: Positions,
     pub(super) lineages: Lineages,
     pub(super) latest: Latest,
+    pub(super) notes: Notes,
     pub(super) fast_batches: LoggedBatches,
     /// Messages up to this sequence may have a TTL that the store does not know. Earlier releases do not record it,
     /// so only the leader reads it and no digest covers it.
@@ -101,6 +104,7 @@ impl ReplicatedState {
             positions: Positions::default(),
             lineages: Lineages::default(),
             latest: Latest::default(),
+            notes: Notes::default(),
             fast_batches: LoggedBatches::default(),
             unindexed_ttls: 0,
             config_version: 0,

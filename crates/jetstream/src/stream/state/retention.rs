@@ -88,6 +88,11 @@ impl ReplicatedState {
 
     fn trim_subject(&mut self, env: &mut Env<'_>, subject: &[u8], max: u64) -> Result<Progress, StoreError> {
         let max = max.saturating_add(self.dead_letters.count_of_subject(subject));
+        let reason = if self.config().retention == Retention::Limits {
+            RemoveReason::Replaced
+        } else {
+            RemoveReason::Limits
+        };
         while let Some(stored) = self.store.subject_state(subject).filter(|stored| stored.messages > max) {
             let first = match self.dead_letters.first_removable(
                 &*self.store,
@@ -103,7 +108,7 @@ impl ReplicatedState {
                 return Ok(Progress::Paused);
             }
             // An unreadable message is not found, and trying again would not end.
-            if !self.remove(env, first, RemoveReason::Limits)? {
+            if !self.remove(env, first, reason)? {
                 break;
             }
         }

@@ -123,6 +123,7 @@ impl ReplicatedState {
             Command::Store(_)
             | Command::Skip { .. }
             | Command::FollowOrigin { .. }
+            | Command::Note { .. }
             | Command::StartSources { .. }
             | Command::Remove { .. }
             | Command::Expire(_)

@@ -123,7 +123,7 @@ impl Replica {
             }
         }
         self.local.touch(cx);
-        let result = result.map(|response| self.reporter().with_cluster_info(cx, response));
+        let result = result.map(|response| self.reporter().complete(cx, response));
         respond(&mut *cx.outgoing, result);
     }
 

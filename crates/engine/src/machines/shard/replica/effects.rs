@@ -89,7 +89,7 @@ impl Replica {
             }
             Effect::Reply(token, result) => {
                 let Some(respond) = self.clients.take_responder(token) else { return };
-                let result = result.map(|response| self.reporter().with_cluster_info(cx, response));
+                let result = result.map(|response| self.reporter().complete(cx, response));
                 respond(&mut *cx.outgoing, result);
             }
             Effect::Advise(event) => self.reporter().advise(cx, *event),

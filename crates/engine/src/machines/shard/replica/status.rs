@@ -74,8 +74,16 @@ impl Reporter<'_> {
         }
     }
 
-    /// Adds the group's state to stream and consumer information.
-    pub(super) fn with_cluster_info(&self, cx: &Context, mut response: Response) -> Response {
+    /// Adds the parts of a response that the stream does not know.
+    pub(super) fn complete(&self, cx: &Context, response: Response) -> Response {
+        let mut response = self.with_cluster_info(cx, response);
+        if let Response::StreamPage { info, .. } = &mut response {
+            jetstream::problems::add_to_stream(info);
+        }
+        response
+    }
+
+    fn with_cluster_info(&self, cx: &Context, mut response: Response) -> Response {
         if !cx.shared.config.clustered {
             return response;
         }

@@ -356,6 +356,7 @@ impl FastBatches {
             }
             return proposer.refuse(ctx, Some(control.reply.clone()), error);
         }
+        proposer.count_rejection(ctx, error);
         if control.sequence == 1 && control.fails_on_gap {
             self.open.remove(&control.id);
             return ctx.send(control.reply.clone(), proposer.acks.refused(error));

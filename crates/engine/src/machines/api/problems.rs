@@ -1,0 +1,134 @@
+//! `PROBLEMS`: collects the problems of an account, as far as the user may read the infos that show them.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use api::ApiError;
+use api::jetstream::health::{Kind, Problem, Problems, Severity, Totals};
+use api::jetstream::publish_scope::PublishScope;
+use api::jetstream::stream::StreamInfo;
+
+use super::context::Ctx;
+
+/// Problems in a response.
+const PROBLEMS_MAX: usize = 500;
+/// A problem's size in JSON without its texts.
+const PROBLEM_BYTES: usize = 96;
+
+pub(super) struct Survey {
+    scopes: Vec<PublishScope>,
+    problems: BTreeSet<Problem>,
+    /// The problem of each offline server, with the number of its streams.
+    offline: BTreeMap<String, u64>,
+    totals: Totals,
+    is_complete: bool,
+    /// Half of `max_payload`, which leaves room for escapes.
+    bytes_max: usize,
+}
+
+impl Survey {
+    /// Also returns the streams to ask.
+    pub(super) fn begin(ctx: &Ctx) -> (Self, Vec<String>) {
+        let mut survey = Self {
+            scopes: PublishScope::read_all(&ctx.request.message.headers),
+            problems: BTreeSet::new(),
+            offline: BTreeMap::new(),
+            totals: Totals::default(),
+            is_complete: true,
+            bytes_max: ctx.shared.settings.load().limits.payload_max / 2,
+        };
+        let (account, view) = (&ctx.request.account, ctx.shared.cluster.load());
+        if ctx.shared.config.clustered
+            && !view.meta_leader.is_some_and(|node| node == view.node || view.is_online(node))
+        {
+            let detail =
+                "Streams cannot be created, changed or listed. Start or reconnect a majority of the servers.";
+            survey.add_gap(Severity::Critical, Kind::NoMetaLeader, String::new(), detail.into());
+        }
+        if survey.permits("INFO") {
+            survey.problems.extend(jetstream::problems::of_account(&account.stats(String::new())));
+        }
+        let (all, may_list) = (account.sorted(), survey.permits("STREAM.LIST"));
+        let mut names = Vec::from_iter(all.iter().map(|stream| stream.name.to_string()));
+        names.retain(|name| may_list || survey.permits(&format!("STREAM.INFO.{name}")));
+        survey.is_complete &= names.len() == all.len() && survey.permits("INFO");
+        (survey, names)
+    }
+
+    fn permits(&self, path: &str) -> bool {
+        self.scopes.iter().all(|scope| scope.permits(&format!("{}{path}", scope.api_prefix)))
+    }
+
+    pub(super) fn add(&mut self, name: String, answer: Result<Box<StreamInfo>, ApiError>) {
+        let StreamInfo { config, state, health, .. } = match answer {
+            Ok(info) => *info,
+            Err(error) => {
+                return self.add_gap(Severity::Critical, Kind::Unavailable, name, error.description);
+            }
+        };
+        let Some(mut health) = health else {
+            return self.add_gap(
+                Severity::Info,
+                Kind::Unchecked,
+                name,
+                "Its leader runs an earlier release.".into(),
+            );
+        };
+        if state.consumer_count > 0 && !self.permits(&format!("CONSUMER.LIST.{name}")) {
+            health.problems.retain(|own| {
+                own.consumer.is_empty() || self.permits(&format!("CONSUMER.INFO.{name}.{}", own.consumer))
+            });
+            (health.totals, self.is_complete) = (Totals::default(), false);
+        }
+        self.totals.add(Totals {
+            streams: 1,
+            replicated: (config.num_replicas > 1).into(),
+            messages: state.messages,
+            bytes: state.bytes,
+            ..health.totals
+        });
+        for problem in health.problems {
+            self.is_complete &= !matches!(problem.kind, Kind::NoLeader | Kind::Unchecked);
+            match problem.kind {
+                Kind::ReplicaOffline => *self.offline.entry(problem.detail).or_default() += 1,
+                _ => self.insert(problem),
+            }
+        }
+    }
+
+    /// Adds a problem because of which something was not checked.
+    fn add_gap(&mut self, severity: Severity, kind: Kind, stream: String, detail: String) {
+        self.is_complete = false;
+        self.insert(Problem { severity, kind, stream, consumer: String::new(), detail });
+    }
+
+    fn insert(&mut self, problem: Problem) {
+        self.problems.insert(problem);
+        if self.problems.len() > PROBLEMS_MAX {
+            self.problems.pop_last();
+            self.totals.omitted += 1;
+        }
+    }
+
+    pub(super) fn finish(mut self, silent: impl Iterator<Item = String>) -> Problems {
+        silent.for_each(|name| {
+            self.add_gap(Severity::Warning, Kind::Unchecked, name, "It did not answer in time.".into())
+        });
+        for (detail, streams) in std::mem::take(&mut self.offline) {
+            let detail = format!("{detail} Streams with one replica fewer: {streams}.");
+            self.insert(Problem {
+                severity: Severity::Warning,
+                kind: Kind::ReplicaOffline,
+                detail,
+                ..Problem::default()
+            });
+        }
+        let (found, mut bytes) = (self.problems.len(), 0);
+        let problems = Vec::from_iter(self.problems.into_iter().take_while(|own| {
+            let size = PROBLEM_BYTES + own.stream.len() + own.consumer.len() + own.detail.len();
+            bytes += size;
+            bytes <= self.bytes_max.max(size)
+        }));
+        self.totals.omitted += (found - problems.len()) as u64;
+        Problems { complete: self.is_complete, totals: self.totals, problems }
+    }
+}

@@ -1,0 +1,37 @@
+//! Finds the age of a consumer's oldest messages without waiting for the disk.
+
+use api::duration::Nanos;
+use store::Timestamp;
+use store::stream::Filter;
+
+use crate::consumer::context::Context;
+use crate::effect::Priority;
+use crate::reader::Reader;
+
+/// The last result, so that polling an idle consumer reads nothing.
+#[derive(Debug, Default)]
+pub(super) struct OldestMessage {
+    /// The start of the search, the number of messages that the stream had removed, and the time found.
+    known: Option<(u64, u64, Timestamp)>,
+    reader: Reader,
+}
+
+impl OldestMessage {
+    /// The age of the first match at or after `from`, or zero if there is none. `None` if it cannot be read now.
+    pub(super) fn age(&mut self, ctx: &mut Context<'_>, filter: &Filter, from: u64) -> Option<Nanos> {
+        let stored = ctx.store.state();
+        let removed = stored.last_sequence.saturating_sub(stored.messages);
+        if self.known.is_none_or(|known| (known.0, known.1) != (from, removed)) {
+            if self.reader.is_waiting() {
+                return None;
+            }
+            // However often the message is cold, a report must not block.
+            self.reader.note_progress();
+            let found = self
+                .reader
+                .read(ctx.store, ctx.effects, Priority::Background, |store| store.next(filter, from));
+            self.known = found.ok()?.map(|message| (from, removed, message.timestamp));
+        }
+        Some(self.known.map_or(Nanos::ZERO, |(.., time)| ctx.now().saturating_since(time).into()))
+    }
+}

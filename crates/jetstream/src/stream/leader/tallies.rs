@@ -1,0 +1,62 @@
+//! Counts rejected publishes and the messages that consumers did not finish, and logs the totals once a second.
+
+use std::time::Duration;
+
+use api::ApiError;
+use api::jetstream::health::Tally;
+use bytes::Bytes;
+use store::Timestamp;
+
+use crate::ClusterVersion;
+use crate::clock::api_time;
+use crate::consumer::Loss;
+use crate::stream::context::Context;
+use crate::stream::state::Notes;
+
+const LOG_WITHIN: Duration = Duration::from_secs(1);
+/// An error can repeat a client's header.
+const ERROR_CHARS_MAX: usize = 200;
+
+#[derive(Debug, Default)]
+pub(super) struct Tallies {
+    /// The totals that may be ahead of the committed ones.
+    pub(super) changed: Notes,
+    pub(super) due: Option<Timestamp>,
+}
+
+impl Tallies {
+    pub(super) fn count_rejection(&mut self, ctx: &Context<'_>, error: &ApiError) {
+        let before = self.changed.rejected.as_ref().or(ctx.state.notes.rejected.as_ref()).map(|own| own.0);
+        let tally = self.add(ctx, before, 1);
+        self.changed.rejected =
+            Some(Box::new((tally, error.description.chars().take(ERROR_CHARS_MAX).collect())));
+    }
+
+    pub(super) fn count_loss(&mut self, ctx: &Context<'_>, id: u64, loss: Loss, count: u64) {
+        let tally =
+            self.add(ctx, self.changed.loss(id, loss).or_else(|| ctx.state.notes.loss(id, loss)), count);
+        self.changed.losses.entry(id).or_default().insert(loss, tally);
+    }
+
+    fn add(&mut self, ctx: &Context<'_>, before: Option<Tally>, count: u64) -> Tally {
+        self.due.get_or_insert_with(|| ctx.now().saturating_add(LOG_WITHIN));
+        Tally { count: before.unwrap_or_default().count + count, last: Some(api_time(ctx.now())) }
+    }
+
+    /// The totals to log, if any have changed since the last call.
+    pub(super) fn take_changes(&mut self, ctx: &Context<'_>) -> Option<Bytes> {
+        self.due.take()?;
+        let committed = &ctx.state.notes;
+        self.changed.rejected.take_if(|own| committed.rejected.as_ref() == Some(own));
+        self.changed.losses.retain(|id, losses| {
+            losses.retain(|loss, tally| committed.loss(*id, *loss) != Some(*tally));
+            !losses.is_empty() && ctx.state.consumers.get(*id).is_some()
+        });
+        // Rejections must not use up the space that deletions need.
+        let is_full = ctx.limits().server_usage.is_disk_full.load(std::sync::atomic::Ordering::Relaxed);
+        let may_log = ctx.env.outside.cluster_version() >= ClusterVersion::V4
+            && ctx.health.unwritable().is_none()
+            && !is_full;
+        self.changed.encode().filter(|_| may_log)
+    }
+}

@@ -1,0 +1,46 @@
+//! What leaders record for their successors. No command depends on it, so it is in no digest.
+
+use std::collections::BTreeMap;
+
+use api::jetstream::health::Tally;
+use bytes::Bytes;
+use serde::{Deserialize, Serialize};
+
+use super::consumers::Consumers;
+use crate::consumer::Loss;
+
+/// All notes of a stream in a checkpoint, or the changed ones in a command.
+#[derive(Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct Notes {
+    /// The rejected publishes, with the error of the latest.
+    pub(crate) rejected: Option<Box<(Tally, String)>>,
+    /// By consumer id.
+    pub(crate) losses: BTreeMap<u64, BTreeMap<Loss, Tally>>,
+    #[serde(skip)]
+    pub(super) is_unsaved: bool,
+}
+
+impl Notes {
+    pub(crate) fn loss(&self, id: u64, loss: Loss) -> Option<Tally> {
+        self.losses.get(&id)?.get(&loss).copied()
+    }
+
+    pub(super) fn merge(&mut self, changed: Self, consumers: &Consumers) {
+        self.rejected = changed.rejected.or_else(|| self.rejected.take());
+        if !changed.losses.is_empty() {
+            changed
+                .losses
+                .into_iter()
+                .for_each(|(id, losses)| self.losses.entry(id).or_default().extend(losses));
+            self.losses.retain(|id, _| consumers.get(*id).is_some());
+        }
+        self.is_unsaved = true;
+    }
+
+    /// `None` if there are none.
+    pub(crate) fn encode(&self) -> Option<Bytes> {
+        let is_empty = self.rejected.is_none() && self.losses.is_empty();
+        (!is_empty).then(|| serde_json::to_vec(self).ok()).flatten().map(Bytes::from)
+    }
+}
