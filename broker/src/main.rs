@@ -21,6 +21,7 @@ fn main() -> ExitCode {
     let arguments: Vec<String> = std::env::args().skip(1).collect();
     match arguments.first().map(String::as_str) {
         Some("backup") => return cli::backup_command::run(&arguments[1..], &FileLoader),
+        Some("dead-letters") => return cli::dead_letters::run(&arguments[1..], &FileLoader),
         Some("migrate") => return cli::migrate::run(&arguments[1..], &FileLoader),
         Some("set-aside") => return cli::set_aside::run(&arguments[1..], &FileLoader),
         _ => {}

@@ -1,9 +1,10 @@
-//! The subcommands `myelin backup`, `myelin migrate` and `myelin set-aside`.
+//! The subcommands `myelin backup`, `myelin dead-letters`, `myelin migrate` and `myelin set-aside`.
 //!
 //! They are a package of their own so that a release build can optimise them for size.
 
 pub mod backup_command;
 mod command;
+pub mod dead_letters;
 mod loader;
 pub mod migrate;
 pub mod set_aside;

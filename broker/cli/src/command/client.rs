@@ -4,7 +4,10 @@ use std::time::Duration;
 
 use api::ApiError;
 use api::error::jetstream::ErrorCode;
-use async_nats::{Client, ConnectErrorKind, Event, RequestErrorKind, ServerAddr, ServerError};
+use async_nats::{
+    Client, ConnectErrorKind, Event, HeaderMap, HeaderName, HeaderValue, RequestErrorKind, ServerAddr,
+    ServerError, StatusCode,
+};
 use bytes::Bytes;
 use futures::StreamExt as _;
 use serde::Deserialize;
@@ -44,6 +47,23 @@ pub(crate) enum RequestError {
 #[derive(Deserialize)]
 struct Envelope {
     error: Option<ApiError>,
+}
+
+#[derive(Deserialize)]
+struct PubAck {
+    stream: String,
+    #[serde(default)]
+    seq: u64,
+    error: Option<ApiError>,
+}
+
+impl From<RequestError> for String {
+    fn from(error: RequestError) -> Self {
+        match error {
+            RequestError::Api(error) => error.description,
+            RequestError::Denied(text) | RequestError::Failed(text) => text,
+        }
+    }
 }
 
 impl ApiClient {
@@ -131,6 +151,49 @@ impl ApiClient {
         Err(RequestError::Failed(format!("the backup ended after {bytes} bytes")))
     }
 
+    /// Publishes a message, and returns a future for the ack of `stream`. Other subscribers' answers are ignored.
+    pub(crate) async fn publish(
+        &self,
+        stream: &str,
+        subject: &str,
+        headers: &[(String, String)],
+        body: Bytes,
+    ) -> Result<impl Future<Output = Result<(), RequestError>> + use<>, RequestError> {
+        let failed = |reason: &dyn std::fmt::Display| RequestError::Failed(reason.to_string());
+        let mut block = HeaderMap::new();
+        for (name, value) in headers {
+            block.append(
+                name.parse::<HeaderName>().map_err(|error| failed(&error))?,
+                value.parse::<HeaderValue>().map_err(|error| failed(&error))?,
+            );
+        }
+        let (inbox, violations) = (self.client.new_inbox(), self.violations.subscribe());
+        let (stream, subject) = (stream.to_owned(), subject.to_owned());
+        let mut answers = self.client.subscribe(inbox.clone()).await.map_err(|error| failed(&error))?;
+        self.client
+            .publish_with_reply_and_headers(subject.clone(), inbox, block, body)
+            .await
+            .map_err(|error| failed(&error))?;
+        let ack = async move {
+            while let Some(answer) =
+                answers.next().await.filter(|answer| answer.status != Some(StatusCode::NO_RESPONDERS))
+            {
+                match serde_json::from_slice(&answer.payload) {
+                    Ok(PubAck { error: Some(error), .. }) => return Err(RequestError::Api(error)),
+                    Ok(PubAck { stream: from, seq: 1.., .. }) if from == stream => return Ok(()),
+                    _ => {}
+                }
+            }
+            Err(failed(&"the stream has no leader"))
+        };
+        Ok(async move {
+            tokio::select! {
+                result = tokio::time::timeout(REQUEST_TIMEOUT * ATTEMPTS, ack) => result.map_err(|_| failed(&"no ack in time"))?,
+                text = await_denial(violations, &subject) => Err(RequestError::Denied(text)),
+            }
+        })
+    }
+
     /// Sends `$JS.API.<path>`, which must be safe to repeat.
     pub(crate) async fn request<T: DeserializeOwned>(
         &self,
@@ -175,10 +238,10 @@ impl ApiClient {
 /// Waits for the server to deny a request to this subject, or the subscription for its answer.
 async fn await_denial(mut violations: broadcast::Receiver<String>, subject: &str) -> String {
     // A server removes the prefix of its own domain.
-    let path = subject.split_once(".API.").map_or(subject, |(_, path)| path);
+    let path = &subject[subject.find(".API.").unwrap_or(0)..];
     loop {
         match violations.recv().await {
-            Ok(text) if text.contains("for Subscription") || text.contains(&format!(".API.{path}\"")) => {
+            Ok(text) if text.contains("for Subscription") || text.contains(&format!("{path}\"")) => {
                 return text;
             }
             Ok(_) | Err(broadcast::error::RecvError::Lagged(_)) => {}

@@ -27,6 +27,12 @@ pub const API_LEVEL: i64 = 5;
 /// The stream of an account's MQTT messages with QoS 1 and 2.
 pub const MQTT_MESSAGES: &str = "$MQTT_msgs";
 
+/// The start of the `Nats-Msg-Id` of a replayed dead letter.
+pub const REPLAY_ID_PREFIX: &str = "replay:";
+/// A number in such a message. The stream remembers the last id of each lane beyond its duplicate window, so a replay reuses
+/// a lane only after it has deleted the dead letter.
+pub const REPLAY_LANE_HEADER: &str = "Myelin-Replay-Lane";
+
 /// A policy with a fixed set of texts.
 ///
 /// Reading is left to the derive, which a decoder may take over to answer unknown texts with its own words.

@@ -39,7 +39,7 @@ const SEEN_BYTES: usize = 32;
 const ID_DISK_BYTES: u64 = 4 * SEEN_BYTES as u64;
 
 /// The first 16 bytes of the SHA-256 of a message id.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Hash)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Hash, serde::Serialize, serde::Deserialize)]
 pub(crate) struct IdDigest([u8; 16]);
 
 impl IdDigest {

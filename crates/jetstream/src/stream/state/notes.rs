@@ -7,7 +7,15 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use super::consumers::Consumers;
+use super::dedupe::IdDigest;
 use crate::consumer::Loss;
+
+/// Lanes that a stream remembers. A replay uses up to 16.
+const LANES_MAX: usize = 1024;
+
+/// The last replayed dead letter of a lane: the lane, the message id and the sequence.
+#[derive(Debug, Clone, Copy, PartialEq, Serialize, Deserialize)]
+pub(crate) struct Replayed(pub(crate) u64, pub(crate) IdDigest, pub(crate) u64);
 
 /// All notes of a stream in a checkpoint, or the changed ones in a command.
 #[derive(Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -17,11 +25,22 @@ pub(crate) struct Notes {
     pub(crate) rejected: Option<Box<(Tally, String)>>,
     /// By consumer id.
     pub(crate) losses: BTreeMap<u64, BTreeMap<Loss, Tally>>,
+    /// Oldest first.
+    pub(crate) replayed: Vec<Replayed>,
     #[serde(skip)]
     pub(super) is_unsaved: bool,
 }
 
 impl Notes {
+    pub(crate) fn of_replay(replayed: Replayed) -> Self {
+        Self { replayed: vec![replayed], ..Self::default() }
+    }
+
+    /// The sequence of a replayed message whose dead letter may still exist.
+    pub(crate) fn find_replayed(&self, id: IdDigest) -> Option<u64> {
+        self.replayed.iter().find(|own| own.1 == id).map(|own| own.2)
+    }
+
     pub(crate) fn loss(&self, id: u64, loss: Loss) -> Option<Tally> {
         self.losses.get(&id)?.get(&loss).copied()
     }
@@ -35,12 +54,17 @@ impl Notes {
                 .for_each(|(id, losses)| self.losses.entry(id).or_default().extend(losses));
             self.losses.retain(|id, _| consumers.get(*id).is_some());
         }
+        for new in changed.replayed {
+            self.replayed.retain(|old| old.0 != new.0);
+            self.replayed.drain(..self.replayed.len().saturating_sub(LANES_MAX - 1));
+            self.replayed.push(new);
+        }
         self.is_unsaved = true;
     }
 
     /// `None` if there are none.
     pub(crate) fn encode(&self) -> Option<Bytes> {
-        let is_empty = self.rejected.is_none() && self.losses.is_empty();
+        let is_empty = self.rejected.is_none() && self.losses.is_empty() && self.replayed.is_empty();
         (!is_empty).then(|| serde_json::to_vec(self).ok()).flatten().map(Bytes::from)
     }
 }

@@ -10,6 +10,7 @@ mod view;
 
 use api::ApiError;
 use api::error::jetstream::ErrorCode;
+use api::jetstream::REPLAY_ID_PREFIX;
 use api::jetstream::stream::{Retention, SEQUENCE_MAX, Storage};
 use bytes::Bytes;
 use codec::header::Builder;
@@ -301,8 +302,9 @@ fn check_duplicate(view: &View<'_>, request: &PublishRequest<'_>) -> Result<Opti
     if view.config().duplicate_window.duration().is_zero() {
         return Ok(None);
     }
-    let id = IdDigest::of(id);
-    match view.pending.find_id(id).or_else(|| view.state.dedupe.find(id, view.now)) {
+    let (is_replay, id) = (id.starts_with(REPLAY_ID_PREFIX.as_bytes()), IdDigest::of(id));
+    let replayed = || is_replay.then(|| view.state.notes.find_replayed(id)).flatten();
+    match view.pending.find_id(id).or_else(|| view.state.dedupe.find(id, view.now)).or_else(replayed) {
         Some(sequence) => Err(Rejection::Duplicate(sequence)),
         None => Ok(Some(id)),
     }
