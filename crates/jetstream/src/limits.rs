@@ -246,14 +246,6 @@ impl TierLimits {
             Storage::Memory => self.memory_bytes_max,
         }
     }
-
-    /// `max_bytes` of one stream of this storage; below one is no limit.
-    pub fn stream_bytes_max(&self, storage: Storage) -> i64 {
-        match storage {
-            Storage::File => self.storage_stream_bytes_max,
-            Storage::Memory => self.memory_stream_bytes_max,
-        }
-    }
 }
 
 /// A byte counter for each storage type.

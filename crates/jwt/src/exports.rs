@@ -37,12 +37,6 @@ impl Revocations {
     pub fn is_revoked(&self, key: &str, issued_at: i64) -> bool {
         [key, "*"].iter().any(|key| self.0.get(*key).is_some_and(|until| issued_at <= *until))
     }
-
-    /// Revokes the tokens for `key` that were issued up to `until`.
-    pub fn revoke(&mut self, key: impl Into<String>, until: i64) {
-        let entry = self.0.entry(key.into()).or_insert(until);
-        *entry = until.max(*entry);
-    }
 }
 
 /// Selects the requests whose latency is measured.

@@ -14,8 +14,6 @@ pub const USER_AUTHENTICATION_EXPIRED: &str = "User Authentication Expired";
 pub const ACCOUNT_AUTHENTICATION_EXPIRED: &str = "Account Authentication Expired";
 /// The user was revoked.
 pub const USER_AUTHENTICATION_REVOKED: &str = "User Authentication Revoked";
-/// The account could not be set up.
-pub const FAILED_ACCOUNT_REGISTRATION: &str = "Failed Account Registration";
 /// A payload is larger than `max_payload`.
 pub const PAYLOAD_VIOLATION: &str = "Maximum Payload Violation";
 /// The server has all the connections it may have.
@@ -26,12 +24,6 @@ pub const ACCOUNT_CONNECTIONS_EXCEEDED: &str = "maximum account active connectio
 pub const SUBSCRIPTIONS_EXCEEDED: &str = "maximum subscriptions exceeded";
 /// Too many PINGs without an answer.
 pub const STALE_CONNECTION: &str = "Stale Connection";
-/// Plain text where TLS is required.
-pub const TLS_REQUIRED: &str = "Secure Connection - TLS Required";
-/// CONNECT names a protocol level that does not exist.
-pub const INVALID_CLIENT_PROTOCOL: &str = "invalid client protocol";
-/// CONNECT asks for `no_responders` without `headers`.
-pub const NO_RESPONDERS_NEEDS_HEADERS: &str = "no responders requires headers support";
 /// A client on the port for routes.
 pub const CONNECTED_TO_ROUTE_PORT: &str = "attempted to connect to route port";
 /// A client on the port for leafnodes.

@@ -27,10 +27,6 @@ pub const ACCOUNT_CONNECTIONS_TYPE: &str = "io.nats.server.advisory.v1.account_c
 pub mod capability {
     /// JetStream is enabled.
     pub const JETSTREAM: u64 = 1;
-    /// Stream snapshots may be binary.
-    pub const BINARY_STREAM_SNAPSHOT: u64 = 2;
-    /// Replication traffic may use the account of the stream.
-    pub const ACCOUNT_NRG: u64 = 4;
 }
 
 /// The server an event or a response comes from. Sequence and time are those of sending.

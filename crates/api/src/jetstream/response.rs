@@ -13,9 +13,6 @@ use crate::duration::Nanos;
 use crate::optional::{is_zero, null_is_zero};
 use crate::time::Time;
 
-/// Type of the answer to a subject that no endpoint has.
-pub const SYSTEM_RESPONSE: &str = "io.nats.jetstream.api.v1.system_response";
-
 /// Most names on a page.
 pub const NAMES_LIMIT: i64 = 1024;
 /// Most infos on a page.
