@@ -5,6 +5,8 @@
 FROM rust:1.95-bookworm AS build
 WORKDIR /src
 COPY . .
+# Shown by --version.
+ARG MYELIN_COMMIT
 # With an explicit --target, RUSTFLAGS does not apply to build scripts and proc macros.
 RUN host=$(rustc -vV | sed -n 's/^host: //p') \
  && RUSTFLAGS="-C target-feature=+crt-static -C link-arg=-Wl,-z,pack-relative-relocs" \

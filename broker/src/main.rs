@@ -35,7 +35,11 @@ fn main() -> ExitCode {
         }
     };
     match &command.action {
-        Action::Version => print(&format!("{program}: v{COMPATIBLE_VERSION} (Myelin {VERSION})")),
+        Action::Version => {
+            let commit =
+                option_env!("MYELIN_COMMIT").map(|commit| format!(" commit {commit}")).unwrap_or_default();
+            print(&format!("{program}: v{COMPATIBLE_VERSION} (Myelin {VERSION}){commit}"))
+        }
         Action::Help => print(&flags::usage(&program)),
         Action::HelpTls => print(&flags::help_tls(&program)),
         Action::Signal { command, target } => {

@@ -108,6 +108,15 @@ impl ClientService {
             let scheme = if websocket.tls.is_some() { "wss" } else { "ws" };
             let address = address::with_port(&websocket.listen, local.port());
             tracing::info!("Listening for websocket clients on {scheme}://{address}");
+            if websocket.console {
+                // The page works only under an allowed origin.
+                let own = websocket
+                    .allowed_origins
+                    .iter()
+                    .find(|origin| origin.port == local.port() && !origin.host.contains(':'));
+                let address = own.map_or(address, |origin| format!("{}:{}", origin.host, origin.port));
+                tracing::info!("Web console at {}://{address}/console/", scheme.replace("ws", "http"));
+            }
             if websocket.tls.is_none() {
                 tracing::warn!(
                     "Websocket not configured with TLS; credentials and messages are not encrypted"

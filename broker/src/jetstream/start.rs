@@ -157,11 +157,23 @@ fn engine_config(
     })
 }
 
+/// As nats-server prints a size.
+fn size_text(bytes: u64) -> String {
+    match bytes.max(1).ilog(1024) {
+        0 => format!("{bytes} B"),
+        power => format!(
+            "{:.2} {}B",
+            bytes as f64 / 1024_u64.pow(power) as f64,
+            char::from(b"KMGTPE"[power as usize - 1])
+        ),
+    }
+}
+
 /// Logs the limits and the durability mode.
 fn announce(config: &Config, options: &Options, capacity: Capacity) {
     tracing::info!("Starting JetStream");
-    tracing::info!("  Max Memory:      {} bytes", capacity.memory_store(&options.jetstream));
-    tracing::info!("  Max Storage:     {} bytes", capacity.file_store(&options.jetstream));
+    tracing::info!("  Max Memory:      {}", size_text(capacity.memory_store(&options.jetstream)));
+    tracing::info!("  Max Storage:     {}", size_text(capacity.file_store(&options.jetstream)));
     tracing::info!("  Store Directory: {:?}", config.dir.display().to_string());
     if let Some(domain) = &config.domain {
         tracing::info!("  Domain:          {domain}");

@@ -368,7 +368,7 @@ fn size_of_text(text: &str) -> Result<i64, String> {
     let Some(suffix) = text.chars().next_back() else { return Ok(0) };
     let digits = &text[..text.len() - suffix.len_utf8()];
     let number: i64 =
-        digits.parse().map_err(|_| format!("strconv.ParseInt: parsing {digits:?}: invalid syntax"))?;
+        digits.parse().map_err(|_| format!("strconv.ParseInt: parsing {digits:?}: invalid syntax; use a whole number without quotes, such as 1536MB"))?;
     let shift = match suffix {
         'K' => 10,
         'M' => 20,

@@ -6,7 +6,8 @@ use crate::Secret;
 use crate::decode::{parse_host_port, parse_route_url};
 use crate::diagnostic::Diagnostic;
 use crate::options::{
-    Address, Certificate, Cluster, Credentials, HOST_DEFAULT, Options, Port, RouteUrl, SyslogAddress, Tls,
+    Address, Certificate, Cluster, Credentials, HOST_DEFAULT, Options, Origin, Port, RouteUrl, SyslogAddress,
+    Tls, WebSocket,
 };
 
 /// Options of the command line. A field that is `None` leaves the file alone.
@@ -19,6 +20,7 @@ pub struct Overrides {
     pub(super) ports_file_dir: Option<String>,
     pub(super) store_dir: Option<String>,
     pub(super) jetstream: Option<bool>,
+    pub(super) console: bool,
     pub(super) client_advertise: Option<String>,
     /// `Some(None)` switches monitoring off.
     pub(super) http_port: Option<Option<Port>>,
@@ -136,6 +138,9 @@ impl Overrides {
         replace_optional(&mut options.store_dir, &self.store_dir);
         // The flag switches on; only the file switches off.
         options.jetstream.enabled |= self.jetstream == Some(true);
+        if self.console {
+            options.websocket.get_or_insert_with(console_listener).console = true;
+        }
         replace_optional(&mut options.ports_file_dir, &self.ports_file_dir);
         replace_optional(&mut options.listen.client_advertise, &self.client_advertise);
         let host = options.listen.address.host.clone();
@@ -250,6 +255,17 @@ impl Overrides {
         if has_routes && cluster.listen.is_none() {
             errors.push(Diagnostic::general("solicited routes require cluster capabilities, e.g. --cluster"));
         }
+    }
+}
+
+/// A listener that neither other machines nor other web pages can use.
+fn console_listener() -> WebSocket {
+    const PORT: u16 = 8080;
+    let origin = |host: &str| Origin { is_https: false, host: host.into(), port: PORT };
+    WebSocket {
+        no_tls: true,
+        allowed_origins: vec![origin("localhost"), origin("127.0.0.1")],
+        ..WebSocket::new(Address { host: "127.0.0.1".into(), port: Port::Fixed(PORT) })
     }
 }
 

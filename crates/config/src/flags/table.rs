@@ -75,6 +75,7 @@ const SERVER: &[Flag] = &[
     flag(&["ports_file_dir"], "directory", Setting::Text(|o, v| o.ports_file_dir = Some(v)), "directory for a file with the ports in use"),
     flag(&["sd", "store_dir"], "directory", Setting::Text(|o, v| o.store_dir = Some(v)), "JetStream storage directory"),
     flag(&["js", "jetstream"], "", Setting::Switch(|o, v| o.jetstream = Some(v)), "enable JetStream"),
+    flag(&["console"], "", Setting::Switch(|o, v| o.console = v), "serve the web console on the WebSocket listener,\nor else on 127.0.0.1:8080"),
 ];
 
 #[rustfmt::skip]

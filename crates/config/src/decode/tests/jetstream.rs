@@ -150,7 +150,7 @@ fn errors_have_the_texts_of_the_reference() {
         ),
         (
             "jetstream { max_file: 'aK' }",
-            ":1:23: max_file_store strconv.ParseInt: parsing \"a\": invalid syntax",
+            ":1:23: max_file_store strconv.ParseInt: parsing \"a\": invalid syntax; use a whole number without quotes, such as 1536MB",
         ),
         ("jetstream { max_file: '9999999999T' }", ":1:23: max_file_store 9999999999T is out of range"),
         ("jetstream { cipher: des }", ":1:21: Unknown cipher type: \"des\""),
@@ -164,7 +164,7 @@ fn errors_have_the_texts_of_the_reference() {
         ),
         (
             "jetstream { max_buffered_size: x }",
-            ":1:32: max_buffered_size strconv.ParseInt: parsing \"\": invalid syntax",
+            ":1:32: max_buffered_size strconv.ParseInt: parsing \"\": invalid syntax; use a whole number without quotes, such as 1536MB",
         ),
         ("jetstream { max_outstanding_catchup: -1 }", ":1:38: jetstream max catchup cannot be negative"),
         ("jetstream { election_timeout: 500ms }", ":1:31: invalid election_timeout of 0.5s: use 1s to 1m"),
