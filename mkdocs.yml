@@ -100,6 +100,7 @@ nav:
           - Example files: repository/docs/examples/config.md
           - reference/limits.md
           - reference/metrics.md
+          - reference/health.md
           - durability.md
           - benchmarks.md
           - Permissions by path: reference/permissions.md

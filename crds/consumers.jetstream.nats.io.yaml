@@ -42,6 +42,9 @@ spec:
     - jsonPath: .metadata.creationTimestamp
       name: Age
       type: date
+    - jsonPath: .status.state.problem
+      name: Problem
+      type: string
     - jsonPath: .status.cluster.leader
       name: Leader
       priority: 1
@@ -577,6 +580,12 @@ spec:
                     type: integer
                   pinnedClient:
                     description: Id of the pinned client.
+                    type: string
+                  problem:
+                    description: Kind of the worst problem that the server reports, if any.
+                    type: string
+                  problemDetail:
+                    description: Description of that problem.
                     type: string
                   pushBound:
                     default: false

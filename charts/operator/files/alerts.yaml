@@ -107,6 +107,34 @@ groups:
         annotations:
           summary: "Consumer {{ $labels.consumer_name }} of stream {{ $labels.stream_name }} in {{ $labels.namespace }} holds back so many messages that new ordering keys wait. See subjects_ack_pending.busiest in its info."
           runbook: docs/guides/runbooks.md#myelinconsumerblocked
+      - alert: MyelinMessagesRemovedUnread
+        expr: max by (namespace, nats_cluster, account, stream_name, consumer_name, kind) (myelin_jetstream_problem{kind=~"RemovedUnread"}) > 0
+        for: 1m
+        labels: { severity: critical }
+        annotations:
+          summary: "Consumer {{ $labels.consumer_name }} of stream {{ $labels.stream_name }} in {{ $labels.namespace }} loses messages to the stream's limits ({{ $labels.kind }})."
+          runbook: docs/guides/runbooks.md#myelinmessagesremovedunread
+      - alert: MyelinJobsFailing
+        expr: max by (namespace, nats_cluster, account, stream_name, consumer_name, kind) (myelin_jetstream_problem{kind=~"Exhausted|DeadLetters|DeadLettersPending"}) > 0
+        for: 1m
+        labels: { severity: warning }
+        annotations:
+          summary: "Consumer {{ $labels.consumer_name }} of stream {{ $labels.stream_name }} in {{ $labels.namespace }} gives up on messages ({{ $labels.kind }})."
+          runbook: docs/guides/runbooks.md#myelinjobsfailing
+      - alert: MyelinConsumerStalled
+        expr: max by (namespace, nats_cluster, account, stream_name, consumer_name, kind) (myelin_jetstream_problem{kind=~"NoReaders|Stalled|AckLimitReached|KeyBlocked|FallingBehind"}) > 0
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "Consumer {{ $labels.consumer_name }} of stream {{ $labels.stream_name }} in {{ $labels.namespace }} does not keep up ({{ $labels.kind }})."
+          runbook: docs/guides/runbooks.md#myelinconsumerstalled
+      - alert: MyelinStreamRejecting
+        expr: max by (namespace, nats_cluster, account, stream_name, consumer_name, kind) (myelin_jetstream_problem{kind=~"Full|Rejecting"}) > 0
+        for: 1m
+        labels: { severity: warning }
+        annotations:
+          summary: "Stream {{ $labels.stream_name }} in {{ $labels.namespace }} rejects publishes ({{ $labels.kind }})."
+          runbook: docs/guides/runbooks.md#myelinstreamrejecting
       - alert: MyelinGatewayDown
         expr: myelin_gateway_connected == 0
         for: 5m

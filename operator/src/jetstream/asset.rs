@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use api::jetstream::cluster::ClusterInfo;
 use api::jetstream::consumer::ConsumerInfo;
+use api::jetstream::health::Severity;
 use api::jetstream::metadata::RESTORE_ID;
 use api::jetstream::stream::StreamInfo;
 use crd::conditions;
@@ -361,7 +362,11 @@ impl Status for ConsumerStatus {
             return;
         };
         self.created = whole_seconds(info.created);
+        let worst =
+            info.health.iter().flat_map(|health| &health.problems).find(|own| own.severity != Severity::Info);
         self.state = Some(ConsumerState {
+            problem: worst.map(|problem| problem.kind.as_str().to_owned()).unwrap_or_default(),
+            problem_detail: worst.map(|problem| text(&problem.detail)).unwrap_or_default(),
             pending: count(info.num_pending),
             ack_pending: info.num_ack_pending,
             redelivered: info.num_redelivered,

@@ -5,6 +5,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
+use api::jetstream::health::HEADER_BLOCK;
 use parking_lot::Mutex;
 use tokio::io::{AsyncWriteExt, BufReader, ReadHalf, WriteHalf, split};
 use tokio::sync::{mpsc, oneshot};
@@ -182,7 +183,18 @@ impl Multiplexer {
             pending.insert(number, Waiting { subject: subject.to_owned(), answer });
         }
         let forget = Forget { link: self, number };
-        let mut frame = format!("PUB {subject} {}.{number} {}\r\n", self.inbox, payload.len()).into_bytes();
+        let (inbox, length) = (&self.inbox, payload.len());
+        // nats-server ignores the header.
+        let mut frame = if subject.contains(".CONSUMER.INFO.") || subject.contains(".CONSUMER.LIST.") {
+            format!(
+                "HPUB {subject} {inbox}.{number} {} {}\r\n{HEADER_BLOCK}",
+                HEADER_BLOCK.len(),
+                HEADER_BLOCK.len() + length
+            )
+        } else {
+            format!("PUB {subject} {inbox}.{number} {length}\r\n")
+        }
+        .into_bytes();
         frame.extend_from_slice(payload);
         frame.extend_from_slice(b"\r\n");
         self.write(&frame).await?;

@@ -268,6 +268,12 @@ pub struct ConsumerState {
     /// Id of the pinned client.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub pinned_client: String,
+    /// Kind of the worst problem that the server reports, if any.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub problem: String,
+    /// Description of that problem.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub problem_detail: String,
 }
 
 /// Status of an Account.

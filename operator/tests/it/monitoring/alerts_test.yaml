@@ -26,6 +26,11 @@ tests:
       - { series: 'myelin_leafnode_remote_connected{nats_cluster="demo"}', values: 1x30 0x90 }
       - { series: 'myelin_backup_age_seconds{nats_cluster="demo"}', values: 3700x30 7300+60x90 }
       - { series: 'myelin_backup_interval_seconds{nats_cluster="demo"}', values: 3600x121 }
+      - { series: 'myelin_jetstream_problem{kind="RemovedUnread"}', values: _x31 1x90 }
+      - { series: 'myelin_jetstream_problem{kind="Exhausted"}', values: _x31 1x90 }
+      - { series: 'myelin_jetstream_problem{kind="Stalled"}', values: _x31 1x90 }
+      - { series: 'myelin_jetstream_problem{kind="Full"}', values: _x31 1x90 }
+      - { series: 'myelin_jetstream_problem{kind="NearlyFull"}', values: _x31 1x90 }
     promql_expr_test:
       - expr: ALERTS
         eval_time: 30m
@@ -50,5 +55,9 @@ tests:
           - { labels: '{alertname="MyelinReplicaDiverged"}', value: 1 }
           - { labels: '{alertname="MyelinClockSkew"}', value: 1 }
           - { labels: '{alertname="MyelinConsumerBlocked"}', value: 1 }
+          - { labels: '{alertname="MyelinMessagesRemovedUnread"}', value: 1 }
+          - { labels: '{alertname="MyelinJobsFailing"}', value: 1 }
+          - { labels: '{alertname="MyelinConsumerStalled"}', value: 1 }
+          - { labels: '{alertname="MyelinStreamRejecting"}', value: 1 }
           - { labels: '{alertname="MyelinGatewayDown"}', value: 1 }
           - { labels: '{alertname="MyelinLeafnodeDown"}', value: 1 }

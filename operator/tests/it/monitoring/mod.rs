@@ -127,6 +127,13 @@ async fn the_dashboard_alerts_and_reference_match_a_running_cluster() {
         "consumer add orders worker --pull --defaults --metadata myelin.dev/ordering-key=subject",
         "pub orders.new coffee --jetstream --count 3",
         "consumer next orders worker",
+        // One problem for each alert.
+        "stream add full --subjects full --max-msgs 1 --discard new --defaults",
+        "stream add small --subjects small --max-msgs 1 --defaults",
+        "consumer add small absent --pull --defaults",
+        "consumer add small faulty --pull --defaults --metadata myelin.dev/dead-letter-subject=full",
+        "pub small job --jetstream --count 2",
+        "consumer next small faulty --term",
     ] {
         nats(&pods[0], command).await;
     }
