@@ -485,6 +485,12 @@ spec:
                           minimum: 1.0
                           nullable: true
                           type: integer
+                        startWithin:
+                          description: Targets the time within which a worker receives each message. It should be at least twice a pod's start time.
+                          maxLength: 32
+                          nullable: true
+                          pattern: ^([0-9]+(\.[0-9]+)?(ns|us|ms|s|m|h|d|w))+$
+                          type: string
                         stream:
                           description: Name of the stream.
                           maxLength: 255
@@ -496,8 +502,8 @@ spec:
                       - stream
                       type: object
                       x-kubernetes-validations:
-                      - message: choose exactly one of backlogPerReplica, drainTime and pullUtilizationPercent
-                        rule: '[has(self.backlogPerReplica), has(self.drainTime), has(self.pullUtilizationPercent)].filter(x, x).size() == 1'
+                      - message: choose exactly one of startWithin, backlogPerReplica, drainTime and pullUtilizationPercent
+                        rule: '[has(self.startWithin), has(self.backlogPerReplica), has(self.drainTime), has(self.pullUtilizationPercent)].filter(x, x).size() == 1'
                     queueGroup:
                       description: Scales on a core NATS queue group. Requires clusterRef.
                       nullable: true

@@ -9,6 +9,7 @@ use k8s_openapi::jiff::{SignedDuration, Timestamp};
 use super::memory::Memory;
 use super::plan::{Direction, Limits, Plan};
 use crate::sources::need::Need;
+use crate::sources::wait_time::Obstacle;
 
 /// The result of polling a source.
 #[derive(Clone, Debug, PartialEq)]
@@ -36,6 +37,8 @@ pub enum Cause {
     WithinTolerance,
     /// More replicas would be needed, but the ordering keys cannot occupy them.
     LimitedByOrdering,
+    /// Jobs wait, but more replicas would not help.
+    HeldBack(Obstacle),
     /// There is no work.
     Idle,
 }
@@ -88,7 +91,11 @@ pub fn decide(plan: &Plan, now: Timestamp, current: i32, sources: &[Known], memo
         std::cmp::Ordering::Less => Cause::BelowTarget,
         std::cmp::Ordering::Equal => Cause::WithinTolerance,
     };
-    Decision { desired, wanted, active, reason }
+    let obstacle = sources.iter().find_map(|source| match source {
+        Known::Need(need) => need.obstacle.filter(|_| need.active && wanted <= current),
+        Known::Unknown(_) => None,
+    });
+    Decision { desired, wanted, active, reason: obstacle.map_or(reason, Cause::HeldBack) }
 }
 
 /// The combined demand of the readable sources, whether there is work, and whether any source is unreadable.

@@ -42,6 +42,7 @@ fn asks(replicas: f64) -> Known {
         rate: None,
         service_rate: None,
         useful: None,
+        obstacle: None,
     })
 }
 
@@ -299,6 +300,7 @@ impl Traffic {
         let (backlog, done) = (self.backlog as i64, self.done as i64);
         let ack_pending = backlog.min(100);
         let sample = Sample::Consumer {
+            queue: Default::default(),
             created: api::Time::ZERO,
             pending: backlog - ack_pending,
             ack_pending,

@@ -164,6 +164,7 @@ mod tests {
 
     fn worked(second: i64) -> Reading {
         let sample = Sample::Consumer {
+            queue: Default::default(),
             created: api::Time::ZERO,
             pending: 5000,
             ack_pending: 0,

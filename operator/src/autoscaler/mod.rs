@@ -13,3 +13,5 @@ pub mod reconcile;
 pub mod report;
 pub mod stale;
 pub mod target;
+#[cfg(test)]
+mod wait_time_tests;

@@ -3,8 +3,11 @@
 use crd::common::Duration;
 use crd::nats_autoscaler::schedule::Schedule;
 use crd::nats_autoscaler::validate::{self, SpecError};
-use crd::nats_autoscaler::{Combine, NatsAutoscalerSpec, PolicyType, Rules, Select};
+use crd::nats_autoscaler::{Behavior, Combine, NatsAutoscalerSpec, PolicyType, Rules, Select};
 use k8s_openapi::jiff::{SignedDuration, Timestamp};
+
+/// The default scale-down window with `startWithin`.
+const DEADLINE_WINDOW: SignedDuration = SignedDuration::from_secs(20);
 
 /// The settings that a decision needs.
 #[derive(Clone, Debug)]
@@ -64,6 +67,19 @@ impl Plan {
     /// If the spec is invalid.
     pub fn of(spec: &NatsAutoscalerSpec) -> Result<Self, SpecError> {
         validate::validate(spec)?;
+        // The default rules take minutes to follow the load. The API server fills them in, so they cannot be told from unset ones.
+        let has_deadline = spec
+            .sources
+            .iter()
+            .filter_map(|source| source.consumer.as_ref())
+            .any(|own| own.start_within.is_some());
+        let direction = |rules: &Rules, default: Rules, window| {
+            if has_deadline && *rules == default {
+                Direction { window, policies: Vec::new(), select: Select::Max }
+            } else {
+                direction(rules)
+            }
+        };
         Ok(Self {
             min: spec.min_replicas,
             max: spec.max_replicas,
@@ -73,8 +89,8 @@ impl Plan {
             poll: span(&spec.poll_interval),
             activation: span(&spec.activation_interval),
             cooldown: span(&spec.cooldown),
-            up: direction(&spec.behavior.scale_up),
-            down: direction(&spec.behavior.scale_down),
+            up: direction(&spec.behavior.scale_up, Behavior::default().scale_up, SignedDuration::ZERO),
+            down: direction(&spec.behavior.scale_down, Behavior::default().scale_down, DEADLINE_WINDOW),
             tolerance: f64::from(spec.behavior.tolerance_percent) / 100.0,
             failures_max: u32::try_from(spec.fallback.after_failures).unwrap_or(1),
             fallback: spec.fallback.replicas,

@@ -230,6 +230,7 @@ fn scaling(object: &NatsAutoscaler, outcome: &Outcome) -> Finding {
         Cause::LimitedByOrdering => {
             (Reason::LimitedByOrdering, "the ordering keys cannot occupy more replicas")
         }
+        Cause::HeldBack(obstacle) => (Reason::HeldBack, obstacle.describe()),
         Cause::Idle if decision.desired == 0 => (Reason::ScaledToZero, "there is no work"),
         Cause::Idle => (Reason::Idle, "there is no work"),
     };

@@ -307,6 +307,7 @@ mod tests {
             [(Some(3), 50, "3"), (None, 50, "50"), (None, 0, "101")]
         {
             let sample = Sample::Consumer {
+                queue: Default::default(),
                 created: api::Time::ZERO,
                 pending: 100,
                 ack_pending: 1,

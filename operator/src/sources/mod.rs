@@ -4,3 +4,4 @@ pub mod consumer_lists;
 pub mod need;
 pub mod queue_groups;
 pub mod read;
+pub mod wait_time;

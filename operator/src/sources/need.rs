@@ -4,8 +4,11 @@ use std::collections::BTreeMap;
 
 use api::Time;
 use api::jetstream::consumer::ConsumerInfo;
+use crd::common::Duration;
 use crd::nats_autoscaler::source::{Count, SlowConsumers, Source};
 use k8s_openapi::jiff::Timestamp;
+
+use super::wait_time::{Estimator, Obstacle, Queue};
 
 /// The weight of the newest rate in the moving average.
 const NEWEST: f64 = 0.3;
@@ -51,6 +54,8 @@ pub enum Sample {
         parallelism: Option<i64>,
         /// Whether delivery is paused.
         paused: bool,
+        /// What `startWithin` needs.
+        queue: Queue,
     },
     /// Messages of a stream.
     Stream {
@@ -89,6 +94,7 @@ impl Sample {
             ack_pending_max: info.config.as_ref().map_or(0, |config| config.max_ack_pending.max(0)),
             parallelism: info.subjects_ack_pending.as_ref().and_then(|keys| keys.parallelism).map(signed),
             paused: info.paused,
+            queue: Queue::of(info),
         }
     }
 }
@@ -99,6 +105,7 @@ pub struct Track {
     last: Option<Reading>,
     arrivals: Option<f64>,
     service_rate: Option<f64>,
+    wait_time: Estimator,
 }
 
 impl Track {
@@ -126,6 +133,8 @@ pub struct Need {
     pub service_rate: Option<f64>,
     /// The most replicas that can receive work.
     pub useful: Option<Useful>,
+    /// Why `replicas` is lower than the waiting jobs call for.
+    pub obstacle: Option<Obstacle>,
 }
 
 impl Need {
@@ -185,6 +194,7 @@ pub fn need(source: &Source, track: &mut Track, reading: &Reading, replicas: i32
                 rate: None,
                 service_rate: None,
                 useful: None,
+                obstacle: None,
             })
         }
         Sample::Group { .. } => group(source, track, last.as_ref(), reading, (seconds, replicas)),
@@ -209,6 +219,7 @@ fn consumer(
         ack_pending_max,
         parallelism,
         paused,
+        ..
     } = reading.sample
     else {
         return None;
@@ -220,6 +231,7 @@ fn consumer(
         step: None,
         active: false,
         value: backlog,
+        obstacle: None,
         rate: track.arrivals,
         service_rate: track.service_rate,
         // The backlog is shared by all members, so the total is compared with the target for one.
@@ -232,6 +244,10 @@ fn consumer(
     // Workers that keep up leave no backlog behind, and are needed all the same.
     let active = backlog > settings.activation_threshold || worked;
     let useful = parallelism.map(Useful::of_parallelism).or(idle.useful);
+    if let Some(within) = &settings.start_within {
+        let need = Need { active, useful, ..idle };
+        return start_within(within, &mut track.wait_time, (last.zip(seconds), reading), replicas, need);
+    }
     if let Some(target) = &settings.backlog_per_replica {
         let counted = if target.count == Count::Pending { pending } else { backlog };
         let replicas = float(counted) / float(target.target.max(1));
@@ -253,6 +269,28 @@ fn consumer(
         None => 0.0,
     };
     Some(Need { replicas: wanted, active, useful, ..idle })
+}
+
+/// Completes the `need` of a consumer with `startWithin`.
+fn start_within(
+    within: &Duration,
+    estimator: &mut Estimator,
+    (last, reading): (Option<(&Reading, f64)>, &Reading),
+    replicas: i32,
+    need: Need,
+) -> Option<Need> {
+    let Sample::Consumer { queue, .. } = &reading.sample else { return None };
+    if let Some((Reading { sample: Sample::Consumer { queue: before, .. }, .. }, seconds)) = last {
+        estimator.record(before, queue, seconds, replicas);
+    }
+    let demand = estimator.demand(queue, within.parse().ok()?.as_secs_f64(), replicas);
+    Some(Need {
+        replicas: demand.replicas,
+        obstacle: demand.obstacle,
+        rate: Some(demand.arrival_rate),
+        service_rate: demand.service_rate,
+        ..need
+    })
 }
 
 /// Updates the arrival and service rates from two polls, and returns whether any work was done between them. Another
@@ -334,7 +372,16 @@ fn group(
         (None, Some(target)) => rate? / float(target.max(1)),
         (None, None) => return None,
     };
-    Some(Need { replicas, step: None, active, value: pending, rate, service_rate: None, useful: None })
+    Some(Need {
+        replicas,
+        step: None,
+        active,
+        value: pending,
+        rate,
+        service_rate: None,
+        useful: None,
+        obstacle: None,
+    })
 }
 
 /// Adds one replica for each slow consumer since the last poll, holds while one is recent, and then removes one.
@@ -360,6 +407,7 @@ fn cut_off(settings: &SlowConsumers, last: Option<&Reading>, slow: &SlowMembers,
         rate: None,
         service_rate: None,
         useful: None,
+        obstacle: None,
     }
 }
 
@@ -392,6 +440,7 @@ fn service(source: &Source, last: Option<&Reading>, reading: &Reading, seconds: 
         rate: Some(rate),
         service_rate: None,
         useful: None,
+        obstacle: None,
     })
 }
 
@@ -413,6 +462,7 @@ mod tests {
         let (waiting, ack_pending_max) = (0, 1000);
         let (created, paused) = (Time::ZERO, false);
         let sample = Sample::Consumer {
+            queue: Default::default(),
             created,
             pending,
             ack_pending,
@@ -439,6 +489,7 @@ mod tests {
         assert!(!ask(&of_consumer(0, 5, 0, 0)).active, "up to the threshold nobody has to work");
         let paused = Reading {
             sample: Sample::Consumer {
+                queue: Default::default(),
                 created: Time::ZERO,
                 pending: 90,
                 ack_pending: 0,
@@ -486,6 +537,7 @@ mod tests {
             source(json!({"consumer": {"stream": "S", "consumer": "c", "pullUtilizationPercent": 50}}));
         let ask = |pending, waiting, replicas| {
             let sample = Sample::Consumer {
+                queue: Default::default(),
                 created: Time::ZERO,
                 pending,
                 ack_pending: 0,

@@ -651,7 +651,7 @@ async fn a_wrong_spec_is_refused_with_a_sentence_that_says_what_to_do() {
         ),
         (
             json!({ "sources": [{ "account": "a", "consumer": { "stream": "S", "consumer": "c" } }] }),
-            "exactly one of backlogPerReplica, drainTime and pullUtilizationPercent",
+            "exactly one of startWithin, backlogPerReplica, drainTime and pullUtilizationPercent",
         ),
         (
             json!({ "preferIdlePods": true, "scaleTargetRef": { "kind": "StatefulSet", "name": "x" } }),

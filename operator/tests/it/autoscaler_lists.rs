@@ -56,7 +56,14 @@ async fn lists_tell_what_each_would_be_asked_for(broker: Broker) {
     for number in [3, SINGLE_MAX] {
         let info = js.consumer("ORDERS", &name(number)).await.unwrap().unwrap();
         let listed = find(&lists, &js, number).await.unwrap();
-        assert_eq!((listed.at, listed.sample), (first.at, Sample::of_consumer(&info)));
+        let mut single = Sample::of_consumer(&info);
+        if let (Sample::Consumer { queue, .. }, Sample::Consumer { queue: earlier, .. }) =
+            (&mut single, &listed.sample)
+        {
+            assert!(queue.age >= earlier.age);
+            queue.age = earlier.age;
+        }
+        assert_eq!((listed.at, listed.sample), (first.at, single));
     }
     assert_eq!(lists_read(&js), 1, "one list for all");
     assert_eq!(find(&lists, &js, 9_999).await, None, "there is no such consumer");

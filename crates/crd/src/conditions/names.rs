@@ -85,7 +85,7 @@ names! {
         // NatsAutoscaler
         AboveTarget, BelowTarget, WithinTolerance, ScaledToZero, Hold, Fallback, Read, Measuring, Work,
         NoWork, Conflicted, TargetMissing, TargetNotScalable, TargetForbidden, NoSelector, SourceMissing,
-        SourceStale, ActivationUnsupported, LimitedByOrdering,
+        SourceStale, ActivationUnsupported, LimitedByOrdering, HeldBack,
     }
 }
 

@@ -56,6 +56,7 @@ impl Source {
             return Some(match (&consumer.backlog_per_replica, &consumer.drain_time) {
                 (Some(_), _) => "consumer.backlogPerReplica",
                 (None, Some(_)) => "consumer.drainTime",
+                (None, None) if consumer.start_within.is_some() => "consumer.startWithin",
                 (None, None) => "consumer.pullUtilizationPercent",
             });
         }
@@ -141,8 +142,8 @@ impl Source {
 /// A JetStream consumer.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, KubeSchema)]
 #[serde(rename_all = "camelCase")]
-#[x_kube(validation = Rule::new("[has(self.backlogPerReplica), has(self.drainTime), has(self.pullUtilizationPercent)].filter(x, x).size() == 1")
-    .message("choose exactly one of backlogPerReplica, drainTime and pullUtilizationPercent"))]
+#[x_kube(validation = Rule::new("[has(self.startWithin), has(self.backlogPerReplica), has(self.drainTime), has(self.pullUtilizationPercent)].filter(x, x).size() == 1")
+    .message("choose exactly one of startWithin, backlogPerReplica, drainTime and pullUtilizationPercent"))]
 pub struct ConsumerSource {
     /// Name of the stream.
     #[schemars(length(min = 1, max = 255), regex(pattern = r"^[^.*>/\\\s]+$"))]
@@ -150,6 +151,9 @@ pub struct ConsumerSource {
     /// Name of the consumer.
     #[schemars(length(min = 1, max = 255), regex(pattern = r"^[^.*>/\\\s]+$"))]
     pub consumer: String,
+    /// Targets the time within which a worker receives each message. It should be at least twice a pod's start time.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub start_within: Option<Duration>,
     /// Targets a backlog per replica.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub backlog_per_replica: Option<Backlog>,

@@ -99,6 +99,9 @@ pub fn validate(spec: &NatsAutoscalerSpec) -> Result<(), SpecError> {
         if let Some(drain) = source.consumer.as_ref().and_then(|consumer| consumer.drain_time.as_ref()) {
             check("sources.consumer.drainTime.target", &drain.target, true)?;
         }
+        if let Some(within) = source.consumer.as_ref().and_then(|consumer| consumer.start_within.as_ref()) {
+            check("sources.consumer.startWithin", within, true)?;
+        }
         if let Some(slow) = source.queue_group.as_ref().and_then(|group| group.slow_consumers.as_ref()) {
             check("sources.queueGroup.slowConsumers.window", &slow.window, true)?;
         }
