@@ -148,3 +148,9 @@ fn usage_names_every_flag() {
     }
     assert!(help_tls("server").contains("server --tls --tlscert"));
 }
+
+#[test]
+fn the_console_flag_opens_only_a_local_listener() {
+    let own = options("--console").websocket.unwrap();
+    assert_eq!((own.console, own.listen.host.as_str(), own.allowed_origins.len()), (true, "127.0.0.1", 2));
+}

@@ -143,3 +143,14 @@ async fn flags_win_over_the_file() {
         .await;
     assert_eq!(Client::open(server.client_addr()).await.info()["server_name"], "of_flag");
 }
+
+#[tokio::test]
+async fn the_start_log_has_the_url_of_the_console_and_readable_sizes() {
+    if !target().is_myelin() {
+        return;
+    }
+    let config = "websocket { listen: \"127.0.0.1:-1\", no_tls: true }\njetstream { store_dir: \"%DIR%\", max_file: 1536MB }";
+    let server = Builder::new(&target()).config(config).args(["--console"]).start().await;
+    server.await_log(&format!("Web console at http://{}/console/", server.websocket_addr())).await;
+    server.await_log("Max Storage:     1.50 GB").await;
+}

@@ -7,6 +7,7 @@ mod divergence;
 mod holes;
 mod large_messages;
 mod leaders;
+mod problems;
 mod quarantine;
 mod reads;
 mod rounds;
