@@ -3,10 +3,13 @@
 /** @import { Consumer } from '../api/types.js' */
 /** @import { Context } from '../app/page.js' */
 import { apiSubject, checked } from '../api/jetstream.js';
+import { reader } from '../api/messages.js';
 import { natsCommand } from '../model/command.js';
-import { count, timestamp } from '../model/format.js';
+import { count, parseTime, timestamp } from '../model/format.js';
+import { toBytes } from '../nats/bytes.js';
+import { Failure } from '../nats/failure.js';
 import { h } from '../ui/dom.js';
-import { field, input, select } from '../ui/widgets.js';
+import { field, input, notice, select } from '../ui/widgets.js';
 import { actionButton } from './button.js';
 
 /** @type {[minutes: string, label: string][]} */
@@ -63,9 +66,26 @@ export function pauseButton(context, { stream_name: stream, name, paused }) {
 
 /**
  * @param {Context} context
- * @param {Consumer} consumer
+ * @param {string} stream
+ * @param {string} start A sequence or a time.
  */
-export function resetButton(context, { stream_name: stream, name, ack_floor: floor }) {
+async function sequenceOf({ session }, stream, start) {
+  if (/^[1-9]\d{0,14}$/.test(start)) return Number(start);
+  const time = parseTime(start);
+  if (Number.isNaN(time))
+    throw new Failure('invalid', `"${start}" is neither a sequence nor a time such as ${timestamp(Date.now())}.`);
+  const first = await reader(session, stream)({ start_time: new Date(time).toISOString() });
+  if (!first)
+    throw new Failure('invalid', `${stream} has no message since ${timestamp(time)}. To skip all, enter a sequence.`);
+  return first.seq;
+}
+
+/**
+ * @param {Context} context
+ * @param {Consumer} consumer
+ * @param {string | undefined} retention Of the stream, if the user may read it.
+ */
+export function resetButton(context, { stream_name: stream, name, ack_floor: floor }, retention) {
   const subject = apiSubject('CONSUMER.RESET', stream, name);
   return actionButton(
     context,
@@ -79,21 +99,66 @@ export function resetButton(context, { stream_name: stream, name, ack_floor: flo
           'p',
           {},
           'The consumer forgets its deliveries and starts again. ',
-          'An earlier sequence repeats messages, and a later one skips them.',
+          'An earlier start repeats messages, and a later one skips them.',
         ),
+        retention === 'limits'
+          ? h('p', {}, 'No message is deleted.')
+          : notice(
+              'warn',
+              retention === 'workqueue'
+                ? 'Skipped jobs stay in the work queue, and no worker receives them.'
+                : 'An interest stream deletes the skipped messages for good, unless another consumer needs them.',
+            ),
         field(
-          'Start at stream sequence',
-          input('seq', { inputmode: 'numeric', pattern: '[1-9][0-9]{0,14}' }),
+          'Start at stream sequence or time',
+          input('start', { placeholder: 'YYYY-MM-DD …' }),
           `Leave it empty to start after the ack floor, which is ${count(floor.stream_seq)}.`,
         ),
       ],
-      command: (value) =>
-        natsCommand('consumer reset', [stream, name], [value('seq') !== '' && `--sequence=${value('seq')}`]),
+      command(value) {
+        const start = /^\d*$/.test(value('start')) ? value('start') : 'FIRST_SINCE_THAT_TIME';
+        return natsCommand('consumer reset', [stream, name], [start !== '' && `--sequence=${start}`]);
+      },
       run: async (value) => {
-        const { reset_seq: seq } = checked(
-          await context.session.write(subject, value('seq') ? { seq: Number(value('seq')) } : undefined),
-        );
-        return `Reset ${name} to sequence ${count(seq)}.`;
+        const body = value('start') ? { seq: await sequenceOf(context, stream, value('start')) } : undefined;
+        return `Reset ${name} to sequence ${count(checked(await context.session.write(subject, body)).reset_seq)}.`;
+      },
+    },
+  );
+}
+
+/**
+ * Terminates a message in flight, as its worker could.
+ * @param {Context} context
+ * @param {Consumer} consumer
+ * @param {string | undefined} retention
+ * @param {number} seq
+ */
+export function giveUpButton(context, { stream_name: stream, name, config, delivered }, retention, seq) {
+  const subject = `$JS.ACK.${stream}.${name}.1.${seq}.${delivered.consumer_seq}.0.0`;
+  const ack = '+TERM given up in the console';
+  const dead = config.dead_letter_subject;
+  const isLost = !dead && retention !== 'limits';
+  return actionButton(
+    context,
+    { icon: 'close', label: 'Give up', subject },
+    {
+      title: `Give up on message ${seq}`,
+      verb: 'Give up',
+      name: isLost ? name : undefined,
+      body: [
+        h('p', {}, `${name} does not deliver it again, and continues with the next message of its key.`),
+        isLost
+          ? notice(
+              'warn',
+              'There is no dead-letter subject, so it is deleted for good unless another consumer needs it.',
+            )
+          : h('p', {}, dead ? `It becomes a dead letter on ${dead}, which you can replay.` : `It stays in ${stream}.`),
+      ],
+      command: () => natsCommand('request', [subject, ack]),
+      run: async () => {
+        await context.session.write(subject, toBytes(ack));
+        return `Gave up on message ${seq}.`;
       },
     },
   );

@@ -2,12 +2,10 @@
 
 /** @import { Stored } from '../api/messages.js' */
 /** @import { Context } from '../app/page.js' */
-/** @import { Headers } from '../nats/protocol.js' */
+import { discard, newLane, replayHeaders } from '../api/dead-letters.js';
 import { apiSubject, checked, streamInfo, streamOf } from '../api/jetstream.js';
 import { headerFlags, natsCommand } from '../model/command.js';
-import { randomId } from '../nats/bytes.js';
-import { Failure } from '../nats/failure.js';
-import { header } from '../nats/protocol.js';
+import { Failure, describe } from '../nats/failure.js';
 import { isPublishAck } from '../nats/session.js';
 import { checkLiteral, matches } from '../nats/subjects.js';
 import { h } from '../ui/dom.js';
@@ -17,27 +15,6 @@ import { payloadFile } from './stream.js';
 
 const SERVER_SUBJECT = /^\$(JS|SYS)\./;
 const BUCKET_SUBJECT = /^\$(KV|O)\./;
-
-/**
- * The origin of a dead letter, or `undefined` for another message.
- * @param {Stored} message
- */
-export function deadLetter(message) {
-  const part = (/** @type {string} */ name) => header(message, `Nats-Dead-Letter-${name}`) ?? '';
-  if (!part('Subject')) return undefined;
-  const reason =
-    part('Reason') === 'max_deliver'
-      ? `Not acknowledged after ${part('Deliveries')} deliveries`
-      : 'Terminated by a worker';
-  const remark = part('Term-Reason');
-  return {
-    subject: part('Subject'),
-    stream: part('Stream'),
-    consumer: part('Consumer'),
-    seq: part('Sequence'),
-    reason: remark ? `${reason}: ${remark}` : reason,
-  };
-}
 
 /**
  * Refuses a subject that takes no replay. Resolves with the transform that its stream would apply.
@@ -76,10 +53,7 @@ async function checkTarget({ session }, subject) {
  * @param {string} original The subject in its header.
  */
 export function replayButton(context, stream, message, original) {
-  // Other `Nats-` headers instruct the server, for example to purge a subject. The id stays the same while the dialog
-  // is open, so the stream drops the duplicate if the user confirms again after a timeout.
-  /** @type {Headers} */
-  const headers = [...message.headers.filter(([name]) => !/^nats-/i.test(name)), ['Nats-Msg-Id', randomId()]];
+  const headers = replayHeaders(stream, message, newLane());
   const flags = ['--jetstream', ...headerFlags(headers), '--no-templates', '--force-stdin'];
   let hasWarned = false;
   return actionButton(
@@ -89,11 +63,7 @@ export function replayButton(context, stream, message, original) {
       title: `Replay dead letter ${message.seq}`,
       verb: 'Replay',
       body: [
-        h(
-          'p',
-          {},
-          `Publishes the payload as a new message with a new Nats-Msg-Id. The dead letter stays in ${stream}.`,
-        ),
+        h('p', {}, `Publishes the payload as a new message, once, and then deletes the dead letter from ${stream}.`),
         field(
           'Target subject',
           input('subject', { value: original, required: true }),
@@ -118,7 +88,11 @@ export function replayButton(context, stream, message, original) {
           );
         }
         const ack = checked(await context.session.write(subject, message.data, headers, isPublishAck));
-        return `${ack.duplicate ? 'Already replayed' : 'Replayed'} to ${ack.stream} as message ${ack.seq}.`;
+        const rest = await discard(context.session, stream, message).then(
+          () => '',
+          (error) => ` The dead letter stays. ${describe(error)}`,
+        );
+        return `${ack.duplicate ? 'Already replayed' : 'Replayed'} to ${ack.stream} as message ${ack.seq}.${rest}`;
       },
     },
   );

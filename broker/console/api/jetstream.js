@@ -1,7 +1,7 @@
 // JetStream's API for accounts, streams and consumers.
 
 /** @import { Session } from '../nats/session.js' */
-/** @import { Account, ApiError, Consumer, Stream, Unavailable } from './types.js' */
+/** @import { Account, ApiError, Consumer, Report, Stream, Unavailable } from './types.js' */
 import { Failure, describe, isFailure } from '../nats/failure.js';
 
 /** The entries of one list response. */
@@ -46,7 +46,7 @@ export function checked(response) {
  */
 export async function read(session, subject, body) {
   try {
-    return checked(await session.read(subject, body));
+    return checked(await session.read(subject, body, [['Myelin-Health', '1']]));
   } catch (error) {
     if (!isFailure(error, 'no-responders')) throw error;
     throw new Failure('no-responders', 'JetStream is not enabled for this account, or none of its servers is running.');
@@ -69,6 +69,9 @@ export async function mapLimited(items, request) {
   await Promise.all(Array.from({ length: CONCURRENT_REQUESTS }, work));
   return results;
 }
+
+/** @type {(session: Session) => Promise<Report>} */
+export const accountProblems = (session) => read(session, apiSubject('PROBLEMS'));
 
 /** @type {(session: Session) => Promise<Account>} */
 export const accountInfo = (session) => read(session, apiSubject('INFO'));

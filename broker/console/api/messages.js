@@ -70,13 +70,30 @@ export async function readForward(get, { filter, first, last }, count = PAGE_MES
 }
 
 /**
+ * Repeats no search whose result is known. All must have the same filter.
+ * @param {Reader} get
+ * @returns {Reader}
+ */
+function remembering(get) {
+  /** @type {[from: number, found: Stored][]} */
+  const known = [];
+  return async (request) => {
+    const { seq } = /** @type {{seq: number}} */ (request);
+    const found = known.find(([from, message]) => from <= seq && seq <= message.seq)?.[1] ?? (await get(request));
+    if (found) known.push([seq, found]);
+    return found;
+  };
+}
+
+/**
  * The newest messages of a range, newest first. The API only searches forward, so this reads windows that grow while
  * they are sparse, and shrink when they hold more than the page has room for.
- * @param {Reader} get
+ * @param {Reader} source
  * @param {Range} range
  * @returns {Promise<Page>}
  */
-export async function readBackward(get, { filter, first, last }, count = PAGE_MESSAGES_MAX) {
+export async function readBackward(source, { filter, first, last }, count = PAGE_MESSAGES_MAX) {
+  const get = remembering(source);
   /** @type {Stored[]} */
   const messages = [];
   const oldest = (await get({ seq: Math.max(first, 1), next_by_subj: filter }))?.seq ?? Infinity;
@@ -93,7 +110,8 @@ export async function readBackward(get, { filter, first, last }, count = PAGE_ME
     messages.push(...window.messages.toReversed());
     end = start - 1;
     const density = window.messages.length / width;
-    width = Math.max(1, Math.min(width * 2, Math.floor((count - messages.length) / density) || 1));
+    const expected = Math.min(count, (PAGE_BYTES_MAX * messages.length) / sizeOf(messages) || count);
+    width = Math.max(1, Math.min(width * 2, Math.floor((expected - messages.length) / density) || 1));
   }
   return { messages };
 }

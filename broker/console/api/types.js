@@ -8,6 +8,13 @@
  */
 
 /**
+ * @typedef {{severity: 'critical' | 'warning' | 'info', kind: string, stream?: string, consumer?: string, detail: string}} Reported
+ * @typedef {{problems: Reported[]}} Health
+ * @typedef {'streams' | 'replicated' | 'messages' | 'bytes' | 'consumers' | 'pending' | 'ack_pending' | 'omitted'} Total
+ * @typedef {Health & {complete: boolean, totals: Record<Total, number>}} Report
+ */
+
+/**
  * @typedef {object} StreamConfig
  * @property {string} name
  * @property {string} [description]
@@ -22,6 +29,8 @@
  * @property {number} max_msgs_per_subject
  * @property {{src?: string, dest: string}} [subject_transform]
  * @property {boolean} [allow_msg_counter]
+ * @property {boolean} [discard_new_per_subject]
+ * @property {boolean} [no_ack]
  * @property {boolean} [sealed]
  * @property {boolean} [deny_delete]
  * @property {boolean} [deny_purge]
@@ -49,6 +58,7 @@
  * @property {string} created
  * @property {string} ts
  * @property {Cluster} [cluster]
+ * @property {Health} [health]
  * @property {Source} [mirror]
  * @property {Source[]} [sources]
  */
@@ -84,6 +94,7 @@
  * @property {number} num_ack_pending
  * @property {number} num_redelivered
  * @property {number} num_waiting
+ * @property {Health} [health]
  * @property {boolean} [push_bound]
  * @property {boolean} [paused]
  * @property {number} [pause_remaining]

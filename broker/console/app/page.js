@@ -113,7 +113,7 @@ export class Page {
       delay = isFinal ? undefined : isFailure(error, 'missing', 'no-responders') ? POLL_MS : RETRY_MS;
     }
     this.#isLoading = false;
-    if (this.#isClosed) return;
+    if (this.#isClosed) return this.close();
     this.isOutdated = inputs !== this.#inputs;
     if (this.#isWanted) this.refresh();
     else if (delay !== undefined) this.#timer = setTimeout(() => this.refresh(), delay);

@@ -20,6 +20,7 @@ export async function browse(root, session) {
   const history = new History();
   let frame = 0;
   const draw = () => {
+    const panel = root.querySelector('.detail');
     cancelAnimationFrame(frame);
     frame = 0;
     if (listeners.signal.aborted) return;
@@ -32,6 +33,8 @@ export async function browse(root, session) {
         content(current.page),
       ),
     );
+    const opened = root.querySelector('.detail');
+    if (opened instanceof HTMLElement && opened !== panel) opened.focus({ preventScroll: true });
   };
   const redraw = () => (frame ||= requestAnimationFrame(draw));
   const open = () => {

@@ -54,6 +54,10 @@ export function timestamp(time) {
   return new Date(date.getTime() - date.getTimezoneOffset() * 60_000).toISOString().slice(0, 19).replace('T', ' ');
 }
 
+/** Reads a date, with or without a time, in the browser's time zone. `NaN` for other text. @param {string} text */
+export const parseTime = (text) =>
+  /^\d{4}-\d\d-\d\d/.test(text) ? Date.parse(text.replace(/^[\d-]+$/, '$& 00:00').replace(' ', 'T')) : NaN;
+
 /** @param {string | number} time */
 export const clock = (time) => timestamp(time).slice(-8);
 

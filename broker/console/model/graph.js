@@ -62,11 +62,7 @@ export function replicaGraph(groups) {
   }
   const nodes = [...servers.values()].toSorted(byName).map(({ name, group, leads, holds, isOffline, isBehind }) => {
     const single = leads ? 'Accepts writes' : isBehind ? 'Catching up' : 'Follower';
-    const note = isOffline
-      ? 'Offline'
-      : groups.length === 1
-        ? single
-        : `Leads ${count(leads)} of ${plural(holds, 'stream')}`;
+    const note = isOffline ? 'Offline' : groups.length === 1 ? single : `Leads ${count(leads)} of ${count(holds)}`;
     const tone = /** @type {Node['tone']} */ (isOffline ? 'bad' : isBehind ? 'warn' : 'good');
     return { name, group, tone, note, role: groups.length === 1 && leads ? 'leader' : undefined };
   });

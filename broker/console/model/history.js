@@ -49,23 +49,12 @@ export class History {
   rate(key) {
     return this.rates(key).at(-1)?.value;
   }
-
-  /**
-   * For how many milliseconds a series has had its present value.
-   * @param {string} key
-   */
-  unchangedFor(key) {
-    const points = this.values(key);
-    const last = points.at(-1);
-    const first = points[points.findLastIndex(({ value }) => value !== last?.value) + 1];
-    return last && first ? last.time - first.time : 0;
-  }
 }
 
 /** @type {(stream: string, metric: 'stored' | 'bytes') => string} */
 export const streamSeries = (stream, metric) => `stream ${stream} ${metric}`;
 
-/** @type {(consumer: Consumer, metric: 'backlog' | 'unacked' | 'delivered' | 'waiting') => string} */
+/** @type {(consumer: Consumer, metric: 'backlog' | 'unacked' | 'delivered') => string} */
 export const consumerSeries = ({ stream_name, name }, metric) => `consumer ${stream_name} ${name} ${metric}`;
 
 /**
@@ -88,11 +77,6 @@ export function recordConsumers(history, consumers, time = Date.now()) {
     history.record(consumerSeries(consumer, 'backlog'), consumer.num_pending, time);
     history.record(consumerSeries(consumer, 'unacked'), consumer.num_ack_pending, time);
     history.record(consumerSeries(consumer, 'delivered'), consumer.delivered.consumer_seq, time);
-    history.record(
-      consumerSeries(consumer, 'waiting'),
-      consumer.subjects_ack_pending?.busiest?.[0]?.first_seq ?? 0,
-      time,
-    );
   }
 }
 

@@ -10,6 +10,9 @@ import { checkFilter, checkLiteral } from './subjects.js';
 const PING_INTERVAL_MS = 10_000;
 /** Intervals without a byte from the server after which the connection counts as lost. */
 const SILENT_INTERVALS_MAX = 3;
+/** A request keeps waiting while so much arrives, because that may be its response or be ahead of it. */
+const BUSY_BYTES = 64 << 10;
+const EXTENSIONS_MAX = 20;
 const NO_RESPONDERS = 503;
 const LOGIN_ERROR = /authorization violation|authentication (expired|revoked)/i;
 const VIOLATION = /^Permissions Violation for (Publish|Subscription) to ("(?:[^"\\]|\\.)*")/;
@@ -37,6 +40,7 @@ export class Connection {
   #socket;
   #inbox;
   #lastId = 0;
+  #receivedBytes = 0;
   #silentIntervals = 0;
   #lastError = '';
   /** @type {Failure | undefined} */
@@ -83,6 +87,7 @@ export class Connection {
     this.#socket.binaryType = 'arraybuffer';
     this.#socket.addEventListener('message', ({ data }) => {
       this.#silentIntervals = 0;
+      this.#receivedBytes += data.byteLength;
       for (const operation of parser.push(new Uint8Array(data))) this.#receive(operation);
     });
     this.#socket.addEventListener('close', () => this.close());
@@ -130,7 +135,11 @@ export class Connection {
     try {
       this.#send(encodePublish(`${subject} ${reply}`, headers, data, this.info.max_payload));
       await this.#wait(subject, (done) => {
-        timer = setTimeout(done, patience(responses));
+        const wait = (extensions = 0, before = this.#receivedBytes) => {
+          const isBusy = () => this.#receivedBytes - before >= BUSY_BYTES && extensions < EXTENSIONS_MAX;
+          timer = setTimeout(() => (isBusy() ? wait(extensions + 1) : done()), patience(responses));
+        };
+        wait();
         this.#replies.set(reply, (message) => {
           clearTimeout(timer);
           responses.push(message);

@@ -74,10 +74,11 @@ export class Session {
    * Sends a request that changes nothing, and parses the response.
    * @param {string} subject
    * @param {object} [body]
+   * @param {Headers} [headers]
    * @returns {Promise<any>}
    */
-  async read(subject, body) {
-    const [response] = await this.connection.request(subject, encode(body), [], one(READ_TIMEOUT_MS));
+  async read(subject, body, headers = []) {
+    const [response] = await this.connection.request(subject, encode(body), headers, one(READ_TIMEOUT_MS));
     return parse(response);
   }
 
@@ -100,7 +101,8 @@ export class Session {
       });
       const response = responses.find(isAnswer);
       if (!response) throw new Failure('timeout', `Only a subscriber answered on ${subject}.`);
-      return parse(response);
+      // The confirmation of an ack is empty.
+      return subject.startsWith('$JS.ACK.') ? undefined : parse(response);
     } catch (error) {
       if (!(error instanceof Failure) || !isFailure(error, 'timeout', 'disconnected')) throw error;
       throw new Failure(error.kind, `${error.message} The change may have been made: check before you repeat it.`);

@@ -8,14 +8,15 @@ import { commandLine, field, input, notice } from './widgets.js';
 
 /**
  * @typedef {(name: string) => string} Values
+ * @typedef {{signal: AbortSignal, report: (text: string) => void}} Progress Closing the dialog aborts the signal.
  *
  * @typedef {object} Action
  * @property {string} title
  * @property {string} verb The label of the button.
  * @property {Child} body An explanation, and any fields.
  * @property {string} [name] For a change that destroys data: the name that the user must type.
- * @property {(value: Values) => string} command The equivalent `nats` command.
- * @property {(value: Values) => Promise<string>} run Resolves with a confirmation.
+ * @property {(value: Values) => string} command The equivalent command.
+ * @property {(value: Values, progress: Progress) => Promise<string>} run Resolves with a confirmation.
  */
 
 /**
@@ -26,14 +27,20 @@ export function openDialog({ title, verb, body, name, command, run }, onDone) {
   const dialog = document.createElement('dialog');
   dialog.setAttribute('aria-label', title);
   dialog.addEventListener('close', () => dialog.remove());
-  let [isBusy, error] = [false, ''];
+  const cancel = new AbortController();
+  dialog.addEventListener('close', () => cancel.abort());
+  let [isBusy, error, progress] = [false, '', ''];
+  const report = (/** @type {string} */ text) => {
+    progress = text;
+    draw();
+  };
   /** @param {Values} value */
   const submit = async (value) => {
     if (isBusy || (name !== undefined && value('confirmation') !== name)) return;
     [isBusy, error] = [true, ''];
     draw();
     try {
-      toast(await run(value));
+      toast(await run(value, { signal: cancel.signal, report }));
       dialog.close();
     } catch (failure) {
       error = describe(failure);
@@ -55,7 +62,8 @@ export function openDialog({ title, verb, body, name, command, run }, onDone) {
         h('h2', {}, title),
         h('div.stack', {}, body),
         name !== undefined && field(`Type ${name} to confirm`, input('confirmation')),
-        h('div.field', {}, h('span', {}, 'The same with the nats CLI'), form && commandLine(command(value))),
+        h('div.field', {}, h('span', {}, 'The same on the command line'), form && commandLine(command(value))),
+        isBusy && progress && notice('info', progress),
         error && notice('bad', error),
         h(
           'footer',

@@ -14,13 +14,15 @@ const SHOWN_MAX = 500;
  * @param {Problem[]} problems Worst first.
  * @param {string} scope What was checked.
  */
-export function verdict(problems, scope) {
+export function verdict(problems, scope, isComplete = true) {
   const faults = problems.filter(({ tone }) => tone !== 'info');
-  const tone = faults[0]?.tone ?? 'good';
+  const tone = faults[0]?.tone ?? (isComplete ? 'good' : 'info');
   const title =
     faults.length > 0
       ? `${plural(faults.length, 'problem')} need${faults.length > 1 ? '' : 's'} attention`
-      : 'No problems found';
+      : isComplete
+        ? 'No problems found'
+        : 'Not everything was checked';
   const shown = problems.slice(0, param('problems') ? SHOWN_MAX : SHOWN_AT_FIRST);
   return h(
     'section.card.verdict',

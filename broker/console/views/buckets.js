@@ -4,7 +4,7 @@
 import { listBuckets } from '../api/buckets.js';
 import { SURVEY_STREAMS_MAX } from '../api/jetstream.js';
 import { ago, bytes, count, plural, some } from '../model/format.js';
-import { severity, streamProblems } from '../model/problems.js';
+import { severity, problemsOf } from '../model/problems.js';
 import { h } from '../ui/dom.js';
 import { table } from '../ui/table.js';
 import { card, commandLine, empty, isFound, link, muted, notice, searchBox, status } from '../ui/widgets.js';
@@ -52,11 +52,11 @@ export const buckets = {
             {
               title: 'Status',
               class: 'minor',
-              sort: ({ stream }) => severity(streamProblems(stream)),
-              cell: ({ stream }) => status(streamProblems(stream)),
+              sort: ({ stream }) => severity(problemsOf(stream)),
+              cell: ({ stream }) => status(problemsOf(stream)),
             },
             {
-              title: 'Keys',
+              title: 'Keys, with deleted',
               class: 'number minor',
               sort: ({ kind, stream }) => (kind === 'kv' ? (stream.state.num_subjects ?? 0) : -1),
               cell: ({ kind, stream }) => kind === 'kv' && count(stream.state.num_subjects ?? 0),

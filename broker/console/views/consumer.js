@@ -4,14 +4,14 @@
 /** @import { BlockedKey } from '../api/ordering.js' */
 /** @import { Consumer } from '../api/types.js' */
 /** @import { Context, View } from '../app/page.js' */
-import { pauseButton, resetButton } from '../actions/consumer.js';
-import { consumerInfo, streamOf } from '../api/jetstream.js';
+import { giveUpButton, pauseButton, resetButton } from '../actions/consumer.js';
+import { consumerInfo, streamInfo, streamOf } from '../api/jetstream.js';
 import { reader } from '../api/messages.js';
 import { blockedKeys, filtersOf, oldestUnfinished } from '../api/ordering.js';
 import { ago, count, plural, rate, timestamp } from '../model/format.js';
 import { consumerSeries, recordConsumers } from '../model/history.js';
 import { preview } from '../model/payload.js';
-import { consumerProblems } from '../model/problems.js';
+import { problemsOf } from '../model/problems.js';
 import { describe } from '../nats/failure.js';
 import { chart } from '../ui/chart.js';
 import { h } from '../ui/dom.js';
@@ -20,7 +20,7 @@ import { table } from '../ui/table.js';
 import { card, facts, link, mono, muted, notice, notices, padded, stats } from '../ui/widgets.js';
 import { configCard, owner } from './parts.js';
 
-/** @typedef {{info: Consumer, keys: BlockedKey[], oldest?: Stored, deadStream?: string, unread?: string}} Data */
+/** @typedef {{info: Consumer, keys: BlockedKey[], oldest?: Stored, deadStream?: string, retention?: string, unread?: string}} Data */
 
 /** @type {View<Data>} */
 export const consumer = {
@@ -38,25 +38,29 @@ export const consumer = {
     const get = reader(session, stream);
     const deadSubject = info.config.dead_letter_subject;
     try {
-      const [keys, oldest, deadStream] = await Promise.all([
+      const [retention, keys, oldest, deadStream] = await Promise.all([
+        streamInfo(session, stream).then(
+          ({ config }) => config.retention,
+          () => undefined,
+        ),
         blockedKeys(get, info, previous && !previous.unread ? previous.keys : []),
         oldestUnfinished(get, info),
         deadSubject && streamOf(session, deadSubject),
       ]);
-      return { info, keys, oldest, deadStream };
+      return { info, keys, oldest, deadStream, retention };
     } catch (error) {
       // A user who may not read messages still gets the consumer's state.
       return { info, keys: info.subjects_ack_pending?.busiest ?? [], unread: describe(error) };
     }
   },
 
-  actions: ({ info }, context) => [pauseButton(context, info), resetButton(context, info)],
+  actions: ({ info, retention }, context) => [pauseButton(context, info), resetButton(context, info, retention)],
 
   render(data, context) {
     const { info, keys, unread } = data;
     const held = info.subjects_ack_pending;
     return [
-      notices(consumerProblems(info, context.history).filter(({ label }) => label !== 'Dead letters')),
+      notices(problemsOf(info).filter(({ label }) => label !== 'Dead letters')),
       unread && notice('warn', `Cannot look up this consumer's messages. ${unread}`),
       stats([
         [
@@ -78,7 +82,7 @@ export const consumer = {
           ? ['Subscriber', info.push_bound ? 'Present' : 'None', 'Push consumer']
           : ['Waiting pulls', count(info.num_waiting), `Last delivery ${ago(info.delivered.last_active)}`],
       ]),
-      keys.length > 0 && keyCard(info, keys),
+      keys.length > 0 && keyCard(data, context),
       info.config.dead_letter_subject && deadLetters(data),
       charts(info, context),
       h('div.columns', {}, progress(data), configCard(info.config)),
@@ -91,10 +95,10 @@ const messageHref = ({ stream_name }, seq) =>
   href(['streams', stream_name, 'messages'], { from: seq, order: 'oldest', seq });
 
 /**
- * @param {Consumer} info
- * @param {BlockedKey[]} rows
+ * @param {Data} data
+ * @param {Context} context
  */
-function keyCard(info, rows) {
+function keyCard({ info, keys: rows, retention }, context) {
   /** @param {BlockedKey} row */
   const inFlight = ({ blocker }) =>
     blocker
@@ -115,9 +119,14 @@ function keyCard(info, rows) {
       rows,
       columns: [
         { title: 'Key', cell: ({ key }) => h('strong.mono.clipped', {}, key ?? '–') },
-        { title: 'Waiting', class: 'number', cell: ({ held_back }) => count(held_back) },
+        { title: 'Waiting', class: 'number minor', cell: ({ held_back }) => count(held_back) },
         { title: 'Behind this message', class: 'fill minor', cell: inFlight },
         { title: 'Open', class: 'number', cell: open },
+        {
+          title: 'Unblock',
+          class: 'number',
+          cell: ({ blocker }) => blocker && giveUpButton(context, info, retention, blocker.seq),
+        },
       ],
     }),
   );

@@ -42,7 +42,7 @@ export const keys = {
 
   render({ entries, key, revisions }, context) {
     const list = card(
-      plural(entries.window.total, 'key'),
+      `${plural(entries.window.total, 'key')}, counting deleted ones`,
       searchBox('Search, or use * and >'),
       table({
         label: 'keys',

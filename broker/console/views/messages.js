@@ -3,11 +3,14 @@
 /** @import { Page, Reader, Stored } from '../api/messages.js' */
 /** @import { Stream } from '../api/types.js' */
 /** @import { Context, View } from '../app/page.js' */
-import { deadLetter, replayButton } from '../actions/replay.js';
+import { deadLetterButtons } from '../actions/dead-letters.js';
+import { replayButton } from '../actions/replay.js';
 import { deleteMessageButton, downloadButton } from '../actions/stream.js';
+import { deadLetter } from '../api/dead-letters.js';
 import { streamInfo } from '../api/jetstream.js';
 import { readBackward, readForward, reader } from '../api/messages.js';
-import { bytes, clock, plural, timestamp } from '../model/format.js';
+import { Search } from '../api/search.js';
+import { bytes, clock, count, parseTime, plural, timestamp } from '../model/format.js';
 import { preview } from '../model/payload.js';
 import { Failure } from '../nats/failure.js';
 import { checkFilter } from '../nats/subjects.js';
@@ -15,7 +18,7 @@ import { h, submitting } from '../ui/dom.js';
 import { hrefWith, numberParam, param } from '../ui/location.js';
 import { messageBody } from '../ui/message.js';
 import { pageLink, table } from '../ui/table.js';
-import { empty, facts, field, input, link, mono, muted, notice, select } from '../ui/widgets.js';
+import { button, empty, facts, field, input, link, mono, muted, notice, select } from '../ui/widgets.js';
 import { opener, split, streamHeading } from './parts.js';
 
 /** @typedef {{info: Stream, page: Page, query: string, selected?: Stored, invalid?: string}} Data */
@@ -25,17 +28,18 @@ const isOldestFirst = () => param('order') === 'oldest';
 /** @type {View<Data>} */
 export const messages = {
   heading: ([name = '']) => streamHeading(name),
-  inputs: ['subject', 'from', 'order', 'seq'],
+  inputs: ['subject', 'text', 'from', 'order', 'seq'],
   updates: 'manual',
 
-  async load({ session, names: [name = ''], isNavigation }, previous) {
+  async load({ session, names: [name = ''], isNavigation, redraw }, previous) {
     const get = reader(session, name);
-    const query = JSON.stringify(['subject', 'from', 'order'].map(param));
+    const query = JSON.stringify(['subject', 'text', 'from', 'order'].map(param));
     // Opening a message must not move the list under the pointer.
     const kept = isNavigation() && previous?.query === query ? previous : undefined;
+    if (previous && !kept) stopSearch(previous);
     const info = kept?.info ?? (await streamInfo(session, name));
     try {
-      const page = kept?.page ?? (await readPage(get, info));
+      const page = kept?.page ?? (await readPage(get, info, redraw));
       const seq = numberParam('seq');
       const selected = seq ? (page.messages.find((message) => message.seq === seq) ?? (await get({ seq }))) : undefined;
       return { info, page, query, selected };
@@ -43,6 +47,13 @@ export const messages = {
       if (!(error instanceof Failure) || error.kind !== 'invalid') throw error;
       return { info, page: { messages: [] }, query: '', invalid: error.message };
     }
+  },
+
+  close: stopSearch,
+
+  actions: ({ info, page, query }, context) => {
+    const [subject, text] = JSON.parse(query || '[]');
+    return page.messages.some(deadLetter) && deadLetterButtons(context, info, { filter: subject || '>', text });
   },
 
   render({ info, page, selected, invalid }, context) {
@@ -64,23 +75,23 @@ export const messages = {
   },
 };
 
+/** @param {{page: Page}} data */
+function stopSearch({ page }) {
+  if (page instanceof Search) page.isRunning = false;
+}
+
 /**
  * @param {Reader} get
  * @param {Stream} info
+ * @param {() => void} redraw
  */
-async function readPage(get, { state }) {
+async function readPage(get, { state }, redraw) {
   const filter = param('subject') || '>';
   checkFilter(filter);
   const range = { filter, first: state.first_seq, last: state.last_seq };
   let from = numberParam('from');
   if (param('from') && !/^\d+$/.test(param('from'))) {
-    const time = /^\d{4}-\d\d-\d\d/.test(param('from'))
-      ? Date.parse(
-          param('from')
-            .replace(/^[\d-]+$/, '$& 00:00')
-            .replace(' ', 'T'),
-        )
-      : NaN;
+    const time = parseTime(param('from'));
     if (Number.isNaN(time))
       throw new Failure(
         'invalid',
@@ -90,14 +101,22 @@ async function readPage(get, { state }) {
     if (!isOldestFirst() && later === 1) return { messages: [] };
     from = isOldestFirst() ? later : later - 1;
   }
-  if (isOldestFirst()) return readForward(get, { ...range, first: Math.max(from, range.first) });
-  return readBackward(get, { ...range, last: Math.min(from || Infinity, range.last) });
+  const [isForward, text] = [isOldestFirst(), param('text')];
+  const read = (/** @type {number} */ start) =>
+    isForward
+      ? readForward(get, { ...range, first: Math.max(start, range.first) })
+      : readBackward(get, { ...range, last: Math.min(start || Infinity, range.last) });
+  if (!text) return read(from);
+  const search = new Search();
+  void search.run(text, await read(from), read, redraw);
+  return search;
 }
 
 function filters() {
   const onsubmit = submitting((value) => {
     location.hash = hrefWith({
       subject: value('subject').trim(),
+      text: value('text'),
       from: value('from').trim(),
       order: value('order'),
       seq: undefined,
@@ -107,6 +126,7 @@ function filters() {
     'form.toolbar',
     { onsubmit },
     field('Subject', input('subject', { value: param('subject'), placeholder: 'All subjects' })),
+    field('Payload contains', input('text', { value: param('text') })),
     field('Sequence or time', input('from', { value: param('from'), placeholder: 'YYYY-MM-DD …' })),
     field(
       'Order',
@@ -120,6 +140,23 @@ function filters() {
       ),
     ),
     h('button.button', {}, 'Show'),
+  );
+}
+
+/** @param {Search} search */
+function searchState(search) {
+  const { isRunning, searched, next, error } = search;
+  const rest =
+    next === undefined ? ', which is all' : `. Click ${isOldestFirst() ? 'Newer' : 'Older'} to search further`;
+  return h(
+    'div.pager',
+    {},
+    h(
+      'span',
+      {},
+      `Found ${count(search.messages.length)} in ${plural(searched, 'message')}${isRunning ? ' so far' : rest}. ${error}`,
+    ),
+    isRunning && button('close', 'Stop', { onclick: () => stopSearch({ page: search }) }),
   );
 }
 
@@ -157,7 +194,8 @@ function list({ state }, page) {
     ],
   });
   return [
-    rows,
+    page instanceof Search && searchState(page),
+    (!(page instanceof Search) || page.messages.length > 0) && rows,
     h(
       'footer.pager',
       {},

@@ -1,119 +1,139 @@
 // The first screen of an account: is anything wrong, and where?
 
 /** @import { ConsumerList, StreamList } from '../api/jetstream.js' */
-/** @import { Account } from '../api/types.js' */
+/** @import { Account, Report } from '../api/types.js' */
 /** @import { Context, View } from '../app/page.js' */
-import { SURVEY_STREAMS_MAX, accountInfo, listConsumers, listStreams } from '../api/jetstream.js';
+import {
+  SURVEY_CONSUMERS_MAX,
+  SURVEY_STREAMS_MAX,
+  accountInfo,
+  accountProblems,
+  listConsumers,
+  listStreams,
+} from '../api/jetstream.js';
 import { bytes, count, plural, rate } from '../model/format.js';
 import { replicaGraph } from '../model/graph.js';
-import {
-  consumerSeries,
-  recordConsumers,
-  recordStreams,
-  recordTotalRate,
-  streamSeries,
-  sum,
-} from '../model/history.js';
-import { accountProblems, quotas } from '../model/problems.js';
+import { consumerSeries, recordConsumers, recordStreams, recordTotalRate, streamSeries } from '../model/history.js';
+import { problemsOf, quotas, reported, unavailableStream, worstFirst } from '../model/problems.js';
+import { describe, isFailure } from '../nats/failure.js';
 import { chart } from '../ui/chart.js';
 import { h } from '../ui/dom.js';
 import { verdict } from '../ui/problems.js';
 import { topology } from '../ui/topology.js';
-import { card, facts, link, meter, notice, padded, stats } from '../ui/widgets.js';
+import { card, facts, link, meter, padded, stats } from '../ui/widgets.js';
 import { noStreams } from './streams.js';
 
 const BACKLOGS_SHOWN = 4;
 
-/** @typedef {{account: Account, streams: StreamList, consumers: ConsumerList}} Data */
+/**
+ * @typedef {{streams: StreamList, consumers: ConsumerList}} Lists
+ * @typedef {object} Data
+ * @property {Report | string} report Or why the user gets none.
+ * @property {Account} [account] Missing without a meta leader.
+ * @property {Lists} [lists] Missing for a large account too.
+ */
 
 /** @type {View<Data>} */
 export const overview = {
   heading: () => ({ title: 'Overview' }),
 
-  async load({ session, history }) {
-    const [account, streams] = await Promise.all([accountInfo(session), listStreams(session, {})]);
-    recordStreams(history, streams.streams);
-    const consumers = await listConsumers(session, streams.streams);
-    recordConsumers(history, consumers.consumers);
-    recordTotalRate(
-      history,
-      'stored',
-      streams.streams.map(({ config }) => streamSeries(config.name, 'stored')),
-    );
-    recordTotalRate(
-      history,
-      'delivered',
-      consumers.consumers.map((one) => consumerSeries(one, 'delivered')),
-    );
-    history.record(
-      'backlog',
-      sum(consumers.consumers, (one) => one.num_pending),
-    );
-    history.record(
-      'unacked',
-      sum(consumers.consumers, (one) => one.num_ack_pending),
-    );
-    return { account, streams, consumers };
+  async load(context) {
+    const { session, history } = context;
+    const report = await accountProblems(session).catch((error) => {
+      if (!isFailure(error, 'denied')) throw error;
+      return describe(error);
+    });
+    if (typeof report === 'object') {
+      if (report.problems[0]?.kind === 'NoMetaLeader') return { report };
+      if (report.complete) history.record('backlog', report.totals.pending);
+      if (report.complete) history.record('unacked', report.totals.ack_pending);
+    }
+    const account = await accountInfo(session);
+    const isLarge = account.streams > SURVEY_STREAMS_MAX || account.consumers > SURVEY_CONSUMERS_MAX;
+    return { report, account, lists: isLarge ? undefined : await loadLists(context) };
   },
 
   render(data, context) {
-    const { account, streams, consumers } = data;
-    if (streams.total === 0) return [h('div.card', {}, noStreams()), usage(account)];
-    const checked = Math.min(streams.total, SURVEY_STREAMS_MAX);
-    const scope = `Checked ${plural(checked, 'stream')} and ${plural(consumers.consumers.length, 'consumer')}.`;
-    const groups = streams.streams.flatMap(({ cluster }) => (cluster?.name && cluster.leader ? [cluster] : []));
+    const { report, account, lists } = data;
+    if (!account) return summary(data);
+    if (lists?.streams.total === 0) return [h('div.card', {}, noStreams()), usage(account)];
+    const groups =
+      lists?.streams.streams.flatMap(({ cluster }) => (cluster?.name && cluster.leader ? [cluster] : [])) ?? [];
     return [
-      verdict(accountProblems(account, streams, consumers, context.history), scope),
-      (streams.total > SURVEY_STREAMS_MAX || consumers.isPartial) &&
-        notice(
-          'info',
-          `The account has ${plural(streams.total, 'stream')} and ${plural(account.consumers, 'consumer')}. `,
-          'This page reads only the first ones by name. Use alerts to watch them all.',
-        ),
-      figures(data),
-      charts(context),
+      summary(data),
+      typeof report === 'object' && report.complete && figures(report),
+      charts(data, context),
       h(
         'div.columns',
         {},
         groups.length > 0 && card('Replication', undefined, topology(...replicaGraph(groups))),
-        h('div.view', {}, backlogs(consumers), usage(account)),
+        h('div.view', {}, lists && backlogs(lists.consumers), usage(account)),
       ),
     ];
   },
 };
 
+/** @param {Context} context */
+async function loadLists({ session, history }) {
+  const streams = await listStreams(session, {});
+  recordStreams(history, streams.streams);
+  const consumers = await listConsumers(session, streams.streams);
+  recordConsumers(history, consumers.consumers);
+  recordTotalRate(
+    history,
+    'stored',
+    streams.streams.map(({ config }) => streamSeries(config.name, 'stored')),
+  );
+  recordTotalRate(
+    history,
+    'delivered',
+    consumers.consumers.map((one) => consumerSeries(one, 'delivered')),
+  );
+  return { streams, consumers };
+}
+
 /** @param {Data} data */
-function figures({ account, streams: { streams, total }, consumers: { consumers, isPartial } }) {
-  // The account's own count includes the hidden consumers of sources and mirrors.
-  const consumerCount = isPartial || total > SURVEY_STREAMS_MAX ? account.consumers : consumers.length;
+function summary({ report, lists }) {
+  if (typeof report === 'string') {
+    const listed = lists
+      ? [
+          ...lists.streams.unavailable.map(unavailableStream),
+          ...[...lists.streams.streams, ...lists.consumers.consumers].flatMap(problemsOf),
+        ]
+      : [];
+    return verdict(worstFirst(listed), report, false);
+  }
+  const { problems, totals, complete } = report;
+  const scope = `Checked ${complete ? '' : 'only '}${plural(totals.streams, 'stream')} and ${plural(totals.consumers, 'consumer')}.`;
+  return verdict(
+    problems.map(reported),
+    totals.omitted ? `${scope} ${count(totals.omitted)} more problems are not listed.` : scope,
+    complete,
+  );
+}
+
+/** @param {Report} report */
+function figures({ totals }) {
   return stats([
-    [
-      'Streams',
-      link(['streams'], count(total)),
-      `${count(streams.filter(({ config }) => config.num_replicas > 1).length)} replicated`,
-    ],
-    ['Messages', count(sum(streams, ({ state }) => state.messages)), bytes(sum(streams, ({ state }) => state.bytes))],
-    [
-      'Consumers',
-      link(['consumers'], count(consumerCount)),
-      `${count(consumers.filter((one) => one.num_pending > 0).length)} with a backlog`,
-    ],
-    [
-      'Backlog',
-      count(sum(consumers, (one) => one.num_pending)),
-      `${count(sum(consumers, (one) => one.num_ack_pending))} unacknowledged`,
-    ],
+    ['Streams', link(['streams'], count(totals.streams)), `${count(totals.replicated)} replicated`],
+    ['Messages', count(totals.messages), bytes(totals.bytes)],
+    ['Consumers', link(['consumers'], count(totals.consumers)), 'Of all streams'],
+    ['Backlog', count(totals.pending), `${count(totals.ack_pending)} unacknowledged`],
   ]);
 }
 
-/** @param {Context} context */
-function charts({ history, redraw }) {
+/**
+ * @param {Data} data
+ * @param {Context} context
+ */
+function charts({ lists }, { history, redraw }) {
   const series = (/** @type {string} */ name, /** @type {string} */ key) => ({ name, points: history.values(key) });
   return h(
     'div.columns',
     {},
-    chart('Throughput', [series('Stored', 'stored'), series('Delivered', 'delivered')], rate, redraw),
-    chart('Backlog', [series('Waiting', 'backlog'), series('Unacknowledged', 'unacked')], count, redraw),
+    lists && chart('Throughput', [series('Stored', 'stored'), series('Delivered', 'delivered')], rate, redraw),
+    history.values('backlog').length > 0 &&
+      chart('Backlog', [series('Waiting', 'backlog'), series('Unacknowledged', 'unacked')], count, redraw),
   );
 }
 

@@ -7,7 +7,7 @@
 /** @import { Column } from '../ui/table.js' */
 import { count, rate } from '../model/format.js';
 import { consumerSeries } from '../model/history.js';
-import { consumerProblems, severity } from '../model/problems.js';
+import { problemsOf, severity } from '../model/problems.js';
 import { toYaml } from '../model/yaml.js';
 import { sparkline } from '../ui/chart.js';
 import { h } from '../ui/dom.js';
@@ -66,7 +66,7 @@ export function split(list, detail) {
     detail &&
       h(
         'div.detail',
-        {},
+        { key: detail.title, tabindex: -1 },
         card(
           detail.title,
           h('a.button.quiet', { href: close, 'aria-label': 'Close the details' }, icon('close')),
@@ -105,11 +105,7 @@ export function consumerTable(consumers, history, empty) {
           h('small', {}, one.stream_name),
         ],
       },
-      {
-        title: 'Status',
-        sort: (one) => severity(consumerProblems(one, history)),
-        cell: (one) => status(consumerProblems(one, history)),
-      },
+      { title: 'Status', sort: (one) => severity(problemsOf(one)), cell: (one) => status(problemsOf(one)) },
       { title: 'Trend', class: 'minor', cell: (one) => sparkline(history.values(consumerSeries(one, 'backlog'))) },
       number('Backlog', (one) => one.num_pending, 'number'),
       number('Unacked', (one) => one.num_ack_pending),

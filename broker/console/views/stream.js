@@ -9,7 +9,7 @@ import { natsCommand } from '../model/command.js';
 import { ago, bytes, count, duration, rate, timestamp } from '../model/format.js';
 import { replicaGraph } from '../model/graph.js';
 import { recordConsumers, recordStreams, streamSeries } from '../model/history.js';
-import { isSilent, streamProblems, unavailableConsumer } from '../model/problems.js';
+import { problemsOf, unavailableConsumer } from '../model/problems.js';
 import { chart } from '../ui/chart.js';
 import { h } from '../ui/dom.js';
 import { table } from '../ui/table.js';
@@ -43,7 +43,7 @@ export const stream = {
     const sources = [...(info.mirror ? [info.mirror] : []), ...(info.sources ?? [])];
     const noConsumers = empty('consumers', 'No consumers', commandLine(natsCommand('consumer add', [config.name])));
     return [
-      notices([...streamProblems(info), ...list.unavailable.map(unavailableConsumer)]),
+      notices([...problemsOf(info), ...list.unavailable.map(unavailableConsumer)]),
       stats([
         [
           'Messages',
@@ -115,7 +115,10 @@ function details({ config, state, created }) {
  */
 function sourceState(stream, source) {
   if (source.error) return badge('bad', 'Failing');
-  if (isSilent(stream, source)) return badge('warn', 'No contact');
+  const isSilent = stream.health?.problems.some(
+    ({ kind, detail }) => kind === 'NoContact' && detail.endsWith(` ${source.name}.`),
+  );
+  if (isSilent) return badge('warn', 'No contact');
   if (source.active < 0) return badge('info', 'Connecting');
   return source.lag ? badge('info', 'Copying') : badge('good', 'Current');
 }

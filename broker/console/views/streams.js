@@ -10,7 +10,7 @@
 import { LIST_PAGE, listStreams, searchStreams } from '../api/jetstream.js';
 import { ago, bytes, plural, rate } from '../model/format.js';
 import { recordStreams, streamSeries } from '../model/history.js';
-import { severity, streamProblems, unavailableStream } from '../model/problems.js';
+import { severity, problemsOf, unavailableStream } from '../model/problems.js';
 import { sparkline } from '../ui/chart.js';
 import { h } from '../ui/dom.js';
 import { numberParam, param } from '../ui/location.js';
@@ -51,7 +51,7 @@ export const streams = {
     /** @type {Row[]} */
     const all = [
       ...list.unavailable.map((entry) => ({ name: entry.name, problems: [unavailableStream(entry)] })),
-      ...list.streams.map((stream) => ({ name: stream.config.name, problems: streamProblems(stream), stream })),
+      ...list.streams.map((stream) => ({ name: stream.config.name, problems: problemsOf(stream), stream })),
     ];
     const rows = all.filter(({ name, stream }) => isFound(name, ...(stream?.config.subjects ?? [])));
     return card(

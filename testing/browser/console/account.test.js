@@ -109,17 +109,18 @@ scenario('an incident: find the consumer, read the message that blocks it, repla
   await see(page.getByRole('row', { name: /^1042 30 / }), 'orders.1042.paid');
   await page.getByRole('link', { name: `Read message ${poison}` }).press('Enter');
   await see(page.getByRole('group', { name: 'Payload', exact: true }), '"XXX"');
+  assert.equal(await page.locator('.detail:focus').count(), 1);
 
   worker.isFixed = true;
-  worker.held?.respond('+TERM unknown currency');
+  await page.goBack();
+  await act(page, 'Give up');
   await until(
     'the dead letter is stored',
     async () => (await api(client, 'CONSUMER.INFO.ORDERS.fulfilment')).dead_letters.stored === 1,
   );
-  await page.goBack();
   await page.getByRole('link', { name: 'Browse and replay' }).press('Enter');
   await page.getByRole('link', { name: '1', exact: true }).press('Enter');
-  await see(page, 'Terminated by a worker: unknown currency');
+  await see(page, 'Terminated: given up in the console');
   await button(page, 'Replay').press('Enter');
   await see(page.getByRole('dialog'), 'Every consumer and subscriber');
   assert.deepEqual(await accessibilityFaults(page), []);
@@ -128,8 +129,13 @@ scenario('an incident: find the consumer, read the message that blocks it, repla
 
   await until('the worker has processed it', () => worker.processed.includes('orders.1042.paid'));
   const { message } = await api(client, 'STREAM.MSG.GET.ORDERS', { seq: 102 });
-  assert.match(atob(message.hdrs), /Trace-Id: 4bf92f3577b34da6\r\nNats-Msg-Id: [\w-]{22}\r\n\r\n$/);
+  assert.match(
+    atob(message.hdrs),
+    /Trace-Id: 4bf92f3577b34da6\r\nNats-Msg-Id: replay:DEAD:1:\S+Z\r\nMyelin-Replay-Lane: \d+\r\n\r\n$/,
+  );
   assert.doesNotMatch(atob(message.hdrs), /Dead-Letter/);
+  assert.equal((await api(client, 'STREAM.INFO.DEAD')).state.messages, 0);
+  await store(client, 'dead.orders', '', { 'Nats-Dead-Letter-Subject': 'orders.1042.paid' });
 });
 
 /** Each action: its view, its button, its fields, and the subject that it needs. */
@@ -143,7 +149,7 @@ const ACTIONS = /** @type {const} */ ([
   ['streams/EMAILS/consumers/mailer', 'Pause', {}, '$JS.API.CONSUMER.PAUSE.EMAILS.mailer'],
   ['streams/EMAILS/messages?seq=12', 'Delete', { confirm: 'EMAILS' }, '$JS.API.STREAM.MSG.DELETE.EMAILS'],
   ['streams/ORDERS', 'Purge', { confirm: 'ORDERS', subject: 'orders.1001.*' }, '$JS.API.STREAM.PURGE.ORDERS'],
-  ['streams/DEAD/messages?seq=1', 'Replay', {}, 'orders.1042.paid'],
+  ['streams/DEAD/messages?seq=2', 'Replay', {}, 'orders.1042.paid'],
   ['buckets/kv/settings', 'Add key', { Key: 'motto', Value: 'Grüße' }, '$KV.settings.motto'],
   ['buckets/kv/settings?key=banner', 'Edit', { Value: 'Closed' }, '$KV.settings.banner'],
   [
@@ -363,4 +369,59 @@ scenario('an edit warns that the key loses its TTL, and a sealed bucket is not f
   await api(client, 'STREAM.UPDATE.KV_locks', { ...config, sealed: true });
   await go(page, 'streams/KV_locks', 'Sealed: takes no new messages');
   assert.doesNotMatch(await page.locator('main').innerText(), /Full/);
+});
+
+/** @type {(name: string) => Promise<number>} */
+const stored = async (name) => (await api(client, `STREAM.INFO.${name}`)).state.messages;
+
+/** A stream with the consumer `w`. @param {{name: string} & Record<string, unknown>} config */
+async function createQueue(config) {
+  await api(client, `STREAM.CREATE.${config.name}`, config);
+  await api(client, `CONSUMER.CREATE.${config.name}.w`, {
+    stream_name: config.name,
+    config: { durable_name: 'w', ack_policy: 'explicit' },
+  });
+}
+
+scenario('the dead letters that a search finds are replayed once, and the others discarded', async (page) => {
+  const config = { name: 'JOBS', retention: 'workqueue' };
+  await createQueue({ ...config, max_msgs: 25 });
+  const origin = {
+    'Nats-Dead-Letter-Stream': 'JOBS',
+    'Nats-Dead-Letter-Consumer': 'w',
+    'Nats-Dead-Letter-Subject': 'JOBS',
+  };
+  const others = await stored('DEAD');
+  await Promise.all(
+    Array.from({ length: 200 }, (_, at) => store(client, 'dead.jobs', at % 5 ? 'old' : 'wanted', origin)),
+  );
+  await store(client, 'dead.jobs', 'wanted', { ...origin, 'Nats-Dead-Letter-Subject': '$JS.API.STREAM.PURGE.JOBS' });
+  await go(page, 'streams/DEAD/messages?subject=dead.jobs&text=wanted', 'Found 41 in 201 messages, which is all');
+  const dialog = await act(page, 'Replay all');
+  await see(dialog, 'would remove unfinished messages');
+  await api(client, 'STREAM.UPDATE.JOBS', config);
+  await button(dialog, 'Replay').click();
+  await see(dialog, 'Replayed 15 dead letters, and kept 1: the subject is reserved');
+  await open(page, 'streams/DEAD/messages?subject=dead.jobs', 'Discard all');
+  await (await act(page, 'Discard all', { confirm: 'DEAD' })).waitFor({ state: 'detached' });
+  assert.deepEqual([await stored('JOBS'), await stored('DEAD')], [40, others]);
+});
+
+scenario('a reset to a time says what it deletes', async (page) => {
+  for (const [name, text, kept] of /** @type {const} */ ([
+    ['limits', 'No message is deleted', 2],
+    ['workqueue', 'Skipped jobs stay', 2],
+    ['interest', 'deletes the skipped', 1],
+  ])) {
+    await createQueue({ name, retention: name });
+    await store(client, name, 'earlier');
+    await open(page, `streams/${name}/consumers/w`, 'Reset');
+    const { message } = await api(client, `STREAM.MSG.GET.${name}`, { seq: await store(client, name, 'later') });
+    const dialog = await act(page, 'Reset', { confirm: 'w', time: '2200-01-01' });
+    await Promise.all([see(dialog, text), see(dialog, 'has no message since')]);
+    await dialog.getByLabel('time').fill(message.time);
+    await button(dialog, 'Reset').click();
+    await dialog.waitFor({ state: 'detached' });
+    assert.deepEqual([(await api(client, `CONSUMER.INFO.${name}.w`)).num_pending, await stored(name)], [1, kept], name);
+  }
 });

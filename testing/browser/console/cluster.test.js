@@ -66,8 +66,13 @@ test('quarantined streams and a move in progress are shown', () =>
       const current = { account: 'SHOP', stream: 'ORDERS', from: 'demo-1', to: 'demo-3' };
       if (data?.meta_cluster?.rebalance)
         Object.assign(data.meta_cluster.rebalance, { state: 'moving', pending_moves: 4, current });
-      if (response.type?.endsWith('stream_list_response'))
-        response.offline = { RETURNS: 'the stream is quarantined after an internal error' };
+      if (response.type?.endsWith('problems_response'))
+        response.problems.push({
+          severity: 'critical',
+          kind: 'Unavailable',
+          stream: 'RETURNS',
+          detail: 'the stream is quarantined after an internal error',
+        });
     });
     await logIn(page, 'admin');
     await see(page, 'Closed after an internal error: SHOP/ORDERS');
@@ -90,9 +95,13 @@ test("the views recover when a stream's leader is killed", async () => {
     await go(page, 'streams/ORDERS', 'Accepts writes');
     await leader.kill();
     await picture(page, new RegExp(`^(?=.*${leader.name}, Offline)(?=.*leader, Accepts writes)`));
-    await go(page, '', 'Server offline');
+    await go(page, '', 'Replica offline');
     await button(page, 'Log out').click();
     await logIn(page, 'admin');
     await picture(page, new RegExp(`${leader.name}, Offline`));
+    await servers.findLast((server) => server !== leader)?.kill();
+    await button(page, 'Log out').click();
+    await logIn(page, 'ops');
+    await see(page, 'Start or reconnect a majority of the servers');
   });
 });

@@ -6,10 +6,9 @@ import { execFileSync } from 'node:child_process';
 import { test } from 'node:test';
 import { PAGE_BYTES_MAX, readBackward, readForward } from '../../../broker/console/api/messages.js';
 import { blockedKeys, keyOf } from '../../../broker/console/api/ordering.js';
+import { Search } from '../../../broker/console/api/search.js';
 import { natsCommand } from '../../../broker/console/model/command.js';
-import { History, recordConsumers } from '../../../broker/console/model/history.js';
 import { formatsOf, indentJson } from '../../../broker/console/model/payload.js';
-import { consumerProblems, streamProblems } from '../../../broker/console/model/problems.js';
 import { serverProblems } from '../../../broker/console/model/server-problems.js';
 import { toYaml } from '../../../broker/console/model/yaml.js';
 import { toBytes, toText } from '../../../broker/console/nats/bytes.js';
@@ -157,66 +156,26 @@ test('the blocking message is the last before the waiting one with the same key'
   }
 });
 
-test('a consumer is reported by its trend, and a busy one is not', () => {
-  /** @param {(poll: number) => object} state */
-  const labels = (state) => {
-    const history = new History();
-    for (let poll = 0; poll < 9; poll++) recordConsumers(history, [consumer(state(poll))], poll * 5000);
-    return consumerProblems(consumer(state(8)), history).map(({ label }) => label);
-  };
-  const key = (/** @type {number} */ seq) => ({
-    subjects_ack_pending: { held_back: 3, busiest: [{ held_back: 3, first_seq: seq }] },
-  });
-  assert.deepEqual(
-    labels((poll) => ({ num_pending: 500 + (poll % 2), num_redelivered: 1, ...key(poll + 1) })),
-    [],
-  );
-  assert.deepEqual(
-    labels(() => key(7)),
-    ['Key blocked'],
-  );
-  assert.deepEqual(
-    labels((poll) => ({ num_pending: poll * 100 })),
-    ['Backlog growing'],
-  );
-  assert.deepEqual(
-    labels((poll) => ({ num_pending: poll * 100, paused: true })),
-    ['Paused'],
-  );
-  assert.deepEqual(
-    labels(() => ({ num_pending: 1, num_ack_pending: 5, config: { max_ack_pending: 5 } })),
-    ['Ack limit reached'],
-  );
-  assert.deepEqual(
-    labels(() => ({ num_pending: 1, config: { deliver_subject: 'push' } })),
-    ['No readers'],
-  );
-  assert.deepEqual(
-    labels(() => ({ dead_letters: { stored: 0, pending: 2 }, subjects_ack_pending: { is_blocked: true } })),
-    ['Blocked', 'Dead letters pending'],
-  );
+test('a page of large messages reads each once', async () => {
+  const stream = fakeStream(Array.from({ length: 60 }, (_, at) => stored(at + 1, 'a', { size: 256 << 10 })));
+  const page = await readBackward(stream.get, { filter: '>', first: 1, last: 60 });
+  // The oldest message, and the first that does not fit, are read too.
+  assert.deepEqual([page.messages.length, stream.requests], [32, 34]);
 });
 
-test('a stream is reported for its leader, replicas and limits', () => {
-  /** @type {(changes: any) => string[]} */
-  const labels = (changes) =>
-    streamProblems({ config: { max_bytes: -1, max_msgs: -1 }, state: { bytes: 95, messages: 1 }, ...changes }).map(
-      ({ label }) => label,
+test('a search ends at its limits, and when it is stopped', async () => {
+  /** @type {(size: number, stopAt?: number) => Promise<number>} */
+  const searched = async (size, stopAt = Infinity) => {
+    const [search, page] = [new Search(), { messages: [stored(1, 'a', { size })], next: 2 }];
+    await search.run(
+      'x',
+      page,
+      async () => page,
+      () => (search.isRunning &&= search.searched < stopAt),
     );
-  assert.deepEqual(labels({ cluster: { leader: 'a', replicas: [{ name: 'b', current: true, lag: 2 }] } }), []);
-  assert.deepEqual(
-    labels({
-      cluster: {
-        replicas: [
-          { name: 'b', offline: true },
-          { name: 'c', lag: 9 },
-        ],
-      },
-    }),
-    ['No leader', 'Replica offline', 'Replica behind'],
-  );
-  assert.deepEqual(labels({ config: { discard: 'new', max_bytes: 100, max_msgs: -1 } }), ['Nearly full']);
-  assert.deepEqual(labels({ config: { discard: 'old', max_bytes: 100, max_msgs: -1 } }), []);
+    return search.searched;
+  };
+  assert.deepEqual([await searched(1), await searched(1 << 20), await searched(1, 5)], [10_000, 64, 5]);
 });
 
 test('a shell reads each word of a command as it was', () => {
@@ -253,41 +212,6 @@ test('a backup is behind after two intervals and a minute', () => {
     return serverProblems(/** @type {any} */ ({ name: 'a', jetstream })).map(({ label }) => label);
   };
   assert.deepEqual([labels(1260), labels(1261)], [[], ['Backup behind']]);
-});
-
-test('a consumer whose worker died with a message in flight is reported once the ack is overdue', () => {
-  const delivered = { last_active: '2026-01-01T00:58:00Z' };
-  const abandoned = { num_pending: 300, num_ack_pending: 1, num_waiting: 0, delivered, config: { ack_wait: 30e9 } };
-  const labels = (/** @type {object} */ changes) =>
-    consumerProblems(consumer({ ...abandoned, ...changes }), new History()).map(({ label }) => label);
-  assert.deepEqual(labels({}), ['Stalled']);
-  assert.deepEqual(labels({ config: { ack_wait: 600e9 } }), []);
-  assert.deepEqual(labels({ ack_floor: { last_active: '2026-01-01T00:59:50Z' } }), []);
-  assert.deepEqual(labels({ num_waiting: 1 }), []);
-  assert.deepEqual(labels({ paused: true }), ['Paused']);
-});
-
-test('an ack limit of one is described in the singular', () => {
-  const info = consumer({ num_pending: 2, num_ack_pending: 1, config: { max_ack_pending: 1 } });
-  assert.match(consumerProblems(info, new History())[0]?.detail ?? '', /1 is unacknowledged/);
-});
-
-test('the session of an offline MQTT client needs no repair', () => {
-  const info = consumer({ stream_name: '$MQTT_msgs', num_pending: 1, config: { deliver_subject: '$MQTT.sub.a' } });
-  assert.deepEqual(
-    consumerProblems(info, new History()).map(({ tone, label }) => [tone, label]),
-    [['info', 'Client offline']],
-  );
-});
-
-test('a source that is silent without an error is reported, unless its stream is new', () => {
-  const labels = (/** @type {number} */ active, ts = '2026-01-01T00:00:31Z') => {
-    const sources = [{ name: 'far', lag: 0, active }];
-    const stream = { config: {}, state: {}, created: '2026-01-01T00:00:00Z', ts, sources };
-    return streamProblems(/** @type {any} */ (stream)).map(({ label }) => label);
-  };
-  assert.deepEqual([labels(-1), labels(1e9), labels(31e9)], [['No contact'], [], ['No contact']]);
-  assert.deepEqual(labels(-1, '2026-01-01T00:00:30Z'), []);
 });
 
 test('the blocking message is found if only one of the subjects ends with the key', async () => {

@@ -32,7 +32,7 @@ async function timeUntilShown([path, text]) {
 await visit(browser, server.consoleUrl, async (page) => {
   await logIn(page, 'newcomer');
   for (const view of /** @type {const} */ ([
-    ['', 'Checked 1,024 streams'],
+    ['', 'Checked 10,001 streams'],
     ['streams', '1–256 of 10,001'],
     ['streams?q=s1999', 's19999'],
     ['streams/big/messages', '10000000'],

@@ -94,8 +94,17 @@ async function account(page) {
     await go(page, path, text);
     await shoot(page, name);
   }
-  await button(page, 'Replay').click();
-  await shoot(page, 'replay');
+  for (const [path, actions] of /** @type {const} */ ([
+    ['streams/DEAD/messages?seq=4&text=XXX', ['Replay', 'Replay all', 'Discard all']],
+    ['streams/ORDERS/consumers/fulfilment', ['Give up', 'Reset']],
+  ])) {
+    for (const action of actions) {
+      await go(page, path, action);
+      await button(page, action).first().click();
+      await shoot(page, action.toLowerCase().replace(' ', '-'));
+      await button(page, 'Cancel').click();
+    }
+  }
   await go(page, 'live?subject=orders.>', 'Watch messages');
   await button(page, 'Subscribe').click();
   await page.getByRole('link', { name: '8', exact: true }).click();
