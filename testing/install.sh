@@ -116,6 +116,7 @@ install_for() {
         from_debian /usr/bin/python3:python3
         provide_paho
         ;;
+      e2e) provide_prometheus ;;
       operator)
         provide_prometheus
         from_debian lua5.1:lua5.1

@@ -1,9 +1,13 @@
 //! Applies the manifests and runs the commands of a guide.
 
+use std::process::Command;
+use std::time::Duration;
+
 use anyhow::{Context, Result, bail, ensure};
 
 use crate::bucket::Bucket;
 use crate::cluster::NatsCluster;
+use crate::command;
 use crate::kubernetes::Kubernetes;
 
 const INSTALL_GUIDE: &str = include_str!("../../../../docs/guides/install.md");
@@ -62,10 +66,19 @@ impl<'a> Reader<'a> {
             // The backup scenario has deleted the cluster already, more abruptly.
             ["kubectl", "delete", "natscluster", ..] => Ok(()),
             ["kubectl", arguments @ ..] => self.cluster.kubectl(arguments).map(drop),
-            ["nats", arguments @ ..] => self.cluster.nats(0, arguments).map(drop),
+            ["nats", arguments @ ..] => run(&mut self.cluster.nats_at(&self.cluster.host(0), arguments)),
+            ["myelin", arguments @ ..] => {
+                let NatsCluster { kubernetes, user, password, .. } = &self.cluster;
+                let url = format!("nats://{user}:{password}@{}:4222", self.cluster.service());
+                run(kubernetes.inside(&testkit::broker()).args(arguments).env("NATS_URL", url))
+            }
             _ => bail!("unknown command: {line}"),
         }
     }
+}
+
+fn run(command: &mut Command) -> Result<()> {
+    command::run(command, "", Duration::from_mins(10))?.success().map(drop)
 }
 
 /// The language and the text of each code block in a section.

@@ -149,9 +149,20 @@ impl Kubernetes {
 
     /// Loads an image whose entry point is this program.
     pub(crate) fn load_own_image(&self, name: &str) -> Result<()> {
-        let (program, archive) = (env::current_exe()?, self.scratch_file("own-image.tar"));
+        let program = env::current_exe()?;
         let libraries = command::run(Command::new("ldd").arg(&program), "", CALL_LIMIT)?.success()?;
         let libraries = libraries.split_whitespace().filter(|word| word.starts_with('/'));
+        self.load_program(name, &program, libraries)
+    }
+
+    /// Loads an image of one program and its libraries.
+    pub(crate) fn load_program<'a>(
+        &self,
+        name: &str,
+        program: &Path,
+        libraries: impl Iterator<Item = &'a str>,
+    ) -> Result<()> {
+        let archive = self.scratch_file("own-image.tar");
         let mut build = Command::new(&self.programs.kubenode);
         build
             .args(["image", "-name", name, "-output"])

@@ -24,6 +24,7 @@ mod tenants;
 mod upgrade;
 mod walkthrough;
 mod watches;
+mod work_queue;
 mod workers;
 
 use std::collections::BTreeSet;
@@ -147,6 +148,7 @@ pub(crate) const SERIAL: &[Scenario] = &[
         run: backup::as_documented,
     },
     Scenario { name: "long_ordered_workers_scale_0_10_0_while_a_leader_is_deleted", run: ordered::many_keys },
+    Scenario { name: "long_the_work_queue_guide_alerts_replays_and_scales", run: work_queue::as_documented },
     Scenario { name: "long_ordered_workers_settle_at_two_for_one_key", run: ordered::one_key },
     Scenario {
         name: "long_mqtt_shared_subscribers_scale_from_zero_and_back",
