@@ -194,7 +194,11 @@ impl Run {
                 self.clients.delete_stream(name);
                 return Some(format!("{name} cannot be deleted"));
             }
-            if !is_damaged && !replicas.has_converged(&self.evacuated) {
+            // The audit wants to read a damaged stream too, unless it may have lost data.
+            let must_serve = self.clients.streams.get(name).is_some_and(|stream| !stream.may_lose_data);
+            if !is_damaged && !replicas.has_converged(&self.evacuated)
+                || must_serve && replicas.contents().is_none()
+            {
                 let images = Vec::from_iter(replicas.images.iter().map(Image::to_string));
                 return Some(format!(
                     "{name} (R{} {:?}): {}",
