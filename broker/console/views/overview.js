@@ -94,14 +94,15 @@ async function loadLists({ session, history }) {
 
 /** @param {Data} data */
 function summary({ report, lists }) {
-  if (typeof report === 'string') {
+  // The lists still show a part to a user who gets no report.
+  if (typeof report === 'string' || (report.totals.streams === 0 && lists?.streams.streams.length)) {
     const listed = lists
       ? [
           ...lists.streams.unavailable.map(unavailableStream),
           ...[...lists.streams.streams, ...lists.consumers.consumers].flatMap(problemsOf),
         ]
       : [];
-    return verdict(worstFirst(listed), report, false);
+    return verdict(worstFirst(listed), typeof report === 'string' ? report : 'Checked only what this user can list.', false);
   }
   const { problems, totals, complete } = report;
   const scope = `Checked ${complete ? '' : 'only '}${plural(totals.streams, 'stream')} and ${plural(totals.consumers, 'consumer')}.`;

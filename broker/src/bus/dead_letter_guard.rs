@@ -120,13 +120,11 @@ impl Dispatch<'_> {
                 }
                 Err(_) => Verdict::Passed,
             },
-            Some(Endpoint::Restore) => self.add_scopes(exporter, ""),
-            Some(Endpoint::Problems) => {
-                match str::from_utf8(to).ok().and_then(|to| to.strip_suffix("PROBLEMS")) {
-                    Some(api_prefix) => self.add_scopes(exporter, api_prefix),
-                    None => Verdict::Passed,
-                }
+            Some(Endpoint::Restore) => {
+                let imported = exporter.map(|exporter| self.imported_scope(exporter));
+                self.add_scopes(&Vec::from_iter(self.publisher_scope(false).into_iter().chain(imported)))
             }
+            Some(Endpoint::Problems) => self.add_scopes(&self.api_scopes(to, exporter)),
             None => Verdict::Passed,
         }
     }
@@ -157,12 +155,37 @@ impl Dispatch<'_> {
         Verdict::Refused
     }
 
-    /// Adds the limits that [`Self::check`] would apply to the request's headers.
-    fn add_scopes(&mut self, exporter: Option<&Account>, api_prefix: &str) -> Verdict {
-        let imported = exporter.map(|exporter| self.imported_scope(exporter));
-        let scopes = self.publisher_scope(!api_prefix.is_empty()).into_iter().chain(imported);
-        let scopes =
-            Vec::from_iter(scopes.map(|scope| PublishScope { api_prefix: api_prefix.into(), ..scope }));
+    /// The limits on the API requests that the publisher could send beside `to`. A client always gets one.
+    fn api_scopes(&self, to: &[u8], exporter: Option<&Account>) -> Vec<PublishScope> {
+        let prefix = String::from_utf8_lossy(to).trim_end_matches("PROBLEMS").to_owned();
+        let under = |prefixes: &[&str], scope| PublishScope {
+            api_prefixes: prefixes.iter().map(|own| own.to_string()).collect(),
+            ..scope
+        };
+        let all_but = |deny| PublishScope { allow: vec![">".to_owned()], deny, ..PublishScope::default() };
+        let mut scopes = match self.origin {
+            Origin::Client(client) => {
+                let own = self.publisher_scope(true).unwrap_or_else(|| all_but(Vec::new()));
+                match client
+                    .binding()
+                    .and_then(|binding| binding.domain_aliases(&self.bus.options()).is_own(to))
+                {
+                    Some(true) => vec![under(&[&prefix, "$JS.API."], own)],
+                    Some(false) => {
+                        vec![under(&["$JS.API."], all_but(own.deny.clone())), under(&[&prefix], own)]
+                    }
+                    None => vec![under(&[&prefix], own)],
+                }
+            }
+            // The rules of a leafnode's users and remotes are not known here.
+            _ => vec![PublishScope::default()],
+        };
+        scopes.extend(exporter.map(|exporter| under(&[&prefix], self.imported_scope(exporter))));
+        scopes
+    }
+
+    /// Adds limits to the request's headers.
+    fn add_scopes(&mut self, scopes: &[PublishScope]) -> Verdict {
         if scopes.is_empty() {
             return Verdict::Passed;
         }

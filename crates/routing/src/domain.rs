@@ -55,6 +55,12 @@ impl DomainAliases {
         self.resolve(subject).is_some_and(|alias| deny.matches(&alias.plain))
     }
 
+    /// `None` unless the subject is an alias. Then, whether allow rules extend to it as deny rules do.
+    #[must_use]
+    pub fn is_own(&self, subject: &[u8]) -> Option<bool> {
+        self.resolve(subject).map(|alias| alias.is_own)
+    }
+
     fn resolve(&self, subject: &[u8]) -> Option<Alias> {
         let rest = subject.strip_prefix(b"$JS.")?;
         let (domain, rest) = rest.split_at(rest.iter().position(|byte| *byte == b'.')?);

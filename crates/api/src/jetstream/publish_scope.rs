@@ -16,15 +16,28 @@ pub struct PublishScope {
     pub allow: Vec<String>,
     /// None of these may match.
     pub deny: Vec<String>,
-    /// For `PROBLEMS`, the start of the API's subjects as these patterns see them, such as `$JS.hub.API.`.
-    #[serde(default, skip_serializing_if = "String::is_empty")]
-    pub api_prefix: String,
+    /// For `PROBLEMS`: the one or two prefixes that stand for the API in these patterns, such as `$JS.hub.API.`.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub api_prefixes: Vec<String>,
 }
 
 impl PublishScope {
     /// Whether a literal subject is within the scope.
     pub fn permits(&self, literal: &str) -> bool {
-        let matches = |pattern: &String| subject::matches(literal.as_bytes(), pattern.as_bytes());
+        self.permits_aliases(&[literal.into()])
+    }
+
+    /// Whether an API request, such as `STREAM.LIST`, is within the scope.
+    pub fn permits_request(&self, path: &str) -> bool {
+        self.permits_aliases(&Vec::from_iter(
+            self.api_prefixes.iter().take(2).map(|prefix| format!("{prefix}{path}")),
+        ))
+    }
+
+    fn permits_aliases(&self, literals: &[String]) -> bool {
+        let matches = |pattern: &String| {
+            literals.iter().any(|own| subject::matches(own.as_bytes(), pattern.as_bytes()))
+        };
         self.allow.iter().any(matches) && !self.deny.iter().any(matches)
     }
 

@@ -6,6 +6,7 @@ use api::ApiError;
 use api::jetstream::health::{Kind, Problem, Problems, Severity, Totals};
 use api::jetstream::publish_scope::PublishScope;
 use api::jetstream::stream::StreamInfo;
+use jetstream::ClusterVersion;
 
 use super::context::Ctx;
 
@@ -25,11 +26,19 @@ pub(super) struct Survey {
     bytes_max: usize,
 }
 
+/// A server of an earlier release adds no scope, and passes on one that its client has written.
+fn scopes(ctx: &Ctx) -> Vec<PublishScope> {
+    let scopes = PublishScope::read_all(&ctx.request.message.headers);
+    let is_known = ctx.request.connection.is_some()
+        || ctx.shared.cluster_version() >= ClusterVersion::V4 && !scopes.is_empty();
+    if is_known { scopes } else { vec![PublishScope::default()] }
+}
+
 impl Survey {
     /// Also returns the streams to ask.
     pub(super) fn begin(ctx: &Ctx) -> (Self, Vec<String>) {
         let mut survey = Self {
-            scopes: PublishScope::read_all(&ctx.request.message.headers),
+            scopes: scopes(ctx),
             problems: BTreeSet::new(),
             offline: BTreeMap::new(),
             totals: Totals::default(),
@@ -50,12 +59,15 @@ impl Survey {
         let (all, may_list) = (account.sorted(), survey.permits("STREAM.LIST"));
         let mut names = Vec::from_iter(all.iter().map(|stream| stream.name.to_string()));
         names.retain(|name| may_list || survey.permits(&format!("STREAM.INFO.{name}")));
-        survey.is_complete &= names.len() == all.len() && survey.permits("INFO");
+        if names.len() < all.len() || !survey.permits("INFO") {
+            let detail = "The user may not read everything, or asks through a leafnode, a renamed import or an earlier release.";
+            survey.add_gap(Severity::Info, Kind::Unchecked, String::new(), detail.into());
+        }
         (survey, names)
     }
 
     fn permits(&self, path: &str) -> bool {
-        self.scopes.iter().all(|scope| scope.permits(&format!("{}{path}", scope.api_prefix)))
+        self.scopes.iter().all(|scope| scope.permits_request(path))
     }
 
     pub(super) fn add(&mut self, name: String, answer: Result<Box<StreamInfo>, ApiError>) {
