@@ -6,10 +6,10 @@ use std::time::Duration;
 use api::Time;
 use api::duration::uptime_text;
 use api::jetstream::account::{AccountStats, Limits};
-use api::jetstream::consumer::ConsumerInfo;
+use api::jetstream::consumer::{AckPolicy, ConsumerInfo};
 use api::jetstream::health::Severity::{Critical, Info, Warning};
 use api::jetstream::health::{ConsumerHealth, Kind, Problem, Severity, StreamHealth, Tally};
-use api::jetstream::stream::{Discard, StreamInfo};
+use api::jetstream::stream::{Discard, Retention, StreamInfo};
 
 /// How long a consumer may make no progress, or a source be silent.
 const STALL: Duration = Duration::from_secs(30);
@@ -17,6 +17,8 @@ const STALL: Duration = Duration::from_secs(30);
 const WAIT_MAX: Duration = Duration::from_mins(5);
 /// How long an event remains a problem.
 const RECENT: Duration = Duration::from_mins(10);
+/// The same for a loss of stored messages.
+const RECENT_LOSS: Duration = Duration::from_hours(24);
 const NEARLY_FULL_PERCENT: u64 = 90;
 
 /// What the rules need beyond a consumer's info and health.
@@ -24,6 +26,8 @@ const NEARLY_FULL_PERCENT: u64 = 90;
 pub(crate) struct ConsumerFacts {
     /// The deliveries of the oldest unacknowledged message, and the time since its ack wait began.
     pub(crate) oldest_delivery: (u32, Duration),
+    /// That message waits for a delayed redelivery.
+    pub(crate) is_delayed: bool,
     /// Exhausted messages are still in the stream.
     pub(crate) holds_exhausted: bool,
     /// The stream keeps only unfinished work.
@@ -81,6 +85,14 @@ pub(crate) fn of_consumer(
     } else {
         check_keys(&mut found, info, facts);
         check_progress(&mut found, info, health, facts);
+    }
+    // Watchers and ordered readers leave such consumers behind.
+    if info
+        .config
+        .as_ref()
+        .is_some_and(|own| own.durable_name.is_empty() && own.ack_policy == AckPolicy::None)
+    {
+        found.problems.iter_mut().for_each(|problem| problem.severity = Info);
     }
     found.worst_first()
 }
@@ -154,7 +166,8 @@ fn check_progress(found: &mut Found<'_>, info: &ConsumerInfo, health: &ConsumerH
     // Only an old message has to be read from disk.
     let is_old = health.oldest_unfinished.is_none_or(|age| age.duration() > STALL);
     let is_unread = if config.is_pull() { info.num_waiting == 0 && unacked == 0 } else { !info.push_bound };
-    let is_overdue = idle.min(facts.oldest_delivery.1) > STALL + config.ack_wait.duration();
+    let silence = if facts.is_delayed && backlog > 0 { idle } else { idle.min(facts.oldest_delivery.1) };
+    let is_overdue = silence > STALL + config.ack_wait.duration();
     if backlog + unacked > 0 && is_unread && (info.delivered.consumer_seq == 0 || is_old && idle > STALL) {
         let waiting = messages(backlog + unacked);
         if info.stream_name.starts_with("$MQTT_") {
@@ -199,23 +212,28 @@ fn check_progress(found: &mut Found<'_>, info: &ConsumerInfo, health: &ConsumerH
     }
 }
 
+/// The losses of a stream that its info does not show.
+#[derive(Debug, Clone, Copy, Default)]
+pub struct Losses {
+    /// When it last continued without a majority of its copies.
+    pub restarted: Option<Time>,
+    /// Damage has ever made messages unreadable.
+    pub was_damaged: bool,
+}
+
 /// Adds the stream's own problems to its health, if the info has that. The cluster section must be complete.
-pub fn add_to_stream(info: &mut StreamInfo) {
+pub fn add_to_stream(info: &mut StreamInfo, losses: Losses) {
     let Some(mut health) = info.health.take() else { return };
     let mut found =
         Found { stream: &info.config.name, consumer: "", problems: std::mem::take(&mut health.problems) };
-    if info.state.lost.is_some() {
-        found.add(
-            Critical,
-            Kind::MessagesLost,
-            "Some messages could not be read from disk. Stream info lists them.".into(),
-        );
-    }
+    check_messages(&mut found, info, losses);
     check_capacity(&mut found, info, &health);
     for source in info.mirror.iter().chain(&info.sources) {
         // An unreachable origin causes no error. `active` is negative before its first heartbeat.
         let silence = if source.active.0 < 0 {
-            info.ts.saturating_since(info.created)
+            info.ts.saturating_since(
+                info.cluster.as_ref().and_then(|own| own.leader_since).unwrap_or(info.created),
+            )
         } else {
             source.active.duration()
         };
@@ -246,6 +264,36 @@ pub fn add_to_stream(info: &mut StreamInfo) {
     }
     health.problems = found.worst_first();
     info.health = Some(health);
+}
+
+fn check_messages(found: &mut Found<'_>, info: &StreamInfo, losses: Losses) {
+    let StreamInfo { config, state, ts, .. } = info;
+    if state.lost.is_some() {
+        found.add(
+            Critical,
+            Kind::MessagesLost,
+            "Some messages could not be read from disk. Stream info lists them.".into(),
+        );
+    } else if let Some(age) = losses.restarted.map(|time| ts.saturating_since(time)) {
+        let detail = format!(
+            "It lost its quorum {} ago, and may lack messages and consumers. Restore a backup if they matter.",
+            uptime_text(age)
+        );
+        found.add(if age < RECENT_LOSS { Critical } else { Info }, Kind::MessagesLost, detail);
+    } else if losses.was_damaged {
+        found.add(
+            Info,
+            Kind::MessagesLost,
+            "Some messages were lost to damage before the last start.".into(),
+        );
+    }
+    if config.retention == Retention::WorkQueue && state.consumer_count == 0 && state.messages > 0 {
+        found.add(
+            Warning,
+            Kind::NoReaders,
+            format!("{} waiting, and the work queue has no consumer.", messages(state.messages)),
+        );
+    }
 }
 
 fn check_capacity(found: &mut Found<'_>, info: &StreamInfo, health: &StreamHealth) {
@@ -343,6 +391,9 @@ mod tests {
             ),
             (json!({"num_ack_pending": 1}), (1, 61), Some(Kind::Stalled)),
             (json!({"num_ack_pending": 1}), (1, 60), None),
+            // The ninth delivery has got a delayed NAK.
+            (json!({"num_ack_pending": 1}), (9, 0), None),
+            (json!({"num_ack_pending": 1, "num_pending": 1}), (9, 0), Some(Kind::Stalled)),
             (json!({"num_ack_pending": 1, "num_waiting": 1}), (1, 61), None),
             (json!({"num_ack_pending": 1, "ack_floor": now}), (1, 61), None),
             (json!({"num_ack_pending": 5, "num_pending": 1}), (1, 1), Some(Kind::AckLimitReached)),
@@ -369,6 +420,7 @@ mod tests {
             let facts = ConsumerFacts {
                 oldest_delivery: (deliveries, Duration::from_secs(seconds)),
                 holds_exhausted: false,
+                is_delayed: deliveries == 9,
                 is_queue: true,
             };
             let found = of_consumer(&info, info.health.as_ref().unwrap(), facts);
@@ -386,6 +438,7 @@ mod tests {
             (replica(json!({"lag": 2})), Some(Kind::ReplicaBehind)),
             (replica(json!({"offline": true})), Some(Kind::ReplicaOffline)),
             (json!({"config": limited("old")}), None),
+            (json!({"config": {"retention": "workqueue"}, "state": {"messages": 1}}), Some(Kind::NoReaders)),
             (json!({"config": limited("new")}), Some(Kind::NearlyFull)),
             (json!({"config": limited("new"), "health": rejected("00:51")}), Some(Kind::Full)),
             (json!({"health": rejected("00:51")}), Some(Kind::Rejecting)),
@@ -397,7 +450,7 @@ mod tests {
         ] {
             let mut info =
                 document(changes.clone(), json!({"config": {}, "state": {"bytes": 95}, "health": {}}));
-            add_to_stream(&mut info);
+            add_to_stream(&mut info, Losses::default());
             assert!(
                 info.health.unwrap().problems.iter().map(|problem| problem.kind).eq(expected),
                 "{changes}"

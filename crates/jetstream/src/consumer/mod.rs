@@ -173,6 +173,7 @@ impl Consumer {
                 .next()
                 .map(|own| (own.count, ctx.now().saturating_since(own.at)))
                 .unwrap_or_default(),
+            is_delayed: pending.values().next().is_some_and(|own| own.at > ctx.now()),
             holds_exhausted: exhausted.values().any(|count| *count != ACKED_AND_KEPT),
             is_queue: ctx.facts.config.retention != Retention::Limits,
         }

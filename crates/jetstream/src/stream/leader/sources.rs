@@ -247,7 +247,10 @@ impl Sources {
             }
             Err(Rejection::Wait) => return false,
             Err(Rejection::Duplicate(_)) => {}
-            Err(Rejection::Error(_)) => self.refuse(ctx, proposer, fetched),
+            Err(Rejection::Error(error)) => {
+                proposer.count_rejection(ctx, &error);
+                self.refuse(ctx, proposer, fetched);
+            }
         }
         true
     }

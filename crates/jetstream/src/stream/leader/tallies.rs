@@ -57,6 +57,7 @@ impl Tallies {
         let may_log = ctx.env.outside.cluster_version() >= ClusterVersion::V4
             && ctx.health.unwritable().is_none()
             && !is_full;
-        self.changed.encode().filter(|_| may_log)
+        self.due = (!may_log).then(|| ctx.now().saturating_add(LOG_WITHIN));
+        may_log.then(|| self.changed.encode()).flatten()
     }
 }

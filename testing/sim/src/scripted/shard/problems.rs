@@ -113,3 +113,27 @@ fn a_replayed_dead_letter_is_a_duplicate_after_the_window_and_a_restart() {
         restart(&mut bed, end);
     }
 }
+
+#[test]
+fn a_stuck_mirror_and_a_lost_volume_are_problems_and_a_departed_watcher_is_none() {
+    let mut bed = Testbed::new(3);
+    bed.create_stream("ALONE", 1, json!({}));
+    let holder = bed.leader("ALONE").unwrap();
+    bed.wipe(holder);
+    bed.start(holder);
+    bed.run_for(60 * SECOND);
+    bed.create_stream("S", 3, json!({}));
+    bed.create_stream("COPY", 3, json!({"subjects": [], "mirror": {"name": "S"}, "max_msg_size": 100}));
+    bed.api(
+        0,
+        ACCOUNT,
+        "CONSUMER.CREATE.S",
+        json!({"stream_name": "S", "config": {"ack_policy": "none", "inactive_threshold": 300 * SECOND}}),
+    );
+    bed.publish(0, "S", 200);
+    bed.run_for(10 * SECOND);
+    assert_eq!(
+        problems(&mut bed),
+        ["critical MessagesLost ALONE", "warning Rejecting COPY", "info NoReaders S"]
+    );
+}

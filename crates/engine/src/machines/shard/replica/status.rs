@@ -12,6 +12,7 @@ use api::jetstream::consumer::{ConsumerConfig, ConsumerInfo};
 use api::jetstream::stream::StreamConfig;
 use jetstream::Response;
 use jetstream::effect::Advisory;
+use jetstream::problems::{self, Losses};
 use store::Timestamp;
 
 use super::integrity::Integrity;
@@ -78,7 +79,14 @@ impl Reporter<'_> {
     pub(super) fn complete(&self, cx: &Context, response: Response) -> Response {
         let mut response = self.with_cluster_info(cx, response);
         if let Response::StreamPage { info, .. } = &mut response {
-            jetstream::problems::add_to_stream(info);
+            let assignment = &self.local.asset.assignment;
+            let restarted = assignment.branch.as_ref().map_or(0, |own| own.began).max(assignment.emptied);
+            let restarted =
+                (restarted > 0 && self.local.is_durable()).then(|| api_time(Timestamp(restarted)));
+            problems::add_to_stream(
+                info,
+                Losses { restarted, was_damaged: self.local.stream.last_loss().is_some() },
+            );
         }
         response
     }
