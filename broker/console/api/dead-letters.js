@@ -15,6 +15,8 @@ import { filtersOf } from './ordering.js';
 
 /** Dead letters in flight. */
 export const LANES = 16;
+/** The least that a finished message frees when a limit removes it. */
+const MESSAGE_BYTES_MIN = 16;
 const LANE_HEADER = 'Myelin-Replay-Lane';
 
 /** @typedef {[Stream, Consumer]} Target */
@@ -84,7 +86,10 @@ function obstacle([{ config }, consumer], subject) {
 function hasRoom([{ config, state }, { num_pending, num_ack_pending, ack_floor }], added) {
   const behind = num_pending + num_ack_pending > 0 ? state.last_seq - ack_floor.stream_seq : 0;
   const kept = config.retention === 'limits' ? Math.min(behind, state.messages) : state.messages;
-  const bytes = added.reduce((total, { size }) => total + size, (kept * state.bytes) / (state.messages || 1));
+  const bytes = added.reduce(
+    (total, { size }) => total + size,
+    kept && state.bytes - (state.messages - kept) * MESSAGE_BYTES_MIN,
+  );
   const fits = (/** @type {number} */ used, /** @type {number} */ limit) => limit <= 0 || used <= limit;
   return config.discard === 'new' || (fits(kept + added.length, config.max_msgs) && fits(bytes, config.max_bytes));
 }
@@ -98,6 +103,7 @@ export async function replay(session, from, letters, firstLane) {
   const targets = new Map();
   /** @type {(Stored & {stream: string})[]} */
   const admitted = [];
+  /** @type {string[]} */
   const kept = [];
   let full = '';
   for (const letter of letters) {
@@ -114,9 +120,15 @@ export async function replay(session, from, letters, firstLane) {
   }
   await Promise.all(
     admitted.map(async (letter, index) => {
-      checked(
-        await session.write(letter.subject, letter.data, replayHeaders(from, letter, firstLane + index), isPublishAck),
-      );
+      const headers = replayHeaders(from, letter, firstLane + index);
+      const ack = await session.write(letter.subject, letter.data, headers, isPublishAck).catch((error) => {
+        if (!isFailure(error, 'invalid')) throw error;
+        return { error: { code: 400, description: 'it exceeds max_payload, or has an invalid header' } };
+      });
+      // Such a refusal concerns only this message.
+      if (ack.error?.code === 400 || ack.error?.description?.includes('per subject'))
+        return void kept.push(ack.error.description);
+      checked(ack);
       await discard(session, from, letter);
     }),
   );

@@ -102,7 +102,11 @@ function summary({ report, lists }) {
           ...[...lists.streams.streams, ...lists.consumers.consumers].flatMap(problemsOf),
         ]
       : [];
-    return verdict(worstFirst(listed), typeof report === 'string' ? report : 'Checked only what this user can list.', false);
+    return verdict(
+      worstFirst(listed),
+      typeof report === 'string' ? report : 'Checked only what this user can list.',
+      false,
+    );
   }
   const { problems, totals, complete } = report;
   const scope = `Checked ${complete ? '' : 'only '}${plural(totals.streams, 'stream')} and ${plural(totals.consumers, 'consumer')}.`;

@@ -13,6 +13,7 @@ use std::process::ExitCode;
 use api::error::jetstream::ErrorCode;
 use api::jetstream::response::MsgGet;
 use api::jetstream::stream::StreamInfo;
+use clap::builder::NonEmptyStringValueParser;
 use clap::{Arg, ArgAction, ArgMatches, Command};
 use futures::future::join_all;
 use serde::de::IgnoredAny;
@@ -46,7 +47,9 @@ pub fn run(arguments: &[String], loader: &dyn Loader) -> ExitCode {
 }
 
 fn parse(arguments: &[String]) -> Result<(ArgMatches, Endpoint), Usage> {
-    let option = |name, value, help| Arg::new(name).long(name).value_name(value).help(help);
+    let option = |name, value, help| {
+        Arg::new(name).long(name).value_name(value).value_parser(NonEmptyStringValueParser::new()).help(help)
+    };
     let name = |text: &str| {
         api::jetstream::name::is_valid(text).then(|| text.to_owned()).ok_or("not a stream's name")
     };
@@ -186,7 +189,7 @@ impl<'a> Job<'a> {
             if let Err(reason) =
                 target.as_ref().map_or(Err("the consumer no longer exists"), |own| own.check(letter))
             {
-                self.kept.entry(reason).or_insert((0, letter.message.seq)).0 += 1;
+                self.keep(letter, reason);
                 continue;
             }
             admitted.push(letter);
@@ -201,23 +204,44 @@ impl<'a> Job<'a> {
                 break;
             }
         }
+        self.move_back(&admitted).await.and(result)
+    }
+
+    /// An error means that a copy may be stored while its dead letter exists, so the lanes must not be used again.
+    async fn move_back(&mut self, letters: &[&Letter]) -> Result<(), String> {
         let (this, mut moves) = (&*self, Vec::new());
-        for (letter, lane) in admitted.into_iter().zip(self.first_lane..) {
+        for (letter, lane) in letters.iter().zip(self.first_lane..) {
             let (headers, body) =
                 (letter.replay_headers(this.option("stream"), lane), letter.message.data.clone().into());
-            let ack = this
-                .client
-                .publish(letter.origin("Stream"), letter.origin("Subject"), &headers, body)
-                .await?;
+            let sent =
+                this.client.publish(letter.origin("Stream"), letter.origin("Subject"), &headers, body).await;
             moves.push(async move {
-                ack.await.map_err(|error| {
-                    format!("dead letter {}: {}", letter.message.seq, String::from(error))
-                })?;
-                this.delete(letter).await
+                let Ok(ack) = sent else {
+                    return Ok(Some("it exceeds max_payload, or has an invalid header"));
+                };
+                match ack.await {
+                    Ok(()) => this.delete(letter).await.map(|()| None),
+                    Err(RequestError::Api(error))
+                        if error.code == 400 || error.description.contains("per subject") =>
+                    {
+                        Ok(Some("the stream rejects its size, subject or headers"))
+                    }
+                    Err(error) => Err(format!("dead letter {}: {}", letter.message.seq, String::from(error))),
+                }
             });
         }
-        let results = join_all(moves).await;
-        self.count(results).and(result)
+        let mut results = Vec::new();
+        for (letter, outcome) in letters.iter().zip(join_all(moves).await) {
+            match outcome {
+                Ok(Some(reason)) => self.keep(letter, reason),
+                other => results.push(other.map(drop)),
+            }
+        }
+        self.count(results)
+    }
+
+    fn keep(&mut self, letter: &Letter, reason: &'static str) {
+        self.kept.entry(reason).or_insert((0, letter.message.seq)).0 += 1;
     }
 
     async fn delete(&self, letter: &Letter) -> Result<(), String> {

@@ -7,11 +7,14 @@ use api::jetstream::stream::{Discard, Retention, StreamInfo};
 use super::letter::Letter;
 use crate::command::{ApiClient, RequestError};
 
+/// The least that a finished message frees when a limit removes it.
+const MESSAGE_BYTES_MIN: u64 = 16;
+
 /// The stream and consumer that a dead letter came from.
 pub(super) struct Target {
     stream: StreamInfo,
     consumer: ConsumerInfo,
-    /// The messages and bytes that the stream must not remove.
+    /// At least the messages and bytes that the stream must not remove.
     unfinished: [u64; 2],
 }
 
@@ -43,11 +46,12 @@ impl Target {
             }
             _ => state.messages,
         };
-        Ok(Some(Self {
-            unfinished: [messages, messages * state.bytes.div_ceil(state.messages.max(1))],
-            stream,
-            consumer,
-        }))
+        let bytes = if messages == 0 {
+            0
+        } else {
+            state.bytes.saturating_sub((state.messages - messages) * MESSAGE_BYTES_MIN)
+        };
+        Ok(Some(Self { unfinished: [messages, bytes], stream, consumer }))
     }
 
     /// Says why a dead letter has to stay.

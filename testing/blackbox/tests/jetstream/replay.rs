@@ -7,6 +7,7 @@ use testkit::Server;
 use testkit::jetstream::{self, JetStream};
 use tokio::process::Command;
 
+use super::snapshot;
 use crate::target;
 
 /// A work queue whose jobs have all become dead letters. Even ones have the subject `work.0`.
@@ -76,6 +77,7 @@ async fn filters_select_what_is_listed_replayed_and_discarded() {
     .await;
     expect(&server, "list DEAD --consumer other", 0, "0 dead letters").await;
     expect(&server, "replay DEAD --original-subject *.0", 0, "3 dead letters replayed").await;
+    expect(&server, "discard DEAD --consumer= --force", 2, "a value is required").await;
     expect(&server, "discard DEAD", 2, "add --force").await;
     expect(&server, "discard DEAD --force", 0, "3 dead letters discarded").await;
     assert_eq!([count(&mut js, "WORK").await, count(&mut js, "DEAD").await], [3, 1]);
@@ -117,6 +119,7 @@ async fn a_dead_letter_stays_if_its_replay_would_lose_a_message() {
             "would not store it under its subject",
             6,
         ),
+        (json!({"max_msg_size": 10}), "6 kept, the first at sequence 1: the stream rejects", 6),
         (json!({"max_msgs": 2}), "would remove unfinished messages", 4),
         (json!({"max_msgs": 3, "discard": "new"}), "maximum messages exceeded", 3),
     ] {
@@ -136,4 +139,44 @@ async fn a_dead_letter_stays_if_its_replay_would_lose_a_message() {
     js.ok("STREAM.UPDATE.DEAD", json!({"name": "DEAD", "deny_delete": true})).await;
     expect(&server, "replay DEAD", 1, "does not allow deleting").await;
     assert_eq!([count(&mut js, "WORK").await, count(&mut js, "DEAD").await], [3, 4]);
+}
+
+#[tokio::test]
+async fn large_unread_messages_are_not_taken_for_average_ones() {
+    let Some((server, mut js)) = failed_queue(1).await else { return };
+    js.stream(json!({"name": "LOG", "max_bytes": 25_000})).await;
+    let large = "x".repeat(15_000);
+    for body in ["small"; 9].into_iter().chain([&*large]) {
+        js.publish("LOG", body).await;
+    }
+    js.consumer("LOG", json!({"durable_name": "LOG", "ack_policy": "all"})).await;
+    let last = js.fetch_wait("LOG", "LOG", 9).await.remove(8);
+    js.ack(&last).await;
+    js.publish_with(
+        "DEAD",
+        &["Nats-Dead-Letter-Stream", "Nats-Dead-Letter-Consumer", "Nats-Dead-Letter-Subject"]
+            .map(|name| (name, "LOG")),
+        &large,
+    )
+    .await;
+    expect(&server, "replay DEAD", 1, "would remove unfinished messages").await;
+    assert_eq!(count(&mut js, "LOG").await, 10);
+}
+
+#[tokio::test]
+async fn restored_dead_letters_whose_jobs_are_restored_too_are_not_stored_twice() {
+    let Some((server, mut js)) = failed_queue(6).await else { return };
+    let dead = snapshot::take(&mut js, "DEAD", json!({})).await;
+    expect(&server, "replay DEAD", 0, "6 dead letters").await;
+    let work = snapshot::take(&mut js, "WORK", json!({})).await;
+    for (name, copy) in [("DEAD", dead), ("WORK", work)] {
+        js.ok(&format!("STREAM.DELETE.{name}"), Value::Null).await;
+        assert_eq!(snapshot::put(&mut js, name, &copy, 4096).await["error"], Value::Null);
+    }
+    testkit::eventually("the duplicate window has passed", async || {
+        (js.publish_with("work.0", &[("Nats-Msg-Id", "clock")], "").await["seq"] == 14).then_some(())
+    })
+    .await;
+    expect(&server, "replay DEAD", 0, "6 dead letters").await;
+    assert_eq!([count(&mut js, "WORK").await, count(&mut js, "DEAD").await], [8, 0]);
 }

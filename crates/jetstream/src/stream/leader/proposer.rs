@@ -7,8 +7,8 @@ use std::collections::BTreeMap;
 
 use api::ApiError;
 use api::error::jetstream::ErrorCode;
+use api::jetstream::REPLAY_ID_PREFIX;
 use api::jetstream::stream::{PersistMode, Retention};
-use api::jetstream::{REPLAY_ID_PREFIX, REPLAY_LANE_HEADER};
 use bytes::Bytes;
 use codec::header;
 use store::stream::Message;
@@ -26,7 +26,7 @@ use crate::outside::Outside;
 use crate::request::Token;
 use crate::stream::context::Context;
 use crate::stream::health::Health;
-use crate::stream::state::{IdDigest, LoggedBatch, LoggedBatches, Notes, Replayed, ReplicatedState};
+use crate::stream::state::{LoggedBatch, LoggedBatches, Notes, ReplicatedState};
 
 /// Most answers that may wait for another publisher's message. Further publishes are refused.
 const HELD_ANSWERS_MAX: usize = 10_000;
@@ -227,19 +227,17 @@ impl Proposer {
             id,
             ack,
         }));
-        if let Some(id) = id.filter(|_| self.last_id.starts_with(REPLAY_ID_PREFIX.as_bytes())) {
-            self.propose_replayed(ctx, &message.headers, id, sequence);
+        if id.is_some() && self.last_id.starts_with(REPLAY_ID_PREFIX.as_bytes()) {
+            self.propose_replayed(ctx, &message.headers, sequence);
         }
         sequence
     }
 
     /// Notes a replayed dead letter in the entry that stores it.
     #[cold]
-    fn propose_replayed(&mut self, ctx: &mut Context<'_>, headers: &[u8], id: IdDigest, sequence: u64) {
-        let lane = header::find(headers, REPLAY_LANE_HEADER.as_bytes())
-            .and_then(|lane| str::from_utf8(lane).ok()?.parse().ok());
-        if let Some(lane) = lane.filter(|_| ctx.env.outside.cluster_version() >= ClusterVersion::V4)
-            && let Some(changes) = &Notes::of_replay(Replayed(lane, id, sequence)).encode()
+    fn propose_replayed(&mut self, ctx: &mut Context<'_>, headers: &[u8], sequence: u64) {
+        if ctx.env.outside.cluster_version() >= ClusterVersion::V4
+            && let Some(changes) = &Notes::of_replay(headers, sequence).and_then(|notes| notes.encode())
         {
             self.propose(ctx, &Command::Note { changes }, PendingCommand::Background);
         }

@@ -23,6 +23,7 @@ use self::error::DOCUMENT_BYTES_MAX;
 pub use self::error::RestoreError;
 use super::Stream;
 use super::leader::{admit_consumer, check_restored};
+use super::state::Notes;
 use super::state::{Advance, Consumers, Env};
 use super::ttl::Ttl;
 use crate::ClusterVersion;
@@ -405,6 +406,7 @@ impl Restore {
             stream.state.store.skip_to(sequence, timestamp)?;
         } else {
             stream.state.store.append(Append { sequence, timestamp, subject, headers, payload, expiry })?;
+            note_replay(stream, outside, headers, sequence);
             for id in holders {
                 stream.state.dead_letters.hold(&*stream.state.store, &stream.state.rules, id, sequence)?;
             }
@@ -451,6 +453,15 @@ impl Restore {
             Storage::Memory => ErrorCode::MEMORY_RESOURCES_EXCEEDED,
             Storage::File => ErrorCode::STORAGE_RESOURCES_EXCEEDED,
         }
+    }
+}
+
+/// A backup has no notes, but a replayed dead letter shows its own.
+fn note_replay(stream: &mut Stream, outside: &dyn Outside, headers: &[u8], sequence: u64) {
+    if let Some(notes) = Notes::of_replay(headers, sequence)
+        && outside.cluster_version() >= ClusterVersion::V4
+    {
+        stream.state.notes.merge(notes, &stream.state.consumers);
     }
 }
 

@@ -40,7 +40,7 @@ pub(super) use dedupe::IdDigest;
 pub(super) use fast_batches::{LoggedBatch, LoggedBatches};
 use history::{FirstSequence, History};
 use latest::Latest;
-pub(super) use notes::{Notes, Replayed};
+pub(super) use notes::Notes;
 use rules::Rules;
 pub(super) use schedules::{Advance, Firing, Schedules};
 use steps::Steps;

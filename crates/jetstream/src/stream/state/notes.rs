@@ -2,8 +2,10 @@
 
 use std::collections::BTreeMap;
 
+use api::jetstream::REPLAY_LANE_HEADER;
 use api::jetstream::health::Tally;
 use bytes::Bytes;
+use codec::header;
 use serde::{Deserialize, Serialize};
 
 use super::consumers::Consumers;
@@ -15,7 +17,7 @@ const LANES_MAX: usize = 1024;
 
 /// The last replayed dead letter of a lane: the lane, the message id and the sequence.
 #[derive(Debug, Clone, Copy, PartialEq, Serialize, Deserialize)]
-pub(crate) struct Replayed(pub(crate) u64, pub(crate) IdDigest, pub(crate) u64);
+struct Replayed(u64, IdDigest, u64);
 
 /// All notes of a stream in a checkpoint, or the changed ones in a command.
 #[derive(Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -26,14 +28,18 @@ pub(crate) struct Notes {
     /// By consumer id.
     pub(crate) losses: BTreeMap<u64, BTreeMap<Loss, Tally>>,
     /// Oldest first.
-    pub(crate) replayed: Vec<Replayed>,
+    replayed: Vec<Replayed>,
     #[serde(skip)]
     pub(super) is_unsaved: bool,
 }
 
 impl Notes {
-    pub(crate) fn of_replay(replayed: Replayed) -> Self {
-        Self { replayed: vec![replayed], ..Self::default() }
+    /// The note for a message with these headers, if it is a replayed dead letter.
+    pub(crate) fn of_replay(headers: &[u8], sequence: u64) -> Option<Self> {
+        let lane =
+            str::from_utf8(header::find(headers, REPLAY_LANE_HEADER.as_bytes())?).ok()?.parse().ok()?;
+        let id = IdDigest::of(header::find(headers, crate::headers::MESSAGE_ID)?);
+        Some(Self { replayed: vec![Replayed(lane, id, sequence)], ..Self::default() })
     }
 
     /// The sequence of a replayed message whose dead letter may still exist.
@@ -45,7 +51,7 @@ impl Notes {
         self.losses.get(&id)?.get(&loss).copied()
     }
 
-    pub(super) fn merge(&mut self, changed: Self, consumers: &Consumers) {
+    pub(crate) fn merge(&mut self, changed: Self, consumers: &Consumers) {
         self.rejected = changed.rejected.or_else(|| self.rejected.take());
         if !changed.losses.is_empty() {
             changed
