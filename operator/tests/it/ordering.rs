@@ -118,6 +118,30 @@ async fn one_busy_key_gets_two_workers_and_more_keys_get_more() {
 }
 
 #[tokio::test]
+async fn a_deadline_adds_no_workers_for_a_blocked_key_and_few_while_no_job_finishes() {
+    let (world, mut client) = start(json!({ "orderingKey": "subject" })).await;
+    client.write(&"PUB orders.a 0\r\n\r\n".repeat(500)).await;
+    client.write("PUB $JS.API.CONSUMER.MSG.NEXT.ORDERS.workers inbox 1\r\n2\r\n").await;
+    until("the backlog", async || {
+        (info(&world).await["subjects_ack_pending"]["held_back"] == 499).then_some(())
+    })
+    .await;
+    deploy(&world, 0).await;
+    let mut spec = quick(autoscaler::consumer(), json!({ "maxReplicas": 50 }));
+    spec["sources"][0]["consumer"] =
+        json!({ "stream": "ORDERS", "consumer": "workers", "startWithin": "30s" });
+    autoscaler::apply(&world, "scaler", spec).await.unwrap();
+    let scaler = until_condition(&world, "scaler", "Active", "True", "Work").await;
+    assert_eq!(scaler.status.unwrap().sources[0].desired, Some(1));
+
+    for key in 0..100 {
+        client.write(&format!("PUB orders.{key} 0\r\n\r\n")).await;
+    }
+    until_condition(&world, "scaler", "ScalingActive", "True", "HeldBack").await;
+    until_replicas(&world, 4).await;
+}
+
+#[tokio::test]
 #[ignore = "long"]
 async fn long_the_recipes_of_the_guide_partition_by_key() {
     let world = World::with_servers().await;
