@@ -86,9 +86,9 @@ impl Obstacle {
     pub const fn describe(self) -> &'static str {
         match self {
             Self::Failing => "most jobs fail, so more replicas would only fail more of them",
-            Self::NoProgress => "the workers finish no jobs, so more of them are not known to help",
+            Self::NoProgress => "no job is finishing, so scale-up is suspended",
             Self::Bottleneck => {
-                "twice the replicas have finished no more jobs, so something that they share limits them"
+                "doubling the replicas did not raise the throughput: check their shared dependencies"
             }
             Self::AckLimit => "max_ack_pending is reached, so more replicas would get no messages",
         }
