@@ -2,7 +2,8 @@
 //!
 //! Gateways and leafnodes route those messages like any others, so no server on the way needs to know about
 //! frames. The tunnel adds what a route provides: a list of reachable servers, frames of any size, and a limit on
-//! the bytes that wait in buffers. It repeats nothing. A frame with a lost fragment is lost, as frames may be.
+//! the bytes that wait in buffers. As on a route, `peer::link` adapts the rate to the path. The tunnel repeats
+//! nothing: a frame with a lost fragment is lost, as frames may be.
 
 #[cfg(test)]
 mod tests;
@@ -31,12 +32,8 @@ const ANNOUNCEMENT_BYTES_MAX: usize = 4096;
 /// Far below the default `max_payload`, since that of the servers on the way is unknown.
 const PACKET_BYTES_MAX: usize = 32 << 10;
 const PACKET_BYTES_MIN: usize = 2 * OVERHEAD_BYTES;
-/// Bounds of the unacknowledged bytes per peer.
-const WINDOW_BYTES_MIN: usize = 2 * ACK_BYTES;
+/// Limit of the unacknowledged bytes per peer.
 const WINDOW_BYTES_MAX: usize = 4 << 20;
-/// Between them, the window is what the peer acknowledges in this time. On a slow link, a larger one would only
-/// delay heartbeats and every other message on the connection.
-const WINDOW_TIME: Duration = Duration::from_millis(400);
 /// The receiver acknowledges at once after this many bytes.
 const ACK_BYTES: usize = 128 << 10;
 
@@ -62,10 +59,6 @@ struct Peer {
     /// Number and size of each frame that may still be on its way to the peer.
     in_flight: VecDeque<(u64, usize)>,
     in_flight_bytes: usize,
-    /// Bytes acknowledged in the last `WINDOW_TIME`.
-    window: usize,
-    /// Start of the current measurement of `window`, and the bytes acknowledged since.
-    measurement: (Duration, usize),
     /// The peer's last frame that has arrived or is lost.
     received: u64,
     /// Bytes that have arrived since the last status.
@@ -91,15 +84,6 @@ impl Peer {
     fn acknowledge(&mut self, received: u64) {
         while let Some((_, size)) = self.in_flight.pop_front_if(|(number, _)| *number <= received) {
             self.in_flight_bytes -= size;
-            self.measurement.1 += size;
-        }
-    }
-
-    fn measure_window(&mut self, now: Duration) {
-        let (elapsed, bytes) = (now.saturating_sub(self.measurement.0), self.measurement.1);
-        if elapsed >= WINDOW_TIME {
-            self.window = (bytes as u128 * WINDOW_TIME.as_nanos() / elapsed.as_nanos()) as usize;
-            self.measurement = (now, 0);
         }
     }
 }
@@ -176,9 +160,7 @@ impl Tunnel {
         let window_max = WINDOW_BYTES_MAX.min(self.pending_max / 8);
         let (window, share) = match lane {
             Lane::Control | Lane::Account(_) => (2 * window_max, self.pending_max / 2),
-            Lane::Append | Lane::Bulk => {
-                (peer.window.max(WINDOW_BYTES_MIN).min(window_max), self.pending_max / 4)
-            }
+            Lane::Append | Lane::Bulk => (window_max, self.pending_max / 4),
         };
         let has_room = peer.in_flight_bytes < window
             && (all_in_flight < share || peer.in_flight_bytes < ACK_BYTES.min(window / 8))
@@ -276,7 +258,6 @@ impl Tunnel {
         let before = self.peers.len();
         self.peers.retain(|_, peer| now < peer.heard_at + EXPIRY);
         for peer in self.peers.values_mut() {
-            peer.measure_window(now);
             let sent = peer.in_flight.back().map_or(0, |(number, _)| *number);
             let is_due = (sent > 0 || peer.is_status_owed) && peer.status_at <= now;
             if is_due || peer.unreported_bytes >= ACK_BYTES {

@@ -63,8 +63,8 @@ fn a_lost_fragment_loses_only_its_frame() {
 fn the_window_closes_without_acknowledgements_and_reopens_after_a_loss() {
     let (mut a, mut b) = pair(1 << 20);
     let frame = vec![0; 1 << 20];
-    assert_eq!(std::iter::from_fn(|| send(&mut a, "B", Lane::Append, &[&frame])).count(), 1);
-    assert_eq!(std::iter::from_fn(|| send(&mut a, "B", Lane::Control, &[&frame])).count(), 7);
+    assert_eq!(std::iter::from_fn(|| send(&mut a, "B", Lane::Append, &[&frame])).count(), 4);
+    assert_eq!(std::iter::from_fn(|| send(&mut a, "B", Lane::Control, &[&frame])).count(), 4);
     deliver(&mut b, NOW, &poll(&mut a, NOW));
     deliver(&mut a, NOW, &poll(&mut b, NOW));
     let packets = send(&mut a, "B", Lane::Append, &[&frame]).unwrap();
@@ -72,25 +72,6 @@ fn the_window_closes_without_acknowledgements_and_reopens_after_a_loss() {
     assert!(b.needs_poll());
     deliver(&mut a, NOW, &poll(&mut b, NOW));
     assert_eq!(a.peers["B"].in_flight_bytes, 0);
-}
-
-#[test]
-fn the_window_follows_the_speed_of_the_link() {
-    let (mut a, mut b) = pair(1 << 20);
-    let (frame, mut now) = (vec![0; 128 << 10], NOW);
-    let mut frames_per_round_trip = |round_trip: Duration| {
-        let round = |_| {
-            let frames = Vec::from_iter(std::iter::from_fn(|| send(&mut a, "B", Lane::Bulk, &[&frame])));
-            now += round_trip;
-            deliver(&mut b, now, &frames.concat());
-            deliver(&mut a, now, &poll(&mut b, now));
-            poll(&mut a, now);
-            frames.len()
-        };
-        *Vec::from_iter((0..12).map(round)).last().unwrap()
-    };
-    assert_eq!(frames_per_round_trip(Duration::from_millis(100)), 32);
-    assert_eq!(frames_per_round_trip(Duration::from_secs(2)), 2);
 }
 
 #[test]
