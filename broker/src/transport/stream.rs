@@ -40,11 +40,6 @@ impl Socket {
         Self { read, write: Arc::new(write), ahead: Vec::new(), charge: None }
     }
 
-    /// Shuts the connection down from outside.
-    pub fn closer(&self) -> Closer {
-        Closer(Arc::clone(&self.write))
-    }
-
     /// Gives bytes back that were read to find out what the peer speaks.
     pub fn unread(&mut self, bytes: &[u8]) {
         self.ahead.splice(0..0, bytes.iter().copied());
@@ -125,17 +120,6 @@ impl AsyncWrite for Socket {
     fn poll_shutdown(self: Pin<&mut Self>, _: &mut Context<'_>) -> Poll<io::Result<()>> {
         shutdown(&self.write, Shutdown::Write);
         Poll::Ready(Ok(()))
-    }
-}
-
-/// Shuts down a connection from another task.
-#[derive(Debug, Clone)]
-pub struct Closer(Arc<OwnedWriteHalf>);
-
-impl Closer {
-    /// Ends both directions.
-    pub fn close(&self) {
-        shutdown(&self.0, Shutdown::Both);
     }
 }
 

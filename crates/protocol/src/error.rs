@@ -68,16 +68,6 @@ pub fn subscription_violation(subject: &[u8], queue: Option<&[u8]>) -> String {
     text
 }
 
-/// A subscription was taken back by a reload.
-pub fn subscription_revoked(subject: &[u8], queue: Option<&[u8]>, sid: &[u8]) -> String {
-    format!("{} (sid {})", subscription_violation(subject, queue), quote(sid))
-}
-
-/// `subject` has more tokens than a subscription may have.
-pub fn too_many_tokens(subject: &[u8]) -> String {
-    format!("{}, too many tokens", subscription_violation(subject, None))
-}
-
 /// A peer belongs to a cluster of another name.
 pub fn cluster_name_conflict(theirs: &str, ours: &str) -> String {
     format!(
@@ -274,7 +264,6 @@ mod tests {
             &publish_violation(b"a"),
             &reply_violation(b"a"),
             &subscription_violation(b"a", Some(b"q")),
-            &too_many_tokens(b"a"),
         ] {
             assert!(!closes(text), "{text}");
         }
@@ -306,14 +295,6 @@ mod tests {
         assert_eq!(
             subscription_violation(b"a", Some(b"q")),
             r#"Permissions Violation for Subscription to "a" using queue "q""#
-        );
-        assert_eq!(
-            subscription_revoked(b"a", None, b"7"),
-            r#"Permissions Violation for Subscription to "a" (sid "7")"#
-        );
-        assert_eq!(
-            too_many_tokens(b"a.b"),
-            r#"Permissions Violation for Subscription to "a.b", too many tokens"#
         );
         assert_eq!(
             cluster_name_conflict("a", "b"),

@@ -19,12 +19,6 @@ pub const VOLUME: &str = "js";
 /// Where it is mounted, and the servers' `store_dir`.
 pub const FOLDER: &str = "/data";
 
-/// Name of a server's PVC.
-#[must_use]
-pub fn claim_name(identity: &Identity, ordinal: i32) -> String {
-    format!("{VOLUME}-{}", identity.pod(ordinal))
-}
-
 /// The PVC templates, of `size` bytes; none without JetStream or with ephemeral storage.
 #[must_use]
 pub fn claim_templates(

@@ -19,7 +19,6 @@ mod sampling;
 mod tls;
 mod top;
 mod trust;
-mod variables;
 mod websocket;
 
 #[cfg(test)]
@@ -29,7 +28,6 @@ use std::collections::BTreeMap;
 
 pub(crate) use address::{check_advertise, parse_host_port, parse_route_url};
 use field::Field;
-pub use variables::strip_variables;
 
 use crate::diagnostic::{Diagnostic, Position};
 use crate::lang::{Kind, Map, Source, Value};
