@@ -4,6 +4,7 @@
 //! only the write side of connections; handshakes and read loops belong to higher layers.
 
 pub mod accounts;
+mod api_guard;
 pub mod buffers;
 mod client;
 pub mod client_snapshot;
@@ -12,7 +13,6 @@ mod closed;
 mod congestion;
 pub mod content_encoding;
 pub mod credentials;
-mod dead_letter_guard;
 mod dispatch;
 mod domain_aliases;
 mod duplicates;

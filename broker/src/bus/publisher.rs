@@ -17,8 +17,8 @@ use routing::random::Random;
 use subject::InvalidSubject;
 
 use super::accounts::deliver::{Crossing, Import, requester_of};
+use super::api_guard::{Verdict, needs_guard};
 use super::congestion::{Congestion, Stall, is_congested, paces_consumer};
-use super::dead_letter_guard::{Verdict, needs_guard};
 use super::dispatch::{Dispatch, Finished, remove_finished};
 use super::message_trace::{self, Trace};
 use super::routed_replies::{INTERNAL, Prefix};

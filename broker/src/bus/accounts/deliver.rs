@@ -17,7 +17,7 @@ use routing::trace::DESTINATION;
 
 use super::{mqtt_copy, request_info};
 use crate::base::clock;
-use crate::bus::dead_letter_guard::{Verdict, needs_guard};
+use crate::bus::api_guard::{Verdict, needs_guard};
 use crate::bus::dispatch::Dispatch;
 use crate::bus::latency::{self, Failure, Measurement};
 use crate::bus::message_trace::{self, Trace};

@@ -11,7 +11,7 @@ use routing::session::client::is_reserved_subject;
 use super::Publisher;
 use crate::bus::accounts::deliver::Crossing;
 use crate::bus::accounts::request_info;
-use crate::bus::dead_letter_guard::{Verdict, needs_guard};
+use crate::bus::api_guard::{Verdict, needs_guard};
 use crate::bus::dispatch::Dispatch;
 use crate::bus::message_trace::{self, Start, Trace};
 use crate::bus::routed_replies::{self, Prefix};

@@ -97,7 +97,7 @@ impl Stream {
         if let Some(leader) = &mut self.leader {
             let mut ctx = Context::new(&mut self.state, &self.health, outside, effects);
             leader.command_resumed(&mut ctx);
-            leader.execute_ready_requests(&mut ctx, &mut self.direct_gets);
+            leader.execute_ready_requests(&mut ctx, &mut self.gets);
         }
         let mut bytes_left = allowance.saturating_mul(APPLIED_BYTES_PER_REMOVAL);
         while bytes_left > 0
@@ -217,7 +217,7 @@ impl Stream {
         self.settle(outside);
         if let Some(leader) = &mut self.leader {
             let mut ctx = Context::new(&mut self.state, &self.health, outside, effects);
-            leader.entry_applied(&mut ctx, &mut self.direct_gets);
+            leader.entry_applied(&mut ctx, &mut self.gets);
         }
     }
 
@@ -228,7 +228,7 @@ impl Stream {
         effects: &mut Effects,
         command: &Command<'_>,
     ) -> Result<(), ApplyError> {
-        self.direct_gets.before_command(&self.state, outside, effects, command);
+        self.gets.before_command(&self.state, outside, effects, command);
         let previous_sequence =
             self.leader.as_mut().map_or(0, |leader| leader.before_command(&self.state, command));
         let outcome = self.state.apply(&mut Env { outside, effects }, command)?;
@@ -240,7 +240,7 @@ impl Stream {
             let mut ctx = Context::new(&mut self.state, &self.health, outside, effects);
             leader.command_applied(&mut ctx, command, outcome, previous_sequence);
             if !ctx.state.is_paused() {
-                leader.execute_ready_requests(&mut ctx, &mut self.direct_gets);
+                leader.execute_ready_requests(&mut ctx, &mut self.gets);
             }
         }
         Ok(())

@@ -87,7 +87,7 @@ impl Stream {
         }
         let Some(leader) = &mut self.leader else { return self.read(outside, effects, token, request) };
         let mut ctx = Context::new(&mut self.state, &self.health, outside, effects);
-        leader.handle_request(&mut ctx, &mut self.direct_gets, token, request);
+        leader.handle_request(&mut ctx, &mut self.gets, token, request);
     }
 
     /// Answers a read from the applied state, without waiting for pending commands. Other requests are refused.
@@ -169,8 +169,8 @@ impl Stream {
     fn read(&mut self, outside: &mut dyn Outside, effects: &mut Effects, token: Token, request: Request) {
         let mut ctx = Context::new(&mut self.state, &self.health, outside, effects);
         match &mut self.leader {
-            Some(leader) => leader.answer_read(&mut ctx, &mut self.direct_gets, token, request),
-            None => read::answer(&mut ctx, &mut self.direct_gets, token, request, None, |ctx| {
+            Some(leader) => leader.answer_read(&mut ctx, &mut self.gets, token, request),
+            None => read::answer(&mut ctx, &mut self.gets, token, request, None, |ctx| {
                 read::info::stream_info(&ctx.state, ctx.health, ctx.now())
             }),
         }

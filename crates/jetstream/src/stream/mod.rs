@@ -44,7 +44,7 @@ use health::{Health, LastLoss};
 pub use input::Incoming;
 use leader::{Leader, SourceIds};
 pub use leader::{Publish, check_purgeable, publish_error};
-use read::direct::DirectGets;
+use read::direct::PendingGets;
 pub use state::OpenError;
 use state::ReplicatedState;
 use transfer::Transfer;
@@ -64,7 +64,7 @@ pub struct Stream {
     /// Committed entries that wait for a paused command.
     entries: EntryQueue,
     health: Health,
-    direct_gets: DirectGets,
+    gets: PendingGets,
     transfer: Transfer,
     usage: Usage,
     source_ids: SourceIds,
@@ -86,7 +86,7 @@ impl Stream {
             leader: None,
             entries: EntryQueue::default(),
             health: Health::default(),
-            direct_gets: DirectGets::default(),
+            gets: PendingGets::default(),
             transfer: Transfer::restore(&recovered.items)?,
             usage: Usage::default(),
             source_ids: SourceIds::default(),
@@ -242,11 +242,11 @@ impl Stream {
             Some(leader) if budget.is_spent() => leader.has_waiting_reads(),
             Some(leader) => {
                 let mut ctx = Context::new(&mut self.state, &self.health, outside, effects);
-                leader.continue_reads(&mut ctx, &mut self.direct_gets)
+                leader.continue_reads(&mut ctx, &mut self.gets)
             }
             None => false,
         };
-        let has_direct_gets = self.direct_gets.send(&self.state, outside.limits(), effects, budget);
+        let has_direct_gets = self.gets.send(&self.state, outside.limits(), effects, budget);
         let has_deliveries =
             self.as_leader(outside, effects).is_some_and(|(leader, mut ctx)| leader.turn(&mut ctx, budget));
         self.state.store.end_reads();
@@ -272,7 +272,7 @@ impl Stream {
         self.health.failure = Some(Failure::of(cause));
         self.abandon_apply();
         let error = ErrorCode::STREAM_STORE_FAILED.because(cause);
-        self.direct_gets.refuse(effects, &error);
+        self.gets.refuse(effects, &error);
         self.refuse_waiting(effects, &error, &error);
     }
 

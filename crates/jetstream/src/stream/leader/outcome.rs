@@ -19,7 +19,7 @@ use crate::effect::{Effect, Send};
 use crate::request::Response;
 use crate::stream::context::Context;
 use crate::stream::read;
-use crate::stream::read::direct::{DirectGets, with_position};
+use crate::stream::read::direct::{PendingGets, with_position};
 use crate::stream::state::{Outcome, ReplicatedState};
 
 impl Leader {
@@ -79,10 +79,10 @@ impl Leader {
     }
 
     /// Continues the work that waited for pending commands.
-    pub(crate) fn entry_applied(&mut self, ctx: &mut Context<'_>, direct_gets: &mut DirectGets) {
+    pub(crate) fn entry_applied(&mut self, ctx: &mut Context<'_>, gets: &mut PendingGets) {
         self.scheduler.retry_blocked();
         // The rest of the waiting input continues after the entry that this fills.
-        while !ctx.env.effects.is_entry_full() && self.retry_waiting(ctx, direct_gets) {}
+        while !ctx.env.effects.is_entry_full() && self.retry_waiting(ctx, gets) {}
         self.sources.entry_applied(ctx, &mut self.proposer);
     }
 

@@ -15,7 +15,7 @@ use super::{Leader, request_info};
 use crate::headers::Known;
 use crate::request::{Request, Token};
 use crate::stream::context::Context;
-use crate::stream::read::direct::DirectGets;
+use crate::stream::read::direct::PendingGets;
 
 /// Input that waits for a pending removal.
 #[derive(Debug)]
@@ -36,10 +36,10 @@ impl Leader {
     }
 
     /// Handles the oldest waiting input. Returns false if there is none, or if it must wait again.
-    pub(super) fn retry_waiting(&mut self, ctx: &mut Context<'_>, direct_gets: &mut DirectGets) -> bool {
+    pub(super) fn retry_waiting(&mut self, ctx: &mut Context<'_>, gets: &mut PendingGets) -> bool {
         match self.waiting.pop_front() {
             None => return false,
-            Some(Input::Request(token, request)) => self.order_request(ctx, direct_gets, token, *request),
+            Some(Input::Request(token, request)) => self.order_request(ctx, gets, token, *request),
             Some(Input::Publish(publish)) => {
                 if let Some(publish) = self.try_publish(ctx, publish) {
                     let bytes = publish.headers.len() + publish.payload.len();

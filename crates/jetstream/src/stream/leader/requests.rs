@@ -19,18 +19,18 @@ use crate::effect::Effect;
 use crate::request::{Request, Token, check_purge};
 use crate::stream::context::Context;
 use crate::stream::read;
-use crate::stream::read::direct::{self, DirectGets};
+use crate::stream::read::direct::{self, PendingGets};
 
 impl Leader {
     pub(crate) fn handle_request(
         &mut self,
         ctx: &mut Context<'_>,
-        direct_gets: &mut DirectGets,
+        gets: &mut PendingGets,
         token: Token,
         request: Request,
     ) {
         if !self.holds_input(&ctx.state) {
-            return self.order_request(ctx, direct_gets, token, request);
+            return self.order_request(ctx, gets, token, request);
         }
         if let Some(bytes) = admit(ctx, &request, self.waiting.bytes()) {
             self.waiting.push_back(Input::Request(token, Box::new(request)), bytes, ctx.limits().queues());
@@ -41,7 +41,7 @@ impl Leader {
     pub(super) fn order_request(
         &mut self,
         ctx: &mut Context<'_>,
-        direct_gets: &mut DirectGets,
+        gets: &mut PendingGets,
         token: Token,
         request: Request,
     ) {
@@ -51,7 +51,7 @@ impl Leader {
             self.info_awaits_expiry(ctx);
         }
         if !self.must_wait(ctx, &request) {
-            self.execute(ctx, direct_gets, token, request);
+            self.execute(ctx, gets, token, request);
         } else if let Some(bytes) = admit(ctx, &request, self.proposer.pending.requests() * size(&request)) {
             let permit = Permit::new(ctx.limits().queues(), bytes as u64);
             self.proposer.pending.push(PendingCommand::Request(token, Box::new((request, permit))));
@@ -76,7 +76,7 @@ impl Leader {
 
     /// Executes the requests that no longer wait. A change of the consumers holds up the requests after it.
     #[inline]
-    pub(crate) fn execute_ready_requests(&mut self, ctx: &mut Context<'_>, direct_gets: &mut DirectGets) {
+    pub(crate) fn execute_ready_requests(&mut self, ctx: &mut Context<'_>, gets: &mut PendingGets) {
         while let Some(waiting) = self.proposer.pending.pop_request() {
             match waiting {
                 PendingCommand::UpdateReply(reply) => self.continue_update_reply(ctx, reply),
@@ -86,7 +86,7 @@ impl Leader {
                     self.proposer.pending.push(PendingCommand::Request(token, request));
                 }
                 PendingCommand::Request(token, request) if !self.proposer.pending.has_consumer_changes() => {
-                    self.execute(ctx, direct_gets, token, request.0);
+                    self.execute(ctx, gets, token, request.0);
                 }
                 held_up => self.proposer.pending.push(held_up),
             }
@@ -97,7 +97,7 @@ impl Leader {
     pub(crate) fn execute(
         &mut self,
         ctx: &mut Context<'_>,
-        direct_gets: &mut DirectGets,
+        gets: &mut PendingGets,
         token: Token,
         request: Request,
     ) {
@@ -136,7 +136,7 @@ impl Leader {
             | Request::GetMessage(_)
             | Request::DirectGet { .. }
             | Request::ConsumerInfo { .. }
-            | Request::ListConsumers { .. } => return self.schedule_read(ctx, direct_gets, token, request),
+            | Request::ListConsumers { .. } => return self.schedule_read(ctx, gets, token, request),
         };
         if let Some(answer) = handled.transpose() {
             ctx.reply(token, answer);
@@ -146,26 +146,26 @@ impl Leader {
     fn schedule_read(
         &mut self,
         ctx: &mut Context<'_>,
-        direct_gets: &mut DirectGets,
+        gets: &mut PendingGets,
         token: Token,
         request: Request,
     ) {
         if !self.reads.is_busy(ctx.limits()) {
-            self.answer_read(ctx, direct_gets, token, request);
+            self.answer_read(ctx, gets, token, request);
         } else if let Some(bytes) = admit(ctx, &request, self.reads.waiting.bytes()) {
             self.reads.waiting.push_back((token, request), bytes, ctx.limits().queues());
         }
     }
 
     /// Answers the waiting reads that fit into a new turn. Returns true if more are left.
-    pub(crate) fn continue_reads(&mut self, ctx: &mut Context<'_>, direct_gets: &mut DirectGets) -> bool {
+    pub(crate) fn continue_reads(&mut self, ctx: &mut Context<'_>, gets: &mut PendingGets) -> bool {
         self.reads.begin_turn();
         // A paused command is half applied. Its end brings another turn.
         if ctx.state.is_paused() {
             return false;
         }
         while let Some((token, request)) = self.reads.pop_due(ctx.limits()) {
-            self.answer_read(ctx, direct_gets, token, request);
+            self.answer_read(ctx, gets, token, request);
         }
         !self.reads.is_empty()
     }
@@ -179,13 +179,13 @@ impl Leader {
     pub(crate) fn answer_read(
         &mut self,
         ctx: &mut Context<'_>,
-        direct_gets: &mut DirectGets,
+        gets: &mut PendingGets,
         token: Token,
         request: Request,
     ) {
         let start = ctx.env.effects.queue.len();
         let info = |ctx: &Context<'_>| self.stream_info(&ctx.state, ctx.health, ctx.now());
-        read::answer(ctx, direct_gets, token, request, Some(&self.proposer.tallies.changed), info);
+        read::answer(ctx, gets, token, request, Some(&self.proposer.tallies.changed), info);
         self.reads.count_answer(ctx.env.effects.queue.range(start..).map(Effect::size).sum());
     }
 

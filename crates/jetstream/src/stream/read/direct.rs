@@ -48,7 +48,7 @@ pub(crate) const OFFLINE: &str = "503 Stream Offline";
 
 /// The unfinished gets of one stream, including those of `STREAM.MSG.GET`.
 #[derive(Debug, Default)]
-pub(crate) struct DirectGets {
+pub(crate) struct PendingGets {
     batches: Queue<Batch>,
     /// A batch was waiting for the disk at the end of the last turn.
     has_cold_batch: bool,
@@ -107,7 +107,7 @@ impl Refusal {
     }
 }
 
-impl DirectGets {
+impl PendingGets {
     /// Answers a request for one message, or queues a batch.
     pub(super) fn start(
         &mut self,

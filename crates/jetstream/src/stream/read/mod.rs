@@ -11,7 +11,7 @@ use api::error::jetstream::ErrorCode;
 use api::jetstream::stream::StreamInfo;
 
 pub(super) use consumers::{consumer_info, find_consumer};
-use direct::DirectGets;
+use direct::PendingGets;
 
 use super::context::Context;
 use super::state::Notes;
@@ -35,7 +35,7 @@ pub(super) fn is_read(request: &Request) -> bool {
 /// `unlogged` notes.
 pub(super) fn answer(
     ctx: &mut Context<'_>,
-    direct_gets: &mut DirectGets,
+    gets: &mut PendingGets,
     token: Token,
     request: Request,
     unlogged: Option<&Notes>,
@@ -47,7 +47,7 @@ pub(super) fn answer(
     };
     let mut answer = match request {
         Request::DirectGet { reply, request } => {
-            return direct_gets.start(&ctx.state, ctx.env.outside.limits(), ctx.env.effects, reply, request);
+            return gets.start(&ctx.state, ctx.env.outside.limits(), ctx.env.effects, reply, request);
         }
         Request::StreamInfo(details) => {
             Ok(info::with_details(stream_info(ctx), &*ctx.state.store, &details, ctx.limits()))
@@ -58,7 +58,7 @@ pub(super) fn answer(
         }
         Request::GetMessage(request) => match check_get(&request) {
             Ok(()) => {
-                return direct_gets.start_request(
+                return gets.start_request(
                     &ctx.state,
                     ctx.env.outside.limits(),
                     ctx.env.effects,

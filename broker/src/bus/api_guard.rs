@@ -1,5 +1,6 @@
-//! Refuses a consumer whose creator may not publish to its dead-letter subject.
+//! Applies a requester's permissions to the contents of JetStream API requests.
 //!
+//! A consumer is refused if its creator may not publish to its dead-letter subject.
 //! The server publishes dead letters with its own rights. Only the server where a request enters knows the
 //! requester's permissions, so the check runs there, whichever server, cluster or domain holds the stream. The
 //! consumers of a backup arrive later and compressed, so a restore request takes the permissions along instead.
