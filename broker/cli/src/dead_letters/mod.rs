@@ -11,6 +11,7 @@ use std::collections::btree_map::Entry;
 use std::process::ExitCode;
 
 use api::error::jetstream::ErrorCode;
+use api::error::jetstream::SUBJECT_FULL;
 use api::jetstream::response::MsgGet;
 use api::jetstream::stream::StreamInfo;
 use clap::builder::NonEmptyStringValueParser;
@@ -222,7 +223,7 @@ impl<'a> Job<'a> {
                 match ack.await {
                     Ok(()) => this.delete(letter).await.map(|()| None),
                     Err(RequestError::Api(error))
-                        if error.code == 400 || error.description.contains("per subject") =>
+                        if error.code == 400 || error.description == SUBJECT_FULL =>
                     {
                         Ok(Some("the stream rejects its size, subject or headers"))
                     }
