@@ -121,6 +121,8 @@ async fn many_objects_cost_a_few_requests_each_when_they_are_made_and_next_to_no
     const STREAMS: usize = 50;
     const CONSUMERS: usize = 100;
     const OBJECTS: usize = STREAMS + CONSUMERS;
+    // After urgent status writes have emptied the token bucket, the others wait 5.5 s.
+    const QUIET_PASSES: usize = 9 * OBJECTS;
     let broker = Broker::start().await;
     let mut world = World::empty().await;
     account(&world, "main", &broker).await;
@@ -155,10 +157,10 @@ async fn many_objects_cost_a_few_requests_each_when_they_are_made_and_next_to_no
     let second = Context::new(client, often, Metrics::new().unwrap(), None);
     let passes = passes_of(&second);
     world.run_operator(Arc::new(second));
-    let (mut written, mut settled) = (requests.statuses(), passes() + 3 * OBJECTS);
+    let (mut written, mut settled) = (requests.statuses(), passes() + QUIET_PASSES);
     until("the numbers of things that nobody uses to rest", async || {
         if requests.statuses() != written {
-            (written, settled) = (requests.statuses(), passes() + 3 * OBJECTS);
+            (written, settled) = (requests.statuses(), passes() + QUIET_PASSES);
         }
         (passes() >= settled).then_some(())
     })
