@@ -1,4 +1,7 @@
 //! Turns a restore point into a copy: a stream of another name that only holds the messages.
+//!
+//! A copy is not sealed. The copy of a bucket stores and listens on the subjects of its new name, and links
+//! between its objects point into the copy.
 
 use api::duration::Nanos;
 use api::jetstream::metadata::LINEAGE;

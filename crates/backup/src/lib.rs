@@ -1,4 +1,4 @@
-//! Continuous backup of streams to object storage. `docs/reference/backup.md` describes the format.
+//! Continuous backup of streams to object storage. `docs/reference/backup.md` lists the objects.
 //!
 //! The logic is made of `async` functions over a [`Bucket`]. They need no runtime and read no clock, so the engine,
 //! the command line and the simulator all run the same code.
@@ -7,6 +7,15 @@
 //! names its segments. Messages never change and deleted ones never return, so a segment also serves later points.
 //! No object is ever overwritten with other content. Any leader can therefore continue another's work, and a
 //! deposed one writes only correct objects, without locks or conditional writes.
+//!
+//! # Encodings
+//!
+//! - In a name, each byte other than a letter, a digit, `-` or `_` is written as `!` and two hex digits.
+//! - Every object has `MYELNBKP` and version 1, then a byte 0 and an XXH3-64 checksum, or a byte 1 and a key
+//!   envelope. Both cover the object's key below the URL.
+//! - A segment is S2 frames of `NATSARC1` entries.
+//! - A point is S2 frames of JSON, a newline, and the live sequences as varint pairs of gap and length.
+//! - A list is S2 frames of JSON.
 
 mod archive;
 mod bucket;

@@ -2,6 +2,8 @@
 //!
 //! Every later point names the last point from before the fault. That one stays the default for a restore, and outlives
 //! the retention, until the stream has stored as many new messages as it has lost.
+//!
+//! A mirror has lost only the messages that it has not fetched again.
 
 use api::jetstream::stream::StreamState;
 use jetstream::source::Lineage;

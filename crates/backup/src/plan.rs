@@ -1,5 +1,8 @@
 //! Decides which segments the next point keeps. The messages outside them are read from the local store, so
 //! rewriting a segment is the same as leaving it out.
+//!
+//! A point rewrites runs of small segments, those that are more than half deleted, and those older than the
+//! retention that hold any deleted message.
 
 use std::ops::RangeInclusive;
 use std::time::Duration;

@@ -1,4 +1,7 @@
 //! The steps that are left out, given the state that they would start from. Each has a reason, and runs count them.
+//!
+//! Times, topology, metadata, error texts, `ack_floor` and `delivered.stream_seq` are not compared, nor are
+//! delivery counts in the mode `migrate`. Ack waits and `max_age` never expire.
 
 use serde_json::{Value, json};
 

@@ -1,6 +1,9 @@
 //! Applies seeded sequences of JetStream operations to two sides, and shrinks those on which they differ.
 //!
 //! It is a client of server processes and links none of their code. `docs/testing.md` describes the method.
+//!
+//! Infos and deliveries must agree within 20 seconds. All messages are compared at the end, and after each of
+//! the two disturbances. Seeds take the modes in turn, and 30 share one set of servers.
 
 #![allow(clippy::print_stdout)]
 

@@ -2,6 +2,9 @@
 //!
 //! A follower cannot refuse an entry. If a majority ran out of space, the stream could not even commit the acks and
 //! purges that would free some.
+//!
+//! A leader counts all that its server has stored since a follower's last heartbeat against that follower's
+//! room.
 
 use api::jetstream::stream::Storage;
 use serde::{Deserialize, Serialize};

@@ -2,6 +2,10 @@
 //!
 //! The catalogue only states intent. The stream's own Raft log decides who votes: its leader moves the
 //! membership to the target and then reports the assignment as settled.
+//!
+//! A stream that only grows does not wait for offline servers once one new replica is current. A restored
+//! stream moves from the meta leader in the same way, and the restore is answered only after its replicas
+//! vote.
 
 use api::jetstream::stream::{Placement, Storage};
 use jetstream::stream::{Branch, Rival};

@@ -3,6 +3,10 @@
 //! An old copy of a store is exposed as soon as it meets a server that saw its lost writes. Until then it can form
 //! a majority with servers that did not, and commit a second history. The catalogue of that majority records runs
 //! of the store that contradict the runs which the other side has seen.
+//!
+//! A run is recorded only while there is a meta leader. Say a server is restored from a disk snapshot. The
+//! fork is missed if neither its start from the snapshot nor any later start in the lost history was
+//! recorded. Only the digest checks find it then.
 
 use serde::{Deserialize, Serialize};
 

@@ -2,6 +2,9 @@
 //!
 //! The most urgent reason for which there is a successor wins. A handover that only improves the service never goes to a
 //! server with a more urgent fault than it leaves behind, so two reasons cannot pass a leadership back and forth.
+//!
+//! Stepdowns and balancing avoid servers with a full or much slower disk. A stepdown request without a
+//! placement passes the leadership to the replicas in turn.
 
 use multiraft::NodeId;
 

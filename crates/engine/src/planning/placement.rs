@@ -1,4 +1,6 @@
 //! Chooses servers for a stream's replicas. A pure function; the meta leader logs its result.
+//!
+//! A server with a full disk gets a replica of a file stream only if no other online server can take it.
 
 use std::cmp::Reverse;
 use std::collections::BTreeSet;

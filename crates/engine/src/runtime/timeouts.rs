@@ -1,4 +1,9 @@
 //! Timeouts that depend on another server. Each is the configured one, or longer if its link or disk is slow.
+//!
+//! Round trips include the wait behind replication data. An unanswered probe counts with its age so far, as
+//! long as other traffic arrives from the peer. Once a leader's server is offline, elections are 2.5 round
+//! trips apart. From its second failed election on, a replica doubles its timeout, up to eight times the
+//! normal value.
 
 use std::time::Duration;
 

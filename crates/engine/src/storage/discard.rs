@@ -1,5 +1,10 @@
 //! The one way to get rid of a replica's files. They are deleted only with evidence that no acknowledged message goes
 //! with them, and are set aside otherwise.
+//!
+//! Before it is set aside, a replica applies the rest of its log and takes a checkpoint. A damaged one
+//! cannot, and is kept as of its last checkpoint. It is deleted when the leader's snapshot is complete,
+//! unless the server restarts or the stream is rescued first. A copy from an earlier epoch is deleted only if
+//! the meta leader saw that the new epoch includes it, and its log has no gap.
 
 use std::sync::Arc;
 

@@ -3,6 +3,12 @@
 //! Every frame carries the sender's synced WAL position. Each server remembers the newest position of each
 //! peer (a *witness*) and shows it to that peer when they next meet. A store that cannot account for the
 //! position has lost synced data, and must not vote under its old replica ids again.
+//!
+//! Witnesses are saved once a second, so after a crash of all servers a shorter rollback can go unnoticed. R1
+//! streams wait up to 3 seconds after a start for this check.
+//!
+//! Replicas of memory streams get new ids at each restart. A replica that has lost only its checkpoint or
+//! stream directory keeps its id and its vote.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,11 @@
 //! The layout of the store directory.
+//!
+//! A stream gets a directory at its first 128 KiB of messages or its first checkpoint. Its first command is
+//! its configuration, so replay does not depend on later catalogue state. Its files are removed after the
+//! catalogue's delete entry, or at the next start.
+//!
+//! A new stream's key waits in `key.new` until its first checkpoint or stub, which syncs it with the first
+//! blocks. Until then the WAL has the messages.
 
 use std::collections::BTreeSet;
 use std::path::PathBuf;

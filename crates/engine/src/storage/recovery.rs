@@ -2,6 +2,9 @@
 //!
 //! A server without peers salvages what it can, and refuses to start without an intact catalogue. A server
 //! with peers records which groups the damage may affect, and fetches those from the cluster.
+//!
+//! If the catalogue or a checkpoint is ahead of the WAL, its position is recorded in the WAL first. A
+//! checkpoint that the WAL does not confirm is synced again.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;

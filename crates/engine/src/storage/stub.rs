@@ -14,6 +14,10 @@
 //! ```text
 //! 0 u32 | payloads u32 | per payload: offset u32, reference | the rest
 //! ```
+//!
+//! Referenced bytes count towards the size of the WAL segment. A chunk that cannot be read at recovery is a
+//! hole in the log: a replica fetches the stream from its leader, and a stream without peers loses that
+//! entry.
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use jetstream::command::{encode_outline, fill_outline};

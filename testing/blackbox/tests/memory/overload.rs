@@ -1,4 +1,8 @@
 //! Three servers in real cgroups, under a seeded mix of loads, restarts, backups and restores.
+//!
+//! No server may be killed, and a modest account may get no refusal. `MYELIN_MEMORY_SEEDS=first..end` selects
+//! the seeds. An optimised `MYELIN_BROKER` fills its memory sooner, and `MYELIN_MEMORY_SECONDS` shortens the
+//! runs for it.
 
 use std::io;
 use std::os::unix::fs::PermissionsExt;

@@ -1,6 +1,8 @@
 //! A cluster of the last release is upgraded, rolled back, upgraded again and finalized, under load.
 //!
 //! `MYELIN_PREVIOUS` names the release's program, which `testing/tools/previous.sh` builds.
+//!
+//! Nothing may be lost, and no key-value bucket may refuse writes for more than 5 seconds.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;

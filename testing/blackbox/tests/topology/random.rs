@@ -4,6 +4,9 @@
 //! message once, and each queue group too. Subjects without subscribers must have no interest anywhere, and a
 //! request with a brand-new inbox must get its response. `MYELIN_TOPOLOGY_SEEDS=first..end` selects the seeds of
 //! the long test.
+//!
+//! nats-server takes random roles. It is never both hub and spoke in a leaf cluster, because it then
+//! duplicates messages; see `docs/differences.md`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;

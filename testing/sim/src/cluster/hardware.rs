@@ -4,6 +4,9 @@
 //! messages leave at the thread's time, and the thread is busy until then. Each thread has a core of its own. Input
 //! for another thread of the same process is not delayed, so the WAL thread and background jobs, whose results take
 //! that way, run at the end of their first sync instead of at its start.
+//!
+//! Work that neither sends nor reads a file, such as a walk over an index, costs only its turn. Other threads
+//! cannot see a WAL write in progress.
 
 use std::ops::Range;
 use std::path::Path;

@@ -2,6 +2,17 @@
 //!
 //! Under overlapping faults almost any delay is legitimate, so these bounds need runs of their own. A seed chooses
 //! the sizes, the speeds and the affected servers.
+//!
+//! - `burst`, `catch-up`, `scale-up`, `mirrors`: with 8 MiB to copy over 2 to 8 Mbit/s, there is no election,
+//!   and at least 80% of the traffic is useful.
+//! - `lost-minority`, `slow-disk`, `full-disk`: 20 s after a minority is impaired, acks take at most 200 ms.
+//! - `successive-losses`, `memory-restart`, `lost-origin`: the remaining servers create streams, serve a
+//!   memory stream, and answer direct gets from a mirror.
+//! - `busy-neighbour`, `long-request`, `syncing-neighbour`: one stream delays another by at most 1 s, and a
+//!   memory stream does not wait for syncs.
+//! - `wrong-clock`: no message expires early, or is stamped more than 2 s ahead.
+//! - `rollback`, `missing-volume`: replicas end up equal, and a store that missed one start is taken back.
+//! - `missing-volumes`, `forked-volumes`: no acknowledged message that a disk holds is erased.
 
 mod clocks;
 mod isolation;

@@ -1,4 +1,8 @@
 //! One run: rounds of client requests under faults, each followed by recovery and an audit.
+//!
+//! One clustered run in five rebalances, and must end balanced. In one run in three, replicas keep moving
+//! between shards. With `--backups on`, the bucket fails, delays and repeats requests, and every restore
+//! point that the retention must keep has to restore to the stream's state at its log index.
 
 mod audit;
 mod backup;

@@ -1,4 +1,7 @@
 //! Decides which server handles a request, and forwards it there.
+//!
+//! If a majority of a stream's replicas is offline, or no leader appears in time, a replica whose server has
+//! run for `STARTUP` answers stream info from its own state.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering::SeqCst;

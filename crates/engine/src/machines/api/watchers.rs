@@ -2,6 +2,8 @@
 //!
 //! nats-server serves every request through that account, and would execute a copy that reached it. So a server
 //! passes a copy only to its own clients, and to other servers as a frame.
+//!
+//! A copy has `Nats-Request-Info` and no reply subject. A server drops its peers' copies while 8 MiB wait.
 
 use api::event::ClientInfo;
 

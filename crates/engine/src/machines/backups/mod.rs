@@ -2,6 +2,17 @@
 //!
 //! It polls the `backup` crate's futures on its own thread, which also reads, compresses and encrypts the messages.
 //! A shard only pins its stream's state, so publishes never wait for the bucket.
+//!
+//! A failed upload releases the stream's state and keeps its finished segments. It is retried after 10 s,
+//! doubling up to the interval. Denied deletes are retried with pauses that double up to an hour. An upload
+//! waits for the repair of a damaged block, except in a stream with one replica.
+//!
+//! After a reload, running uploads and restores continue with new credentials and CAs. A change of the URL,
+//! endpoint, keys, interval, retention or exclusions starts unfinished streams again.
+//!
+//! The check that the bucket still has the newest point follows an upload at most once an hour, or once per
+//! eighth of the retention if that is shorter, and after a failed request. A named backup, or a loss that any
+//! server finds, checks every stream. A leader change costs a listing and a GET.
 
 mod context;
 mod coordinator;

@@ -1,4 +1,8 @@
 //! Exchanges clock readings in heartbeats, sets the engine's clock to the agreed time, and reports skew.
+//!
+//! A server uses its system clock while that is within a second of the agreed time. After the clocks step
+//! back, a stream's own time is ahead. A new leader gives up a lead of over a day only in a mirror, if it
+//! exceeds 20 years, or if it would expire messages that another clock has dated.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

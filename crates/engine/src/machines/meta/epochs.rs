@@ -2,6 +2,14 @@
 //!
 //! A new epoch may lose acknowledged messages. It starts by itself only if nothing can be lost, if the stream never
 //! promised to survive what has happened, or if an administrator has removed the missing servers.
+//!
+//! If one of two voters needs a snapshot, its longer log can keep the other from being elected. A new epoch
+//! then starts after 6 s without a leader, and loses nothing. A missing store holds back the new epoch of an
+//! R1 stream that is moving, and that of a stream with another replica on a removed server.
+//!
+//! After a fork, a reader that may have followed the discarded side goes back to the fork, or to the start if
+//! that is unknown. A rescued, rolled-back or emptied mirror shares all sequences with its old history,
+//! because it fetches its messages again.
 
 use std::time::Duration;
 

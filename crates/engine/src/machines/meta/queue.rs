@@ -3,6 +3,8 @@
 //! They are decided in order of arrival. Under lasting overload that order would answer every client after its
 //! timeout. Once the oldest change is late, recent ones therefore go first, and late ones use the capacity that is
 //! left. A burst is never cut short, and the changes of one stream always keep their order.
+//!
+//! A full queue refuses the oldest change, or the newest if none is late.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;

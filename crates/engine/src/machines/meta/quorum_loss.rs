@@ -3,6 +3,8 @@
 //! Raft ends the leadership within two election timeouts, so that a server that is cut off decides nothing about the
 //! others. nats-server keeps leading for ten seconds. For that long, the former leader gives the answers that need no
 //! quorum, and it is the first to campaign when a quorum is back.
+//!
+//! Meanwhile it keeps a `SERVER.REMOVE` waiting, and refuses streams that the online servers cannot hold.
 
 use std::time::Duration;
 

@@ -3,6 +3,14 @@
 //! Both budgets use a dynamic threshold: a stream may hold a multiple of what is still free. One stream alone gets
 //! a fixed part of the budget, several get equal parts, and some is always left for a stream that holds nothing.
 //! A stream that commits slowly therefore never delays the others.
+//!
+//! A shard's *in-flight limit* is its part of a sixteenth of the memory, and at most one WAL segment. The
+//! memory for replication is limited as follows:
+//!
+//! - One stream may have half of that limit uncommitted, and 4 MiB unacknowledged per follower.
+//! - A follower drops appends while twice the limit, and at least 8 MiB, is unsynced. Leaders repeat them.
+//! - Applied entries are cached for followers up to half of the limit. Older ones are read from the WAL.
+//! - The logs of memory streams take up to half of the limit. A follower behind them gets a snapshot.
 
 use std::collections::VecDeque;
 

@@ -9,6 +9,8 @@
 //! A stream without peers is purged while it is reopened: it replays its log without storing the messages, purges
 //! the rest, and takes a checkpoint that covers the whole log. Nothing is lost if that fails, because the old
 //! checkpoint and the log remain.
+//!
+//! The count that such a purge reports may include messages that limits or acks had already removed.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

@@ -1,4 +1,7 @@
 //! A shard's next WAL batch, and the batches in flight.
+//!
+//! A shard syncs the WAL on its own thread only if it is otherwise idle, has no memory stream, and recent
+//! syncs were brief.
 
 use std::time::Duration;
 

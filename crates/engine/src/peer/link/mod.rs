@@ -3,6 +3,10 @@
 //! All appends, snapshots and repairs for one peer share a [`Link`]. While its window has room, a frame goes out
 //! on the sender's thread, unchanged. Otherwise frames wait in a fair queue and leave in fragments, and heartbeats,
 //! votes and responses go ahead of them. A link repeats nothing: Raft and the transfers recover from losses.
+//!
+//! While frames wait, an append is cut to a quarter of the window, so that busy streams commit steadily.
+//! Heartbeats between servers use the system account's connection. The connection for appends counts in the
+//! per-peer route metrics, but not in the totals of `/routez` and `/varz`.
 
 mod admission;
 mod queue;

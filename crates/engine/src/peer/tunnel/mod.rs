@@ -4,6 +4,8 @@
 //! frames. The tunnel adds what a route provides: a list of reachable servers, frames of any size, and a limit on
 //! the bytes that wait in buffers. As on a route, `peer::link` adapts the rate to the path. The tunnel repeats
 //! nothing: a frame with a lost fragment is lost, as frames may be.
+//!
+//! Frames travel on `$NRG.MY.<domain hash>.to.<server id>`, and announcements on `$NRG.MY.<domain hash>.all`.
 
 #[cfg(test)]
 mod tests;

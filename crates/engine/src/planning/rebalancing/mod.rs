@@ -3,6 +3,8 @@
 //! Replicas that share a host or zone are separated first, then replicas are evened out, then leaders. Each step lowers
 //! one of these measures and raises no earlier one. They depend only on the layout,
 //! so no sequence of steps returns to an earlier layout, whichever meta leader plans them.
+//!
+//! A step is one move, a swap of a larger replica for a smaller one, or two handovers through a third server.
 
 mod layout;
 mod leaders;

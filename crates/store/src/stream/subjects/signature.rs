@@ -7,6 +7,9 @@
 //! A pattern fixes the bits of its literal tokens, so the test is a mask and a comparison. It has false
 //! positives and no false negatives. The hash is not seeded: a collision costs only a comparison with the
 //! subject itself.
+//!
+//! A subject that differs from the pattern in one token passes by chance once in about 16,000 times with
+//! three tokens, once in 128 with five, and once in 16 with eight.
 
 use std::collections::BTreeMap;
 

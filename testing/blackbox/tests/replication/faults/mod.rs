@@ -3,6 +3,9 @@
 //!
 //! The scenarios also run against nats-server, which does not pass all of them: `docs/testing.md` has
 //! the results. Power loss is in `testing/lossyfs`.
+//!
+//! Those results are from optimised builds on two shared cores, with up to a few thousand messages per
+//! stream. nats-server had its default sync interval, except for the power loss.
 
 mod membership;
 mod processes;

@@ -2,6 +2,13 @@
 //!
 //! The driver keeps nothing that a successor needs. A move is an ordinary assignment in the catalogue, and a new meta
 //! leader waits for it and then plans from the layout that it finds.
+//!
+//! - An imbalance has to last for 5 s, and byte differences below 1 MiB start no move.
+//! - A file stream that the loss of a store has emptied or set back is not moved, since the volume may
+//!   return.
+//! - A move is cancelled if its destination fills up. It finishes even if rebalancing is disabled.
+//! - A request overrides a running move. Until its placement changes, a stream keeps to the tags of a move
+//!   request, and avoids a server that a request took it off or cancelled its move to.
 
 mod cluster;
 mod facts;

@@ -3,6 +3,9 @@
 //! A long removal is applied in steps, one per turn. Raft and `Local::applied` count such an entry as applied
 //! already. Checkpoints, digests, backups, snapshots and a new leader wait until the stream has caught up; anything that
 //! cannot wait finishes the entry first.
+//!
+//! A delivery to a waiting client is in the same entry as its message. Ordering keys, mirrors, and a stream
+//! with `allow_atomic` or over 32 uncommitted messages take a second round.
 
 use jetstream::Stream;
 use multiraft::{Entry, Position, ProposeError};

@@ -2,6 +2,8 @@
 //!
 //! The stream's copy wins, because the limits of the older one could remove messages. Left alone, the catalogue would
 //! reuse versions, and the stream would ignore those updates.
+//!
+//! The replicas and the placement stay those of the catalogue.
 
 use std::sync::Arc;
 

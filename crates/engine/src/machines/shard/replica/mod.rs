@@ -2,6 +2,13 @@
 //!
 //! A part works on the [`Local`] copy and never calls the replica. It returns a failure or a decision, and
 //! [`Replica`] takes all parts through the change of role or store that follows.
+//!
+//! | Part | Owns |
+//! |---|---|
+//! | `log` | Uncommitted bytes, the log of a memory stream, and checkpoints |
+//! | `leadership` | What is known of the leader, and the input of `planning::leadership::plan` |
+//! | `integrity` | Digest checks and repairs |
+//! | `clients` | Subscriptions, requests, the backlog, read barriers, and pulls that follow a leader change |
 
 mod checkpoint;
 mod client_input;

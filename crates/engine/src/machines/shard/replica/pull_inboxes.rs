@@ -6,6 +6,9 @@
 //!
 //! Nothing is logged or acknowledged, and a server that does not know the frame ignores it. A request that has just
 //! finished may get a needless status; its last messages may have been lost with the leader.
+//!
+//! An unreachable client gets the status if it returns within about 10 s. A request that the old leader never
+//! read gets none, unless it reuses a recent reply subject.
 
 use std::collections::BTreeSet;
 use std::time::Duration;

@@ -2,6 +2,9 @@
 //!
 //! A follower subscribes for as long as it has a leader, and decides for each get whether it is fit to answer.
 //! If not, it passes the get to the leader. A brief lag therefore neither fails a get nor changes any interest.
+//!
+//! A follower is unfit while it has no vote, is damaged, has committed entries to apply, or has produced 1
+//! MiB of answers in this turn. It takes no gets while it installs a snapshot.
 
 use std::sync::atomic::Ordering::Relaxed;
 

@@ -7,6 +7,10 @@
 //!
 //! The old leader also stays subscribed to pulls and acks until shortly after the confirmation, and relays them, so
 //! that they always have a responder.
+//!
+//! Followers take a consumer's `last_active` from the log, and likewise `delivered` and `ack_floor` where a
+//! filter or a purge has moved them past the last delivery. These values survive a failover. They are not in
+//! checkpoints, so a restart can lose them.
 
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;

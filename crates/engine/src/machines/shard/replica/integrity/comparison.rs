@@ -2,6 +2,9 @@
 //!
 //! Every check covers the state, the newest messages, and the next part of a sweep over all messages. The digest
 //! of a majority is right. If all voters have answered and there is no majority, the leader's digest is.
+//!
+//! A sweep starts again with a new leader, when a server comes online, and after each scrub. A follower that
+//! differs from the leader is not reported as `current`, and is not chosen in a stepdown.
 
 use store::stream::State;
 

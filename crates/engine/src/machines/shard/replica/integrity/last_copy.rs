@@ -1,4 +1,6 @@
 //! Verifies a leader's copy before a scale-down deletes all others, while they can still repair it.
+//!
+//! The check is skipped if the remaining replica is a follower, or if the leader changes meanwhile.
 
 use jetstream::stream::transfer::ScrubCursor;
 
