@@ -1,6 +1,9 @@
 //! The memory limit of this process: the lowest of its cgroup limits (v1 or v2) and `GOMEMLIMIT`.
 //!
 //! nats-server honours `GOMEMLIMIT`, so existing deployments already set it.
+//!
+//! With a cgroup limit or `GOMEMLIMIT` of 64 MiB or more, the server also counts the memory that nothing has
+//! charged, ten times a second.
 
 use std::sync::LazyLock;
 

@@ -1,4 +1,7 @@
 //! The limits of the clients' buffers, which shrink as the rest of the server fills the memory.
+//!
+//! `max_pending_total` does not count read buffers, routes, the first 16 KiB of a batch, or idle pooled
+//! chunks, which are freed within 20 seconds.
 
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::sync::{Arc, OnceLock};

@@ -2,6 +2,10 @@
 //!
 //! Each server dials one server of every other cluster. That outbound connection carries this server's messages, and
 //! brings back the interest of the whole other cluster.
+//!
+//! Configured clusters are retried indefinitely. A discovered one is forgotten after `connect_retries`,
+//! unless one of its servers is connected. `connect_backoff` doubles the 1 s pause between attempts, up to 30
+//! s. `advertise` defaults to the listen host, or the first external IP address.
 
 mod accept;
 mod announce;

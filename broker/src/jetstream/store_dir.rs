@@ -1,4 +1,6 @@
 //! Chooses, checks and locks the store directory, before anything is written to it.
+//!
+//! A store that holds Myelin's data beside nats-server's causes only a warning.
 
 use std::fs::{self, File, TryLockError};
 use std::io::{self, ErrorKind};

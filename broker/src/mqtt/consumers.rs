@@ -3,6 +3,10 @@
 //! Subscriptions share a consumer if no subject matches two of them, so each delivery belongs to exactly one. A connection
 //! adds subscriptions only to the consumers that it has created. A late request of an earlier connection thus cannot
 //! take a filter away.
+//!
+//! A filter also needs another consumer if the stream holds a matching message for another session, or if it
+//! is forbidden and its undelivered messages take half of `max_ack_pending`. Below cluster version 4, each
+//! subject gets its own consumer, and keeps it after the upgrade.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

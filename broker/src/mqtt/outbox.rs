@@ -8,6 +8,9 @@
 //! - An exchange is forgotten only after PUBCOMP and after its consumer has confirmed the acknowledgement.
 //!
 //! A restored or recreated stream uses sequences again. Only its later timestamp tells such a message from a redelivery.
+//!
+//! QoS 1 messages get new identifiers after a crash of their server, or if the client reconnects to another
+//! server before the old connection has ended.
 
 use std::collections::VecDeque;
 use std::sync::Arc;

@@ -1,4 +1,9 @@
 //! Requests to JetStream over the bus, and their replies.
+//!
+//! A connection uses up to a quarter of its account's free calls. Further calls wait up to `js_api_timeout`.
+//! A reply holds a stored message in base64, so a leafnode admits twice `max_payload` for it.
+//!
+//! Mappings of `$JS.` and `$MQTT.` subjects apply to these requests, so they can lead to another domain.
 
 use std::borrow::Cow;
 use std::sync::Arc;

@@ -1,4 +1,9 @@
 //! The MQTT streams of one account, and the JetStream API calls on them.
+//!
+//! `$MQTT_msgs` reports the active cluster version in the metadata `_myelin.cluster_version`.
+//!
+//! The first version 5 client sets `allow_msg_ttl` on `$MQTT_sess`, `$MQTT_msgs` and `$MQTT_rmsgs`. If that
+//! fails, the server warns, and still delivers no expired message.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};

@@ -1,4 +1,7 @@
 //! The read buffer of a connection: small while idle, large under load, larger still for a frame that needs it.
+//!
+//! A busy client's buffer is widened only without a memory limit. A buffer that has grown for one message
+//! shrinks after a second, or on a route at the next PING.
 
 /// Size of an idle connection's buffer.
 const SIZE_MIN: usize = 512;

@@ -1,4 +1,7 @@
 //! S2 compression as a layer around a byte stream, in the stream format that stream backups use too.
+//!
+//! A block above 4 MiB closes the connection. Before a leafnode's login the limit is 128 KiB, with the
+//! default `max_control_line`.
 
 use std::cell::RefCell;
 use std::io::{self, IoSlice};

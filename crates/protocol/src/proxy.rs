@@ -1,4 +1,6 @@
 //! The PROXY protocol of HAProxy, versions 1 and 2: a header in which a load balancer names the client.
+//!
+//! Only TCP over IPv4 and IPv6 is accepted. Version 2 extensions are skipped.
 
 use std::net::{IpAddr, SocketAddr};
 

@@ -1,4 +1,6 @@
 //! The modes of the command. Each is a sequence of rounds over the selected streams.
+//!
+//! Eight streams are copied at a time, with 128 reads or about 16 MiB in flight per side.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};

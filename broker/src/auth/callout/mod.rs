@@ -2,6 +2,9 @@
 //!
 //! Each request names a one-time user key, so a response cannot be replayed. Only a valid response in time
 //! admits the client.
+//!
+//! The service is not asked about a configured user with a valid password whose account has reached
+//! `max_connections`. An admitted user who lacks a required proxy also causes an `AUTH.ERR` event.
 
 mod exchange;
 mod request;

@@ -1,5 +1,7 @@
 //! The thread that applies fetched, updated and deleted accounts to the bus, in batches. It also expires
 //! accounts and activation tokens, and retries accounts that the server needs but could not fetch.
+//!
+//! Accounts that own streams or have importers are retried at least every 30 seconds.
 
 use std::collections::BTreeMap;
 use std::panic::{AssertUnwindSafe, catch_unwind};

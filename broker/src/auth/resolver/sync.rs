@@ -2,6 +2,8 @@
 //!
 //! A full resolver sends the hash of its JWTs to a peer. If the peer's differs, it replies with one
 //! `key|jwt` message per account. An empty message ends the reply. nats-server speaks the same protocol.
+//!
+//! A full resolver compares with each peer that connects, and with one peer per `interval`.
 
 use std::collections::HashSet;
 use std::sync::Arc;

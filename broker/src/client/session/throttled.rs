@@ -2,6 +2,9 @@
 //!
 //! The read task waits in front of the message, so nothing is dropped and TCP slows the client down. A connection
 //! above its rate holds none of the read budget, which all accounts share.
+//!
+//! A message above 64 KiB waits up to 3 s for room in a shard's queue before it is rejected. Acks and pulls
+//! have 1/8 more room than publishes.
 
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;

@@ -3,6 +3,10 @@
 //! A member gets QoS 0 messages from a queue group, and pulls the others from the group's consumer. It does both
 //! whatever its own QoS, so that each message has exactly one way to the group. The consumer belongs to no session:
 //! JetStream deletes it once it has been unused for the longest session expiry interval of its members.
+//!
+//! A message in transit to a leaving member waits for `ack_wait` if that member has received nothing for five
+//! seconds. Groups with the same name and filter on both sides of a stream import share their QoS 0 messages,
+//! as queue groups do.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;

@@ -2,6 +2,14 @@
 //!
 //! Every write of the record names the sequence that it replaces. A connection that has lost its session to
 //! another server therefore cannot change it, even if it missed the announcement of the takeover.
+//!
+//! A clean session replaces an invalid record, and a persistent one gets return code 3. On a full store,
+//! UNSUBSCRIBE works if it frees enough room, and a session of version 5 keeps its earlier expiry time until
+//! its record can be written.
+//!
+//! An expired session's QoS 2 messages that wait for PUBREL stay until its client ID returns. So does its
+//! record if its server crashed. After `$MQTT_sess` is replaced, a connection closes when it next updates a
+//! session that the stream lacks.
 
 use api::error::jetstream::ErrorCode;
 use protocol::error::CloseReason;

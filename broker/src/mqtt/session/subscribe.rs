@@ -3,6 +3,12 @@
 //! Each filter has a subscription on the bus for QoS 0 messages and, with QoS 1 or 2, a place in a durable consumer.
 //! The record names a consumer before it is created and until it is deleted, so that a crash leaves none behind.
 //! The record is saved before the consumers change, so that only the session's owner changes them.
+//!
+//! In the record, a filter counts as its subject plus 5 bytes. With subscription options, it counts as twice
+//! that plus `OPTIONS_BYTES`.
+//!
+//! Messages published before SUBACK may be missed. Paho's `test_subscribe_options` and
+//! `test_request_response` fail for that reason: they publish before the other client's SUBACK.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,6 +1,8 @@
 //! A bounded cache of OCSP responses about peers.
 //!
 //! Responses are verified again on each use, so a changed cache file cannot admit a peer.
+//!
+//! Clients and routes each have a cache.
 
 use std::collections::HashMap;
 

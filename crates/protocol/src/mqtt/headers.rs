@@ -1,6 +1,7 @@
 //! The NATS headers that carry the QoS and the properties of MQTT messages across links and through streams.
 //!
 //! Any NATS client can write these headers, so they are validated whenever they are read.
+//! A user property does not become a header if servers, streams or client libraries act on its name.
 
 use std::borrow::Cow;
 

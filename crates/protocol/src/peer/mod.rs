@@ -1,4 +1,7 @@
 //! What servers say to each other: routes, gateways, leafnodes.
+//!
+//! A server keeps one partly received frame per server of another cluster, and drops it after 5 s of silence.
+//! A sender keeps such a frame below three quarters of its `max_pending`.
 
 pub mod ack_reply;
 pub mod encode;

@@ -5,6 +5,13 @@
 //! consumer commits that the message is given up; it stays pending. Then the leader publishes the dead
 //! letter, and repeats that until a stream confirms it. Only the confirmation acknowledges the message. The
 //! dead letter's message id lets the other stream drop repeats within its duplicate window.
+//!
+//! The confirmation arrives on the original message's ack subject. While a dead letter is pending, a client's
+//! ack with a JSON object as its body therefore counts as that confirmation.
+//!
+//! A `+TERM` gets neither a dead letter nor a confirmation if the consumer has forgotten the delivery and its
+//! filter no longer matches. For example, a crash loses the delivery of `orders.old`, and the filter changes
+//! to `orders.new` before the worker answers.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;

@@ -3,6 +3,8 @@
 //! The time from a request to its response is the time that deliveries spend in queues. The window grows while
 //! that time is short and shrinks while it is long, so consumers that share a slow link keep its queue short, and
 //! their heartbeats and other traffic get through.
+//!
+//! The window is at most 1/32 of the memory limit, within 2 to 32 MiB, and shrinks to 64 KiB on a slow link.
 
 use std::time::Duration;
 

@@ -1,4 +1,7 @@
 //! The pending and parked messages of a consumer, by ordering key.
+//!
+//! After a leader change, a consumer with a header key reads its unacknowledged and held-back messages before
+//! it delivers.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};

@@ -2,6 +2,7 @@
 //! answers or its ack wait ends.
 //!
 //! Replicas derive them from the log, so that a new leader knows them. Checkpoints and digests leave them out.
+//! A new leader cannot read their keys, so all new messages wait for them.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -2,6 +2,9 @@
 //!
 //! The leader buffers at most one request per stream. The buffer counts as working memory and as usage of the
 //! account, and is dropped when no part has arrived for the batch timeout.
+//!
+//! A request fails with 10062 if it is too large, or 10002 at the account's limit. It cannot hold a consumer
+//! with a `dead_letter_subject`.
 
 use std::sync::Arc;
 

@@ -2,6 +2,8 @@
 //!
 //! A small request can have a large answer, so a client that pipelines reads could otherwise occupy the shard for
 //! seconds and fill the memory. Reads beyond the limit wait for a later turn, and see the state of that turn.
+//!
+//! While the stream queues are full, the answers of one turn shrink to 64 KiB.
 
 use budget::Queue;
 

@@ -3,6 +3,9 @@
 //! A step has an allowance, counted in removed messages. A command that exceeds it is *paused*, and its remaining
 //! tasks run in later steps. The log does not record steps and each replica continues at its own pace, so the
 //! result must not depend on where the pauses fall.
+//!
+//! The rest of a removal runs in one step if the replica has to be replaced by a snapshot. The shard also
+//! waits for one sync when a write finds the volume full, which frees 1/32 of the reserve.
 
 use std::collections::VecDeque;
 use std::fmt;

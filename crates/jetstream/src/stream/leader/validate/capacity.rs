@@ -2,6 +2,9 @@
 //!
 //! The API counts a message as nats-server does, which for small messages is a fraction of their real cost. Only
 //! the leader checks the real cost, before it proposes, so replicas stay identical.
+//!
+//! In memory, a TTL takes 32 or 64 bytes. On disk, a message takes 12 bytes, a subject its length in each
+//! block, and a message id 128.
 
 use api::ApiError;
 use api::error::jetstream::{ErrorCode, SUBJECT_FULL};
