@@ -57,6 +57,7 @@ pub async fn publish(context: &Context, object: &impl Resource<DynamicType = ()>
 }
 
 /// The same through another recorder. A transient reason gets a Normal event, and its warning if it lasts.
+/// A restart of the operator in between drops that warning.
 pub async fn publish_as(context: &Context, recorder: &Recorder, object: &ObjectReference, event: &Event) {
     let delay = context.settings.warning_delay;
     let is_transient =

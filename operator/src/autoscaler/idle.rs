@@ -1,4 +1,8 @@
 //! Sets each pod's deletion cost to its pending bytes, so that a scale-down removes idle pods first.
+//!
+//! The bytes are those of connections from the pod's addresses, in the accounts of all `clusterRef` sources.
+//! The annotations remain after the option is disabled. If the costs cannot be read, Kubernetes picks the
+//! pods and the `ScaledDown` event says why.
 
 use std::net::IpAddr;
 

@@ -1,4 +1,7 @@
 //! What is answered: documents that say what there is, values, and refusals.
+//!
+//! A refusal has status 400 for invalid or unknown labels, 403 without access, 404 for a missing metric or
+//! source, and 503 if the servers do not answer or a rate has only one sample.
 
 use std::collections::HashMap;
 use std::sync::Arc;

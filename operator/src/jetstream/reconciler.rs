@@ -1,4 +1,7 @@
 //! The state of one reconcile of a stream, consumer or bucket, and its access to Kubernetes.
+//!
+//! A new resource costs three API server writes: finalizer, status and event. During a bulk apply, a new
+//! Consumer waits up to about a minute for its namespace's Streams, and starts once its stream is created.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};

@@ -2,6 +2,7 @@
 //!
 //! It ignores the addresses that a server advertises, sends credentials only after the TLS handshake if there is one,
 //! and limits everything that it reads.
+//! A response from something that is not a NATS server is never displayed.
 
 use std::net::SocketAddr;
 use std::sync::Arc;

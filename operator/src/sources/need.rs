@@ -295,6 +295,7 @@ fn start_within(
 
 /// Updates the arrival and service rates from two polls, and returns whether any work was done between them. Another
 /// creation time means another consumer, and a lower ack floor means another leader.
+/// The service rate is learned from acks during a backlog, divided by all replicas, whether ready or not.
 fn learn(
     track: &mut Track,
     last: Option<&Reading>,

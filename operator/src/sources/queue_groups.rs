@@ -286,6 +286,8 @@ async fn members(
 }
 
 /// The members that were disconnected as slow consumers, and how many seconds ago.
+/// They come from the servers' closed connections, which `max_closed_clients` limits and a restart loses.
+/// Their ages go by the server's clock.
 async fn cut_off(
     targets: &[Target],
     account: &str,
