@@ -117,7 +117,7 @@ pub struct NatsAutoscalerSpec {
     #[schemars(length(max = 16))]
     #[x_kube(merge_strategy = ListMerge::Atomic)]
     pub schedule: Vec<Schedule>,
-    /// Makes scale-down remove the pods with the fewest in-flight messages first.
+    /// Makes scale-down remove the pods with the fewest buffered bytes first.
     #[serde(default, skip_serializing_if = "is_false")]
     pub prefer_idle_pods: bool,
     /// Suspends autoscaling.

@@ -72,7 +72,7 @@ pub struct SourceStatus {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub desired: Option<i32>,
     /// Number of replicas beyond which the consumer's ordering keys or `max_ack_pending` leave additional ones
-    /// idle. Only the limit from ordering keys caps `desired`.
+    /// idle. `max_ack_pending` caps `desired` only with `startWithin`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub useful_replicas: Option<i32>,
     /// When the source was last read.

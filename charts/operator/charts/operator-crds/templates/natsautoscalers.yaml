@@ -293,7 +293,7 @@ spec:
                 pattern: ^([0-9]+(\.[0-9]+)?(ns|us|ms|s|m|h|d|w))+$
                 type: string
               preferIdlePods:
-                description: Makes scale-down remove the pods with the fewest in-flight messages first.
+                description: Makes scale-down remove the pods with the fewest buffered bytes first.
                 type: boolean
               scaleTargetRef:
                 description: The workload to scale, in this namespace. Immutable.
@@ -813,7 +813,7 @@ spec:
                     usefulReplicas:
                       description: |-
                         Number of replicas beyond which the consumer's ordering keys or `max_ack_pending` leave additional ones
-                        idle. Only the limit from ordering keys caps `desired`.
+                        idle. `max_ack_pending` caps `desired` only with `startWithin`.
                       format: int32
                       nullable: true
                       type: integer
