@@ -298,7 +298,8 @@ fn check_messages(found: &mut Found<'_>, info: &StreamInfo, losses: Losses) {
 
 fn check_capacity(found: &mut Found<'_>, info: &StreamInfo, health: &StreamHealth) {
     let StreamInfo { config, state, .. } = info;
-    let fill = percent(state.bytes, config.max_bytes).max(percent(state.messages, config.max_msgs));
+    let (fill, limit) = (percent(state.bytes, config.max_bytes), "max_bytes")
+        .max((percent(state.messages, config.max_msgs), "max_msgs"));
     let is_nearly_full = config.discard == Discard::New && !config.sealed && fill >= NEARLY_FULL_PERCENT;
     let (is_rejecting, rejected) = (is_recent(health.rejected, info.ts), || messages(health.rejected.count));
     if is_nearly_full && (fill >= 100 || is_rejecting) {
@@ -306,7 +307,7 @@ fn check_capacity(found: &mut Found<'_>, info: &StreamInfo, health: &StreamHealt
             Critical,
             Kind::Full,
             format!(
-                "At {fill}% of its limit, and has rejected {}. Raise the limit, or remove messages.",
+                "At {fill}% of {limit}, and has rejected {}. Raise the limit, or remove messages.",
                 rejected()
             ),
         );
@@ -314,7 +315,7 @@ fn check_capacity(found: &mut Found<'_>, info: &StreamInfo, health: &StreamHealt
         found.add(
             Warning,
             Kind::NearlyFull,
-            format!("At {fill}% of its limit. A full stream rejects new messages."),
+            format!("At {fill}% of {limit}. A full stream rejects new messages."),
         );
     } else if is_rejecting {
         // With `discard_new_per_subject`, a rejection is the intended answer to a repeated key.
@@ -455,6 +456,16 @@ mod tests {
                 info.health.unwrap().problems.iter().map(|problem| problem.kind).eq(expected),
                 "{changes}"
             );
+        }
+    }
+
+    #[test]
+    fn a_full_stream_names_its_limit() {
+        for limit in ["max_bytes", "max_msgs"] {
+            let config = json!({"config": {"discard": "new", limit: 10}});
+            let mut info = document(config, json!({"state": {"bytes": 10, "messages": 10}, "health": {}}));
+            add_to_stream(&mut info, Losses::default());
+            assert!(info.health.unwrap().problems[0].detail.starts_with(&format!("At 100% of {limit},")));
         }
     }
 }
