@@ -24,6 +24,9 @@ fn with_stream(servers: usize) -> Testbed {
 #[test]
 fn messages_and_frames_take_the_time_of_their_link() {
     let mut bed = with_stream(3);
+    // Opens the windows, which would otherwise add to the time.
+    ack_millis(&mut bed, 0, 512 * KIB);
+    bed.run_for(SECOND);
     let (elections, before) = (bed.elections(), bed.world().carried(0, 2));
     bed.world().set_links(LinkSpeed { latency: 20 * MILLISECOND, ..LinkSpeed::megabits(8) });
     let at_leader = ack_millis(&mut bed, 0, 100_000);

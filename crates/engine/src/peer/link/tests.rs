@@ -174,6 +174,12 @@ fn senders_that_share_a_queue_get_similar_parts_and_do_not_let_it_grow() {
 }
 
 #[test]
+fn the_links_between_two_clusters_start_without_flooding_their_path() {
+    let queue = Model::new(9, 2, 40).saturate(5).1;
+    assert!(queue < Duration::from_millis(1500), "{queue:?}");
+}
+
+#[test]
 fn the_window_follows_a_change_of_rate_and_of_latency() {
     let mut model = Model::new(1, 200, 1);
     model.saturate(1);

@@ -11,8 +11,8 @@ use crate::base::host::Now;
 
 /// The time that data may spend in queues on the path.
 pub(super) const QUEUE_TIME: Duration = Duration::from_millis(100);
+/// Also the first window, since the links of many servers may begin to use one slow path together.
 const BYTES_MIN: usize = 32 << 10;
-const BYTES_INITIAL: usize = 256 << 10;
 const BYTES_MAX: usize = 32 << 20;
 /// Added at every adjustment, so that senders that share a queue converge on equal windows.
 const BYTES_STEP: usize = 8 << 10;
@@ -65,7 +65,7 @@ impl Window {
     /// Marks are numbered from `first_mark`, which must exceed those of an earlier window for the same server.
     pub(super) fn new(first_mark: u64) -> Self {
         Self {
-            bytes: BYTES_INITIAL,
+            bytes: BYTES_MIN,
             sent: 0,
             marked: 0,
             acknowledged: 0,
