@@ -14,7 +14,7 @@ export CARGO
 
 # The Cargo profile: `image`, `dist` and `bench` default to release-lto, `run` and `demo` to dev. All but dev link
 # statically.
-image dist bench: PROFILE ?= release-lto
+image dist bench bench-page: PROFILE ?= release-lto
 run: PROFILE ?= dev
 IS_DEV = $(filter dev,$(PROFILE))
 OUTPUT = $(TARGET)/$(if $(IS_DEV),debug,$(HOST)/$(PROFILE))
@@ -153,12 +153,16 @@ chart: ## Package both charts
 	mkdir -p $(TARGET)/charts
 	for chart in operator-crds operator; do "$$helm" package charts/$$chart --destination $(TARGET)/charts; done
 
-.PHONY: bench
+.PHONY: bench bench-page
 bench: ## Benchmark Myelin against nats-server; ARGS="--cases core" selects cases
+bench: MEASURE = bench compare --ours $(OUTPUT)/myelin --reference "$$tools/nats-server" $(ARGS)
+bench-page: ## Measure and rewrite docs/benchmarks.md; needs root, Python and Mosquitto
+bench-page: MEASURE = testing/bench/page.py "$(TARGET)/bench-results"
+bench bench-page:
 	@$(call BUILD,myelin bench)
 	tools=$$(testing/tools/build.sh)
 	CGO_ENABLED=0 go -C testing/bench/driver build -trimpath -o "$(abspath $(OUTPUT))/"
-	PATH=$$tools:$(abspath $(OUTPUT)):$$PATH $(OUTPUT)/bench compare --ours $(OUTPUT)/myelin --reference "$$tools/nats-server" $(ARGS)
+	PATH=$$tools:$(abspath $(OUTPUT)):$$PATH $(MEASURE)
 
 .PHONY: fuzz
 fuzz: ## Fuzz every parser for FUZZ_SECONDS each

@@ -31,7 +31,7 @@ LIST_ITEM = re.compile(r"(-|\d+\.) ")
 
 def site_path(path: str) -> str:
     """Maps a path in the repository to one in the site's sources."""
-    if path.startswith("docs/") and path.endswith((".md", ".png")):
+    if path.startswith("docs/") and path.endswith((".md", ".png", ".svg")):
         return path.removeprefix("docs/")
     # MkDocs would turn a README into its folder's index, and skips names that start with a dot.
     name = path.removesuffix(".md").lower().replace("readme", "about").replace(".", "-")

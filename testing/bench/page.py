@@ -1,0 +1,234 @@
+#!/usr/bin/env python3
+"""Runs the benchmarks, and writes their results into docs/benchmarks.md and the README.
+
+Usage: page.py RESULT_DIRECTORY, with myelin, bench, bench-driver, nats, nats-server and mosquitto on PATH.
+Finished sections are kept in that directory for each commit, so an interrupted run continues.
+"""
+
+import math
+import re
+import shutil
+import subprocess
+import sys
+from dataclasses import dataclass
+from pathlib import Path
+
+ROOT = Path(__file__).resolve().parents[2]
+
+
+@dataclass(frozen=True)
+class Section:
+    """One call of `bench compare`."""
+
+    title: str
+    options: str
+    reference: str = "nats-server"
+
+
+CORE = Section("Core NATS", "--cases core,access,edge --seconds 0.5 --connections 3000 --accounts 2000")
+JETSTREAM = Section(
+    "JetStream",
+    "--cases js-publish-1,js-publish-1-synced,js-publish-256,js-publish-4000,js-memory-4000,js-fetch,"
+    "js-ordered,js-push,js-work-queue,kv-put-256,kv-get-1,kv-get-256,kv-watch,r3-publish-1-synced,"
+    "r3-publish-256,r3-publish-4000,r3-fetch,r3-work-queue,r3-kv-put-256,r3-kv-get-256,r3-consumers-100 "
+    "--seconds 0.7 --messages 100000 --keys 30000",
+)
+WORKLOADS = Section(
+    "Workloads",
+    "--cases workloads --seconds 1 --messages 100000 --large-mib 384 --object-mib 128 --paced-messages 1500 "
+    "--events 400000 --entities 20000 --overwritten-keys 40000 --json-mib 100",
+)
+FAILOVER = Section(
+    "Failover, startup and idle objects",
+    "--cases r3-leader-killed,r3-leader-paused,r3-catch-up,r3-streams,js-streams,js-consumers,js-subjects,"
+    "js-start,js-start-killed --rounds 1 --seconds 1 --catch-up-mib 512 --r3-streams 300 --streams 3000 "
+    "--consumers 3000",
+)
+CLOUD = Section(
+    "Cloud volumes",
+    "--cases disk,latency-alone --volume-mib 2048 --seconds 2 --disk-mib 200 --large-mib 512 "
+    "--paced-messages 1500",
+)
+SECTIONS = [
+    CORE,
+    JETSTREAM,
+    WORKLOADS,
+    FAILOVER,
+    CLOUD,
+    Section(
+        "Cloud volumes, both syncing",
+        "--cases write-1k-r3,write-32k-encrypted,write-32k-r3,latency-alone --volume-mib 2048 --always-sync "
+        "--rounds 1 --seconds 1 --disk-mib 100 --paced-messages 1500",
+    ),
+    Section(
+        "Scale",
+        "--cases scale --rounds 1 --seconds 1 --scale-connections 10000 --scale-subjects 1000000 "
+        "--replay-mib 2048",
+    ),
+    Section("MQTT 5", "--cases mqtt5 --seconds 0.5 --connections 3000", "mosquitto"),
+]
+
+# The README's table and the charts: label, section, case and figure.
+HEADLINES = [
+    ("Core publish and deliver", CORE, "deliver-128", "rate"),
+    ("The same with 16 KiB messages", CORE, "deliver-16k", "rate"),
+    ("R1 publish, 1 in flight", JETSTREAM, "js-publish-1", "rate"),
+    ("R1 publish, 256 in flight", JETSTREAM, "js-publish-256", "rate"),
+    ("R3 publish, 4,000 in flight", JETSTREAM, "r3-publish-4000", "rate"),
+    ("R3 work queue", JETSTREAM, "r3-work-queue", "rate"),
+    ("R3 publish of 64 KiB", WORKLOADS, "large-r3", "rate"),
+    ("R3 publish to delivery, p50", WORKLOADS, "latency-alone", "latency p50"),
+    ("Ack gap when a leader is killed", FAILOVER, "r3-leader-killed", "longest ack gap"),
+    ("Cloud: R1 publish of 1 KiB", CLOUD, "write-1k-r1", "rate"),
+    ("Cloud: R3 publish of 1 KiB", CLOUD, "write-1k-r3", "rate"),
+    ("Cloud: uncached gets", CLOUD, "cold-gets", "read rate"),
+    ("Cloud: R3 publish to delivery, p50", CLOUD, "latency-alone", "latency p50"),
+]
+# Figures that describe the load generator, repeat another, or need more samples.
+OMITTED = re.compile(
+    r"generator|background|PSS|page faults|written each|p99\.9|^first |before reading|^servers$"
+)
+# Smaller differences are within the machine's noise.
+SLOWER_BELOW = 0.95
+PREFIXES = {"n": 1e-9, "u": 1e-6, "m": 1e-3, "": 1, "k": 1e3, "M": 1e6, "B": 1, "KiB": 2**10, "MiB": 2**20}
+
+
+def number(text: str) -> float:
+    """The value of a rate or a time, such as `4.77 k/s` or `188 us`."""
+    value, unit = text.split()
+    return float(value) * PREFIXES[unit.rstrip("/s")]
+
+
+@dataclass(frozen=True)
+class Row:
+    """A line of the table that `bench compare` prints."""
+
+    case: str
+    figure: str
+    ours: str
+    reference: str
+    ratio: str
+    spread: str
+
+    def speedup(self) -> float | None:
+        """How many times faster Myelin is, if the figure is a rate or a waiting time."""
+        if self.reference == "-" or "CPU" in self.figure or not self.ours.endswith("s"):
+            return None
+        ratio = number(self.ours) / number(self.reference)
+        return ratio if self.ours.endswith("/s") else 1 / ratio
+
+
+def program(name: str) -> str:
+    """The path of a program."""
+    return shutil.which(name) or sys.exit(f"{name} is not on PATH")
+
+
+def measure(section: Section, directory: Path) -> str:
+    """Returns the output of `bench compare`."""
+    command = ["bench", "compare", "--ours", program("myelin"), "--reference", program(section.reference)]
+    path = directory / f"{slug(section)}.txt"
+    if not path.exists() or not path.read_text().startswith(f"{section.options}\n"):
+        output = subprocess.check_output(command + section.options.split(), text=True)
+        path.write_text(f"{section.options}\n{output}")
+    return path.read_text().partition("\n")[2]
+
+
+def slug(section: Section) -> str:
+    """The anchor of the section's heading."""
+    return section.title.lower().replace(",", "").replace(" ", "-")
+
+
+def parse(output: str) -> list[Row]:
+    """Returns the rows that the page shows."""
+    rows = [Row(*line[2:-2].split(" | ")) for line in output.splitlines() if line.startswith("| ")]
+    return [row for row in rows[1:] if not OMITTED.search(row.figure)]
+
+
+def table(labels: list[str], numbers: list[str], rows: list[list[str]]) -> str:
+    """A Markdown table whose columns of numbers follow those of labels."""
+    head, *body = (f"| {' | '.join(row)} |" for row in [labels + numbers, *rows])
+    return "\n".join([head, "|" + "---|" * len(labels) + "--:|" * len(numbers), *body])
+
+
+def render_section(section: Section, rows: list[Row]) -> str:
+    """Shows a rate's CPU time and a case's total memory as ratios, beside the figure before them."""
+    lines: list[list[str]] = []
+    for case in dict.fromkeys(row.case for row in rows):
+        first = len(lines)
+        for row in (row for row in rows if row.case == case):
+            if len(lines) > first and re.search("CPU (each|per MiB)", row.figure):
+                lines[-1][-2] = row.ratio
+            elif len(lines) > first and row.figure in ("RSS", "peak RSS"):
+                lines[first][-1] = row.ratio
+            else:
+                name = f"`{case}`" if len(lines) == first else ""
+                ratio = row.ratio if "--rounds 1" in section.options else f"{row.ratio} ({row.spread})"
+                lines.append([name, row.figure, row.ours, row.reference, ratio, "", ""])
+    results = table(["Case", "Figure"], ["Myelin", section.reference, "Ratio", "CPU", "Memory"], lines)
+    return f"## {section.title}\n\n{results}\n\n```sh\nbench compare … {section.options}\n```"
+
+
+def render_slower(results: dict[Section, list[Row]]) -> str:
+    """Lists every rate and waiting time in which Myelin loses."""
+    lines = [
+        [f"[{section.title}](#{slug(section)})", f"`{row.case}`, {row.figure}", row.ours, row.reference]
+        for section, rows in results.items()
+        for row in rows
+        if (row.speedup() or 1) < SLOWER_BELOW
+    ]
+    return table(["Section", "Figure"], ["Myelin", "Other broker"], lines)
+
+
+def chart(title: str, rows: list[tuple[str, Row]]) -> str:
+    """An SVG bar chart on a logarithmic scale, where a bar to the left means slower."""
+    axis, pixels_per_decade, height = 340, 80, 24 * len(rows) + 44
+    parts = [
+        f'<svg xmlns="http://www.w3.org/2000/svg" width="560" height="{height}" viewBox="0 0 560 {height}"',
+        ' font-family="sans-serif" font-size="14"><rect width="100%" height="100%" fill="white"/>',
+        f'<text x="8" y="20" font-weight="bold">{title}: speed relative to nats-server (log scale)</text>',
+    ]
+    for index, (label, row) in enumerate(rows):
+        speedup, top = row.speedup() or sys.exit(f"{label} has no ratio"), 36 + 24 * index
+        left, right = sorted([axis, axis + round(math.log10(speedup) * pixels_per_decade)])
+        colour = "#3f51b5" if speedup >= 1 else "#d95f02"
+        parts += [
+            f'<text x="8" y="{top + 13}">{label.removeprefix("Cloud: ")}</text>',
+            f'<rect x="{left}" y="{top}" width="{right - left}" height="16" fill="{colour}"/>',
+            f'<text x="{right + 6}" y="{top + 13}">{speedup:.{2 if speedup < 10 else 0}f}</text>',
+        ]
+    return "\n".join([*parts, f'<path d="M{axis} 30V{height - 8}" stroke="black"/></svg>\n'])
+
+
+def replace_block(file: str, name: str, text: str) -> None:
+    """Replaces the text between two markers."""
+    path, start, end = ROOT / file, f"<!-- make bench-page: {name} -->", "<!-- end -->"
+    before, rest = path.read_text().split(start)
+    path.write_text(f"{before}{start}\n\n{text}\n\n{rest[rest.index(end):]}")
+
+
+def main(directory: Path) -> None:
+    """Measures the sections that are missing, and writes the pages."""
+    commit = subprocess.check_output(["myelin", "--version"], text=True).partition(" commit ")[2].strip()
+    directory /= commit or sys.exit("myelin --version names no commit; use an optimised build of a checkout")
+    directory.mkdir(parents=True, exist_ok=True)
+    outputs = {section: measure(section, directory) for section in SECTIONS}
+    results = {section: parse(output) for section, output in outputs.items()}
+    versions, setup, *_ = outputs[CORE].splitlines()
+    reference, machine = versions.split()[-1].strip("v."), setup.partition(", not pinned")[0]
+    origin = f"Measured at commit {commit} against nats-server {reference}. Machine: {machine}."
+    headlines = [
+        (label, section, next(row for row in results[section] if (row.case, row.figure) == (case, figure)))
+        for label, section, case, figure in HEADLINES
+    ]
+    for name, title, is_cloud in [("local", "Local disk", False), ("cloud", "Cloud volumes", True)]:
+        rows = [(label, row) for label, section, row in headlines if (section == CLOUD) == is_cloud]
+        (ROOT / f"docs/images/speed-{name}.svg").write_text(chart(title, rows))
+    lines = [[label, row.ours, row.reference] for label, _, row in headlines]
+    replace_block("README.md", "results", f"{origin}\n\n{table(['Case'], ['Myelin', 'nats-server'], lines)}")
+    replace_block("docs/benchmarks.md", "origin", origin)
+    sections = [render_section(section, rows) for section, rows in results.items()]
+    replace_block("docs/benchmarks.md", "results", "\n\n".join([render_slower(results), *sections]))
+
+
+if __name__ == "__main__":
+    main(Path(sys.argv[1]) if len(sys.argv) == 2 else sys.exit(__doc__))
