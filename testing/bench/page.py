@@ -81,7 +81,7 @@ HEADLINES = [
     ("Ack gap when a leader is killed", FAILOVER, "r3-leader-killed", "longest ack gap"),
     ("Cloud: R1 publish of 1 KiB", CLOUD, "write-1k-r1", "rate"),
     ("Cloud: R3 publish of 1 KiB", CLOUD, "write-1k-r3", "rate"),
-    ("Cloud: uncached gets", CLOUD, "cold-gets", "read rate"),
+    ("Cloud: Uncached gets in 512 MiB", CLOUD, "cold-gets", "read rate"),
     ("Cloud: R3 publish to delivery, p50", CLOUD, "latency-alone", "latency p50"),
 ]
 # Figures that describe the load generator, repeat another, or need more samples.
