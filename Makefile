@@ -12,7 +12,7 @@ XTASK ?= $(CARGO) run -q --profile test --bin xtask --
 FUZZ_SECONDS ?= 60
 export CARGO
 
-# The Cargo profile: `image`, `dist` and `bench` default to release-lto, `run` and `demo` to dev. All but dev link
+# The Cargo profile: `image`, `dist` and `bench*` default to release-lto, `run` and `demo` to dev. All but dev link
 # statically.
 image dist bench bench-page: PROFILE ?= release-lto
 run: PROFILE ?= dev
