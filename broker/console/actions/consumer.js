@@ -1,11 +1,13 @@
 // Actions on a consumer.
 
-/** @import { Consumer } from '../api/types.js' */
+/** @import { Consumer, Stream } from '../api/types.js' */
 /** @import { Context } from '../app/page.js' */
-import { apiSubject, checked } from '../api/jetstream.js';
-import { reader } from '../api/messages.js';
+/** @import { Progress } from '../ui/dialog.js' */
+import { apiSubject, checkSameStream, checked, consumerInfo, streamInfo } from '../api/jetstream.js';
+import { readAll, reader } from '../api/messages.js';
+import { filtersOf } from '../api/ordering.js';
 import { natsCommand } from '../model/command.js';
-import { count, parseTime, timestamp } from '../model/format.js';
+import { count, parseTime, plural, timestamp } from '../model/format.js';
 import { toBytes } from '../nats/bytes.js';
 import { Failure } from '../nats/failure.js';
 import { h } from '../ui/dom.js';
@@ -81,11 +83,39 @@ async function sequenceOf({ session }, stream, start) {
 }
 
 /**
+ * Says how many messages a consumer skips if it starts at a sequence.
+ * @param {Context} context
+ * @param {Consumer} consumer
+ * @param {Stream | undefined} stream Its state, if the user may read it.
+ * @param {number} seq
+ * @param {Progress} progress
+ */
+async function describeSkipped({ session }, { stream_name, name }, stream, seq, { signal, report }) {
+  const consumer = await consumerInfo(session, stream_name, name);
+  const unfinished = consumer.num_pending + consumer.num_ack_pending;
+  const [first, end] = [consumer.ack_floor.stream_seq + 1, (stream?.state.last_seq ?? Infinity) + 1];
+  // The consumer would also skip messages that do not exist yet.
+  if (seq > end) throw new Failure('invalid', `${stream_name} ends before ${count(seq)}. To skip all, enter ${end}.`);
+  if (seq <= first) return 'Skips no message.';
+  if (seq === end) return `Skips ${plural(unfinished, 'message')}.`;
+  if (!stream || !session.mayPublish(apiSubject('STREAM.MSG.GET', stream_name)))
+    return `Skips up to ${plural(unfinished, 'message')}. This user may not read the stream to count them.`;
+  let skipped = 0;
+  for (const filter of filtersOf(consumer)) {
+    for await (const _ of readAll(reader(session, stream_name), { filter, first, last: seq - 1 }, signal))
+      report(`Counting: ${count(++skipped)} so far.`);
+  }
+  return `Skips ${plural(skipped, 'message')}.`;
+}
+
+/**
  * @param {Context} context
  * @param {Consumer} consumer
  * @param {string | undefined} retention Of the stream, if the user may read it.
  */
-export function resetButton(context, { stream_name: stream, name, ack_floor: floor }, retention) {
+export function resetButton(context, consumer, retention) {
+  const { session } = context;
+  const { stream_name: stream, name, ack_floor: floor } = consumer;
   const subject = apiSubject('CONSUMER.RESET', stream, name);
   return actionButton(
     context,
@@ -115,13 +145,21 @@ export function resetButton(context, { stream_name: stream, name, ack_floor: flo
           `Leave it empty to start after the ack floor, which is ${count(floor.stream_seq)}.`,
         ),
       ],
-      command(value) {
-        const start = /^\d*$/.test(value('start')) ? value('start') : 'FIRST_SINCE_THAT_TIME';
-        return natsCommand('consumer reset', [stream, name], [start !== '' && `--sequence=${start}`]);
-      },
-      run: async (value) => {
-        const body = value('start') ? { seq: await sequenceOf(context, stream, value('start')) } : undefined;
-        return `Reset ${name} to sequence ${count(checked(await context.session.write(subject, body)).reset_seq)}.`;
+      async plan(value, progress) {
+        const seq = value('start') ? await sequenceOf(context, stream, value('start')) : undefined;
+        const mayCount = seq && retention !== 'limits' && session.mayPublish(apiSubject('STREAM.INFO', stream));
+        const info = mayCount ? await streamInfo(session, stream) : undefined;
+        const skipped =
+          seq && retention !== 'limits' && (await describeSkipped(context, consumer, info, seq, progress));
+        return {
+          summary: seq ? `Starts at sequence ${count(seq)}. ${skipped || ''}` : 'Skips no message.',
+          command: natsCommand('consumer reset', [stream, name], [seq !== undefined && `--sequence=${seq}`]),
+          async run() {
+            if (info) await checkSameStream(session, info);
+            const { reset_seq } = checked(await session.write(subject, seq ? { seq } : undefined));
+            return `Reset ${name} to sequence ${count(reset_seq)}.`;
+          },
+        };
       },
     },
   );

@@ -3,9 +3,9 @@
 /** @import { Stored } from '../api/messages.js' */
 /** @import { Stream } from '../api/types.js' */
 /** @import { Context } from '../app/page.js' */
-import { apiSubject, checked } from '../api/jetstream.js';
+import { apiSubject, checkSameStream, checked, streamInfo } from '../api/jetstream.js';
 import { natsCommand } from '../model/command.js';
-import { plural } from '../model/format.js';
+import { count, plural } from '../model/format.js';
 import { checkFilter } from '../nats/subjects.js';
 import { h } from '../ui/dom.js';
 import { download } from '../ui/toast.js';
@@ -13,10 +13,29 @@ import { button, field, input, mono } from '../ui/widgets.js';
 import { actionButton } from './button.js';
 
 /**
+ * The stream's state, and how many of its messages match the filter.
+ * @type {(context: Context, name: string, filter: string, signal: AbortSignal) => Promise<[Stream, number]>}
+ */
+async function countMatches({ session }, name, filter, signal) {
+  if (filter) checkFilter(filter);
+  const stream = await streamInfo(session, name, filter ? { subjects_filter: filter } : undefined);
+  if (!filter) return [stream, stream.state.messages];
+  let [page, offset, messages] = [stream, 0, 0];
+  for (;;) {
+    const counts = Object.values(page.state.subjects ?? {});
+    messages = counts.reduce((sum, own) => sum + own, messages);
+    offset += counts.length;
+    if (counts.length === 0 || offset >= (page.total ?? 0)) return [stream, messages];
+    signal.throwIfAborted();
+    page = await streamInfo(session, name, { subjects_filter: filter, offset });
+  }
+}
+
+/**
  * @param {Context} context
  * @param {Stream} stream
  */
-export function purgeButton(context, { config: { name, deny_purge }, state }) {
+export function purgeButton(context, { config: { name, deny_purge } }) {
   const subject = apiSubject('STREAM.PURGE', name);
   return actionButton(
     context,
@@ -26,20 +45,24 @@ export function purgeButton(context, { config: { name, deny_purge }, state }) {
       verb: 'Purge',
       name,
       body: [
-        h(
-          'p',
-          {},
-          `The stream holds ${plural(state.messages, 'message')}. `,
-          'Purged messages are gone for good, whether or not they were consumed.',
-        ),
+        h('p', {}, 'Purged messages are gone for good, whether or not they were consumed.'),
         field('Only this subject', input('filter', { placeholder: 'All subjects' })),
       ],
-      command: (value) =>
-        natsCommand('stream purge', [name], [value('filter') !== '' && `--subject=${value('filter')}`]),
-      run: async (value) => {
-        if (value('filter')) checkFilter(value('filter'));
-        const { purged } = checked(await context.session.write(subject, { filter: value('filter') || undefined }));
-        return `Purged ${plural(purged, 'message')} from ${name}.`;
+      async plan(value, { signal }) {
+        const filter = value('filter');
+        const [stream, messages] = await countMatches(context, name, filter, signal);
+        // Messages that arrive after the count stay.
+        const seq = stream.state.last_seq + 1;
+        const run = async () => {
+          await checkSameStream(context.session, stream);
+          const { purged } = checked(await context.session.write(subject, { filter: filter || undefined, seq }));
+          return `Purged ${plural(purged, 'message')} from ${name}.`;
+        };
+        return {
+          summary: `Purges ${plural(messages, 'message')}. Those after sequence ${count(seq - 1)} stay.`,
+          command: natsCommand('stream purge', [name], [filter !== '' && `--subject=${filter}`, `--seq=${seq}`]),
+          run: messages > 0 && run,
+        };
       },
     },
   );

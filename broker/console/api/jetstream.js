@@ -79,6 +79,16 @@ export const accountInfo = (session) => read(session, apiSubject('INFO'));
 /** @type {(session: Session, stream: string, options?: object) => Promise<Stream>} */
 export const streamInfo = (session, stream, options) => read(session, apiSubject('STREAM.INFO', stream), options);
 
+/**
+ * Throws if the stream has started again since `earlier` was read, so that its sequences name other messages.
+ * @type {(session: Session, earlier: Stream) => Promise<void>}
+ */
+export async function checkSameStream(session, { config: { name }, created, state }) {
+  const now = await streamInfo(session, name);
+  if (now.created !== created || now.state.last_seq < state.last_seq)
+    throw new Failure('invalid', `${name} was created again, so nothing was changed. Check the new count.`);
+}
+
 /** @type {(session: Session, stream: string, name: string) => Promise<Consumer>} */
 export const consumerInfo = (session, stream, name) => read(session, apiSubject('CONSUMER.INFO', stream, name));
 

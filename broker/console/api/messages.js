@@ -70,6 +70,21 @@ export async function readForward(get, { filter, first, last }, count = PAGE_MES
 }
 
 /**
+ * Every message of a range, oldest first. Throws once the signal is aborted.
+ * @param {Reader} get
+ * @param {Range} range
+ * @param {AbortSignal} signal
+ */
+export async function* readAll(get, range, signal) {
+  for (let { first } = range; first <= range.last;) {
+    signal.throwIfAborted();
+    const { messages, next = Infinity } = await readForward(get, { ...range, first });
+    yield* messages;
+    first = next;
+  }
+}
+
+/**
  * Repeats no search whose result is known. All must have the same filter.
  * @param {Reader} get
  * @returns {Reader}

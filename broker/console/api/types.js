@@ -55,6 +55,7 @@
  * @typedef {object} Stream
  * @property {StreamConfig} config
  * @property {StreamState} state
+ * @property {number} [total] The subjects that match `subjects_filter`, of which `state.subjects` is one page.
  * @property {string} created
  * @property {string} ts
  * @property {Cluster} [cluster]

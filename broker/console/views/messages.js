@@ -1,5 +1,6 @@
 // Pages of a stream's messages, and one message in full.
 
+/** @import { Selection } from '../actions/dead-letters.js' */
 /** @import { Page, Reader, Stored } from '../api/messages.js' */
 /** @import { Stream } from '../api/types.js' */
 /** @import { Context, View } from '../app/page.js' */
@@ -21,7 +22,7 @@ import { pageLink, table } from '../ui/table.js';
 import { button, empty, facts, field, input, link, mono, muted, notice, select } from '../ui/widgets.js';
 import { opener, split, streamHeading } from './parts.js';
 
-/** @typedef {{info: Stream, page: Page, query: string, selected?: Stored, invalid?: string}} Data */
+/** @typedef {{info: Stream, page: Page, query: string, selection?: Selection, selected?: Stored, invalid?: string}} Data */
 
 const isOldestFirst = () => param('order') === 'oldest';
 
@@ -39,10 +40,11 @@ export const messages = {
     if (previous && !kept) stopSearch(previous);
     const info = kept?.info ?? (await streamInfo(session, name));
     try {
-      const page = kept?.page ?? (await readPage(get, info, redraw));
+      const selection = kept?.selection ?? (await readSelection(get, info));
+      const page = kept?.page ?? (await readPage(get, selection, redraw));
       const seq = numberParam('seq');
       const selected = seq ? (page.messages.find((message) => message.seq === seq) ?? (await get({ seq }))) : undefined;
-      return { info, page, query, selected };
+      return { info, page, query, selection, selected };
     } catch (error) {
       if (!(error instanceof Failure) || error.kind !== 'invalid') throw error;
       return { info, page: { messages: [] }, query: '', invalid: error.message };
@@ -51,10 +53,8 @@ export const messages = {
 
   close: stopSearch,
 
-  actions: ({ info, page, query }, context) => {
-    const [subject, text] = JSON.parse(query || '[]');
-    return page.messages.some(deadLetter) && deadLetterButtons(context, info, { filter: subject || '>', text });
-  },
+  actions: ({ info, page, selection }, context) =>
+    selection && page.messages.some(deadLetter) && deadLetterButtons(context, info, selection),
 
   render({ info, page, selected, invalid }, context) {
     const seq = selected?.seq ?? numberParam('seq');
@@ -81,34 +81,39 @@ function stopSearch({ page }) {
 }
 
 /**
+ * The messages that the filters select: this page and those that follow it.
  * @param {Reader} get
  * @param {Stream} info
+ * @returns {Promise<Selection>}
+ */
+async function readSelection(get, { state }) {
+  const [filter, text, from, isForward] = [param('subject') || '>', param('text'), param('from'), isOldestFirst()];
+  checkFilter(filter);
+  const all = { filter, text, first: state.first_seq, last: state.last_seq };
+  let bound = numberParam('from');
+  if (from && !/^\d+$/.test(from)) {
+    const time = parseTime(from);
+    if (Number.isNaN(time))
+      throw new Failure('invalid', `"${from}" is neither a sequence nor a time such as ${timestamp(Date.now())}.`);
+    const later = (await get({ start_time: new Date(time).toISOString() }))?.seq ?? state.last_seq + 1;
+    bound = isForward ? later : later - 1;
+  } else if (!bound) return all;
+  return isForward ? { ...all, first: Math.max(bound, all.first) } : { ...all, last: Math.min(bound, all.last) };
+}
+
+/**
+ * @param {Reader} get
+ * @param {Selection} selection
  * @param {() => void} redraw
  */
-async function readPage(get, { state }, redraw) {
-  const filter = param('subject') || '>';
-  checkFilter(filter);
-  const range = { filter, first: state.first_seq, last: state.last_seq };
-  let from = numberParam('from');
-  if (param('from') && !/^\d+$/.test(param('from'))) {
-    const time = parseTime(param('from'));
-    if (Number.isNaN(time))
-      throw new Failure(
-        'invalid',
-        `"${param('from')}" is neither a sequence nor a time such as ${timestamp(Date.now())}.`,
-      );
-    const later = (await get({ start_time: new Date(time).toISOString() }))?.seq ?? state.last_seq + 1;
-    if (!isOldestFirst() && later === 1) return { messages: [] };
-    from = isOldestFirst() ? later : later - 1;
-  }
-  const [isForward, text] = [isOldestFirst(), param('text')];
+async function readPage(get, { text, ...range }, redraw) {
+  const isForward = isOldestFirst();
   const read = (/** @type {number} */ start) =>
-    isForward
-      ? readForward(get, { ...range, first: Math.max(start, range.first) })
-      : readBackward(get, { ...range, last: Math.min(start || Infinity, range.last) });
-  if (!text) return read(from);
+    isForward ? readForward(get, { ...range, first: start }) : readBackward(get, { ...range, last: start });
+  const page = await read(isForward ? range.first : range.last);
+  if (!text) return page;
   const search = new Search();
-  void search.run(text, await read(from), read, redraw);
+  void search.run(text, page, read, redraw);
   return search;
 }
 
