@@ -82,6 +82,10 @@ clusterId: ""
 # forever.
 finalizerTimeout: 0s
 
+# How long a deleted resource that a tool such as Argo CD, Flux or Helm manages keeps its data, in case it was
+# renamed. 0s deletes the data at once.
+renameWindow: 60s
+
 # DNS domain of the Kubernetes cluster.
 clusterDomain: cluster.local
 

@@ -104,12 +104,18 @@ pub struct Settings {
     /// How long a deletion waits for unreachable servers. 0s waits forever.
     #[arg(long, value_name = "DURATION", default_value = "0s", value_parser = duration)]
     pub finalizer_timeout: Duration,
+    /// How long a deleted resource that a tool such as Argo CD, Flux or Helm manages keeps its data for a successor.
+    #[arg(long, value_name = "DURATION", default_value = "60s", value_parser = duration)]
+    pub rename_window: Duration,
     /// Id of this Kubernetes cluster in owner metadata. Defaults to the UID of the kube-system namespace.
     #[arg(long, value_name = "ID", value_parser = cluster_id)]
     pub cluster_id: Option<String>,
     /// How long a state that normal operations pass through has to last for a warning.
     #[arg(skip = Duration::from_mins(2))]
     pub warning_delay: Duration,
+    /// How long a problem that another resource can clear has to last for `Stalled`, beyond any rename windows.
+    #[arg(skip = Duration::from_secs(10))]
+    pub stall_delay: Duration,
     /// The name of this pod, for the Lease and for events.
     #[arg(skip)]
     pub pod_name: String,
@@ -252,6 +258,7 @@ mod tests {
             "--default-deletion-policy=Keep",
             "--sync-interval=1ms",
             "--finalizer-timeout=soon",
+            "--rename-window=long",
             "--cluster-id=a/b",
         ] {
             assert_eq!(read(wrong).unwrap_err().kind(), clap::error::ErrorKind::ValueValidation, "{wrong}");

@@ -1,5 +1,7 @@
 //! What Helm runs before it removes the operator: stop while objects wait for it, or let them go.
 
+use std::time::{Duration, Instant};
+
 use crd::jetstream::{Account, Consumer, KeyValue, ObjectStore, Stream, finalizer};
 use crd::{CLUSTER_FINALIZER, NatsAccount, NatsCluster, nats_account};
 use kube::api::{ListParams, PartialObjectMeta};
@@ -10,38 +12,48 @@ use crate::settings::Settings;
 
 /// Objects named in a message.
 const NAMED_MAX: usize = 10;
+/// How long to wait for objects that are being deleted. It covers the default rename window, and ends before the
+/// deadline of the chart's Job.
+const PATIENCE: Duration = Duration::from_secs(90);
+/// The pause between checks meanwhile.
+const PAUSE: Duration = Duration::from_secs(2);
 
 /// Stops with a message while objects with our finalizers exist; with `release_finalizers` takes the finalizers off
-/// them instead: servers run on, and streams stay where they are.
+/// them instead: servers run on, and streams stay where they are. If all of them are being deleted, it first waits
+/// for that.
 ///
 /// # Errors
 /// When objects exist and may not be let go, or the API server does not answer.
 pub async fn run(client: Client, settings: &Settings, release_finalizers: bool) -> anyhow::Result<()> {
-    let mut names = Vec::new();
     let work =
         Work { writer: Writer::new(client.clone(), None), client, settings, release: release_finalizers };
-    names.extend(work.of::<NatsCluster>(CLUSTER_FINALIZER, crd::FIELD_MANAGER).await?);
-    names.extend(work.of::<NatsAccount>(nats_account::FINALIZER, crd::FIELD_MANAGER).await?);
-    if settings.jetstream_kinds {
-        let manager = crd::jetstream::FIELD_MANAGER;
-        names.extend(work.of::<Stream>(finalizer::STREAM, manager).await?);
-        names.extend(work.of::<Consumer>(finalizer::CONSUMER, manager).await?);
-        names.extend(work.of::<KeyValue>(finalizer::KEY_VALUE, manager).await?);
-        names.extend(work.of::<ObjectStore>(finalizer::OBJECT_STORE, manager).await?);
-        names.extend(work.of::<Account>(finalizer::ACCOUNT, manager).await?);
-    }
-    if release_finalizers || names.is_empty() {
-        return Ok(());
-    }
-    let shown: Vec<&str> = names.iter().take(NAMED_MAX).map(String::as_str).collect();
+    let started = Instant::now();
+    let held = loop {
+        let held = work.all().await?;
+        if release_finalizers || held.is_empty() {
+            return Ok(());
+        }
+        if held.iter().any(|object| !object.is_deleted) || started.elapsed() >= PATIENCE {
+            break held;
+        }
+        tokio::time::sleep(PAUSE).await;
+    };
+    let shown: Vec<&str> = held.iter().take(NAMED_MAX).map(|object| object.name.as_str()).collect();
     anyhow::bail!(
         "{} resources still have the operator's finalizer, including {}: delete them first, and uninstall again. \
          To keep the release, run `helm rollback` to its current revision. To leave servers and streams running \
          without an operator, roll back, run `helm upgrade --reuse-values --set \
          uninstall.releaseFinalizers=true` and uninstall again",
-        names.len(),
+        held.len(),
         shown.join(", ")
     );
+}
+
+/// An object with the operator's finalizer.
+struct Held {
+    /// Its kind, namespace and name.
+    name: String,
+    is_deleted: bool,
 }
 
 struct Work<'a> {
@@ -52,9 +64,23 @@ struct Work<'a> {
 }
 
 impl Work<'_> {
-    /// Names of the objects of a kind that carry the finalizer, which is taken off them when that is asked for.
-    async fn of<K: Object>(&self, finalizer: &str, manager: &str) -> anyhow::Result<Vec<String>> {
-        let mut names = Vec::new();
+    async fn all(&self) -> anyhow::Result<Vec<Held>> {
+        let mut held = self.of::<NatsCluster>(CLUSTER_FINALIZER, crd::FIELD_MANAGER).await?;
+        held.extend(self.of::<NatsAccount>(nats_account::FINALIZER, crd::FIELD_MANAGER).await?);
+        if self.settings.jetstream_kinds {
+            let manager = crd::jetstream::FIELD_MANAGER;
+            held.extend(self.of::<Stream>(finalizer::STREAM, manager).await?);
+            held.extend(self.of::<Consumer>(finalizer::CONSUMER, manager).await?);
+            held.extend(self.of::<KeyValue>(finalizer::KEY_VALUE, manager).await?);
+            held.extend(self.of::<ObjectStore>(finalizer::OBJECT_STORE, manager).await?);
+            held.extend(self.of::<Account>(finalizer::ACCOUNT, manager).await?);
+        }
+        Ok(held)
+    }
+
+    /// The objects of a kind that carry the finalizer, which is taken off them when that is asked for.
+    async fn of<K: Object>(&self, finalizer: &str, manager: &str) -> anyhow::Result<Vec<Held>> {
+        let mut found = Vec::new();
         // Metadata is enough, and can be read even if a spec cannot.
         for object in self.objects::<PartialObjectMeta<K>>().await? {
             let held = object.finalizers().iter().any(|held| held == finalizer);
@@ -64,14 +90,17 @@ impl Work<'_> {
             if self.release {
                 self.writer.set_finalizer_of(&object, finalizer, manager, false).await?;
             }
-            names.push(format!(
-                "{} {}/{}",
-                K::kind(&()),
-                object.namespace().unwrap_or_default(),
-                object.name_any()
-            ));
+            found.push(Held {
+                name: format!(
+                    "{} {}/{}",
+                    K::kind(&()),
+                    object.namespace().unwrap_or_default(),
+                    object.name_any()
+                ),
+                is_deleted: object.meta().deletion_timestamp.is_some(),
+            });
         }
-        Ok(names)
+        Ok(found)
     }
 
     async fn objects<K: Object>(&self) -> anyhow::Result<Vec<K>> {

@@ -19,5 +19,7 @@ for _, rule in ipairs({ { "Paused", "Suspended" }, { "Stalled", "Degraded" }, { 
 end
 
 local by_reason = { Hibernating = "Suspended", Paused = "Suspended", Degraded = "Degraded", NoLeader = "Degraded" }
+-- With PruneLast, the resource that has the stream is pruned only once its successor is healthy.
+by_reason.AwaitingHandover = "Healthy"
 local status = by_reason[ready.reason] or ready.status == "True" and "Healthy" or "Progressing"
 return { status = status, message = ready.message }

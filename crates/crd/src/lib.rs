@@ -82,7 +82,7 @@ pub mod annotation {
     pub const FORCE_ROLLOUT: &str = "myelin.dev/force-rollout";
     /// `"true"`: say in the status what would be written, and write nothing.
     pub const DRY_RUN: &str = "myelin.dev/dry-run";
-    /// Name of the object: lets a protected stream or consumer be deleted.
+    /// Name of the object: deletes its stream or consumer at once, even a protected one.
     pub const DELETION_OVERRIDE: &str = "myelin.dev/deletion-override";
     /// The value shown in a `QuorumLost` condition: continue with the surviving servers.
     pub const UNSAFE_META_RESCUE: &str = "myelin.dev/unsafe-meta-rescue";

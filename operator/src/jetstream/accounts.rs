@@ -19,6 +19,7 @@ use super::state::{State, label};
 use crate::connection::problem::Problem;
 use crate::connection::resolver::Resolver;
 use crate::error::Error;
+use crate::kubernetes::renames;
 use crate::status_value::count;
 
 /// Name of the kind.
@@ -89,6 +90,8 @@ async fn run(account: &Account, state: &State) -> Result<Action, Error> {
     let generation = account.metadata.generation.unwrap_or_default();
     let mut findings = findings(&result, ending.then_some(dependants.len()));
     Box::pin(maintenance::excuse(state, &key, &mut findings, started)).await;
+    let old = &before.report.conditions;
+    renames::defer_stall(&state.context.settings, account, (old, &mut findings), started);
     status.report.observed_generation = Some(generation);
     status.report.last_handled_reconcile_at = account.annotations().get(annotation::RECONCILE_AT).cloned();
     let mut events = report::merge(&mut status.report.conditions, &findings, generation, Timestamp::now());

@@ -47,7 +47,7 @@ pub(super) struct Declarations {
 #[derive(Default)]
 struct Listing {
     /// When it began and ended.
-    span: Option<(Instant, Instant)>,
+    span: Option<(Timestamp, Instant)>,
     live: Vec<Declaration>,
     /// The uids of the resources that are being deleted.
     deleted: HashSet<String>,
@@ -56,20 +56,22 @@ struct Listing {
 }
 
 impl Declarations {
-    /// The resources that declare these names, on any server, after the deletion of the resource `uid`.
+    /// The resources that declare these names, on any server, after the deletion of the resource `uid` and after the
+    /// time `since`.
     pub(super) async fn of(
         &self,
         context: &Context,
         target: &Target,
-        uid: &str,
+        (uid, since): (&str, Option<Timestamp>),
     ) -> Result<Vec<Declaration>, Error> {
-        let asked = Instant::now();
+        let asked = Timestamp::now();
         let mut last = if target.consumer.is_some() { &self.consumers } else { &self.streams }.lock().await;
         let is_current = last.span.is_some_and(|(began, ended)| {
-            began > asked || (last.deleted_before.contains(uid) && ended.elapsed() < LISTING_AGE_MAX)
+            let is_recent = ended.elapsed() < LISTING_AGE_MAX;
+            is_recent && (began > asked || last.deleted_before.contains(uid) && Some(began) > since)
         });
         if !is_current {
-            let (began, mut next) = (Instant::now(), Listing::default());
+            let (began, mut next) = (Timestamp::now(), Listing::default());
             if target.consumer.is_some() {
                 next.add::<Consumer>(context).await?;
             } else {

@@ -217,7 +217,7 @@ impl Pool {
     /// A connection that is still there.
     #[must_use]
     pub fn find(&self, key: Key) -> Option<Arc<Shared>> {
-        self.entries.lock().get(&key).cloned()
+        self.entries.lock().get(&key).cloned().inspect(|shared| *shared.used.lock() = Instant::now())
     }
 
     /// Connections at present.

@@ -7,10 +7,11 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use api::jetstream::account::AccountStats;
-use crd::conditions::{ConditionType, Reason};
+use crd::conditions::{ConditionType, Finding, Reason};
 use crd::jetstream::options::{DeletionProtection, DriftPolicy, Mode};
 use crd::jetstream::{Consumer, FIELD_MANAGER, KeyValue, ObjectStore, Stream};
 use crd::{annotation, conditions};
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
 use k8s_openapi::jiff::Timestamp;
 use kube::api::{ApiResource, DynamicObject};
 use kube::runtime::controller::Action;
@@ -29,12 +30,15 @@ use crate::connection::dependency::Dependency;
 use crate::connection::problem::Problem;
 use crate::connection::resolver::Key;
 use crate::error::Error;
+use crate::kubernetes::renames;
 use crate::lag;
 
 /// The requeue delay of a stalled resource.
 const STALLED_PAUSE: Duration = Duration::from_secs(300);
 /// The longest requeue delay while waiting for servers or a stream. Their arrival triggers a reconcile too.
 const WAITING_PAUSE: Duration = Duration::from_secs(60);
+/// The longest requeue delay while `Stalled` is deferred. Not every resource in the way triggers a reconcile when it goes.
+const DEFERRED_PAUSE: Duration = Duration::from_secs(5);
 /// How long a confirmation that the object is current lasts.
 const CONFIRMED_AGE_MAX: Duration = Duration::from_secs(2);
 /// Pause before the next step when there is one.
@@ -142,30 +146,42 @@ impl<K: Asset> Reconciler<'_, K> {
     }
 
     /// Whether the resource named in the stream's owner mark is gone. The uid must match, so a forged mark reveals
-    /// nothing about other namespaces. An owner that cannot be read counts as existing.
+    /// nothing about other namespaces. An owner that cannot be read counts as existing. One that is being deleted is
+    /// triggered, because it may be waiting for this resource.
     async fn is_abandoned(&self, mark: &Mark, found: &Found) -> Result<bool, Problem> {
         let Some(owner) = found.metadata().and_then(|metadata| mark.other_here(metadata)) else {
             return Ok(false);
         };
-        let (resource, finalizer) = match owner.kind {
-            Stream::KIND => (ApiResource::erase::<Stream>(&()), Stream::FINALIZER),
-            Consumer::KIND => (ApiResource::erase::<Consumer>(&()), Consumer::FINALIZER),
-            KeyValue::KIND => (ApiResource::erase::<KeyValue>(&()), KeyValue::FINALIZER),
-            ObjectStore::KIND => (ApiResource::erase::<ObjectStore>(&()), ObjectStore::FINALIZER),
+        let (kind, resource, finalizer) = match owner.kind {
+            Stream::KIND => kind_of::<Stream>(),
+            Consumer::KIND => kind_of::<Consumer>(),
+            KeyValue::KIND => kind_of::<KeyValue>(),
+            ObjectStore::KIND => kind_of::<ObjectStore>(),
             _ => return Ok(false),
         };
         let client = self.state.context.client.clone();
         let api: Api<DynamicObject> = Api::namespaced_with(client, owner.namespace, &resource);
-        match api.get_metadata_opt(owner.name).await {
-            Ok(live) => Ok(live.is_none_or(|live| {
-                // Another controller's finalizer may keep the resource for longer.
-                let is_finalized = live.metadata.deletion_timestamp.is_some()
-                    && !live.finalizers().iter().any(|it| it == finalizer);
-                is_finalized || live.uid().as_deref() != Some(owner.uid)
-            })),
-            Err(kube::Error::Api(status)) if status.code == 403 => Ok(false),
-            Err(error) => Err(error.into()),
+        let live = match api.get_metadata_opt(owner.name).await {
+            Err(kube::Error::Api(status)) if status.code == 403 => return Ok(false),
+            live => live?,
+        };
+        let Some(live) = live.filter(|live| live.uid().as_deref() == Some(owner.uid)) else {
+            return Ok(true);
+        };
+        if live.metadata.deletion_timestamp.is_none() {
+            return Ok(false);
         }
+        // Another controller's finalizer may keep the resource for longer.
+        if !live.finalizers().iter().any(|it| it == finalizer) {
+            return Ok(true);
+        }
+        self.state.remember(owner.uid, |memory| memory.claimed = Some(Timestamp::now()));
+        self.state.wake([ObjectKey {
+            kind,
+            namespace: owner.namespace.to_owned(),
+            name: owner.name.to_owned(),
+        }]);
+        Ok(false)
     }
 
     /// The policies and history that the plan must respect.
@@ -252,6 +268,7 @@ impl<K: Asset> Reconciler<'_, K> {
         Box::pin(maintenance::excuse(self.state, &self.key, &mut findings, self.now)).await;
         let acknowledged = self.object.annotations().get(annotation::ACKNOWLEDGE_DATA_LOSS);
         report::keep_data_loss(&mut findings, &status.report().conditions, acknowledged.map(String::as_str));
+        let deferred = self.defer_stall(&before.report().conditions, &mut findings, found).await;
         let generation = self.object.meta().generation.unwrap_or_default();
         let inner = status.report_mut();
         inner.observed_generation = Some(generation);
@@ -282,12 +299,36 @@ impl<K: Asset> Reconciler<'_, K> {
         for event in events {
             self.state.publish(&self.object.object_ref(&()), &event).await;
         }
+        if let Some(until) = deferred {
+            let pause = self.state.context.backoff(&label(&self.key)).min(DEFERRED_PAUSE);
+            return Ok(Action::requeue(until.duration_since(self.now).unsigned_abs().min(pause)));
+        }
         // No advisory announces that a replica has caught up or that a move has finished.
         let converging = findings.iter().any(|found| is_converging(found.reason));
         if converging && result.is_ok() {
             return Ok(Action::requeue(waiting(self.state.context.backoff(&label(&self.key)))));
         }
         Ok(self.next(result))
+    }
+
+    /// Defers `Stalled` during a deployment, and returns until when. Meanwhile a resource that waits for another's
+    /// stream or consumer says so in `Ready`.
+    async fn defer_stall(
+        &self,
+        old: &[Condition],
+        findings: &mut [Finding],
+        found: Option<&Found>,
+    ) -> Option<Timestamp> {
+        let settings = &self.state.context.settings;
+        let until = renames::defer_stall(settings, self.object, (old, findings), self.now)?;
+        if findings.iter().any(|it| it.reason == Reason::OwnedByOther)
+            && let Ok(Some(mark)) = self.mark().await
+            && found.and_then(Found::metadata).is_some_and(|metadata| mark.other_here(metadata).is_some())
+            && let Some(ready) = findings.iter_mut().find(|it| it.type_ == ConditionType::Ready)
+        {
+            ready.reason = Reason::AwaitingHandover;
+        }
+        Some(until)
     }
 
     /// Warns of a consumer that had to be created again, but not of one that waits for a Stream resource.
@@ -363,6 +404,11 @@ impl<K: Asset> Reconciler<'_, K> {
     pub fn is_observe_only(&self) -> bool {
         self.object.options().mode == Mode::Observe
     }
+}
+
+/// The name, the API resource and the finalizer of a kind.
+fn kind_of<K: Asset>() -> (&'static str, ApiResource, &'static str) {
+    (K::KIND, ApiResource::erase::<K>(&()), K::FINALIZER)
 }
 
 /// Whether a `Healthy` reason is expected to clear by itself, so that cached listings are too old for it.

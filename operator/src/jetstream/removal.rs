@@ -1,4 +1,7 @@
 //! The finalizer: deletes, retains or hands over the stream or consumer of a deleted resource.
+//!
+//! A tool may prune a renamed resource before it applies the new one. The finalizer of its resources therefore stays
+//! for a while, which also keeps a resource of the same name from being created before the data is gone.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -10,6 +13,7 @@ use crd::jetstream::FIELD_MANAGER;
 use crd::jetstream::metadata::OWNER;
 use crd::jetstream::options::{AccountRef, DeletionPolicy, DeletionProtection};
 use k8s_openapi::api::core::v1::Namespace;
+use k8s_openapi::jiff::Timestamp;
 use kube::runtime::controller::Action;
 use kube::runtime::events::EventType;
 use kube::{Api, ResourceExt};
@@ -26,6 +30,7 @@ use crate::connection::jetstream::Js;
 use crate::connection::problem::Problem;
 use crate::error::Error;
 use crate::events;
+use crate::kubernetes::renames;
 
 /// The request timeout on a connection whose Account or Secret is gone.
 const LEFTOVER_TIMEOUT: Duration = Duration::from_secs(10);
@@ -42,6 +47,8 @@ enum End {
     Released(EventType, &'static str, String),
     /// The finalizer can be removed, and this resource takes over the stream or consumer described.
     HandedOver(Successor, String),
+    /// The stream or consumer described is kept for a successor until this time, and checked again after this pause.
+    Kept(Timestamp, Duration, String),
     /// The deletion has to wait.
     Waits(Problem),
 }
@@ -89,6 +96,16 @@ pub async fn run<K: Asset>(reconciler: &Reconciler<'_, K>) -> Result<Action, Err
             reconciler.state.wake([key]);
             Ok(action)
         }
+        End::Kept(until, pause, what) => {
+            let text = format!(
+                "{what} is kept until {until:.0}, in case a renamed resource takes it over: to delete it now, annotate \
+                 this resource with {}: {}",
+                annotation::DELETION_OVERRIDE,
+                reconciler.key.name
+            );
+            wait(reconciler, &Problem::transient(Reason::Deleting, text)).await?;
+            Ok(Action::requeue(until.duration_since(reconciler.now).unsigned_abs().min(pause)))
+        }
         End::Waits(problem) => {
             let in_the_way =
                 problem.is_unreachable() || problem.stalled_reason().is_some_and(|r| r != Reason::Protected);
@@ -123,7 +140,17 @@ async fn end<K: Asset>(reconciler: &Reconciler<'_, K>) -> Result<End, Problem> {
             "the resource never had a valid name".to_owned(),
         ));
     };
-    let (shared, timeout, missing) = connect(reconciler, &target).await?;
+    let (shared, timeout, mut missing) = connect(reconciler, &target).await?;
+    let kept_until = renames::successor_deadline(&reconciler.state.context.settings, reconciler.object)
+        .filter(|until| reconciler.now < *until);
+    // The servers of a deleted NatsCluster stop before the wait would end.
+    if kept_until.is_some()
+        && let Some(problem) = missing.take_if(|problem| problem.reason() == Reason::ClusterMissing)
+    {
+        return Err(problem);
+    }
+    // Nothing triggers a reconcile when a leftover connection ends.
+    let pause = if missing.is_some() { LEFTOVER_TIMEOUT } else { Duration::MAX };
     let js = shared.js(timeout, &reconciler.state.context.metrics);
     // If the leftover connection fails too, the missing object is the cause to report.
     let found = target.fetch(&js).await.map_err(|problem| missing.unwrap_or(problem))?;
@@ -141,12 +168,25 @@ async fn end<K: Asset>(reconciler: &Reconciler<'_, K>) -> Result<End, Problem> {
     let rules =
         DeletionRules { retain: is_retained(reconciler), protected, managed: reconciler.status().managed() };
     let removal = plan::removal(observed, mark.as_ref(), options.adoption_policy, rules);
-    if let (Removal::Delete | Removal::Protected, Some(found)) = (&removal, &found)
-        && let Some(successor) = successor::find(reconciler, &target, found).await?
-    {
-        // The owner mark stays: the successor adopts a stream whose owner is gone.
-        return Ok(End::HandedOver(successor, what));
+    if let (Removal::Delete | Removal::Protected, Some(found)) = (&removal, &found) {
+        if let Some(successor) = successor::find(reconciler, &target, found).await? {
+            // The owner mark stays: the successor adopts a stream whose owner is gone.
+            return Ok(End::HandedOver(successor, what));
+        }
+        if let Some(until) = kept_until {
+            return Ok(End::Kept(until, pause, what));
+        }
     }
+    apply(reconciler, (&js, &shared), (&target, what), removal).await
+}
+
+/// Takes the planned step for the stream or consumer that `what` describes.
+async fn apply<K: Asset>(
+    reconciler: &Reconciler<'_, K>,
+    (js, shared): (&Js<'_>, &Shared),
+    (target, what): (&Target, String),
+    removal: Removal,
+) -> Result<End, Problem> {
     match removal {
         Removal::Gone => Ok(End::Released(EventType::Normal, "Deleted", format!("{what} no longer exists"))),
         Removal::Foreign(other) => {
@@ -156,7 +196,7 @@ async fn end<K: Asset>(reconciler: &Reconciler<'_, K>) -> Result<End, Problem> {
         Removal::Retain { marked } => {
             if marked {
                 reconciler.state.context.writer.checkpoint()?;
-                unmark(&js, &target).await?;
+                unmark(js, target).await?;
             }
             Ok(End::Released(EventType::Normal, "Retained", format!("{what} stays on the server")))
         }
@@ -170,8 +210,8 @@ async fn end<K: Asset>(reconciler: &Reconciler<'_, K>) -> Result<End, Problem> {
         ))),
         Removal::Delete => {
             reconciler.state.context.writer.checkpoint()?;
-            delete(&js, &shared, &target).await?;
-            match target.fetch(&js).await? {
+            delete(js, shared, target).await?;
+            match target.fetch(js).await? {
                 None => Ok(End::Released(EventType::Normal, "Deleted", format!("{what} was deleted"))),
                 Some(_) => {
                     Ok(End::Waits(Problem::transient(Reason::NatsError, format!("{what} still exists"))))

@@ -9,6 +9,7 @@ use crd::NatsCluster;
 use crd::jetstream::options::AssetOptions;
 use crd::jetstream::{Consumer, Stream};
 use k8s_openapi::api::core::v1::{Namespace, ObjectReference};
+use k8s_openapi::jiff::Timestamp;
 use kube::runtime::events::{Event, Recorder, Reporter};
 use kube::{Api, ResourceExt};
 use parking_lot::Mutex;
@@ -63,6 +64,8 @@ pub struct Memory {
     pub kept: Vec<Change>,
     /// Hash of that configuration.
     pub kept_for: String,
+    /// When another resource last asked for the stream or consumer of this deleted one.
+    pub claimed: Option<Timestamp>,
     /// Another field manager that wrote the status.
     other: Option<String>,
 }

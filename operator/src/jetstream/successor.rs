@@ -15,6 +15,7 @@ use super::index::ObjectKey;
 use super::reconciler::Reconciler;
 use super::state::State;
 use crate::connection::problem::Problem;
+use crate::kubernetes::renames;
 
 /// How long a candidate's servers can delay a deletion.
 const CHECK_TIMEOUT: Duration = Duration::from_secs(5);
@@ -36,7 +37,10 @@ pub(super) async fn find<K: Asset>(
     found: &Found,
 ) -> Result<Option<Successor>, Problem> {
     let state = reconciler.state;
-    let mut candidates = state.declarations.of(&state.context, target, &reconciler.uid).await?;
+    let deadline = renames::successor_deadline(&state.context.settings, reconciler.object);
+    // A successor may have been applied just before it claimed the stream, or just before the deadline.
+    let since = deadline.filter(|at| *at <= reconciler.now).max(state.memory(&reconciler.uid).claimed);
+    let mut candidates = state.declarations.of(&state.context, target, (&reconciler.uid, since)).await?;
     // A Ready resource has a stream of its own, if this one is marked as ours.
     if reconciler.mark().await?.is_some_and(|mark| owner(found) == Some(&mark.to_string())) {
         candidates.retain(|candidate| !candidate.is_ready);

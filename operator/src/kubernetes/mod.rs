@@ -1,8 +1,9 @@
-//! Access to the Kubernetes API: writes, watch scopes, referenced Secrets and leader election.
+//! Access to the Kubernetes API: writes, watch scopes, referenced Secrets, renames and leader election.
 
 pub mod client;
 pub mod election;
 pub mod leader;
+pub mod renames;
 pub mod scope;
 pub mod secrets;
 pub mod writer;

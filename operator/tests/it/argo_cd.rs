@@ -86,3 +86,17 @@ async fn health_follows_creation_data_loss_pause_and_hibernation() {
     until_health::<NatsCluster>(&world, "demo", "Suspended").await;
     until_health::<Consumer>(&world, "it", "Suspended").await;
 }
+
+#[tokio::test]
+async fn a_renamed_resource_is_healthy_so_that_the_old_one_is_pruned_and_a_duplicate_is_not() {
+    let (world, _broker) = crate::jetstream::world().await;
+    let spec = crate::jetstream::stream("s", json!({}));
+    apply::<Stream>(&world, "old", spec.clone()).await.unwrap();
+    until_health::<Stream>(&world, "old", "Healthy").await;
+    let tracked = json!({ "argocd.argoproj.io/tracking-id": "shop" });
+    apply_with::<Stream>(&world, "new", spec.clone(), tracked).await.unwrap();
+    let waiting: Stream = until_says(&world, "new", ("Ready", "False", "AwaitingHandover")).await;
+    assert_eq!(health(&waiting), "Healthy");
+    apply::<Stream>(&world, "duplicate", spec).await.unwrap();
+    until_health::<Stream>(&world, "duplicate", "Degraded").await;
+}

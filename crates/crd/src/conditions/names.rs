@@ -71,7 +71,7 @@ names! {
         CopySetAside, SharedNode, SharedZone,
         // Backup and restore
         Uploading, BackupFailing, BackupLagging, BackupNotConfigured, Restoring, StreamExists, Completed,
-        RestoreFailed, NotRestored,
+        RestoreFailed, NotRestored, NewerBackupExists,
         // NatsCluster links
         Connected, PartiallyConnected, Disconnected, Incompatible, NoLinks,
         // Connections to NATS
@@ -81,11 +81,11 @@ names! {
         InSync, Created, Adopted, Updated, Recreated, DriftCorrected, DriftIgnored, WouldChange, Pending,
         ImmutableChange, ServerTooOld, StreamNotFound, ConsumerNotFound, Healthy, NoLeader, ReplicasLagging,
         MirrorLagging, Moving, StreamFull, ConsumerVanished, ConsumerBlocked,
-        StreamVanished, StreamReset, Acknowledged, NotRecreated,
+        StreamVanished, StreamReset, Acknowledged, NotRecreated, AwaitingHandover,
         // NatsAutoscaler
         AboveTarget, BelowTarget, WithinTolerance, ScaledToZero, Hold, Fallback, Read, Measuring, Work,
         NoWork, Conflicted, TargetMissing, TargetNotScalable, TargetForbidden, NoSelector, SourceMissing,
-        SourceStale, ActivationUnsupported, LimitedByOrdering, HeldBack,
+        SourceStale, ActivationUnsupported, LimitedByOrdering, HeldBack, JobsRunning,
     }
 }
 

@@ -52,7 +52,11 @@ impl Failure {
     pub fn is_stalled(&self) -> bool {
         !matches!(
             self.reason,
-            Reason::Progressing | Reason::ClusterNotReady | Reason::AccountNotReady | Reason::ApiError
+            Reason::Progressing
+                | Reason::Deleting
+                | Reason::ClusterNotReady
+                | Reason::AccountNotReady
+                | Reason::ApiError
         )
     }
 }

@@ -13,6 +13,7 @@ use crate::cluster::observed::Observed;
 use crate::context::Context;
 use crate::error::Error;
 use crate::events;
+use crate::kubernetes::renames;
 use crate::nats::system;
 
 /// Streams that a message names.
@@ -36,9 +37,19 @@ pub async fn release(
         let is_held = account.finalizers().iter().any(|finalizer| finalizer == FINALIZER);
         // An account that was never configured has no streams of its own.
         let name = account.status.as_ref().and_then(|status| status.account_name.as_ref());
-        let protected = name.filter(|_| is_held && account.spec.deletion_policy == DeletionPolicy::Protect);
+        let kept_until =
+            renames::successor_deadline(&context.settings, account).filter(|until| observed.now < *until);
+        let is_protected = account.spec.deletion_policy == DeletionPolicy::Protect;
         let mut leaves_nothing = accounts.iter().any(|other| succeeds(other, account));
-        if let Some(name) = protected.filter(|_| !leaves_nothing && observed.cluster.jetstream().is_some()) {
+        let at_stake = name.filter(|_| is_held && !leaves_nothing && observed.cluster.jetstream().is_some());
+        // Retained streams would survive the gap of a rename only if they are on disk.
+        if let Some(until) = kept_until.filter(|_| at_stake.is_some() && !is_protected) {
+            let message =
+                format!("the account is kept until {until:.0}, in case a renamed NatsAccount takes it over");
+            blocked.insert(Key::of(account), Failure::new(Reason::Deleting, message));
+            continue;
+        }
+        if let Some(name) = at_stake.filter(|_| is_protected) {
             if listed.is_none() {
                 listed = Some(streams(observed).await);
             }

@@ -158,7 +158,8 @@ impl Reporter<'_> {
         };
         let generation = object.metadata.generation.unwrap_or_default();
         let (cluster, now) = (&self.observed.cluster.spec, self.observed.now);
-        let mut events = status::merge(&mut status.conditions, failure.as_ref(), generation, now);
+        let settings = &self.context.settings;
+        let mut events = status::merge(settings, object, &mut status.conditions, failure.as_ref(), now);
         let defaults = Defaults::of_account(object).condition(&object.spec, cluster, failure.is_none());
         events.extend(status::merge_defaults(&mut status.conditions, defaults, generation, now));
         self.write(object, (&old, &status), &events).await
@@ -206,7 +207,8 @@ impl Reporter<'_> {
             };
         }
         let generation = object.metadata.generation.unwrap_or_default();
-        events.extend(status::merge(&mut status.conditions, failure.as_ref(), generation, now));
+        let settings = &self.context.settings;
+        events.extend(status::merge(settings, object, &mut status.conditions, failure.as_ref(), now));
         let defaults = Defaults::of_user(object).condition(&object.spec, &cluster.spec, failure.is_none());
         events.extend(status::merge_defaults(&mut status.conditions, defaults, generation, now));
         self.write(object, (&old, &status), &events).await?;

@@ -13,13 +13,16 @@ use super::failure::Failure;
 use crate::context::Context;
 use crate::error::Error;
 use crate::events;
+use crate::kubernetes::renames;
 use crate::kubernetes::writer::Object;
+use crate::settings::Settings;
 
 /// Sets `Ready` and `Stalled`. Returns the events for their transitions.
 pub fn merge(
+    settings: &Settings,
+    object: &impl ResourceExt,
     conditions: &mut Vec<Condition>,
     failure: Option<&Failure>,
-    generation: i64,
     now: Timestamp,
 ) -> Vec<Event> {
     let ready = match failure {
@@ -30,7 +33,9 @@ pub fn merge(
         None => finding(ConditionType::Stalled, false, Reason::Progressing, "reconciliation is not blocked"),
         Some(failure) => finding(ConditionType::Stalled, true, failure.reason, &failure.message),
     };
-    let changed = conditions::merge(conditions, &[ready, stalled], generation, &Time(now));
+    let (mut findings, generation) = ([ready, stalled], object.meta().generation.unwrap_or_default());
+    renames::defer_stall(settings, object, (conditions, &mut findings), now);
+    let changed = conditions::merge(conditions, &findings, generation, &Time(now));
     let event = |finding: &Finding| {
         let type_ =
             if finding.type_ == ConditionType::Ready { EventType::Normal } else { EventType::Warning };
@@ -64,7 +69,7 @@ pub async fn fail<K: Object>(
 ) -> Result<(), Error> {
     let generation = object.meta().generation.unwrap_or_default();
     let mut conditions = old.to_vec();
-    let events = merge(&mut conditions, Some(failure), generation, Timestamp::now());
+    let events = merge(&context.settings, object, &mut conditions, Some(failure), Timestamp::now());
     if conditions == old {
         return Ok(());
     }

@@ -7,6 +7,7 @@ mod nack;
 mod nack_itself;
 mod ownership;
 mod policies;
+mod pruning;
 mod recreation;
 mod renames;
 mod restart;

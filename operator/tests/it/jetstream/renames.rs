@@ -13,7 +13,7 @@ use crate::support::until;
 use crate::support::world::{World, context};
 
 /// When the server created the resource's stream or consumer.
-async fn created<K: Asset>(person: &Person, object: &K) -> Option<api::Time> {
+pub(super) async fn created<K: Asset>(person: &Person, object: &K) -> Option<api::Time> {
     object.target().unwrap().fetch(&person.js()).await.unwrap().map(|found| match found {
         Found::Stream(info) => info.created,
         Found::Consumer(info) => info.created,

@@ -55,6 +55,7 @@ pub(crate) fn settings(namespace: &str) -> Settings {
             password_cost: 4,
             sync_interval: Duration::from_secs(3600),
             warning_delay: Duration::ZERO,
+            stall_delay: Duration::ZERO,
             ..settings
         },
         other => panic!("{other:?}"),
