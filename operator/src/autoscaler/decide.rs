@@ -1,14 +1,16 @@
 //! Computes the desired replicas and their reason from the sources and the history. Pure.
 //!
-//! The result stays within the limits, never falls while a source is unreadable, and falls only to a number that was
-//! enough for the whole stabilization window.
+//! The result stays within the limits, and never falls while a source is unreadable, even in part. It falls only to a
+//! number that was enough for the whole stabilization window, and not below the workers that have a job.
 
+use crd::nats_autoscaler::source::Source;
 use crd::nats_autoscaler::{Combine, PolicyType, Select};
 use k8s_openapi::jiff::{SignedDuration, Timestamp};
 
 use super::memory::Memory;
 use super::plan::{Direction, Limits, Plan};
-use crate::sources::need::Need;
+use crate::sources::need::{self, Need, Reading, Track};
+use crate::sources::running::Running;
 use crate::sources::wait_time::Obstacle;
 
 /// The result of polling a source.
@@ -16,8 +18,42 @@ use crate::sources::wait_time::Obstacle;
 pub enum Known {
     /// Its demand.
     Need(Need),
+    /// Its demand at the servers that answered, and why others are missing.
+    Partial(Need, String),
     /// It cannot be read, and why.
     Unknown(String),
+}
+
+impl Known {
+    /// The result for a reading, at the current `replicas`.
+    pub fn of(source: &Source, track: &mut Track, reading: &Reading, replicas: i32) -> Self {
+        let needs_more = || format!("{}: a rate needs two polls", source.describe());
+        let gap = reading.gap.as_ref().map(|gap| format!("{}: {gap}", source.describe()));
+        let gap = gap.or_else(|| track.has_gap().then(needs_more));
+        match (need::need(source, track, reading, replicas), gap) {
+            (Some(need), None) => Self::Need(need),
+            (Some(need), Some(gap)) => Self::Partial(need, gap),
+            (None, gap) => Self::Unknown(gap.unwrap_or_else(needs_more)),
+        }
+    }
+
+    /// The demand, as far as it is known.
+    #[must_use]
+    pub const fn need(&self) -> Option<&Need> {
+        match self {
+            Self::Need(need) | Self::Partial(need, _) => Some(need),
+            Self::Unknown(_) => None,
+        }
+    }
+
+    /// Why the demand is not fully known.
+    #[must_use]
+    pub const fn problem(&self) -> Option<&String> {
+        match self {
+            Self::Need(_) => None,
+            Self::Partial(_, problem) | Self::Unknown(problem) => Some(problem),
+        }
+    }
 }
 
 /// The reason for a decision.
@@ -39,6 +75,8 @@ pub enum Cause {
     LimitedByOrdering,
     /// Jobs wait, but more replicas would not help.
     HeldBack(Obstacle),
+    /// Fewer replicas would be enough, but workers are in the middle of jobs.
+    JobsRunning,
     /// There is no work.
     Idle,
 }
@@ -54,6 +92,26 @@ pub struct Decision {
     pub active: bool,
     /// The reason.
     pub reason: Cause,
+}
+
+impl Decision {
+    /// Keeps at least `replicas` for the sake of running jobs. A pause and a lowered maximum come first.
+    #[must_use]
+    pub fn sparing(self, replicas: i32, limits: Limits) -> Self {
+        let desired = replicas.min(limits.max);
+        match self.reason {
+            _ if self.desired >= desired => self,
+            Cause::Paused => self,
+            Cause::HeldBack(_) => Self { desired, ..self },
+            _ => Self { desired, reason: Cause::JobsRunning, ..self },
+        }
+    }
+}
+
+/// The jobs in progress at all sources.
+#[must_use]
+pub fn running(sources: &[Known]) -> Running {
+    sources.iter().filter_map(Known::need).map(|need| need.running).fold(Running::default(), Running::and)
 }
 
 /// Decides the replicas of a target that now has `current`.
@@ -91,34 +149,28 @@ pub fn decide(plan: &Plan, now: Timestamp, current: i32, sources: &[Known], memo
         std::cmp::Ordering::Less => Cause::BelowTarget,
         std::cmp::Ordering::Equal => Cause::WithinTolerance,
     };
-    let obstacle = sources.iter().find_map(|source| match source {
-        Known::Need(need) => need.obstacle.filter(|_| need.active && wanted <= current),
-        Known::Unknown(_) => None,
-    });
+    let mut needs = sources.iter().filter_map(Known::need);
+    let obstacle = needs.find_map(|need| need.obstacle.filter(|_| need.active && wanted <= current));
     Decision { desired, wanted, active, reason: obstacle.map_or(reason, Cause::HeldBack) }
+        .sparing(running(sources).workers.min(current), limits)
 }
 
 /// The combined demand of the readable sources, whether there is work, and whether any source is unreadable.
 fn combine(plan: &Plan, current: i32, sources: &[Known], demand: fn(&Need) -> f64) -> (i32, bool, bool) {
-    let (mut asked, mut active, mut unknown) = (0_i32, false, false);
-    for source in sources {
-        match source {
-            Known::Unknown(_) => unknown = true,
-            Known::Need(need) => {
-                active |= need.active;
-                let replicas = match need.step {
-                    _ if !need.active => 0,
-                    Some(step) => current.saturating_add(step).max(0),
-                    None => round(demand(need), current, plan),
-                };
-                asked = match plan.combine {
-                    Combine::Max => asked.max(replicas),
-                    Combine::Sum => asked.saturating_add(replicas),
-                };
-            }
-        }
+    let (mut asked, mut active) = (0_i32, false);
+    for need in sources.iter().filter_map(Known::need) {
+        active |= need.active;
+        let replicas = match need.step {
+            _ if !need.active => 0,
+            Some(step) => current.saturating_add(step).max(0),
+            None => round(demand(need), current, plan),
+        };
+        asked = match plan.combine {
+            Combine::Max => asked.max(replicas),
+            Combine::Sum => asked.saturating_add(replicas),
+        };
     }
-    (asked, active, unknown)
+    (asked, active, sources.iter().any(|source| source.problem().is_some()))
 }
 
 /// Rounds up, or keeps the current replicas if the demand is within the tolerance.
@@ -147,7 +199,7 @@ fn wanted(limits: Limits, current: i32, asked: i32, active: bool, idle: bool) ->
     asked.clamp(floor, limits.max.max(floor))
 }
 
-/// Suspends scale-down while a source is unreadable. The other sources can still scale up.
+/// Suspends scale-down while a source is unreadable. Whatever is known can still scale up.
 fn hold(
     plan: &Plan,
     limits: Limits,
@@ -159,7 +211,7 @@ fn hold(
     // A lowered maximum applies even now.
     let current = current.min(limits.max);
     let fallback = plan.fallback.filter(|_| memory.failures >= plan.failures_max);
-    let least = if active { asked.max(limits.min) } else { 0 };
+    let least = if active { asked.max(limits.min).max(1) } else { 0 };
     let wanted = least.max(fallback.unwrap_or(0)).min(limits.max).max(current);
     memory.needed(now, wanted);
     let stable = stabilize(plan, now, current, wanted, memory).max(current);

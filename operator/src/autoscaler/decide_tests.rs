@@ -10,6 +10,7 @@ use serde_json::{Value, json};
 
 use super::*;
 use crate::sources::need::{self, Reading, Sample, Track, Useful};
+use crate::sources::wait_time::Queue;
 
 /// Seconds between polls.
 const POLL: i64 = 5;
@@ -34,16 +35,7 @@ fn at(second: i64) -> Timestamp {
 }
 
 fn asks(replicas: f64) -> Known {
-    Known::Need(Need {
-        replicas,
-        step: None,
-        active: replicas > 0.0,
-        value: 0,
-        rate: None,
-        service_rate: None,
-        useful: None,
-        obstacle: None,
-    })
+    Known::Need(Need { replicas, active: replicas > 0.0, ..Need::default() })
 }
 
 fn unknown() -> Known {
@@ -83,7 +75,7 @@ impl Polls {
 fn ordering_is_the_reason_only_while_it_lowers_the_result() {
     let ordered = |replicas, cap| match asks(replicas) {
         Known::Need(need) => Known::Need(Need { useful: Some(Useful::Ordering(cap)), ..need }),
-        unknown @ Known::Unknown(_) => unknown,
+        other => other,
     };
     let poll = |changes: Value, sources: &[Known]| {
         let decision = Polls::new(plan(changes), 2).poll(sources);
@@ -175,6 +167,96 @@ fn an_unreadable_source_holds_the_replicas() {
     assert_eq!(polls.poll(&[asks(0.0)]).desired, 9);
     let mut asleep = Polls::new(plan(json!({"minReplicas": 0})), 0);
     assert_eq!(asleep.repeat(600, &unknown()), [0; 120]);
+}
+
+#[test]
+fn a_partial_reading_scales_up_and_never_down() {
+    // The members' pending bytes are zero, so that the second measure only activates.
+    for (measure, most) in [("messageRatePerMember", 4), ("pendingBytesPerMember", 1)] {
+        let group = json!({"subject": "a", "queue": "q", measure: 10, "activation": "NoResponders"});
+        let spec = spec(json!({"minReplicas": 0, "cooldown": "0s", "sources": [{"queueGroup": group}]}));
+        let (mut polls, mut track) = (Polls::new(Plan::of(&spec).unwrap(), 0), Track::default());
+        let mut poll = |count, is_partial: bool| {
+            let published = [("server".to_owned(), count)].into();
+            let sample = Sample::Group { members: Default::default(), slow: Default::default(), published };
+            let reading = Reading { at: at(polls.second), sample, gap: is_partial.then(String::new) };
+            let known = Known::of(&spec.sources[0], &mut track, &reading, polls.replicas);
+            polls.poll(&[known]).desired
+        };
+        assert_eq!(
+            [0, 0, 200, 200, 200].map(|count| poll(count, true)),
+            [0, 0, most, most, most],
+            "{measure}"
+        );
+        assert_eq!(
+            [200, 200].map(|count| poll(count, false)),
+            [most, 0],
+            "a rate needs two complete readings"
+        );
+    }
+}
+
+#[test]
+fn no_measure_scales_below_the_workers_that_have_a_job() {
+    let consumer = |mut measure: Value| {
+        (measure["stream"], measure["consumer"]) = (json!("S"), json!("c"));
+        json!({ "consumer": measure })
+    };
+    for source in [
+        consumer(json!({"startWithin": "30s"})),
+        consumer(json!({"backlogPerReplica": {"target": 10}})),
+        consumer(json!({"backlogPerReplica": {"target": 10}, "activationThreshold": 5})),
+        consumer(json!({"drainTime": {"target": "30s", "perReplicaRate": 1}})),
+        json!({"workqueue": {"stream": "S", "target": 10}}),
+    ] {
+        let behavior = json!({"scaleDown": {"stabilizationWindow": "0s"}});
+        let spec = spec(json!({"cooldown": "0s", "behavior": behavior, "sources": [source]}));
+        let (mut polls, mut track) = (Polls::new(Plan::of(&spec).unwrap(), 4), Track::default());
+        let mut poll = |pending: i32, jobs: i32, finished: i32| {
+            let queue = Queue {
+                waiting: pending.into(),
+                in_flight: jobs.into(),
+                pulls: (polls.replicas - jobs).max(0).into(),
+                finished: finished.into(),
+                ..Queue::default()
+            };
+            let sample = match spec.sources[0].workqueue {
+                Some(_) => Sample::Stream { messages: (pending + jobs).into(), queue },
+                None => Sample::Consumer {
+                    queue,
+                    created: api::Time::ZERO,
+                    pending: pending.into(),
+                    ack_pending: jobs.into(),
+                    acknowledged: finished.into(),
+                    waiting: queue.pulls as i64,
+                    ack_pending_max: 0,
+                    parallelism: None,
+                    paused: false,
+                },
+            };
+            let reading = Reading::new(at(polls.second), sample);
+            let known = Known::of(&spec.sources[0], &mut track, &reading, polls.replicas);
+            polls.poll(&[known])
+        };
+        // Forty short jobs, and then three long ones.
+        for finished in [0, 10, 20, 30] {
+            poll(39 - finished, 4, finished);
+        }
+        let during: Vec<_> = (0..8).map(|_| poll(0, 3, 40)).collect();
+        assert!(during.iter().all(|decision| decision.desired >= 3), "{source}: {during:?}");
+        assert_eq!((during[7].desired, during[7].reason), (3, Cause::JobsRunning), "{source}");
+        assert_eq!((0..8).map(|_| poll(0, 0, 43).desired).last(), Some(1), "{source}");
+    }
+}
+
+#[test]
+fn running_jobs_neither_add_replicas_nor_override_the_user() {
+    let busy =
+        Known::Need(Need { running: Running { jobs: 9, workers: 9, seconds: 0.0 }, ..Need::default() });
+    let desired = |changes| Polls::new(plan(changes), 6).poll(std::slice::from_ref(&busy)).desired;
+    assert_eq!(desired(json!({"cooldown": "0s"})), 6);
+    assert_eq!(desired(json!({"maxReplicas": 4})), 4);
+    assert_eq!(desired(json!({"paused": true, "pausedReplicas": 0})), 0);
 }
 
 #[test]
@@ -310,7 +392,7 @@ impl Traffic {
             parallelism: None,
             paused: false,
         };
-        Reading { at: at(second), sample }
+        Reading::new(at(second), sample)
     }
 }
 

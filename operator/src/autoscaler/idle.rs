@@ -1,14 +1,14 @@
-//! Sets each pod's deletion cost to its pending bytes, so that a scale-down removes idle pods first.
+//! Finds the pods that a scale-down can remove without cutting a job short, and gives them the lowest deletion cost.
 //!
-//! The bytes are those of connections from the pod's addresses, in the accounts of all `clusterRef` sources.
-//! The annotations remain after the option is disabled. If the costs cannot be read, Kubernetes picks the
-//! pods and the `ScaledDown` event says why.
+//! A pod's connections are those from its addresses, in the accounts of all `clusterRef` sources. While jobs run, a
+//! connected pod without an open pull request counts as working. The annotations are never removed. If the connections
+//! cannot be read, Kubernetes picks the pods and the `ScaledDown` event says why.
 
 use std::net::IpAddr;
 
-use crd::NatsAutoscaler;
 use crd::conditions::Reason;
 use crd::jetstream::options::ClusterRef;
+use crd::{FIELD_MANAGER, NatsAutoscaler};
 use k8s_openapi::api::core::v1::Pod;
 use kube::api::ListParams;
 use kube::{Api, ResourceExt};
@@ -16,65 +16,136 @@ use kube::{Api, ResourceExt};
 use super::target::Target;
 use crate::connection::problem::Problem;
 use crate::context::Context;
-use crate::sources::queue_groups::Pending;
+use crate::sources::queue_groups::{Client, Clients};
 use crate::sources::read;
+use crate::sources::running::Running;
 
 /// The annotation by which a ReplicaSet picks the cheapest of otherwise equal pods.
 pub const COST: &str = "controller.kubernetes.io/pod-deletion-cost";
 /// The most pods that are annotated. The others keep their cost.
 const PODS_MAX: u32 = 500;
+/// The cost of a working pod, on top of its pending bytes.
+const WORKING_COST: i64 = 1_000_000_000;
+/// The default of `terminationGracePeriodSeconds`.
+const GRACE_DEFAULT: i64 = 30;
 
-/// Writes the deletion costs of a target's pods before a scale-down.
-///
-/// # Errors
-/// If the pending bytes cannot be read, or a pod cannot be annotated.
-pub async fn rank(
-    context: &Context,
-    namespace: &str,
-    object: &NatsAutoscaler,
-    target: &Target,
-) -> Result<(), Problem> {
-    let Some(selector) = target.selector.as_deref().filter(|selector| !selector.is_empty()) else {
-        return Err(Problem::transient(Reason::NoSelector, "the scale subresource has no pod selector"));
-    };
-    let pods: Api<Pod> = Api::namespaced(context.client.clone(), namespace);
-    let pods = pods.list(&ListParams::default().labels(selector).limit(PODS_MAX)).await?.items;
-    let mut pending = Pending::new();
-    let mut seen: Vec<&ClusterRef> = Vec::new();
-    for reference in object.spec.sources.iter().filter_map(|source| source.cluster_ref.as_ref()) {
-        if !seen.contains(&reference) {
-            seen.push(reference);
-            for (address, bytes) in Box::pin(read::pending(&context.sources(), namespace, reference)).await? {
-                let sum = pending.entry(address).or_default();
-                *sum = sum.saturating_add(bytes);
-            }
-        }
-    }
-    for (name, cost) in changes(&pods, &pending) {
-        context.writer.annotate_pod(namespace, &name, COST, &cost.to_string()).await?;
-    }
-    Ok(())
+/// The pods of a target before a scale-down.
+#[derive(Default)]
+pub struct Survey {
+    pods: Vec<Pod>,
+    /// `None` if the pods are not ranked.
+    clients: Option<Clients>,
+    /// Why they cannot be ranked.
+    pub problem: Option<Problem>,
 }
 
-/// The pods whose cost has changed, with the new one. A pod without the annotation has cost 0.
-fn changes(pods: &[Pod], pending: &Pending) -> Vec<(String, i32)> {
-    let stays = pods.iter().filter(|pod| pod.metadata.deletion_timestamp.is_none());
-    let costs = stays.map(|pod| {
-        let status = pod.status.as_ref();
-        let all = status.and_then(|status| status.pod_ips.as_deref()).unwrap_or_default();
-        let bytes = all
-            .iter()
-            .filter_map(|ip| pending.get(&ip.ip.parse::<IpAddr>().ok()?))
-            .fold(0, |sum: i64, bytes| sum.saturating_add(*bytes));
-        (pod, i32::try_from(bytes.max(0)).unwrap_or(i32::MAX))
-    });
-    costs
-        .filter(|(pod, cost)| {
-            let written = pod.annotations().get(COST).map_or("0", String::as_str);
-            written != cost.to_string()
+impl Survey {
+    /// Reads what a scale-down has to know, which is nothing without `preferIdlePods` and running jobs.
+    pub async fn read(context: &Context, object: &NatsAutoscaler, target: &Target, running: Running) -> Self {
+        let mut survey = Self::default();
+        if object.spec.prefer_idle_pods || running.jobs > 0 {
+            survey.problem = survey.fill(context, object, target).await.err();
+        }
+        survey
+    }
+
+    async fn fill(
+        &mut self,
+        context: &Context,
+        object: &NatsAutoscaler,
+        target: &Target,
+    ) -> Result<(), Problem> {
+        let Some(selector) = target.selector.as_deref().filter(|selector| !selector.is_empty()) else {
+            return Err(Problem::transient(Reason::NoSelector, "the scale subresource has no pod selector"));
+        };
+        let namespace = object.namespace().unwrap_or_default();
+        let pods: Api<Pod> = Api::namespaced(context.client.clone(), &namespace);
+        self.pods = pods.list(&ListParams::default().labels(selector).limit(PODS_MAX)).await?.items;
+        let resource = &target.resource;
+        let obeys_costs =
+            resource.group == "apps" && matches!(resource.kind.as_str(), "Deployment" | "ReplicaSet");
+        if !obeys_costs || !object.spec.prefer_idle_pods && self.pods.iter().any(has_own_cost) {
+            return Ok(());
+        }
+        let mut clients = Clients::new();
+        let mut seen: Vec<&ClusterRef> = Vec::new();
+        for reference in object.spec.sources.iter().filter_map(|source| source.cluster_ref.as_ref()) {
+            if !seen.contains(&reference) {
+                seen.push(reference);
+                for (address, client) in
+                    Box::pin(read::clients(&context.sources(), &namespace, reference)).await?
+                {
+                    clients.entry(address).or_default().add(client);
+                }
+            }
+        }
+        self.clients = (!seen.is_empty()).then_some(clients);
+        Ok(())
+    }
+
+    /// The most pods that may be removed; `None` if any may, because the jobs end within the grace period.
+    #[must_use]
+    pub fn removable(&self, running: Running) -> Option<i32> {
+        let periods = self.pods.iter().filter_map(|pod| pod.spec.as_ref()?.termination_grace_period_seconds);
+        let grace = periods.min().unwrap_or(GRACE_DEFAULT);
+        (running.jobs > 0 && running.seconds >= grace as f64).then(|| self.idle(running))
+    }
+
+    /// The pods that are known to be idle and to go first.
+    fn idle(&self, running: Running) -> i32 {
+        let (working, mut idle): (Vec<_>, Vec<_>) =
+            self.pods.iter().partition(|pod| self.is_working(pod, running));
+        idle.retain(|pod| pod.metadata.deletion_timestamp.is_none());
+        // Only if each job has a pod without a pull request do the pods with one have no job.
+        let has_all_jobs = usize::try_from(running.jobs) == Ok(working.len());
+        // Kubernetes divides a scale-down between ReplicaSets, and removes unready pods before it considers costs.
+        let has_one_owner =
+            self.pods.windows(2).all(|two| two[0].owner_references() == two[1].owner_references());
+        let goes_first = working.iter().all(|pod| is_ready(pod)) || !idle.iter().any(|pod| is_ready(pod));
+        if has_all_jobs && has_one_owner && goes_first { i32::try_from(idle.len()).unwrap_or(0) } else { 0 }
+    }
+
+    fn is_working(&self, pod: &Pod, running: Running) -> bool {
+        running.jobs > 0 && self.client(pod).is_some_and(|client| !client.is_pulling)
+    }
+
+    /// The connections from all of a pod's addresses.
+    fn client(&self, pod: &Pod) -> Option<Client> {
+        let (clients, addresses) = (self.clients.as_ref()?, pod.status.as_ref()?.pod_ips.as_ref()?);
+        let found = addresses.iter().filter_map(|ip| clients.get(&ip.ip.parse::<IpAddr>().ok()?));
+        found.copied().reduce(|mut sum, client| {
+            sum.add(client);
+            sum
         })
-        .map(|(pod, cost)| (pod.name_any(), cost))
-        .collect()
+    }
+
+    /// The pods whose cost has to change, with the new one. A pod without the annotation has cost 0.
+    #[must_use]
+    pub fn changed_costs(&self, running: Running) -> Vec<(String, i32)> {
+        let ranked = self
+            .pods
+            .iter()
+            .filter(|pod| self.clients.is_some() && pod.metadata.deletion_timestamp.is_none());
+        let changed = |pod: &Pod| {
+            let bytes = self.client(pod).map_or(0, |client| client.pending_bytes.max(0));
+            let cost = bytes.saturating_add(if self.is_working(pod, running) { WORKING_COST } else { 0 });
+            let cost = i32::try_from(cost).unwrap_or(i32::MAX);
+            let written = pod.annotations().get(COST).map_or("0", String::as_str);
+            (written != cost.to_string()).then(|| (pod.name_any(), cost))
+        };
+        ranked.filter_map(changed).collect()
+    }
+}
+
+/// Whether the pod has a cost that the operator did not write. The application knows best which pods are busy.
+fn has_own_cost(pod: &Pod) -> bool {
+    pod.annotations().contains_key(COST)
+        && !pod.managed_fields().iter().any(|entry| entry.manager.as_deref() == Some(FIELD_MANAGER))
+}
+
+fn is_ready(pod: &Pod) -> bool {
+    let mut conditions = pod.status.iter().flat_map(|status| status.conditions.iter().flatten());
+    conditions.any(|condition| condition.type_ == "Ready" && condition.status == "True")
 }
 
 #[cfg(test)]
@@ -85,24 +156,32 @@ mod tests {
 
     fn pod(name: &str, ips: &[&str], cost: Option<&str>) -> Pod {
         let ips: Vec<_> = ips.iter().map(|ip| json!({ "ip": ip })).collect();
-        let mut pod = json!({ "metadata": { "name": name }, "status": { "podIPs": ips } });
+        let status = json!({ "podIPs": ips, "conditions": [{ "type": "Ready", "status": "True" }] });
+        let mut pod = json!({ "metadata": { "name": name }, "spec": { "containers": [] }, "status": status });
         if let Some(cost) = cost {
             pod["metadata"]["annotations"] = json!({ COST: cost });
         }
         serde_json::from_value(pod).unwrap()
     }
 
+    fn clients(all: &[(&str, i64, bool)]) -> Option<Clients> {
+        let client = |&(ip, pending_bytes, is_pulling): &(&str, i64, bool)| {
+            (ip.parse().unwrap(), Client { pending_bytes, is_pulling })
+        };
+        Some(all.iter().map(client).collect())
+    }
+
     #[test]
     fn a_pod_costs_the_pending_bytes_of_all_its_addresses() {
-        let pending = Pending::from([
-            ("10.0.0.1".parse().unwrap(), 7),
-            ("fd00::1".parse().unwrap(), 5),
-            ("10.0.0.2".parse().unwrap(), i64::MAX),
-            ("10.0.0.9".parse().unwrap(), 3),
+        let clients = clients(&[
+            ("10.0.0.1", 7, false),
+            ("fd00::1", 5, false),
+            ("10.0.0.2", i64::MAX, false),
+            ("10.0.0.9", 3, false),
         ]);
         let mut going = pod("going", &["10.0.0.9"], None);
         going.metadata.deletion_timestamp = serde_json::from_value(json!("2026-01-01T00:00:00Z")).unwrap();
-        let pods = [
+        let pods = vec![
             pod("both", &["10.0.0.1", "fd00:0::1"], Some("4")),
             pod("most", &["10.0.0.2"], None),
             pod("written", &["10.0.0.1"], Some("7")),
@@ -112,6 +191,30 @@ mod tests {
             going,
         ];
         let expected = [("both", 12), ("most", i32::MAX), ("idle-now", 0)];
-        assert_eq!(changes(&pods, &pending), expected.map(|(name, cost)| (name.to_owned(), cost)));
+        let changed = Survey { pods, clients, problem: None }.changed_costs(Running::default());
+        assert_eq!(changed, expected.map(|(name, cost)| (name.to_owned(), cost)));
+    }
+
+    #[test]
+    fn during_a_job_that_may_outlast_the_grace_period_only_pods_known_to_be_idle_go() {
+        let removable = |jobs, seconds, change: fn(&mut Survey)| {
+            let pods = ["10.0.0.1", "10.0.0.2", "10.0.0.3"].map(|ip| pod(ip, &[ip], None)).to_vec();
+            let clients = clients(&[("10.0.0.1", 0, false), ("10.0.0.2", 0, true)]);
+            let mut survey = Survey { pods, clients, problem: None };
+            change(&mut survey);
+            survey.removable(Running { jobs, workers: jobs, seconds })
+        };
+        assert_eq!(removable(1, 29.0, |_| ()), None);
+        assert_eq!(removable(1, 30.0, |_| ()), Some(2));
+        assert_eq!(removable(2, 30.0, |_| ()), Some(0), "a pod that pulls has a job too");
+        assert_eq!(removable(1, 30.0, |survey| survey.clients = None), Some(0));
+        let unready = |survey: &mut Survey| survey.pods[0].status.as_mut().unwrap().conditions = None;
+        assert_eq!(removable(1, 30.0, unready), Some(0));
+        let rolling = |survey: &mut Survey| survey.pods[0].owner_references_mut().push(Default::default());
+        assert_eq!(removable(1, 30.0, rolling), Some(0));
+        let patient = |survey: &mut Survey| {
+            survey.pods[0].spec.as_mut().unwrap().termination_grace_period_seconds = Some(600);
+        };
+        assert_eq!((removable(1, 599.0, patient), removable(1, 600.0, patient)), (None, Some(2)));
     }
 }

@@ -174,7 +174,7 @@ mod tests {
             parallelism: None,
             paused: false,
         };
-        Reading { at: at(second), sample }
+        Reading::new(at(second), sample)
     }
 
     /// The service rate of each source after one more poll.
@@ -212,7 +212,7 @@ mod tests {
             let mut memory = Memory::new(at(0), 2, None);
             let mut poll = |second, sources: &[Source], slow: SlowMembers| {
                 let sample = Sample::Group { members: Counts::new(), slow, published: Published::new() };
-                let reading = Reading { at: at(second), sample };
+                let reading = Reading::new(at(second), sample);
                 let track = &mut memory.follow(at(second), sources)[0].track;
                 need::need(&sources[0], track, &reading, 2).unwrap().step
             };

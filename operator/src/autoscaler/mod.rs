@@ -1,6 +1,6 @@
 //! The NatsAutoscaler controller: polls the sources, computes the replicas and scales the target.
 //!
-//! An unreadable source does not count as zero, so it suspends scale-down. The decision is a pure function of the
+//! A source that is unreadable, even in part, suspends scale-down. The decision is a pure function of the
 //! readings and of a history that is restored from the status after a restart.
 
 pub mod conflict;

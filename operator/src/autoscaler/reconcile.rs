@@ -15,15 +15,15 @@ use kube::{Api, Resource, ResourceExt};
 use parking_lot::Mutex;
 
 use super::decide::{self, Known};
+use super::idle::{COST, Survey};
 use super::memory::Memory;
 use super::plan::Plan;
 use super::report::{self, Outcome};
 use super::target::{self, Kinds};
-use super::{conflict, idle, stale};
+use super::{conflict, stale};
 use crate::connection::problem::Problem;
 use crate::context::Context;
 use crate::error::{Error, with_deadline};
-use crate::sources::need;
 use crate::sources::read::{self, Link};
 
 /// How long the result of a check for other autoscalers is cached.
@@ -232,26 +232,55 @@ async fn poll_and_write(
     let readings = join_all(read).await;
     let sources = &object.spec.sources;
     for ((source, followed), reading) in sources.iter().zip(memory.follow(now, sources)).zip(readings) {
-        outcome.sources.push(match reading {
-            Ok(reading) => need::need(source, &mut followed.track, &reading, found.present).map_or_else(
-                || Known::Unknown(format!("{}: a rate needs two polls", source.describe())),
-                Known::Need,
+        let (known, problem) = match reading {
+            Ok(reading) => (
+                Some(Known::of(source, &mut followed.track, &reading, found.present)),
+                reading.gap.map(|gap| Problem::transient(Reason::Unreachable, gap)),
             ),
             Err(Problem::Operator(error @ Error::Stopped(_))) => return Err(error),
-            Err(problem) => {
-                let outage = Box::pin(read::planned_outage(&reader, &namespace, source, &problem, now)).await;
-                let (reason, text) = match outage {
+            Err(problem) => (None, Some(problem)),
+        };
+        let mut text = String::new();
+        if let Some(problem) = problem {
+            let reason;
+            (reason, text) =
+                match Box::pin(read::planned_outage(&reader, &namespace, source, &problem, now)).await {
                     Some(outage) => (outage.reason(), outage.explain(&problem.to_string())),
                     None => stale::judge(&problem, (followed.read_at(), Timestamp::now()), interval),
                 };
-                outcome.source_reason = outcome.source_reason.or(Some(reason));
-                Known::Unknown(format!("{}: {text}", source.describe()))
-            }
-        });
+            outcome.source_reason = outcome.source_reason.or(Some(reason));
+        }
+        outcome
+            .sources
+            .push(known.unwrap_or_else(|| Known::Unknown(format!("{}: {text}", source.describe()))));
     }
-    let decision = decide::decide(plan, now, found.wanted, &outcome.sources, memory);
-    outcome.decision = Some(decision);
-    if decision.desired == found.wanted || outcome.conflict.is_some() || object.paused() {
+    outcome.decision = Some(decide::decide(plan, now, found.wanted, &outcome.sources, memory));
+    if outcome.conflict.is_some() || object.paused() {
+        return Ok(());
+    }
+    scale(context, (object, &found), plan, poll, (now, outcome)).await
+}
+
+/// Sets the target's replicas as decided, as far as running jobs allow.
+async fn scale(
+    context: &Context,
+    (object, found): (&NatsAutoscaler, &target::Target),
+    plan: &Plan,
+    poll: &mut PollState,
+    (now, outcome): (Timestamp, &mut Outcome),
+) -> Result<(), Error> {
+    let Some(decision) = &mut outcome.decision else { return Ok(()) };
+    let (running, mut survey) = (decide::running(&outcome.sources), Survey::default());
+    if decision.desired < found.wanted {
+        survey = Box::pin(Survey::read(context, object, found, running)).await;
+        if let Some(removable) = survey.removable(running) {
+            // An earlier scale-down may be about to remove some of these pods.
+            let kept = found.present.max(found.wanted) - removable;
+            *decision = decision.sparing(kept.min(found.wanted), plan.limits(now));
+        }
+    }
+    let desired = decision.desired;
+    if desired == found.wanted {
         return Ok(());
     }
     // Another autoscaler may have appeared since the cached check.
@@ -260,31 +289,23 @@ async fn poll_and_write(
     if outcome.conflict.is_some() {
         return Ok(());
     }
-    scale(context, object, &found, decision.desired, outcome).await?;
-    if outcome.scaled {
-        memory.changed(now, decision.desired - found.wanted);
-    }
-    Ok(())
-}
-
-/// Sets the target's replicas.
-async fn scale(
-    context: &Context,
-    object: &NatsAutoscaler,
-    found: &target::Target,
-    desired: i32,
-    outcome: &mut Outcome,
-) -> Result<(), Error> {
     let namespace = object.namespace().ok_or(Error::Incomplete("namespace"))?;
-    if object.spec.prefer_idle_pods && desired < found.wanted {
-        // A failure to rank the pods is reported, and does not prevent the scale-down.
-        match idle::rank(context, &namespace, object, found).await {
-            Err(Problem::Operator(error @ Error::Stopped(_))) => return Err(error),
-            ranked => outcome.unranked = ranked.err().map(|problem| problem.to_string()),
+    outcome.unranked = survey.problem.as_ref().map(ToString::to_string);
+    for (pod, cost) in survey.changed_costs(running) {
+        match context.writer.annotate_pod(&namespace, &pod, COST, &cost.to_string()).await {
+            Ok(()) => {}
+            // The costs are essential only while a job may outlast the grace period.
+            Err(error) if matches!(error, Error::Stopped(_)) || survey.removable(running).is_some() => {
+                return Err(error);
+            }
+            Err(error) => outcome.unranked = Some(error.to_string()),
         }
     }
     let name = &object.spec.scale_target_ref.name;
     outcome.scaled = target::write(context, &namespace, name, found, desired).await?;
+    if let Some(memory) = poll.memory.as_mut().filter(|_| outcome.scaled) {
+        memory.changed(now, desired - found.wanted);
+    }
     Ok(())
 }
 
@@ -357,7 +378,7 @@ fn record(context: &Context, object: &NatsAutoscaler, outcome: &Outcome, status:
     let Some(decision) = outcome.decision else { return };
     metrics.autoscaling.desired.with_label_values(&labels).set(i64::from(decision.desired));
     for (source, known) in object.spec.sources.iter().zip(&outcome.sources) {
-        if let Known::Need(need) = known {
+        if let Some(need) = known.need() {
             let source = source.describe();
             metrics.autoscaling.value.with_label_values(&[&namespace, &name, &source]).set(need.value);
         }

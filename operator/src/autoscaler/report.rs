@@ -116,7 +116,7 @@ fn sources(
     let entry = |(at, source): (usize, &crd::nats_autoscaler::source::Source)| {
         let name = source.describe();
         match outcome.sources.get(at) {
-            Some(Known::Need(need)) => SourceStatus {
+            Some(known @ (Known::Need(need) | Known::Partial(need, _))) => SourceStatus {
                 name,
                 value: Some(need.value),
                 rate: whole(need.rate),
@@ -124,7 +124,7 @@ fn sources(
                 useful_replicas: need.useful.map(Useful::replicas),
                 desired: Some(need.capped().ceil() as i32),
                 last_read: Some(Time(now)),
-                error: None,
+                error: known.problem().cloned(),
             },
             // The last values stay, with their time.
             Some(Known::Unknown(problem)) => SourceStatus {
@@ -222,7 +222,7 @@ fn scaling(object: &NatsAutoscaler, outcome: &Outcome) -> Finding {
     let current = outcome.current.unwrap_or(0);
     let (reason, text) = match decision.reason {
         Cause::Paused => return condition(false, Reason::Paused, "spec.paused is set".to_owned()),
-        Cause::Hold => (Reason::Hold, "a source cannot be read, so scale-down is suspended"),
+        Cause::Hold => (Reason::Hold, "a source cannot be read in full, so scale-down is suspended"),
         Cause::Fallback => (Reason::Fallback, "a source keeps failing, so fallback.replicas is the minimum"),
         Cause::AboveTarget => (Reason::AboveTarget, "load is above the target"),
         Cause::BelowTarget => (Reason::BelowTarget, "load is below the target"),
@@ -231,6 +231,10 @@ fn scaling(object: &NatsAutoscaler, outcome: &Outcome) -> Finding {
             (Reason::LimitedByOrdering, "the ordering keys cannot occupy more replicas")
         }
         Cause::HeldBack(obstacle) => (Reason::HeldBack, obstacle.describe()),
+        Cause::JobsRunning => (
+            Reason::JobsRunning,
+            "scale-down waits for workers that have a job, or whose job may outlast terminationGracePeriodSeconds",
+        ),
         Cause::Idle if decision.desired == 0 => (Reason::ScaledToZero, "there is no work"),
         Cause::Idle => (Reason::Idle, "there is no work"),
     };
@@ -246,10 +250,7 @@ fn metrics(outcome: &Outcome) -> Option<Finding> {
     if outcome.sources.is_empty() {
         return None;
     }
-    let unknown = outcome.sources.iter().find_map(|source| match source {
-        Known::Unknown(problem) => Some(problem),
-        Known::Need(_) => None,
-    });
+    let unknown = outcome.sources.iter().find_map(Known::problem);
     Some(match (unknown, outcome.source_reason) {
         (None, _) => finding(ConditionType::MetricsAvailable, true, Reason::Read, "every source was read"),
         (Some(problem), Some(reason)) => {
@@ -281,10 +282,7 @@ fn active(outcome: &Outcome) -> Option<Finding> {
 
 /// Describes the source with the highest demand.
 fn work(outcome: &Outcome) -> String {
-    let needs = outcome.sources.iter().filter_map(|source| match source {
-        Known::Need(need) => Some(need),
-        Known::Unknown(_) => None,
-    });
+    let needs = outcome.sources.iter().filter_map(Known::need);
     let most = needs.max_by(|one, other| one.capped().total_cmp(&other.capped()));
     most.map_or_else(String::new, describe)
 }

@@ -56,7 +56,7 @@ impl Model {
             model.advance(now, load, &mut random);
             if second % 5 == 0 {
                 let (reading, replicas) =
-                    (Reading { at, sample: model.sample(now, fault) }, model.workers.len() as i32);
+                    (Reading::new(at, model.sample(now, fault)), model.workers.len() as i32);
                 let known = Known::Need(need(&spec.sources[0], &mut track, &reading, replicas).unwrap());
                 let decision = decide(&plan, at, replicas, &[known], &mut memory);
                 memory.changed(at, decision.desired - replicas);

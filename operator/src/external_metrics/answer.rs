@@ -224,6 +224,10 @@ async fn read(state: &State, query: &Query, poll: &mut PollState) -> Result<Answ
     let reading =
         Box::pin(read::read(&context.sources(), namespace, source, &mut poll.link, POLL_INTERVAL)).await;
     let answer = reading.map_err(|problem| refused(&problem)).and_then(|reading| {
+        // A HorizontalPodAutoscaler would scale down on a partial value.
+        if let Some(gap) = reading.gap {
+            return Err(unavailable(gap));
+        }
         let at = reading.at;
         let quantity = quantity(query, &mut poll.track, reading)
             .ok_or_else(|| unavailable("a rate needs two polls: retry shortly"))?;
@@ -250,7 +254,7 @@ fn quantity(query: &Query, track: &mut Track, reading: Reading) -> Option<String
             let limit = if *ack_pending_max > 0 { *ack_pending_max } else { i64::MAX };
             Some(parallelism.unwrap_or_else(|| pending.saturating_add(*ack_pending).min(limit)).to_string())
         }
-        (Metric::StreamMessages, Sample::Stream { messages }) => Some(messages.to_string()),
+        (Metric::StreamMessages, Sample::Stream { messages, .. }) => Some(messages.to_string()),
         (Metric::QueueGroupPendingBytes | Metric::ServiceUtilisation, _) => {
             let value = need::need(&query.source, track, &reading, 1)?.value;
             // A percentage is so many hundredths.
@@ -320,7 +324,7 @@ mod tests {
                 parallelism,
                 paused: false,
             };
-            let reading = Reading { at: Timestamp::UNIX_EPOCH, sample };
+            let reading = Reading::new(Timestamp::UNIX_EPOCH, sample);
             assert_eq!(quantity(&query, &mut Track::default(), reading).as_deref(), Some(expected));
         }
     }
@@ -335,6 +339,7 @@ mod tests {
                 instances: BTreeMap::from([("i".to_owned(), (0, busy * 1_000_000_000))]),
                 published: BTreeMap::new(),
             },
+            gap: None,
         };
         let mut track = Track::default();
         assert_eq!(quantity(&query, &mut track, reading(0, 0)), None);

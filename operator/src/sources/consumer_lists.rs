@@ -72,7 +72,7 @@ impl Lists {
             }
         }
         let list = board.list.as_ref()?;
-        list.samples.get(name).map(|sample| Reading { at: list.at, sample: sample.clone() })
+        list.samples.get(name).map(|sample| Reading::new(list.at, sample.clone()))
     }
 
     fn board(&self, stream: &str) -> Arc<tokio::sync::Mutex<Board>> {

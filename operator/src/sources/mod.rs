@@ -4,4 +4,5 @@ pub mod consumer_lists;
 pub mod need;
 pub mod queue_groups;
 pub mod read;
+pub mod running;
 pub mod wait_time;

@@ -8,6 +8,7 @@ use crd::common::Duration;
 use crd::nats_autoscaler::source::{Count, SlowConsumers, Source};
 use k8s_openapi::jiff::Timestamp;
 
+use super::running::{Running, Tracker};
 use super::wait_time::{Estimator, Obstacle, Queue};
 
 /// The weight of the newest rate in the moving average.
@@ -22,6 +23,16 @@ pub struct Reading {
     pub at: Timestamp,
     /// The sample.
     pub sample: Sample,
+    /// Why the sample lacks the share of some servers; `None` if it is complete.
+    pub gap: Option<String>,
+}
+
+impl Reading {
+    /// A complete reading.
+    #[must_use]
+    pub const fn new(at: Timestamp, sample: Sample) -> Self {
+        Self { at, sample, gap: None }
+    }
 }
 
 /// Two counters for each worker, by its id.
@@ -61,6 +72,8 @@ pub enum Sample {
     Stream {
         /// Their number.
         messages: i64,
+        /// The work in progress of its consumers, if it is a work queue.
+        queue: Queue,
     },
     /// A queue group, with each member's pending bytes and delivered messages.
     Group {
@@ -106,6 +119,7 @@ pub struct Track {
     arrivals: Option<f64>,
     service_rate: Option<f64>,
     wait_time: Estimator,
+    running: Tracker,
 }
 
 impl Track {
@@ -114,10 +128,16 @@ impl Track {
     pub fn read_at(&self) -> Option<Timestamp> {
         self.last.as_ref().map(|reading| reading.at)
     }
+
+    /// Whether the last reading lacked some servers, so that the next rate will too.
+    #[must_use]
+    pub fn has_gap(&self) -> bool {
+        self.last.as_ref().is_some_and(|reading| reading.gap.is_some())
+    }
 }
 
 /// The demand of a source.
-#[derive(Clone, Copy, Debug, PartialEq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq)]
 pub struct Need {
     /// Replicas, before they are rounded.
     pub replicas: f64,
@@ -135,6 +155,8 @@ pub struct Need {
     pub useful: Option<Useful>,
     /// Why `replicas` is lower than the waiting jobs call for.
     pub obstacle: Option<Obstacle>,
+    /// The jobs in progress, as far as the servers know them.
+    pub running: Running,
 }
 
 impl Need {
@@ -183,18 +205,18 @@ pub fn need(source: &Source, track: &mut Track, reading: &Reading, replicas: i32
     let last = track.last.replace(reading.clone()).filter(|last| last.at < reading.at);
     let seconds = last.as_ref().map(|last| reading.at.duration_since(last.at).as_secs_f64());
     match &reading.sample {
-        Sample::Consumer { .. } => consumer(source, track, last.as_ref(), (reading, seconds), replicas),
-        Sample::Stream { messages } => {
+        Sample::Consumer { queue, .. } => {
+            let running = track.running.observe(reading.at, queue, replicas);
+            Some(Need { running, ..consumer(source, track, last.as_ref(), (reading, seconds), replicas)? })
+        }
+        Sample::Stream { messages, queue } => {
             let workqueue = source.workqueue.as_ref()?;
             Some(Need {
                 replicas: float(*messages) / float(workqueue.target.max(1)),
-                step: None,
                 active: *messages > workqueue.activation_threshold,
                 value: *messages,
-                rate: None,
-                service_rate: None,
-                useful: None,
-                obstacle: None,
+                running: track.running.observe(reading.at, queue, replicas),
+                ..Need::default()
             })
         }
         Sample::Group { .. } => group(source, track, last.as_ref(), reading, (seconds, replicas)),
@@ -227,16 +249,13 @@ fn consumer(
     let backlog = pending + ack_pending;
     let worked = learn(track, last, (created, backlog, acknowledged), seconds, replicas);
     let idle = Need {
-        replicas: 0.0,
-        step: None,
-        active: false,
         value: backlog,
-        obstacle: None,
         rate: track.arrivals,
         service_rate: track.service_rate,
         // The backlog is shared by all members, so the total is compared with the target for one.
         useful: (ack_pending_max > 0 && ack_pending >= ack_pending_max && replicas > 0)
             .then_some(Useful::AckPending(replicas)),
+        ..Need::default()
     };
     if paused {
         return Some(idle);
@@ -336,10 +355,15 @@ fn growth(before: &Counts, now: &Counts, of: impl Fn(&(i64, i64)) -> i64) -> i64
         .fold(0, i64::saturating_add)
 }
 
-/// The messages published since the last poll. A new counter counts in full.
-fn published_since(before: &Published, now: &Published) -> i64 {
+/// The messages published since the `last` poll. A new counter counts in full, unless that poll may have missed it.
+fn published_since(last: &Reading, now: &Published) -> i64 {
+    let (Sample::Group { published: before, .. } | Sample::Service { published: before, .. }) = &last.sample
+    else {
+        return 0;
+    };
+    let start = |count| before.get(count).copied().or_else(|| last.gap.is_none().then_some(0));
     now.iter()
-        .map(|(count, published)| (published - before.get(count).copied().unwrap_or(0)).max(0))
+        .filter_map(|(count, published)| Some((published - start(count)?).max(0)))
         .fold(0, i64::saturating_add)
 }
 
@@ -352,12 +376,11 @@ fn group(
 ) -> Option<Need> {
     let settings = source.queue_group.as_ref()?;
     let Sample::Group { members, slow, published } = &reading.sample else { return None };
-    if let (Some(Sample::Group { members: before, published: published_before, .. }), Some(seconds)) =
-        (last.map(|last| &last.sample), seconds)
+    if let Some((last, seconds)) = last.zip(seconds)
+        && let Sample::Group { members: before, .. } = &last.sample
     {
         // Each message goes to one member, and counts as published even without one.
-        let come =
-            growth(before, members, |counts| counts.1).max(published_since(published_before, published));
+        let come = growth(before, members, |counts| counts.1).max(published_since(last, published));
         track.arrivals = Some(float(come) / seconds);
     }
     // A cached answer gives the previous result.
@@ -366,32 +389,30 @@ fn group(
     // Without activation, the group never scales to zero.
     let active = settings.activation.is_none() || pending > 0 || rate? > 0.0;
     if let Some(settings) = &settings.slow_consumers {
-        return Some(Need { rate, active, ..cut_off(settings, last, slow, replicas) });
+        return Some(Need { rate, active, ..cut_off(settings, last.zip(seconds), slow, replicas) });
     }
     let replicas = match (settings.pending_bytes_per_member, settings.message_rate_per_member) {
         (Some(target), _) => float(pending) / float(target.max(1)),
         (None, Some(target)) => rate? / float(target.max(1)),
         (None, None) => return None,
     };
-    Some(Need {
-        replicas,
-        step: None,
-        active,
-        value: pending,
-        rate,
-        service_rate: None,
-        useful: None,
-        obstacle: None,
-    })
+    Some(Need { replicas, active, value: pending, rate, ..Need::default() })
 }
 
 /// Adds one replica for each slow consumer since the last poll, holds while one is recent, and then removes one.
-fn cut_off(settings: &SlowConsumers, last: Option<&Reading>, slow: &SlowMembers, replicas: i32) -> Need {
+fn cut_off(
+    settings: &SlowConsumers,
+    last: Option<(&Reading, f64)>,
+    slow: &SlowMembers,
+    replicas: i32,
+) -> Need {
     let window = settings.window.parse().map_or(u64::MAX, |window| window.as_secs());
     let recent = slow.values().filter(|age| **age <= window).count();
-    let fresh = match last.map(|last| &last.sample) {
-        Some(Sample::Group { slow: before, .. }) => {
-            slow.keys().filter(|member| !before.contains_key(*member)).count()
+    let fresh = match last {
+        Some((Reading { sample: Sample::Group { slow: before, .. }, gap, .. }, seconds)) => {
+            // A server that the last poll missed brings back its older disconnects.
+            let is_new = |age: u64| gap.is_none() || age as f64 <= seconds;
+            slow.iter().filter(|(member, age)| !before.contains_key(*member) && is_new(**age)).count()
         }
         // Disconnects before the first poll may have been dealt with already.
         _ => 0,
@@ -405,23 +426,16 @@ fn cut_off(settings: &SlowConsumers, last: Option<&Reading>, slow: &SlowMembers,
         step: Some(step),
         active: true,
         value: i64::try_from(recent).unwrap_or(i64::MAX),
-        rate: None,
-        service_rate: None,
-        useful: None,
-        obstacle: None,
+        ..Need::default()
     }
 }
 
 fn service(source: &Source, last: Option<&Reading>, reading: &Reading, seconds: Option<f64>) -> Option<Need> {
     let settings = source.service.as_ref()?;
     let Sample::Service { instances, published } = &reading.sample else { return None };
-    let Some(Sample::Service { instances: before, published: published_before }) =
-        last.map(|last| &last.sample)
-    else {
-        return None;
-    };
-    let seconds = seconds?;
-    let come = growth(before, instances, |counts| counts.0).max(published_since(published_before, published));
+    let (last, seconds) = last.zip(seconds)?;
+    let Sample::Service { instances: before, .. } = &last.sample else { return None };
+    let come = growth(before, instances, |counts| counts.0).max(published_since(last, published));
     let rate = float(come) / seconds;
     // Replicas that would be busy all the time.
     let busy = float(growth(before, instances, |counts| counts.1)) / NANOS / seconds;
@@ -434,14 +448,11 @@ fn service(source: &Source, last: Option<&Reading>, reading: &Reading, seconds: 
     let percent = (busy * 100.0 / float(i64::try_from(instances.len()).unwrap_or(1).max(1))) as i64;
     Some(Need {
         replicas,
-        step: None,
         // Without activation, the service never scales to zero.
         active: settings.activation.is_none() || rate > 0.0 || busy > 0.0,
         value: percent,
         rate: Some(rate),
-        service_rate: None,
-        useful: None,
-        obstacle: None,
+        ..Need::default()
     })
 }
 
@@ -456,7 +467,7 @@ mod tests {
     }
 
     fn reading(second: i64, sample: Sample) -> Reading {
-        Reading { at: Timestamp::from_second(second).unwrap(), sample }
+        Reading::new(Timestamp::from_second(second).unwrap(), sample)
     }
 
     fn of_consumer(second: i64, pending: i64, ack_pending: i64, acknowledged: i64) -> Reading {
@@ -666,6 +677,30 @@ mod tests {
             "bytes on their way"
         );
         assert_eq!(ask(70, &[("1", 0, 400)], &[("one", 371)]), Some((0.0, false)));
+    }
+
+    #[test]
+    fn a_server_that_answers_again_brings_no_burst() {
+        let source = source(json!({"queueGroup":
+            {"subject": "a", "queue": "q", "slowConsumers": {"window": "60s"}, "activation": "NoResponders"}}));
+        let after = |gap: Option<&str>| {
+            let poll = |second, slow: &[(&str, u64)], counts: &[(&str, i64)]| {
+                let slow = slow.iter().map(|(id, age)| ((*id).to_owned(), *age)).collect();
+                let published = counts.iter().map(|(id, count)| ((*id).to_owned(), *count)).collect();
+                reading(second, Sample::Group { members: Counts::new(), slow, published })
+            };
+            let mut track = Track::default();
+            need(
+                &source,
+                &mut track,
+                &Reading { gap: gap.map(str::to_owned), ..poll(0, &[], &[("a", 0)]) },
+                1,
+            );
+            let next = poll(10, &[("b/1", 50), ("b/2", 3)], &[("a", 20), ("b", 9000)]);
+            need(&source, &mut track, &next, 1).map(|need| (need.rate, need.step))
+        };
+        assert_eq!(after(Some("b is down")), Some((Some(2.0), Some(1))));
+        assert_eq!(after(None), Some((Some(902.0), Some(2))), "b is new");
     }
 
     #[test]

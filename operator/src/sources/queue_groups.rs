@@ -1,7 +1,8 @@
 //! Reads queue group members and publish counts through the system account. All sources in an account share each
 //! request.
 //!
-//! Only the requested parts of an answer are cached, and only while a source uses them.
+//! Only the requested parts of an answer are cached, and only while a source uses them. A reading succeeds if any
+//! server answers, and then says that it lacks the others.
 
 use std::collections::{HashMap, HashSet};
 use std::hash::Hash;
@@ -12,7 +13,7 @@ use std::time::{Duration, Instant};
 use api::monitor::SubDetail;
 use crd::conditions::Reason;
 use crd::nats_autoscaler::source::QueueGroupSource;
-use futures::future::try_join_all;
+use futures::future::{join_all, try_join_all};
 use k8s_openapi::jiff::Timestamp;
 use parking_lot::Mutex;
 
@@ -25,9 +26,32 @@ use crate::nats::system;
 const ANSWER_AGE_MAX: Duration = Duration::from_secs(10);
 /// The start of a server's close reason for a slow consumer.
 const SLOW_REASON: &str = "Slow Consumer";
+/// The start of the reply subjects of client libraries.
+const INBOX: &str = "_INBOX";
 
-/// Pending bytes by client address.
-pub type Pending = HashMap<IpAddr, i64>;
+/// The connections by client address.
+pub type Clients = HashMap<IpAddr, Client>;
+
+/// The connections from one address.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Client {
+    /// The bytes that the servers buffer for them.
+    pub pending_bytes: i64,
+    /// Whether one subscribes to a single reply subject. A worker that fetches one job at a time does so only until it
+    /// has a job. Other requests share a wildcard subscription.
+    pub is_pulling: bool,
+}
+
+impl Client {
+    /// Adds further connections.
+    pub const fn add(&mut self, other: Self) {
+        self.pending_bytes = self.pending_bytes.saturating_add(other.pending_bytes);
+        self.is_pulling |= other.is_pulling;
+    }
+}
+
+/// Why a result lacks the share of some servers; `None` if it is complete.
+pub type Gap = Option<String>;
 
 /// The accounts that sources use, by cluster and name.
 #[derive(Default)]
@@ -79,7 +103,7 @@ impl Account {
     /// Reads a group that is read each `interval`, at all servers.
     ///
     /// # Errors
-    /// When a server does not answer, or the group has no members.
+    /// When no server answers, or the group has no members.
     pub async fn read(
         &self,
         targets: &[Target],
@@ -88,68 +112,101 @@ impl Account {
     ) -> Result<Reading, Problem> {
         let group = Group { subject: source.subject.clone(), queue: source.queue.clone() };
         let read = async |wanted: &Wanted<Group>| members(targets, &self.name, wanted).await;
-        let (at, members) = self.members.find(&group, Duration::ZERO, interval, read).await?;
+        let (at, members, mut gap) = self.members.find(&group, Duration::ZERO, interval, read).await?;
         let slow = match &source.slow_consumers {
             Some(settings) => {
                 let window = settings.window.parse().unwrap_or(Duration::MAX);
                 let read = async |wanted: &Wanted<Group>| cut_off(targets, &self.name, wanted).await;
-                let (_, mut slow) = self.slow.find(&group, window, interval, read).await?;
+                let (_, mut slow, other_gap) = self.slow.find(&group, window, interval, read).await?;
+                gap = gap.or(other_gap);
                 // Another source may have requested a longer period.
                 slow.retain(|_, ago| *ago <= window.as_secs());
                 slow
             }
             None => SlowMembers::new(),
         };
-        let published = match source.activation {
+        let (published, other_gap) = match source.activation {
             Some(_) => self.published(targets, std::slice::from_ref(&source.subject), interval).await?,
-            None => Published::new(),
+            None => (Published::new(), None),
         };
-        if members.is_empty() && slow.is_empty() && source.activation.is_none() {
+        let gap = gap.or(other_gap);
+        if members.is_empty() && slow.is_empty() && source.activation.is_none() && gap.is_none() {
             let text = format!("queue group {} of {} has no members", group.queue, group.subject);
             return Err(Problem::transient(Reason::SourceMissing, text));
         }
-        Ok(Reading { at, sample: Sample::Group { members, slow, published } })
+        Ok(Reading { at, sample: Sample::Group { members, slow, published }, gap })
     }
 
     /// Reads what is published to subjects that are read each `interval`, at all servers.
     ///
     /// # Errors
-    /// When a server does not answer, or does not count.
+    /// When no server answers, or one cannot count a subject.
     pub async fn published(
         &self,
         targets: &[Target],
         subjects: &[String],
         interval: Duration,
-    ) -> Result<Published, Problem> {
-        let mut all = Published::new();
+    ) -> Result<(Published, Gap), Problem> {
+        let (mut all, mut gap) = (Published::new(), None);
         for subject in subjects {
             let read = async |wanted: &Wanted<String>| published(targets, &self.name, wanted).await;
-            let (_, heard) = self.published.find(subject, Duration::ZERO, interval, read).await?;
+            let (_, heard, other_gap) = self.published.find(subject, Duration::ZERO, interval, read).await?;
             if let Some(error) = heard.error {
                 return Err(Problem::transient(Reason::NatsError, format!("{subject}: {error}")));
             }
             all.extend(heard.counts);
+            gap = gap.or(other_gap);
         }
-        Ok(all)
+        Ok((all, gap))
     }
 }
 
-/// The pending bytes of an account's connections, by client address.
+/// An account's connections, by client address.
 ///
 /// # Errors
 /// When a server does not answer.
-pub async fn pending(targets: &[Target], account: &Account) -> Result<Pending, Problem> {
+pub async fn clients(targets: &[Target], account: &Account) -> Result<Clients, Problem> {
     let ask = targets.iter().map(|target| system::connections(target, &account.name));
-    let mut pending = Pending::new();
+    let mut clients = Clients::new();
     for (_, connections) in try_join_all(ask).await? {
         for connection in connections {
             if let Ok(address) = connection.ip.parse() {
-                let sum = pending.entry(address).or_default();
-                *sum = sum.saturating_add(connection.pending_bytes);
+                let is_inbox = |sub: &SubDetail| {
+                    sub.subject.starts_with(INBOX) && subject::is_literal(sub.subject.as_bytes())
+                };
+                let is_pulling = connection.subscriptions_list_detail.iter().any(is_inbox);
+                clients
+                    .entry(address)
+                    .or_default()
+                    .add(Client { pending_bytes: connection.pending_bytes, is_pulling });
             }
         }
     }
-    Ok(pending)
+    Ok(clients)
+}
+
+/// The answers of the servers that gave one.
+///
+/// # Errors
+/// If none did.
+async fn ask_each<T>(
+    requests: impl Iterator<Item = impl Future<Output = Result<T, Error>>>,
+) -> Result<(Vec<T>, Gap), Error> {
+    let (mut answers, mut errors) = (Vec::new(), Vec::new());
+    for result in join_all(requests).await {
+        match result {
+            Ok(answer) => answers.push(answer),
+            Err(error) => errors.push(error),
+        }
+    }
+    let (failed, asked) = (errors.len(), errors.len() + answers.len());
+    match errors.pop() {
+        Some(error) if answers.is_empty() => Err(error),
+        error => Ok((
+            answers,
+            error.map(|it| format!("{failed} of {asked} servers did not answer: {}", it.public())),
+        )),
+    }
 }
 
 /// A subject and a queue group name.
@@ -186,9 +243,12 @@ enum Last<K, T> {
     None,
     Answer {
         asked: Instant,
+        /// When the last server answered or timed out.
+        known: Instant,
         at: Timestamp,
         wanted: Wanted<K>,
         told: HashMap<K, T>,
+        gap: Gap,
     },
     /// When the last request failed, and why.
     Failed {
@@ -206,17 +266,17 @@ impl<K: Clone + Eq + Hash, T: Clone + Default> Board<K, T> {
         key: &K,
         back: Duration,
         interval: Duration,
-        read: impl AsyncFnOnce(&Wanted<K>) -> Result<HashMap<K, T>, Problem>,
-    ) -> Result<(Timestamp, T), Problem> {
+        read: impl AsyncFnOnce(&Wanted<K>) -> Result<(HashMap<K, T>, Gap), Problem>,
+    ) -> Result<(Timestamp, T, Gap), Problem> {
         let came = Instant::now();
         self.want(key, back, came + interval * 2);
         let mut last = self.last.lock().await;
         match &*last {
-            Last::Answer { asked, at, wanted, told }
-                if asked.elapsed() <= (interval / 2).min(ANSWER_AGE_MAX)
+            Last::Answer { asked, known, at, wanted, told, gap }
+                if (*known >= came || asked.elapsed() <= (interval / 2).min(ANSWER_AGE_MAX))
                     && wanted.get(key).is_some_and(|so_far| *so_far >= back) =>
             {
-                return Ok((*at, told.get(key).cloned().unwrap_or_default()));
+                return Ok((*at, told.get(key).cloned().unwrap_or_default(), gap.clone()));
             }
             Last::Failed { known, reason, message } if *known >= came => {
                 return Err(Problem::transient(*reason, message.clone()));
@@ -225,16 +285,17 @@ impl<K: Clone + Eq + Hash, T: Clone + Default> Board<K, T> {
         }
         // Cancellation must not leave a partial result.
         *last = Last::None;
-        let asked = Instant::now();
+        // The servers that answer do so at once, however long the others are waited for.
+        let (asked, at) = (Instant::now(), Timestamp::now());
         let mut wanted = self.wanted(asked);
         // A caller that waited beyond its expiry still needs a value, and a missing one must not read as zero.
         wanted.entry(key.clone()).or_insert(back);
         match read(&wanted).await {
-            Ok(mut told) => {
-                let (at, found) = (Timestamp::now(), told.get(key).cloned().unwrap_or_default());
+            Ok((mut told, gap)) => {
+                let found = told.get(key).cloned().unwrap_or_default();
                 told.retain(|key, _| wanted.contains_key(key));
-                *last = Last::Answer { asked, at, wanted, told };
-                Ok((at, found))
+                *last = Last::Answer { asked, known: Instant::now(), at, wanted, told, gap: gap.clone() };
+                Ok((at, found, gap))
             }
             Err(problem) => {
                 let (reason, message) = (problem.reason(), problem.to_string());
@@ -263,8 +324,8 @@ async fn members(
     targets: &[Target],
     account: &str,
     wanted: &Wanted<Group>,
-) -> Result<HashMap<Group, Counts>, Problem> {
-    let answers = try_join_all(targets.iter().map(|target| system::connections(target, account))).await?;
+) -> Result<(HashMap<Group, Counts>, Gap), Problem> {
+    let (answers, gap) = ask_each(targets.iter().map(|target| system::connections(target, account))).await?;
     let mut groups: HashMap<Group, Counts> = HashMap::new();
     for (server, connections) in answers {
         // A leafnode stands for any number of members, and its backlog is that of the link.
@@ -282,7 +343,7 @@ async fn members(
             }
         }
     }
-    Ok(groups)
+    Ok((groups, gap))
 }
 
 /// The members that were disconnected as slow consumers, and how many seconds ago.
@@ -292,10 +353,10 @@ async fn cut_off(
     targets: &[Target],
     account: &str,
     wanted: &Wanted<Group>,
-) -> Result<HashMap<Group, SlowMembers>, Problem> {
+) -> Result<(HashMap<Group, SlowMembers>, Gap), Problem> {
     let furthest = wanted.values().max().copied().unwrap_or_default();
     let ask = targets.iter().map(|target| system::gone(target, account, furthest));
-    let answers = try_join_all(ask).await?;
+    let (answers, gap) = ask_each(ask).await?;
     let mut groups: HashMap<Group, SlowMembers> = HashMap::new();
     for (server, gone) in answers {
         let slow = gone.iter().filter(|(connection, _)| connection.reason.starts_with(SLOW_REASON));
@@ -309,7 +370,7 @@ async fn cut_off(
             }
         }
     }
-    Ok(groups)
+    Ok((groups, gap))
 }
 
 /// What is published to subjects at all servers.
@@ -317,10 +378,10 @@ async fn published(
     targets: &[Target],
     account: &str,
     wanted: &Wanted<String>,
-) -> Result<HashMap<String, Heard>, Problem> {
+) -> Result<(HashMap<String, Heard>, Gap), Problem> {
     let subjects: Vec<String> = wanted.keys().cloned().collect();
     let ask = targets.iter().map(|target| system::demand(target, account, &subjects));
-    let answers = try_join_all(ask).await.map_err(|error| match error {
+    let (answers, gap) = ask_each(ask).await.map_err(|error| match error {
         Error::NoResponders(_) => Problem::transient(
             Reason::ActivationUnsupported,
             "activation requires Myelin servers: remove activation",
@@ -339,13 +400,11 @@ async fn published(
             }
         }
     }
-    Ok(all)
+    Ok((all, gap))
 }
 
 #[cfg(test)]
 mod tests {
-    use futures::future::join_all;
-
     use super::*;
 
     const INTERVAL: Duration = Duration::from_secs(60);
@@ -369,7 +428,7 @@ mod tests {
             }
             let known = wanted.iter().map(|(group, back)| (group.clone(), back.as_secs()));
             // A server also reports groups that were not requested.
-            Ok(std::iter::once((group("stranger"), 1)).chain(known).collect())
+            Ok((std::iter::once((group("stranger"), 1)).chain(known).collect(), None))
         };
         Ok(board.find(&group(queue), back, interval, read).await?.1)
     }

@@ -6,6 +6,8 @@ use std::collections::{BTreeMap, HashMap};
 use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
+use api::jetstream::consumer::ConsumerInfo;
+use api::jetstream::stream::Retention;
 use crd::NatsCluster;
 use crd::conditions::Reason;
 use crd::jetstream::options::{AssetOptions, ClusterRef};
@@ -17,7 +19,8 @@ use serde::Deserialize;
 
 use super::consumer_lists::Lists;
 use super::need::{Counts, Published, Reading, Sample};
-use super::queue_groups::{self, Account, Accounts, Pending};
+use super::queue_groups::{self, Account, Accounts, Clients, Gap};
+use super::wait_time::Queue;
 use crate::connection::dependency::Dependency;
 use crate::connection::jetstream::Js;
 use crate::connection::outage::PlannedOutage;
@@ -68,18 +71,25 @@ pub enum Link {
         connection: Box<Connection>,
         /// The connection.
         shared: Arc<Shared>,
-        /// The servers and the account, for a service with activation.
-        system: Option<(Vec<Target>, Arc<Account>)>,
+        /// The servers, for a service with activation.
+        system: Option<Servers>,
     },
     /// Through the system account of each server.
     System {
         /// When it was resolved.
         at: Instant,
         /// The servers.
-        targets: Vec<Target>,
-        /// The account's shared cache.
-        account: Arc<Account>,
+        servers: Servers,
     },
+}
+
+/// The servers of a cluster, for requests about one account.
+pub struct Servers {
+    targets: Vec<Target>,
+    /// Set if the cluster has servers that cannot be asked.
+    gap: Gap,
+    /// The account's shared cache.
+    account: Arc<Account>,
 }
 
 impl Link {
@@ -161,7 +171,7 @@ pub async fn read(
     };
     let result = ask(reader, source, usable, interval).await;
     // The servers may have new addresses.
-    if result.as_ref().is_err_and(Problem::is_unreachable) {
+    if result.as_ref().map_or_else(Problem::is_unreachable, |reading| reading.gap.is_some()) {
         *link = None;
     }
     result
@@ -186,20 +196,22 @@ pub async fn planned_outage(
     PlannedOutage::of(&cluster, started)
 }
 
-/// The pending bytes of an account's connections, by client address.
+/// An account's connections, by client address.
 ///
 /// # Errors
 /// When the namespace may not see the account, or a server does not answer.
-pub async fn pending(
+pub async fn clients(
     reader: &Reader<'_>,
     namespace: &str,
     reference: &ClusterRef,
-) -> Result<Pending, Problem> {
+) -> Result<Clients, Problem> {
     let options = AssetOptions { cluster_ref: Some(reference.clone()), ..AssetOptions::default() };
     // Resolving checks that the namespace may use the account.
     Resolver::new(reader.client, reader.settings, namespace).resolve(&options).await?;
-    let (targets, account) = Box::pin(system(reader, namespace, reference)).await?;
-    queue_groups::pending(&targets, &account).await
+    match Box::pin(system(reader, namespace, reference)).await? {
+        Servers { gap: Some(gap), .. } => Err(Problem::transient(Reason::Unreachable, gap)),
+        Servers { targets, account, .. } => queue_groups::clients(&targets, &account).await,
+    }
 }
 
 fn options(source: &Source) -> AssetOptions {
@@ -218,8 +230,7 @@ async fn reach(reader: &Reader<'_>, namespace: &str, source: &Source) -> Result<
         Resolver::new(reader.client, reader.settings, namespace).resolve(&options(source)).await?;
     let at = Instant::now();
     if let (Some(_), Some(reference)) = (&source.queue_group, &source.cluster_ref) {
-        let (targets, account) = Box::pin(system(reader, namespace, reference)).await?;
-        return Ok(Link::System { at, targets, account });
+        return Ok(Link::System { at, servers: Box::pin(system(reader, namespace, reference)).await? });
     }
     let shared = reader.sessions.of(&connection)?;
     let system = match &source.cluster_ref {
@@ -232,11 +243,7 @@ async fn reach(reader: &Reader<'_>, namespace: &str, source: &Source) -> Result<
 }
 
 /// The servers of a cluster, and the referenced account.
-async fn system(
-    reader: &Reader<'_>,
-    namespace: &str,
-    reference: &ClusterRef,
-) -> Result<(Vec<Target>, Arc<Account>), Problem> {
+async fn system(reader: &Reader<'_>, namespace: &str, reference: &ClusterRef) -> Result<Servers, Problem> {
     let namespace = if reference.namespace.is_empty() { namespace } else { &reference.namespace };
     let clusters: Api<NatsCluster> = Api::namespaced(reader.client.clone(), namespace);
     let cluster = clusters.get(&reference.name).await?;
@@ -245,13 +252,15 @@ async fn system(
         Box::pin(resources::read(reader.client, &identity, &cluster)).await.map_err(Problem::Operator)?;
     let starting = || Problem::transient(Reason::Unreachable, "the cluster has no ready server");
     let access = Access::new(&identity, &cluster, &live).map_err(Problem::Operator)?.ok_or_else(starting)?;
-    // A server that is not ready has members too; without its answer the group is not known.
+    // A server that is not ready has members too. So has one that is stopping, but it accepts no connection.
     let staying = live.servers.iter().filter(|server| !server.stopping);
-    let targets: Vec<Target> =
-        staying.map(|server| access.target(server).ok_or_else(starting)).collect::<Result<_, _>>()?;
+    let targets: Vec<Target> = staying.filter_map(|server| access.target(server)).collect();
     if targets.is_empty() {
         return Err(starting());
     }
+    let all = live.servers.len().max(usize::try_from(live.size()).unwrap_or(0));
+    let gap =
+        (targets.len() < all).then(|| format!("{} of {all} servers are not running", all - targets.len()));
     let auth = &cluster.spec.auth;
     let account = match (&auth.jwt, reference.account.as_str()) {
         _ if auth.mode.uses_global_account() => GLOBAL_ACCOUNT.to_owned(),
@@ -259,7 +268,7 @@ async fn system(
         (None, "") => auth.managed_accounts().next().unwrap_or_default().to_owned(),
         (None, named) => named.to_owned(),
     };
-    Ok((targets, reader.sessions.accounts.of(&identity.uid, &account)))
+    Ok(Servers { targets, gap, account: reader.sessions.accounts.of(&identity.uid, &account) })
 }
 
 async fn ask(
@@ -269,9 +278,12 @@ async fn ask(
     interval: Duration,
 ) -> Result<Reading, Problem> {
     let sample = match link {
-        Link::System { targets, account, .. } => {
+        Link::System { servers: Servers { targets, gap, account }, .. } => {
             return match &source.queue_group {
-                Some(group) => account.read(targets, group, interval).await,
+                Some(group) => {
+                    let reading = account.read(targets, group, interval).await?;
+                    Ok(Reading { gap: gap.clone().or(reading.gap), ..reading })
+                }
                 None => Err(Problem::stalled(Reason::InvalidSpec, "the source is empty")),
             };
         }
@@ -290,20 +302,22 @@ async fn ask(
                 }
                 self::consumer(&js, stream, name).await?
             } else if let Some(workqueue) = &source.workqueue {
-                messages(&js, workqueue).await?
+                work_queue(&js, workqueue).await?
             } else if let Some(service) = &source.service {
                 let subjects = source.activation_subjects();
-                let published = match system {
-                    Some((targets, account)) => account.published(targets, subjects, interval).await?,
-                    None => Published::new(),
+                let (published, unanswered) = match system {
+                    Some(servers) => servers.account.published(&servers.targets, subjects, interval).await?,
+                    None => (Published::new(), None),
                 };
-                Sample::Service { instances: instances(session, service).await?, published }
+                let sample = Sample::Service { instances: instances(session, service).await?, published };
+                let gap = system.as_ref().and_then(|servers| servers.gap.clone()).or(unanswered);
+                return Ok(Reading { at: Timestamp::now(), sample, gap });
             } else {
                 return Err(Problem::stalled(Reason::InvalidSpec, "the source is empty"));
             }
         }
     };
-    Ok(Reading { at: Timestamp::now(), sample })
+    Ok(Reading::new(Timestamp::now(), sample))
 }
 
 async fn consumer(js: &Js<'_>, stream: &str, name: &str) -> Result<Sample, Problem> {
@@ -316,13 +330,35 @@ async fn consumer(js: &Js<'_>, stream: &str, name: &str) -> Result<Sample, Probl
     Ok(Sample::of_consumer(&info))
 }
 
+/// The messages of a stream and, for a work queue, the jobs in progress. The consumers of other streams may belong to
+/// other applications.
+async fn work_queue(js: &Js<'_>, source: &WorkqueueSource) -> Result<Sample, Problem> {
+    let (messages, retention) = messages(js, source).await?;
+    if messages == 0 || retention != Retention::WorkQueue {
+        return Ok(Sample::Stream { messages, queue: Queue::default() });
+    }
+    let consumers = match js.consumers(&source.stream, |_| true).await {
+        // The permission is optional.
+        Err(problem) if problem.reason() == Reason::PermissionDenied => Vec::new(),
+        consumers => consumers?,
+    };
+    let is_served = |info: &&ConsumerInfo| {
+        let own = info.config.as_ref().map_or(&[][..], |config| config.filters());
+        let overlaps =
+            |filter: &String| own.iter().any(|it| subject::overlaps(it.as_bytes(), filter.as_bytes()));
+        own.is_empty() || source.filter.as_ref().is_none_or(overlaps)
+    };
+    let queue = consumers.iter().filter(is_served).map(Queue::of).reduce(Queue::and);
+    Ok(Sample::Stream { messages, queue: queue.unwrap_or_default() })
+}
+
 /// Counts the messages of a stream, or those of some of its subjects.
-async fn messages(js: &Js<'_>, source: &WorkqueueSource) -> Result<Sample, Problem> {
+async fn messages(js: &Js<'_>, source: &WorkqueueSource) -> Result<(i64, Retention), Problem> {
     let Some(filter) = &source.filter else {
         let info = js.stream(&source.stream).await?.ok_or_else(|| missing(&source.stream))?;
-        return Ok(Sample::Stream { messages: i64::try_from(info.state.messages).unwrap_or(i64::MAX) });
+        return Ok((i64::try_from(info.state.messages).unwrap_or(i64::MAX), info.config.retention));
     };
-    let mut messages = 0_i64;
+    let (mut messages, mut retention) = (0_i64, Retention::default());
     let mut offset = 0_u64;
     for _ in 0..SUBJECT_PAGES_MAX {
         let request = serde_json::json!({ "subjects_filter": filter, "offset": offset }).to_string();
@@ -336,6 +372,7 @@ async fn messages(js: &Js<'_>, source: &WorkqueueSource) -> Result<Sample, Probl
                 Problem::transient(Reason::NatsError, error.description)
             });
         }
+        retention = answer.config.retention;
         let page = answer.state.unwrap_or_default().subjects.unwrap_or_default();
         messages = page
             .values()
@@ -345,7 +382,7 @@ async fn messages(js: &Js<'_>, source: &WorkqueueSource) -> Result<Sample, Probl
             break;
         }
     }
-    Ok(Sample::Stream { messages })
+    Ok((messages, retention))
 }
 
 fn subjects(answer: &[u8]) -> Result<Subjects, Problem> {
@@ -363,9 +400,17 @@ struct Subjects {
     #[serde(default)]
     error: Option<api::ApiError>,
     #[serde(default)]
+    config: Retained,
+    #[serde(default)]
     state: Option<SubjectCounts>,
     #[serde(default)]
     total: u64,
+}
+
+#[derive(Default, Deserialize)]
+struct Retained {
+    #[serde(default)]
+    retention: Retention,
 }
 
 #[derive(Default, Deserialize)]

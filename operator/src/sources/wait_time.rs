@@ -32,6 +32,12 @@ pub struct Queue {
     pub in_flight: f64,
     /// Those of them that were redelivered.
     pub retrying: f64,
+    /// The same from a server that reports no health, where it includes exhausted messages.
+    pub redelivered: f64,
+    /// The consumer sequence of the last delivery.
+    pub delivered: u64,
+    /// The consumer sequence up to which all are acknowledged; `None` while retries or ordering keys hold it back.
+    pub ack_floor: Option<u64>,
     /// Open pull requests.
     pub pulls: f64,
     /// A counter, which restarts with a new leader.
@@ -48,11 +54,15 @@ impl Queue {
     pub fn of(info: &ConsumerInfo) -> Self {
         let (health, in_flight) = (info.health.as_deref(), info.num_ack_pending.unsigned_abs());
         let held_back = info.subjects_ack_pending.as_ref().map_or(0, |keys| keys.held_back);
+        let repeated = health.map_or_else(|| info.num_redelivered.unsigned_abs(), |own| own.retrying);
         Self {
             waiting: info.num_pending.saturating_sub(held_back) as f64,
             age: health.and_then(|own| own.oldest_waiting).map_or(0.0, |age| age.duration().as_secs_f64()),
             in_flight: in_flight as f64,
             retrying: health.map_or(0, |own| own.retrying) as f64,
+            redelivered: if health.is_none() { repeated as f64 } else { 0.0 },
+            delivered: info.delivered.consumer_seq,
+            ack_floor: (repeated == 0 && held_back == 0).then_some(info.ack_floor.consumer_seq),
             pulls: info.num_waiting as f64,
             finished: health
                 .map_or_else(|| info.delivered.consumer_seq.saturating_sub(in_flight), |own| own.finished)
@@ -63,6 +73,20 @@ impl Queue {
                 .config
                 .as_ref()
                 .is_some_and(|own| (1..=info.num_ack_pending).contains(&own.max_ack_pending)),
+        }
+    }
+
+    /// The work in progress of two consumers together, whose sequences cannot be compared.
+    #[must_use]
+    pub fn and(self, other: Self) -> Self {
+        Self {
+            in_flight: self.in_flight + other.in_flight,
+            retrying: self.retrying + other.retrying,
+            redelivered: self.redelivered + other.redelivered,
+            pulls: self.pulls + other.pulls,
+            finished: self.finished + other.finished,
+            given_up: self.given_up + other.given_up,
+            ..Self::default()
         }
     }
 }
@@ -161,8 +185,8 @@ pub(super) struct Estimator {
     job_time: Option<f64>,
     /// The intervals since the jobs last became much slower. Earlier ones would hide that.
     comparable: usize,
-    /// A time with the fewest workers that are known to reach the present throughput.
-    bottleneck: Option<Interval>,
+    /// A time with the fewest workers that are known to reach the present throughput, and one with twice as many.
+    bottleneck: Option<[Interval; 2]>,
 }
 
 impl Estimator {
@@ -217,17 +241,23 @@ impl Estimator {
         })
     }
 
-    fn find_bottleneck(&self) -> Option<Interval> {
+    fn find_bottleneck(&self) -> Option<[Interval; 2]> {
         let is_alike = |one: &Interval, other: &Interval| {
             (1.0 / SIGNIFICANT..SIGNIFICANT).contains(&(one.throughput() / other.throughput()))
         };
         let mut periods = self.saturated_periods();
         if let Some(known) = self.bottleneck {
             // If the throughput stays lower with the extra workers gone, they did help, and the jobs had become slower.
-            return periods.take(2).any(|own| is_alike(&own, &known)).then_some(known);
+            // Busy workers stay, though, so the throughput may also remain that of the larger number.
+            let [few, many] = &known;
+            let is_same = |own: &Interval| {
+                is_alike(own, few) || own.workers() > few.workers() * SIGNIFICANT && is_alike(own, many)
+            };
+            return periods.take(2).any(|own| is_same(&own)).then_some(known);
         }
         let latest = periods.next()?;
-        periods.find(|own| own.workers() * 2.0 <= latest.workers()).filter(|own| is_alike(own, &latest))
+        let earlier = periods.find(|own| own.workers() * 2.0 <= latest.workers())?;
+        is_alike(&earlier, &latest).then_some([earlier, latest])
     }
 
     /// The replicas that start each job `within` some seconds.
@@ -280,7 +310,7 @@ impl Estimator {
         } else if queue.is_at_limit {
             Some((Obstacle::AckLimit, replicas))
         } else {
-            self.bottleneck.map(|own| (Obstacle::Bottleneck, own.workers()))
+            self.bottleneck.map(|[own, _]| (Obstacle::Bottleneck, own.workers()))
         }
     }
 }

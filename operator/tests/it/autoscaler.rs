@@ -91,7 +91,7 @@ async fn never_within(limit: Duration, what: &str, mut look: impl AsyncFnMut() -
 }
 
 /// The target keeps its size.
-async fn stays(world: &World, wanted: i32) {
+pub(super) async fn stays(world: &World, wanted: i32) {
     never("replicas changed", async || (replicas(world).await != wanted).then_some(())).await;
 }
 

@@ -1,14 +1,15 @@
-//! `preferIdlePods`: the pods that a scale-down removes first.
+//! The pods that a scale-down removes first, and those that it leaves alone.
 
 use k8s_openapi::api::core::v1::{Pod, ServiceAccount};
 use k8s_openapi::api::events::v1::Event;
 use kube::ResourceExt;
 use kube::api::{ListParams, Patch, PatchParams, PostParams};
 use operator::autoscaler::idle::COST;
-use serde_json::json;
+use serde_json::{Value, json};
 
 use crate::autoscaler::{
-    Plain, address, apply, consumer, deploy, make_stream_and_consumer, quick, until_replicas, world_with,
+    Plain, address, apply, ask, consumer, deploy, make_stream_and_consumer, publish, quick, replicas,
+    until_condition, until_replicas, world, world_with,
 };
 use crate::support::kubelet::BROKEN;
 use crate::support::until;
@@ -18,10 +19,17 @@ use crate::support::world::World;
 const FLOOD: (usize, usize) = (40, 1_000_000);
 
 /// A pod of the target with this address and an earlier deletion cost.
-async fn make_a_pod(world: &World, name: &str, ip: &str, cost: &str) {
+async fn make_a_pod(world: &World, name: &str, ip: &str, cost: Option<&str>) {
+    let account = json!({ "apiVersion": "v1", "kind": "ServiceAccount", "metadata": { "name": "workers" } });
+    world
+        .api::<ServiceAccount>()
+        .patch("workers", &PatchParams::apply("person"), &Patch::Apply(account))
+        .await
+        .unwrap();
+    let annotations = cost.map(|cost| json!({ COST: cost }));
     let pods = world.api::<Pod>();
     let pod = json!({
-        "metadata": { "name": name, "labels": { "app": "workers" }, "annotations": { COST: cost } },
+        "metadata": { "name": name, "labels": { "app": "workers" }, "annotations": annotations },
         "spec": {
             "serviceAccountName": "workers", "automountServiceAccountToken": false,
             "securityContext": { "runAsNonRoot": true, "seccompProfile": { "type": "RuntimeDefault" } },
@@ -40,7 +48,14 @@ async fn make_a_pod(world: &World, name: &str, ip: &str, cost: &str) {
 }
 
 async fn cost(world: &World, name: &str) -> i32 {
-    world.api::<Pod>().get(name).await.unwrap().annotations()[COST].parse().unwrap()
+    world
+        .api::<Pod>()
+        .get(name)
+        .await
+        .unwrap()
+        .annotations()
+        .get(COST)
+        .map_or(0, |cost| cost.parse().unwrap())
 }
 
 /// The note of the `ScaledDown` event.
@@ -59,10 +74,8 @@ async fn pods_without_pending_bytes_have_the_lowest_deletion_cost() {
     let world = world_with(json!({ "clients": { "writeDeadline": "1h" } })).await;
     let server = address(&world).await;
     make_stream_and_consumer(&world).await;
-    let account = serde_json::from_value(json!({ "metadata": { "name": "workers" } })).unwrap();
-    world.api::<ServiceAccount>().create(&PostParams::default(), &account).await.unwrap();
-    make_a_pod(&world, "busy", "127.78.0.1", "0").await;
-    make_a_pod(&world, "idle", "127.78.0.2", "77").await;
+    make_a_pod(&world, "busy", "127.78.0.1", Some("0")).await;
+    make_a_pod(&world, "idle", "127.78.0.2", Some("77")).await;
     let mut idle = Plain::connect_from("127.78.0.2", &server).await;
     idle.settle().await;
     let mut busy = Plain::connect_from("127.78.0.1", &server).await;
@@ -97,4 +110,76 @@ async fn a_failure_to_rank_pods_does_not_block_scaling() {
     let told = told_of_the_change(&world).await;
     let problem = "cannot determine the idle pods: NatsCluster `ghost` not found";
     assert!(told.starts_with("Deployment workers from 5 to 3: ") && told.contains(problem), "{told}");
+}
+
+/// Fetches a job without acknowledging it, and returns its reply subject.
+async fn take_job(worker: &mut Plain) -> String {
+    worker
+        .write("SUB _INBOX.job 1\r\nPUB $JS.API.CONSUMER.MSG.NEXT.ORDERS.workers _INBOX.job 0\r\n\r\n")
+        .await;
+    until("a job", async || {
+        let lines = worker.settle().await;
+        lines
+            .iter()
+            .flat_map(|line| line.split(' '))
+            .find(|word| word.starts_with("$JS.ACK."))
+            .map(str::to_owned)
+    })
+    .await
+}
+
+#[tokio::test]
+async fn running_jobs_keep_their_workers_until_they_are_acknowledged() {
+    let world = world().await;
+    let stream = json!({ "name": "ORDERS", "subjects": ["orders.>"], "retention": "workqueue" });
+    assert_eq!(ask(&world, "$JS.API.STREAM.CREATE.ORDERS", stream).await["error"], Value::Null);
+    let config =
+        json!({ "durable_name": "workers", "ack_policy": "explicit", "ack_wait": 3_600_000_000_000_i64 });
+    let request = json!({ "stream_name": "ORDERS", "config": config });
+    assert_eq!(ask(&world, "$JS.API.CONSUMER.CREATE.ORDERS.workers", request).await["error"], Value::Null);
+    let queue = json!({ "stream": "ORDERS", "filter": "orders.*", "target": 10 });
+    for source in [consumer(), json!({ "clusterRef": { "name": "demo" }, "workqueue": queue })] {
+        publish(&world, 3).await;
+        let mut workers = Vec::new();
+        for _ in 0..3 {
+            let mut worker = Plain::connect(&address(&world).await).await;
+            workers.push((take_job(&mut worker).await, worker));
+        }
+        deploy(&world, 3).await;
+        apply(&world, "scaler", quick(source, json!({}))).await.unwrap();
+        until_condition(&world, "scaler", "ScalingActive", "True", "JobsRunning").await;
+        assert_eq!(replicas(&world).await, 3);
+        for (reply, worker) in &mut workers {
+            worker.write(&format!("PUB {reply} 0\r\n\r\n")).await;
+        }
+        until_replicas(&world, 0).await;
+        crate::jetstream::delete::<::crd::NatsAutoscaler>(&world, "scaler").await;
+    }
+}
+
+#[tokio::test]
+async fn during_a_long_job_pods_go_only_once_the_one_that_has_it_is_known() {
+    let world = world().await;
+    let server = address(&world).await;
+    make_stream_and_consumer(&world).await;
+    publish(&world, 1).await;
+    let mut workers = Vec::new();
+    for (name, ip) in [("busy", "127.78.1.1"), ("idle", "127.78.1.2"), ("spare", "127.78.1.3")] {
+        make_a_pod(&world, name, ip, None).await;
+        let mut worker = Plain::connect_from(ip, &server).await;
+        worker.write("SUB _INBOX.pull 2\r\n").await;
+        worker.settle().await;
+        workers.push(worker);
+    }
+    take_job(&mut workers[0]).await;
+    deploy(&world, 3).await;
+    // By the end of the window, the job is old enough to count as long.
+    let behavior = json!({ "behavior": { "scaleDown": { "stabilizationWindow": "6s" } } });
+    apply(&world, "scaler", quick(consumer(), behavior)).await.unwrap();
+    until_condition(&world, "scaler", "ScalingActive", "True", "JobsRunning").await;
+    assert_eq!(replicas(&world).await, 3, "all three ask for jobs");
+
+    workers[0].write("UNSUB 1\r\nUNSUB 2\r\n").await;
+    until_replicas(&world, 1).await;
+    assert!(cost(&world, "busy").await > cost(&world, "idle").await.max(cost(&world, "spare").await));
 }

@@ -14,6 +14,7 @@ mod autoscaler_activation;
 mod autoscaler_groups;
 mod autoscaler_idle;
 mod autoscaler_lists;
+mod autoscaler_partial;
 mod autoscaler_slow;
 mod autoscaler_targets;
 mod backup;

@@ -117,7 +117,8 @@ pub struct NatsAutoscalerSpec {
     #[schemars(length(max = 16))]
     #[x_kube(merge_strategy = ListMerge::Atomic)]
     pub schedule: Vec<Schedule>,
-    /// Makes scale-down remove the pods with the fewest buffered bytes first.
+    /// Makes every scale-down remove the pods with the fewest buffered bytes first, and overwrite their own deletion
+    /// costs. Pods without a JetStream job go first in any case.
     #[serde(default, skip_serializing_if = "is_false")]
     pub prefer_idle_pods: bool,
     /// Suspends autoscaling.

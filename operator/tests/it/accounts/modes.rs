@@ -39,7 +39,7 @@ async fn streams_and_autoscalers_work(world: &World, account: &str, client: &mut
     let group = sample(json!({ "queueGroup": { "subject": "work", "queue": "crew" } })).await;
     assert!(matches!(&group, Sample::Group { members, .. } if members.len() == 1), "{group:?}");
     let backlog = sample(json!({ "workqueue": { "stream": "jobs", "target": 1 } })).await;
-    assert!(matches!(backlog, Sample::Stream { messages: 1 }), "{backlog:?}");
+    assert!(matches!(backlog, Sample::Stream { messages: 1, .. }), "{backlog:?}");
 }
 
 #[tokio::test]
