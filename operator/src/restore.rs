@@ -7,9 +7,10 @@ use api::jetstream::backup::{CLOCK_SKEW_MAX, Info, LISTED_MAX, Restore, Restored
 use crd::NatsCluster;
 use crd::conditions::Reason;
 use crd::nats_backup::Phase;
-use crd::nats_restore::{OmittedStream, Progress, SelectedStream, Selection};
+use crd::nats_restore::{NewerBackup, OmittedStream, Progress, SelectedStream, Selection};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use k8s_openapi::jiff::{SignedDuration, Timestamp};
+use serde::Deserialize;
 
 use crate::status_value::count;
 
@@ -19,6 +20,20 @@ const COUNTERS_PAUSE: SignedDuration = SignedDuration::from_secs(5);
 const NAMED_MAX: usize = 5;
 /// Starts the id of a bootstrap that is repeated after the loss of all volumes.
 pub const REPEAT_PREFIX: &str = "repeat-";
+
+/// The servers' answer to a restore request. Older servers say nothing about the age of the data.
+#[derive(Debug, Default, Deserialize)]
+#[serde(default)]
+pub struct Answer {
+    #[serde(flatten)]
+    restored: Restored,
+    /// The time of the newest restore point that is used.
+    data_time: Option<NatsTime>,
+    /// For a bootstrap, another cluster whose newest restore point is later than the source's.
+    newer_cluster_id: String,
+    /// The time of that point.
+    newer_time: Option<NatsTime>,
+}
 
 /// The next request of a restore. It repeats the time and the source that the servers chose, so that a new meta leader
 /// continues with them.
@@ -66,7 +81,10 @@ pub fn cancellation(id: &str) -> Restore {
 
 /// The progress after an answer.
 #[must_use]
-pub fn answered(old: &Progress, answer: Restored, now: Timestamp) -> Progress {
+pub fn answered(old: &Progress, answer: Answer, now: Timestamp) -> Progress {
+    let Answer { restored: answer, data_time, newer_cluster_id, newer_time } = answer;
+    let newer =
+        newer_time.map(|time| NewerBackup { source_cluster_id: newer_cluster_id, time: time.to_string() });
     let listed = |names: Vec<String>| names.into_iter().take(LISTED_MAX).collect();
     let source =
         if old.source_cluster_id.is_empty() { &answer.source_cluster_id } else { &old.source_cluster_id };
@@ -86,6 +104,8 @@ pub fn answered(old: &Progress, answer: Restored, now: Timestamp) -> Progress {
         id: old.id.clone(),
         source_cluster_id: source.clone(),
         time: old.time.clone().or_else(|| answer.time.map(|time| time.to_string())),
+        data_time: data_time.map(|time| time.to_string()).or_else(|| old.data_time.clone()),
+        newer_backup: newer.or_else(|| old.newer_backup.clone()),
         streams: count(answer.streams),
         streams_done: count(answer.streams_done),
         current_percent: answer.bytes_done.saturating_mul(100).checked_div(answer.bytes).map(count),
@@ -123,6 +143,7 @@ pub fn noted(old: &Progress, phase: Phase, message: String, now: Timestamp) -> P
 #[must_use]
 pub fn describe(progress: &Progress) -> (Reason, String) {
     let Progress { streams, streams_done, .. } = progress;
+    let as_of = progress.data_time.as_ref().map_or_else(String::new, |time| format!(" as of {time}"));
     let (reason, summary) = match progress.phase {
         Phase::Pending => (Reason::Pending, "the restore has not started".to_owned()),
         Phase::Running => (Reason::Restoring, format!("restored {streams_done} of {streams} streams")),
@@ -134,19 +155,31 @@ pub fn describe(progress: &Progress) -> (Reason, String) {
             )
         }
         Phase::Completed if progress.skipped.is_empty() => {
-            (Reason::Completed, format!("restored {streams_done} of {streams} streams"))
+            (Reason::Completed, format!("restored {streams_done} of {streams} streams{as_of}"))
         }
         Phase::Completed => {
             let skipped = named(&progress.skipped);
             (
                 Reason::Completed,
-                format!("restored {streams_done} streams; {skipped} had no restore point yet"),
+                format!("restored {streams_done} streams{as_of}; {skipped} had no restore point yet"),
             )
         }
         Phase::Failed => (Reason::RestoreFailed, "the restore failed".to_owned()),
         Phase::Skipped => (Reason::Completed, "nothing was restored".to_owned()),
     };
     (reason, if progress.message.is_empty() { summary } else { format!("{summary}: {}", progress.message) })
+}
+
+/// The warning that a bootstrap restores an older backup than it could.
+#[must_use]
+pub fn describe_newer(progress: &Progress) -> Option<String> {
+    let NewerBackup { source_cluster_id: newer, time } = progress.newer_backup.as_ref()?;
+    let as_of = progress.data_time.as_ref().map_or_else(String::new, |time| format!(" as of {time}"));
+    Some(format!(
+        "the bootstrap restores cluster {}{as_of}, but cluster {newer} has a backup until {time}: to get that data, \
+         create a NatsRestore with sourceClusterId: \"{newer}\". In spec.bootstrap, replace sourceClusterId with fromNewest",
+        progress.source_cluster_id
+    ))
 }
 
 fn named(streams: &[String]) -> String {
@@ -176,6 +209,10 @@ mod tests {
 
     fn at(second: i64) -> Timestamp {
         Timestamp::from_second(second).unwrap()
+    }
+
+    fn answered(old: &Progress, restored: Restored, now: Timestamp) -> Progress {
+        super::answered(old, Answer { restored, ..Answer::default() }, now)
     }
 
     fn running(streams_done: u64) -> Restored {
@@ -220,6 +257,27 @@ mod tests {
         assert_eq!(answered(&first, running(1), at(5)).streams_done, 1);
         let done = answered(&first, Restored { state: State::Completed, ..running(3) }, at(1));
         assert_eq!(describe(&done), (Reason::Completed, "restored 3 of 3 streams".to_owned()));
+    }
+
+    #[test]
+    fn the_time_of_the_data_and_a_newer_backup_are_reported_if_the_servers_know_them() {
+        let progress = |more: &str| {
+            let text = format!(
+                r#"{{"state":"completed","source_cluster_id":"a1","streams":1,"streams_done":1{more}}}"#
+            );
+            super::answered(&Progress::default(), serde_json::from_str(&text).unwrap(), at(0))
+        };
+        let stale = progress(
+            r#","data_time":"2026-12-01T00:00:00Z","newer_cluster_id":"b2","newer_time":"2026-12-24T00:00:00Z""#,
+        );
+        assert_eq!(describe(&stale).1, "restored 1 of 1 streams as of 2026-12-01T00:00:00Z");
+        let warning = describe_newer(&stale).unwrap();
+        assert!(
+            warning.contains("a1 as of 2026-12-01T00:00:00Z, but cluster b2 has a backup until 2026-12-24")
+        );
+        assert_eq!(describe_newer(&answered(&stale, running(1), at(9))), Some(warning), "a new meta leader");
+        assert_eq!(describe_newer(&progress(r#","data_time":"2026-12-01T00:00:00Z""#)), None);
+        assert_eq!(describe(&progress("")).1, "restored 1 of 1 streams");
     }
 
     #[test]

@@ -120,9 +120,15 @@ pub struct Progress {
     /// The cluster whose backup is read.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub source_cluster_id: String,
-    /// The time that is restored.
+    /// The time up to which restore points are used. For the latest state, it is the start of the restore.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub time: Option<String>,
+    /// The time of the newest restore point that is used, if the servers report it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub data_time: Option<String>,
+    /// The backup of another cluster under backup.url that is newer than that of a bootstrap's source.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub newer_backup: Option<NewerBackup>,
     /// Number of streams to restore.
     #[serde(default)]
     pub streams: i64,
@@ -154,6 +160,16 @@ pub struct Progress {
     /// When this progress last changed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub updated_at: Option<Time>,
+}
+
+/// A backup that was not restored.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, KubeSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct NewerBackup {
+    /// The cluster that wrote it.
+    pub source_cluster_id: String,
+    /// The time of its newest restore point.
+    pub time: String,
 }
 
 /// The last restore point of a stream that was not restored.

@@ -3,6 +3,7 @@
 use crd::NatsClusterStatus;
 use crd::conditions::{self, ConditionType, Finding, Reason, Status};
 use crd::nats_backup::Phase;
+use crd::nats_restore::Progress;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
 use kube::runtime::events::{Event, EventType};
 
@@ -24,6 +25,7 @@ pub fn events(old: &NatsClusterStatus, new: &NatsClusterStatus, changed: &[Findi
     events
         .chain(data_loss(old, new))
         .chain(bootstrap_end(old, new))
+        .chain(newer_backup(old, new))
         .chain(links::status::transitions(&old.links, &new.links))
         .collect()
 }
@@ -43,6 +45,14 @@ fn bootstrap_end(old: &NatsClusterStatus, new: &NatsClusterStatus) -> Option<Eve
         _ => return None,
     };
     Some(events::event(type_, reason, "Bootstrap", restore::describe(progress).1))
+}
+
+/// This is said as soon as it is known, because the restore may take long.
+fn newer_backup(old: &NatsClusterStatus, new: &NatsClusterStatus) -> Option<Event> {
+    let is_new =
+        |new: &&Progress| old.bootstrap.as_ref().is_none_or(|old| old.newer_backup != new.newer_backup);
+    let note = restore::describe_newer(new.bootstrap.as_ref().filter(is_new)?)?;
+    Some(events::event(EventType::Warning, Reason::NewerBackupExists, "Bootstrap", note))
 }
 
 /// A second loss changes only the message of the condition.
@@ -149,6 +159,22 @@ mod tests {
         );
         assert!(is_quiet(Reason::QuorumAtRisk, Reason::RollingUpdate));
         assert!(!is_quiet(Reason::Unhealthy, Reason::RollingUpdate));
+    }
+
+    #[test]
+    fn a_newer_backup_gets_one_warning() {
+        let status = |bootstrap| NatsClusterStatus {
+            bootstrap: Some(serde_json::from_value(bootstrap).unwrap()),
+            ..NatsClusterStatus::default()
+        };
+        let plain = status(serde_json::json!({ "phase": "Running" }));
+        let stale = status(
+            serde_json::json!({ "phase": "Running", "newerBackup": { "sourceClusterId": "b2", "time": "t" } }),
+        );
+        let reasons =
+            |old, new| Vec::from_iter(events(old, new, &[]).into_iter().map(|it| (it.type_, it.reason)));
+        assert_eq!(reasons(&plain, &stale), [(EventType::Warning, "NewerBackupExists".to_owned())]);
+        assert_eq!((reasons(&stale, &stale), reasons(&plain, &plain)), (Vec::new(), Vec::new()));
     }
 
     #[test]
