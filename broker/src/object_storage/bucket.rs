@@ -2,7 +2,7 @@
 
 use std::error::Error;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 use std::time::Duration;
 
 use arc_swap::ArcSwap;
@@ -29,8 +29,16 @@ pub struct S3Bucket {
     url: String,
     prefix: String,
     client: ArcSwap<Client>,
-    has_refused: Arc<AtomicBool>,
+    /// How often the client has been replaced.
+    generation: AtomicU64,
+    answers: Arc<Answers>,
     thread: Arc<Thread>,
+}
+
+#[derive(Debug, Default)]
+struct Answers {
+    has_refused: AtomicBool,
+    has_succeeded: AtomicBool,
 }
 
 /// Runs until the bucket and its requests are dropped.
@@ -52,7 +60,8 @@ pub fn open(material: &Material) -> Result<Arc<S3Bucket>, OpenError> {
         url: url.to_string(),
         prefix: url.prefix.clone(),
         client,
-        has_refused: Arc::default(),
+        generation: AtomicU64::new(0),
+        answers: Arc::default(),
         thread,
     }))
 }
@@ -61,11 +70,12 @@ impl S3Bucket {
     /// Makes later requests with another client for the same bucket.
     pub fn set_client(&self, client: Arc<Client>) {
         self.client.store(client);
+        self.generation.fetch_add(1, Relaxed);
     }
 
-    /// Whether the last request was refused.
+    /// Whether it has refused requests and served none, so that no work has made progress.
     pub fn has_refused(&self) -> bool {
-        self.has_refused.load(Relaxed)
+        self.answers.has_refused.load(Relaxed) && !self.answers.has_succeeded.load(Relaxed)
     }
 
     /// `Path::from` would encode some characters of a key a second time.
@@ -73,10 +83,11 @@ impl S3Bucket {
         Ok(Path::parse(format!("{}/{key}", self.prefix))?)
     }
 
-    /// Starts a request. `missing` is its result if the object does not exist.
+    /// Starts a request. `missing` is its result if the object does not exist, and `denied` makes the error of a denial.
     fn start<T: Send + 'static>(
         &self,
         missing: Option<T>,
+        denied: fn(String) -> BucketError,
         request: impl Future<Output = object_store::Result<T>> + Send + 'static,
     ) -> Pending<T> {
         let (mut task, thread) = (JoinSet::new(), Arc::clone(&self.thread));
@@ -88,16 +99,19 @@ impl S3Bucket {
                 Some(Ok(Ok(Ok(value)))) => Ok(value),
                 Some(Ok(Ok(Err(error)))) => match failure(&error) {
                     Failure::Bucket(error) => Err(error),
+                    Failure::Denied(text) => Err(denied(text)),
                     other @ Failure::NoSuchKey => missing.map_or_else(|| unavailable(&other.to_string()), Ok),
                 },
                 Some(Ok(Err(_))) => unavailable("the request took more than 30 minutes; check the network"),
                 Some(Err(_)) | None => unavailable("the S3 client failed internally"),
             }
         };
-        let has_refused = Arc::clone(&self.has_refused);
-        finish
-            .inspect(move |result| has_refused.store(matches!(result, Err(BucketError::Refused(_))), Relaxed))
-            .boxed()
+        let answers = Arc::clone(&self.answers);
+        let note = move |result: &Result<T, BucketError>| {
+            answers.has_succeeded.fetch_or(result.is_ok(), Relaxed);
+            answers.has_refused.fetch_or(matches!(result, Err(BucketError::Refused(_))), Relaxed);
+        };
+        finish.inspect(note).boxed()
     }
 }
 
@@ -108,19 +122,38 @@ impl Bucket for S3Bucket {
 
     fn put(&self, key: &str, body: Bytes) -> Pending<()> {
         let (client, path) = (self.client.load_full(), self.path(key));
-        self.start(None, async move { client.put(&path?, body).await })
+        self.start(None, BucketError::Refused, async move { client.put(&path?, body).await })
     }
 
     fn get(&self, key: &str) -> Pending<Option<Bytes>> {
         let (client, path) = (self.client.load_full(), self.path(key));
-        self.start(Some(None), async move { client.s3.get(&path?).await?.bytes().await.map(Some) })
+        self.start(Some(None), BucketError::Denied, async move {
+            client.s3.get(&path?).await?.bytes().await.map(Some)
+        })
+    }
+
+    /// It reads one byte, because S3 answers a HEAD request without the object's KMS key.
+    fn probe(&self, key: &str) -> Pending<()> {
+        let (client, path) = (self.client.load_full(), self.path(key));
+        self.start(Some(()), BucketError::Denied, async move {
+            let path = path?;
+            match client.s3.get_range(&path, 0..1).await {
+                // Not every server supports ranges.
+                Err(error) if find_failure(&error).is_none() => client.s3.get(&path).await.map(drop),
+                result => result.map(drop),
+            }
+        })
+    }
+
+    fn generation(&self) -> u64 {
+        self.generation.load(Relaxed)
     }
 
     fn list(&self, directory: &str, token: Option<&str>) -> Pending<Page> {
         let (client, path) = (self.client.load_full(), self.path(directory));
         let page_token = token.map(str::to_owned);
         let options = PaginatedListOptions { delimiter: Some("/".into()), page_token, ..Default::default() };
-        self.start(None, async move {
+        self.start(None, BucketError::Refused, async move {
             let path = path?;
             let prefix = path.filename().map(|_| format!("{path}/"));
             let PaginatedListResult { mut result, page_token } =
@@ -139,7 +172,7 @@ impl Bucket for S3Bucket {
     fn delete(&self, keys: Vec<String>) -> Pending<()> {
         let paths: Vec<_> = keys.iter().map(|key| self.path(key)).collect();
         let deleted = self.client.load().s3.delete_stream(stream::iter(paths).boxed());
-        self.start(Some(()), deleted.try_for_each(async |_| Ok(())))
+        self.start(Some(()), BucketError::Refused, deleted.try_for_each(async |_| Ok(())))
     }
 }
 
@@ -150,11 +183,18 @@ impl Drop for Thread {
     }
 }
 
+fn causes(error: &object_store::Error) -> impl Iterator<Item = &(dyn Error + 'static)> {
+    std::iter::successors(Some(error as &dyn Error), |cause| (*cause).source())
+}
+
+fn find_failure(error: &object_store::Error) -> Option<&Failure> {
+    causes(error).find_map(|cause| cause.downcast_ref())
+}
+
 /// The library's other errors concern successful answers that it cannot parse, and the web identity token's file.
 fn failure(error: &object_store::Error) -> Failure {
-    let causes = || std::iter::successors(Some(error as &dyn Error), |cause| (*cause).source());
-    causes().find_map(|cause| cause.downcast_ref::<Failure>()).cloned().unwrap_or_else(|| {
-        let text = causes().last().map(ToString::to_string).unwrap_or_default();
+    find_failure(error).cloned().unwrap_or_else(|| {
+        let text = causes(error).last().map(ToString::to_string).unwrap_or_default();
         // A parser quotes its input, which may hold credentials.
         let line: String =
             text.chars().take_while(|own| !own.is_control() && !"\"`".contains(*own)).take(200).collect();

@@ -19,6 +19,9 @@ pub(super) enum Failure {
     /// The bucket exists, but not the object.
     #[error("the server answered {NO_SUCH_KEY}; check that the endpoint does not include the bucket")]
     NoSuchKey,
+    /// A policy or a KMS key forbids the request. That may concern only its object.
+    #[error("{0}")]
+    Denied(String),
     #[error(transparent)]
     Bucket(#[from] BucketError),
 }
@@ -64,10 +67,19 @@ impl Failure {
             format!("{host} answered {} {}", status.as_u16(), code.unwrap_or("without an S3 error code"));
         let header = response.headers().get("x-amz-bucket-region").and_then(|value| value.to_str().ok());
         let region = header.filter(|name| is_word(name)).or_else(|| words(&body, "Region").next());
-        Some(Self::Bucket(match remedy(status, code.unwrap_or_default(), region) {
-            Some(remedy) => BucketError::Refused(format!("{answer}; {remedy}")),
-            None => BucketError::Unavailable(answer),
-        }))
+        let code = code.unwrap_or_default();
+        let Some(remedy) = remedy(status, code, region) else {
+            return Some(BucketError::Unavailable(answer).into());
+        };
+        let text = format!("{answer}; {remedy}");
+        Some(match code {
+            // Whatever issued the token normally renews it.
+            "ExpiredToken" | "ExpiredTokenException" | "TokenRefreshRequired" => {
+                BucketError::Unavailable(text).into()
+            }
+            _ if code == "AccessDenied" || code.starts_with("KMS.") => Self::Denied(text),
+            _ => BucketError::Refused(text).into(),
+        })
     }
 
     /// The failure in a successful answer to a listing. Taking it for a complete one would hide objects.
@@ -86,7 +98,7 @@ fn unreachable_host(host: &str, error: &HttpError) -> Failure {
     BucketError::Unavailable(format!("{host}: {error}; check the endpoint and the network")).into()
 }
 
-/// `None` if the same request may succeed later.
+/// `None` if there is nothing to do but repeat the request.
 fn remedy(status: StatusCode, code: &str, region: Option<&str>) -> Option<String> {
     let remedy = match (code, status.as_u16()) {
         ("QuotaExceeded" | "XMinioAdminBucketQuotaExceeded", _) | (_, 507) => {
@@ -94,7 +106,11 @@ fn remedy(status: StatusCode, code: &str, region: Option<&str>) -> Option<String
         }
         ("SlowDown" | "Throttling" | "RequestTimeout" | "InternalError" | "ServiceUnavailable", _)
         | ("OperationAborted" | "IncompleteBody" | "IDPCommunicationError", _)
+        | ("KMS.ThrottlingException" | "KMS.KMSInternalException" | "KMS.DependencyTimeoutException", _)
         | (_, 408 | 429 | 500 | 502..) => return None,
+        _ if code.starts_with("KMS.") => {
+            "enable the KMS key, and allow kms:GenerateDataKey and kms:Decrypt with it"
+        }
         ("InvalidAccessKeyId", _) => "the server does not know the access key id, so check the credentials",
         ("SignatureDoesNotMatch", _) => "the secret access key is wrong, so check the credentials",
         ("ExpiredToken" | "InvalidToken" | "InvalidTokenId" | "TokenRefreshRequired", _) => {
@@ -172,7 +188,8 @@ mod tests {
             (403, "AccessDenied", "s3:PutObject"),
             (403, "SecondLevelDomainForbidden", "set virtual_hosted"),
             (403, "RequestTimeTooSkewed", "correct the clock"),
-            (400, "ExpiredToken", "renew the session token"),
+            (400, "InvalidToken", "renew the session token"),
+            (400, "KMS.DisabledException", "enable the KMS key"),
             (400, "AuthorizationHeaderMalformed", "set region to \"eu-west-1\""),
             (301, "PermanentRedirect", "set region to \"eu-west-1\""),
             (507, "XMinioStorageFull", "the bucket is full"),
@@ -183,7 +200,9 @@ mod tests {
             (400, "key AKIDECHO", "endpoint is an S3 server"),
             (501, "NotImplemented", "501 NotImplemented; look that code up"),
         ] {
-            let Some(Failure::Bucket(BucketError::Refused(text))) = failure(status, &document(code)) else {
+            let Some(Failure::Bucket(BucketError::Refused(text)) | Failure::Denied(text)) =
+                failure(status, &document(code))
+            else {
                 panic!("{code} is not refused")
             };
             assert!(text.contains(remedy) && !text.contains("AKIDECHO") && !text.contains('\n'), "{text}");
@@ -191,10 +210,16 @@ mod tests {
     }
 
     #[test]
-    fn throttling_and_server_errors_may_pass() {
-        for (status, code) in
-            [(503, "SlowDown"), (400, "RequestTimeout"), (200, "InternalError"), (502, ""), (429, "")]
-        {
+    fn throttling_server_errors_and_expired_tokens_may_pass() {
+        for (status, code) in [
+            (503, "SlowDown"),
+            (400, "RequestTimeout"),
+            (200, "InternalError"),
+            (502, ""),
+            (429, ""),
+            (400, "ExpiredToken"),
+            (400, "KMS.ThrottlingException"),
+        ] {
             let failure = failure(status, &document(code));
             assert!(matches!(failure, Some(Failure::Bucket(BucketError::Unavailable(_)))), "{failure:?}");
         }

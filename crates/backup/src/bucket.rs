@@ -4,6 +4,7 @@ use std::fmt;
 
 use bytes::Bytes;
 use futures::future::BoxFuture;
+use futures::{FutureExt as _, TryFutureExt as _};
 
 /// A request that has started. Dropping it cancels the request, which may still take effect.
 pub type Pending<T> = BoxFuture<'static, Result<T, BucketError>>;
@@ -14,10 +15,13 @@ pub enum BucketError {
     /// Repeating it is useless until the configuration changes. The text includes the remedy.
     #[error("{0}")]
     Refused(String),
+    /// The read of this object is refused, by a policy or because its KMS key is unusable. Others may be readable.
+    #[error("{0}")]
+    Denied(String),
     /// The object is in an archive tier.
     #[error("the object is in an archive tier")]
     Archived,
-    /// A timeout, a connection error, throttling or a server error.
+    /// A timeout, a connection error, throttling, a server error or an expired token.
     #[error("{0}")]
     Unavailable(String),
 }
@@ -46,6 +50,14 @@ pub trait Bucket: fmt::Debug + Send + Sync {
     fn put(&self, key: &str, body: Bytes) -> Pending<()>;
     /// Reads an object. `None` if it does not exist.
     fn get(&self, key: &str) -> Pending<Option<Bytes>>;
+    /// Fails as a read of the object would, but need not transfer it.
+    fn probe(&self, key: &str) -> Pending<()> {
+        self.get(key).map_ok(drop).boxed()
+    }
+    /// Changes when the credentials may have, so that failed requests are worth repeating at once.
+    fn generation(&self) -> u64 {
+        0
+    }
     /// Lists a directory, which may be the empty root. The first page needs no token.
     fn list(&self, directory: &str, token: Option<&str>) -> Pending<Page>;
     /// Deletes up to 1,000 objects. Missing ones are no error.

@@ -28,6 +28,8 @@ pub struct Capture {
     pub(crate) snapshot: Box<dyn Snapshot>,
     /// See [`Stream::last_loss`].
     pub(crate) last_loss: Option<u64>,
+    /// The ascending sequences that the stream's info lists as lost. The caller sets them if [`Self::has_damage`].
+    pub damaged: Vec<u64>,
     digest: u64,
     config: StreamConfig,
     state: StreamState,
@@ -63,6 +65,7 @@ impl Capture {
             probed: message.map(|message| (message.sequence, message.timestamp)),
             snapshot,
             last_loss: stream.last_loss(),
+            damaged: Vec::new(),
             digest: stream.digest(),
             config: (**stream.config()).clone(),
             state: stream.committed_api_state(),
@@ -70,6 +73,11 @@ impl Capture {
             extras,
             consumers: consumers.collect(),
         })
+    }
+
+    /// Whether the stream has found damage since it was opened.
+    pub fn has_damage(&self) -> bool {
+        self.last_loss == Some(u64::MAX)
     }
 
     /// The manifest, without segments.

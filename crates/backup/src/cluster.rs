@@ -41,6 +41,13 @@ impl Cluster {
         Self { repository: self.repository.with_plain_objects(), id: self.id }
     }
 
+    /// Fails unless an object that is written now can be read. A denied object is worth replacing only then.
+    pub async fn confirm_reads(&self) -> Result<(), Error> {
+        let key = format!("{}/probe", self.id);
+        self.repository.put(&key, Vec::new()).await?;
+        self.repository.probe(&key).await
+    }
+
     /// The stream lists, ascending.
     pub async fn lists(&self) -> Result<Vec<ListName>, Error> {
         let names = self.repository.objects(&format!("{}/lists", self.id)).await?;

@@ -32,6 +32,14 @@ pub enum Error {
         /// Its URL.
         object: String,
     },
+    /// The bucket refuses to hand out an object.
+    #[error("cannot read {object}: {reason}")]
+    Denied {
+        /// Its URL.
+        object: String,
+        /// The bucket's answer, with the remedy.
+        reason: String,
+    },
     /// An object is not what was written under its name.
     #[error("{object} is damaged: {reason}; recover it from the bucket's versions or choose another time")]
     Damaged {
@@ -105,6 +113,7 @@ impl Error {
         match self {
             Self::Missing { object }
             | Self::Archived { object }
+            | Self::Denied { object, .. }
             | Self::Damaged { object, .. }
             | Self::Key { object, .. }
             | Self::Unencrypted { object }

@@ -11,6 +11,7 @@ use store::Timestamp;
 use store::stream::Snapshot;
 
 use crate::capture::Capture;
+use crate::cluster::Cluster;
 use crate::error::Error;
 use crate::loss::Loss;
 use crate::manifest::{Epoch, Manifest, Segment};
@@ -65,6 +66,7 @@ struct Basis {
 /// What a leader knows about its stream's objects.
 #[derive(Debug)]
 pub struct History {
+    cluster: ClusterId,
     stream: StreamId,
     dir: StreamDir,
     epoch: Epoch,
@@ -77,11 +79,15 @@ pub struct History {
     digest: Option<u64>,
     /// That point.
     point: Option<PointName>,
-    /// The newest point of the earlier leaderships, until the first capture has been compared with it.
-    inherited: Option<Loss>,
+    /// Its content, while the next capture has to be compared with it: in a new leadership, and after damage.
+    inherited: Option<Manifest>,
     /// Why that point cannot be read, and the last sequence in any segment.
     unread: Option<(Error, u64)>,
     loss: Option<Loss>,
+    /// [`Loss::count_held`] of the last capture.
+    held: u64,
+    /// The number of damaged sequences in the last capture. `None` before the first.
+    damaged: Option<usize>,
     /// Segments uploaded since the last point or progress record.
     unrecorded: usize,
     /// The time of the oldest point, when it was last known.
@@ -108,6 +114,7 @@ impl History {
         let newest = newest.or_else(|| listing.points.last().map(|name| (*name, Object::Point(*name))));
         let readable = listing.points.iter().filter(|point| listing.is_readable(Object::Point(**point)));
         let mut history = Self {
+            cluster,
             stream,
             dir,
             epoch,
@@ -119,6 +126,8 @@ impl History {
             inherited: None,
             unread: None,
             loss: None,
+            held: 0,
+            damaged: None,
             unrecorded: 0,
             first_point: readable.map(|point| point.time).min(),
             rewrite_at: None,
@@ -126,7 +135,11 @@ impl History {
         };
         let Some((name, object)) = newest else { return Ok(history) };
         let repository = &repository.with_plain_objects();
-        let mut manifest = history.inherit(repository, &listing).await?;
+        history.inherit(repository, &listing).await?;
+        history.loss = history.inherited.as_ref().and_then(|point| point.loss.clone());
+        let held = history.inherited.as_ref().zip(history.loss.as_ref());
+        history.held = held.map_or(0, |(point, loss)| loss.count_held(point));
+        let mut manifest = history.inherited.clone();
         if progress.is_some() {
             manifest = Manifest::read_if_intact(repository, &history.dir, object).await?;
         }
@@ -135,6 +148,9 @@ impl History {
         let Some(manifest) = manifest.filter(is_usable) else { return Ok(history) };
         let exists = |segment: &&Segment| listing.is_readable(Object::Segment(segment.name));
         history.segments = manifest.segments.iter().filter(exists).copied().collect();
+        if history.find_denied(repository, history.oldest_segment()).await?.is_some() {
+            (history.segments, history.first_point) = (Vec::new(), None);
+        }
         let is_whole = progress.is_none() && history.segments.len() == manifest.segments.len();
         history.digest = is_whole.then_some(manifest.digest);
         history.has_garbage = !is_whole
@@ -144,25 +160,52 @@ impl History {
         Ok(history)
     }
 
-    /// Reads the newest point, to compare the first capture with it.
-    async fn inherit(
-        &mut self,
-        repository: &Repository,
-        listing: &Listing,
-    ) -> Result<Option<Manifest>, Error> {
-        let Some(point) = self.point else { return Ok(None) };
+    /// Reads the newest point, to compare the next capture with it.
+    async fn inherit(&mut self, repository: &Repository, listing: &Listing) -> Result<(), Error> {
+        let Some(point) = self.point else { return Ok(()) };
         match Manifest::read(repository, &self.dir, Object::Point(point)).await {
-            Ok(manifest) => {
-                self.inherited = Some(Loss::candidate(point, manifest.lineage(), &manifest.state));
-                self.loss.clone_from(&manifest.loss);
-                Ok(Some(manifest))
-            }
+            Ok(manifest) => self.inherited = Some(manifest),
             Err(error) if error.is_unreadable() => {
+                if matches!(error, Error::Denied { .. }) {
+                    self.cluster(repository).confirm_reads().await?;
+                    self.first_point = None;
+                }
                 self.unread = Some((error, listing.segments.iter().map(|name| name.last).max().unwrap_or(0)));
-                Ok(None)
             }
-            Err(error) => Err(error),
+            Err(error) => return Err(error),
         }
+        Ok(())
+    }
+
+    fn cluster(&self, repository: &Repository) -> Cluster {
+        Cluster { repository: repository.clone(), id: self.cluster }
+    }
+
+    /// A listing does not show that the bucket denies an object. Its keys and rules change with time, so this segment
+    /// stands for the others.
+    fn oldest_segment(&self) -> Option<Object> {
+        self.segments
+            .iter()
+            .map(|own| own.name)
+            .min_by_key(|name| (name.serial, name.time))
+            .map(Object::Segment)
+    }
+
+    /// The first of these objects that the bucket denies. It fails if a new upload would be denied too.
+    async fn find_denied(
+        &self,
+        repository: &Repository,
+        objects: impl IntoIterator<Item = Object>,
+    ) -> Result<Option<Object>, Error> {
+        for object in objects {
+            match repository.probe(&self.dir.key(object)).await {
+                Err(error) if error.is_unreadable() => {
+                    return self.cluster(repository).confirm_reads().await.map(|()| Some(object));
+                }
+                result => result?,
+            }
+        }
+        Ok(None)
     }
 
     /// The stream's directory.
@@ -181,13 +224,16 @@ impl History {
     }
 
     /// Checks after a finished upload that its point and segments are in the bucket. If not, it returns the URL of a
-    /// missing or archived object, and the next upload replaces them.
+    /// missing, archived or denied object, and the next upload replaces them.
     pub async fn find_loss(&mut self, repository: &Repository) -> Result<Option<String>, Error> {
         let listing = repository.list(&self.dir).await?;
-        let is_lost = |segment: &mut Segment| !listing.is_readable(Object::Segment(segment.name));
+        let is_listed = |object: &Object| listing.is_readable(*object);
+        let (oldest, point) = (self.oldest_segment(), self.point.map(Object::Point));
+        let denied = self.find_denied(repository, oldest.into_iter().chain(point).filter(is_listed)).await?;
+        let is_lost = |segment: &mut Segment| denied.is_some() || !is_listed(&Object::Segment(segment.name));
         let segments: Vec<_> = self.segments.extract_if(.., is_lost).collect();
-        let point = self.point.map(Object::Point).filter(|point| !listing.is_readable(*point));
-        let lost = point.or_else(|| segments.first().map(|segment| Object::Segment(segment.name)));
+        let lost = denied.or_else(|| point.filter(|point| !is_listed(point)));
+        let lost = lost.or_else(|| segments.first().map(|segment| Object::Segment(segment.name)));
         if lost.is_some() {
             (self.digest, self.first_point) = (None, None);
         }
@@ -198,31 +244,7 @@ impl History {
     /// After [`Error::PossibleLoss`], the history has to be loaded again.
     pub async fn upload(&mut self, upload: &Upload<'_>, mut capture: Capture) -> Result<Outcome, Error> {
         let mut manifest = capture.manifest(&self.stream, self.epoch)?;
-        if let Some((cause, last_saved)) = self.unread.take()
-            && (manifest.state.last_seq < last_saved
-                || capture.last_loss.is_some()
-                || self.epoch != Epoch::default())
-        {
-            return Err(Error::PossibleLoss(Box::new(cause)));
-        }
-        if let Some(inherited) = self.inherited.take() {
-            let (start, last) = (manifest.config.first_seq.saturating_sub(1), manifest.state.last_seq);
-            let before_damage = capture
-                .last_loss
-                .filter(|index| *index >= inherited.point().index)
-                .map(|_| inherited.clone());
-            self.loss = match manifest.config.mirror {
-                Some(_) => inherited.find_in_mirror(self.loss.take(), &manifest.lineage(), &manifest.state),
-                None => inherited.find(self.loss.take(), &manifest.lineage(), start, last),
-            };
-            self.loss.take_if(|loss| loss.is_undone(&manifest.lineage(), &manifest.state));
-            if let Some(point) = before_damage {
-                self.loss = point.find_after_damage(self.loss.take(), &manifest.state);
-            }
-        }
-        if manifest.config.mirror.is_some() {
-            self.loss = self.loss.take().and_then(|loss| loss.recount(&manifest.state));
-        }
+        self.update_loss(upload.repository, &manifest, &capture).await?;
         manifest.loss.clone_from(&self.loss);
         if self.basis.as_ref().is_some_and(|basis| basis.is_contradicted(&capture, &manifest)) {
             (self.segments, self.digest) = (Vec::new(), None);
@@ -251,6 +273,37 @@ impl History {
         (self.serial, self.digest, self.point) = (self.serial + 1, Some(manifest.digest), Some(name));
         self.first_point.get_or_insert(name.time);
         Ok(Outcome::Written)
+    }
+
+    /// Records the messages that a fault has taken since the newest point, and those that have returned.
+    async fn update_loss(
+        &mut self,
+        repository: &Repository,
+        stream: &Manifest,
+        capture: &Capture,
+    ) -> Result<(), Error> {
+        if self.damaged.is_some_and(|known| known != capture.damaged.len()) {
+            self.inherit(&repository.with_plain_objects(), &repository.list(&self.dir).await?).await?;
+        }
+        self.damaged = Some(capture.damaged.len());
+        if let Some((cause, last_saved)) = self.unread.take()
+            && (stream.state.last_seq < last_saved
+                || capture.last_loss.is_some()
+                || self.epoch != Epoch::default())
+        {
+            return Err(Error::PossibleLoss(Box::new(cause)));
+        }
+        let found = self.point.zip(self.inherited.take()).and_then(|(name, point)| {
+            let reused = Basis::new(name, &point.state, None).find_reused(capture);
+            Loss::find((name, &point), stream, capture, reused)
+        });
+        let is_new = found.is_some();
+        self.loss = found.or_else(|| self.loss.take());
+        if let Some(loss) = &mut self.loss {
+            let before = std::mem::replace(&mut self.held, loss.count_held(stream));
+            loss.deduct(if is_new { 0 } else { self.held.saturating_sub(before) });
+        }
+        Ok(())
     }
 
     /// Uploads the segments that `manifest` lacks. Returns false if it was paused.
@@ -303,15 +356,20 @@ impl Basis {
 
     /// Whether the stream cannot have evolved from this state, although its history is the same: no peer has
     /// witnessed a power loss without syncs, or the rollback of a volume.
-    /// Sequences that were used again form the end of the old range, and have later timestamps.
     fn is_contradicted(&self, capture: &Capture, manifest: &Manifest) -> bool {
-        let is_rewritten = |(sequence, timestamp): (u64, Timestamp)| match i128::from(timestamp.0) {
+        manifest.state.last_seq < self.last_sequence
+            || self.find_reused(capture).is_some()
+            || self.live.as_ref().is_some_and(|live| !manifest.live.is_subset_up_to(live, self.last_sequence))
+    }
+
+    /// Sequences that were used again form the end of the old range, and have later timestamps.
+    fn find_reused(&self, capture: &Capture) -> Option<u64> {
+        let (sequence, timestamp) = capture.probed.filter(|(sequence, _)| *sequence <= self.last_sequence)?;
+        let is_reused = match i128::from(timestamp.0) {
             time if sequence == self.last_sequence => time != self.last_timestamp,
             time => time > self.last_timestamp.max(self.name.time.0.into()),
         };
-        manifest.state.last_seq < self.last_sequence
-            || capture.probed.is_some_and(is_rewritten)
-            || self.live.as_ref().is_some_and(|live| !manifest.live.is_subset_up_to(live, self.last_sequence))
+        is_reused.then_some(sequence)
     }
 }
 

@@ -1,18 +1,23 @@
 //! Notices that a fault has taken messages from a stream which its backup has.
 //!
-//! Every later point names the last point from before the fault. That one stays the default for a restore, and outlives
-//! the retention, until the stream has stored as many new messages as it has lost.
+//! Every later point names the last point from before the fault. That one names the point from before the previous
+//! fault, so the records form a chain. [`crate::earlier`] follows it.
 //!
-//! A mirror has lost only the messages that it has not fetched again.
+//! A message is lost if the stream's history has left it behind, or if it was damaged. Any other message that has gone
+//! was acknowledged, purged or has expired. A mirror has lost only the messages that it has not fetched again.
 
-use api::jetstream::stream::StreamState;
 use jetstream::source::Lineage;
 use serde::{Deserialize, Serialize};
 use store::Timestamp;
 
+use crate::capture::Capture;
+use crate::manifest::Manifest;
 use crate::names::PointName;
 
-/// The last point before a fault.
+/// A stream lists at most this many damaged sequences.
+const LISTED_DAMAGE_MAX: usize = 1000;
+
+/// The last point before a fault. Earlier releases read and write the same fields.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) struct Loss {
     /// Its serial, index and time.
@@ -20,15 +25,49 @@ pub(crate) struct Loss {
     lineage: Lineage,
     last_sequence: u64,
     messages: u64,
-    /// The stream's last sequence at which it has as many new messages as it has lost.
+    /// The sequence that the stream has continued from, plus the number of lost messages or an upper bound of it. It
+    /// exceeds `last_sequence` only if the stream has kept its sequences. Zero if the record only continues the chain.
     replaced_at: u64,
 }
 
 impl Loss {
-    /// A point that has lost nothing so far.
-    pub(crate) fn candidate(name: PointName, lineage: Lineage, state: &StreamState) -> Self {
+    /// Compares a stream with its newest point. `reused` is a sequence of the point that now names another message.
+    pub(crate) fn find(
+        (name, point): (PointName, &Manifest),
+        stream: &Manifest,
+        capture: &Capture,
+        reused: Option<u64>,
+    ) -> Option<Self> {
+        let last_sequence = point.state.last_seq;
+        let shared = stream.shared_with(point).min(reused.map_or(u64::MAX, |first| first.saturating_sub(1)));
+        let is_new_history = stream.lineage() != point.lineage();
+        // The lineage of a mirror shares all sequences, because it expects their messages back.
+        let shared = if is_new_history && stream.config.mirror.is_some() { 0 } else { shared };
+        let (kept, same) = match stream.config.mirror {
+            Some(_) => {
+                let time = jetstream::timestamp(point.state.last_ts);
+                (last_sequence, stream.refetched_up_to(last_sequence, time).max(shared))
+            }
+            None => (shared, shared),
+        };
+        let left_behind = point.live.count_missing(&stream.live, shared + 1..=same)
+            + point.live.cursor().count(same + 1..=last_sequence);
+        let has_branched = shared < last_sequence || is_new_history;
+        // A replica lists its damage too, but gets the messages back from its peers.
+        let is_final = has_branched
+            || stream.epoch != point.epoch
+            || stream.config.num_replicas.min(point.config.num_replicas) <= 1;
+        let damaged = if is_final { count_damaged((name, point), stream, capture, shared) } else { 0 };
+        let replaced_at = match left_behind + damaged {
+            // The count of an earlier loss holds only in the history that has recorded it.
+            0 if has_branched && point.loss.is_some() => 0,
+            0 => return None,
+            lost if kept < last_sequence => last_sequence.min(kept + lost),
+            lost => kept + lost,
+        };
+        let (lineage, messages) = (point.lineage(), point.state.messages);
         let point = (name.serial, name.index, name.time.0);
-        Self { point, lineage, last_sequence: state.last_seq, messages: state.messages, replaced_at: 0 }
+        Some(Self { point, lineage, last_sequence, messages, replaced_at })
     }
 
     pub(crate) fn point(&self) -> PointName {
@@ -36,67 +75,60 @@ impl Loss {
         PointName { serial, index, time: Timestamp(time) }
     }
 
-    /// Whether a stream that ends at this sequence has fewer new messages than it has lost.
-    pub(crate) fn outweighs(&self, last_sequence: u64) -> bool {
-        last_sequence < self.replaced_at
+    /// The number of messages in the point.
+    pub(crate) fn point_messages(&self) -> u64 {
+        self.messages
     }
 
-    /// The same as [`Self::find`] for a mirror. Its sequences are its origin's, so only its count shows what it lacks.
-    pub(crate) fn find_in_mirror(
-        self,
-        earlier: Option<Self>,
-        lineage: &Lineage,
-        state: &StreamState,
-    ) -> Option<Self> {
-        let is_open = earlier.as_ref().is_some_and(|earlier| earlier.outweighs(self.last_sequence));
-        let is_intact = self.lineage == *lineage && self.last_sequence <= state.last_seq;
-        if is_open || is_intact { earlier } else { Some(Self { replaced_at: u64::MAX, ..self }) }
+    /// Whether the lost messages are gaps in the stream, whose later messages follow those of the point.
+    pub(crate) fn has_left_gaps(&self) -> bool {
+        self.replaced_at > self.last_sequence
     }
 
-    /// The loss of a damaged stream, which has kept its sequences. `found` is the result of [`Self::find`].
-    pub(crate) fn find_after_damage(self, found: Option<Self>, state: &StreamState) -> Option<Self> {
-        if found.as_ref().is_some_and(|found| found.outweighs(state.last_seq)) {
-            return found;
-        }
-        Self { replaced_at: u64::MAX, ..self }.recount(state).or(found)
+    /// The most messages that are lost, if the stream has continued from this sequence.
+    pub(crate) fn count_max(&self, kept: u64) -> u64 {
+        self.replaced_at.saturating_sub(kept)
     }
 
-    /// Whether the stream has all messages of the point again, because a missing file was put back.
-    pub(crate) fn is_undone(&self, lineage: &Lineage, state: &StreamState) -> bool {
-        self.lineage == *lineage
-            && (self.last_sequence..self.replaced_at).contains(&state.last_seq)
-            && self.clone().recount(state).is_none()
-    }
-
-    /// Recomputes the loss from message counts. `None` if the stream still has all messages of the point.
-    pub(crate) fn recount(self, state: &StreamState) -> Option<Self> {
-        let old = state.messages.saturating_sub(state.last_seq.saturating_sub(self.last_sequence));
-        let lost = self.messages.saturating_sub(old);
-        (lost > 0).then(|| Self { replaced_at: self.replaced_at.min(self.last_sequence + lost), ..self })
-    }
-
-    /// The loss of a stream that now has this lineage and last sequence. `self` is its newest point, and `earlier` the
-    /// loss in that. An empty stream of its configuration ends at `start`.
-    pub(crate) fn find(
-        self,
-        earlier: Option<Self>,
-        lineage: &Lineage,
-        start: u64,
-        last: u64,
-    ) -> Option<Self> {
-        if self.lineage == *lineage && self.last_sequence <= last {
-            return earlier;
-        }
-        let compare = |own: Self| {
-            let kept = lineage.shared_with(&own.lineage, own.last_sequence).unwrap_or(0).min(last).max(start);
-            let lost = own.last_sequence.saturating_sub(kept).min(own.messages);
-            (lost > 0).then(|| Self { replaced_at: kept + lost, ..own })
+    /// Whether `newest` lacks no message by this fault. `carrier` is the point that has the record.
+    pub(crate) fn is_undone(&self, carrier: &Manifest, newest: &Manifest) -> bool {
+        let continues = |own: &Manifest| {
+            own.lineage().shared_with(&self.lineage, self.last_sequence) == Some(self.last_sequence)
         };
-        match earlier.map(|own| (own.outweighs(self.last_sequence), compare(own))) {
-            Some((true, Some(earlier))) => Some(earlier),
-            // The lost copy has returned, and has more than the stream had meanwhile.
-            Some((true, None)) => None,
-            _ => compare(self),
+        self.replaced_at == 0 || continues(newest) && !continues(carrier)
+    }
+
+    /// The messages that a stream has among the point's sequences. That number grows only when lost ones return.
+    pub(crate) fn count_held(&self, stream: &Manifest) -> u64 {
+        let same = stream.refetched_up_to(self.last_sequence, self.point().time);
+        if self.has_left_gaps() { stream.live.cursor().count(1..=same) } else { 0 }
+    }
+
+    /// Deducts the messages of a block that was put back, or those that a mirror has fetched again.
+    pub(crate) fn deduct(&mut self, returned: u64) {
+        if self.has_left_gaps() {
+            let end = self.replaced_at.saturating_sub(returned);
+            self.replaced_at = if end > self.last_sequence { end } else { 0 };
         }
     }
+}
+
+/// The point's messages up to `last` that damage has taken. If the stream does not know them, any missing one may be.
+fn count_damaged(
+    (name, point): (PointName, &Manifest),
+    stream: &Manifest,
+    capture: &Capture,
+    last: u64,
+) -> u64 {
+    let (mut saved, mut live) = (point.live.cursor(), stream.live.cursor());
+    let is_lost = |own: &&u64| saved.count(**own..=**own) > live.count(**own..=**own) && **own <= last;
+    let listed = capture.damaged.iter().filter(is_lost).count() as u64;
+    // The stream still reports the damage that the point has recorded.
+    let is_first = point.loss.is_none();
+    let is_unlisted = match capture.last_loss {
+        None => false,
+        Some(u64::MAX) => capture.damaged.len() >= LISTED_DAMAGE_MAX && (listed > 0 || is_first),
+        Some(index) => index > name.index || index == name.index && is_first,
+    };
+    if is_unlisted { point.live.count_missing(&stream.live, 1..=last) } else { listed }
 }

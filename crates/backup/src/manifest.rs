@@ -11,7 +11,7 @@ use store::crypt::KeyId;
 
 use crate::error::Error;
 use crate::loss::Loss;
-use crate::names::{Object, PointName, SegmentName, StreamDir, StreamId};
+use crate::names::{Object, SegmentName, StreamDir, StreamId};
 use crate::repository::Repository;
 use crate::segment::{compress, decompress};
 use crate::sequences::Sequences;
@@ -79,9 +79,23 @@ impl Manifest {
         self.extras.lineage = None;
     }
 
-    /// The point from before a fault, while that is more complete than this one.
-    pub(crate) fn better_point(&self) -> Option<PointName> {
-        self.loss.as_ref().filter(|loss| loss.outweighs(self.state.last_seq)).map(Loss::point)
+    /// The last sequence up to which this state continues an earlier one.
+    pub(crate) fn shared_with(&self, earlier: &Self) -> u64 {
+        let (last, empty) = (earlier.state.last_seq, self.config.first_seq.saturating_sub(1));
+        let shared = self.lineage().shared_with(&earlier.lineage(), last).unwrap_or(0);
+        shared.min(self.state.last_seq).max(empty).min(last)
+    }
+
+    /// How far a mirror may have the same messages as a point with this last sequence and time. If its origin has begun
+    /// again too, it has later messages under those sequences.
+    pub(crate) fn refetched_up_to(&self, last_sequence: u64, time: Timestamp) -> u64 {
+        let StreamState { messages, first_seq, first_ts, .. } = self.state;
+        let is_later = self.config.mirror.is_some() && messages > 0 && jetstream::timestamp(first_ts) > time;
+        if is_later { last_sequence.min(first_seq.saturating_sub(1)) } else { last_sequence }
+    }
+
+    pub(crate) fn consumer(&self, name: &str) -> Option<&ConsumerDocument> {
+        self.consumers.iter().find(|(own, _)| own == name).map(|(_, consumer)| consumer)
     }
 
     pub(crate) fn encode(&self) -> Result<Vec<u8>, Error> {

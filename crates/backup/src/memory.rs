@@ -16,6 +16,8 @@ pub struct MemoryBucket {
     pub objects: Mutex<BTreeMap<String, Bytes>>,
     /// The keys of those in an archive tier.
     pub archived: Mutex<BTreeSet<String>>,
+    /// The keys whose reads are denied.
+    pub denied: Mutex<BTreeSet<String>>,
 }
 
 impl Bucket for MemoryBucket {
@@ -31,6 +33,8 @@ impl Bucket for MemoryBucket {
     fn get(&self, key: &str) -> Pending<Option<Bytes>> {
         if self.archived.lock().contains(key) {
             return ready(Err(BucketError::Archived)).boxed();
+        } else if self.denied.lock().contains(key) {
+            return ready(Err(BucketError::Denied("its key is disabled".to_owned()))).boxed();
         }
         ready(Ok(self.objects.lock().get(key).cloned())).boxed()
     }

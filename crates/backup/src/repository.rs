@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
-use budget::{Holder, Semaphore};
+use budget::{Holder, Lease, Semaphore};
 use bytes::Bytes;
 use futures::channel::{mpsc, oneshot};
 use store::Timestamp;
@@ -41,6 +41,7 @@ pub struct Repository {
     allows_plain: bool,
     stats: Arc<Stats>,
     long_listings: Arc<Semaphore>,
+    scans: Arc<Semaphore>,
     retries: Option<mpsc::UnboundedSender<Retry>>,
 }
 
@@ -101,6 +102,7 @@ impl Repository {
             keys,
             stats,
             long_listings: Semaphore::new(LONG_LISTINGS_MAX),
+            scans: Semaphore::new(1),
             retries: None,
         }
     }
@@ -137,6 +139,7 @@ impl Repository {
         self.stats.failures.fetch_add(result.is_err().into(), Relaxed);
         result.map_err(|cause| match cause {
             BucketError::Archived => Error::Archived { object: self.url(key) },
+            BucketError::Denied(reason) => Error::Denied { object: self.url(key), reason },
             cause => Error::Request { operation, object: self.url(key), cause },
         })
     }
@@ -188,6 +191,16 @@ impl Repository {
                 None => Err(Error::Missing { object }),
             }
         }
+    }
+
+    /// See [`Bucket::probe`].
+    pub(crate) async fn probe(&self, key: &str) -> Result<(), Error> {
+        self.finish("read", key, self.bucket.probe(key)).await
+    }
+
+    /// Segments that are read only to count their messages take turns, which bounds memory.
+    pub(crate) async fn scan_turn(&self) -> Lease {
+        self.scans.acquire(Holder::SOLE, 1).await
     }
 
     async fn for_each_page(&self, directory: &str, mut take: impl FnMut(Page)) -> Result<(), Error> {

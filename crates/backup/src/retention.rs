@@ -1,8 +1,8 @@
 //! Deletes the objects that no kept restore point needs.
 //!
-//! Kept are the points within the retention, the newest one before it, those of named backups, and the last one
-//! before a fault that has cost messages. Every decision follows
-//! from the bucket's own content, so a deposed leader deletes nothing that its successor would keep.
+//! Kept are the points within the retention, the newest one before it, those of named backups, and those that hold
+//! live messages which a fault removed. Every decision follows from the bucket's own content, so a deposed leader
+//! deletes nothing that its successor would keep.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -10,6 +10,7 @@ use std::time::Duration;
 use store::Timestamp;
 
 use crate::cluster::Cluster;
+use crate::earlier::Chain;
 use crate::error::Error;
 use crate::manifest::Manifest;
 use crate::names::{Hold, ListName, Object, PointName, StreamDir};
@@ -74,6 +75,7 @@ async fn prune_listed(
     let (mut kept, mut expired): (Vec<_>, Vec<_>) =
         listing.points.iter().copied().filter(|point| point.serial <= floor).partition(is_kept);
     let (mut needed, mut unknown_up_to) = (BTreeSet::new(), 0);
+    let mut recheck_at = None;
     let repository = &repository.with_plain_objects();
     while let Some(point) = kept.pop() {
         let manifest = match Manifest::read(repository, dir, Object::Point(point)).await {
@@ -92,7 +94,21 @@ async fn prune_listed(
             result => result?,
         };
         needed.extend(manifest.segments.iter().map(|segment| segment.name));
-        kept.extend(expired.extract_if(.., |own| Some(*own) == manifest.better_point()));
+        let chain = Chain { repository, dir, newest: &manifest, now: policy.now };
+        for earlier in chain.read(&listing.points).await? {
+            // Its messages may expire while the stream is idle.
+            recheck_at = Some(policy.expiry(policy.now));
+            match earlier.manifest {
+                Some(manifest) => {
+                    needed.extend(manifest.segments.iter().map(|segment| segment.name));
+                    expired.retain(|own| *own != earlier.name);
+                }
+                None => {
+                    unknown_up_to = earlier.name.serial.max(unknown_up_to);
+                    expired.retain(|own| *own > earlier.name);
+                }
+            }
+        }
     }
     let newest = listing.points.last().map_or(0, |point| point.serial);
     let finished = listing.progress.iter().copied().filter(|progress| progress.serial <= newest);
@@ -103,7 +119,8 @@ async fn prune_listed(
     let unused = old.filter(|name| !needed.contains(*name)).map(|name| dir.key(Object::Segment(*name)));
     repository.delete(unused.collect()).await?;
     let later = listing.points.iter().filter(|point| point.serial > floor);
-    Ok(later.map(|point| policy.expiry(point.time)).chain(held.iter().map(|(_, until)| *until)).min())
+    let due = later.map(|point| policy.expiry(point.time)).chain(held.iter().map(|(_, until)| *until));
+    Ok(due.chain(recheck_at).min())
 }
 
 /// Deletes expired lists and named backups, and the streams that no kept list names. `current` are the streams that

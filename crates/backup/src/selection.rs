@@ -6,8 +6,8 @@ use futures::{StreamExt as _, TryStreamExt as _, stream};
 use store::Timestamp;
 
 use crate::cluster::{Cluster, clusters};
+use crate::earlier::{Chain, Choice};
 use crate::error::Error;
-use crate::loss::Loss;
 use crate::manifest::Manifest;
 use crate::names::{ClusterId, ListName, Object, PointName, StreamDir, StreamId, show};
 use crate::repository::Repository;
@@ -42,23 +42,31 @@ pub struct Selection {
     pub points: Vec<(String, String, Point)>,
     /// Streams that existed, but had no point yet.
     pub skipped: Vec<StreamId>,
-    /// For each stream that has lost messages in a fault: which point is used, and how to get the other one.
+    /// For each stream that has lost messages in a fault: which point is used, and how to get the others.
     pub notes: Vec<String>,
+    /// The streams for which a person has to choose, by position in `points`, which has their newest points. Each text
+    /// names the competing points and the remedy.
+    pub questions: BTreeMap<usize, String>,
     /// The mirrors of streams in their own accounts, by position in `points`.
     pub mirrors: BTreeMap<usize, Mirror>,
-    /// Some points are from before a fault, so no time gives this selection.
-    pub has_earlier_points: bool,
+    /// Some points are from before a fault.
+    has_earlier_points: bool,
     listed_at: Option<Timestamp>,
 }
 
 impl Selection {
-    /// The time that selects the newest points, also those of a server whose clock was ahead. It passes over those that
-    /// a fault has left with fewer messages.
+    /// The time that selects the newest points, also those of a server whose clock was ahead. Only with it do the
+    /// points from before a fault compete with them.
     pub const LATEST: Timestamp = Timestamp(i64::MAX);
 
     /// The earliest time that gives this selection.
     pub fn time(&self) -> Option<Timestamp> {
         self.points.iter().map(|(.., point)| point.name.time).chain(self.listed_at).max()
+    }
+
+    /// Whether a request with [`Self::time`] would have the same result.
+    pub fn is_repeatable(&self) -> bool {
+        !self.has_earlier_points && self.questions.is_empty()
     }
 
     /// Turns the skipped streams into errors. That is right for a named backup, which lists only saved streams.
@@ -71,7 +79,7 @@ impl Selection {
     }
 
     /// All streams that existed at `time`.
-    pub async fn all(cluster: &Cluster, time: Timestamp) -> Result<Self, Error> {
+    pub async fn all(cluster: &Cluster, time: Timestamp, now: Timestamp) -> Result<Self, Error> {
         let lists = cluster.lists().await?;
         let Some(list) = ListName::at(&lists, time) else {
             let url = cluster.repository.url(&cluster.id.to_string());
@@ -102,11 +110,16 @@ impl Selection {
                 (None, _) => selection.skipped.push(stream),
             }
         }
-        selection.read_points(&cluster.repository, time).await
+        selection.read_points(&cluster.repository, time, now).await
     }
 
     /// The newest points up to `time` of the streams with these accounts and names, even if they were deleted by then.
-    pub async fn named(cluster: &Cluster, time: Timestamp, names: &[(&str, &str)]) -> Result<Self, Error> {
+    pub async fn named(
+        cluster: &Cluster,
+        time: Timestamp,
+        now: Timestamp,
+        names: &[(&str, &str)],
+    ) -> Result<Self, Error> {
         let (dirs, list) = (cluster.stream_dirs().await?, ListName::at(&cluster.lists().await?, time));
         let mut selection = Self { listed_at: list.map(|list| list.time), ..Self::default() };
         let mut listed = BTreeSet::new();
@@ -135,35 +148,28 @@ impl Selection {
             };
             selection.points.push(((*account).to_owned(), (*name).to_owned(), point));
         }
-        selection.read_points(&cluster.repository, time).await
+        selection.read_points(&cluster.repository, time, now).await
     }
 
-    /// Goes back before the losses that the points name, and finds the mirrors.
-    async fn read_points(mut self, repository: &Repository, time: Timestamp) -> Result<Self, Error> {
+    /// Weighs the losses that the points name, and finds the mirrors.
+    async fn read_points(
+        mut self,
+        repository: &Repository,
+        time: Timestamp,
+        now: Timestamp,
+    ) -> Result<Self, Error> {
         let read = async |point: Point| {
             Manifest::read_if_intact(repository, &point.dir, Object::Point(point.name)).await
         };
         let points = Vec::from_iter(self.points.iter().map(|(.., point)| point.clone()));
         let mut manifests = stream::iter(points).map(&read).buffered(PARALLEL_READS);
-        for (number, (account, name, point)) in self.points.iter_mut().enumerate() {
+        for number in 0..self.points.len() {
             // The restore of the stream reports a point that cannot be read.
             let Some(mut manifest) = manifests.try_next().await?.flatten() else { continue };
-            if let Some(mut other) = manifest.loss.as_ref().map(Loss::point)
-                && repository.list(&point.dir).await?.points.contains(&other)
-            {
-                let goes_back = time == Self::LATEST && manifest.better_point().is_some();
-                if goes_back {
-                    std::mem::swap(&mut point.name, &mut other);
-                    self.has_earlier_points = true;
-                    manifest = read(point.clone()).await?.unwrap_or(manifest);
-                }
-                self.notes.push(format!(
-                    "stream {account}/{name} lost messages in a fault, and the selected point is from {} the loss \
-                     ({}); for its other messages, restore a copy with the time {}",
-                    if goes_back { "before" } else { "after" },
-                    show(point.name.time),
-                    show(other.time)
-                ));
+            if manifest.loss.is_some() {
+                let dir = self.points[number].2.dir.clone();
+                let chain = Chain { repository, dir: &dir, newest: &manifest, now };
+                manifest = self.weigh(number, &chain, time == Self::LATEST).await?.unwrap_or(manifest);
             }
             if let Some(mirror) = manifest.config.mirror.filter(|mirror| mirror.external.is_none()) {
                 let last = (manifest.state.last_seq, jetstream::timestamp(manifest.state.last_ts));
@@ -172,6 +178,58 @@ impl Selection {
         }
         Ok(self)
     }
+
+    /// Adds the note or the question about one stream's losses. If it selects an earlier point, it returns that.
+    async fn weigh(
+        &mut self,
+        number: usize,
+        chain: &Chain<'_>,
+        is_default: bool,
+    ) -> Result<Option<Manifest>, Error> {
+        let mut earlier = chain.read(&chain.repository.list(chain.dir).await?.points).await?;
+        let choice = if is_default { chain.choose(&earlier).await? } else { Choice::Newest };
+        let (account, name, point) = &mut self.points[number];
+        let mut others = Vec::new();
+        let (side, manifest) = match choice {
+            Choice::Newest => ("after", None),
+            Choice::Earlier(position) => {
+                let chosen = earlier.remove(position);
+                others.push(std::mem::replace(&mut point.name, chosen.name));
+                self.has_earlier_points = true;
+                ("before", chosen.manifest)
+            }
+            Choice::Ask(offers) => {
+                self.questions.insert(number, question(point.name, &offers));
+                return Ok(None);
+            }
+        };
+        others.extend(earlier.iter().filter(|own| own.has_lost_messages).map(|own| own.name));
+        let times = Vec::from_iter(others.iter().take(SHOWN_MAX).map(|own| show(own.time).to_string()));
+        if !times.is_empty() {
+            self.notes.push(format!(
+                "stream {account}/{name} lost messages in a fault, and the selected point is from {side} the loss \
+                 ({}); for its other messages, restore a copy with the time {}",
+                show(point.name.time),
+                times.join(" or ")
+            ));
+        }
+        Ok(manifest)
+    }
+}
+
+fn question(newest: PointName, offers: &[(PointName, u64)]) -> String {
+    let describe = |(name, lost): &(PointName, u64)| {
+        format!(
+            "the point with the time {} has up to {lost} lost messages but not the later changes",
+            show(name.time)
+        )
+    };
+    format!(
+        "it lost messages in a fault and has changed since, so you have to choose: the newest point has the time {}, \
+         and {}. Restore this stream by name with one of these times, and a copy of it with the other",
+        show(newest.time),
+        Vec::from_iter(offers.iter().take(SHOWN_MAX).map(describe)).join(", and ")
+    )
 }
 
 fn too_early(account: &str, name: &str, time: Timestamp, first: Timestamp) -> Error {

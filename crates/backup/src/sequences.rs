@@ -48,6 +48,13 @@ impl Sequences {
         Cursor(self.ranges().peekable())
     }
 
+    /// The number of members within `range` that `other` lacks.
+    pub(crate) fn count_missing(&self, other: &Self, range: RangeInclusive<u64>) -> u64 {
+        let (mut other, mut missing) = (other.cursor(), 0);
+        self.cursor().visit(range, |run| missing += run.end() - run.start() + 1 - other.count(run));
+        missing
+    }
+
     /// Whether `other` has all members up to `last`.
     pub(crate) fn is_subset_up_to(&self, other: &Self, last: u64) -> bool {
         let mut other = other.cursor();

@@ -52,6 +52,8 @@ pub enum Rule {
     Backup,
     /// A restore point that should be kept is gone, or does not restore to the state at its log index.
     RestorePoint,
+    /// A restore without a time would drop later messages unasked, ignore lost ones, or name a point without any.
+    DefaultRestore,
     /// An account has more streams than its limit allows.
     OverLimit,
     /// A leader changed although nothing had failed.

@@ -22,11 +22,14 @@ pub(super) async fn run(loader: &dyn Loader, options: &Export) -> Result<(), Err
     let directory = &options.directory;
     let partial = Partial::create(directory)?;
     let cluster = reader::open_cluster(loader, &options.source).await?;
-    let (Selection { points, .. }, lost) = reader::select(&cluster, &options.source).await?;
+    let (selection, lost) = reader::select(&cluster, &options.source).await?;
     if let Some(error) = lost.into_iter().next() {
         return Err(error.into());
     }
-    let mut progress = Progress::new();
+    if !selection.questions.is_empty() {
+        return Err(Error::Failed(Vec::from_iter(reader::questions(&selection)).join("\n")));
+    }
+    let (Selection { points, .. }, mut progress) = (selection, Progress::new());
     for (done, (account, name, point)) in points.iter().enumerate() {
         let show = |archive: &Archive| {
             let (bytes_done, bytes) = (size(archive.bytes_done), size(archive.manifest.segment_bytes()));

@@ -43,8 +43,8 @@ pub(super) async fn select(cluster: &Cluster, source: &Source) -> Result<(Select
     names.sort_unstable();
     names.dedup();
     let mut selection = match names.is_empty() {
-        true => Selection::all(cluster, moment).await?,
-        false => Selection::named(cluster, moment, &names).await?,
+        true => Selection::all(cluster, moment, now).await?,
+        false => Selection::named(cluster, moment, now, &names).await?,
     };
     let lost = if source.moment.backup.is_some() { selection.take_lost(cluster) } else { Vec::new() };
     print(&format!("Cluster {} as of {}", cluster.id, api_time(moment.min(now))));
@@ -55,6 +55,14 @@ pub(super) async fn select(cluster: &Cluster, source: &Source) -> Result<(Select
         print(&format!("Note: {}", printable(note)));
     }
     Ok((selection, lost))
+}
+
+/// The selection's questions, each with its stream.
+pub(super) fn questions(selection: &Selection) -> impl Iterator<Item = String> {
+    selection.questions.iter().map(|(number, question)| {
+        let (account, name, _) = &selection.points[*number];
+        printable(&format!("stream {account}/{name}: {question}"))
+    })
 }
 
 /// The directories of the named streams, or of all if none is named.

@@ -40,6 +40,7 @@ pub(super) async fn run(loader: &dyn Loader, options: &Verify) -> Result<(), Err
     } else {
         let selection;
         (selection, lost) = reader::select(&cluster, &options.source).await?;
+        reader::questions(&selection).for_each(|question| print(&format!("Note: {question}")));
         selection.points.into_iter().map(|(_, _, point)| (point.dir.clone(), Some(point))).collect()
     };
     let verifier = Verifier {

@@ -22,7 +22,7 @@ async fn a_named_backup_uploads_again_what_the_bucket_has_lost() {
     create(&server, "second").await;
     let output = Run::offline(&s3.endpoint(), &["verify", "--backup", "second"]).expect(0).await;
     assert_has(&output, "Read 2 restore points of 2 streams");
-    server.await_log("has disappeared or was archived, and is uploaded again").await;
+    server.await_log("is missing, archived or denied, and is uploaded again").await;
 }
 
 #[tokio::test]

@@ -1,5 +1,6 @@
 //! Continuous backup to MinIO, and `myelin backup`.
 
+mod choice;
 mod command;
 mod damage;
 mod export;
@@ -7,6 +8,7 @@ mod features;
 mod format;
 mod loss;
 mod outage;
+mod refusals;
 mod restore;
 mod sources;
 mod stop;

@@ -41,9 +41,9 @@ enum Write {
 /// The service that all servers share. A write that has been sent outlives its sender.
 pub(crate) struct ObjectStore {
     pub(crate) contents: Arc<MemoryBucket>,
+    /// Every object that was ever stored.
+    pub(crate) everything: Arc<MemoryBucket>,
     pub(crate) conditions: BucketConditions,
-    /// Every key that was ever stored.
-    pub(crate) written: BTreeSet<String>,
     /// The directories with a deletion since the last check.
     pub(crate) pruned: BTreeSet<String>,
     pub(crate) counts: BTreeMap<&'static str, u64>,
@@ -58,8 +58,8 @@ impl ObjectStore {
     pub(crate) fn new(random: Random, plant: Option<Plant>) -> Self {
         Self {
             contents: Arc::default(),
+            everything: Arc::default(),
             conditions: BucketConditions::CALM,
-            written: BTreeSet::new(),
             pruned: BTreeSet::new(),
             counts: BTreeMap::new(),
             writes: BTreeMap::new(),
@@ -80,7 +80,7 @@ impl ObjectStore {
         while let Some(entry) = self.writes.first_entry().filter(|entry| entry.key().0 <= now) {
             match entry.remove() {
                 Write::Put(key, body) => {
-                    self.written.insert(key.clone());
+                    self.everything.objects.lock().insert(key.clone(), body.clone());
                     self.contents.objects.lock().insert(key, body);
                 }
                 Write::Delete(keys) => keys.iter().for_each(|key| self.delete(key)),

@@ -6,6 +6,7 @@
 
 mod audit;
 mod consumer;
+mod default_restore;
 mod digests;
 mod ordering;
 mod register;

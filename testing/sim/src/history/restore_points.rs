@@ -3,13 +3,14 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use backup::{Archive, Cluster, ClusterId, ListName, Listing, Point, PointName, Repository, StreamDir};
+use backup::{Archive, Cluster, ClusterId, ListName, Point, PointName, Repository, StreamDir};
 use futures::FutureExt as _;
 use jetstream::snapshot::archive::{CONSUMER, STATE};
 use jetstream::snapshot::{Reader, Unpacker};
 use store::Timestamp;
 use store::stream::Message;
 
+use super::default_restore::DefaultRestores;
 use crate::cluster::{Backups, State};
 use crate::message::text;
 use crate::rule::{Checked, ensure, violation};
@@ -26,6 +27,11 @@ pub(crate) struct Promise {
 pub(crate) struct RestorePoints {
     backups: Backups,
     repository: Repository,
+    /// A bucket from which nothing is deleted.
+    written: Repository,
+    default_restores: DefaultRestores,
+    /// The names of the streams from which a fault may have taken messages.
+    pub(crate) harmed: BTreeSet<String>,
     pub(crate) promises: Vec<Promise>,
     /// The directories of the streams that have been seen.
     dirs: BTreeMap<String, (ClusterId, StreamDir)>,
@@ -36,7 +42,7 @@ pub(crate) struct RestorePoints {
 }
 
 /// The bucket in memory answers at once.
-fn now<T>(request: impl Future<Output = Result<T, backup::Error>>) -> Checked<T> {
+pub(super) fn now<T>(request: impl Future<Output = Result<T, backup::Error>>) -> Checked<T> {
     let result = request.now_or_never().ok_or_else(|| violation!(Backup, "the bucket does not answer"))?;
     result.map_err(|error| violation!(RestorePoint, "{error}"))
 }
@@ -44,7 +50,12 @@ fn now<T>(request: impl Future<Output = Result<T, backup::Error>>) -> Checked<T>
 impl RestorePoints {
     pub(crate) fn new(backups: Backups) -> Self {
         let contents = Arc::clone(&backups.store.lock().contents);
+        let everything = Arc::clone(&backups.store.lock().everything);
+        let written = Repository::new(everything, backups.keys(0), Arc::default());
         Self {
+            default_restores: DefaultRestores::new(written.clone()),
+            written,
+            harmed: BTreeSet::new(),
             repository: Repository::new(contents, backups.keys(0), Arc::default()),
             backups,
             promises: Vec::new(),
@@ -54,10 +65,12 @@ impl RestorePoints {
         }
     }
 
-    pub(crate) fn counts(&self) -> [(&'static str, u64); 2] {
+    pub(crate) fn counts(&self) -> [(&'static str, u64); 4] {
         [
             ("compared restore points", self.compared.len() as u64),
             ("unrecorded restore points", self.unrecorded.len() as u64),
+            ("default restores that name a loss", self.default_restores.named),
+            ("default restores that ask", self.default_restores.asked),
         ]
     }
 
@@ -72,14 +85,27 @@ impl RestorePoints {
             let dirs = now(Cluster { repository: self.repository.clone(), id }.stream_dirs())?;
             self.dirs.extend(dirs.into_iter().map(|dir| (dir.as_str().to_owned(), (id, dir))));
         }
-        // No server's clock has shown a later time.
-        let latest = Timestamp((EPOCH + clock.now.max(clock.latest_reading) + clock.skew).cast_signed());
+        let latest = latest(clock);
         for (key, (cluster, dir)) in self.dirs.clone() {
             if is_audit || pruned.contains(&key) {
                 for name in self.kept_points(cluster, &dir, latest)? {
                     self.check_point(&Point { dir: dir.clone(), name })?;
                 }
             }
+        }
+        Ok(())
+    }
+
+    /// Checks what a restore without a time would do. `is_watched` tells whether [`Self::harmed`] covers a stream.
+    pub(crate) fn check_default_restores(
+        &mut self,
+        clock: Clock,
+        is_watched: impl Fn(&str) -> bool,
+    ) -> Checked {
+        for id in now(backup::clusters(&self.repository))? {
+            let cluster = Cluster { repository: self.repository.clone(), id };
+            let is_intact = |name: &str| is_watched(name) && !self.harmed.contains(name);
+            self.default_restores.check(&cluster, latest(clock), is_intact)?;
         }
         Ok(())
     }
@@ -91,13 +117,7 @@ impl RestorePoints {
         dir: &StreamDir,
         latest: Timestamp,
     ) -> Checked<BTreeSet<PointName>> {
-        let prefix = format!("{}/point.", dir.as_str());
-        let store = self.backups.store.lock();
-        let names = store.written.range(prefix.clone()..).map_while(|key| key.strip_prefix(&prefix));
-        let mut written = Listing::default();
-        written.points = names.filter_map(parse_point).collect();
-        written.points.sort_unstable();
-        drop(store);
+        let written = now(self.written.list(dir))?;
         let cutoff = latest.saturating_sub(self.backups.retention);
         let promises = self.promises.iter().filter(|own| own.cluster == cluster && own.until > latest);
         let mut kept = BTreeSet::new();
@@ -113,11 +133,8 @@ impl RestorePoints {
 
     /// Whether the stream existed at a time that can be restored.
     fn is_listed(&self, id: ClusterId, dir: &StreamDir, time: Timestamp) -> Checked<bool> {
-        let (cluster, prefix) = (Cluster { repository: self.repository.clone(), id }, format!("{id}/lists/"));
-        let store = self.backups.store.lock();
-        let names = store.written.range(prefix.clone()..).map_while(|key| key.strip_prefix(&prefix));
-        let list = names.filter_map(ListName::parse).filter(|list| list.time <= time).max();
-        drop(store);
+        let cluster = Cluster { repository: self.repository.clone(), id };
+        let list = ListName::at(&now(Cluster { repository: self.written.clone(), id }.lists())?, time);
         let streams = list.map(|list| now(cluster.read_list(list))).transpose()?;
         Ok(streams.iter().flatten().any(|stream| StreamDir::new(id, stream) == *dir))
     }
@@ -144,17 +161,13 @@ impl RestorePoints {
     }
 }
 
-fn parse_point(name: &str) -> Option<PointName> {
-    let [serial, index, time] = *name.split('.').collect::<Vec<_>>() else { return None };
-    Some(PointName {
-        serial: serial.parse().ok()?,
-        index: index.parse().ok()?,
-        time: Timestamp(time.parse().ok()?),
-    })
+/// No server's clock has shown a later time.
+fn latest(clock: Clock) -> Timestamp {
+    Timestamp((EPOCH + clock.now.max(clock.latest_reading) + clock.skew).cast_signed())
 }
 
 /// Reads an archive as a restore does.
-fn read(archive: &mut Archive) -> Checked<State> {
+pub(super) fn read(archive: &mut Archive) -> Checked<State> {
     let malformed = |error: &dyn std::fmt::Display| violation!(RestorePoint, "malformed archive: {error}");
     let (mut unpacker, mut reader, mut content) = (Unpacker::default(), Reader::default(), Vec::new());
     while let Some(chunk) = now(archive.next())? {

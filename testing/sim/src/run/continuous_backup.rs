@@ -1,4 +1,4 @@
-//! Continuous backup under faults: named backups, and the restore of a deleted stream from one.
+//! Continuous backup under faults: named backups, the restore of a deleted stream from one, and the loss of a disk.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -53,8 +53,14 @@ impl Run {
     }
 
     pub(super) fn check_restore_points(&mut self, is_audit: bool) -> Checked {
-        let clock = self.cluster.clock();
-        self.restore_points.as_mut().map_or(Ok(()), |points| points.check(clock, is_audit))
+        let (clock, streams) = (self.cluster.clock(), &self.clients.streams);
+        let Some(points) = &mut self.restore_points else { return Ok(()) };
+        let harmed = streams.values().filter(|stream| stream.is_damaged || stream.may_lose_data);
+        points.harmed.extend(harmed.map(|stream| stream.name.clone()));
+        points.check(clock, is_audit)?;
+        let may_lose_any = self.syncs_lazily || self.is_catalogue_damaged;
+        let is_watched = |name: &str| !may_lose_any && streams.contains_key(name);
+        if is_audit { points.check_default_restores(clock, is_watched) } else { Ok(()) }
     }
 
     /// Runs after an audit, so that the backup holds everything that the clients know.
@@ -71,7 +77,36 @@ impl Run {
             self.advance(self.clients.streams[name].config.duplicate_window.0.cast_unsigned())?;
         }
         let backup = self.create_backup()?;
-        name.map_or(Ok(()), |name| self.restore_from_bucket(&name, &backup))
+        match name {
+            Some(name) => self.restore_from_bucket(&name, &backup),
+            None if self.size() > 1 => self.lose_a_sole_copy(),
+            None => Ok(()),
+        }
+    }
+
+    /// The recovery deletes a stream that has lost its only copy, so this checks its default restore first: once it has
+    /// restarted, and again when the retention has passed.
+    fn lose_a_sole_copy(&mut self) -> Checked {
+        let survey = self.await_convergence()?;
+        let copies = survey.iter().filter_map(|(name, replicas)| match &replicas.images[..] {
+            [only] if only.messages > 1 && only.config.storage == Storage::File => Some((name, only.server)),
+            _ => None,
+        });
+        let Some((name, victim)) = self.random.pick(copies) else { return Ok(()) };
+        self.wipe(victim)?;
+        self.start_all()?;
+        self.advance(SECOND)?;
+        let retention = self.cluster.backups.as_ref().map_or(0, |own| own.retention.as_nanos() as u64);
+        for pause in [3 * SECOND, retention + 3 * SECOND] {
+            if name != COPY && self.random.one_in(2) {
+                self.clients.probe(name);
+            }
+            let steps = self.random.choose([0, 0, 30]);
+            self.work(steps, 0)?;
+            self.advance(pause)?;
+            self.check_restore_points(true)?;
+        }
+        self.recover_and_audit()
     }
 
     fn create_backup(&mut self) -> Checked<String> {

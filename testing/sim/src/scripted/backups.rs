@@ -1,5 +1,7 @@
 //! Continuous backup, and restores from the bucket.
 
+mod losses;
+
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
@@ -242,7 +244,7 @@ fn a_new_leader_continues_a_long_upload() {
     (0..200).for_each(|_| _ = publish(&mut bed, "S", &"x".repeat(4 * KIB)));
     set_conditions(&backups, 200 * MILLISECOND, 0);
     let segments = |backups: &Backups| {
-        backups.store.lock().written.iter().filter(|key| key.contains("/segment.")).count()
+        backups.store.lock().everything.objects.lock().keys().filter(|key| key.contains("/segment.")).count()
     };
     assert!(bed.run_until(60 * SECOND, |_| segments(&backups) >= 120));
     let leader = bed.leader("S").unwrap();
@@ -398,33 +400,25 @@ fn restore_copy(bed: &mut Testbed, name: &str, time: Option<&str>) -> (usize, St
     (messages(bed, name).len(), answer["message"].as_str().unwrap_or_default().to_owned())
 }
 
-#[test]
-fn the_point_before_a_disk_loss_stays_the_default_beyond_the_retention_and_a_second_loss() {
-    let (mut bed, _) = emptied(&backups());
-    let (count, message) = restore_copy(&mut bed, "BEFORE", None);
-    assert_eq!((count, restore_copy(&mut bed, "AFTER", message.rsplit(' ').next()).0), (3, 1), "{message}");
-    bed.wipe(2);
-    bed.start(2);
-    bed.run_for(3 * RETENTION);
-    bed.api(0, ACCOUNT, "STREAM.DELETE.S", "");
-    let answer = finish(&mut bed, "RESTORE", &restore_of("r", "S"));
-    assert_eq!((messages(&mut bed, "S").len(), &answer["time"]), (3, &Value::Null), "{answer}");
+/// The times in a message, in their order.
+fn times(message: &str) -> Vec<&str> {
+    let words = message.split([' ', '(', ')', ',', ';']);
+    words.filter(|word| word.parse::<api::Time>().is_ok()).collect()
 }
 
-#[test]
-fn the_point_before_a_disk_loss_expires_once_the_stream_has_outgrown_it() {
-    let backups = backups();
-    let (mut bed, _) = emptied(&backups);
-    for _ in 0..3 {
-        publish(&mut bed, "S", "new");
-    }
-    bed.run_for(2 * INTERVAL);
-    let (count, message) = restore_copy(&mut bed, "AFTER", None);
-    assert_eq!((count, restore_copy(&mut bed, "BEFORE", message.rsplit(' ').next()).0), (4, 3), "{message}");
-    bed.api(0, ACCOUNT, "STREAM.DELETE.BEFORE", "");
-    bed.run_for(3 * RETENTION);
-    assert!(!has_text(&backups, "qwertyuiop"));
-    assert_eq!(restore_copy(&mut bed, "LATER", None), (4, String::new()));
+/// Requires that a restore of `S` asks. Returns the number of messages in each point that it names, newest first.
+fn offered(bed: &mut Testbed) -> Vec<usize> {
+    let answer = finish(bed, "RESTORE", &restore_of("default", "S"));
+    let message = answer["message"].as_str().unwrap_or_default();
+    assert!(answer["state"] == "failed" && message.contains("you have to choose"), "{answer}");
+    assert_eq!(answer["time"], Value::Null, "a caller would repeat it");
+    let count = |time| {
+        let name = format!("AT{}", bed.now());
+        let count = restore_copy(bed, &name, Some(time)).0;
+        bed.api(0, ACCOUNT, &format!("STREAM.DELETE.{name}"), "");
+        count
+    };
+    times(message).into_iter().map(count).collect()
 }
 
 /// A stopped server, and the block of `S` with three saved messages, which has been renamed.
@@ -460,17 +454,17 @@ fn a_restart_forgets_no_loss_while_the_bucket_is_down_or_the_newest_point_unread
         bed.run_for(2 * INTERVAL);
         contents.archived.lock().clear();
         bed.run_for(3 * RETENTION);
-        assert_eq!(restore_copy(&mut bed, "COPY", None).0, 3, "{is_down}");
+        assert_eq!(offered(&mut bed), [1, 3], "{is_down}");
     }
 }
 
 #[test]
-fn the_point_before_the_loss_of_a_block_stays_the_default_until_it_is_put_back() {
+fn the_point_before_the_loss_of_a_block_competes_until_it_is_put_back() {
     let (mut bed, block) = without_block(&backups());
     bed.start(0);
     publish(&mut bed, "S", "new");
     bed.run_for(3 * RETENTION);
-    assert_eq!((messages(&mut bed, "S").len(), restore_copy(&mut bed, "COPY", None).0), (1, 3));
+    assert_eq!(offered(&mut bed), [1, 3]);
     bed.stop(0);
     bed.cluster.servers[0].disk.rename(&block.with_extension("away"), &block).unwrap();
     bed.start(0);
@@ -480,7 +474,7 @@ fn the_point_before_the_loss_of_a_block_stays_the_default_until_it_is_put_back()
 
 #[test]
 fn an_emptied_mirror_has_lost_what_its_origin_no_longer_has() {
-    for (kept_by_origin, restored) in [(1, 3), (9, 4)] {
+    for kept_by_origin in [1, 9] {
         let mut bed = Testbed::with_backups(3, 1, &backups());
         let placement = json!({"tags": [crate::cluster::server_name(2)]});
         bed.create_stream("O", 3, json!({"max_msgs": kept_by_origin}));
@@ -495,7 +489,10 @@ fn an_emptied_mirror_has_lost_what_its_origin_no_longer_has() {
         bed.start(2);
         bed.run_for(4 * INTERVAL);
         bed.api(0, ACCOUNT, "STREAM.DELETE.O", "");
-        assert_eq!(restore_copy(&mut bed, "COPY", None).0, restored);
+        match kept_by_origin {
+            1 => assert_eq!(offered(&mut bed), [1, 3]),
+            _ => assert_eq!(restore_copy(&mut bed, "COPY", None), (4, String::new())),
+        }
     }
 }
 
@@ -508,7 +505,10 @@ fn the_newest_point_is_the_default_again_when_the_lost_disk_returns() {
     bed.run_for(3 * INTERVAL);
     assert_eq!(bed.api(0, ACCOUNT, "STREAM.MSG.DELETE.S", json!({"seq": 1}))["success"], true);
     bed.run_for(2 * INTERVAL);
-    assert_eq!(restore_copy(&mut bed, "COPY", None), (2, String::new()));
+    // The message that was stored meanwhile is now the lost one.
+    let (count, message) = restore_copy(&mut bed, "COPY", None);
+    assert_eq!((count, restore_copy(&mut bed, "MEANWHILE", times(&message).pop()).0), (2, 1), "{message}");
+    assert_eq!(times(&message).len(), 2, "{message}");
 }
 
 #[test]
@@ -549,7 +549,7 @@ fn a_stream_that_a_rescued_catalogue_lacks_stays_in_the_backup() {
 }
 
 #[test]
-fn archived_objects_are_replaced_for_a_named_backup_after_a_restart_and_while_idle() {
+fn archived_and_denied_objects_are_replaced_for_a_named_backup_after_a_restart_and_while_idle() {
     type Trigger = fn(&mut Testbed);
     let named_backup: Trigger =
         |bed| assert_eq!(finish(bed, "CREATE", &json!({"name": "b"}))["state"], "completed");
@@ -559,20 +559,22 @@ fn archived_objects_are_replaced_for_a_named_backup_after_a_restart_and_while_id
         bed.run_for(2 * INTERVAL);
     };
     for trigger in [named_backup, restart, |bed| bed.run_for(9 * RETENTION)] {
-        for kind in ["/segment.", "/point.", "/lists/"] {
+        let kinds = ["/segment.", "/point.", "/lists/"].into_iter();
+        for (kind, is_denied) in kinds.flat_map(|kind| [(kind, false), (kind, true)]) {
             let backups = backups();
             let mut bed = Testbed::with_backups(1, 1, &backups);
             bed.create_stream("S", 1, json!({}));
             publish(&mut bed, "S", "old");
             bed.run_for(2 * INTERVAL);
             let keys = objects(&backups).into_keys().filter(|key| key.contains(kind));
-            backups.store.lock().contents.archived.lock().extend(keys);
+            let contents = Arc::clone(&backups.store.lock().contents);
+            (if is_denied { &contents.denied } else { &contents.archived }).lock().extend(keys);
             trigger(&mut bed);
 
             let request = json!({"id": "r", "time": api_time(bed.now())});
             bed.api(0, ACCOUNT, "STREAM.DELETE.S", "");
             let answer = finish(&mut bed, "RESTORE", &request);
-            assert_eq!(answer["state"], "completed", "{kind}: {answer}");
+            assert_eq!(answer["state"], "completed", "{kind} {is_denied}: {answer}");
             assert_eq!(messages(&mut bed, "S").len(), 1);
         }
     }
@@ -617,7 +619,10 @@ fn an_emptied_stream_waits_while_its_newest_point_is_unreadable() {
         contents.objects.lock().retain(|key, _| is_repaired || !key.contains("/streams/"));
         bed.run_for(3 * RETENTION);
         assert!(info(&mut bed)["errors"].is_null());
-        assert_eq!(restore_copy(&mut bed, "COPY", None).0, if is_repaired { 3 } else { 1 });
+        match is_repaired {
+            true => assert_eq!(offered(&mut bed), [1, 3]),
+            false => assert_eq!(restore_copy(&mut bed, "COPY", None), (1, String::new())),
+        }
     }
 }
 
@@ -631,6 +636,6 @@ fn the_point_before_a_loss_outlives_a_damaged_successor() {
         bed.run_for(idle_time);
         publish(&mut bed, "S", "newer");
         bed.run_for(3 * RETENTION);
-        assert_eq!(restore_copy(&mut bed, "COPY", None).0, 3);
+        assert_eq!(offered(&mut bed), [2, 3]);
     }
 }

@@ -87,6 +87,19 @@ impl Context {
         Backoff::new(RETRY_DELAY, self.settings.interval.min(64 * RETRY_DELAY)).after(failures)
     }
 
+    /// See [`backup::Bucket::generation`].
+    pub(super) fn generation(&self) -> u64 {
+        self.settings.bucket.generation()
+    }
+
+    /// Waits for the [`Self::retry_delay`], or until a reload has brought new credentials.
+    pub(super) async fn back_off(&self, failures: u32) {
+        let (generation, end) = (self.generation(), self.now().monotonic + self.retry_delay(failures));
+        while self.now().monotonic < end && self.generation() == generation {
+            self.timers.until(end.min(self.now().monotonic + self.scan_period())).await;
+        }
+    }
+
     /// Whether the server may act for its streams. With a doubtful clock, retention could delete too much.
     pub(super) fn is_serving(&self) -> bool {
         self.shared.is_serving.load(SeqCst)

@@ -39,7 +39,7 @@ impl Creation<'_> {
                 }
                 Err(error) => self.status.borrow_mut().message = error.to_string(),
             }
-            self.cx.sleep(self.cx.retry_delay(failures)).await;
+            self.cx.back_off(failures).await;
         }
     }
 

@@ -8,7 +8,7 @@ use api::ApiError;
 use api::error::jetstream::ErrorCode;
 use api::jetstream::request::StreamInfoDetails;
 use futures::channel::oneshot;
-use jetstream::{Request, Stream};
+use jetstream::{Request, Response, Stream};
 use multiraft::GroupId;
 
 use crate::base::host::{Now, Outgoing};
@@ -24,10 +24,14 @@ async fn ask<T: Send + 'static>(send: impl FnOnce(Respond<T>)) -> Result<T, ApiE
 }
 
 /// Succeeds once a quorum has confirmed the local replica's leadership, and it has applied all earlier changes.
-pub(super) async fn stream_barrier(shared: &Shared, group: GroupId) -> Result<(), ApiError> {
+/// Returns the sequences that the replica lists as lost.
+pub(super) async fn stream_barrier(shared: &Shared, group: GroupId) -> Result<Vec<u64>, ApiError> {
     let request = Box::new(Request::StreamInfo(StreamInfoDetails::default()));
     let input = |respond| ShardInput::Stream(group, ClientInput::Request(request, respond).into());
-    ask(|respond| shared.shard(group).push_request(input(respond))).await.map(drop)
+    Ok(match ask(|respond| shared.shard(group).push_request(input(respond))).await? {
+        Response::StreamPage { info, .. } => info.state.lost.unwrap_or_default().msgs,
+        _ => Vec::new(),
+    })
 }
 
 /// Sends a change to the meta machine.

@@ -79,9 +79,10 @@ impl Lists {
             let result = self.update(&mut next_write).await;
             self.set_problem(0, result.as_ref().err());
             failures = if result.is_ok() { 0 } else { failures + 1 };
-            self.cx
-                .sleep(if failures == 0 { self.cx.scan_period() } else { self.cx.retry_delay(failures) })
-                .await;
+            match failures {
+                0 => self.cx.sleep(self.cx.scan_period()).await,
+                _ => self.cx.back_off(failures).await,
+            }
         }
     }
 
@@ -138,7 +139,11 @@ impl Lists {
     async fn find_dropped(&self, list: Option<ListName>) -> Result<Vec<StreamId>, Error> {
         let skipped = self.cx.shared.cluster.load().skipped_groups.clone();
         let Some(list) = list.filter(|_| !skipped.is_empty()) else { return Ok(Vec::new()) };
-        let mut streams = match self.cx.cluster.with_plain_objects().read_list(list).await {
+        let read = self.cx.cluster.with_plain_objects().read_list(list).await;
+        if matches!(read, Err(Error::Denied { .. })) {
+            self.cx.cluster.confirm_reads().await?;
+        }
+        let mut streams = match read {
             Err(error @ Error::Request { .. }) => return Err(error),
             // A list that stays unreadable must not stop all later ones.
             read => read.inspect_err(|error| tracing::warn!("JetStream backup: {error}")).unwrap_or_default(),

@@ -7,12 +7,13 @@
 //! doubling up to the interval. Denied deletes are retried with pauses that double up to an hour. An upload
 //! waits for the repair of a damaged block, except in a stream with one replica.
 //!
-//! After a reload, running uploads and restores continue with new credentials and CAs. A change of the URL,
-//! endpoint, keys, interval, retention or exclusions starts unfinished streams again.
+//! After a reload, running uploads and restores continue with new credentials and CAs, and failed requests are
+//! repeated at once. A change of the URL, endpoint, keys, interval, retention or exclusions starts unfinished streams
+//! again.
 //!
 //! The check that the bucket still has the newest point follows an upload at most once an hour, or once per
 //! eighth of the retention if that is shorter, and after a failed request. A named backup, or a loss that any
-//! server finds, checks every stream. A leader change costs a listing and a GET.
+//! server finds, checks every stream. A leader change costs a listing and two GETs.
 
 mod context;
 mod coordinator;

@@ -45,6 +45,8 @@ pub(super) struct Target {
     pub(super) name: String,
     pub(super) is_copy: bool,
     pub(super) point: Point,
+    /// Set if a person has to choose between `point` and one from before a fault.
+    pub(super) question: Option<String>,
     /// The last sequence and timestamp of its mirrors in this restore. New messages get later sequences.
     pub(super) mirrored: (u64, Timestamp),
 }
@@ -58,6 +60,8 @@ pub(super) enum Obstacle {
     OverQuota(String),
     /// It exceeds a storage limit, which is not known to be its account's.
     NoRoom(String),
+    /// See [`Target::question`].
+    Contested(String),
     /// It may pass.
     Delayed(String),
     Failed(String),
@@ -100,8 +104,14 @@ impl From<ApiError> for Obstacle {
 
 impl From<backup::Error> for Obstacle {
     fn from(error: backup::Error) -> Self {
-        if error.is_transient() { Self::Delayed(error.to_string()) } else { Self::Failed(error.to_string()) }
+        if may_pass(&error) { Self::Delayed(error.to_string()) } else { Self::Failed(error.to_string()) }
     }
+}
+
+/// The bucket has answered the search for the points. If it refuses requests now, the credentials have expired or were
+/// revoked, and a reload can bring new ones.
+fn may_pass(error: &backup::Error) -> bool {
+    matches!(error, backup::Error::Request { .. })
 }
 
 /// Whether the account's own limit has no room for a stream of this size, or for its `max_bytes`.
@@ -136,17 +146,20 @@ pub(super) struct StreamRestore<'a> {
 impl StreamRestore<'_> {
     /// Succeeds once all replicas have the stream, and it accepts messages.
     pub(super) async fn run(&self) -> Result<(), Obstacle> {
-        let Target { account, name, point, .. } = self.target;
+        let Target { account, name, point, question, .. } = self.target;
         self.cx.shared.host.load_account(account);
         let Some(account) = self.cx.shared.directory.account(account) else {
             return Err(Obstacle::NoAccount);
         };
-        if let Some(existing) = account.stream(name.as_bytes()) {
-            if !self.has_created(&existing) {
-                return Err(Obstacle::Exists);
+        match (account.stream(name.as_bytes()), question) {
+            (Some(existing), _) if self.has_created(&existing) => {
+                self.await_replicas(&account).await;
+                return Ok(());
             }
-            self.await_replicas(&account).await;
-            return Ok(());
+            // It asks before anyone deletes the stream to make room.
+            (_, Some(question)) => return Err(Obstacle::Contested(question.clone())),
+            (Some(_), None) => return Err(Obstacle::Exists),
+            (None, None) => {}
         }
         let mut archive = Archive::open(&self.cx.cluster.repository, point).await?;
         let is_large = archive.manifest.segment_bytes() > SMALL_BYTES_MAX;
@@ -219,7 +232,7 @@ impl StreamRestore<'_> {
         change(&self.cx.shared, Change::Stream { account, name, change: wanted }).await
     }
 
-    /// Writes the archive into the draft, and makes that durable. It outwaits an unavailable bucket.
+    /// Writes the archive into the draft, and makes that durable. It outwaits a bucket that fails or refuses it.
     async fn fill(
         &self,
         mut draft: Box<Draft>,
@@ -245,7 +258,7 @@ impl StreamRestore<'_> {
                     let finish = move || draft.finish().map(|()| draft).map_err(|error| error.answer());
                     return Ok(in_background(shared, finish).await?);
                 }
-                Err(error) if error.is_transient() => {
+                Err(error) if may_pass(&error) => {
                     failures += 1;
                     self.status.borrow_mut().message = error.to_string();
                     self.cx.sleep(self.cx.retry_delay(failures) / 10).await;

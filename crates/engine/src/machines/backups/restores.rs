@@ -100,30 +100,36 @@ impl RestoreJob {
         };
         let results = stream::iter(targets).map(&restore).buffer_unordered(PARALLEL_STREAMS);
         let mut left = results.filter_map(std::future::ready).collect().await;
-        self.omit_blocked_accounts(cx, &mut left);
+        self.omit_blocked(cx, &mut left);
         self.conclude(left);
     }
 
-    /// A tenant that has left, or has lowered its limits below its usage, must not hold up the recovery of the others.
-    fn omit_blocked_accounts(&self, cx: &Context, left: &mut Vec<(Target, Obstacle)>) {
+    /// A tenant that has left or has lowered its limits below its usage, or a stream that awaits a person's choice, must
+    /// not hold up the recovery of the others.
+    fn omit_blocked(&self, cx: &Context, left: &mut Vec<(Target, Obstacle)>) {
         let (mut status, now) = (self.status.borrow_mut(), cx.now().monotonic);
-        let Some((first, _)) = left.first().filter(|_| self.request.newest && status.streams_done > 0) else {
+        if !self.request.newest || status.streams_done == 0 {
             return;
-        };
+        }
         let is_blocked = |(_, obstacle): &(Target, Obstacle)| match obstacle {
             Obstacle::NoAccount => now >= *self.lacks_accounts_since.get_or_init(|| now) + ACCOUNT_WAIT,
-            Obstacle::OverQuota(_) => true,
+            Obstacle::OverQuota(_) | Obstacle::Contested(_) => true,
             _ => false,
         };
         if !left.iter().all(is_blocked) {
             return;
         }
-        let note = format!(
-            "streams whose account is missing or has no room stay in the bucket, such as {}/{}",
-            first.account, first.name
-        );
-        tracing::warn!("JetStream restore {:?}: {note}", self.request.id);
-        self.notes.borrow_mut().push(note);
+        let mut notes = self.notes.borrow_mut();
+        if let Some((Target { account, name, .. }, _)) = left.iter().find(|(own, _)| own.question.is_none()) {
+            let note = format!(
+                "streams whose account is missing or has no room stay in the bucket, such as {account}/{name}"
+            );
+            tracing::warn!("JetStream restore {:?}: {note}", self.request.id);
+            notes.push(note);
+        }
+        notes.extend(left.iter().filter_map(|(Target { account, name, question, .. }, _)| {
+            Some(format!("left out stream {account}/{name}: {}", question.as_ref()?))
+        }));
         // A missing account may be back under another name, which the list lacks.
         status.omitted_more |= left.iter().any(|(_, obstacle)| matches!(obstacle, Obstacle::NoAccount))
             || left.len() + status.omitted.len() > LISTED_MAX;
@@ -186,21 +192,26 @@ impl RestoreJob {
         let names: Vec<_> =
             request.streams.iter().map(|own| (own.account.as_str(), own.name.as_str())).collect();
         let mut selection = match names.is_empty() {
-            true => Selection::all(&cluster, time).await?,
-            false => Selection::named(&cluster, time, &names).await?,
+            true => Selection::all(&cluster, time, now).await?,
+            false => Selection::named(&cluster, time, now, &names).await?,
         };
         let time =
             if time == Selection::LATEST { selection.time().map_or(now, |own| own.max(now)) } else { time };
         let lost = if request.backup.is_empty() { Vec::new() } else { selection.take_lost(&cluster) };
         *self.lost.borrow_mut() = lost.iter().map(ToString::to_string).collect();
         let (omitted, omitted_more) = predecessors.omitted(repository, &selection).await?;
-        let Selection { points, skipped, notes, mirrors, has_earlier_points, .. } = selection;
+        // The caller repeats it, and a new meta leader would then restore the points after a fault.
+        let time = selection.is_repeatable().then(|| api_time(time));
+        let Selection { points, skipped, notes, mut questions, mirrors, .. } = selection;
+        for (number, question) in &questions {
+            let (account, name, _) = &points[*number];
+            tracing::warn!("JetStream restore {:?}: stream {account}/{name}: {question}", request.id);
+        }
         notes.iter().for_each(|note| tracing::warn!("JetStream restore {:?}: {note}", request.id));
         *self.notes.borrow_mut() = notes;
         *self.status.borrow_mut() = Restored {
             source_cluster_id: id.to_string(),
-            // The caller would repeat it, and a new meta leader would then restore the points after the fault.
-            time: (!has_earlier_points).then(|| api_time(time)),
+            time,
             streams: (points.len() + lost.len()) as u64,
             skipped: skipped.iter().take(LISTED_MAX).map(ToString::to_string).collect(),
             omitted,
@@ -214,6 +225,7 @@ impl RestoreJob {
                 name: copy.cloned().unwrap_or(name),
                 is_copy: copy.is_some(),
                 point,
+                question: questions.remove(&number),
                 mirrored: Default::default(),
             }
         };
@@ -232,9 +244,15 @@ impl RestoreJob {
                     "stream {account}/{name}: its account does not exist, or has no JetStream; add it"
                 )),
                 Obstacle::Delayed(reason) => delays.push(format!("stream {account}/{name}: {reason}")),
-                Obstacle::Failed(reason) | Obstacle::NoRoom(reason) | Obstacle::OverQuota(reason) => {
-                    failures.push(format!("stream {account}/{name}: {reason}"))
-                }
+                Obstacle::Contested(question) if self.request.bootstrap => failures.push(format!(
+                    "stream {account}/{name}: {question}. Name the source cluster {}; in Kubernetes, create that \
+                     NatsRestore before you remove spec.bootstrap",
+                    self.status.borrow().source_cluster_id
+                )),
+                Obstacle::Contested(reason)
+                | Obstacle::Failed(reason)
+                | Obstacle::NoRoom(reason)
+                | Obstacle::OverQuota(reason) => failures.push(format!("stream {account}/{name}: {reason}")),
             }
         }
         let summary = |mut reasons: Vec<String>| {

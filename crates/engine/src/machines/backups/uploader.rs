@@ -36,6 +36,8 @@ pub(super) struct Uploader {
     others_wait: Rc<Cell<bool>>,
     /// The id of the latest request to back up everything now.
     flush: u64,
+    /// [`Context::generation`] at the last scan.
+    generation: u64,
     next_scan: Duration,
     next_log: Duration,
 }
@@ -73,6 +75,7 @@ struct Run {
 impl Uploader {
     pub(super) fn new(cx: Rc<Context>) -> Self {
         Self {
+            generation: cx.generation(),
             cx,
             streams: BTreeMap::new(),
             queue: BTreeSet::new(),
@@ -90,6 +93,9 @@ impl Uploader {
         if self.next_scan <= now {
             self.next_scan = now + self.cx.scan_period();
             self.scan(now);
+            if std::mem::replace(&mut self.generation, self.cx.generation()) != self.generation {
+                self.hasten(now, |own| own.error.is_some());
+            }
             let oldest =
                 self.streams.values().map(|own| own.saved.map_or(own.since, |at| at.monotonic)).min();
             let error = self.errors().next().or(problem);
@@ -136,6 +142,17 @@ impl Uploader {
         match &tracked.state {
             State::Waiting(due, _) => drop(self.queue.remove(&(*due, group))),
             State::Running(run) => run.abort(),
+        }
+    }
+
+    /// Makes the selected streams due, unless they are running.
+    fn hasten(&mut self, now: Duration, is_selected: impl Fn(&Tracked) -> bool) {
+        for (group, tracked) in self.streams.iter_mut().filter(|(_, own)| is_selected(own)) {
+            if let State::Waiting(due, _) = &mut tracked.state {
+                self.queue.remove(&(*due, *group));
+                *due = now.min(*due);
+                self.queue.insert((*due, *group));
+            }
         }
     }
 
@@ -217,16 +234,9 @@ impl Uploader {
         if is_flush || poll.wanted > 0 {
             self.scan(now.monotonic);
         }
-        for (group, tracked) in &mut self.streams {
-            let is_wanted = tracked.failures == 0 && tracked.saved.is_some_and(|at| at.wall.0 < poll.wanted);
-            if let State::Waiting(due, _) = &mut tracked.state
-                && (is_flush || is_wanted)
-            {
-                self.queue.remove(&(*due, *group));
-                *due = now.monotonic.min(*due);
-                self.queue.insert((*due, *group));
-            }
-        }
+        let is_wanted =
+            |own: &Tracked| own.failures == 0 && own.saved.is_some_and(|at| at.wall.0 < poll.wanted);
+        self.hasten(now.monotonic, |own| is_flush || is_wanted(own));
         let saved = |(group, own): (&GroupId, &Tracked)| {
             Some((*group, own.saved?.wall.0, own.flushed == Some(poll.flush)))
         };

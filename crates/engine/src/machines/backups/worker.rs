@@ -56,6 +56,8 @@ struct PruneFailure {
     /// Its monotonic time.
     at: Duration,
     pause: Duration,
+    /// [`Context::generation`] at that time.
+    generation: u64,
 }
 
 /// One stream's backup during one tenure.
@@ -175,19 +177,24 @@ impl Worker {
             cx.broadcast(|| BackupFrame::Loss);
         }
         Err(Incomplete::Failed(format!(
-            "{object} has disappeared or was archived, and is uploaded again; make sure that no lifecycle rule \
-             expires or archives backup objects"
+            "{object} is missing, archived or denied, and is uploaded again; make sure that no lifecycle rule \
+             expires or archives backup objects, and that their KMS keys stay enabled"
         )))
     }
 
     /// Deletes what has expired, if that is due. Returns the error of the last attempt.
     pub(super) async fn prune(&mut self, cx: &Context) -> Option<String> {
-        let now = cx.now().monotonic;
-        if self.prune_failure.as_ref().is_none_or(|last| last.at + last.pause <= now) {
+        let (now, generation) = (cx.now().monotonic, cx.generation());
+        let is_due = |last: &PruneFailure| last.at + last.pause <= now || last.generation != generation;
+        if self.prune_failure.as_ref().is_none_or(is_due) {
             let pause = self.prune_failure.as_ref().map_or(cx.settings.interval, |last| 2 * last.pause);
             let error = self.try_prune(cx).await.err().map(|error| error.to_string());
-            self.prune_failure =
-                error.map(|error| PruneFailure { error, at: now, pause: pause.min(cx.prune_period()) });
+            self.prune_failure = error.map(|error| PruneFailure {
+                error,
+                at: now,
+                pause: pause.min(cx.prune_period()),
+                generation,
+            });
         }
         self.prune_failure.as_ref().map(|last| last.error.clone())
     }
@@ -214,13 +221,21 @@ async fn capture(
     probe: Option<u64>,
 ) -> Result<Capture, Incomplete> {
     let (shared, group) = (&cx.shared, entry.group);
-    stream_barrier(shared, group).await.map_err(|error| match ErrorCode::CLUSTER_NOT_LEADER.is(&error) {
-        true => Incomplete::NotLeading,
-        false => Incomplete::Failed(error.description),
-    })?;
+    let barrier = async || {
+        stream_barrier(shared, group).await.map_err(|error| match ErrorCode::CLUSTER_NOT_LEADER.is(&error) {
+            true => Incomplete::NotLeading,
+            false => Incomplete::Failed(error.description),
+        })
+    };
+    barrier().await?;
     let emptied = entry.asset.load().assignment.initially_emptied(Storage::File);
     let capture =
         on_leader(shared, group, move |stream, now| Capture::new(stream, emptied, now.wall, probe)).await;
     let capture = capture.filter(|_| Tenure::of(entry) == tenure);
-    Ok(capture.ok_or(Incomplete::NotLeading)??)
+    let mut capture = capture.ok_or(Incomplete::NotLeading)??;
+    if capture.has_damage() {
+        // The first answer may lack damage that the capture shows.
+        capture.damaged = barrier().await?;
+    }
+    Ok(capture)
 }
