@@ -427,3 +427,46 @@ fn what_was_never_recorded_of_consumers_is_refused_too() {
     }
     assert_eq!(CreateSubject::parse("INFO.S"), Ok(None));
 }
+
+/// Releases up to 43e1cb7 stored such keys without effect, and programs repeat their create request at each start.
+#[test]
+fn a_create_request_can_be_repeated_for_an_option_that_is_stored_in_another_spelling() {
+    use serde_json::json;
+
+    let (server, limits) = (ServerLimits::default(), AccountLimits::Flat(Limits::UNLIMITED));
+    let create_stream = |streams: &BTreeMap<String, StreamConfig>, value| {
+        let body = json!({"name": "S", "metadata": {"myelin.dev/direct_gets": value}}).to_string();
+        let request = stream_request(body.as_bytes(), Mode::Strict).unwrap();
+        stream::create_request("S", &request, &server, &AccountView { streams, limits: &limits })
+    };
+    let mut config = create_stream(&BTreeMap::new(), "replicas").unwrap();
+    let value = config.metadata.remove(stream::DIRECT_GETS).unwrap();
+    config.metadata.insert("myelin.dev/direct_gets".to_owned(), value);
+    let streams = BTreeMap::from([("S".to_owned(), config.clone())]);
+    create_stream(&streams, "replicas").unwrap();
+    assert_eq!(refused(create_stream(&streams, "leader")).0, 10_058);
+
+    let body = |dead: &str, ordering: &str| {
+        let metadata = json!({"myelin.dev/dead_letter_subject": dead, ordering: "subject"});
+        let config = json!({"durable_name": "c", "ack_policy": "explicit", "metadata": metadata});
+        json!({"action": "create", "config": config})
+    };
+    let admit = |new: &ConsumerConfig, consumers: &BTreeMap<String, ConsumerConfig>| {
+        let view = StreamView { config: &config, consumers, server: &server, limits: &limits };
+        consumer::admit(new, consumer::ConsumerAction::Create, view, false)
+            .map(|(Admission::Create(own) | Admission::Update(own))| own)
+    };
+    let old = serde_json::from_value(body("dead", "myelin.dev/ordering_key")["config"].take()).unwrap();
+    let stored = BTreeMap::from([("c".to_owned(), admit(&old, &BTreeMap::new()).unwrap())]);
+    assert_eq!(stored["c"].dead_letter_subject, "");
+    let repeat = |body: Value| {
+        let body = body.to_string();
+        let mut request: CreateConsumerRequest = decode(body.as_bytes(), Mode::Strict).unwrap();
+        request.config.remove_emptied(&stored["c"], body.as_bytes());
+        admit(&request.config, &stored)
+    };
+    let updated = repeat(body("dead", "myelin.dev/ordering_key")).unwrap();
+    assert_eq!((updated.dead_letter_subject.as_str(), updated.ordering_key.as_str()), ("dead", ""));
+    assert_eq!(refused(repeat(body("other", "myelin.dev/ordering_key"))).0, 10_148);
+    assert_eq!(refused(repeat(body("dead", "myelin.dev/ordering-key"))).0, 10_148);
+}

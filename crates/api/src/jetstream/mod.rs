@@ -13,6 +13,7 @@ pub mod health;
 pub mod limits;
 pub mod metadata;
 pub mod name;
+mod option_keys;
 pub mod publish_scope;
 mod quote;
 pub mod request;

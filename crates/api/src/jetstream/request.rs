@@ -4,7 +4,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::consumer::{ConsumerAction, ConsumerConfig};
+use super::consumer::{ConsumerAction, ConsumerConfig, metadata_options};
 use super::stream::{Placement, StreamConfig, StreamState};
 use crate::duration::Nanos;
 use crate::go;
@@ -268,6 +268,7 @@ pub struct CreateConsumerRequest {
     /// Its stream.
     pub stream_name: String,
     /// What it should be.
+    #[serde(deserialize_with = "metadata_options::deserialize_request")]
     pub config: ConsumerConfig,
     /// What the request may do.
     pub action: ConsumerAction,

@@ -68,10 +68,12 @@ async fn create_and_update_need_the_right_to_publish_there() {
         for subject in [CREATE, "$JS.API.CONSUMER.CREATE.S.c", "$JS.hub.API.CONSUMER.CREATE.S.c"] {
             assert_eq!(outcome(&mut user, subject, &body("$KV.cfg.db")).await, 20_001, "{subject}");
         }
-        let metadata = json!({"myelin.dev/dead-letter-subject": "dead.other"});
-        let config = json!({"durable_name": "c", "ack_policy": "explicit", "metadata": metadata});
-        let by_metadata = json!({"stream_name": "S", "config": config}).to_string();
-        assert_eq!(outcome(&mut user, CREATE, &by_metadata).await, 20_001);
+        for key in ["myelin.dev/dead-letter-subject", "myelin.dev/Dead_Letter_Subject"] {
+            let config =
+                json!({"durable_name": "c", "ack_policy": "explicit", "metadata": {key: "dead.other"}});
+            let by_metadata = json!({"stream_name": "S", "config": config}).to_string();
+            assert_eq!(outcome(&mut user, CREATE, &by_metadata).await, 20_001, "{key}");
+        }
         let escaped = body("dead.other").replace("dead_letter", "dead\\u005fletter");
         assert_eq!(outcome(&mut user, CREATE, &escaped).await, 20_001);
         assert_eq!(outcome(&mut user, CREATE, &body("dead.u")).await, Value::Null);

@@ -46,6 +46,7 @@ mod messages;
 mod numbers;
 pub(crate) mod old_stores;
 pub(crate) mod on_r3;
+mod option_keys;
 mod order;
 mod ordering_clients;
 mod ordering_keys;

@@ -207,7 +207,7 @@ pub fn admit(
             if stream.server.clustered && config.durable_name.is_empty() {
                 fill_inactive_threshold(&mut config);
             }
-            if config != *present {
+            if !metadata_options::is_repetition(&config, present) {
                 return Err(ErrorCode::CONSUMER_ALREADY_EXISTS.into());
             }
         }

@@ -1,12 +1,16 @@
 //! Myelin's consumer options in the form of metadata, which every client library can set.
 
-use super::ConsumerConfig;
+use serde::{Deserialize, Deserializer};
+
+use super::{ConsumerConfig, features};
 use crate::ApiError;
 use crate::error::jetstream::ErrorCode;
+use crate::jetstream::option_keys;
 
 const ORDERING_KEY: &str = "myelin.dev/ordering-key";
 const PER_SUBJECT: &str = "myelin.dev/max-ack-pending-per-subject";
 const DEAD_LETTER_SUBJECT: &str = "myelin.dev/dead-letter-subject";
+const KEYS: [&str; 3] = [ORDERING_KEY, PER_SUBJECT, DEAD_LETTER_SUBJECT];
 
 const REMOVABLE: [Removable; 2] = [
     Removable {
@@ -34,9 +38,12 @@ impl ConsumerConfig {
 
     /// The key of an option that the metadata sets, if there is one.
     pub fn metadata_option(&self) -> Option<&'static str> {
-        [ORDERING_KEY, PER_SUBJECT, DEAD_LETTER_SUBJECT]
-            .into_iter()
-            .find(|name| self.metadata.contains_key(*name))
+        KEYS.into_iter().find(|name| self.metadata.contains_key(*name))
+    }
+
+    /// Sets the fields of Myelin's options from the metadata, as a server does when it admits the consumer.
+    pub fn fill_options(&mut self) {
+        features::fill(self);
     }
 
     /// This configuration as an update that removes the options of `present` which it omits.
@@ -48,7 +55,7 @@ impl ConsumerConfig {
     }
 
     /// Makes this update remove the options of `present` whose fields its request sets to `""` or `0`. Decoding has
-    /// lost the difference between those and omitted ones.
+    /// lost the difference between those and omitted ones. It has also lost how the ordering key was spelt.
     pub fn remove_emptied(&mut self, present: &Self, request: &[u8]) {
         for option in omitted(self, present) {
             let request: serde_json::Value = serde_json::from_slice(request).unwrap_or_default();
@@ -56,7 +63,38 @@ impl ConsumerConfig {
                 self.metadata.insert(option.key.to_owned(), option.off.to_owned());
             }
         }
+        keep_ignored_ordering_key(self, present, request);
     }
+}
+
+/// Decodes the configuration of a create or update request, and gives its options their proper keys.
+pub(in crate::jetstream) fn deserialize_request<'de, D: Deserializer<'de>>(
+    deserializer: D,
+) -> Result<ConsumerConfig, D::Error> {
+    let mut config = ConsumerConfig::deserialize(deserializer)?;
+    option_keys::normalize(&mut config.metadata, &KEYS).map_err(serde::de::Error::custom)?;
+    Ok(config)
+}
+
+/// No update can add an ordering key. A request that repeats a spelling which `present` stores without effect therefore
+/// keeps it, or the program that created the consumer could no longer start.
+fn keep_ignored_ordering_key(update: &mut ConsumerConfig, present: &ConsumerConfig, request: &[u8]) {
+    let stored = present.metadata.iter().find(|(key, _)| option_keys::is_variant(key, ORDERING_KEY));
+    let Some((key, value)) = stored.filter(|_| present.ordering_key.is_empty()) else { return };
+    let request: serde_json::Value = serde_json::from_slice(request).unwrap_or_default();
+    let metadata = &request["config"]["metadata"];
+    if metadata[key] == *value && metadata[ORDERING_KEY].is_null() {
+        update.metadata.remove(ORDERING_KEY);
+        update.metadata.insert(key.clone(), value.clone());
+    }
+}
+
+/// Whether `config` asks for `present`, whose options an earlier release may have stored in another spelling.
+pub(super) fn is_repetition(config: &ConsumerConfig, present: &ConsumerConfig) -> bool {
+    let mut meant = present.clone();
+    let is_unambiguous = option_keys::normalize(&mut meant.metadata, &REMOVABLE.map(|own| own.key)).is_ok();
+    meant.fill_options();
+    config == present || is_unambiguous && *config == meant
 }
 
 /// An option that an update can remove.

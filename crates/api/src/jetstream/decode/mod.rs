@@ -68,7 +68,8 @@ pub fn decode_one<T: DeserializeOwned>(body: &[u8]) -> Result<T, DecodeError> {
 /// As those of [`decode`].
 pub fn stream_request(body: &[u8], mode: Mode) -> Result<StreamRequest, DecodeError> {
     let pedantic = Cell::new(false);
-    let config: StreamConfig = read(body, mode, Some(&pedantic))?;
+    let mut config: StreamConfig = read(body, mode, Some(&pedantic))?;
+    config.normalize_option_keys().map_err(DecodeError)?;
     // What can be read as a configuration can be read as less.
     let storage_given = read::<Named>(body, Mode::Lenient, None).is_ok_and(|named| named.storage.is_some());
     Ok(StreamRequest { config, pedantic: pedantic.get(), storage_given })

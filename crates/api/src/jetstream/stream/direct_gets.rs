@@ -1,6 +1,7 @@
 //! The stream option that lets followers answer direct gets. It is metadata, which every client library can set.
 
 use super::StreamConfig;
+use crate::jetstream::option_keys;
 
 /// The metadata key of the option.
 pub const DIRECT_GETS: &str = "myelin.dev/direct-gets";
@@ -11,6 +12,14 @@ impl StreamConfig {
     /// Whether current followers answer direct gets too.
     pub fn has_replica_reads(&self) -> bool {
         self.metadata.get(DIRECT_GETS).is_some_and(|value| value == REPLICAS)
+    }
+
+    /// Gives the option its proper key, as a server does with a create or update request.
+    ///
+    /// # Errors
+    /// When two spellings have different values.
+    pub fn normalize_option_keys(&mut self) -> Result<(), String> {
+        option_keys::normalize(&mut self.metadata, &[DIRECT_GETS])
     }
 }
 

@@ -109,7 +109,9 @@ fn create(config: &StreamConfig, context: Context<'_>, room_first: bool) -> Resu
     if let Some(present) = account.streams.stream(&config.name) {
         let level = config.metadata.get(metadata::REQUIRED_LEVEL).cloned();
         metadata::copy_level(&mut config.metadata, &present.metadata);
-        if config != *present {
+        // An earlier release may have stored an option in another spelling.
+        let mut meant = present.clone();
+        if config != *present && (meant.normalize_option_keys().is_err() || config != meant) {
             return Err(ErrorCode::STREAM_NAME_EXIST.into());
         }
         config.metadata.extend(level.map(|level| (metadata::REQUIRED_LEVEL.to_owned(), level)));
