@@ -4,6 +4,8 @@
 //! A queue subscription is judged by entries with a queue pattern where there are any for its subject, but a plain deny always
 //! stands (GHSA-jx8g-9g95-6322). A wildcard subscription that only overlaps a deny is accepted and filtered at delivery.
 
+use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use hashbrown::HashMap;
@@ -142,11 +144,20 @@ impl DeliveryFilter {
 #[derive(Debug)]
 pub struct Responses {
     limit: ResponseLimit,
-    open: Mutex<HashMap<Box<[u8]>, Response>>,
+    open: Mutex<Open>,
+}
+
+/// Both maps hold the same replies.
+#[derive(Debug, Default)]
+struct Open {
+    by_subject: HashMap<Arc<[u8]>, Response>,
+    /// By [`Response::number`], so the oldest comes first.
+    by_age: BTreeMap<u64, Arc<[u8]>>,
 }
 
 #[derive(Debug)]
 struct Response {
+    number: u64,
     left: Option<u32>,
     until: Option<Instant>,
 }
@@ -155,38 +166,39 @@ impl Responses {
     /// No open right yet.
     #[must_use]
     pub fn new(limit: ResponseLimit) -> Self {
-        Self { limit, open: Mutex::new(HashMap::new()) }
+        Self { limit, open: Mutex::default() }
     }
 
     /// A message with this reply subject was delivered to the connection at `now`.
     pub fn delivered(&self, now: Instant, reply: &[u8]) {
-        let mut open = self.open.lock();
-        if open.len() >= RESPONSES_MAX {
-            open.retain(|_, response| response.until.is_none_or(|until| now < until));
-            if open.len() >= RESPONSES_MAX {
-                open.clear();
-            }
-        }
         let until = (!self.limit.expires.is_zero()).then(|| now + self.limit.expires);
-        open.insert(reply.into(), Response { left: self.limit.messages_max, until });
+        let (reply, mut open) = (Arc::<[u8]>::from(reply), self.open.lock());
+        let number = open.by_age.last_key_value().map_or(0, |(newest, _)| newest + 1);
+        open.by_age.insert(number, Arc::clone(&reply));
+        let response = Response { number, left: self.limit.messages_max, until };
+        if let Some(renewed) = open.by_subject.insert(reply, response) {
+            open.by_age.remove(&renewed.number);
+        }
+        // All rights last equally long, so the oldest is also the first to expire.
+        if open.by_age.len() > RESPONSES_MAX
+            && let Some((_, oldest)) = open.by_age.pop_first()
+        {
+            open.by_subject.remove(&*oldest);
+        }
     }
 
     /// May the connection publish to `subject` as an answer? Uses up one answer.
     pub fn take(&self, now: Instant, subject: &[u8]) -> bool {
         let mut open = self.open.lock();
-        let Some(response) = open.get_mut(subject) else { return false };
+        let Some(response) = open.by_subject.get_mut(subject) else { return false };
         let alive = response.until.is_none_or(|until| now < until);
-        let Some(left) = response.left.as_mut().filter(|_| alive) else {
-            if !alive {
-                open.remove(subject);
-            }
-            return alive;
-        };
-        *left = left.saturating_sub(1);
-        if *left == 0 {
-            open.remove(subject);
+        response.left = response.left.map(|left| left.saturating_sub(1));
+        if !alive || response.left == Some(0) {
+            let number = response.number;
+            open.by_age.remove(&number);
+            open.by_subject.remove(subject);
         }
-        true
+        alive
     }
 }
 
@@ -276,12 +288,17 @@ mod tests {
     }
 
     #[test]
-    fn remembered_replies_are_bounded() {
-        let start = Instant::now();
-        let responses = Responses::new(ResponseLimit { messages_max: None, expires: Duration::ZERO });
-        for n in 0..=RESPONSES_MAX {
-            responses.delivered(start, n.to_string().as_bytes());
-        }
-        assert!(responses.open.lock().len() <= RESPONSES_MAX);
+    fn only_the_oldest_open_right_is_dropped_at_the_limit() {
+        let now = Instant::now();
+        let responses = Responses::new(ResponseLimit { messages_max: Some(1), expires: Duration::ZERO });
+        let deliver = |number: usize| responses.delivered(now, number.to_string().as_bytes());
+        let take = |number: usize| responses.take(now, number.to_string().as_bytes());
+        (0..RESPONSES_MAX).for_each(deliver);
+        // An answer makes room, and a repeated request renews its right.
+        assert!(take(5));
+        [0, RESPONSES_MAX, RESPONSES_MAX + 1].into_iter().for_each(deliver);
+        assert_eq!(Vec::from_iter((0..RESPONSES_MAX + 2).filter(|number| !take(*number))), [1, 5]);
+        let open = responses.open.lock();
+        assert!(open.by_age.is_empty() && open.by_subject.is_empty());
     }
 }

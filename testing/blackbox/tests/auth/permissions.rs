@@ -230,6 +230,29 @@ async fn the_number_of_responses_is_limited_as_configured() {
 }
 
 #[tokio::test]
+async fn unanswered_requests_cost_only_the_oldest_permission_to_respond() {
+    const OPEN_MAX: usize = 65_536;
+    let server = with_permissions("subscribe: \"service\", allow_responses: true").await;
+    let mut user = Client::user(&server, "u", "u").await;
+    let mut root = Client::user(&server, "root", "root").await;
+    user.subscribe("service", "1").await;
+    root.subscribe("r.*", "1").await;
+    for batch in Vec::from_iter(0..=OPEN_MAX).chunks(4096) {
+        root.send(String::from_iter(batch.iter().map(|number| format!("PUB service r.{number} 0\r\n\r\n"))))
+            .await;
+        user.take(batch.len()).await;
+    }
+    for number in [1, OPEN_MAX - 1, OPEN_MAX] {
+        user.publish(&format!("r.{number}"), "").await;
+        user.expect_silence().await;
+        assert_eq!(root.message().await.subject, format!("r.{number}"));
+    }
+    if crate::target().is_myelin() {
+        expect_publish_denied(&mut user, "r.0").await;
+    }
+}
+
+#[tokio::test]
 async fn the_permission_to_respond_expires() {
     let server =
         with_permissions("subscribe: \"service\", allow_responses: {max: -1, expires: \"100ms\"}").await;
