@@ -17,7 +17,7 @@ use super::error::{Error, report};
 use super::options::{Mode, Options, Selection};
 use super::plan::{self, Renames, Step};
 use super::snapshot::Snapshot;
-use super::{consumers, fence, verify};
+use super::{admission, consumers, fence, verify};
 use crate::command::print;
 use crate::loader::Loader;
 
@@ -212,7 +212,6 @@ impl Migration<'_> {
         let others = self.retry("cannot read the target", read_others).await?;
         let read_both = async || for_each(names.clone(), async |name| self.observe(name).await).await;
         let seen = self.retry("cannot read the streams", read_both).await?;
-        let mut problems = Vec::new();
         let is_orphan = |other: &Snapshot| other.is_staged() && selection.includes(&other.info.config.name);
         for (name, _) in others.done.iter().filter(|(_, other)| is_orphan(other)) {
             let verb = if self.options.prune { "delete" } else { "keep staged until --prune deletes it" };
@@ -221,34 +220,7 @@ impl Migration<'_> {
         let others = others.done.into_values().filter(|other| !(self.options.prune && is_orphan(other)));
         let others = Vec::from_iter(others.map(|other| other.info.config));
         let target = plan::Target { cluster: self.target.cluster(), account: self.target.account().await? };
-        let mut new = Vec::new();
-        for (name, (source, copy)) in &seen.done {
-            let (config, state) = (plan::active_config(source, selection), &source.info.state);
-            let step = plan::step(source, copy.as_ref(), self.options.prune).and_then(|step| match step {
-                Step::Done => Ok(step),
-                _ => plan::obstacle(&config, &target, &others).map_or(Ok(step), Err),
-            });
-            let verb = match &step {
-                Ok(Step::Create) => "copy",
-                Ok(Step::Resume) => "resume",
-                Ok(Step::Recreate) => "copy again",
-                Ok(Step::Done) => "already active",
-                Err(_) => "refused",
-            };
-            let (messages, bytes, consumers) = (state.messages, state.bytes, source.consumers.len());
-            print(&format!("{name}: {verb} ({messages} messages, {bytes} bytes, {consumers} consumers)"));
-            named(name, &plan::warnings(source, selection, &self.domain))
-                .for_each(|line| print(&format!("warning: {line}")));
-            if source.is_fenced && step != Ok(Step::Done) {
-                print(&format!(
-                    "warning: {name}: it takes no publishes until --cutover or --rollback completes"
-                ));
-            }
-            new.extend((step == Ok(Step::Create)).then_some((config, bytes)));
-            problems.extend(step.err().map(|reason| format!("{name}: {reason}")));
-        }
-        problems.extend(plan::exceeded_limits(&new, &target.account));
-        report("cannot migrate", problems)?;
+        report("cannot migrate", self.print_plan(&seen.done, &target, &others))?;
         // Following copies no unfinished messages, so they do not prevent it.
         let open = seen.done.iter().filter(|(_, (_, copy))| {
             self.options.mode != Mode::Follow && copy.as_ref().is_none_or(Snapshot::is_staged)
@@ -260,6 +232,54 @@ impl Migration<'_> {
             consumers::check_target(&self.pair(name), &wanted).await.map(Some)
         };
         self.retry("cannot migrate", async || for_each(open.clone(), &read).await).await.map(drop)
+    }
+
+    /// Prints the step for each source and its copy, and returns the obstacles. `others` are the target's other streams.
+    fn print_plan(
+        &self,
+        seen: &BTreeMap<String, (Snapshot, Option<Snapshot>)>,
+        target: &plan::Target,
+        others: &[StreamConfig],
+    ) -> Vec<String> {
+        let selection = &self.options.selection;
+        let active = seen.values().filter_map(|(_, copy)| copy.as_ref().filter(|copy| !copy.is_staged()));
+        let kept = others.iter().chain(active.map(|copy| &copy.info.config));
+        let mut account = admission::Account::new(&target.account, kept);
+        let renames = Renames { readers: &self.readers.lock(), domain: &self.domain };
+        let (mut new, mut problems) = (Vec::new(), Vec::new());
+        for (name, (source, copy)) in seen {
+            let (config, state) = (plan::active_config(source, selection), &source.info.state);
+            let step = plan::step(source, copy.as_ref(), self.options.prune).and_then(|step| {
+                if step != Step::Done {
+                    plan::obstacle(&config, target, others).map_or(Ok(()), Err)?;
+                    let consumers = plan::consumers(name, plan::positions(source), selection, &renames);
+                    let staged = plan::staged_config(source, selection);
+                    account.admit(&staged, consumers.values().map(|own| &own.config))?;
+                }
+                Ok(step)
+            });
+            let verb = match &step {
+                Ok(Step::Create) => "copy",
+                Ok(Step::Resume) => "resume",
+                Ok(Step::Recreate) => "copy again",
+                Ok(Step::Done) => "already active",
+                Err(_) => "refused",
+            };
+            let (messages, bytes, consumers) = (state.messages, state.bytes, source.consumers.len());
+            print(&format!("{name}: {verb} ({messages} messages, {bytes} bytes, {consumers} consumers)"));
+            let mut warnings = plan::warnings(source, selection, &self.domain);
+            warnings.extend(account.warning(&config, consumers));
+            named(name, &warnings).for_each(|line| print(&format!("warning: {line}")));
+            if source.is_fenced && step != Ok(Step::Done) {
+                print(&format!(
+                    "warning: {name}: it takes no publishes until --cutover or --rollback completes"
+                ));
+            }
+            new.extend((step == Ok(Step::Create)).then_some((config, bytes)));
+            problems.extend(step.err().map(|reason| format!("{name}: {reason}")));
+        }
+        problems.extend(plan::exceeded_limits(&new, &target.account));
+        problems
     }
 
     async fn round(&self, depth: Depth) -> Round<Outcome> {

@@ -5,8 +5,9 @@
 //! message that the source still has up to the copy's last sequence, and equal counts mean equal sets.
 //!
 //! The command keeps no state. Each round compares the two sides again, so it can be killed at any point.
-//! `plan`, `states`, `verify` and `fence` are pure.
+//! `plan`, `admission`, `states`, `verify` and `fence` are pure.
 
+mod admission;
 mod connection;
 mod consumers;
 mod copy;

@@ -36,6 +36,8 @@ impl Snapshot {
         let info = serde_json::from_value(info)?;
         let mut snapshot = Self { info, is_fenced, unknown, consumers: BTreeMap::new() };
         metadata::remove_all(&mut snapshot.info.config.metadata);
+        // Options get the form in which the target stores them, so that a copy equals its source.
+        snapshot.unknown.extend(snapshot.info.config.normalize_option_keys().err());
         for consumer in consumers {
             let unknown = unknown_field::<ConsumerConfig>(&consumer["config"]);
             let mut consumer: ConsumerInfo = serde_json::from_value(consumer)?;
@@ -43,6 +45,7 @@ impl Snapshot {
                 continue;
             };
             metadata::remove_all(&mut config.metadata);
+            config.fill_options();
             config.name.clone_from(&consumer.name);
             snapshot.unknown.extend(unknown.map(|text| format!("consumer {:?}: {text}", consumer.name)));
             snapshot.consumers.insert(consumer.name.clone(), consumer);

@@ -1,6 +1,7 @@
 //! `myelin migrate`, with nats-server as the source.
 
 mod access;
+mod admission;
 mod consumers;
 mod content;
 mod cutover;
