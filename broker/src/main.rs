@@ -7,6 +7,7 @@ use std::sync::Arc;
 use broker::base::{COMPATIBLE_VERSION, VERSION, logging};
 use broker::cli_loader::FileLoader;
 use broker::jetstream::Backup;
+use broker::server::reload::{self, ReloadError};
 use broker::server::signals::Signals;
 use broker::server::{Loaded, Server, files, health_check, signal_sender};
 use config::Diagnostic;
@@ -16,6 +17,9 @@ use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 // jemalloc has no background thread on macOS.
 #[cfg(target_os = "linux")]
 mod allocator;
+
+/// The exit code of `--test_reload` for a valid file that needs a restart.
+const NEEDS_RESTART: u8 = 3;
 
 fn main() -> ExitCode {
     let arguments: Vec<String> = std::env::args().skip(1).collect();
@@ -52,7 +56,7 @@ fn main() -> ExitCode {
             Ok(body) => print(&body),
             Err(e) => fail(&format!("{program}: {url}: {e}")),
         },
-        Action::Test => test(&program, command),
+        Action::Test | Action::TestReload(_) => test(&program, command),
         Action::Run => run(&program, command),
     }
 }
@@ -71,14 +75,40 @@ fn test(program: &str, command: CommandLine) -> ExitCode {
             if let Err(e) = Backup::default().prepare(&loaded.options) {
                 return fail(&format!("{program}: {path}: {e}"));
             }
-            let digest = loaded.digest.unwrap_or_default();
+            let digest = loaded.digest.as_deref().unwrap_or_default();
             say(&format!("{program}: configuration file {path} is valid ({digest})"));
-            ExitCode::SUCCESS
+            match &command.action {
+                Action::TestReload(next) => test_reload(program, loaded, next),
+                _ => ExitCode::SUCCESS,
+            }
         }
         Err(errors) => {
             report(program, &errors);
             ExitCode::FAILURE
         }
+    }
+}
+
+/// Checks whether a server that runs with `current` could reload the file at `path`.
+fn test_reload(program: &str, current: Loaded, path: &str) -> ExitCode {
+    let (next, warnings) = match Loaded::read(Some(path.to_owned()), current.overrides) {
+        Ok(read) => read,
+        Err(errors) => {
+            report(program, &errors);
+            return ExitCode::FAILURE;
+        }
+    };
+    report(program, &warnings);
+    match reload::test(&current.options, next.options) {
+        Ok(()) => {
+            say(&format!("{program}: configuration file {path} can be reloaded"));
+            ExitCode::SUCCESS
+        }
+        Err(e @ ReloadError::NotSupported(_)) => {
+            say(&format!("{program}: {e}"));
+            ExitCode::from(NEEDS_RESTART)
+        }
+        Err(e) => fail(&format!("{program}: {path}: {e}")),
     }
 }
 

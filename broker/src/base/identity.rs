@@ -11,7 +11,7 @@ use super::clock;
 pub const VERSION: &str = env!("CARGO_PKG_VERSION");
 
 /// The nats-server version that this server is compatible with. Clients derive features from it.
-pub const COMPATIBLE_VERSION: &str = "2.15.1";
+pub const COMPATIBLE_VERSION: &str = "2.15.3";
 
 /// The server's ID, name and start time.
 #[derive(Debug)]

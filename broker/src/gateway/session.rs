@@ -22,9 +22,6 @@ use crate::transport::input::Input;
 use crate::transport::stream::{ReadHalf, WriteHalf};
 use crate::transport::{Flow, tls};
 
-/// The longest interval between PINGs.
-const PING_INTERVAL_MAX: Duration = Duration::from_secs(15);
-
 /// A gateway connection could not be established.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum ConnectError {
@@ -189,7 +186,10 @@ fn describe(
 
 /// The interval between PINGs on a gateway, and how many may stay unanswered.
 pub(super) fn ping_settings(options: &Options) -> (Duration, u32) {
-    (options.limits.ping_interval.min(PING_INTERVAL_MAX), options.limits.ping_max)
+    let limits = &options.limits;
+    options.gateway.as_ref().map_or((limits.ping_interval, limits.ping_max), |gateway| {
+        (gateway.effective_ping_interval(limits.ping_interval), gateway.ping_max.unwrap_or(limits.ping_max))
+    })
 }
 
 fn peer_error(context: &Context, text: &[u8]) -> Flow {

@@ -52,6 +52,7 @@ impl HttpService {
         let (Some(_), Some(tls)) = (&options.monitoring.https, &options.tls) else { return Ok(None) };
         let mut tls = tls.clone();
         tls.verify = false;
+        tls.verify_optional = false;
         tls.map = false;
         tls.pinned_certs.clear();
         Acceptor::new(&tls).map(Some)

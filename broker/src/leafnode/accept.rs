@@ -277,7 +277,7 @@ impl Incoming {
             && options.jetstream.domain.as_deref().unwrap_or_default() == connect.domain;
         let end = End { options, account: &binding.account, is_extended };
         Agreed {
-            permissions: end.accepted(binding.permissions.as_deref(), &connect.deny_pub),
+            permissions: end.accepted(binding.permissions.as_deref(), &connect),
             role: if connect.is_hub { Role::Spoke } else { Role::Hub },
             is_isolated: options.leafnodes.isolate || connect.isolate,
             peer: Peer {

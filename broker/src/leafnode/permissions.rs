@@ -2,8 +2,9 @@
 
 use std::sync::Arc;
 
+use config::account_hash::Scope;
 use config::options::{LeafRemote, Options};
-use protocol::info::{Info, SubjectPermission};
+use protocol::info::{Info, LeafConnect, SubjectPermission};
 use routing::permission::{Pattern, PatternList, Permissions, Rules};
 
 use crate::bus::{Account, LeafPermissions, domain_aliases};
@@ -27,20 +28,28 @@ impl End<'_> {
     pub(super) fn accepted(
         self,
         user: Option<&Permissions>,
-        deny_pub: &[String],
+        connect: &LeafConnect,
     ) -> Option<Arc<LeafPermissions>> {
         let Permissions { publish, subscribe, .. } = user.cloned().unwrap_or_default();
+        let deny_pub =
+            expand(&connect.deny_pub, Scope::deny_list(&connect.remote_account, self.account.name()));
         // The index is by subject, so the peer could make entries with a queue slow. It filters those itself.
         let plain = deny_pub.iter().map(|text| Pattern::parse(text)).filter(|entry| entry.queue.is_none());
         let user_deny = publish.deny.clone();
         self.finish(Rules { deny: subscribe.deny.with(plain), ..subscribe }, publish, user_deny)
     }
 
-    /// The permissions of a connection that this server dialled, given the hub's INFO.
-    pub(super) fn solicited(self, remote: &LeafRemote, info: &Info) -> Option<Arc<LeafPermissions>> {
+    /// The permissions of a connection that this server dialled, given the hub's account and INFO.
+    pub(super) fn solicited(
+        self,
+        remote: &LeafRemote,
+        hub_account: &str,
+        info: &Info,
+    ) -> Option<Arc<LeafPermissions>> {
         let (send, receive) = (from_wire(info.export.as_ref()), from_wire(info.import.as_ref()));
-        let (send, receive) = (denying(send, &remote.deny_exports), denying(receive, &remote.deny_imports));
-        self.finish(send, receive, PatternList::default())
+        let scope = Scope::deny_list(self.account.name(), hub_account);
+        let [exports, imports] = [&remote.deny_exports, &remote.deny_imports].map(|list| expand(list, scope));
+        self.finish(denying(send, &exports), denying(receive, &imports), PatternList::default())
     }
 
     /// Whether the account has no JetStream here, and is configured to use this domain's.
@@ -101,6 +110,11 @@ fn from_wire(wire: Option<&SubjectPermission>) -> Rules {
     let Some(wire) = wire else { return Rules::default() };
     let allow = (!wire.allow.is_empty()).then(|| PatternList::parse(&wire.allow));
     Rules { allow, deny: PatternList::parse(&wire.deny) }
+}
+
+/// Replaces `{{account-hash()}}` and its relatives. Only a peer can send an invalid one, which then stays a literal.
+fn expand(subjects: &[String], scope: Scope<'_>) -> Vec<String> {
+    subjects.iter().map(|subject| scope.expand(subject).unwrap_or_else(|_| subject.clone())).collect()
 }
 
 fn denying(mut rules: Rules, subjects: &[impl AsRef<str>]) -> Rules {

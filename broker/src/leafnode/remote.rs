@@ -68,7 +68,8 @@ impl Remote {
         if info.import.is_some() || info.export.is_some() {
             let end =
                 End { options: &bus.options(), account: &leaf.account, is_extended: is_extended(bus, info) };
-            bus.set_leaf_permissions(&leaf.link, end.solicited(&settings.options, info));
+            let hub_account = leaf.link.leafnode().and_then(|own| own.remote_account()).unwrap_or_default();
+            bus.set_leaf_permissions(&leaf.link, end.solicited(&settings.options, hub_account, info));
         }
     }
 }

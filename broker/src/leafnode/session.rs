@@ -151,8 +151,10 @@ fn may_receive(user: &Permissions, subject: &[u8]) -> bool {
 impl Driver for LeafDriver {
     fn ping_settings(&self, options: &Options) -> (Duration, u32) {
         let websocket = options.websocket.as_ref().filter(|_| self.leaf.link.out.is_websocket());
-        let interval = websocket.and_then(|websocket| websocket.ping_interval);
-        (interval.unwrap_or(options.limits.ping_interval), options.limits.ping_max)
+        let interval =
+            websocket.and_then(|websocket| websocket.ping_interval).or(options.leafnodes.ping_interval);
+        let limits = &options.limits;
+        (interval.unwrap_or(limits.ping_interval), options.leafnodes.ping_max.unwrap_or(limits.ping_max))
     }
 
     #[inline]

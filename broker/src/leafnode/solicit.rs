@@ -248,8 +248,11 @@ impl Outgoing<'_> {
         let (options, remote) = (self.service.bus.options(), &self.settings.options);
         let is_extended = self.remote.confirm(&self.service.bus, &info);
         Agreed {
-            permissions: End { options: &options, account: &self.account, is_extended }
-                .solicited(remote, &info),
+            permissions: End { options: &options, account: &self.account, is_extended }.solicited(
+                remote,
+                &info.remote_account,
+                &info,
+            ),
             role: if remote.hub { Role::Hub } else { Role::Spoke },
             is_isolated: options.leafnodes.isolate || remote.isolate,
             peer: Peer {

@@ -119,9 +119,17 @@ async fn load(server: &Arc<Server>) -> Result<Prepared, ReloadError> {
         for warning in &loaded.warnings {
             tracing::warn!("{warning}");
         }
-        check(&old, &backup, loaded)
+        let prepared = check(&old, &backup, loaded.options, loaded.digest)?;
+        let new = &prepared.options.logging;
+        let log = (old.logging != *new).then(|| logging::prepare(new)).transpose()?;
+        Ok(Prepared { log, ..prepared })
     })
     .await?
+}
+
+/// Checks whether a server with the options `old` could reload `new`. It opens no log file and asks no OCSP responder.
+pub fn test(old: &Options, new: Options) -> Result<(), ReloadError> {
+    check(old, &Backup::default(), new, None).map(drop)
 }
 
 /// The active options, with the numbers of random ports. A reload may name those, but no others.
@@ -144,14 +152,17 @@ fn with_bound_ports(server: &Server) -> Options {
     options
 }
 
-fn check(old: &Options, old_backup: &Backup, loaded: config::Loaded) -> Result<Prepared, ReloadError> {
-    let config::Loaded { options, digest, .. } = loaded;
+fn check(
+    old: &Options,
+    old_backup: &Backup,
+    options: Options,
+    digest: Option<String>,
+) -> Result<Prepared, ReloadError> {
     let (changes, refused): (Vec<_>, Vec<_>) =
         config::diff(old, &options).into_iter().partition(|change| change.class == ReloadClass::Hot);
     if !refused.is_empty() {
         return Err(ReloadError::NotSupported(refused));
     }
-    let log = (old.logging != options.logging).then(|| logging::prepare(&options.logging)).transpose()?;
     // Files may hold new certificates under the old names, so they are read again in any case.
     let client_tls = ClientService::prepare(&options);
     let client_tls = client_tls.map_err(|source| ReloadError::Tls { section: "tls", source })?;
@@ -170,7 +181,7 @@ fn check(old: &Options, old_backup: &Backup, loaded: config::Loaded) -> Result<P
         options,
         digest,
         changes,
-        log,
+        log: None,
         client_tls,
         monitoring_tls,
         route_tls,

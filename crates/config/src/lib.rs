@@ -3,6 +3,7 @@
 //! Text becomes a [`lang::Value`] tree with positions ([`lang::parse`]), the tree becomes typed [`Options`]
 //! ([`load`]). This crate touches no file and no environment: both come through [`lang::Source`].
 
+pub mod account_hash;
 mod decode;
 mod diagnostic;
 mod diff;

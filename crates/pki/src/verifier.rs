@@ -50,11 +50,12 @@ pub fn verify_tls13_signature(
     )
 }
 
-/// Verifies clients and inbound routes. A certificate is mandatory.
+/// Verifies clients and inbound routes. A certificate is mandatory, unless [`Self::optional`] says otherwise.
 #[derive(Debug)]
 pub struct ClientVerifier {
     trust: Trust,
     webpki: Arc<dyn ClientCertVerifier>,
+    is_mandatory: bool,
 }
 
 impl ClientVerifier {
@@ -62,11 +63,21 @@ impl ClientVerifier {
     pub fn new(trust: Trust) -> Result<Self, VerifierBuilderError> {
         let provider = Arc::new(crate::provider());
         let builder = WebPkiClientVerifier::builder_with_provider(Arc::clone(&trust.roots), provider);
-        Ok(Self { trust, webpki: builder.build()? })
+        Ok(Self { trust, webpki: builder.build()?, is_mandatory: true })
+    }
+
+    /// Whether a client without a certificate is accepted too.
+    #[must_use]
+    pub fn optional(self, is_optional: bool) -> Self {
+        Self { is_mandatory: !is_optional, ..self }
     }
 }
 
 impl ClientCertVerifier for ClientVerifier {
+    fn client_auth_mandatory(&self) -> bool {
+        self.is_mandatory
+    }
+
     fn root_hint_subjects(&self) -> &[DistinguishedName] {
         self.webpki.root_hint_subjects()
     }

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use api::jetstream::limits::tier_name;
+use config::account_hash::Scope;
 use config::options::{
     Destination, Export, ExportKind, Import, ImportKind, Latency, Mapping, MessageTrace,
     RESPONSE_THRESHOLD_DEFAULT, ResponseType, Sampling,
@@ -50,7 +51,7 @@ impl AccountSpec {
         let limit = |limit: i64| (limit >= 0).then(|| u32::try_from(limit).unwrap_or(u32::MAX));
         let mappings = account.mappings.iter().filter_map(|(source, destinations)| {
             let warn = |error: &String| tracing::warn!("Account {}: ignoring {error}", claims.subject);
-            mapping(source, destinations).inspect_err(warn).ok()
+            mapping(&claims.subject, source, destinations).inspect_err(warn).ok()
         });
         let mut spec = Self {
             limits: Limits {
@@ -60,13 +61,13 @@ impl AccountSpec {
                 payload_max: limit(account.limits.nats.payload).map(|max| max as usize),
             },
             jetstream: jetstream(&account.limits),
-            imports: account.imports.iter().map(import).collect(),
+            imports: account.imports.iter().map(|own| import(&claims.subject, own)).collect(),
             mappings: mappings.collect(),
             trace: account.trace.as_ref().map(|trace| MessageTrace {
                 destination: trace.dest.clone(),
                 sampling: percent(trace.sampling),
             }),
-            ..Self::with_exports(account.exports.iter().map(export).collect())
+            ..Self::with_exports(account.exports.iter().map(|own| export(&claims.subject, own)).collect())
         };
         let activation = |import: &jwt::Import| ActivationClaims::decode(&import.token).ok().map(Box::new);
         spec.jwt = Some(Box::new(AccountJwt {
@@ -107,32 +108,41 @@ impl AccountSpec {
 
 /// Checks the transforms of the account's mappings, which the validation of claims does not cover.
 pub fn check_mappings(claims: &AccountClaims) -> Result<(), String> {
-    claims.nats.mappings.iter().try_for_each(|(source, destinations)| mapping(source, destinations).map(drop))
+    let mut mappings = claims.nats.mappings.iter();
+    mappings.try_for_each(|(source, destinations)| mapping(&claims.subject, source, destinations).map(drop))
 }
 
-fn mapping(source: &str, destinations: &[WeightedMapping]) -> Result<Mapping, String> {
-    let invalid = |problem: &dyn std::fmt::Display| format!("mapping {source:?}: {problem}");
+fn mapping(account: &str, written: &str, destinations: &[WeightedMapping]) -> Result<Mapping, String> {
+    let invalid = |problem: &dyn std::fmt::Display| format!("mapping {written:?}: {problem}");
+    let expand = |subject: &str| Scope::account(account).expand(subject).map_err(|error| invalid(&error));
+    let source = expand(written)?;
     if !subject::is_valid(source.as_bytes()) {
         return Err(invalid(&"invalid subject"));
     }
     // Any cluster may need the mapping of the source to itself.
     Mappings::new([(source.as_bytes(), Vec::new())]).map_err(|error| invalid(&error))?;
-    let mut seen = BTreeSet::new();
-    for WeightedMapping { subject, cluster, .. } in destinations {
-        if !seen.insert((subject, cluster)) {
+    let (mut seen, mut checked) = (BTreeSet::new(), Vec::new());
+    for one in destinations {
+        let subject = expand(&one.subject)?;
+        if !seen.insert((subject.clone(), &one.cluster)) {
             return Err(invalid(&format_args!("duplicate entry for {subject:?}")));
         }
         Transform::new(source.as_bytes(), subject.as_bytes()).map_err(|error| invalid(&error))?;
+        let cluster = (!one.cluster.is_empty()).then(|| one.cluster.clone());
+        checked.push(Destination { subject, weight: one.percent(), cluster });
     }
-    let destination = |one: &WeightedMapping| Destination {
-        subject: one.subject.clone(),
-        weight: one.percent(),
-        cluster: (!one.cluster.is_empty()).then(|| one.cluster.clone()),
-    };
-    Ok(Mapping { source: source.to_owned(), destinations: destinations.iter().map(destination).collect() })
+    Ok(Mapping { source, destinations: checked })
 }
 
-fn export(export: &jwt::Export) -> Export {
+/// Replaces `{{account-hash()}}` and its relatives. An import or export with an invalid one keeps its position and text.
+fn expand(account: &str, scope: Scope<'_>, subject: &str) -> String {
+    scope.expand(subject).unwrap_or_else(|error| {
+        tracing::warn!("Account {account}: taking subject {subject:?} literally: {error}");
+        subject.to_owned()
+    })
+}
+
+fn export(account: &str, export: &jwt::Export) -> Export {
     let response = match export.response_type.as_str() {
         "Stream" => ResponseType::Stream,
         "Chunked" => ResponseType::Chunked,
@@ -146,7 +156,7 @@ fn export(export: &jwt::Export) -> Export {
             ExportType::Service => ExportKind::Service { response, threshold },
             ExportType::Stream | ExportType::Missing => ExportKind::Stream,
         },
-        subject: export.subject.clone(),
+        subject: expand(account, Scope::account(account), &export.subject),
         accounts: None,
         account_token_position: (position > 0).then_some(position),
         latency: export.service_latency.as_ref().map(|latency| Latency {
@@ -160,15 +170,16 @@ fn export(export: &jwt::Export) -> Export {
     }
 }
 
-fn import(import: &jwt::Import) -> Import {
+fn import(account: &str, import: &jwt::Import) -> Import {
+    let scope = Scope::import(account, &import.account);
     Import {
         kind: match import.kind {
             ExportType::Service => ImportKind::Service { share: import.share },
             ExportType::Stream | ExportType::Missing => ImportKind::Stream,
         },
         account: import.account.clone(),
-        subject: import.remote().to_owned(),
-        local: import.local(),
+        subject: expand(account, scope, import.remote()),
+        local: expand(account, scope, &import.local()),
         allow_trace: import.allow_trace,
     }
 }

@@ -26,7 +26,7 @@ use crate::transport::stream::Socket;
 /// Server side of TLS on one listener.
 pub struct Acceptor {
     tls: TlsAcceptor,
-    /// The CAs of clients, if they must present a certificate.
+    /// The CAs of clients, if they are asked for a certificate.
     trust: Option<Trust>,
     certificates: Arc<Certificates>,
     peer_check: OnceLock<Arc<dyn PeerCheck>>,
@@ -63,9 +63,11 @@ impl Acceptor {
             return Err(TlsError::NoCertificate);
         }
         let not_after = certificates.not_after();
-        let trust = verify.then(|| material::trust(options.ca_file.as_deref())).transpose()?;
+        let asks = verify || options.verify_optional;
+        let trust = asks.then(|| material::trust(options.ca_file.as_deref())).transpose()?;
         let verifier: Arc<dyn ClientCertVerifier> = match trust.clone().map(ClientVerifier::new) {
-            Some(verifier) => Arc::new(verifier.map_err(|error| TlsError::NoAuthorities(error.to_string()))?),
+            Some(Ok(verifier)) => Arc::new(verifier.optional(!verify)),
+            Some(Err(error)) => return Err(TlsError::NoAuthorities(error.to_string())),
             None => Arc::new(NoClientAuth),
         };
         let mut config = ServerConfig::builder_with_provider(provider)
@@ -99,7 +101,7 @@ impl Acceptor {
         &self.certificates.0
     }
 
-    /// Whether peers must present a certificate.
+    /// Whether peers are asked for a certificate.
     pub fn verifies_peers(&self) -> bool {
         self.trust.is_some()
     }

@@ -71,7 +71,7 @@ impl Session {
         let suite = state.negotiated_cipher_suite().map(|suite| suite.suite());
         let presented = state.peer_certificates().unwrap_or(&[]);
         let mut inner = Inner::new(version, suite.map_or("unknown", suite_name), presented)?;
-        inner.client = trust.map(|trust| {
+        inner.client = trust.filter(|_| !presented.is_empty()).map(|trust| {
             let (presented, trust) = (presented.to_vec(), trust.clone());
             Box::new(ClientChain {
                 presented,

@@ -70,9 +70,9 @@ fn decode_account(name: &str, map: &Map, report: &mut Report) -> Account {
         match field.name() {
             "users" => set(&mut account.users, decode_users(&field, report)),
             "default_permissions" => account.default_permissions = decode_permissions(field.value, report),
-            "exports" => account.exports = imports::exports(&field, report),
-            "imports" => account.imports = imports::imports(&field, report),
-            "mappings" => account.mappings = imports::mappings(&field, report),
+            "exports" => account.exports = imports::exports(&field, name, report),
+            "imports" => account.imports = imports::imports(&field, name, report),
+            "mappings" => account.mappings = imports::mappings(&field, name, report),
             "jetstream" => account.jetstream = jetstream::decode_account(&field, report),
             "limits" => decode_limits(&field, &mut account.limits, report),
             "msg_trace" => account.trace = sampling::message_trace(&field, report),

@@ -3,7 +3,7 @@
 use super::address::{AddressParts, hide_credentials};
 use super::field::Field;
 use super::{Report, cluster, parse_route_url, set, tls};
-use crate::options::{Address, Gateway, HOST_DEFAULT, Port, RemoteGateway};
+use crate::options::{Address, GATEWAY_PING_INTERVAL_MAX, Gateway, HOST_DEFAULT, Port, RemoteGateway};
 use crate::schema::Section;
 
 /// Decodes the `gateway` block. `None` if it has neither a name nor a port.
@@ -30,6 +30,14 @@ pub(super) fn decode(field: &Field<'_>, report: &mut Report) -> Option<Gateway> 
             "connect_backoff" => set(&mut block.connect_backoff, inner.boolean(report)),
             "reject_unknown_cluster" => set(&mut block.reject_unknown, inner.boolean(report)),
             "gateways" => block.remotes = remotes(&inner, report),
+            "ping_interval" => {
+                block.ping_interval = inner.nonzero_duration(report);
+                if block.ping_interval > Some(GATEWAY_PING_INTERVAL_MAX) {
+                    let message = "Gateway 'ping_interval' will reset to 15s which is the max for gateways";
+                    report.warn(inner.position, message);
+                }
+            }
+            "ping_max" => set(&mut block.ping_max, inner.optional_count(i32::MAX as u32, report)),
             "write_deadline" => block.write_deadline = inner.nonzero_duration(report),
             "write_timeout" => set(&mut block.write_timeout, inner.write_timeout(report)),
             name => unreachable!("gateway key {name}"),

@@ -7,6 +7,7 @@ use subject::Transform;
 
 use super::field::Field;
 use super::{Report, sampling};
+use crate::account_hash::Scope;
 use crate::diagnostic::Position;
 use crate::duration;
 use crate::lang::{Kind, Map, Value};
@@ -17,10 +18,11 @@ use crate::options::{
 use crate::schema::Section;
 
 /// Decodes `exports`.
-pub(super) fn exports(field: &Field<'_>, report: &mut Report) -> Vec<Export> {
+pub(super) fn exports(field: &Field<'_>, account: &str, report: &mut Report) -> Vec<Export> {
     let mut exports: Vec<Export> = Vec::new();
     for (map, position) in entries(field, ("Exports", "Export"), report) {
-        let Some(export) = export(map, position, report) else { continue };
+        let Some(mut export) = export(map, position, report) else { continue };
+        expand(Scope::account(account), &mut export.subject, position, report);
         let is_twin = |other: &&mut Export| {
             other.subject == export.subject && discriminant(&other.kind) == discriminant(&export.kind)
         };
@@ -53,10 +55,13 @@ fn merge(export: &mut Export, later: Export) {
 }
 
 /// Decodes `imports`.
-pub(super) fn imports(field: &Field<'_>, report: &mut Report) -> Vec<Import> {
+pub(super) fn imports(field: &Field<'_>, account: &str, report: &mut Report) -> Vec<Import> {
     let mut imports: Vec<Import> = Vec::new();
     for (map, position) in entries(field, ("Imports", "Import"), report) {
-        let Some(import) = import(map, position, report) else { continue };
+        let Some(mut import) = import(map, position, report) else { continue };
+        for subject in [&mut import.subject, &mut import.local] {
+            expand(Scope::import(account, &import.account), subject, position, report);
+        }
         let is_service = |import: &Import| matches!(import.kind, ImportKind::Service { .. });
         let twin = imports.iter().find(|other| {
             is_service(other)
@@ -74,6 +79,14 @@ pub(super) fn imports(field: &Field<'_>, report: &mut Report) -> Vec<Import> {
         imports.push(import);
     }
     imports
+}
+
+/// Replaces `{{account-hash()}}` and its relatives.
+fn expand(scope: Scope<'_>, subject: &mut String, position: &Position, report: &mut Report) {
+    match scope.expand(subject) {
+        Ok(expanded) => *subject = expanded,
+        Err(error) => report.error(position, format!("Error in subject {subject:?}: {error}")),
+    }
 }
 
 /// The maps of a list, with their places.
@@ -318,22 +331,30 @@ fn import_source(field: &Field<'_>, report: &mut Report) -> Option<(String, Stri
 }
 
 /// Decodes `mappings`.
-pub(super) fn mappings(field: &Field<'_>, report: &mut Report) -> Vec<Mapping> {
+pub(super) fn mappings(field: &Field<'_>, account: &str, report: &mut Report) -> Vec<Mapping> {
     let Some(map) = field.map(report) else { return Vec::new() };
     let mut mappings = Vec::with_capacity(map.len());
     for (source, entry) in map {
+        let (mut source, errors_before) = (source.clone(), report.errors.len());
+        expand(Scope::account(account), &mut source, &entry.key_position, report);
         if !subject::is_valid(source.as_bytes()) {
             report.error(&entry.key_position, format!("Subject {source:?} is not a valid subject"));
             continue;
         }
-        let destinations = match &entry.value.kind {
+        let mut destinations = match &entry.value.kind {
             Kind::String(subject) => {
                 vec![Destination { subject: subject.clone(), weight: 100, cluster: None }]
             }
             Kind::Array(values) => values.iter().filter_map(|value| destination(value, report)).collect(),
             _ => destination(&entry.value, report).into_iter().collect(),
         };
-        if let Err(error) = check_destinations(source, &destinations) {
+        for destination in &mut destinations {
+            expand(Scope::account(account), &mut destination.subject, &entry.value.position, report);
+        }
+        if report.errors.len() > errors_before {
+            continue;
+        }
+        if let Err(error) = check_destinations(&source, &destinations) {
             let message = match &entry.value.kind {
                 Kind::String(subject) => {
                     format!("Error adding mapping for {source:?} to {subject:?} : {error}")
@@ -343,7 +364,7 @@ pub(super) fn mappings(field: &Field<'_>, report: &mut Report) -> Vec<Mapping> {
             report.error(&entry.value.position, message);
             continue;
         }
-        mappings.push(Mapping { source: source.clone(), destinations });
+        mappings.push(Mapping { source, destinations });
     }
     mappings
 }

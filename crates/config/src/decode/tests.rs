@@ -503,7 +503,7 @@ fn tls_errors_have_their_texts() {
         ("cert_file: a", ":1:1: missing 'key_file' in TLS configuration"),
         ("key_file: a", ":1:1: missing 'cert_file' in TLS configuration"),
         ("ca_file: 3", ":1:16: error parsing tls config, expected 'ca_file' to be filename"),
-        ("verify: 3", ":1:15: error parsing tls config, expected 'verify' to be a boolean"),
+        ("verify: 3", ":1:15: error parsing tls config, expected 'verify' to be a boolean or 'optional'"),
         ("foo: 1", ":1:7: error parsing tls config, unknown field \"foo\""),
         ("timeout: x", ":1:16: error parsing tls config, 'timeout' time: invalid duration \"x\""),
         ("min_version: '1.1'", ":1:20: error parsing tls config: unsupported TLS version: TLS 1.1"),

@@ -81,8 +81,13 @@ pub(super) fn decode(field: &Field<'_>, place: Use, report: &mut Report) -> Opti
             "ocsp_peer" => tls.ocsp_peer = ocsp::peer(&inner, report),
             "pinned_certs" => pinned(&inner, &mut tls, report),
             "handshake_first" => set(&mut tls.handshake_first, handshake_first(&inner, place, report)),
+            "verify" => verify(&inner, &mut tls, report),
             _ => switch(&inner, &mut tls, place, report),
         }
+    }
+    if tls.verify && tls.verify_optional {
+        let message = "error parsing tls config, cannot combine 'verify: optional' with options requiring client certificates";
+        report.error(field.position, message);
     }
     let has_pair = cert_file.is_some() || key_file.is_some();
     match (cert_file, key_file) {
@@ -109,6 +114,17 @@ fn file(field: &Field<'_>, report: &mut Report) -> Option<String> {
     text.map(Into::into)
 }
 
+fn verify(field: &Field<'_>, tls: &mut Tls, report: &mut Report) {
+    match &field.value.kind {
+        Kind::Bool(value) => tls.verify |= value,
+        Kind::String(text) if text.eq_ignore_ascii_case("optional") => tls.verify_optional = true,
+        _ => report.error(
+            &field.value.position,
+            "error parsing tls config, expected 'verify' to be a boolean or 'optional'",
+        ),
+    }
+}
+
 fn switch(field: &Field<'_>, tls: &mut Tls, place: Use, report: &mut Report) {
     let Kind::Bool(value) = field.value.kind else {
         let message = format!("error parsing tls config, expected '{}' to be a boolean", field.name());
@@ -116,7 +132,6 @@ fn switch(field: &Field<'_>, tls: &mut Tls, place: Use, report: &mut Report) {
         return;
     };
     match field.name() {
-        "verify" => tls.verify |= value,
         "insecure" => tls.insecure = value,
         "verify_and_map" => {
             tls.map = value;

@@ -290,7 +290,7 @@ fn blocks(field: &Field<'_>, options: &mut Options, parts: &mut Parts, report: &
         "proxies" => options.trusted_proxies = authorization::trusted_proxies(field, report),
         "authorization" => set(&mut options.authorization, authorization::decode(field, report)),
         "accounts" => options.accounts = accounts::decode(field, report),
-        "mappings" => options.mappings = imports::mappings(field, report),
+        "mappings" => options.mappings = imports::mappings(field, crate::options::GLOBAL_ACCOUNT, report),
         "no_auth_user" => set(&mut options.no_auth_user, field.optional_string(report)),
         "system_account" => match field.value.as_str() {
             Some(name) => options.system_account = (!name.is_empty()).then(|| name.into()),

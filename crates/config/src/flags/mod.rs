@@ -37,6 +37,8 @@ pub enum Action {
     HelpTls,
     /// Check the configuration file and print its digest.
     Test,
+    /// Also check whether a server that runs with the configuration file could reload this one.
+    TestReload(String),
     /// Request this health URL of a running server.
     HealthCheck(String),
     /// Signal a running server.
@@ -118,6 +120,7 @@ struct Reader {
     is_help: bool,
     is_help_tls: bool,
     is_test: bool,
+    reload_file: Option<String>,
     signal: Option<(SignalCommand, Option<String>)>,
     config_file: Option<String>,
     overrides: Overrides,
@@ -145,6 +148,7 @@ impl Reader {
             Setting::Help => self.is_help = boolean(name, value)?,
             Setting::HelpTls => self.is_help_tls = boolean(name, value)?,
             Setting::Test => self.is_test = boolean(name, value)?,
+            Setting::TestReload => self.reload_file = value.filter(|path| !path.is_empty()).map(Into::into),
             Setting::ConfigFile => self.config_file = value.filter(|path| !path.is_empty()).map(Into::into),
             Setting::Signal => self.signal = Some(signal(value.unwrap_or_default())?),
         }
@@ -176,7 +180,9 @@ impl Reader {
                 let message = "must specify [-c, --config] option to check configuration file syntax";
                 return Err(UsageError(message.into()));
             }
-            Action::Test
+            self.reload_file.map_or(Action::Test, Action::TestReload)
+        } else if self.reload_file.is_some() {
+            return Err(UsageError("--test_reload can only be used together with -t".into()));
         } else {
             Action::Run
         };

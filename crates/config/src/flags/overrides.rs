@@ -41,6 +41,7 @@ pub struct Overrides {
     pub(super) token: Option<Secret>,
     pub(super) tls: Option<bool>,
     pub(super) tls_verify: Option<bool>,
+    pub(super) tls_verify_optional: bool,
     pub(super) tls_cert_file: Option<String>,
     pub(super) tls_key_file: Option<String>,
     pub(super) tls_ca_file: Option<String>,
@@ -85,6 +86,16 @@ impl Overrides {
     pub(super) fn set_verbose(&mut self, value: bool) {
         self.trace_verbose = Some(value);
         self.trace = Some(value);
+    }
+
+    /// The flag alone has no text, and means `true`.
+    pub(super) fn set_tls_verify(&mut self, text: &str) -> Result<(), String> {
+        self.tls_verify_optional = text.eq_ignore_ascii_case("optional");
+        let value =
+            Some(if self.tls_verify_optional { "false" } else { text }).filter(|text| !text.is_empty());
+        let is_required = super::boolean("tlsverify", value);
+        self.tls_verify = Some(is_required.map_err(|_| "expected true, false, or optional".to_owned())?);
+        Ok(())
     }
 
     pub(super) fn set_routes(&mut self, text: &str) -> Result<(), String> {
@@ -203,6 +214,7 @@ impl Overrides {
         let files = [&self.tls_cert_file, &self.tls_key_file, &self.tls_ca_file];
         let is_wanted = self.tls == Some(true)
             || self.tls_verify == Some(true)
+            || self.tls_verify_optional
             || files.iter().any(|file| file.is_some());
         if !is_wanted {
             return;
@@ -225,7 +237,9 @@ impl Overrides {
             (None, None) => {}
         }
         replace_optional(&mut tls.ca_file, &self.tls_ca_file);
-        replace(&mut tls.verify, &self.tls_verify);
+        if let Some(is_required) = self.tls_verify {
+            (tls.verify, tls.verify_optional) = (is_required, self.tls_verify_optional);
+        }
     }
 
     fn apply_cluster(&self, options: &mut Options, errors: &mut Vec<Diagnostic>) {

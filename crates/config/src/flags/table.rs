@@ -25,6 +25,7 @@ pub(super) enum Setting {
     Checked(fn(&mut Overrides, &str) -> Result<(), String>),
     ConfigFile,
     Test,
+    TestReload,
     Signal,
     Version,
     Help,
@@ -70,6 +71,7 @@ const SERVER: &[Flag] = &[
     flag(&["ms", "https_port"], "port", Setting::Checked(|o, v| o.set_https_port(v)), "HTTPS monitoring port"),
     flag(&["c", "config"], "file", Setting::ConfigFile, "configuration file"),
     flag(&["t"], "", Setting::Test, "check the configuration file and exit"),
+    flag(&["test_reload"], "file", Setting::TestReload, "with -t, also check whether a reload can change to this file;\nexits with 3 if that needs a restart"),
     flag(&["sl", "signal"], "command[=pid]", Setting::Signal, "send stop, quit, term, reopen, reload or ldm to a running server;\nthe pid may end in * or be a file that holds one"),
     flag(&["client_advertise"], "address", Setting::Text(|o, v| o.client_advertise = Some(v)), "client address to advertise"),
     flag(&["ports_file_dir"], "directory", Setting::Text(|o, v| o.ports_file_dir = Some(v)), "directory for a file with the ports in use"),
@@ -106,7 +108,7 @@ const TLS: &[Flag] = &[
     flag(&["tls"], "", Setting::Switch(|o, v| o.tls = Some(v)), "require TLS for clients"),
     flag(&["tlscert"], "file", Setting::Text(|o, v| o.tls_cert_file = Some(v)), "server certificate chain (PEM)"),
     flag(&["tlskey"], "file", Setting::Text(|o, v| o.tls_key_file = Some(v)), "server private key (PEM)"),
-    flag(&["tlsverify"], "", Setting::Switch(|o, v| o.tls_verify = Some(v)), "require TLS and a client certificate"),
+    flag(&["tlsverify"], "", Setting::Checked(|o, v| o.set_tls_verify(v)), "require TLS and a client certificate;\nwith =optional, verify one only if it is presented"),
     flag(&["tlscacert"], "file", Setting::Text(|o, v| o.tls_ca_file = Some(v)), "CA certificates for verifying clients (PEM)"),
 ];
 

@@ -8,6 +8,9 @@ use super::limits::WriteTimeout;
 use super::listen::Address;
 use super::tls::Tls;
 
+/// Longest `ping_interval` of a gateway.
+pub(crate) const GATEWAY_PING_INTERVAL_MAX: Duration = Duration::from_secs(15);
+
 /// The `gateway` block.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Gateway {
@@ -29,6 +32,10 @@ pub struct Gateway {
     pub reject_unknown: bool,
     /// `gateways`. The list may include this cluster itself.
     pub remotes: Vec<RemoteGateway>,
+    /// `ping_interval`. `None` uses the server's.
+    pub ping_interval: Option<Duration>,
+    /// `ping_max`. `None` uses the server's.
+    pub ping_max: Option<u32>,
     /// `write_deadline`. `None` uses the server's.
     pub write_deadline: Option<Duration>,
     /// `write_timeout`.
@@ -48,6 +55,8 @@ impl Gateway {
             connect_backoff: false,
             reject_unknown: false,
             remotes: Vec::new(),
+            ping_interval: None,
+            ping_max: None,
             write_deadline: None,
             write_timeout: WriteTimeout::Default,
         }
@@ -56,6 +65,11 @@ impl Gateway {
     /// Time for a gateway to authenticate: as configured, else the TLS timeout plus 1 s, else 2 s.
     pub fn auth_timeout(&self) -> Duration {
         effective_timeout(self.authorization.timeout, self.tls.as_ref())
+    }
+
+    /// `ping_interval` in effect, given the server's: never above 15 s.
+    pub fn effective_ping_interval(&self, global: Duration) -> Duration {
+        self.ping_interval.unwrap_or(global).min(GATEWAY_PING_INTERVAL_MAX)
     }
 }
 

@@ -41,6 +41,10 @@ pub struct Leafnodes {
     pub reconnect: Duration,
     /// `dial_timeout`.
     pub dial_timeout: Duration,
+    /// `ping_interval`. `None` uses the server's.
+    pub ping_interval: Option<Duration>,
+    /// `ping_max`. `None` uses the server's.
+    pub ping_max: Option<u32>,
     /// `write_deadline`. `None` uses the server's.
     pub write_deadline: Option<Duration>,
     /// `write_timeout`.
@@ -62,6 +66,8 @@ impl Default for Leafnodes {
             isolate: false,
             reconnect: RECONNECT_DEFAULT,
             dial_timeout: DIAL_TIMEOUT_DEFAULT,
+            ping_interval: None,
+            ping_max: None,
             write_deadline: None,
             write_timeout: WriteTimeout::Default,
             remotes: Vec::new(),

@@ -76,6 +76,8 @@ pub struct Tls {
     pub ca_file: Option<String>,
     /// `verify`; implied by `verify_and_map` and `verify_cert_and_check_known_urls`.
     pub verify: bool,
+    /// `verify: optional`: a client needs no certificate, but one that it presents must be valid. Excludes `verify`.
+    pub verify_optional: bool,
     /// `verify_and_map`.
     pub map: bool,
     /// `verify_cert_and_check_known_urls` (cluster only).
@@ -106,6 +108,7 @@ impl Default for Tls {
             certificates: Vec::new(),
             ca_file: None,
             verify: false,
+            verify_optional: false,
             map: false,
             check_known_urls: false,
             insecure: false,

@@ -16,6 +16,8 @@ pub(super) const KEYS: &[Key] = &[
     key(Section::Gateway, "connect_backoff", &[], RESTART, ["boolean", "false", "Wait longer between attempts."]),
     key(Section::Gateway, "reject_unknown_cluster", &["reject_unknown"], RESTART, ["boolean", "false", "Refuse clusters that `gateways` does not list."]),
     key(Section::Gateway, "gateways", &[], RESTART, ["list", "", "Clusters to dial. An entry for this cluster is ignored."]),
+    key(Section::Gateway, "ping_interval", &[], RESTART, ["duration up to 15s", "as clients, up to 15s", "Time between PINGs."]),
+    key(Section::Gateway, "ping_max", &[], RESTART, ["integer", "as clients", "Unanswered PINGs before a gateway is stale."]),
     key(Section::Gateway, "write_deadline", &[], RESTART, ["duration", "as clients", "Timeout for one socket write."]),
     key(Section::Gateway, "write_timeout", &[], RESTART, ["`default`, `close` or `retry`", "retry", "Action when `write_deadline` is exceeded."]),
     key(Section::RemoteGateway, "name", &[], BLOCK, ["string", "", "Name of the cluster."]),

@@ -18,6 +18,8 @@ pub(super) const KEYS: &[Key] = &[
     key(Section::Leafnodes, "isolate_leafnode_interest", &["isolate"], RESTART, ["boolean", "false", "Do not pass interest from one leafnode to another."]),
     key(Section::Leafnodes, "reconnect", &["reconnect_delay", "reconnect_interval"], RESTART, ["seconds or duration", "1s", "Delay between attempts to reach a remote."]),
     key(Section::Leafnodes, "dial_timeout", &[], RESTART, ["duration", "1s", "Timeout for connecting to a remote."]),
+    key(Section::Leafnodes, "ping_interval", &[], RESTART, ["duration", "as clients", "Time between PINGs, also to remotes. Over WebSocket, `websocket.ping_interval` takes precedence."]),
+    key(Section::Leafnodes, "ping_max", &[], RESTART, ["integer", "as clients", "Unanswered PINGs before a leafnode connection is stale."]),
     key(Section::Leafnodes, "write_deadline", &[], RESTART, ["duration", "as clients", "Timeout for one socket write."]),
     key(Section::Leafnodes, "write_timeout", &[], RESTART, ["`default`, `close` or `retry`", "retry", "Action when `write_deadline` is exceeded."]),
     key(Section::Leafnodes, "remotes", &[], HOT, ["list", "", "Hubs to dial."]),

@@ -373,7 +373,7 @@ const TLS: &[Key] = &[
     key(Section::Tls, "key_file", &[], BLOCK, ["path", "", "Private key, PEM."]),
     key(Section::Tls, "ca_file", &[], BLOCK, ["path", "", "Trusted CA certificates, PEM."]),
     key(Section::Tls, "certs", &["certificates"], BLOCK, ["list", "", "Several certificates instead of one."]),
-    key(Section::Tls, "verify", &[], BLOCK, ["boolean", "false", "Require a client certificate."]),
+    key(Section::Tls, "verify", &[], BLOCK, ["boolean or `optional`", "false", "Require a client certificate. With `optional`, verify one only if the client presents it. Routes and gateways always require one."]),
     key(Section::Tls, "verify_and_map", &[], RESTART, ["boolean", "false", "Require a client certificate and map it to a user."]),
     key(Section::Tls, "verify_cert_and_check_known_urls", &[], BLOCK, ["boolean", "false", "Routes and gateways only: the certificate must name the host of a configured URL."]),
     key(Section::Tls, "insecure", &[], BLOCK, ["boolean", "false", "Skip certificate verification on outgoing routes, gateways and leafnodes."]),

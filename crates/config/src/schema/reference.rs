@@ -62,6 +62,17 @@ Generated from `crates/config/src/schema`; do not edit.
 Keys are case-insensitive. In the *Reload* column, **hot** options can be reloaded, and changing a **restart** option
 makes a reload fail. An empty cell inherits from the enclosing block. Quote
 [durations](../guides/quick-start.md#configuration-files): without quotes, `2m` is the number two million.
+
+## Account hashes
+
+These tokens stand for an eight-character hash of an account's name, or of its public key in operator mode. They work in
+configuration files and account JWTs, but not in a stream's transforms.
+
+| Token | Account | Allowed in |
+|---|---|---|
+| `{{account-hash()}}` | The one that has the setting | `mappings`, `exports`, `imports`, `deny_imports`, `deny_exports` |
+| `{{account-hash-import()}}` | The exporter | `imports` |
+| `{{account-hash-leaf-remote()}}` | The hub's. If the hub does not name it, the token matches any. | `deny_imports`, `deny_exports` |
 ";
 
 /// The option reference.

@@ -42,6 +42,35 @@ async fn wildcards_in_what_is_published_are_tokens_like_others() {
     }
 }
 
+/// The hashes of `$G`, `A` and `B` are `szMpdrwD`, `NUmM6cRx` and `b2oh2L6w`.
+#[tokio::test]
+async fn the_hash_of_an_account_stands_in_mappings_exports_and_imports() {
+    let global = server("mappings { 'in.>': 'out.{{account-hash()}}.>' }").await;
+    let mut client = Client::ready(&global).await;
+    client.subscribe("out.>", "1").await;
+    client.publish("in.x", "").await;
+    assert_eq!(client.message().await.subject, "out.szMpdrwD.x");
+
+    let server = server(
+        "accounts {
+            A { users: [{user: a, password: a}]
+                mappings { 'in.{{account-hash()}}.*': 'events.{{account-hash()}}.{{wildcard(1)}}' }
+                exports: [{stream: 'events.{{account-hash()}}.*'}, {service: 'jobs.*'}] }
+            B { users: [{user: b, password: b}]
+                imports: [
+                    {stream: {account: A, subject: 'events.{{account-hash-import()}}.*'}, prefix: '{{account-hash()}}'}
+                    {service: {account: A, subject: 'jobs.{{account-hash()}}'}, to: job}] } }",
+    )
+    .await;
+    let (mut a, mut b) = (Client::user(&server, "a", "a").await, Client::user(&server, "b", "b").await);
+    a.subscribe("jobs.*", "1").await;
+    b.subscribe("*.events.>", "1").await;
+    a.publish("in.NUmM6cRx.x", "").await;
+    assert_eq!(b.message().await.subject, "b2oh2L6w.events.NUmM6cRx.x");
+    b.publish("job", "").await;
+    assert_eq!(a.message().await.subject, "jobs.b2oh2L6w");
+}
+
 /// Source, destination, a subject, and what becomes of it.
 const FUNCTIONS: &[(&str, &str, &str, &str)] = &[
     ("a.*.*", "t.$2.{{ Wildcard( 1 ) }}", "a.x.y", "t.y.x"),

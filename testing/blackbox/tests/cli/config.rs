@@ -19,6 +19,23 @@ async fn a_valid_file_is_confirmed_with_its_digest() {
 }
 
 #[tokio::test]
+async fn a_reload_can_be_checked_without_a_server() {
+    for (next, code, text) in [
+        ("port: 4333\nmax_payload: 2000", 0, "next.conf can be reloaded"),
+        ("port: 4334", 3, "config reload not supported for Port: old=4333, new=4334"),
+        ("port: 4333\nshoe_size: 43", 1, "next.conf:2:1: unknown field"),
+        ("port: 4333\ntls { cert_file: absent.pem, key_file: absent.pem }", 1, "absent.pem"),
+    ] {
+        let builder = Builder::new(&target()).own_listen().config("port: 4333").file("next.conf", next);
+        let finished = builder.args(["-t", "--test_reload", "%DIR%/next.conf"]).run().await;
+        assert!(finished.code == Some(code) && finished.stderr.contains(text), "{next}: {finished:?}");
+    }
+    let finished = run(&["--test_reload", "next.conf"]).await;
+    assert_eq!(finished.code, Some(usage_error()));
+    assert!(finished.stderr.contains("--test_reload can only be used together with -t"), "{finished:?}");
+}
+
+#[tokio::test]
 async fn checking_needs_a_file() {
     let finished = run(&["-t"]).await;
     assert_eq!(finished.code, Some(usage_error()));
@@ -45,6 +62,7 @@ async fn errors_name_file_line_and_column() {
     let cases = [
         ("port: 4333\nshoe_size: 43", "server.conf:2:1: unknown field \"shoe_size\""),
         ("port: 4333\ncluster {\n  shoe_size: 43\n}", "server.conf:3:3: unknown field \"shoe_size\""),
+        ("mappings { a: 'b.{{account-hash-import()}}' }", "function is not available in this context"),
         ("authorization { user: a, password: b, token: c }", "Cannot have a user/pass and token"),
         ("lame_duck_duration: \"10s\"", "invalid lame_duck_duration of 10s, minimum is 30 seconds"),
         ("cluster { name: \"a b\", listen: \"127.0.0.1:-1\" }", "space"),

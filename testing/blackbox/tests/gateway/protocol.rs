@@ -213,6 +213,15 @@ async fn a_server_of_another_cluster_gets_no_connect() {
 }
 
 #[tokio::test]
+async fn the_blocks_ping_settings_replace_the_servers() {
+    let far = Far::listen().await;
+    let block = far.block().replace("name: near", "name: near, ping_interval: \"1s\", ping_max: 2");
+    let _server = crate::server(&format!("ping_interval: \"1h\", ping_max: 1000\n{block}")).await;
+    let said = far.greet(json!({})).await.raw().read_until_lost().await;
+    assert!(said.contains("Stale Connection"), "{said}");
+}
+
+#[tokio::test]
 async fn a_silent_peer_is_closed_as_stale() {
     let far = Far::listen().await;
     // The greeting must arrive within two intervals. A handshake that ends as stale is not counted.

@@ -167,3 +167,13 @@ async fn a_trace_names_the_account_of_a_leafnode_behind_a_service_import() {
     let egress = trace["events"].as_array().unwrap().iter().find(|event| event["type"] == "eg").unwrap();
     assert_eq!(egress["acc"], "A", "{trace}");
 }
+
+#[tokio::test]
+async fn the_blocks_ping_settings_replace_the_servers() {
+    let hub =
+        hub(&target(), "ping_interval: \"1h\"\nping_max: 1000", "", "ping_interval: 50ms\nping_max: 4").await;
+    let mut leaf = super::raw_leaf(&hub, json!({})).await;
+    let said = leaf.raw().read_until_lost().await;
+    let pings = said.lines().filter(|line| *line == "PING").count();
+    assert!(said.contains("Stale Connection") && (3..=5).contains(&pings), "{said}");
+}

@@ -34,11 +34,23 @@ async fn deny_lists_filter_both_directions() {
         let lines = "deny_exports: [\"*.secret\"]\ndeny_imports: [\"down.>\"]";
         let spoke = spoke(&spoke_target, "", remote(&hub, "", lines)).await;
         let (mut up, mut down) = (Client::ready(&hub).await, Client::ready(&spoke).await);
-        let mut exported = vec!["up.a", "down.a", "other"];
-        // For a wildcard subscription, nats-server also withholds the subjects of `deny_imports`.
-        exported.retain(|subject| spoke_target.is_myelin() || *subject != "down.a");
-        assert_eq!(crossing(&mut down, &mut up, &SUBJECTS).await, exported);
+        assert_eq!(crossing(&mut down, &mut up, &SUBJECTS).await, ["up.a", "down.a", "other"]);
         assert_eq!(crossing(&mut up, &mut down, &SUBJECTS).await, ["up.a", "up.secret", "other"]);
+    }
+}
+
+/// The spoke's account `$G` has the hash `szMpdrwD`, and the hub's account `A` has `NUmM6cRx`.
+#[tokio::test]
+async fn deny_lists_can_name_the_hash_of_either_account() {
+    for (hub_target, spoke_target) in pairs() {
+        let hub = hub(&hub_target, super::ACCOUNTS, "", "").await;
+        let lines = "deny_exports: ['up.{{account-hash-leaf-remote()}}']
+            deny_imports: ['own.{{account-hash()}}', 'hub.{{account-hash-leaf-remote()}}']";
+        let spoke = spoke(&spoke_target, "", remote(&hub, "a:a@", lines)).await;
+        let (mut up, mut down) = (Client::user(&hub, "a", "a").await, Client::ready(&spoke).await);
+        assert_eq!(crossing(&mut down, &mut up, &["up.NUmM6cRx", "up.szMpdrwD"]).await, ["up.szMpdrwD"]);
+        let subjects = ["own.szMpdrwD", "own.NUmM6cRx", "hub.szMpdrwD", "hub.NUmM6cRx"];
+        assert_eq!(crossing(&mut up, &mut down, &subjects).await, subjects[1..3]);
     }
 }
 

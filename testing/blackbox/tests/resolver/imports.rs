@@ -257,3 +257,19 @@ async fn an_account_can_import_only_its_own_connz_from_a_system_account_without_
         assert!(client.request(&subject, "", "").await.headers.contains("503"), "{subject}");
     }
 }
+
+#[tokio::test]
+async fn the_hash_of_an_account_stands_in_mappings_exports_and_imports() {
+    let Pair { issuer, server, exporter, importer } = Pair::new().await;
+    let own = "events.{{account-hash()}}";
+    let nats =
+        json!({"exports": [{"subject": own, "type": "stream"}], "mappings": {"in": [{"subject": own}]}});
+    issuer.push(&server, &issuer.account(&exporter, nats)).await;
+    let import = json!({"account": exporter.public(), "subject": "events.{{account-hash-import()}}", "type": "stream"});
+    issuer.push(&server, &issuer.account(&importer, json!({"imports": [import]}))).await;
+    let (mut from, mut to) = (connect(&server, &exporter).await, connect(&server, &importer).await);
+    to.subscribe("events.*", "1").await;
+    from.publish("in", "").await;
+    let subject = to.message().await.subject;
+    assert_eq!(subject.len(), "events.".len() + 8, "{subject}");
+}

@@ -65,6 +65,32 @@ async fn verify_asks_for_a_certificate_of_the_right_authority() {
     assert!(refuses(&server, &authority, Some(&bad)).await, "a foreign certificate was accepted");
 }
 
+#[tokio::test]
+async fn optional_verification_checks_only_a_certificate_that_is_presented() {
+    let (authority, stranger) = (Authority::new("ca"), Authority::new("stranger"));
+    let [good, bad] =
+        [&authority, &stranger].map(|own| own.issue(&Names { common: "client", ..Names::default() }));
+    let files =
+        ["--tlscert=%DIR%/server-cert.pem", "--tlskey=%DIR%/server-key.pem", "--tlscacert=%DIR%/ca.pem"];
+    let by_flag = with_files(&authority).args(files).args(["--tls", "--tlsverify=optional"]).monitoring();
+    for server in [server(&authority, "verify: optional", "").await, by_flag.start().await] {
+        let anonymous = served(&server, &authority, None).await;
+        assert!(anonymous.infos[0].get("tls_verify").is_none());
+        let _known = served(&server, &authority, Some(&good)).await;
+        let connz = server.get_json("/connz?auth=true").await;
+        assert!(connz["connections"][0]["tls_peer_certs"].is_null(), "{connz}");
+        assert_eq!(connz["connections"][1]["tls_peer_certs"][0]["subject"], "CN=client", "{connz}");
+        assert!(refuses(&server, &authority, Some(&bad)).await, "a foreign certificate was accepted");
+    }
+    let pinning =
+        server(&authority, &format!("verify: optional, pinned_certs: [\"{}\"]", good.pin()), "").await;
+    served(&pinning, &authority, Some(&good)).await;
+    assert!(refuses(&pinning, &authority, None).await, "no certificate passed for a pinned one");
+    let mapping = format!("tls {{ {FILES}, verify: optional, verify_and_map: true }}");
+    let finished = with_files(&authority).config(mapping).run().await;
+    assert!(finished.stderr.contains("cannot combine 'verify: optional'"), "{finished:?}");
+}
+
 /// An authority that was made anew under its old name is as foreign as any other, and the client is told so.
 #[tokio::test]
 async fn a_certificate_of_a_foreign_authority_is_refused_as_such() {

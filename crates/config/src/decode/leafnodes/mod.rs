@@ -32,6 +32,8 @@ pub(super) fn decode(field: &Field<'_>, source: &dyn Source, report: &mut Report
             "isolate_leafnode_interest" => set(&mut block.isolate, inner.boolean(report)),
             "reconnect" => set(&mut block.reconnect, inner.seconds(report).filter(|time| !time.is_zero())),
             "dial_timeout" => set(&mut block.dial_timeout, inner.nonzero_duration(report)),
+            "ping_interval" => block.ping_interval = inner.nonzero_duration(report),
+            "ping_max" => set(&mut block.ping_max, inner.optional_count(i32::MAX as u32, report)),
             "write_deadline" => block.write_deadline = inner.nonzero_duration(report),
             "write_timeout" => set(&mut block.write_timeout, inner.write_timeout(report)),
             "remotes" => block.remotes = remotes::decode(&inner, source, report),

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use crate::Secret;
+use crate::account_hash::Scope;
 use crate::decode::address::{hide_credentials, parse_url};
 use crate::decode::field::Field;
 use crate::decode::{Report, set, tls};
@@ -66,6 +67,12 @@ fn check(remote: &LeafRemote, position: &Position, report: &mut Report) {
     let Some(first) = remote.urls.first() else {
         return report.error(position, "remote leafnode has no url");
     };
+    // The hub names its account only when it accepts the connection.
+    for subject in remote.deny_imports.iter().chain(&remote.deny_exports) {
+        if let Err(error) = Scope::deny_list(&remote.account, "").expand(subject) {
+            report.error(position, format!("Error in subject {subject:?}: {error}"));
+        }
+    }
     if remote.credentials.is_some() && remote.nkey.is_some() {
         report.error(position, "Remote leafnode can not have both creds and nkey defined");
     }
