@@ -138,7 +138,9 @@ impl Difference {
             let unexplained = missing.saturating_sub(finished.sum::<u64>().saturating_sub(stored));
             lost = lost.min(unexplained.max(1));
         }
-        Self { lost, changes: stored + missing - lost }
+        // Only a fault removes the messages beyond those that the stream has continued from.
+        let removed = (missing - lost).min(point.live.count_missing(&later.live, 1..=kept));
+        Self { lost, changes: stored + removed }
     }
 }
 

@@ -81,9 +81,11 @@ impl Manifest {
 
     /// The last sequence up to which this state continues an earlier one.
     pub(crate) fn shared_with(&self, earlier: &Self) -> u64 {
-        let (last, empty) = (earlier.state.last_seq, self.config.first_seq.saturating_sub(1));
+        let last = earlier.state.last_seq;
         let shared = self.lineage().shared_with(&earlier.lineage(), last).unwrap_or(0);
-        shared.min(self.state.last_seq).max(empty).min(last)
+        // An emptied stream begins at its configured sequence. An update may have moved that past the messages.
+        let start = Some(earlier.config.first_seq).filter(|first| *first <= earlier.state.first_seq);
+        shared.max(start.unwrap_or(0).saturating_sub(1)).min(self.state.last_seq).min(last)
     }
 
     /// How far a mirror may have the same messages as a point with this last sequence and time. If its origin has begun

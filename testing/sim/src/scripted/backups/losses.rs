@@ -221,6 +221,36 @@ fn a_mirror_has_not_refetched_the_messages_of_an_origin_that_was_emptied_too() {
 }
 
 #[test]
+fn a_later_first_sequence_hides_no_loss() {
+    let mut bed = filled(&backups(), json!({}), &[None; 3]);
+    replace_disk(&mut bed);
+    let mut config = bed.api(0, ACCOUNT, "STREAM.INFO.S", "")["config"].take();
+    config["first_seq"] = json!(40);
+    assert!(bed.api(0, ACCOUNT, "STREAM.UPDATE.S", config)["config"].is_object());
+    add(&mut bed, 1);
+    assert_eq!(offered(&mut bed), [1, 3]);
+}
+
+#[test]
+fn a_rollback_without_a_witness_is_weighed_like_any_other() {
+    let mut bed = Testbed::with_backups(1, 1, &backups());
+    bed.create_stream("S", 1, json!({}));
+    add(&mut bed, 1);
+    bed.stop(0);
+    let copy = bed.cluster.servers[0].disk.fork(1);
+    bed.start(0);
+    add(&mut bed, 4);
+    bed.kill(0);
+    bed.cluster.servers[0].disk = copy;
+    bed.start(0);
+    bed.run_for(2 * INTERVAL);
+    add(&mut bed, 3);
+    assert_eq!(offered(&mut bed), [4, 5]);
+    add(&mut bed, 1);
+    assert_eq!(restored_and_named(&mut bed), (5, 5));
+}
+
+#[test]
 fn a_bootstrap_restores_the_other_streams_and_asks_about_this_one() {
     let backups = backups();
     let (mut old, _) = emptied(&backups);
