@@ -4,7 +4,7 @@
 set -euo pipefail
 cd "$(dirname "$0")/../.."
 
-release=08d23c8
+release=43e1cb7
 target=${XDG_CACHE_HOME:-$HOME/.cache}/myelin/releases/$release
 mkdir -p "$target"
 kubernetes=

@@ -9,6 +9,8 @@ use codec::{ReadError, Reader};
 use store::Timestamp;
 use store::stream::{Append, Expiry};
 
+use crate::Feature;
+
 /// Size of a command's length prefix.
 const LENGTH: usize = 4;
 /// Longest subject of a stored message.
@@ -117,17 +119,17 @@ pub enum Command<'a> {
         /// The stream's new last timestamp.
         timestamp: Timestamp,
     },
-    /// Record the history from which a mirror or source takes its next messages. It needs cluster version 4.
+    /// Record the history from which a mirror or source takes its next messages.
     FollowOrigin {
         /// The source's index name and the origin's lineage, as a JSON pair.
         origin: &'a [u8],
     },
-    /// Record the state of the stream that decides where new sources begin. It needs cluster version 4.
+    /// Record the state of the stream that decides where new sources begin.
     StartSources {
         /// A JSON object with that state for each source's index name.
         baselines: &'a [u8],
     },
-    /// Record facts that only the leader knows, such as rejected publishes. It needs cluster version 4.
+    /// Record facts that only the leader knows, such as rejected publishes.
     Note {
         /// The changed notes, as JSON.
         changes: &'a [u8],
@@ -177,7 +179,7 @@ pub enum Command<'a> {
         /// The whole configuration, as JSON.
         config: &'a [u8],
     },
-    /// Remove the messages of an interest stream that no consumer needs. It needs peer protocol 3.
+    /// Remove the messages of an interest stream that no consumer needs.
     RemoveUnneeded,
     /// Remove a consumer that ended with its leader. Its messages stay, so that its client can create it
     /// again.
@@ -209,21 +211,21 @@ pub enum Command<'a> {
         /// The command, in the consumer's own encoding.
         bytes: &'a [u8],
     },
-    /// Like `Consumer`, but a work queue keeps the messages that another consumer needs. It needs cluster version 4.
+    /// Like `Consumer`, but a work queue keeps the messages that another consumer needs.
     QueueConsumer {
         /// The consumer's id.
         id: u64,
         /// The command, in the consumer's own encoding.
         bytes: &'a [u8],
     },
-    /// Like `ResetConsumer`, but removes no message. It needs cluster version 4.
+    /// Like `ResetConsumer`, but removes no message.
     SeekConsumer {
         /// The consumer's id.
         id: u64,
         /// The next sequence to deliver.
         sequence: u64,
     },
-    /// Like `UpdateConsumer`, but removes no message. It needs cluster version 4.
+    /// Like `UpdateConsumer`, but removes no message.
     ConfigureConsumer {
         /// The consumer's id.
         id: u64,
@@ -275,6 +277,31 @@ impl From<ReadError> for CommandError {
 }
 
 impl Command<'_> {
+    /// The feature that a leader needs to propose it, unless every release can apply it.
+    pub fn feature(&self) -> Option<Feature> {
+        match self {
+            Self::Store(_)
+            | Self::Skip { .. }
+            | Self::Remove { .. }
+            | Self::Expire(_)
+            | Self::Purge { .. }
+            | Self::Update { .. }
+            | Self::CreateConsumer { .. }
+            | Self::UpdateConsumer { .. }
+            | Self::ForgetConsumer { .. }
+            | Self::DeleteConsumer { .. }
+            | Self::ResetConsumer { .. }
+            | Self::Consumer { .. } => None,
+            Self::Import { .. } => Some(Feature::Migration),
+            Self::RemoveUnneeded => Some(Feature::UnneededRemoval),
+            Self::FollowOrigin { .. } => Some(Feature::Histories),
+            Self::StartSources { .. } => Some(Feature::SourceStarts),
+            Self::Note { .. } => Some(Feature::Notes),
+            Self::QueueConsumer { .. } => Some(Feature::LastAckRemoval),
+            Self::SeekConsumer { .. } | Self::ConfigureConsumer { .. } => Some(Feature::ConsumerSeek),
+        }
+    }
+
     /// Appends the command to an entry.
     pub fn encode(&self, out: &mut BytesMut) {
         match self {

@@ -27,4 +27,4 @@ pub use outside::Outside;
 pub use reader::Reader;
 pub use request::{Request, Response, Token};
 pub use stream::{Publish, Stream};
-pub use version::{ActiveVersion, ClusterVersion};
+pub use version::{ActiveVersion, ClusterVersion, Feature};

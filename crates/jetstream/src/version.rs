@@ -1,7 +1,7 @@
 //! The cluster version, which decides the commands, options and file formats that a server may use.
 //!
 //! It governs only what is proposed and written. Reading and applying never depend on it, because a follower may
-//! learn of a new version later than its leader.
+//! learn of a new version later than its leader. Other code names a [`Feature`], never a number.
 
 use std::fmt;
 use std::sync::atomic::{AtomicU8, Ordering::SeqCst};
@@ -17,44 +17,141 @@ use serde::{Deserialize, Serialize};
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct ClusterVersion(pub u8);
 
+/// Declares each feature once, with its version and the text that the upgrade guide shows for it.
+macro_rules! features {
+    ($($version:literal: { $(#[doc = $text:literal] $name:ident,)+ })+) => {
+        /// A command, option, frame or file format that the first release with replication does not have.
+        #[derive(Debug, Clone, Copy, PartialEq, Eq)]
+        pub enum Feature {
+            $($(#[doc = $text] $name,)+)+
+        }
+
+        impl Feature {
+            #[cfg(test)]
+            const DESCRIBED: &[(Self, &str)] = &[$($((Self::$name, $text),)+)+];
+
+            /// The first version that has it.
+            pub const fn since(self) -> ClusterVersion {
+                match self {
+                    $($(Self::$name)|+ => ClusterVersion($version),)+
+                }
+            }
+        }
+    };
+}
+
+features! {
+    2: {
+        /// Super-clusters
+        SuperClusters,
+        /// `myelin migrate`
+        Migration,
+    }
+    3: {
+        /// Ordering keys
+        OrderingKeys,
+        /// Options in the `myelin.dev/` metadata of streams and consumers
+        MetadataOptions,
+        /// Direct gets on replicas
+        ReplicaReads,
+        /// Flow control between servers
+        FlowControl,
+        /// Rebalancing
+        Rebalancing,
+        /// Digest checks
+        DigestChecks,
+        /// Fork detection
+        ForkDetection,
+        /// Replacing offline meta voters
+        VoterRanking,
+        /// An answer to `META.RESCUE` from every server
+        RescueAnswers,
+        /// API requests and counts that are shared between servers
+        ApiSharing,
+        /// Carrying pull requests and consumer positions through a leader change
+        Handovers,
+        /// Cancelling a schedule with a message on its subject
+        ScheduleCancellation,
+        /// Removing the dead letters of a deleted consumer from an interest stream
+        UnneededRemoval,
+        /// Continuous backup
+        ContinuousBackup,
+    }
+    4: {
+        /// Saved stream histories
+        Histories,
+        /// Saved start positions of sources
+        SourceStarts,
+        /// Work queues that keep a job for a mirror or source
+        LastAckRemoval,
+        /// Consumer updates and resets that remove no message
+        ConsumerSeek,
+        /// Saved health counts and replay progress
+        Notes,
+        /// Saved records of lost messages
+        LossRecords,
+        /// Writing the messages of busy streams once
+        WriteOnce,
+        /// Importing unacknowledged messages
+        PendingImport,
+        /// Timestamps in the ids of dead letters
+        DeadLetterTimestamps,
+        /// `PROBLEMS` requests that carry their permissions between servers
+        ForwardedScopes,
+        /// Escaped MQTT topics and shared MQTT consumers
+        MqttEscapes,
+    }
+}
+
 impl ClusterVersion {
-    /// Replication within one cluster.
-    pub const V1: Self = Self(1);
-    /// Adds super-clusters.
-    pub const V2: Self = Self(2);
-    /// Adds flow control, digests, handovers with consumer state, rebalancing and ordering keys.
-    pub const V3: Self = Self(3);
-    /// The first version that becomes active only by finalization.
-    pub const V4: Self = Self(4);
+    /// The last version that becomes active as soon as all servers support it. Later ones need a finalization.
+    pub const UNFINALIZED_MAX: Self = Self(3);
     /// The highest version that this release supports.
-    pub const LATEST: Self = Self::V4;
+    pub const LATEST: Self = Self(4);
+
+    /// Whether every server of this version has the feature.
+    #[inline]
+    pub const fn allows(self, feature: Feature) -> bool {
+        self.0 >= feature.since().0
+    }
+
+    /// In builds with debug assertions, checks that a server of this version can read what is about to be written.
+    /// Versions without a finalization can go down at any moment, so their features are not checked.
+    #[inline]
+    #[track_caller]
+    pub fn debug_assert_allows(self, feature: Option<Feature>) {
+        debug_assert!(
+            feature.is_none_or(|feature| self.max(Self::UNFINALIZED_MAX).allows(feature)),
+            "{feature:?} is used at cluster version {self}"
+        );
+    }
 
     /// Refuses the consumer options that a server of this version would drop or ignore.
     pub(crate) fn check_consumer(self, config: &ConsumerConfig) -> Result<(), ApiError> {
         if !config.ordering_key.is_empty() {
-            self.require(Self::V3, "ordering_key")?;
+            self.require(Feature::OrderingKeys, "ordering_key")?;
         }
-        config.metadata_option().map_or(Ok(()), |key| self.require(Self::V3, key))
+        config.metadata_option().map_or(Ok(()), |key| self.require(Feature::MetadataOptions, key))
     }
 
     /// Refuses the stream options that a server of this version would drop or ignore.
     pub fn check_stream(self, config: &StreamConfig) -> Result<(), ApiError> {
         if staging::is_staged(config) {
-            self.require(Self::V2, "migration")?;
+            self.require(Feature::Migration, "migration")?;
         }
         if config.has_replica_reads() {
-            self.require(Self::V3, DIRECT_GETS)?;
+            self.require(Feature::ReplicaReads, DIRECT_GETS)?;
         }
         Ok(())
     }
 
-    /// Refuses a feature that needs a later version than this one.
-    pub fn require(self, needed: Self, feature: &str) -> Result<(), ApiError> {
-        if self >= needed {
+    /// Refuses a request that needs a later version than this one. `request` names it in the error.
+    pub fn require(self, feature: Feature, request: &str) -> Result<(), ApiError> {
+        if self.allows(feature) {
             return Ok(());
         }
-        let error = ErrorCode::FEATURE_NOT_SUPPORTED.because(feature);
-        let finalize = if needed >= Self::V4 { " and finalize the upgrade" } else { "" };
+        let (error, needed) = (ErrorCode::FEATURE_NOT_SUPPORTED.because(request), feature.since());
+        let finalize = if needed > Self::UNFINALIZED_MAX { " and finalize the upgrade" } else { "" };
         let description = format!(
             "{}: it needs cluster version {needed}, and {self} is active; upgrade all servers{finalize}",
             error.description
@@ -88,5 +185,43 @@ impl ActiveVersion {
     /// Replaces the value.
     pub fn set(&self, version: ClusterVersion) {
         self.0.store(version.0, SeqCst);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const GUIDE: &str = "../../docs/guides/upgrade.md";
+    const HEADING: &str = "| Version | Features |\n|---|---|\n";
+
+    /// `UPDATE=1` rewrites the table.
+    #[test]
+    fn the_upgrade_guide_lists_every_feature() {
+        let row = |version| {
+            let own = Feature::DESCRIBED.iter().filter(|(feature, _)| feature.since().0 == version);
+            format!("| {version} | {} |\n", Vec::from_iter(own.map(|(_, text)| text.trim())).join("<br>"))
+        };
+        let table = String::from_iter((2..=ClusterVersion::LATEST.0).map(row));
+        let guide = std::fs::read_to_string(GUIDE).unwrap();
+        let (before, rest) = guide.split_once(HEADING).unwrap();
+        let expected = format!("{before}{HEADING}{table}{}", &rest[rest.find("\n\n").unwrap() + 1..]);
+        if std::env::var_os("UPDATE").is_some() {
+            std::fs::write(GUIDE, &expected).unwrap();
+        } else {
+            assert!(
+                guide == expected,
+                "run `UPDATE=1 cargo test --lib upgrade_guide`; the rows are\n{table}"
+            );
+        }
+    }
+
+    #[test]
+    #[cfg(debug_assertions)]
+    #[should_panic = "Notes) is used at cluster version 3"]
+    fn a_feature_before_its_finalization_is_a_bug() {
+        ClusterVersion(4).debug_assert_allows(Some(Feature::Notes));
+        ClusterVersion(2).debug_assert_allows(Some(Feature::Handovers));
+        ClusterVersion(3).debug_assert_allows(Some(Feature::Notes));
     }
 }

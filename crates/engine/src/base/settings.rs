@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use backup::{Bucket, Keys};
+use jetstream::ClusterVersion;
 use jetstream::limits::{AccountLimits, ServerLimits};
 use serde::{Deserialize, Serialize};
 use store::disk::Disk;
@@ -73,6 +74,8 @@ pub struct Config {
     pub busy_bytes: usize,
     /// API requests that may wait.
     pub requests_max: usize,
+    /// The highest cluster version that the server offers. The simulator lowers it to act as an earlier release.
+    pub supported_version: ClusterVersion,
 }
 
 impl Config {
@@ -101,6 +104,7 @@ impl Config {
             block_bytes: store::stream::BLOCK_BYTES_DEFAULT,
             busy_bytes: store::stream::BUSY_BYTES_DEFAULT,
             requests_max: 10_000,
+            supported_version: ClusterVersion::LATEST,
         }
     }
 }

@@ -9,7 +9,7 @@ use std::sync::{Arc, LazyLock};
 
 use api::jetstream::stream::StreamConfig;
 use bytes::Bytes;
-use jetstream::ClusterVersion;
+use jetstream::{ClusterVersion, Feature};
 use multiraft::{GroupId, NodeId};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
@@ -104,15 +104,15 @@ pub(crate) enum Command {
     ReadmitServer {
         node: NodeId,
     },
-    /// Records an evacuation. Needs cluster version 3.
+    /// Records an evacuation.
     MarkEvacuated {
         node: NodeId,
     },
-    /// Makes a server one of the meta voters. Needs cluster version 2.
+    /// Makes a server one of the meta voters.
     PromoteServer {
         node: NodeId,
     },
-    /// Changes the meta voters. Needs cluster version 3.
+    /// Changes the meta voters.
     RankServers(Ranking),
     /// Activates a cluster version for good.
     Finalize(ClusterVersion),
@@ -181,6 +181,25 @@ pub(super) fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, DecodeError
 }
 
 impl Command {
+    /// The feature that the meta leader needs to propose it. A finalization checks the servers itself.
+    pub(crate) fn feature(&self) -> Option<Feature> {
+        match self {
+            Self::Create(_)
+            | Self::Update { .. }
+            | Self::Delete { .. }
+            | Self::Reserve { .. }
+            | Self::Assign { .. }
+            | Self::Register { .. }
+            | Self::RemoveServer { .. }
+            | Self::ReadmitServer { .. }
+            | Self::ReplaceMetaReplica { .. }
+            | Self::Finalize(_) => None,
+            Self::PromoteServer { .. } => Some(Feature::SuperClusters),
+            Self::MarkEvacuated { .. } => Some(Feature::Rebalancing),
+            Self::RankServers(_) => Some(Feature::VoterRanking),
+        }
+    }
+
     pub(crate) fn encode(&self) -> Bytes {
         encode(self, if let Self::Finalize(version) = self { Some(*version) } else { None })
     }

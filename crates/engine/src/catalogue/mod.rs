@@ -18,7 +18,7 @@ use std::sync::Arc;
 use api::jetstream::limits::Totals;
 use api::jetstream::stream::{Storage, StreamConfig};
 use bytes::Bytes;
-use jetstream::ClusterVersion;
+use jetstream::{ClusterVersion, Feature};
 use multiraft::{GroupId, NodeId};
 
 use account::Account;
@@ -85,7 +85,7 @@ impl Catalogue {
     /// The finalized version. Versions up to 3 have no finalization, and are active once all servers support them.
     pub(crate) fn cluster_version(&self) -> ClusterVersion {
         let supported = self.servers.active().map(|server| server.profile.version());
-        self.servers.finalized.unwrap_or_else(|| supported.fold(ClusterVersion::V3, Ord::min))
+        self.servers.finalized.unwrap_or_else(|| supported.fold(ClusterVersion::UNFINALIZED_MAX, Ord::min))
     }
 
     pub(crate) fn get(&self, account: &str, name: &str) -> Option<&Arc<Asset>> {
@@ -253,7 +253,7 @@ impl Catalogue {
             });
             self.servers.last_node = self.servers.last_node.max(node);
         }
-        if profile.version() < ClusterVersion::V3 {
+        if !profile.version().allows(Feature::VoterRanking) {
             // That server ignores the ranking, and all have to choose the same voters.
             self.servers.ranking = Ranking::default();
         }

@@ -207,12 +207,12 @@ fn version_1_is_read_and_unknown_records_are_refused() {
 
 #[test]
 fn only_finalization_writes_records_that_the_previous_release_refuses() {
-    let (mut catalogue, finalize) = (Catalogue::default(), Command::Finalize(ClusterVersion::V4));
-    assert_eq!(catalogue.cluster_version(), ClusterVersion::V3);
+    let (mut catalogue, finalize) = (Catalogue::default(), Command::Finalize(ClusterVersion(4)));
+    assert_eq!(catalogue.cluster_version(), ClusterVersion(3));
     assert!(catalogue.encode(None).starts_with(br#"{"version":2,"#));
     assert_eq!(finalize.encode(), r#"{"version":4,"finalize":4}"#);
     catalogue.apply(Command::decode(&finalize.encode()).unwrap());
     let snapshot = catalogue.encode(None);
     assert!(snapshot.starts_with(br#"{"version":4,"#));
-    assert_eq!(Catalogue::decode(&snapshot).unwrap().0.cluster_version(), ClusterVersion::V4);
+    assert_eq!(Catalogue::decode(&snapshot).unwrap().0.cluster_version(), ClusterVersion(4));
 }

@@ -12,7 +12,7 @@ use api::jetstream::cluster::{ClusterInfo, PeerInfo};
 use api::jetstream::consumer::ConsumerConfig;
 use api::jetstream::stream::{Placement, Retention, StreamConfig};
 use api::monitor::{RebalanceInfo, UpgradeInfo};
-use jetstream::ClusterVersion;
+use jetstream::{ClusterVersion, Feature};
 use multiraft::GroupId;
 use multiraft::{Membership, NodeId, Progress, Status};
 
@@ -254,7 +254,7 @@ impl ClusterView {
     /// Whether the server paces its link and reports on its disk. Both ends of a link have to agree on that before they
     /// share a catalogue, so it does not follow the cluster version.
     pub(crate) fn has_flow_control(&self, node: NodeId) -> bool {
-        self.servers.get(&node).is_some_and(|server| server.version >= ClusterVersion::V3)
+        self.servers.get(&node).is_some_and(|server| server.version.allows(Feature::FlowControl))
     }
 
     /// Whether another online server would lead much better than this one, whose disk is `own`.

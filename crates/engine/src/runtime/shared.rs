@@ -286,6 +286,7 @@ impl Shared {
         body: Body,
         data: &[u8],
     ) -> bool {
+        self.cluster_version().debug_assert_allows(body.feature());
         let view = self.cluster.load();
         if to == view.node {
             self.dispatch(to, body, Bytes::copy_from_slice(data));

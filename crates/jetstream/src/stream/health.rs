@@ -9,7 +9,7 @@ use store::disk::Failure;
 use store::stream::Items;
 
 use crate::outside::Outside;
-use crate::version::ClusterVersion;
+use crate::version::Feature;
 
 /// Most lost sequences that a stream info lists.
 const LOST_MAX: usize = 1_000;
@@ -60,7 +60,7 @@ impl LastLoss {
 
     /// Returns true once for each loss that the next checkpoint has to save.
     pub(super) fn becomes_due(&mut self, outside: &dyn Outside) -> bool {
-        let is_due = self.stage == Stage::Found && outside.cluster_version() >= ClusterVersion::V4;
+        let is_due = self.stage == Stage::Found && outside.cluster_version().allows(Feature::LossRecords);
         if is_due {
             self.stage = Stage::Due;
         }

@@ -63,7 +63,7 @@ impl Outside for World {
     }
 
     fn cluster_version(&self) -> ClusterVersion {
-        if self.has_old_peer { ClusterVersion::V2 } else { self.limits.cluster_version.get() }
+        if self.has_old_peer { ClusterVersion(2) } else { self.limits.cluster_version.get() }
     }
 
     fn random(&mut self) -> u64 {

@@ -81,7 +81,7 @@ fn ack_as_source(bench: &mut Bench) {
 
 #[test]
 fn a_work_queue_keeps_a_message_until_its_worker_and_its_source_have_it() {
-    let (old, new) = (ClusterVersion::V3, ClusterVersion::V4);
+    let (old, new) = (ClusterVersion(3), ClusterVersion(4));
     for (before, after) in [(old, old), (old, new), (new, new)] {
         for [first, second] in [[ack_as_source, ack_as_worker], [ack_as_worker, ack_as_source]] {
             let mut bench = filled("workqueue", before);
@@ -111,7 +111,7 @@ fn a_source_whose_filter_overlaps_a_workers_can_reconnect() {
 #[test]
 fn a_reset_beyond_the_end_removes_nothing() {
     let reset = |sequence| Request::ResetConsumer { consumer: "c".into(), sequence };
-    for (version, answer) in [(ClusterVersion::V3, Err(20_005)), (ClusterVersion::V4, Ok(()))] {
+    for (version, answer) in [(ClusterVersion(3), Err(20_005)), (ClusterVersion(4), Ok(()))] {
         let mut bench = filled("interest", version);
         assert_eq!(request(&mut bench, reset(5)), answer);
         put_worker(&mut bench, json!({"max_ack_pending": 7})).unwrap();

@@ -14,7 +14,7 @@ use api::jetstream::stream::Storage;
 use api::jetstream::{API_LEVEL, MQTT_MESSAGES, health, metadata};
 use jetstream::request::HealthDetail;
 use jetstream::source::{LINEAGE_HEADER, Lineage};
-use jetstream::{ClusterVersion, Request, Response, Stream};
+use jetstream::{Feature, Request, Response, Stream};
 use multiraft::{GroupId, NodeId};
 use serde::de::DeserializeOwned;
 
@@ -270,7 +270,7 @@ impl Ctx {
                 }
                 // A client sends the metadata back in an update, and earlier releases would store this entry.
                 let version = self.shared.cluster_version();
-                if stream.name == MQTT_MESSAGES && version >= ClusterVersion::V4 {
+                if stream.name == MQTT_MESSAGES && version.allows(Feature::MqttEscapes) {
                     stream.metadata.insert(metadata::CLUSTER_VERSION.to_owned(), version.to_string());
                 }
             }

@@ -6,7 +6,7 @@ use api::ApiError;
 use api::jetstream::health::{Kind, Problem, Problems, Severity, Totals};
 use api::jetstream::publish_scope::PublishScope;
 use api::jetstream::stream::StreamInfo;
-use jetstream::ClusterVersion;
+use jetstream::Feature;
 
 use super::context::Ctx;
 
@@ -30,7 +30,7 @@ pub(super) struct Survey {
 fn scopes(ctx: &Ctx) -> Vec<PublishScope> {
     let scopes = PublishScope::read_all(&ctx.request.message.headers);
     let is_known = ctx.request.connection.is_some()
-        || ctx.shared.cluster_version() >= ClusterVersion::V4 && !scopes.is_empty();
+        || ctx.shared.cluster_version().allows(Feature::ForwardedScopes) && !scopes.is_empty();
     if is_known { scopes } else { vec![PublishScope::default()] }
 }
 

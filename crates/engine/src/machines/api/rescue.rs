@@ -7,7 +7,7 @@ use api::ApiError;
 use api::error::jetstream::ErrorCode;
 use api::jetstream::advisory::MetaRescue;
 use api::jetstream::{request, response};
-use jetstream::ClusterVersion;
+use jetstream::Feature;
 
 use super::context::Ctx;
 use super::route;
@@ -70,7 +70,7 @@ fn echo(ctx: &Ctx, error: ApiError) -> impl FnOnce(&mut Outgoing) + use<> {
     let itinerary = Itinerary { stage: Stage::RescueRefused(error), ..itinerary.clone() };
     let copy = ApiRequest::new(Arc::clone(account), itinerary, message.clone(), shared.now().monotonic);
     move |outgoing| {
-        if shared.cluster_version() < ClusterVersion::V3 {
+        if !shared.cluster_version().allows(Feature::RescueAnswers) {
             return;
         }
         for node in shared.cluster.load().online_peers() {

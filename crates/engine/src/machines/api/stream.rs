@@ -10,7 +10,7 @@ use api::jetstream::request::{MsgDelete, MsgGet, Purge, StreamInfoDetails};
 use api::jetstream::response::{self, Paged, SUBJECTS_LIMIT};
 use api::jetstream::staging::{Import, Imported, is_staged};
 use api::jetstream::stream::{StreamAlternate, StreamConfig, StreamInfo};
-use jetstream::ClusterVersion;
+use jetstream::Feature;
 use jetstream::{Request, Response};
 use multiraft::{GroupId, NodeId};
 
@@ -260,7 +260,7 @@ pub(super) fn import(ctx: Ctx, outgoing: &mut Outgoing, name: &str) {
         if matches!(&*import, Import::Consumer(consumer) if consumer.listed().next().is_some()) {
             ctx.shared
                 .cluster_version()
-                .require(ClusterVersion::V4, "the import of unacknowledged messages")?;
+                .require(Feature::PendingImport, "the import of unacknowledged messages")?;
         }
         let stream = ctx.stream(name)?;
         let Import::Consumer(consumer) = &*import else { return Ok((import, stream, None)) };

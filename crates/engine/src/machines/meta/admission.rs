@@ -1,6 +1,6 @@
 //! The meta leader admits servers, and keeps the catalogue's record of them current.
 
-use jetstream::ClusterVersion;
+use jetstream::{ClusterVersion, Feature};
 use multiraft::NodeId;
 
 use super::context::Context;
@@ -49,7 +49,7 @@ impl<'a> Admissions<'a> {
             peers,
             links,
             version: cx.shared.cluster_version(),
-            outdated: leader.server_below(cx, ClusterVersion::V2),
+            outdated: leader.server_without(cx, Feature::SuperClusters),
         }
     }
 
@@ -226,7 +226,7 @@ fn take_back(leader: &mut Leader, cx: &Context, meta: &mut MetaGroup, hello: &He
 }
 
 pub(super) fn registration(cx: &Context, hello: &Hello, (node, replaces): Seat) -> Command {
-    let is_forked = hello.amnesia.is_forked && cx.shared.cluster_version() >= ClusterVersion::V3;
+    let is_forked = hello.amnesia.is_forked && cx.shared.cluster_version().allows(Feature::ForkDetection);
     Command::Register {
         node,
         profile: Box::new(hello.profile.clone()),

@@ -112,7 +112,9 @@ impl Planner<'_> {
                 ..Decision::default()
             }),
             Change::FinalizeUpgrade => {
-                let command = Upgrade { catalogue: self.catalogue, view: &self.view }.finalize()?;
+                let supported = self.shared.config.supported_version;
+                let command =
+                    Upgrade { catalogue: self.catalogue, view: &self.view, supported }.finalize()?;
                 Ok(Decision { commands: Vec::from_iter(command), ..Decision::default() })
             }
             Change::RemoveServer(name) => self.remove_server(&name),

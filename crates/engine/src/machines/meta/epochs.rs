@@ -14,7 +14,7 @@
 use std::time::Duration;
 
 use api::jetstream::stream::{Retention, Storage};
-use jetstream::ClusterVersion;
+use jetstream::Feature;
 use jetstream::stream::Rival;
 use multiraft::NodeId;
 use store::Timestamp;
@@ -131,7 +131,7 @@ pub(super) fn refound(leader: &Leader, cx: &mut Context, asset: &Asset) -> Optio
         choose_survivor(&census.reports, census.allowed(asset))?
     };
     let mut next = asset.assignment.refound(id.node());
-    if cx.shared.cluster_version() >= ClusterVersion::V4 {
+    if cx.shared.cluster_version().allows(Feature::Histories) {
         let contained = census.reports.iter().filter(|(_, other)| contains(survivor, other, is_forked));
         next.contained = contained.filter_map(|(id, _)| next.replica_on(id.node())).collect();
     }
@@ -152,7 +152,7 @@ pub(super) fn refound(leader: &Leader, cx: &mut Context, asset: &Asset) -> Optio
     };
     let keeps_all =
         if is_forked { next.contained.len() == next.replicas.len() } else { is_lossless(&census.reports) };
-    let saves_lineage = cx.shared.cluster_version() >= ClusterVersion::V4;
+    let saves_lineage = cx.shared.cluster_version().allows(Feature::Histories);
     // Without a lineage, only a new identity keeps a source from acknowledging other messages under the sequences it has.
     if is_new_history || (!keeps_all && !saves_lineage && asset.config.retention != Retention::Limits) {
         next.emptied = cx.now.wall.0;

@@ -3,7 +3,6 @@
 use std::sync::atomic::Ordering::Relaxed;
 
 use api::jetstream::stream::Storage;
-use jetstream::ClusterVersion;
 
 use super::admission::Admissions;
 use super::cluster_time::{self, ClusterTime};
@@ -84,7 +83,7 @@ pub(super) fn own_hello(cx: &Context, member: &Member, peers: &Peers, watchdog: 
             boot: identity.boot.id,
             started: shared.started.0,
             incarnation: identity.incarnation,
-            versions: (VERSION, ClusterVersion::LATEST.0),
+            versions: (VERSION, shared.config.supported_version.0),
         },
         uptime: cx.now.monotonic.saturating_sub(cx.started),
         boot_number: identity.boot.number,

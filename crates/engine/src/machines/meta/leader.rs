@@ -10,7 +10,7 @@ use std::sync::Arc;
 use api::ApiError;
 use api::error::jetstream::ErrorCode;
 use api::jetstream::advisory::{Action, DomainLeaderElected};
-use jetstream::ClusterVersion;
+use jetstream::Feature;
 use multiraft::NodeId;
 
 use super::context::Context;
@@ -77,10 +77,10 @@ impl Leader {
         &self.overlay
     }
 
-    /// A server to name as the reason why a cluster version is not active.
-    pub(super) fn server_below(&self, cx: &Context, version: ClusterVersion) -> Option<&Server> {
-        let servers = self.overlay.servers.iter().filter(|_| cx.shared.cluster_version() < version);
-        servers.min_by_key(|server| (server.profile.version() >= version, !server.is_active()))
+    /// A server to name as the reason why a feature is not active.
+    pub(super) fn server_without(&self, cx: &Context, feature: Feature) -> Option<&Server> {
+        let servers = self.overlay.servers.iter().filter(|_| !cx.shared.cluster_version().allows(feature));
+        servers.min_by_key(|server| (server.profile.version().allows(feature), !server.is_active()))
     }
 
     /// A leader's commits are its own proposals, in order.
@@ -134,8 +134,8 @@ impl Leader {
     ) -> Option<Box<Draft>> {
         let result = decision.as_ref().map(|decision| decision.asset.clone()).map_err(Clone::clone);
         let Decision { mut commands, advisories, guard, draft, evacuated, .. } = decision.unwrap_or_default();
-        let recorded =
-            evacuated.filter(|it| !it.is_temporary && cx.shared.cluster_version() >= ClusterVersion::V3);
+        let recorded = evacuated
+            .filter(|it| !it.is_temporary && cx.shared.cluster_version().allows(Feature::Rebalancing));
         commands.extend(recorded.map(|it| Command::MarkEvacuated { node: it.node }));
         let has_proposed = !commands.is_empty();
         if !commands.into_iter().all(|command| self.propose(group, command)) {
@@ -166,7 +166,7 @@ impl Leader {
         let actions = rebalancer.tick(&Facts {
             planner: self.planner(cx),
             presence: &self.presence,
-            outdated: self.server_below(cx, ClusterVersion::V3),
+            outdated: self.server_without(cx, Feature::Rebalancing),
             now: cx.now.monotonic,
             tick: cx.ticks,
         });
@@ -184,6 +184,7 @@ impl Leader {
 
     /// Returns false if this server no longer leads, or is handing over.
     pub(super) fn propose(&mut self, group: &mut MetaGroup, command: Command) -> bool {
+        self.overlay.cluster_version().debug_assert_allows(command.feature());
         let is_accepted = group.raft.propose(META_GROUP, command.encode()).is_ok();
         if is_accepted {
             self.overlay.apply(command.clone());

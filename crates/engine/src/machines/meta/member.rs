@@ -63,16 +63,16 @@ impl Member {
         self.identity.has_pending_amnesia(&self.group.catalogue)
     }
 
-    /// As the meta leader, finalizes an upgrade that is due. A new cluster has no release to return to, so it does not
-    /// wait, unless a server of an older release is about to join.
+    /// As the meta leader, finalizes an upgrade that is due. A new cluster has no release to return to, so it starts at
+    /// the highest version that all servers which are about to join support.
     pub(super) fn finalize_upgrade(&mut self, cx: &Context, peers: &Peers) {
         let Some(leader) = &mut self.leader else { return };
-        let is_new = std::mem::take(&mut self.is_store_new)
-            && peers.heard().all(|peer| peer.hello.profile.version() >= ClusterVersion::LATEST);
-        if is_new {
-            leader.propose(&mut self.group, Command::Finalize(ClusterVersion::LATEST));
+        let supported = cx.shared.config.supported_version;
+        let common = peers.heard().map(|peer| peer.hello.profile.version()).fold(supported, Ord::min);
+        if std::mem::take(&mut self.is_store_new) && common > ClusterVersion::UNFINALIZED_MAX {
+            leader.propose(&mut self.group, Command::Finalize(common));
         }
-        let upgrade = Upgrade { catalogue: leader.overlay(), view: &cx.shared.cluster.load() };
+        let upgrade = Upgrade { catalogue: leader.overlay(), view: &cx.shared.cluster.load(), supported };
         if let Some(command) = upgrade.finalize_if_due() {
             leader.propose(&mut self.group, command);
         }

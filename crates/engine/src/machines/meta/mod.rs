@@ -51,7 +51,6 @@ use std::time::Duration;
 use api::ApiError;
 use api::error::jetstream::ErrorCode;
 use bytes::Bytes;
-use jetstream::ClusterVersion;
 use multiraft::{Entry, Output, Position, Role};
 
 use crate::base::clock::TICK;
@@ -335,7 +334,7 @@ impl Meta {
 
     /// When an upgrade becomes due, if that is ahead. A standalone server has no ticks to notice it.
     fn next_finalization(&self) -> Option<Duration> {
-        let is_upgrading = self.cx.shared.cluster_version() < ClusterVersion::LATEST;
+        let is_upgrading = self.cx.shared.cluster_version() < self.cx.shared.config.supported_version;
         upgrade::due_at(&self.cx).filter(|time| is_upgrading && *time > self.cx.now.monotonic)
     }
 

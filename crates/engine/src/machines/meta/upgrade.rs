@@ -40,6 +40,8 @@ pub(super) fn refusal(profile: &Profile, active: ClusterVersion) -> Option<Strin
 pub(super) struct Upgrade<'a> {
     pub(super) catalogue: &'a Catalogue,
     pub(super) view: &'a ClusterView,
+    /// The highest version that this server supports.
+    pub(super) supported: ClusterVersion,
 }
 
 impl Upgrade<'_> {
@@ -59,7 +61,7 @@ impl Upgrade<'_> {
         match self.catalogue.servers.finalized {
             Some(version) => version,
             // A standalone server does not update the record that it has from a cluster.
-            None if self.members().count() == 1 => ClusterVersion::V3,
+            None if self.members().count() == 1 => ClusterVersion::UNFINALIZED_MAX,
             None => {
                 let removed = self.members().filter(|server| server.is_removed);
                 removed.map(|server| server.version).fold(self.catalogue.cluster_version(), Ord::min)
@@ -79,13 +81,13 @@ impl Upgrade<'_> {
             if !is_online || *is_leaving {
                 return Some(format!("server {name:?} is offline; start or remove it"));
             }
-            (*version < ClusterVersion::LATEST)
+            (*version < self.supported)
                 .then(|| format!("server {name:?} supports only cluster version {version}; upgrade it"))
         })
     }
 
     fn is_finalized(&self) -> bool {
-        self.catalogue.servers.finalized == Some(ClusterVersion::LATEST)
+        self.catalogue.servers.finalized == Some(self.supported)
     }
 
     /// The command that finalizes the upgrade, unless that has happened.
@@ -94,7 +96,7 @@ impl Upgrade<'_> {
             return Ok(None);
         }
         let Some(obstacle) = self.obstacle() else {
-            return Ok(Some(Command::Finalize(ClusterVersion::LATEST)));
+            return Ok(Some(Command::Finalize(self.supported)));
         };
         let description = format!("the upgrade cannot be finalized: {obstacle}");
         Err(ApiError { description, ..ErrorCode::FEATURE_NOT_SUPPORTED.because("") })
@@ -121,7 +123,7 @@ impl Upgrade<'_> {
         };
         UpgradeInfo {
             cluster_version: self.active_version().0,
-            supported_version: ClusterVersion::LATEST.0,
+            supported_version: self.supported.0,
             state,
             reason,
         }

@@ -60,7 +60,8 @@ impl ViewBuilder<'_> {
     pub(super) fn build(&self) -> (ClusterView, Vec<(NodeId, liveness::State)>) {
         let members = self.peers.members(&self.member.identity, &self.member.group);
         let mut view = self.build_view(&members);
-        view.upgrade = Upgrade { catalogue: &self.member.group.catalogue, view: &view }.describe();
+        let supported = self.own.profile.version();
+        view.upgrade = Upgrade { catalogue: &self.member.group.catalogue, view: &view, supported }.describe();
         let liveness = view.servers.keys().filter(|node| **node != view.node).map(|node| {
             let online = members.get(node).filter(|peer| peer.is_online() && !view.is_stalled);
             (*node, online.map(|peer| (peer.hello.profile.boot, peer.hello.stopped_leaders)))

@@ -6,7 +6,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use jetstream::ClusterVersion;
+use jetstream::Feature;
 use multiraft::NodeId;
 
 use super::context::Context;
@@ -30,7 +30,7 @@ pub(super) fn replace_dead_voters(leader: &mut Leader, cx: &Context, meta: &mut 
     let nodes = |voters: Vec<ReplicaId>| BTreeSet::from_iter(voters.into_iter().map(ReplicaId::node));
     let (old, new) = (nodes(servers.meta_target().0), nodes(servers.meta_voters(&ranking)));
     let has_absences = !ranking.absent.is_empty() || !servers.ranking.absent.is_empty();
-    if old == new || !has_absences || cx.shared.cluster_version() < ClusterVersion::V3 {
+    if old == new || !has_absences || !cx.shared.cluster_version().allows(Feature::VoterRanking) {
         return;
     }
     let names = |of: &BTreeSet<NodeId>, without| {

@@ -22,6 +22,7 @@ use std::sync::Arc;
 use api::ApiError;
 use api::jetstream::stream::StreamInfo;
 use bytes::{Buf, BufMut, Bytes};
+use jetstream::Feature;
 use multiraft::{GroupId, NodeId};
 use serde::{Deserialize, Serialize};
 
@@ -70,6 +71,39 @@ pub(crate) enum Body {
 }
 
 impl Body {
+    /// The feature that a receiver needs to understand it.
+    pub(crate) fn feature(&self) -> Option<Feature> {
+        match self {
+            Self::Hello(_) => None,
+            Self::Meta(frame) => match frame {
+                MetaFrame::Fetch(_) | MetaFrame::Snapshot | MetaFrame::Reports(_) | MetaFrame::Usage(_) => {
+                    None
+                }
+                MetaFrame::Survey(_) | MetaFrame::Samples { .. } => Some(Feature::Rebalancing),
+            },
+            Self::Stream(_, frame) => match frame {
+                StreamFrame::Fetch { .. }
+                | StreamFrame::Chunk { .. }
+                | StreamFrame::ChunkAck { .. }
+                | StreamFrame::RepairRequest { .. }
+                | StreamFrame::Repair { .. } => None,
+                StreamFrame::Check(_) => Some(Feature::DigestChecks),
+                StreamFrame::Handover(_) | StreamFrame::Inboxes(_) => Some(Feature::Handovers),
+                StreamFrame::Placed { .. } | StreamFrame::Rebalance { .. } => Some(Feature::Rebalancing),
+                StreamFrame::DirectGet { .. } | StreamFrame::MirrorState { .. } => {
+                    Some(Feature::ReplicaReads)
+                }
+            },
+            Self::Api(frame) => match **frame {
+                ApiFrame::Forward { .. } | ApiFrame::ListItem { .. } => None,
+                ApiFrame::Answer { .. } => Some(Feature::SuperClusters),
+                ApiFrame::Watched { .. } | ApiFrame::Counts(_) => Some(Feature::ApiSharing),
+            },
+            Self::Link(_) => Some(Feature::FlowControl),
+            Self::Backup(_) => Some(Feature::ContinuousBackup),
+        }
+    }
+
     /// The flow in which the frame waits for a link. Frames on the other lanes do not wait.
     pub(crate) fn flow(&self, lane: Lane<'_>) -> Option<Flow> {
         let group = if let Self::Stream(group, _) = self { *group } else { META_GROUP };

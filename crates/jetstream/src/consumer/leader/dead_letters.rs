@@ -27,7 +27,7 @@ use store::stream::Message;
 use super::ack_subjects::AckSubjects;
 use super::advisory;
 use super::working::WorkingCopy;
-use crate::ClusterVersion;
+use crate::Feature;
 use crate::consumer::context::Context;
 use crate::consumer::state::command::Operation;
 use crate::consumer::state::definition::Definition;
@@ -254,7 +254,7 @@ fn dead_letter_headers(
     let (deliveries, cause) = why;
     let mut id = format!("{stream}:{consumer}:{:x}:{sequence}", definition.created.0);
     // A leader of an earlier release has to repeat the same id.
-    if ctx.outside.cluster_version() >= ClusterVersion::V4 {
+    if ctx.outside.cluster_version().allows(Feature::DeadLetterTimestamps) {
         id = format!("{id}:{:x}", message.timestamp.0);
     }
     let mut built = Builder::filtered(&message.headers, HEADERS_ADDED, is_kept);

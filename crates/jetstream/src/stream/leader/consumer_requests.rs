@@ -14,7 +14,7 @@ use codec::base62;
 
 use super::pending::PendingCommand;
 use super::proposer::Proposer;
-use crate::ClusterVersion;
+use crate::Feature;
 use crate::command::Command;
 use crate::limits::{self, Limits};
 use crate::outside::Outside;
@@ -91,7 +91,7 @@ fn update(
 
 /// The command for an update that keeps the filter, and so has no reason to remove messages.
 fn same_filter_update<'a>(ctx: &Context<'_>, id: u64, config: &'a [u8]) -> Command<'a> {
-    if ctx.env.outside.cluster_version() >= ClusterVersion::V4 {
+    if ctx.env.outside.cluster_version().allows(Feature::ConsumerSeek) {
         Command::ConfigureConsumer { id, config }
     } else {
         Command::UpdateConsumer { id, time: ctx.now(), config }
@@ -170,7 +170,7 @@ pub(super) fn reset(
     let is_beyond_end = sequence > proposer.pending.last_sequence() + 1;
     let command = if is_beyond_end && ctx.state.config().retention == Retention::Interest {
         let feature = format!("a reset to {sequence}, beyond the end of an interest stream,");
-        ctx.env.outside.cluster_version().require(ClusterVersion::V4, &feature)?;
+        ctx.env.outside.cluster_version().require(Feature::ConsumerSeek, &feature)?;
         Command::SeekConsumer { id, sequence }
     } else {
         Command::ResetConsumer { id, sequence }

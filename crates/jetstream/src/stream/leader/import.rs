@@ -16,7 +16,7 @@ use super::consumer_requests::admit_consumer;
 use super::import_parts::ImportParts;
 use super::proposer::{Proposer, cancels_schedule};
 use super::validate::{self, HEADER_BYTES_MAX, View};
-use crate::ClusterVersion;
+use crate::Feature;
 use crate::clock::timestamp;
 use crate::command::{Command, Store, Traits, is_storable_subject};
 use crate::headers::{Known, SCHEDULE_END};
@@ -160,7 +160,7 @@ fn validate_consumer(
         ctx.env
             .outside
             .cluster_version()
-            .require(ClusterVersion::V4, "the import of unacknowledged messages")?;
+            .require(Feature::PendingImport, "the import of unacknowledged messages")?;
         check_listed(&consumer).map_err(|problem| refused(format_args!("consumer {name:?} {problem}")))?;
     }
     let (stream, consumers) = (ctx.state.config(), &ctx.state.consumers);

@@ -18,7 +18,7 @@ use super::pending::{PendingCommand, PendingCommands, PendingMessage};
 use super::pub_ack::{Ack, FastAck, PubAcks};
 use super::tallies::Tallies;
 use super::validate::{Accepted, View};
-use crate::ClusterVersion;
+use crate::Feature;
 use crate::command::{Command, Rollup, Store, encode_expire, encode_store};
 use crate::consumer::Consumer;
 use crate::headers;
@@ -185,7 +185,7 @@ impl Proposer {
         if let Command::DeleteConsumer { id } | Command::ResetConsumer { id, .. } = *command
             && ctx.state.config().retention == Retention::Interest
             && ctx.state.consumers.get(id).is_some_and(Consumer::has_dead_letters)
-            && ctx.env.outside.cluster_version() >= ClusterVersion::V3
+            && ctx.env.outside.cluster_version().allows(Feature::UnneededRemoval)
         {
             self.propose(ctx, &Command::RemoveUnneeded, PendingCommand::Removal(None));
         }
@@ -236,7 +236,7 @@ impl Proposer {
     /// Notes a replayed dead letter in the entry that stores it.
     #[cold]
     fn propose_replayed(&mut self, ctx: &mut Context<'_>, headers: &[u8], sequence: u64) {
-        if ctx.env.outside.cluster_version() >= ClusterVersion::V4
+        if ctx.env.outside.cluster_version().allows(Feature::Notes)
             && let Some(changes) = &Notes::of_replay(headers, sequence).and_then(|notes| notes.encode())
         {
             self.propose(ctx, &Command::Note { changes }, PendingCommand::Background);
@@ -377,7 +377,7 @@ pub(super) fn cancels_schedule(ctx: &Context<'_>, store: &Store<'_>) -> bool {
     ctx.state.config().allow_msg_schedules
         && !store.traits.schedule
         && header::find(store.headers, headers::SCHEDULER).is_none()
-        && ctx.env.outside.cluster_version() >= ClusterVersion::V3
+        && ctx.env.outside.cluster_version().allows(Feature::ScheduleCancellation)
 }
 
 #[inline]

@@ -15,7 +15,7 @@ use super::pending::PendingCommand;
 use super::proposer::Proposer;
 use super::pub_ack::Ack;
 use super::validate::{self, Rejection};
-use crate::ClusterVersion;
+use crate::Feature;
 use crate::command::{Command, Store};
 use crate::consumer::LEADERSHIP_CHANGE;
 use crate::effect::{Effect, Send};
@@ -84,7 +84,7 @@ impl Sources {
     #[inline]
     pub(super) fn record_baselines(&mut self, ctx: &mut Context<'_>, proposer: &mut Proposer) {
         if !self.unrecorded.is_empty()
-            && ctx.env.outside.cluster_version() >= ClusterVersion::V4
+            && ctx.env.outside.cluster_version().allows(Feature::SourceStarts)
             && let Ok(baselines) = serde_json::to_vec(&std::mem::take(&mut self.unrecorded))
         {
             let command = Command::StartSources { baselines: &baselines };
@@ -166,7 +166,7 @@ impl Sources {
 
     /// Logs the history from which a source is about to take a message, if that has changed.
     fn record_lineage(&mut self, ctx: &mut Context<'_>, proposer: &mut Proposer, id: u32) {
-        if ctx.env.outside.cluster_version() >= ClusterVersion::V4
+        if ctx.env.outside.cluster_version().allows(Feature::Histories)
             && let Some(source) = self.find(id)
             && let Some(lineage) = source.take_unrecorded()
             && let Ok(origin) = serde_json::to_vec(&(source.index(), lineage))

@@ -7,7 +7,7 @@ use api::jetstream::health::Tally;
 use bytes::Bytes;
 use store::Timestamp;
 
-use crate::ClusterVersion;
+use crate::Feature;
 use crate::clock::api_time;
 use crate::consumer::Loss;
 use crate::stream::context::Context;
@@ -54,7 +54,7 @@ impl Tallies {
         });
         // Rejections must not use up the space that deletions need.
         let is_full = ctx.limits().server_usage.is_disk_full.load(std::sync::atomic::Ordering::Relaxed);
-        let may_log = ctx.env.outside.cluster_version() >= ClusterVersion::V4
+        let may_log = ctx.env.outside.cluster_version().allows(Feature::Notes)
             && ctx.health.unwritable().is_none()
             && !is_full;
         self.due = (!may_log).then(|| ctx.now().saturating_add(LOG_WITHIN));

@@ -26,7 +26,7 @@ use super::leader::{admit_consumer, check_restored};
 use super::state::Notes;
 use super::state::{Advance, Consumers, Env};
 use super::ttl::Ttl;
-use crate::ClusterVersion;
+use crate::Feature;
 use crate::clock::timestamp;
 use crate::command::{STORED_SEQUENCE_MAX, is_storable_subject};
 use crate::consumer::{Consumer, DocumentError};
@@ -159,7 +159,7 @@ impl Restore {
         }
         self.finish_consumers(outside)?;
         self.finish_sources();
-        if outside.cluster_version() >= ClusterVersion::V4 {
+        if outside.cluster_version().allows(Feature::Histories) {
             self.stream.state.positions.add_baselines(std::mem::take(&mut self.extras.baselines));
             self.finish_lineages();
         }
@@ -459,7 +459,7 @@ impl Restore {
 /// A backup has no notes, but a replayed dead letter shows its own.
 fn note_replay(stream: &mut Stream, outside: &dyn Outside, headers: &[u8], sequence: u64) {
     if let Some(notes) = Notes::of_replay(headers, sequence)
-        && outside.cluster_version() >= ClusterVersion::V4
+        && outside.cluster_version().allows(Feature::Notes)
     {
         stream.state.notes.merge(notes, &stream.state.consumers);
     }

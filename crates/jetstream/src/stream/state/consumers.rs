@@ -15,7 +15,7 @@ use store::stream::{Filter, Removed};
 use subject::{Sublist, Visitor};
 
 use super::retention::QueueRemoval;
-use crate::ClusterVersion;
+use crate::Feature;
 use crate::command::{encode_consumer, encode_queue_consumer};
 use crate::consumer::{
     Applied, Budget, CommandError, Consumer, Context, Handover, HandoverWriter, Leader, Loss, RemoveReason,
@@ -248,7 +248,7 @@ impl Consumers {
         f: impl FnOnce(&mut Consumer, &mut Context<'_>) -> R,
     ) -> Option<R> {
         let is_queue = self.is_leading && ctx.facts.config.retention == Retention::WorkQueue;
-        if is_queue && ctx.outside.cluster_version() >= ClusterVersion::V4 {
+        if is_queue && ctx.outside.cluster_version().allows(Feature::LastAckRemoval) {
             self.removal = QueueRemoval::LastAck;
         }
         let run = |consumer: &mut Consumer, ctx: &mut Context<'_>| {

@@ -7,7 +7,7 @@
 //! A delivery to a waiting client is in the same entry as its message. Ordering keys, mirrors, and a stream
 //! with `allow_atomic` or over 32 uncommitted messages take a second round.
 
-use jetstream::Stream;
+use jetstream::{Stream, command};
 use multiraft::{Entry, Position, ProposeError};
 use store::disk::Failure;
 use store::wal::{Error as WalError, PAYLOAD_BYTES_MAX};
@@ -28,6 +28,10 @@ impl Replica {
         if length > PAYLOAD_BYTES_MAX {
             // The WAL would refuse it, which would fail all streams.
             return self.fail(cx, &Failure::of(&WalError::TooLarge { length, limit: PAYLOAD_BYTES_MAX }));
+        }
+        if cfg!(debug_assertions) {
+            let (version, commands) = (cx.shared.cluster_version(), command::commands(&payload));
+            commands.flatten().for_each(|command| version.debug_assert_allows(command.feature()));
         }
         match cx.raft.propose(self.local.group, payload) {
             Ok(()) if self.local.is_replicated() => self.log.count_uncommitted(&self.local, cx),

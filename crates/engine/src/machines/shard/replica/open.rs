@@ -3,7 +3,7 @@
 use api::error::jetstream::ErrorCode;
 use api::jetstream::stream::PersistMode;
 use jetstream::stream::{Branch, OpenError};
-use jetstream::{ClusterVersion, Stream};
+use jetstream::{Feature, Stream};
 use multiraft::{HardState, Position};
 use store::disk::Failure;
 use store::stream::{CHECKPOINT, Damage};
@@ -106,7 +106,7 @@ impl Replica {
         let is_purged = cx.reopens.has_purge(self.local.group);
         let must_branch = self.local.is_durable()
             && (log.is_suspect || tail.hole.is_some())
-            && cx.shared.cluster_version() >= ClusterVersion::V4;
+            && cx.shared.cluster_version().allows(Feature::Histories);
         let is_changed = is_purged || must_branch || self.local.stream.has_returned_messages();
         if tail.hole.is_none() && !is_changed {
             return self.join_alone(cx, tail, log.hard_state);

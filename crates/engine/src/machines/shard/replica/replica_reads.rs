@@ -8,7 +8,7 @@
 
 use std::sync::atomic::Ordering::Relaxed;
 
-use jetstream::ClusterVersion;
+use jetstream::Feature;
 use jetstream::effect::Effect;
 use multiraft::NodeId;
 
@@ -95,7 +95,7 @@ pub(super) fn is_reading_follower(local: &Local) -> bool {
 /// The leader's server, if it is reachable and takes the gets that this follower passes on.
 pub(super) fn reachable_leader(local: &Local, cx: &Context) -> Option<NodeId> {
     let (view, node) = (cx.shared.cluster.load(), cx.raft.status(local.group)?.leader?.node());
-    (node != view.node && view.is_online(node) && cx.shared.cluster_version() >= ClusterVersion::V3)
+    (node != view.node && view.is_online(node) && cx.shared.cluster_version().allows(Feature::ReplicaReads))
         .then_some(node)
 }
 

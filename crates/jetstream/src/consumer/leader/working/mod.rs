@@ -18,7 +18,7 @@ use super::journal::Journal;
 use super::key_index::Key;
 use super::keys::Keys;
 use super::redelivery_queue::RedeliveryQueue;
-use crate::ClusterVersion;
+use crate::Feature;
 use crate::consumer::context::{Budget, Context, RemoveReason};
 use crate::consumer::state::command::Operation;
 use crate::consumer::state::committed::Committed;
@@ -142,7 +142,7 @@ impl WorkingCopy {
             && may_log
             && self.journal.logs_deliveries
             && ctx.facts.replicated
-            && ctx.outside.cluster_version() >= ClusterVersion::V3
+            && ctx.outside.cluster_version().allows(Feature::Handovers)
         {
             self.journal.record(operation, ctx.now());
         }

@@ -16,7 +16,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use bytes::Bytes;
-use jetstream::ClusterVersion;
+use jetstream::Feature;
 use jetstream::consumer::{LEADERSHIP_CHANGE, cancel_handover};
 use jetstream::effect::{Effect, Effects};
 use multiraft::{GroupId, NodeId};
@@ -220,7 +220,7 @@ impl Courier<'_> {
         let (to, term) = (leader.node(), status.term);
         (export.offer, export.deadline) = (Offer::Sent { term }, cx.now.monotonic + WAIT_MAX);
         let frame = StreamFrame::Handover(HandoverFrame::Offer { term });
-        let is_supported = cx.shared.cluster_version() >= ClusterVersion::V3;
+        let is_supported = cx.shared.cluster_version().allows(Feature::Handovers);
         if !(is_supported && cx.send((self.group, to), Lane::Append, frame, &export.clients)) {
             self.cancel_export(cx);
         }

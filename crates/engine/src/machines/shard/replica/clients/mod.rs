@@ -13,7 +13,7 @@ use std::time::Duration;
 use api::ApiError;
 use api::error::jetstream::ErrorCode;
 use budget::Queue;
-use jetstream::{ClusterVersion, Request, Token};
+use jetstream::{Feature, Request, Token};
 
 use super::leadership::Leadership;
 use super::local::Local;
@@ -153,7 +153,8 @@ impl Clients {
     /// share their queue group.
     fn takes_input_for_successor(&self, local: &Local, cx: &Context) -> bool {
         let is_draining = matches!(local.stage(), Stage::Draining { .. }) && local.stream.is_leading();
-        (is_draining || self.handover.is_exporting()) && cx.shared.cluster_version() >= ClusterVersion::V3
+        (is_draining || self.handover.is_exporting())
+            && cx.shared.cluster_version().allows(Feature::Handovers)
     }
 
     /// Tells the shard whether to call `Replica::advance_handover`.

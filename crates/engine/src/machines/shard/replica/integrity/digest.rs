@@ -7,7 +7,7 @@ use std::hash::Hasher as _;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
-use jetstream::ClusterVersion;
+use jetstream::Feature;
 use multiraft::NodeId;
 use store::stream::{Error as StoreError, StreamStore};
 use twox_hash::XxHash3_64;
@@ -185,7 +185,7 @@ fn comparable_members(local: &Local, cx: &Context) -> Vec<ReplicaId> {
     let (view, own) = (cx.shared.cluster.load(), local.descriptor.replica);
     let peers = cx.raft.progress(local.group).into_iter().filter(|progress| !progress.needs_snapshot);
     let answers = |id: &ReplicaId| {
-        *id != own && view.is_online(id.node()) && cx.shared.cluster_version() >= ClusterVersion::V3
+        *id != own && view.is_online(id.node()) && cx.shared.cluster_version().allows(Feature::DigestChecks)
     };
     std::iter::once(own).chain(peers.map(|progress| ReplicaId(progress.peer.0)).filter(answers)).collect()
 }

@@ -7,7 +7,7 @@ use std::ops::Range;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
-use jetstream::ClusterVersion;
+use jetstream::Feature;
 use multiraft::{Entry, Ticket};
 use store::Timestamp;
 use store::disk::Failure;
@@ -123,7 +123,7 @@ impl Log {
             wal.batch.must_sync |= must_sync;
             wal.is_awaited |= must_sync || !local.stream.is_leading();
             let is_synced = must_sync || cx.shared.config.sync == SyncPolicy::BeforeAck;
-            if is_synced && cx.shared.cluster_version() >= ClusterVersion::V4 {
+            if is_synced && cx.shared.cluster_version().allows(Feature::WriteOnce) {
                 write_ahead(local, cx, before);
             }
         }
