@@ -34,13 +34,22 @@ pub struct StreamFacts {
     pub replicated: bool,
     /// The next leadership continues that of a peer, although the group has no other members any more.
     pub(crate) inherits_consumers: bool,
+    /// The last sequence when this replica last became the leader.
+    pub(crate) term_start: u64,
     pub(crate) clock: Clock,
 }
 
 impl StreamFacts {
     /// Facts of a stream without peers.
     pub fn new(identity: Identity, config: Arc<StreamConfig>) -> Self {
-        Self { identity, config, replicated: false, inherits_consumers: false, clock: Clock::default() }
+        Self {
+            identity,
+            config,
+            replicated: false,
+            inherits_consumers: false,
+            term_start: 0,
+            clock: Clock::default(),
+        }
     }
 
     /// The stream's current time: the server's, unless an earlier leader's clock was ahead of it.

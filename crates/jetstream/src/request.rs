@@ -63,6 +63,8 @@ pub enum Request {
     Lineage {
         /// The argument of `Stream::lineage`.
         emptied: i64,
+        /// The headers of the reader's request, which name the last message that it has received.
+        headers: Bytes,
     },
     /// `STREAM.PURGE`.
     Purge(Purge),
@@ -160,6 +162,8 @@ pub enum Response {
         identity: String,
         /// The header block that reports it, with its ancestors.
         headers: Vec<u8>,
+        /// The history never had the message of the receipt. The headers say how far the reader must go back.
+        has_gone_back: bool,
     },
     /// Answers `Purge` with the number of purged messages.
     Purged(u64),

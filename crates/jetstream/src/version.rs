@@ -101,13 +101,17 @@ features! {
         /// Escaped MQTT topics and shared MQTT consumers
         MqttEscapes,
     }
+    5: {
+        /// Saving the last message that a mirror or source has received
+        Receipts,
+    }
 }
 
 impl ClusterVersion {
     /// The last version that becomes active as soon as all servers support it. Later ones need a finalization.
     pub const UNFINALIZED_MAX: Self = Self(3);
     /// The highest version that this release supports.
-    pub const LATEST: Self = Self(4);
+    pub const LATEST: Self = Self(5);
 
     /// Whether every server of this version has the feature.
     #[inline]

@@ -30,6 +30,8 @@ pub(super) struct Cursor {
     pub(super) sequence: u64,
     /// Consumer sequence of the last delivery.
     pub(super) delivered: u64,
+    /// Sequence in the origin of that delivery. It is below `sequence` while the consumer repeats messages.
+    pub(super) delivered_sequence: u64,
     /// Messages that the origin has yet to deliver.
     pub(super) lag: u64,
     /// Tells the origin from earlier streams of its name; empty if unknown.
@@ -102,13 +104,16 @@ impl Cursor {
         let is_next = delivery.number == self.delivered + 1;
         self.lag = delivery.pending.saturating_sub(1);
         if delivery.stream <= self.sequence {
-            self.delivered += u64::from(is_next);
+            if is_next {
+                (self.delivered, self.delivered_sequence) = (delivery.number, delivery.stream);
+            }
             return Order::Stale;
         }
         if !is_next {
             return Order::Gap;
         }
-        (self.delivered, self.sequence) = (delivery.number, delivery.stream);
+        (self.delivered, self.delivered_sequence) = (delivery.number, delivery.stream);
+        self.sequence = delivery.stream;
         Order::Next
     }
 

@@ -48,7 +48,7 @@ pub(super) struct FlowControl {
 impl FlowControl {
     /// Records a request. `last_sequence` is the last sequence that the stream has assigned.
     pub(super) fn handle_request(&mut self, reply: Bytes, cursor: &Cursor, last_sequence: u64) {
-        let (delivered, sequence) = (cursor.delivered, cursor.sequence);
+        let (delivered, sequence) = (cursor.delivered, cursor.delivered_sequence);
         self.request = Some(Request { reply, delivered, sequence, stored_min: last_sequence });
     }
 

@@ -14,11 +14,12 @@ use bytes::Bytes;
 use codec::header;
 use serde::{Deserialize, Serialize};
 use store::Timestamp;
-use store::stream::{Filter, State, StreamStore};
+use store::stream::State;
 
 use super::hash;
 use super::mark::ANCESTORS_MAX;
 use super::origin::{IDENTITY, index_name};
+use super::receipt::SHARED_HEADER;
 use crate::facts::StreamFacts;
 
 /// The header with the origin's ancestors, in the response to a source or mirror.
@@ -101,12 +102,15 @@ impl Lineage {
         !self.ancestors.is_empty()
     }
 
-    /// The header block of a response to a source or mirror.
-    pub(crate) fn headers(&self) -> Vec<u8> {
+    /// The header block of a response to a source or mirror. `shared` is the result of checking its receipt.
+    pub(crate) fn headers(&self, shared: Option<u64>) -> Vec<u8> {
         let mut headers = header::Builder::new(64);
         headers.line(IDENTITY, self.identity.as_bytes());
         if self.has_ancestors() {
             headers.line(LINEAGE_HEADER, self.ancestors().as_bytes());
+        }
+        if let Some(sequence) = shared {
+            headers.number(SHARED_HEADER, sequence);
         }
         headers.finish()
     }
@@ -188,14 +192,6 @@ impl TryFrom<String> for Lineage {
         let parts = parse_identity(identity).zip(parse_ancestors(ancestors));
         parts.map(|(identity, ancestors)| Self { identity, ancestors }).ok_or("invalid stream lineage")
     }
-}
-
-/// Whether a stored message shows that the store's history never had one with this sequence and timestamp.
-pub(crate) fn contradicts(store: &dyn StreamStore, sequence: u64, time: Timestamp) -> bool {
-    let next = store.next(&Filter::All, sequence).ok().flatten();
-    next.is_some_and(
-        |next| if next.sequence == sequence { next.timestamp != time } else { next.timestamp < time },
-    )
 }
 
 fn parse_identity(text: &str) -> Option<String> {

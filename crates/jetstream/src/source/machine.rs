@@ -1,5 +1,7 @@
 //! The state machine of one source or mirror on the stream's leader.
 
+use std::sync::Arc;
+
 use api::ApiError;
 use api::duration::Nanos;
 use api::error::jetstream::ErrorCode;
@@ -14,11 +16,12 @@ use super::context::{Context, Inboxes};
 use super::cursor::{Cursor, Order};
 use super::delivery::{Delivery, Status};
 use super::flow_control::FlowControl;
-use super::lineage::{Lineage, contradicts};
+use super::lineage::Lineage;
 use super::mark::{Baseline, Position};
 use super::message::{Kind, Outcome, Sourced, Taken};
 use super::origin::{self, ConsumerRequest, Level};
 use super::probe::{Probe, Suspicion};
+use super::receipt::{self, Receipt, contradicts};
 use super::retry::Retry;
 use super::rewrite::Rewriter;
 use crate::effect::{Effect, Effects, Send};
@@ -68,6 +71,12 @@ pub(crate) struct Source {
     /// When the phase times out.
     timeout: Timestamp,
     cursor: Cursor,
+    /// The identity of the history that the consumer reads; empty if unknown.
+    history: Arc<str>,
+    receipt: Option<Receipt>,
+    /// The last sequence that a mirror shares with an origin that has refused its receipt. The next request leaves the
+    /// receipt out, only so that the origin has a consumer for which it keeps its new messages.
+    diverged_after: Option<u64>,
     /// The origin's lineage, until the stream records it before the next message.
     unrecorded: Option<Lineage>,
     flow_control: FlowControl,
@@ -99,10 +108,16 @@ impl Source {
         id: u32,
         kind: Kind,
         config: StreamSource,
-        position: Position,
+        (position, receipt): (Position, Option<Receipt>),
         baseline: Baseline,
     ) -> Self {
         let retry = Retry::default();
+        // The header of a stored message has no timestamp.
+        let undated = (position.sequence > 0).then(|| Receipt {
+            identity: Arc::from(&*position.identity),
+            sequence: position.sequence,
+            timestamp: 0,
+        });
         Self {
             kind,
             rewriter: Rewriter::new(kind, &config),
@@ -111,6 +126,9 @@ impl Source {
             phase: Phase::Waiting,
             timeout: retry.next_request(ctx),
             cursor: Cursor::new(position, baseline),
+            history: Arc::default(),
+            receipt: receipt.or(undated),
+            diverged_after: None,
             unrecorded: None,
             flow_control: FlowControl::default(),
             probe: Probe::default(),
@@ -134,6 +152,11 @@ impl Source {
 
     pub(crate) fn kind(&self) -> Kind {
         self.kind
+    }
+
+    /// The last message that it has received.
+    pub(crate) fn receipt(&self) -> Option<&Receipt> {
+        self.receipt.as_ref()
     }
 
     /// When `handle_timeout` is due.
@@ -299,6 +322,7 @@ impl Source {
             level,
             start: self.cursor.start(ctx, self.kind, &self.config),
             identity: self.cursor.identity(),
+            receipt: self.receipt.as_ref().filter(|_| self.diverged_after.is_none()),
             unique: (&unique.0, &unique.1),
         };
         let is_reset = self.config.consumer.is_some();
@@ -355,6 +379,7 @@ impl Source {
         // nats-server may describe an existing consumer after it has resumed. What it has delivered by then is
         // on its way here, and must not be taken for messages before the start.
         let skipped = if response.delivered.consumer_seq == 0 { response.delivered.stream_seq } else { 0 };
+        let skipped = skipped.max(self.unwanted_up_to());
         let (Some(config), None, ..=SEQUENCE_MAX) = (&response.config, &response.error, skipped) else {
             self.handle_failure(ctx, level, response.error, &message.headers);
             return Outcome::Nothing;
@@ -369,7 +394,8 @@ impl Source {
         }
         let origin = Lineage::of_response(&message.headers);
         let followed = ctx.lineages.origins.get(self.index());
-        if let Some(shared) = origin.as_ref().and_then(|origin| self.find_divergence(ctx, origin, followed)) {
+        let by_lineage = origin.as_ref().and_then(|origin| self.find_divergence(ctx, origin, followed));
+        if let Some(shared) = self.diverged_after.take().or(by_lineage) {
             self.fail_as_diverged(ctx, shared);
             return Outcome::Nothing;
         }
@@ -377,7 +403,9 @@ impl Source {
         ctx.unsubscribe(inbox);
         self.handle_heard(ctx);
         self.cursor.consumer = response.name.into();
-        (self.cursor.delivered, self.cursor.lag) = (0, response.num_pending);
+        (self.cursor.delivered, self.cursor.delivered_sequence, self.cursor.lag) =
+            (0, 0, response.num_pending);
+        self.history = origin.as_ref().map_or("", Lineage::identity).into();
         match self.kind {
             Kind::Mirror => self.cursor.sequence = skipped.max(ctx.last_sequence),
             Kind::Source => {
@@ -402,6 +430,12 @@ impl Source {
         Outcome::Nothing
     }
 
+    /// The last sequence before the configured start, if that still applies. A durable consumer may start earlier.
+    fn unwanted_up_to(&self) -> u64 {
+        let applies = self.cursor.sequence == 0 && self.config.consumer.is_none();
+        if applies { self.config.opt_start_seq.saturating_sub(1).min(SEQUENCE_MAX) } else { 0 }
+    }
+
     /// The response is an error, or cannot be read.
     fn handle_failure(
         &mut self,
@@ -417,6 +451,15 @@ impl Source {
             };
             return self.fail(ctx, code.because("invalid consumer create response"));
         };
+        if let Some(shared) = receipt::shared_sequence(headers) {
+            if self.kind == Kind::Mirror && self.config.consumer.is_none() && self.diverged_after.is_none() {
+                self.diverged_after = Some(shared);
+                self.request(ctx, level);
+            } else if self.go_back(ctx, shared) {
+                self.restart(ctx);
+            }
+            return;
+        }
         if self.kind == Kind::Source && ErrorCode::CONSUMER_STREAM_IDENTITY_MISMATCH.is(&error) {
             let followed = ctx.lineages.origins.get(self.index());
             self.cursor.replace_origin(Lineage::of_response(headers).as_ref(), followed);
@@ -451,11 +494,30 @@ impl Source {
         }
     }
 
+    /// The origin has other messages after `shared` than those that were read. A source reads on from there, and
+    /// returns true. A mirror stops.
+    fn go_back(&mut self, ctx: &mut Context<'_>, shared: u64) -> bool {
+        match self.kind {
+            Kind::Mirror => self.fail_as_diverged(ctx, shared),
+            Kind::Source => (self.cursor.sequence, self.receipt) = (self.cursor.sequence.min(shared), None),
+        }
+        self.kind == Kind::Source
+    }
+
+    /// Whether a delivery looks like a repeat, but was never received. Skipping it would acknowledge it, and an
+    /// interest or work queue origin would then delete it.
+    #[inline]
+    fn is_false_repeat(&self, ctx: &Context<'_>, delivery: &Delivery<'_>) -> bool {
+        (self.config.opt_start_seq..=self.cursor.sequence).contains(&delivery.stream)
+            && (self.receipt.as_ref().is_some_and(|receipt| receipt.excludes(delivery))
+                || self.kind == Kind::Mirror && contradicts(ctx.store, delivery.stream, delivery.timestamp))
+    }
+
     /// Continuing would skip the origin's new messages up to the mirror's last sequence.
     fn fail_as_diverged(&mut self, ctx: &mut Context<'_>, shared: u64) {
         let reason = format!(
-            "stream {:?} was restored or went back after a fault, and shares only the sequences up to {shared} with \
-             this mirror, which ends at {}; bring back its lost copy, or copy the messages that you need, then \
+            "stream {:?} was recreated, restored or went back after a fault, and shares only the sequences up to \
+             {shared} with this mirror, which ends at {}; bring back its lost copy, or copy the messages that you need, then \
              delete the mirror and create it again. With interest retention, give that stream another consumer \
              meanwhile, or it deletes the messages that wait for the mirror",
             self.config.name, ctx.state.last_sequence
@@ -480,16 +542,12 @@ impl Source {
             return Outcome::Nothing;
         }
         let Some(delivery) = reply.and_then(|reply| Delivery::parse(reply)) else { return Outcome::Nothing };
+        if self.is_false_repeat(ctx, &delivery) && !self.go_back(ctx, delivery.stream.saturating_sub(1)) {
+            return Outcome::Nothing;
+        }
         match self.cursor.advance(&delivery) {
             Order::Next => {}
-            Order::Stale => {
-                // Passing it would acknowledge it, and an interest or work queue origin would then delete it. This finds
-                // the histories that no lineage records, as before cluster version 4.
-                if self.kind == Kind::Mirror && contradicts(ctx.store, delivery.stream, delivery.timestamp) {
-                    self.fail_as_diverged(ctx, delivery.stream.saturating_sub(1));
-                }
-                return Outcome::Nothing;
-            }
+            Order::Stale => return Outcome::Nothing,
             Order::Gap => {
                 self.restart(ctx);
                 return Outcome::Nothing;
@@ -498,6 +556,8 @@ impl Source {
         self.handle_progress(ctx, delivery.pending);
         self.handle_lag(ctx, delivery.pending);
         let (sequence, identity) = (delivery.stream, self.cursor.identity());
+        let timestamp = delivery.timestamp.0;
+        self.receipt = Some(Receipt { identity: Arc::clone(&self.history), sequence, timestamp });
         Outcome::Store(Taken {
             source: self.id(),
             kind: self.kind,

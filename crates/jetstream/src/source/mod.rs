@@ -6,7 +6,8 @@
 //! A timeout alone never replaces a consumer that can be reached.
 //!
 //! Flow control is answered only when the earlier messages are stored here. Memory is therefore bounded by the
-//! origin's window, and an origin that removes acknowledged messages loses none.
+//! origin's window, and an origin that removes acknowledged messages loses none. The answer names only messages that
+//! were delivered, and a delivery counts as a repeat only if it agrees with the last `Receipt`.
 
 mod context;
 mod cursor;
@@ -19,15 +20,18 @@ pub(crate) mod mark;
 mod message;
 mod origin;
 mod probe;
+pub(crate) mod receipt;
 mod retry;
 mod rewrite;
 
 pub(crate) use context::Context;
 pub use hash::{identity, short as short_hash};
+pub(crate) use lineage::Lineages;
 pub use lineage::{LINEAGE_HEADER, Lineage};
-pub(crate) use lineage::{Lineages, contradicts};
 pub(crate) use machine::Source;
 pub use message::Sourced;
 pub(crate) use message::{Kind, Outcome, Taken};
 pub(crate) use origin::index_name;
 pub use origin::{PROBE_HEADER, consumer_names};
+pub(crate) use receipt::Receipt;
+pub use receipt::SHARED_HEADER;

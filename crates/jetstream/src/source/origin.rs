@@ -11,6 +11,7 @@ use codec::header::Builder;
 use super::context::Context;
 use super::hash;
 use super::message::Kind;
+use super::receipt::Receipt;
 use crate::effect::Send;
 use crate::facts::StreamFacts;
 
@@ -57,6 +58,7 @@ pub(super) struct ConsumerRequest<'a> {
     pub(super) start: Start,
     /// The last known identity of the origin; empty if there is none.
     pub(super) identity: &'a str,
+    pub(super) receipt: Option<&'a Receipt>,
     /// Random suffixes for the deliver subject, and for the name if the origin does not add one.
     pub(super) unique: (&'a str, &'a str),
 }
@@ -221,6 +223,7 @@ impl ConsumerRequest<'_> {
         } else {
             built.line(API_LEVEL, b"4");
         }
+        self.receipt.into_iter().for_each(|receipt| receipt.write(&mut built));
         built.finish().into()
     }
 

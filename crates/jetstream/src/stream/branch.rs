@@ -11,7 +11,8 @@ use super::state::Unsaved;
 use crate::consumer::AckTokens;
 use crate::effect::Effects;
 use crate::outside::Outside;
-use crate::source::{Lineage, contradicts};
+use crate::source::Lineage;
+use crate::source::receipt::contradicts;
 
 /// A program that builds an ack subject itself puts in a small number for the timestamp. This one is in 2001.
 const REAL_TIME_MIN: Timestamp = Timestamp(1_000_000_000_000_000_000);

@@ -52,6 +52,7 @@ impl Stream {
         let (times, now) = (stored.into_iter().chain([self.state.latest.time]), outside.now());
         let logged = times.filter(|time| self.may_continue_from(*time, now)).max();
         self.state.facts.clock = Clock::showing(logged.unwrap_or(now), now);
+        self.state.facts.term_start = self.state().last_sequence;
         self.state.checkpoints.reset_timer();
         self.settle(outside);
         let (initial_version, source_ids) = (self.initial_version, self.source_ids);

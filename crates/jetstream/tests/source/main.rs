@@ -6,4 +6,5 @@ mod cases;
 mod link;
 mod model;
 mod network;
+mod rollbacks;
 mod slow_link;

@@ -181,6 +181,17 @@ impl Network {
         self.settle();
     }
 
+    /// The length of a stream's log, for [`Self::roll_back`].
+    pub(crate) fn image(&self, name: &str) -> usize {
+        self.nodes[name].log.len()
+    }
+
+    /// Restarts a stream from an earlier image of its disk.
+    pub(crate) fn roll_back(&mut self, name: &str, image: usize) {
+        self.nodes.get_mut(name).expect("stream").log.truncate(image);
+        self.restart(name);
+    }
+
     /// Backs a stream up and deletes it.
     pub(crate) fn archive(&mut self, name: &str) -> Vec<u8> {
         let stream = &mut self.nodes.get_mut(name).expect("stream").stream;

@@ -8,7 +8,7 @@ use super::{
     ACCOUNTS, assert_joined, await_leaves, crossing, hub, pairs, remote, spoke, spoke_config, start,
 };
 
-fn jetstream(domain: &str) -> String {
+pub(super) fn jetstream(domain: &str) -> String {
     format!(
         "jetstream {{ store_dir: \"%DIR%/js\"\n{domain} }}\n{}",
         ACCOUNTS.replace("A {", "A { jetstream: true\n")

@@ -12,6 +12,7 @@ mod monitoring;
 mod operator_mode;
 mod permissions;
 mod reload;
+mod rollbacks;
 mod tls;
 mod websocket;
 

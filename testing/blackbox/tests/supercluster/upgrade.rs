@@ -4,9 +4,11 @@
 //! stream `ORDERS` with three messages, of which the consumer `worker` has acked the first. That was before
 //! super-clusters and staged streams existed. Commit c2b5ce5 wrote `cluster-protocol2.tar.gz` in the same way, before
 //! the catalogue recorded the runs of stores and a ranking of voters. Commit 08d23c8 wrote `cluster-version3.tar.gz`,
-//! before upgrades were finalized.
+//! before upgrades were finalized. Commit 43e1cb7 wrote `cluster-version4.tar.gz`, in which the stream `ALL` has also
+//! sourced the three messages.
 
 use std::path::Path;
+use std::process::Command;
 
 use serde_json::{Value, json};
 use testkit::jetstream::JetStream;
@@ -15,6 +17,9 @@ use testkit::{Builder, Server};
 
 use super::myelin;
 use crate::jetstream::old_stores::unpack;
+
+/// The cluster version of this release.
+const LATEST: u8 = 5;
 
 fn gateway(name: &str, lines: &str) -> String {
     format!("gateway {{ name: {name}, listen: \"127.0.0.1:%GATEWAY_PORT%\"\n{lines} }}")
@@ -78,7 +83,7 @@ async fn stores_of_version_2_refuse_newer_options_and_finalization_until_the_las
     let follower = (cluster.meta_leader(0).await + 1) % 3;
     cluster.try_system_api(follower, "META.UPGRADE.FINALIZE", &Value::Null).await.unwrap();
     for server in cluster.servers() {
-        await_upgrade(server, 4, "finalized").await;
+        await_upgrade(server, LATEST, "finalized").await;
     }
     assert_whole(&cluster).await;
     cluster.assert_same_digest("ORDERS", &cluster.await_replicas(0, "ORDERS").await).await;
@@ -104,9 +109,38 @@ async fn a_new_store_follows_a_cluster_of_version_3_which_finalizes_when_all_ser
     let due = cluster.config(1, &config(stores.path(), "n1", "1s"));
     cluster[1].reload(&due).await.unwrap();
     for server in cluster.servers() {
-        await_upgrade(server, 4, "finalized").await;
+        await_upgrade(server, LATEST, "finalized").await;
     }
     assert_whole(&cluster).await;
+}
+
+#[tokio::test]
+async fn stores_of_version_4_get_no_newer_record_until_they_are_finalized() {
+    let stores = unpack("cluster-version4.tar.gz");
+    let mut cluster = JetStreamCluster::plan(3).await;
+    for name in ["n0", "n1", "n2"] {
+        cluster.add(&myelin(), &config(stores.path(), name, "never")).await;
+    }
+    cluster.await_healthy().await;
+    await_upgrade(&cluster[0], 4, "held").await;
+    assert_whole(&cluster).await;
+    let is_stored =
+        |text: &str| Command::new("grep").args(["-rqF", text]).arg(stores.path()).status().unwrap().success();
+    for (sequence, is_finalized) in [(4, false), (5, true)] {
+        if is_finalized {
+            cluster.try_system_api(0, "META.UPGRADE.FINALIZE", &Value::Null).await.unwrap();
+            for server in cluster.servers() {
+                await_upgrade(server, LATEST, "finalized").await;
+            }
+        }
+        let mut js = JetStream::connect(&cluster[0]).await;
+        assert_eq!(js.publish("orders", "new").await, sequence);
+        js.until("STREAM.INFO.ALL", "it has the message", |info| info["state"]["messages"] == sequence).await;
+        recovers("the receipts follow the version", async || {
+            if is_stored("\"receipts\"") == is_finalized { Ok(()) } else { Err(String::new()) }
+        })
+        .await;
+    }
 }
 
 #[tokio::test]
@@ -128,17 +162,17 @@ async fn a_single_server_finalizes_after_its_time_or_a_reload_and_for_good() {
             server.write_config(&config("1s"));
             server.restart().await;
         }
-        await_upgrade(&server, 4, "finalized").await;
+        await_upgrade(&server, LATEST, "finalized").await;
         server.kill().await;
         server.write_config(&config("never"));
         server.restart().await;
-        await_upgrade(&server, 4, "finalized").await;
+        await_upgrade(&server, LATEST, "finalized").await;
     }
 }
 
 #[tokio::test]
 async fn a_checkpoint_records_a_loss_only_after_finalization() {
-    for (after, version, state) in [("never", 3, "held"), ("0s", 4, "finalized")] {
+    for (after, version, state) in [("never", 3, "held"), ("0s", LATEST, "finalized")] {
         let store = unpack("source-position.tar.gz");
         let orders = store.path().join("jetstream/streams/0000000000000010");
         std::fs::remove_file(orders.join("1.blk")).unwrap();
@@ -148,7 +182,7 @@ async fn a_checkpoint_records_a_loss_only_after_finalization() {
         assert_eq!(JetStream::connect(&server).await.publish("orders", "new").await, 4);
         server.stop().await;
         let checkpoint = std::fs::read(orders.join("checkpoint")).unwrap();
-        assert_eq!(checkpoint.windows(4).any(|item| item == b"loss"), version == 4, "{after}");
+        assert_eq!(checkpoint.windows(4).any(|item| item == b"loss"), version == LATEST, "{after}");
     }
 }
 
@@ -156,7 +190,7 @@ async fn a_checkpoint_records_a_loss_only_after_finalization() {
 async fn new_stores_start_finalized() {
     let single = Builder::new(&myelin()).config(CONFIG).monitoring().start().await;
     for server in JetStreamCluster::start(&myelin(), 2).await.servers().iter().chain([&single]) {
-        await_upgrade(server, 4, "finalized").await;
+        await_upgrade(server, LATEST, "finalized").await;
     }
 }
 

@@ -13,7 +13,7 @@ use api::jetstream::response::{Body, Response as Document};
 use api::jetstream::stream::Storage;
 use api::jetstream::{API_LEVEL, MQTT_MESSAGES, health, metadata};
 use jetstream::request::HealthDetail;
-use jetstream::source::{LINEAGE_HEADER, Lineage};
+use jetstream::source::{LINEAGE_HEADER, Lineage, SHARED_HEADER};
 use jetstream::{Feature, Request, Response, Stream};
 use multiraft::{GroupId, NodeId};
 use serde::de::DeserializeOwned;
@@ -110,16 +110,23 @@ impl Ctx {
         codec::header::find(&self.request.message.headers, b"Nats-Stream-Identity")
     }
 
-    /// Adds the stream's lineage to the answer, and continues with its identity. A failure is answered as a `T`.
+    /// Adds the stream's lineage to the answer, and continues with its identity. A reader that has messages which this
+    /// history never had is refused. A failure is answered as a `T`.
     pub(super) fn identify<T: Body>(
         self,
         stream: Arc<StreamEntry>,
         next: impl FnOnce(Self, &mut Outgoing, &StreamEntry, &str) + Send + 'static,
     ) {
-        let request = Request::Lineage { emptied: self.emptied(&stream.asset.load()) };
+        let headers = self.request.message.headers.clone();
+        let request = Request::Lineage { emptied: self.emptied(&stream.asset.load()), headers };
         self.ask_then(&Arc::clone(&stream), request, move |mut ctx, outgoing, result| match result {
-            Ok(Response::Lineage { identity, headers }) => {
+            Ok(Response::Lineage { identity, headers, has_gone_back }) => {
                 ctx.headers = headers;
+                if has_gone_back {
+                    let error =
+                        ErrorCode::CONSUMER_STREAM_IDENTITY_MISMATCH.because("the stream has gone back");
+                    return ctx.answer::<T>(outgoing, Err(error));
+                }
                 next(ctx, outgoing, &stream, &identity);
             }
             Ok(_) => unreachable!("a stream answers this request with its lineage"),
@@ -356,7 +363,8 @@ impl Ctx {
             self.shared.api_totals.mark_changed(&account.name);
         }
         // nats-server's errors have no headers, but a source needs the lineage when its identity is refused.
-        let has_headers = !is_error || codec::header::find(&self.headers, LINEAGE_HEADER).is_some();
+        let has = |name| codec::header::find(&self.headers, name).is_some();
+        let has_headers = !is_error || has(LINEAGE_HEADER) || has(SHARED_HEADER);
         let headers = if has_headers { self.headers.as_slice() } else { &[] };
         let answer = Outbound::new(message.reply.as_deref().unwrap_or_default(), headers, payload);
         if !self.relay(outgoing, &answer, if is_error { &[] } else { &self.awaited }) {

@@ -88,6 +88,8 @@ impl Leader {
         }
         if definition.settings.ack == AckPolicy::FlowControl
             && let Some(sequence) = header_number(headers, b"\r\nNats-Last-Stream:")
+            // A reader that is ahead of the stream speaks of another history, and has skipped these messages.
+            && sequence <= ctx.store.state().last_sequence
         {
             self.working.ack_up_to(ctx, sequence, ctx.now());
         }

@@ -44,6 +44,10 @@ pub(super) fn create(
         // A source uses the same name for all its attempts.
         config.name = format!("{}-{}", config.name, unused_name(ctx));
     }
+    if config.sourcing && !config.direct {
+        // A reader may ask for a start in another history. The stream would then drop the messages before it unread.
+        config.opt_start_seq = config.opt_start_seq.min(ctx.state.store.state().last_sequence + 1);
+    }
     let (stream, consumers) = (ctx.state.config(), &ctx.state.consumers);
     let mut config = match admit_consumer(stream, consumers, ctx.env.outside, &config, action, pedantic)? {
         Admission::Create(config) => config,

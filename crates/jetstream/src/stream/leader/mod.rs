@@ -240,6 +240,7 @@ impl Leader {
         self.proposer.propose_consumer_states(ctx);
         let acks_end = ctx.env.effects.proposal.len();
         self.sources.record_baselines(ctx, &mut self.proposer);
+        self.sources.record_receipts(ctx, &mut self.proposer);
         let pending = &self.proposer.pending;
         // Where acks remove messages, a publisher may be waiting for the space.
         let frees_space = ctx.state.config().retention != Retention::Limits && !pending.is_empty();

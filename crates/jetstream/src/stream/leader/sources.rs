@@ -3,6 +3,8 @@
 //! A message whose validation depends on a pending removal waits in a backlog, with all messages after it. The
 //! origin gets its flow control answer only when the messages before the request are applied.
 
+use std::collections::BTreeSet;
+
 use api::jetstream::consumer::AckPolicy;
 use api::jetstream::metadata::LINEAGE;
 use api::jetstream::stream::StreamSourceInfo;
@@ -23,7 +25,7 @@ use crate::headers::Known;
 use crate::source::mark::Baselines;
 use crate::source::{self, Kind, Outcome, Source, Sourced, Taken, index_name};
 use crate::stream::context::Context;
-use crate::stream::state::ReplicatedState;
+use crate::stream::state::{Notes, ReplicatedState};
 
 /// Assigns source ids. It outlives a term, so that a late message never reaches a later source.
 #[derive(Debug, Clone, Copy, Default)]
@@ -36,11 +38,19 @@ pub(super) struct Sources {
     ids: SourceIds,
     backlog: Queue<Taken>,
     unrecorded: Baselines,
+    /// The ids of the sources whose receipt is not logged.
+    unlogged: BTreeSet<u32>,
 }
 
 impl Sources {
     pub(super) fn new(ids: SourceIds) -> Self {
-        Self { list: Vec::new(), ids, backlog: Queue::default(), unrecorded: Baselines::new() }
+        Self {
+            list: Vec::new(),
+            ids,
+            backlog: Queue::default(),
+            unrecorded: Baselines::new(),
+            unlogged: BTreeSet::new(),
+        }
     }
 
     /// Starts, updates and removes sources to match the configuration.
@@ -61,6 +71,7 @@ impl Sources {
             }
             self.ids.0 += 1;
             let position = ctx.state.positions.get(&index).filter(|_| kind == Kind::Source).cloned();
+            let receipt = ctx.state.notes.receipts.get(&*index).cloned();
             let recorded = ctx.state.positions.baselines().get(&*index).copied();
             let baseline = recorded.unwrap_or_else(|| ctx.state.store.state().into());
             if recorded.is_none() && position.as_ref().is_some_and(|position| position.sequence == 0) {
@@ -72,7 +83,7 @@ impl Sources {
                 self.ids.0,
                 kind,
                 config.clone(),
-                position.unwrap_or_default(),
+                (position.unwrap_or_default(), receipt),
                 baseline,
             ));
         }
@@ -89,6 +100,23 @@ impl Sources {
         {
             let command = Command::StartSources { baselines: &baselines };
             proposer.propose(ctx, &command, PendingCommand::Background);
+        }
+    }
+
+    /// Logs the receipts of this turn's messages, in the same entry as the last of them.
+    #[inline]
+    pub(super) fn record_receipts(&mut self, ctx: &mut Context<'_>, proposer: &mut Proposer) {
+        if self.unlogged.is_empty()
+            || !ctx.env.outside.cluster_version().allows(Feature::Receipts)
+            || ctx.health.unwritable().is_some()
+        {
+            return;
+        }
+        let ids = std::mem::take(&mut self.unlogged);
+        let changed = self.list.iter().filter(|source| ids.contains(&source.id()));
+        let receipts = changed.filter_map(|source| Some((source.index().into(), source.receipt()?.clone())));
+        if let Some(changes) = &Notes::of_receipts(receipts.collect()).encode() {
+            proposer.propose(ctx, &Command::Note { changes }, PendingCommand::Background);
         }
     }
 
@@ -111,6 +139,7 @@ impl Sources {
         for source in removed {
             self.discard_backlog(source.id(), 0);
             self.unrecorded.remove(source.index());
+            self.unlogged.remove(&source.id());
             source.remove(&mut source_context(ctx, proposer), &in_use);
         }
     }
@@ -156,7 +185,10 @@ impl Sources {
                 self.record_lineage(ctx, proposer, id);
             }
             match outcome {
-                Outcome::Store(message) => self.receive(ctx, proposer, message),
+                Outcome::Store(message) => {
+                    self.unlogged.insert(id);
+                    self.receive(ctx, proposer, message);
+                }
                 Outcome::Skip(sequence) => proposer.propose_skip(ctx, sequence),
                 Outcome::Nothing => self.answer_flow_control(ctx, Some(id)),
             }

@@ -14,8 +14,9 @@ pub(super) use consumers::{consumer_info, find_consumer};
 use direct::PendingGets;
 
 use super::context::Context;
-use super::state::Notes;
+use super::state::{Notes, ReplicatedState};
 use crate::request::{Request, Response, Token, check_get};
+use crate::source::receipt::{Origin, Receipt};
 
 /// Whether [`answer`] serves this request.
 pub(super) fn is_read(request: &Request) -> bool {
@@ -52,10 +53,7 @@ pub(super) fn answer(
         Request::StreamInfo(details) => {
             Ok(info::with_details(stream_info(ctx), &*ctx.state.store, &details, ctx.limits()))
         }
-        Request::Lineage { emptied } => {
-            let lineage = ctx.state.lineages.current(&ctx.state.facts, emptied);
-            Ok(Response::Lineage { identity: lineage.identity().to_owned(), headers: lineage.headers() })
-        }
+        Request::Lineage { emptied, headers } => Ok(lineage(&ctx.state, emptied, &headers)),
         Request::GetMessage(request) => match check_get(&request) {
             Ok(()) => {
                 return gets.start_request(
@@ -80,4 +78,20 @@ pub(super) fn answer(
         health::add(ctx, unlogged, response, detail);
     }
     ctx.reply(token, answer);
+}
+
+fn lineage(state: &ReplicatedState, emptied: i64, headers: &[u8]) -> Response {
+    let lineage = state.lineages.current(&state.facts, emptied);
+    let origin = Origin {
+        identity: lineage.identity(),
+        store: &*state.store,
+        is_mirror: state.config().mirror.is_some(),
+        term_start: state.facts.term_start,
+    };
+    let shared = Receipt::of_request(headers).and_then(|receipt| receipt.find_rollback(&origin));
+    Response::Lineage {
+        identity: lineage.identity().to_owned(),
+        headers: lineage.headers(shared),
+        has_gone_back: shared.is_some(),
+    }
 }

@@ -250,6 +250,7 @@ impl ReplicatedState {
         }
         let config = &self.facts.config;
         self.rules = Rules::new(config);
+        self.notes.configure(config);
         self.dedupe.set_window(config.duplicate_window.duration());
         self.store.set_compression(compression(config));
         self.checkpoints.mark(Unsaved::Metadata);

@@ -1,9 +1,10 @@
 //! What leaders record for their successors. No command depends on it, so it is in no digest.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use api::jetstream::REPLAY_LANE_HEADER;
 use api::jetstream::health::Tally;
+use api::jetstream::stream::StreamConfig;
 use bytes::Bytes;
 use codec::header;
 use serde::{Deserialize, Serialize};
@@ -11,6 +12,7 @@ use serde::{Deserialize, Serialize};
 use super::consumers::Consumers;
 use super::dedupe::IdDigest;
 use crate::consumer::Loss;
+use crate::source::{Receipt, index_name};
 
 /// Lanes that a stream remembers. A replay uses up to 16.
 const LANES_MAX: usize = 1024;
@@ -27,6 +29,9 @@ pub(crate) struct Notes {
     pub(crate) rejected: Option<Box<(Tally, String)>>,
     /// By consumer id.
     pub(crate) losses: BTreeMap<u64, BTreeMap<Loss, Tally>>,
+    /// By the index name of the mirror or source.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub(crate) receipts: BTreeMap<Box<str>, Receipt>,
     /// Oldest first.
     replayed: Vec<Replayed>,
     #[serde(skip)]
@@ -47,6 +52,20 @@ impl Notes {
         self.replayed.iter().find(|own| own.1 == id).map(|own| own.2)
     }
 
+    /// The note for the last messages that these mirrors and sources have received.
+    pub(crate) fn of_receipts(receipts: BTreeMap<Box<str>, Receipt>) -> Self {
+        Self { receipts, ..Self::default() }
+    }
+
+    /// Forgets the receipts of sources that are not configured.
+    pub(super) fn configure(&mut self, config: &StreamConfig) {
+        if !self.receipts.is_empty() {
+            let configured = BTreeSet::from_iter(config.mirror.iter().chain(&config.sources).map(index_name));
+            self.receipts.retain(|index, _| configured.contains(&**index));
+            self.is_unsaved = true;
+        }
+    }
+
     pub(crate) fn loss(&self, id: u64, loss: Loss) -> Option<Tally> {
         self.losses.get(&id)?.get(&loss).copied()
     }
@@ -60,6 +79,7 @@ impl Notes {
                 .for_each(|(id, losses)| self.losses.entry(id).or_default().extend(losses));
             self.losses.retain(|id, _| consumers.get(*id).is_some());
         }
+        self.receipts.extend(changed.receipts);
         for new in changed.replayed {
             self.replayed.retain(|old| old.0 != new.0);
             self.replayed.drain(..self.replayed.len().saturating_sub(LANES_MAX - 1));
@@ -70,7 +90,10 @@ impl Notes {
 
     /// `None` if there are none.
     pub(crate) fn encode(&self) -> Option<Bytes> {
-        let is_empty = self.rejected.is_none() && self.losses.is_empty() && self.replayed.is_empty();
+        let is_empty = self.rejected.is_none()
+            && self.losses.is_empty()
+            && self.receipts.is_empty()
+            && self.replayed.is_empty();
         (!is_empty).then(|| serde_json::to_vec(self).ok()).flatten().map(Bytes::from)
     }
 }
