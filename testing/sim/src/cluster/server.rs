@@ -6,6 +6,7 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use engine::{AccountSettings, Config, Engine, RebalanceSettings, Report, Settings, StartError, SyncPolicy};
+use jetstream::ClusterVersion;
 use jetstream::limits::{AccountLimits, ServerLimits, TierLimits};
 use parking_lot::Mutex;
 use store::crypt::{Cipher, SeededEntropy};
@@ -45,6 +46,8 @@ pub(crate) struct Server {
     /// The size of the volume. A server that starts with one keeps a reserve, and watches its free space.
     capacity: Option<u64>,
     pub(crate) configure: Option<Configure>,
+    /// The highest cluster version that its next start offers.
+    pub(crate) supported_version: ClusterVersion,
     account_limits: TierLimits,
     rebalance: Option<RebalanceSettings>,
     pub(crate) backups: Option<Backups>,
@@ -79,6 +82,7 @@ impl Server {
             expects_quarantines: false,
             capacity: None,
             configure: None,
+            supported_version: ClusterVersion::LATEST,
             account_limits: TierLimits::default(),
             rebalance: None,
             backups,
@@ -170,6 +174,7 @@ impl Server {
             checkpoint_bytes: 500 << random.below(7),
             inflight_bytes_max: random.choose([2 << 10, 16 << 10, 64 << 20, 64 << 20]),
             append_backlog_bytes: 0,
+            supported_version: self.supported_version,
             block_bytes: store::stream::BLOCK_BYTES_MIN,
             // With the small values, most commits log stubs. A restart changes it.
             busy_bytes: [64, 512, 64, 256 << 10][boot as usize % 4],

@@ -1,7 +1,8 @@
 //! One run: rounds of client requests under faults, each followed by recovery and an audit.
 //!
 //! One clustered run in five rebalances, and must end balanced. In one run in three, replicas keep moving
-//! between shards. With `--backups on`, the bucket fails, delays and repeats requests, and every restore
+//! between shards. One run in seven stays at the previous cluster version, where the engine's debug assertions
+//! catch a newer command or frame. With `--backups on`, the bucket fails, delays and repeats requests, and every restore
 //! point that the retention must keep has to restore to the stream's state at its log index.
 
 mod audit;
@@ -73,6 +74,9 @@ impl Scenario {
     fn execute(self, mut run: Run) -> Outcome {
         if self.servers > 1 && self.seed % 5 == 3 {
             run.enable_rebalancing();
+        }
+        if self.seed % 7 == 6 {
+            run.version.0 -= 1;
         }
         if self.seed % 3 == 1 {
             run.shard_moves = Some(Random::new(self.seed));

@@ -6,6 +6,7 @@ use std::sync::mpsc::{Receiver, Sender, channel};
 use std::time::Duration;
 
 use api::jetstream::stream::Storage;
+use jetstream::ClusterVersion;
 use jetstream::limits::TierLimits;
 
 use crate::cluster::{Cluster, Image};
@@ -51,6 +52,8 @@ pub(super) struct Run {
     pub(super) evacuated: BTreeSet<usize>,
     /// The last operation that a single server may leave unanswered.
     pub(super) last_excused: u64,
+    /// The cluster version of the whole run.
+    pub(super) version: ClusterVersion,
     /// Set if the servers have rebalancing enabled.
     pub(super) rebalance_interval: Option<Duration>,
     /// Set if replicas are moved between shards at random.
@@ -73,6 +76,7 @@ impl Run {
             damaged_servers: BTreeSet::new(),
             is_catalogue_damaged: false,
             evacuated: BTreeSet::new(),
+            version: ClusterVersion::LATEST,
             last_excused: 0,
             rebalance_interval: None,
             shard_moves: None,
@@ -137,6 +141,7 @@ impl Run {
         self.cluster.servers.iter_mut().for_each(|server| server.kill());
         for index in self.size()..servers {
             self.cluster.add_server(self.syncs_lazily);
+            self.cluster.servers[index].supported_version = self.version;
             self.cluster.servers[index].set_account_limits(&self.limits);
             if self.random.one_in(2) {
                 self.cluster.servers[index].set_capacity(VOLUME_BYTES);
