@@ -104,8 +104,8 @@ impl From<Mark<'_>> for Position {
     }
 }
 
-/// The state of a stream when a source was added. It decides where the source begins, so that messages which the stream
-/// stores before the source's first one do not move that point.
+/// Where a source without a position begins. The default is its origin's first message. A restored or imported stream
+/// may have removed all the messages of a source, so there it follows from the stream's state at that time.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Baseline {
     /// The time of the stream's last message, in Unix nanoseconds.
@@ -154,6 +154,12 @@ impl Positions {
             self.baselines.entry(index).or_insert(baseline);
             self.dirty = true;
         }
+    }
+
+    /// Gives this baseline to the sources that have neither a position nor a baseline.
+    pub(crate) fn assume_baseline(&mut self, baseline: Baseline) {
+        let unknown = self.known.iter().filter(|(_, position)| position.sequence == 0);
+        self.add_baselines(unknown.map(|(index, _)| (index.clone(), baseline)).collect());
     }
 
     /// The checkpoint item of the baselines, if there are any.

@@ -518,3 +518,17 @@ fn the_start_of_a_source_is_recorded_only_at_cluster_version_4_and_while_it_is_c
     net.update(r#"{"name":"S","subjects":["s"]}"#);
     assert!(!has_recorded(&net));
 }
+
+#[test]
+fn a_source_that_is_added_to_a_stream_at_its_limit_copies_the_backlog_of_its_origin() {
+    for start in ["", r#","opt_start_time":"2001-01-01T00:00:00Z""#] {
+        let mut net = with_origin(1);
+        net.create(r#"{"name":"S","subjects":["s"],"max_msgs":2}"#);
+        ["a", "b", "c"].into_iter().for_each(|body| net.publish("S", "s", &[], body));
+        net.update(&format!(
+            r#"{{"name":"S","subjects":["s"],"max_msgs":2,"sources":[{{"name":"O"{start}}}]}}"#
+        ));
+        net.pass(5 * SECOND);
+        assert_eq!(net.bodies("S"), ["c", "m1"], "{start}");
+    }
+}

@@ -22,7 +22,7 @@ use crate::command::{Command, Store};
 use crate::consumer::LEADERSHIP_CHANGE;
 use crate::effect::{Effect, Send};
 use crate::headers::Known;
-use crate::source::mark::Baselines;
+use crate::source::mark::{Baseline, Baselines};
 use crate::source::{self, Kind, Outcome, Source, Sourced, Taken, index_name};
 use crate::stream::context::Context;
 use crate::stream::state::{Notes, ReplicatedState};
@@ -38,6 +38,8 @@ pub(super) struct Sources {
     ids: SourceIds,
     backlog: Queue<Taken>,
     unrecorded: Baselines,
+    /// The stream is being imported, so its sources may have copied messages that it no longer has.
+    is_imported: bool,
     /// The ids of the sources whose receipt is not logged.
     unlogged: BTreeSet<u32>,
 }
@@ -49,15 +51,21 @@ impl Sources {
             ids,
             backlog: Queue::default(),
             unrecorded: Baselines::new(),
+            is_imported: false,
             unlogged: BTreeSet::new(),
         }
     }
 
     /// Starts, updates and removes sources to match the configuration.
     pub(super) fn configure(&mut self, ctx: &mut Context<'_>, proposer: &mut Proposer) {
-        if ctx.state.rules.is_staged {
+        let was_imported = std::mem::replace(&mut self.is_imported, ctx.state.rules.is_staged);
+        if self.is_imported {
             return;
         }
+        // A restore records the baselines of its sources only at a version that has them.
+        let may_have_copied =
+            was_imported || !ctx.env.outside.cluster_version().allows(Feature::SourceStarts);
+        let assumed = if may_have_copied { ctx.state.store.state().into() } else { Baseline::default() };
         let config = ctx.state.facts.config.clone();
         let mirror = config.mirror.iter().map(|mirror| (Kind::Mirror, mirror));
         let mut old = std::mem::take(&mut self.list);
@@ -73,7 +81,7 @@ impl Sources {
             let position = ctx.state.positions.get(&index).filter(|_| kind == Kind::Source).cloned();
             let receipt = ctx.state.notes.receipts.get(&*index).cloned();
             let recorded = ctx.state.positions.baselines().get(&*index).copied();
-            let baseline = recorded.unwrap_or_else(|| ctx.state.store.state().into());
+            let baseline = recorded.unwrap_or(assumed);
             if recorded.is_none() && position.as_ref().is_some_and(|position| position.sequence == 0) {
                 self.unrecorded.insert(index.into(), baseline);
             }
