@@ -22,7 +22,7 @@ use super::message::{Kind, Outcome, Sourced, Taken};
 use super::origin::{self, ConsumerRequest, Level};
 use super::probe::{Probe, Suspicion};
 use super::receipt::{self, Receipt, contradicts};
-use super::retry::Retry;
+use super::retry::{self, Retry};
 use super::rewrite::Rewriter;
 use crate::effect::{Effect, Effects, Send};
 use crate::facts::StreamFacts;
@@ -34,6 +34,8 @@ const CAUGHT_UP_LAG: u64 = 10;
 enum Phase {
     /// Waits for the time to request a consumer.
     Waiting,
+    /// No link leads to the origin. Waits until `subject` has a receiver, or at most `until`.
+    Unreachable { subject: Bytes, until: Timestamp },
     /// Waits for the response on `inbox`.
     Requested {
         inbox: u64,
@@ -172,6 +174,12 @@ impl Source {
         match self.phase {
             Phase::Waiting if self.kind == Kind::Mirror => self.request(ctx, Level::Sourcing),
             Phase::Waiting => self.request(ctx, Level::Identity),
+            Phase::Unreachable { ref subject, until }
+                if now < until && !ctx.outside.has_interest(subject) =>
+            {
+                self.timeout = retry::next_poll(now);
+            }
+            Phase::Unreachable { .. } => self.restart(ctx),
             Phase::Requested { was_reachable, .. } => self.handle_silence(ctx, was_reachable),
             Phase::Active { since, .. } => {
                 let silent_since = self.heard_at.map_or(since, |at| at.max(since));
@@ -331,7 +339,7 @@ impl Source {
         let reply = ctx.reply_subject();
         let inbox = self.inboxes.subscribe(ctx, reply.clone());
         let message = request.message(reply);
-        let was_reachable = origin::is_reachable(ctx, self.kind, &self.config);
+        let was_reachable = origin::unreachable_subject(ctx, self.kind, &self.config).is_none();
         self.phase = Phase::Requested { inbox, level, deliver, early, was_reachable };
         self.timeout = self.retry.handle_request(ctx.now());
         self.error = None;
@@ -341,7 +349,7 @@ impl Source {
     /// Ends all subscriptions. Flow control is not answered, because the messages before it may not be stored.
     fn disconnect(&mut self, ctx: &mut Context<'_>) {
         let inboxes = match std::mem::replace(&mut self.phase, Phase::Waiting) {
-            Phase::Waiting => [None, None],
+            Phase::Waiting | Phase::Unreachable { .. } => [None, None],
             Phase::Requested { inbox, early, .. } => [Some(inbox), early],
             Phase::Active { inbox, .. } => [Some(inbox), None],
         };
@@ -361,12 +369,16 @@ impl Source {
     /// A response or heartbeat is overdue. Unless the link was down, it may still be on its way.
     fn handle_silence(&mut self, ctx: &mut Context<'_>, was_reachable: bool) {
         self.handle_absent_origin(ctx);
-        if was_reachable && origin::is_reachable(ctx, self.kind, &self.config) {
+        let unreachable = origin::unreachable_subject(ctx, self.kind, &self.config);
+        if was_reachable && unreachable.is_none() {
             self.probe.send(ctx, &mut self.inboxes, (self.kind, &self.config), Suspicion::Silence);
             self.timeout = self.retry.handle_probe(ctx.now());
-        } else {
-            self.retry.handle_unreachable();
-            self.restart(ctx);
+            return;
+        }
+        let until = self.retry.handle_unreachable(ctx.now());
+        self.restart(ctx);
+        if let Some(subject) = unreachable {
+            (self.phase, self.timeout) = (Phase::Unreachable { subject, until }, retry::next_poll(ctx.now()));
         }
     }
 

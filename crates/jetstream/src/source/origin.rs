@@ -126,10 +126,11 @@ pub(super) fn delete_subject(source: &StreamSource, name: &str) -> Option<Bytes>
     source.consumer.is_none().then(|| api_subject(source, &format!("CONSUMER.DELETE.{}.{name}", source.name)))
 }
 
-/// Whether a request can reach the origin. A link that goes down takes its queue with it.
-pub(super) fn is_reachable(ctx: &Context<'_>, kind: Kind, source: &StreamSource) -> bool {
-    source.external.is_none()
-        || ctx.outside.has_interest(&request_subject(source, &consumer_name(ctx.facts, kind, source)))
+/// The subject of the request for a consumer, if no link leads to it. A link that goes down takes its queue with it.
+pub(super) fn unreachable_subject(ctx: &Context<'_>, kind: Kind, source: &StreamSource) -> Option<Bytes> {
+    source.external.as_ref()?;
+    Some(request_subject(source, &consumer_name(ctx.facts, kind, source)))
+        .filter(|subject| !ctx.outside.has_interest(subject))
 }
 
 /// A request without effect that the origin's leader answers. For an external origin it uses the subject of the

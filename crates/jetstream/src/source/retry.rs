@@ -30,6 +30,8 @@ const BACKOFF_MAX: Duration = Duration::from_secs(60);
 const REFUSAL_BACKOFF_MAX: Duration = Duration::from_secs(8);
 /// Requests wait one to two times this many nanoseconds, so that many sources do not send them at once.
 const JITTER_NANOS: u64 = 100_000_000;
+/// Nanoseconds between two checks whether a link leads to the origin again.
+const POLL_NANOS: i64 = 1_000_000_000;
 /// Errors of an origin that is restarting or electing a leader. They are retried without backoff.
 const TRANSIENT: [ErrorCode; 3] =
     [ErrorCode::CLUSTER_NOT_AVAIL, ErrorCode::CLUSTER_NOT_LEADER, ErrorCode::STREAM_OFFLINE];
@@ -40,6 +42,8 @@ pub(super) struct Retry {
     requested_at: Option<Timestamp>,
     /// Consecutive requests that were answered with an error.
     failures: u32,
+    /// Requests that found no link since the origin was last heard.
+    absences: u32,
     /// Probes since the origin was last heard.
     probes: u32,
     /// Consumers and requests that were given up after a probe since the source last caught up. A response that
@@ -77,7 +81,7 @@ impl Retry {
 
     /// The origin has created the consumer, or the consumer has sent a message.
     pub(super) fn handle_heard(&mut self) {
-        (self.failures, self.probes) = (0, 0);
+        (self.failures, self.absences, self.probes) = (0, 0, 0);
     }
 
     pub(super) fn handle_caught_up(&mut self) {
@@ -90,9 +94,11 @@ impl Retry {
         self.replacements = self.replacements.saturating_add(1);
     }
 
-    /// No link leads to the origin. Requests cost nothing then, and frequent ones resume as soon as it is back.
-    pub(super) fn handle_unreachable(&mut self) {
-        (self.failures, self.replacements) = (0, 0);
+    /// No link leads to the origin. Returns when to ask even without one, since not every receiver shows as interest.
+    pub(super) fn handle_unreachable(&mut self, now: Timestamp) -> Timestamp {
+        let pause = backoff(self.absences, BACKOFF_MAX);
+        (self.failures, self.replacements, self.absences) = (0, 0, self.absences.saturating_add(1));
+        now.saturating_add(pause)
     }
 
     pub(super) fn handle_error(&mut self, error: &ApiError) {
@@ -106,6 +112,11 @@ impl Retry {
         self.refused = (sequence, if last == sequence { repeats.saturating_add(1) } else { 0 });
         backoff(self.refused.1, REFUSAL_BACKOFF_MAX)
     }
+}
+
+/// When to check again for a link. All sources check at the same times, so any number of them costs one wake-up.
+pub(super) fn next_poll(now: Timestamp) -> Timestamp {
+    Timestamp((now.0 - now.0.rem_euclid(POLL_NANOS)).saturating_add(POLL_NANOS))
 }
 
 /// The additional pause after this many failures.

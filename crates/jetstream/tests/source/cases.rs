@@ -405,13 +405,23 @@ fn a_mirror_resumes_within_seconds_of_a_restart_on_either_side() {
 }
 
 #[test]
-fn an_origin_behind_a_cut_link_is_still_asked_every_few_seconds_after_a_long_time() {
+fn an_origin_behind_a_cut_link_is_asked_once_a_minute_and_as_soon_as_the_link_returns() {
     let mut net = Network::new(1);
     net.create(r#"{"name":"M","mirror":{"name":"O","external":{"api":"$JS.far.API"}}}"#);
     net.pass(600 * SECOND);
     net.sent.clear();
-    net.pass(30 * SECOND);
-    assert!((13..=15).contains(&net.sent.len()), "{} requests", net.sent.len());
+    net.pass(640 * SECOND);
+    assert!((9..=11).contains(&net.sent.len()), "{} requests", net.sent.len());
+
+    net.sent.clear();
+    while net.sent.is_empty() {
+        net.pass(SECOND);
+    }
+    net.pass(10 * SECOND);
+    net.sent.clear();
+    net.add_interest("$JS.far.API.CONSUMER.CREATE.O");
+    net.pass(2 * SECOND);
+    assert_eq!(net.sent.len(), 1);
 }
 
 #[test]

@@ -136,6 +136,12 @@ impl Network {
         self.requests.iter().filter(|(operation, _)| matches!(&**operation, "CREATE" | "RESET")).count()
     }
 
+    /// Gives a subject a receiver that never answers.
+    pub(crate) fn add_interest(&mut self, subject: &'static str) {
+        self.subscriptions.insert((subject.into(), String::new(), 0), ());
+        self.refresh_interest();
+    }
+
     pub(crate) fn limits(&self) -> &Limits {
         &self.world.limits
     }
