@@ -140,11 +140,15 @@ impl Engine {
     }
 
     /// Whether this server leads no replicated group and has passed on their clients, or has no peer to hand over to.
+    /// It also waits until the catalogue has the last changes of durables, if that has a leader.
     pub fn is_handed_over(&self) -> bool {
         let view = self.cluster();
         let mut others = view.servers.iter().filter(|(node, _)| **node != view.node);
         let leads_meta = view.meta_leader == Some(view.node) && view.quorum > 1;
         let counters = &self.shared.counters;
+        if view.meta_leader.is_some() && Arc::strong_count(&counters.unreported_durables) > 1 {
+            return false;
+        }
         !others.any(|(_, server)| server.is_online && !server.is_leaving)
             || !leads_meta && counters.leaders.load(Relaxed) == 0 && counters.handovers.load(Relaxed) == 0
     }

@@ -34,6 +34,8 @@ pub struct StreamFacts {
     pub replicated: bool,
     /// The next leadership continues that of a peer, although the group has no other members any more.
     pub(crate) inherits_consumers: bool,
+    /// The driver has a record of the durable consumers, and restores those that the stream loses.
+    pub(crate) has_durable_record: bool,
     /// The last sequence when this replica last became the leader.
     pub(crate) term_start: u64,
     pub(crate) clock: Clock,
@@ -47,6 +49,7 @@ impl StreamFacts {
             config,
             replicated: false,
             inherits_consumers: false,
+            has_durable_record: false,
             term_start: 0,
             clock: Clock::default(),
         }

@@ -104,6 +104,8 @@ features! {
     5: {
         /// Saving the last message that a mirror or source has received
         Receipts,
+        /// Durable consumers that return with a stream that restarts empty
+        DurableRecords,
     }
 }
 

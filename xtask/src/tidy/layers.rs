@@ -28,7 +28,7 @@ const STREAM_LAYERS: &[&[&str]] = &[
     &["context", "usage"],
     &["read"],
     &["leader"],
-    &["apply", "branch", "checkpoint", "input", "restore", "role", "transfer"],
+    &["apply", "branch", "checkpoint", "durables", "input", "restore", "role", "transfer"],
     &["backup"],
 ];
 

@@ -15,6 +15,7 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 use super::assignment::{Assignment, ReplicaId};
+use super::durables::{Durables, DurablesChange};
 use super::lineage::Lineage;
 use super::servers::{Amnesia, Profile, Ranking, Servers};
 
@@ -35,6 +36,9 @@ pub(crate) struct Asset {
     pub(crate) config_version: u64,
     #[serde(default = "standalone", skip_serializing_if = "is_standalone")]
     pub(crate) assignment: Arc<Assignment>,
+    /// `None` if it needs no record, or is older than the feature and has had no durable since.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) durables: Option<Arc<Durables>>,
 }
 
 impl Asset {
@@ -86,6 +90,7 @@ pub(crate) enum Command {
         group: GroupId,
         assignment: Arc<Assignment>,
     },
+    RecordDurables(DurablesChange),
     /// Adds or updates a server, and gives new ids to the replicas that it has lost.
     Register {
         node: NodeId,
@@ -184,8 +189,9 @@ impl Command {
     /// The feature that the meta leader needs to propose it. A finalization checks the servers itself.
     pub(crate) fn feature(&self) -> Option<Feature> {
         match self {
-            Self::Create(_)
-            | Self::Update { .. }
+            Self::Create(asset) => asset.durables.as_ref().map(|_| Feature::DurableRecords),
+            Self::RecordDurables(_) => Some(Feature::DurableRecords),
+            Self::Update { .. }
             | Self::Delete { .. }
             | Self::Reserve { .. }
             | Self::Assign { .. }

@@ -1,9 +1,10 @@
 //! The catalogue: the state machine of the meta group. It records servers, streams and their placement.
 //!
-//! Consumers are not in it: they live in their stream's group.
+//! Consumers live in their stream's group. The catalogue only has a copy of the configurations of [`Durables`].
 
 mod account;
 mod assignment;
+mod durables;
 mod format;
 mod lineage;
 mod servers;
@@ -24,6 +25,7 @@ use multiraft::{GroupId, NodeId};
 use account::Account;
 use assignment::RESCUE_GAP;
 pub(crate) use assignment::{Assignment, FIRST_NODE, Origin, ReplicaId, Rescue};
+pub(crate) use durables::{Durables, DurablesChange};
 use format::Snapshot;
 pub(crate) use format::{Asset, Command, DecodeError, RaftState, standalone};
 pub(crate) use lineage::{Boot, Fork, Lineage, Sighting, WalPosition};
@@ -164,13 +166,7 @@ impl Catalogue {
                 self.next_group = self.next_group.max(GroupId(asset.group.0 + 1));
                 self.get(&asset.account, &asset.config.name).is_none().then(|| self.put(asset))
             }
-            Command::Update { account, config, assignment } => {
-                self.get(&account, &config.name).cloned().map(|old| {
-                    let assignment = assignment.unwrap_or_else(|| Arc::clone(&old.assignment));
-                    let config_version = old.config_version + 1;
-                    self.put(Arc::new(Asset { account, config, config_version, assignment, ..*old }))
-                })
-            }
+            Command::Update { account, config, assignment } => self.update(account, config, assignment),
             Command::Delete { account, name } => {
                 self.get(&account, &name).map(|asset| asset.group).inspect(|group| self.remove(*group))
             }
@@ -178,6 +174,7 @@ impl Catalogue {
                 self.next_group = self.next_group.max(GroupId(group.0 + 1));
                 None
             }
+            Command::RecordDurables(change) => self.record_durables(change),
             Command::Assign { group, assignment } => self.assign(group, assignment),
             Command::Register { node, profile, amnesia, replaces, lineage } => {
                 return self.register(node, (*profile, lineage), amnesia, replaces);
@@ -217,6 +214,18 @@ impl Catalogue {
             }
         };
         changed.into_iter().collect()
+    }
+
+    fn update(
+        &mut self,
+        account: Arc<str>,
+        config: Arc<StreamConfig>,
+        assignment: Option<Arc<Assignment>>,
+    ) -> Option<GroupId> {
+        let old = Arc::clone(self.get(&account, &config.name)?);
+        let assignment = assignment.unwrap_or_else(|| Arc::clone(&old.assignment));
+        let config_version = old.config_version + 1;
+        Some(self.put(Arc::new(Asset { account, config, config_version, assignment, ..Asset::clone(&old) })))
     }
 
     fn change_server(&mut self, node: NodeId, change: impl FnOnce(&mut Server, ReplicaId)) {
@@ -331,6 +340,12 @@ impl Catalogue {
     fn assign(&mut self, group: GroupId, assignment: Arc<Assignment>) -> Option<GroupId> {
         let asset = Asset { assignment, ..Asset::clone(self.group(group)?) };
         Some(self.put(Arc::new(asset)))
+    }
+
+    fn record_durables(&mut self, change: DurablesChange) -> Option<GroupId> {
+        let old = self.group(change.group)?;
+        let durables = Some(Arc::new(Durables::changed(old.durables.as_deref(), change)?));
+        Some(self.put(Arc::new(Asset { durables, ..Asset::clone(old) })))
     }
 
     fn put(&mut self, asset: Arc<Asset>) -> GroupId {

@@ -21,6 +21,7 @@ fn create(catalogue: &mut Catalogue, account: &str, config: StreamConfig, nodes:
         created: 5,
         config: config.into(),
         config_version: 0,
+        durables: None,
         assignment: Assignment::new(&Vec::from_iter(nodes.iter().copied().map(NodeId))).into(),
     };
     apply(catalogue, &Command::Create(asset.into()))

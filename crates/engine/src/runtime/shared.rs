@@ -71,6 +71,8 @@ pub struct Counters {
     pub shed_batches: AtomicU64,
     /// Streams whose waiting pull requests this server has yet to pass to the next leader.
     pub handovers: AtomicU64,
+    /// Has one more owner for each stream whose durables differ from the catalogue's record.
+    pub(crate) unreported_durables: Arc<()>,
     /// Replica moves and handovers that this server has completed as the meta leader, to even out the servers.
     pub rebalance_moves: AtomicU64,
     /// Replicas that a busy shard has passed to another one.

@@ -176,7 +176,7 @@ fn a_restart_keeps_the_acks_and_unacknowledged_messages_of_a_memory_consumer() {
         bench.restart();
         bench.settle();
         let state = bench.stream.state();
-        assert_eq!((state.first_sequence, state.messages, bench.stream.consumers().count()), (2, 1, 0));
+        assert_eq!((state.first_sequence, state.messages, bench.stream.consumers().count()), (2, 1, 1));
     }
 }
 
@@ -190,7 +190,8 @@ fn a_deleted_consumer_stays_deleted_when_a_memory_consumer_reuses_its_name() {
     bench.checkpoint();
     bench.restart();
     bench.settle();
-    assert!(bench.stream.consumer("c").is_none());
+    let configs = bench.stream.consumers().map(|consumer| consumer.config().mem_storage);
+    assert_eq!(Vec::from_iter(configs), [true]);
 }
 
 #[test]

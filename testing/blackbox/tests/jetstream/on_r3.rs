@@ -51,7 +51,6 @@ const SINGLE_SERVER: &[(&str, &[&str])] = &[
         &["limits::a_weaker_sync_mode", "recovery::what_was_told_holds_after_a_pause"],
     ),
     ("account limits count every replica", &["cases::limit_of_each_stream", "limits::bytes_of_an_account"]),
-    ("memory consumers of a replicated file stream survive a restart", &["lifecycle::advisories"]),
     ("only the leader's server answers pulls when it stops", &["waiting::server_stops"]),
     (
         "a cluster needs longer to restart than their messages wait for an ack",

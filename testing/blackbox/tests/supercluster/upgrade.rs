@@ -136,8 +136,12 @@ async fn stores_of_version_4_get_no_newer_record_until_they_are_finalized() {
         let mut js = JetStream::connect(&cluster[0]).await;
         assert_eq!(js.publish("orders", "new").await, sequence);
         js.until("STREAM.INFO.ALL", "it has the message", |info| info["state"]["messages"] == sequence).await;
-        recovers("the receipts follow the version", async || {
-            if is_stored("\"receipts\"") == is_finalized { Ok(()) } else { Err(String::new()) }
+        recovers("the records follow the version", async || {
+            if ["\"receipts\"", "record_durables"].map(is_stored) == [is_finalized; 2] {
+                Ok(())
+            } else {
+                Err(String::new())
+            }
         })
         .await;
     }

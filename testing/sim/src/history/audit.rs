@@ -70,6 +70,12 @@ impl StreamHistory {
         self.purges
             .values_mut()
             .for_each(|purge| purge.last_operation = purge.last_operation.min(last_operation));
+        let was_only_copy = self.fewest_replicas() == 1;
+        for consumer in self.consumers.values_mut().filter(|consumer| consumer.kind == ConsumerKind::InMemory)
+        {
+            // A restart may have taken its state.
+            consumer.is_reset |= was_only_copy;
+        }
         self.recent_configs = vec![self.config.clone()];
         Ok(())
     }
@@ -100,7 +106,12 @@ impl StreamHistory {
         }
         self.consumers = old.consumers;
         for consumer in self.consumers.values_mut() {
-            (consumer.existence, consumer.is_reset) = (Existence::Unknown, true);
+            // The catalogue has had time to record a durable that an earlier audit has seen.
+            let must_return = old.keeps_durables && !self.is_damaged && consumer.was_audited;
+            if !must_return || consumer.existence != Existence::Present {
+                consumer.existence = Existence::Unknown;
+            }
+            consumer.is_reset = true;
         }
         old.registers.keys().try_for_each(|key| self.observed_revision(key, 0, revision_of(key, contents)))
     }
@@ -187,19 +198,11 @@ impl StreamHistory {
     }
 
     fn check_consumers(&mut self, contents: &Contents, clock: Clock) -> Checked {
-        let may_be_unreplicated = self.fewest_replicas() == 1;
         for (name, consumer) in &mut self.consumers {
             let expected = consumer.existence;
-            let may_vanish = consumer.kind == ConsumerKind::InMemory
-                && may_be_unreplicated
-                && expected == Existence::Present;
             let is_expected = consumer.existence.resolve(contents.consumers.contains_key(name));
-            ensure!(
-                is_expected || may_vanish,
-                Catalogue,
-                "{}: consumer {name} should be {expected:?}",
-                self.name
-            );
+            ensure!(is_expected, Catalogue, "{}: consumer {name} should be {expected:?}", self.name);
+            consumer.was_audited = consumer.existence == Existence::Present;
         }
         for (name, consumer) in self.consumers.iter().filter(|(_, consumer)| consumer.is_stable()) {
             if let Some(order) = &consumer.order {

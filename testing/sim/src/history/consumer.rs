@@ -45,6 +45,8 @@ pub(crate) struct ConsumerHistory {
     /// Literal subjects; empty for all.
     pub(crate) filters: Vec<String>,
     pub(crate) existence: Existence,
+    /// It existed at the last audit.
+    pub(crate) was_audited: bool,
     /// A different filter was requested.
     pub(crate) is_refiltered: bool,
     /// The removal of its filters was requested. As on nats-server, it may then overlap others on a work queue.

@@ -79,6 +79,8 @@ pub(crate) struct StreamHistory {
     pub(crate) may_lose_data: bool,
     /// The only copy may be damaged. Any loss must be reported.
     pub(crate) is_damaged: bool,
+    /// Its durables must return with it after a loss.
+    pub(crate) keeps_durables: bool,
     /// It copies a stream that may have lost data or been deleted.
     pub(crate) is_orphaned: bool,
     /// By operation.

@@ -6,6 +6,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::sync::mpsc::channel;
 
 use api::jetstream::stream::StreamConfig;
+use jetstream::Feature;
 
 use super::state::{Round, Run};
 use crate::cluster::{Contents, Image, LEAF, Server};
@@ -285,9 +286,13 @@ impl Run {
                     .answers
                     .get(&operation)
                     .map(|answer| answer["error"]["description"].as_str());
-                // A rescue cannot tell an interest stream that was never used from one that has lost everything.
-                let is_legal =
-                    |text: &str| text.starts_with("maximum ") || text.contains("has lost its consumers");
+                // Without a record of its durables, an emptied interest stream may have lost some. A single server keeps none.
+                let is_guarded = !self.version.allows(Feature::DurableRecords)
+                    || self.counts.contains_key("growth from one server")
+                    || self.size() == 1;
+                let is_legal = |text: &str| {
+                    text.starts_with("maximum ") || is_guarded && text.contains("has lost its consumers")
+                };
                 let works = error.is_some_and(|error| error.is_none_or(is_legal));
                 if !works && !self.clients.streams[&name].is_damaged {
                     waiting.push(name);
@@ -333,6 +338,8 @@ impl Run {
             if self.is_catalogue_damaged {
                 stream.existence = Existence::Unknown;
             }
+            stream.keeps_durables =
+                self.version.allows(Feature::DurableRecords) && !self.is_catalogue_damaged;
             let replicas = survey.get(name);
             stream.audit_config(replicas.map(|replicas| &*replicas.config))?;
             match replicas.map(Replicas::contents) {

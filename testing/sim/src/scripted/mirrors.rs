@@ -4,6 +4,7 @@ mod histories;
 
 use std::sync::atomic::Ordering::Relaxed;
 
+use jetstream::{ClusterVersion, Feature};
 use serde_json::json;
 
 use super::testbed::Testbed;
@@ -52,14 +53,36 @@ fn the_probe_for_a_lost_consumer_is_no_api_error() {
 }
 
 #[test]
-fn the_source_of_an_emptied_work_queue_waits_for_its_workers() {
+fn without_a_record_of_durables_the_source_of_an_emptied_work_queue_waits_for_its_workers() {
     resume_emptied_work_queue("W.data", 1);
     resume_emptied_work_queue("W.none", 0);
 }
 
+#[test]
+fn the_source_of_an_emptied_work_queue_takes_jobs_only_from_one_that_had_no_workers() {
+    for workers in [0, 1] {
+        let mut bed = Testbed::new(3);
+        bed.create_stream("W", 1, json!({"retention": "workqueue", "placement": {"tags": [server_name(2)]}}));
+        let request = json!({"stream_name": "W", "config": {"durable_name": "w", "ack_policy": "explicit"}});
+        (0..workers).for_each(|_| drop(bed.api(0, ACCOUNT, "CONSUMER.CREATE.W.w", request.clone())));
+        bed.create_stream("S", 3, json!({"sources": [{"name": "W"}]}));
+        bed.run_for(2 * SECOND);
+        bed.wipe(2);
+        bed.start(2);
+        bed.run_for(10 * SECOND);
+        let ticket = bed.publish(0, "W", 3);
+        assert_eq!(bed.wait(ticket)["seq"], 1);
+        bed.run_for(30 * SECOND);
+        let mut count =
+            |name| bed.api(0, ACCOUNT, &format!("STREAM.INFO.{name}"), "")["state"]["messages"].take();
+        assert_eq!([count("W"), count("S")], [workers, 1]);
+    }
+}
+
 /// With a consumer of this filter, `left` jobs stay in the queue.
 fn resume_emptied_work_queue(filter: &str, left: u64) {
-    let mut bed = Testbed::new(3);
+    let before = ClusterVersion(Feature::DurableRecords.since().0 - 1);
+    let mut bed = Testbed::with(3, 1, move |config, _| config.supported_version = before);
     bed.create_stream("W", 1, json!({"retention": "workqueue", "placement": {"tags": [server_name(2)]}}));
     bed.create_stream("S", 3, json!({"sources": [{"name": "W"}]}));
     bed.run_for(2 * SECOND);

@@ -4,6 +4,7 @@ mod administration;
 mod api_queues;
 mod backups;
 mod bad_disks;
+mod durables;
 mod handover;
 mod lost_history;
 mod memory;

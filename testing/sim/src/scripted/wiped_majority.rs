@@ -172,27 +172,6 @@ fn a_majority_on_old_copies_is_told_to_rescue() {
 }
 
 #[test]
-fn an_emptied_interest_stream_refuses_messages_until_it_has_a_consumer_again() {
-    let mut bed = Testbed::new(3);
-    bed.create_stream(
-        "S",
-        1,
-        json!({"retention": "interest", "placement": {"tags": [crate::cluster::server_name(2)]}}),
-    );
-    let publish = |bed: &mut Testbed| {
-        let ticket = bed.publish(0, "S", 1);
-        bed.wait(ticket)
-    };
-    assert_eq!(publish(&mut bed)["seq"], 1);
-    bed.wipe(2);
-    bed.start(2);
-    bed.run_for(10 * SECOND);
-    assert_eq!(publish(&mut bed)["error"]["err_code"], 10077);
-    bed.api(0, ACCOUNT, "CONSUMER.CREATE.S.c", json!({"stream_name": "S", "config": {"durable_name": "c"}}));
-    assert_eq!(publish(&mut bed)["seq"], 1);
-}
-
-#[test]
 fn two_rescues_that_did_not_know_of_each_other_merge_and_erase_nothing() {
     let (mut bed, id, _) = stopped(3, 0);
     for (server, name) in [(1, "A"), (2, "B")] {

@@ -110,9 +110,11 @@ impl Clients {
         let sequence =
             tokens.ok_or_else(|| violation!(Content, "{reply} is not an ack subject"))?.stream_sequence;
         self.stream(&stream).check_message(sequence, &message.subject, &text(&message.body))?;
-        let may_forget = self.stream(&stream).may_lose_data;
+        let (may_lose_data, is_only_copy) =
+            (self.stream(&stream).may_lose_data, self.stream(&stream).fewest_replicas() == 1);
         let arrival = self.last_operation;
         let history = self.consumer(&stream, &consumer);
+        let may_forget = may_lose_data || is_only_copy && history.kind == ConsumerKind::InMemory;
         // A delivery to an earlier pull may have been decided before the acknowledgement.
         let was_confirmed = history.confirmed.get(&sequence).is_some_and(|operation| *operation < pull);
         ensure!(

@@ -126,11 +126,13 @@ fn send_create(
     }
 }
 
-/// A mirror or source returns by itself to a work queue that has restarted empty, and would be its only consumer.
+/// A mirror or source returns by itself to a work queue that has restarted empty. Without a record of the
+/// durables, it would be the only consumer.
 fn has_lost_its_workers(stream: &StreamEntry) -> bool {
     let asset = stream.asset.load();
     (asset.config.retention, asset.config.storage) == (Retention::WorkQueue, Storage::File)
         && asset.assignment.emptied != 0
+        && asset.durables.is_none()
         && stream.consumers.read().is_empty()
 }
 

@@ -9,10 +9,11 @@ use api::jetstream::advisory::Action;
 use api::jetstream::metadata::{REQUIRED_LEVEL, copy_restore_entries};
 use api::jetstream::request::{StreamMove, StreamRequest};
 use api::jetstream::stream::{Storage, StreamConfig, seal, unsealed};
+use jetstream::Feature;
 use multiraft::NodeId;
 
 use crate::catalogue::{
-    self, Asset, Assignment, Catalogue, Command, FIRST_NODE, Origin, Rescue, Server, ServerState,
+    self, Asset, Assignment, Catalogue, Command, Durables, FIRST_NODE, Origin, Rescue, Server, ServerState,
 };
 use crate::directory::AccountEntry;
 use crate::peer::cluster::{ClusterView, peer_id};
@@ -205,12 +206,15 @@ impl Planner<'_> {
     }
 
     fn new_asset(&self, account: &AccountEntry, config: StreamConfig, nodes: &[NodeId]) -> Arc<Asset> {
+        let has_record = self.catalogue.cluster_version().allows(Feature::DurableRecords)
+            && Durables::are_needed(&config, self.shared.config.clustered);
         Arc::new(Asset {
             account: Arc::clone(&account.name),
             group: self.catalogue.next_group(),
             created: api::jetstream::staging::created(&config).unwrap_or(self.now),
             config: config.into(),
             config_version: 0,
+            durables: has_record.then(Arc::default),
             assignment: if nodes == [FIRST_NODE] {
                 catalogue::standalone()
             } else {

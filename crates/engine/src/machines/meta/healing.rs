@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use jetstream::Feature;
 use multiraft::NodeId;
 use store::Timestamp;
 
@@ -11,7 +12,7 @@ use super::decide::{assign, cancel_move, restore_config};
 use super::epochs;
 use super::leader::Leader;
 use super::raft::MetaGroup;
-use crate::catalogue::{Asset, Assignment};
+use crate::catalogue::{Asset, Assignment, Command, Durables, DurablesChange, ReplicaId};
 use crate::peer::frame::{Condition, ReplicaReport};
 
 /// How long a move waits for an offline target.
@@ -49,6 +50,23 @@ pub(super) fn handle_report(
     };
     if let Some(next) = next {
         leader.propose(meta, assign(&asset, next));
+    }
+}
+
+/// Records the durables that a stream's leader reports, unless the report is a repeat or its sender has been replaced.
+pub(super) fn record_durables(
+    leader: &mut Leader,
+    meta: &mut MetaGroup,
+    sender: ReplicaId,
+    change: DurablesChange,
+) {
+    let is_current = leader.overlay().group(change.group).is_some_and(|asset| {
+        asset.assignment.replicas.contains(&sender)
+            && Durables::version_of(asset.durables.as_deref()) == change.version
+    });
+    // After a rescue, a stream's leader can be ahead of the catalogue's version.
+    if is_current && leader.overlay().cluster_version().allows(Feature::DurableRecords) {
+        leader.propose(meta, Command::RecordDurables(change));
     }
 }
 

@@ -184,6 +184,10 @@ impl Meta {
                     .into_iter()
                     .for_each(|report| healing::handle_report(leader, &mut self.cx, group, report));
             }
+            MetaFrame::Durables(sender, change) => {
+                let Member { leader: Some(leader), group, .. } = &mut self.member else { return };
+                healing::record_durables(leader, group, sender, change);
+            }
             MetaFrame::Usage(usage) => self.member.streams.receive_usage(usage),
             MetaFrame::Survey(survey) => self.cx.shared.post_to_shards(|| ShardInput::Survey(survey)),
             MetaFrame::Samples { round, leader: sender, samples } => {
@@ -474,6 +478,9 @@ impl Meta {
         }
         if have_servers_changed || activated.is_some() {
             self.publish_view();
+        }
+        if activated.is_some() {
+            self.cx.shared.post_to_shards(|| ShardInput::VersionChanged);
         }
         self.member.with_streams(&self.cx, |streams, desired| streams.reconcile(desired, changed));
         self.member.leader.iter_mut().for_each(|leader| leader.answer_ready(&mut self.cx));

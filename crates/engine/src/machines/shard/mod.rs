@@ -135,6 +135,10 @@ impl Shard {
             ShardInput::ServingChanged => {
                 replicas.for_each(|replica| replica.local.stage() == Stage::Leading, Replica::update_serving);
             }
+            ShardInput::VersionChanged => {
+                replicas
+                    .for_each(|replica| replica.local.is_serving(), |replica, cx| replica.local.touch(cx));
+            }
             ShardInput::Settle(account, respond) => {
                 input::settle_account(replicas, account.as_deref(), respond)
             }

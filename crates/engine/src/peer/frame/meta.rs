@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::base::disk_state::DiskState;
 use crate::base::room::Room;
-use crate::catalogue::{Amnesia, Boot, Fork, Lineage, Profile, ReplicaId, Sighting};
+use crate::catalogue::{Amnesia, Boot, DurablesChange, Fork, Lineage, Profile, ReplicaId, Sighting};
 use crate::directory::ConsumersByTier;
 use crate::planning::rebalancing::Offer;
 
@@ -128,6 +128,8 @@ pub(crate) enum MetaFrame {
     Snapshot,
     Reports(Vec<ReplicaReport>),
     Usage(Vec<StreamUsage>),
+    /// From a stream's leader to the meta leader. Repeated until the record has a new version.
+    Durables(ReplicaId, DurablesChange),
     /// Asks for samples of the streams that the receiver leads. Needs cluster version 3.
     Survey(Survey),
     /// A part of the answer, from the server `leader`.

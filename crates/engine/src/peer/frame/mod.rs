@@ -79,6 +79,7 @@ impl Body {
                 MetaFrame::Fetch(_) | MetaFrame::Snapshot | MetaFrame::Reports(_) | MetaFrame::Usage(_) => {
                     None
                 }
+                MetaFrame::Durables(..) => Some(Feature::DurableRecords),
                 MetaFrame::Survey(_) | MetaFrame::Samples { .. } => Some(Feature::Rebalancing),
             },
             Self::Stream(_, frame) => match frame {

@@ -68,7 +68,7 @@ impl Committed {
         std::mem::take(&mut self.fresh)
     }
 
-    /// Whether a new leader removes the consumer instead of continuing it.
+    /// Whether a new leader removes the consumer instead of continuing it. It creates a durable again.
     ///
     /// A mirror or source detects loss by delivery numbers, which an unlogged consumer would reuse.
     pub(crate) fn ends_with_leader(&self, ctx: &Context<'_>) -> bool {

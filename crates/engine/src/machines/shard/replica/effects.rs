@@ -37,8 +37,11 @@ impl Replica {
         count_replication(&mut self.local, cx);
         release_if_small(&mut self.local.effects.queue);
         let inboxes_due = self.pull_inboxes.advance(cx, &self.local.asset, &self.local.stream);
-        let deadline =
-            self.local.stream.poll_timeout().into_iter().chain(inboxes_due).chain(proposal_due).min();
+        let report_due = self.durable_reports.advance(&self.local, cx);
+        let deadline = [self.local.stream.poll_timeout(), inboxes_due, proposal_due, report_due]
+            .into_iter()
+            .flatten()
+            .min();
         let deadline = deadline.filter(|_| self.local.is_readable());
         self.local.set_deadline(cx, deadline);
     }
@@ -126,10 +129,12 @@ impl Replica {
             Effect::ConsumerAdded(name, number, config) => {
                 self.local.entry.put_consumer(name.clone(), ConsumerEntry { number, config });
                 self.subscriber(cx).update_consumer(cx, &name);
+                self.durable_reports.consumer_changed(&mut self.local, cx, &name);
             }
             Effect::ConsumerRemoved(name) => {
                 self.local.entry.remove_consumer(&name);
                 self.subscriber(cx).update_consumer(cx, &name);
+                self.durable_reports.consumer_changed(&mut self.local, cx, &name);
             }
         }
     }

@@ -58,6 +58,10 @@ impl Replica {
     /// Follows a change in the catalogue.
     pub(in crate::machines::shard) fn reassign(&mut self, cx: &mut Context, assign: Assign) {
         (self.local.asset, self.is_suspended) = (assign.asset, assign.is_suspended);
+        if self.local.is_serving() {
+            // The record of its durables may have changed.
+            self.local.touch(cx);
+        }
         self.reconcile(cx);
     }
 

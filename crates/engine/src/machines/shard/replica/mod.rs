@@ -14,6 +14,7 @@ mod checkpoint;
 mod client_input;
 mod clients;
 mod condition;
+mod durable_reports;
 mod effects;
 mod entries;
 mod failure;
@@ -45,6 +46,7 @@ use crate::runtime::input::Assign;
 use crate::storage::raft_log::AfterHole;
 pub(super) use clients::EARLY_MAX;
 use clients::{Clients, Subscriber};
+use durable_reports::DurableReports;
 use integrity::Integrity;
 pub(super) use integrity::serve_repair;
 use leadership::Leadership;
@@ -67,6 +69,7 @@ pub(super) struct Replica {
     pub(super) clients: Clients,
     pub(super) pull_inboxes: PullInboxes,
     replica_reads: ReplicaReads,
+    durable_reports: DurableReports,
     salvage: Salvage,
     /// Present from a start with a damaged log until the copy continues or is replaced.
     after_hole: Option<Box<AfterHole>>,
@@ -89,6 +92,7 @@ impl Replica {
             clients: Clients::default(),
             pull_inboxes: PullInboxes::default(),
             replica_reads: ReplicaReads::default(),
+            durable_reports: DurableReports::default(),
             salvage: Salvage::default(),
             after_hole: None,
             unreplaced: None,

@@ -8,6 +8,7 @@ use bytes::BytesMut;
 use jetstream::{Request, Stream, Token};
 
 use super::Replica;
+use super::durable_reports::DurableReports;
 use super::lost_updates::{lost_config, restore_lost_updates};
 use super::stage::Stage;
 use crate::machines::shard::context::Context;
@@ -86,6 +87,11 @@ impl Replica {
         }
         let early = self.clients.take_early();
         self.local.drive(cx, Stream::lead);
+        if let Some(record) = self.local.asset.durables.clone() {
+            self.local.call(cx, |stream, outside, effects| {
+                stream.restore_durables(outside, effects, record.by_name.values())
+            });
+        }
         self.propose_if_full(cx);
         self.advance_clients(cx);
         self.reconfigure(cx);
@@ -110,6 +116,7 @@ impl Replica {
         self.clients.refuse_taken(cx, error);
         self.clients.drop_unconfirmed(&mut self.local);
         self.local.call(cx, Stream::follow);
+        self.durable_reports = DurableReports::default();
         self.local.effects.take_entry();
         // Clients that hear of the change retry at once, and must not reach this server.
         self.subscriber(cx).update(cx);

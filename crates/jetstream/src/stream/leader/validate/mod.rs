@@ -117,10 +117,12 @@ pub(super) fn check_writable(view: &View<'_>, publish: &Publish) -> Result<(), A
     Ok(())
 }
 
-/// Whether a file stream has restarted empty, and has had no consumer since. MQTT sessions repair their own.
+/// Whether a file stream has restarted empty without a record of its durables, and has had no consumer since. MQTT
+/// sessions repair their own.
 fn has_lost_its_consumers(view: &View<'_>) -> bool {
     let (state, config) = (view.state, view.config());
     state.consumers.next_id() == 0
+        && !state.facts.has_durable_record
         && view.pending.last_sequence() < config.first_seq.max(1)
         && config.storage == Storage::File
         && !config.name.starts_with("$MQTT_")
