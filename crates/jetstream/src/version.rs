@@ -106,6 +106,8 @@ features! {
         Receipts,
         /// Durable consumers that return with a stream that restarts empty
         DurableRecords,
+        /// Deleting the consumer of a removed mirror or source, with the finished jobs that it held, until that succeeds
+        ReaderCleanup,
     }
 }
 

@@ -14,6 +14,7 @@ use multiraft::{GroupId, NodeId};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
+use super::abandoned::{Abandoned, AbandonedConsumer};
 use super::assignment::{Assignment, ReplicaId};
 use super::durables::{Durables, DurablesChange};
 use super::lineage::Lineage;
@@ -91,6 +92,16 @@ pub(crate) enum Command {
         assignment: Arc<Assignment>,
     },
     RecordDurables(DurablesChange),
+    /// Records consumers that have to be deleted from the origins of mirrors and sources.
+    AbandonConsumers {
+        account: Arc<str>,
+        consumers: Vec<AbandonedConsumer>,
+    },
+    /// Forgets such consumers, because they are gone or in use again.
+    ForgetConsumers {
+        account: Arc<str>,
+        consumers: Vec<AbandonedConsumer>,
+    },
     /// Adds or updates a server, and gives new ids to the replicas that it has lost.
     Register {
         node: NodeId,
@@ -146,6 +157,8 @@ pub(super) struct Snapshot {
     pub(super) skipped: Vec<Range<GroupId>>,
     #[serde(default)]
     pub(super) servers: Servers,
+    #[serde(default, skip_serializing_if = "Abandoned::is_empty")]
+    pub(super) abandoned: Abandoned,
     #[serde(default)]
     pub(super) raft: Option<RaftState>,
     pub(super) streams: Vec<Arc<Asset>>,
@@ -200,6 +213,7 @@ impl Command {
             | Self::ReadmitServer { .. }
             | Self::ReplaceMetaReplica { .. }
             | Self::Finalize(_) => None,
+            Self::AbandonConsumers { .. } | Self::ForgetConsumers { .. } => Some(Feature::ReaderCleanup),
             Self::PromoteServer { .. } => Some(Feature::SuperClusters),
             Self::MarkEvacuated { .. } => Some(Feature::Rebalancing),
             Self::RankServers(_) => Some(Feature::VoterRanking),

@@ -2,6 +2,7 @@
 //!
 //! Consumers live in their stream's group. The catalogue only has a copy of the configurations of [`Durables`].
 
+mod abandoned;
 mod account;
 mod assignment;
 mod durables;
@@ -22,6 +23,8 @@ use bytes::Bytes;
 use jetstream::{ClusterVersion, Feature};
 use multiraft::{GroupId, NodeId};
 
+use abandoned::Abandoned;
+pub(crate) use abandoned::AbandonedConsumer;
 use account::Account;
 use assignment::RESCUE_GAP;
 pub(crate) use assignment::{Assignment, FIRST_NODE, Origin, ReplicaId, Rescue};
@@ -59,6 +62,7 @@ pub(crate) struct Catalogue {
     accounts: BTreeMap<Arc<str>, Account>,
     loads: BTreeMap<NodeId, Load>,
     pub(crate) servers: Servers,
+    pub(crate) abandoned: Abandoned,
     next_group: GroupId,
     /// Groups with data on disk whose creation a standalone catalogue has lost.
     lost: BTreeSet<GroupId>,
@@ -172,6 +176,14 @@ impl Catalogue {
             }
             Command::Reserve { group } => {
                 self.next_group = self.next_group.max(GroupId(group.0 + 1));
+                None
+            }
+            Command::AbandonConsumers { account, consumers } => {
+                self.abandoned.add(account, consumers);
+                None
+            }
+            Command::ForgetConsumers { account, consumers } => {
+                self.abandoned.remove(&account, consumers);
                 None
             }
             Command::RecordDurables(change) => self.record_durables(change),
@@ -389,6 +401,7 @@ impl Catalogue {
             lost: self.lost.clone(),
             skipped: self.skipped.clone(),
             servers: self.servers.clone(),
+            abandoned: self.abandoned.clone(),
             raft,
             streams: self.all().cloned().collect(),
         };
@@ -396,8 +409,10 @@ impl Catalogue {
     }
 
     pub(crate) fn decode(bytes: &[u8]) -> Result<(Self, Option<RaftState>), DecodeError> {
-        let Snapshot { applied, next_group, lost, skipped, servers, raft, streams } = format::decode(bytes)?;
-        let mut catalogue = Self { applied, next_group, lost, skipped, servers, ..Self::default() };
+        let Snapshot { applied, next_group, lost, skipped, servers, abandoned, raft, streams } =
+            format::decode(bytes)?;
+        let mut catalogue =
+            Self { applied, next_group, lost, skipped, servers, abandoned, ..Self::default() };
         for asset in streams {
             catalogue.put(asset);
         }

@@ -31,7 +31,6 @@ pub use lineage::{LINEAGE_HEADER, Lineage};
 pub(crate) use machine::Source;
 pub use message::Sourced;
 pub(crate) use message::{Kind, Outcome, Taken};
-pub(crate) use origin::index_name;
-pub use origin::{PROBE_HEADER, consumer_names};
+pub use origin::{PROBE_HEADER, consumer_names, delete_subject, index_name};
 pub(crate) use receipt::Receipt;
 pub use receipt::SHARED_HEADER;

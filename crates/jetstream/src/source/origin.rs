@@ -64,7 +64,7 @@ pub(super) struct ConsumerRequest<'a> {
 }
 
 /// The name of a source that is unique in its stream. Stored headers contain it.
-pub(crate) fn index_name(source: &StreamSource) -> String {
+pub fn index_name(source: &StreamSource) -> String {
     let mut name = source.name.clone();
     if let Some(external) = &source.external {
         name.push(':');
@@ -122,7 +122,7 @@ fn name_for(
 }
 
 /// Subject of the request that deletes a consumer. `None` if the source has a configured one.
-pub(super) fn delete_subject(source: &StreamSource, name: &str) -> Option<Bytes> {
+pub fn delete_subject(source: &StreamSource, name: &str) -> Option<Bytes> {
     source.consumer.is_none().then(|| api_subject(source, &format!("CONSUMER.DELETE.{}.{name}", source.name)))
 }
 

@@ -18,6 +18,7 @@ use super::decide::{Decision, Planner};
 use super::presence::Presence;
 use super::queue::{StreamKey, stream_of};
 use super::raft::MetaGroup;
+use super::reader_cleanup::{self, ReaderCleanup};
 use super::rebalancer::{Action as RebalanceAction, Facts, Rebalancer};
 use super::stranded::Stranded;
 use crate::base::disk_state::DiskTrouble;
@@ -47,6 +48,7 @@ pub(super) struct Leader {
     pub(super) presence: Presence,
     pub(super) disk_trouble: DiskTrouble,
     pub(super) rebalancer: Rebalancer,
+    reader_cleanup: ReaderCleanup,
     /// The tick until which each evacuated server is avoided.
     evacuated: BTreeMap<NodeId, u64>,
     /// A stepdown that waits for its successor to become a voter, and the tick at which it is given up.
@@ -90,6 +92,7 @@ impl Leader {
 
     /// Refuses the changes that have no answer yet.
     pub(super) fn resign(self, cx: &mut Context) {
+        self.reader_cleanup.end(cx);
         for answer in self.answers {
             // A proposal may still commit under the next leader.
             let code = if answer.has_proposed {
@@ -138,7 +141,11 @@ impl Leader {
             .filter(|it| !it.is_temporary && cx.shared.cluster_version().allows(Feature::Rebalancing));
         commands.extend(recorded.map(|it| Command::MarkEvacuated { node: it.node }));
         let has_proposed = !commands.is_empty();
-        if !commands.into_iter().all(|command| self.propose(group, command)) {
+        let propose = |command| {
+            let abandoned = reader_cleanup::abandon(cx, &self.overlay, &command);
+            abandoned.into_iter().chain([command]).all(|command| self.propose(group, command))
+        };
+        if !commands.into_iter().all(propose) {
             respond(&mut *cx.outgoing, Err(ErrorCode::CLUSTER_NOT_LEADER.into()));
             return None;
         }
@@ -158,6 +165,13 @@ impl Leader {
             respond,
         });
         draft
+    }
+
+    /// Repeats the requests that delete abandoned consumers.
+    pub(super) fn clean_up_readers(&mut self, cx: &mut Context, group: &mut MetaGroup) {
+        for command in self.reader_cleanup.advance(cx, &self.overlay) {
+            self.propose(group, command);
+        }
     }
 
     /// Advances rebalancing by one tick.

@@ -31,6 +31,7 @@ mod presence;
 mod queue;
 mod quorum_loss;
 mod raft;
+mod reader_cleanup;
 mod rebalancer;
 mod reconcile;
 mod stepdown;
@@ -77,7 +78,7 @@ use view::ViewBuilder;
 use watchdog::Watchdog;
 use witnesses::WitnessFile;
 
-/// How often the server checks whether copies that were set aside have been removed.
+/// How often the server checks whether set-aside copies have been removed, and abandoned consumers deleted.
 const REFRESH_INTERVAL: Duration = Duration::from_secs(1);
 
 pub(crate) struct Meta {
@@ -504,6 +505,9 @@ impl Machine for Meta {
         if self.next_refresh <= self.cx.now.monotonic {
             self.next_refresh = self.cx.now.monotonic + REFRESH_INTERVAL;
             self.cx.shared.kept_copies.refresh(&self.cx.shared.usage, &self.cx.shared.storage);
+            if let Member { leader: Some(leader), group, .. } = &mut self.member {
+                leader.clean_up_readers(&mut self.cx, group);
+            }
         }
         loop {
             if std::mem::take(&mut self.cx.has_news) {
@@ -530,7 +534,9 @@ impl Machine for Meta {
             return Wait::Finished;
         }
         let shared = &self.cx.shared;
-        let refresh = || (!shared.kept_copies.is_empty()).then_some(self.next_refresh);
+        let has_checks =
+            || !shared.kept_copies.is_empty() || !self.member.group.catalogue.abandoned.is_empty();
+        let refresh = || has_checks().then_some(self.next_refresh);
         let tick = shared.config.clustered.then_some(self.next_tick).or_else(refresh);
         shared.meta.wait(tick.or_else(|| self.next_finalization()), false)
     }

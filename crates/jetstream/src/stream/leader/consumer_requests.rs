@@ -120,8 +120,17 @@ pub(super) fn align_replicas(ctx: &mut Context<'_>, proposer: &mut Proposer) {
 /// `CONSUMER.DELETE`.
 pub(super) fn delete(ctx: &mut Context<'_>, proposer: &mut Proposer, token: Token, name: &str) -> Handled {
     let id = find_consumer(&ctx.state, name)?;
-    proposer.propose_consumer_change(ctx, &Command::DeleteConsumer { id }, Some(token));
+    let command = deletion(ctx, id);
+    proposer.propose_consumer_change(ctx, &command, Some(token));
     Ok(None)
+}
+
+/// The command that deletes a consumer. Only that of a mirror or source shares a work queue's jobs with a worker.
+pub(super) fn deletion(ctx: &Context<'_>, id: u64) -> Command<'static> {
+    let is_queue_reader = ctx.state.config().retention == Retention::WorkQueue
+        && ctx.state.consumers.get(id).is_some_and(|consumer| consumer.config().is_internal())
+        && ctx.env.outside.cluster_version().allows(Feature::ReaderCleanup);
+    if is_queue_reader { Command::DeleteQueueReader { id } } else { Command::DeleteConsumer { id } }
 }
 
 /// `CONSUMER.PAUSE`. The zero time resumes.

@@ -257,7 +257,8 @@ impl Leader {
         }
         let (consumers, mut consumer_ctx) = ctx.consumers();
         for id in consumers.handle_timeout(&mut consumer_ctx) {
-            self.proposer.propose_consumer_change(ctx, &Command::DeleteConsumer { id }, None);
+            let command = consumer_requests::deletion(ctx, id);
+            self.proposer.propose_consumer_change(ctx, &command, None);
         }
         Ok(())
     }

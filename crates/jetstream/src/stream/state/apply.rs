@@ -126,6 +126,7 @@ impl ReplicatedState {
             }
             Command::ForgetConsumer { id } => self.forget_consumer(env, id)?,
             Command::DeleteConsumer { id } => self.delete_consumer(env, id)?,
+            Command::DeleteQueueReader { id } => self.delete_queue_reader(env, id)?,
             Command::Consumer { id: fast_batches::LOG_ID, bytes } => {
                 self.fast_batches.apply(bytes);
                 Outcome::BatchAdvanced

@@ -111,6 +111,21 @@ impl ReplicatedState {
         Ok(Outcome::ConsumerDeleted)
     }
 
+    /// Removes the consumer of a mirror or source from a work queue, with the jobs that were kept only for it.
+    pub(super) fn delete_queue_reader(&mut self, env: &mut Env<'_>, id: u64) -> Result<Outcome, StoreError> {
+        let filter = self.consumers.get(id).map(|consumer| consumer.filter().clone());
+        let outcome = self.delete_consumer(env, id)?;
+        if let Some(filter) = filter.filter(|_| self.config().retention == Retention::WorkQueue) {
+            let delivered =
+                self.consumers.iter().map(|consumer| consumer.committed().state().delivered.stream);
+            let last = delivered.max().unwrap_or(0);
+            self.remove_matching(env, filter, last, |state, sequence, subject| {
+                state.consumers.has_reader_of_all(subject) && !state.is_needed(sequence, subject, None)
+            })?;
+        }
+        Ok(outcome)
+    }
+
     /// Applies a consumer's own command, with its deliveries and acks.
     pub(super) fn advance_consumer(
         &mut self,

@@ -7,6 +7,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
 use api::jetstream::advisory::Action;
+use api::jetstream::consumer::DeliverPolicy;
 use api::jetstream::stream::Retention;
 use bytes::BytesMut;
 use hashbrown::HashMap;
@@ -385,6 +386,12 @@ impl Consumers {
     pub(crate) fn is_interested(&self, subject: &[u8]) -> bool {
         self.unindexed.iter().any(|id| self.wants(*id, subject))
             || (!self.filtered.is_empty() && self.filtered.has_match(subject))
+    }
+
+    /// Whether a consumer reads the subject from the start, so that it has received each message that it does not need.
+    pub(super) fn has_reader_of_all(&self, subject: &[u8]) -> bool {
+        let mut matching = self.wanting(subject).into_iter().filter_map(|id| self.get(id));
+        matching.any(|consumer| consumer.config().deliver_policy == DeliverPolicy::All)
     }
 
     /// Whether any consumer still needs this message, according to its committed state.

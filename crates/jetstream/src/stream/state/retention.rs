@@ -211,12 +211,25 @@ impl ReplicatedState {
         if self.config().retention != Retention::Interest || self.rules.is_staged {
             return Ok(());
         }
+        self.remove_matching(env, filter, u64::MAX, move |state, sequence, subject| {
+            !state.is_needed(sequence, subject, except)
+        })
+    }
+
+    /// Removes the matching messages up to `last` that are done, in steps.
+    pub(super) fn remove_matching(
+        &mut self,
+        env: &mut Env<'_>,
+        filter: Filter,
+        last: u64,
+        is_done: impl Fn(&Self, u64, &[u8]) -> bool + Send + 'static,
+    ) -> Result<(), StoreError> {
         let mut from = 0;
         self.in_steps(env, move |state, env| {
-            let found = state.search_step(&filter, from, u64::MAX)?;
+            let found = state.search_step(&filter, from, last)?;
             for sequence in found.sequences {
                 let subject = state.store.subject_of(sequence)?;
-                if subject.is_some_and(|subject| !state.is_needed(sequence, &subject, except)) {
+                if subject.is_some_and(|subject| is_done(state, sequence, &subject)) {
                     state.remove(env, sequence, RemoveReason::Acked)?;
                 }
             }

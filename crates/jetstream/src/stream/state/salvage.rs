@@ -119,7 +119,9 @@ impl ReplicatedState {
             }
             Command::UpdateConsumer { id, config, .. } => Some(Command::ConfigureConsumer { id, config }),
             Command::ResetConsumer { id, sequence } => Some(Command::SeekConsumer { id, sequence }),
-            Command::DeleteConsumer { id } => Some(Command::ForgetConsumer { id }),
+            Command::DeleteConsumer { id } | Command::DeleteQueueReader { id } => {
+                Some(Command::ForgetConsumer { id })
+            }
             Command::Store(_)
             | Command::Skip { .. }
             | Command::FollowOrigin { .. }
