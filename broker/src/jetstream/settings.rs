@@ -40,6 +40,7 @@ pub(super) fn from_options(bus: &Bus, options: &Options, capacity: Capacity, bac
         ha_assets_max: jetstream.limits.max_ha_assets,
         catchup_bytes_max: capacity.catchup_bytes(jetstream),
         cluster_id: jetstream.cluster_id,
+        is_ephemeral: false,
         election_timeout: jetstream.election_timeout.unwrap_or(engine::ELECTION_TIMEOUT_DEFAULT),
         finalize_upgrade_after: options.finalize_upgrade_after,
         rebalance: jetstream.rebalance.map(|own| RebalanceSettings {

@@ -138,6 +138,8 @@ pub struct Settings {
     pub catchup_bytes_max: u64,
     /// The only cluster that this server may belong to. It then never founds one.
     pub cluster_id: Option<u64>,
+    /// The store ends with the server's pod or machine, so a cluster does not wait for it to return.
+    pub is_ephemeral: bool,
     /// The shortest election timeout. The other timeouts between servers grow with it.
     pub election_timeout: Duration,
     /// How long this server runs before it agrees to finalize an upgrade. With `None`, only a request finalizes.
@@ -164,6 +166,7 @@ impl Default for Settings {
             ha_assets_max: None,
             catchup_bytes_max: 64 << 20,
             cluster_id: None,
+            is_ephemeral: false,
             election_timeout: ELECTION_TIMEOUT_DEFAULT,
             finalize_upgrade_after: None,
             rebalance: None,

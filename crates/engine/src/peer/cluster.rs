@@ -78,6 +78,7 @@ pub struct ServerView {
     /// It is reached through gateways or leafnodes.
     pub(crate) is_remote: bool,
     pub(crate) is_extension: bool,
+    pub(crate) is_ephemeral: bool,
     /// Accounts whose streams it should not lead.
     pub(crate) unlinked_accounts: Vec<String>,
     pub(crate) is_leaving: bool,
@@ -167,6 +168,8 @@ pub struct ClusterView {
     pub is_fenced: bool,
     /// The progress of rebalancing in this server's cluster, if this server has it enabled.
     pub rebalance: Option<RebalanceInfo>,
+    /// The replaced servers that this one was in contact with until they went.
+    pub(crate) witnessed: Vec<NodeId>,
     /// The servers whose votes count in the meta group.
     pub(crate) meta_voters: Vec<NodeId>,
     /// This server led the meta group until it lost its quorum a moment ago, and no leader is known.

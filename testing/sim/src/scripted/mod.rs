@@ -17,5 +17,6 @@ mod resources;
 mod shard;
 mod transport;
 mod wiped_majority;
+mod witnessed_loss;
 
 use crate::testbed;

@@ -1,7 +1,8 @@
 //! Decides whether a stream without a quorum starts a new epoch, and from which replica.
 //!
 //! A new epoch may lose acknowledged messages. It starts by itself only if nothing can be lost, if the stream never
-//! promised to survive what has happened, or if an administrator has removed the missing servers.
+//! promised to survive what has happened, if its missing stores cannot return or had at most their last moments more
+//! than a survivor, or if an administrator has removed the missing servers.
 //!
 //! If one of two voters needs a snapshot, its longer log can keep the other from being elected. A new epoch
 //! then starts after 6 s without a leader, and loses nothing. A missing store holds back the new epoch of an
@@ -107,11 +108,31 @@ impl<'a> Census<'a> {
             && wait.is_some_and(|wait| shortest >= wait)
     }
 
-    fn allowed(&self, asset: &Asset) -> Rescue {
+    /// Whether waiting for the missing stores is of no use, because they are ephemeral or their end was witnessed.
+    fn may_skip_missing(&self, cx: &Context) -> bool {
+        let view = cx.shared.cluster.load();
+        let is_ephemeral =
+            |id: &ReplicaId| view.servers.get(&id.node()).is_some_and(|server| server.is_ephemeral);
+        let voters = || voter_sets(&self.reports).iter().flatten();
+        let is_covered = |voter: &ReplicaId| {
+            self.reports.iter().any(|report| {
+                intact_id(report) == Some(*voter)
+                    || report.1.witnessed.contains(&voter.node()) && voters().any(|own| *own == report.0)
+            })
+        };
+        let is_witnessed = !self.missing.is_empty() && voters().all(is_covered) && voters().next().is_some();
+        let has_lost_stores =
+            !self.missing.is_empty() || self.reports.iter().all(|(_, own)| own.log.is_none());
+        has_lost_stores && self.reports.iter().all(|(id, _)| is_ephemeral(id))
+            || is_witnessed && cx.shared.settings.load().cluster_id.is_none()
+    }
+
+    fn allowed(&self, cx: &Context, asset: &Asset) -> Rescue {
         let is_given_up = self.removed.iter().all(|is_over| *is_over);
         // A stream that stays on one server continues from the missing store if that returns.
         let awaits_store = !self.missing.is_empty() && asset.assignment.replicas.len() > 1;
         let may_lose = asset.config.storage == Storage::Memory
+            || is_given_up && self.may_skip_missing(cx)
             || is_given_up && !awaits_store && (asset.config.num_replicas <= 1 || !self.removed.is_empty());
         match asset.assignment.rescue {
             Rescue::No if may_lose => Rescue::IfMajorityLost,
@@ -128,7 +149,7 @@ pub(super) fn refound(leader: &Leader, cx: &mut Context, asset: &Asset) -> Optio
     let (id, survivor) = if is_forked {
         choose_history(&census.reports)?
     } else {
-        choose_survivor(&census.reports, census.allowed(asset))?
+        choose_survivor(&census.reports, census.allowed(cx, asset))?
     };
     let mut next = asset.assignment.refound(id.node());
     if cx.shared.cluster_version().allows(Feature::Histories) {
@@ -166,7 +187,9 @@ pub(super) fn refound(leader: &Leader, cx: &mut Context, asset: &Asset) -> Optio
     } else {
         "it has permanently lost its quorum, and"
     };
-    let damage = Damage::somewhere(format!("{cause} {outcome}"));
+    let may_lack = !keeps_all && !is_new_history && !is_forked;
+    let loss = if may_lack { "; it lacks any messages that only the lost replicas had" } else { "" };
+    let damage = Damage::somewhere(format!("{cause} {outcome}{loss}"));
     let report = Report::new(&asset.account, &asset.config.name, Fault::Damaged(damage));
     tracing::warn!("{report}");
     advisory::fault(&cx.shared, &mut *cx.outgoing, report);
@@ -182,7 +205,7 @@ pub(super) fn problems(leader: &Leader, cx: &Context) -> Vec<String> {
             format!("start server {:?}", cx.shared.cluster.load().server_name(id.node()))
         } else if census.offline.is_empty()
             && census.removed.iter().all(|is_over| *is_over)
-            && census.allowed(asset) == Rescue::No
+            && census.allowed(cx, asset) == Rescue::No
             && !can_elect(&census.reports)
             && choose_survivor(&census.reports, Rescue::No).is_none()
         {

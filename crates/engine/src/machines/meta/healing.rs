@@ -43,7 +43,7 @@ pub(super) fn handle_report(
         Condition::Retired => Some(assignment.replace(replica.node(), replica.node())),
         Condition::Settled => is_pending.then(|| assignment.settle()),
         Condition::Stranded(survivor) if is_pending => {
-            leader.stranded.insert(&asset, replica, survivor, cx.ticks);
+            leader.stranded.insert(&asset, replica, *survivor, cx.ticks);
             epochs::refound(leader, cx, &asset)
         }
         Condition::Stranded(_) => None,

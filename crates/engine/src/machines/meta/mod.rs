@@ -21,6 +21,7 @@ mod evacuation;
 mod formation;
 mod healing;
 mod heartbeat;
+mod last_contacts;
 mod leader;
 mod liveness;
 mod member;
@@ -211,6 +212,7 @@ impl Meta {
         // A store takes another's place only in the turn of its own heartbeat.
         let is_returning = member.group.catalogue.servers.is_replaced(hello.node) && !hello.leads_meta;
         cx.has_news |= member.leader.is_some() && (hello.cluster == 0 || is_returning);
+        peers.last_contacts.hear(&member.group.catalogue.servers, &hello, cx.now.monotonic);
         peer.greet(cx, hello, position);
         let echo = peer.hello.echo.as_ref().filter(|_| peer.is_verified());
         if let Some(admission) = echo.and_then(|echo| echo.admission.as_ref()) {
@@ -245,7 +247,7 @@ impl Meta {
         // Missed ticks are not made up for: a paused server must not take its peers for silent.
         self.next_tick = self.cx.now.monotonic + TICK;
         self.cx.ticks += 1;
-        self.member.group.raft.tick();
+        self.member.group.tick();
         self.peers.tick(&mut self.cx);
         self.watchdog.tick(&self.cx.shared);
         if self.cx.ticks.is_multiple_of(heartbeat::HEARTBEAT_TICKS) {
@@ -299,14 +301,10 @@ impl Meta {
     }
 
     fn rescue_wiped_majority(&mut self) {
-        if wiped_majority::must_rescue(&self.cx, &self.member, &self.peers) {
-            match self.rescue(Rescue::No) {
-                Ok(()) => tracing::warn!(
-                    "JetStream: half of the meta group's voters have returned with empty stores; the others have the \
-                     whole catalogue"
-                ),
-                Err(error) => tracing::error!("JetStream cannot rescue the meta group: {error}"),
-            }
+        let Some(reason) = wiped_majority::rescue_reason(&self.cx, &self.member, &self.peers) else { return };
+        match self.rescue(Rescue::No) {
+            Ok(()) => tracing::warn!("JetStream: {reason}"),
+            Err(error) => tracing::error!("JetStream cannot rescue the meta group: {error}"),
         }
     }
 

@@ -8,6 +8,7 @@ use std::time::Duration;
 use multiraft::NodeId;
 
 use super::context::Context;
+use super::last_contacts::LastContacts;
 use super::raft::MetaGroup;
 use crate::base::clock::TICK;
 use crate::base::host::{GatewayState, Routes};
@@ -91,6 +92,7 @@ pub(super) struct Peers {
     gateways_since: BTreeMap<String, u64>,
     /// The tick at which each server was last online.
     pub(super) last_heard: BTreeMap<NodeId, u64>,
+    pub(super) last_contacts: LastContacts,
     /// Why the meta leader does not admit this server.
     pub(super) refusal: Option<String>,
 }
@@ -141,7 +143,11 @@ impl Peers {
 
     pub(super) fn refresh_routes(&mut self, cx: &mut Context) {
         self.routes = cx.shared.host.routes();
-        self.all.retain(|id, _| self.routes.peers.iter().any(|peer| peer.server_id == *id));
+        let closed =
+            self.all.extract_if(.., |id, _| self.routes.peers.iter().all(|peer| peer.server_id != *id));
+        for (_, peer) in closed {
+            self.last_contacts.close(peer.hello.profile.store, cx.now.monotonic);
+        }
         let connected = self.routes.gateways.iter().filter(|own| own.state != GatewayState::Down);
         let since = |name: &str| self.gateway_since(name).unwrap_or(cx.ticks);
         self.gateways_since = connected.map(|own| (own.name.clone(), since(&own.name))).collect();

@@ -48,6 +48,8 @@ pub(super) struct MetaGroup {
     pub(super) unsaved_bytes: u64,
     /// The commit index at the last two full seconds, older first.
     commit_marks: [u64; 2],
+    /// It has been current at some time in this process.
+    has_been_current: bool,
     /// The tick before which no further snapshot is requested.
     next_fetch: u64,
 }
@@ -74,6 +76,7 @@ impl MetaGroup {
             saved: 0,
             unsaved_bytes: 0,
             commit_marks: [0; 2],
+            has_been_current: false,
             next_fetch: 0,
         }
     }
@@ -108,6 +111,16 @@ impl MetaGroup {
                 && self.applied.term == status.term
                 && self.applied.index >= self.commit_marks[0]
         })
+    }
+
+    /// Whether this replica was not far behind its last leader.
+    pub(super) fn was_current(&self) -> bool {
+        self.has_been_current && self.status().is_some_and(|status| status.last >= self.commit_marks[0])
+    }
+
+    pub(super) fn tick(&mut self) {
+        self.raft.tick();
+        self.has_been_current = self.has_been_current || self.is_current();
     }
 
     /// Called once a second.

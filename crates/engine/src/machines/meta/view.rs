@@ -31,6 +31,7 @@ fn describe(hello: &Hello) -> ServerView {
         version: hello.profile.version(),
         finalization: hello.finalization,
         is_leaving: hello.is_leaving,
+        is_ephemeral: hello.is_ephemeral,
         is_extension: hello.profile.is_extension,
         unlinked_accounts: hello.unlinked_accounts.clone(),
         tags: hello.profile.tags.clone(),
@@ -174,6 +175,7 @@ impl ViewBuilder<'_> {
                 .flat_map(|members| members.voters.iter().chain(&members.outgoing))
                 .map(|peer| peer.node())
                 .collect(),
+            witnessed: self.peers.last_contacts.witnessed(&self.member.group.catalogue.servers),
             awaits_meta_quorum: false,
             is_stalled: self.is_stalled,
             is_recorded: self.member.identity.is_recorded(),

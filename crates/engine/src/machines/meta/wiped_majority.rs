@@ -1,7 +1,9 @@
 //! A meta group that cannot elect a leader, because half or more of its voters run with empty or old stores.
 //!
 //! The real stores may only be missing. So the group restarts by itself only if the other half is intact, which shares
-//! a member with every majority. Otherwise, and with `cluster_id`, it waits for the stores or for an administrator.
+//! a member with every majority, if this server has [witnessed](super::last_contacts) their end, or if they cannot
+//! return. Otherwise it waits for the stores or for an administrator. With `cluster_id` it always does, unless the
+//! stores cannot return.
 
 use multiraft::{NodeId, PeerId};
 
@@ -24,7 +26,7 @@ pub(super) fn problem(cx: &Context, member: &Member, peers: &Peers) -> Option<St
     };
     let empty = voters.iter().filter_map(|voter| servers.get(voter.node())).filter(is_empty);
     let names = Vec::from_iter(empty.map(|server| server.profile.name.as_str()));
-    (!names.is_empty() && 2 * names.len() >= voters.len() && !must_rescue(cx, member, peers)).then(|| {
+    (!names.is_empty() && 2 * names.len() >= voters.len() && rescue_reason(cx, member, peers).is_none()).then(|| {
         format!(
             "the stores of servers {} are missing, and may have the newest data; start these servers with their \
              volumes. Only if those are lost, request $JS.API.META.RESCUE, which can lose acknowledged messages",
@@ -58,41 +60,82 @@ pub(super) fn rollback_problem(cx: &Context, member: &Member, peers: &Peers) -> 
     })
 }
 
-/// Whether such a group can restart from this server's catalogue without any loss.
-pub(super) fn must_rescue(cx: &Context, member: &Member, peers: &Peers) -> bool {
-    let Member { group, identity, .. } = member;
-    let (view, servers) = (group.view(), &group.catalogue.servers);
-    let Some(membership) = view.membership.filter(|_| view.leader().is_none()) else { return false };
-    let electorate = servers.electorate();
-    if cx.shared.settings.load().cluster_id.is_some()
-        || group.is_catalogue_suspect
-        || electorate.iter().all(|server| server.node != identity.node)
-        || peers.heard().any(|peer| peer.hello.leads_meta || peer.hello.pinned_cluster.is_some())
-    {
-        return false;
+/// Why such a group may restart from this server's catalogue, as a line for the server log.
+pub(super) fn rescue_reason(cx: &Context, member: &Member, peers: &Peers) -> Option<&'static str> {
+    let (view, servers) = (member.group.view(), &member.group.catalogue.servers);
+    let membership = view.membership.filter(|_| view.leader().is_none())?;
+    if member.group.is_catalogue_suspect || peers.heard().any(|peer| peer.hello.leads_meta) {
+        return None;
     }
-    let replaced = servers.iter().filter(|server| server.state == ServerState::Replaced);
-    let mut lost = Vec::from_iter(replaced.map(|server| server.node));
-    // A replica that has given up its id reports term zero.
-    let mut intact = vec![identity.node];
-    for server in electorate.into_iter().filter(|server| server.node != identity.node) {
-        let Some(Peer { hello, .. }) = only_process(cx, peers, server) else { return false };
-        if hello.profile.store == server.profile.store {
-            if (hello.meta_log, server.node) > (group.log_end(), identity.node) {
-                return false;
-            }
-            intact.extend((hello.meta_log.0 > 0).then_some(server.node));
-        } else if hello.cluster == 0 && !hello.is_populated {
-            lost.push(server.node);
-        } else {
-            return false;
-        }
-    }
+    let Stores { intact, lost } = Stores::survey(cx, member, peers)?;
     let has_half = |nodes: &[NodeId], voters: &[PeerId]| {
         2 * voters.iter().filter(|voter| nodes.contains(&voter.node())).count() >= voters.len()
     };
-    let mut sets = [&membership.voters, &membership.outgoing].into_iter().filter(|voters| !voters.is_empty());
-    sets.clone().any(|voters| has_half(&lost, voters)) && sets.all(|voters| has_half(&intact, voters))
+    let sets = [&membership.voters, &membership.outgoing].into_iter().filter(|voters| !voters.is_empty());
+    if !sets.clone().any(|voters| has_half(&lost, voters)) {
+        return None;
+    }
+    let mut others = sets.clone().flatten().map(|voter| voter.node()).filter(|node| !intact.contains(node));
+    let settings = cx.shared.settings.load();
+    let is_pinned =
+        settings.cluster_id.is_some() || peers.heard().any(|peer| peer.hello.pinned_cluster.is_some());
+    let cannot_return = |node| {
+        let replacement = servers.get(node).and_then(|server| only_process(cx, peers, server));
+        settings.is_ephemeral
+            && lost.contains(&node)
+            && replacement.is_some_and(|peer| peer.hello.is_ephemeral)
+    };
+    let witnessed = peers.last_contacts.witnessed(servers);
+    if !is_pinned && sets.clone().all(|voters| has_half(&intact, voters)) {
+        Some(
+            "half of the meta group's voters have returned with empty stores; the others have the whole catalogue",
+        )
+    } else if others.clone().all(cannot_return) {
+        Some(
+            "the meta group has lost its majority with their ephemeral stores; changes that only those had are lost",
+        )
+    } else if !is_pinned && member.group.was_current() && others.all(|node| witnessed.contains(&node)) {
+        Some(
+            "most of the meta group's voters have returned with empty stores; this server was in contact until they \
+             went, so only changes of their last moments may be lost",
+        )
+    } else {
+        None
+    }
+}
+
+/// The stores of the servers that may vote.
+struct Stores {
+    intact: Vec<NodeId>,
+    /// Their servers run with empty stores.
+    lost: Vec<NodeId>,
+}
+
+impl Stores {
+    /// `None` unless all those servers are online, and this is the one with the longest log.
+    fn survey(cx: &Context, Member { group, identity, .. }: &Member, peers: &Peers) -> Option<Self> {
+        let servers = &group.catalogue.servers;
+        let (own, others): (Vec<_>, Vec<_>) =
+            servers.electorate().into_iter().partition(|server| server.node == identity.node);
+        let replaced = servers.iter().filter(|server| server.state == ServerState::Replaced);
+        let mut stores =
+            Self { intact: vec![own.first()?.node], lost: replaced.map(|server| server.node).collect() };
+        for server in others {
+            let hello = &only_process(cx, peers, server)?.hello;
+            if hello.profile.store == server.profile.store {
+                if (hello.meta_log, server.node) > (group.log_end(), identity.node) {
+                    return None;
+                }
+                // A replica that has given up its id reports term zero.
+                stores.intact.extend((hello.meta_log.0 > 0).then_some(server.node));
+            } else if hello.cluster == 0 && !hello.is_populated {
+                stores.lost.push(server.node);
+            } else {
+                return None;
+            }
+        }
+        Some(stores)
+    }
 }
 
 /// The process that runs under a server's name in its cluster, if there is just one and it has been connected for

@@ -52,6 +52,9 @@ pub(crate) struct Hello {
     pub(crate) leads_meta: bool,
     /// How good the sender's catalogue is for a rescue: last term and index of its log.
     pub(crate) meta_log: (u64, u64),
+    /// Its store ends with its pod or machine, so an earlier store under its name cannot return.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) is_ephemeral: bool,
     /// Its WAL has failed or stalled.
     pub(crate) is_unavailable: bool,
     /// It is shutting down and takes no leaderships.
@@ -189,7 +192,7 @@ pub(crate) enum Condition {
     /// The replica has lost data and needs a new id.
     Retired,
     /// The replica has no leader.
-    Stranded(Survivor),
+    Stranded(Box<Survivor>),
 }
 
 /// What a leaderless replica could contribute to a new epoch.
@@ -221,6 +224,9 @@ pub(crate) struct Survivor {
     /// The id that it had before its store went missing. It still has every entry that it acknowledged under that id.
     #[serde(default)]
     pub(crate) former_id: Option<ReplicaId>,
+    /// The replaced servers that it was in contact with until they went. Empty unless it was current then.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(crate) witnessed: Vec<NodeId>,
 }
 
 /// Sent by a stream's leader to the servers that have no replica.

@@ -79,7 +79,7 @@ impl Replica {
             self.former = Some(Box::new(Survivor {
                 former_id,
                 is_intact: false,
-                ..self.salvage.survivor(&self.local, &self.integrity, cx)
+                ..self.salvage.survivor(&self.local, &self.integrity, self.leadership.watch(), cx)
             }));
         }
         let Some(id) = own else { return self.retire(cx) };
@@ -303,9 +303,9 @@ impl Replica {
         } else if cx.raft.status(self.local.group)?.leader.is_none() || is_beyond_repair {
             let is_same_group = self.local.descriptor.epoch == assignment.epoch && !assignment.is_forked;
             let former = self.former.as_deref().filter(|_| is_same_group).cloned();
-            Condition::Stranded(
-                former.unwrap_or_else(|| self.salvage.survivor(&self.local, &self.integrity, cx)),
-            )
+            Condition::Stranded(Box::new(former.unwrap_or_else(|| {
+                self.salvage.survivor(&self.local, &self.integrity, self.leadership.watch(), cx)
+            })))
         } else if self.local.stage().is_leader()
             && cx.raft.is_settled(self.local.group)
             && !self.integrity.holds_scale_down()

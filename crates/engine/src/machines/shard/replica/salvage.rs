@@ -7,6 +7,7 @@ use multiraft::{Entry, HardState, Position};
 
 use super::condition::StoreCondition;
 use super::integrity::Integrity;
+use super::leadership::LeaderWatch;
 use super::local::Local;
 use super::stage::Stage;
 use crate::catalogue::ReplicaId;
@@ -91,7 +92,13 @@ impl Salvage {
     }
 
     /// What the copy and these entries could contribute to a new epoch.
-    pub(super) fn survivor(&self, local: &Local, integrity: &Integrity, cx: &Context) -> Survivor {
+    pub(super) fn survivor(
+        &self,
+        local: &Local,
+        integrity: &Integrity,
+        watch: &LeaderWatch,
+        cx: &Context,
+    ) -> Survivor {
         let status = cx.raft.status(local.group).filter(|_| local.is_readable());
         let held = cx
             .raft
@@ -113,6 +120,11 @@ impl Salvage {
             last_message: is_applied
                 .then(|| (state.last_sequence, state.last_timestamp.map_or(0, |time| time.0))),
             former_id: None,
+            witnessed: if status.is_some_and(|own| watch.was_current_at(own.last)) {
+                view.witnessed.clone()
+            } else {
+                Vec::new()
+            },
             reachable: replicas.iter().copied().filter(|id| view.is_online(id.node())).collect(),
             log: has_data.then_some((local.descriptor.epoch, term, index)),
             held_log: held.map(|held| (local.descriptor.epoch, held.last_term, held.last)),

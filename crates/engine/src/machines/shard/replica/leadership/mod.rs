@@ -16,7 +16,7 @@ use crate::machines::shard::context::Context;
 use crate::peer::cluster::{GroupView, Succession};
 use crate::peer::frame::{StreamFrame, StreamSample};
 use crate::planning::leadership::{BalanceRequest, Reason, Situation, plan};
-use leader_watch::LeaderWatch;
+pub(super) use leader_watch::LeaderWatch;
 
 /// Why a leader reviews its leadership.
 #[derive(Debug, Clone, Copy)]
