@@ -132,3 +132,28 @@ fn a_crash_sends_no_status_for_a_pull_that_has_long_finished() {
     bed.kill(1);
     assert_eq!(outcome(&mut bed, pull), ["x"]);
 }
+
+#[test]
+fn every_direct_get_is_answered_once_while_the_leader_steps_down_or_stops() {
+    for stops in [false, true] {
+        let mut bed = Testbed::new(3);
+        bed.create_stream("S", 3, json!({"allow_direct": true}));
+        bed.move_leader("S", 1);
+        bed.publish(0, "S", 1);
+        bed.run_for(SECOND);
+        if stops {
+            bed.engine(1).hand_over();
+        } else {
+            bed.send_api(0, ACCOUNT, "STREAM.LEADER.STEPDOWN.S", "");
+        }
+        let gets = Vec::from_iter((0..300).map(|_| {
+            bed.run_for(MILLISECOND);
+            bed.send_api(1, ACCOUNT, "DIRECT.GET.S.S.data", "")
+        }));
+        assert_ne!(bed.leader("S"), Some(1));
+        for (number, get) in gets.into_iter().enumerate() {
+            let bodies = bed.answers(get).iter().map(|answer| text(&answer.message.body));
+            assert_eq!(Vec::from_iter(bodies), ["x"], "get {number}; stops: {stops}");
+        }
+    }
+}

@@ -18,13 +18,13 @@ use super::stage::Stage;
 use crate::base::host::Lane;
 use crate::base::message::{Inbound, Outbound};
 use crate::machines::shard::context::Context;
+use crate::machines::shard::direct_get::{self, NO_LEADER};
 use crate::peer::frame::StreamFrame;
 
 /// A follower answers until its answers in one turn exceed this size. The leader queues further gets.
 const TURN_BYTES: usize = 1 << 20;
 /// Maintenance rounds for which the leader's word counts that a mirror is current. It is repeated each round.
 const MIRROR_ROUNDS: u8 = 3;
-const NO_LEADER: &[u8] = b"NATS/1.0 503 Stream Offline\r\n\r\n";
 
 #[derive(Default)]
 pub(super) struct ReplicaReads {
@@ -49,8 +49,7 @@ impl ReplicaReads {
             return Some(get);
         }
         let (reply, account) = (get.reply.as_deref()?, &local.account.name);
-        let frame = StreamFrame::DirectGet { lengths: [get.subject.len(), reply.len()] };
-        let data = [&get.subject, reply, &get.payload].concat();
+        let (frame, data) = direct_get::forwarded(&get)?;
         // On the account's connection, the get stays behind the subscription to its reply subject.
         if !leader.is_some_and(|leader| cx.send((local.group, leader), Lane::Account(account), frame, &data))
         {

@@ -57,7 +57,9 @@ impl Replica {
             // Clients should hear at once that nobody will serve them.
             if !loses_quorum_with_this_server(&self.local, cx) {
                 let clients = self.local.call(cx, Stream::export_handover);
-                self.clients.courier(&self.local).export(cx, clients);
+                if !clients.is_empty() || self.local.asset.config.allow_direct {
+                    self.clients.courier(&self.local).export(cx, clients);
+                }
                 self.pull_inboxes.hand_over(cx, &self.local.asset);
             }
             self.propose(cx);

@@ -5,8 +5,8 @@
 //! time, so they are imported at most once. Unless a leader confirms the import in time, the requests end with
 //! `409 Leadership Change`, as they do in an unplanned change.
 //!
-//! The old leader also stays subscribed to pulls and acks until shortly after the confirmation, and relays them, so
-//! that they always have a responder.
+//! The old leader also stays subscribed to pulls, acks and direct gets until shortly after the confirmation, and relays
+//! them, so that they always have a responder.
 //!
 //! Followers take a consumer's `last_active` from the log, and likewise `delivered` and `ack_floor` where a
 //! filter or a purge has moved them past the last delivery. These values survive a failover. They are not in
@@ -26,6 +26,7 @@ use crate::base::host::Lane;
 use crate::base::message::{Inbound, Outbound};
 use crate::catalogue::ReplicaId;
 use crate::machines::shard::context::{Context, Phase};
+use crate::machines::shard::direct_get::NO_LEADER;
 use crate::peer::frame::{HandoverFrame, StreamFrame};
 use crate::runtime::input::ClientInput;
 
@@ -91,11 +92,8 @@ pub(in crate::machines::shard) struct Courier<'a> {
 }
 
 impl Courier<'_> {
-    /// Keeps the clients of a leader that stops serving.
+    /// Keeps the clients of a leader that stops serving, and begins to relay.
     pub(crate) fn export(&mut self, cx: &mut Context, clients: Bytes) {
-        if clients.is_empty() {
-            return;
-        }
         self.cancel_export(cx);
         let offer = Offer::Due { after_term: cx.raft.status(self.group).map_or(0, |status| status.term) };
         self.handover.export = Some(Box::new(Export {
@@ -107,28 +105,30 @@ impl Courier<'_> {
         cx.shared.counters.handovers.fetch_add(1, Relaxed);
     }
 
-    /// Passes a pull or an ack to the next leader, or keeps it until there is one. Outside a handover it is dropped.
+    /// Passes a pull, an ack or a direct get to the next leader, or keeps it until there is one. Outside a handover it is dropped.
     pub(crate) fn relay(&mut self, cx: &mut Context, input: ClientInput) {
         let Some(export) = &mut self.handover.export else { return };
         if let Offer::Accepted { by } = export.offer {
             self.forward(cx, by, input);
         } else if let Some(input) = export.relay.hold(input) {
-            self.refuse_pull(cx, input);
+            self.refuse(cx, input);
         }
     }
 
     fn forward(&self, cx: &mut Context, to: NodeId, input: ClientInput) {
         if let Some((frame, data)) = relay::encode(input) {
             // This lane never repeats a frame.
-            let frame = StreamFrame::Handover(HandoverFrame::Relay(frame));
             cx.send((self.group, to), Lane::Account(self.account), frame, &data);
         }
     }
 
-    fn refuse_pull(&self, cx: &mut Context, input: ClientInput) {
-        if let ClientInput::Pull(Inbound { reply: Some(reply), .. }) = input {
-            cx.outgoing.send(self.account, &Outbound::new(&reply, LEADERSHIP_CHANGE, b""));
-        }
+    fn refuse(&self, cx: &mut Context, input: ClientInput) {
+        let (reply, status) = match input {
+            ClientInput::Pull(Inbound { reply: Some(reply), .. }) => (reply, LEADERSHIP_CHANGE),
+            ClientInput::DirectGet(Inbound { reply: Some(reply), .. }) => (reply, NO_LEADER),
+            _ => return,
+        };
+        cx.outgoing.send(self.account, &Outbound::new(&reply, status, b""));
     }
 
     /// Gives up the pending clients of a replica that leaves its group.
@@ -235,7 +235,13 @@ impl Courier<'_> {
     /// Ends the export, and the pull requests that are still in it.
     fn cancel_export(&mut self, cx: &mut Context) {
         let Some(mut export) = self.handover.take_export(cx) else { return };
-        export.relay.take().into_iter().for_each(|input| self.refuse_pull(cx, input));
+        for input in export.relay.take() {
+            match input {
+                // Like any follower without a leader, this replica answers from what it has.
+                ClientInput::DirectGet(_) => cx.shared.post(self.group, input),
+                _ => self.refuse(cx, input),
+            }
+        }
         let mut effects = Effects::default();
         if let Err(error) = cancel_handover(&mut effects, &export.clients) {
             tracing::warn!("JetStream cannot end the pull requests of group {}: {error}", self.group);

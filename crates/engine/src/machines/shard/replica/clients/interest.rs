@@ -79,7 +79,7 @@ pub(in crate::machines::shard) struct Subscriber<'a> {
     pub(super) is_serving: bool,
     /// It finishes its work before a handover.
     pub(super) is_draining: bool,
-    /// It takes pulls and acks for its successor.
+    /// It takes pulls, acks and direct gets for its successor.
     pub(super) is_relaying: bool,
     /// It is a current follower of a group that has had no leader for a while.
     pub(super) is_standby: bool,
@@ -109,7 +109,8 @@ impl Subscriber<'_> {
         if !shared.config.clustered {
             return;
         }
-        let mut api = direct_subjects(shared, (is_serving && config.allow_direct).then_some(&config.name));
+        let takes_gets = (is_serving || self.is_relaying) && config.allow_direct;
+        let mut api = direct_subjects(shared, takes_gets.then_some(&config.name));
         if let Some(prefix) = api_prefixes(shared).nth(1) {
             let buckets =
                 subjects.iter().filter(|subject| BUCKETS.iter().any(|start| subject.starts_with(start)));

@@ -149,7 +149,7 @@ impl Clients {
         }
     }
 
-    /// Whether it takes pulls and acks although it is handing over. A successor of an older version would not
+    /// Whether it takes pulls, acks and direct gets although it is handing over. A successor of an older version would not
     /// share their queue group.
     fn takes_input_for_successor(&self, local: &Local, cx: &Context) -> bool {
         let is_draining = matches!(local.stage(), Stage::Draining { .. }) && local.stream.is_leading();

@@ -1,11 +1,12 @@
-//! The pulls and acks that reach a former leader before clients can reach its successor.
+//! The pulls, acks and direct gets that reach a former leader before clients can reach its successor.
 
 use bytes::Bytes;
 use jetstream::consumer::AckTokens;
 
 use crate::base::mailbox::Weighted;
 use crate::base::message::{Ack, Inbound};
-use crate::peer::frame::RelayFrame;
+use crate::machines::shard::direct_get;
+use crate::peer::frame::{HandoverFrame, RelayFrame, StreamFrame};
 use crate::runtime::input::ClientInput;
 
 /// Most memory for the input that waits for one new leader.
@@ -34,20 +35,22 @@ impl Relay {
     }
 }
 
-/// The frame and data that carry a pull or an ack.
-pub(super) fn encode(input: ClientInput) -> Option<(RelayFrame, Vec<u8>)> {
+/// The frame and data that carry such input.
+pub(super) fn encode(input: ClientInput) -> Option<(StreamFrame, Vec<u8>)> {
+    let relayed = |frame| StreamFrame::Handover(HandoverFrame::Relay(frame));
     match input {
         ClientInput::Pull(Inbound { subject, reply: Some(reply), headers, payload }) => {
             let lengths = [subject.len(), reply.len(), headers.len()];
-            Some((RelayFrame::Pull { lengths }, [subject, reply, headers, payload].concat()))
+            Some((relayed(RelayFrame::Pull { lengths }), [subject, reply, headers, payload].concat()))
         }
         ClientInput::Ack(Ack { consumer, tokens, reply, body }) => {
             let timestamp = tokens.timestamp;
             let tokens = [tokens.deliveries, tokens.stream_sequence, tokens.consumer_sequence];
             let frame =
                 RelayFrame::Ack { consumer, tokens, timestamp, reply_length: reply.as_ref().map(Bytes::len) };
-            Some((frame, [reply.unwrap_or_default(), body].concat()))
+            Some((relayed(frame), [reply.unwrap_or_default(), body].concat()))
         }
+        ClientInput::DirectGet(get) => direct_get::forwarded(&get),
         _ => None,
     }
 }
