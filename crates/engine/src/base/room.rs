@@ -7,6 +7,7 @@
 //! room.
 
 use api::jetstream::stream::Storage;
+use jetstream::Stream;
 use serde::{Deserialize, Serialize};
 
 /// Bytes of messages, for each storage type.
@@ -33,5 +34,33 @@ impl Room {
             Storage::File => self.file,
             Storage::Memory => self.memory,
         }
+    }
+}
+
+/// What one replica of a stream takes on its server.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Footprint {
+    /// The bytes of its messages, which count against the limit of its storage type.
+    pub(crate) bytes: u64,
+    /// The bytes that count against the memory budget.
+    pub(crate) memory: u64,
+}
+
+impl Footprint {
+    pub(crate) fn of(stream: &Stream) -> Self {
+        Self { bytes: stream.state().bytes, memory: stream.memory_bytes() }
+    }
+
+    /// What it takes beyond a copy that is partly there.
+    pub(crate) fn beyond(self, present: Self) -> Self {
+        Self {
+            bytes: self.bytes.saturating_sub(present.bytes),
+            memory: self.memory.saturating_sub(present.memory),
+        }
+    }
+
+    /// Its memory with room for the copies of indexes that checkpoints and catch-ups make.
+    pub(crate) fn memory_with_copies(self, storage: Storage) -> u64 {
+        self.memory.saturating_add(if storage == Storage::File { self.memory / 2 } else { 0 })
     }
 }

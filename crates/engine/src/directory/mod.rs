@@ -20,6 +20,7 @@ use jetstream::limits::{AccountLimits, AccountUsage, Limits, REPLICAS_MAX, TierL
 use multiraft::{GroupId, NodeId};
 use parking_lot::{Mutex, RwLock};
 
+use crate::base::room::Footprint;
 use crate::catalogue::Asset;
 use quota::AccountRequests;
 
@@ -51,6 +52,8 @@ pub struct StreamEntry {
     pub consumers: RwLock<HashMap<Box<str>, ConsumerEntry>>,
     /// Its consumers by tier as its leader reported them. It counts only without a local replica.
     pub(crate) reported_consumers: Mutex<ConsumersByTier>,
+    /// The size of a complete replica, as the local one has it or as its leader reported it.
+    pub(crate) footprint: Mutex<Footprint>,
     pub(crate) asset: ArcSwap<Asset>,
     /// The leader as the local replica knows it; zero for none.
     leader: AtomicU32,
@@ -216,6 +219,7 @@ impl AccountEntry {
             group: asset.group,
             consumers: RwLock::default(),
             reported_consumers: Mutex::default(),
+            footprint: Mutex::default(),
             asset: ArcSwap::new(Arc::clone(asset)),
             leader: AtomicU32::new(0),
             tenure: AtomicU32::new(0),

@@ -90,6 +90,9 @@ pub struct ServerView {
     pub(crate) memory_used: u64,
     pub(crate) storage_used: u64,
     pub(crate) disk: DiskState,
+    /// The bytes of messages and the memory that it can give to new replicas.
+    pub(crate) room: Room,
+    pub(crate) memory_room: Option<u64>,
     /// The local usage at which it is full, if it has stored as much as this server since its last heartbeat.
     pub(crate) full_at: Room,
     /// Present if it has rebalancing enabled.

@@ -27,6 +27,10 @@ pub(crate) struct Candidate<'a> {
     pub(crate) lacks_disk: bool,
     /// Bytes of the stream's storage type that are neither reserved nor used.
     pub(crate) available: u64,
+    /// It has no room for the messages that the stream has.
+    pub(crate) lacks_storage: bool,
+    /// It has no memory for the stream.
+    pub(crate) lacks_memory: bool,
     pub(crate) load: Load,
 }
 
@@ -44,6 +48,7 @@ enum Reason {
     Offline,
     ExcludeTag,
     Storage,
+    Memory,
     NotUnique,
     TooManyAssets,
     MissingTag(String),
@@ -139,8 +144,12 @@ pub(crate) fn select(
             Reason::ExcludeTag
         } else if let Some(reason) = placement.and_then(|own| tag_mismatch(&own.tags, server.tags)) {
             reason
-        } else if u64::try_from(config.max_bytes).is_ok_and(|bytes| bytes > server.available) {
+        } else if server.lacks_storage
+            || u64::try_from(config.max_bytes).is_ok_and(|bytes| bytes > server.available)
+        {
             Reason::Storage
+        } else if server.lacks_memory {
+            Reason::Memory
         } else if wanted > 1 && is_full {
             Reason::TooManyAssets
         } else if unique
@@ -170,6 +179,7 @@ fn no_peers(reasons: &BTreeSet<Reason>) -> ApiError {
             Reason::Offline => text.push_str(", peer offline"),
             Reason::ExcludeTag => text.push_str(", exclude tag set"),
             Reason::Storage => text.push_str(", insufficient storage"),
+            Reason::Memory => text.push_str(", insufficient memory"),
             Reason::NotUnique => text.push_str(", server tag not unique"),
             Reason::TooManyAssets => text.push_str(", miscellaneous issue"),
             Reason::MissingTag(tag) => missing.push(tag.as_str()),

@@ -8,6 +8,7 @@ pub(crate) mod input;
 pub(crate) mod kept_copies;
 pub(crate) mod raft_network;
 pub(crate) mod relayed_answer;
+pub(crate) mod reservations;
 pub(crate) mod shards;
 pub(crate) mod shared;
 pub(crate) mod timeouts;

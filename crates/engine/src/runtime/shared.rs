@@ -38,6 +38,7 @@ use crate::runtime::input::{
 };
 use crate::runtime::kept_copies::KeptCopies;
 use crate::runtime::relayed_answer::RelayedAnswer;
+use crate::runtime::reservations::Reservations;
 use crate::runtime::shards::Shards;
 use crate::storage::discard::{Discarded, Evidence, discard};
 use crate::storage::draft::Isolated;
@@ -89,6 +90,7 @@ pub(crate) struct Shared {
     pub(crate) cluster: ArcSwap<ClusterView>,
     pub(crate) active_version: Arc<ActiveVersion>,
     pub(crate) kept_copies: KeptCopies,
+    pub(crate) reservations: Reservations,
     pub(crate) health: Arc<Health>,
     pub(crate) usage: Arc<ServerUsage>,
     pub(crate) memory: WorkingMemory,
@@ -162,6 +164,7 @@ impl Shared {
             config,
             health,
             kept_copies: KeptCopies::default(),
+            reservations: Reservations::default(),
             memory: WorkingMemory::default(),
         }
     }

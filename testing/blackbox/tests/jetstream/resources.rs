@@ -263,10 +263,39 @@ async fn a_purge_reaches_a_follower_whose_disk_is_full() {
     let replicas = cluster.await_replicas(0, "S").await;
     volume.fill();
     publish(&mut js, "S", 2 * MIB).await;
-    cluster.servers()[2].await_log("No space left on device").await;
+    cluster.servers()[2].await_log("waits for room on this server").await;
     cluster.api(0, "STREAM.PURGE.S", &Value::Null).await;
     cluster.await_healthy().await;
     cluster.assert_same_digest("S", &replicas).await;
+}
+
+#[tokio::test]
+async fn a_compressed_stream_gets_a_replica_on_a_volume_that_is_smaller_than_its_messages() {
+    let Some(volume) = target().is_myelin().then(|| Volume::mount(32)).flatten() else { return };
+    let small =
+        format!("jetstream {{ store_dir: \"{}\", max_file_store: 100MB }}\n", volume.path().display());
+    let config = |at| {
+        if at == 2 {
+            format!("{small}{ACCOUNTS}")
+        } else {
+            format!("{}{ACCOUNTS}server_tags: large", jetstream_cluster::CONFIG)
+        }
+    };
+    let cluster = JetStreamCluster::start_with(&target(), 3, config).await;
+    let stream = json!({"name": "S", "compression": "s2", "placement": {"tags": ["large"]}});
+    cluster.api(0, "STREAM.CREATE.S", &stream).await;
+    let mut js = JetStream::connect(&cluster.servers()[0]).await;
+    for _ in 0..72 {
+        js.publish("S", &"x".repeat(MIB as usize / 2)).await;
+    }
+    let meta_leader = cluster.meta_leader(0).await;
+    eventually("the meta leader knows the size", async || {
+        let info = cluster.api(meta_leader, "INFO", &Value::Null).await;
+        info["storage"].as_u64().filter(|bytes| *bytes >= 36 * MIB)
+    })
+    .await;
+    cluster.api(0, "STREAM.UPDATE.S", &json!({"name": "S", "compression": "s2", "num_replicas": 3})).await;
+    assert_eq!(cluster.await_replicas(0, "S").await.len(), 3);
 }
 
 #[tokio::test]

@@ -14,6 +14,7 @@ mod ordering;
 mod rebalancing;
 mod replica_reads;
 mod resources;
+mod room;
 mod shard;
 mod transport;
 mod wiped_majority;

@@ -332,7 +332,7 @@ impl Planner<'_> {
         // Tags that no server of the stream's cluster has take the whole stream to another one.
         let next = self.move_off(asset, &config, node).or_else(|error| {
             let nodes = self
-                .select_elsewhere(&config, self.home(asset), Unplaced::default())
+                .select_elsewhere(Some(asset), &config, self.home(asset), Unplaced::default())
                 .ok()
                 .filter(|_| has_new_tags);
             nodes.map(|nodes| self.retarget(asset, &nodes)).ok_or(error)

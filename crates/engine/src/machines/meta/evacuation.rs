@@ -70,7 +70,7 @@ impl Planner<'_> {
         node: NodeId,
     ) -> Result<Assignment, ApiError> {
         let kept = others(asset, node);
-        let nodes = self.select(config, kept.clone(), self.home(asset))?;
+        let nodes = self.select(Some(asset), config, kept.clone(), self.home(asset))?;
         if !nodes.iter().all(|node| kept.contains(node) || self.view.is_online(*node)) {
             return Err(ErrorCode::CLUSTER_NO_PEERS.because("no suitable peers for placement, peer offline"));
         }

@@ -151,7 +151,7 @@ pub(super) fn heal(leader: &mut Leader, cx: &mut Context, meta: &mut MetaGroup) 
         let mut config = (*asset.config).clone();
         while (nodes.len() as i64) < asset.config.num_replicas {
             config.num_replicas = nodes.len() as i64 + 1;
-            match planner.select(&config, nodes.clone(), planner.home(&asset)) {
+            match planner.select(Some(&asset), &config, nodes.clone(), planner.home(&asset)) {
                 Ok(more)
                     if more.starts_with(&nodes)
                         && more.last().is_some_and(|node| planner.view.is_online(*node)) =>

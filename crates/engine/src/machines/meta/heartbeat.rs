@@ -3,6 +3,7 @@
 use std::sync::atomic::Ordering::Relaxed;
 
 use api::jetstream::stream::Storage;
+use budget::Purpose;
 
 use super::admission::Admissions;
 use super::cluster_time::{self, ClusterTime};
@@ -24,6 +25,8 @@ use crate::runtime::shared::Shared;
 pub(super) const HEARTBEAT_TICKS: u64 = 3;
 /// Rebalancing leaves one part in this many of a server's limits free, so that the streams can grow.
 const HEADROOM_PART: u64 = 5;
+/// New replicas leave one part in this many of the memory budget to clients.
+const MEMORY_RESERVE_PART: u64 = 8;
 /// Space for the WAL, unwritten blocks and the margin of a full volume, in WAL segments.
 const OVERHEAD_SEGMENTS: u64 = 12;
 
@@ -37,6 +40,13 @@ fn room(shared: &Shared, storage: Storage) -> u64 {
     // The WAL takes a second copy of each message, until it has reached its size.
     let free = shared.wal.volume_free.load(Relaxed);
     allowed.min(free.saturating_sub(OVERHEAD_SEGMENTS * shared.config.wal.segment_bytes).max(free / 3))
+}
+
+/// The memory that new replicas may take, including the copies of their indexes.
+fn memory_room(shared: &Shared) -> u64 {
+    let (budget, memory) = (shared.settings.load().limits.memory_budget, &shared.usage.memory);
+    let copies = memory.charged.state().saturating_sub(memory.charged.get(Purpose::MemoryStreams)) / 2;
+    memory.free(budget).saturating_sub(copies).saturating_sub(budget / MEMORY_RESERVE_PART)
 }
 
 /// The bytes that rebalancing may add to this server.
@@ -111,6 +121,7 @@ pub(super) fn own_hello(cx: &Context, member: &Member, peers: &Peers, watchdog: 
         clock: None,
         disk: shared.disk_state(),
         room: Room::new(|storage| room(shared, storage)),
+        memory_room: Some(memory_room(shared)),
         rebalancing: settings.rebalance.map(|settings| Offer {
             settings,
             file_room: rebalancing_room(shared, Storage::File),

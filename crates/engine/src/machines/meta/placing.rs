@@ -4,11 +4,13 @@ use std::sync::Arc;
 
 use api::ApiError;
 use api::error::jetstream::ErrorCode;
-use api::jetstream::stream::{Storage, StreamConfig};
+use api::jetstream::stream::{Compression, Storage, StreamConfig};
 use multiraft::NodeId;
 
 use super::decide::Planner;
+use crate::base::room::Footprint;
 use crate::catalogue::{Asset, Assignment, Server};
+use crate::directory::StreamEntry;
 use crate::planning::location::Location;
 use crate::planning::placement::{self, Candidate, Rules, Unplaced};
 
@@ -45,9 +47,20 @@ impl Planner<'_> {
         self.catalogue.servers.active().filter(move |server| self.cluster_of(server.node) == cluster)
     }
 
-    /// Extends `kept` to the stream's replica count, in the cluster that its placement names or else in `home`.
+    fn entry(&self, asset: &Asset) -> Option<Arc<StreamEntry>> {
+        self.shared.directory.entry(&asset.account)?.stream(asset.config.name.as_bytes())
+    }
+
+    /// What a new replica of the stream would take.
+    pub(super) fn footprint(&self, asset: &Asset) -> Footprint {
+        self.entry(asset).map(|entry| *entry.footprint.lock()).unwrap_or_default()
+    }
+
+    /// Extends `kept` to the stream's replica count, in the cluster that its placement names or else in `home`. The
+    /// data of an `existing` stream has to fit on its new servers.
     pub(super) fn select(
         &self,
+        existing: Option<&Asset>,
         config: &StreamConfig,
         mut kept: Vec<NodeId>,
         home: &str,
@@ -59,12 +72,15 @@ impl Planner<'_> {
         let servers = self.servers_in(cluster);
         let usable =
             servers.filter(|server| kept.contains(&server.node) || !self.avoided.contains(&server.node));
+        let footprint = existing.map(|asset| self.footprint(asset)).unwrap_or_default();
         let candidates = usable.map(|server| {
             let (node, load) = (server.node, self.catalogue.load(server.node));
             let live = self.view.servers.get(&node);
             let used = live.map_or(0, |live| {
                 if config.storage == Storage::Memory { live.memory_used } else { live.storage_used }
             });
+            let new =
+                live.filter(|_| existing.is_some_and(|asset| asset.assignment.replica_on(node).is_none()));
             Candidate {
                 node,
                 tags: &server.profile.tags,
@@ -75,6 +91,13 @@ impl Planner<'_> {
                     .profile
                     .bytes_max(config.storage)
                     .saturating_sub(used.max(load.reserved(config.storage))),
+                // The room includes the volume's free space, and the size of compressed files is not known.
+                lacks_storage: new
+                    .filter(|_| config.compression == Compression::None)
+                    .is_some_and(|live| footprint.bytes > live.room.get(config.storage)),
+                lacks_memory: new
+                    .and_then(|live| live.memory_room)
+                    .is_some_and(|room| footprint.memory_with_copies(config.storage) > room),
                 load,
             }
         });
@@ -95,6 +118,7 @@ impl Planner<'_> {
     /// Leafnodes take part only if the placement asks for a tag. The error adds each cluster's reasons to `unplaced`.
     pub(super) fn select_elsewhere(
         &self,
+        existing: Option<&Asset>,
         config: &StreamConfig,
         home: &str,
         mut unplaced: Unplaced,
@@ -109,7 +133,7 @@ impl Planner<'_> {
             let cluster = self.cluster_of(server.node);
             if !tried.contains(&cluster) {
                 tried.push(cluster);
-                match self.select(config, Vec::new(), cluster) {
+                match self.select(existing, config, Vec::new(), cluster) {
                     Ok(nodes) => return Ok(nodes),
                     Err(other) => unplaced.merge(other),
                 }
@@ -124,7 +148,7 @@ impl Planner<'_> {
         self.servers_in(home)
             .next()
             .is_none()
-            .then(|| self.select_elsewhere(&asset.config, home, Unplaced::default()).ok())?
+            .then(|| self.select_elsewhere(Some(asset), &asset.config, home, Unplaced::default()).ok())?
     }
 
     /// New servers for the streams that have replicas outside their cluster, as after the rescue of a move.
@@ -136,7 +160,8 @@ impl Planner<'_> {
             let (config, nodes) = (&asset.config, asset.assignment.target_nodes());
             let home = named_cluster(config).unwrap_or_else(|| self.home(asset));
             let is_stray = |node: &NodeId| self.view.is_online(*node) && self.cluster_of(*node) != home;
-            let nodes = nodes.iter().any(is_stray).then(|| self.select(config, nodes, home).ok())??;
+            let nodes =
+                nodes.iter().any(is_stray).then(|| self.select(Some(asset), config, nodes, home).ok())??;
             nodes.iter().all(|node| self.view.is_online(*node)).then(|| (Arc::clone(asset), nodes))
         };
         self.catalogue.all().filter(|asset| asset.assignment.is_settled).filter_map(regroup).collect()
@@ -154,9 +179,9 @@ impl Planner<'_> {
             return Ok(vec![self.view.node]);
         }
         let home = self.cluster_of(origin);
-        let mut nodes = match self.select(config, Vec::new(), home) {
+        let mut nodes = match self.select(None, config, Vec::new(), home) {
             Err(unplaced) if may_wait && unplaced.lacks_servers => return Err(unplaced),
-            selected => selected.or_else(|unplaced| self.select_elsewhere(config, home, unplaced))?,
+            selected => selected.or_else(|unplaced| self.select_elsewhere(None, config, home, unplaced))?,
         };
         nodes.sort_by_key(|node| {
             (!self.view.is_online(*node), self.lacks_disk(config, *node), self.catalogue.load(*node).founded)
@@ -188,7 +213,15 @@ impl Planner<'_> {
         self.check_growth(asset, config)?;
         let is_scale = config.num_replicas != old.num_replicas;
         let is_move = config.placement.is_some() && config.placement != old.placement;
-        let is_moving = assignment.requested_origin().map(|origin| origin.placement != old.placement);
+        let origin = assignment.requested_origin();
+        let scaled_from = origin.filter(|origin| origin.num_replicas != old.num_replicas);
+        if scaled_from.is_some_and(|origin| {
+            (origin.num_replicas, &origin.placement) == (config.num_replicas, &config.placement)
+        }) {
+            return Ok(assignment.revert());
+        }
+        // A scale may also have removed the placement.
+        let is_moving = origin.map(|origin| origin.placement != old.placement && scaled_from.is_none());
         match (is_move, is_scale, is_moving) {
             (false, false, _) => return Ok(None),
             (true, true, _) => return Err(ErrorCode::STREAM_MOVE_AND_SCALE.into()),
@@ -203,17 +236,13 @@ impl Planner<'_> {
                 placement::matches_tags(config.placement.as_ref(), &server.profile.tags)
             })
         });
-        let entry = self
-            .shared
-            .directory
-            .entry(&asset.account)
-            .and_then(|account| account.stream(old.name.as_bytes()));
-        let leader = entry.and_then(|entry| entry.leader());
-        kept.sort_by_key(|node| (!self.view.is_online(*node), Some(*node) != leader));
+        let leader = self.entry(asset).and_then(|entry| entry.leader());
+        let is_pending = |node: &NodeId| origin.is_some_and(|origin| !origin.nodes.contains(node));
+        kept.sort_by_key(|node| (!self.view.is_online(*node), Some(*node) != leader, is_pending(node)));
         kept.truncate(usize::try_from(config.num_replicas).unwrap_or(1).max(1));
         let home = self.home(asset);
-        let nodes = match self.select(config, kept, home) {
-            Err(unplaced) if is_move => self.select_elsewhere(config, home, unplaced)?,
+        let nodes = match self.select(Some(asset), config, kept, home) {
+            Err(unplaced) if is_move => self.select_elsewhere(Some(asset), config, home, unplaced)?,
             selected => selected?,
         };
         let mut next = self.retarget(asset, &nodes);

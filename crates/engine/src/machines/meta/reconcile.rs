@@ -298,9 +298,12 @@ impl Streams {
     }
 
     pub(super) fn receive_usage(&mut self, usage: Vec<StreamUsage>) {
-        for StreamUsage { group, bytes, consumers, consumers_by_tier, dead_letter_writers } in usage {
+        for StreamUsage { group, bytes, footprint, consumers, consumers_by_tier, dead_letter_writers } in
+            usage
+        {
             let Some(known) = self.known.get_mut(&group).filter(|known| !known.is_hosted) else { continue };
             known.remote_usage = (bytes, consumers);
+            *known.entry.footprint.lock() = footprint;
             let own_tier = tier_index(known.entry.config().num_replicas);
             *known.entry.reported_consumers.lock() = consumers_by_tier
                 .unwrap_or_else(|| std::array::from_fn(|tier| if tier == own_tier { consumers } else { 0 }));

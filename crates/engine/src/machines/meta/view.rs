@@ -40,6 +40,8 @@ fn describe(hello: &Hello) -> ServerView {
         memory_used: hello.memory_used,
         storage_used: hello.storage_used,
         disk: hello.disk,
+        room: hello.room,
+        memory_room: hello.memory_room,
         rebalancing: hello.rebalancing,
         ..ServerView::default()
     }

@@ -2,8 +2,11 @@
 //!
 //! The replica marks its descriptor, describes what it has, installs the missing data in place, takes a
 //! checkpoint, and only then tells Raft. An interrupted session starts again and keeps the received messages.
+//! A snapshot that does not fit on this server is not installed, and the replica waits for room.
 
 use std::collections::BTreeMap;
+use std::sync::atomic::Ordering::Relaxed;
+use std::time::Duration;
 
 use bytes::Bytes;
 use jetstream::stream::transfer::Installed;
@@ -15,7 +18,9 @@ use super::replica::Replica;
 use super::replicas::Replicas;
 use super::sessions::{CatchUp, WINDOW_CHUNKS};
 use crate::base::host::Lane;
+use crate::base::room::Footprint;
 use crate::peer::frame::{SnapshotPoint, StreamFrame};
+use crate::runtime::reservations::{Reservation, Shortage};
 use crate::runtime::timeouts::ticks;
 
 /// Sessions that one shard runs at a time.
@@ -26,6 +31,10 @@ const STALL_ELECTION_TIMEOUTS: u32 = 3;
 const BACKOFF_DOUBLINGS_MAX: u32 = 2;
 /// Ticks between acknowledgements while a session waits for the disk.
 const KEEP_ALIVE_TICKS: u32 = 10;
+/// How often a replica without room asks for a snapshot all the same, because the stream may have shrunk.
+const ROOM_RETRY: Duration = Duration::from_secs(30);
+/// The WAL segments that a snapshot leaves free on the volume, below which leaders refuse messages.
+const MARGIN_SEGMENTS: u64 = 2;
 
 /// Starts sessions for waiting groups, up to the limit.
 pub(super) fn begin_sessions(replicas: &mut Replicas) {
@@ -39,7 +48,12 @@ pub(super) fn begin_sessions(replicas: &mut Replicas) {
 }
 
 fn begin_session(replica: &mut Replica, cx: &mut Context, leader: NodeId) {
-    if !replica.prepare_install(cx) {
+    let is_hopeless = |(size, since): &(Footprint, Duration)| {
+        cx.now.monotonic < *since + ROOM_RETRY && reserve(replica, cx, *size).is_err()
+    };
+    if cx.catch_ups.without_room.get(&replica.local.group).is_some_and(is_hopeless)
+        || !replica.prepare_install(cx)
+    {
         return;
     }
     let id = cx.shared.host.random();
@@ -47,6 +61,7 @@ fn begin_session(replica: &mut Replica, cx: &mut Context, leader: NodeId) {
         id,
         leader,
         point: None,
+        reservation: None,
         next: 0,
         received: BTreeMap::new(),
         is_complete: false,
@@ -112,9 +127,46 @@ pub(super) fn advance(replicas: &mut Replicas, group: GroupId) {
     }
 }
 
+/// Reserves what the replica lacks of a snapshot of this size.
+fn reserve(replica: &Replica, cx: &Context, size: Footprint) -> Result<Reservation, Shortage> {
+    let (shared, local) = (&cx.shared, &replica.local);
+    let margin = MARGIN_SEGMENTS * shared.config.wal.segment_bytes;
+    let is_measured = shared.config.reserve.is_some();
+    let free =
+        if is_measured { shared.wal.volume_free.load(Relaxed).saturating_sub(margin) } else { u64::MAX };
+    let needed = size.beyond(Footprint::of(&local.stream));
+    shared.reservations.reserve(&local.account.limits.load(), &local.asset.config, needed, free)
+}
+
+/// Keeps the room of a session reserved, or ends the session before its first chunk.
+fn update_reservation(replica: &Replica, cx: &mut Context) {
+    let group = replica.local.group;
+    let Some(session) = cx.catch_ups.sessions.get(&group) else { return };
+    let Some(size) = session.point.as_ref().map(|point| point.footprint) else { return };
+    if let Some(reservation) = &session.reservation {
+        return reservation.shrink_to(size.beyond(Footprint::of(&replica.local.stream)));
+    }
+    match reserve(replica, cx, size) {
+        Ok(reservation) => {
+            cx.catch_ups.without_room.remove(&group);
+            cx.catch_ups.sessions.entry(group).and_modify(|session| session.reservation = Some(reservation));
+        }
+        Err(shortage) => {
+            cx.catch_ups.sessions.remove(&group);
+            if cx.catch_ups.without_room.insert(group, (size, cx.now.monotonic)).is_none() {
+                tracing::warn!(
+                    "{replica} waits for room on this server: its replica needs {shortage}, remove other data, or \
+                     undo the change that has placed it here"
+                );
+            }
+        }
+    }
+}
+
 /// Returns true if the whole snapshot is installed and durable.
 fn install_chunks(replica: &mut Replica, cx: &mut Context) -> bool {
     let group = replica.local.group;
+    update_reservation(replica, cx);
     while let Some(session) = cx.catch_ups.sessions.get_mut(&group) {
         if session.is_complete {
             return !replica.checkpoints.is_running();

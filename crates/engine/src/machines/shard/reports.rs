@@ -6,6 +6,7 @@ use multiraft::NodeId;
 
 use super::replicas::Replicas;
 use crate::base::host::Lane;
+use crate::base::room::Footprint;
 use crate::directory::{dead_letter_subject, tier_index};
 use crate::peer::frame::{Body, MetaFrame, StreamUsage, Survey};
 
@@ -63,6 +64,7 @@ pub(super) fn send_usage(replicas: &mut Replicas) {
             frames.entry(*node).or_default().push(StreamUsage {
                 group,
                 bytes: replica.local.stream.account_bytes(),
+                footprint: Footprint::of(&replica.local.stream),
                 consumers,
                 consumers_by_tier: (by_tier[own_tier] != consumers).then_some(by_tier),
                 dead_letter_writers: configs()

@@ -1,13 +1,16 @@
 //! The state of a shard's snapshot transfers. `catch_up` drives the receiving side, `snapshot_source` the other.
 
 use std::collections::{BTreeMap, VecDeque};
+use std::time::Duration;
 
 use bytes::Bytes;
 use jetstream::stream::transfer::Export;
 use multiraft::{GroupId, NodeId};
 
+use crate::base::room::Footprint;
 use crate::catalogue::ReplicaId;
 use crate::peer::frame::SnapshotPoint;
+use crate::runtime::reservations::Reservation;
 
 /// Unacknowledged chunks per session.
 pub(super) const WINDOW_CHUNKS: u64 = 8;
@@ -21,12 +24,16 @@ pub(super) struct CatchUps {
     pub(super) leaders: BTreeMap<GroupId, NodeId>,
     /// For each group, the sessions in a row that were given up for lack of progress.
     pub(super) stalls: BTreeMap<GroupId, u32>,
+    /// The groups whose last snapshot did not fit, with its size and the monotonic time of that attempt.
+    pub(super) without_room: BTreeMap<GroupId, (Footprint, Duration)>,
 }
 
 pub(super) struct CatchUp {
     pub(super) id: u64,
     pub(super) leader: NodeId,
     pub(super) point: Option<SnapshotPoint>,
+    /// Present once the point is known.
+    pub(super) reservation: Option<Reservation>,
     /// The next chunk to install.
     pub(super) next: u64,
     /// Chunks that arrived early, at most one window.
@@ -50,6 +57,7 @@ impl CatchUps {
         self.sessions.remove(&group);
         self.leaders.remove(&group);
         self.stalls.remove(&group);
+        self.without_room.remove(&group);
     }
 }
 

@@ -12,6 +12,7 @@ use super::replica::Replica;
 use super::replicas::Replicas;
 use super::sessions::{Exports, Fetch, Next, Sending, WINDOW_CHUNKS};
 use crate::base::host::Lane;
+use crate::base::room::Footprint;
 use crate::peer::frame::{Body, Flow, SnapshotPoint, StreamFrame};
 use crate::runtime::input::{ControlInput, Exported};
 use crate::runtime::timeouts::ticks;
@@ -73,7 +74,8 @@ fn pin(replica: &mut Replica, cx: &mut Context, fetch: Fetch) {
         Ok(export) => {
             let (index, term) = (meta.position.index, meta.position.term);
             assert_eq!(export.index(), index, "{replica} and its Raft group disagree on the applied index");
-            let point = Some(SnapshotPoint { index, term, membership: members.encode().into() });
+            let footprint = Footprint::of(&replica.local.stream);
+            let point = Some(SnapshotPoint { index, term, membership: members.encode().into(), footprint });
             cx.exports.sending.insert(
                 key,
                 Sending {

@@ -10,7 +10,7 @@ use multiraft::{GroupId, NodeId};
 use serde::{Deserialize, Serialize};
 
 use crate::base::disk_state::DiskState;
-use crate::base::room::Room;
+use crate::base::room::{Footprint, Room};
 use crate::catalogue::{Amnesia, Boot, DurablesChange, Fork, Lineage, Profile, ReplicaId, Sighting};
 use crate::directory::ConsumersByTier;
 use crate::planning::rebalancing::Offer;
@@ -69,6 +69,8 @@ pub(crate) struct Hello {
     pub(crate) clock: Option<ClockReport>,
     pub(crate) disk: DiskState,
     pub(crate) room: Room,
+    /// The memory that new replicas may take. Absent from releases that do not say.
+    pub(crate) memory_room: Option<u64>,
     /// Present if it has rebalancing enabled.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) rebalancing: Option<Offer>,
@@ -234,6 +236,9 @@ pub(crate) struct Survivor {
 pub(crate) struct StreamUsage {
     pub(crate) group: GroupId,
     pub(crate) bytes: u64,
+    /// Zero from earlier releases.
+    #[serde(default)]
+    pub(crate) footprint: Footprint,
     pub(crate) consumers: i64,
     /// Absent from earlier releases, and if all consumers are in the stream's tier.
     #[serde(default, skip_serializing_if = "Option::is_none")]

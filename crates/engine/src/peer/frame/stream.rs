@@ -3,6 +3,7 @@
 use multiraft::NodeId;
 use serde::{Deserialize, Serialize};
 
+use crate::base::room::Footprint;
 use crate::catalogue::ReplicaId;
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -121,4 +122,7 @@ pub(crate) struct SnapshotPoint {
     pub(crate) term: u64,
     /// An encoded `multiraft::Membership`.
     pub(crate) membership: Vec<u8>,
+    /// Zero from earlier releases.
+    #[serde(default)]
+    pub(crate) footprint: Footprint,
 }

@@ -26,6 +26,8 @@ pub(crate) struct Server<'a> {
     pub(crate) has_bad_disk: bool,
     /// Bytes that it can take.
     pub(crate) room: [u64; 2],
+    /// The memory that it can give to new replicas.
+    pub(crate) memory_room: u64,
     /// The `max_bytes` that it can reserve.
     pub(crate) unreserved: [u64; 2],
     /// Replicated streams that it can take.
@@ -41,6 +43,8 @@ pub(crate) struct Stream<'a> {
     pub(crate) storage: Storage,
     /// Bytes of one replica.
     pub(crate) bytes: u64,
+    /// The memory that a replica needs.
+    pub(crate) memory: u64,
     /// Its `max_bytes`, or zero.
     pub(crate) reserved: u64,
     /// The tags of its placement, and those of a move request.
@@ -143,6 +147,7 @@ impl<'a> Layout<'a> {
         let is_held = stream.is_fixed || stream.is_leader_placed && stream.leader == from;
         let is_excluded = stream.nodes.contains(&server.node) || stream.avoided.contains(&server.node);
         let fits = stream.bytes < server.room[slot]
+            && stream.memory <= server.memory_room
             && stream.reserved <= server.unreserved[slot]
             && (!stream.is_replicated() || server.ha_assets_room > 0);
         !is_held
@@ -208,6 +213,7 @@ impl<'a> Layout<'a> {
         // The source gets no room, since it may have been over its limits.
         let server = &mut self.servers[to];
         server.room[slot] -= stream.bytes;
+        server.memory_room = server.memory_room.saturating_sub(stream.memory);
         server.unreserved[slot] -= stream.reserved;
         server.ha_assets_room -= ha_assets;
     }

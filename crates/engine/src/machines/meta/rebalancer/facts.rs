@@ -116,6 +116,7 @@ impl Facts<'_> {
                 has_bad_disk: live.disk.is_full
                     || best_disk.is_some_and(|best| live.disk.is_much_worse_than(best)),
                 room: live.rebalancing.map_or([0; 2], |offer| [offer.file_room, offer.memory_room]),
+                memory_room: live.memory_room.unwrap_or(u64::MAX),
                 unreserved: [Storage::File, Storage::Memory].map(unreserved),
                 ha_assets_room: ha_assets_max.saturating_sub(load.replicated.unsigned_abs()),
             });

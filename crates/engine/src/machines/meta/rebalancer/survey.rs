@@ -90,6 +90,7 @@ impl Survey {
                 leader,
                 storage: config.storage,
                 bytes: sample.bytes,
+                memory: facts.planner.footprint(asset).memory_with_copies(config.storage),
                 reserved: u64::try_from(config.max_bytes).unwrap_or(0),
                 tags: [placement.map_or(&[], |own| &own.tags), &assignment.requested_tags],
                 avoided: [&assignment.vacated[..], replacements, &history.banned(asset.group, Kind::Replica)]

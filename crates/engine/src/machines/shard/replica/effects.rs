@@ -11,6 +11,7 @@ use super::replica_reads::announce_mirror_state;
 use super::stage::Stage;
 use crate::base::health::Fault;
 use crate::base::message::Outbound;
+use crate::base::room::Footprint;
 use crate::base::wal_batch::Record;
 use crate::directory::ConsumerEntry;
 use crate::machines::shard::context::Context;
@@ -28,6 +29,9 @@ impl Replica {
         }
         if self.local.is_readable() {
             self.clients.deliver(&mut self.local, cx);
+            if cx.shared.config.clustered {
+                *self.local.entry.footprint.lock() = Footprint::of(&self.local.stream);
+            }
         }
         let proposal_due = self.log.defer_proposal(&self.local, cx, || self.clients.has_reply(&self.local));
         if proposal_due.is_none() {

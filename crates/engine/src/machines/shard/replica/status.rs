@@ -117,6 +117,10 @@ impl Reporter<'_> {
         let id = self.local.descriptor.replica;
         if self.local.stage() == Stage::Abstaining {
             Some("group node missing")
+        } else if self.local.stage() == Stage::Installing
+            && cx.catch_ups.without_room.contains_key(&self.local.group)
+        {
+            Some("stream waits for room on this server; see its log")
         } else if group.leader().is_none() {
             Some("group node unhealthy")
         } else {
