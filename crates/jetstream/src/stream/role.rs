@@ -79,6 +79,7 @@ impl Stream {
     pub fn handle_clock_step(&mut self, before: Timestamp, now: Timestamp) {
         let clock = &mut self.state.facts.clock;
         *clock = Clock::showing(clock.stream_time(before), now);
+        self.leader.iter_mut().for_each(|leader| leader.handle_clock_step());
     }
 
     /// Takes the waiting pull requests, activity times and fast batches for the next leader. The driver calls [`Self::follow`]

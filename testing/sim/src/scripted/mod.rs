@@ -15,6 +15,7 @@ mod rebalancing;
 mod replica_reads;
 mod resources;
 mod room;
+mod schedules;
 mod shard;
 mod transport;
 mod wiped_majority;

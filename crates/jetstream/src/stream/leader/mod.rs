@@ -186,6 +186,10 @@ impl Leader {
         self.sources.handle(ctx, &mut self.proposer, inbox, message);
     }
 
+    pub(super) fn handle_clock_step(&mut self) {
+        self.scheduler.retry_delayed();
+    }
+
     /// Whether any proposal is not applied yet, or any input waits for one.
     pub(super) fn has_pending(&self, state: &ReplicatedState) -> bool {
         !self.proposer.pending.is_empty() || self.holds_input(state)

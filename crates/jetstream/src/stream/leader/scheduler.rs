@@ -43,7 +43,7 @@ pub(super) struct Scheduler {
     missed: BTreeSet<Firing>,
     /// Firings that wait for a pending message on their subject.
     blocked: Vec<Firing>,
-    /// Firings of overdue schedules, by the end of their delay.
+    /// Firings that are overdue, or due only because the stream's time is ahead of the cluster's, by the end of their delay.
     delayed: BTreeSet<(Timestamp, Firing)>,
     not_before: Option<Timestamp>,
 }
@@ -67,6 +67,11 @@ impl Scheduler {
 
     fn revisit(&mut self, firing: Option<&Firing>) {
         self.missed.extend(firing.filter(|firing| Some(*firing) <= self.cursor.as_ref()).cloned());
+    }
+
+    /// Judges the delayed firings again, because the cluster's time has stepped.
+    pub(super) fn retry_delayed(&mut self) {
+        self.missed.extend(std::mem::take(&mut self.delayed).into_iter().map(|(_, firing)| firing));
     }
 
     /// Tries the blocked firings again, because pending messages were applied.
@@ -110,6 +115,10 @@ impl Scheduler {
                         && now < schedule.timestamp.saturating_add(OVERDUE_DELAY) =>
                 {
                     self.delayed.insert((schedule.timestamp.saturating_add(OVERDUE_DELAY), firing));
+                    continue;
+                }
+                Ok(Some(schedule)) if firing.due > ctx.env.outside.now() && names_a_time(&schedule) => {
+                    self.delayed.insert((ctx.state.facts.clock.stream_time(firing.due), firing));
                     continue;
                 }
                 Ok(Some(schedule)) => produce(&proposer.view(ctx), &schedule).ok(),
@@ -187,4 +196,10 @@ fn is_copied(name: &[u8]) -> bool {
     !name.starts_with(headers::SCHEDULE_PREFIX)
         && !name.starts_with(headers::EXPECTED_PREFIX)
         && ![headers::MESSAGE_ID, headers::TTL, headers::ROLLUP].contains(&name)
+}
+
+/// Whether the publisher has chosen the time of the firing, by a clock of its own.
+fn names_a_time(schedule: &Message) -> bool {
+    let pattern = Known::parse(&schedule.headers).schedule.and_then(|text| Pattern::parse(text, None).ok());
+    matches!(pattern, Some(Pattern::At(_)))
 }
