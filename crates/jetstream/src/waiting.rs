@@ -1,8 +1,8 @@
 //! Accounts for working memory: waiting pull requests, unacknowledged deliveries, open batches and imports.
 //!
 //! Each leading consumer reports its share at the end of a turn. When its account gets no more memory,
-//! a consumer is held to [`PULLS_FREE`] and [`ACKS_FREE`]. A client that hoards thus stops itself, while
-//! others continue.
+//! a consumer is held to [`PULLS_FREE`] and [`ACKS_FREE`]. One with more than [`ACKS_MODEST`] stops earlier. A
+//! client that hoards thus stops itself, while others continue, also in its own account.
 
 use std::time::Duration;
 
@@ -14,6 +14,11 @@ use crate::limits::Limits;
 pub(crate) const PULLS_FREE: usize = 16;
 /// Unacknowledged deliveries that a consumer may always have, and likewise parked messages.
 pub(crate) const ACKS_FREE: usize = 128;
+/// A consumer with more unacknowledged deliveries or parked messages leaves a part of the working memory to the others.
+/// That is twice the default of `max_ack_pending`.
+pub(crate) const ACKS_MODEST: usize = 2_000;
+/// It leaves one part in this many.
+const MODEST_PART: u64 = 8;
 /// Bytes that an atomic batch may always have.
 pub(crate) const BATCH_BYTES_FREE: u64 = 64 << 10;
 /// Delay before a consumer that lacked memory tries again.
@@ -25,6 +30,16 @@ const ACK_BYTES: u64 = 96;
 const PULL_BYTES: u64 = 256;
 /// Memory per message in the index of ordering keys, if each has a key of its own.
 pub(crate) const KEYED_BYTES: usize = 96;
+
+/// Whether a consumer with this many unacknowledged deliveries or parked messages may add one.
+pub(crate) fn may_hold_more(limits: &Limits, messages: usize) -> bool {
+    let left_free = if messages < ACKS_MODEST {
+        1
+    } else {
+        limits.server.waiting_bytes_max.min(limits.server.memory_budget) / MODEST_PART
+    };
+    messages < ACKS_FREE || limits.has_memory(Purpose::Clients, left_free)
+}
 
 /// The working memory that a follower of a consumer needs to become its leader, which it cannot refuse.
 #[derive(Debug, Default)]
@@ -95,6 +110,21 @@ mod tests {
         assert_eq!((waiting.pulls(), waiting.acks(), bytes()), (1, 0, PULL_BYTES + 10));
         drop(one);
         assert_eq!((waiting.pulls(), bytes()), (0, 0));
+    }
+
+    #[test]
+    fn a_consumer_that_hoards_leaves_working_memory_for_the_others_of_its_account() {
+        let server = ServerLimits { waiting_bytes_max: 80_000 * ACK_BYTES, ..ServerLimits::default() };
+        let limits = Limits { server, ..Limits::default() };
+        let mut hoarder = Charge::new(&limits);
+        let held = (0..).find(|acks| {
+            hoarder.set(0, 0, *acks);
+            !may_hold_more(&limits, *acks)
+        });
+        assert!(held.is_some_and(|held| (60_000..=70_001).contains(&held)), "{held:?}");
+        assert!(may_hold_more(&limits, ACKS_MODEST - 1) && !limits.waiting_exceeded());
+        hoarder.set(0, 0, 80_000);
+        assert!(may_hold_more(&limits, ACKS_FREE - 1) && !may_hold_more(&limits, ACKS_FREE));
     }
 
     #[test]

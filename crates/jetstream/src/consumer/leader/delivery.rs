@@ -23,7 +23,7 @@ use crate::consumer::state::committed::Committed;
 use crate::consumer::state::progress::PARKED_MAX;
 use crate::effect::{Deliver, Effect};
 use crate::reader::Reader;
-use crate::waiting::{ACKS_FREE, PAUSE};
+use crate::waiting::{PAUSE, may_hold_more};
 
 /// Pause before a consumer checks a congested receiver again.
 const CONGESTION_PAUSE: Duration = Duration::from_millis(2);
@@ -57,7 +57,7 @@ pub(super) fn prepare(
 /// Whether a consumer with this many pending or parked messages must add no more. Counts each refusal.
 fn lacks_memory(ctx: &Context<'_>, messages: usize) -> bool {
     let limits = ctx.outside.limits();
-    let is_exceeded = messages >= ACKS_FREE && limits.waiting_exceeded();
+    let is_exceeded = !may_hold_more(limits, messages);
     if is_exceeded {
         limits.server_usage.waiting.held.fetch_add(1, Relaxed);
     }
