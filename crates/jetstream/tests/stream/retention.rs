@@ -4,6 +4,7 @@ use api::jetstream::consumer::ConsumerAction;
 use bytes::Bytes;
 use jetstream::command::{Command, commands};
 use jetstream::effect::Effect;
+use jetstream::request::{HealthDetail, Response};
 use jetstream::stream::Incoming;
 use jetstream::{ClusterVersion, Request};
 use serde_json::{Value, json};
@@ -100,6 +101,31 @@ fn a_work_queue_keeps_a_message_until_its_worker_and_its_source_have_it() {
             );
         }
     }
+}
+
+/// How many messages the worker reports as given up.
+fn exhausted(bench: &mut Bench) -> u64 {
+    let info = Box::new(Request::ConsumerInfo { consumer: "c".into() });
+    bench.request(Request::WithHealth(info, HealthDetail::Own));
+    let count = bench.settle().into_iter().find_map(|effect| match effect {
+        Effect::Reply(_, Ok(Response::Consumer(info))) => Some(info.health?.exhausted.count),
+        _ => None,
+    });
+    count.unwrap()
+}
+
+#[test]
+fn only_jobs_that_ran_out_of_deliveries_count_as_exhausted() {
+    let mut bench = filled("workqueue", ClusterVersion(3));
+    put_worker(&mut bench, json!({"max_deliver": 1})).unwrap();
+    put_source(&mut bench, "inbox").unwrap();
+    let jobs = fetch(&mut bench);
+    jobs[..2].iter().for_each(|job| bench.ack(job, None, b""));
+    bench.settle();
+    assert_eq!(exhausted(&mut bench), 0);
+    bench.ack(&jobs[2], None, b"-NAK");
+    fetch(&mut bench);
+    assert_eq!(exhausted(&mut bench), 1);
 }
 
 #[test]

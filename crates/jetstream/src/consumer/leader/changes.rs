@@ -12,7 +12,6 @@ use crate::consumer::context::{Context, Loss, RemoveReason};
 use crate::consumer::state::apply::Applied;
 use crate::consumer::state::committed::Committed;
 use crate::consumer::state::definition::Definition;
-use crate::consumer::state::progress::ACKED_AND_KEPT;
 use crate::consumer::state::settings::keeps_messages;
 use crate::consumer::state::update::Update;
 
@@ -42,9 +41,7 @@ impl Leader {
         if acked > 0 && !self.working.definition().is_unacknowledged() {
             self.statistics.get_or_insert_default().finished += acked - applied.dead_lettered;
         }
-        let is_failure =
-            |sequence: &&u64| self.working.state().exhausted.get(sequence) != Some(&ACKED_AND_KEPT);
-        self.count(Loss::Exhausted, applied.exhausted.iter().filter(is_failure).count());
+        self.count(Loss::Exhausted, applied.exhausted.len() - applied.acked_and_kept);
         self.count(Loss::DeadLettered, applied.dead_lettered as usize);
         for sequence in &applied.given_up {
             let now = ctx.now();

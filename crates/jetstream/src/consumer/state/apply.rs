@@ -6,7 +6,7 @@ use store::Timestamp;
 use store::stream::StreamStore;
 
 use super::command::{CommandError, Operation, Operations};
-use super::progress::{Await, Cause, State};
+use super::progress::{ACKED_AND_KEPT, Await, Cause, State};
 use super::report::Report;
 
 /// The consequences of an applied command for the stream.
@@ -18,6 +18,8 @@ pub struct Applied {
     pub given_up: Vec<u64>,
     /// Messages that have reached `max_deliver` and get no dead letter.
     pub exhausted: Vec<u64>,
+    /// How many of `exhausted` are in fact acknowledged, and only kept for another consumer.
+    pub(crate) acked_and_kept: usize,
     /// How many of `acked` are done because their dead letter is stored.
     pub dead_lettered: u64,
     /// The leader's time when it wrote the command.
@@ -95,7 +97,9 @@ impl<'a> Transition<'a> {
                 }
             }
             Operation::Exhausted { sequence } => {
-                self.state.exhaust(sequence);
+                let pending = self.state.exhaust(sequence);
+                self.applied.acked_and_kept +=
+                    usize::from(pending.is_some_and(|own| own.count == ACKED_AND_KEPT));
                 self.applied.exhausted.push(sequence);
             }
             Operation::Parked { sequence } => self.state.park(sequence, self.is_stored(sequence)),
