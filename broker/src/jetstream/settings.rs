@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use config::options::Options;
+use config::options::{EPHEMERAL_STORAGE, Options};
 use engine::{AccountSettings, Engine, RebalanceSettings, Settings};
 use jetstream::limits::{BatchLimits, ServerLimits};
 
@@ -40,7 +40,7 @@ pub(super) fn from_options(bus: &Bus, options: &Options, capacity: Capacity, bac
         ha_assets_max: jetstream.limits.max_ha_assets,
         catchup_bytes_max: capacity.catchup_bytes(jetstream),
         cluster_id: jetstream.cluster_id,
-        is_ephemeral: false,
+        is_ephemeral: options.server_metadata.get(EPHEMERAL_STORAGE).is_some_and(|value| value == "true"),
         election_timeout: jetstream.election_timeout.unwrap_or(engine::ELECTION_TIMEOUT_DEFAULT),
         finalize_upgrade_after: options.finalize_upgrade_after,
         rebalance: jetstream.rebalance.map(|own| RebalanceSettings {

@@ -130,6 +130,7 @@ async fn a_message_is_read_back_after_its_pod_was_deleted_and_the_key_stays_in_s
     let config = world.api::<Secret>().get("demo-config").await.unwrap();
     let config = operator::objects::secrets::text(&config, "nats.conf").unwrap();
     assert!(config.contains("encryption_key: \"a very secret key\""));
+    assert!(!config.contains("ephemeral-storage"), "a volume can return");
 }
 
 #[tokio::test]
@@ -218,6 +219,9 @@ async fn ephemeral_storage_needs_no_pvc_and_no_password() {
     let cluster = world.until_ready("demo").await;
     assert!(cluster.status.unwrap().volumes.is_empty());
     assert!(world.api::<PersistentVolumeClaim>().list(&Default::default()).await.unwrap().items.is_empty());
+    let config = world.api::<Secret>().get("demo-config").await.unwrap();
+    let config = operator::objects::secrets::text(&config, "nats.conf").unwrap();
+    assert!(config.contains("myelin.dev/ephemeral-storage"), "{config}");
     keep_a_message(&world).await;
 }
 

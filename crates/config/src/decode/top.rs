@@ -12,7 +12,8 @@ use crate::diagnostic::Position;
 use crate::duration::{format_duration, parse_long_duration};
 use crate::lang::{Kind, Map, Source};
 use crate::options::{
-    FINALIZE_UPGRADE_AFTER, HOST_DEFAULT, Limits, LogFormat, Options, PORT_DEFAULT, Port, SyslogAddress,
+    EPHEMERAL_STORAGE, FINALIZE_UPGRADE_AFTER, HOST_DEFAULT, Limits, LogFormat, Options, PORT_DEFAULT, Port,
+    SyslogAddress,
 };
 use crate::schema::Section;
 
@@ -99,6 +100,11 @@ fn identity(field: &Field<'_>, options: &mut Options, report: &mut Report) -> bo
 
 fn server_metadata(field: &Field<'_>, options: &mut Options, report: &mut Report) {
     set(&mut options.server_metadata, field.string_map(report));
+    let ephemeral = options.server_metadata.get(EPHEMERAL_STORAGE);
+    if let Some(text) = ephemeral.filter(|text| text.parse::<bool>().is_err()) {
+        let message = format!("invalid {EPHEMERAL_STORAGE}: {text:?}; use \"true\" or \"false\"");
+        report.error(&field.value.position, message);
+    }
     let Some(text) = options.server_metadata.get(FINALIZE_UPGRADE_AFTER) else { return };
     match (text != "never").then(|| parse_long_duration(text)).transpose() {
         Ok(time) => options.finalize_upgrade_after = time,

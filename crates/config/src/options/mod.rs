@@ -66,6 +66,8 @@ pub use websocket::{CookieNames, Origin, WebSocket};
 /// The key in `server_metadata` that times the finalization of an upgrade. As an option of its own, it would keep the
 /// previous release from starting after a rollback.
 pub const FINALIZE_UPGRADE_AFTER: &str = "myelin.dev/finalize-upgrade-after";
+/// The key in `server_metadata` that says that the store ends with the server's pod or machine, and never returns.
+pub const EPHEMERAL_STORAGE: &str = "myelin.dev/ephemeral-storage";
 /// Followed by a server's name, the key in `server_metadata` that says where it runs.
 pub const LOCATION_PREFIX: &str = "myelin.dev/location.";
 const FINALIZE_UPGRADE_AFTER_DEFAULT: Duration = Duration::from_secs(24 * 3600);

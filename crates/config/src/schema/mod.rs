@@ -245,7 +245,7 @@ const TOP: &[Key] = &[
     top("client_advertise", &[], HOT, ["host or host:port", "", "Address advertised to clients and peers instead of the listen address."]),
     top("server_name", &[], RESTART, ["string", "server id", "Name of the server; no spaces."]),
     top("server_tags", &[], HOT, ["string or list", "", "Tags for stream placement, also shown in monitoring."]),
-    top("server_metadata", &[], HOT, ["map of strings", "", "Metadata shown in monitoring. The entry `myelin.dev/finalize-upgrade-after` is the time after which an upgrade is finalized: a duration, by default `24h`, or `never`."]),
+    top("server_metadata", &[], HOT, ["map of strings", "", "Metadata shown in monitoring. The entry `myelin.dev/finalize-upgrade-after` is the time after which an upgrade is finalized: a duration, by default `24h`, or `never`. `myelin.dev/ephemeral-storage: \"true\"` declares that a lost store never returns, so that the cluster does not wait for it."]),
     top("debug", &[], HOT, ["boolean", "false", "Log debug lines."]),
     top("trace", &[], HOT, ["boolean", "false", "Log protocol lines."]),
     top("trace_verbose", &[], HOT, ["boolean", "false", "Log protocol lines of the system account too; implies `trace`."]),

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use config::lang::{self, Value};
-use config::options::{FINALIZE_UPGRADE_AFTER, LOCATION_PREFIX};
+use config::options::{EPHEMERAL_STORAGE, FINALIZE_UPGRADE_AFTER, LOCATION_PREFIX};
 use crd::NatsCluster;
 use crd::common::Size;
 use crd::nats_cluster::network::WEBSOCKET_PORT_DEFAULT;
@@ -103,6 +103,9 @@ pub fn render(identity: &Identity, cluster: &NatsCluster, inputs: &Inputs<'_>) -
         additional::merge(&mut root, extra, cluster.spec.allow_overrides)?;
     }
     upgrade(&mut root, cluster)?;
+    if inputs.jetstream.is_some() && cluster.spec.storage.ephemeral.is_some() {
+        set_metadata(&mut root, EPHEMERAL_STORAGE, "true");
+    }
     for (server, location) in inputs.jetstream.iter().flat_map(|jetstream| &jetstream.locations) {
         set_metadata(&mut root, &format!("{LOCATION_PREFIX}{server}"), location);
     }

@@ -7,6 +7,7 @@
 //! Those results are from optimised builds on two shared cores, with up to a few thousand messages per
 //! stream. nats-server had its default sync interval, except for the power loss.
 
+mod lost_majority;
 mod membership;
 mod processes;
 mod reused_sequences;
