@@ -34,6 +34,7 @@ mod mqtt_client;
 pub mod mqtt_memory;
 mod publisher;
 pub mod rate_limit;
+pub mod request;
 mod routed_replies;
 mod silence;
 mod sink;

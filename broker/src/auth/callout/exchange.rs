@@ -3,10 +3,9 @@
 use std::sync::Arc;
 
 use nkeys::XKey;
-use parking_lot::Mutex;
-use tokio::sync::oneshot;
 
-use crate::bus::{Account, Bus, Delivery, Envelope, Handler, Publisher, Subscription};
+use crate::bus::request::{self, NoResponse, Request};
+use crate::bus::{Account, Bus};
 
 /// The subject of requests, in the service's account.
 pub(super) const SUBJECT: &str = "$SYS.REQ.USER.AUTH";
@@ -55,56 +54,12 @@ async fn round_trip(
     headers: &[u8],
     payload: &[u8],
 ) -> Result<Vec<u8>, String> {
-    // The prefix is the one of nats-server, which permissions of services may name.
-    let inbox = format!("$SYS._INBOX.{:08x}.{:032x}", rand::random::<u32>(), rand::random::<u128>());
-    let (sender, receiver) = oneshot::channel();
-    let handler = Arc::new(Inbox { id: bus.next_id(), sender: Mutex::new(Some(sender)) });
-    let subscription =
-        bus.subscribe(account, inbox.as_bytes(), None, handler).map_err(|error| error.to_string())?;
-    let _unsubscribe = Unsubscribe { bus, account, subscription };
-    let receivers = {
-        let (subject, reply) = (SUBJECT.as_bytes(), Some(inbox.as_bytes()));
-        let mut publisher = Publisher::new(Arc::clone(bus));
-        let receivers = publisher.send(account, &Envelope { to: subject, subject, reply, headers, payload });
-        publisher.flush();
-        receivers
-    };
-    if receivers == 0 {
-        return Err(format!(
-            "No auth callout service subscribes to {SUBJECT} in account {:?}",
-            account.name()
-        ));
-    }
-    receiver.await.map_err(|_| format!("Auth callout response exceeds {} bytes", jwt::TOKEN_BYTES_MAX))
-}
-
-/// Receives one response.
-#[derive(Debug)]
-struct Inbox {
-    id: u64,
-    sender: Mutex<Option<oneshot::Sender<Vec<u8>>>>,
-}
-
-impl Handler for Inbox {
-    fn id(&self) -> u64 {
-        self.id
-    }
-
-    fn deliver(&self, delivery: &Delivery<'_>) -> bool {
-        let Some(sender) = self.sender.lock().take() else { return false };
-        let body = &delivery.message.payload[delivery.message.header_len..];
-        body.len() <= jwt::TOKEN_BYTES_MAX && sender.send(body.to_vec()).is_ok()
-    }
-}
-
-struct Unsubscribe<'a> {
-    bus: &'a Bus,
-    account: &'a Account,
-    subscription: Arc<Subscription>,
-}
-
-impl Drop for Unsubscribe<'_> {
-    fn drop(&mut self) {
-        self.bus.unsubscribe(self.account, &self.subscription);
-    }
+    let response =
+        request::send(bus, account, Request { subject: SUBJECT, headers, payload }, jwt::TOKEN_BYTES_MAX);
+    response.await.map_err(|error| match error {
+        NoResponse::NoResponders => {
+            format!("No auth callout service subscribes to {SUBJECT} in account {:?}", account.name())
+        }
+        NoResponse::TooLarge => format!("Auth callout response exceeds {} bytes", jwt::TOKEN_BYTES_MAX),
+    })
 }
