@@ -1,4 +1,4 @@
-//! The subcommands `myelin backup`, `myelin dead-letters`, `myelin migrate` and `myelin set-aside`.
+//! The subcommands `myelin backup`, `myelin dead-letters`, `myelin migrate`, `myelin request` and `myelin set-aside`.
 //!
 //! They are a package of their own so that a release build can optimise them for size.
 
@@ -7,6 +7,7 @@ mod command;
 pub mod dead_letters;
 mod loader;
 pub mod migrate;
+pub mod request;
 pub mod set_aside;
 
 pub use loader::Loader;

@@ -9,7 +9,6 @@ use std::process::ExitCode;
 
 use api::jetstream::stream::{StoredMessage, StreamConfig};
 use clap::{CommandFactory as _, FromArgMatches as _, Parser, Subcommand};
-use config::options::Options;
 use engine::SetAside;
 use jetstream::snapshot::archive::MAGIC;
 use jetstream::snapshot::{Entry, Packer};
@@ -19,7 +18,7 @@ use store::Timestamp;
 
 use crate::command::export::{ARCHIVE, Partial, write_description, writing};
 use crate::command::output::{counted, size, table};
-use crate::command::{Usage, parse_arguments, print};
+use crate::command::{StoreFlags, Usage, parse_arguments, print};
 use crate::loader::Loader;
 
 const BATCH_BYTES: usize = 1 << 20;
@@ -32,16 +31,12 @@ Examples:
 type Outcome = Result<(), Box<dyn Error>>;
 
 /// Manages the copies of streams that a server has set aside, because they may hold acknowledged messages that their
-/// stream lacks.
+/// stream lacks. Encrypted copies need the key in the configuration file.
 #[derive(Parser)]
 #[command(name = "myelin set-aside", bin_name = "myelin set-aside", no_binary_name = true, after_help = EXAMPLES)]
 struct Arguments {
-    /// The server's configuration file, for its store_dir and encryption key
-    #[arg(short, long, global = true, value_name = "FILE")]
-    config: Option<String>,
-    /// The server's store_dir, instead of the one in the file
-    #[arg(long, global = true, value_name = "DIRECTORY")]
-    store_dir: Option<String>,
+    #[command(flatten)]
+    store: StoreFlags,
     #[command(subcommand)]
     action: Action,
 }
@@ -73,13 +68,9 @@ pub fn run(arguments: &[String], loader: &dyn Loader) -> ExitCode {
     crate::command::run(arguments, async |arguments| execute(loader, arguments))
 }
 
-fn execute(loader: &dyn Loader, Arguments { config, store_dir, action }: &Arguments) -> Outcome {
-    let options =
-        config.as_ref().map_or_else(|| Ok(Options::default()), |path| loader.server_options(path))?;
-    let store_dir = store_dir.as_ref().or(options.store_dir.as_ref());
-    let store_dir =
-        store_dir.ok_or("no store is named; pass --store-dir, or -c with a file that sets store_dir")?;
-    let store = loader.set_aside(Path::new(store_dir), &options);
+fn execute(loader: &dyn Loader, Arguments { store, action }: &Arguments) -> Outcome {
+    let (store_dir, options) = store.load(loader)?;
+    let store = loader.set_aside(&store_dir, &options);
     match action {
         Action::List => list(&store),
         Action::Export { id, directory } => export(&store, id, directory.as_deref()),

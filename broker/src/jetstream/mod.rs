@@ -6,6 +6,7 @@ mod host;
 mod linger;
 mod peers;
 mod settings;
+mod shell_requests;
 mod start;
 mod store_dir;
 mod threads;

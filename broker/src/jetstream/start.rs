@@ -16,7 +16,7 @@ use super::host::{BrokerHost, Frames};
 use super::store_dir::{DIRECTORY, StoreDir, StoreDirError, WAL_DIR, os_disk};
 use super::tunnel::TunnelDriver;
 use super::workers::Workers;
-use super::{JetStream, settings, threads};
+use super::{JetStream, settings, shell_requests, threads};
 use crate::base::entropy::SystemEntropy;
 use crate::base::{COMPATIBLE_VERSION, clock, descriptors};
 use crate::bus::{Bus, extension};
@@ -104,6 +104,7 @@ pub async fn start(bus: &Arc<Bus>, health: Arc<Health>) -> Result<Option<JetStre
     host.tunnel.iter().for_each(|tunnel| tunnel.open(&engine));
     bus.accounts.observe(Arc::new(settings::ResolvedAccounts(Arc::clone(&engine))));
     tracing::info!("  JetStream recovered {} streams in {:?}", engine.health().streams(), began.elapsed());
+    shell_requests::start(bus, &store_dir.path);
     let (backup, machines) = (backup.into(), machines.into());
     Ok(Some(JetStream { engine, host, capacity, backup, _store_dir: store_dir, machines }))
 }

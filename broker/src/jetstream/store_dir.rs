@@ -16,7 +16,7 @@ use crate::base::platform::{preallocate, read_cached};
 pub(super) const DIRECTORY: &str = "jetstream";
 /// The engine's WAL directory inside it.
 pub(super) const WAL_DIR: &str = "log";
-const LOCK: &str = "lock";
+pub(super) const LOCK: &str = "lock";
 /// Servers without a `store_dir` that can run at the same time.
 const DEFAULT_DIRS_MAX: u32 = 1024;
 const MIGRATION: &str = "start Myelin with an empty store_dir, and copy each account from the running \

@@ -4,8 +4,10 @@ mod client;
 mod endpoint;
 pub(crate) mod export;
 pub(crate) mod output;
+mod store;
 mod terminal;
 
 pub(crate) use client::{ApiClient, RequestError};
 pub(crate) use endpoint::{Endpoint, EndpointFlags};
+pub(crate) use store::StoreFlags;
 pub(crate) use terminal::{Usage, parse_arguments, print, run};

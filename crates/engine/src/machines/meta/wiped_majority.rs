@@ -29,7 +29,8 @@ pub(super) fn problem(cx: &Context, member: &Member, peers: &Peers) -> Option<St
     (!names.is_empty() && 2 * names.len() >= voters.len() && rescue_reason(cx, member, peers).is_none()).then(|| {
         format!(
             "the stores of servers {} are missing, and may have the newest data; start these servers with their \
-             volumes. Only if those are lost, request $JS.API.META.RESCUE, which can lose acknowledged messages",
+             volumes. Only if those are lost, request $JS.API.META.RESCUE, which can lose acknowledged messages. \
+             Without a system user, see `myelin request --help`",
             names.join(", ")
         )
     })
@@ -54,7 +55,8 @@ pub(super) fn rollback_problem(cx: &Context, member: &Member, peers: &Peers) -> 
     (voters.iter().any(|server| has_retired(server)) && 2 * names.len() >= voters.len()).then(|| {
         format!(
             "the stores of servers {} lack data that they had synced, and cannot vote; start all servers with their \
-             newest volumes. If this remains, request $JS.API.META.RESCUE, which can lose acknowledged messages",
+             newest volumes. If this remains, request $JS.API.META.RESCUE, which can lose acknowledged messages. \
+             Without a system user, see `myelin request --help`",
             names.join(", ")
         )
     })

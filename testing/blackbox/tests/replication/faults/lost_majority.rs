@@ -3,6 +3,7 @@
 use std::fs;
 
 use serde_json::{Value, json};
+use testkit::Server;
 use testkit::jetstream::JetStream;
 use testkit::jetstream_cluster::{CONFIG, JetStreamCluster, recovers};
 
@@ -39,4 +40,40 @@ async fn nobody_waits_for_ephemeral_stores() {
     let misspelled = cluster.config(0, &format!("{CONFIG}{}", config("yes")));
     let error = cluster[0].reload(&misspelled).await.unwrap_err();
     assert!(error.contains("invalid myelin.dev/ephemeral-storage: \"yes\""), "{error}");
+}
+
+/// Runs `myelin request` on the server's store, and returns its output.
+async fn request(server: &Server, arguments: &[&str], code: i32) -> String {
+    let mut command = tokio::process::Command::new(&server.target().binary);
+    command.current_dir(server.dir()).args(["request", "-c", "server.conf"]).args(arguments);
+    let output = command.output().await.unwrap();
+    let text = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
+    assert_eq!(output.status.code(), Some(code), "{text}");
+    text
+}
+
+#[tokio::test]
+async fn a_shell_on_a_server_is_enough_for_a_rescue() {
+    let mut cluster = after_unwitnessed_loss("").await;
+    recovers("the health check names the remedy", async || {
+        let body = cluster[0].get("/healthz").await.body;
+        if body.contains("myelin request") { Ok(()) } else { Err(body) }
+    })
+    .await;
+    let rescue = ["$JS.API.META.RESCUE", r#"{"quorum_needed": 1}"#];
+    request(&cluster[0], &rescue, 0).await;
+    assert_served(&cluster).await;
+
+    assert!(request(&cluster[1], &rescue, 1).await.contains("error: JetStream system rescue not applied"));
+    assert!(request(&cluster[1], &[".API.META.RESCUE"], 1).await.contains("single quotes"));
+    cluster[1].stop().await;
+    assert!(request(&cluster[1], &rescue, 1).await.contains("nothing was sent"));
+    let left = cluster.store_dir(1).join("jetstream/request");
+    assert!(!left.exists());
+
+    fs::write(&left, json!({"id": 1, "subject": "$JS.API.ACCOUNT.PURGE.$G", "body": ""}).to_string())
+        .unwrap();
+    assert!(request(&cluster[1], &rescue, 1).await.contains("another request is waiting"));
+    cluster[1].restart().await;
+    assert!(!left.exists() && !cluster[1].log().contains("ACCOUNT.PURGE"), "a start drops an old request");
 }
