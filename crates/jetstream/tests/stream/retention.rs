@@ -150,6 +150,27 @@ fn a_reset_beyond_the_end_removes_nothing() {
 }
 
 #[test]
+fn only_an_update_that_drops_a_filter_searches_for_messages_to_remove() {
+    let mut bench = filled("interest", ClusterVersion::LATEST);
+    for (filters, searches, left) in [
+        (json!(["s.x"]), true, 3),
+        (json!(["s.y", "s.x"]), false, 3),
+        (json!(["s.y", "s.z"]), true, 0),
+        (json!([]), false, 0),
+    ] {
+        let earlier = bench.log.len();
+        put_worker(&mut bench, json!({"filter_subjects": filters})).unwrap();
+        let mut logged = bench.log[earlier..].iter().flat_map(|(_, entry)| commands(entry));
+        assert_eq!(
+            logged.any(|command| matches!(command, Ok(Command::UpdateConsumer { .. }))),
+            searches,
+            "{filters}"
+        );
+        assert_eq!(bench.stream.state().messages, left, "{filters}");
+    }
+}
+
+#[test]
 fn an_update_removes_an_extension_only_if_it_says_so() {
     let (dead, limit) = ("myelin.dev/dead-letter-subject", "myelin.dev/max-ack-pending-per-subject");
     let ordered = json!({"ordering_key": "subject"});

@@ -2,6 +2,8 @@
 //!
 //! A request waits while another change of the consumers is pending, so each is decided against the applied state.
 
+use std::collections::BTreeSet;
+
 use api::ApiError;
 use api::error::jetstream::ErrorCode;
 use api::jetstream::consumer::{
@@ -83,8 +85,8 @@ fn update(
     }
     let encoded = encode(&config)?;
     let command = match ctx.state.consumers.get(id) {
-        Some(existing) if existing.config().filters() == config.filters() => {
-            same_filter_update(ctx, id, &encoded)
+        Some(existing) if keeps_filters(existing.config(), &config) => {
+            update_without_removal(ctx, id, &encoded)
         }
         _ => Command::UpdateConsumer { id, time: ctx.now(), config: &encoded },
     };
@@ -93,8 +95,14 @@ fn update(
     Ok(None)
 }
 
-/// The command for an update that keeps the filter, and so has no reason to remove messages.
-fn same_filter_update<'a>(ctx: &Context<'_>, id: u64, config: &'a [u8]) -> Command<'a> {
+/// Whether an update at most adds filters.
+fn keeps_filters(old: &ConsumerConfig, new: &ConsumerConfig) -> bool {
+    let (old, new) = (old.filters(), BTreeSet::from_iter(new.filters()));
+    new.is_empty() || !old.is_empty() && old.iter().all(|filter| new.contains(filter))
+}
+
+/// The command for an update that drops no filter, and so has no reason to search for messages to remove.
+fn update_without_removal<'a>(ctx: &Context<'_>, id: u64, config: &'a [u8]) -> Command<'a> {
     if ctx.env.outside.cluster_version().allows(Feature::ConsumerSeek) {
         Command::ConfigureConsumer { id, config }
     } else {
@@ -112,7 +120,7 @@ pub(super) fn align_replicas(ctx: &mut Context<'_>, proposer: &mut Proposer) {
         Some((id, encode(&ConsumerConfig { num_replicas: replicas, ..(**config).clone() }).ok()?))
     });
     for (id, config) in Vec::from_iter(updates) {
-        let command = same_filter_update(ctx, id, &config);
+        let command = update_without_removal(ctx, id, &config);
         proposer.propose_consumer_change(ctx, &command, None);
     }
 }
@@ -148,7 +156,7 @@ pub(super) fn pause(
     let level = metadata::consumer_level(&config);
     metadata::set_required_level(&mut config.metadata, level);
     let encoded = encode(&config)?;
-    let command = same_filter_update(ctx, id, &encoded);
+    let command = update_without_removal(ctx, id, &encoded);
     proposer.propose_consumer_states(ctx);
     proposer.propose(ctx, &command, PendingCommand::ConsumerPause(token, until));
     Ok(None)
