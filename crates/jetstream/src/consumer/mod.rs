@@ -212,6 +212,15 @@ impl Consumer {
         self.charge_standby(ctx.outside.limits());
     }
 
+    /// Becomes the leader at the start of a term. An only copy may have started from an earlier disk image, so a mirror
+    /// or source has to show its receipt before it can acknowledge anything.
+    pub(crate) fn resume(&mut self, ctx: &mut Context<'_>) {
+        self.lead(ctx);
+        if self.config().sourcing && !ctx.facts.replicated {
+            self.on_leader(|leader| leader.dismiss_reader(ctx));
+        }
+    }
+
     /// Becomes a follower. Waiting pull requests end, and uncommitted changes are discarded.
     pub fn step_down(&mut self, ctx: &mut Context<'_>) {
         if let Some(leader) = self.leader.take() {

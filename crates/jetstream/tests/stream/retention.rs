@@ -68,8 +68,9 @@ fn ack_as_worker(bench: &mut Bench) {
 }
 
 fn ack_as_source(bench: &mut Bench) {
-    bench.world.interest.insert(b"inbox".to_vec());
-    bench.stream.handle_interest(&mut bench.world, &mut bench.effects, b"inbox");
+    let inbox = bench.stream.consumer("m").unwrap().config().deliver_subject.clone().into_bytes();
+    bench.world.interest.insert(inbox.clone());
+    bench.stream.handle_interest(&mut bench.world, &mut bench.effects, &inbox);
     let reply = bench.pass(2 * SECOND).into_iter().find_map(|effect| match effect {
         Effect::Send(request) => request.reply,
         _ => None,
@@ -92,6 +93,9 @@ fn a_work_queue_keeps_a_message_until_its_worker_and_its_source_have_it() {
             bench.stream.follow(&mut bench.world, &mut bench.effects);
             bench.world.limits.cluster_version.set(after);
             bench.stream.lead(&mut bench.world, &mut bench.effects);
+            bench.settle();
+            bench.world.interest.remove(&b"inbox"[..]);
+            put_source(&mut bench, "again").unwrap();
             second(&mut bench);
             assert_eq!((bench.stream.state().messages, bench.replayed().state().messages), (0, 0));
             let mut logged = bench.log.iter().flat_map(|(_, entry)| commands(entry));

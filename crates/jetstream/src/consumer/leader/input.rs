@@ -105,6 +105,11 @@ impl Leader {
         }
     }
 
+    /// Serves a mirror or source only after it has asked again, with a new deliver subject.
+    pub(crate) fn dismiss_reader(&mut self, ctx: &Context<'_>) {
+        self.receivers.push().into_iter().for_each(|push| push.dismiss(ctx.now()));
+    }
+
     /// Removes the pin on request, so that the next delivery pins a client.
     pub fn unpin(&mut self, ctx: &mut Context<'_>) {
         self.working.is_ready |= self.receivers.unpin(ctx, self.working.definition());

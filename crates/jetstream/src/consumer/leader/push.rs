@@ -6,7 +6,7 @@ use store::Timestamp;
 
 use super::flow_control::FlowControl;
 use super::receiver::{Idle, Receiver};
-use super::wire::{heartbeat, random_text, send_status};
+use super::wire::{LEADERSHIP_CHANGE, heartbeat, random_text, send_status};
 use crate::consumer::context::Context;
 use crate::consumer::state::definition::Definition;
 use crate::consumer::state::progress::Position;
@@ -22,6 +22,8 @@ pub(super) struct Push {
     subject: Bytes,
     /// The deliver subject has a subscriber.
     active: bool,
+    /// The subscriber gets nothing but the notice that it has to ask for the consumer again.
+    is_dismissed: bool,
     /// The last turn in which the receiver was checked for congestion.
     seen: u64,
     heartbeat_at: Option<Timestamp>,
@@ -47,6 +49,7 @@ impl Push {
         Some(Box::new(Self {
             subject,
             active: has_subscriber(ctx, config),
+            is_dismissed: false,
             seen: 0,
             heartbeat_at: next_heartbeat(config, now),
             flow: config.flow_control.then(FlowControl::default),
@@ -55,6 +58,11 @@ impl Push {
 
     pub(super) fn stop(&self, ctx: &mut Context<'_>) {
         ctx.effects.push(Effect::Unwatch(self.subject.clone()));
+    }
+
+    /// Ends the deliveries to this subject. The subscriber is told at once, and then in place of each heartbeat.
+    pub(super) fn dismiss(&mut self, now: Timestamp) {
+        (self.is_dismissed, self.heartbeat_at, self.flow) = (true, Some(now), None);
     }
 
     pub(super) fn is_bound(&self) -> bool {
@@ -67,7 +75,7 @@ impl Push {
 
     /// Whether a message may be sent to the subject now.
     pub(super) fn is_open(&self) -> bool {
-        self.active && self.flow.as_ref().is_none_or(FlowControl::is_open)
+        self.active && !self.is_dismissed && self.flow.as_ref().is_none_or(FlowControl::is_open)
     }
 
     /// Returns true if the subscriber has come or gone.
@@ -148,7 +156,9 @@ impl Push {
             return false;
         }
         self.heartbeat_at = next_heartbeat(config, now);
-        if self.active {
+        if self.active && self.is_dismissed {
+            send_status(ctx, self.subject.clone(), LEADERSHIP_CHANGE);
+        } else if self.active {
             let stalled = self.flow.as_ref().and_then(FlowControl::request);
             send_status(ctx, self.subject.clone(), heartbeat(last, stalled));
         }

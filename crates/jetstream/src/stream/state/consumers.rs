@@ -501,7 +501,7 @@ impl Consumers {
                 if ends {
                     consumer.dismiss_receiver(ctx)
                 } else {
-                    consumer.lead(ctx)
+                    consumer.resume(ctx)
                 }
                 ends
             });
