@@ -247,7 +247,7 @@ async fn unanswered_requests_cost_only_the_oldest_permission_to_respond() {
         user.expect_silence().await;
         assert_eq!(root.message().await.subject, format!("r.{number}"));
     }
-    if crate::target().is_myelin() {
+    if target().is_myelin() {
         expect_publish_denied(&mut user, "r.0").await;
     }
 }
