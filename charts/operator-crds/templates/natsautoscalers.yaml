@@ -293,7 +293,9 @@ spec:
                 pattern: ^([0-9]+(\.[0-9]+)?(ns|us|ms|s|m|h|d|w))+$
                 type: string
               preferIdlePods:
-                description: Makes scale-down remove the pods with the fewest buffered bytes first.
+                description: |-
+                  Makes every scale-down remove the pods with the fewest buffered bytes first, and overwrite their own deletion
+                  costs. Pods without a JetStream job go first in any case.
                 type: boolean
               scaleTargetRef:
                 description: The workload to scale, in this namespace. Immutable.

@@ -171,6 +171,10 @@ spec:
                 format: int64
                 nullable: true
                 type: integer
+              dataTime:
+                description: The time of the newest restore point that is used, if the servers report it.
+                nullable: true
+                type: string
               existing:
                 description: The first 100 streams that exist and have to be deleted before they can be restored.
                 items:
@@ -183,6 +187,20 @@ spec:
               message:
                 description: The cause of a delay or failure.
                 type: string
+              newerBackup:
+                description: The backup of another cluster under backup.url that is newer than that of a bootstrap's source.
+                nullable: true
+                properties:
+                  sourceClusterId:
+                    description: The cluster that wrote it.
+                    type: string
+                  time:
+                    description: The time of its newest restore point.
+                    type: string
+                required:
+                - sourceClusterId
+                - time
+                type: object
               observedGeneration:
                 description: The generation that this status describes.
                 format: int64
@@ -249,7 +267,7 @@ spec:
                 format: int64
                 type: integer
               time:
-                description: The time that is restored.
+                description: The time up to which restore points are used. For the latest state, it is the start of the restore.
                 nullable: true
                 type: string
               updatedAt:
