@@ -10,7 +10,6 @@ use crd::nats_backup::Phase;
 use crd::nats_restore::{NewerBackup, OmittedStream, Progress, SelectedStream, Selection};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use k8s_openapi::jiff::{SignedDuration, Timestamp};
-use serde::Deserialize;
 
 use crate::status_value::count;
 
@@ -20,20 +19,6 @@ const COUNTERS_PAUSE: SignedDuration = SignedDuration::from_secs(5);
 const NAMED_MAX: usize = 5;
 /// Starts the id of a bootstrap that is repeated after the loss of all volumes.
 pub const REPEAT_PREFIX: &str = "repeat-";
-
-/// The servers' answer to a restore request. Older servers say nothing about the age of the data.
-#[derive(Debug, Default, Deserialize)]
-#[serde(default)]
-pub struct Answer {
-    #[serde(flatten)]
-    restored: Restored,
-    /// The time of the newest restore point that is used.
-    data_time: Option<NatsTime>,
-    /// For a bootstrap, another cluster whose newest restore point is later than the source's.
-    newer_cluster_id: String,
-    /// The time of that point.
-    newer_time: Option<NatsTime>,
-}
 
 /// The next request of a restore. It repeats the time and the source that the servers chose, so that a new meta leader
 /// continues with them.
@@ -81,10 +66,11 @@ pub fn cancellation(id: &str) -> Restore {
 
 /// The progress after an answer.
 #[must_use]
-pub fn answered(old: &Progress, answer: Answer, now: Timestamp) -> Progress {
-    let Answer { restored: answer, data_time, newer_cluster_id, newer_time } = answer;
-    let newer =
-        newer_time.map(|time| NewerBackup { source_cluster_id: newer_cluster_id, time: time.to_string() });
+pub fn answered(old: &Progress, answer: Restored, now: Timestamp) -> Progress {
+    let newer = answer.newer_time.map(|time| NewerBackup {
+        source_cluster_id: answer.newer_cluster_id.clone(),
+        time: time.to_string(),
+    });
     let listed = |names: Vec<String>| names.into_iter().take(LISTED_MAX).collect();
     let source =
         if old.source_cluster_id.is_empty() { &answer.source_cluster_id } else { &old.source_cluster_id };
@@ -104,7 +90,7 @@ pub fn answered(old: &Progress, answer: Answer, now: Timestamp) -> Progress {
         id: old.id.clone(),
         source_cluster_id: source.clone(),
         time: old.time.clone().or_else(|| answer.time.map(|time| time.to_string())),
-        data_time: data_time.map(|time| time.to_string()).or_else(|| old.data_time.clone()),
+        data_time: answer.data_time.map(|time| time.to_string()).or_else(|| old.data_time.clone()),
         newer_backup: newer.or_else(|| old.newer_backup.clone()),
         streams: count(answer.streams),
         streams_done: count(answer.streams_done),
@@ -211,10 +197,6 @@ mod tests {
         Timestamp::from_second(second).unwrap()
     }
 
-    fn answered(old: &Progress, restored: Restored, now: Timestamp) -> Progress {
-        super::answered(old, Answer { restored, ..Answer::default() }, now)
-    }
-
     fn running(streams_done: u64) -> Restored {
         let (source_cluster_id, time) = ("00000000000000a1".to_owned(), TIME.parse().ok());
         Restored { source_cluster_id, time, streams: 3, streams_done, ..Restored::default() }
@@ -265,7 +247,7 @@ mod tests {
             let text = format!(
                 r#"{{"state":"completed","source_cluster_id":"a1","streams":1,"streams_done":1{more}}}"#
             );
-            super::answered(&Progress::default(), serde_json::from_str(&text).unwrap(), at(0))
+            answered(&Progress::default(), serde_json::from_str(&text).unwrap(), at(0))
         };
         let stale = progress(
             r#","data_time":"2026-12-01T00:00:00Z","newer_cluster_id":"b2","newer_time":"2026-12-24T00:00:00Z""#,

@@ -47,10 +47,10 @@ impl Predecessors {
         Ok(all)
     }
 
-    /// The cluster that wrote last.
-    pub fn newest(&self) -> Option<ClusterId> {
+    /// The time of the last write, and the cluster that made it.
+    pub fn last_write(&self) -> Option<(Timestamp, ClusterId)> {
         let point = self.points.first().map(|(id, point)| (point.name.time, *id));
-        self.lists.iter().copied().chain(point).max().map(|(_, id)| id)
+        self.lists.iter().copied().chain(point).max()
     }
 
     /// The streams whose names `selection` lacks, and whether there are more than those returned.

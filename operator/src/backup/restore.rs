@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use api::jetstream::backup::Restore;
+use api::jetstream::backup::{Restore, Restored};
 use crd::nats_backup::Phase;
 use crd::nats_restore::Selection;
 use crd::{NatsCluster, NatsRestore};
@@ -85,11 +85,7 @@ pub(super) async fn cancel(context: &Context, deleted: &NatsRestore) {
     }
 }
 
-async fn send(
-    context: &Context,
-    object: &NatsRestore,
-    request: &Restore,
-) -> Result<restore::Answer, Problem> {
+async fn send(context: &Context, object: &NatsRestore, request: &Restore) -> Result<Restored, Problem> {
     let target = backup_servers::target(
         &context.client,
         &object.namespace().unwrap_or_default(),

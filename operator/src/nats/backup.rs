@@ -2,14 +2,13 @@
 
 use std::time::Duration;
 
-use api::jetstream::backup::{CREATE, Create, Created, INFO, Info, RESTORE, Restore};
+use api::jetstream::backup::{CREATE, Create, Created, INFO, Info, RESTORE, Restore, Restored};
 use api::jetstream::response::Response;
 use serde::de::DeserializeOwned;
 
 use super::client::{Connection, Error, Target};
 use super::document;
 use super::system::INBOX_PREFIX;
-use crate::restore::Answer;
 
 /// The timeout of the requests that read the bucket before they answer.
 const POLL_TIMEOUT: Duration = Duration::from_secs(10);
@@ -34,7 +33,7 @@ pub async fn create(target: &Target, request: &Create) -> Result<Created, Error>
 ///
 /// # Errors
 /// If there is no reply, or the reply is an API error.
-pub async fn restore(target: &Target, request: &Restore) -> Result<Answer, Error> {
+pub async fn restore(target: &Target, request: &Restore) -> Result<Restored, Error> {
     send(&Target { timeout: POLL_TIMEOUT, ..target.clone() }, RESTORE, &serde_json::to_vec(request)?).await
 }
 

@@ -184,6 +184,15 @@ pub struct Restored {
     /// that a new meta leader continues with the same one.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub time: Option<Time>,
+    /// The time of the newest restore point that is used.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub data_time: Option<Time>,
+    /// For a bootstrap from a named cluster, the one that has written to the same URL since.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub newer_cluster_id: String,
+    /// The time of its last write.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub newer_time: Option<Time>,
     /// The streams to restore.
     pub streams: u64,
     /// How many of them are restored.

@@ -213,6 +213,30 @@ fn a_new_cluster_is_restored_to_a_time() {
 }
 
 #[test]
+fn a_bootstrap_reports_the_time_of_its_data_and_a_newer_backup() {
+    let backups = backups();
+    let started_late = |seed: u64| {
+        let mut bed = Testbed::with_backups(1, seed, &backups);
+        bed.run_for(4 * seed * INTERVAL);
+        bed
+    };
+    let [older, newer] = [1, 2].map(|seed| {
+        let mut bed = started_late(seed);
+        bed.create_stream("S", 1, json!({}));
+        finish(&mut bed, "CREATE", &json!({"name": "b"}))["cluster_id"].take()
+    });
+    let [current, stale] = [(3, &newer), (4, &older)].map(|(seed, source)| {
+        let request = json!({"id": "r", "bootstrap": true, "source_cluster_id": source});
+        finish(&mut started_late(seed), "RESTORE", &request)
+    });
+    assert_eq!(current["newer_cluster_id"], Value::Null, "{current}");
+    assert!(stale["newer_cluster_id"].is_string() && stale["newer_cluster_id"] != older, "{stale}");
+    let time = |answer: &Value, field: &str| answer[field].as_str().unwrap().to_owned();
+    assert!(time(&stale, "data_time") < time(&current, "data_time"), "{stale} {current}");
+    assert!(time(&stale, "data_time") < time(&stale, "newer_time"), "{stale}");
+}
+
+#[test]
 fn a_restore_waits_for_an_existing_stream_and_can_copy_it_meanwhile() {
     let backups = backups();
     let mut bed = Testbed::with_backups(3, 1, &backups);

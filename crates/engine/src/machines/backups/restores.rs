@@ -8,6 +8,7 @@ use api::jetstream::backup::{LISTED_MAX, Omitted, Restore, Restored, State};
 use backup::{Cluster, ClusterId, Error, Predecessors, Repository, Retry, Selection};
 use futures::lock::Mutex;
 use futures::{StreamExt as _, stream};
+use store::Timestamp;
 
 use super::context::Context;
 use super::mirrors::find_mirrored;
@@ -174,7 +175,18 @@ impl RestoreJob {
             None => vec![backup::source_cluster(repository, Some(own)).await?],
         };
         let predecessors = Predecessors::read(repository, &ids).await?;
-        Ok((named.or_else(|| predecessors.newest()).or_else(|| ids.first().copied()), predecessors))
+        let newest = predecessors.last_write().map(|(_, id)| id);
+        Ok((named.or(newest).or_else(|| ids.first().copied()), predecessors))
+    }
+
+    /// The last write of a cluster that has written after the named source of a bootstrap. It only serves a warning, so
+    /// an error must not delay the restore.
+    async fn find_newer(&self, cx: &Context, source: &Predecessors) -> Option<(Timestamp, ClusterId)> {
+        let (since, source) = source.last_write().filter(|_| !self.request.newest)?;
+        let mut others = backup::clusters(&cx.cluster.repository).await.ok()?;
+        others.retain(|id| ![source, cx.cluster.id].contains(id));
+        let others = Predecessors::read(&cx.cluster.repository, &others).await.ok()?;
+        others.last_write().filter(|(time, _)| *time > since)
     }
 
     async fn select_points(&self, cx: &Context, repository: &Repository) -> Result<Vec<Target>, Error> {
@@ -200,6 +212,7 @@ impl RestoreJob {
         let lost = if request.backup.is_empty() { Vec::new() } else { selection.take_lost(&cluster) };
         *self.lost.borrow_mut() = lost.iter().map(ToString::to_string).collect();
         let (omitted, omitted_more) = predecessors.omitted(repository, &selection).await?;
+        let newer = self.find_newer(cx, &predecessors).await;
         // The caller repeats it, and a new meta leader would then restore the points after a fault.
         let time = selection.is_repeatable().then(|| api_time(time));
         let Selection { points, skipped, notes, mut questions, mirrors, .. } = selection;
@@ -212,6 +225,9 @@ impl RestoreJob {
         *self.status.borrow_mut() = Restored {
             source_cluster_id: id.to_string(),
             time,
+            data_time: points.iter().map(|(.., point)| point.name.time).max().map(api_time),
+            newer_cluster_id: newer.map_or_else(String::new, |(_, id)| id.to_string()),
+            newer_time: newer.map(|(time, _)| api_time(time)),
             streams: (points.len() + lost.len()) as u64,
             skipped: skipped.iter().take(LISTED_MAX).map(ToString::to_string).collect(),
             omitted,
