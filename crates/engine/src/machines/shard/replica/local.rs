@@ -10,7 +10,7 @@ use jetstream::{Outside, Stream};
 use multiraft::{GroupId, Position};
 use store::Timestamp;
 
-use super::condition::StoreCondition;
+use super::recovery::condition::StoreCondition;
 use super::stage::Stage;
 use crate::base::host::Outgoing;
 use crate::catalogue::Asset;

@@ -10,7 +10,7 @@ use store::disk::Failure;
 use super::Replica;
 use super::leadership::Occasion;
 use super::lost_updates::lost_config;
-use super::salvage::{AfterSalvage, Salvage, Saving, apply_after_hole};
+use super::recovery::salvage::{AfterSalvage, Salvage, Saving, apply_after_hole};
 use super::stage::Stage;
 use crate::base::wal_batch::Record;
 use crate::catalogue::{ReplicaId, Rescue};

@@ -9,10 +9,10 @@ use store::disk::Failure;
 use store::stream::{CHECKPOINT, Damage};
 
 use super::Replica;
-use super::condition::StoreCondition;
 use super::local::{Local, Replication};
 use super::lost_updates::restore_lost_updates;
-use super::salvage::{AfterSalvage, Salvage, apply_after_hole};
+use super::recovery::condition::StoreCondition;
+use super::recovery::salvage::{AfterSalvage, Salvage, apply_after_hole};
 use super::stage::Stage;
 use crate::base::health::Fault;
 use crate::catalogue::ReplicaId;

@@ -12,8 +12,8 @@ use jetstream::Feature;
 use jetstream::effect::Effect;
 use multiraft::NodeId;
 
-use super::condition::StoreCondition;
 use super::local::Local;
+use super::recovery::condition::StoreCondition;
 use super::stage::Stage;
 use crate::base::host::Lane;
 use crate::base::message::{Inbound, Outbound};

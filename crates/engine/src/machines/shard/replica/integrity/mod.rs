@@ -8,8 +8,8 @@ mod repair;
 
 use multiraft::NodeId;
 
-use super::condition::StoreCondition;
 use super::local::Local;
+use super::recovery::condition::StoreCondition;
 use super::stage::Stage;
 use crate::catalogue::ReplicaId;
 use crate::machines::shard::context::Context;

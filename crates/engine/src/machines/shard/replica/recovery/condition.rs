@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) enum StoreCondition {
+pub(in crate::machines::shard::replica) enum StoreCondition {
     Intact,
     /// The data cannot continue the log. The files are discarded once a leader offers a snapshot.
     Unusable,
@@ -21,7 +21,7 @@ impl StoreCondition {
     /// # Panics
     ///
     /// If the change is illegal.
-    pub(super) fn enter(&mut self, next: Self) {
+    pub(in crate::machines::shard::replica) fn enter(&mut self, next: Self) {
         let is_legal = match (&*self, &next) {
             (Self::Failed(_), _) => false,
             (_, Self::Intact | Self::Failed(_)) => true,
@@ -35,28 +35,28 @@ impl StoreCondition {
     }
 
     /// Makes sure that the data is replaced by a snapshot.
-    pub(super) fn require_wipe(&mut self) {
+    pub(in crate::machines::shard::replica) fn require_wipe(&mut self) {
         if *self == Self::Intact {
             self.enter(Self::Unusable);
         }
     }
 
     /// Makes sure that the data is set aside before a snapshot replaces it.
-    pub(super) fn mark_diverged(&mut self) {
+    pub(in crate::machines::shard::replica) fn mark_diverged(&mut self) {
         if *self == Self::Intact {
             self.enter(Self::Diverged);
         }
     }
 
-    pub(super) fn needs_wipe(&self) -> bool {
+    pub(in crate::machines::shard::replica) fn needs_wipe(&self) -> bool {
         matches!(self, Self::Unusable | Self::Diverged) || self.is_placeholder()
     }
 
-    pub(super) fn is_placeholder(&self) -> bool {
+    pub(in crate::machines::shard::replica) fn is_placeholder(&self) -> bool {
         matches!(self, Self::Missing | Self::Deleted)
     }
 
-    pub(super) fn failure(&self) -> Option<&str> {
+    pub(in crate::machines::shard::replica) fn failure(&self) -> Option<&str> {
         if let Self::Failed(reason) = self { Some(reason) } else { None }
     }
 }

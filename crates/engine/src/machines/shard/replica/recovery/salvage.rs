@@ -6,17 +6,17 @@ use jetstream::Token;
 use multiraft::{Entry, HardState, Position};
 
 use super::condition::StoreCondition;
-use super::integrity::Integrity;
-use super::leadership::LeaderWatch;
-use super::local::Local;
-use super::stage::Stage;
 use crate::catalogue::ReplicaId;
 use crate::machines::shard::context::Context;
+use crate::machines::shard::replica::integrity::Integrity;
+use crate::machines::shard::replica::leadership::LeaderWatch;
+use crate::machines::shard::replica::local::Local;
+use crate::machines::shard::replica::stage::Stage;
 use crate::peer::frame::Survivor;
 use crate::storage::discard::{Doubt, Evidence};
 use crate::storage::raft_log::{AfterHole, is_command, position};
 
-pub(super) enum Salvage {
+pub(in crate::machines::shard::replica) enum Salvage {
     /// Unapplied entries from before the replica left its group.
     Entries(Vec<Entry>),
     /// They are applied, and a checkpoint of the result is running. The replica stays outside its group until then.
@@ -25,14 +25,14 @@ pub(super) enum Salvage {
     Saved,
 }
 
-pub(super) struct Saving {
+pub(in crate::machines::shard::replica) struct Saving {
     /// The log position that the checkpoint covers.
-    pub(super) end: Position,
-    pub(super) next: AfterSalvage,
+    pub(in crate::machines::shard::replica) end: Position,
+    pub(in crate::machines::shard::replica) next: AfterSalvage,
 }
 
 /// What a replica does once the salvaged entries are durable.
-pub(super) enum AfterSalvage {
+pub(in crate::machines::shard::replica) enum AfterSalvage {
     /// Founds this epoch of its group, as the only member.
     Found { id: ReplicaId, epoch: u32 },
     /// Answers the requests of a purge that removed `purged` messages, and starts as the only copy.
@@ -49,11 +49,11 @@ impl Default for Salvage {
 
 impl Salvage {
     /// The position of the last unapplied entry.
-    pub(super) fn end(&self) -> Option<Position> {
+    pub(in crate::machines::shard::replica) fn end(&self) -> Option<Position> {
         if let Self::Entries(entries) = self { entries.last().map(position) } else { None }
     }
 
-    pub(super) fn is_saving(&self) -> bool {
+    pub(in crate::machines::shard::replica) fn is_saving(&self) -> bool {
         matches!(self, Self::Saving(_))
     }
 
@@ -69,7 +69,7 @@ impl Salvage {
     }
 
     /// Ends the wait for the checkpoint, if there is one.
-    pub(super) fn take_saving(&mut self) -> Option<Box<Saving>> {
+    pub(in crate::machines::shard::replica) fn take_saving(&mut self) -> Option<Box<Saving>> {
         match std::mem::take(self) {
             Self::Saving(saving) => Some(saving),
             other => {
@@ -80,7 +80,12 @@ impl Salvage {
     }
 
     /// Applies the salvaged entries without Raft. The result counts as the state at `end`.
-    pub(super) fn apply(&mut self, local: &mut Local, cx: &mut Context, end: Position) {
+    pub(in crate::machines::shard::replica) fn apply(
+        &mut self,
+        local: &mut Local,
+        cx: &mut Context,
+        end: Position,
+    ) {
         let entries = self.take_entries();
         local.call(cx, |stream, outside, effects| {
             let applied = stream.applied();
@@ -92,7 +97,7 @@ impl Salvage {
     }
 
     /// What the copy and these entries could contribute to a new epoch.
-    pub(super) fn survivor(
+    pub(in crate::machines::shard::replica) fn survivor(
         &self,
         local: &Local,
         integrity: &Integrity,
@@ -141,7 +146,7 @@ impl Salvage {
     }
 
     /// The evidence that the copy itself gives, which overrides that of the catalogue.
-    pub(super) fn own_evidence(&self, local: &Local) -> Option<Evidence> {
+    pub(in crate::machines::shard::replica) fn own_evidence(&self, local: &Local) -> Option<Evidence> {
         let is_whole = matches!(local.condition, StoreCondition::Intact | StoreCondition::Diverged);
         // A member of a group may have entries that it has not applied.
         let is_applied = !local.is_readable() && self.end().is_none();
@@ -154,7 +159,11 @@ impl Salvage {
 }
 
 /// Adds the messages behind a hole to the copy, once. The copy can then be no basis for a snapshot.
-pub(super) fn apply_after_hole(local: &mut Local, cx: &mut Context, rest: Option<&mut AfterHole>) {
+pub(in crate::machines::shard::replica) fn apply_after_hole(
+    local: &mut Local,
+    cx: &mut Context,
+    rest: Option<&mut AfterHole>,
+) {
     let Some(entries) = rest.map(|rest| std::mem::take(&mut rest.entries)) else { return };
     let newest = Arc::clone(&local.asset.config);
     local.call(cx, |stream, outside, effects| stream.salvage(outside, effects, &entries, &newest));

@@ -9,12 +9,12 @@ use multiraft::{Membership, NodeId, Position, SnapshotMeta};
 use store::disk::Failure;
 use store::stream::has_returned_block;
 
-use super::Replica;
 use super::condition::StoreCondition;
-use super::local::Local;
 use super::salvage::Salvage;
-use super::stage::Stage;
 use crate::machines::shard::context::Context;
+use crate::machines::shard::replica::Replica;
+use crate::machines::shard::replica::local::Local;
+use crate::machines::shard::replica::stage::Stage;
 use crate::peer::frame::SnapshotPoint;
 use crate::storage::discard::{Doubt, Evidence};
 use crate::storage::layout::OpenHints;
@@ -95,7 +95,7 @@ impl Replica {
 
     /// Replaces the replica's data with an empty stream. No checkpoint may be running. Returns false if the replica
     /// has failed, or if the call has to be repeated after a job.
-    pub(super) fn wipe(&mut self, cx: &mut Context, evidence: Evidence) -> bool {
+    pub(in crate::machines::shard::replica) fn wipe(&mut self, cx: &mut Context, evidence: Evidence) -> bool {
         let evidence = self.own_evidence(cx).unwrap_or(evidence);
         let has_files = self.local.is_durable() && self.local.condition != StoreCondition::Deleted;
         if has_files && !evidence.allows_deletion() && !self.checkpoint_all_messages(cx) {

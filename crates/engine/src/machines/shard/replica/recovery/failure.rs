@@ -7,10 +7,10 @@ use api::error::jetstream::ErrorCode;
 use store::disk::Failure;
 use store::stream::Damage;
 
-use super::Replica;
 use super::condition::StoreCondition;
 use crate::base::health::{Fault, Progress};
 use crate::machines::shard::context::Context;
+use crate::machines::shard::replica::Replica;
 use crate::runtime::input::Assign;
 use crate::storage::raft_log::GroupLog;
 
@@ -18,7 +18,7 @@ use crate::storage::raft_log::GroupLog;
 const UNREPAIRED_ROUNDS: u32 = 20;
 
 impl Replica {
-    pub(super) fn report_lasting_damage(&self, cx: &mut Context) {
+    pub(in crate::machines::shard::replica) fn report_lasting_damage(&self, cx: &mut Context) {
         let rounds = match self.local.condition.needs_wipe() {
             true => self.leadership.watch().leaderless_rounds(),
             false => self.integrity.repair_attempts(),
@@ -92,12 +92,12 @@ impl Replica {
         self.local.condition.mark_diverged();
     }
 
-    pub(super) fn reopen_later(&self, cx: &mut Context) {
+    pub(in crate::machines::shard::replica) fn reopen_later(&self, cx: &mut Context) {
         cx.reopens.add(self.reopening(), cx.now.monotonic);
     }
 
     /// The assignment that opens the replica again, once it has its log.
-    pub(super) fn reopening(&self) -> Assign {
+    pub(in crate::machines::shard::replica) fn reopening(&self) -> Assign {
         Assign {
             account: Arc::clone(&self.local.account),
             entry: Arc::clone(&self.local.entry),
