@@ -40,8 +40,9 @@ use crate::runtime::kept_copies::KeptCopies;
 use crate::runtime::relayed_answer::RelayedAnswer;
 use crate::runtime::reservations::Reservations;
 use crate::runtime::shards::Shards;
-use crate::storage::discard::{Discarded, Evidence, discard};
+use crate::storage::discard::{Discarded, discard};
 use crate::storage::draft::Isolated;
+use crate::storage::evidence::Evidence;
 use crate::storage::layout::Storage;
 
 /// Bytes of other servers' requests that may wait to be shown to the system account. Further ones are not shown.

@@ -21,7 +21,8 @@ use store::state_file;
 
 use crate::base::host::Host;
 use crate::catalogue::Asset;
-use crate::storage::discard::{Evidence, discard};
+use crate::storage::discard::discard;
+use crate::storage::evidence::Evidence;
 use crate::storage::layout::{OpenHints, Storage};
 
 /// Archive bytes between checkpoints, which bound memory and open files.
@@ -179,7 +180,7 @@ fn unmark(storage: &Storage, group: GroupId) -> disk::Result<()> {
 }
 
 fn remove(storage: &Storage, group: GroupId) -> Result<(), state_file::Error> {
-    discard(storage, group, &Evidence::NothingAcknowledged, Timestamp(0))?;
+    discard(storage, group, &Evidence::UNFINISHED_RESTORE, Timestamp(0))?;
     Ok(unmark(storage, group)?)
 }
 

@@ -3,6 +3,7 @@
 pub(crate) mod catalogue_file;
 pub(crate) mod discard;
 pub(crate) mod draft;
+pub(crate) mod evidence;
 pub(crate) mod identity;
 pub(crate) mod layout;
 pub(crate) mod raft_log;

@@ -171,7 +171,7 @@ pub(crate) fn size(store: &Storage, group: GroupId) -> u64 {
     store.stream_files(group).into_iter().flat_map(size).sum()
 }
 
-pub(crate) fn remove(storage: &Storage, id: &str) -> disk::Result<()> {
+pub(super) fn remove(storage: &Storage, id: &str) -> disk::Result<()> {
     let dir = storage.dir.join(DIRECTORY);
     storage.disk.remove_dir_all(&dir.join(id))?;
     storage.disk.sync_dir(&dir)

@@ -21,8 +21,8 @@ use crate::peer::frame::StreamUsage;
 use crate::runtime::accounts;
 use crate::runtime::input::{Assign, ClientInput, ControlInput, Departure, ShardInput};
 use crate::runtime::shared::Shared;
-use crate::storage::discard::{Doubt, Evidence};
 use crate::storage::draft::Draft;
+use crate::storage::evidence::{Contents, Doubt, Evidence};
 use crate::storage::raft_log::GroupLog;
 
 /// The streams in the directory, and the data on disk.
@@ -255,8 +255,8 @@ impl Streams {
         desired.shared.health.forget(&account.name, &entry.name);
         if !is_hosted {
             self.is_usage_stale = true;
-        } else if desired.meta.catalogue.is_deleted(group) {
-            desired.discard(group, Evidence::StreamDeleted);
+        } else if let Some(evidence) = Evidence::of_deletion(&desired.meta.catalogue, group) {
+            desired.discard(group, evidence);
         } else {
             desired.discard(group, Evidence::Lacking(entry.asset.load_full(), Doubt::Unlisted));
         }
@@ -276,9 +276,13 @@ impl Streams {
             None => desired.meta.catalogue.is_deleted(group),
         };
         for (group, log) in self.orphans.extract_if(.., |group, _| is_obsolete(*group)) {
-            let evidence = desired.meta.catalogue.group(group).map_or(Evidence::StreamDeleted, |asset| {
-                Evidence::after_move(asset, log.descriptor.as_ref(), desired.identity.amnesia.is_forked)
-            });
+            let (catalogue, has_forked) = (&desired.meta.catalogue, desired.identity.amnesia.is_forked);
+            let after_move =
+                |asset| Evidence::after_move(asset, log.descriptor.as_ref(), Contents::default(), has_forked);
+            let evidence = catalogue.group(group).map(after_move);
+            let Some(evidence) = evidence.or_else(|| Evidence::of_deletion(catalogue, group)) else {
+                continue;
+            };
             // The newest messages may be only in the log, so the replica is opened before it is set aside.
             if let (Evidence::Lacking(asset, _), Some(known)) = (&evidence, self.known.get(&group)) {
                 let assign = Assign {

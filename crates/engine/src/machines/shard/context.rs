@@ -24,7 +24,7 @@ use crate::runtime::advisory;
 use crate::runtime::input::{ControlInput, JobResult, ShardInput};
 use crate::runtime::raft_network::RaftNetwork;
 use crate::runtime::shared::Shared;
-use crate::storage::discard::Evidence;
+use crate::storage::evidence::Evidence;
 
 /// Raft leaves the handover of a removed leader to the shard for this many ticks, longer than draining takes.
 const HANDOVER_TICKS: u32 = 7;

@@ -8,15 +8,15 @@ use super::replica::Replica;
 use super::replicas::{Leaving, Replicas};
 use crate::base::wal_batch::Record;
 use crate::runtime::input::Departure;
-use crate::storage::discard::Evidence;
+use crate::storage::evidence::Evidence;
 
 pub(super) fn begin(replicas: &mut Replicas, group: GroupId, departure: Departure) {
     let replica = replicas.get(group);
     let evidence = match departure {
         Departure::Judged(evidence) => evidence,
         Departure::Moved { asset, has_forked } => {
-            let evidence = Evidence::after_move(&asset, replica.map(|own| &own.local.descriptor), has_forked);
-            replica.and_then(|own| own.own_evidence(&replicas.cx)).unwrap_or(evidence)
+            let contents = replica.map(|own| own.contents(&replicas.cx)).unwrap_or_default();
+            Evidence::after_move(&asset, replica.map(|own| &own.local.descriptor), contents, has_forked)
         }
     };
     // A stream that never opened has a log and files too.
@@ -67,7 +67,7 @@ pub(super) fn finish_setting_aside(cx: &mut Context, group: GroupId) {
 fn close(replicas: &mut Replicas, group: GroupId, evidence: &Evidence) {
     let asset =
         replicas.get(group).map(|own| &own.local.asset).or_else(|| replicas.cx.reopens.asset(group)).cloned();
-    if matches!(evidence, Evidence::StreamDeleted) {
+    if evidence.is_stream_deleted() {
         replicas.with(group, Replica::delete);
     }
     let error = ErrorCode::STREAM_NOT_FOUND;

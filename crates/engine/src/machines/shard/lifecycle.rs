@@ -17,7 +17,7 @@ use crate::base::wal_batch::Record;
 use crate::runtime::advisory;
 use crate::runtime::input::{Assign, ControlInput, JobResult, StreamInput};
 use crate::runtime::shared::Shared;
-use crate::storage::discard::{Doubt, Evidence};
+use crate::storage::evidence::{Doubt, Evidence};
 use crate::storage::raft_log::GroupLog;
 use crate::storage::stream_files::Loaded;
 
@@ -120,7 +120,7 @@ pub(super) fn job_done(replicas: &mut Replicas, group: GroupId, result: JobResul
         (JobResult::Discard(evidence, mut result), is_closed) => {
             if let Ok(Some(copy)) = result.as_mut().map(Option::take) {
                 if !is_closed && matches!(evidence, Evidence::Lacking(_, Doubt::Unreplaced)) {
-                    replicas.with(group, |replica, _| replica.unreplaced = Some(copy.id.as_str().into()));
+                    replicas.with(group, |replica, cx| replica.await_replacement(cx, &copy.id));
                 }
                 advisory::set_aside(&replicas.cx.shared, &mut *replicas.cx.outgoing, copy);
             }

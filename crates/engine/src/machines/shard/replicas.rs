@@ -17,7 +17,7 @@ use super::context::Context;
 use super::replica::Replica;
 use crate::base::health::Fault;
 use crate::runtime::input::{Assign, ClientInput, StreamInput};
-use crate::storage::discard::Evidence;
+use crate::storage::evidence::Evidence;
 
 /// Characters of a panic message that are reported.
 const REASON_CHARS_MAX: usize = 256;

@@ -15,6 +15,7 @@ use store::disk::Failure;
 use store::stream::{CheckpointDone, Error as StoreError};
 
 use super::Replica;
+use super::recovery::Event;
 use crate::machines::shard::context::{Context, Phase};
 use crate::storage::discard::Discarded;
 
@@ -44,7 +45,7 @@ impl Replica {
             .inspect_err(|error| self.fail(cx, &Failure::of(error)))
             .ok()?;
         self.checkpoints.complete(&self.local, cx, job.covers);
-        self.continue_after_salvage(cx);
+        self.recover(cx, Event::CheckpointDone);
         Some(Finished { has_garbage: self.local.stream.store().has_garbage(), is_repeated: job.is_repeated })
     }
 

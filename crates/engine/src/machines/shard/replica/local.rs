@@ -10,7 +10,7 @@ use jetstream::{Outside, Stream};
 use multiraft::{GroupId, Position};
 use store::Timestamp;
 
-use super::recovery::condition::StoreCondition;
+use super::recovery::StoreCondition;
 use super::stage::Stage;
 use crate::base::host::Outgoing;
 use crate::catalogue::Asset;
@@ -28,6 +28,8 @@ pub(in crate::machines::shard) struct Local {
     pub(crate) account: Arc<AccountEntry>,
     pub(crate) entry: Arc<StreamEntry>,
     pub(crate) asset: Arc<Asset>,
+    /// See [`Assign::is_suspended`].
+    pub(super) is_suspended: bool,
     pub(crate) descriptor: Descriptor,
     /// Its work since the shard last looked, in the cost of copying a byte.
     pub(crate) work: u64,
@@ -69,6 +71,7 @@ impl Local {
             account: Arc::clone(&assign.account),
             entry: Arc::clone(&assign.entry),
             asset: Arc::clone(&assign.asset),
+            is_suspended: assign.is_suspended,
             descriptor,
             work: 0,
             effects: Effects::default(),

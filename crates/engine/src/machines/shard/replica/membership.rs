@@ -3,22 +3,21 @@
 use std::sync::Arc;
 
 use jetstream::stream::CheckpointId;
-use jetstream::{Response, Stream};
 use multiraft::{HardState, Membership, Position, Start};
 use store::disk::Failure;
 
 use super::Replica;
 use super::leadership::Occasion;
 use super::lost_updates::lost_config;
-use super::recovery::salvage::{AfterSalvage, Salvage, Saving, apply_after_hole};
+use super::recovery::{Event, Outcome};
 use super::stage::Stage;
 use crate::base::wal_batch::Record;
 use crate::catalogue::{ReplicaId, Rescue};
 use crate::machines::shard::context::Context;
 use crate::peer::frame::{Condition, ReplicaReport, Survivor};
 use crate::runtime::input::Assign;
-use crate::storage::discard::{Doubt, Evidence};
-use crate::storage::raft_log::{Descriptor, Tail};
+use crate::storage::evidence::Cause;
+use crate::storage::raft_log::Descriptor;
 
 impl Replica {
     pub(super) fn join_group(&mut self, cx: &mut Context, start: Start, stage: Stage) {
@@ -40,7 +39,7 @@ impl Replica {
             let unapplied =
                 cx.raft.unapplied(self.local.group).into_iter().zip(self.local.applied.index + 1..);
             let entries = unapplied.map_while(|(entry, index)| (entry.index == index).then_some(entry));
-            self.salvage = Salvage::Entries(entries.collect());
+            self.recover(cx, Event::Left(entries.collect()));
         }
         self.leadership.stop_raft(&self.local, cx);
         self.set_stage(cx, Stage::Abstaining);
@@ -57,7 +56,7 @@ impl Replica {
 
     /// Follows a change in the catalogue.
     pub(in crate::machines::shard) fn reassign(&mut self, cx: &mut Context, assign: Assign) {
-        (self.local.asset, self.is_suspended) = (assign.asset, assign.is_suspended);
+        (self.local.asset, self.local.is_suspended) = (assign.asset, assign.is_suspended);
         if self.local.is_serving() {
             // The record of its durables may have changed.
             self.local.touch(cx);
@@ -67,20 +66,17 @@ impl Replica {
 
     /// Makes the replica run under the id that the catalogue assigns, and gives Raft the target membership.
     pub(super) fn reconcile(&mut self, cx: &mut Context) {
-        if self.local.failure().is_some() || self.salvage.is_saving() {
+        if self.local.failure().is_some() || self.recovery.is_saving() {
             return;
         }
         let assignment = Arc::clone(&self.local.asset.assignment);
-        let own = assignment.replica_on(cx.shared.cluster.load().node).filter(|_| !self.is_suspended);
-        if self.is_suspended {
-            self.former = None;
+        let own = assignment.replica_on(cx.shared.cluster.load().node).filter(|_| !self.local.is_suspended);
+        if self.local.is_suspended {
+            self.recover(cx, Event::ReportOutdated);
         } else if own != Some(self.local.descriptor.replica) && self.local.is_readable() {
             let former_id = Some(self.local.descriptor.replica);
-            self.former = Some(Box::new(Survivor {
-                former_id,
-                is_intact: false,
-                ..self.salvage.survivor(&self.local, &self.integrity, self.leadership.watch(), cx)
-            }));
+            let report = Survivor { former_id, is_intact: false, ..self.survivor(cx) };
+            self.recover(cx, Event::IdLost(Box::new(report)));
         }
         let Some(id) = own else { return self.retire(cx) };
         if id < self.local.descriptor.replica {
@@ -90,8 +86,9 @@ impl Replica {
         }
         if id != self.local.descriptor.replica {
             self.retire(cx);
-            // The sides of a fork are compared by their messages.
-            if self.checkpoints.is_running() || assignment.is_forked && !self.checkpoint_whole_log(cx) {
+            if self.checkpoints.is_running()
+                || assignment.is_forked && self.recover(cx, Event::Compare) != Outcome::Done
+            {
                 return;
             }
             if assignment.founders == [id] {
@@ -130,32 +127,13 @@ impl Replica {
             // An entry was applied in part. The reopened replica returns here with its log.
             return self.reopen_later(cx);
         }
-        (self.former, self.unreplaced) = (None, None);
-        let evidence = Evidence::Lacking(Arc::clone(&self.local.asset), Doubt::Unreadable);
-        if !self.local.has_usable_store() && !self.wipe(cx, evidence) {
-            return;
+        self.recover(cx, Event::ReportOutdated);
+        if self.local.has_usable_store() || self.wipe(cx, Cause::EmptyRestart) == Outcome::Done {
+            self.recover(cx, Event::Found { id, epoch });
         }
-        let log_end = self.after_hole.as_ref().map(|rest| rest.end).or_else(|| self.salvage.end());
-        let end = log_end.unwrap_or(self.local.applied);
-        let end = Position { index: end.index.max(self.local.stream.applied()) + 1, term: end.term + 1 };
-        self.integrity.write_off_damage(&mut self.local);
-        self.local.set_replicated(false);
-        if self.local.stream.is_installing() {
-            // The received messages are newer than these entries.
-            self.salvage = Salvage::default();
-            if let Err(error) = self.local.call(cx, Stream::abandon_install) {
-                return self.fail(cx, &Failure::of(&error));
-            }
-        }
-        self.salvage.apply(&mut self.local, cx, end);
-        apply_after_hole(&mut self.local, cx, self.after_hole.take().as_deref_mut());
-        if let Some(branch) = self.local.asset.assignment.branch.clone().filter(|own| own.epoch == epoch) {
-            self.local.call(cx, |stream, outside, effects| stream.branch(outside, effects, &branch));
-        }
-        self.save_salvage(cx, end, AfterSalvage::Found { id, epoch });
     }
 
-    fn join_as_founder(&mut self, cx: &mut Context, id: ReplicaId, epoch: u32, end: Position) {
+    pub(super) fn join_as_founder(&mut self, cx: &mut Context, id: ReplicaId, epoch: u32, end: Position) {
         tracing::warn!(
             "{self} continues from this server's copy, at sequence {}",
             self.local.stream.state().last_sequence
@@ -179,70 +157,13 @@ impl Replica {
 
     /// Leaves the group for good, before the files are set aside. Returns false if those have to wait.
     pub(in crate::machines::shard) fn prepare_departure(&mut self, cx: &mut Context) -> bool {
-        self.is_suspended = true;
+        self.local.is_suspended = true;
         if self.local.failure().is_some() {
             // After an I/O error, the next start can still apply the log.
             return !self.checkpoints.is_running() && cx.shared.health.restart_reason().is_none();
         }
         self.retire(cx);
-        !self.checkpoints.is_running() && self.checkpoint_all_messages(cx)
-    }
-
-    /// Like [`Self::checkpoint_whole_log`], with the messages behind a hole. It precedes setting the files aside.
-    pub(super) fn checkpoint_all_messages(&mut self, cx: &mut Context) -> bool {
-        let is_saved = self.checkpoint_whole_log(cx);
-        let rest = self.after_hole.as_deref_mut().filter(|rest| !rest.entries.is_empty());
-        if rest.is_none() || !matches!(self.salvage, Salvage::Saved) {
-            return is_saved;
-        }
-        apply_after_hole(&mut self.local, cx, rest);
-        self.save_salvage(cx, self.local.applied, AfterSalvage::Wait);
-        false
-    }
-
-    /// Brings the files up to the end of the log, unless they are damaged. No job may be running. Returns false if
-    /// the call has to be repeated after a checkpoint.
-    fn checkpoint_whole_log(&mut self, cx: &mut Context) -> bool {
-        if self.local.condition.is_placeholder() || self.local.stream.needs_rebuild() {
-            return true;
-        }
-        if !matches!(self.salvage, Salvage::Saved) {
-            if self.local.stream.is_installing() {
-                // The received messages are newer than these entries.
-                self.salvage = Salvage::default();
-            }
-            let end = self.salvage.end().unwrap_or(self.local.applied);
-            self.salvage.apply(&mut self.local, cx, end);
-            self.save_salvage(cx, end, AfterSalvage::Wait);
-        }
-        matches!(self.salvage, Salvage::Saved)
-    }
-
-    /// Checkpoints the applied salvage, and continues with `next` once that is durable.
-    pub(super) fn save_salvage(&mut self, cx: &mut Context, end: Position, next: AfterSalvage) {
-        self.salvage = Salvage::Saving(Box::new(Saving { end, next }));
-        if self.local.is_durable() {
-            self.checkpoints
-                .spawn(&mut self.local, cx, None)
-                .unwrap_or_else(|failure| self.fail(cx, &failure));
-        } else {
-            self.continue_after_salvage(cx)
-        }
-    }
-
-    /// Does what has waited for the checkpoint of a salvage, if anything.
-    pub(super) fn continue_after_salvage(&mut self, cx: &mut Context) {
-        let Some(Saving { end, next }) = self.salvage.take_saving().map(|saving| *saving) else { return };
-        match next {
-            AfterSalvage::Found { id, epoch } => self.join_as_founder(cx, id, epoch, end),
-            AfterSalvage::Start { hard_state, purges, mut purged } => {
-                for respond in purges.into_iter().filter_map(|token| self.clients.take_responder(token)) {
-                    respond(&mut *cx.outgoing, Ok(Response::Purged(std::mem::take(&mut purged))));
-                }
-                self.join_alone(cx, Tail { base: end, entries: Vec::new(), hole: None }, hard_state);
-            }
-            AfterSalvage::Wait => (self.local.applied, self.salvage) = (end, Salvage::Saved),
-        }
+        self.recover(cx, Event::Depart) == Outcome::Done
     }
 
     pub(in crate::machines::shard) fn membership_changed(&mut self, cx: &mut Context) {
@@ -286,7 +207,7 @@ impl Replica {
 
     /// What the meta leader has to know to settle the assignment, if anything.
     pub(in crate::machines::shard) fn report(&self, cx: &Context) -> Option<ReplicaReport> {
-        if self.is_suspended || self.local.failure().is_some() {
+        if self.local.is_suspended || self.local.failure().is_some() {
             return None;
         }
         let assignment = &self.local.asset.assignment;
@@ -302,10 +223,8 @@ impl Replica {
             return None;
         } else if cx.raft.status(self.local.group)?.leader.is_none() || is_beyond_repair {
             let is_same_group = self.local.descriptor.epoch == assignment.epoch && !assignment.is_forked;
-            let former = self.former.as_deref().filter(|_| is_same_group).cloned();
-            Condition::Stranded(Box::new(former.unwrap_or_else(|| {
-                self.salvage.survivor(&self.local, &self.integrity, self.leadership.watch(), cx)
-            })))
+            let former = self.recovery.former_report().filter(|_| is_same_group).cloned();
+            Condition::Stranded(Box::new(former.unwrap_or_else(|| self.survivor(cx))))
         } else if self.local.stage().is_leader()
             && cx.raft.is_settled(self.local.group)
             && !self.integrity.holds_scale_down()

@@ -8,6 +8,7 @@
 //! | `log` | Uncommitted bytes, the log of a memory stream, and checkpoints |
 //! | `leadership` | What is known of the leader, and the input of `planning::leadership::plan` |
 //! | `integrity` | Digest checks and repairs |
+//! | `recovery` | The rest of the log of a copy that has left its group, and the fate of its files |
 //! | `clients` | Subscriptions, requests, the backlog, read barriers, and pulls that follow a leader change |
 
 mod checkpoint;
@@ -38,9 +39,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use multiraft::NodeId;
 
 use crate::machines::shard::context::Context;
-use crate::peer::frame::Survivor;
 use crate::runtime::input::Assign;
-use crate::storage::raft_log::AfterHole;
 pub(super) use clients::EARLY_MAX;
 use clients::{Clients, Subscriber};
 use durable_reports::DurableReports;
@@ -52,7 +51,7 @@ use local::Local;
 use log::{Checkpointer, Log};
 pub(super) use open::Unopened;
 use pull_inboxes::PullInboxes;
-use recovery::salvage::Salvage;
+use recovery::Recovery;
 use replica_reads::ReplicaReads;
 pub(super) use stage::Stage;
 use status::Reporter;
@@ -67,15 +66,7 @@ pub(super) struct Replica {
     pub(super) pull_inboxes: PullInboxes,
     replica_reads: ReplicaReads,
     durable_reports: DurableReports,
-    salvage: Salvage,
-    /// Present from a start with a damaged log until the copy continues or is replaced.
-    after_hole: Option<Box<AfterHole>>,
-    /// The id of its damaged copy, which is set aside until a snapshot of the same epoch is complete.
-    pub(super) unreplaced: Option<Box<str>>,
-    /// Its last report under an id that it lost although it had forgotten nothing.
-    former: Option<Box<Survivor>>,
-    /// See [`Assign::is_suspended`].
-    is_suspended: bool,
+    recovery: Recovery,
 }
 
 impl Replica {
@@ -90,11 +81,7 @@ impl Replica {
             pull_inboxes: PullInboxes::default(),
             replica_reads: ReplicaReads::default(),
             durable_reports: DurableReports::default(),
-            salvage: Salvage::default(),
-            after_hole: None,
-            unreplaced: None,
-            former: None,
-            is_suspended: assign.is_suspended,
+            recovery: Recovery::default(),
         }
     }
 

@@ -11,8 +11,7 @@ use store::stream::{CHECKPOINT, Damage};
 use super::Replica;
 use super::local::{Local, Replication};
 use super::lost_updates::restore_lost_updates;
-use super::recovery::condition::StoreCondition;
-use super::recovery::salvage::{AfterSalvage, Salvage, apply_after_hole};
+use super::recovery::{AfterSave, Event, StoreCondition, apply_after_hole, apply_entries};
 use super::stage::Stage;
 use crate::base::health::Fault;
 use crate::catalogue::ReplicaId;
@@ -116,13 +115,14 @@ impl Replica {
         // A change takes an index of its own, so that each index names one state.
         let end =
             Position { index: last.index + u64::from(is_changed), term: last.term.max(is_changed.into()) };
-        self.salvage = Salvage::Entries(tail.entries);
         report_hole(&self.local, cx, tail.hole);
         if is_purged {
             self.local.stream.discard_messages();
         }
-        self.salvage.apply(&mut self.local, cx, end);
-        apply_after_hole(&mut self.local, cx, tail.hole.map(|hole| log.after_hole(hole)).as_mut());
+        apply_entries(&mut self.local, cx, &tail.entries, end);
+        if let Some(hole) = tail.hole {
+            apply_after_hole(&mut self.local, cx, &log.after_hole(hole).entries);
+        }
         self.local.call(cx, Stream::redeliver_returned);
         if must_branch {
             begin_history(&mut self.local, cx);
@@ -134,7 +134,7 @@ impl Replica {
         };
         let purges = cx.reopens.take_purges(self.local.group).into_iter();
         let purges = purges.map(|respond| self.clients.register(respond)).collect();
-        self.save_salvage(cx, end, AfterSalvage::Start { hard_state: log.hard_state, purges, purged });
+        self.save(cx, end, AfterSave::Start { hard_state: log.hard_state, purges, purged });
     }
 
     /// Starts the group of the only copy, whose files are at the base of `tail`.
@@ -155,10 +155,12 @@ impl Replica {
         let is_installing = self.local.descriptor.is_installing || self.local.stream.is_installing();
         self.checkpoints.continue_after(&mut self.local, tail.base);
         if self.local.stream.needs_rebuild() || !is_installing && tail.base.index < log.released.index {
-            self.local.condition.require_wipe();
+            self.require_wipe();
         }
         let rest = tail.hole.filter(|_| !is_installing).map(|hole| Box::new(log.after_hole(hole)));
-        self.after_hole = rest.filter(|rest| !rest.entries.is_empty());
+        if let Some(rest) = rest.filter(|rest| !rest.entries.is_empty()) {
+            self.recover(cx, Event::HoleFound(rest));
+        }
         let descriptor = &self.local.descriptor;
         let needs_snapshot = is_installing || self.local.condition.needs_wipe();
         let needed_after =
@@ -176,11 +178,11 @@ impl Replica {
                 cx,
                 tail.hole.filter(|_| self.local.asset.assignment.replicas.len() == 1),
             );
-            self.salvage = Salvage::Entries(tail.entries);
+            self.recover(cx, Event::Left(tail.entries));
             self.retire(cx);
         } else if !descriptor.has_joined() {
-            self.salvage = Salvage::Entries(tail.entries);
             let start = descriptor.start_at(Position::default(), log.hard_state);
+            self.recover(cx, Event::Left(tail.entries));
             self.join_group(cx, start, Stage::Installing);
         } else if needs_snapshot {
             let start = log.tail(needed_after, 0).start(descriptor, log.hard_state);

@@ -13,7 +13,7 @@ use jetstream::effect::Effect;
 use multiraft::NodeId;
 
 use super::local::Local;
-use super::recovery::condition::StoreCondition;
+use super::recovery::StoreCondition;
 use super::stage::Stage;
 use crate::base::host::Lane;
 use crate::base::message::{Inbound, Outbound};

@@ -9,7 +9,6 @@ mod repair;
 use multiraft::NodeId;
 
 use super::local::Local;
-use super::recovery::condition::StoreCondition;
 use super::stage::Stage;
 use crate::catalogue::ReplicaId;
 use crate::machines::shard::context::Context;
@@ -71,7 +70,6 @@ impl Integrity {
 
     /// Accepts the copy as it is, in a rescue.
     pub(super) fn write_off_damage(&mut self, local: &mut Local) {
-        local.condition.enter(StoreCondition::Intact);
         local.stream.write_off_damage();
         self.repair_attempts = 0;
     }

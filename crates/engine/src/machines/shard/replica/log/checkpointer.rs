@@ -12,7 +12,7 @@ use store::stream::{CheckpointJob, Error as StoreError};
 use crate::base::wal_batch::Record;
 use crate::machines::shard::context::Context;
 use crate::machines::shard::replica::local::Local;
-use crate::machines::shard::replica::recovery::condition::StoreCondition;
+use crate::machines::shard::replica::recovery::StoreCondition;
 use crate::machines::shard::replica::stage::Stage;
 use crate::runtime::input::JobResult;
 use crate::runtime::shared::Shared;

@@ -21,7 +21,7 @@ impl StoreCondition {
     /// # Panics
     ///
     /// If the change is illegal.
-    pub(in crate::machines::shard::replica) fn enter(&mut self, next: Self) {
+    pub(super) fn enter(&mut self, next: Self) {
         let is_legal = match (&*self, &next) {
             (Self::Failed(_), _) => false,
             (_, Self::Intact | Self::Failed(_)) => true,
@@ -35,14 +35,14 @@ impl StoreCondition {
     }
 
     /// Makes sure that the data is replaced by a snapshot.
-    pub(in crate::machines::shard::replica) fn require_wipe(&mut self) {
+    pub(super) fn require_wipe(&mut self) {
         if *self == Self::Intact {
             self.enter(Self::Unusable);
         }
     }
 
     /// Makes sure that the data is set aside before a snapshot replaces it.
-    pub(in crate::machines::shard::replica) fn mark_diverged(&mut self) {
+    pub(super) fn mark_diverged(&mut self) {
         if *self == Self::Intact {
             self.enter(Self::Diverged);
         }

@@ -8,6 +8,7 @@ use store::disk::Failure;
 use store::stream::Damage;
 
 use super::condition::StoreCondition;
+use super::machine::Event;
 use crate::base::health::{Fault, Progress};
 use crate::machines::shard::context::Context;
 use crate::machines::shard::replica::Replica;
@@ -58,9 +59,10 @@ impl Replica {
         }
         self.local.condition.enter(StoreCondition::Failed(Arc::clone(&failure.reason)));
         let error = ErrorCode::STREAM_OFFLINE_REASON.because(&failure.reason);
-        if self.salvage.take_saving().is_some() {
+        if self.recovery.is_saving() {
             self.clients.refuse_taken(cx, &error);
         }
+        self.recover(cx, Event::Failed);
         if self.local.is_replicated() {
             self.leave_group(cx);
         } else {
@@ -102,7 +104,7 @@ impl Replica {
             account: Arc::clone(&self.local.account),
             entry: Arc::clone(&self.local.entry),
             asset: Arc::clone(&self.local.asset),
-            is_suspended: self.is_suspended,
+            is_suspended: self.local.is_suspended,
             log: GroupLog::default(),
             is_replayed: false,
             draft: None,

@@ -1,23 +1,19 @@
 //! Replaces a replica's data with a snapshot. `catch_up` fetches the chunks.
 
-use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
-use jetstream::Stream;
 use jetstream::stream::transfer::{InstallError, Installed};
 use multiraft::{Membership, NodeId, Position, SnapshotMeta};
 use store::disk::Failure;
-use store::stream::has_returned_block;
 
-use super::condition::StoreCondition;
-use super::salvage::Salvage;
+use super::driver::Outcome;
+use super::machine::Event;
 use crate::machines::shard::context::Context;
 use crate::machines::shard::replica::Replica;
 use crate::machines::shard::replica::local::Local;
 use crate::machines::shard::replica::stage::Stage;
 use crate::peer::frame::SnapshotPoint;
-use crate::storage::discard::{Doubt, Evidence};
-use crate::storage::layout::OpenHints;
+use crate::storage::evidence::Cause;
 use crate::storage::set_aside;
 
 impl Replica {
@@ -51,75 +47,19 @@ impl Replica {
         if self.checkpoints.is_running() {
             return false;
         }
-        self.former = None;
-        self.unreplaced.take_if(|_| self.local.descriptor.epoch != epoch);
-        if must_wipe && !self.wipe(cx, self.evidence_before_snapshot(cx)) {
+        self.recover(cx, Event::ReportOutdated);
+        if must_wipe && self.wipe(cx, snapshot_cause(&self.local, cx)) != Outcome::Done {
             return false;
         }
-        self.after_hole = None;
+        self.recover(cx, Event::InstallBegan);
         (self.local.descriptor.is_installing, self.local.descriptor.epoch) = (true, epoch);
         self.local.save_descriptor(cx);
         true
     }
 
-    /// The leader may have damage too, so a damaged copy outlives the snapshot if there is room for both. Otherwise
-    /// it is deleted only while a majority is online without it.
-    fn evidence_before_snapshot(&self, cx: &Context) -> Evidence {
-        let (asset, descriptor, view) = (&self.local.asset, &self.local.descriptor, cx.shared.cluster.load());
-        let nodes = asset.assignment.replicas.iter().map(|id| id.node());
-        let others = nodes.filter(|node| *node != view.node && view.is_online(*node)).count();
-        let was_complete = descriptor.epoch == asset.assignment.epoch && !descriptor.is_installing;
-        if was_complete && has_room_for_two(&self.local, cx) {
-            Evidence::Lacking(Arc::clone(asset), Doubt::Unreplaced)
-        } else if was_complete && 2 * others <= asset.assignment.replicas.len() {
-            Evidence::Lacking(Arc::clone(asset), Doubt::TooFewCopies)
-        } else {
-            Evidence::before_snapshot(asset, descriptor)
-        }
-    }
-
-    pub(in crate::machines::shard) fn own_evidence(&self, cx: &Context) -> Option<Evidence> {
-        let (own, asset) = (self.salvage.own_evidence(&self.local), &self.local.asset);
-        if self.local.is_durable() && has_returned_block(&cx.shared.storage.stream_files(self.local.group)) {
-            return Some(Evidence::Lacking(Arc::clone(asset), Doubt::ReturnedBlock));
-        }
-        match self.after_hole {
-            None => own,
-            Some(_) if self.local.descriptor.epoch == asset.assignment.epoch => {
-                own.filter(|evidence| !evidence.allows_deletion())
-            }
-            // The meta leader has compared the logs only up to the hole.
-            Some(_) => Some(Evidence::Lacking(Arc::clone(asset), Doubt::OtherHistory)),
-        }
-    }
-
-    /// Replaces the replica's data with an empty stream. No checkpoint may be running. Returns false if the replica
-    /// has failed, or if the call has to be repeated after a job.
-    pub(in crate::machines::shard::replica) fn wipe(&mut self, cx: &mut Context, evidence: Evidence) -> bool {
-        let evidence = self.own_evidence(cx).unwrap_or(evidence);
-        let has_files = self.local.is_durable() && self.local.condition != StoreCondition::Deleted;
-        if has_files && !evidence.allows_deletion() && !self.checkpoint_all_messages(cx) {
-            return false;
-        }
-        self.local.drive(cx, Stream::close);
-        let replace = || -> Result<bool, Box<dyn std::error::Error>> {
-            // This closes the old files first.
-            self.local.stream = cx.shared.storage.placeholder(&self.local.asset)?;
-            (self.local.applied, self.salvage, self.local.effects) = Default::default();
-            if has_files && !cx.is_discard_brief(self.local.group, &evidence) {
-                self.local.condition.enter(StoreCondition::Deleted);
-                self.checkpoints.start(None);
-                cx.spawn_discard(self.local.group, evidence);
-                return Ok(false);
-            } else if has_files {
-                cx.shared.discard(self.local.group, &evidence)?;
-            }
-            self.local.stream = cx.shared.storage.open_stream(&self.local.asset, OpenHints::empty(true))?.0;
-            self.local.condition.enter(StoreCondition::Intact);
-            self.local.list_consumers();
-            Ok(true)
-        };
-        replace().inspect_err(|error| self.fail(cx, &Failure::of(&**error))).unwrap_or(false)
+    /// Makes sure that the next snapshot replaces all of the data.
+    pub(in crate::machines::shard::replica) fn require_wipe(&mut self) {
+        self.local.condition.require_wipe();
     }
 
     /// Installs one chunk, or a step of it. An error ends the session and returns `None`.
@@ -133,7 +73,7 @@ impl Replica {
         if installed != Installed::Step {
             self.checkpoints.add_dirty(chunk.len());
         }
-        self.salvage = Salvage::default();
+        self.recover(cx, Event::ChunkInstalled);
         Some(installed)
     }
 
@@ -181,11 +121,9 @@ impl Replica {
         if self.local.stream.damaged().is_none() {
             cx.shared.health.forget(&self.local.account.name, &self.local.entry.name);
         }
-        if let Some(id) = self.unreplaced.take() {
-            remove_replaced(cx, id);
-        }
         cx.shared.counters.snapshots.fetch_add(1, Relaxed);
         self.set_stage(cx, Stage::Following);
+        self.recover(cx, Event::InstallDone);
         true
     }
 }
@@ -198,12 +136,13 @@ fn has_room_for_two(local: &Local, cx: &Context) -> bool {
     set_aside::size(storage, local.group) <= free / 2
 }
 
-fn remove_replaced(cx: &Context, id: Box<str>) {
-    let shared = Arc::clone(&cx.shared);
-    cx.shared.host.spawn(Box::new(move || match set_aside::remove(&shared.storage, &id) {
-        Ok(()) => {
-            tracing::info!("JetStream has removed the incomplete copy {id}, which the leader has replaced")
-        }
-        Err(error) => tracing::warn!("JetStream cannot remove the incomplete copy {id}: {error}"),
-    }));
+fn snapshot_cause(local: &Local, cx: &Context) -> Cause {
+    let (replicas, view) = (&local.asset.assignment.replicas, cx.shared.cluster.load());
+    let others = replicas.iter().filter(|id| id.node() != view.node && view.is_online(id.node())).count();
+    let was_complete = !local.descriptor.is_installing;
+    Cause::Snapshot {
+        was_complete,
+        has_room_for_two: was_complete && has_room_for_two(local, cx),
+        has_other_majority: 2 * others > replicas.len(),
+    }
 }

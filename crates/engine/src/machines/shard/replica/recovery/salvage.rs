@@ -2,114 +2,101 @@
 
 use std::sync::Arc;
 
-use jetstream::Token;
-use multiraft::{Entry, HardState, Position};
+use bytes::Bytes;
+use jetstream::{Response, Stream};
+use multiraft::{Entry, Position};
+use store::disk::Failure;
 
 use super::condition::StoreCondition;
+use super::machine::{AfterSave, Event, Save};
 use crate::catalogue::ReplicaId;
 use crate::machines::shard::context::Context;
-use crate::machines::shard::replica::integrity::Integrity;
-use crate::machines::shard::replica::leadership::LeaderWatch;
+use crate::machines::shard::replica::Replica;
 use crate::machines::shard::replica::local::Local;
 use crate::machines::shard::replica::stage::Stage;
 use crate::peer::frame::Survivor;
-use crate::storage::discard::{Doubt, Evidence};
-use crate::storage::raft_log::{AfterHole, is_command, position};
+use crate::storage::raft_log::{AfterHole, Tail, is_command, position};
 
-pub(in crate::machines::shard::replica) enum Salvage {
-    /// Unapplied entries from before the replica left its group.
-    Entries(Vec<Entry>),
-    /// They are applied, and a checkpoint of the result is running. The replica stays outside its group until then.
-    Saving(Box<Saving>),
-    /// The files cover the whole log.
-    Saved,
-}
-
-pub(in crate::machines::shard::replica) struct Saving {
-    /// The log position that the checkpoint covers.
-    pub(in crate::machines::shard::replica) end: Position,
-    pub(in crate::machines::shard::replica) next: AfterSalvage,
-}
-
-/// What a replica does once the salvaged entries are durable.
-pub(in crate::machines::shard::replica) enum AfterSalvage {
-    /// Founds this epoch of its group, as the only member.
-    Found { id: ReplicaId, epoch: u32 },
-    /// Answers the requests of a purge that removed `purged` messages, and starts as the only copy.
-    Start { hard_state: HardState, purges: Vec<Token>, purged: u64 },
-    /// Waits to be set aside, or to be compared with the other side of a fork.
-    Wait,
-}
-
-impl Default for Salvage {
-    fn default() -> Self {
-        Self::Entries(Vec::new())
-    }
-}
-
-impl Salvage {
-    /// The position of the last unapplied entry.
-    pub(in crate::machines::shard::replica) fn end(&self) -> Option<Position> {
-        if let Self::Entries(entries) = self { entries.last().map(position) } else { None }
-    }
-
-    pub(in crate::machines::shard::replica) fn is_saving(&self) -> bool {
-        matches!(self, Self::Saving(_))
-    }
-
-    /// # Panics
-    ///
-    /// If they are being saved.
-    fn take_entries(&mut self) -> Vec<Entry> {
-        match std::mem::take(self) {
-            Self::Entries(entries) => entries,
-            Self::Saved => Vec::new(),
-            Self::Saving(_) => panic!("a salvage began during another"),
+impl Replica {
+    /// Brings the files up to the end of the log.
+    pub(super) fn save_log(&mut self, cx: &mut Context, mut entries: Vec<Entry>) {
+        if self.local.stream.is_installing() {
+            // The received messages are newer than these entries.
+            entries.clear();
         }
+        let end = entries.last().map_or(self.local.applied, position);
+        apply_entries(&mut self.local, cx, &entries, end);
+        self.save(cx, end, AfterSave::Wait);
     }
 
-    /// Ends the wait for the checkpoint, if there is one.
-    pub(in crate::machines::shard::replica) fn take_saving(&mut self) -> Option<Box<Saving>> {
-        match std::mem::take(self) {
-            Self::Saving(saving) => Some(saving),
-            other => {
-                *self = other;
-                None
+    /// Accepts the copy as it is, and adds all that can be read of its log.
+    pub(super) fn save_as_founder(
+        &mut self,
+        cx: &mut Context,
+        (id, epoch): (ReplicaId, u32),
+        mut entries: Vec<Entry>,
+        after_hole: Option<&AfterHole>,
+    ) {
+        let log_end = after_hole.map(|rest| rest.end).or_else(|| entries.last().map(position));
+        let end = log_end.unwrap_or(self.local.applied);
+        let end = Position { index: end.index.max(self.local.stream.applied()) + 1, term: end.term + 1 };
+        self.local.condition.enter(StoreCondition::Intact);
+        self.integrity.write_off_damage(&mut self.local);
+        self.local.set_replicated(false);
+        if self.local.stream.is_installing() {
+            // The received messages are newer than these entries.
+            entries.clear();
+            if let Err(error) = self.local.call(cx, Stream::abandon_install) {
+                return self.fail(cx, &Failure::of(&error));
             }
         }
+        apply_entries(&mut self.local, cx, &entries, end);
+        if let Some(rest) = after_hole {
+            apply_after_hole(&mut self.local, cx, &rest.entries);
+        }
+        if let Some(branch) = self.local.asset.assignment.branch.clone().filter(|own| own.epoch == epoch) {
+            self.local.call(cx, |stream, outside, effects| stream.branch(outside, effects, &branch));
+        }
+        self.save(cx, end, AfterSave::Found { id, epoch });
     }
 
-    /// Applies the salvaged entries without Raft. The result counts as the state at `end`.
-    pub(in crate::machines::shard::replica) fn apply(
+    /// Takes a checkpoint of the state at `end`, and continues with `next` once that is durable.
+    pub(in crate::machines::shard::replica) fn save(
         &mut self,
-        local: &mut Local,
         cx: &mut Context,
         end: Position,
+        next: AfterSave,
     ) {
-        let entries = self.take_entries();
-        local.call(cx, |stream, outside, effects| {
-            let applied = stream.applied();
-            for entry in entries.iter().filter(|entry| is_command(entry) && entry.index > applied) {
-                stream.apply(outside, effects, entry.index, &entry.payload);
-            }
-            stream.cover(end.index);
-        });
+        self.recover(cx, Event::SaveBegan(Box::new(Save { end, next })));
+        if !self.local.is_durable() {
+            self.recover(cx, Event::CheckpointDone);
+        } else if let Err(failure) = self.checkpoints.spawn(&mut self.local, cx, None) {
+            self.fail(cx, &failure);
+        }
     }
 
-    /// What the copy and these entries could contribute to a new epoch.
-    pub(in crate::machines::shard::replica) fn survivor(
-        &self,
-        local: &Local,
-        integrity: &Integrity,
-        watch: &LeaderWatch,
-        cx: &Context,
-    ) -> Survivor {
+    pub(super) fn resume_after_save(&mut self, cx: &mut Context, Save { end, next }: Save) {
+        match next {
+            AfterSave::Found { id, epoch } => self.join_as_founder(cx, id, epoch, end),
+            AfterSave::Start { hard_state, purges, mut purged } => {
+                for respond in purges.into_iter().filter_map(|token| self.clients.take_responder(token)) {
+                    respond(&mut *cx.outgoing, Ok(Response::Purged(std::mem::take(&mut purged))));
+                }
+                self.join_alone(cx, Tail { base: end, entries: Vec::new(), hole: None }, hard_state);
+            }
+            AfterSave::Wait => self.local.applied = end,
+        }
+    }
+
+    /// What the copy and its unapplied entries could contribute to a new epoch.
+    pub(in crate::machines::shard::replica) fn survivor(&self, cx: &Context) -> Survivor {
+        let (local, integrity, watch) = (&self.local, &self.integrity, self.leadership.watch());
         let status = cx.raft.status(local.group).filter(|_| local.is_readable());
         let held = cx
             .raft
             .status(local.group)
             .filter(|_| local.stage() == Stage::Installing && local.descriptor.has_joined());
-        let salvaged = self.end().unwrap_or(local.applied);
+        let salvaged = self.recovery.unapplied_end().unwrap_or(local.applied);
         let is_partial = local.condition.needs_wipe() || local.stream.is_installing();
         let (term, index) = match status {
             Some(status) => (status.last_term, status.last),
@@ -120,7 +107,8 @@ impl Salvage {
         let members = &local.descriptor.membership;
         let voters = [&members.voters, &members.outgoing].into_iter().filter(|ids| !ids.is_empty());
         let (view, replicas) = (cx.shared.cluster.load(), &local.asset.assignment.replicas);
-        let (state, is_applied) = (local.stream.state(), status.is_none() && self.end().is_none());
+        let (state, is_applied) =
+            (local.stream.state(), status.is_none() && self.recovery.unapplied_end().is_none());
         Survivor {
             last_message: is_applied
                 .then(|| (state.last_sequence, state.last_timestamp.map_or(0, |time| time.0))),
@@ -144,27 +132,30 @@ impl Salvage {
             membership_index: members.index,
         }
     }
-
-    /// The evidence that the copy itself gives, which overrides that of the catalogue.
-    pub(in crate::machines::shard::replica) fn own_evidence(&self, local: &Local) -> Option<Evidence> {
-        let is_whole = matches!(local.condition, StoreCondition::Intact | StoreCondition::Diverged);
-        // A member of a group may have entries that it has not applied.
-        let is_applied = !local.is_readable() && self.end().is_none();
-        if is_whole && is_applied && local.stream.state().messages == 0 {
-            return Some(Evidence::NothingAcknowledged);
-        }
-        (local.condition == StoreCondition::Diverged)
-            .then(|| Evidence::Lacking(Arc::clone(&local.asset), Doubt::Diverged))
-    }
 }
 
-/// Adds the messages behind a hole to the copy, once. The copy can then be no basis for a snapshot.
+/// Applies entries without Raft. The result counts as the state at `end`.
+pub(in crate::machines::shard::replica) fn apply_entries(
+    local: &mut Local,
+    cx: &mut Context,
+    entries: &[Entry],
+    end: Position,
+) {
+    local.call(cx, |stream, outside, effects| {
+        let applied = stream.applied();
+        for entry in entries.iter().filter(|entry| is_command(entry) && entry.index > applied) {
+            stream.apply(outside, effects, entry.index, &entry.payload);
+        }
+        stream.cover(end.index);
+    });
+}
+
+/// Adds the messages of the entries behind a hole to the copy.
 pub(in crate::machines::shard::replica) fn apply_after_hole(
     local: &mut Local,
     cx: &mut Context,
-    rest: Option<&mut AfterHole>,
+    entries: &[Bytes],
 ) {
-    let Some(entries) = rest.map(|rest| std::mem::take(&mut rest.entries)) else { return };
     let newest = Arc::clone(&local.asset.config);
-    local.call(cx, |stream, outside, effects| stream.salvage(outside, effects, &entries, &newest));
+    local.call(cx, |stream, outside, effects| stream.salvage(outside, effects, entries, &newest));
 }
