@@ -148,7 +148,11 @@ async fn work(session: &mut Session, buffer: &mut ReadBuffer) -> (Flow, usize) {
         }
         let (flow, consumed) = match parsed {
             Ok(Step::Op { op: Op::Publish(publish), consumed }) if consumed <= SIZE_MAX => {
-                (session.publish(&publish), consumed)
+                let flow = session.publish(&publish);
+                if session.is_holding() {
+                    Box::pin(session.await_leader(publish)).await;
+                }
+                (flow, consumed)
             }
             Ok(Step::Op { op: Op::Publish(publish), consumed }) => {
                 (Box::pin(publish_large(session, publish)).await, consumed)
@@ -169,7 +173,11 @@ async fn work(session: &mut Session, buffer: &mut ReadBuffer) -> (Flow, usize) {
 
 async fn publish_large(session: &mut Session, publish: Publish<'_>) -> Flow {
     session.await_streams(publish.subject).await;
-    session.publish(&publish)
+    let flow = session.publish(&publish);
+    if session.is_holding() {
+        session.await_leader(publish).await;
+    }
+    flow
 }
 
 fn refuse(session: &mut Session, error: &ParseError, bytes: &[u8]) -> Flow {

@@ -1,5 +1,6 @@
 //! The session of one client: the operations of the protocol, in the order of checks that clients observe.
 
+mod held;
 mod throttled;
 mod traced;
 
@@ -66,6 +67,8 @@ pub(super) struct Session {
     greeted: bool,
     /// The last large message waited in vain for a stream, so the next one does not wait.
     has_stalled_stream: bool,
+    /// The mapped subject of the current message, if that has passed all checks and waits for a stream's next leader.
+    held_subject: Option<Box<[u8]>>,
 }
 
 impl Session {
@@ -107,6 +110,7 @@ impl Session {
             measured: false,
             greeted: false,
             has_stalled_stream: false,
+            held_subject: None,
         }
     }
 
@@ -313,7 +317,7 @@ impl Session {
         self.publisher.set_drop_for_slow(self.service.bus.options().listen.no_fast_producer_stall);
     }
 
-    /// PUB and HPUB.
+    /// PUB and HPUB. If [`Self::is_holding`] is true afterwards, [`Self::await_leader`] has to follow.
     #[inline]
     pub(super) fn publish(&mut self, publish: &Publish<'_>) -> Flow {
         self.received.add(publish.payload.len());
@@ -351,22 +355,27 @@ impl Session {
             return self.deny(denied, publish);
         }
         self.ok();
-        let Some(binding) = self.binding.as_ref() else { return Flow::Close };
-
-        let message = Message {
-            subject: publish.subject,
-            reply: publish.reply,
-            header_len: publish.header_len,
-            payload: publish.payload,
-        };
-        let receivers = self.publisher.send_from_client(&binding.account, &self.client, message);
-        if receivers == 0
-            && self.settings.no_responders
-            && let Some(reply) = publish.reply
-        {
-            self.no_responders(publish.subject, reply);
-        }
+        self.deliver(publish, true);
         Flow::Continue
+    }
+
+    /// Delivers a message that has passed all checks.
+    #[inline]
+    fn deliver(&mut self, publish: &Publish<'_>, may_hold: bool) {
+        let Some(binding) = self.binding.as_ref() else { return };
+        let Publish { subject, reply, header_len, payload } = *publish;
+        let message = Message { subject, reply, header_len, payload };
+        let is_held = || may_hold && binding.account.interest.is_held(subject);
+        let was_held = is_held();
+        if !was_held && self.publisher.send_from_client(&binding.account, &self.client, message) > 0 {
+            return;
+        }
+        // A hold may have begun during the delivery.
+        if was_held || is_held() {
+            self.held_subject = Some(subject.into());
+        } else if let Some(reply) = reply.filter(|_| self.settings.no_responders) {
+            self.no_responders(subject, reply);
+        }
     }
 
     #[cold]

@@ -42,6 +42,7 @@ pub use peer::cluster::{
     ClusterView, GroupStatus, ServerView, consumer_group_name, peer_id, stream_group_name,
 };
 pub use peer::tunnel;
+pub use protocol::peer::HOLD_PREFIX;
 pub use runtime::input::ShardView;
 pub use runtime::shared::Counters;
 pub use storage::recovery::StartError;

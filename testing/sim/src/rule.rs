@@ -58,6 +58,8 @@ pub enum Rule {
     OverLimit,
     /// A leader changed although nothing had failed.
     NeedlessElection,
+    /// A planned leader change refused, lost, repeated or reordered a read or a publish.
+    Refused,
     /// Less than 80 % of the bytes of a transfer were useful.
     WastedTransfer,
     /// A stream does not work, or not at the pace of a majority of its replicas, although that majority could.

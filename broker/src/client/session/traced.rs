@@ -32,7 +32,10 @@ impl Session {
             Start::Untraced => self.publish_mapped(publish),
             Start::Disabled => {
                 let (payload, header_len) = message_trace::disable(&message);
-                self.publish_mapped(&Publish { header_len, payload: &payload, ..*publish })
+                let publish = Publish { header_len, payload: &payload, ..*publish };
+                let flow = self.publish_mapped(&publish);
+                self.skip_hold(&publish);
+                flow
             }
             Start::Dropped => self.ok(),
             Start::Traced(trace) => self.send_traced(&binding, trace, publish),
@@ -79,6 +82,8 @@ impl Session {
         }
         self.publisher.begin_trace(trace);
         let flow = self.send(&Publish { subject: mapped.as_deref().unwrap_or(publish.subject), ..*publish });
+        // A trace shows the present state.
+        self.skip_hold(publish);
         self.publisher.end_trace();
         flow
     }

@@ -137,6 +137,15 @@ impl Handler for PublishHandler {
     }
 }
 
+/// Stands behind a subscription that holds publishers, and receives nothing.
+pub(crate) struct HoldHandler;
+
+impl Handler for HoldHandler {
+    fn deliver(&self, _: &Message<'_>, _client: Option<u64>) -> bool {
+        false
+    }
+}
+
 /// Receives for a mirror or source. After a dropped message the stream sees the gap and asks again.
 pub(crate) struct SourceHandler {
     pub(crate) shards: Arc<Shards>,

@@ -49,6 +49,13 @@ impl Shared {
             .max(self.settings.load().election_timeout * 3 / 2)
     }
 
+    /// The longest recent round trip to a server that is online.
+    pub(crate) fn longest_round_trip(&self) -> Duration {
+        let (view, links) = (self.cluster.load(), self.links.all());
+        let online = links.values().filter(|link| view.is_online(link.node));
+        online.map(|link| link.round_trip()).max().unwrap_or_default()
+    }
+
     /// Lengthens a wait that suits the default election timeout, in proportion to the longest current one.
     pub(crate) fn stretch(&self, wait: Duration) -> Duration {
         let view = self.cluster.load();

@@ -211,3 +211,26 @@ fn a_subscription_has_not_grown() {
     // With the reference counts, it fills a size class of the allocator.
     assert_eq!(size_of::<Subscription<[usize; 3]>>(), 112);
 }
+
+#[test]
+fn only_a_server_that_is_no_leafnode_holds_publishers() {
+    const HOLD: &[u8] = b"$NRG.MY.hold.a.*";
+    let cases = [
+        (Subscription::local(1, HOLD, None, b"").with_local_first(true), true),
+        (Subscription::route(1, HOLD, None), true),
+        (Subscription::gateway(1, HOLD, None), true),
+        (Subscription::leaf(1, HOLD, None, origin("hub", 1, Reach::Upstream)), true),
+        (Subscription::leaf(1, HOLD, None, origin("edge", 1, Reach::Downstream)), false),
+        (Subscription::local(1, HOLD, None, b""), false),
+        (Subscription::import(1, HOLD, None, b""), false),
+    ];
+    for (subscription, holds) in cases {
+        let (interest, subscription) = (Interest::default(), Arc::new(subscription));
+        let route = attach(&interest, 2, &Audience::Route { marks_leafnodes: true });
+        interest.insert("A", &subscription).unwrap();
+        assert_eq!((interest.is_held(b"a.b"), interest.is_held(b"b")), (holds, false), "{subscription:?}");
+        assert!(holds || lines(&route).is_empty(), "{subscription:?}");
+        interest.remove("A", &subscription);
+        assert!(!interest.is_held(b"a.b") && lines(&route).is_empty());
+    }
+}

@@ -5,15 +5,17 @@
 //! order in which it happened, because it is told under the lock that orders the changes; telling a peer only appends to a buffer.
 
 mod announce;
+mod holds;
 mod leaf;
 mod recent;
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU16, AtomicU32, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU16, AtomicU32, AtomicU64, Ordering};
 use std::time::Instant;
 
 use announce::Peers;
 pub use announce::{Announce, Line};
+use holds::Holds;
 pub use leaf::{Audience, LOOP_PREFIX, LeafOrigin, NO_CLUSTER, Reach};
 use parking_lot::{RwLock, RwLockReadGuard, RwLockWriteGuard};
 use recent::Epochs;
@@ -249,6 +251,8 @@ pub struct Deferred<S> {
 /// Interest of one account.
 pub struct Interest<S> {
     generation: AtomicU64,
+    /// Whether `Inner::holds` has any, which every publish asks.
+    has_holds: AtomicBool,
     pub(crate) streams: Streams<S>,
     epochs: Epochs,
     inner: RwLock<Inner<S>>,
@@ -258,6 +262,7 @@ struct Inner<S> {
     subscriptions: Sublist<Arc<Subscription<S>>>,
     /// Apart from the subscriptions: a counter is no interest, here or for peers.
     counters: Sublist<Arc<AtomicU64>>,
+    holds: Holds<S>,
     peers: Peers,
     observers: Vec<Arc<dyn InterestObserver>>,
     deferred: Option<Deferred<S>>,
@@ -279,6 +284,7 @@ impl<S> Default for Interest<S> {
         let inner = Inner {
             subscriptions: Sublist::new(),
             counters: Sublist::new(),
+            holds: Holds::default(),
             peers: Peers::default(),
             observers: Vec::new(),
             deferred: None,
@@ -289,6 +295,7 @@ impl<S> Default for Interest<S> {
         // Generation 0 is left to mean "no plan made yet".
         Self {
             generation: AtomicU64::new(1),
+            has_holds: AtomicBool::new(false),
             streams: Streams::default(),
             epochs: Epochs::default(),
             inner: RwLock::new(inner),
@@ -332,6 +339,9 @@ impl<S: Clone + PartialEq> Interest<S> {
         let queue = subscription.queue.as_deref();
         inner.subscriptions.insert(&subscription.subject, queue, Arc::clone(subscription))?;
         inner.loop_subjects += usize::from(subscription.is_loop_subject());
+        if inner.holds.insert(subscription) {
+            self.has_holds.store(true, Ordering::Release);
+        }
         // Before anybody is told: who hears of it and looks must not take an old plan for a new one.
         self.generation.fetch_add(1, Ordering::Release);
         if subscription.side != Side::Gateway {
@@ -367,6 +377,9 @@ impl<S: Clone + PartialEq> Interest<S> {
         let removed = inner.subscriptions.remove(&subscription.subject, queue, same).is_some();
         if removed {
             inner.loop_subjects -= usize::from(subscription.is_loop_subject());
+            if inner.holds.remove(subscription) {
+                self.has_holds.store(!inner.holds.is_empty(), Ordering::Release);
+            }
             self.generation.fetch_add(1, Ordering::Release);
             inner.announce(account, subscription, -i64::from(subscription.weight()));
             inner.notify(subscription);
@@ -541,6 +554,19 @@ impl<S: Clone + PartialEq> Interest<S> {
         inner.subscriptions.matching(literal, &mut PlanBuilder::new(plan, literal));
         inner.counters.matching(literal, &mut CounterBuilder(&mut plan.counters));
         generation
+    }
+
+    /// Whether the publishers of this literal subject should wait for a stream's next leader.
+    #[inline]
+    pub fn is_held(&self, literal: &[u8]) -> bool {
+        self.has_holds.load(Ordering::Acquire) && self.inner.read().holds.covers(literal)
+    }
+
+    /// Ignores all present holds, because one has lasted too long. Its server may hang with many more.
+    pub fn lift_holds(&self) {
+        let mut inner = self.inner.write();
+        inner.holds = Holds::default();
+        self.has_holds.store(false, Ordering::Release);
     }
 
     /// Does anybody, here or on a peer, want this literal subject?

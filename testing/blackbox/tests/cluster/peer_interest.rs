@@ -131,3 +131,21 @@ async fn a_subject_as_long_as_the_limit_for_servers_is_taken() {
     peer.send(&format!("RS+ $G {subject}\r\nRS- $G {subject}\r\n")).await;
     peer.lines_of("$G").await;
 }
+
+/// The peer stands for a leader that hangs in the middle of a handover.
+#[tokio::test]
+async fn a_hold_that_never_ends_delays_one_publish_by_two_seconds() {
+    let server = alone("", "").await;
+    let (mut client, mut peer) = (Client::ready(&server).await, Peer::connected(&server).await);
+    peer.send("RS+ $G $NRG.MY.hold.orders.*\r\n").await;
+    peer.lines_of("$G").await;
+    client.subscribe(">", "1").await;
+    let (started, subjects) = (std::time::Instant::now(), ["orders.new", "other"].repeat(500));
+    for subject in &subjects {
+        client.publish(subject, "x").await;
+    }
+    for subject in subjects {
+        assert_eq!(client.message().await.subject, subject);
+    }
+    assert!(started.elapsed().as_secs() >= 2 || !testkit::Target::from_env().is_myelin());
+}

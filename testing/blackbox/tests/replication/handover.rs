@@ -217,3 +217,26 @@ async fn the_health_of_an_r1_consumer_follows_its_leader() {
         .await;
     }
 }
+
+/// Publishes one message after the other until n1 leads. Each must be stored once, and seen once by a core subscriber.
+#[tokio::test]
+async fn a_stepdown_refuses_no_publish() {
+    let config = |_| format!("{}\nmappings {{ old: S }}", testkit::jetstream_cluster::CONFIG);
+    let cluster = JetStreamCluster::start_with(&myelin(), 3, config).await;
+    cluster.api(0, "STREAM.CREATE.S", &json!({"name": "S", "num_replicas": 3})).await;
+    cluster.move_leader("S", 0).await;
+    let (mut js, mut subscriber) = (JetStream::connect(&cluster[0]).await, Client::ready(&cluster[0]).await);
+    subscriber.subscribe("S", "1").await;
+    subscriber.flush().await;
+    let has_moved = std::cell::Cell::new(false);
+    let publish = async {
+        for sequence in (1..100_000).take_while(|_| !has_moved.get()) {
+            assert_eq!(js.publish("old", &sequence.to_string()).await, sequence);
+            assert_eq!(subscriber.message().await.payload, sequence.to_string());
+        }
+    };
+    tokio::join!(publish, async {
+        cluster.move_leader("S", 1).await;
+        has_moved.set(true);
+    });
+}

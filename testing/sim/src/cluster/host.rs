@@ -177,16 +177,19 @@ impl Publisher for SimHost {
 
     fn unsubscribe(&mut self, account: &str, subscription: Subscription) {
         self.withdraw(account, &subscription);
+        if let Some(id) = subscription.downcast_ref::<u64>() {
+            self.world.lock().endpoints[self.server].withdrawn.remove(id);
+        }
     }
 
-    /// Drops the messages that are on their way, which the engine has to tolerate.
     fn withdraw(&mut self, account: &str, subscription: &Subscription) {
         let mut world = self.world.lock();
-        if let Some(subscriber) = subscription
-            .downcast_ref::<u64>()
-            .and_then(|id| world.endpoints[self.server].subscribers.remove(id))
+        let subscribers = &mut world.endpoints[self.server].subscribers;
+        if let Some((id, subscriber)) =
+            subscription.downcast_ref::<u64>().and_then(|id| subscribers.remove_entry(id))
         {
             world.announce_interest(account, &subscriber.subject);
+            world.endpoints[self.server].withdrawn.insert(id, subscriber);
         }
     }
 

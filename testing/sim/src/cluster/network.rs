@@ -28,8 +28,17 @@ pub(crate) enum Outage {
 
 #[derive(Clone)]
 pub(super) enum Packet {
-    Frame { from: Arc<str>, bytes: Bytes },
-    Message { subscription: u64, message: Arc<Message>, is_local: bool },
+    Frame {
+        from: Arc<str>,
+        bytes: Bytes,
+    },
+    /// A message for a queue group names its account.
+    Message {
+        subscription: u64,
+        message: Arc<Message>,
+        is_local: bool,
+        queue_account: Option<String>,
+    },
 }
 
 impl Packet {

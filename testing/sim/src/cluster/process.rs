@@ -220,8 +220,13 @@ impl Process {
         };
         match event {
             Event::Arrival(Packet::Frame { from, bytes }) => self.engine.receive_frame(&from, bytes),
-            Event::Arrival(Packet::Message { subscription, message, is_local }) => {
-                self.deliver(subscription, &message, is_local)
+            Event::Arrival(Packet::Message { subscription, message, is_local, queue_account }) => {
+                if !self.deliver(subscription, &message, is_local)
+                    && let Some(account) = queue_account
+                {
+                    // Like the broker, it finds another member for one that has left.
+                    self.host.world.lock().publish(self.host.server, &account, Message::clone(&message));
+                }
             }
             Event::Interest { account, subject } => {
                 let observers = self.host.world.lock().endpoints[self.host.server].observers.clone();
@@ -237,10 +242,14 @@ impl Process {
         }
     }
 
-    fn deliver(&self, subscription: u64, message: &Message, is_local: bool) {
+    /// Returns false if the subscription has ended.
+    fn deliver(&self, subscription: u64, message: &Message, is_local: bool) -> bool {
         let world = self.host.world.lock();
-        let Some(subscriber) = world.endpoints[self.host.server].subscribers.get(&subscription) else {
-            return;
+        let endpoint = &world.endpoints[self.host.server];
+        let Some(subscriber) =
+            endpoint.subscribers.get(&subscription).or_else(|| endpoint.withdrawn.get(&subscription))
+        else {
+            return false;
         };
         let handler = Arc::clone(&subscriber.handler);
         drop(world);
@@ -252,5 +261,6 @@ impl Process {
             payload: &[message.headers.as_bytes(), &message.body].concat(),
         };
         handler.deliver(&borrowed, is_local.then_some(1));
+        true
     }
 }

@@ -83,6 +83,8 @@ pub(super) struct Endpoint {
     /// By due time and order of creation.
     pub(super) events: BTreeMap<(u64, u64), Event>,
     pub(super) subscribers: BTreeMap<u64, Subscriber>,
+    /// These only receive the messages that are already on their way.
+    pub(super) withdrawn: BTreeMap<u64, Subscriber>,
     pub(super) observers: Vec<(String, Arc<InterestObserver>)>,
     pub(super) wal: WalThread,
 }
@@ -204,6 +206,11 @@ impl World {
         })
     }
 
+    /// Whether the broker would make a client of server `from` wait with a message.
+    pub(crate) fn is_held(&self, from: usize, account: &str, subject: &str) -> bool {
+        self.matching(from, account, format!("{}{subject}", engine::HOLD_PREFIX).as_bytes()).next().is_some()
+    }
+
     /// Publishes a message on server `from`. Returns whether it has a receiver.
     pub(crate) fn publish(&mut self, from: usize, account: &str, mut message: Message) -> bool {
         self.planted.alter_message(&mut message);
@@ -226,14 +233,20 @@ impl World {
                 None => receivers.push((server, id)),
             }
         }
+        let plain = receivers.len();
         for members in queues.into_values() {
             let local = members.iter().copied().find(|(server, _)| *server == from);
             receivers.extend(local.or_else(|| self.random.pick(members)));
         }
         let message = Arc::new(message);
-        for &(to, subscription) in &receivers {
-            let packet =
-                Packet::Message { subscription, message: Arc::clone(&message), is_local: from == to };
+        for (number, &(to, subscription)) in receivers.iter().enumerate() {
+            let queue_account = (number >= plain).then(|| account.to_owned());
+            let packet = Packet::Message {
+                subscription,
+                message: Arc::clone(&message),
+                is_local: from == to,
+                queue_account,
+            };
             self.transmit(from, to, Connection::Account, packet);
         }
         !receivers.is_empty()

@@ -10,11 +10,13 @@
 //!   memory stream, and answer direct gets from a mirror.
 //! - `busy-neighbour`, `long-request`, `syncing-neighbour`: one stream delays another by at most 1 s, and a
 //!   memory stream does not wait for syncs.
+//! - `planned-change`: a stepdown, a stop or a move refuses no read and no publish.
 //! - `wrong-clock`: no message expires early, or is stamped more than 2 s ahead.
 //! - `rollback`, `missing-volume`: replicas end up equal, and a store that missed one start is taken back.
 //! - `missing-volumes`, `forked-volumes`: no acknowledged message that a disk holds is erased.
 
 mod clocks;
+mod handovers;
 mod isolation;
 mod ledger;
 mod majority;
@@ -51,6 +53,7 @@ impl Drill {
         Self { name: "busy-neighbour", play: isolation::busy_neighbour },
         Self { name: "long-request", play: isolation::long_request },
         Self { name: "syncing-neighbour", play: isolation::syncing_neighbour },
+        Self { name: "planned-change", play: handovers::planned_change },
         Self { name: "wrong-clock", play: clocks::wrong_clock },
         Self { name: "rollback", play: stores::rollback },
         Self { name: "missing-volume", play: stores::missing_volume },

@@ -53,13 +53,11 @@ impl Replica {
             }
             return;
         };
-        if self.clients.drain(&self.local, cx, since) {
+        if self.clients.is_drained(&self.local, cx, since) {
             // Clients should hear at once that nobody will serve them.
             if !loses_quorum_with_this_server(&self.local, cx) {
                 let clients = self.local.call(cx, Stream::export_handover);
-                if !clients.is_empty() || self.local.asset.config.allow_direct {
-                    self.clients.courier(&self.local).export(cx, clients);
-                }
+                self.clients.courier(&self.local).export(cx, clients);
                 self.pull_inboxes.hand_over(cx, &self.local.asset);
             }
             self.propose(cx);

@@ -6,7 +6,7 @@
 //! `409 Leadership Change`, as they do in an unplanned change.
 //!
 //! The old leader also stays subscribed to pulls, acks and direct gets until shortly after the confirmation, and relays
-//! them, so that they always have a responder.
+//! them, so that they always have a responder. For the same time, it makes publishers wait on their own servers.
 //!
 //! Followers take a consumer's `last_active` from the log, and likewise `delivered` and `ack_floor` where a
 //! filter or a purge has moved them past the last delivery. These values survive a failover. They are not in

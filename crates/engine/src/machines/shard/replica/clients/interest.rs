@@ -7,6 +7,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use api::jetstream::staging::is_staged;
 use jetstream::Stream;
 use multiraft::GroupId;
+use protocol::peer::HOLD_PREFIX;
 
 use crate::base::host::{Outgoing, Subscription};
 use crate::catalogue::Asset;
@@ -14,7 +15,7 @@ use crate::directory::{AccountEntry, StreamEntry};
 use crate::machines::shard::context::Context;
 use crate::peer::cluster::ClusterView;
 use crate::runtime::handlers::{
-    ApiHandler, BUCKETS, PublishHandler, SourceHandler, Subscriptions, api_prefixes, takes_acks,
+    ApiHandler, BUCKETS, HoldHandler, PublishHandler, SourceHandler, Subscriptions, api_prefixes, takes_acks,
 };
 use crate::runtime::shared::Shared;
 
@@ -25,8 +26,11 @@ const SYSTEM_QUEUE: Option<&[u8]> = Some(b"_sys_");
 #[derive(Default)]
 pub(super) struct Interest {
     publishes: Subscriptions,
-    /// At the start of a handover: publishes that other servers have already sent.
-    pub(super) late_publishes: Subscriptions,
+    /// While the leader drains: publishes that other servers have already sent.
+    late_publishes: Subscriptions,
+    /// During a handover: makes publishers wait. These begin before the subscriptions above end, and end after the
+    /// next leader's have begun.
+    holds: Subscriptions,
     /// In a cluster: direct gets, and bucket subjects under the domain's prefix.
     api: Subscriptions,
     /// Direct gets on a follower.
@@ -41,9 +45,9 @@ pub(super) struct Interest {
 impl Interest {
     /// Ends all subscriptions.
     pub(super) fn clear(&mut self, outgoing: &mut Outgoing, account: &str) {
-        let Self { publishes, late_publishes, api, standby, origin, consumers, sources } =
+        let Self { publishes, late_publishes, holds, api, standby, origin, consumers, sources } =
             std::mem::take(self);
-        for mut subscriptions in [publishes, late_publishes, api, standby, origin]
+        for mut subscriptions in [publishes, late_publishes, holds, api, standby, origin]
             .into_iter()
             .chain(consumers.into_values().flatten())
         {
@@ -69,6 +73,13 @@ fn direct_subjects(shared: &Shared, stream: Option<&str>) -> Vec<String> {
     api_prefixes(shared).flat_map(both).collect()
 }
 
+/// The subjects of a bucket under the domain's prefix.
+fn domain_subjects(shared: &Shared, subjects: &[String]) -> Vec<String> {
+    let Some(prefix) = api_prefixes(shared).nth(1) else { return Vec::new() };
+    let buckets = subjects.iter().filter(|subject| BUCKETS.iter().any(|start| subject.starts_with(start)));
+    buckets.map(|subject| format!("{prefix}{subject}")).collect()
+}
+
 /// Brings a replica's subscriptions in line with its role and its stream.
 pub(in crate::machines::shard) struct Subscriber<'a> {
     pub(super) interest: &'a mut Interest,
@@ -79,7 +90,7 @@ pub(in crate::machines::shard) struct Subscriber<'a> {
     pub(super) is_serving: bool,
     /// It finishes its work before a handover.
     pub(super) is_draining: bool,
-    /// It takes pulls, acks and direct gets for its successor.
+    /// It takes pulls, acks and direct gets for its successor, and holds publishers.
     pub(super) is_relaying: bool,
     /// It is a current follower of a group that has had no leader for a while.
     pub(super) is_standby: bool,
@@ -89,6 +100,22 @@ pub(in crate::machines::shard) struct Subscriber<'a> {
 
 impl Subscriber<'_> {
     pub(crate) fn update(&mut self, cx: &mut Context) {
+        let holds = self.is_relaying && !self.is_serving;
+        if holds {
+            let (shared, subjects) = (&cx.shared, &self.entry.config().subjects);
+            let held = subjects.iter().cloned().chain(domain_subjects(shared, subjects));
+            let held = held.map(|subject| format!("{HOLD_PREFIX}{subject}")).collect();
+            self.interest
+                .holds
+                .update(&mut *cx.outgoing, &self.account.name, held, None, || Arc::new(HoldHandler));
+        }
+        self.update_inputs(cx);
+        if !holds {
+            self.interest.holds.clear(&mut *cx.outgoing, &self.account.name);
+        }
+    }
+
+    fn update_inputs(&mut self, cx: &mut Context) {
         let (shared, outgoing, account) = (&cx.shared, &mut *cx.outgoing, self.account);
         let (config, is_serving) = (self.entry.config(), self.is_serving);
         let subjects = if is_serving && !is_staged(&config) { &config.subjects[..] } else { &[] };
@@ -111,11 +138,7 @@ impl Subscriber<'_> {
         }
         let takes_gets = (is_serving || self.is_relaying) && config.allow_direct;
         let mut api = direct_subjects(shared, takes_gets.then_some(&config.name));
-        if let Some(prefix) = api_prefixes(shared).nth(1) {
-            let buckets =
-                subjects.iter().filter(|subject| BUCKETS.iter().any(|start| subject.starts_with(start)));
-            api.extend(buckets.map(|subject| format!("{prefix}{subject}")));
-        }
+        api.extend(domain_subjects(shared, subjects));
         self.interest
             .api
             .update(outgoing, &account.name, api, SYSTEM_QUEUE, || ApiHandler::shared(shared, account));

@@ -30,7 +30,8 @@ use read_barriers::ReadBarriers;
 pub(in crate::machines::shard) use requests::EARLY_MAX;
 use requests::Requests;
 
-/// After withdrawing its interest, a leader serves this much longer: messages may be on their way from other servers.
+/// After withdrawing its interest, a leader serves for this time and a round trip, because messages may be on their way
+/// from other servers.
 const DRAIN_MIN: Duration = Duration::from_millis(20);
 /// It hands over after this time even with work in flight.
 const DRAIN_MAX: Duration = Duration::from_millis(500);
@@ -171,16 +172,15 @@ impl Clients {
         &self.handover
     }
 
-    /// Winds down a leader that began to drain at `since`. Returns true when it is time to hand over.
-    pub(super) fn drain(&mut self, local: &Local, cx: &mut Context, since: Duration) -> bool {
-        if cx.now.monotonic >= since + DRAIN_MIN {
-            self.interest.late_publishes.clear(&mut *cx.outgoing, &local.account.name);
-        }
+    /// Whether a leader that began to drain at `since` should hand over now.
+    pub(super) fn is_drained(&self, local: &Local, cx: &Context, since: Duration) -> bool {
         let is_busy = local.stream.has_in_flight()
             || !self.barriers.is_empty()
             || self.has_backlog()
             || local.is_touched();
-        cx.now.monotonic >= since + if is_busy { DRAIN_MAX } else { DRAIN_MIN }
+        let time = cx.now.monotonic.saturating_sub(since);
+        time >= DRAIN_MAX
+            || !is_busy && time >= DRAIN_MIN && time >= DRAIN_MIN + cx.shared.longest_round_trip()
     }
 
     pub(super) fn leave_shard(&self, local: &Local, cx: &mut Context) {
