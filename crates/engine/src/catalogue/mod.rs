@@ -135,6 +135,11 @@ impl Catalogue {
         self.next_group().0 - FIRST_STREAM_GROUP.0
     }
 
+    /// Whether no command has ever changed it.
+    pub(crate) fn is_untouched(&self) -> bool {
+        *self == Self { applied: self.applied, ..Self::default() }
+    }
+
     /// Whether it holds streams, or knows of data whose stream it has lost.
     pub(crate) fn is_populated(&self) -> bool {
         !self.groups.is_empty() || !self.lost.is_empty()

@@ -74,7 +74,7 @@ pub(crate) struct Recovered {
     /// The streams that have anything on disk.
     pub(crate) streams: BTreeMap<GroupId, GroupLog>,
     pub(crate) is_wal_intact: bool,
-    /// No release has stored anything here.
+    /// No release has stored anything here. An interrupted first start may have left Raft's own entries.
     pub(crate) is_new: bool,
 }
 
@@ -155,7 +155,7 @@ pub(crate) fn recover(
     for reason in damage {
         health.report(Report::of_log(Fault::Damaged(Damage::somewhere(reason))));
     }
-    let is_new = meta_end == 0 && groups.is_empty() && catalogue == Catalogue::default();
+    let is_new = is_wal_intact && groups.is_empty() && catalogue.is_untouched();
     Ok((wal, Recovered { identity, is_recorded, catalogue, meta, streams: groups, is_wal_intact, is_new }))
 }
 

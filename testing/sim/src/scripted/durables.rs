@@ -178,3 +178,27 @@ fn a_change_of_one_durable_sends_as_much_beside_ten_times_as_many() {
     });
     assert!(many < 2 * few, "{few} and {many} bytes");
 }
+
+#[test]
+fn a_store_whose_first_start_was_interrupted_has_the_latest_version() {
+    for change in 1.. {
+        let mut bed = Testbed::new(1);
+        bed.wipe(0);
+        bed.cluster.servers[0].disk.crash_at(change);
+        // The power may fail before or after the start returns.
+        let _ = bed.cluster.servers[0].start();
+        bed.run_for(SECOND);
+        if bed.cluster.servers[0].engine().is_some() {
+            return assert!(change > 1);
+        }
+        bed.kill(0);
+        bed.cluster.servers[0].disk.crash(store::disk::fault::Loss::Everything);
+        bed.start(0);
+        bed.run_for(SECOND);
+        assert_eq!(
+            bed.engine(0).cluster().upgrade.cluster_version,
+            ClusterVersion::LATEST.0,
+            "change {change}"
+        );
+    }
+}
