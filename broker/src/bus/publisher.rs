@@ -264,6 +264,14 @@ impl Publisher {
         sent
     }
 
+    /// Flushes a peer's connection for replication, and returns the bytes that its socket has not taken. Without such a
+    /// connection it returns zero, because messages must not keep frames off a shared one.
+    pub fn flush_replication(&self, server_id: &str, on_drained: Box<dyn Fn() + Send>) -> usize {
+        let link = self.bus.links.for_lane(server_id, Lane::Append);
+        link.filter(|link| link.agreement.slot == super::Slot::Replication)
+            .map_or(0, |link| link.out.flush_or_notify(on_drained))
+    }
+
     /// Subscribes a handler. Peers learn of it before any later message of the account.
     ///
     /// In a queue group, a local handler always takes precedence over clients and over other servers.

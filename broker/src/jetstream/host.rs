@@ -279,6 +279,10 @@ impl engine::Publisher for BusPublisher {
             || self.tunnel.as_ref().is_some_and(|tunnel| tunnel.send(&mut self.inner, server_id, lane, parts))
     }
 
+    fn flush_frames(&mut self, server_id: &str, on_drained: engine::Waker) -> usize {
+        self.inner.flush_replication(server_id, on_drained)
+    }
+
     fn count_replication(&mut self, account: &str, messages: u64, bytes: u64) {
         self.in_account(account, |_, account| {
             account.traffic.route_sent_messages.fetch_add(messages, Relaxed);

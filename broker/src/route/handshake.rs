@@ -30,6 +30,8 @@ use crate::transport::tls::TlsError;
 
 /// Time that an existing connection has to answer a PING when a new one conflicts with it.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(3);
+/// Frames in a socket's buffer delay all streams. Beyond this size they wait in the engine, where streams take turns.
+const REPLICATION_UNSENT_BYTES: u32 = 64 << 10;
 const POOL_INDEX_OUT_OF_RANGE: &str = "route pool index is out of range";
 
 /// A route handshake failed.
@@ -168,6 +170,11 @@ impl Handshake {
         let layout = self.service.bus.links.wanted_layout(&options).agree(pool_size(&info), replicates);
         let slot = if layout.pool.is_none() { Slot::Pool(0) } else { slot };
         self.check_slot(&slot, &layout)?;
+        if slot == Slot::Replication
+            && let Err(error) = self.wire.out.limit_unsent(REPLICATION_UNSENT_BYTES)
+        {
+            tracing::debug!("The route for replication keeps the system's limit on unsent bytes: {error}");
+        }
         let agreement = Agreement {
             peer_id: info.server_id.clone(),
             peer_name: info.server_name.clone(),

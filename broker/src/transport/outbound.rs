@@ -85,6 +85,7 @@ struct State {
     owes_close: bool,
     /// A change of compression for the next batch, and how much of `queue` precedes its start.
     compression: Option<Box<(Effort, usize)>>,
+    on_drained: Option<Box<dyn Fn() + Send>>,
 }
 
 impl State {
@@ -327,6 +328,23 @@ impl Outbound {
         tokio::spawn(Arc::clone(self).drain(batch));
     }
 
+    /// Flushes, and returns the bytes that are left to another writer. If there are any, `on_drained` is called once the
+    /// backlog is written, in place of an earlier one.
+    pub fn flush_or_notify(self: &Arc<Self>, on_drained: Box<dyn Fn() + Send>) -> usize {
+        self.flush();
+        let mut state = self.state.lock();
+        if !state.writing {
+            return 0;
+        }
+        state.on_drained = Some(on_drained);
+        self.in_flight.load(Ordering::Relaxed) + state.queue.len()
+    }
+
+    /// Makes the socket refuse data while it has this much that it cannot send yet. By default it takes megabytes.
+    pub fn limit_unsent(&self, bytes: u32) -> io::Result<()> {
+        self.stream.wire.limit_unsent(bytes)
+    }
+
     /// Appends `last`, refuses further appends, and closes the connection once everything is written.
     pub fn finish(self: &Arc<Self>, last: &[u8], reason: CloseReason) {
         let mut state = self.state.lock();
@@ -451,6 +469,9 @@ impl Outbound {
         if self.is_closing() {
             drop(state);
             self.stream.wire.shutdown();
+        } else if let Some(on_drained) = state.on_drained.take() {
+            drop(state);
+            on_drained();
         }
         None
     }

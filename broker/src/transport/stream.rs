@@ -159,6 +159,11 @@ impl WriteHalf {
         self.tls.is_some()
     }
 
+    pub(super) fn limit_unsent(&self, bytes: u32) -> io::Result<()> {
+        let stream: &TcpStream = self.tcp.as_ref().as_ref();
+        crate::base::platform::limit_unsent(&socket2::SockRef::from(stream), bytes)
+    }
+
     /// Writes at least one byte without blocking. TLS may hold accepted bytes back until [`Self::try_flush`].
     #[inline]
     pub fn try_write(&self, slices: &[IoSlice<'_>]) -> io::Result<usize> {

@@ -21,6 +21,11 @@ pub(crate) fn read_cached(file: BorrowedFd<'_>, buffer: &mut [u8], offset: u64) 
     )?)
 }
 
+/// Limits the bytes that a TCP socket takes beyond those in flight.
+pub(crate) fn limit_unsent(socket: &socket2::Socket, bytes: u32) -> io::Result<()> {
+    socket.set_tcp_notsent_lowat(bytes)
+}
+
 /// The machine's memory in bytes.
 pub(crate) fn machine_memory() -> u64 {
     let system = rustix::system::sysinfo();

@@ -57,6 +57,14 @@ mod tests {
     }
 
     #[test]
+    fn only_linux_limits_the_unsent_bytes_of_a_socket() {
+        let socket = socket2::Socket::new(socket2::Domain::IPV4, socket2::Type::STREAM, None).unwrap();
+        linux::limit_unsent(&socket, 4096).unwrap();
+        assert!(portable::limit_unsent(&socket, 8192).is_err());
+        assert_eq!(socket.tcp_notsent_lowat().unwrap(), 4096);
+    }
+
+    #[test]
     fn only_linux_has_thread_lists_and_cgroups() {
         assert!(linux::threads()[0].starts_with(&format!("thread {} [", std::process::id())));
         assert_eq!((portable::threads().len(), portable::cgroup_memory_limit()), (0, None));

@@ -11,6 +11,11 @@ pub(crate) fn preallocate(_: BorrowedFd<'_>, _: u64) -> io::Result<()> {
     Err(io::ErrorKind::Unsupported.into())
 }
 
+/// Leaves that to the size of the socket's buffer.
+pub(crate) fn limit_unsent(_: &socket2::Socket, _: u32) -> io::Result<()> {
+    Err(io::ErrorKind::Unsupported.into())
+}
+
 /// Makes the store wait for the read instead.
 pub(crate) fn read_cached(_: BorrowedFd<'_>, _: &mut [u8], _: u64) -> io::Result<usize> {
     Err(io::ErrorKind::Unsupported.into())

@@ -116,6 +116,11 @@ pub trait Publisher {
     /// duplicated or reordered, except on [`Lane::Account`], where they may only be lost. Returns false if the
     /// frame was certainly not sent.
     fn send_frame(&mut self, server_id: &str, lane: Lane<'_>, parts: &[&[u8]]) -> bool;
+    /// Writes the buffered appends, snapshots and repairs for a server. Returns the bytes that the network does not take
+    /// now, or zero if that is unknown. If there are any, it calls `on_drained` once they are written.
+    fn flush_frames(&mut self, _server_id: &str, _on_drained: Waker) -> usize {
+        0
+    }
     /// Adds messages that were replicated to other servers to the account's statistics.
     fn count_replication(&mut self, _account: &str, _messages: u64, _bytes: u64) {}
     /// A random number for names and jitter.

@@ -49,6 +49,11 @@ impl LinkDriver {
                 wire.send_link_frame(Lane::Control, LinkFrame::MarkAck(number), [&[], &[]]);
             }),
             LinkInput::Room(link) => shared.with_link(outgoing, &link, |sender, wire| sender.flush(wire)),
+            LinkInput::Drained(node) => {
+                if let Some(link) = shared.links.get(node) {
+                    self.handle(LinkInput::Room(link));
+                }
+            }
             LinkInput::Refused => {
                 self.retry_pause = RETRY_PAUSE_MIN;
                 self.retry_due = Some(shared.host.now().monotonic + RETRY_PAUSE_MIN);

@@ -18,6 +18,7 @@ struct PeerWire<'a> {
     shared: &'a Shared,
     outgoing: &'a mut Outgoing,
     server_id: &'a str,
+    node: NodeId,
     header: Header,
 }
 
@@ -33,6 +34,11 @@ impl Wire for PeerWire<'_> {
     fn send_link_frame(&mut self, lane: Lane<'_>, frame: LinkFrame, data: [&[u8]; 2]) -> bool {
         let body = Body::Link(frame).encode();
         self.send(lane, &[&self.header.encode(body.len()), &body, data[0], data[1]])
+    }
+
+    fn unsent(&mut self) -> usize {
+        let (driver, node) = (Arc::clone(&self.shared.link_driver), self.node);
+        self.outgoing.flush_frames(self.server_id, Box::new(move || driver.push(LinkInput::Drained(node))))
     }
 }
 
@@ -52,7 +58,8 @@ impl Shared {
         work: impl FnOnce(&mut Sender, &mut dyn Wire) -> T,
     ) -> T {
         let header = self.header(&self.cluster.load());
-        let mut wire = PeerWire { shared: self, outgoing, server_id: &link.server_id, header };
+        let mut wire =
+            PeerWire { shared: self, outgoing, server_id: &link.server_id, node: link.node, header };
         let (result, is_newly_refused) = self.with_sender(link, |sender| {
             let was_refused = sender.needs_retry();
             (work(sender, &mut wire), sender.needs_retry() && !was_refused)

@@ -402,6 +402,8 @@ pub(crate) enum LinkInput {
     Mark(Arc<Link>, u64),
     /// The window has room for queued frames.
     Room(Arc<Link>),
+    /// The connection to this server has written its backlog.
+    Drained(NodeId),
     /// A connection had no room for a frame that its link holds.
     Refused,
     Stop,

@@ -1,6 +1,6 @@
 //! Flow control between this server and each peer that supports it.
 //!
-//! All appends, snapshots and repairs for one peer share a [`Link`]. While its window has room, a frame goes out
+//! All appends, snapshots and repairs for one peer share a [`Link`]. While its window has room, a small frame goes out
 //! on the sender's thread, unchanged. Otherwise frames wait in a fair queue and leave in fragments, and heartbeats,
 //! votes and responses go ahead of them. A link repeats nothing: Raft and the transfers recover from losses.
 //!

@@ -1,4 +1,7 @@
 //! The sending half of a link: moves frames from the queue to the connection as the window allows.
+//!
+//! The window learns only after a round trip that the path has slowed down. The connection shows it at once, by not taking
+//! more. Frames then stay in the queue, where other streams can pass them.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -12,7 +15,10 @@ use super::window::{QUEUE_TIME, Window};
 use crate::base::host::{Lane, Now};
 use crate::peer::frame::{Flow, LinkFrame, LinkStatus};
 
-const QUANTUM_BYTES_MAX: usize = 1 << 20;
+/// The largest frame or fragment that goes to the connection in one piece.
+const PIECE_BYTES_MAX: usize = 128 << 10;
+/// No piece follows while the connection has this much that the network has not taken.
+const UNSENT_BYTES_MAX: usize = 64 << 10;
 /// Transfers that a status lists.
 const TRANSFERS_MAX: usize = 4096;
 
@@ -23,6 +29,9 @@ pub(crate) trait Wire {
     fn send(&mut self, lane: Lane<'_>, parts: &[&[u8]]) -> bool;
     /// Sends a frame of flow control with this data.
     fn send_link_frame(&mut self, lane: Lane<'_>, frame: LinkFrame, data: [&[u8]; 2]) -> bool;
+    /// Writes what the network takes, and returns the bytes that are left. If there are any, the sender is flushed once
+    /// they are written.
+    fn unsent(&mut self) -> usize;
 }
 
 #[derive(Debug)]
@@ -34,6 +43,8 @@ pub(crate) struct Sender {
     transfer_ends: BTreeMap<GroupId, u64>,
     /// The connection refused the last piece or mark, so no acknowledgement may be on its way.
     is_refused: bool,
+    /// The last result of [`Wire::unsent`], plus the bytes sent since.
+    unsent: usize,
 }
 
 impl Sender {
@@ -46,6 +57,7 @@ impl Sender {
             admission: Admission::default(),
             transfer_ends: BTreeMap::new(),
             is_refused: false,
+            unsent: 0,
         }
     }
 
@@ -85,8 +97,9 @@ impl Sender {
     /// Sends a frame without queueing or copying it, if no flow waits and the window has room.
     pub(crate) fn send_at_once(&mut self, wire: &mut dyn Wire, parts: &[&[u8]]) -> bool {
         let bytes = parts.iter().map(|part| part.len()).sum();
-        let is_sent = !self.is_contended() && bytes <= self.window.room() && wire.send(Lane::Append, parts);
+        let is_sent = !self.is_contended() && bytes <= self.room(wire) && wire.send(Lane::Append, parts);
         if is_sent {
+            self.unsent += bytes;
             self.window.add(bytes);
             self.mark_if(self.window.needs_mark(), wire, Lane::Append);
         }
@@ -104,11 +117,13 @@ impl Sender {
         self.admission.cancel(flow);
     }
 
-    /// Sends queued frames until the window is full.
+    /// Sends queued frames until the window or the connection is full.
     pub(crate) fn flush(&mut self, wire: &mut dyn Wire) {
         self.is_refused = false;
-        let quantum = (self.window.bytes() / 8).clamp(QUANTUM_BYTES_MIN, QUANTUM_BYTES_MAX);
-        while let Some(piece) = self.queue.peek(quantum, self.window.room()) {
+        let quantum = (self.window.bytes() / 8).clamp(QUANTUM_BYTES_MIN, PIECE_BYTES_MAX);
+        while self.has_backlog() {
+            let room = self.room(wire);
+            let Some(piece) = self.queue.peek(quantum, room) else { break };
             let (flow, bytes) = (piece.place.flow, piece.len());
             let lane = if matches!(flow, Flow::Log(_)) { Lane::Append } else { Lane::Bulk };
             let is_sent = if bytes == piece.place.total {
@@ -120,6 +135,7 @@ impl Sender {
                 self.is_refused = true;
                 return;
             }
+            self.unsent += bytes;
             let end = self.window.add(bytes);
             if let Flow::Transfer(group) = flow {
                 self.transfer_ends.insert(group, end);
@@ -133,6 +149,14 @@ impl Sender {
         }
         // The window may have shrunk below the bytes that no mark follows yet.
         self.mark_if(self.window.needs_mark(), wire, Lane::Append);
+    }
+
+    /// The largest piece that can be sent now.
+    fn room(&mut self, wire: &mut dyn Wire) -> usize {
+        if self.unsent >= UNSENT_BYTES_MAX {
+            self.unsent = wire.unsent();
+        }
+        if self.unsent < UNSENT_BYTES_MAX { self.window.room().min(PIECE_BYTES_MAX) } else { 0 }
     }
 
     fn mark_if(&mut self, is_due: bool, wire: &mut dyn Wire, lane: Lane<'_>) {

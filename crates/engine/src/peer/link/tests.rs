@@ -11,6 +11,7 @@ use crate::peer::frame::{Flow, LinkFrame};
 
 const KIB: usize = 1 << 10;
 const MIB: usize = 1 << 20;
+const SOCKET_BYTES: usize = 64 * KIB;
 const STEP: Duration = Duration::from_millis(1);
 
 enum Packet {
@@ -30,6 +31,8 @@ struct Path {
     sender: usize,
     packets: VecDeque<(Duration, usize, Packet)>,
     is_refusing: bool,
+    /// The queue is in the sender's own connection, and not further along the path.
+    is_queue_local: bool,
 }
 
 impl Path {
@@ -60,6 +63,11 @@ impl Wire for Path {
     fn send_link_frame(&mut self, _: Lane<'_>, frame: LinkFrame, data: [&[u8]; 2]) -> bool {
         let data = data.concat();
         self.carry(data.len() + 100, Packet::Link(frame, data))
+    }
+
+    fn unsent(&mut self) -> usize {
+        let queued = self.queue_time().as_secs_f64() * self.bytes_per_second as f64;
+        if self.is_queue_local { (queued as usize).saturating_sub(SOCKET_BYTES) } else { 0 }
     }
 }
 
@@ -116,6 +124,9 @@ impl Model {
             };
             assert!(frame.as_ref().is_none_or(|frame| frame.starts_with(b"head") && frame.ends_with(&[7])));
             self.arrived[number].extend(frame.map(|frame| frame.len()));
+        }
+        if self.path.is_queue_local && self.path.unsent() == 0 {
+            self.with(0, |sender, path| sender.flush(path));
         }
         if now.monotonic.as_millis().is_multiple_of(500) {
             (0..self.links.len())
@@ -193,15 +204,17 @@ fn the_window_follows_a_change_of_rate_and_of_latency() {
 }
 
 #[test]
-fn a_fast_path_takes_frames_at_once_and_whole() {
+fn a_fast_path_takes_frames_at_once() {
     let mut model = Model::new(1, 10_000, 0);
     for frames in 1..=3 {
         model.send(0, Flow::Log(GroupId(1)), 4 * MIB);
         model.deliver(frames);
     }
     (0..20_000).for_each(|_| model.step());
-    let frame = vec![7; 4 * MIB];
-    assert!(model.with(0, |sender, path| sender.send_at_once(path, &[b"head", &frame])));
+    let frame = vec![7; 100 * KIB];
+    assert!((0..10).all(|_| model.with(0, |sender, path| sender.send_at_once(path, &[b"head", &frame]))));
+    model.send(0, Flow::Log(GroupId(1)), 3 * MIB);
+    assert!(!model.with(0, |sender, _| sender.is_contended()));
 }
 
 #[test]
@@ -302,4 +315,28 @@ fn an_unanswered_mark_is_a_delay_only_while_the_peer_is_heard() {
     assert_eq!(model.links[0].delay(), Duration::ZERO);
     model.links[0].heard(model.path.now);
     assert_eq!(model.links[0].delay(), Duration::from_millis(2500));
+}
+
+#[test]
+fn a_path_that_slows_down_is_not_flooded_with_the_old_window() {
+    let mut model = Model::new(1, 800, 10);
+    model.path.is_queue_local = true;
+    model.saturate(2);
+    (0..1000).for_each(|_| model.step());
+    (model.path.bytes_per_second, model.arrived[0]) = (512 * KIB, Vec::new());
+    model.send(0, Flow::Log(GroupId(1)), 6 * MIB);
+    model.send(0, Flow::Log(GroupId(2)), 100);
+    assert!(model.deliver(1) < Duration::from_secs(1));
+    assert!(model.deliver(2) < Duration::from_secs(14));
+}
+
+#[test]
+fn a_connection_that_is_often_full_still_fills_its_path() {
+    for (megabits, latency) in [(20, 1), (400, 1), (400, 10), (200, 150)] {
+        let mut model = Model::new(1, megabits, latency);
+        model.path.is_queue_local = true;
+        model.saturate(6);
+        let (shares, _) = model.saturate(3);
+        assert!(shares[0] >= 80, "{megabits} Mbit/s, {latency} ms: {shares:?}");
+    }
 }
