@@ -4,9 +4,9 @@
 //! adds subscriptions only to the consumers that it has created. A late request of an earlier connection thus cannot
 //! take a filter away.
 //!
-//! A filter also needs another consumer if the stream holds a matching message for another session, or if it
-//! is forbidden and its undelivered messages take half of `max_ack_pending`. Below cluster version 4, each
-//! subject gets its own consumer, and keeps it after the upgrade.
+//! A filter also needs another consumer if the stream holds a matching message for another session that arrived after
+//! the consumer's start, or if it is forbidden and its undelivered messages take half of `max_ack_pending`.
+//! Below cluster version 4, each subject gets its own consumer, and keeps it after the upgrade.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -21,7 +21,7 @@ use super::sid::subject_of;
 /// The prefix of the subjects on which consumers deliver.
 pub(super) const INBOXES: &str = "$MQTT.sub.";
 /// The most subscriptions that share a consumer, and the most bytes of their SIDs.
-const SHARED_MAX: usize = 32;
+pub(super) const SHARED_MAX: usize = 32;
 const SHARED_BYTES_MAX: usize = 4096;
 
 /// Whether a consumer exists, and which connection has created it.
@@ -59,6 +59,9 @@ pub(super) struct Consumer {
     pub(super) follows_expiry: bool,
     #[serde(skip)]
     pub(super) stage: Stage,
+    /// It delivers no message up to this sequence. Zero unless this connection has created it in the present stream.
+    #[serde(skip)]
+    pub(super) starts_after: u64,
 }
 
 impl Consumer {
@@ -85,6 +88,11 @@ impl Consumer {
     /// The SID of the subscription that a delivered message belongs to.
     pub(super) fn sid_for(&self, subject: &[u8]) -> Option<&str> {
         self.sids.iter().map(String::as_str).find(|sid| subject::matches(subject, subject_of(sid).as_bytes()))
+    }
+
+    /// Whether this connection may add a subscription that must not get the messages up to `earlier`.
+    pub(super) fn takes_filter_after(&self, earlier: u64) -> bool {
+        self.stage == Stage::Planned || self.stage == Stage::Created && self.starts_after >= earlier
     }
 
     fn has_room_for(&self, sid: &str) -> bool {
@@ -180,9 +188,9 @@ impl Consumers {
         self.0.push(consumer);
     }
 
-    /// Adds a subscription to the first consumer that is at one of these stages and has room for it.
-    pub(super) fn share(&mut self, sid: &str, stages: &[Stage]) -> Option<&Consumer> {
-        let consumer = self.iter_mut().find(|own| stages.contains(&own.stage) && own.has_room_for(sid))?;
+    /// Adds a subscription to the first consumer that is suitable and has room for it.
+    pub(super) fn share(&mut self, sid: &str, is_suitable: impl Fn(&Consumer) -> bool) -> Option<&Consumer> {
+        let consumer = self.iter_mut().find(|own| is_suitable(own) && own.has_room_for(sid))?;
         consumer.sids.push(sid.to_owned());
         Some(consumer)
     }

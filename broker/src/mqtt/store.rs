@@ -470,9 +470,10 @@ impl Store {
         Ok(optional::<PubAck>(ack, &[ErrorCode::STREAM_WRONG_LAST_SEQUENCE])?.map(|ack| ack.seq))
     }
 
-    /// Creates a session's consumer.
-    pub(super) async fn create_consumer(&self, consumer: &Consumer) -> Result<(), StoreError> {
-        self.write_consumer(&consumer.durable_name, &consumer.config()).await.map(|IgnoredAny| ())
+    /// Creates a session's consumer, and returns the sequence after which it starts.
+    pub(super) async fn create_consumer(&self, consumer: &Consumer) -> Result<u64, StoreError> {
+        let created: Progress = self.write_consumer(&consumer.durable_name, &consumer.config()).await?;
+        Ok(created.delivered.stream_seq)
     }
 
     /// Creates or updates a consumer, with `max_ack_pending` lowered to JetStream's limits. Returns the configuration with

@@ -46,7 +46,10 @@ pub(super) async fn inspect_consumers(cx: &mut Context) -> Result<HashMap<String
         }
         progress.extend(store.requests.join(calls).await?.into_iter().flatten());
     }
-    cx.record.cons.iter_mut().for_each(|consumer| consumer.opt_start_seq = None);
+    cx.record
+        .cons
+        .iter_mut()
+        .for_each(|consumer| (consumer.opt_start_seq, consumer.starts_after) = (None, 0));
     Ok(progress)
 }
 
@@ -71,7 +74,8 @@ pub(super) async fn separate_forbidden(
         cx.record.cons.retain(|sid| !successor.serves(sid));
         cx.record.cons.push(successor.clone());
         let refusal = match stored.try_save(cx, &deliveries.outbox).await? {
-            true => Refused::of_storage(cx.account.store.create_consumer(&successor).await)?.map(|own| own.1),
+            true => Refused::of_storage(cx.account.store.create_consumer(&successor).await.map(drop))?
+                .map(|own| own.1),
             false => Some("the store is full".to_owned()),
         };
         if let Some(error) = refusal {

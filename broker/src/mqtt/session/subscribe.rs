@@ -23,7 +23,7 @@ use super::lookahead::Run;
 use super::state::{StoredSession, delete_retired};
 use crate::bus::MqttOptions;
 use crate::mqtt::close::Close;
-use crate::mqtt::consumers::{Stage, filter_of};
+use crate::mqtt::consumers::{SHARED_MAX, Stage, filter_of};
 use crate::mqtt::group::Group;
 use crate::mqtt::message::is_reserved;
 use crate::mqtt::record::{Record, encoded_size};
@@ -201,7 +201,7 @@ impl<'a> Changes<'a> {
         }
         let outcome = missing
             .iter()
-            .try_for_each(|sid| self.place(sid, &[Stage::Planned, Stage::Created]))
+            .try_for_each(|sid| self.place(sid, 0))
             .and_then(|()| listen(self.cx, &subject, None, previous.is_none() && has_consumer, options));
         if outcome.is_err() {
             self.cx.record.cons.retain(|sid| missing.iter().all(|own| own != sid));
@@ -225,15 +225,22 @@ impl<'a> Changes<'a> {
         Ok(Added::Own { subject, qos, replays })
     }
 
-    /// Adds a subscription to a consumer that is at one of these stages, or to a new one.
-    fn place(&mut self, sid: &str, stages: &[Stage]) -> Result<(), Refused> {
-        let stages = if self.cx.account.store.is_upgraded() { stages } else { &[] };
-        if let Some(consumer) = self.cx.record.cons.share(sid, stages) {
+    /// Adds a subscription to a consumer that delivers no message up to the sequence `earlier`, or to a new one.
+    fn place(&mut self, sid: &str, earlier: u64) -> Result<(), Refused> {
+        let may_share = self.cx.account.store.is_upgraded();
+        if let Some(consumer) =
+            self.cx.record.cons.share(sid, |own| may_share && own.takes_filter_after(earlier))
+        {
             self.changed.insert(consumer.durable_name.clone());
             return Ok(());
         }
         let mut consumer = self.cx.plan_consumer(&self.stored.seat.hash);
-        if self.cx.record.cons.ack_pending_max() + u64::from(consumer.max_ack_pending) > ACK_PENDING_MAX {
+        let taken = self.cx.record.cons.ack_pending_max();
+        if earlier > 0 && taken > ACK_PENDING_MAX / 2 {
+            // Other sessions' messages must not use up the limit. This is a filter's part of a shared consumer.
+            consumer.max_ack_pending = consumer.max_ack_pending.div_ceil(SHARED_MAX as u32);
+        }
+        if taken + u64::from(consumer.max_ack_pending) > ACK_PENDING_MAX {
             let error = format!(
                 "the session's max_ack_pending would add up to more than {ACK_PENDING_MAX}; lower it"
             );
@@ -245,24 +252,24 @@ impl<'a> Changes<'a> {
         Ok(())
     }
 
-    /// Moves a subscription to a new consumer if the stream keeps matching messages for other sessions. The consumer
-    /// that exists would deliver them, although they precede the subscription.
+    /// Moves a subscription to a later consumer if its own would deliver messages that precede the subscription. The
+    /// stream keeps such messages for other sessions.
     async fn avoid_earlier_messages(&mut self, refusals: &mut Refusals) -> Result<(), Close> {
         let (store, mut calls) = (&self.cx.account.store, Vec::new());
         for (subject, sid) in &self.placed {
             if self.cx.record.cons.of(sid).is_some_and(|own| own.stage == Stage::Created) {
                 calls.push(async move {
                     let found = store.get(store::MESSAGES, Query::Last(&filter_of(sid))).await?;
-                    Ok::<_, StoreError>(found.map(|_| (subject.clone(), sid.clone())))
+                    Ok::<_, StoreError>(found.map(|last| (subject.clone(), sid.clone(), last.seq)))
                 });
             }
         }
-        for (subject, sid) in store.requests.join(calls).await?.into_iter().flatten() {
-            if self.cx.record.cons.of(&sid).is_none() {
+        for (subject, sid, earlier) in store.requests.join(calls).await?.into_iter().flatten() {
+            if self.cx.record.cons.of(&sid).is_none_or(|own| own.takes_filter_after(earlier)) {
                 continue;
             }
             self.vacate(&sid);
-            if let Err(refused) = self.place(&sid, &[Stage::Planned]) {
+            if let Err(refused) = self.place(&sid, earlier) {
                 refusals.add(&subject, &refused);
                 self.remove_filter(&subject);
             }
@@ -332,12 +339,15 @@ impl<'a> Changes<'a> {
     async fn write_consumers(&mut self) -> Result<BTreeMap<String, Refused>, Close> {
         let (store, changed, mut calls) =
             (&self.cx.account.store, std::mem::take(&mut self.changed), Vec::new());
-        for consumer in self.cx.record.cons.iter().filter(|own| changed.contains(&own.durable_name)) {
+        for consumer in self.cx.record.cons.iter_mut().filter(|own| changed.contains(&own.durable_name)) {
             calls.push(async move {
                 let write = async {
                     let exists =
                         consumer.stage != Stage::Planned && store.update_consumer(consumer).await?.is_some();
-                    if exists { Ok(()) } else { store.create_consumer(consumer).await }
+                    if !exists {
+                        consumer.starts_after = store.create_consumer(consumer).await?;
+                    }
+                    Ok(())
                 };
                 let refusal = Refused::of_storage(write.await)?;
                 Ok::<_, StoreError>(refusal.map(|refused| (consumer.durable_name.clone(), refused)))

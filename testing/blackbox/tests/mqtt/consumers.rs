@@ -81,6 +81,34 @@ async fn a_new_filter_gets_no_message_that_waits_for_another_session() {
 }
 
 #[tokio::test]
+async fn the_backlog_of_another_session_refuses_no_filter() {
+    const FILTERS: usize = 80;
+    for keeps_publishing in [false, true] {
+        let server = myelin("", "").await;
+        let mut absent = Connect::persistent("absent").to(&server).await;
+        absent.subscribe("home/#", 1).await;
+        absent.disconnect().await;
+        let (mut client, mut publisher) =
+            (Connect::clean("c").to(&server).await, Connect::clean("p").to(&server).await);
+        let topics = Vec::from_iter((0..FILTERS).map(|number| format!("home/{number}")));
+        for topic in &topics {
+            publisher.publish(QOS_1, topic, "before").await;
+        }
+        for topic in &topics {
+            if keeps_publishing {
+                publisher.publish(QOS_1, topic, "before").await;
+            }
+            client.subscribe(topic, 1).await;
+        }
+        for topic in &topics {
+            publisher.publish(QOS_1, topic, "after").await;
+        }
+        assert_eq!(take_sorted(&mut client, FILTERS).await, ["after"; FILTERS]);
+        assert_eq!(consumer_configs(&server).await.len(), 1 + if keeps_publishing { FILTERS } else { 3 });
+    }
+}
+
+#[tokio::test]
 async fn an_ended_filter_leaves_no_message_behind_and_takes_none_of_the_others() {
     let server = myelin("ack_wait: 1h", "").await;
     let (mut client, mut publisher) =
