@@ -23,6 +23,7 @@ const BROKER_LAYERS: &[&[&str]] = &[
 
 /// The layers of a stream, lowest first. They keep the leader out of reach of `state`, which applies commands.
 const STREAM_LAYERS: &[&[&str]] = &[
+    &["item"],
     &["cron", "health", "ttl"],
     &["state"],
     &["context", "usage"],

@@ -3,6 +3,7 @@
 use store::stream::{CheckpointDone, CheckpointJob, Error as StoreError, Items};
 
 use super::Stream;
+use crate::version::ClusterVersion;
 
 /// Names the durable state that covers a stream's log. The WAL stores it as a number.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -45,6 +46,12 @@ impl Stream {
 
     /// Starts a checkpoint. The job may run on any thread, and its result goes to [`Self::checkpoint_done`].
     pub fn checkpoint(&mut self) -> Result<CheckpointJob, StoreError> {
+        self.checkpoint_for(ClusterVersion::LATEST)
+    }
+
+    /// The same, with a debug assertion that every item exists at this version. That cannot be the active version, of which
+    /// a follower may learn after it has applied its commands.
+    pub fn checkpoint_for(&mut self, supported: ClusterVersion) -> Result<CheckpointJob, StoreError> {
         if let Some(failure) = self.failure() {
             return Err(StoreError::Failed { reason: failure.reason.to_string() });
         }
@@ -55,7 +62,7 @@ impl Stream {
             });
         }
         let loss = self.health.last_loss.take_change(self.state.applied);
-        self.state.checkpoint(self.transfer.take_change().into_iter().chain(loss).collect())
+        self.state.checkpoint(self.transfer.take_change().into_iter().chain(loss).collect(), supported)
     }
 
     /// Takes the result of a checkpoint's job.

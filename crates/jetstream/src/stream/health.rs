@@ -4,16 +4,15 @@ use std::collections::BTreeSet;
 use std::ops::RangeInclusive;
 
 use api::jetstream::stream::LostMessages;
-use bytes::Bytes;
 use store::disk::Failure;
 use store::stream::Items;
 
+use super::item::{Change, Item};
 use crate::outside::Outside;
 use crate::version::Feature;
 
 /// Most lost sequences that a stream info lists.
 const LOST_MAX: usize = 1_000;
-const LOSS_ITEM: &str = "loss";
 
 #[derive(Debug, Default)]
 pub(super) struct Health {
@@ -50,7 +49,8 @@ enum Stage {
 
 impl LastLoss {
     pub(super) fn restore(items: &Items) -> Self {
-        let index = items.get(LOSS_ITEM).and_then(|item| item.first_chunk().copied()).map(u64::from_le_bytes);
+        let index =
+            Item::Loss.find(items).and_then(|item| item.first_chunk().copied()).map(u64::from_le_bytes);
         Self { index, stage: Stage::Saved }
     }
 
@@ -68,10 +68,10 @@ impl LastLoss {
     }
 
     /// The item for a checkpoint at this log index, if it is due.
-    pub(super) fn take_change(&mut self, index: u64) -> Option<(Box<str>, Option<Bytes>)> {
+    pub(super) fn take_change(&mut self, index: u64) -> Option<Change> {
         (self.stage == Stage::Due).then(|| {
             *self = Self { index: Some(index), stage: Stage::Saved };
-            (LOSS_ITEM.into(), Some(index.to_le_bytes().to_vec().into()))
+            (Item::Loss, Some(index.to_le_bytes().to_vec().into()))
         })
     }
 }

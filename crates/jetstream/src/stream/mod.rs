@@ -19,6 +19,7 @@ mod cron;
 mod durables;
 mod health;
 mod input;
+mod item;
 mod leader;
 mod read;
 pub mod restore;

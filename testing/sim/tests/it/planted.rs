@@ -172,6 +172,12 @@ fn timestamps_in_the_future_are_noticed() {
 }
 
 #[test]
+#[cfg(debug_assertions)]
+fn a_command_before_its_cluster_version_is_noticed() {
+    assert_found(1, Plant::VersionUngated, Rule::Panic);
+}
+
+#[test]
 fn a_panic_is_noticed() {
     assert_found(1, Plant::JobsPanic, Rule::Panic);
 }

@@ -16,22 +16,8 @@ use super::{ReplicatedState, Schedules};
 use crate::consumer::Consumer;
 use crate::facts::Identity;
 use crate::headers::Known;
-
-const BASELINES: &str = "baselines";
-const CONFIG: &str = "config";
-const METADATA: &str = "facts";
-const LATEST: &str = "latest";
-const LINEAGES: &str = "lineages";
-const NOTES: &str = "notes";
-const SCHEDULES: &str = "schedules";
-const SOURCES: &str = "sources";
-const UNINDEXED_TTLS: &str = "ttls";
-/// Followed by the last sequence of a run of message ids.
-const IDS_PREFIX: &str = "ids/";
-/// Marks a checkpoint of the first release, which reads message ids from the messages.
-const IDS_IN_MESSAGES: &str = "ids";
-/// Followed by the name of a consumer.
-const CONSUMER_PREFIX: &str = "consumer/";
+use crate::stream::item::{CONSUMER_PREFIX, Change, IDS_PREFIX, Item};
+use crate::version::ClusterVersion;
 
 const METADATA_VERSION: u8 = 1;
 
@@ -138,8 +124,9 @@ impl ReplicatedState {
         store: Box<dyn StreamStore>,
         recovered: &Recovered,
     ) -> Result<Self, OpenError> {
-        let saved = recovered.items.get(CONFIG).map(|item| serde_json::from_slice::<StreamConfig>(item));
-        let saved = saved.transpose().map_err(|error| unreadable(CONFIG, error))?;
+        let saved =
+            Item::Config.find(&recovered.items).map(|item| serde_json::from_slice::<StreamConfig>(item));
+        let saved = saved.transpose().map_err(|error| unreadable(&Item::Config.name(), error))?;
         // An equal configuration stays shared with the catalogue.
         let config = saved.filter(|saved| *saved != *config).map_or(config, Arc::new);
         let mut state = Self::new(identity, config, store);
@@ -159,8 +146,9 @@ impl ReplicatedState {
     /// may be older than its messages.
     pub(crate) fn restore(&mut self, recovered: &Recovered) -> Result<(), OpenError> {
         let (items, is_damaged) = (&recovered.items, recovered.damage.iter().any(Damage::is_loss));
-        if let Some(item) = items.get(METADATA) {
-            let metadata = Metadata::decode(item).ok_or_else(|| unreadable(METADATA, "unknown version"))?;
+        if let Some(item) = Item::Metadata.find(items) {
+            let metadata = Metadata::decode(item)
+                .ok_or_else(|| unreadable(&Item::Metadata.name(), "unknown version"))?;
             self.consumers.set_next_id(metadata.next_consumer_id);
             self.first_sequence = metadata.first_sequence;
             self.history = if metadata.is_before_first_entry { History::Seeded } else { History::Active };
@@ -170,41 +158,46 @@ impl ReplicatedState {
             let (id, consumer) = decode_consumer(item).map_err(|reason| unreadable(name, reason))?;
             self.consumers.insert_restored(id, consumer);
         }
-        if let Some(item) = items.get(LINEAGES) {
-            self.lineages = serde_json::from_slice(item).map_err(|error| unreadable(LINEAGES, error))?;
+        if let Some(item) = Item::Lineages.find(items) {
+            self.lineages =
+                serde_json::from_slice(item).map_err(|error| unreadable(&Item::Lineages.name(), error))?;
         }
-        if let Some(item) = items.get(NOTES) {
-            self.notes = serde_json::from_slice(item).map_err(|error| unreadable(NOTES, error))?;
+        if let Some(item) = Item::Notes.find(items) {
+            self.notes =
+                serde_json::from_slice(item).map_err(|error| unreadable(&Item::Notes.name(), error))?;
         }
-        if let Some(item) = items.get(SCHEDULES) {
-            self.schedules = Schedules::decode(item.clone()).ok_or_else(|| truncated(SCHEDULES))?;
+        if let Some(item) = Item::Schedules.find(items) {
+            self.schedules =
+                Schedules::decode(item.clone()).ok_or_else(|| truncated(&Item::Schedules.name()))?;
         }
-        if let Some(item) = items.get(UNINDEXED_TTLS) {
-            self.unindexed_ttls = item.clone().try_get_u64_le().map_err(|_| truncated(UNINDEXED_TTLS))?;
+        if let Some(item) = Item::UnindexedTtls.find(items) {
+            self.unindexed_ttls =
+                item.clone().try_get_u64_le().map_err(|_| truncated(&Item::UnindexedTtls.name()))?;
         }
-        if items.get(SOURCES).is_some_and(|item| !self.positions.restore(item.clone())) {
-            return Err(truncated(SOURCES));
+        if Item::Sources.find(items).is_some_and(|item| !self.positions.restore(item.clone())) {
+            return Err(truncated(&Item::Sources.name()));
         }
         // Only a checkpoint without the item has sources to search for. Opening is not split into steps.
         let mut scan = SourceScan::new(&self.facts.config, &mut self.positions);
         self.begin_step(u64::MAX);
         while scan.step(&*self.store, &mut self.positions, &mut self.steps)? == Progress::Paused {}
-        if let Some(item) = items.get(BASELINES) {
-            self.positions
-                .add_baselines(serde_json::from_slice(item).map_err(|error| unreadable(BASELINES, error))?);
+        if let Some(item) = Item::Baselines.find(items) {
+            self.positions.add_baselines(
+                serde_json::from_slice(item).map_err(|error| unreadable(&Item::Baselines.name(), error))?,
+            );
         }
         for (name, run) in with_prefix(items, IDS_PREFIX) {
             if !self.dedupe.restore(run) {
                 return Err(truncated(name));
             }
         }
-        if is_damaged || items.contains_key(IDS_IN_MESSAGES) {
+        if is_damaged || Item::IdsInMessages.find(items).is_some() {
             self.read_ids()?;
         }
-        if let Some(item) = items.get(LATEST) {
-            self.latest = Latest::decode(item).ok_or_else(|| truncated(LATEST))?;
+        if let Some(item) = Item::Latest.find(items) {
+            self.latest = Latest::decode(item).ok_or_else(|| truncated(&Item::Latest.name()))?;
         }
-        if is_damaged || !items.contains_key(LATEST) {
+        if is_damaged || Item::Latest.find(items).is_none() {
             self.read_last_id()?;
         }
         for (id, consumer) in self.consumers.iter_with_ids() {
@@ -251,34 +244,38 @@ impl ReplicatedState {
     /// Starts a checkpoint with `changes` and the items that changed since the last one.
     pub(crate) fn checkpoint(
         &mut self,
-        mut changes: Vec<(Box<str>, Option<Bytes>)>,
+        mut changes: Vec<Change>,
+        supported: ClusterVersion,
     ) -> Result<CheckpointJob, StoreError> {
         if self.checkpoints.unsaved >= Unsaved::Metadata {
-            changes.extend(self.encode_config().map(|config| (CONFIG.into(), Some(config))));
-            changes.push((METADATA.into(), Some(self.encode_metadata())));
-            changes.push((IDS_IN_MESSAGES.into(), None));
-            changes.extend(self.lineages.encode().map(|item| (LINEAGES.into(), Some(item))));
+            changes.extend(self.encode_config().map(|config| (Item::Config, Some(config))));
+            changes.push((Item::Metadata, Some(self.encode_metadata())));
+            changes.push((Item::IdsInMessages, None));
+            changes.extend(self.lineages.encode().map(|item| (Item::Lineages, Some(item))));
             changes.extend(self.unindexed_ttls_item().map(|(name, item)| (name, Some(item))));
         }
         if self.checkpoints.unsaved >= Unsaved::Entries {
-            changes.push((LATEST.into(), Some(self.latest.encode())));
+            changes.push((Item::Latest, Some(self.latest.encode())));
         }
         self.consumers.changes(|id, consumer| {
-            changes.push((consumer_item(consumer.name()), Some(encode_consumer(id, consumer))));
+            changes.push((Item::Consumer(consumer.name().into()), Some(encode_consumer(id, consumer))));
         });
         for name in self.consumers.take_deleted() {
             if self.consumers.find(&name).is_none() {
-                changes.push((consumer_item(&name), None));
+                changes.push((Item::Consumer(name), None));
             }
         }
         changes
-            .extend(std::mem::take(&mut self.notes.is_unsaved).then(|| (NOTES.into(), self.notes.encode())));
-        changes.extend(self.schedules.changes().map(|item| (SCHEDULES.into(), Some(item))));
+            .extend(std::mem::take(&mut self.notes.is_unsaved).then(|| (Item::Notes, self.notes.encode())));
+        changes.extend(self.schedules.changes().map(|item| (Item::Schedules, Some(item))));
         if let Some(item) = self.positions.changes() {
-            changes.extend([(SOURCES.into(), item), (BASELINES.into(), self.positions.encode_baselines())]);
+            changes.extend([(Item::Sources, item), (Item::Baselines, self.positions.encode_baselines())]);
         }
         let runs = self.dedupe.changes(self.store.state().last_sequence);
-        changes.extend(runs.into_iter().map(|(last, run)| (ids_item(last), run)));
+        changes.extend(runs.into_iter().map(|(last, run)| (Item::Ids(last), run)));
+        let written = changes.iter().filter(|(_, value)| value.is_some());
+        written.for_each(|(item, _)| supported.debug_assert_allows(item.feature()));
+        let changes = changes.into_iter().map(|(item, value)| (item.name(), value)).collect();
         let job = self.store.begin_checkpoint(self.applied, changes)?;
         self.history.note_content();
         self.checkpoints = Checkpoints::default();
@@ -287,28 +284,28 @@ impl ReplicatedState {
 
     /// All items, whether they changed or not.
     pub(crate) fn items(&self) -> Items {
-        let mut items = Items::from([
-            (METADATA.into(), self.encode_metadata()),
-            (LATEST.into(), self.latest.encode()),
-            (SCHEDULES.into(), self.schedules.encode()),
+        let mut items = Vec::from([
+            (Item::Metadata, self.encode_metadata()),
+            (Item::Latest, self.latest.encode()),
+            (Item::Schedules, self.schedules.encode()),
         ]);
-        items.extend(self.encode_config().map(|config| (CONFIG.into(), config)));
-        items.extend(self.positions.encode().map(|positions| (SOURCES.into(), positions)));
-        items.extend(self.positions.encode_baselines().map(|item| (BASELINES.into(), item)));
-        items.extend(self.notes.encode().map(|item| (NOTES.into(), item)));
+        items.extend(self.encode_config().map(|config| (Item::Config, config)));
+        items.extend(self.positions.encode().map(|positions| (Item::Sources, positions)));
+        items.extend(self.positions.encode_baselines().map(|item| (Item::Baselines, item)));
+        items.extend(self.notes.encode().map(|item| (Item::Notes, item)));
         items.extend(self.unindexed_ttls_item());
-        items.extend(self.lineages.encode().map(|item| (LINEAGES.into(), item)));
+        items.extend(self.lineages.encode().map(|item| (Item::Lineages, item)));
         let ids = self.dedupe.run(0, self.store.state().last_sequence);
-        items.extend(ids.map(|(last, run)| (ids_item(last), run)));
+        items.extend(ids.map(|(last, run)| (Item::Ids(last), run)));
         for (id, consumer) in self.consumers.iter_with_ids() {
-            items.insert(consumer_item(consumer.name()), encode_consumer(id, consumer));
+            items.push((Item::Consumer(consumer.name().into()), encode_consumer(id, consumer)));
         }
-        items
+        items.into_iter().map(|(item, value)| (item.name(), value)).collect()
     }
 
-    fn unindexed_ttls_item(&self) -> Option<(Box<str>, Bytes)> {
+    fn unindexed_ttls_item(&self) -> Option<(Item, Bytes)> {
         (self.unindexed_ttls > 0)
-            .then(|| (UNINDEXED_TTLS.into(), self.unindexed_ttls.to_le_bytes().to_vec().into()))
+            .then(|| (Item::UnindexedTtls, self.unindexed_ttls.to_le_bytes().to_vec().into()))
     }
 
     pub(super) fn encode_config(&self) -> Option<Bytes> {
@@ -337,14 +334,6 @@ fn truncated(name: &str) -> OpenError {
 /// The items whose names start with `prefix`, in order.
 fn with_prefix<'a>(items: &'a Items, prefix: &'a str) -> impl Iterator<Item = (&'a Box<str>, &'a Bytes)> {
     items.range(Box::from(prefix)..).take_while(move |(name, _)| name.starts_with(prefix))
-}
-
-fn ids_item(last_sequence: u64) -> Box<str> {
-    format!("{IDS_PREFIX}{last_sequence:016x}").into()
-}
-
-fn consumer_item(name: &str) -> Box<str> {
-    format!("{CONSUMER_PREFIX}{name}").into()
 }
 
 fn encode_consumer(id: u64, consumer: &Consumer) -> Bytes {

@@ -10,7 +10,7 @@ mod install;
 mod repair;
 mod wire;
 
-use bytes::{Buf, BufMut, Bytes};
+use bytes::{Buf, BufMut};
 use store::stream::{Error as StoreError, Items};
 
 pub use export::Export;
@@ -20,10 +20,9 @@ pub use wire::Malformed;
 
 #[cfg(doc)]
 use super::Stream;
+use super::item::{Change, Item};
 use super::state::OpenError;
 
-/// Checkpoint item: `version u8 | installing u8 | erasures u64`. Absent until either has been set.
-const ITEM: &str = "transfer";
 const ITEM_VERSION: u8 = 1;
 
 /// Why a snapshot cannot be pinned or continued.
@@ -80,9 +79,12 @@ pub(super) struct Transfer {
 
 impl Transfer {
     pub(super) fn restore(items: &Items) -> Result<Self, OpenError> {
-        let Some(mut item) = items.get(ITEM).cloned() else { return Ok(Self::default()) };
+        let Some(mut item) = Item::Transfer.find(items).cloned() else { return Ok(Self::default()) };
         if item.len() != 10 || item.get_u8() != ITEM_VERSION {
-            return Err(OpenError::Item { name: ITEM.to_owned(), reason: "unknown version".to_owned() });
+            return Err(OpenError::Item {
+                name: Item::Transfer.name().into(),
+                reason: "unknown version".to_owned(),
+            });
         }
         Ok(Self { is_installing: item.get_u8() != 0, erasures: item.get_u64_le(), ..Self::default() })
     }
@@ -102,11 +104,11 @@ impl Transfer {
     }
 
     /// The checkpoint item, if it changed.
-    pub(super) fn take_change(&mut self) -> Option<(Box<str>, Option<Bytes>)> {
+    pub(super) fn take_change(&mut self) -> Option<Change> {
         std::mem::take(&mut self.is_dirty).then(|| {
             let mut item = vec![ITEM_VERSION, u8::from(self.is_installing)];
             item.put_u64_le(self.erasures);
-            (ITEM.into(), Some(item.into()))
+            (Item::Transfer, Some(item.into()))
         })
     }
 }

@@ -1,15 +1,4 @@
 //! Continues a replica's work after its background jobs.
-//!
-//! The items of a checkpoint hold committed state only, and have their own versions; see
-//! `jetstream::stream::state::checkpoint`. Each checkpoint adds one run of message ids, at 32 bytes per id:
-//! half its SHA-256, the sequence and the time. The source positions may end with those in earlier origins,
-//! which older releases ignore. Cluster version 4 adds these items:
-//!
-//! - `lineages` (JSON): the histories of the stream and its origins.
-//! - `baselines` (JSON): for each source, the time of the stream's last message when the source was added,
-//!   and whether the stream had removed any.
-//! - `notes` (JSON): the health counts, and the ids of up to 1,024 replayed dead letters.
-//! - `loss` (8 bytes, little-endian): the log index of the first checkpoint after damage last took messages.
 
 use store::disk::Failure;
 use store::stream::{CheckpointDone, Error as StoreError};

@@ -1,0 +1,90 @@
+//! The names of a checkpoint's items, and the feature that each needs.
+//!
+//! Items hold committed state only, and have their own versions. Earlier releases ignore the positions in earlier origins
+//! at the end of `sources`.
+
+use bytes::Bytes;
+use store::stream::Items;
+
+use crate::version::Feature;
+
+/// Followed by the last sequence of a run of message ids.
+pub(super) const IDS_PREFIX: &str = "ids/";
+/// Followed by the name of a consumer.
+pub(super) const CONSUMER_PREFIX: &str = "consumer/";
+
+/// The new value of an item. `None` removes it.
+pub(crate) type Change = (Item, Option<Bytes>);
+
+#[derive(Debug)]
+pub(crate) enum Item {
+    /// JSON: for each source, the time of the stream's last message when the source was added, and whether the stream had
+    /// removed any.
+    Baselines,
+    Config,
+    Consumer(Box<str>),
+    /// The message ids up to this sequence that one checkpoint has added, at 32 bytes each: half the SHA-256, the sequence
+    /// and the time.
+    Ids(u64),
+    /// Marks a checkpoint of the first release, which reads message ids from the messages.
+    IdsInMessages,
+    Latest,
+    /// JSON: the histories of the stream and its origins.
+    Lineages,
+    /// 8 bytes, little-endian: the log index of the first checkpoint after damage last took messages.
+    Loss,
+    Metadata,
+    /// JSON: the health counts, and the ids of up to 1,024 replayed dead letters.
+    Notes,
+    Schedules,
+    Sources,
+    /// `version u8 | installing u8 | erasures u64`. Absent until either has been set.
+    Transfer,
+    UnindexedTtls,
+}
+
+impl Item {
+    pub(crate) fn name(&self) -> Box<str> {
+        match self {
+            Self::Baselines => "baselines".into(),
+            Self::Config => "config".into(),
+            Self::Consumer(name) => format!("{CONSUMER_PREFIX}{name}").into(),
+            Self::Ids(last_sequence) => format!("{IDS_PREFIX}{last_sequence:016x}").into(),
+            Self::IdsInMessages => "ids".into(),
+            Self::Latest => "latest".into(),
+            Self::Lineages => "lineages".into(),
+            Self::Loss => "loss".into(),
+            Self::Metadata => "facts".into(),
+            Self::Notes => "notes".into(),
+            Self::Schedules => "schedules".into(),
+            Self::Sources => "sources".into(),
+            Self::Transfer => "transfer".into(),
+            Self::UnindexedTtls => "ttls".into(),
+        }
+    }
+
+    /// The feature without which it must not be written.
+    pub(super) fn feature(&self) -> Option<Feature> {
+        match self {
+            Self::Baselines => Some(Feature::SourceStarts),
+            Self::Lineages => Some(Feature::Histories),
+            Self::Loss => Some(Feature::LossRecords),
+            Self::Notes => Some(Feature::Notes),
+            Self::Config
+            | Self::Consumer(_)
+            | Self::Ids(_)
+            | Self::IdsInMessages
+            | Self::Latest
+            | Self::Metadata
+            | Self::Schedules
+            | Self::Sources
+            | Self::Transfer
+            | Self::UnindexedTtls => None,
+        }
+    }
+
+    /// Its value among these items.
+    pub(crate) fn find<'a>(&self, items: &'a Items) -> Option<&'a Bytes> {
+        items.get(&self.name())
+    }
+}
