@@ -10,6 +10,8 @@ pub enum Rule {
     AckedLost,
     /// Myelin has deleted the last copy of an acknowledged message, in a rescue, a fork or a move.
     Erased,
+    /// Retention has removed an acknowledged message that its reader or durable never received.
+    DroppedUnread,
     /// A sequence names two messages, a message has two sequences, or sequences went backwards.
     SequenceReused,
     /// A message differs from the one that was published.
@@ -54,7 +56,7 @@ pub enum Rule {
     RestorePoint,
     /// A restore without a time would drop later messages unasked, ignore lost ones, or name a point without any.
     DefaultRestore,
-    /// An account has more streams than its limit allows.
+    /// An account has more streams, or a server more bytes, than its limit allows.
     OverLimit,
     /// A leader changed although nothing had failed.
     NeedlessElection,

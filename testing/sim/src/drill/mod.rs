@@ -14,6 +14,9 @@
 //! - `wrong-clock`: no message expires early, or is stamped more than 2 s ahead.
 //! - `rollback`, `missing-volume`: replicas end up equal, and a store that missed one start is taken back.
 //! - `missing-volumes`, `forked-volumes`: no acknowledged message that a disk holds is erased.
+//! - `unread-messages`: only a mirror or source that has received a message removes it from its origin.
+//! - `tight-servers`: a replica goes only where it fits, and the change can be undone.
+//! - `replaced-pods`: a cluster without volumes heals by itself, with its durables.
 
 mod clocks;
 mod handovers;
@@ -21,6 +24,9 @@ mod isolation;
 mod ledger;
 mod majority;
 mod probes;
+mod readers;
+mod replacements;
+mod room;
 mod stores;
 mod transfers;
 mod volumes;
@@ -59,6 +65,9 @@ impl Drill {
         Self { name: "missing-volume", play: stores::missing_volume },
         Self { name: "missing-volumes", play: volumes::missing_volumes },
         Self { name: "forked-volumes", play: volumes::forked_volumes },
+        Self { name: "unread-messages", play: readers::unread_messages },
+        Self { name: "tight-servers", play: room::tight_servers },
+        Self { name: "replaced-pods", play: replacements::replaced_pods },
     ];
 
     /// The drill with this name.
