@@ -72,7 +72,7 @@ async fn fill_and_end(kills: bool) {
     assert_eq!(get(&mut js, stored).await, body(stored));
     let read = js.ok("STREAM.MSG.GET.S", json!({"last_by_subj": "S"})).await;
     assert_eq!(read["message"]["seq"], stored, "{read}");
-    assert_eq!(server.get("/healthz").await.status, 200);
+    assert_eq!(server.get("/healthz").await.status, 200, "{}", server.log());
     if kills {
         server.kill().await;
         disk.crash(1);
@@ -91,7 +91,7 @@ async fn fill_and_end(kills: bool) {
     }
     assert!(js.publish("S", "x").await > stored);
     assert_eq!(js.publish("OTHER", "x").await, 2);
-    assert_eq!(server.get("/healthz").await.status, 200);
+    assert_eq!(server.get("/healthz").await.status, 200, "{}", server.log());
 }
 
 /// The WAL resumes once there is space again. A stop does not wait for that.

@@ -47,10 +47,10 @@ impl SpaceWatch {
         if now < self.next_time && written < self.next_bytes && (self.is_full || !reserve.is_in_use()) {
             return;
         }
-        // Messages in flight have yet to be written to the WAL and to their blocks. On a small volume, one
-        // message can be larger than a segment.
+        // The last message has yet to be written to its block, and the next one to the WAL and to its block. On a small
+        // volume, each can be larger than a segment. The WAL and the checkpoints need room beside them.
         let message = self.largest_commit.min(shared.settings.load().limits.payload_max as u64);
-        let margin = (2 * shared.config.wal.segment_bytes).max(3 * message);
+        let margin = 2 * shared.config.wal.segment_bytes + 3 * message;
         (self.next_time, self.next_bytes) = (now + CHECK_EVERY, written + margin / CHECKS_PER_MARGIN);
         let is_full = !reserve.refill(margin);
         let free = shared.config.disk.free_space(&shared.config.dir).ok().flatten().unwrap_or(u64::MAX);
