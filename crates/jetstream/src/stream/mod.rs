@@ -244,6 +244,9 @@ impl Stream {
         if self.health.last_loss.becomes_due(outside) {
             self.record_losses();
         }
+        if outside.cluster_version().allows(crate::Feature::SubjectRuns) {
+            self.state.store.allow_indexing();
+        }
         if self.state.checkpoints.watch_garbage(&*self.state.store, self.state.facts.now(outside)) {
             effects.push(Effect::Checkpoint);
         }

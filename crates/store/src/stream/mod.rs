@@ -431,13 +431,22 @@ pub trait StreamStore: ReplicaStore + fmt::Debug + Send {
     }
 
     /// Estimated bytes that the next checkpoint could free by rewriting the block with the most deleted
-    /// messages. The oldest block usually empties by itself, so it counts only if `is_urgent`.
+    /// messages. The oldest block usually empties by itself, so it counts only if `is_urgent`. Without such a
+    /// block, it is the size of the subject index on disk.
     fn reclaimable_bytes(&self, _is_urgent: bool) -> u64 {
         0
     }
 
-    /// Makes the next checkpoint rewrite that block, even if most of it is live.
+    /// Makes the next checkpoint rewrite that block, even if most of it is live, or delete that index.
     fn request_compaction(&mut self, _is_urgent: bool) {}
+
+    /// Lets checkpoints write a subject index to disk, which earlier releases do not have. Cheap to repeat.
+    fn allow_indexing(&mut self) {}
+
+    /// Whether that index needs more checkpoints. Cheap to call.
+    fn is_indexing(&self) -> bool {
+        false
+    }
 
     /// Frees the buffer of a series of reads. It is outside the cache's limit, and every stream would keep one.
     fn end_reads(&mut self) {}

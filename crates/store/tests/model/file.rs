@@ -48,8 +48,11 @@ fn with_file_store(options: FileOptions, seed: u64, run: &mut dyn FnMut(Kind<'_>
         opened += 1;
         disk.crash([Loss::Nothing, Loss::Everything, Loss::Random][(opened % 3) as usize]);
         options.cache = Arc::new(Cache::new([0, 20_000, 1 << 20][(opened % 3) as usize]));
-        let (store, recovered) =
+        let (mut store, recovered) =
             FileStore::open(Arc::new(disk.clone()), Path::new("/data/s"), options.clone()).unwrap();
+        if opened % 4 != 3 {
+            store.allow_indexing();
+        }
         (Box::new(store) as Box<dyn StreamStore>, recovered)
     };
     let size = |subject: usize, headers: usize, payload: usize| {

@@ -68,10 +68,10 @@ impl Checkpoints {
         self.garbage_due
     }
 
-    /// Returns true once the store has had unused files or an unfinished erasure for a while.
+    /// Returns true once the store has had unused files, an unfinished erasure or an incomplete index for a while.
     pub(crate) fn watch_garbage(&mut self, store: &dyn StreamStore, now: Timestamp) -> bool {
         let is_due = self.garbage_due.take_if(|due| *due <= now).is_some();
-        if !is_due && (store.has_garbage() || store.is_erasing()) {
+        if !is_due && (store.has_garbage() || store.is_erasing() || store.is_indexing()) {
             self.garbage_due.get_or_insert_with(|| now.saturating_add(GARBAGE_WITHIN));
         }
         is_due

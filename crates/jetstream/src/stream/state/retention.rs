@@ -107,8 +107,9 @@ impl ReplicatedState {
             if !self.steps.take() {
                 return Ok(Progress::Paused);
             }
-            // An unreadable message is not found, and trying again would not end.
-            if !self.remove(env, first, reason)? {
+            // An unreadable message is not found, and trying again would not end. Another round would search for the next
+            // oldest message, even if that stays.
+            if !self.remove(env, first, reason)? || stored.messages - 1 == max {
                 break;
             }
         }

@@ -64,6 +64,7 @@ struct State {
     boot: u64,
     /// The number of changes so far.
     changes: u64,
+    bytes_read: u64,
     /// The change during which the power fails.
     crash_at: Option<u64>,
     has_power: bool,
@@ -90,6 +91,7 @@ impl FaultDisk {
             next_file: 1,
             boot: 0,
             changes: 0,
+            bytes_read: 0,
             crash_at: None,
             has_power: true,
             is_read_only: false,
@@ -112,6 +114,11 @@ impl FaultDisk {
     #[must_use]
     pub fn changes(&self) -> u64 {
         self.lock().changes
+    }
+
+    /// The bytes that were read through its files so far.
+    pub fn bytes_read(&self) -> u64 {
+        self.lock().bytes_read
     }
 
     /// Cuts the power during the `n`-th change from now, counting from 1. That change may survive, wholly or
@@ -383,6 +390,7 @@ impl State {
             _ => {}
         }
         buffer[..count].copy_from_slice(&bytes[start..start + count]);
+        self.bytes_read += count as u64;
         Ok(count)
     }
 

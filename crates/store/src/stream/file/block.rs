@@ -1,6 +1,7 @@
 //! The in-memory state of a block: its counters, deleted slots and index location.
 
 use std::cell::Cell;
+use std::collections::BTreeSet;
 use std::ops::RangeInclusive;
 use std::sync::Arc;
 
@@ -8,7 +9,9 @@ use super::bitmap::Bitmap;
 use super::block_file::BlockFile;
 use super::index::Index;
 use super::layout::Layout;
+use super::runs::run::{Covered, Member};
 use crate::Timestamp;
+use crate::stream::Expiry;
 
 /// The metadata of a block that a checkpoint records.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -40,16 +43,28 @@ pub(super) enum IndexLocation {
     File,
 }
 
+/// Whether a run indexes a block.
+#[derive(Debug)]
+pub(super) enum Coverage {
+    None,
+    Run(Member),
+    /// The block's own index is damaged, so no run can be built from it.
+    Excluded,
+}
+
 #[derive(Debug)]
 pub(super) struct Block {
     pub meta: BlockMeta,
     pub index_location: IndexLocation,
+    pub coverage: Coverage,
+    /// The last sequence that was looked up in the run, and the cost of all such lookups since the index was last read.
+    pub lookups: Cell<(u64, u32)>,
     /// The number of live messages, and their size as reported to users.
     pub live: u32,
     pub live_bytes: u64,
     pub dead: Bitmap,
-    /// Slots deleted since the last checkpoint was captured.
-    pub newly_dead: Vec<u32>,
+    /// Slots deleted since the last checkpoint was captured, each with its sequence.
+    pub newly_dead: Vec<(u32, u64)>,
     /// Slots to be overwritten after the next checkpoint.
     pub erase: Vec<u32>,
     /// The metadata has changed since the last checkpoint was captured.
@@ -77,6 +92,8 @@ impl Block {
         Self {
             meta,
             index_location,
+            coverage: Coverage::None,
+            lookups: Cell::default(),
             live: 0,
             live_bytes: 0,
             dead: Bitmap::default(),
@@ -87,6 +104,37 @@ impl Block {
             is_new_file: false,
             writer: None,
             aging_from: Cell::new(meta.oldest),
+        }
+    }
+
+    /// Its place in a usable run.
+    #[inline]
+    pub(super) fn member(&self) -> Option<&Member> {
+        match &self.coverage {
+            Coverage::Run(member) if !member.run.is_discarded() => Some(member),
+            _ => None,
+        }
+    }
+
+    /// Whether this is the block that a run names.
+    pub(super) fn is(&self, covered: &Covered) -> bool {
+        (self.meta.number, self.meta.index) == (covered.number, Some(covered.index_sum))
+    }
+
+    /// Marks the deletions that a checkpoint has recorded.
+    pub(super) fn mark_dead(&mut self, layout: &Layout, sequences: &[RangeInclusive<u64>]) {
+        sequences.iter().flat_map(|range| layout.slots_of(range)).for_each(|slot| _ = self.dead.insert(slot));
+    }
+
+    /// Sets its counters from its deletions, and adds the TTLs of its live messages to `expiries`.
+    pub(super) fn count_live(&mut self, layout: &Layout, expiries: &mut BTreeSet<(Timestamp, u64)>) {
+        self.live = self.count(0..layout.slots());
+        self.live_bytes =
+            (0..layout.slots()).filter(|slot| !self.dead.contains(*slot)).map(|slot| layout.size(slot)).sum();
+        for (slot, expiry) in layout.own().iter().filter(|(slot, _)| !self.dead.contains(*slot)) {
+            if let Expiry::At(time) = expiry {
+                expiries.insert((*time, layout.sequence(*slot)));
+            }
         }
     }
 
@@ -107,29 +155,25 @@ impl Block {
         if slots.is_empty() { 0 } else { slots.len() as u32 - self.dead.count(slots) }
     }
 
-    /// Deleted slots since the last capture, as ranges of sequences, ascending.
-    pub(super) fn newly_dead_runs(&self, index: &Layout) -> Vec<RangeInclusive<u64>> {
-        let mut newly_dead = self.newly_dead.clone();
+    /// Takes the slots that were deleted since the last capture, as ascending ranges of sequences.
+    pub(super) fn take_newly_dead(&mut self) -> Vec<RangeInclusive<u64>> {
+        let mut newly_dead = std::mem::take(&mut self.newly_dead);
         newly_dead.sort_unstable();
-        runs(newly_dead.into_iter(), index)
+        newly_dead
+            .chunk_by(|a, b| a.0 + 1 == b.0)
+            .map(|range| range[0].1..=range[range.len() - 1].1)
+            .collect()
     }
 
-    /// All deleted slots as ranges of sequences, ascending.
-    pub(super) fn all_dead(&self, index: &Layout) -> Vec<RangeInclusive<u64>> {
-        self.dead.runs().map(|run| index.sequence(run.start)..=index.sequence(run.end - 1)).collect()
+    /// Whether its sequences have no gaps, so that they follow from the slots.
+    pub(super) fn is_dense(&self) -> bool {
+        self.meta.last - self.meta.base + 1 == u64::from(self.meta.slots)
     }
-}
 
-fn runs(slots: impl Iterator<Item = u32>, index: &Layout) -> Vec<RangeInclusive<u64>> {
-    let mut runs: Vec<RangeInclusive<u64>> = Vec::new();
-    let mut previous = None;
-    for slot in slots {
-        let sequence = index.sequence(slot);
-        match runs.last_mut() {
-            Some(run) if previous == Some(slot.wrapping_sub(1)) => *run = *run.start()..=sequence,
-            _ => runs.push(sequence..=sequence),
-        }
-        previous = Some(slot);
+    /// All deleted slots as ascending ranges of sequences. A dense block needs no layout.
+    pub(super) fn all_dead(&self, layout: Option<&Layout>) -> Vec<RangeInclusive<u64>> {
+        let sequence =
+            |slot| layout.map_or_else(|| self.meta.base + u64::from(slot), |own| own.sequence(slot));
+        self.dead.runs().map(|run| sequence(run.start)..=sequence(run.end - 1)).collect()
     }
-    runs
 }

@@ -13,13 +13,16 @@ use bytes::Bytes;
 
 use super::bitmap::Bitmap;
 use super::block::{Block, IndexLocation};
-use super::cache::{Cached, Miss, Part, Segment};
+use super::cache::{Cached, Key, Miss, Part, Segment};
 use super::chunk::{ChunkCodec, HEADER, pad};
 use super::cold::ColdRead;
 use super::index::{Detail, Index};
 use super::layout::{ChunkRef, Layout};
 use super::reader::parse_index;
 use super::record;
+use super::run_reads::is_lookup_cheaper;
+use super::runs::lookup::Windows;
+use super::runs::run::Member;
 use super::scan::{self, Lost, Scanned};
 use super::select::Selections;
 use super::shared::{Shared, block_name, read};
@@ -31,6 +34,8 @@ use crate::stream::{Damage, Error, Message};
 
 /// A sequential reader gets neighbouring chunks in one read, up to this many bytes.
 pub(super) const READ_AHEAD: u32 = 256 << 10;
+/// The longest record that is read only for its subject.
+const SUBJECT_RECORD_BYTES_MAX: u32 = 16 << 10;
 /// The most damage reports to queue. Later reads find any further damage again.
 const DAMAGE_MAX: usize = 1024;
 
@@ -56,6 +61,7 @@ pub(super) struct Blocks {
     pub may_wait: Cell<bool>,
     damage: RefCell<Vec<Damage>>,
     pub selections: RefCell<Selections>,
+    pub windows: RefCell<Windows>,
     pub is_replicated: bool,
     /// Slots that await repair, by block number. Empty unless the store is replicated.
     pub unreadable: RefCell<BTreeMap<u64, Bitmap>>,
@@ -148,6 +154,7 @@ impl Blocks {
             may_wait: Cell::new(true),
             damage,
             selections,
+            windows: RefCell::default(),
         }
     }
 
@@ -184,7 +191,9 @@ impl Blocks {
     }
 
     fn read_block(&self, number: u64, at: u64, length: usize) -> Result<Bytes, Unreadable> {
-        let bytes = self.read(&self.file(number)?, || self.shared.block_path(number), (at, length), 0);
+        let path = || self.shared.block_path(number);
+        let bytes =
+            self.read(&self.cached_file(self.shared.key(number, Part::File), path)?, path, (at, length), 0);
         bytes.map(Bytes::from).map_err(Unreadable::Failed)
     }
 
@@ -257,19 +266,27 @@ impl Blocks {
             return Ok(index);
         }
         let index = Arc::new(self.load_index(block, detail)?);
+        block.lookups.take();
         self.shared.cache().put(self.shared.key(number, Part::Index), Cached::Index(index.clone()));
         self.cursor.borrow_mut().index = Some((number, index.clone()));
         Ok(index)
     }
 
-    /// Reads the index file, or scans the block if that file is damaged.
+    /// Reads the layout from the block's run, or else the index file. Scans the block if that file is damaged.
     fn load_index(&self, block: &Block, detail: Detail) -> Result<Index, Error> {
+        if let Some(Member { run, place }) = block.member().filter(|_| detail == Detail::Layout)
+            && let Some(layout) = self.read_run(run, true, |pages| run.layout(pages, *place))?
+        {
+            return Ok(Index::without_subjects(layout));
+        }
         work::count(Work::BlockIndex);
         let meta = &block.meta;
         match parse_index(&self.shared, meta, self.read_file(self.shared.index_path(meta.number)), detail) {
             Err(Error::Damaged(damage)) => self.note(damage),
             read => return read,
         }
+        // The next start has to read this index, and repair it.
+        block.member().inspect(|member| member.run.discard(&self.shared));
         let Scanned { index, mut lost, .. } = scan::block(&self.shared, meta)?;
         lost.retain(|Lost { sequences, .. }| block.count(index.slots_of(sequences)) > 0);
         // Deletions refer to slots, so the scan must not move any. A replica also needs every live subject.
@@ -340,13 +357,16 @@ impl Blocks {
         slots.filter(|slot| marked.insert(*slot)).count() > 0
     }
 
-    /// Handle of a block's file, for reading.
-    fn file(&self, number: u64) -> disk::Result<Arc<dyn File>> {
-        let key = self.shared.key(number, Part::File);
+    /// A handle for reading.
+    pub(super) fn cached_file(
+        &self,
+        key: Key,
+        path: impl FnOnce() -> PathBuf,
+    ) -> disk::Result<Arc<dyn File>> {
         if let Some(Cached::File(file)) = self.shared.cache().get(key) {
             return Ok(file);
         }
-        let file = self.shared.disk.open(&self.shared.block_path(number), Open::Read)?;
+        let file = self.shared.disk.open(&path(), Open::Read)?;
         self.shared.cache().put(key, Cached::File(file.clone()));
         Ok(file)
     }
@@ -354,13 +374,14 @@ impl Blocks {
     /// The record at a position of a chunk that has been written; `None` if it is damaged, which is noted.
     fn stored(&self, block: &Block, index: &Layout, span: RecordSpan) -> Result<Option<Bytes>, Error> {
         let (name, RecordSpan { chunk: number, start, end }) = (block.meta.number, span);
+        let in_block = index.first_chunk + number;
         if let Some((cached_block, chunk, Some(bytes))) = &self.cursor.borrow().chunk
             && *cached_block == name
-            && *chunk == number
+            && *chunk == in_block
         {
             return Ok(Some(bytes.slice(start..end)));
         }
-        let (cache, key) = (self.shared.cache(), self.shared.key(name, Part::Chunk(number)));
+        let (cache, key) = (self.shared.cache(), self.shared.key(name, Part::Chunk(in_block)));
         let found = if let Some(Cached::Chunk(bytes)) = cache.get(key) {
             Ok(bytes)
         } else {
@@ -376,7 +397,7 @@ impl Blocks {
         match found {
             Ok(bytes) => {
                 let record = bytes.slice(start..end);
-                self.cursor.borrow_mut().chunk = Some((name, number, Some(bytes)));
+                self.cursor.borrow_mut().chunk = Some((name, in_block, Some(bytes)));
                 Ok(Some(record))
             }
             Err(Unreadable::Failed(error)) => {
@@ -397,7 +418,9 @@ impl Blocks {
     fn is_scattered(&self, block: u64, index: &Layout, span: RecordSpan) -> bool {
         let chunk = index.chunks[span.chunk as usize];
         let plain = self.shared.chunk_codec(block).is_plain(chunk.stored, index.chunk_length(span.chunk));
-        plain && !self.is_sequential(block, span.chunk) && span.end - span.start < chunk.stored as usize
+        plain
+            && !self.is_sequential(block, index.first_chunk + span.chunk)
+            && span.end - span.start < chunk.stored as usize
     }
 
     /// Whether the last read was of a record in this chunk, or of the chunk before it.
@@ -411,7 +434,7 @@ impl Blocks {
         let chunk = index.chunks[span.chunk as usize];
         let offset = u64::from(chunk.at) + HEADER as u64 + span.start as u64;
         let record = self.read_block(block, offset, span.end - span.start)?;
-        self.cursor.borrow_mut().single = Some((block, span.chunk));
+        self.cursor.borrow_mut().single = Some((block, index.first_chunk + span.chunk));
         Ok(record)
     }
 
@@ -427,7 +450,8 @@ impl Blocks {
         let whole = |chunk: &ChunkRef| chunk.stored + HEADER as u32;
         let mut length = whole(&first);
         let mut count = 1;
-        let length_max = if self.is_sequential(block.meta.number, number) { READ_AHEAD } else { 0 };
+        let length_max =
+            if self.is_sequential(block.meta.number, index.first_chunk + number) { READ_AHEAD } else { 0 };
         for chunk in &index.chunks[number as usize + 1..] {
             if chunk.stored == 0 || chunk.at != first.at + length || length + whole(chunk) > length_max {
                 break;
@@ -446,7 +470,7 @@ impl Blocks {
             let decoded =
                 decode_chunk(&codec, &bytes.slice(start..end), index.chunk_length(chunk), reference);
             if let Ok(raw) = &decoded {
-                let key = self.shared.key(block.meta.number, Part::Chunk(chunk));
+                let key = self.shared.key(block.meta.number, Part::Chunk(index.first_chunk + chunk));
                 self.shared.cache().put_in(segment, key, Cached::Chunk(raw.clone()));
             }
             result = decoded.map_err(|reason| Unreadable::Damaged(reason.to_owned()));
@@ -505,7 +529,7 @@ impl Blocks {
         self.find_with(sequence, Detail::Subjects)
     }
 
-    /// The same with the block's layout.
+    /// The same with the block's layout, or with a slice of it. The slot counts from the start of that.
     pub(super) fn locate(&self, sequence: u64) -> Result<Option<(usize, LayoutRef<'_>, u32)>, Error> {
         Ok(self.find_with(sequence, Detail::Layout)?.map(|(at, index, slot)| (at, LayoutRef(index), slot)))
     }
@@ -517,9 +541,44 @@ impl Blocks {
         if block.meta.last < sequence || block.live == 0 {
             return Ok(None);
         }
-        let index = self.index_with(at, detail)?;
-        let found = index.find(sequence).filter(|slot| !block.dead.contains(*slot));
+        let index = if detail == Detail::Layout
+            && let Some(Member { run, place }) = self.run_for(block, sequence, detail)
+            && let Some(slice) = self.read_run(run, false, |pages| run.slice(pages, *place, sequence))?
+        {
+            IndexRef::Shared(Arc::new(Index::without_subjects(slice)))
+        } else {
+            self.index_with(at, detail)?
+        };
+        let found = index.find(sequence).filter(|slot| !block.dead.contains(index.first_slot + slot));
         Ok(found.map(|slot| (at, index, slot)))
+    }
+
+    /// The block's run, if looking a sequence up there is cheaper than the block's index.
+    #[inline]
+    fn run_for<'a>(&self, block: &'a Block, sequence: u64, detail: Detail) -> Option<&'a Member> {
+        block.member().filter(|_| {
+            self.cached_index(block.meta.number, detail).is_none() && is_lookup_cheaper(block, sequence)
+        })
+    }
+
+    /// The subject of a live message from its record, if that is cheaper than the block's index and can be read.
+    #[inline]
+    pub(super) fn subject_from_record(&self, sequence: u64) -> Result<Option<Bytes>, Error> {
+        if self
+            .position(sequence)
+            .and_then(|at| self.run_for(&self.list[at], sequence, Detail::Subjects))
+            .is_none()
+        {
+            return Ok(None);
+        }
+        let found = self
+            .locate(sequence)?
+            .filter(|(_, layout, slot)| layout.position_and_length(*slot).1 <= SUBJECT_RECORD_BYTES_MAX);
+        match found.map(|(at, layout, slot)| self.message(at, &layout, slot)) {
+            Some(Ok(Some(message))) => Ok(Some(Bytes::copy_from_slice(&message.subject))),
+            Some(Err(cold @ Error::Cold(_))) => Err(cold),
+            _ => Ok(None),
+        }
     }
 
     /// The sequence of the first live message at or after `from`.

@@ -54,7 +54,9 @@ pub(super) enum Cached {
     Chunk(Bytes),
     /// Index of a block.
     Index(Arc<Index>),
-    /// Handle of a block's file, for reading.
+    /// A verified page of a run.
+    Page(Bytes),
+    /// Handle of a block's or run's file, for reading.
     File(Arc<dyn File>),
 }
 
@@ -62,18 +64,20 @@ impl Cached {
     fn weight(&self) -> usize {
         ENTRY_WEIGHT
             + match self {
-                Self::Chunk(bytes) => bytes.len(),
+                Self::Chunk(bytes) | Self::Page(bytes) => bytes.len(),
                 Self::Index(index) => index.memory(),
                 Self::File(_) => FILE_WEIGHT,
             }
     }
 }
 
-/// A part of a block.
+/// A part of a block or run.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub(super) enum Part {
     Chunk(u32),
     Index,
+    /// By its offset.
+    Page(u64),
     File,
 }
 
@@ -178,7 +182,7 @@ impl Cache {
         for Entry { cached, .. } in entries.by_key.values() {
             let sum = match cached {
                 Cached::Chunk(_) => &mut messages,
-                Cached::Index(_) => &mut indexes,
+                Cached::Index(_) | Cached::Page(_) => &mut indexes,
                 Cached::File(_) => &mut files,
             };
             *sum += cached.weight();

@@ -17,6 +17,7 @@ use super::job::{Outcome, Wipe, Work};
 use super::journal::{Journal, Record, Sequences};
 use super::layout::Layout;
 use super::record;
+use super::runs::schedule::Runs;
 use super::snapshot::Pins;
 use super::write_ahead::WriteAhead;
 use crate::stream::{CheckpointDone, CheckpointJob, Error, Items};
@@ -49,6 +50,7 @@ pub(super) struct Checkpoints {
     /// The number of a block that the next checkpoint rewrites, because the volume is short of space.
     pub requested_compaction: Option<u64>,
     pub pins: Pins,
+    pub runs: Runs,
     /// A block may hold an erased message that no checkpoint has overwritten yet.
     pub has_erased_slots: bool,
     /// Blocks recorded as dropped whose files were kept for a snapshot or for the WAL.
@@ -136,6 +138,7 @@ impl FileStore {
             trims,
             wipes,
             plan,
+            runs: self.checkpoints.runs.capture(&self.blocks),
         };
         self.checkpoints.needs_base = false;
         Ok(Box::new(move || {
@@ -233,21 +236,22 @@ impl FileStore {
     fn capture_deleted(&mut self, all: bool) -> Result<(Sequences, Sequences, Vec<Wipe>), Error> {
         let (mut dead, mut erase, mut wipes) = (Sequences::new(), Sequences::new(), Vec::new());
         for at in 0..self.blocks.list.len() {
+            let mut ranges = self.blocks.list[at].take_newly_dead();
             let block = &self.blocks.list[at];
-            let nothing = block.newly_dead.is_empty() && block.erase.is_empty();
-            if nothing && (!all || block.dead.is_clear()) {
-                continue;
+            if all && !block.dead.is_clear() {
+                let layout = (!block.is_dense()).then(|| self.blocks.layout(at)).transpose()?;
+                ranges = block.all_dead(layout.as_deref());
             }
             let number = block.meta.number;
+            if !ranges.is_empty() {
+                dead.push((number, ranges));
+            }
+            if block.erase.is_empty() {
+                continue;
+            }
             let index = self.blocks.layout(at)?;
-            let runs = if all { block.all_dead(&index) } else { block.newly_dead_runs(&index) };
-            if !runs.is_empty() {
-                dead.push((number, runs));
-            }
-            if !block.erase.is_empty() {
-                let sequences = block.erase.iter().map(|slot| index.sequence(*slot));
-                erase.push((number, sequences.map(|sequence| sequence..=sequence).collect()));
-            }
+            let sequences = block.erase.iter().map(|slot| index.sequence(*slot));
+            erase.push((number, sequences.map(|sequence| sequence..=sequence).collect()));
             let mut wipe = Wipe { number, ranges: Vec::new() };
             let mut needs_rewrite = Vec::new();
             for slot in &block.erase {
@@ -260,10 +264,8 @@ impl FileStore {
             if !wipe.ranges.is_empty() {
                 wipes.push(wipe);
             }
-            let block = &mut self.blocks.list[at];
-            block.newly_dead.clear();
             // These slots stay marked until the block has been rewritten.
-            block.erase = needs_rewrite;
+            self.blocks.list[at].erase = needs_rewrite;
         }
         erase.iter_mut().for_each(|(_, runs)| runs.sort_unstable_by_key(|run| *run.start()));
         Ok((dead, erase, wipes))
@@ -292,7 +294,7 @@ impl FileStore {
         };
         self.checkpoints.journal = outcome.journal;
         for (number, sum) in outcome.indexed {
-            let Some(block) = self.blocks.list.iter_mut().find(|block| block.meta.number == number) else {
+            let Some(block) = self.blocks.list.iter_mut().rfind(|block| block.meta.number == number) else {
                 continue;
             };
             block.meta.index = Some(sum);
@@ -312,6 +314,7 @@ impl FileStore {
             Some(copy) => self.install_compacted(&copy),
             None => {}
         }
+        self.checkpoints.runs.finish(&mut self.blocks, outcome.runs);
         self.checkpoints.has_erased_slots = self.blocks.list.iter().any(|block| !block.erase.is_empty());
         Ok(())
     }
@@ -327,7 +330,7 @@ impl FileStore {
                 Some(at) => {
                     let old = self.blocks.list.remove(at);
                     let Some(old) = old else { continue };
-                    let gone = old.newly_dead.iter().map(|slot| source.index.sequence(*slot));
+                    let gone = old.newly_dead.iter().map(|(_, sequence)| *sequence);
                     gone.filter_map(|sequence| index.find(sequence))
                         .for_each(|slot| mark_deleted(&mut block, index, slot));
                     let erased = old.erase.iter().map(|slot| source.index.sequence(*slot));
@@ -362,7 +365,7 @@ impl FileStore {
 
 fn mark_deleted(block: &mut Block, index: &Index, slot: u32) {
     if block.dead.insert(slot) {
-        block.newly_dead.push(slot);
+        block.newly_dead.push((slot, index.sequence(slot)));
         block.live -= 1;
         block.live_bytes -= index.size(slot);
     }

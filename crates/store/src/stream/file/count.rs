@@ -7,12 +7,16 @@
 use std::ops::RangeInclusive;
 
 use super::FileStore;
-use super::selector::{Found, Selected, Selector, length};
+use super::selector::{Selector, length};
 use crate::stream::subjects::stale::{bound, is_stale};
 use crate::stream::{Error, Filter};
 
 /// The subject index may always be asked about this many subjects.
 const BUDGET_MIN: usize = 16;
+/// Looking so many subjects up in the runs costs less than the index of one block.
+const RUN_SUBJECTS_PER_BLOCK: usize = 512;
+/// This limits the memory of a count.
+const RUN_SUBJECTS_MAX: usize = 16 << 10;
 
 /// Messages of the matching subjects, by their place relative to a range.
 #[derive(Debug, Default)]
@@ -78,19 +82,16 @@ impl FileStore {
     }
 
     fn count_blocks(&self, filter: &Filter, range: RangeInclusive<u64>) -> Result<u64, Error> {
-        let (mut count, mut selector) = (0, Selector::new(self, filter, range.clone(), usize::MAX));
+        let subjects_max = RUN_SUBJECTS_MAX.min(self.blocks.positions(&range).len() * RUN_SUBJECTS_PER_BLOCK);
+        let (mut count, mut selector) =
+            (0, Selector::new(self, filter, range.clone(), usize::MAX, subjects_max));
         for at in self.blocks.overlapping(&range) {
             let block = &self.blocks.list[at];
             if *filter == Filter::All && range.contains(&block.meta.base) && range.contains(&block.meta.last)
             {
                 count += u64::from(block.live);
             } else {
-                count += match selector.select(at)? {
-                    Found::Known(points) => points.len() as u64,
-                    Found::Selected(Selected { index, selection, slots, .. }) => {
-                        selection.count(block, &index, slots)
-                    }
-                };
+                count += selector.count(at)?;
             }
         }
         Ok(count)

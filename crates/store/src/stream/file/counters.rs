@@ -32,8 +32,7 @@ pub(super) fn remove(subjects: &mut SubjectIndex, literal: &[u8], sequence: u64)
 /// Subjects that are prefetched together.
 const PREFETCH: usize = 32;
 
-/// Adds the counters of messages that follow all those counted so far. Fastest if the subjects are in byte
-/// order.
+/// Adds the counters of messages that are not counted yet. Fastest if the subjects are in byte order.
 pub(super) fn merge<'a>(
     subjects: &mut SubjectIndex,
     mut more: impl Iterator<Item = (&'a [u8], SubjectState)>,
@@ -64,7 +63,8 @@ pub(super) fn merge<'a>(
                 Some(id) => {
                     let state = subjects.state(id);
                     let messages = state.messages + more.messages;
-                    subjects.set_state(id, SubjectState { last: more.last, messages, ..state });
+                    let (first, last) = (state.first.min(more.first), state.last.max(more.last));
+                    subjects.set_state(id, SubjectState { first, last, messages });
                     id
                 }
                 None => subjects.set(literal, more),

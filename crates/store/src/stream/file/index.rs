@@ -43,6 +43,10 @@ impl Index {
         Self { layout: Layout::new(base), subjects: Vec::new(), names: Names::appendable() }
     }
 
+    pub(super) fn without_subjects(layout: Layout) -> Self {
+        Self { layout, subjects: Vec::new(), names: Names::from_iter([]) }
+    }
+
     /// An index that was read from disk; `None` if a subject has no name.
     pub(super) fn from_parts(layout: Layout, subjects: Vec<u32>, mut names: Names) -> Option<Self> {
         for (slot, id) in subjects.iter().enumerate().filter(|(_, id)| **id != UNKNOWN) {

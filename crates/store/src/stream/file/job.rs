@@ -12,6 +12,7 @@ use super::index::Index;
 use super::index_file;
 use super::journal::{Journal, Record, put_frame};
 use super::record;
+use super::runs::schedule::RunWork;
 use super::shared::{CHECKPOINT, CHECKPOINT_NEW, Shared, missing_name};
 use crate::disk::{self, File, Open};
 use crate::stream::{Damage, Error};
@@ -48,6 +49,7 @@ pub(super) struct Work {
     pub trims: Vec<(u64, u32)>,
     pub wipes: Vec<Wipe>,
     pub plan: Option<Plan>,
+    pub runs: RunWork,
 }
 
 /// The result of a checkpoint job.
@@ -58,6 +60,7 @@ pub(super) struct Outcome {
     pub indexed: Vec<(u64, u64)>,
     pub compacted: Option<Compacted>,
     pub damage: Vec<Damage>,
+    pub runs: RunWork,
 }
 
 /// Encodes a record's body, encrypted if the stream has a key.
@@ -96,7 +99,8 @@ impl Work {
             Some(plan) => compact::run(&self.shared, plan)?,
             None => (None, Vec::new()),
         };
-        Ok(Outcome { journal, indexed, compacted, damage })
+        self.runs.run(&self.shared);
+        Ok(Outcome { journal, indexed, compacted, damage, runs: self.runs })
     }
 
     fn write_indexes(&mut self) -> Result<Vec<(u64, u64)>, Error> {

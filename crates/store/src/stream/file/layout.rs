@@ -27,6 +27,9 @@ pub(super) struct ChunkRef {
 pub(super) struct Layout {
     /// Sequence of slot 0.
     pub base: u64,
+    /// The block's slots and chunks before the first ones here. They are zero unless this is only a slice of its layout.
+    pub first_slot: u32,
+    pub first_chunk: u32,
     /// The sequence of each slot relative to the base; empty if the sequences are contiguous.
     relative: Vec<u32>,
     /// Position of each slot's record.
@@ -57,6 +60,11 @@ impl Layout {
         Self { base, ..Self::default() }
     }
 
+    /// An empty slice that begins at this sequence, slot, chunk and position of a block.
+    pub(super) fn slice(base: u64, first_slot: u32, first_chunk: u32, end: u32) -> Self {
+        Self { first_slot, first_chunk, end, ..Self::new(base) }
+    }
+
     /// A layout that was read from disk; `None` if its arrays are inconsistent.
     pub(super) fn from_parts(
         base: u64,
@@ -70,7 +78,7 @@ impl Layout {
             && ascending(&relative)
             && ascending(&positions)
             && positions.last().is_none_or(|last| *last < end);
-        is_valid.then_some(Self { base, relative, positions, end, chunks, own })
+        is_valid.then_some(Self { relative, positions, end, chunks, own, ..Self::new(base) })
     }
 
     /// Adds a slot to the last chunk.

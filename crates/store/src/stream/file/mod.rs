@@ -3,7 +3,7 @@
 //! Each stream has a directory. Append-only **blocks** (`<n>.blk`) hold messages in chunks. Each closed block
 //! has an **index** (`<n>.idx`). The **`checkpoint`** file records the durable state: the length of each
 //! block, the deleted messages, the applied log index, and named items. In an encrypted stream, `key` holds
-//! the wrapped key for the other files.
+//! the wrapped key for the other files. A large stream also has **runs** (`<n>.run`), which index many blocks.
 //!
 //! Appends and deletions exist only in memory and in unsynced block tails until a checkpoint job has synced
 //! the blocks, written the indexes of newly closed blocks, and appended its record. Only then are blocks
@@ -47,6 +47,8 @@ mod recover;
 mod reference;
 mod remove;
 mod replica;
+mod run_reads;
+mod runs;
 mod scan;
 mod scrub;
 mod search;
@@ -272,6 +274,9 @@ impl StreamStore for FileStore {
     }
 
     fn subject_of(&self, sequence: u64) -> Result<Option<Bytes>, Error> {
+        if let Some(subject) = self.blocks.subject_from_record(sequence)? {
+            return Ok(Some(subject));
+        }
         let found = self.blocks.find(sequence)?;
         Ok(found.and_then(|(_, index, slot)| index.subject(slot).map(Bytes::copy_from_slice)))
     }
@@ -373,15 +378,26 @@ impl StreamStore for FileStore {
     }
 
     fn wants_checkpoint(&self) -> bool {
-        self.has_unsaved_changes() || self.checkpoints.requested_compaction.is_some()
+        self.has_unsaved_changes() || self.checkpoints.requested_compaction.is_some() || self.is_indexing()
     }
 
     fn reclaimable_bytes(&self, is_urgent: bool) -> u64 {
-        self.most_wasteful(is_urgent).map_or(0, |(bytes, _)| bytes)
+        self.most_wasteful(is_urgent).map_or_else(|| self.checkpoints.runs.bytes(), |(bytes, _)| bytes)
     }
 
     fn request_compaction(&mut self, is_urgent: bool) {
         self.checkpoints.requested_compaction = self.most_wasteful(is_urgent).map(|(_, number)| number);
+        if self.checkpoints.requested_compaction.is_none() {
+            self.checkpoints.runs.give_way();
+        }
+    }
+
+    fn allow_indexing(&mut self) {
+        self.checkpoints.runs.allow(&self.blocks);
+    }
+
+    fn is_indexing(&self) -> bool {
+        self.checkpoints.runs.is_due()
     }
 
     fn has_garbage(&self) -> bool {

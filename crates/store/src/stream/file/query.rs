@@ -1,6 +1,9 @@
 //! Finds the next or last message of a filter, and the last message of each subject.
 
+use std::ops::RangeInclusive;
+
 use super::FileStore;
+use super::runs::lookup::{Lookup, Wanted};
 use super::select::{Selection, Walk};
 use super::selector::{Found, Selected, Selector};
 use crate::Timestamp;
@@ -9,6 +12,23 @@ use crate::stream::{Error, Filter, Message, StreamStore, SubjectId, SubjectState
 
 /// Messages that are examined before a search is planned. That is enough for a filter that matches many.
 const WALK_STEPS: usize = 128;
+/// The most subjects that the search for one message looks up in the runs.
+const RUN_SUBJECTS_MAX: usize = 512;
+
+#[derive(Debug, Clone, Copy)]
+enum End {
+    First,
+    Last,
+}
+
+impl End {
+    fn take<T>(self, mut items: impl DoubleEndedIterator<Item = T>) -> Option<T> {
+        match self {
+            Self::First => items.next(),
+            Self::Last => items.next_back(),
+        }
+    }
+}
 
 /// The only pattern of a filter, if it is a literal.
 fn literal(filter: &Filter) -> Option<&[u8]> {
@@ -75,9 +95,9 @@ impl FileStore {
             Walk::Exhausted(sequence) => sequence + 1,
         };
         if let Some(literal) = literal(filter) {
-            return self.blocks.first_of_subject(literal, &(from..=to));
+            return self.find_subject(literal, &(from..=to), End::First);
         }
-        let mut selector = Selector::new(self, filter, from..=to, usize::MAX);
+        let mut selector = Selector::new(self, filter, from..=to, usize::MAX, RUN_SUBJECTS_MAX);
         for at in self.blocks.overlapping(&(from..=to)) {
             let found = match selector.select(at)? {
                 Found::Known(points) => points.first().map(|(sequence, _)| *sequence),
@@ -98,9 +118,11 @@ impl FileStore {
             if !is_stale(state.last) && state.last <= up_to {
                 return Ok(Some(state.last));
             }
-            return self
-                .blocks
-                .last_of_subject(literal, &(bound(state.first)..=bound(state.last).min(up_to)));
+            return self.find_subject(
+                literal,
+                &(bound(state.first)..=bound(state.last).min(up_to)),
+                End::Last,
+            );
         }
         let range = match self.blocks.walk_down(filter, up_to, WALK_STEPS)? {
             Walk::Found(sequence) => return Ok(Some(sequence)),
@@ -110,13 +132,42 @@ impl FileStore {
         if let Some(known) = self.last_from_counters(filter, up_to) {
             return Ok(known);
         }
-        let mut selector = Selector::new(self, filter, range.clone(), usize::MAX);
+        let mut selector = Selector::new(self, filter, range.clone(), usize::MAX, RUN_SUBJECTS_MAX);
         for at in self.blocks.overlapping(&range).rev() {
             let found = match selector.select(at)? {
                 Found::Known(points) => points.last().map(|(sequence, _)| *sequence),
                 Found::Selected(Selected { index, selection, slots, .. }) => {
                     selection.last(&self.blocks.list[at], &index, slots).map(|slot| index.sequence(slot))
                 }
+            };
+            if found.is_some() {
+                return Ok(found);
+            }
+        }
+        Ok(None)
+    }
+
+    /// The first or last message of a subject in a range.
+    fn find_subject(
+        &self,
+        literal: &[u8],
+        range: &RangeInclusive<u64>,
+        end: End,
+    ) -> Result<Option<u64>, Error> {
+        let mut lookup = Lookup::new(&self.blocks, &self.subjects, Wanted::Literal(literal));
+        let mut positions = self.blocks.overlapping(range);
+        while let Some(at) = end.take(&mut positions) {
+            let block = &self.blocks.list[at];
+            let found = if let Some(points) = lookup.hits(block)?.and_then(|hits| hits.points(block, range)) {
+                end.take(points).map(|(sequence, _)| sequence)
+            } else {
+                let index = self.blocks.index(at)?;
+                let (selection, slots) = (Selection::of_subject(&index, literal), index.slots_of(range));
+                let slot = match end {
+                    End::First => selection.first(block, &index, slots),
+                    End::Last => selection.last(block, &index, slots),
+                };
+                slot.map(|slot| index.sequence(slot))
             };
             if found.is_some() {
                 return Ok(found);
@@ -247,11 +298,11 @@ impl FileStore {
         let SubjectState { mut first, mut last, messages } = state;
         // If the disk cannot be read, the bound is the best answer.
         if is_stale(first) {
-            let found = self.blocks.first_of_subject(literal, &(bound(first)..=bound(last)));
+            let found = self.find_subject(literal, &(bound(first)..=bound(last)), End::First);
             first = found.ok().flatten().unwrap_or_else(|| bound(first));
         }
         if is_stale(last) {
-            let found = self.blocks.last_of_subject(literal, &(first..=bound(last)));
+            let found = self.find_subject(literal, &(first..=bound(last)), End::Last);
             last = found.ok().flatten().unwrap_or_else(|| bound(last));
         }
         SubjectState { first, last, messages }

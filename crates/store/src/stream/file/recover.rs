@@ -1,14 +1,15 @@
 //! Recovery of a file store to its last checkpoint.
 //!
 //! Recovery merges the checkpoint records, truncates or removes data that they do not cover, loads each
-//! block's index and deletions, and rebuilds the subject index from those. Missing or damaged messages are
+//! block's index and deletions, and rebuilds the subject index from those. Runs stand in for the indexes
+//! that they cover. Missing or damaged messages are
 //! reported and marked as deleted, which the next checkpoint records.
 //!
 //! A replicated store keeps missing messages for repair if their index survives. After any other loss it
 //! opens as incomplete and refuses checkpoints, so the loss is found again at every start.
 
 use std::cell::Cell;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 use std::path::Path;
 use std::sync::Arc;
@@ -16,7 +17,7 @@ use std::sync::Arc;
 use hashbrown::HashMap;
 
 use super::FileStore;
-use super::block::{Block, BlockMeta, IndexLocation};
+use super::block::{Block, BlockMeta, Coverage, IndexLocation};
 use super::blocks::Blocks;
 use super::checkpoint::{Checkpoints, Garbage};
 use super::chunk::{ChunkCodec, HEADER};
@@ -25,6 +26,7 @@ use super::index::{Detail, Index, UNKNOWN};
 use super::job::{ENCRYPTED_WITH_KEY, PLAIN, body_aad, overwrite};
 use super::journal::{self, Frame, Frames, Journal, Record};
 use super::options::FileOptions;
+use super::runs::preload::{Preloaded, Recorded, preload};
 use super::scan::{self, Lost};
 use super::shared::{
     CHECKPOINT, KEY, Name, Shared, block_name, create_dir, index_name, missing_name, parse_name,
@@ -36,7 +38,7 @@ use crate::Timestamp;
 use crate::crypt::ENVELOPE_BYTES;
 use crate::disk::{Disk, File, Open};
 use crate::stream::subjects::SubjectIndex;
-use crate::stream::{Damage, Error, Expiry, Items, Recovered, SubjectState};
+use crate::stream::{Damage, Error, Items, Recovered, SubjectState};
 
 pub(super) fn open(
     disk: Arc<dyn Disk>,
@@ -66,6 +68,7 @@ pub(super) fn open(
     history.remove_unknown_files(&shared, &names)?;
     let mut builder = Builder::new(Arc::new(shared), history);
     builder.hold_referenced()?;
+    builder.preload(&names)?;
     builder.load_blocks(&adopted)?;
     let (store, mut recovered) = builder.finish();
     recovered.damage.extend(unused);
@@ -300,8 +303,8 @@ fn decode_record(shared: &Shared, frame: &Frame) -> Result<Option<Record>, Error
 struct Builder {
     blocks: Blocks,
     history: History,
-    subjects: SubjectIndex,
-    expiries: BTreeSet<(Timestamp, u64)>,
+    /// The other blocks are added to its subjects and expiries.
+    preloaded: Preloaded,
     dropped: Vec<Garbage>,
     missing: Vec<u64>,
     /// Sequence of the last slot so far.
@@ -329,8 +332,7 @@ impl Builder {
         Self {
             blocks: Blocks::new(shared),
             history,
-            subjects: SubjectIndex::new(),
-            expiries: BTreeSet::new(),
+            preloaded: Preloaded::default(),
             dropped: Vec::new(),
             missing: Vec::new(),
             last: 0,
@@ -362,12 +364,44 @@ impl Builder {
         Ok(())
     }
 
+    fn preload(&mut self, names: &[Name]) -> Result<(), Error> {
+        let ids = Vec::from_iter(
+            names.iter().filter_map(|name| if let Name::Run(id) = name { Some(*id) } else { None }),
+        );
+        if ids.is_empty() {
+            return Ok(());
+        }
+        let (shared, history) = (&self.blocks.shared, &self.history);
+        let is_complete = |meta: &&BlockMeta| {
+            let length =
+                shared.disk.open(&shared.block_path(meta.number), Open::Read).and_then(|file| file.len());
+            length.is_ok_and(|length| length == u64::from(meta.len))
+        };
+        let indexed = names.iter().filter_map(|name| {
+            if let Name::Index(number) = name { history.blocks.get(number) } else { None }
+        });
+        // A damaged checkpoint may have lost deletions that the runs rely on.
+        let blocks = indexed.filter(|_| history.damage.is_empty()).filter(is_complete);
+        let recorded = Recorded {
+            blocks: blocks.map(|meta| (meta.number, *meta)).collect(),
+            dead: &history.dead,
+            erasing: history.last.erase.iter().map(|(number, _)| *number).collect(),
+        };
+        self.preloaded = preload(shared, ids, &recorded)?;
+        Ok(())
+    }
+
     fn load_blocks(&mut self, adopted: &[u64]) -> Result<(), Error> {
         let mut all: Vec<BlockMeta> = self.history.blocks.values().copied().collect();
         let last = all.iter().map(|meta| meta.base).max();
         let mut found = Vec::with_capacity(all.len());
         all.sort_unstable_by_key(|meta| meta.base);
         for meta in all {
+            if let Some(block) = self.preloaded.blocks.remove(&meta.number) {
+                self.last = meta.last;
+                self.blocks.list.push_back(block);
+                continue;
+            }
             let is_last = Some(meta.base) == last && !adopted.contains(&meta.number);
             let (meta, one) = self.recover_index(meta, is_last)?;
             found.push((meta, one));
@@ -474,10 +508,11 @@ impl Builder {
         block.changed = source == IndexSource::Scan;
         let mut dead = self.history.dead.remove(&meta.number).unwrap_or_default();
         dead.sort_unstable_by_key(|run| *run.start());
-        for run in &dead {
-            for slot in index.slot_from(*run.start())..index.slots_to(*run.end()) {
-                block.dead.insert(slot);
-            }
+        block.mark_dead(&index, &dead);
+        if let Some(member) =
+            self.preloaded.members.remove(&meta.number).filter(|_| source == IndexSource::File)
+        {
+            block.coverage = Coverage::Run(member);
         }
         let erase = self.history.last.erase.iter().filter(|(number, _)| *number == meta.number);
         for sequence in erase.flat_map(|(_, runs)| runs.iter().cloned().flatten()) {
@@ -491,7 +526,8 @@ impl Builder {
             }
         }
         self.write_off(&mut block, &index, lost, &dead);
-        count(&mut block, &index, &mut self.subjects, &mut self.expiries);
+        block.count_live(&index, &mut self.preloaded.expiries);
+        count_subjects(&block, &index, &mut self.preloaded.subjects);
         if block.live == 0 && source != IndexSource::ScanOfActive {
             self.dropped.push(Garbage { number: meta.number, wipe: !block.erase.is_empty() });
             return;
@@ -516,7 +552,7 @@ impl Builder {
             for slot in slots {
                 if block.dead.insert(slot) {
                     any = true;
-                    block.newly_dead.push(slot);
+                    block.newly_dead.push((slot, index.sequence(slot)));
                 }
             }
             if any {
@@ -528,13 +564,20 @@ impl Builder {
             if index.subject_id(slot) == UNKNOWN && block.dead.insert(slot) {
                 // The checkpoint that recorded this erasure is lost.
                 self.blocks.is_incomplete.set(self.blocks.is_replicated);
-                block.newly_dead.push(slot);
+                block.newly_dead.push((slot, index.sequence(slot)));
             }
         }
     }
 
     fn finish(self) -> (FileStore, Recovered) {
-        let Self { blocks, history, subjects, expiries, dropped, missing, last } = self;
+        let Self {
+            blocks,
+            history,
+            preloaded: Preloaded { runs, subjects, expiries, .. },
+            dropped,
+            missing,
+            last,
+        } = self;
         let (messages, bytes) = blocks
             .list
             .iter()
@@ -552,6 +595,7 @@ impl Builder {
             next_block: history.last.next_block,
             dropped,
             missing,
+            runs,
             items: history.items,
             journal: history.journal,
             needs_base: history.needs_base,
@@ -627,22 +671,9 @@ fn complete_from_index(meta: &mut BlockMeta, index: &Index, len: u32) {
     }
 }
 
-/// Counts the live messages of a block and adds them to the subjects and expiries.
-fn count(
-    block: &mut Block,
-    index: &Index,
-    subjects: &mut SubjectIndex,
-    expiries: &mut BTreeSet<(Timestamp, u64)>,
-) {
+/// Adds the live messages of a block to the subjects.
+fn count_subjects(block: &Block, index: &Index, subjects: &mut SubjectIndex) {
     let slots = index.slots();
-    block.live = block.count(0..slots);
-    block.live_bytes =
-        (0..slots).filter(|slot| !block.dead.contains(*slot)).map(|slot| index.size(slot)).sum();
-    for (slot, expiry) in index.own().iter().filter(|(slot, _)| !block.dead.contains(*slot)) {
-        if let Expiry::At(time) = expiry {
-            expiries.insert((*time, index.sequence(*slot)));
-        }
-    }
     if block.live == 0 {
         return;
     }

@@ -18,9 +18,13 @@ const EARLY_CLOSE_DIVISOR: u32 = 4;
 
 impl FileStore {
     pub(super) fn remove_one(&mut self, sequence: u64, erase: bool) -> Result<Option<Removed>, Error> {
-        let found = match self.planner.get_mut().subject_of(&self.subjects, sequence) {
-            Some(id) => self.blocks.locate(sequence)?.map(|(at, layout, slot)| {
-                (at, slot, Deletion::new(&layout, slot, Some(self.subjects.read_name(id, &mut Vec::new()))))
+        let subject = match self.planner.get_mut().subject_of(&self.subjects, sequence) {
+            Some(id) => Some(Bytes::copy_from_slice(self.subjects.read_name(id, &mut Vec::new()))),
+            None => self.blocks.subject_from_record(sequence)?,
+        };
+        let found = match subject {
+            Some(_) => self.blocks.locate(sequence)?.map(|(at, layout, slot)| {
+                (at, layout.first_slot + slot, Deletion::new(&layout, slot, subject))
             }),
             None => {
                 self.blocks.find(sequence)?.map(|(at, index, slot)| (at, slot, Deletion::of(&index, slot)))
@@ -32,6 +36,9 @@ impl FileStore {
             self.blocks.list[at].erase.push(slot);
             self.checkpoints.has_erased_slots = true;
             self.checkpoints.pins.cancel(sequence, self.blocks.list[at].meta.number);
+            if deleted.subject.as_ref().is_some_and(|subject| self.subjects.id(subject).is_none()) {
+                self.checkpoints.runs.note_erased_name(self.blocks.list[at].meta.number);
+            }
         }
         self.drop_if_empty(at)?;
         Ok(deleted.removed())
@@ -42,7 +49,7 @@ impl FileStore {
         let block = &mut self.blocks.list[at];
         let was_live = block.dead.insert(slot);
         assert!(was_live, "slot {slot} of block {} was deleted before", block.meta.number);
-        block.newly_dead.push(slot);
+        block.newly_dead.push((slot, deleted.sequence));
         block.live -= 1;
         block.live_bytes -= deleted.size;
         self.messages -= 1;
@@ -217,13 +224,13 @@ struct Deletion {
 
 impl Deletion {
     fn of(index: &Index, slot: u32) -> Self {
-        Self::new(index, slot, index.subject(slot))
+        Self::new(index, slot, index.subject(slot).map(Bytes::copy_from_slice))
     }
 
-    fn new(layout: &Layout, slot: u32, subject: Option<&[u8]>) -> Self {
+    fn new(layout: &Layout, slot: u32, subject: Option<Bytes>) -> Self {
         Self {
             sequence: layout.sequence(slot),
-            subject: subject.map(Bytes::copy_from_slice),
+            subject,
             size: layout.size(slot),
             expiry: layout.expiry(slot),
         }

@@ -202,7 +202,7 @@ impl FileStore {
             live: old.live,
             live_bytes: old.live_bytes,
             dead: old.dead.clone(),
-            newly_dead: old.dead.runs().flatten().collect(),
+            newly_dead: old.dead.runs().flatten().map(|slot| (slot, index.sequence(slot))).collect(),
             unsynced: true,
             is_new_file: true,
             writer: Some(file),

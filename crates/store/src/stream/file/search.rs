@@ -17,7 +17,13 @@ impl FileStore {
         max: usize,
     ) -> Result<Matches, Error> {
         let (mut sequences, mut work) = (Vec::new(), max.saturating_mul(EXAMINED_PER_MATCH));
-        let mut selector = Selector::new(self, filter, range.clone(), work.saturating_mul(STEPS_PER_PLAN));
+        let mut selector = Selector::new(
+            self,
+            filter,
+            range.clone(),
+            work.saturating_mul(STEPS_PER_PLAN),
+            work.min(BLOCK_COST),
+        );
         self.planner.borrow_mut().searched.clear();
         for at in self.blocks.overlapping(range) {
             let block = &self.blocks.list[at];

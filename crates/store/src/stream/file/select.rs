@@ -357,40 +357,6 @@ impl Blocks {
         Ok(Walk::End)
     }
 
-    /// The first message of a subject in a range.
-    pub(super) fn first_of_subject(
-        &self,
-        literal: &[u8],
-        range: &RangeInclusive<u64>,
-    ) -> Result<Option<u64>, Error> {
-        for at in self.overlapping(range) {
-            let (block, index) = (&self.list[at], self.index(at)?);
-            if let Some(slot) =
-                Selection::of_subject(&index, literal).first(block, &index, index.slots_of(range))
-            {
-                return Ok(Some(index.sequence(slot)));
-            }
-        }
-        Ok(None)
-    }
-
-    /// The last message of a subject in a range.
-    pub(super) fn last_of_subject(
-        &self,
-        literal: &[u8],
-        range: &RangeInclusive<u64>,
-    ) -> Result<Option<u64>, Error> {
-        for at in self.overlapping(range).rev() {
-            let (block, index) = (&self.list[at], self.index(at)?);
-            if let Some(slot) =
-                Selection::of_subject(&index, literal).last(block, &index, index.slots_of(range))
-            {
-                return Ok(Some(index.sequence(slot)));
-            }
-        }
-        Ok(None)
-    }
-
     /// The positions of the blocks that have live messages and overlap a range.
     pub(super) fn overlapping(
         &self,

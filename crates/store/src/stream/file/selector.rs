@@ -3,6 +3,7 @@
 //! | Way | Cost |
 //! |---|---|
 //! | A [`Plan`] lists the block's matches | None; the block's index is not read |
+//! | A run lists or counts them | A few pages for each subject that matches, and for 32 blocks together |
 //! | Look up the plan's subjects in the block's index | The subjects that match |
 //! | Match the block's names | Its distinct subjects that have the filter's prefix |
 //! | Match the subject of each slot | The slots that the search passes |
@@ -14,6 +15,7 @@ use super::FileStore;
 use super::block::{Block, IndexLocation};
 use super::blocks::IndexRef;
 use super::index::Index;
+use super::runs::lookup::{Lookup, Wanted};
 use super::select::{LOOKUP_COST, Selection};
 use crate::stream::plan::{Plan, Point, Request};
 use crate::stream::{Error, Filter};
@@ -32,6 +34,7 @@ pub(super) struct Selector<'a> {
     /// The most that a plan, or the selection of one block, may cost.
     budget_max: usize,
     plan: Option<Arc<Plan>>,
+    lookup: Lookup<'a>,
 }
 
 /// The matches of a query in one block.
@@ -54,13 +57,30 @@ pub(super) struct Selected<'a> {
 }
 
 impl<'a> Selector<'a> {
+    /// `subjects_max` limits the subjects that are examined for a lookup in the runs.
     pub(super) fn new(
         store: &'a FileStore,
         filter: &'a Filter,
         range: RangeInclusive<u64>,
         budget_max: usize,
+        subjects_max: usize,
     ) -> Self {
-        Self { store, filter, range, budget_max, plan: None }
+        let lookup = Lookup::new(&store.blocks, &store.subjects, Wanted::Matching(filter, subjects_max));
+        Self { store, filter, range, budget_max, plan: None, lookup }
+    }
+
+    /// Counts the matches in the block at a position, which overlaps the range.
+    pub(super) fn count(&mut self, at: usize) -> Result<u64, Error> {
+        let block = &self.store.blocks.list[at];
+        if let Some(count) = self.lookup.hits(block)?.and_then(|hits| hits.count(block, &self.range)) {
+            return Ok(count);
+        }
+        Ok(match self.select(at)? {
+            Found::Known(points) => points.len() as u64,
+            Found::Selected(Selected { index, selection, slots, .. }) => {
+                selection.count(block, &index, slots)
+            }
+        })
     }
 
     /// Selects the matches in the block at a position, which overlaps the range.
@@ -71,6 +91,9 @@ impl<'a> Selector<'a> {
         let plan = if needs_plan { self.plan_for(block) } else { None };
         if let Some(points) = plan.as_ref().and_then(|plan| plan.exact(subjects, &self.part_of(block))) {
             return Ok(Found::Known(points));
+        }
+        if let Some(points) = self.lookup.hits(block)?.and_then(|hits| hits.points(block, &self.range)) {
+            return Ok(Found::Known(points.collect()));
         }
         let index = blocks.index(at)?;
         let slots = index.slots_of(&self.range);

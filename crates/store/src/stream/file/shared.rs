@@ -27,6 +27,7 @@ pub(super) const CHECKPOINT_NEW: &str = "checkpoint.new";
 const WRITE_BACK_PARTS: u32 = 8;
 const BLOCK_SUFFIX: &str = ".blk";
 const INDEX_SUFFIX: &str = ".idx";
+const RUN_SUFFIX: &str = ".run";
 const MISSING_SUFFIX: &str = ".missing";
 
 #[derive(Debug)]
@@ -69,6 +70,7 @@ struct DirState {
 pub(super) enum Name {
     Block(u64),
     Index(u64),
+    Run(u64),
     /// The record of a block that was missing.
     Missing(u64),
     Checkpoint,
@@ -317,6 +319,10 @@ pub(super) fn index_name(number: u64) -> String {
     format!("{number}{INDEX_SUFFIX}")
 }
 
+pub(super) fn run_name(id: u64) -> String {
+    format!("{id}{RUN_SUFFIX}")
+}
+
 pub(super) fn parse_name(name: &str) -> Name {
     let number = |suffix| name.strip_suffix(suffix).and_then(|stem: &str| stem.parse().ok());
     match name {
@@ -324,9 +330,10 @@ pub(super) fn parse_name(name: &str) -> Name {
         KEY => Name::Key,
         CHECKPOINT_NEW => Name::Leftover(CHECKPOINT_NEW),
         KEY_NEW => Name::Leftover(KEY_NEW),
-        _ => match (number(BLOCK_SUFFIX), number(INDEX_SUFFIX)) {
-            (Some(block), _) => Name::Block(block),
-            (_, Some(block)) => Name::Index(block),
+        _ => match [BLOCK_SUFFIX, INDEX_SUFFIX, RUN_SUFFIX].map(number) {
+            [Some(block), ..] => Name::Block(block),
+            [_, Some(block), _] => Name::Index(block),
+            [.., Some(id)] => Name::Run(id),
             _ => number(MISSING_SUFFIX).map_or(Name::Other, Name::Missing),
         },
     }

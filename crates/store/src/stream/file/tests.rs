@@ -28,7 +28,7 @@ fn checkpoint(store: &mut FileStore, applied: u64) {
 }
 
 /// The invariants of the module.
-fn check(store: &FileStore) {
+pub(super) fn check(store: &FileStore) {
     let list = &store.blocks.list;
     assert_eq!(store.messages, list.iter().map(|block| u64::from(block.live)).sum::<u64>());
     assert_eq!(store.bytes, list.iter().map(|block| block.live_bytes).sum::<u64>());

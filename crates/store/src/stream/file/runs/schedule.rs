@@ -1,0 +1,249 @@
+//! Chooses the runs to write, merge and delete. Each checkpoint's job does a bounded part of that work, after its record.
+//!
+//! No failure here fails the checkpoint. The work is tried again by a later one.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use super::merge::{Input, Merge};
+use super::run::{self, Member, Run};
+use crate::stream::file::block::{Block, Coverage, IndexLocation};
+use crate::stream::file::blocks::Blocks;
+use crate::stream::file::shared::Shared;
+
+/// A stream with fewer blocks, like most work queues, gets no run.
+const BLOCKS_MIN: usize = 8;
+/// The blocks, or the runs of a similar size, that make a new run.
+const FAN_IN: usize = 4;
+/// No merge joins more than one part in this many of the blocks, so that retention drops whole runs.
+const STREAM_PARTS: usize = 2;
+/// The most runs that one job writes from blocks.
+const BACKLOG_RUNS_MAX: usize = 16;
+/// A job may handle one posting per this many bytes of the block size.
+const BYTES_PER_WORK: u32 = 4;
+/// It may do this much more for each message of the blocks that its checkpoint closes, so merges keep up with any writer.
+const WORK_PER_NEW_SLOT: u64 = 24;
+/// A job needs this many blocks of free space, and one part in [`FREE_PARTS`] of the stream's size.
+const FREE_BLOCKS: u64 = 48;
+const FREE_PARTS: u64 = 8;
+
+/// The runs of a store.
+#[derive(Debug, Default)]
+pub(in crate::stream::file) struct Runs {
+    list: Vec<Arc<Run>>,
+    /// The merges that have paused. Empty while a job has them.
+    merges: Vec<Merge>,
+    next_id: u64,
+    /// The blocks in which a subject's last message was erased, each with the id of the first run that cannot have its name.
+    erasures: BTreeMap<u64, u64>,
+    is_allowed: bool,
+    is_due: bool,
+    /// The next job deletes all runs, to make room for messages.
+    is_giving_way: bool,
+    /// The free space that the volume needs after that, before runs are written again.
+    free_min: u64,
+}
+
+/// The work of one checkpoint's job, and afterwards its result.
+#[derive(Debug, Default)]
+pub(in crate::stream::file) struct RunWork {
+    garbage: Vec<Arc<Run>>,
+    merges: Vec<Merge>,
+    budget: u64,
+    free_min: u64,
+    gives_way: bool,
+    done: Vec<(Merge, Run)>,
+    bad_blocks: Vec<u64>,
+    /// Another job would meet the same failure or lack of space.
+    is_stuck: bool,
+}
+
+/// What the present blocks call for.
+#[derive(Default)]
+struct Needs {
+    /// The positions of the blocks of each new run.
+    merges: Vec<Vec<usize>>,
+    garbage: BTreeSet<u64>,
+}
+
+impl Runs {
+    pub(in crate::stream::file) fn new(list: Vec<Arc<Run>>, next_id: u64) -> Self {
+        Self { list, next_id, ..Self::default() }
+    }
+
+    pub(in crate::stream::file) fn allow(&mut self, blocks: &Blocks) {
+        if !std::mem::replace(&mut self.is_allowed, true) {
+            self.review(blocks);
+        }
+    }
+
+    /// Whether the next checkpoint has work to do.
+    pub(in crate::stream::file) fn is_due(&self) -> bool {
+        self.is_due || self.list.iter().any(|run| run.is_discarded())
+    }
+
+    pub(in crate::stream::file) fn bytes(&self) -> u64 {
+        self.list.iter().map(|run| run.bytes).sum()
+    }
+
+    /// Makes the next checkpoint delete all runs.
+    pub(in crate::stream::file) fn give_way(&mut self) {
+        if !self.list.is_empty() {
+            (self.is_giving_way, self.is_due) = (true, true);
+        }
+    }
+
+    /// Has the runs of a block rewritten, without the name of a subject whose last message was erased there.
+    pub(in crate::stream::file) fn note_erased_name(&mut self, block: u64) {
+        self.erasures.insert(block, self.next_id);
+    }
+
+    fn has_erased_name(&self, run: &Run) -> bool {
+        !self.erasures.is_empty()
+            && run.blocks.iter().any(|own| self.erasures.get(&own.number).is_some_and(|id| run.id < *id))
+    }
+
+    fn review(&mut self, blocks: &Blocks) {
+        let Needs { merges, garbage } = self.needs(blocks);
+        self.is_due = !(self.merges.is_empty() && merges.is_empty() && garbage.is_empty());
+    }
+
+    fn needs(&self, blocks: &Blocks) -> Needs {
+        let (mut members, mut uncovered) = (BTreeMap::<u64, Vec<usize>>::new(), Vec::new());
+        for (at, block) in blocks.list.iter().enumerate().filter(|(_, block)| has_index_file(block)) {
+            match block.member() {
+                Some(member) => members.entry(member.run.id).or_default().push(at),
+                None if matches!(block.coverage, Coverage::Excluded) => {}
+                None => uncovered.push(at),
+            }
+        }
+        let sources =
+            self.merges.iter().flat_map(|merge| &merge.inputs).filter_map(|input| input.member.as_ref());
+        let busy = BTreeSet::from_iter(sources.map(|member| member.run.id));
+        let (mut needs, mut levels) = (Needs::default(), BTreeMap::<u32, Vec<Vec<usize>>>::new());
+        for run in &self.list {
+            match members.remove(&run.id) {
+                None => drop(needs.garbage.insert(run.id)),
+                Some(_) if busy.contains(&run.id) || !self.is_allowed => {}
+                Some(own) if FAN_IN * own.len() < run.blocks.len() || self.has_erased_name(run) => {
+                    needs.merges.push(own)
+                }
+                Some(own) => levels.entry(run.blocks.len().ilog(FAN_IN)).or_default().push(own),
+            }
+        }
+        for level in levels.values_mut() {
+            level.sort_unstable();
+            let joined = level.chunks_exact(FAN_IN).map(<[_]>::concat);
+            needs.merges.extend(joined.filter(|own| own.len() <= blocks.list.len() / STREAM_PARTS));
+        }
+        if self.is_allowed && blocks.list.len() >= BLOCKS_MIN {
+            // A backlog of blocks must leave work for the merges, or their sources would pile up.
+            let count = if self.merges.is_empty() {
+                BACKLOG_RUNS_MAX
+            } else {
+                1 + newly_closed(blocks).count() / FAN_IN
+            };
+            needs.merges.extend(uncovered.chunks_exact(FAN_IN).take(count).map(Vec::from));
+        }
+        needs
+    }
+
+    /// Takes the work for a checkpoint that records the blocks' present deletions.
+    pub(in crate::stream::file) fn capture(&mut self, blocks: &Blocks) -> RunWork {
+        if std::mem::take(&mut self.is_giving_way) {
+            let (garbage, merges) = (std::mem::take(&mut self.list), std::mem::take(&mut self.merges));
+            return RunWork { garbage, merges, gives_way: true, ..RunWork::default() };
+        }
+        let (needs, block_bytes) = (self.needs(blocks), blocks.shared.options.block_bytes);
+        for mut positions in needs.merges {
+            positions.sort_unstable();
+            self.merges.push(Merge::new(
+                self.next_id,
+                positions.iter().map(|at| Input::of(&blocks.list[*at])).collect(),
+            ));
+            self.next_id += 1;
+        }
+        self.merges.sort_by_key(|merge| merge.inputs.len());
+        let new_slots: u64 = newly_closed(blocks).map(|block| u64::from(block.meta.slots)).sum();
+        let stored: u64 = blocks.list.iter().map(|block| u64::from(block.meta.len)).sum();
+        RunWork {
+            garbage: self.list.extract_if(.., |run| needs.garbage.contains(&run.id)).collect(),
+            merges: std::mem::take(&mut self.merges),
+            budget: u64::from(block_bytes / BYTES_PER_WORK) + WORK_PER_NEW_SLOT * new_slots,
+            free_min: self.free_min.max(FREE_BLOCKS * u64::from(block_bytes) + stored / FREE_PARTS),
+            ..RunWork::default()
+        }
+    }
+
+    /// Takes the result of the job, and gives the blocks their new runs.
+    pub(in crate::stream::file) fn finish(&mut self, blocks: &mut Blocks, work: RunWork) {
+        for block in blocks.list.iter_mut().filter(|block| work.bad_blocks.contains(&block.meta.number)) {
+            block.coverage = Coverage::Excluded;
+        }
+        for (merge, run) in work.done {
+            let run = Arc::new(run);
+            for ((covered, input), place) in run.blocks.iter().zip(&merge.inputs).zip(0..) {
+                let Some(block) = blocks.position(covered.base).map(|at| &mut blocks.list[at]) else {
+                    continue;
+                };
+                // A source is discarded when one of its blocks turns out to be damaged.
+                let is_sound = input.member.as_ref().is_none_or(|source| !source.run.is_discarded());
+                if is_sound && block.is(covered) {
+                    block.coverage = Coverage::Run(Member { run: Arc::clone(&run), place });
+                }
+            }
+            self.list.push(run);
+        }
+        if work.gives_way {
+            self.free_min = work.free_min;
+        }
+        self.merges = work.merges;
+        if self.merges.is_empty() && !self.list.iter().any(|run| self.has_erased_name(run)) {
+            self.erasures.clear();
+        }
+        self.review(blocks);
+        self.is_due &= !work.is_stuck;
+    }
+}
+
+/// The blocks whose index the next checkpoint writes.
+fn newly_closed(blocks: &Blocks) -> impl Iterator<Item = &Block> {
+    blocks.list.iter().filter(|block| matches!(block.index_location, IndexLocation::Memory(_)))
+}
+
+fn has_index_file(block: &Block) -> bool {
+    matches!(block.index_location, IndexLocation::File) && block.meta.index.is_some()
+}
+
+impl RunWork {
+    /// Does the I/O. The checkpoint's record must be durable.
+    pub(in crate::stream::file) fn run(&mut self, shared: &Arc<Shared>) {
+        self.garbage.iter().for_each(|run| run.discard(shared));
+        if self.merges.is_empty() && !self.gives_way {
+            return;
+        }
+        let free = shared.disk.free_space(&shared.dir).ok().flatten().unwrap_or(u64::MAX);
+        if self.gives_way {
+            // With less, the same runs would soon have to give way again.
+            self.free_min = free.saturating_add(self.garbage.iter().map(|run| run.bytes).sum());
+        }
+        self.is_stuck = self.gives_way || free < self.free_min;
+        for mut merge in std::mem::take(&mut self.merges) {
+            let result = match self.budget {
+                _ if self.is_stuck => None,
+                0 => Some(None),
+                _ => merge.advance(shared, &mut self.budget).ok(),
+            };
+            match result {
+                Some(Some(run)) => self.done.push((merge, run)),
+                Some(None) if merge.reads_blocks() => {}
+                Some(None) => self.merges.push(merge),
+                None => {
+                    run::remove(shared, merge.id);
+                    self.is_stuck |= merge.bad_block.is_none();
+                    self.bad_blocks.extend(merge.bad_block);
+                }
+            }
+        }
+    }
+}
