@@ -201,9 +201,15 @@ impl Meta {
 
     fn receive_hello(&mut self, server_id: Arc<str>, position: u64, mut hello: Hello) {
         let Self { cx, member, peers, witnesses, .. } = self;
-        let Some(mut peer) = peers.take_sender(&server_id, &hello, cx.ticks) else { return };
-        let before = peer.summary();
         hello.echo.take_if(|echo| echo.store != member.identity.store);
+        let Some(mut peer) = peers.take_sender(&server_id, &hello, cx.ticks) else {
+            // A server that leads nothing stops at once, and the end of its routes can overtake its last heartbeat.
+            if hello.is_leaving {
+                peers.last_contacts.hear(&member.group.catalogue.servers, &hello, cx.now.monotonic);
+            }
+            return;
+        };
+        let before = peer.summary();
         if let Some(echo) = &hello.echo {
             peer.is_self_verified =
                 peer.is_self_verified || store_check::verify_store(cx, member, witnesses, &peer, &hello);
