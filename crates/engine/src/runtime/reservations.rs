@@ -5,11 +5,12 @@
 
 use std::fmt;
 
-use api::jetstream::stream::{Compression, Storage, StreamConfig};
+use api::jetstream::stream::{Compression, Storage};
 use budget::{Counter, Permit};
 use jetstream::limits::Limits;
 
 use crate::base::room::Footprint;
+use crate::catalogue::Asset;
 
 /// Followers cannot refuse entries, so the peers of a server may be above the same limit, by up to one part in this many.
 const OVERSHOOT_PART: u64 = 16;
@@ -41,19 +42,21 @@ impl Reservations {
     pub(crate) fn reserve(
         &self,
         limits: &Limits,
-        config: &StreamConfig,
+        asset: &Asset,
         needed: Footprint,
         volume_free: u64,
     ) -> Result<Reservation, Shortage> {
-        let storage = config.storage;
+        let (config, storage, assignment) = (&asset.config, asset.config.storage, &asset.assignment);
         let counter = if storage == Storage::File { &self.file_bytes } else { &self.memory_bytes };
         let reservation = Reservation {
             bytes: Permit::new([counter], needed.bytes),
             memory: Permit::new([&self.memory], needed.memory),
         };
         let (max, bytes) = (limits.server.bytes_max(storage), counter.get());
-        let allowed =
-            max.saturating_add(max / OVERSHOOT_PART).saturating_sub(limits.server_usage.used.get(storage));
+        // Above its limit a server refuses the messages of all streams. That is worth a replica's recovery, but not a move.
+        let is_moving = assignment.origin.is_some() || assignment.replicas.len() > assignment.target.len();
+        let overshoot = if is_moving { 0 } else { max / OVERSHOOT_PART };
+        let allowed = max.saturating_add(overshoot).saturating_sub(limits.server_usage.used.get(storage));
         // The size of compressed files is not known.
         let fills_volume =
             storage == Storage::File && config.compression == Compression::None && bytes > volume_free;

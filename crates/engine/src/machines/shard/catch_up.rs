@@ -135,7 +135,7 @@ fn reserve(replica: &Replica, cx: &Context, size: Footprint) -> Result<Reservati
     let free =
         if is_measured { shared.wal.volume_free.load(Relaxed).saturating_sub(margin) } else { u64::MAX };
     let needed = size.beyond(Footprint::of(&local.stream));
-    shared.reservations.reserve(&local.account.limits.load(), &local.asset.config, needed, free)
+    shared.reservations.reserve(&local.account.limits.load(), &local.asset, needed, free)
 }
 
 /// Keeps the room of a session reserved, or ends the session before its first chunk.
