@@ -86,6 +86,22 @@ fn erasure_cancels_a_snapshot() {
 }
 
 #[test]
+fn an_erasure_waits_until_the_snapshot_of_a_replica_has_passed_its_block() {
+    for form in FORMS {
+        let (disk, mut store) = populated(form);
+        let (mut snapshot, block) = (store.pin_for_replica().unwrap(), disk.read(&path("1.blk")));
+        store.remove(5, true).unwrap();
+        (10..13).for_each(|applied| checkpoint(&mut store, applied).unwrap());
+        let mut first = 0;
+        snapshot.read(5, &mut |message| std::mem::replace(&mut first, message.sequence) > 0).unwrap();
+        assert!(first == 5 && store.is_erasing() && open(&disk.fork(2), form).is_erasing());
+        snapshot.read(200, &mut |_| true).unwrap();
+        (13..16).for_each(|applied| checkpoint(&mut store, applied).unwrap());
+        assert!(!store.is_erasing() && disk.read(&path("1.blk")) != block);
+    }
+}
+
+#[test]
 fn a_damaged_block_keeps_its_messages_and_is_repaired_durably() {
     let faults: [fn(&FaultDisk, &Path) -> bool; 3] =
         [|disk, path| disk.flip_bit(path, 400), |disk, path| disk.truncate(path, 100), FaultDisk::vanish];

@@ -11,7 +11,7 @@ use jetstream::facts::StreamFacts;
 use jetstream::stream::transfer::{ExportError, InstallError, Installed};
 use jetstream::{Request, Stream};
 use store::disk::fault::{FaultDisk, Loss};
-use store::stream::{Cache, Error as StoreError, FileOptions, FileStore, MemoryStore, Recovered};
+use store::stream::{Cache, FileOptions, FileStore, MemoryStore, Recovered};
 
 use crate::harness::{Bench, World};
 use crate::model::{Random, config, facts, step};
@@ -125,10 +125,7 @@ fn transfer_under_load(bench: &mut Bench, replica: &mut Replica, random: &mut Ra
     let digest = bench.stream.content_digest().unwrap();
     loop {
         step(bench, random, &mut unacked);
-        let chunk = match export.read(400) {
-            Err(ExportError::Store(StoreError::Cancelled)) => return false,
-            chunk => chunk.unwrap().unwrap(),
-        };
+        let chunk = export.read(400).unwrap().unwrap();
         if replica.install(&chunk).unwrap() {
             assert_eq!((replica.stream.applied(), replica.stream.state()), (export.index(), pinned));
             assert_eq!(replica.stream.content_digest().unwrap(), digest);

@@ -7,7 +7,7 @@ use super::{Append, Damage, Error, Items};
 use crate::Timestamp;
 
 /// The messages that a store held when it was pinned. Later appends, removals and compactions do not show.
-/// Erasing a pinned message cancels the snapshot: further calls return [`Error::Cancelled`].
+/// Erasing a pinned message cancels a snapshot from [`ReplicaStore::pin`]: further calls return [`Error::Cancelled`].
 pub trait Snapshot: fmt::Debug + Send {
     /// Up to `max` ascending ranges of live sequences, starting at `from`. Ranges may be adjacent.
     fn live_ranges(&mut self, from: u64, max: usize) -> Result<Vec<RangeInclusive<u64>>, Error>;
@@ -32,6 +32,10 @@ pub struct Integrity {
 pub trait ReplicaStore {
     /// Pins the current messages in `range`. The snapshot may also contain their neighbours.
     fn pin(&mut self, range: RangeInclusive<u64>) -> Result<Box<dyn Snapshot>, Error>;
+
+    /// Pins all messages for a replica, which replays later erasures from the log. An erasure does not cancel this
+    /// snapshot. It takes effect on disk once the snapshot has passed the message's block.
+    fn pin_for_replica(&mut self) -> Result<Box<dyn Snapshot>, Error>;
 
     /// Sets the last sequence and timestamp. Only a store without messages can go back.
     fn set_last(&mut self, sequence: u64, timestamp: Option<Timestamp>) -> Result<(), Error>;

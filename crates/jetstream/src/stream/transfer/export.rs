@@ -45,10 +45,10 @@ impl Stream {
     pub fn pin(&mut self, basis: &[u8]) -> Result<Export, ExportError> {
         let mut body = Chunk::parse(self.state.facts.identity.group, basis)?.body_of(Kind::Basis)?;
         let after = wire::get_sequence(&mut body)?;
-        if self.failure().is_some() {
+        if self.failure().is_some() || self.is_installing() || self.needs_rebuild() {
             return Err(ExportError::NotIntact);
         }
-        let snapshot = self.pin_messages()?;
+        let snapshot = self.state.store.pin_for_replica()?;
         let state = self.state.store.state();
         let header = Header {
             index: self.state.applied,

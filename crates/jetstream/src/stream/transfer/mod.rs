@@ -34,7 +34,7 @@ pub enum ExportError {
     /// This replica does not hold the committed state.
     #[error("this replica has failed, lost data or is installing a snapshot")]
     NotIntact,
-    /// A read failed or an erasure cancelled the snapshot.
+    /// A read failed, or the snapshot was cancelled.
     #[error(transparent)]
     Store(#[from] StoreError),
 }

@@ -107,7 +107,9 @@ impl FileStore {
         let base = self.checkpoints.needs_base || self.checkpoints.journal.needs_new_base();
         // Compaction waits for repairs: it would stop at the same unreadable message every time.
         let plan = match self.next_damaged() {
-            None => compact::plan(&self.blocks, self.checkpoints.next_block, requested)?,
+            None => {
+                compact::plan(&self.blocks, &self.checkpoints.pins, self.checkpoints.next_block, requested)?
+            }
             Some(_) => None,
         };
         self.checkpoints.next_block += u64::from(plan.is_some());
@@ -252,6 +254,9 @@ impl FileStore {
             let index = self.blocks.layout(at)?;
             let sequences = block.erase.iter().map(|slot| index.sequence(*slot));
             erase.push((number, sequences.map(|sequence| sequence..=sequence).collect()));
+            if self.checkpoints.pins.delays_erasure(number) {
+                continue;
+            }
             let mut wipe = Wipe { number, ranges: Vec::new() };
             let mut needs_rewrite = Vec::new();
             for slot in &block.erase {

@@ -17,6 +17,7 @@ use super::job::write_new;
 use super::layout::Entry;
 use super::record;
 use super::shared::{Shared, block_name, read};
+use super::snapshot::Pins;
 use crate::Timestamp;
 use crate::disk::{File, Open};
 use crate::stream::{Damage, Error};
@@ -78,7 +79,12 @@ pub(super) fn reclaimable_bytes(block: &Block) -> Option<u64> {
 
 /// Chooses blocks to rewrite, if any are worth it. A `requested` block comes first, then one with erased
 /// messages.
-pub(super) fn plan(blocks: &Blocks, number: u64, requested: Option<u64>) -> Result<Option<Plan>, Error> {
+pub(super) fn plan(
+    blocks: &Blocks,
+    pins: &Pins,
+    number: u64,
+    requested: Option<u64>,
+) -> Result<Option<Plan>, Error> {
     let size = u64::from(blocks.shared.options.block_bytes);
     let closed = |block: &Block| !matches!(block.index_location, IndexLocation::Active) && block.live > 0;
     let small = |block: &Block| u64::from(block.meta.len) < size / SMALL_DIVISOR;
@@ -96,7 +102,8 @@ pub(super) fn plan(blocks: &Blocks, number: u64, requested: Option<u64>) -> Resu
     };
     let requested =
         blocks.list.iter().position(|block| Some(block.meta.number) == requested && closed(block));
-    let erased = || blocks.list.iter().position(|block| !block.erase.is_empty() && closed(block));
+    let is_erasable = |block: &Block| !block.erase.is_empty() && !pins.delays_erasure(block.meta.number);
+    let erased = || blocks.list.iter().position(|block| is_erasable(block) && closed(block));
     let Some(start) = requested.or_else(erased).or_else(|| (0..blocks.list.len()).find(|at| starts(*at)))
     else {
         return Ok(None);

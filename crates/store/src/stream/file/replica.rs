@@ -10,6 +10,7 @@ use super::chunk::HEADER;
 use super::index::Index;
 use super::reader::BlockReader;
 use super::shared::block_name;
+use super::snapshot::OnErasure;
 use super::{FileStore, record};
 use crate::Timestamp;
 use crate::disk::File;
@@ -17,7 +18,11 @@ use crate::stream::{Append, Damage, Error, Integrity, Items, ReplicaStore, Snaps
 
 impl ReplicaStore for FileStore {
     fn pin(&mut self, range: RangeInclusive<u64>) -> Result<Box<dyn Snapshot>, Error> {
-        self.checkpoints.pins.add(&self.blocks, &range)
+        self.checkpoints.pins.add(&self.blocks, &range, OnErasure::Cancel)
+    }
+
+    fn pin_for_replica(&mut self) -> Result<Box<dyn Snapshot>, Error> {
+        self.checkpoints.pins.add(&self.blocks, &(0..=u64::MAX), OnErasure::Delay)
     }
 
     fn set_last(&mut self, sequence: u64, timestamp: Option<Timestamp>) -> Result<(), Error> {

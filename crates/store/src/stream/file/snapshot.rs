@@ -16,10 +16,19 @@ use super::scan;
 use super::shared::{Shared, block_name};
 use crate::stream::{Append, Damage, Error, Snapshot};
 
+/// What happens when a message that a snapshot may have is erased.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum OnErasure {
+    Cancel,
+    /// The message is overwritten after the snapshot has released its block.
+    Delay,
+}
+
 /// The claim of one snapshot. The store owns it and drops it to cancel the snapshot.
 #[derive(Debug)]
 struct Pin {
     last_sequence: u64,
+    on_erasure: OnErasure,
     blocks: Mutex<BTreeSet<u64>>,
 }
 
@@ -39,6 +48,7 @@ impl Pins {
         &mut self,
         blocks: &Blocks,
         range: &RangeInclusive<u64>,
+        on_erasure: OnErasure,
     ) -> Result<Box<dyn Snapshot>, Error> {
         let open_records =
             blocks.active.as_ref().map_or(Ok(&[][..]), |active| active.open_records(&blocks.shared))?;
@@ -59,6 +69,7 @@ impl Pins {
             .collect();
         let pin = Arc::new(Pin {
             last_sequence: pinned.back().map_or(0, |block| block.meta.last),
+            on_erasure,
             blocks: Mutex::new(pinned.iter().map(|block| block.meta.number).collect()),
         });
         let shared = Arc::clone(&blocks.shared);
@@ -73,9 +84,18 @@ impl Pins {
         self.0.iter().any(|pin| Arc::weak_count(pin) > 0 && pin.blocks().contains(&block))
     }
 
+    /// Whether a snapshot may still read messages of this block that have been erased since.
+    pub(super) fn delays_erasure(&self, block: u64) -> bool {
+        let mut open = self.0.iter().filter(|pin| Arc::weak_count(pin) > 0);
+        open.any(|pin| pin.on_erasure == OnErasure::Delay && pin.blocks().contains(&block))
+    }
+
     /// Cancels the snapshots that contain an erased message or would keep its block on disk.
     pub(super) fn cancel(&mut self, sequence: u64, block: u64) {
-        self.0.retain(|pin| pin.last_sequence < sequence && !pin.blocks().contains(&block));
+        self.0.retain(|pin| {
+            pin.on_erasure == OnErasure::Delay
+                || pin.last_sequence < sequence && !pin.blocks().contains(&block)
+        });
     }
 }
 

@@ -57,13 +57,24 @@ impl Snapshot for MemorySnapshot {
     }
 }
 
+impl MemoryStore {
+    /// An erasure up to the sequence `guarded` cancels the snapshot.
+    fn snapshot(&mut self, guarded: u64) -> Box<dyn Snapshot> {
+        let guarded = Arc::new(guarded);
+        let pin = Arc::downgrade(&guarded);
+        self.pins.retain(|pin| Arc::weak_count(pin) > 0);
+        self.pins.push(guarded);
+        Box::new(MemorySnapshot { pages: self.pages.share(), ttls: self.ttls.clone(), pin })
+    }
+}
+
 impl ReplicaStore for MemoryStore {
     fn pin(&mut self, _range: RangeInclusive<u64>) -> Result<Box<dyn Snapshot>, Error> {
-        let last = Arc::new(self.last_sequence);
-        let pin = Arc::downgrade(&last);
-        self.pins.retain(|pin| Arc::weak_count(pin) > 0);
-        self.pins.push(last);
-        Ok(Box::new(MemorySnapshot { pages: self.pages.share(), ttls: self.ttls.clone(), pin }))
+        Ok(self.snapshot(self.last_sequence))
+    }
+
+    fn pin_for_replica(&mut self) -> Result<Box<dyn Snapshot>, Error> {
+        Ok(self.snapshot(0))
     }
 
     fn set_last(&mut self, sequence: u64, timestamp: Option<Timestamp>) -> Result<(), Error> {
