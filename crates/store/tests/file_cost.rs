@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 use store::Timestamp;
 use store::disk::fault::FaultDisk;
-use store::stream::{Append, Cache, Expiry, FileOptions, FileStore, Filter, StreamStore};
+use store::stream::{Append, Cache, Dropped, Expiry, FileOptions, FileStore, Filter, StreamStore};
 
 const N: u64 = 60_000;
 const DEVICES: u64 = 1000;
@@ -38,6 +38,7 @@ const ROWS: &[Row] = &[
             assert!(store.remove(store.subject_state(b"rare.0").unwrap().first, false).unwrap().is_some());
         }
     }),
+    ("purge all", |store, n| assert_eq!(store.drop_blocks(n, 1).unwrap(), Dropped::UpTo(n))),
     ("purge a subject, and save that", |store, n| {
         let found = store.search(&Filter::one("rare.0"), 0..=n, 1 << 20).unwrap().sequences;
         assert_eq!(found.iter().filter_map(|at| store.remove(*at, false).unwrap()).count() as u64, RARE);

@@ -223,10 +223,11 @@ fn purge(bench: &mut Bench, request: &str) {
 
 #[test]
 fn a_large_purge_takes_one_step_per_turn_and_later_input_waits() {
-    for (request, purged) in [("{}", 36_000), (r#"{"filter":"s.1","keep":100}"#, 17_900)] {
+    for (request, purged) in [(r#"{"keep":1}"#, 35_999), (r#"{"filter":"s.1","keep":100}"#, 17_900)] {
         let mut bench = Bench::with(r#""max_msgs":-1"#);
         (0..36_000)
             .for_each(|number| bench.publish(["s.0", "s.1"][number % 2], Bytes::new(), Bytes::new(), None));
+        // After one checkpoint there is no subject index yet, with which a step would drop whole blocks.
         bench.settle();
         bench.checkpoint();
         purge(&mut bench, request);

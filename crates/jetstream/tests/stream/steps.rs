@@ -16,6 +16,8 @@ use crate::harness::{Bench, START, block};
 
 const STEP: u64 = 10;
 const LIMITS: &str = r#""allow_rollup_hdrs":true"#;
+/// A purge of everything. Without a filter it would drop whole blocks, in one step.
+const EACH_MESSAGE: &str = r#"{"filter":"s.*"}"#;
 const INTEREST: &str = r#""retention":"interest""#;
 
 /// 300 messages: 200 on `s.0` and 100 on subjects of their own. The consumer `c` has not acknowledged any.
@@ -113,7 +115,7 @@ fn every_large_removal_takes_small_steps_with_the_result_of_a_single_one() {
 fn a_crash_between_steps_loses_no_part_of_the_removal() {
     let (mut bench, _) = filled(LIMITS);
     bench.checkpoint();
-    purge(&mut bench, "{}");
+    purge(&mut bench, EACH_MESSAGE);
     begin(&mut bench);
     bench.restart();
     assert_eq!(bench.stream.state().messages, 0);
@@ -122,7 +124,7 @@ fn a_crash_between_steps_loses_no_part_of_the_removal() {
 #[test]
 fn a_leader_that_steps_down_between_steps_finishes_without_an_answer() {
     let (mut bench, _) = filled(LIMITS);
-    purge(&mut bench, "{}");
+    purge(&mut bench, EACH_MESSAGE);
     begin(&mut bench);
     bench.stream.follow(&mut bench.world, &mut bench.effects);
     assert!(!bench.settle().iter().any(|effect| matches!(effect, Effect::Reply(..))));
@@ -132,7 +134,7 @@ fn a_leader_that_steps_down_between_steps_finishes_without_an_answer() {
 #[test]
 fn waiting_publishes_do_not_lengthen_a_step() {
     let (mut bench, _) = filled(LIMITS);
-    purge(&mut bench, "{}");
+    purge(&mut bench, EACH_MESSAGE);
     begin(&mut bench);
     for _ in 0..5 {
         bench.publish("s.a", Bytes::new(), vec![0; 1000].into(), Some("r"));
@@ -146,7 +148,7 @@ fn waiting_publishes_do_not_lengthen_a_step() {
 fn entries_beyond_a_full_queue_take_steps_in_proportion_to_their_size() {
     let (mut bench, _) = filled(LIMITS);
     bench.world.limits.server.queue_bytes_max = 1000;
-    purge(&mut bench, "{}");
+    purge(&mut bench, EACH_MESSAGE);
     bench.held.push(bench.effects.proposal.split().freeze());
     for _ in 0..50 {
         bench.publish("s.a", Bytes::new(), Bytes::new(), None);

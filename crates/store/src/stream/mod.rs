@@ -169,6 +169,17 @@ pub struct Matches {
     pub next: Option<u64>,
 }
 
+/// The result of [`StreamStore::drop_blocks`].
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Dropped {
+    /// The messages up to this sequence are gone.
+    UpTo(u64),
+    /// Nothing has changed yet, and the next call continues.
+    Pending,
+    /// The messages up to this sequence have to be purged one by one.
+    NotBefore(u64),
+}
+
 /// A search step may examine this many messages for each one that it may return.
 const EXAMINED_PER_MATCH: usize = 8;
 /// A query plan serves all later steps of a search, so it may cost as much as this many.
@@ -396,6 +407,12 @@ pub trait StreamStore: ReplicaStore + fmt::Debug + Send {
     /// Removes every message with a sequence up to `up_to`, and passes each to `removed`, in any order. The
     /// first sequence becomes at least `up_to + 1`, even above the last one.
     fn purge(&mut self, up_to: u64, removed: &mut dyn FnMut(Removed)) -> Result<(), Error>;
+
+    /// A step of a purge whose caller need not learn of each message. It drops whole blocks up to a sequence, for about the
+    /// work of `max` removals.
+    fn drop_blocks(&mut self, up_to: u64, _max: usize) -> Result<Dropped, Error> {
+        Ok(Dropped::NotBefore(up_to))
+    }
 
     /// Sequences, ascending, at most `max`, of messages that are due: `Expiry::At` a time up to `now`, or
     /// stored at or before `max_age_before` and not `Expiry::Never`.

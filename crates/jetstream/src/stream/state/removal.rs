@@ -1,6 +1,6 @@
 //! Deletes and purges messages, and keeps consumers, schedules and dead letters in step with the store.
 
-use store::stream::{Error as StoreError, Filter, Removed, StreamStore};
+use store::stream::{Dropped, Error as StoreError, Filter, Removed, StreamStore};
 
 use super::steps::Progress;
 use super::{Env, Outcome, ReplicatedState, Unsaved};
@@ -120,16 +120,37 @@ impl ReplicatedState {
         up_to: u64,
         reason: RemoveReason,
     ) -> Result<(), StoreError> {
+        if filter == Filter::All {
+            return self.in_steps(env, move |state, env| state.purge_step(env, up_to));
+        }
         let mut from = 0;
         self.in_steps(env, move |state, env| {
             let found = state.search_step(&filter, from, up_to)?;
-            if filter != Filter::All {
-                state.remove_all(env, &found.sequences, reason)?;
-            } else if let Some(last) = found.next.map_or(Some(up_to), |_| found.sequences.last().copied()) {
-                state.purge_prefix(env, last)?;
-            }
+            state.remove_all(env, &found.sequences, reason)?;
             Ok(Progress::advance(&mut from, found.next))
         })
+    }
+
+    /// Removes the oldest messages up to a sequence, as far as one step allows.
+    fn purge_step(&mut self, env: &mut Env<'_>, up_to: u64) -> Result<Progress, StoreError> {
+        let max = usize::try_from(self.steps.allowance).unwrap_or(usize::MAX);
+        // Schedules and dead letters have to learn of each message.
+        let may_drop = max > 0 && self.schedules.iter().len() == 0 && self.dead_letters.is_empty();
+        let last =
+            match if may_drop { self.store.drop_blocks(up_to, max)? } else { Dropped::NotBefore(up_to) } {
+                Dropped::UpTo(last) => Some(last),
+                Dropped::Pending => None,
+                Dropped::NotBefore(end) => {
+                    let found = self.search_step(&Filter::All, 0, end)?;
+                    found.next.map_or(Some(end), |_| found.sequences.last().copied())
+                }
+            };
+        last.map_or(Ok(()), |last| self.purge_prefix(env, last))?;
+        if last == Some(up_to) {
+            return Ok(Progress::Done);
+        }
+        self.steps.spend(u64::MAX);
+        Ok(Progress::Paused)
     }
 
     /// Removes every message up to a sequence. Each consumer is notified once.

@@ -1,8 +1,8 @@
 //! Updates the subject index when a message is removed, or when a block is loaded.
 
-use crate::stream::SubjectState;
 use crate::stream::subjects::SubjectIndex;
 use crate::stream::subjects::stale::{STALE, is_stale};
+use crate::stream::{SubjectId, SubjectState};
 
 /// Removes a message from the counters of its subject. A bound that it defined becomes stale.
 pub(super) fn remove(subjects: &mut SubjectIndex, literal: &[u8], sequence: u64) {
@@ -27,6 +27,16 @@ pub(super) fn remove(subjects: &mut SubjectIndex, literal: &[u8], sequence: u64)
         }
     }
     subjects.set_state(id, state);
+}
+
+/// Removes the oldest messages of a subject, which are all that it has up to a sequence.
+pub(super) fn remove_oldest(subjects: &mut SubjectIndex, id: SubjectId, count: u64, up_to: u64) {
+    let SubjectState { last, messages, .. } = subjects.state(id);
+    match messages - count {
+        0 => _ = subjects.remove_id(id),
+        1 if !is_stale(last) => subjects.set_state(id, SubjectState { first: last, last, messages: 1 }),
+        messages => subjects.set_state(id, SubjectState { first: (up_to + 1) | STALE, last, messages }),
+    }
 }
 
 /// Subjects that are prefetched together.

@@ -84,12 +84,13 @@ pub use shared::CHECKPOINT;
 
 use blocks::Blocks;
 use checkpoint::Checkpoints;
+use runs::prefix::Prefix;
 
 use super::plan::Planner;
 use super::subjects::SubjectIndex;
 use super::{
-    Append, CheckpointDone, CheckpointJob, Damage, Error, Expiry, Filter, Matches, Message, Overhead,
-    Recovered, Removed, State, StreamStore, SubjectState,
+    Append, CheckpointDone, CheckpointJob, Damage, Dropped, Error, Expiry, Filter, Matches, Message,
+    Overhead, Recovered, Removed, State, StreamStore, SubjectState,
 };
 use crate::Timestamp;
 use crate::disk::Disk;
@@ -117,6 +118,8 @@ pub struct FileStore {
     last_timestamp: Option<Timestamp>,
     /// The first message's sequence, and its timestamp once that has been read.
     first: Cell<Option<(u64, Option<Timestamp>)>>,
+    /// The blocks that a purge is about to drop.
+    prefix: Option<Box<Prefix>>,
     checkpoints: Checkpoints,
     failed: Option<String>,
 }
@@ -345,6 +348,12 @@ impl StreamStore for FileStore {
         self.check()?;
         let purged = self.purge_all(up_to, removed);
         self.guard(purged)
+    }
+
+    fn drop_blocks(&mut self, up_to: u64, max: usize) -> Result<Dropped, Error> {
+        self.check()?;
+        let dropped = self.drop_oldest(up_to, max);
+        self.guard(dropped)
     }
 
     fn expired(&self, now: Timestamp, max_age_before: Option<Timestamp>, max: usize) -> Vec<u64> {

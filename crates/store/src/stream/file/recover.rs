@@ -612,6 +612,7 @@ impl Builder {
             last_sequence: history.last.last_sequence.max(last),
             last_timestamp: history.last.last_timestamp,
             first: Cell::new(None),
+            prefix: None,
             checkpoints,
             failed: None,
         };

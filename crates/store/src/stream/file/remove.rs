@@ -10,7 +10,8 @@ use super::checkpoint::Garbage;
 use super::counters;
 use super::index::Index;
 use super::layout::Layout;
-use crate::stream::{Damage, Error, Expiry, Removed};
+use super::runs::prefix::Prefix;
+use crate::stream::{Damage, Dropped, EXAMINED_PER_MATCH, Error, Expiry, Removed};
 
 /// An active block without live messages is closed and dropped once it has one part in this many of the block
 /// size.
@@ -67,10 +68,16 @@ impl FileStore {
 
     /// Drops the block at a position if it has no live message. Returns whether it did.
     fn drop_if_empty(&mut self, at: usize) -> Result<bool, Error> {
-        let block = &self.blocks.list[at];
-        if block.live > 0 {
-            return Ok(false);
+        let is_dropped = self.blocks.list[at].live == 0 && self.close_to_drop(at)?;
+        if is_dropped {
+            self.drop_block(at);
         }
+        Ok(is_dropped)
+    }
+
+    /// Closes the block at a position if it is active. Returns false if it should stay open instead.
+    fn close_to_drop(&mut self, at: usize) -> Result<bool, Error> {
+        let block = &self.blocks.list[at];
         if matches!(block.index_location, IndexLocation::Active) {
             let is_small = block.meta.len < self.blocks.shared.options.block_bytes / EARLY_CLOSE_DIVISOR;
             if is_small || self.blocks.is_adopting() || self.blocks.ahead.continues(block.meta.number) {
@@ -78,7 +85,6 @@ impl FileStore {
             }
             self.blocks.close()?;
         }
-        self.drop_block(at);
         Ok(true)
     }
 
@@ -119,6 +125,55 @@ impl FileStore {
         }
         self.last_sequence = self.last_sequence.max(up_to);
         Ok(())
+    }
+
+    pub(super) fn drop_oldest(&mut self, up_to: u64, max: usize) -> Result<Dropped, Error> {
+        let earlier = self.prefix.take();
+        if self.blocks.list.len() < 2 {
+            return Ok(Dropped::NotBefore(up_to));
+        }
+        if up_to >= self.last_sequence {
+            // A last block that stays open is purged as usual.
+            let last = self.blocks.list.len() - 1;
+            let count = last + usize::from(self.close_to_drop(last)?);
+            self.drop_unread(count);
+            (self.subjects, self.expiries, self.planner) = Default::default();
+            return self.purge_all(up_to, &mut drop).map(|()| Dropped::UpTo(up_to));
+        }
+        let one_by_one = Dropped::NotBefore(up_to.min(self.blocks.list[0].meta.last));
+        let Some(mut prefix) = Prefix::find(&self.blocks, &self.subjects, up_to, earlier) else {
+            return Ok(one_by_one);
+        };
+        Ok(match prefix.advance(&self.blocks, &self.subjects, max.saturating_mul(EXAMINED_PER_MATCH)) {
+            None => one_by_one,
+            Some(false) => {
+                self.prefix = Some(prefix);
+                Dropped::Pending
+            }
+            Some(true) => {
+                let last = self.blocks.list[prefix.blocks.len() - 1].meta.last;
+                prefix
+                    .counts
+                    .iter()
+                    .for_each(|(id, count)| counters::remove_oldest(&mut self.subjects, *id, *count, last));
+                self.drop_unread(prefix.blocks.len());
+                Dropped::UpTo(last)
+            }
+        })
+    }
+
+    /// Drops the oldest blocks, which are closed. The caller updates the subjects and TTLs.
+    fn drop_unread(&mut self, count: usize) {
+        for block in Vec::from_iter(self.blocks.list.drain(..count)) {
+            (self.messages, self.bytes) =
+                (self.messages - u64::from(block.live), self.bytes - block.live_bytes);
+            // Its chunks age out of the cache.
+            self.blocks.forget(block.meta.number, 0);
+            self.checkpoints
+                .dropped
+                .push(Garbage { number: block.meta.number, wipe: !block.erase.is_empty() });
+        }
+        self.first.set(None);
     }
 
     /// Removes the messages up to a sequence from the oldest block.

@@ -16,15 +16,17 @@
 //! | `merge` | Writes a run from blocks or smaller runs, in steps |
 //! | `schedule` | Chooses the merges, which checkpoint jobs carry out |
 //! | `lookup` | Answers queries |
-//! | `preload` | Restores the counters of subjects and blocks at a start |
+//! | `tally` | Counts subjects, for `preload` at a start and for `prefix` in a purge |
 
 pub(super) mod lookup;
 mod merge;
 mod postings;
+pub(super) mod prefix;
 pub(super) mod preload;
 pub(super) mod run;
 pub(super) mod schedule;
 mod slices;
 pub(super) mod table;
+mod tally;
 #[cfg(test)]
 mod tests;

@@ -8,17 +8,17 @@ use std::sync::Arc;
 
 use hashbrown::HashMap;
 
-use super::postings::{self, Subject};
 use super::run::{self, Member, Run, RunFile, is_transient};
 use super::schedule::Runs;
-use super::table::{Cursor, Fault};
+use super::table::Fault;
+use super::tally::Tally;
 use crate::Timestamp;
 use crate::stream::file::block::{Block, BlockMeta, Coverage, IndexLocation};
 use crate::stream::file::counters;
 use crate::stream::file::shared::Shared;
 use crate::stream::{Error, SubjectIndex};
 
-/// Subjects that are added to the table together.
+/// The most subjects that are added to the table together.
 const BATCH: usize = 1024;
 
 /// What the checkpoint says about the blocks, by number.
@@ -89,7 +89,7 @@ impl Preloaded {
         if blocks.iter().all(Option::is_none) {
             return Ok(self.members.len() > members_before);
         }
-        self.count_subjects(&file, run, &blocks)?;
+        self.count_subjects(file, run, &Vec::from_iter(blocks.iter().map(Option::as_ref)))?;
         self.blocks.extend(blocks.into_iter().flatten().map(|block| (block.meta.number, block)));
         Ok(true)
     }
@@ -128,37 +128,16 @@ impl Preloaded {
         Ok(Some(block))
     }
 
-    /// `blocks` has an item for each block of the run.
-    fn count_subjects(&mut self, file: &RunFile, run: &Run, blocks: &[Option<Block>]) -> Result<(), Fault> {
-        let is_exact = blocks
-            .iter()
-            .zip(&run.blocks)
-            .all(|(block, covered)| block.as_ref().is_some_and(|own| covered.is_exact(own.live)));
-        let mut postings = (!is_exact).then(|| Cursor::new(file, run.postings, b"")).transpose()?;
-        let (mut subjects, mut names, mut batch) =
-            (Cursor::new(file, run.subjects, b"")?, Vec::new(), Vec::new());
-        while let Some((name, value)) = subjects.entry() {
-            let subject = Subject::decode(value)?;
-            let mut state = is_exact.then_some(subject.state);
-            if let Some(cursor) = &mut postings {
-                postings::take_subject(cursor, file, subject.number, |posting| {
-                    let block =
-                        blocks[posting.block as usize].iter().filter(|own| !own.dead.contains(posting.slot));
-                    block.for_each(|block| postings::count(&mut state, block.meta.base, posting));
-                })?;
-            }
-            if let Some(state) = state {
+    fn count_subjects(&mut self, file: RunFile, run: &Run, blocks: &[Option<&Block>]) -> Result<(), Fault> {
+        let (mut tally, mut is_done) = (Tally::new(file, run, blocks)?, false);
+        let (mut names, mut batch) = (Vec::new(), Vec::new());
+        while !is_done {
+            is_done = tally.advance(blocks, BATCH, |name, state| {
                 batch.push((names.len()..names.len() + name.len(), state));
                 names.extend_from_slice(name);
-            }
-            subjects.next(file)?;
-            if batch.len() == BATCH || subjects.entry().is_none() {
-                counters::merge(
-                    &mut self.subjects,
-                    batch.drain(..).map(|(name, state)| (&names[name], state)),
-                );
-                names.clear();
-            }
+            })?;
+            counters::merge(&mut self.subjects, batch.drain(..).map(|(name, state)| (&names[name], state)));
+            names.clear();
         }
         Ok(())
     }

@@ -9,7 +9,9 @@ use crate::crypt::{Cipher, Keyring, MasterKey, SeededEntropy};
 use crate::disk::fault::{FaultDisk, Loss};
 use crate::disk::{Disk, Open};
 use crate::stream::file::tests::check;
-use crate::stream::{Append, Cache, Compression, Expiry, FileOptions, FileStore, Filter, StreamStore};
+use crate::stream::{
+    Append, Cache, Compression, Dropped, Expiry, FileOptions, FileStore, Filter, StreamStore,
+};
 
 /// The subject of each live sequence.
 type Model = BTreeMap<u64, String>;
@@ -70,7 +72,7 @@ impl Bench {
                 _ => format!("rare.{}.{}", self.below(20), self.below(10)),
             };
             let expiry = [Expiry::Never, Expiry::At(Timestamp(9))]
-                .get(sequence as usize % 300)
+                .get(sequence as usize % 900)
                 .copied()
                 .unwrap_or_default();
             let (timestamp, payload) = (Timestamp(sequence.cast_signed()), &sequence.to_le_bytes()[..]);
@@ -94,6 +96,23 @@ impl Bench {
     fn remove(&mut self, sequence: u64, erase: bool) {
         let removed = self.store.remove(sequence, erase).unwrap().map(|own| own.subject);
         assert_eq!(removed, self.model.remove(&sequence).map(Into::into));
+    }
+
+    /// Returns the number of messages that it had to visit.
+    fn purge(&mut self, up_to: u64) -> usize {
+        let mut visited = 0;
+        while self.store.state().first_sequence <= up_to {
+            match self.store.drop_blocks(up_to, 10).unwrap() {
+                Dropped::NotBefore(end) => self.store.purge(end, &mut |_| visited += 1).unwrap(),
+                // Damage can take a message between two steps.
+                Dropped::Pending if self.below(50) == 0 => {
+                    self.remove(self.store.state().first_sequence, false)
+                }
+                Dropped::Pending | Dropped::UpTo(_) => {}
+            }
+        }
+        self.model.retain(|at, _| *at > up_to);
+        visited
     }
 
     /// Takes a checkpoint, with other changes while its job runs. Returns false if it fails.
@@ -174,11 +193,7 @@ impl Bench {
         match self.below(8) {
             0 => (any..any + count).filter(|at| at % 5 > 0).for_each(|at| self.remove(at, false)),
             1 | 2 => (0..count / 20).for_each(|step| self.remove(any + 97 * step, step == 9)),
-            3 => {
-                let up_to = self.store.state().first_sequence + count / 2;
-                self.store.purge(up_to, &mut |_| {}).unwrap();
-                self.model.retain(|at, _| *at > up_to);
-            }
+            3 => _ = self.purge(self.store.state().first_sequence + count),
             _ => self.append(count),
         }
     }
@@ -306,4 +321,15 @@ fn runs_give_way_to_messages_and_return_with_more_room() {
     bench.disk.set_capacity(None);
     bench.settle();
     assert!(bench.uncovered() <= 4);
+}
+
+#[test]
+fn a_purge_drops_most_blocks_unread() {
+    for seed in 0..4 {
+        let mut bench = Bench::indexed(seed);
+        let visited = bench.purge(3000);
+        assert!(2 * visited < 4000 - bench.model.len(), "seed {seed}: {visited}");
+        check(&bench.store);
+        bench.compare();
+    }
 }

@@ -1,0 +1,78 @@
+//! Finds out what the oldest blocks hold of each subject, so that a purge can drop them unread.
+
+use std::sync::Arc;
+
+use super::run::{Run, RunFile};
+use super::table::Fault;
+use super::tally::Tally;
+use crate::stream::file::block::Block;
+use crate::stream::file::blocks::Blocks;
+use crate::stream::{SubjectId, SubjectIndex};
+
+/// Scanning a run costs less than removing the messages of one in this many of its blocks.
+const RUN_PARTS: usize = 32;
+/// The counters of all subjects change in one step, so a store with more removes each message instead.
+const SUBJECTS_MAX: usize = 1 << 18;
+
+/// The store's first blocks, which belong to one run.
+#[derive(Debug)]
+pub(in crate::stream::file) struct Prefix {
+    run: Arc<Run>,
+    /// The place and the live messages of each.
+    pub blocks: Vec<(u32, u32)>,
+    /// The messages of each subject in them, so far.
+    pub counts: Vec<(SubjectId, u64)>,
+    tally: Option<Tally>,
+}
+
+impl Prefix {
+    /// The blocks up to a sequence that can be counted together. It continues `earlier` if they are unchanged.
+    pub(in crate::stream::file) fn find(
+        blocks: &Blocks,
+        subjects: &SubjectIndex,
+        up_to: u64,
+        earlier: Option<Box<Self>>,
+    ) -> Option<Box<Self>> {
+        let run = &blocks.list.front()?.member().filter(|_| subjects.len() <= SUBJECTS_MAX)?.run;
+        let countable = |block: &Block| {
+            let place = block.member().filter(|member| member.run.id == run.id)?.place;
+            let covered = &run.blocks[place as usize];
+            (block.meta.last <= up_to && !covered.has_ttls && covered.are_summaries_exact(block.live))
+                .then_some((place, block.live))
+        };
+        let blocks = Vec::from_iter(blocks.list.iter().map_while(countable));
+        earlier.filter(|own| own.run.id == run.id && own.blocks == blocks).or_else(|| {
+            let is_worthwhile = blocks.len() * RUN_PARTS >= run.blocks.len();
+            is_worthwhile
+                .then(|| Box::new(Self { run: Arc::clone(run), blocks, counts: Vec::new(), tally: None }))
+        })
+    }
+
+    /// Counts on, and returns whether it is done. `None` if the run cannot be read.
+    pub(in crate::stream::file) fn advance(
+        &mut self,
+        blocks: &Blocks,
+        subjects: &SubjectIndex,
+        budget: usize,
+    ) -> Option<bool> {
+        let mut by_place = vec![None; self.run.blocks.len()];
+        self.blocks
+            .iter()
+            .zip(&blocks.list)
+            .for_each(|((place, _), block)| by_place[*place as usize] = Some(block));
+        let mut count = || -> Result<bool, Fault> {
+            let tally = match &mut self.tally {
+                Some(tally) => tally,
+                None => self.tally.insert(Tally::new(
+                    RunFile::open(&blocks.shared, self.run.id)?,
+                    &self.run,
+                    &by_place,
+                )?),
+            };
+            tally.advance(&by_place, budget, |name, state| {
+                self.counts.extend(subjects.id(name).map(|id| (id, state.messages)))
+            })
+        };
+        count().inspect_err(|fault| self.run.note_fault(&blocks.shared, fault)).ok()
+    }
+}
