@@ -40,7 +40,7 @@ const CONFIGURE_CONSUMER: u8 = 18;
 const FOLLOW_ORIGIN: u8 = 20;
 const START_SOURCES: u8 = 21;
 const NOTE: u8 = 22;
-const DELETE_QUEUE_READER: u8 = 23;
+const DELETE_READER: u8 = 23;
 
 const EXPIRY_MAX_AGE: u8 = 0;
 const EXPIRY_AT: u8 = 1;
@@ -193,8 +193,9 @@ pub enum Command<'a> {
         /// The consumer's id.
         id: u64,
     },
-    /// Like `DeleteConsumer`, for the consumer of a mirror or source on a work queue. Finished jobs go with it.
-    DeleteQueueReader {
+    /// Like `DeleteConsumer`, but removes the messages that were kept for it. In an interest stream it examines no earlier
+    /// ones. In a work queue it is for the consumer of a mirror or source, and finished jobs go with it.
+    DeleteReader {
         /// The consumer's id.
         id: u64,
     },
@@ -303,7 +304,7 @@ impl Command<'_> {
             Self::FollowOrigin { .. } => Some(Feature::Histories),
             Self::StartSources { .. } => Some(Feature::SourceStarts),
             Self::Note { .. } => Some(Feature::Notes),
-            Self::DeleteQueueReader { .. } => Some(Feature::ReaderCleanup),
+            Self::DeleteReader { .. } => Some(Feature::ReaderCleanup),
             Self::QueueConsumer { .. } => Some(Feature::LastAckRemoval),
             Self::SeekConsumer { .. } | Self::ConfigureConsumer { .. } => Some(Feature::ConsumerSeek),
         }
@@ -365,7 +366,7 @@ impl Command<'_> {
             Self::RemoveUnneeded => out.put_u8(REMOVE_UNNEEDED),
             Self::ForgetConsumer { id } => _ = put_consumer(out, FORGET_CONSUMER, *id),
             Self::DeleteConsumer { id } => _ = put_consumer(out, DELETE_CONSUMER, *id),
-            Self::DeleteQueueReader { id } => _ = put_consumer(out, DELETE_QUEUE_READER, *id),
+            Self::DeleteReader { id } => _ = put_consumer(out, DELETE_READER, *id),
             Self::ResetConsumer { id, sequence } => {
                 put_consumer(out, RESET_CONSUMER, *id);
                 out.put_u64_le(*sequence);
@@ -626,7 +627,7 @@ fn decode(bytes: &[u8]) -> Result<Command<'_>, CommandError> {
         REMOVE_UNNEEDED => Command::RemoveUnneeded,
         FORGET_CONSUMER => Command::ForgetConsumer { id: reader.u64()? },
         DELETE_CONSUMER => Command::DeleteConsumer { id: reader.u64()? },
-        DELETE_QUEUE_READER => Command::DeleteQueueReader { id: reader.u64()? },
+        DELETE_READER => Command::DeleteReader { id: reader.u64()? },
         RESET_CONSUMER => Command::ResetConsumer { id: reader.u64()?, sequence: reader.u64()? },
         CONSUMER => Command::Consumer { id: reader.u64()?, bytes: reader.rest() },
         QUEUE_CONSUMER => Command::QueueConsumer { id: reader.u64()?, bytes: reader.rest() },
@@ -691,7 +692,7 @@ mod tests {
             Command::ForgetConsumer { id: 1 },
             Command::RemoveUnneeded,
             Command::DeleteConsumer { id: 1 },
-            Command::DeleteQueueReader { id: 1 },
+            Command::DeleteReader { id: 1 },
             Command::ResetConsumer { id: 1, sequence: 9 },
             Command::Import { change: b"{}" },
             Command::Consumer { id: 2, bytes: b"xyz" },

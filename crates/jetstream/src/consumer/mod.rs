@@ -126,6 +126,17 @@ impl Consumer {
             && self.committed.state().needs(sequence, self.committed.definition().is_unacknowledged())
     }
 
+    /// It needs no message before this sequence, and holds none for a dead letter.
+    pub(crate) fn first_needed(&self) -> u64 {
+        let state = self.committed.state();
+        let done = if self.committed.definition().is_unacknowledged() {
+            state.applied
+        } else {
+            state.delivered.stream
+        };
+        state.held(0..=done).min().unwrap_or_else(|| done.saturating_add(1))
+    }
+
     /// Whether it needs a matching message once the leader's changes have committed.
     pub(crate) fn will_need(&self, sequence: u64) -> bool {
         self.view().0.needs(sequence, self.committed.definition().is_unacknowledged())

@@ -135,10 +135,16 @@ pub(super) fn delete(ctx: &mut Context<'_>, proposer: &mut Proposer, token: Toke
 
 /// The command that deletes a consumer. Only that of a mirror or source shares a work queue's jobs with a worker.
 pub(super) fn deletion(ctx: &Context<'_>, id: u64) -> Command<'static> {
-    let is_queue_reader = ctx.state.config().retention == Retention::WorkQueue
-        && ctx.state.consumers.get(id).is_some_and(|consumer| consumer.config().is_internal())
-        && ctx.env.outside.cluster_version().allows(Feature::ReaderCleanup);
-    if is_queue_reader { Command::DeleteQueueReader { id } } else { Command::DeleteConsumer { id } }
+    let keeps_messages = match ctx.state.config().retention {
+        Retention::WorkQueue => {
+            ctx.state.consumers.get(id).is_some_and(|consumer| consumer.config().is_internal())
+        }
+        retention => retention == Retention::Interest,
+    };
+    match keeps_messages && ctx.env.outside.cluster_version().allows(Feature::ReaderCleanup) {
+        true => Command::DeleteReader { id },
+        false => Command::DeleteConsumer { id },
+    }
 }
 
 /// `CONSUMER.PAUSE`. The zero time resumes.

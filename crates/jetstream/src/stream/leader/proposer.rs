@@ -182,7 +182,9 @@ impl Proposer {
         self.propose_consumer_states(ctx);
         self.propose(ctx, command, PendingCommand::ConsumerChange(token));
         // These commands remove only messages that match the current filter, which those of dead letters may not.
-        if let Command::DeleteConsumer { id } | Command::ResetConsumer { id, .. } = *command
+        if let Command::DeleteConsumer { id }
+        | Command::DeleteReader { id }
+        | Command::ResetConsumer { id, .. } = *command
             && ctx.state.config().retention == Retention::Interest
             && ctx.state.consumers.get(id).is_some_and(Consumer::has_dead_letters)
             && ctx.env.outside.cluster_version().allows(Feature::UnneededRemoval)

@@ -99,7 +99,7 @@ impl ReplicatedState {
             Command::Remove { sequence, erase } => self.delete_message(env, sequence, erase)?,
             Command::Expire(sequences) => self.expire(env, sequences.iter())?,
             Command::RemoveUnneeded => {
-                self.remove_unneeded(env, Filter::All, None)?;
+                self.remove_unneeded(env, Filter::All, 0, None)?;
                 Outcome::UnneededRemoved
             }
             Command::Purge { filter, below, keep } => {
@@ -125,8 +125,8 @@ impl ReplicatedState {
                 self.reset_consumer(env, id, sequence, Unneeded::Keep)?
             }
             Command::ForgetConsumer { id } => self.forget_consumer(env, id)?,
-            Command::DeleteConsumer { id } => self.delete_consumer(env, id)?,
-            Command::DeleteQueueReader { id } => self.delete_queue_reader(env, id)?,
+            Command::DeleteConsumer { id } => self.delete_consumer(env, id, 0)?,
+            Command::DeleteReader { id } => self.delete_reader(env, id)?,
             Command::Consumer { id: fast_batches::LOG_ID, bytes } => {
                 self.fast_batches.apply(bytes);
                 Outcome::BatchAdvanced
@@ -258,7 +258,7 @@ impl ReplicatedState {
         if retention_before != config.retention {
             let (consumers, mut ctx) = self.consumers_mut(env);
             consumers.retention_changed(&mut ctx);
-            self.remove_unneeded(env, Filter::All, None)?;
+            self.remove_unneeded(env, Filter::All, 0, None)?;
         }
         if !self.rules.is_staged {
             self.enforce_all_limits(env)?;

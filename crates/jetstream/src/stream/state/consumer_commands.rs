@@ -58,7 +58,7 @@ impl ReplicatedState {
                     let (consumers, mut ctx) = state.consumers_mut(env);
                     let old_filter =
                         consumers.update(&mut ctx, id, update).filter(|_| unneeded == Unneeded::Remove);
-                    old_filter.map_or(Ok(()), |filter| state.remove_unneeded(env, filter, None))
+                    old_filter.map_or(Ok(()), |filter| state.remove_unneeded(env, filter, 0, None))
                 },
             )?;
         }
@@ -79,7 +79,7 @@ impl ReplicatedState {
                 let (consumers, mut ctx) = state.consumers_mut(env);
                 consumers.call(&mut ctx, id, |consumer, ctx| consumer.finish_reset(ctx, start));
                 match unneeded {
-                    Unneeded::Remove => state.remove_unneeded(env, filter, Some(id)),
+                    Unneeded::Remove => state.remove_unneeded(env, filter, 0, Some(id)),
                     Unneeded::Keep => Ok(()),
                 }
             })?;
@@ -96,11 +96,16 @@ impl ReplicatedState {
         Ok(Outcome::ConsumerDeleted)
     }
 
-    /// Removes a consumer and the messages that only it needed.
-    pub(super) fn delete_consumer(&mut self, env: &mut Env<'_>, id: u64) -> Result<Outcome, StoreError> {
+    /// Removes a consumer and the messages from this sequence on that only it needed.
+    pub(super) fn delete_consumer(
+        &mut self,
+        env: &mut Env<'_>,
+        id: u64,
+        from: u64,
+    ) -> Result<Outcome, StoreError> {
         let (consumers, mut ctx) = self.consumers_mut(env);
         if let Some(consumer) = consumers.delete(&mut ctx, id) {
-            self.remove_unneeded(env, consumer.filter().clone(), Some(id))?;
+            self.remove_unneeded(env, consumer.filter().clone(), from, Some(id))?;
         }
         self.release_consumer(env, id)?;
         if self.config().retention == Retention::Interest && self.consumers.is_empty() {
@@ -111,15 +116,17 @@ impl ReplicatedState {
         Ok(Outcome::ConsumerDeleted)
     }
 
-    /// Removes the consumer of a mirror or source from a work queue, with the jobs that were kept only for it.
-    pub(super) fn delete_queue_reader(&mut self, env: &mut Env<'_>, id: u64) -> Result<Outcome, StoreError> {
+    /// Removes a consumer with the messages that were kept only for it. The last one takes all that match.
+    pub(super) fn delete_reader(&mut self, env: &mut Env<'_>, id: u64) -> Result<Outcome, StoreError> {
         let filter = self.consumers.get(id).map(|consumer| consumer.filter().clone());
-        let outcome = self.delete_consumer(env, id)?;
+        let from =
+            self.consumers.get(id).filter(|_| self.consumers.len() > 1).map_or(0, Consumer::first_needed);
+        let outcome = self.delete_consumer(env, id, from)?;
         if let Some(filter) = filter.filter(|_| self.config().retention == Retention::WorkQueue) {
             let delivered =
                 self.consumers.iter().map(|consumer| consumer.committed().state().delivered.stream);
             let last = delivered.max().unwrap_or(0);
-            self.remove_matching(env, filter, last, |state, sequence, subject| {
+            self.remove_matching(env, filter, 0..=last, |state, sequence, subject| {
                 state.consumers.has_reader_of_all(subject) && !state.is_needed(sequence, subject, None)
             })?;
         }

@@ -20,7 +20,7 @@ impl ReplicatedState {
             Import::Consumer(consumer) => self.import_consumer(env, *consumer)?,
             Import::RemoveConsumer(name) => {
                 if let Some(id) = self.consumers.find(&name) {
-                    self.delete_consumer(env, id)?;
+                    self.delete_consumer(env, id, 0)?;
                 }
             }
             // The leader proposes these as other commands.

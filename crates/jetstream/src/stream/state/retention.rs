@@ -3,6 +3,7 @@
 //! Messages that wait for a dead letter are neither counted nor removed.
 
 use std::collections::VecDeque;
+use std::ops::RangeInclusive;
 
 use api::jetstream::stream::{Discard, Retention};
 use store::stream::{Error as StoreError, Filter};
@@ -201,31 +202,32 @@ impl ReplicatedState {
         })
     }
 
-    /// On an interest stream, removes the matching messages that no consumer needs. `except` is a consumer that
-    /// was deleted or reset.
+    /// On an interest stream, removes the matching messages from a sequence on that no consumer needs. `except` is a
+    /// consumer that was deleted or reset.
     pub(super) fn remove_unneeded(
         &mut self,
         env: &mut Env<'_>,
         filter: Filter,
+        from: u64,
         except: Option<u64>,
     ) -> Result<(), StoreError> {
         if self.config().retention != Retention::Interest || self.rules.is_staged {
             return Ok(());
         }
-        self.remove_matching(env, filter, u64::MAX, move |state, sequence, subject| {
+        self.remove_matching(env, filter, from..=u64::MAX, move |state, sequence, subject| {
             !state.is_needed(sequence, subject, except)
         })
     }
 
-    /// Removes the matching messages up to `last` that are done, in steps.
+    /// Removes the matching messages of a range that are done, in steps.
     pub(super) fn remove_matching(
         &mut self,
         env: &mut Env<'_>,
         filter: Filter,
-        last: u64,
+        range: RangeInclusive<u64>,
         is_done: impl Fn(&Self, u64, &[u8]) -> bool + Send + 'static,
     ) -> Result<(), StoreError> {
-        let mut from = 0;
+        let (mut from, last) = range.into_inner();
         self.in_steps(env, move |state, env| {
             let found = state.search_step(&filter, from, last)?;
             for sequence in found.sequences {

@@ -119,7 +119,7 @@ impl ReplicatedState {
             }
             Command::UpdateConsumer { id, config, .. } => Some(Command::ConfigureConsumer { id, config }),
             Command::ResetConsumer { id, sequence } => Some(Command::SeekConsumer { id, sequence }),
-            Command::DeleteConsumer { id } | Command::DeleteQueueReader { id } => {
+            Command::DeleteConsumer { id } | Command::DeleteReader { id } => {
                 Some(Command::ForgetConsumer { id })
             }
             Command::Store(_)
