@@ -1,4 +1,8 @@
 //! Reads the replicated streams in the background, to find damaged messages while peers still have them.
+//!
+//! Streams take turns, so a large one delays the others' passes but does not hold them up.
+
+use std::collections::{BTreeSet, VecDeque};
 
 use jetstream::stream::transfer::ScrubCursor;
 use multiraft::GroupId;
@@ -8,54 +12,53 @@ use super::replicas::Replicas;
 /// What a shard reads per maintenance round.
 const ROUND_BYTES: usize = 2 << 20;
 const ROUND_STREAMS: usize = 16;
-/// Maintenance rounds between two passes.
-const PAUSE_ROUNDS: u32 = 3600;
+/// Every so many maintenance rounds, each stream that has finished its pass begins another.
+const PERIOD_ROUNDS: u32 = 3600;
 
 #[derive(Default)]
 pub(super) struct Scrub {
-    /// The groups left in this pass. The last one is being read.
-    remaining: Vec<GroupId>,
-    /// Groups that could not be read in their turn. They are read as soon as they can be.
-    skipped: Vec<GroupId>,
-    cursor: ScrubCursor,
+    /// The unfinished passes. The first one has its turn.
+    passes: VecDeque<(GroupId, ScrubCursor)>,
     bytes_left: usize,
     streams_left: usize,
-    pause_rounds: u32,
+    rounds_left: u32,
 }
 
 impl Scrub {
     pub(super) fn begin_round(&mut self, replicas: &Replicas) {
-        self.pause_rounds = self.pause_rounds.saturating_sub(1);
-        if self.remaining.is_empty() && self.pause_rounds == 0 {
-            self.remaining = replicas.select(|replica| replica.local.is_replicated());
-            self.skipped.clear();
+        if let Some((group, mut cursor)) = self.passes.pop_front() {
+            // A replica that fails drops its reads.
+            cursor.stop_waiting();
+            self.passes.push_back((group, cursor));
         }
-        if self.remaining.is_empty() {
-            let is_due =
-                |group: &mut GroupId| replicas.get(*group).is_none_or(|replica| replica.local.is_readable());
-            self.remaining.extend(self.skipped.extract_if(.., is_due));
+        self.rounds_left = self.rounds_left.saturating_sub(1);
+        if self.rounds_left == 0 {
+            let unfinished = BTreeSet::from_iter(self.passes.iter().map(|(group, _)| *group));
+            let due =
+                replicas.select(|own| own.local.is_replicated() && !unfinished.contains(&own.local.group));
+            self.passes.extend(due.into_iter().map(|group| (group, ScrubCursor::default())));
+            self.rounds_left = if self.passes.is_empty() { 0 } else { PERIOD_ROUNDS };
         }
-        (self.bytes_left, self.streams_left) = (ROUND_BYTES, ROUND_STREAMS);
-        // A replica that fails drops its reads.
-        self.cursor.stop_waiting();
+        (self.bytes_left, self.streams_left) = (ROUND_BYTES, ROUND_STREAMS.min(self.passes.len()));
     }
 
     /// Verifies the rest of this round's share, as far as it is in the page cache.
     pub(super) fn advance(&mut self, replicas: &mut Replicas) {
         while self.bytes_left > 0
             && self.streams_left > 0
-            && !self.cursor.is_waiting()
-            && let Some(&group) = self.remaining.last()
+            && let Some((group, cursor)) = self.passes.front_mut().filter(|(_, cursor)| !cursor.is_waiting())
         {
-            self.pause_rounds = PAUSE_ROUNDS;
-            let is_done = replicas.with(group, |replica, cx| {
-                if !replica.local.is_readable() {
-                    self.skipped.push(group);
-                    return true;
-                }
+            if replicas.get(*group).is_some_and(|replica| !replica.local.is_readable()) {
+                // A snapshot may replace its files.
+                *cursor = ScrubCursor::default();
+                self.passes.rotate_left(1);
+                self.streams_left -= 1;
+                continue;
+            }
+            let is_done = replicas.with(*group, |replica, cx| {
                 let mut is_done = false;
                 replica.local.drive(cx, |stream, _, effects| {
-                    is_done = stream.scrub(effects, &mut self.cursor, &mut self.bytes_left)
+                    is_done = stream.scrub(effects, cursor, &mut self.bytes_left)
                 });
                 if is_done {
                     replica.integrity.restart_comparison(&replica.local, cx);
@@ -63,8 +66,8 @@ impl Scrub {
                 is_done
             });
             if is_done != Some(false) {
-                self.remaining.pop();
-                (self.cursor, self.streams_left) = (ScrubCursor::default(), self.streams_left - 1);
+                self.passes.pop_front();
+                self.streams_left -= 1;
             }
         }
     }

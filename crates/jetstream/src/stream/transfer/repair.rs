@@ -19,6 +19,8 @@ use crate::stream::state::Unsaved;
 #[derive(Debug, Default)]
 pub struct ScrubCursor {
     sequence: u64,
+    /// The last sequence when the pass began. A writer may be faster than the scrub.
+    end: Option<u64>,
     reader: Reader,
 }
 
@@ -118,14 +120,20 @@ impl Stream {
         if cursor.is_waiting() {
             return false;
         }
-        let (ScrubCursor { sequence, reader }, before) = (cursor, *budget);
+        let (ScrubCursor { sequence, end, reader }, before) = (cursor, *budget);
+        if *sequence > *end.get_or_insert_with(|| self.state().last_sequence) {
+            // Only the checkpoint is left.
+            *sequence = u64::MAX;
+        }
         let result = reader.read(&mut *self.state.store, effects, Priority::Background, |store| {
             store.scrub(sequence, budget)
         });
         if *budget < before {
             reader.note_progress();
         }
-        result.unwrap_or(false)
+        let is_done = result.unwrap_or(false);
+        end.take_if(|_| is_done);
+        is_done
     }
 
     /// Gives up unreadable data in a rescue. The replica then differs from its log, so all other replicas

@@ -369,3 +369,22 @@ fn a_move_sets_a_block_aside_that_was_put_back_but_not_yet_read() {
     bed.run_for(20 * SECOND);
     assert_eq!(bed.set_aside(0)[0].1.len(), 4);
 }
+
+#[test]
+fn the_scrub_reaches_every_stream_beside_one_that_outgrows_it() {
+    let mut bed = Testbed::new(3);
+    for stream in ["BEFORE", "S", "AFTER"] {
+        bed.create_stream(stream, 3, json!({}));
+        (0..80).for_each(|_| _ = bed.publish(0, stream, 64 * KIB));
+        bed.run_for(SECOND);
+    }
+    bed.stop(2);
+    let blocks = files(&bed, 2, "/1.blk");
+    assert!([0, 2].iter().all(|at| bed.cluster.servers[2].disk.flip_bit(&blocks[*at], 8 * MIB as u64)));
+    bed.start(2);
+    for _ in 0..10 {
+        store(&mut bed, 48, 64 * KIB);
+        bed.run_for(SECOND);
+    }
+    assert_eq!(bed.engine(2).counters().repairs.load(Relaxed), 2);
+}
