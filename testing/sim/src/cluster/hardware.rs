@@ -113,7 +113,7 @@ impl World {
             .iter()
             .filter(|own| own.0 == server && own.2.start <= range.start && range.end <= own.2.end);
         self.hardware[server].read_latency > 0
-            && path.extension().is_some_and(|end| end == "blk" || end == "idx")
+            && path.extension().is_some_and(|end| end == "blk" || end == "idx" || end == "run")
             && !cached.any(|own| own.1 == path)
     }
 
