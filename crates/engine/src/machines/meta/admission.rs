@@ -74,7 +74,8 @@ impl<'a> Admissions<'a> {
         };
         if profile.store == self.identity.store || self.peers.heard().any(is_older_twin) {
             return Err(
-                "another running server has a copy of the same store; start this one with an empty store"
+                "another process with the same store is still connected, as for a moment after a crash. If both keep \
+                 running, one has a copy of the store; stop that one, and move its copy away"
                     .to_owned(),
             );
         }
