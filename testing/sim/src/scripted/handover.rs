@@ -2,6 +2,7 @@
 
 use serde_json::json;
 
+use crate::cluster::LinkSpeed;
 use crate::message::{ACCOUNT, Message, text};
 use crate::testbed::{Answer, Testbed, Ticket};
 use crate::time::{MILLISECOND, SECOND};
@@ -155,5 +156,27 @@ fn every_direct_get_is_answered_once_while_the_leader_steps_down_or_stops() {
             let bodies = bed.answers(get).iter().map(|answer| text(&answer.message.body));
             assert_eq!(Vec::from_iter(bodies), ["x"], "get {number}; stops: {stops}");
         }
+    }
+}
+
+#[test]
+fn a_server_that_shuts_down_gets_the_requests_only_of_streams_without_another_replica() {
+    for replicas in [3, 1] {
+        let mut bed = Testbed::new(4);
+        bed.create_stream("S", replicas, json!({}));
+        bed.run_for(SECOND);
+        let hosts = Vec::from_iter(bed.replicas("S").into_keys());
+        let outsider = (0..4).find(|server| !hosts.contains(server)).unwrap();
+        // The first replica leads a new stream, and is the one that other servers ask.
+        let first = bed.leader("S").unwrap();
+        bed.engine(first).hand_over();
+        bed.run_for(SECOND);
+        bed.world().set_links(LinkSpeed { latency: 20 * MILLISECOND, ..LinkSpeed::megabits(1000) });
+        let ticket = bed.send_api(outsider, ACCOUNT, "STREAM.INFO.S", "");
+        bed.run_for(10 * MILLISECOND);
+        if replicas > 1 {
+            bed.kill(first);
+        }
+        assert_eq!(bed.wait(ticket)["config"]["name"], "S", "{replicas} replicas");
     }
 }

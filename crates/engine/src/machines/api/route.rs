@@ -203,11 +203,12 @@ fn to_leader(view: &ClusterView, stream: &StreamEntry, hops: u8) -> Route {
         _ if stream.is_local() && stream.is_running.load(SeqCst) && !view.is_stalled => return UNAVAILABLE,
         _ => {}
     }
-    // Any running replica knows the leader.
+    // Any running replica knows the leader. One that is shutting down could take the request with it, so it comes last.
     let asset = stream.asset.load();
     let nodes = asset.assignment.replicas.iter().map(|id| id.node());
-    let online = nodes.filter(|node| *node != view.node && view.is_online(*node));
-    match online.cycle().nth(usize::from(hops / 2)) {
+    let mut online = Vec::from_iter(nodes.filter(|node| *node != view.node && view.is_online(*node)));
+    online.sort_by_key(|node| view.servers.get(node).is_some_and(|server| server.is_leaving));
+    match online.into_iter().cycle().nth(usize::from(hops / 2)) {
         Some(node) => Route::To(node),
         None if stream.is_local() => UNAVAILABLE,
         None => Route::Wait(ErrorCode::STREAM_OFFLINE),
