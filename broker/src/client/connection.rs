@@ -147,10 +147,10 @@ async fn work(session: &mut Session, buffer: &mut ReadBuffer) -> (Flow, usize) {
             trace::received(session.client(), &bytes[..*consumed], session.traced_payload_max());
         }
         let (flow, consumed) = match parsed {
-            Ok(Step::Op { op: Op::Publish(publish), consumed }) if consumed <= SIZE_MAX => {
-                let flow = session.publish(&publish);
+            Ok(Step::Op { op: Op::Publish(ref publish), consumed }) if consumed <= SIZE_MAX => {
+                let flow = session.publish(publish);
                 if session.is_holding() {
-                    Box::pin(session.await_leader(publish)).await;
+                    Box::pin(session.await_leader(*publish)).await;
                 }
                 (flow, consumed)
             }

@@ -360,18 +360,17 @@ impl Session {
     }
 
     /// Delivers a message that has passed all checks.
-    #[inline]
+    #[inline(always)]
     fn deliver(&mut self, publish: &Publish<'_>, may_hold: bool) {
         let Some(binding) = self.binding.as_ref() else { return };
         let Publish { subject, reply, header_len, payload } = *publish;
         let message = Message { subject, reply, header_len, payload };
-        let is_held = || may_hold && binding.account.interest.is_held(subject);
-        let was_held = is_held();
+        let was_held = may_hold && binding.account.interest.is_held(subject);
         if !was_held && self.publisher.send_from_client(&binding.account, &self.client, message) > 0 {
             return;
         }
         // A hold may have begun during the delivery.
-        if was_held || is_held() {
+        if was_held || may_hold && binding.account.interest.is_held(subject) {
             self.held_subject = Some(subject.into());
         } else if let Some(reply) = reply.filter(|_| self.settings.no_responders) {
             self.no_responders(subject, reply);

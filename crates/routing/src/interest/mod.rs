@@ -559,7 +559,13 @@ impl<S: Clone + PartialEq> Interest<S> {
     /// Whether the publishers of this literal subject should wait for a stream's next leader.
     #[inline]
     pub fn is_held(&self, literal: &[u8]) -> bool {
-        self.has_holds.load(Ordering::Acquire) && self.inner.read().holds.covers(literal)
+        self.has_holds.load(Ordering::Acquire) && self.has_hold_on(literal)
+    }
+
+    #[cold]
+    #[inline(never)]
+    fn has_hold_on(&self, literal: &[u8]) -> bool {
+        self.inner.read().holds.covers(literal)
     }
 
     /// Ignores all present holds, because one has lasted too long. Its server may hang with many more.
