@@ -71,6 +71,16 @@ impl Cluster {
         processes.map(|process| process.busy_until(&world).saturating_sub(world.clock.now)).max().unwrap_or(0)
     }
 
+    /// The time until all shards have ended their present turns, which may wait for the disk.
+    pub(crate) fn shards_busy_for(&self) -> u64 {
+        let processes = self.servers.iter().filter_map(|server| server.process.as_ref());
+        processes
+            .map(|process| process.shards_busy_until())
+            .max()
+            .unwrap_or(0)
+            .saturating_sub(self.clock().now)
+    }
+
     /// Runs until `deadline`. Returns true if it stopped early because the clients have received a message.
     pub(crate) fn run_until(&mut self, deadline: u64) -> Checked<bool> {
         loop {

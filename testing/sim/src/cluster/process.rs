@@ -113,6 +113,15 @@ impl Process {
         jobs.map(|((time, _), _)| *time).chain(threads).fold(disk, u64::max)
     }
 
+    pub(super) fn shards_busy_until(&self) -> u64 {
+        self.threads
+            .iter()
+            .filter(|thread| thread.is_shard)
+            .map(|thread| thread.busy_until)
+            .max()
+            .unwrap_or(0)
+    }
+
     pub(super) fn next_due(&mut self, world: &mut World) -> (u64, Task) {
         let endpoint = &world.endpoints[self.host.server];
         let mut next = (endpoint.events.first_key_value().map_or(NEVER, |((time, _), _)| *time), Task::Event);

@@ -96,7 +96,9 @@ impl DefaultRestores {
         let Some((&newest, earlier)) = points.split_last() else { return Ok(()) };
         if *used != newest {
             let (old, new) = (self.state(dir, *used)?, self.state(dir, newest)?);
-            let is_later = |own: &&Message| own.sequence > old.last_sequence || own.timestamp > used.time;
+            // A point is named after the server's time, which the stream's can be ahead of.
+            let last_time = jetstream::timestamp(self.open(dir, *used)?.manifest.state.last_ts);
+            let is_later = |own: &&Message| own.sequence > old.last_sequence || own.timestamp > last_time;
             let dropped = new.messages.iter().filter(is_later).filter(|own| !old.messages.contains(own));
             let dropped = dropped.count();
             ensure!(dropped == 0, DefaultRestore, "{used:?} lacks {dropped} messages of {newest:?}: {text}");

@@ -229,7 +229,7 @@ impl Run {
     pub(super) fn survey(&mut self) -> Checked<Survey> {
         let (sender, receiver) = channel();
         self.request_images(true, &sender);
-        self.advance(MILLISECOND)?;
+        self.advance(self.cluster.shards_busy_for() + MILLISECOND)?;
         let account = self.cluster.servers[0].engine().and_then(|engine| engine.directory().account(ACCOUNT));
         let entries = account.iter().flat_map(|account| account.sorted());
         let mut survey: Survey = entries
