@@ -175,7 +175,7 @@ impl Client {
 
     /// The account that is charged for this client's memory. Accounts live as long as the bus.
     pub fn holder(&self) -> Holder {
-        self.binding().map(|binding| Holder(Arc::as_ptr(&binding.account).addr())).unwrap_or_default()
+        self.binding().map(|binding| super::holder(&binding.account)).unwrap_or_default()
     }
 
     /// Replaces the binding.

@@ -43,6 +43,7 @@ mod websocket_client;
 
 use std::net::SocketAddr;
 use std::sync::{Arc, OnceLock};
+use std::time::Duration;
 
 use api::event::ClientInfo;
 use arc_swap::ArcSwap;
@@ -70,11 +71,16 @@ pub use publisher::{DeniedSubject, Envelope, Publisher};
 pub use routing::interest::{Announce, InterestObserver, Side};
 pub use routing::leaf_permission::LeafPermissions;
 pub use silence::watch_routes;
-pub use sink::{Account, Sink, Subscription};
+pub use sink::{Account, Sink, Subscription, holder};
 pub use websocket_client::{Upgraded, WebSocketClient};
 
 use crate::base::{Identity, Life, Lifecycle, Stats, memory_limit};
 use crate::transport::flush::DirtySet;
+
+/// How often a message that waits for its stream's next leader is tried again.
+pub const HOLD_POLL: Duration = Duration::from_millis(10);
+/// Its longest wait, which is below the clients' default timeouts for an acknowledgement.
+pub const HOLD_MAX: Duration = Duration::from_secs(2);
 
 /// Routing state shared by all connections and services.
 #[derive(Debug)]

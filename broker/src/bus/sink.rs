@@ -47,6 +47,11 @@ pub type Subscription = routing::Subscription<Sink>;
 /// An account as this server holds it.
 pub type Account = routing::Account<Sink>;
 
+/// Identifies an account in the memory that accounts share.
+pub fn holder(account: &Arc<Account>) -> budget::Holder {
+    budget::Holder(Arc::as_ptr(account).addr())
+}
+
 /// Adds a handler subscription. The caller must flush the links.
 pub(super) fn subscribe(
     account: &Account,

@@ -16,7 +16,9 @@ use super::announce::Announcer;
 use super::handshake::{self, Refusal};
 use super::{Running, gossip, info};
 use crate::bus::gateways::{Connection, EVERYTHING, Filter, Mode, Modes};
-use crate::bus::{Agreement, Direction, FRAME_VERSIONS, Gateway, Kind, Link, PeerInfo, Remote, extension};
+use crate::bus::{
+    Account, Agreement, Direction, FRAME_VERSIONS, Gateway, Kind, Link, PeerInfo, Remote, extension,
+};
 use crate::peer::{self, Context, Driver, Handshake, HandshakeError, Label, Session, TRACING_PROTO};
 use crate::transport::input::Input;
 use crate::transport::stream::{ReadHalf, WriteHalf};
@@ -206,6 +208,12 @@ struct Inbound {
 impl Driver for Inbound {
     fn ping_settings(&self, options: &Options) -> (Duration, u32) {
         ping_settings(options)
+    }
+
+    #[inline]
+    fn find_hold(&self, context: &mut Context, message: &Message<'_>) -> Option<Arc<Account>> {
+        let account = context.accounts.get(&context.bus, message.account?);
+        account.filter(|account| account.interest.is_held_in_cluster(message.subject)).cloned()
     }
 
     #[inline]

@@ -9,6 +9,7 @@ use protocol::client::encode;
 use protocol::error::{self, CloseReason, ParseError};
 use protocol::info::Info;
 use protocol::peer::{Message, PeerLimits, PeerOp as Op};
+use routing::account::Mapped;
 use routing::permission::Permissions;
 
 use super::remote::Remote;
@@ -16,7 +17,7 @@ use super::{LeafService, checks, label, limits};
 use crate::auth::Expiry;
 use crate::bus::leafnodes::Leaf;
 use crate::bus::rate_limit::Throttle;
-use crate::bus::{Congestion, DeniedSubject, Publisher, Rejected, Remote as Interest, Role};
+use crate::bus::{Account, Congestion, DeniedSubject, Publisher, Rejected, Remote as Interest, Role};
 use crate::peer::{Context, Driver};
 use crate::transport::Flow;
 
@@ -94,12 +95,27 @@ impl LeafDriver {
         Flow::Continue
     }
 
+    #[cold]
+    fn is_held(&self, context: &mut Context, subject: &[u8]) -> bool {
+        let account = &self.leaf.account;
+        let mapped = account.mappings().map(|all| all.select(subject, context.publisher.random()));
+        let subject = if let Some(Mapped::To(to)) = &mapped { to } else { subject };
+        if self.is_hub() {
+            account.interest.is_held(subject)
+        } else {
+            account.interest.is_held_in_cluster(subject)
+        }
+    }
+
+    fn is_hub(&self) -> bool {
+        self.leaf.link.leafnode().is_some_and(|leafnode| leafnode.role() == Role::Hub)
+    }
+
     /// Whether a denial is a violation. Only the user's permissions make it one, because the peer was told them. Deny
     /// lists and JetStream boundaries just drop traffic, and so does a spoke, because a nats-server hub announces
     /// its mappings and imports without checking them.
     fn violates(&self, is_denied: impl FnOnce(&Permissions) -> bool) -> bool {
-        self.leaf.link.leafnode().is_some_and(|leafnode| leafnode.role() == Role::Hub)
-            && self.leaf.binding().permissions.as_deref().is_some_and(is_denied)
+        self.is_hub() && self.leaf.binding().permissions.as_deref().is_some_and(is_denied)
     }
 
     fn delay_reconnect(&self, delay: Duration) {
@@ -160,6 +176,12 @@ impl Driver for LeafDriver {
     #[inline]
     fn admits(&mut self, message: &Message<'_>) -> bool {
         self.throttle.as_mut().is_none_or(|throttle| throttle.admit(message.payload.len()))
+    }
+
+    #[inline]
+    fn find_hold(&self, context: &mut Context, message: &Message<'_>) -> Option<Arc<Account>> {
+        let account = &self.leaf.account;
+        (account.interest.has_holds() && self.is_held(context, message.subject)).then(|| Arc::clone(account))
     }
 
     #[inline]

@@ -16,8 +16,9 @@ use tokio::time::{sleep, sleep_until};
 
 use super::Label;
 use super::flow_control::FlowControl;
+use super::held::{HeldMessages, Urgency};
 use crate::base::{Volume, clock};
-use crate::bus::{Account, Bus, Kind, Link, Publisher};
+use crate::bus::{Account, Bus, HOLD_POLL, Kind, Link, Publisher};
 use crate::transport::Flow;
 use crate::transport::buffer::ReadBuffer;
 use crate::transport::input;
@@ -46,6 +47,12 @@ pub trait Driver: Send + 'static {
     #[inline]
     fn admits(&mut self, _message: &Message<'_>) -> bool {
         true
+    }
+
+    /// The message's account, if the message should wait for its stream's next leader.
+    #[inline]
+    fn find_hold(&self, _context: &mut Context, _message: &Message<'_>) -> Option<Arc<Account>> {
+        None
     }
 
     /// Handles a message.
@@ -133,7 +140,8 @@ pub struct Session<D> {
     /// The frame being received, and its full size.
     frame: Option<(Vec<u8>, usize)>,
     /// The buffer starts with a message that the driver has not admitted yet.
-    is_held: bool,
+    is_throttled: bool,
+    held: HeldMessages,
     ping_sent: Option<Instant>,
     first_ping: Duration,
 }
@@ -155,7 +163,8 @@ impl<D: Driver> Session<D> {
             context,
             flow_control: FlowControl::new(window),
             frame: None,
-            is_held: false,
+            is_throttled: false,
+            held: HeldMessages::default(),
             ping_sent: None,
             first_ping: FIRST_PING,
         }
@@ -180,11 +189,14 @@ impl<D: Driver> Session<D> {
             if self.work(input) == Flow::Close || self.context.link.out.is_closing() {
                 break;
             }
+            if !self.held.is_empty() && self.release(input.limits, Urgency::MayWait) == Flow::Close {
+                break;
+            }
             self.context.publisher.flush();
             while let Some(pause) = self.driver.pause(&mut self.context) {
                 Box::pin(sleep(pause)).await;
             }
-            if std::mem::take(&mut self.is_held) {
+            if std::mem::take(&mut self.is_throttled) {
                 continue;
             }
             self.flow_control.update(&self.context.link, self.context.publisher.take_congestion());
@@ -201,10 +213,39 @@ impl<D: Driver> Session<D> {
                     input.buffer.shrink();
                     timer.as_mut().reset((clock::now() + interval).into());
                 }
-                () = resume_poll(), if self.flow_control.has_paused() => {}
+                () = poll_after(if self.flow_control.has_paused() { RESUME_POLL } else { HOLD_POLL }),
+                    if self.flow_control.has_paused() || !self.held.is_empty() => {}
             }
         }
+        let _ = self.release(input.limits, Urgency::Now);
         self.end()
+    }
+
+    /// Delivers the held messages that need not wait any longer. Those after a violation are dropped.
+    fn release(&mut self, limits: PeerLimits, urgency: Urgency) -> Flow {
+        let (Self { held, driver, context, .. }, mut flow) = (self, Flow::Continue);
+        held.release(limits, |message, own| {
+            if flow == Flow::Continue {
+                if [urgency, own] == [Urgency::MayWait; 2] && driver.find_hold(context, message).is_some() {
+                    return false;
+                }
+                flow = driver.message(context, message);
+            }
+            true
+        });
+        flow
+    }
+
+    /// Delivers or holds a message that was parsed from `wire`.
+    #[inline(always)]
+    fn receive(&mut self, message: &Message<'_>, wire: &[u8]) -> Flow {
+        let Self { held, driver, context, .. } = self;
+        let Some(account) = held.waiting_account(message).or_else(|| driver.find_hold(context, message))
+        else {
+            return driver.message(context, message);
+        };
+        held.push(&context.bus, account, message, wire);
+        Flow::Continue
     }
 
     /// Handles every complete operation in the buffer.
@@ -217,11 +258,11 @@ impl<D: Driver> Session<D> {
             let (flow, consumed) = match parse(input.buffer.filled(), &input.limits) {
                 Ok(Step::Op { op: Op::Message(message), consumed }) => {
                     if !self.driver.admits(&message) {
-                        self.is_held = true;
+                        self.is_throttled = true;
                         break Flow::Continue;
                     }
                     received.add(message.payload.len());
-                    (self.driver.message(&mut self.context, &message), consumed)
+                    (self.receive(&message, &input.buffer.filled()[..consumed]), consumed)
                 }
                 Ok(Step::Op { op, consumed }) => (self.handle(&op), consumed),
                 Ok(Step::NeedMore { .. }) => break Flow::Continue,
@@ -325,6 +366,6 @@ impl<D: Driver> Session<D> {
 }
 
 /// Unlike a bare `sleep`, this reads no clock in a disabled `select!` branch.
-async fn resume_poll() {
-    sleep(RESUME_POLL).await;
+async fn poll_after(interval: Duration) {
+    sleep(interval).await;
 }

@@ -3,16 +3,11 @@
 //! The read task waits in front of the message. So the message needs no memory of its own, reaches only one leader, and
 //! keeps its place among the connection's others.
 
-use std::time::Duration;
-
 use protocol::client::Publish;
 
 use super::Session;
 use crate::base::clock;
-
-const POLL: Duration = Duration::from_millis(10);
-/// The longest wait. It is below the clients' default timeouts for an acknowledgement.
-const HOLD_MAX: Duration = Duration::from_secs(2);
+use crate::bus::{HOLD_MAX, HOLD_POLL};
 
 impl Session {
     #[inline]
@@ -25,7 +20,7 @@ impl Session {
         self.publisher.flush();
         let deadline = clock::now() + HOLD_MAX;
         while let Some(subject) = self.held_subject.take() {
-            tokio::time::sleep(POLL).await;
+            tokio::time::sleep(HOLD_POLL).await;
             let is_overdue = clock::now() >= deadline;
             if let Some(binding) = self.binding.as_ref().filter(|_| is_overdue) {
                 binding.account.interest.lift_holds();

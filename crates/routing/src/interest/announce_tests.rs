@@ -229,6 +229,8 @@ fn only_a_server_that_is_no_leafnode_holds_publishers() {
         let route = attach(&interest, 2, &Audience::Route { marks_leafnodes: true });
         interest.insert("A", &subscription).unwrap();
         assert_eq!((interest.is_held(b"a.b"), interest.is_held(b"b")), (holds, false), "{subscription:?}");
+        let is_near = matches!(subscription.side, Side::Local | Side::Route);
+        assert_eq!(interest.is_held_in_cluster(b"a.b"), holds && is_near, "{subscription:?}");
         assert!(holds || lines(&route).is_empty(), "{subscription:?}");
         interest.remove("A", &subscription);
         assert!(!interest.is_held(b"a.b") && lines(&route).is_empty());

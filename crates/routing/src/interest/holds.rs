@@ -9,7 +9,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use protocol::peer::HOLD_PREFIX;
 use subject::Sublist;
 
-use super::{Reach, Side, Subscription};
+use super::{Reach, Search, Side, Subscription};
 
 /// `None` while there are no holds.
 pub(super) struct Holds<S>(Option<Box<Sublist<Arc<Subscription<S>>>>>);
@@ -46,6 +46,14 @@ impl<S> Holds<S> {
 
     pub(super) fn covers(&self, literal: &[u8]) -> bool {
         self.0.as_ref().is_some_and(|holds| holds.has_match(literal))
+    }
+
+    /// Counts only the holds of this cluster's servers.
+    pub(super) fn covers_in_cluster(&self, literal: &[u8]) -> bool {
+        let accept = |hold: &Subscription<S>| matches!(hold.side, Side::Local | Side::Route);
+        let mut search = Search { accept, is_found: false };
+        self.0.iter().for_each(|holds| holds.matching(literal, &mut search));
+        search.is_found
     }
 }
 

@@ -559,7 +559,20 @@ impl<S: Clone + PartialEq> Interest<S> {
     /// Whether the publishers of this literal subject should wait for a stream's next leader.
     #[inline]
     pub fn is_held(&self, literal: &[u8]) -> bool {
-        self.has_holds.load(Ordering::Acquire) && self.has_hold_on(literal)
+        self.has_holds() && self.has_hold_on(literal)
+    }
+
+    /// Like [`Self::is_held`], for a message that cannot leave this cluster again. A stream elsewhere has got its own
+    /// copy, so waiting for that one could store the message twice.
+    #[inline]
+    pub fn is_held_in_cluster(&self, literal: &[u8]) -> bool {
+        self.has_holds() && self.inner.read().holds.covers_in_cluster(literal)
+    }
+
+    /// Whether any subject is held.
+    #[inline]
+    pub fn has_holds(&self) -> bool {
+        self.has_holds.load(Ordering::Acquire)
     }
 
     #[cold]

@@ -4,6 +4,7 @@ mod accounts;
 mod compression;
 mod delivery;
 mod faults;
+mod holds;
 mod identity;
 mod info;
 mod mesh;

@@ -5,7 +5,7 @@ mod delivery;
 mod discovery;
 mod faults;
 mod monitoring;
-mod peer;
+pub(crate) mod peer;
 mod protocol;
 mod replies;
 mod resolver;

@@ -11,15 +11,15 @@ use crate::monitored;
 const PEER_ID: &str = "NAFARFARFARFARFARFARFARFARFARFARFARFARFARFARFARFARFARFAR";
 
 /// The listener of `far`.
-pub(super) struct Far(TcpListener);
+pub(crate) struct Far(TcpListener);
 
 impl Far {
-    pub(super) async fn listen() -> Self {
+    pub(crate) async fn listen() -> Self {
         Self(TcpListener::bind("127.0.0.1:0").await.unwrap())
     }
 
     /// The `gateway` block of the cluster `near`.
-    pub(super) fn block(&self) -> String {
+    pub(crate) fn block(&self) -> String {
         let url = format!("nats://{}", self.0.local_addr().unwrap());
         format!(
             "gateway {{ name: near, listen: \"127.0.0.1:-1\", gateways: [{{name: far, url: \"{url}\"}}] }}"
@@ -41,7 +41,7 @@ impl Far {
     }
 
     /// Accepts a server's outbound connection, which carries its messages. Also returns the server's ID.
-    pub(super) async fn accept(&self, fields: Value) -> (Client, String) {
+    pub(crate) async fn accept(&self, fields: Value) -> (Client, String) {
         let mut wire = self.greet(fields).await;
         let line = wire.next().await.line();
         let connect: Value = serde_json::from_str(line.strip_prefix("CONNECT ").unwrap()).unwrap();
@@ -52,7 +52,7 @@ impl Far {
 }
 
 /// Opens an inbound connection to a server, which carries messages to it.
-pub(super) async fn dial(server: &Server) -> Client {
+pub(crate) async fn dial(server: &Server) -> Client {
     let mut wire = Client::open(server.gateway_addr()).await;
     wire.send(connect(json!({})) + &info(json!({}))).await;
     wire.flush().await;

@@ -127,7 +127,7 @@ async fn raw_attempt(hub: &Server, fields: Value) -> Client {
 }
 
 /// Like [`raw_attempt`], once the hub has confirmed the connection.
-async fn raw_leaf(hub: &Server, fields: Value) -> Client {
+pub(crate) async fn raw_leaf(hub: &Server, fields: Value) -> Client {
     let mut leaf = raw_attempt(hub, fields).await;
     assert_eq!(leaf.next_info().await["connect_info"], true);
     leaf

@@ -1,0 +1,84 @@
+//! Messages that arrive on a gateway or leafnode connection while their stream changes its leader.
+//!
+//! The scripted route stands for the server of the old and the new leader.
+
+use serde_json::json;
+use testkit::{Client, Server};
+
+use super::peer::Peer;
+use crate::gateway::peer::{Far, dial};
+use crate::leafnode::raw_leaf;
+
+const HOLD: &str = "$G $NRG.MY.hold.orders.*";
+
+async fn start(far: &Far) -> Server {
+    let config = format!(
+        "{}\ncluster {{ name: near, listen: \"127.0.0.1:-1\" }}\nleafnodes {{ listen: \"127.0.0.1:-1\" }}
+        accounts {{ SYS {{}} }}\nsystem_account: SYS\nmappings {{ old: orders.mapped }}",
+        far.block()
+    );
+    testkit::Builder::new(&testkit::Target::myelin()).config(config).start().await
+}
+
+async fn holding_leader(server: &Server) -> Peer {
+    let mut peer = Peer::connected_with(server, json!({"cluster": "near"}), json!({"cluster": "near"})).await;
+    peer.send(&format!("RS+ {HOLD}\r\nRS+ $G other\r\nRS+ SYS other\r\n")).await;
+    peer
+}
+
+async fn send(link: &mut Client, lines: &[&str]) {
+    link.send(String::from_iter(lines.iter().map(|line| format!("{line} 0\r\n\r\n")))).await;
+    link.flush().await;
+}
+
+async fn expect(peer: &mut Peer, account_and_subject: &str) {
+    let line = peer.data().await.line();
+    assert!(line.contains(account_and_subject), "{line}");
+}
+
+#[tokio::test]
+async fn a_gateway_holds_one_account_in_order() {
+    let server = start(&Far::listen().await).await;
+    let (mut peer, mut gateway) = (holding_leader(&server).await, dial(&server).await);
+    send(&mut gateway, &["RMSG $G orders.new", "RMSG $G other", "RMSG SYS other"]).await;
+    expect(&mut peer, "SYS other").await;
+    peer.send(&format!("RS+ $G orders.*\r\nRS- {HOLD}\r\n")).await;
+    expect(&mut peer, "$G orders.new").await;
+    expect(&mut peer, "$G other").await;
+}
+
+#[tokio::test]
+async fn a_hub_holds_the_mapped_message_of_a_leafnode() {
+    let server = start(&Far::listen().await).await;
+    let (mut peer, mut leaf) = (holding_leader(&server).await, raw_leaf(&server, json!({})).await);
+    send(&mut leaf, &["LMSG old", "LMSG other"]).await;
+    peer.send(&format!("RS+ $G orders.*\r\nRS- {HOLD}\r\n")).await;
+    expect(&mut peer, "$G orders.mapped").await;
+    expect(&mut peer, "$G other").await;
+}
+
+#[tokio::test]
+async fn messages_are_delivered_if_the_hold_never_ends_or_their_link_closes() {
+    let server = start(&Far::listen().await).await;
+    let mut peer = holding_leader(&server).await;
+    for stays_open in [false, true] {
+        let mut gateway = dial(&server).await;
+        send(&mut gateway, &["RMSG $G orders.new", "RMSG $G other"]).await;
+        let _open = stays_open.then_some(gateway);
+        expect(&mut peer, "$G other").await;
+    }
+}
+
+/// Its sender has given the stream in that cluster a copy of its own.
+#[tokio::test]
+async fn a_gateways_message_does_not_wait_for_a_stream_in_another_cluster() {
+    let far = Far::listen().await;
+    let server = start(&far).await;
+    let ((mut interest, _), mut gateway) = (far.accept(json!({})).await, dial(&server).await);
+    let mut peer = holding_leader(&server).await;
+    peer.send(&format!("RS+ $G orders.*\r\nRS- {HOLD}\r\n")).await;
+    interest.send(format!("RS+ {HOLD}\r\n")).await;
+    interest.flush().await;
+    send(&mut gateway, &["RMSG $G orders.new", "RMSG SYS other"]).await;
+    expect(&mut peer, "$G orders.new").await;
+}
