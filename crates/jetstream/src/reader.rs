@@ -1,9 +1,10 @@
 //! Queries a store without making the shard wait for the device.
 
 use std::ops::Deref;
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 
-use store::stream::{ColdRead, Error, Filter, Message, StreamStore};
+use store::Timestamp;
+use store::stream::{ColdRead, Count, Error, Filter, Message, StreamStore};
 
 use crate::effect::{Effect, Effects, Priority};
 
@@ -20,17 +21,36 @@ pub struct Reader(Option<Box<Waits>>);
 struct Waits {
     count: u8,
     latest: Option<Arc<ColdRead>>,
+    /// The next query must not even pause.
+    is_urgent: bool,
 }
 
 impl Reader {
     /// For one read whose caller needs the result at once.
     pub(crate) fn blocking() -> Self {
-        Self(Some(Box::new(Waits { count: WAITS_MAX, latest: None })))
+        Self(Some(Box::new(Waits { count: WAITS_MAX, latest: None, is_urgent: true })))
     }
 
     /// Whether the data of the last attempt is still being loaded.
     pub fn is_waiting(&self) -> bool {
         self.0.as_ref().and_then(|waits| waits.latest.as_ref()).is_some_and(|read| !read.is_done())
+    }
+
+    /// Whether the last attempt has had no result.
+    #[inline]
+    pub(crate) fn is_unfinished(&self) -> bool {
+        self.0.is_some()
+    }
+
+    /// The read that it waits for.
+    #[inline]
+    pub(crate) fn awaited(&self) -> Option<Weak<ColdRead>> {
+        self.0.as_ref()?.latest.as_ref().filter(|read| !read.is_done()).map(Arc::downgrade)
+    }
+
+    #[inline]
+    fn is_urgent(&self) -> bool {
+        self.0.as_ref().is_some_and(|waits| waits.is_urgent)
     }
 
     /// Starts to count waits again, because the next attempt continues where the last one stopped.
@@ -58,7 +78,7 @@ impl Reader {
         if let Err(Error::Cold(read)) = &result {
             effects.push(Effect::Read(Arc::downgrade(read), priority));
             let waits = self.0.get_or_insert_default();
-            (waits.count, waits.latest) = (waits.count + 1, Some(Arc::clone(read)));
+            (waits.count, waits.latest) = (waits.count.saturating_add(1), Some(Arc::clone(read)));
         } else {
             self.0 = None;
         }
@@ -75,14 +95,60 @@ impl Reader {
         self.read(store, effects, Priority::Foreground, |store| store.load(sequence))
     }
 
+    /// Finds the start of a search. A blocking reader stays so for that search.
+    pub(crate) fn sequence_at(
+        &mut self,
+        store: &dyn StreamStore,
+        effects: &mut Effects,
+        time: Timestamp,
+    ) -> Result<u64, Error> {
+        if self.is_urgent() {
+            return store.sequence_at(time);
+        }
+        self.read(store, effects, Priority::Foreground, |store| store.sequence_at(time))
+    }
+
+    /// See [`StreamStore::seek`].
     #[inline]
-    pub(crate) fn next(
+    pub(crate) fn seek(
         &mut self,
         store: &dyn StreamStore,
         effects: &mut Effects,
         filter: &Filter,
-        from: u64,
+        from: &mut u64,
     ) -> Result<Option<Message>, Error> {
-        self.read(store, effects, Priority::Foreground, |store| store.next(filter, from))
+        let (before, is_urgent) = (*from, self.is_urgent());
+        let found = self.read(store, effects, Priority::Foreground, |store| {
+            if is_urgent { store.next(filter, *from) } else { store.seek(filter, from) }
+        });
+        if *from > before {
+            self.note_progress();
+        }
+        found
+    }
+
+    /// See [`StreamStore::count_on`].
+    pub(crate) fn count(
+        &mut self,
+        store: &dyn StreamStore,
+        effects: &mut Effects,
+        filter: &Filter,
+        count: &mut Count,
+        last: u64,
+    ) -> Result<(), Error> {
+        let (before, is_urgent) = (count.through, self.is_urgent());
+        let result = self.read(store, effects, Priority::Foreground, |store| {
+            if is_urgent {
+                store
+                    .count(filter, before.saturating_add(1)..=last)
+                    .map(|messages| count.complete(messages, last))
+            } else {
+                store.count_on(filter, count, last)
+            }
+        });
+        if count.through > before {
+            self.note_progress();
+        }
+        result
     }
 }

@@ -1,8 +1,8 @@
 //! The reads that wait for a reader thread. Streams take turns, however many reads each of them has.
 //!
-//! Deliveries, gets, digests and the scrub read from the page cache only, and wait here after a miss. A shard
-//! still reads by itself for removals, expiry, the start of a consumer or batch, a get whose answer a command
-//! is about to change, and wherever the file system lacks `RWF_NOWAIT`.
+//! Deliveries, gets, counts, digests and the scrub read from the page cache only, and wait here after a miss or after a
+//! step of their work. A shard still reads by itself for removals, expiry, the start of a consumer or batch, and a get
+//! whose answer a command is about to change. Removals pause after a few such reads.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Weak;

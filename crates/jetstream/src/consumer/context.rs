@@ -56,6 +56,14 @@ impl Budget {
         self.messages == 0 || self.bytes == 0
     }
 
+    /// Spends the rest if the store's reads have taken their share of the turn.
+    #[inline]
+    pub(crate) fn end_with_step(&mut self, store: &dyn StreamStore) {
+        if store.is_step_spent() {
+            self.messages = 0;
+        }
+    }
+
     pub(crate) fn take(&mut self, size: u64) {
         self.messages = self.messages.saturating_sub(1);
         self.bytes = self.bytes.saturating_sub(size);

@@ -324,7 +324,7 @@ impl Consumer {
                 self.handle_removed(ctx, &removed[at], reason);
             }
         }
-        self.on_leader(Leader::recount);
+        self.on_leader(|leader| leader.handle_removed_up_to(last.sequence));
     }
 
     /// Handles the removal of all messages up to this one.

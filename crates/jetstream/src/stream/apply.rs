@@ -22,6 +22,9 @@ use crate::outside::Outside;
 const OVERFLOW_BYTES_PER_REMOVAL: u64 = 8;
 /// A step applies this many bytes of queued entries for each removal of its allowance.
 const APPLIED_BYTES_PER_REMOVAL: u64 = 512;
+/// With more queued entries, the store's reads end no step until the queue is empty. A stream that always has entries
+/// queued would never get a checkpoint.
+const QUEUED_MAX: usize = 64;
 /// Subjects that the store prefetches at a time.
 const PREFETCH: usize = 32;
 
@@ -31,6 +34,10 @@ pub(super) struct EntryQueue {
     entries: Queue<(u64, Bytes)>,
     /// The applied index once all entries are done.
     covered: u64,
+    /// The queue has exceeded [`QUEUED_MAX`] or its memory since it was last empty.
+    is_behind: bool,
+    /// The entries of one turn share a step of the store, which has begun.
+    pub(super) has_begun_step: bool,
 }
 
 impl Stream {
@@ -57,10 +64,16 @@ impl Stream {
         let last = self.entries.entries.iter().next_back().map_or(self.state.applied, |(index, _)| *index);
         assert!(index > last, "entry {index} after {last}");
         let limits = outside.limits();
-        if self.is_applying() {
+        if !std::mem::replace(&mut self.entries.has_begun_step, true) {
+            self.state.store.begin_step(true);
+        }
+        self.entries.is_behind &= self.is_applying();
+        if self.is_applying() || self.failure().is_none() && self.state.store.is_step_spent() {
             let queue = &mut self.entries.entries;
             queue.push_back((index, entry.clone()), entry.len(), limits.queues());
-            if !limits.may_queue(queue.bytes(), 0) {
+            let is_full = !limits.may_queue(queue.bytes(), 0);
+            self.entries.is_behind |= is_full || queue.len() > QUEUED_MAX;
+            if is_full {
                 let doublings = limits.queue_excess(queue.bytes()).saturating_sub(1);
                 let removals = (entry.len() as u64).div_ceil(OVERFLOW_BYTES_PER_REMOVAL);
                 self.take_step(outside, effects, removals.saturating_mul(1 << doublings.min(63)));
@@ -87,6 +100,7 @@ impl Stream {
 
     fn take_step(&mut self, outside: &mut dyn Outside, effects: &mut Effects, allowance: u64) {
         self.state.begin_step(allowance);
+        self.state.store.begin_step(!self.entries.is_behind);
         let failed_lookups = self.state.store.integrity().failed_lookups;
         if let Err(error) = self.state.resume(&mut Env { outside, effects }) {
             return self.fail(effects, &error);
@@ -106,6 +120,9 @@ impl Stream {
         {
             bytes_left = bytes_left.saturating_sub(entry.len() as u64);
             self.apply_entry(outside, effects, index, &entry);
+            if self.state.store.is_step_spent() {
+                break;
+            }
         }
         self.cover(self.entries.covered);
     }
@@ -194,7 +211,14 @@ impl Stream {
             Ok(Command::Store(message)) => message.subject,
             _ => &[],
         });
+        let mut paused_at = None;
         for (at, command) in commands(entry).enumerate() {
+            // A follower's direct gets must not see a part of an atomic batch.
+            if at > 0 && self.state.store.is_step_spent() && !self.config().allow_atomic {
+                self.state.pause();
+                paused_at = Some(at);
+                break;
+            }
             if at % PREFETCH == 0 {
                 self.state.store.expect(&mut subjects.by_ref().take(PREFETCH));
             }
@@ -205,10 +229,13 @@ impl Stream {
                 return self.fail(effects, &error);
             }
             if self.state.is_paused() {
-                let rest = entry.slice(offset_after(entry, at + 1)..);
-                self.entries.entries.push_front((index, rest), entry.len(), outside.limits().queues());
+                paused_at = Some(at + 1);
                 break;
             }
+        }
+        if let Some(applied) = paused_at {
+            let rest = entry.slice(offset_after(entry, applied)..);
+            self.entries.entries.push_front((index, rest), entry.len(), outside.limits().queues());
         }
         if !self.verify_lookups(effects, failed_lookups) || self.state.is_paused() {
             return;

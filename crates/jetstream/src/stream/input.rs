@@ -91,6 +91,7 @@ impl Stream {
     }
 
     /// Answers a read from the applied state, without waiting for pending commands. Other requests are refused.
+    /// With [`Token::NoReply`], it answers in this call, however long that takes.
     pub fn handle_glance(
         &mut self,
         outside: &mut dyn Outside,
@@ -168,11 +169,12 @@ impl Stream {
 
     fn read(&mut self, outside: &mut dyn Outside, effects: &mut Effects, token: Token, request: Request) {
         let mut ctx = Context::new(&mut self.state, &self.health, outside, effects);
-        match &mut self.leader {
-            Some(leader) => leader.answer_read(&mut ctx, &mut self.gets, token, request),
-            None => read::answer(&mut ctx, &mut self.gets, token, request, None, |ctx| {
-                read::info::stream_info(&ctx.state, ctx.health, ctx.now())
-            }),
+        if let Some(leader) = &mut self.leader {
+            return leader.answer_read(&mut ctx, &mut self.gets, token, request);
+        }
+        let info = |ctx: &Context<'_>| read::info::stream_info(&ctx.state, ctx.health, ctx.now());
+        if let Some(description) = read::answer(&mut ctx, &mut self.gets, token, request, None, info) {
+            description.advance(&mut ctx, None);
         }
     }
 

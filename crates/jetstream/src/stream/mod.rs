@@ -250,18 +250,24 @@ impl Stream {
         if self.state.checkpoints.watch_garbage(&*self.state.store, self.state.facts.now(outside)) {
             effects.push(Effect::Checkpoint);
         }
-        let has_reads = match &mut self.leader {
-            Some(leader) if budget.is_spent() => leader.has_waiting_reads(),
-            Some(leader) => {
-                let mut ctx = Context::new(&mut self.state, &self.health, outside, effects);
-                leader.continue_reads(&mut ctx, &mut self.gets)
-            }
-            None => false,
-        };
+        // Requests, gets, deliveries and the next turn's input each get a step of the store, so none starves another.
+        self.state.store.begin_step(true);
+        let has_reads = self.leader.as_mut().is_some_and(|leader| {
+            let ctx = &mut Context::new(&mut self.state, &self.health, outside, effects);
+            let has_reads = if budget.is_spent() {
+                leader.has_waiting_reads()
+            } else {
+                leader.continue_reads(ctx, &mut self.gets)
+            };
+            leader.continue_descriptions(ctx) || has_reads
+        });
         let has_direct_gets = self.gets.send(&self.state, outside.limits(), effects, budget);
+        self.state.store.begin_step(true);
         let has_deliveries =
             self.as_leader(outside, effects).is_some_and(|(leader, mut ctx)| leader.turn(&mut ctx, budget));
         self.state.store.end_reads();
+        self.state.store.begin_step(true);
+        self.entries.has_begun_step = false;
         has_deliveries || has_direct_gets || has_reads
     }
 

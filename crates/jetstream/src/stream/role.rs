@@ -112,9 +112,11 @@ impl Stream {
         Ok(())
     }
 
-    /// Whether any proposal is not applied yet, or any input waits for one.
+    /// Whether any proposal is not applied yet, or any input waits for one or for a count.
     pub fn has_in_flight(&self) -> bool {
-        self.leader.as_ref().is_some_and(|leader| leader.has_pending(&self.state))
+        self.leader
+            .as_ref()
+            .is_some_and(|leader| leader.has_pending(&self.state) || leader.descriptions.has_single())
     }
 
     /// Whether a request would have to wait for pending commands.

@@ -153,8 +153,15 @@ impl Bench {
         loop {
             self.measure(Stream::continue_apply);
             let mut budget = Budget { messages: 100, bytes: 1 << 20 };
-            let more = self.stream.turn(&mut self.world, &mut self.effects, &mut budget);
-            done.extend(self.effects.queue.drain(..));
+            let mut more = self.stream.turn(&mut self.world, &mut self.effects, &mut budget);
+            for effect in self.effects.queue.drain(..) {
+                if let Effect::Read(read, _) = &effect {
+                    read.upgrade().iter().for_each(|read| read.run());
+                    more = true;
+                } else {
+                    done.push(effect);
+                }
+            }
             if !self.effects.proposal.is_empty() {
                 self.held.push(self.effects.proposal.split().freeze());
             }

@@ -280,7 +280,10 @@ fn two_damaged_replicas_repair_each_other() {
     one.corrupt("<3>");
     one.corrupt("<5>");
     other.corrupt("<4>");
-    assert!(one.stream.scrub(&mut Default::default(), &mut Default::default(), &mut { usize::MAX }));
+    let mut cursor = Default::default();
+    while !one.stream.scrub(&mut Default::default(), &mut cursor, &mut { usize::MAX }) {
+        cursor.stop_waiting();
+    }
     assert_eq!(one.stream.damaged(), Some(3..=5));
     one.stream.repair(other.stream.read_repair(3..=5, 1000).unwrap()).unwrap();
     assert_eq!(other.stream.damaged(), Some(4..=4));

@@ -15,7 +15,7 @@ mod memory;
 mod plan;
 mod snapshot;
 mod subjects;
-mod work;
+pub mod work;
 
 #[cfg(test)]
 mod cost_tests;
@@ -169,6 +169,30 @@ pub struct Matches {
     pub next: Option<u64>,
 }
 
+/// The progress of [`StreamStore::count_on`].
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct Count {
+    /// The matches so far.
+    pub messages: u64,
+    /// The last sequence that they cover.
+    pub through: u64,
+    /// The counters of the subjects have failed to give the rest.
+    needs_blocks: bool,
+}
+
+impl Count {
+    /// A count of the messages after this sequence.
+    #[must_use]
+    pub fn after(through: u64) -> Self {
+        Self { through, ..Self::default() }
+    }
+
+    /// Adds all remaining matches up to `last`.
+    pub fn complete(&mut self, messages: u64, last: u64) {
+        *self = Self { messages: self.messages + messages, ..Self::after(last.max(self.through)) };
+    }
+}
+
 /// The result of [`StreamStore::drop_blocks`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Dropped {
@@ -251,7 +275,7 @@ pub enum Error {
     /// A replicated store cannot read a message. It is not lost, so readers must not skip it.
     #[error("{0}")]
     AwaitsRepair(Damage),
-    /// A cached read would have to wait for the device. It can be repeated after [`ColdRead::run`].
+    /// A cached read would have to wait for the device, or a query has done one step of its work. It can be repeated after [`ColdRead::run`].
     #[error("the data is not cached")]
     Cold(Arc<ColdRead>),
     /// The snapshot can no longer be read.
@@ -352,6 +376,27 @@ pub trait StreamStore: ReplicaStore + fmt::Debug + Send {
 
     /// The first message at or after `from` that the filter lets through.
     fn next(&self, filter: &Filter, from: u64) -> Result<Option<Message>, Error>;
+
+    /// Like `next`, but it pauses with [`Error::Cold`] after each step of work. It moves `from` past the messages that do
+    /// not match, so the next call continues there.
+    fn seek(&self, filter: &Filter, from: &mut u64) -> Result<Option<Message>, Error> {
+        self.next(filter, *from)
+    }
+
+    /// Continues a count up to `last`. It pauses like `seek`.
+    fn count_on(&self, filter: &Filter, count: &mut Count, last: u64) -> Result<(), Error> {
+        self.count(filter, count.through.saturating_add(1)..=last)
+            .map(|messages| count.complete(messages, last))
+    }
+
+    /// Begins a step of the caller's work. A step that is not limited is never spent, like the time before the first one.
+    fn begin_step(&self, _is_limited: bool) {}
+
+    /// Whether the reads of this step have taken a few milliseconds, so that the caller should let other streams run.
+    /// That depends on the caches, so no replicated state may depend on it.
+    fn is_step_spent(&self) -> bool {
+        false
+    }
 
     /// While this is false, a query that can fail does so with [`Error::Cold`] instead of waiting for the device. No
     /// message may be added or removed meanwhile.

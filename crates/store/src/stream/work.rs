@@ -1,30 +1,42 @@
-//! Counters with which tests pin the cost of a query. Other builds count nothing.
+//! Counters with which tests pin the cost of an operation. Builds without debug assertions count nothing.
+
+use std::cell::Cell;
 
 /// A unit of work.
 #[derive(Debug, Clone, Copy)]
-pub(super) enum Work {
+pub enum Work {
     /// A subject was compared with a filter, or its counters were read for one.
     Subject,
     /// The index of a block was read from disk.
     BlockIndex,
+    /// An entry of an index was decoded, or a consumer was called.
+    Entry,
 }
 
-#[cfg(not(test))]
-#[inline]
-pub(super) fn count(_: Work) {}
-
-#[cfg(test)]
 thread_local! {
-    static COUNTS: std::cell::RefCell<[usize; 2]> = const { std::cell::RefCell::new([0; 2]) };
+    static COUNTS: [Cell<usize>; 3] = const { [const { Cell::new(0) }; 3] };
 }
 
-#[cfg(test)]
-pub(super) fn count(work: Work) {
-    COUNTS.with_borrow_mut(|counts| counts[work as usize] += 1);
+/// Counts one unit on this thread.
+#[inline]
+pub fn count(work: Work) {
+    add(work, 1);
 }
 
-/// Returns this thread's counts since the last call, in the order of [`Work`].
+#[inline]
+pub(super) fn add(work: Work, units: usize) {
+    if cfg!(any(test, debug_assertions)) {
+        COUNTS.with(|counts| counts[work as usize].update(|count| count + units));
+    }
+}
+
+/// All units that this thread has counted.
+pub fn total() -> u64 {
+    COUNTS.with(|counts| counts.iter().map(|count| count.get() as u64).sum())
+}
+
+/// Returns this thread's subjects and block indexes since the last call.
 #[cfg(test)]
 pub(super) fn take() -> [usize; 2] {
-    COUNTS.take()
+    COUNTS.with(|[subjects, indexes, _]| [subjects.take(), indexes.take()])
 }

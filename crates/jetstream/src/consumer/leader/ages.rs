@@ -13,6 +13,8 @@ use crate::reader::Reader;
 pub(super) struct OldestMessage {
     /// The start of the search, the number of messages that the stream had removed, and the time found.
     known: Option<(u64, u64, Timestamp)>,
+    /// The start of the last search, and how far it has got.
+    searched: (u64, u64),
     reader: Reader,
 }
 
@@ -27,9 +29,12 @@ impl OldestMessage {
             }
             // However often the message is cold, a report must not block.
             self.reader.note_progress();
-            let found = self
-                .reader
-                .read(ctx.store, ctx.effects, Priority::Background, |store| store.next(filter, from));
+            if self.searched.0 != from {
+                self.searched = (from, from);
+            }
+            let found = self.reader.read(ctx.store, ctx.effects, Priority::Background, |store| {
+                store.seek(filter, &mut self.searched.1)
+            });
             self.known = found.ok()?.map(|message| (from, removed, message.timestamp));
         }
         Some(self.known.map_or(Nanos::ZERO, |(.., time)| ctx.now().saturating_since(time).into()))

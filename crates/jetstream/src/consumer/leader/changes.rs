@@ -83,14 +83,22 @@ impl Leader {
     }
 
     /// Invalidates the count of the backlog.
-    pub(in crate::consumer) fn recount(&mut self) {
+    fn recount(&mut self) {
         self.cursor.recount(self.working.state());
+    }
+
+    /// Messages up to this one were removed without a notice for each.
+    pub(in crate::consumer) fn handle_removed_up_to(&mut self, last: u64) {
+        if last > self.cursor.searched() {
+            self.recount();
+        }
     }
 
     pub(in crate::consumer) fn handle_purged(&mut self, ctx: &Context<'_>, up_to: u64) {
         self.working.purge(ctx, up_to);
-        self.cursor.pass(up_to);
-        self.recount();
+        if self.cursor.pass(up_to) {
+            self.recount();
+        }
     }
 
     /// Moves the search and the reported positions past a purge of `pattern`. `first_left` is the first message that
@@ -111,8 +119,9 @@ impl Leader {
         };
         // After a proposed filter, the operation would follow the update that voids it.
         self.working.skip_to(ctx, purged, floor, !self.is_refiltering);
-        self.cursor.pass(purged);
-        self.recount();
+        if self.cursor.pass(purged) {
+            self.recount();
+        }
     }
 
     /// Reports a new consumer with a start time as just before the first message of its filter, as nats-server does

@@ -11,7 +11,7 @@ use crate::reader::Reader;
 pub(super) struct Cursor {
     /// Where the search begins.
     next: u64,
-    backlog: Backlog,
+    pub(super) backlog: Backlog,
 }
 
 impl Cursor {
@@ -38,10 +38,6 @@ impl Cursor {
         moves
     }
 
-    pub(super) fn num_pending(&mut self, ctx: &mut Context<'_>, filter: &Filter, state: &State) -> u64 {
-        self.backlog.num_pending(ctx, filter, state)
-    }
-
     pub(super) fn peek(
         &mut self,
         ctx: &mut Context<'_>,
@@ -57,7 +53,7 @@ impl Cursor {
             }
             self.next = self.next.max(initial.up_to.saturating_add(1));
         }
-        let message = reader.next(ctx.store, ctx.effects, filter, self.next)?;
+        let message = reader.seek(ctx.store, ctx.effects, filter, &mut self.next)?;
         self.next = match &message {
             Some(message) => message.sequence,
             None => self.next.max(ctx.store.state().last_sequence.saturating_add(1)),

@@ -71,11 +71,21 @@ impl Round<'_> {
             self.stop(ctx, Idle::Later);
             return false;
         }
+        if self.cursor.backlog.reader.is_unfinished() {
+            // Deliveries begin a turn after the count has ended, so the answer to the consumer's creation goes first.
+            let (filter, state) = (&self.committed.definition().settings.filter, self.working.state());
+            let is_counted = self.cursor.backlog.poll_pending(ctx, filter, state).is_some();
+            self.working.is_ready = is_counted;
+            return is_counted;
+        }
         let turn = self.receivers.begin_turn();
         prepare(ctx, self.working, self.pace, budget);
         while !budget.is_spent() {
             match self.step(ctx, turn) {
-                Ok(size) => budget.take(size),
+                Ok(size) => {
+                    budget.take(size);
+                    budget.end_with_step(ctx.store);
+                }
                 Err(idle) => {
                     self.stop(ctx, idle);
                     return false;
@@ -119,7 +129,7 @@ impl Round<'_> {
         }
         let (definition, state, now) = (self.committed.definition(), self.working.state(), self.now);
         let settings = &definition.settings;
-        let pending = self.cursor.num_pending(ctx, &settings.filter, state)
+        let pending = self.cursor.backlog.poll_pending(ctx, &settings.filter, state).ok_or(Idle::Later)?
             + self.cursor.proposed(self.proposed(ctx), &settings.filter).count() as u64;
         if let Some(time) = self.pace.wait(message.timestamp, message.sequence, now) {
             return Err(self.pace.delay(time));

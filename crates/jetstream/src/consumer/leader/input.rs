@@ -70,8 +70,9 @@ impl Leader {
             let (now, definition) = (ctx.now(), working.definition());
             receivers.touch(&definition.config, now);
             let deliverable = |ctx: &mut Context<'_>| {
-                cursor.num_pending(ctx, &definition.settings.filter, working.state())
-                    + working.redeliveries().len() as u64
+                // While the count goes on, the request is queued. It ends if the search then finds nothing.
+                let pending = cursor.backlog.poll_pending(ctx, &definition.settings.filter, working.state());
+                pending.map_or(u64::MAX, |pending| pending + working.redeliveries().len() as u64)
             };
             if receivers.admission(definition).accept(ctx, message, &request, now, deliverable) {
                 working.is_ready = true;

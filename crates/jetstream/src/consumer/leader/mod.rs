@@ -30,12 +30,14 @@ mod redelivery_queue;
 pub(super) mod wire;
 mod working;
 
+use std::sync::Weak;
+
 use api::duration::Nanos;
 use api::jetstream::consumer::ConsumerInfo;
 use api::jetstream::health::ConsumerHealth;
 use bytes::BytesMut;
 use store::Timestamp;
-use store::stream::Filter;
+use store::stream::{ColdRead, Filter};
 
 use self::ack_subjects::AckSubjects;
 use self::ages::OldestMessage;
@@ -141,9 +143,20 @@ impl Leader {
         self.working.is_ready
     }
 
-    /// Whether deliveries wait for the disk.
-    pub(crate) fn is_reading(&self) -> bool {
-        self.reader.is_waiting()
+    /// The read that deliveries wait for.
+    pub(crate) fn awaited_read(&self) -> Option<Weak<ColdRead>> {
+        self.cursor.backlog.reader.awaited().or_else(|| self.reader.awaited())
+    }
+
+    /// The reader of the backlog's count.
+    pub(crate) fn counter(&self) -> &Reader {
+        &self.cursor.backlog.reader
+    }
+
+    /// Takes a step of that count. Returns true if it has to wait.
+    pub(crate) fn count_backlog(&mut self, ctx: &mut Context<'_>) -> bool {
+        let (filter, state) = (&self.working.definition().settings.filter, self.working.state());
+        self.cursor.backlog.poll_pending(ctx, filter, state).is_none()
     }
 
     /// Whether the consumer has been unused for its inactive threshold.
@@ -227,7 +240,7 @@ impl Leader {
 
     /// Adds what only the leader knows to consumer info.
     pub(super) fn describe(&mut self, ctx: &mut Context<'_>, settings: &Settings, info: &mut ConsumerInfo) {
-        info.num_pending = self.cursor.num_pending(ctx, &settings.filter, self.working.state());
+        info.num_pending = self.cursor.backlog.num_pending(ctx, &settings.filter, self.working.state());
         if let (Some(shown), Some(queue)) = (&mut info.dead_letters, &self.dead_letters) {
             queue.error().clone_into(&mut shown.last_error);
         }

@@ -1,61 +1,79 @@
 //! Counts the messages that a consumer has yet to deliver. The leader can rebuild the count at any time.
 
-use store::stream::{Error, Filter, StreamStore};
+use store::stream::{Count, Error, Filter, StreamStore};
 
 use super::progress::State;
 use crate::consumer::context::Context;
-use crate::effect::Effect;
+use crate::effect::{Effect, Effects};
+use crate::reader::Reader;
 
-/// The exact number of undelivered messages. Those up to `through` are counted, and later ones on demand.
+/// The exact number of undelivered messages. They are counted on demand, in steps.
 #[derive(Debug, Default)]
 pub(crate) struct Backlog {
-    count: u64,
-    through: u64,
+    count: Count,
+    pub(crate) reader: Reader,
 }
 
 impl Backlog {
     /// A backlog that begins at `next`, or after the initial values, and has not been counted.
     pub(crate) fn new(next: u64, state: &State) -> Self {
         let initial = state.initial.as_ref().map_or(0, |initial| initial.up_to);
-        Self { count: 0, through: next.saturating_sub(1).max(initial) }
+        Self { count: Count::after(next.saturating_sub(1).max(initial)), reader: Reader::default() }
     }
 
-    /// Counts the messages that were stored since the last call, and returns the total.
-    fn get(&mut self, store: &dyn StreamStore, filter: &Filter) -> Result<u64, Error> {
+    /// Counts on, and returns the total. `None` means that the reader waits, and the call has to be repeated after that.
+    #[inline]
+    fn poll(&mut self, store: &dyn StreamStore, effects: &mut Effects, filter: &Filter) -> Option<u64> {
         let last = store.state().last_sequence;
-        if last > self.through {
-            self.count += store.count(filter, self.through + 1..=last)?;
-            self.through = last;
+        if last <= self.count.through && !self.reader.is_unfinished() {
+            return Some(self.count.messages);
         }
-        Ok(self.count)
+        if self.reader.is_waiting() {
+            return None;
+        }
+        match self.reader.count(store, effects, filter, &mut self.count, last) {
+            Ok(()) => Some(self.count.messages),
+            Err(Error::Cold(_)) => None,
+            Err(error) => {
+                effects.push(Effect::Damaged(error.damage()));
+                Some(0)
+            }
+        }
     }
 
-    /// The consumer's `num_pending`: the backlog, the initial values and the parked messages.
-    pub(crate) fn num_pending(&mut self, ctx: &mut Context<'_>, filter: &Filter, state: &State) -> u64 {
+    /// The consumer's `num_pending`: the backlog, the initial values and the parked messages. See [`Self::poll`].
+    #[inline]
+    pub(crate) fn poll_pending(
+        &mut self,
+        ctx: &mut Context<'_>,
+        filter: &Filter,
+        state: &State,
+    ) -> Option<u64> {
         let State { initial, parked, delivered, .. } = state;
         let initial = initial.as_ref().map_or(0, |initial| initial.sequences.count_after(delivered.stream));
-        let count = self.get(ctx.store, filter).unwrap_or_else(|error| {
-            ctx.effects.push(Effect::Damaged(error.damage()));
-            0
-        });
-        (initial + parked.len()) as u64 + count
+        Some((initial + parked.len()) as u64 + self.poll(ctx.store, ctx.effects, filter)?)
+    }
+
+    /// The same, with all remaining steps at once.
+    pub(crate) fn num_pending(&mut self, ctx: &mut Context<'_>, filter: &Filter, state: &State) -> u64 {
+        self.reader = Reader::blocking();
+        self.poll_pending(ctx, filter, state).unwrap_or(0)
     }
 
     /// The message with this sequence was delivered or parked.
     pub(crate) fn taken(&mut self, sequence: u64) {
-        if sequence <= self.through {
-            self.count = self.count.saturating_sub(1);
+        if sequence <= self.count.through {
+            self.removed(sequence);
         } else {
             // All earlier messages were taken or do not match.
-            self.through = sequence;
-            self.count = 0;
+            self.count = Count::after(sequence);
         }
     }
 
     /// A matching message was removed before its delivery.
     pub(crate) fn removed(&mut self, sequence: u64) {
-        if sequence <= self.through {
-            self.count = self.count.saturating_sub(1);
+        if sequence <= self.count.through {
+            self.count.messages = self.count.messages.saturating_sub(1);
         }
     }
 }
@@ -81,17 +99,17 @@ mod tests {
             append(&mut store, sequence, subject);
         }
         let mut backlog = Backlog::default();
-        assert_eq!(backlog.get(&store, &filter).unwrap(), 2);
+        assert_eq!(backlog.poll(&store, &mut Effects::default(), &filter).unwrap(), 2);
         backlog.taken(1);
         append(&mut store, 4, b"a");
         // Not counted yet, so its removal needs no correction.
         store.remove(4, false).unwrap();
         backlog.removed(4);
-        assert_eq!(backlog.get(&store, &filter).unwrap(), 1);
+        assert_eq!(backlog.poll(&store, &mut Effects::default(), &filter).unwrap(), 1);
         store.remove(3, false).unwrap();
         backlog.removed(3);
         append(&mut store, 5, b"a");
         backlog.taken(5);
-        assert_eq!(backlog.get(&store, &filter).unwrap(), 0);
+        assert_eq!(backlog.poll(&store, &mut Effects::default(), &filter).unwrap(), 0);
     }
 }

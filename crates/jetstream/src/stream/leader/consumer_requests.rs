@@ -22,7 +22,7 @@ use crate::limits::{self, Limits};
 use crate::outside::Outside;
 use crate::request::{Response, Token};
 use crate::stream::context::Context;
-use crate::stream::read::{consumer_info, find_consumer};
+use crate::stream::read::find_consumer;
 use crate::stream::state::Consumers;
 
 /// Length of a generated name.
@@ -33,7 +33,7 @@ const MQTT_CONSUMERS_FACTOR: i64 = 100;
 /// The immediate answer to a request; `None` if it is answered when its command is applied.
 pub(super) type Handled = Result<Option<Response>, ApiError>;
 
-/// `CONSUMER.CREATE`, which also updates.
+/// `CONSUMER.CREATE`, which also updates. Returns the id of a consumer that needs no command.
 pub(super) fn create(
     ctx: &mut Context<'_>,
     proposer: &mut Proposer,
@@ -41,7 +41,7 @@ pub(super) fn create(
     mut config: ConsumerConfig,
     action: ConsumerAction,
     pedantic: bool,
-) -> Handled {
+) -> Result<Option<u64>, ApiError> {
     if !upgrade_sourcing(&mut config, ctx.state.config()) {
         // A source uses the same name for all its attempts.
         config.name = format!("{}-{}", config.name, unused_name(ctx));
@@ -71,11 +71,11 @@ fn update(
     proposer: &mut Proposer,
     token: Token,
     mut config: ConsumerConfig,
-) -> Handled {
+) -> Result<Option<u64>, ApiError> {
     config.name = config.effective_name().to_owned();
     let id = find_consumer(&ctx.state, &config.name)?;
     if ctx.state.consumers.get(id).is_some_and(|existing| **existing.config() == config) {
-        return consumer_info(ctx, id).map(|info| Some(Response::Consumer(info)));
+        return Ok(Some(id));
     }
     // A source that asks again counts deliveries from one, and has lost the messages that it has not acknowledged.
     if config.sourcing

@@ -55,7 +55,7 @@ use validate::View;
 
 use super::context::Context;
 use super::health::Health;
-use super::read::info;
+use super::read::{Descriptions, info};
 use super::state::{Outcome, ReplicatedState};
 use crate::command::Command;
 use crate::consumer::{Budget, Handover, HandoverWriter};
@@ -71,6 +71,7 @@ pub(super) struct Leader {
     /// A publish that depends on a pending removal, and the requests behind it.
     waiting: Queue<Input>,
     reads: ReadQueue,
+    pub(super) descriptions: Descriptions,
     atomic_batches: AtomicBatches,
     fast_batches: FastBatches,
     expirer: Expirer,
@@ -102,6 +103,7 @@ impl Leader {
             proposer: Proposer::new(&ctx.state),
             waiting: Queue::default(),
             reads: ReadQueue::default(),
+            descriptions: Descriptions::default(),
             atomic_batches: AtomicBatches::default(),
             fast_batches: FastBatches::default(),
             expirer: Expirer::default(),
@@ -322,6 +324,7 @@ impl Leader {
         to_publishes: &ApiError,
     ) {
         self.import_parts.clear();
+        self.descriptions.refuse(effects, to_requests);
         let reads = std::iter::from_fn(|| self.reads.waiting.pop_front()).map(|(token, _)| token);
         for token in reads.chain(self.proposer.pending.take_requests()) {
             effects.push(Effect::Reply(token, Err(to_requests.clone())));

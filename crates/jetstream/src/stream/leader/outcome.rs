@@ -16,9 +16,9 @@ use super::pub_ack::Ack;
 use crate::clock::api_time;
 use crate::command::{Command, Store};
 use crate::effect::{Effect, Send};
-use crate::request::Response;
+use crate::request::{Response, Token};
 use crate::stream::context::Context;
-use crate::stream::read;
+use crate::stream::read::Description;
 use crate::stream::read::direct::{PendingGets, with_position};
 use crate::stream::state::{Outcome, ReplicatedState};
 
@@ -132,8 +132,7 @@ impl Leader {
                 self.answer_update(ctx, token)
             }
             PendingCommand::Removal(Some(token)) | PendingCommand::ConsumerChange(Some(token)) => {
-                let response = self.response(ctx, outcome);
-                ctx.reply(token, response);
+                self.respond(ctx, token, outcome);
             }
             PendingCommand::ConsumerPause(token, until) => {
                 let now = api_time(ctx.now());
@@ -145,19 +144,24 @@ impl Leader {
         }
     }
 
-    fn response(&self, ctx: &mut Context<'_>, outcome: Outcome) -> Result<Response, ApiError> {
-        match outcome {
-            Outcome::NotFound { sequence } => Err(not_found(&ctx.state, sequence)),
+    fn respond(&mut self, ctx: &mut Context<'_>, token: Token, outcome: Outcome) {
+        let (response, consumer) = match outcome {
+            Outcome::NotFound { sequence } => return ctx.reply(token, Err(not_found(&ctx.state, sequence))),
             Outcome::Purged { messages_before } => {
-                Ok(Response::Purged(messages_before - ctx.state.store.state().messages))
+                (Response::Purged(messages_before - ctx.state.store.state().messages), None)
             }
-            Outcome::Imported => Ok(self.stream_response(ctx)),
-            Outcome::ConsumerConfigured { id } => read::consumer_info(ctx, id).map(Response::Consumer),
+            Outcome::Imported => (self.stream_response(ctx), None),
+            Outcome::ConsumerConfigured { id } => (Response::Consumer(Box::default()), Some(id)),
             Outcome::ConsumerReset { id, sequence } => {
-                read::consumer_info(ctx, id).map(|info| Response::Reset { info, sequence })
+                (Response::Reset { info: Box::default(), sequence }, Some(id))
             }
-            _ => Ok(Response::Done),
-        }
+            _ => (Response::Done, None),
+        };
+        self.descriptions.begin(
+            ctx,
+            &self.proposer.tallies.changed,
+            Description::new(token, response, consumer),
+        );
     }
 
     pub(super) fn stream_response(&self, ctx: &Context<'_>) -> Response {

@@ -120,7 +120,11 @@ impl Leader {
                 proposed.map(|is_proposed| (!is_proposed).then(|| self.stream_response(ctx)))
             }
             Request::CreateConsumer { config, action, pedantic } => {
-                consumers::create(ctx, proposer, token, *config, action, pedantic)
+                consumers::create(ctx, proposer, token, *config, action, pedantic).map(|unchanged| {
+                    let description = read::Description::of_consumer(token, unchanged?);
+                    self.descriptions.schedule(ctx, &proposer.tallies.changed, description);
+                    None
+                })
             }
             Request::DeleteConsumer { consumer } => consumers::delete(ctx, proposer, token, &consumer),
             Request::PauseConsumer { consumer, until } => {
@@ -175,7 +179,12 @@ impl Leader {
         !self.reads.is_empty()
     }
 
-    /// Answers a read at once.
+    /// Continues the answers that describe consumers. Returns true if another turn can do more.
+    pub(crate) fn continue_descriptions(&mut self, ctx: &mut Context<'_>) -> bool {
+        self.descriptions.advance(ctx, &self.proposer.tallies.changed)
+    }
+
+    /// Answers a read without waiting for other input.
     pub(crate) fn answer_read(
         &mut self,
         ctx: &mut Context<'_>,
@@ -185,7 +194,10 @@ impl Leader {
     ) {
         let start = ctx.env.effects.queue.len();
         let info = |ctx: &Context<'_>| self.stream_info(&ctx.state, ctx.health, ctx.now());
-        read::answer(ctx, gets, token, request, Some(&self.proposer.tallies.changed), info);
+        let unlogged = &self.proposer.tallies.changed;
+        if let Some(description) = read::answer(ctx, gets, token, request, Some(unlogged), info) {
+            self.descriptions.schedule(ctx, unlogged, description);
+        }
         self.reads.count_answer(ctx.env.effects.queue.range(start..).map(Effect::size).sum());
     }
 

@@ -13,7 +13,7 @@ use budget::Queue;
 use bytes::Bytes;
 use codec::header::Builder;
 use store::Timestamp;
-use store::stream::{Error as StoreError, Filter, Message, StreamStore};
+use store::stream::{Count, Error as StoreError, Filter, Message, StreamStore};
 
 use super::get;
 use super::parked::{COMPARED_MAX, Found, Get, ParkedGets, READS_MAX, Requester};
@@ -50,7 +50,7 @@ pub(crate) const OFFLINE: &str = "503 Stream Offline";
 #[derive(Debug, Default)]
 pub(crate) struct PendingGets {
     batches: Queue<Batch>,
-    /// A batch was waiting for the disk at the end of the last turn.
+    /// The disk was holding up a batch at the end of the last turn.
     has_cold_batch: bool,
     parked: ParkedGets,
 }
@@ -69,6 +69,8 @@ struct Batch {
     bytes: u64,
     /// Matching messages after the last one sent.
     pending: u64,
+    /// Present until `pending` is known.
+    count: Option<Count>,
     /// Sequence of the last message sent.
     last: u64,
     omits_headers: bool,
@@ -126,7 +128,7 @@ impl PendingGets {
         } else if request.batch == 0 {
             return self.start_one(state, limits, effects, Get { from: Requester::Direct(reply), request });
         } else {
-            Batch::range(&*state.store, &reply, &request)
+            Batch::range(&*state.store, effects, &reply, &request)
         };
         match batch {
             Ok(batch)
@@ -226,36 +228,54 @@ impl PendingGets {
         effects: &mut Effects,
         budget: &mut Budget,
     ) -> bool {
+        if self.parked.is_empty() && self.batches.is_empty() {
+            self.has_cold_batch = false;
+            return false;
+        }
+        state.store.begin_step(true);
         // Single gets have a budget of their own, so that a batch begins in the turn of its request.
         let mut own = *budget;
         while !own.is_spent()
             && let Some((get, found)) = self.parked.poll(&*state.store, effects)
         {
             own.take(send_one(state, effects, get, found));
+            own.end_with_step(&*state.store);
         }
+        state.store.begin_step(true);
         // The batches that wait for the disk stay in front, which limits their number.
         let mut waiting = Vec::new();
         while !budget.is_spent()
             && waiting.len() < READS_MAX
+            && !state.store.is_step_spent()
             && let Some(batch) = self.batches.pop_front()
         {
             match batch.advance(state, effects, budget, false) {
-                Some(batch) if budget.is_spent() => self.push(batch, limits),
+                Some(batch)
+                    if budget.is_spent() || state.store.is_step_spent() && !batch.reader.is_waiting() =>
+                {
+                    self.push(batch, limits)
+                }
                 rest => waiting.extend(rest),
             }
         }
-        self.has_cold_batch = !waiting.is_empty();
+        self.has_cold_batch = !waiting.is_empty() || !self.batches.is_empty() && state.store.is_step_spent();
         for batch in waiting.into_iter().rev() {
             let size = batch.size;
             self.batches.push_front(batch, size, limits.queues());
         }
-        budget.is_spent() && !self.batches.is_empty() || own.is_spent() && !self.parked.is_empty()
+        (budget.is_spent() || state.store.is_step_spent()) && !self.batches.is_empty()
+            || own.is_spent() && !self.parked.is_empty()
     }
 }
 
 impl Batch {
     /// A batch of consecutive matching messages.
-    fn range(store: &dyn StreamStore, reply: &Bytes, request: &MsgGet) -> Result<Self, Refusal> {
+    fn range(
+        store: &dyn StreamStore,
+        effects: &mut Effects,
+        reply: &Bytes,
+        request: &MsgGet,
+    ) -> Result<Self, Refusal> {
         let next = match request.start_time {
             Some(time) => store.sequence_at(timestamp(time))?,
             None => request.seq,
@@ -265,12 +285,7 @@ impl Batch {
             subject => get::filter(subject).ok_or(Refusal::Status(NOT_FOUND))?,
         };
         let up_to = store.state().last_sequence;
-        let pending = if next > up_to { 0 } else { store.count(&filter, next..=up_to)? };
-        // A negative batch size gets the end marker instead.
-        if pending == 0 && request.batch > 0 {
-            return Err(Refusal::Status(NOT_FOUND));
-        }
-        Ok(Self {
+        let mut batch = Self {
             reply: reply.clone(),
             filter,
             selection: Selection::Range { next },
@@ -278,11 +293,25 @@ impl Batch {
             up_to,
             messages: u64::try_from(request.batch).unwrap_or(0),
             bytes: bytes_max(request),
-            pending,
+            pending: 0,
+            count: Some(Count::after(next.saturating_sub(1))),
             last: 0,
             omits_headers: request.no_hdr,
             size: size_of::<Self>() + reply.len() + request.next_by_subj.len(),
-        })
+        };
+        match batch.count(store, effects) {
+            Ok(()) | Err(Refusal::Store(StoreError::Cold(_))) => Ok(batch),
+            Err(refusal) => Err(refusal),
+        }
+    }
+
+    /// Continues the count of the matching messages.
+    fn count(&mut self, store: &dyn StreamStore, effects: &mut Effects) -> Result<(), Refusal> {
+        let Some(count) = &mut self.count else { return Ok(()) };
+        self.reader.count(store, effects, &self.filter, count, self.up_to)?;
+        (self.pending, self.count) = (count.messages, None);
+        // A negative batch size gets the end marker instead.
+        if self.pending == 0 && self.messages > 0 { Err(Refusal::Status(NOT_FOUND)) } else { Ok(()) }
     }
 
     /// A batch with the last message of each matching subject.
@@ -320,6 +349,7 @@ impl Batch {
                 + sequences.len() * size_of::<u64>()
                 + request.multi_last.iter().map(|subject| size_of::<String>() + subject.len()).sum::<usize>(),
             pending: sequences.len() as u64,
+            count: None,
             filter,
             selection: Selection::List(sequences),
             reader: Reader::default(),
@@ -354,17 +384,21 @@ impl Batch {
             if blocks {
                 self.reader = Reader::blocking();
             }
-            match self.next(&*state.store, effects) {
+            let store = &*state.store;
+            match self.count(store, effects).and_then(|()| Ok(self.next(store, effects)?)) {
                 Ok(Some(message)) => self.send(effects, state.facts.name(), message, budget),
-                Err(StoreError::Cold(_)) => {}
+                Err(Refusal::Store(StoreError::Cold(_))) => {}
                 Ok(None) => {
                     self.send_end(effects);
                     return None;
                 }
-                Err(error) => {
-                    Refusal::Store(error).send(effects, self.reply);
+                Err(refusal) => {
+                    refusal.send(effects, self.reply);
                     return None;
                 }
+            }
+            if !blocks && store.is_step_spent() {
+                break;
             }
         }
         Some(self)
@@ -382,7 +416,7 @@ impl Batch {
             Selection::Range { next } => {
                 let found = self
                     .reader
-                    .next(store, effects, &self.filter, *next)?
+                    .seek(store, effects, &self.filter, next)?
                     .filter(|message| message.sequence <= self.up_to);
                 *next = found.as_ref().map_or(u64::MAX, |message| message.sequence + 1);
                 Ok(found)
@@ -457,8 +491,8 @@ fn bytes_max(request: &MsgGet) -> u64 {
     }
 }
 
-fn send_now(state: &ReplicatedState, effects: &mut Effects, get: Get) -> u64 {
-    let found = get::find(&*state.store, &mut Reader::blocking(), effects, &get.request);
+fn send_now(state: &ReplicatedState, effects: &mut Effects, mut get: Get) -> u64 {
+    let found = get::find(&*state.store, &mut Reader::blocking(), effects, &mut get.request);
     send_one(state, effects, get, found)
 }
 

@@ -32,23 +32,29 @@ pub(super) fn answer(
     }
 }
 
-/// Finds the message that a valid request selects.
+/// Finds the message that a valid request selects. A search that pauses saves its position in the request.
 pub(super) fn find(
     store: &dyn StreamStore,
     reader: &mut Reader,
     effects: &mut Effects,
-    request: &MsgGet,
+    request: &mut MsgGet,
 ) -> Result<Option<Message>, store::stream::Error> {
+    if request.last_by_subj.is_empty() && !request.next_by_subj.is_empty() {
+        let Some(filter) = filter(&request.next_by_subj) else { return Ok(None) };
+        if let Some(time) = request.start_time {
+            request.seq = reader.sequence_at(store, effects, timestamp(time))?;
+            request.start_time = None;
+        }
+        return reader.seek(store, effects, &filter, &mut request.seq);
+    }
     reader.read(store, effects, Priority::Foreground, |store| {
         if !request.last_by_subj.is_empty() {
             let Some(filter) = filter(&request.last_by_subj) else { return Ok(None) };
             return store.last(&filter, u64::MAX)?.map_or(Ok(None), |sequence| store.load(sequence));
         }
-        let from = request.start_time.map_or(Ok(request.seq), |time| store.sequence_at(timestamp(time)))?;
-        match request.next_by_subj.as_str() {
-            "" if request.start_time.is_none() => store.load(from),
-            "" => store.next(&Filter::All, from),
-            subject => filter(subject).map_or(Ok(None), |filter| store.next(&filter, from)),
+        match request.start_time {
+            Some(time) => store.next(&Filter::All, store.sequence_at(timestamp(time))?),
+            None => store.load(request.seq),
         }
     })
 }

@@ -1,6 +1,7 @@
 //! Answers the requests that change nothing. Any replica can serve them from its applied state.
 
 mod consumers;
+mod description;
 pub(super) mod direct;
 mod get;
 mod health;
@@ -10,12 +11,13 @@ mod parked;
 use api::error::jetstream::ErrorCode;
 use api::jetstream::stream::StreamInfo;
 
-pub(super) use consumers::{consumer_info, find_consumer};
+pub(super) use consumers::find_consumer;
+pub(super) use description::{Description, Descriptions};
 use direct::PendingGets;
 
 use super::context::Context;
 use super::state::{Notes, ReplicatedState};
-use crate::request::{Request, Response, Token, check_get};
+use crate::request::{HealthDetail, Request, Response, Token, check_get};
 use crate::source::receipt::{Origin, Receipt};
 
 /// Whether [`answer`] serves this request.
@@ -32,7 +34,7 @@ pub(super) fn is_read(request: &Request) -> bool {
     )
 }
 
-/// Answers a read. `stream_info` supplies the stream's info, of which only a leader knows all. A leader also passes its
+/// Begins a read, and returns the answer that the caller has to complete, if any. `stream_info` supplies the stream's info, of which only a leader knows all. A leader also passes its
 /// `unlogged` notes.
 pub(super) fn answer(
     ctx: &mut Context<'_>,
@@ -41,43 +43,50 @@ pub(super) fn answer(
     request: Request,
     unlogged: Option<&Notes>,
     stream_info: impl FnOnce(&Context<'_>) -> StreamInfo,
-) {
+) -> Option<Description> {
     let (request, detail) = match request {
         Request::WithHealth(request, detail) => (*request, Some(detail)),
         request => (request, None),
     };
-    let mut answer = match request {
+    let answer = match request {
         Request::DirectGet { reply, request } => {
-            return gets.start(&ctx.state, ctx.env.outside.limits(), ctx.env.effects, reply, request);
+            gets.start(&ctx.state, ctx.env.outside.limits(), ctx.env.effects, reply, request);
+            return None;
         }
         Request::StreamInfo(details) => {
-            Ok(info::with_details(stream_info(ctx), &*ctx.state.store, &details, ctx.limits()))
+            let health = detail.map(|_| Box::new(health::of_stream(ctx, unlogged)));
+            let info = StreamInfo { health, ..stream_info(ctx) };
+            let has_consumers = detail == Some(HealthDetail::Consumers) && unlogged.is_some();
+            let consumers = if has_consumers { health::checked_consumers(ctx) } else { Vec::new() };
+            Ok(Description::new(
+                token,
+                info::with_details(info, &*ctx.state.store, &details, ctx.limits()),
+                consumers,
+            ))
         }
-        Request::Lineage { emptied, headers } => Ok(lineage(&ctx.state, emptied, &headers)),
+        Request::Lineage { emptied, headers } => {
+            Ok(Description::new(token, lineage(&ctx.state, emptied, &headers), []))
+        }
         Request::GetMessage(request) => match check_get(&request) {
             Ok(()) => {
-                return gets.start_request(
-                    &ctx.state,
-                    ctx.env.outside.limits(),
-                    ctx.env.effects,
-                    token,
-                    request,
-                );
+                gets.start_request(&ctx.state, ctx.env.outside.limits(), ctx.env.effects, token, request);
+                return None;
             }
             Err(error) => Err(error),
         },
         Request::ConsumerInfo { consumer } => {
-            find_consumer(&ctx.state, &consumer).and_then(|id| consumer_info(ctx, id)).map(Response::Consumer)
+            find_consumer(&ctx.state, &consumer).map(|id| Description::of_consumer(token, id))
         }
         Request::ListConsumers { offset, limit, infos, hidden } => {
-            Ok(consumers::list(ctx, offset..offset.saturating_add(limit), infos, hidden))
+            let (page, ids) =
+                consumers::list(&ctx.state, offset..offset.saturating_add(limit), infos, hidden);
+            Ok(Description::new(token, page, ids))
         }
         _ => Err(ErrorCode::BAD_REQUEST.into()),
     };
-    if let (Ok(response), Some(detail)) = (&mut answer, detail) {
-        health::add(ctx, unlogged, response, detail);
-    }
-    ctx.reply(token, answer);
+    let mut description = answer.map_err(|error| ctx.reply(token, Err(error))).ok()?;
+    description.has_health = detail.is_some();
+    Some(description)
 }
 
 fn lineage(state: &ReplicatedState, emptied: i64, headers: &[u8]) -> Response {

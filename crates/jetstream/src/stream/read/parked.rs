@@ -80,10 +80,10 @@ impl ParkedGets {
         store: &dyn StreamStore,
         limits: &Limits,
         effects: &mut Effects,
-        get: Get,
+        mut get: Get,
     ) -> Option<(Get, Found)> {
         let (mut reader, size) = (Reader::default(), get.size());
-        match self.is_empty().then(|| find(store, &mut reader, effects, &get.request)) {
+        match self.is_empty().then(|| find(store, &mut reader, effects, &mut get.request)) {
             None => self.waiting.push_back(get, size, limits.queues()),
             Some(Err(Error::Cold(_))) => self.reading.push_back((get, reader)),
             Some(found) => return Some((get, found)),
@@ -93,17 +93,17 @@ impl ParkedGets {
 
     /// Takes the oldest get if its data is there. Otherwise it starts to read for the next ones.
     pub(super) fn poll(&mut self, store: &dyn StreamStore, effects: &mut Effects) -> Option<(Get, Found)> {
-        let (get, mut reader) = self.pop()?;
-        match (!reader.is_waiting()).then(|| find(store, &mut reader, effects, &get.request)) {
+        let (mut get, mut reader) = self.pop()?;
+        match (!reader.is_waiting()).then(|| find(store, &mut reader, effects, &mut get.request)) {
             None | Some(Err(Error::Cold(_))) => self.reading.push_front((get, reader)),
             Some(found) => return Some((get, found)),
         }
         while self.reading.len() < READS_MAX
-            && let Some(get) = self.waiting.pop_front()
+            && let Some(mut get) = self.waiting.pop_front()
         {
             let mut reader = Reader::default();
             // It reads again in its turn.
-            let _ = find(store, &mut reader, effects, &get.request);
+            let _ = find(store, &mut reader, effects, &mut get.request);
             self.reading.push_back((get, reader));
         }
         None

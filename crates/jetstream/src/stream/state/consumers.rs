@@ -4,7 +4,7 @@
 //! `unindexed`.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 
 use api::jetstream::advisory::Action;
 use api::jetstream::consumer::DeliverPolicy;
@@ -12,7 +12,8 @@ use api::jetstream::stream::Retention;
 use bytes::BytesMut;
 use hashbrown::HashMap;
 use store::Timestamp;
-use store::stream::{Filter, Removed};
+use store::stream::work::{self, Work};
+use store::stream::{ColdRead, Filter, Removed};
 use subject::{Sublist, Visitor};
 
 use super::retention::QueueRemoval;
@@ -41,6 +42,8 @@ struct Slot {
     deleting: bool,
     /// It is in the last checkpoint.
     saved: bool,
+    /// It is in `reading`.
+    is_reading: bool,
 }
 
 /// All consumers of a stream.
@@ -72,7 +75,7 @@ pub(crate) struct Consumers {
     /// Consumers that may have messages to deliver.
     ready: BTreeSet<u64>,
     /// Consumers that wait for the disk, in the order of their reads.
-    reading: VecDeque<u64>,
+    reading: VecDeque<(u64, Weak<ColdRead>)>,
     /// The first to deliver in the next turn.
     cursor: u64,
     /// Consumers that may have a command to propose.
@@ -140,7 +143,10 @@ impl Consumers {
             self.refiltered.insert(id);
             self.refiltered_up_to = self.refiltered_up_to.max(consumer.delivered().stream);
         }
-        self.insert_slot(id, Slot { consumer, timeout: None, deleting: false, saved: true });
+        self.insert_slot(
+            id,
+            Slot { consumer, timeout: None, deleting: false, is_reading: false, saved: true },
+        );
     }
 
     /// Charges the consumers that were inserted since the last call. They update their charges themselves.
@@ -170,7 +176,10 @@ impl Consumers {
             consumer.mark_announced();
         }
         ctx.effects.push(Effect::ConsumerAdded(consumer.name().into(), id, Arc::clone(consumer.config())));
-        self.insert_slot(id, Slot { consumer, timeout: None, deleting: false, saved: false });
+        self.insert_slot(
+            id,
+            Slot { consumer, timeout: None, deleting: false, is_reading: false, saved: false },
+        );
         if self.is_leading {
             self.call(ctx, id, |consumer, ctx| {
                 consumer.lead(ctx);
@@ -248,6 +257,7 @@ impl Consumers {
         id: u64,
         f: impl FnOnce(&mut Consumer, &mut Context<'_>) -> R,
     ) -> Option<R> {
+        work::count(Work::Entry);
         let is_queue = self.is_leading && ctx.facts.config.retention == Retention::WorkQueue;
         if is_queue && ctx.outside.cluster_version().allows(Feature::LastAckRemoval) {
             self.removal = QueueRemoval::LastAck;
@@ -596,9 +606,13 @@ impl Consumers {
 
     /// Lets consumers deliver what they can within the budget. True if there is more to deliver.
     pub(crate) fn deliver(&mut self, ctx: &mut Context<'_>, budget: &mut Budget) -> bool {
-        let is_reading = |slot: &Slot| slot.consumer.leader().is_some_and(Leader::is_reading);
-        while let Some(id) = self.reading.pop_front_if(|id| !self.slots.get(id).is_some_and(is_reading)) {
-            self.ready.extend(self.slots.contains_key(&id).then_some(id));
+        while let Some((id, _)) =
+            self.reading.pop_front_if(|(_, read)| read.upgrade().is_none_or(|own| own.is_done()))
+        {
+            if let Some(slot) = self.slots.get_mut(&id) {
+                slot.is_reading = false;
+                self.ready.insert(id);
+            }
         }
         // Continue where the last turn ran out of budget, so that no consumer starves.
         let mut turn: Vec<u64> = self.ready.range(self.cursor..).copied().collect();
@@ -609,11 +623,17 @@ impl Consumers {
                 break;
             }
             let Some(slot) = self.slots.get_mut(&id) else { continue };
-            let was_reading = is_reading(slot);
+            // A read that an earlier turn has begun may end during the call.
+            let awaited = |slot: &Slot| slot.consumer.leader().and_then(Leader::awaited_read);
+            let earlier = awaited(slot);
             if !slot.consumer.deliver(ctx, budget) {
                 self.ready.remove(&id);
             }
-            self.reading.extend((!was_reading && is_reading(slot)).then_some(id));
+            if let Some(read) = awaited(slot).or(earlier).filter(|_| !slot.is_reading) {
+                slot.is_reading = true;
+                self.reading.push_back((id, read));
+            }
+            budget.end_with_step(ctx.store);
             self.cursor = id + 1;
             self.touched.insert(id);
             self.arm(id);

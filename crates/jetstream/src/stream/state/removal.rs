@@ -60,7 +60,11 @@ impl ReplicatedState {
         sequence: u64,
         erase: bool,
     ) -> Result<Option<Removed>, StoreError> {
-        Ok(self.store.remove(sequence, erase)?.inspect(|removed| {
+        let removed = self.store.remove(sequence, erase)?;
+        if self.store.is_step_spent() {
+            self.steps.spend(u64::MAX);
+        }
+        Ok(removed.inspect(|removed| {
             self.schedules.remove(&removed.subject, sequence);
             self.dead_letters.forget(sequence, &removed.subject);
         }))

@@ -1,6 +1,6 @@
 //! Splits commands whose work grows with the stream into steps, so that other streams are served in between.
 //!
-//! A step has an allowance, counted in removed messages. A command that exceeds it is *paused*, and its remaining
+//! A step has an allowance, counted in removed messages, which also ends with a step of the store. A command that exceeds it is *paused*, and its remaining
 //! tasks run in later steps. The log does not record steps and each replica continues at its own pace, so the
 //! result must not depend on where the pauses fall.
 //!
@@ -86,6 +86,11 @@ impl ReplicatedState {
     /// Starts a step that may remove this many messages.
     pub(crate) fn begin_step(&mut self, allowance: u64) {
         self.steps.allowance = allowance;
+    }
+
+    /// Ends the step between two commands.
+    pub(crate) fn pause(&mut self) {
+        self.steps.push(|_, _| Ok(Progress::Done));
     }
 
     /// Continues the paused command as far as the allowance reaches.

@@ -170,10 +170,20 @@ impl Block {
         self.meta.last - self.meta.base + 1 == u64::from(self.meta.slots)
     }
 
-    /// All deleted slots as ascending ranges of sequences. A dense block needs no layout.
+    /// The sequence of a slot. Here and below, a dense block needs no layout.
+    pub(super) fn sequence(&self, layout: Option<&Layout>, slot: u32) -> u64 {
+        layout.map_or_else(|| self.meta.base + u64::from(slot), |own| own.sequence(slot))
+    }
+
+    /// The number of slots before a sequence.
+    pub(super) fn slot_from(&self, layout: Option<&Layout>, sequence: u64) -> u32 {
+        let dense = || sequence.saturating_sub(self.meta.base).min(self.meta.slots.into()) as u32;
+        layout.map_or_else(dense, |own| own.slot_from(sequence))
+    }
+
+    /// All deleted slots as ascending ranges of sequences.
     pub(super) fn all_dead(&self, layout: Option<&Layout>) -> Vec<RangeInclusive<u64>> {
-        let sequence =
-            |slot| layout.map_or_else(|| self.meta.base + u64::from(slot), |own| own.sequence(slot));
+        let sequence = |slot| self.sequence(layout, slot);
         self.dead.runs().map(|run| sequence(run.start)..=sequence(run.end - 1)).collect()
     }
 }

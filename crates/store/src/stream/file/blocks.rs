@@ -18,6 +18,7 @@ use super::chunk::{ChunkCodec, HEADER, pad};
 use super::cold::ColdRead;
 use super::index::{Detail, Index};
 use super::layout::{ChunkRef, Layout};
+use super::meter::Meter;
 use super::reader::parse_index;
 use super::record;
 use super::run_reads::is_lookup_cheaper;
@@ -25,7 +26,7 @@ use super::runs::lookup::Windows;
 use super::runs::run::Member;
 use super::scan::{self, Lost, Scanned};
 use super::select::Selections;
-use super::shared::{Shared, block_name, read};
+use super::shared::{Shared, block_name};
 use super::write::ActiveBlock;
 use super::write_ahead::WriteAhead;
 use crate::disk::{self, File, Open};
@@ -59,6 +60,7 @@ pub(super) struct Blocks {
     pub ahead: WriteAhead,
     cursor: RefCell<ReadCursor>,
     pub may_wait: Cell<bool>,
+    pub meter: Meter,
     damage: RefCell<Vec<Damage>>,
     pub selections: RefCell<Selections>,
     pub windows: RefCell<Windows>,
@@ -146,6 +148,7 @@ impl Blocks {
             unreadable: RefCell::default(),
             is_incomplete: Cell::new(false),
             failed_lookups: Cell::new(0),
+            meter: Meter::new(shared.options.block_bytes),
             shared,
             list: VecDeque::new(),
             active: None,
@@ -175,12 +178,17 @@ impl Blocks {
         (at, length): (u64, usize),
         load_min: u32,
     ) -> Result<Vec<u8>, Error> {
-        if self.may_wait.get() {
-            return Ok(read(&**file, at, length)?);
-        }
         let (mut bytes, end) = (vec![0; length], at + (length as u64).max(load_min.into()));
-        let cold = || Error::Cold(ColdRead::new(&self.shared.disk, path(), file, at..end));
-        let count = file.read_cached(&mut bytes, at)?.ok_or_else(cold)?;
+        self.meter.add_read(length);
+        let count = if let Some(count) = file.read_cached(&mut bytes, at)? {
+            count
+        } else {
+            self.meter.add_device_read();
+            if !self.may_wait.get() {
+                return Err(Error::Cold(ColdRead::new(&self.shared.disk, path(), file, at..end)));
+            }
+            file.read_at(&mut bytes, at)?
+        };
         bytes.truncate(count);
         Ok(bytes)
     }
@@ -229,6 +237,11 @@ impl Blocks {
         self.index_with(at, Detail::Layout).map(LayoutRef)
     }
 
+    /// The layout of a block, unless its sequences follow from its slots.
+    pub(super) fn layout_if_sparse(&self, at: usize) -> Result<Option<LayoutRef<'_>>, Error> {
+        (!self.list[at].is_dense()).then(|| self.layout(at)).transpose()
+    }
+
     /// Whether [`Self::index`] would read no file.
     pub(super) fn has_index(&self, block: &Block) -> bool {
         !matches!(block.index_location, IndexLocation::File)
@@ -267,6 +280,7 @@ impl Blocks {
         }
         let index = Arc::new(self.load_index(block, detail)?);
         block.lookups.take();
+        self.meter.add_entries(block.meta.slots as usize);
         self.shared.cache().put(self.shared.key(number, Part::Index), Cached::Index(index.clone()));
         self.cursor.borrow_mut().index = Some((number, index.clone()));
         Ok(index)

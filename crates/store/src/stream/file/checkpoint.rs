@@ -241,8 +241,7 @@ impl FileStore {
             let mut ranges = self.blocks.list[at].take_newly_dead();
             let block = &self.blocks.list[at];
             if all && !block.dead.is_clear() {
-                let layout = (!block.is_dense()).then(|| self.blocks.layout(at)).transpose()?;
-                ranges = block.all_dead(layout.as_deref());
+                ranges = block.all_dead(self.blocks.layout_if_sparse(at)?.as_deref());
             }
             let number = block.meta.number;
             if !ranges.is_empty() {

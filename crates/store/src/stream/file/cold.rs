@@ -10,15 +10,22 @@ use crate::disk::{Disk, File, Open};
 /// A commit that arrives during a long read waits behind at most one piece of it.
 const PIECE_BYTES: usize = 256 << 10;
 
-/// A part of a file that is not in the page cache.
+/// What a query waits for.
 #[derive(Debug)]
 pub struct ColdRead {
+    /// `None` for a query that only lets other work go first.
+    part: Option<FilePart>,
+    is_done: AtomicBool,
+}
+
+/// A part of a file that is not in the page cache.
+#[derive(Debug)]
+struct FilePart {
     disk: Arc<dyn Disk>,
     path: PathBuf,
     /// The kernel reads ahead for each handle, so the reader's is used while it is open.
     file: Weak<dyn File>,
     range: Range<u64>,
-    is_done: AtomicBool,
 }
 
 impl ColdRead {
@@ -28,20 +35,21 @@ impl ColdRead {
         file: &Arc<dyn File>,
         range: Range<u64>,
     ) -> Arc<Self> {
-        Arc::new(Self {
-            disk: Arc::clone(disk),
-            path,
-            file: Arc::downgrade(file),
-            range,
-            is_done: false.into(),
-        })
+        let part = FilePart { disk: Arc::clone(disk), path, file: Arc::downgrade(file), range };
+        Arc::new(Self { part: Some(part), is_done: false.into() })
+    }
+
+    pub(super) fn empty() -> Arc<Self> {
+        Arc::new(Self { part: None, is_done: false.into() })
     }
 
     /// Loads the bytes, on any thread. The reader meets any error again, and reports it.
     pub fn run(&self) {
-        if let Ok(file) = self.file.upgrade().map_or_else(|| self.disk.open(&self.path, Open::Read), Ok) {
-            let _ = self.range.clone().step_by(PIECE_BYTES).try_for_each(|at| {
-                file.read_at(&mut vec![0; PIECE_BYTES.min((self.range.end - at) as usize)], at).map(drop)
+        if let Some(FilePart { disk, path, file, range }) = &self.part
+            && let Ok(file) = file.upgrade().map_or_else(|| disk.open(path, Open::Read), Ok)
+        {
+            let _ = range.clone().step_by(PIECE_BYTES).try_for_each(|at| {
+                file.read_at(&mut vec![0; PIECE_BYTES.min((range.end - at) as usize)], at).map(drop)
             });
         }
         self.is_done.store(true, SeqCst);

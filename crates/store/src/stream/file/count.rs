@@ -7,9 +7,10 @@
 use std::ops::RangeInclusive;
 
 use super::FileStore;
+use super::meter::PauseAt;
 use super::selector::{Selector, length};
 use crate::stream::subjects::stale::{bound, is_stale};
-use crate::stream::{Error, Filter};
+use crate::stream::{Count, Error, Filter};
 
 /// The subject index may always be asked about this many subjects.
 const BUDGET_MIN: usize = 16;
@@ -29,29 +30,63 @@ struct Totals {
 }
 
 impl FileStore {
-    pub(super) fn count_in(&self, filter: &Filter, range: RangeInclusive<u64>) -> Result<u64, Error> {
-        let range = *range.start()..=self.last_sequence.min(*range.end());
-        if range.is_empty() {
-            return Ok(0);
+    pub(super) fn count_up_to(
+        &self,
+        filter: &Filter,
+        count: &mut Count,
+        last: u64,
+        pause: PauseAt,
+    ) -> Result<(), Error> {
+        let range = count.through.saturating_add(1)..=self.last_sequence.min(last);
+        if !count.needs_blocks
+            && let Some(messages) = self.count_from_totals(filter, &range, pause)?
+        {
+            count.complete(messages, last);
+            return Ok(());
         }
-        let budget = length(&range).max(BUDGET_MIN);
-        if filter.lookup_cost() > budget {
-            return self.count_blocks(filter, range);
+        count.needs_blocks = true;
+        self.count_blocks(filter, count, *range.end(), pause).map(|()| count.complete(0, last))
+    }
+
+    /// Counts without the blocks inside the range, if that is cheaper.
+    fn count_from_totals(
+        &self,
+        filter: &Filter,
+        range: &RangeInclusive<u64>,
+        pause: PauseAt,
+    ) -> Result<Option<u64>, Error> {
+        let budget = length(range).max(BUDGET_MIN);
+        if range.is_empty() || filter.lookup_cost() > budget {
+            return Ok(range.is_empty().then_some(0));
         }
+        let inside = self.blocks.positions(range).len();
+        let (outside, (first, last)) = (self.blocks.list.len() - inside, range.clone().into_inner());
         if self.subjects.matches_all(filter) {
-            return self.count_shorter_side(&Filter::All, range, self.messages);
+            return Ok(Some(if inside <= outside.max(1) {
+                self.count_all(range)?
+            } else {
+                self.messages - self.count_all(&(0..=first - 1))? - self.count_all(&(last + 1..=u64::MAX))?
+            }));
         }
-        match self.totals(filter, &range, budget) {
-            Some(Totals { inside, is_uncertain: false, .. }) => Ok(inside),
-            Some(Totals { all, .. }) => self.count_shorter_side(filter, range, all),
-            None => self.count_blocks(filter, range),
+        match self.totals(filter, range, budget) {
+            Some(Totals { inside, is_uncertain: false, .. }) => Ok(Some(inside)),
+            // The total may change during a pause.
+            Some(Totals { all, .. })
+                if inside > outside.max(1) && (outside == 0 || pause == PauseAt::NEVER) =>
+            {
+                let (mut below, mut above) = (Count::after(0), Count::after(last));
+                self.count_blocks(filter, &mut below, first - 1, PauseAt::NEVER)?;
+                self.count_blocks(filter, &mut above, u64::MAX, PauseAt::NEVER)?;
+                Ok(Some(all - below.messages - above.messages))
+            }
+            _ => Ok(None),
         }
     }
 
     /// Sums the counters of the matching subjects, unless that exceeds the budget.
     fn totals(&self, filter: &Filter, range: &RangeInclusive<u64>, budget: usize) -> Option<Totals> {
         let mut totals = Totals::default();
-        self.subjects.for_each_id_within(filter, budget, &mut |_, state| {
+        let cost = self.subjects.for_each_id_within(filter, budget, &mut |_, state| {
             let (first, last) = (bound(state.first), bound(state.last));
             totals.all += state.messages;
             if range.contains(&first) && range.contains(&last) {
@@ -62,38 +97,46 @@ impl FileStore {
                 totals.is_uncertain |= first <= *range.end() && *range.start() <= last;
             }
             true
-        })?;
-        Some(totals)
+        });
+        self.blocks.meter.add_entries(cost.unwrap_or(budget));
+        cost.map(|_| totals)
     }
 
-    /// Counts inside the range, or subtracts the rest from `total` if the rest has fewer blocks.
-    fn count_shorter_side(
-        &self,
-        filter: &Filter,
-        range: RangeInclusive<u64>,
-        total: u64,
-    ) -> Result<u64, Error> {
-        if self.blocks.positions(&range).len() <= (self.blocks.list.len() / 2).max(1) {
-            return self.count_blocks(filter, range);
-        }
-        let below = range.start().checked_sub(1).map_or(Ok(0), |end| self.count_blocks(filter, 0..=end))?;
-        let above = self.count_blocks(filter, range.end() + 1..=u64::MAX)?;
-        Ok(total - below - above)
-    }
-
-    fn count_blocks(&self, filter: &Filter, range: RangeInclusive<u64>) -> Result<u64, Error> {
-        let subjects_max = RUN_SUBJECTS_MAX.min(self.blocks.positions(&range).len() * RUN_SUBJECTS_PER_BLOCK);
-        let (mut count, mut selector) =
-            (0, Selector::new(self, filter, range.clone(), usize::MAX, subjects_max));
-        for at in self.blocks.overlapping(&range) {
+    fn count_all(&self, range: &RangeInclusive<u64>) -> Result<u64, Error> {
+        let mut count = 0;
+        for at in self.blocks.overlapping(range) {
             let block = &self.blocks.list[at];
-            if *filter == Filter::All && range.contains(&block.meta.base) && range.contains(&block.meta.last)
-            {
-                count += u64::from(block.live);
+            count += u64::from(if range.contains(&block.meta.base) && range.contains(&block.meta.last) {
+                block.live
             } else {
-                count += selector.count(at)?;
-            }
+                let layout = self.blocks.layout_if_sparse(at)?;
+                let slot = |sequence| block.slot_from(layout.as_deref(), sequence);
+                block.count(slot(*range.start())..slot(range.end().saturating_add(1)))
+            });
         }
         Ok(count)
+    }
+
+    fn count_blocks(
+        &self,
+        filter: &Filter,
+        count: &mut Count,
+        last: u64,
+        pause: PauseAt,
+    ) -> Result<(), Error> {
+        let range = count.through.saturating_add(1)..=last;
+        let subjects_max = RUN_SUBJECTS_MAX.min(self.blocks.positions(&range).len() * RUN_SUBJECTS_PER_BLOCK);
+        let mut selector = Selector::new(self, filter, range.clone(), usize::MAX, subjects_max);
+        for (done, at) in self.blocks.overlapping(&range).enumerate() {
+            if self.blocks.list[at].meta.last <= count.through {
+                continue;
+            }
+            if done > 0 && selector.known_count(at).is_none() {
+                self.blocks.meter.check(pause)?;
+            }
+            let (messages, through) = selector.count(at)?;
+            (count.messages, count.through) = (count.messages + messages, through.min(last));
+        }
+        Ok(())
     }
 }

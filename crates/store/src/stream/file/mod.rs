@@ -37,6 +37,7 @@ mod job;
 mod journal;
 mod key;
 mod layout;
+mod meter;
 mod missing;
 mod names;
 mod options;
@@ -84,12 +85,13 @@ pub use shared::CHECKPOINT;
 
 use blocks::Blocks;
 use checkpoint::Checkpoints;
+use meter::PauseAt;
 use runs::prefix::Prefix;
 
 use super::plan::Planner;
 use super::subjects::SubjectIndex;
 use super::{
-    Append, CheckpointDone, CheckpointJob, Damage, Dropped, Error, Expiry, Filter, Matches, Message,
+    Append, CheckpointDone, CheckpointJob, Count, Damage, Dropped, Error, Expiry, Filter, Matches, Message,
     Overhead, Recovered, Removed, State, StreamStore, SubjectState,
 };
 use crate::Timestamp;
@@ -285,7 +287,23 @@ impl StreamStore for FileStore {
     }
 
     fn next(&self, filter: &Filter, from: u64) -> Result<Option<Message>, Error> {
-        self.next_message(filter, from)
+        self.next_message(filter, &mut { from }, PauseAt::NEVER)
+    }
+
+    fn seek(&self, filter: &Filter, from: &mut u64) -> Result<Option<Message>, Error> {
+        self.next_message(filter, from, self.blocks.meter.after_step())
+    }
+
+    fn count_on(&self, filter: &Filter, count: &mut Count, last: u64) -> Result<(), Error> {
+        self.count_up_to(filter, count, last, self.blocks.meter.after_step())
+    }
+
+    fn begin_step(&self, is_limited: bool) {
+        self.blocks.meter.begin_step(is_limited);
+    }
+
+    fn is_step_spent(&self) -> bool {
+        self.blocks.meter.is_step_spent()
     }
 
     fn set_may_wait(&self, may_wait: bool) {
@@ -311,7 +329,8 @@ impl StreamStore for FileStore {
     }
 
     fn count(&self, filter: &Filter, range: RangeInclusive<u64>) -> Result<u64, Error> {
-        self.count_in(filter, range)
+        let mut count = Count::after(range.start().saturating_sub(1));
+        self.count_up_to(filter, &mut count, *range.end(), PauseAt::NEVER).map(|()| count.messages)
     }
 
     fn search(&self, filter: &Filter, range: RangeInclusive<u64>, max: usize) -> Result<Matches, Error> {

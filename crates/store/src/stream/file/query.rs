@@ -3,9 +3,11 @@
 use std::ops::RangeInclusive;
 
 use super::FileStore;
+use super::blocks::Blocks;
+use super::meter::PauseAt;
 use super::runs::lookup::{Lookup, Wanted};
-use super::select::{Selection, Walk};
-use super::selector::{Found, Selected, Selector};
+use super::select::{End, Selection, Walk};
+use super::selector::Selector;
 use crate::Timestamp;
 use crate::stream::subjects::stale::{bound, is_stale};
 use crate::stream::{Error, Filter, Message, StreamStore, SubjectId, SubjectState};
@@ -14,19 +16,36 @@ use crate::stream::{Error, Filter, Message, StreamStore, SubjectId, SubjectState
 const WALK_STEPS: usize = 128;
 /// The most subjects that the search for one message looks up in the runs.
 const RUN_SUBJECTS_MAX: usize = 512;
+/// The index of a block is read for the last messages of more subjects than this. Fewer are looked up in the runs.
+const SEPARATE_LOOKUPS_MAX: usize = 1024;
 
-#[derive(Debug, Clone, Copy)]
-enum End {
-    First,
-    Last,
+/// A search for one literal subject, which needs no plan.
+struct SubjectSearch<'a> {
+    blocks: &'a Blocks,
+    literal: &'a [u8],
+    range: RangeInclusive<u64>,
+    lookup: Lookup<'a>,
 }
 
-impl End {
-    fn take<T>(self, mut items: impl DoubleEndedIterator<Item = T>) -> Option<T> {
-        match self {
-            Self::First => items.next(),
-            Self::Last => items.next_back(),
+impl<'a> SubjectSearch<'a> {
+    fn new(store: &'a FileStore, literal: &'a [u8], range: RangeInclusive<u64>) -> Self {
+        let lookup = Lookup::new(&store.blocks, &store.subjects, Wanted::Literal(literal));
+        Self { blocks: &store.blocks, literal, range, lookup }
+    }
+
+    /// See [`Selector::known_count`].
+    fn known_count(&self, at: usize) -> Option<u64> {
+        let block = &self.blocks.list[at];
+        self.lookup.known_hits(block)?.count(block, &self.range)
+    }
+
+    fn find(&mut self, at: usize, end: End) -> Result<Option<u64>, Error> {
+        let block = &self.blocks.list[at];
+        if let Some(points) = self.lookup.hits(block)?.and_then(|hits| hits.points(block, &self.range)) {
+            return Ok(end.take(points).map(|(sequence, _)| sequence));
         }
+        let index = self.blocks.index(at)?;
+        Ok(Selection::of_subject(&index, self.literal).find(block, &index, index.slots_of(&self.range), end))
     }
 }
 
@@ -42,18 +61,23 @@ fn literal(filter: &Filter) -> Option<&[u8]> {
 }
 
 impl FileStore {
-    pub(super) fn next_message(&self, filter: &Filter, from: u64) -> Result<Option<Message>, Error> {
-        let mut from = from;
+    pub(super) fn next_message(
+        &self,
+        filter: &Filter,
+        from: &mut u64,
+        pause: PauseAt,
+    ) -> Result<Option<Message>, Error> {
         if *filter == Filter::All {
-            return self.next_of_all(from);
+            return self.next_of_all(*from);
         }
-        while let Some(sequence) = self.next_sequence(filter, from)? {
+        while let Some(sequence) = self.next_sequence(filter, from, pause)? {
+            *from = sequence;
             if let Some(message) = self.load(sequence)? {
                 return Ok(Some(message));
             }
             // The message is damaged, and the load has reported that.
             let Some(after) = sequence.checked_add(1) else { break };
-            from = after;
+            *from = after;
         }
         Ok(None)
     }
@@ -77,33 +101,39 @@ impl FileStore {
         Ok(None)
     }
 
-    fn next_sequence(&self, filter: &Filter, from: u64) -> Result<Option<u64>, Error> {
-        let mut to = u64::MAX;
-        if let Some(literal) = literal(filter) {
+    fn next_sequence(&self, filter: &Filter, from: &mut u64, pause: PauseAt) -> Result<Option<u64>, Error> {
+        let (blocks, literal, mut to) = (&self.blocks, literal(filter), u64::MAX);
+        if let Some(literal) = literal {
             let Some(state) = self.subjects.get(literal) else { return Ok(None) };
-            if !is_stale(state.first) && from <= state.first {
+            if !is_stale(state.first) && *from <= state.first {
                 return Ok(Some(state.first));
             }
             to = bound(state.last);
-            if from > to {
+            if *from > to {
                 return Ok(None);
             }
         }
-        let from = match self.blocks.walk_up(filter, from, WALK_STEPS.max(filter.lookup_cost()))? {
+        let range = match blocks.walk_up(filter, *from, WALK_STEPS.max(filter.lookup_cost()))? {
             Walk::Found(sequence) => return Ok(Some(sequence)),
             Walk::End => return Ok(None),
-            Walk::Exhausted(sequence) => sequence + 1,
+            Walk::Exhausted(sequence) => sequence + 1..=to,
         };
-        if let Some(literal) = literal(filter) {
-            return self.find_subject(literal, &(from..=to), End::First);
-        }
-        let mut selector = Selector::new(self, filter, from..=to, usize::MAX, RUN_SUBJECTS_MAX);
-        for at in self.blocks.overlapping(&(from..=to)) {
-            let found = match selector.select(at)? {
-                Found::Known(points) => points.first().map(|(sequence, _)| *sequence),
-                Found::Selected(Selected { index, selection, slots, .. }) => {
-                    selection.first(&self.blocks.list[at], &index, slots).map(|slot| index.sequence(slot))
+        let mut subject = literal.map(|literal| SubjectSearch::new(self, literal, range.clone()));
+        let mut selector = Selector::new(self, filter, range.clone(), usize::MAX, RUN_SUBJECTS_MAX);
+        for (done, at) in blocks.overlapping(&range).enumerate() {
+            if done > 0 {
+                *from = blocks.list[at].meta.base;
+                if subject
+                    .as_ref()
+                    .map_or_else(|| selector.known_count(at), |own| own.known_count(at))
+                    .is_none()
+                {
+                    blocks.meter.check(pause)?;
                 }
+            }
+            let found = match &mut subject {
+                Some(subject) => subject.find(at, End::First)?,
+                None => selector.find(at, End::First)?,
             };
             if found.is_some() {
                 return Ok(found);
@@ -134,14 +164,8 @@ impl FileStore {
         }
         let mut selector = Selector::new(self, filter, range.clone(), usize::MAX, RUN_SUBJECTS_MAX);
         for at in self.blocks.overlapping(&range).rev() {
-            let found = match selector.select(at)? {
-                Found::Known(points) => points.last().map(|(sequence, _)| *sequence),
-                Found::Selected(Selected { index, selection, slots, .. }) => {
-                    selection.last(&self.blocks.list[at], &index, slots).map(|slot| index.sequence(slot))
-                }
-            };
-            if found.is_some() {
-                return Ok(found);
+            if let Some(found) = selector.find(at, End::Last)? {
+                return Ok(Some(found));
             }
         }
         Ok(None)
@@ -154,23 +178,11 @@ impl FileStore {
         range: &RangeInclusive<u64>,
         end: End,
     ) -> Result<Option<u64>, Error> {
-        let mut lookup = Lookup::new(&self.blocks, &self.subjects, Wanted::Literal(literal));
-        let mut positions = self.blocks.overlapping(range);
+        let (mut search, mut positions) =
+            (SubjectSearch::new(self, literal, range.clone()), self.blocks.overlapping(range));
         while let Some(at) = end.take(&mut positions) {
-            let block = &self.blocks.list[at];
-            let found = if let Some(points) = lookup.hits(block)?.and_then(|hits| hits.points(block, range)) {
-                end.take(points).map(|(sequence, _)| sequence)
-            } else {
-                let index = self.blocks.index(at)?;
-                let (selection, slots) = (Selection::of_subject(&index, literal), index.slots_of(range));
-                let slot = match end {
-                    End::First => selection.first(block, &index, slots),
-                    End::Last => selection.last(block, &index, slots),
-                };
-                slot.map(|slot| index.sequence(slot))
-            };
-            if found.is_some() {
-                return Ok(found);
+            if let Some(found) = search.find(at, end)? {
+                return Ok(Some(found));
             }
         }
         Ok(None)
@@ -257,6 +269,19 @@ impl FileStore {
             let earlier = subjects.partition_point(|(_, state)| bound(state.last) < block.meta.base);
             active.extend(subjects.drain(earlier..));
             active.retain(|(_, state)| bound(state.first) <= block.meta.last);
+            if active.len() <= SEPARATE_LOOKUPS_MAX
+                && block.member().is_some()
+                && !self.blocks.has_index(block)
+            {
+                for (id, state) in active.drain(..) {
+                    let range = bound(state.first)..=block.meta.last.min(up_to);
+                    found.extend(self.find_subject(
+                        self.subjects.read_name(id, &mut name),
+                        &range,
+                        End::Last,
+                    )?);
+                }
+            }
             if active.is_empty() {
                 continue;
             }

@@ -242,10 +242,11 @@ impl FileStore {
         for at in self.blocks.position_from(expected)..self.blocks.list.len() {
             let block = &self.blocks.list[at];
             // An unreadable index has been reported. Its block counts as a gap.
-            let Ok(index) = self.blocks.layout(at) else { continue };
-            let mut slot = index.slot_from(expected);
+            let Ok(layout) = self.blocks.layout_if_sparse(at) else { continue };
+            let layout = layout.as_deref();
+            let mut slot = block.slot_from(layout, expected);
             while let Some(live) = block.live_from(slot) {
-                let sequence = index.sequence(live);
+                let sequence = block.sequence(layout, live);
                 if sequence > expected {
                     gaps.push(expected..=sequence - 1);
                     if gaps.len() == max {
@@ -253,12 +254,12 @@ impl FileStore {
                     }
                 }
                 // Adjacent live slots have adjacent sequences only in a dense block.
-                let end = if index.is_dense() {
+                let end = if layout.is_none_or(Layout::is_dense) {
                     block.dead.next_set(live).unwrap_or(block.meta.slots)
                 } else {
                     live + 1
                 };
-                expected = index.sequence(end - 1) + 1;
+                expected = block.sequence(layout, end - 1) + 1;
                 slot = end;
             }
         }

@@ -6,6 +6,7 @@
 use super::block::IndexLocation;
 use super::blocks::READ_AHEAD;
 use super::index::Detail;
+use super::meter::PauseAt;
 use super::reader::{BlockReader, parse_index};
 use super::shared::CHECKPOINT;
 use super::{FileStore, journal};
@@ -13,6 +14,7 @@ use crate::stream::{Damage, Error};
 
 impl FileStore {
     pub(super) fn scrub_from(&mut self, cursor: &mut u64, budget: &mut usize) -> Result<bool, Error> {
+        let pause = if self.blocks.may_wait.get() { PauseAt::NEVER } else { self.blocks.meter.after_step() };
         while *budget > 0 {
             let at = self.blocks.position_from(*cursor);
             let Some(last) = self.blocks.list.get(at).map(|block| block.meta.last) else {
@@ -21,6 +23,7 @@ impl FileStore {
                 *cursor = 0;
                 return Ok(true);
             };
+            self.blocks.meter.check(pause)?;
             match self.scrub_block(at, cursor, budget) {
                 Ok(false) => {}
                 cold @ Err(Error::Cold(_)) => return cold,

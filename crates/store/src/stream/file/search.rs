@@ -6,9 +6,6 @@ use super::FileStore;
 use super::selector::{BLOCK_COST, Found, Selected, Selector};
 use crate::stream::{EXAMINED_PER_MATCH, Error, Filter, Matches, STEPS_PER_PLAN};
 
-/// Slots that are checked against a block's selection for the cost of examining one message.
-const SLOTS_PER_EXAMINED: usize = 16;
-
 impl FileStore {
     pub(super) fn search_blocks(
         &self,
@@ -25,9 +22,10 @@ impl FileStore {
             work.min(BLOCK_COST),
         );
         self.planner.borrow_mut().searched.clear();
-        for at in self.blocks.overlapping(range) {
+        let meter = &self.blocks.meter;
+        for (done, at) in self.blocks.overlapping(range).enumerate() {
             let block = &self.blocks.list[at];
-            if work == 0 {
+            if work == 0 || done > 0 && meter.is_step_spent() && selector.known_count(at) != Some(0) {
                 return Ok(Matches { sequences, next: Some(block.meta.base) });
             }
             let Selected { index, selection, slots, cost } = match selector.select(at)? {
@@ -36,8 +34,12 @@ impl FileStore {
                     // The caller is likely to load the block's layout.
                     work = work.saturating_sub(if points.is_empty() { 0 } else { BLOCK_COST });
                     for (sequence, id) in points {
-                        if sequences.len() == max {
+                        if sequences.len() == max || !sequences.is_empty() && meter.is_step_spent() {
                             return Ok(Matches { sequences, next: Some(sequence) });
+                        }
+                        if !self.blocks.has_index(block) {
+                            // The caller removes all matches at once, and each may cost a read.
+                            meter.add_device_read();
                         }
                         sequences.push(sequence);
                         self.planner.borrow_mut().searched.push((sequence, id));
@@ -46,14 +48,11 @@ impl FileStore {
                 }
             };
             let (mut scanned, mut rest) = (selection.clamp(slots), None);
-            let mut scan_cost = scanned.len() / SLOTS_PER_EXAMINED;
-            if selection.matches_each_slot() {
-                if scanned.len() > work {
-                    scanned.end = scanned.start + work as u32;
-                    rest = Some(scanned.end);
-                }
-                scan_cost = scanned.len();
+            if selection.matches_each_slot() && scanned.len() > work {
+                scanned.end = scanned.start + work as u32;
+                rest = Some(scanned.end);
             }
+            let scan_cost = selection.scan_cost(scanned.clone());
             while let Some(slot) = selection.first(block, &index, scanned.clone()) {
                 if sequences.len() == max {
                     rest = Some(slot);

@@ -12,8 +12,26 @@ use crate::stream::{Error, Filter};
 
 /// The cost of finding a subject among a block's names, in subjects matched against a filter.
 pub(super) const LOOKUP_COST: usize = 4;
+/// Slots that are checked against a block's selection for the cost of examining one message.
+const SLOTS_PER_EXAMINED: usize = 16;
 /// Selections that a store caches.
 const CACHED_MAX: usize = 8;
+
+/// The match that a search is for.
+#[derive(Debug, Clone, Copy)]
+pub(super) enum End {
+    First,
+    Last,
+}
+
+impl End {
+    pub(super) fn take<T>(self, mut items: impl DoubleEndedIterator<Item = T>) -> Option<T> {
+        match self {
+            Self::First => items.next(),
+            Self::Last => items.next_back(),
+        }
+    }
+}
 
 /// A set of a block's subjects, by their ids in its index.
 #[derive(Debug, Clone, Default)]
@@ -119,10 +137,24 @@ impl Selection {
         matches!(self.subjects, Subjects::Matching(_))
     }
 
+    /// The cost of scanning a whole range, in examined messages.
+    pub(super) fn scan_cost(&self, range: Range<u32>) -> usize {
+        self.clamp(range).len() / if self.matches_each_slot() { 1 } else { SLOTS_PER_EXAMINED }
+    }
+
     /// The part of a range that a search has to scan.
     pub(super) fn clamp(&self, range: Range<u32>) -> Range<u32> {
         let end = range.end.min(self.bounds.end);
         range.start.max(self.bounds.start).min(end)..end
+    }
+
+    /// The sequence of the first or last selected live slot in a range.
+    pub(super) fn find(&self, block: &Block, index: &Index, range: Range<u32>, end: End) -> Option<u64> {
+        let slot = match end {
+            End::First => self.first(block, index, range),
+            End::Last => self.last(block, index, range),
+        };
+        slot.map(|slot| index.sequence(slot))
     }
 
     /// The first selected live slot in a range.

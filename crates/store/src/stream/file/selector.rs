@@ -16,7 +16,7 @@ use super::block::{Block, IndexLocation};
 use super::blocks::IndexRef;
 use super::index::Index;
 use super::runs::lookup::{Lookup, Wanted};
-use super::select::{LOOKUP_COST, Selection};
+use super::select::{End, LOOKUP_COST, Selection};
 use crate::stream::plan::{Plan, Point, Request};
 use crate::stream::{Error, Filter};
 
@@ -69,16 +69,42 @@ impl<'a> Selector<'a> {
         Self { store, filter, range, budget_max, plan: None, lookup }
     }
 
-    /// Counts the matches in the block at a position, which overlaps the range.
-    pub(super) fn count(&mut self, at: usize) -> Result<u64, Error> {
+    /// The number of matches in a block, if the query has learnt that together with an earlier block's.
+    pub(super) fn known_count(&self, at: usize) -> Option<u64> {
         let block = &self.store.blocks.list[at];
-        if let Some(count) = self.lookup.hits(block)?.and_then(|hits| hits.count(block, &self.range)) {
-            return Ok(count);
+        self.lookup.known_hits(block)?.count(block, &self.range)
+    }
+
+    /// Counts the matches in the block at a position, which overlaps the range, or in the whole run that begins there. Also
+    /// returns the last sequence of that block or run.
+    pub(super) fn count(&mut self, at: usize) -> Result<(u64, u64), Error> {
+        let blocks = &self.store.blocks;
+        let block = &blocks.list[at];
+        if let Some(of_run) = self.lookup.count_run(at, &self.range)? {
+            return Ok(of_run);
         }
+        let count = match self.lookup.hits(block)?.and_then(|hits| hits.count(block, &self.range)) {
+            Some(count) => count,
+            None => match self.select(at)? {
+                Found::Known(points) => points.len() as u64,
+                Found::Selected(Selected { index, selection, slots, .. }) => {
+                    blocks.meter.add_entries(selection.scan_cost(slots.clone()));
+                    selection.count(block, &index, slots)
+                }
+            },
+        };
+        Ok((count, block.meta.last))
+    }
+
+    /// The first or last match in the block at a position.
+    pub(super) fn find(&mut self, at: usize, end: End) -> Result<Option<u64>, Error> {
+        let blocks = &self.store.blocks;
         Ok(match self.select(at)? {
-            Found::Known(points) => points.len() as u64,
+            Found::Known(points) => end.take(points.iter()).map(|(sequence, _)| *sequence),
             Found::Selected(Selected { index, selection, slots, .. }) => {
-                selection.count(block, &index, slots)
+                let found = selection.find(&blocks.list[at], &index, slots.clone(), end);
+                blocks.meter.add_entries(if found.is_some() { 0 } else { selection.scan_cost(slots) });
+                found
             }
         })
     }
@@ -109,6 +135,7 @@ impl<'a> Selector<'a> {
                 None => (Arc::new(Selection::lazy(filter)), 0),
             },
         };
+        blocks.meter.add_entries(cost);
         Ok(Found::Selected(Selected { index, selection, slots, cost }))
     }
 

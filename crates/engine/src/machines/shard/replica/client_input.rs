@@ -113,21 +113,27 @@ impl Replica {
         self.clients.request(&mut self.local, cx, request, respond);
     }
 
-    /// Answers from the local state at once, whatever the role.
+    /// Answers from the local state, whatever the role. Only a leader's counts of backlogs can delay that.
     fn glance(&mut self, cx: &mut Context, request: Request, respond: Respond) {
-        let mut own = Effects::default();
-        self.local
-            .call(cx, |stream, outside, _| stream.handle_glance(outside, &mut own, Token::NoReply, request));
-        let mut result = Err(ErrorCode::STREAM_OFFLINE.into());
+        let (mut own, registered) = (Effects::default(), self.clients.register(respond));
+        let may_wait =
+            self.local.stream.is_leading() && self.local.is_readable() && self.local.failure().is_none();
+        let token = if may_wait { registered } else { Token::NoReply };
+        self.local.call(cx, |stream, outside, _| stream.handle_glance(outside, &mut own, token, request));
+        let mut result = (!may_wait).then(|| Err(ErrorCode::STREAM_OFFLINE.into()));
         for effect in own.queue {
             match effect {
-                Effect::Reply(_, reply) => result = reply,
+                Effect::Reply(_, reply) => result = Some(reply),
                 other => self.local.effects.push(other),
             }
         }
         self.local.touch(cx);
-        let result = result.map(|response| self.reporter().complete(cx, response));
-        respond(&mut *cx.outgoing, result);
+        if let Some(result) = result
+            && let Some(respond) = self.clients.take_responder(registered)
+        {
+            let result = result.map(|response| self.reporter().complete(cx, response));
+            respond(&mut *cx.outgoing, result);
+        }
     }
 
     fn direct_get(&mut self, cx: &mut Context, message: Inbound) {

@@ -134,6 +134,40 @@ impl<'a> Lookup<'a> {
         Ok(at.map(|at| &self.visits[at].window.hits[(member.place % WINDOW_BLOCKS) as usize]))
     }
 
+    /// The hits in a block of a window that this query has read.
+    pub(in crate::stream::file) fn known_hits(&self, block: &Block) -> Option<&Hits> {
+        let member = block.member()?;
+        let visit = self.visits.iter().rfind(|visit| visit.window.has(member))?;
+        Some(&visit.window.hits[(member.place % WINDOW_BLOCKS) as usize])
+    }
+
+    /// The matches and the last sequence of the run that begins at a position, if it lies in the range and is unchanged.
+    pub(in crate::stream::file) fn count_run(
+        &mut self,
+        at: usize,
+        range: &RangeInclusive<u64>,
+    ) -> Result<Option<(u64, u64)>, Error> {
+        let blocks = self.blocks;
+        let Some(Member { run, place: 0 }) = blocks.list[at].member() else { return Ok(None) };
+        let Some(last) = blocks.list.get(at + run.blocks.len() - 1).map(|block| block.meta.last) else {
+            return Ok(None);
+        };
+        let is_whole = range.contains(&run.blocks[0].base)
+            && range.contains(&last)
+            && blocks
+                .list
+                .range(at..)
+                .zip(&run.blocks)
+                .all(|(block, own)| block.is(own) && own.is_exact(block.live));
+        if self.has_too_many || !is_whole {
+            return Ok(None);
+        }
+        let Some(names) = self.names() else { return Ok(None) };
+        blocks.meter.add_entries(names.len());
+        let subjects = blocks.read_run(run, names.len() > 1, |pages| find_subjects(run, pages, names))?;
+        Ok(subjects.map(|all| (all.iter().map(|(subject, _)| subject.state.messages).sum(), last)))
+    }
+
     fn window(
         &mut self,
         member: &Member,
@@ -148,6 +182,7 @@ impl<'a> Lookup<'a> {
             return Ok(Some(Arc::clone(window)));
         }
         let Some(names) = self.names() else { return Ok(None) };
+        blocks.meter.add_entries(WINDOW_BLOCKS as usize + names.len());
         let window = blocks.read_run(run, names.len() > 1, |pages| {
             let subjects = match subjects {
                 Some(subjects) => subjects,
@@ -229,6 +264,7 @@ fn read_window(
             None => cursor.insert(Cursor::new(pages, run.postings, &key)?),
         };
         postings::decode(number, cursor.find(pages, &key)?.unwrap_or_default(), |posting| {
+            blocks.meter.add_entries(1);
             let at = (posting.block % WINDOW_BLOCKS) as usize;
             present[at].into_iter().for_each(|block| hits[at].add(run, block, posting, *id));
         })?;
