@@ -1,6 +1,7 @@
 //! Runs the JetStream engine: its threads, its disk, and its connection to the message bus.
 
 mod backup;
+mod cached_read;
 mod capacity;
 mod host;
 mod linger;

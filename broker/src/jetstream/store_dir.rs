@@ -10,7 +10,7 @@ use std::path::{Path, PathBuf};
 use store::disk::os::{Calls, FILE_MODE, OsDisk};
 use store::disk::{self, Disk};
 
-use crate::base::platform::{preallocate, read_cached};
+use crate::base::platform::preallocate;
 
 /// The store's directory inside `store_dir`.
 pub(super) const DIRECTORY: &str = "jetstream";
@@ -170,7 +170,7 @@ pub(super) fn os_disk() -> OsDisk {
     OsDisk::with_calls(Calls {
         reserve: Some(preallocate),
         free_space: Some(free_space),
-        read_cached: Some(read_cached),
+        read_cached: Some(super::cached_read::read),
     })
 }
 
