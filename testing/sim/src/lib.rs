@@ -9,10 +9,12 @@
 //! | `run` | alternates between rounds of faults and audits of the healed cluster |
 //! | `testbed` | a cluster with production settings, and a client that follows a script |
 //! | `drill` | puts the testbed through one kind of trouble, and bounds the time and traffic that it takes |
+//! | [`cost`] | counts the work of each operation on a small and a large stream |
 //! | `scripted` | tests that play one fixed situation on the testbed |
 //! | `plant` | breaks the host or the disk on purpose, to show that each [`Rule`] can fail |
 
 mod cluster;
+pub mod cost;
 mod drill;
 mod history;
 mod message;

@@ -6,11 +6,12 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 use std::process::ExitCode;
 
+use sim::cost::Dimension;
 use sim::{Drill, Scenario};
 use tracing::Level;
 
 const USAGE: &str = "usage: sim [--seeds FROM..TO | --seed SEED] [--servers 1|3|5|6|7|9 | --drill NAME|all] \
-                     [--backups on] [--log info|debug|trace]";
+                     [--costs DIMENSION|all] [--backups on] [--log info|debug|trace]";
 /// Seeds between progress lines.
 const PROGRESS_INTERVAL: u64 = 1000;
 
@@ -18,6 +19,7 @@ struct Arguments {
     seeds: Range<u64>,
     servers: Option<usize>,
     drills: Vec<Drill>,
+    costs: Vec<Dimension>,
     has_backups: bool,
     log: Option<Level>,
 }
@@ -39,6 +41,8 @@ impl Arguments {
             }
             "--drill" if value == "all" => self.drills.extend(Drill::ALL),
             "--drill" => self.drills.push(Drill::named(value)?),
+            "--costs" if value == "all" => self.costs.extend(Dimension::ALL),
+            "--costs" => self.costs.push(Dimension::ALL.into_iter().find(|own| format!("{own:?}") == value)?),
             "--backups" if value == "on" => self.has_backups = true,
             "--log" => self.log = Some(value.parse().ok()?),
             _ => return None,
@@ -48,21 +52,36 @@ impl Arguments {
 }
 
 fn main() -> ExitCode {
-    let mut arguments =
-        Arguments { seeds: 0..1000, servers: None, drills: Vec::new(), has_backups: false, log: None };
+    let mut arguments = Arguments {
+        seeds: 0..1000,
+        servers: None,
+        drills: Vec::new(),
+        costs: Vec::new(),
+        has_backups: false,
+        log: None,
+    };
     let mut words = std::env::args().skip(1);
     while let Some(flag) = words.next() {
         let value = words.next().unwrap_or_default();
         if arguments.set(&flag, &value).is_none() {
             let drills = Vec::from_iter(Drill::ALL.iter().map(|drill| drill.name)).join(", ");
-            eprintln!("invalid argument: {flag} {value}\n{USAGE}\ndrills: {drills}");
+            eprintln!(
+                "invalid argument: {flag} {value}\n{USAGE}\ndrills: {drills}\ndimensions: {:?}",
+                Dimension::ALL
+            );
             return ExitCode::FAILURE;
         }
     }
     if let Some(level) = arguments.log {
         tracing_subscriber::fmt().with_max_level(level).without_time().with_target(false).init();
     }
-    let failed = if arguments.drills.is_empty() { run_scenarios(&arguments) } else { run_drills(&arguments) };
+    let failed = if !arguments.costs.is_empty() {
+        print_costs(&arguments.costs)
+    } else if arguments.drills.is_empty() {
+        run_scenarios(&arguments)
+    } else {
+        run_drills(&arguments)
+    };
     if failed == 0 { ExitCode::SUCCESS } else { ExitCode::FAILURE }
 }
 
@@ -102,5 +121,17 @@ fn run_drills(arguments: &Arguments) -> u64 {
         }
     }
     println!("{done} drills, {failed} failed");
+    failed
+}
+
+/// Returns the number of failures.
+fn print_costs(dimensions: &[Dimension]) -> u64 {
+    let mut failed = 0;
+    for dimension in dimensions {
+        for comparison in dimension.compare() {
+            println!("{dimension:?}: {comparison}");
+            failed += u64::from(!comparison.passes());
+        }
+    }
     failed
 }

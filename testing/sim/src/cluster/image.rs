@@ -93,6 +93,10 @@ impl std::fmt::Display for Image {
 
 impl Contents {
     pub(crate) fn of(stream: &Stream) -> Option<Self> {
+        super::turn_reads::measure(|| Self::read(stream)).0
+    }
+
+    fn read(stream: &Stream) -> Option<Self> {
         let (mut messages, mut next) = (BTreeMap::new(), 0);
         while let Some(message) = stream.store().next(&Filter::All, next).ok()? {
             next = message.sequence + 1;

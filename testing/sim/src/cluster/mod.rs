@@ -13,6 +13,7 @@ mod server;
 mod shard_syncs;
 mod sites;
 mod timed_disk;
+mod turn_reads;
 mod wal_thread;
 mod world;
 
@@ -22,7 +23,7 @@ use parking_lot::Mutex;
 
 use crate::plant::Planted;
 use crate::random::Random;
-use crate::rule::{Checked, ensure};
+use crate::rule::{Checked, ensure, violation};
 use crate::time::Clock;
 pub(crate) use backups::{Backups, State};
 pub(crate) use bucket::{BucketConditions, LATE_EFFECT_MAX, ObjectStore};
@@ -109,6 +110,14 @@ impl Cluster {
             self.events += 1;
             ensure!(self.events < EVENTS_MAX, Stuck, "n{} never rests: {task:?}", server.index);
             server.run(task);
+            let long_turn = server.process.as_mut().and_then(|process| process.long_turn.take());
+            if let Some(bytes) = long_turn {
+                return Err(violation!(
+                    Interference,
+                    "a shard of n{} read {bytes} bytes of indexes in one turn",
+                    server.index
+                ));
+            }
             let synced = self.world.lock().shard_syncs.take_forbidden();
             ensure!(
                 synced.is_none(),

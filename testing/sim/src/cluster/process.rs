@@ -8,6 +8,7 @@ use parking_lot::Mutex;
 
 use super::host::SimHost;
 use super::network::Packet;
+use super::turn_reads;
 use super::world::{Event, World};
 use crate::message::Message;
 use crate::time::{NEVER, SECOND};
@@ -46,6 +47,8 @@ pub(crate) struct Process {
     pub(crate) paused_until: u64,
     /// Until then the shards take no turns, while the rest of the process runs.
     pub(crate) shards_blocked_until: u64,
+    /// The bytes of a turn that has exceeded [`turn_reads::limit`].
+    pub(super) long_turn: Option<usize>,
     host: SimHost,
     wal: Arc<Mutex<Option<WalWriter>>>,
     wal_due: u64,
@@ -80,6 +83,7 @@ impl Process {
             engine,
             paused_until: 0,
             shards_blocked_until: 0,
+            long_turn: None,
             host,
             wal,
             wal_due: NEVER,
@@ -193,10 +197,13 @@ impl Process {
     fn turn(&mut self, number: usize) {
         let thread = &mut self.threads[number];
         let now = self.host.world.lock().clock.now;
-        if thread.is_shard && self.phase != Phase::Recovering {
+        let is_watched = thread.is_shard && self.phase != Phase::Recovering;
+        if is_watched {
             self.host.world.lock().shard_syncs.begin_turn(self.engine.wal_stats().are_syncs_brief());
         }
-        let ended = self.host.time_task(now, || thread.machine.turn());
+        let (ended, read) = turn_reads::measure(|| self.host.time_task(now, || thread.machine.turn()));
+        self.long_turn =
+            (is_watched && read > turn_reads::limit(self.engine.config().block_bytes)).then_some(read);
         self.host.world.lock().shard_syncs.end_turn();
         thread.busy_until = ended + self.host.world.lock().hardware[self.host.server].cpu.turn;
         thread.due = NEVER;

@@ -34,9 +34,11 @@ impl<T: std::fmt::Debug + ?Sized> std::fmt::Debug for Timed<T> {
 impl File for Timed<dyn File> {
     fn read_at(&self, buffer: &mut [u8], offset: u64) -> Result<usize> {
         let count = self.inner.read_at(buffer, offset)?;
+        super::turn_reads::record(&self.path, count);
         let mut world = self.world.lock();
         world.charge_read(self.server, &self.path, offset..offset + buffer.len() as u64);
         world.charge_operation(self.server, count);
+        world.bytes_read += count as u64;
         Ok(count)
     }
 

@@ -103,6 +103,8 @@ pub(crate) struct World {
     pub(crate) hardware: Vec<Hardware>,
     /// The server, file and bytes of the latest reads from disk.
     pub(super) page_cache: VecDeque<(usize, PathBuf, Range<u64>)>,
+    /// By all servers.
+    pub(crate) bytes_read: u64,
     pub(super) network: Network,
     pub(super) task: Option<TaskClock>,
     pub(super) shard_syncs: ShardSyncs,
@@ -122,6 +124,7 @@ impl World {
             endpoints: Vec::new(),
             hardware: Vec::new(),
             page_cache: VecDeque::new(),
+            bytes_read: 0,
             network: Network::default(),
             task: None,
             shard_syncs: ShardSyncs::default(),

@@ -1,5 +1,6 @@
 //! The engine passes the simulation, and the simulation finds planted bugs.
 
+mod costs;
 mod drills;
 mod planted;
 
