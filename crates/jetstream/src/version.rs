@@ -108,7 +108,7 @@ features! {
         DurableRecords,
         /// Deleting the consumer of a removed mirror or source, with the finished jobs that it held, until that succeeds
         ReaderCleanup,
-        /// A subject index on disk for large streams
+        /// A subject index on disk for large streams, and smaller block indexes
         SubjectRuns,
     }
 }

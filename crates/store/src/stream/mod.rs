@@ -502,7 +502,7 @@ pub trait StreamStore: ReplicaStore + fmt::Debug + Send {
     /// Makes the next checkpoint rewrite that block, even if most of it is live, or delete that index.
     fn request_compaction(&mut self, _is_urgent: bool) {}
 
-    /// Lets checkpoints write a subject index to disk, which earlier releases do not have. Cheap to repeat.
+    /// Lets checkpoints write a subject index and compact block indexes, which earlier releases do not have. Cheap to repeat.
     fn allow_indexing(&mut self) {}
 
     /// Whether that index needs more checkpoints. Cheap to call.

@@ -62,6 +62,22 @@ async fn stubs_that_refer_to_single_payloads_are_expanded() {
     }
 }
 
+/// Commit 43e1cb7 wrote the fixture. Its first eleven messages are in closed blocks.
+#[tokio::test]
+async fn block_indexes_of_version_1_are_read_and_not_rebuilt() {
+    if !target().is_myelin() {
+        return;
+    }
+    let (_store, server) = start_on("index1.tar.gz", "").await;
+    let mut js = JetStream::connect(&server).await;
+    js.ok("STREAM.UPDATE.S", json!({"name": "S", "subjects": ["s.*"], "allow_direct": true})).await;
+    for seq in 2..=12 {
+        let request = json!({"seq": seq - 1, "next_by_subj": format!("s.{}", seq % 3)});
+        assert!(get(&mut js, "S", request).await == (seq % 10).to_string().repeat(900_000), "message {seq}");
+    }
+    assert!(!server.log().contains("damaged"), "{}", server.log());
+}
+
 /// Extracts an archive of `fixtures` into a new directory.
 pub(crate) fn unpack(fixture: &str) -> TempDir {
     let store = tempfile::tempdir().unwrap();

@@ -5,9 +5,12 @@
 //! | positions | subjects | names | chunks | TTLs | checksum u64
 //! ```
 //!
-//! Numbers without a type are varints, and the arrays hold 32-bit numbers. Names are in byte order. The
+//! Numbers without a type are varints. In version 1 the arrays hold 32-bit numbers, and the names are whole. Version 2
+//! has them [packed](super::packed). Names are in byte order. The
 //! checksum covers everything before it and is seeded with the stream and block. The checkpoint repeats it,
 //! so a stale index file is rejected. If the file is missing or damaged, the block is scanned instead.
+
+use std::sync::atomic::Ordering::Relaxed;
 
 use codec::{Put, Reader};
 
@@ -16,13 +19,15 @@ use super::encoding::{Malformed, put_u32s, take_u32s};
 use super::index::{Detail, Index, UNKNOWN};
 use super::layout::{ChunkRef, ChunksAndTtls, Layout};
 use super::names::Names;
+use super::packed;
 use super::shared::{Shared, index_name};
 use crate::Timestamp;
 use crate::record::Identity;
 use crate::stream::{Error, Expiry};
 
 const MAGIC: u32 = u32::from_le_bytes(*b"MyIx");
-const VERSION: u8 = 1;
+const PLAIN: u8 = 1;
+const PACKED: u8 = 2;
 /// The stored time of a message that never expires.
 const NEVER: i64 = i64::MIN;
 
@@ -31,29 +36,33 @@ fn checksum(identity: Identity, block: u64, bytes: &[u8]) -> u64 {
 }
 
 /// The file's content and its checksum.
-pub(super) fn encode(identity: Identity, block: u64, index: &Index) -> (Vec<u8>, u64) {
+fn encode(identity: Identity, block: u64, index: &Index, version: u8) -> (Vec<u8>, u64) {
     let slots = index.slots() as usize;
     let mut out = Vec::with_capacity(64 + slots * 12 + index.names.len() as usize * 16);
     out.extend_from_slice(&MAGIC.to_le_bytes());
-    out.push(VERSION);
+    out.push(version);
     out.extend_from_slice(&block.to_le_bytes());
     out.extend_from_slice(&index.base.to_le_bytes());
     out.put_varint(slots as u64);
     out.put_varint(u64::from(index.end()));
     let (relative, positions) = index.parts();
     out.push(u8::from(!relative.is_empty()));
-    put_u32s(&mut out, relative.iter().copied());
-    put_u32s(&mut out, positions.iter().copied());
     let order = index.names.sorted_ids();
     let mut rank = vec![0u32; order.len()];
     for (place, id) in order.iter().enumerate() {
         rank[*id as usize] = place as u32;
     }
     let ranked = index.subject_ids().iter().map(|id| rank.get(*id as usize).copied().unwrap_or(UNKNOWN));
-    put_u32s(&mut out, ranked);
-    out.put_varint(order.len() as u64);
-    for id in order {
-        out.put_string(index.names.get(id));
+    let names = order.iter().map(|id| index.names.get(*id));
+    if version == PACKED {
+        packed::put_ascending(&mut out, relative);
+        packed::put_ascending(&mut out, positions);
+        packed::put_ids(&mut out, ranked);
+        packed::put_names(&mut out, names);
+    } else {
+        put_u32s(&mut out, relative.iter().chain(positions).copied().chain(ranked));
+        out.put_varint(order.len() as u64);
+        names.for_each(|name| out.put_string(name));
     }
     put_chunks(&mut out, index);
     let sum = checksum(identity, block, &out);
@@ -105,7 +114,8 @@ pub(super) fn decode(
 
 /// The file's content, encrypted if the stream is, and the checksum for the checkpoint.
 pub(super) fn to_stored(shared: &Shared, block: u64, index: &Index) -> Result<(Vec<u8>, u64), Error> {
-    let (plain, sum) = encode(shared.identity, block, index);
+    let version = if shared.is_indexing_allowed.load(Relaxed) { PACKED } else { PLAIN };
+    let (plain, sum) = encode(shared.identity, block, index, version);
     Ok((shared.encrypt(&index_name(block), plain)?, sum))
 }
 
@@ -128,22 +138,36 @@ pub(super) fn open(
 
 fn read(block: u64, body: &[u8], detail: Detail) -> Result<Index, Malformed> {
     let mut reader = Reader::new(body);
-    if reader.u32()? != MAGIC || reader.u8()? != VERSION || reader.u64()? != block {
+    let (magic, version) = (reader.u32()?, reader.u8()?);
+    if magic != MAGIC || ![PLAIN, PACKED].contains(&version) || reader.u64()? != block {
         return Err(Malformed);
     }
     let base = reader.u64()?;
-    let slots = reader.count(8)?;
+    let slots = reader.count(2)?;
     let end = reader.varint_u32()?;
     let sparse = reader.u8()? == 1;
-    let relative = take_u32s(&mut reader, if sparse { slots } else { 0 })?;
-    let positions = take_u32s(&mut reader, slots)?;
-    let mut subjects = take_u32s(&mut reader, slots)?;
-    let mut count = reader.count(1)?;
-    if detail == Detail::Layout {
-        (0..count).try_for_each(|_| reader.string().map(drop))?;
-        (subjects, count) = (Vec::new(), 0);
+    let take_ascending = if version == PACKED { packed::take_ascending } else { take_u32s };
+    let relative = take_ascending(&mut reader, if sparse { slots } else { 0 })?;
+    let positions = take_ascending(&mut reader, slots)?;
+    let mut subjects = if version == PACKED {
+        packed::take_ids(&mut reader, slots)?
+    } else {
+        take_u32s(&mut reader, slots)?
+    };
+    let mut names = Names::from_iter([]);
+    let mut add = |name: &[u8]| {
+        if detail == Detail::Subjects {
+            names.push(name);
+        }
+    };
+    if version == PACKED {
+        packed::take_names(&mut reader, add)?;
+    } else {
+        (0..reader.count(1)?).try_for_each(|_| reader.string().map(&mut add))?;
     }
-    let names: Names = (0..count).map(|_| reader.string()).collect::<Result<_, _>>()?;
+    if detail == Detail::Layout {
+        subjects = Vec::new();
+    }
     let layout =
         Layout::from_parts(base, relative, positions, end, read_chunks(&mut reader)?).ok_or(Malformed)?;
     Index::from_parts(layout, subjects, names).ok_or(Malformed)
@@ -203,8 +227,12 @@ mod tests {
 
     #[test]
     fn an_index_round_trips() {
+        [PLAIN, PACKED].into_iter().for_each(assert_round_trip);
+    }
+
+    fn assert_round_trip(version: u8) {
         let index = sample();
-        let (bytes, sum) = encode(Identity::new(&[5]), 3, &index);
+        let (bytes, sum) = encode(Identity::new(&[5]), 3, &index, version);
         let back = decode(Identity::new(&[5]), 3, sum, &bytes, Detail::Subjects).unwrap();
         assert_eq!(back.slots(), 15);
         for slot in 0..15 {
@@ -222,7 +250,7 @@ mod tests {
 
     #[test]
     fn damage_and_other_blocks_are_refused() {
-        let (bytes, sum) = encode(Identity::new(&[5]), 3, &sample());
+        let (bytes, sum) = encode(Identity::new(&[5]), 3, &sample(), PACKED);
         assert!(
             decode(Identity::new(&[5]), 4, sum, &bytes, Detail::Subjects).is_err()
                 && decode(Identity::new(&[6]), 3, sum, &bytes, Detail::Subjects).is_err()

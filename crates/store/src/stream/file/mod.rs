@@ -41,6 +41,7 @@ mod meter;
 mod missing;
 mod names;
 mod options;
+mod packed;
 mod query;
 mod reader;
 mod record;

@@ -56,7 +56,8 @@ impl Names {
         Self { bytes: Vec::new(), ends: Vec::new(), spans: Vec::new(), lookup }
     }
 
-    fn push(&mut self, name: &[u8]) -> u32 {
+    /// Adds a name without a lookup. In a sorted set it has to follow all others.
+    pub(super) fn push(&mut self, name: &[u8]) -> u32 {
         let id = self.ends.len() as u32;
         self.bytes.extend_from_slice(name);
         self.ends.push(self.bytes.len() as u32);

@@ -4,6 +4,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
 
 use super::merge::{Input, Merge};
 use super::run::{self, Member, Run};
@@ -73,6 +74,7 @@ impl Runs {
 
     pub(in crate::stream::file) fn allow(&mut self, blocks: &Blocks) {
         if !std::mem::replace(&mut self.is_allowed, true) {
+            blocks.shared.is_indexing_allowed.store(true, Relaxed);
             self.review(blocks);
         }
     }
