@@ -32,7 +32,7 @@ fn path(name: &str) -> PathBuf {
 
 fn scrub(store: &mut FileStore) {
     let mut cursor = 0;
-    while !store.scrub(&mut cursor, &mut 1000).unwrap() {}
+    while !store.scrub(&mut cursor, &mut 1000, false).unwrap() {}
 }
 
 /// Repairs one message at a time, so that all but the last repair are partial.

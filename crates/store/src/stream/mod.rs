@@ -33,7 +33,7 @@ pub use file::{
     SharedDirSync, WriteBack, WrittenAhead, has_returned_block,
 };
 pub use memory::MemoryStore;
-pub use snapshot::{Integrity, ReplicaStore, Snapshot};
+pub use snapshot::{Integrity, Pass, ReplicaStore, Snapshot};
 pub use subjects::{SubjectId, SubjectIndex};
 
 use crate::Timestamp;

@@ -28,6 +28,15 @@ pub struct Integrity {
     pub failed_lookups: u64,
 }
 
+/// A background pass over all messages, which can take days.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Pass {
+    /// The verification of the files.
+    Scrub,
+    /// The comparison of the replicas.
+    Sweep,
+}
+
 /// State transfer and repair. The provided methods suit a store that cannot be damaged.
 pub trait ReplicaStore {
     /// Pins the current messages in `range`. The snapshot may also contain their neighbours.
@@ -63,9 +72,19 @@ pub trait ReplicaStore {
 
     /// Verifies the files from the sequence `cursor` on, until it has spent the budget of bytes, and advances the cursor.
     /// At the end of a pass it returns true and resets the cursor to zero. The only error is [`Error::Cold`].
-    fn scrub(&mut self, _cursor: &mut u64, _budget: &mut usize) -> Result<bool, Error> {
+    ///
+    /// Damaged messages are treated as by a read, unless it `only_reports` them.
+    fn scrub(&mut self, _cursor: &mut u64, _budget: &mut usize, _only_reports: bool) -> Result<bool, Error> {
         Ok(true)
     }
+
+    /// The sequence at which an interrupted pass continues, or zero. It may be too low.
+    fn bookmark(&self, _pass: Pass) -> u64 {
+        0
+    }
+
+    /// Saves the position of a pass, if the stream is large. Cheap to repeat.
+    fn set_bookmark(&self, _pass: Pass, _sequence: u64) {}
 
     /// Deletes the messages known to be unreadable and accepts the rest as complete. Returns the losses.
     fn write_off_damage(&mut self) -> Vec<Damage> {

@@ -1,11 +1,15 @@
 //! Operations on a stream of many blocks, whose indexes exceed the cache. Their cost is counted in bytes read.
 
+use std::path::PathBuf;
+
 use jetstream::{ClusterVersion, Feature};
 use serde_json::{Value, json};
+use store::disk::{Disk, Open};
+use store::stream::Pass;
 
 use super::testbed::{KIB, Testbed};
 use crate::message::{ACCOUNT, Message};
-use crate::time::SECOND;
+use crate::time::{MILLISECOND, SECOND};
 
 const DEVICES: usize = 500;
 const ROUNDS: usize = 60;
@@ -99,4 +103,79 @@ fn a_finalized_cluster_reads_a_fraction_for_the_same_answers() {
         bed.api(0, ACCOUNT, "CONSUMER.DELETE.S.all", "");
         assert_eq!(bed.api(0, ACCOUNT, "STREAM.INFO.S", "")["state"]["messages"], DURABLES * ROUNDS / 2);
     }
+}
+
+/// A stream of so many blocks, with one message each.
+fn of_blocks(servers: usize, blocks: usize) -> Testbed {
+    let mut bed = Testbed::with(servers, 1, |config, _| config.block_bytes = 256 << 10);
+    bed.create_stream("S", servers, json!({}));
+    for _ in 0..blocks {
+        let ticket = bed.publish(0, "S", 256 * KIB);
+        bed.wait(ticket);
+    }
+    bed
+}
+
+fn bookmark(bed: &mut Testbed, pass: Pass) -> u64 {
+    let (sender, receiver) = std::sync::mpsc::channel();
+    bed.engine(0).inspect(move |shard| sender.send(shard.streams()[0].1.store().bookmark(pass)).unwrap());
+    bed.run_for(SECOND / 10);
+    receiver.try_recv().unwrap()
+}
+
+#[test]
+fn the_scrub_of_a_sole_copy_continues_after_a_restart_and_deletes_nothing() {
+    let mut bed = of_blocks(1, 48);
+    assert!(bed.run_until(310 * SECOND, |bed| bookmark(bed, Pass::Scrub) > 24));
+    bed.stop(0);
+    let disk = bed.cluster.servers[0].disk.clone();
+    for name in ["3.blk", "45.blk"] {
+        let is_named =
+            |path: &PathBuf| path.file_name().unwrap().to_string_lossy().trim_start_matches('0') == name;
+        let path = disk.files().into_iter().find(is_named).unwrap();
+        disk.open(&path, Open::Write).unwrap().write_at(b"?", 9000).unwrap();
+    }
+    bed.start(0);
+    for (wait, is_found) in [(320, [false, true]), (3600, [true, true])] {
+        bed.run_for(wait * SECOND);
+        let faults = format!("{:?}", bed.engine(0).health().faults());
+        assert_eq!(["3.blk", "45.blk"].map(|name| faults.contains(name)), is_found, "{faults}");
+    }
+    assert_eq!(bed.api(0, ACCOUNT, "STREAM.INFO.S", "")["state"]["messages"], 48);
+}
+
+#[test]
+fn the_comparison_of_replicas_continues_after_a_restart_and_then_covers_the_rest() {
+    let mut bed = of_blocks(3, 48);
+    bed.api(0, ACCOUNT, "STREAM.LEADER.STEPDOWN.S", "");
+    assert!(bed.run_until(60 * SECOND, |bed| bookmark(bed, Pass::Sweep) > 30));
+    (0..3).for_each(|server| bed.kill(server));
+    (0..3).for_each(|server| bed.start(server));
+    assert!(bed.run_until(25 * SECOND, |bed| bookmark(bed, Pass::Sweep) > 40));
+    assert!(bed.run_until(25 * SECOND, |bed| (1..20).contains(&bookmark(bed, Pass::Sweep))));
+}
+
+/// Without runs, each count reads half of the block indexes. The testbed fails a turn that reads many of them.
+#[test]
+fn counts_on_a_slow_disk_stay_exact_and_delay_no_other_stream() {
+    let mut bed = filled(ClusterVersion(Feature::SubjectRuns.since().0 - 1));
+    bed.create_stream("OTHER", 3, json!({}));
+    bed.move_leader("OTHER", 1);
+    bed.move_leader("S", 1);
+    bed.world().hardware[1].read_latency = 5 * MILLISECOND;
+    let (elections, list) = (bed.elections(), bed.send_api(1, ACCOUNT, "CONSUMER.LIST.S", ""));
+    for sequence in [DEVICES * ROUNDS / 2 + 1, DEVICES * (ROUNDS - 3) + 1] {
+        bed.run_for(20 * MILLISECOND);
+        bed.api(1, ACCOUNT, "STREAM.MSG.DELETE.S", json!({"seq": sequence, "no_erase": true}));
+    }
+    assert!(bed.answers(list).is_empty());
+    assert!(bed.run_until(10 * SECOND, |bed| {
+        let ticket = bed.publish(1, "OTHER", 1);
+        bed.wait(ticket);
+        assert!(bed.acked(ticket).is_some_and(|latency| latency < 50 * MILLISECOND));
+        !bed.answers(list).is_empty()
+    }));
+    let consumers = bed.wait(list)["consumers"].take();
+    assert_eq!([0, 1].map(|at| consumers[at]["num_pending"].clone()), [ROUNDS / 2 - 2, ROUNDS / 2]);
+    assert_eq!(bed.elections(), elections);
 }

@@ -1,4 +1,4 @@
-//! A clustered shard's periodic work, in rounds of one second.
+//! A shard's periodic work, in rounds of one second. On a standalone server, that is only the scrub.
 
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
@@ -42,10 +42,15 @@ impl Maintenance {
     /// Runs a round if one is due. `shard` is the number of the shard.
     pub(super) fn run(&mut self, replicas: &mut Replicas, shard: usize) {
         let cx = &replicas.cx;
-        if !cx.shared.config.clustered || cx.now.monotonic < self.due {
+        if cx.now.monotonic < self.due {
             return self.scrub.advance(replicas);
         }
         self.due = cx.now.monotonic + ROUND;
+        if !cx.shared.config.clustered {
+            self.scrub.begin_round(replicas);
+            self.due = self.due.max(self.scrub.idle_until());
+            return self.scrub.advance(replicas);
+        }
         cx.shared.shard_loads[shard].rounds.fetch_add(1, Relaxed);
         self.rounds = self.rounds.wrapping_add(1);
         replicas.for_each(Replica::needs_maintenance, |replica, cx| self.maintain(replica, cx));

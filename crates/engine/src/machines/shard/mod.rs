@@ -339,7 +339,7 @@ impl Shard {
             self.tasks.due(),
             needs_tick.then_some(self.next_tick),
             (!agenda.transferring.is_empty()).then(|| *monotonic + TRANSFER_POLL),
-            shared.config.clustered.then(|| self.maintenance.due()),
+            Some(self.maintenance.due()),
         ];
         by_wall.map(|at| *monotonic + at.saturating_since(*wall)).chain(others.into_iter().flatten()).min()
     }

@@ -1,19 +1,25 @@
-//! Reads the replicated streams in the background, to find damaged messages while peers still have them.
+//! Reads the streams in the background, to find damaged messages while peers or backups still have them.
 //!
-//! Streams take turns, so a large one delays the others' passes but does not hold them up.
+//! Streams take turns, so a large one delays the others' passes but does not hold them up. Its pass continues after a
+//! restart.
 
 use std::collections::{BTreeSet, VecDeque};
+use std::time::Duration;
 
 use jetstream::stream::transfer::ScrubCursor;
 use multiraft::GroupId;
+use store::stream::Pass;
 
+use super::replica::Local;
 use super::replicas::Replicas;
 
 /// What a shard reads per maintenance round.
 const ROUND_BYTES: usize = 2 << 20;
 const ROUND_STREAMS: usize = 16;
-/// Every so many maintenance rounds, each stream that has finished its pass begins another.
-const PERIOD_ROUNDS: u32 = 3600;
+/// After this time, each stream that has finished its pass begins another.
+const PERIOD: Duration = Duration::from_secs(3600);
+/// Streams without replicas wait this long after a start, because finding their damage repairs nothing.
+const SOLE_DELAY: Duration = Duration::from_secs(300);
 
 #[derive(Default)]
 pub(super) struct Scrub {
@@ -21,7 +27,9 @@ pub(super) struct Scrub {
     passes: VecDeque<(GroupId, ScrubCursor)>,
     bytes_left: usize,
     streams_left: usize,
-    rounds_left: u32,
+    /// When the replicated streams begin their next passes, and when the others do.
+    replicated_due: Duration,
+    sole_due: Option<Duration>,
 }
 
 impl Scrub {
@@ -31,15 +39,37 @@ impl Scrub {
             cursor.stop_waiting();
             self.passes.push_back((group, cursor));
         }
-        self.rounds_left = self.rounds_left.saturating_sub(1);
-        if self.rounds_left == 0 {
-            let unfinished = BTreeSet::from_iter(self.passes.iter().map(|(group, _)| *group));
-            let due =
-                replicas.select(|own| own.local.is_replicated() && !unfinished.contains(&own.local.group));
-            self.passes.extend(due.into_iter().map(|group| (group, ScrubCursor::default())));
-            self.rounds_left = if self.passes.is_empty() { 0 } else { PERIOD_ROUNDS };
+        let now = replicas.cx.now.monotonic;
+        if self.replicated_due <= now && self.begin_passes(replicas, Local::is_replicated) {
+            self.replicated_due = now + PERIOD;
+        }
+        if *self.sole_due.get_or_insert(now + SOLE_DELAY) <= now {
+            self.begin_passes(replicas, |local| !local.is_replicated() && local.is_durable());
+            self.sole_due = Some(now + PERIOD);
         }
         (self.bytes_left, self.streams_left) = (ROUND_BYTES, ROUND_STREAMS.min(self.passes.len()));
+    }
+
+    /// Returns false if no stream is selected.
+    fn begin_passes(&mut self, replicas: &Replicas, is_selected: impl Fn(&Local) -> bool) -> bool {
+        let unfinished = BTreeSet::from_iter(self.passes.iter().map(|(group, _)| *group));
+        let selected = replicas.select(|own| is_selected(&own.local));
+        for own in selected
+            .iter()
+            .filter(|group| !unfinished.contains(group))
+            .filter_map(|group| replicas.get(*group))
+        {
+            self.passes.push_back((
+                own.local.group,
+                ScrubCursor::at(own.local.stream.store().bookmark(Pass::Scrub)),
+            ));
+        }
+        !selected.is_empty()
+    }
+
+    /// Until when a standalone server needs no round.
+    pub(super) fn idle_until(&self) -> Duration {
+        self.sole_due.filter(|_| self.passes.is_empty()).unwrap_or_default()
     }
 
     /// Verifies the rest of this round's share, as far as it is in the page cache.
@@ -58,7 +88,8 @@ impl Scrub {
             let is_done = replicas.with(*group, |replica, cx| {
                 let mut is_done = false;
                 replica.local.drive(cx, |stream, _, effects| {
-                    is_done = stream.scrub(effects, cursor, &mut self.bytes_left)
+                    is_done = stream.scrub(effects, cursor, &mut self.bytes_left);
+                    stream.store().set_bookmark(Pass::Scrub, cursor.sequence());
                 });
                 if is_done {
                     replica.integrity.restart_comparison(&replica.local, cx);

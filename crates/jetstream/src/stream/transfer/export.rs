@@ -76,7 +76,8 @@ impl Stream {
         if let ExportError::Store(StoreError::Damaged(damage)) = error {
             self.state.store.report_damage(damage.clone());
             if let Some(lost) = &damage.sequences {
-                let _ = self.state.store.scrub(&mut lost.end().saturating_add(1), &mut { SCRUB_BYTES });
+                let _ =
+                    self.state.store.scrub(&mut lost.end().saturating_add(1), &mut { SCRUB_BYTES }, false);
             }
         }
     }

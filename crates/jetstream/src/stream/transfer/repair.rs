@@ -25,6 +25,17 @@ pub struct ScrubCursor {
 }
 
 impl ScrubCursor {
+    /// A pass that skips the messages before this sequence.
+    #[must_use]
+    pub fn at(sequence: u64) -> Self {
+        Self { sequence, ..Self::default() }
+    }
+
+    /// The next sequence to verify; zero after the end.
+    pub fn sequence(&self) -> u64 {
+        self.sequence
+    }
+
     /// Cancels the loading of the next part.
     pub fn stop_waiting(&mut self) {
         self.reader.stop_waiting();
@@ -125,8 +136,10 @@ impl Stream {
             // Only the checkpoint is left.
             *sequence = u64::MAX;
         }
+        // A copy that is being sent to a new replica has to give up its damaged messages, since each would end the transfer.
+        let only_reports = !self.state.facts.replicated;
         let result = reader.read(&mut *self.state.store, effects, Priority::Background, |store| {
-            store.scrub(sequence, budget)
+            store.scrub(sequence, budget, only_reports)
         });
         if *budget < before {
             reader.note_progress();

@@ -21,6 +21,7 @@ mod bitmap;
 mod block;
 mod block_file;
 mod blocks;
+mod bookmarks;
 mod cache;
 mod checkpoint;
 mod chunk;
@@ -85,6 +86,7 @@ pub use reference::{Reference, ReferenceReader, References, WrittenAhead};
 pub use shared::CHECKPOINT;
 
 use blocks::Blocks;
+use bookmarks::Bookmarks;
 use checkpoint::Checkpoints;
 use meter::PauseAt;
 use runs::prefix::Prefix;
@@ -124,6 +126,7 @@ pub struct FileStore {
     /// The blocks that a purge is about to drop.
     prefix: Option<Box<Prefix>>,
     checkpoints: Checkpoints,
+    bookmarks: Bookmarks,
     failed: Option<String>,
 }
 

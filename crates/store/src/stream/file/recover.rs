@@ -614,6 +614,7 @@ impl Builder {
             first: Cell::new(None),
             prefix: None,
             checkpoints,
+            bookmarks: Default::default(),
             failed: None,
         };
         (store, recovered)

@@ -14,7 +14,7 @@ use super::snapshot::OnErasure;
 use super::{FileStore, record};
 use crate::Timestamp;
 use crate::disk::File;
-use crate::stream::{Append, Damage, Error, Integrity, Items, ReplicaStore, Snapshot};
+use crate::stream::{Append, Damage, Error, Integrity, Items, Pass, ReplicaStore, Snapshot};
 
 impl ReplicaStore for FileStore {
     fn pin(&mut self, range: RangeInclusive<u64>) -> Result<Box<dyn Snapshot>, Error> {
@@ -82,8 +82,16 @@ impl ReplicaStore for FileStore {
         Ok(())
     }
 
-    fn scrub(&mut self, cursor: &mut u64, budget: &mut usize) -> Result<bool, Error> {
-        self.scrub_from(cursor, budget)
+    fn scrub(&mut self, cursor: &mut u64, budget: &mut usize, only_reports: bool) -> Result<bool, Error> {
+        self.scrub_from(cursor, budget, only_reports)
+    }
+
+    fn bookmark(&self, pass: Pass) -> u64 {
+        self.bookmarks.get(&self.blocks, pass)
+    }
+
+    fn set_bookmark(&self, pass: Pass, sequence: u64) {
+        self.bookmarks.set(&self.blocks, pass, sequence);
     }
 
     fn write_off_damage(&mut self) -> Vec<Damage> {

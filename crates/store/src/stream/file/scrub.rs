@@ -1,7 +1,7 @@
 //! Background verification of a store's files, so that damage is found while an intact copy exists.
 //!
-//! Indexes and the checkpoint file are rewritten from memory by the next checkpoint. Damaged messages are
-//! reported in the same way as by a read.
+//! Indexes and the checkpoint file are rewritten from memory by the next checkpoint. A replica marks damaged
+//! messages for repair. A sole copy only reports them, because a person may still put the file right.
 
 use super::block::IndexLocation;
 use super::blocks::READ_AHEAD;
@@ -13,7 +13,12 @@ use super::{FileStore, journal};
 use crate::stream::{Damage, Error};
 
 impl FileStore {
-    pub(super) fn scrub_from(&mut self, cursor: &mut u64, budget: &mut usize) -> Result<bool, Error> {
+    pub(super) fn scrub_from(
+        &mut self,
+        cursor: &mut u64,
+        budget: &mut usize,
+        only_reports: bool,
+    ) -> Result<bool, Error> {
         let pause = if self.blocks.may_wait.get() { PauseAt::NEVER } else { self.blocks.meter.after_step() };
         while *budget > 0 {
             let at = self.blocks.position_from(*cursor);
@@ -24,7 +29,7 @@ impl FileStore {
                 return Ok(true);
             };
             self.blocks.meter.check(pause)?;
-            match self.scrub_block(at, cursor, budget) {
+            match self.scrub_block(at, cursor, budget, only_reports) {
                 Ok(false) => {}
                 cold @ Err(Error::Cold(_)) => return cold,
                 // A block that cannot be opened now, for example for lack of descriptors, waits for the next pass.
@@ -35,7 +40,13 @@ impl FileStore {
     }
 
     /// Returns false if the budget runs out inside the block.
-    fn scrub_block(&mut self, at: usize, cursor: &mut u64, budget: &mut usize) -> Result<bool, Error> {
+    fn scrub_block(
+        &mut self,
+        at: usize,
+        cursor: &mut u64,
+        budget: &mut usize,
+        only_reports: bool,
+    ) -> Result<bool, Error> {
         let index = self.blocks.index(at)?.to_shared();
         let (meta, shared) = (self.blocks.list[at].meta, &self.blocks.shared);
         if *cursor <= meta.base && matches!(self.blocks.list[at].index_location, IndexLocation::File) {
@@ -74,8 +85,8 @@ impl FileStore {
                 Ok(records) => (first..next)
                     .filter(|slot| !block.dead.contains(*slot))
                     .filter_map(|slot| reader.message(&records, chunk, slot).err())
-                    .for_each(|damage| self.blocks.report(damage)),
-                Err(Error::Damaged(damage)) => self.blocks.report(damage),
+                    .for_each(|damage| self.report_scrubbed(damage, only_reports)),
+                Err(Error::Damaged(damage)) => self.report_scrubbed(damage, only_reports),
                 // A replica can replace a bad sector. A sole copy must not drop messages over an I/O error.
                 Err(error) if self.blocks.is_replicated => {
                     self.blocks.report(reader.damage(first..next, &error.to_string()));
@@ -85,6 +96,16 @@ impl FileStore {
             *budget = budget.saturating_sub(index.chunk_length(chunk) as usize);
         }
         Ok(true)
+    }
+
+    fn report_scrubbed(&self, damage: Damage, only_reports: bool) {
+        if self.blocks.is_replicated || !only_reports {
+            return self.blocks.report(damage);
+        }
+        // Without sequences, all findings in a block make one report.
+        let reason =
+            format!("{}; this stream has no other replica, so restore it from a backup", damage.reason);
+        self.blocks.note(Damage { sequences: None, reason, ..damage });
     }
 
     fn scrub_checkpoint(&mut self) -> Result<(), Error> {

@@ -47,7 +47,7 @@ use integrity::Integrity;
 pub(super) use integrity::serve_repair;
 use leadership::Leadership;
 pub(super) use leadership::Occasion;
-use local::Local;
+pub(super) use local::Local;
 use log::{Checkpointer, Log};
 pub(super) use open::Unopened;
 use pull_inboxes::PullInboxes;

@@ -3,7 +3,8 @@
 //! Every check covers the state, the newest messages, and the next part of a sweep over all messages. The digest
 //! of a majority is right. If all voters have answered and there is no majority, the leader's digest is.
 //!
-//! A sweep starts again with a new leader, when a server comes online, and after each scrub. A follower that
+//! A sweep starts again with a new leader, when a server comes online, and after each scrub. In a large stream, a new
+//! leader first finishes the interrupted one. A follower that
 //! differs from the leader is not reported as `current`, and is not chosen in a stepdown.
 
 use store::stream::State;
@@ -26,6 +27,8 @@ pub(super) struct Comparison {
     pub(super) is_queued: bool,
     running: Option<Box<Running>>,
     sweep: Sweep,
+    /// Whether the sweep continues an earlier leader's. `None` before the first round.
+    is_inherited: Option<bool>,
     /// The applied index at the last round, and the index of the last check that all replicas passed.
     seen_index: u64,
     verified_index: u64,
@@ -147,7 +150,16 @@ impl Comparison {
         }
         // A replica that never answers must not keep the others from being compared.
         if running.digests().count() > 1 && running.check.sweep_from.is_some() {
-            self.sweep = own.sweep_next.map_or(Sweep::Done, Sweep::From);
+            let next =
+                own.sweep_next.or_else(|| (self.is_inherited.replace(false) == Some(true)).then_some(0));
+            self.sweep = next.map_or(Sweep::Done, Sweep::From);
+        }
+    }
+
+    /// Makes a new leader's sweep begin at `bookmark`.
+    pub(super) fn inherit(&mut self, bookmark: u64) {
+        if self.is_inherited.is_none() {
+            (self.sweep, self.is_inherited) = (Sweep::From(bookmark), Some(bookmark > 0));
         }
     }
 

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use jetstream::Feature;
 use multiraft::NodeId;
-use store::stream::{Error as StoreError, StreamStore};
+use store::stream::{Error as StoreError, Pass, StreamStore};
 use twox_hash::XxHash3_64;
 
 use super::comparison::{DIGEST_VERSION, Progress, Step};
@@ -52,6 +52,7 @@ impl Integrity {
         if !std::mem::take(&mut self.comparison.is_queued) {
             return;
         }
+        self.comparison.inherit(local.stream.store().bookmark(Pass::Sweep));
         self.comparison.retain_members(&local.asset.assignment.replicas);
         for id in self.comparison.diverged() {
             send(cx, local.group, id.node(), DigestFrame::Diverged { replica: *id });
@@ -140,6 +141,9 @@ impl Integrity {
             leader,
             DigestFrame::Answer { check, replica: local.descriptor.replica, result },
         );
+        if let Some(own) = result.filter(|_| check.sweep_from.is_some()) {
+            local.stream.store().set_bookmark(Pass::Sweep, own.sweep_next.unwrap_or(0));
+        }
         // The next check of a busy stream leaves no time to load its range.
         if let Some(next) =
             result.and_then(|own| own.sweep_next).filter(|_| local.applied.index < check.index)
