@@ -112,6 +112,7 @@ impl Capture {
             epoch,
             digest: self.digest,
             consumers,
+            base: None,
             segments: Vec::new(),
             live,
             key: None,

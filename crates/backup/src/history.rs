@@ -10,6 +10,7 @@ use futures::{TryStreamExt as _, stream};
 use store::Timestamp;
 use store::stream::Snapshot;
 
+use crate::base::{Base, Lists};
 use crate::capture::Capture;
 use crate::cluster::Cluster;
 use crate::error::Error;
@@ -27,6 +28,9 @@ const PARALLEL_SEGMENTS: usize = 4;
 const SEGMENTS_PER_PROGRESS: usize = 16;
 /// The first segment of an upload may be this fraction of a full one, if the stream's totals suggest so.
 const SMALL_SEGMENT_DIVISOR: u64 = 32;
+/// A point needs no base while its lists are smaller than this fraction of a segment.
+const SMALL_LISTS_DIVISOR: u64 = 1024;
+const SMALL_LISTS_MIN: u64 = 128;
 
 /// The surroundings of an upload.
 pub struct Upload<'a> {
@@ -38,6 +42,8 @@ pub struct Upload<'a> {
     pub segment_bytes: u64,
     /// How long restore points are kept.
     pub retention: Duration,
+    /// Every server can read a point that has a base.
+    pub allows_bases: bool,
     /// Asked with the number of segments so far. If it returns true, the upload ends with [`Outcome::Paused`].
     pub should_pause: &'a dyn Fn(usize) -> bool,
 }
@@ -79,7 +85,11 @@ pub struct History {
     digest: Option<u64>,
     /// That point.
     point: Option<PointName>,
-    /// Its content, while the next capture has to be compared with it: in a new leadership, and after damage.
+    /// The name of its base.
+    point_base: Option<PointName>,
+    /// The base that the next point may use.
+    base: Option<Base>,
+    /// The newest point's content, while the next capture has to be compared with it: in a new leadership, and after damage.
     inherited: Option<Manifest>,
     /// Why that point cannot be read, and the last sequence in any segment.
     unread: Option<(Error, u64)>,
@@ -123,6 +133,8 @@ impl History {
             basis: None,
             digest: None,
             point: listing.points.last().copied(),
+            point_base: None,
+            base: None,
             inherited: None,
             unread: None,
             loss: None,
@@ -136,6 +148,7 @@ impl History {
         let Some((name, object)) = newest else { return Ok(history) };
         let repository = &repository.with_plain_objects();
         history.inherit(repository, &listing).await?;
+        history.point_base = history.inherited.as_ref().and_then(Manifest::base);
         history.loss = history.inherited.as_ref().and_then(|point| point.loss.clone());
         let held = history.inherited.as_ref().zip(history.loss.as_ref());
         history.held = held.map_or(0, |(point, loss)| loss.count_held(point));
@@ -228,14 +241,15 @@ impl History {
     pub async fn find_loss(&mut self, repository: &Repository) -> Result<Option<String>, Error> {
         let listing = repository.list(&self.dir).await?;
         let is_listed = |object: &Object| listing.is_readable(*object);
-        let (oldest, point) = (self.oldest_segment(), self.point.map(Object::Point));
-        let denied = self.find_denied(repository, oldest.into_iter().chain(point).filter(is_listed)).await?;
+        let mut records = self.point.map(Object::Point).into_iter().chain(self.point_base.map(Object::Base));
+        let probed = self.oldest_segment().into_iter().chain(records.clone());
+        let denied = self.find_denied(repository, probed.filter(is_listed)).await?;
         let is_lost = |segment: &mut Segment| denied.is_some() || !is_listed(&Object::Segment(segment.name));
         let segments: Vec<_> = self.segments.extract_if(.., is_lost).collect();
-        let lost = denied.or_else(|| point.filter(|point| !is_listed(point)));
+        let lost = denied.or_else(|| records.find(|record| !is_listed(record)));
         let lost = lost.or_else(|| segments.first().map(|segment| Object::Segment(segment.name)));
         if lost.is_some() {
-            (self.digest, self.first_point) = (None, None);
+            (self.digest, self.first_point, self.base) = (None, None, None);
         }
         Ok(lost.map(|object| repository.url(&self.dir.key(object))))
     }
@@ -269,8 +283,9 @@ impl History {
             return Ok(Outcome::Paused);
         }
         drop(capture);
-        self.record(upload.repository, Object::Point(name), &mut manifest).await?;
-        (self.serial, self.digest, self.point) = (self.serial + 1, Some(manifest.digest), Some(name));
+        let digest = manifest.digest;
+        self.write_point(upload, name, manifest).await?;
+        (self.serial, self.digest, self.point) = (self.serial + 1, Some(digest), Some(name));
         self.first_point.get_or_insert(name.time);
         Ok(Outcome::Written)
     }
@@ -335,7 +350,39 @@ impl History {
         Ok(plan::gaps(&self.segments, &manifest.live).is_empty())
     }
 
-    /// Writes a point or a progress record.
+    async fn write_point(
+        &mut self,
+        upload: &Upload<'_>,
+        name: PointName,
+        mut manifest: Manifest,
+    ) -> Result<(), Error> {
+        let lists = Lists { segments: self.segments.clone(), live: manifest.live.clone() };
+        // It returns only after a success, so a base is used by an unbroken series of points.
+        let earlier = self.base.take();
+        if !upload.allows_bases
+            || (lists.size() as u64) < SMALL_LISTS_MIN.max(upload.segment_bytes / SMALL_LISTS_DIVISOR)
+        {
+            self.record(upload.repository, Object::Point(name), &mut manifest).await?;
+            self.point_base = None;
+            return Ok(());
+        }
+        let mut base = match earlier.filter(|base| base.spent < lists.size()) {
+            Some(base) => base,
+            None => {
+                self.record(upload.repository, Object::Base(name), &mut manifest).await?;
+                Base { name, lists, spent: 0 }
+            }
+        };
+        let difference = base.lists.difference(&self.segments, &manifest.live);
+        base.spent += difference.size();
+        (manifest.segments, manifest.live) = (difference.segments, difference.live);
+        manifest.base = Some((base.name.serial, base.name.index, base.name.time.0));
+        upload.repository.put(&self.dir.key(Object::Point(name)), manifest.encode()?).await?;
+        (self.point_base, self.base, self.unrecorded) = (Some(base.name), Some(base), 0);
+        Ok(())
+    }
+
+    /// Writes a manifest with its whole lists.
     async fn record(
         &mut self,
         repository: &Repository,

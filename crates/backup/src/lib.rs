@@ -15,9 +15,11 @@
 //!   envelope. Both cover the object's key below the URL.
 //! - A segment is S2 frames of `NATSARC1` entries.
 //! - A point is S2 frames of JSON, a newline, and the live sequences as varint pairs of gap and length.
+//!   A base has the same form. A point that names one lists the segments and sequences that only one of the two has.
 //! - A list is S2 frames of JSON.
 
 mod archive;
+mod base;
 mod bucket;
 mod capture;
 mod cluster;

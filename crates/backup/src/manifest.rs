@@ -9,9 +9,11 @@ use serde::{Deserialize, Serialize};
 use store::Timestamp;
 use store::crypt::KeyId;
 
+use crate::base::Lists;
+pub(crate) use crate::base::Segment;
 use crate::error::Error;
 use crate::loss::Loss;
-use crate::names::{Object, SegmentName, StreamDir, StreamId};
+use crate::names::{Object, PointName, StreamDir, StreamId};
 use crate::repository::Repository;
 use crate::segment::{compress, decompress};
 use crate::sequences::Sequences;
@@ -19,16 +21,6 @@ use crate::sequences::Sequences;
 /// Changes when a stream restarts from an older copy, after which its sequences may be used again.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Epoch(pub u32, pub i64);
-
-/// A segment that a point uses.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Segment {
-    pub(crate) name: SegmentName,
-    /// The messages in it, including those that were deleted later.
-    pub(crate) messages: u64,
-    /// Their size before compression.
-    pub(crate) bytes: u64,
-}
 
 /// A stream's state at one log index.
 #[derive(Debug, Clone, Serialize, Deserialize)]
@@ -50,6 +42,9 @@ pub struct Manifest {
     /// `Stream::digest`, which shows whether anything has changed.
     pub(crate) digest: u64,
     pub(crate) consumers: Vec<(String, ConsumerDocument)>,
+    /// The serial, index and time of its [base](crate::base). The stored lists are then differences from it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) base: Option<(u64, u64, i64)>,
     /// Ascending and disjoint. Those of a restore point cover `live`.
     pub(crate) segments: Vec<Segment>,
     #[serde(skip)]
@@ -100,6 +95,15 @@ impl Manifest {
         self.consumers.iter().find(|(own, _)| own == name).map(|(_, consumer)| consumer)
     }
 
+    pub(crate) fn base(&self) -> Option<PointName> {
+        self.base.map(|(serial, index, time)| PointName { serial, index, time: Timestamp(time) })
+    }
+
+    /// The other objects that a restore reads.
+    pub(crate) fn parts(&self) -> impl Iterator<Item = Object> {
+        self.segments.iter().map(|segment| Object::Segment(segment.name)).chain(self.base().map(Object::Base))
+    }
+
     pub(crate) fn encode(&self) -> Result<Vec<u8>, Error> {
         let document = serde_json::to_vec(self).map_err(|error| Error::Stream(error.to_string()))?;
         Ok(compress(&[&document, b"\n", self.live.encoded()]))
@@ -110,6 +114,19 @@ impl Manifest {
         dir: &StreamDir,
         object: Object,
     ) -> Result<Self, Error> {
+        let mut manifest = Self::read_stored(repository, dir, object).await?;
+        if let Some(name) = manifest.base() {
+            let Self { segments, live, .. } = Self::read_stored(repository, dir, Object::Base(name)).await?;
+            let lists = Lists { segments, live }.difference(&manifest.segments, &manifest.live);
+            (manifest.segments, manifest.live) = (lists.segments, lists.live);
+        }
+        if manifest.live.count() != manifest.state.messages {
+            return Err(repository.damaged(&dir.key(object), "its sequences do not match its totals"));
+        }
+        Ok(manifest)
+    }
+
+    async fn read_stored(repository: &Repository, dir: &StreamDir, object: Object) -> Result<Self, Error> {
         let name = dir.key(object);
         let (frames, key) = repository.get(name.clone()).await?;
         let manifest = Self::decode(&frames).map_err(|reason| repository.damaged(&name, reason))?;
@@ -132,8 +149,9 @@ impl Manifest {
         let content = decompress(frames)?;
         let end = content.iter().position(|byte| *byte == b'\n').ok_or("it has no sequences")?;
         let manifest: Self = serde_json::from_slice(&content[..end]).map_err(|error| error.to_string())?;
-        let live =
-            Sequences::decode(&content[end + 1..]).filter(|live| live.count() == manifest.state.messages);
-        Ok(Self { live: live.ok_or("its sequences do not match its totals")?, ..manifest })
+        Ok(Self {
+            live: Sequences::decode(&content[end + 1..]).ok_or("its sequences are malformed")?,
+            ..manifest
+        })
     }
 }

@@ -136,6 +136,8 @@ pub(crate) enum Object {
     Point(PointName),
     /// The segments of a long upload so far, from which another leader can continue.
     Progress(PointName),
+    /// See [`crate::base`]. It is named after the first point that uses it.
+    Base(PointName),
     Segment(SegmentName),
 }
 
@@ -148,6 +150,7 @@ impl Object {
         let object = match *name.split('.').collect::<Vec<_>>() {
             ["point", serial, index, time] => Self::Point(point(serial, index, time)?),
             ["progress", serial, index, time] => Self::Progress(point(serial, index, time)?),
+            ["base", serial, index, time] => Self::Base(point(serial, index, time)?),
             ["segment", serial, time, first, last] => Self::Segment(SegmentName {
                 first: first.parse().ok()?,
                 last: last.parse().ok()?,
@@ -165,6 +168,7 @@ impl fmt::Display for Object {
         match self {
             Self::Point(name) => write!(f, "point.{}.{}.{}", name.serial, name.index, name.time.0),
             Self::Progress(name) => write!(f, "progress.{}.{}.{}", name.serial, name.index, name.time.0),
+            Self::Base(name) => write!(f, "base.{}.{}.{}", name.serial, name.index, name.time.0),
             Self::Segment(SegmentName { first, last, serial, time }) => {
                 write!(f, "segment.{serial}.{time}.{first}.{last}")
             }

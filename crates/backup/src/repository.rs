@@ -61,6 +61,7 @@ pub struct Listing {
     /// The restore points.
     pub points: Vec<PointName>,
     pub(crate) progress: Vec<PointName>,
+    pub(crate) bases: Vec<PointName>,
     pub(crate) segments: Vec<SegmentName>,
     archived: BTreeSet<Object>,
 }
@@ -72,9 +73,16 @@ impl Listing {
             match object {
                 Object::Point(name) => self.points.push(name),
                 Object::Progress(name) => self.progress.push(name),
+                Object::Base(name) => self.bases.push(name),
                 Object::Segment(name) => self.segments.push(name),
             }
         }
+    }
+
+    /// The segments and bases, each with the serial of the point that it was written for.
+    pub(crate) fn parts(&self) -> impl Iterator<Item = (u64, Object)> {
+        let segments = self.segments.iter().map(|name| (name.serial, Object::Segment(*name)));
+        segments.chain(self.bases.iter().map(|name| (name.serial, Object::Base(*name))))
     }
 
     /// Whether an object exists outside the archive tiers.
@@ -82,6 +90,7 @@ impl Listing {
         let position = match object {
             Object::Point(name) => self.points.binary_search(&name),
             Object::Progress(name) => self.progress.binary_search(&name),
+            Object::Base(name) => self.bases.binary_search(&name),
             Object::Segment(name) => self.segments.binary_search(&name),
         };
         position.is_ok() && !self.archived.contains(&object)
@@ -246,6 +255,7 @@ impl Repository {
         self.for_each_page(dir.as_str(), |page| listing.add(&page)).await?;
         listing.points.sort_unstable();
         listing.progress.sort_unstable();
+        listing.bases.sort_unstable();
         listing.segments.sort_unstable();
         Ok(listing)
     }

@@ -44,7 +44,7 @@ impl Policy {
 ///
 /// The newest expired point sets the *floor*. A point uses only its own segments and those of a point with the
 /// previous serial. Points above the floor therefore use only segments above it and those of the points at it, and
-/// need not be read.
+/// need not be read. The same holds for bases.
 ///
 /// `unfinished` is [`crate::History::unfinished`]. If a failed request has written that point after all, it could set
 /// the floor and lacks the segments of later attempts, so nothing is deleted.
@@ -93,14 +93,14 @@ async fn prune_listed(
             }
             result => result?,
         };
-        needed.extend(manifest.segments.iter().map(|segment| segment.name));
+        needed.extend(manifest.parts());
         let chain = Chain { repository, dir, newest: &manifest, now: policy.now };
         for earlier in chain.read(&listing.points).await? {
             // Its messages may expire while the stream is idle.
             recheck_at = Some(policy.expiry(policy.now));
             match earlier.manifest {
                 Some(manifest) => {
-                    needed.extend(manifest.segments.iter().map(|segment| segment.name));
+                    needed.extend(manifest.parts());
                     expired.retain(|own| *own != earlier.name);
                 }
                 None => {
@@ -115,8 +115,8 @@ async fn prune_listed(
     let records = expired.into_iter().map(Object::Point).chain(finished.map(Object::Progress));
     // Points go first, so that none is left without its segments.
     repository.delete(records.map(|object| dir.key(object)).collect()).await?;
-    let old = listing.segments.iter().filter(|name| (unknown_up_to + 1..=floor).contains(&name.serial));
-    let unused = old.filter(|name| !needed.contains(*name)).map(|name| dir.key(Object::Segment(*name)));
+    let old = listing.parts().filter(|(serial, _)| (unknown_up_to + 1..=floor).contains(serial));
+    let unused = old.filter(|(_, part)| !needed.contains(part)).map(|(_, part)| dir.key(part));
     repository.delete(unused.collect()).await?;
     let later = listing.points.iter().filter(|point| point.serial > floor);
     let due = later.map(|point| policy.expiry(point.time)).chain(held.iter().map(|(_, until)| *until));
@@ -163,13 +163,14 @@ pub async fn sweep(
 }
 
 fn newest_time(listing: &Listing) -> Option<Timestamp> {
-    let records = listing.points.iter().chain(&listing.progress).map(|name| name.time);
+    let records = listing.points.iter().chain(&listing.progress).chain(&listing.bases).map(|name| name.time);
     records.chain(listing.segments.iter().map(|name| Timestamp(name.time))).max()
 }
 
 async fn delete_all(repository: &Repository, dir: &StreamDir, listing: Listing) -> Result<(), Error> {
-    let Listing { points, progress, segments, .. } = listing;
+    let parts = listing.parts().map(|(_, part)| dir.key(part)).collect();
+    let Listing { points, progress, .. } = listing;
     let records = points.into_iter().map(Object::Point).chain(progress.into_iter().map(Object::Progress));
     repository.delete(records.map(|object| dir.key(object)).collect()).await?;
-    repository.delete(segments.into_iter().map(|name| dir.key(Object::Segment(name))).collect()).await
+    repository.delete(parts).await
 }

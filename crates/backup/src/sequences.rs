@@ -55,6 +55,25 @@ impl Sequences {
         missing
     }
 
+    /// The members of exactly one of the two sets.
+    pub(crate) fn symmetric_difference(&self, other: &Self) -> Self {
+        // Membership changes after each of these sequences, so two equal ones cancel out.
+        let [mut own, mut other] = [self, other]
+            .map(|set| set.ranges().flat_map(|range| [range.start() - 1, *range.end()]).peekable());
+        let (mut result, mut before) = (Self::default(), None);
+        while let Some(&edge) = own.peek().into_iter().chain(other.peek()).min() {
+            let changes =
+                std::iter::from_fn(|| own.next_if_eq(&edge).or_else(|| other.next_if_eq(&edge))).count();
+            if changes % 2 == 1 {
+                match before.take() {
+                    Some(before) => result.push(&(before + 1..=edge)),
+                    None => before = Some(edge),
+                }
+            }
+        }
+        result
+    }
+
     /// Whether `other` has all members up to `last`.
     pub(crate) fn is_subset_up_to(&self, other: &Self, last: u64) -> bool {
         let mut other = other.cursor();
@@ -127,6 +146,15 @@ mod tests {
         assert_eq!([2..=4, 5..=9, 10..=11, 19..=u64::MAX].map(|range| cursor.count(range)), [3, 0, 2, 3]);
         assert_eq!((set.count(), Sequences::decode(set.encoded()).as_ref()), (16, Some(&set)));
         assert_eq!(Sequences::decode(&set.encoded()[..set.encoded().len() - 1]), None);
+    }
+
+    #[test]
+    fn a_difference_leads_from_either_set_to_the_other() {
+        let (old, new) = (Sequences::from([1..=3, 4..=5, 8..=9]), Sequences::from([2..=5, 9..=30]));
+        let difference = old.symmetric_difference(&new);
+        assert_eq!(difference, Sequences::from([1..=1, 8..=8, 10..=30]));
+        assert_eq!(old.symmetric_difference(&difference), new);
+        assert_eq!(new.symmetric_difference(&difference), Sequences::from([1..=5, 8..=9]));
     }
 
     #[test]

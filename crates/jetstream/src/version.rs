@@ -110,6 +110,8 @@ features! {
         ReaderCleanup,
         /// A subject index on disk for large streams, and smaller block indexes
         SubjectRuns,
+        /// Restore points that list only their changes
+        BackupBases,
     }
 }
 

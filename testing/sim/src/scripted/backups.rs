@@ -663,3 +663,52 @@ fn the_point_before_a_loss_outlives_a_damaged_successor() {
         assert_eq!(offered(&mut bed), [2, 3]);
     }
 }
+
+/// Overwrites every other key of a new bucket, so that its live sequences are scattered.
+fn fill_bucket(bed: &mut Testbed, keys: usize) {
+    bed.create_stream("S", 1, json!({"max_msgs_per_subject": 1}));
+    for key in (0..keys).chain((0..keys).step_by(2)) {
+        bed.send(0, ACCOUNT, Message::new(format!("S.{key}"), "value"));
+    }
+    bed.run_for(3 * INTERVAL);
+}
+
+#[test]
+fn a_restore_point_costs_what_has_changed() {
+    let [small, large] = [500, 5000].map(|keys| {
+        let backups = backups();
+        let mut bed = Testbed::with_backups(1, 1, &backups);
+        fill_bucket(&mut bed, keys);
+        let before = objects(&backups);
+        publish(&mut bed, "S", "new");
+        bed.run_for(2 * INTERVAL);
+        objects(&backups)
+            .iter()
+            .filter(|(key, _)| !before.contains_key(*key))
+            .map(|(_, body)| body.len())
+            .sum::<usize>()
+    });
+    assert!(small > 0 && large < small + 200, "{small} and {large} bytes");
+}
+
+#[test]
+fn a_base_lasts_as_long_as_its_points_and_is_replaced_if_it_is_lost() {
+    let backups = backups();
+    let mut bed = Testbed::with_backups(1, 1, &backups);
+    fill_bucket(&mut bed, 500);
+    let bases = || Vec::from_iter(objects(&backups).into_keys().filter(|key| key.contains("/base.")));
+    let first = bases();
+    for _ in 0..40 {
+        publish(&mut bed, "S", "new");
+        bed.run_for(INTERVAL);
+    }
+    bed.run_for(3 * RETENTION);
+    let kept = bases();
+    assert!(kept.len() == 1 && !first.contains(&kept[0]), "{first:?} and then {kept:?}");
+    backups.store.lock().contents.objects.lock().remove(&kept[0]);
+    assert_eq!(finish(&mut bed, "CREATE", &json!({"name": "b"}))["state"], "completed");
+    let expected = messages(&mut bed, "S");
+    bed.api(0, ACCOUNT, "STREAM.DELETE.S", "");
+    assert_eq!(finish(&mut bed, "RESTORE", &restore_of("r", "S"))["state"], "completed");
+    assert_eq!(messages(&mut bed, "S"), expected);
+}

@@ -114,12 +114,10 @@ impl Worker {
                 none.insert(History::load(repository, cx.cluster.id, stream, self.tenure.epoch).await?)
             }
         };
-        if !must_check && self.saved_index.is_some() && history.rewrite_at.is_none_or(|at| cx.now().wall < at)
-        {
-            let index = on_leader(shared, group, |stream, _| stream.applied()).await;
-            if index == self.saved_index {
-                return Ok(());
-            }
+        let is_recent = self.saved_index.is_some() && history.rewrite_at.is_none_or(|at| cx.now().wall < at);
+        let applied = || on_leader(shared, group, |stream, _| stream.applied());
+        if !must_check && is_recent && applied().await == self.saved_index {
+            return Ok(());
         }
         let capture = capture(cx, &self.entry, self.tenure, history.probe()).await?;
         let (index, time) = (capture.index, capture.time);
@@ -129,8 +127,15 @@ impl Worker {
                 || others_wait.get() && segments >= SEGMENTS_PER_TURN
         };
         let (segment_bytes, retention) = (cx.settings.segment_bytes, cx.settings.retention);
-        let upload =
-            Upload { repository, budget: &cx.budget, segment_bytes, retention, should_pause: &should_pause };
+        let allows_bases = shared.cluster_version().allows(jetstream::Feature::BackupBases);
+        let upload = Upload {
+            repository,
+            budget: &cx.budget,
+            segment_bytes,
+            retention,
+            allows_bases,
+            should_pause: &should_pause,
+        };
         let result = history.upload(&upload, capture).await;
         history.has_garbage |= result.is_err();
         if std::mem::take(&mut history.has_garbage) {
