@@ -212,7 +212,7 @@ impl Driver for Inbound {
 
     #[inline]
     fn find_hold(&self, context: &mut Context, message: &Message<'_>) -> Option<Arc<Account>> {
-        let account = context.accounts.get(&context.bus, message.account?);
+        let account = context.accounts.get(&context.bus.accounts, message.account?);
         account.filter(|account| account.interest.is_held_in_cluster(message.subject)).cloned()
     }
 
@@ -220,7 +220,7 @@ impl Driver for Inbound {
     fn message(&mut self, context: &mut Context, message: &Message<'_>) -> Flow {
         let Context { bus, link, publisher, accounts, .. } = context;
         if !self.announcer.connection.blocks(message.subject)
-            && let Some(account) = message.account.and_then(|name| accounts.get(bus, name))
+            && let Some(account) = message.account.and_then(|name| accounts.get(&bus.accounts, name))
             && publisher.send_from_gateway(account, link, message) == 0
             // An optimistic peer keeps sending an account without subscriptions until it is switched.
             && self.announcer.switch(account.name())
@@ -252,7 +252,7 @@ struct Outbound {
 impl Outbound {
     fn interest(&self, context: &mut Context, account: Option<&[u8]>, remote: &Remote<'_>, is_added: bool) {
         let Context { bus, link, accounts, .. } = context;
-        let Some(account) = account.and_then(|name| accounts.get(bus, name)) else { return };
+        let Some(account) = account.and_then(|name| accounts.get(&bus.accounts, name)) else { return };
         let is_queue = remote.queue.is_some();
         if self.connection.blocks(remote.subject)
             || !self.connection.modes.write().interest(account.name(), remote.subject, is_queue, is_added)
@@ -304,7 +304,9 @@ impl Outbound {
                     return Flow::Continue;
                 }
                 let was_optimistic = modes.write().complete_switch(&name);
-                if was_optimistic && let Some(account) = context.accounts.get(&context.bus, name.as_bytes()) {
+                if was_optimistic
+                    && let Some(account) = context.accounts.get(&context.bus.accounts, name.as_bytes())
+                {
                     context.link.unsubscribe(account, &EVERYTHING);
                 }
             }

@@ -6,7 +6,6 @@ use std::sync::atomic::Ordering::Relaxed;
 use api::event::ClientInfo;
 use bytes::Bytes;
 use engine::{Batch, Engine, Host, Job, Lane, Now, Outbound, Routes, Watchers};
-use hashbrown::HashMap;
 use jetstream::effect::Priority;
 use tokio::sync::oneshot;
 
@@ -15,6 +14,7 @@ use super::wal_thread::WalThread;
 use super::workers::Workers;
 use super::{peers, threads};
 use crate::base::clock;
+use crate::bus::accounts::AccountCache;
 use crate::bus::message_trace::{Accepted, StreamCheck};
 use crate::bus::{self, Account, Bus, Delivery, Envelope, FrameHandler, InterestObserver, Side};
 
@@ -42,17 +42,16 @@ impl Host for BrokerHost {
         let bus = Arc::clone(&self.bus);
         Box::new(BusPublisher {
             inner: bus::Publisher::new(Arc::clone(&bus)),
-            accounts: HashMap::new(),
+            accounts: AccountCache::default(),
             tunnel: self.tunnel.clone(),
             bus,
         })
     }
 
-    fn watch_interest(&self, account: &str, observer: engine::InterestObserver) {
-        // An account that is no longer configured may return with a reload.
-        if let Some(account) = self.bus.accounts.for_peer(account) {
-            account.interest.observe(Arc::new(Observer(observer)));
-        }
+    fn watch_interest(&self, account: &str, observer: engine::InterestObserver) -> engine::InterestWatch {
+        // An account that is no longer configured may return with a reload. The reference keeps it until then.
+        let account = self.bus.accounts.for_peer(account);
+        Box::new(account.inspect(|account| account.interest.observe(Arc::new(Observer(observer)))))
     }
 
     fn client(&self, id: u64) -> ClientInfo {
@@ -182,7 +181,7 @@ impl bus::Handler for EngineHandler {
 struct BusPublisher {
     bus: Arc<Bus>,
     inner: bus::Publisher,
-    accounts: HashMap<Box<str>, Arc<Account>>,
+    accounts: AccountCache,
     tunnel: Option<Arc<TunnelDriver>>,
 }
 
@@ -193,11 +192,10 @@ impl BusPublisher {
         name: &str,
         work: impl FnOnce(&mut bus::Publisher, &Arc<Account>) -> T,
     ) -> T {
-        if let Some(account) = self.accounts.get(name) {
-            return work(&mut self.inner, account);
-        }
-        let Some(account) = self.bus.accounts.for_peer(name) else { return T::default() };
-        work(&mut self.inner, self.accounts.entry(name.into()).or_insert(account))
+        self.accounts
+            .get(&self.bus.accounts, name.as_bytes())
+            .map(|account| work(&mut self.inner, account))
+            .unwrap_or_default()
     }
 }
 

@@ -27,7 +27,7 @@ pub(super) struct AccountState {
 /// The state of all accounts.
 #[derive(Debug)]
 pub(super) struct Accounts {
-    /// Accounts live as long as the bus.
+    /// A state keeps its account, so no other one gets the address.
     by_address: Mutex<HashMap<usize, Arc<AccountState>>>,
     wills: Arc<DelayedWills>,
 }

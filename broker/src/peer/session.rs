@@ -7,7 +7,6 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use config::options::Options;
-use hashbrown::HashMap;
 use protocol::client::encode as text;
 use protocol::error::{self, CloseReason, ParseError};
 use protocol::peer::{Link as LinkKind, Message, PeerLimits, PeerOp as Op, Step, parse};
@@ -18,6 +17,7 @@ use super::Label;
 use super::flow_control::FlowControl;
 use super::held::{HeldMessages, Urgency};
 use crate::base::{Volume, clock};
+use crate::bus::accounts::AccountCache;
 use crate::bus::{Account, Bus, HOLD_POLL, Kind, Link, Publisher};
 use crate::transport::Flow;
 use crate::transport::buffer::ReadBuffer;
@@ -107,28 +107,6 @@ impl Context {
         tracing::error!("{} - {detail}", self.label);
         self.link.out.finish(&text::err(reply), CloseReason::ProtocolViolation);
         Flow::Close
-    }
-}
-
-/// Accounts used on one connection, cached to avoid the registry's lock.
-#[derive(Default)]
-pub struct AccountCache {
-    known: HashMap<Box<[u8]>, Arc<Account>>,
-    /// Messages come in runs of one account, which this serves without hashing.
-    last: Option<Arc<Account>>,
-}
-
-impl AccountCache {
-    /// The account of that name. An unknown one is dormant until it loads, so this never waits.
-    #[inline]
-    pub fn get(&mut self, bus: &Bus, name: &[u8]) -> Option<&Arc<Account>> {
-        if self.last.as_ref().is_none_or(|last| last.name().as_bytes() != name) {
-            if !self.known.contains_key(name) {
-                self.known.insert(name.into(), bus.accounts.for_peer(std::str::from_utf8(name).ok()?)?);
-            }
-            self.last = self.known.get(name).cloned();
-        }
-        self.last.as_ref()
     }
 }
 

@@ -87,7 +87,9 @@ impl Driver for Route {
     #[inline]
     fn message(&mut self, context: &mut Context, message: &Message<'_>) -> Flow {
         let Context { bus, link, publisher, accounts, .. } = context;
-        if let Some(account) = account_name(link, message.account).and_then(|name| accounts.get(bus, name)) {
+        if let Some(account) =
+            account_name(link, message.account).and_then(|name| accounts.get(&bus.accounts, name))
+        {
             publisher.send_from_route(account, link, message);
         }
         Flow::Continue
@@ -148,7 +150,7 @@ fn account_name<'a>(link: &'a Link, named: Option<&'a [u8]>) -> Option<&'a [u8]>
 }
 
 fn find_account(context: &mut Context, named: Option<&[u8]>) -> Option<Arc<Account>> {
-    context.accounts.get(&context.bus, account_name(&context.link, named)?).cloned()
+    context.accounts.get(&context.bus.accounts, account_name(&context.link, named)?).cloned()
 }
 
 /// The interval between PINGs on a route, and how many may stay unanswered.

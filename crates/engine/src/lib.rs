@@ -23,8 +23,8 @@ mod storage;
 
 pub use base::health::{Fault, Health, Progress, Report};
 pub use base::host::{
-    Extension, Gateway, GatewayState, Handler, Host, InterestObserver, Job, Lane, Machine, Now, Preview,
-    PreviewReply, Publisher, RoutedPeer, Routes, Subscription, Wait, Waker, Watchers,
+    Extension, Gateway, GatewayState, Handler, Host, InterestObserver, InterestWatch, Job, Lane, Machine,
+    Now, Preview, PreviewReply, Publisher, RoutedPeer, Routes, Subscription, Wait, Waker, Watchers,
 };
 pub use base::memory::waiting_max;
 pub use base::message::{Message, Outbound};

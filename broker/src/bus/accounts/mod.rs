@@ -1,8 +1,9 @@
 //! The accounts of this server, with their imports and exports.
 //!
-//! An account keeps its identity for the life of the process: a removed one becomes dormant, and is the same
-//! object if it returns. A new account becomes visible only after its imports and JetStream are set up.
+//! An account keeps its identity while anything refers to it: a removed one becomes dormant, and is the same
+//! object if it returns. A later change frees it once it is unused. A new account becomes visible only after its imports and JetStream are set up.
 
+mod cache;
 mod claims;
 mod cycles;
 mod default_domain;
@@ -13,9 +14,11 @@ pub(super) mod request_info;
 mod spec;
 pub mod system_imports;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::sync::{Arc, OnceLock};
 
+pub use cache::AccountCache;
 pub use claims::{AccountJwt, check_mappings};
 use config::options::{GLOBAL_ACCOUNT, Options};
 pub use imports::ImportError;
@@ -63,6 +66,8 @@ pub struct Registry {
     /// Accounts that are not active here. Their peers' interest is kept in case they become active, because
     /// peers announce it only once.
     dormant: RwLock<BTreeMap<Box<str>, Arc<Account>>>,
+    /// The number of removals so far.
+    removals: AtomicU64,
     global: Arc<Account>,
     system: Option<Arc<Account>>,
     /// Held for the whole of a change, and taken before the other locks.
@@ -93,6 +98,8 @@ struct State {
     /// The configured cluster name, which selects the destinations of mappings.
     cluster: Option<String>,
     default_domains: default_domain::DefaultDomains,
+    /// The dormant accounts that were active.
+    removed: BTreeSet<String>,
     observers: Vec<Arc<dyn AccountObserver>>,
 }
 
@@ -108,6 +115,7 @@ impl Registry {
             dormant: RwLock::new(
                 built_in.map(|account| (account.name().into(), Arc::clone(account))).collect(),
             ),
+            removals: AtomicU64::new(0),
             global,
             system,
             state: Mutex::default(),
@@ -135,7 +143,7 @@ impl Registry {
             }
         }
         let accounts = self.prepare(&mut state, &changes);
-        self.publish(&accounts, changes);
+        self.publish(&mut state, &accounts, changes);
         gone
     }
 
@@ -145,7 +153,7 @@ impl Registry {
         let mut state = self.state.lock();
         let accounts = self.prepare(&mut state, &changes);
         state.observers.iter().for_each(|observer| observer.changed(&changes));
-        self.publish(&accounts, changes);
+        self.publish(&mut state, &accounts, changes);
         accounts
     }
 
@@ -171,17 +179,27 @@ impl Registry {
         accounts
     }
 
-    fn publish(&self, accounts: &[Arc<Account>], changes: Changes) {
+    fn publish(&self, state: &mut State, accounts: &[Arc<Account>], changes: Changes) {
         let (mut active, mut dormant) = (self.accounts.write(), self.dormant.write());
         for (account, (name, spec)) in accounts.iter().cloned().zip(changes) {
             if let Some(spec) = spec {
                 dormant.remove(name.as_str());
                 active.insert(name.into(), Entry { account, spec });
             } else {
-                active.remove(name.as_str());
+                if active.remove(name.as_str()).is_some() {
+                    state.removed.insert(name.clone());
+                    self.removals.fetch_add(1, Relaxed);
+                }
                 dormant.insert(name.into(), account);
             }
         }
+        state.removed.retain(|name| {
+            let is_used = dormant.get(name.as_str()).is_some_and(|account| Arc::strong_count(account) > 1);
+            if !is_used {
+                dormant.remove(name.as_str());
+            }
+            is_used
+        });
     }
 
     /// Registers an observer, and passes it the accounts that are already resolved.

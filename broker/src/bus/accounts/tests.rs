@@ -27,3 +27,16 @@ fn an_account_that_stays_is_the_same_account_with_new_limits() {
     let names: Vec<_> = registry.all().iter().map(|account| account.name().to_owned()).collect();
     assert_eq!(names, ["$G", DEFAULT_SYSTEM_ACCOUNT, "A", "C"]);
 }
+
+#[test]
+fn a_removed_account_is_freed_unless_it_is_in_use() {
+    let (registry, mut cache) = (Registry::new(&options(&[("used", None)])), AccountCache::default());
+    let used = registry.get("used").unwrap();
+    for name in (0..100).map(|number| number.to_string()) {
+        registry.update(&options(&[(&name, None)]));
+        cache.get(&registry, name.as_bytes()).unwrap();
+    }
+    assert_eq!(registry.everywhere().len(), ["$G", "$SYS", "used", "98", "99"].len());
+    registry.update(&options(&[("used", None)]));
+    assert!(Arc::ptr_eq(&used, &registry.get("used").unwrap()));
+}

@@ -37,6 +37,8 @@ pub type Job = Box<dyn FnOnce() + Send>;
 pub type Waker = Box<dyn Fn() + Send + Sync>;
 /// Called with the subject of a subscription that was added or removed.
 pub type InterestObserver = Box<dyn Fn(&[u8]) + Send + Sync>;
+/// The host keeps an [`InterestObserver`] at least until this is dropped.
+pub type InterestWatch = Box<dyn Any + Send + Sync>;
 /// Receives the result of [`Handler::preview`].
 pub type PreviewReply = Box<dyn FnOnce(Result<Preview, ApiError>) + Send>;
 /// The host's handle for a subscription.
@@ -51,7 +53,7 @@ pub trait Host: Send + Sync {
     /// Creates a publisher. Each machine has its own.
     fn publisher(&self) -> Box<dyn Publisher>;
     /// Reports every change of the account's interest, on this server and on others.
-    fn watch_interest(&self, account: &str, observer: InterestObserver);
+    fn watch_interest(&self, account: &str, observer: InterestObserver) -> InterestWatch;
     /// Describes a client connection for advisories.
     fn client(&self, id: u64) -> ClientInfo;
     /// The current state of the connections to other servers.

@@ -5,9 +5,9 @@
 pub(crate) mod quota;
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
 use std::sync::atomic::Ordering::{AcqRel, Acquire, Relaxed, Release, SeqCst};
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, AtomicUsize};
+use std::sync::{Arc, OnceLock};
 
 use api::jetstream::account::{self, AccountStats, ApiStats};
 use api::jetstream::consumer::{AckPolicy, ConsumerConfig};
@@ -20,6 +20,7 @@ use jetstream::limits::{AccountLimits, AccountUsage, Limits, REPLICAS_MAX, TierL
 use multiraft::{GroupId, NodeId};
 use parking_lot::{Mutex, RwLock};
 
+use crate::base::host::InterestWatch;
 use crate::base::room::Footprint;
 use crate::catalogue::Asset;
 use quota::AccountRequests;
@@ -175,7 +176,7 @@ pub struct ApiCounters {
     pub inflight: AtomicU64,
 }
 
-/// An account. The entry and its streams remain when it is removed or loses JetStream.
+/// An account. When it is removed or loses JetStream, its streams remain, and so does the entry while it is in use.
 #[derive(Debug, Default)]
 pub struct AccountEntry {
     /// Its name.
@@ -194,6 +195,7 @@ pub struct AccountEntry {
     pub(crate) requests: AccountRequests,
     /// Deliver subjects of push consumers, each with the groups to notify when interest changes.
     pub(crate) watched: Mutex<BTreeMap<Bytes, Vec<GroupId>>>,
+    pub(crate) interest_watch: OnceLock<InterestWatch>,
     pub(crate) pending: Mutex<PendingChanges>,
     dead_letter_writers: Arc<AtomicUsize>,
     /// The streams that were created as mirrors, by group.

@@ -3,7 +3,7 @@
 //! An account without JetStream is subscribed too, so that its requests get an error. Its streams stay open
 //! and keep replicating, but accept and deliver nothing.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound::{Included, Unbounded};
 use std::sync::Arc;
 use std::sync::atomic::Ordering::SeqCst;
@@ -54,8 +54,9 @@ pub(crate) fn entry(shared: &Arc<Shared>, name: &str) -> Arc<AccountEntry> {
     entry.is_unresolved.store(shared.settings.load().resolves_accounts, SeqCst);
     accounts.insert(Arc::clone(&entry.name), Arc::clone(&entry));
     drop(accounts);
-    let (weak, account) = (Arc::downgrade(shared), Arc::clone(&entry));
+    let (weak, account) = (Arc::downgrade(shared), Arc::downgrade(&entry));
     let observer = move |subject: &[u8]| {
+        let Some(account) = account.upgrade() else { return };
         let watched = account.watched.lock();
         let notify = |(subject, groups): (&bytes::Bytes, &Vec<GroupId>)| {
             let Some(shared) = weak.upgrade() else { return };
@@ -71,7 +72,7 @@ pub(crate) fn entry(shared: &Arc<Shared>, name: &str) -> Arc<AccountEntry> {
             watched.get_key_value(subject).into_iter().for_each(notify);
         }
     };
-    shared.host.watch_interest(name, Box::new(observer));
+    entry.interest_watch.get_or_init(|| shared.host.watch_interest(name, Box::new(observer)));
     entry
 }
 
@@ -90,6 +91,8 @@ fn set_limits(shared: &Shared, entry: &AccountEntry, limits: Option<&AccountLimi
 pub(crate) struct Accounts {
     resolved: BTreeMap<String, AccountSettings>,
     subscriptions: BTreeMap<Arc<str>, Subscriptions>,
+    /// The accounts without settings, which are freed once they are unused.
+    removed: BTreeSet<Arc<str>>,
 }
 
 impl Accounts {
@@ -121,7 +124,27 @@ impl Accounts {
         for entry in shared.directory.entries() {
             let subscriptions = self.subscriptions.entry(Arc::clone(&entry.name)).or_default();
             subscribe(shared, outgoing, (&entry, known.get(&*entry.name).copied()), subscriptions);
+            if known.contains_key(&*entry.name) {
+                self.removed.remove(&entry.name);
+            } else if !settings.resolves_accounts {
+                self.removed.insert(Arc::clone(&entry.name));
+            }
         }
+        self.free_removed(shared);
+    }
+
+    fn free_removed(&mut self, shared: &Shared) {
+        let mut accounts = shared.directory.accounts.write();
+        self.removed.retain(|name| {
+            let is_used = accounts
+                .get(name)
+                .is_some_and(|entry| Arc::strong_count(entry) > 1 || !entry.streams.read().is_empty());
+            if !is_used {
+                accounts.remove(name);
+                self.subscriptions.remove(name);
+            }
+            is_used
+        });
     }
 
     /// Applies the settings of resolved accounts. `None` forgets an account, but keeps its streams.
@@ -136,11 +159,14 @@ impl Accounts {
         for (entry, (name, account)) in entries.iter().zip(changes) {
             let subscriptions = self.subscriptions.entry(Arc::clone(&entry.name)).or_default();
             subscribe(shared, outgoing, (entry, account.as_ref()), subscriptions);
-            match account {
-                Some(account) => self.resolved.insert(name.to_owned(), account),
-                None => self.resolved.remove(name),
-            };
+            if let Some(account) = account {
+                self.resolved.insert(name.to_owned(), account);
+                self.removed.remove(name);
+            } else if self.resolved.remove(name).is_some() {
+                self.removed.insert(Arc::clone(&entry.name));
+            }
         }
+        self.free_removed(shared);
     }
 }
 

@@ -45,8 +45,9 @@ impl Host for SimHost {
         Box::new(self.clone())
     }
 
-    fn watch_interest(&self, account: &str, observer: InterestObserver) {
+    fn watch_interest(&self, account: &str, observer: InterestObserver) -> engine::InterestWatch {
         self.world.lock().endpoints[self.server].observers.push((account.to_owned(), Arc::new(observer)));
+        Box::new(())
     }
 
     fn client(&self, _: u64) -> ClientInfo {

@@ -32,3 +32,23 @@ fn a_server_that_only_another_replica_hears_is_awaited() {
     bed.run_for(15 * SECOND);
     assert_eq!(Vec::from_iter(bed.replicas("S").values().map(|image| image.messages)), [12; 3]);
 }
+
+#[test]
+fn a_removed_account_is_freed_unless_it_has_streams() {
+    let mut bed = Testbed::new(1);
+    bed.create_stream("S", 1, json!({}));
+    let original = engine::Settings::clone(&bed.engine(0).settings());
+    for number in 0..20 {
+        let mut settings = original.clone();
+        settings.accounts[0].name = number.to_string();
+        bed.engine(0).reload(settings);
+        bed.run_for(SECOND);
+    }
+    let names =
+        Vec::from_iter(bed.engine(0).directory().entries().iter().map(|entry| entry.name.to_string()));
+    assert_eq!(names, ["19", "APP", "SYS"]);
+    bed.engine(0).reload(original);
+    bed.run_for(SECOND);
+    let ticket = bed.publish(0, "S", 1);
+    assert_eq!(bed.wait(ticket)["seq"], 1);
+}

@@ -33,7 +33,7 @@ impl Host for Clock {
     fn publisher(&self) -> Box<dyn Publisher> {
         unreachable!()
     }
-    fn watch_interest(&self, _: &str, _: InterestObserver) {
+    fn watch_interest(&self, _: &str, _: InterestObserver) -> crate::InterestWatch {
         unreachable!()
     }
     fn client(&self, _: u64) -> ClientInfo {
