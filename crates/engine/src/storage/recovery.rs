@@ -104,10 +104,8 @@ pub(crate) fn recover(
     let meta_end = log.end().index;
     let mut catalogue = Catalogue::default();
     let meta = read_catalogue(storage, &identity, log, &mut catalogue);
-    let is_last_server =
-        meta.as_ref().is_ok_and(|meta| meta.start.as_ref().is_some_and(|(own, _)| own.is_sole_voter()))
-            && catalogue.servers.active().count() == 1;
-    let has_peers = identity.has_peers && !is_last_server;
+    let has_peers =
+        identity.has_peers && !meta.as_ref().is_ok_and(|meta| is_last_server(meta, &catalogue, &amnesia));
     let is_wal_intact = damage.is_empty();
     if !has_peers && !is_wal_intact {
         let next = meta_end.max(catalogue.applied) + 1;
@@ -229,6 +227,14 @@ fn check_membership(config: &Config, identity: &Identity, catalogue: &Catalogue)
         return Ok(());
     };
     Err(StartError::Identity { path: config.dir.clone(), reason })
+}
+
+/// Whether a server that has had peers is alone now. A damaged log may have lost the entries that added them, so
+/// it has to show that they left.
+fn is_last_server(meta: &MetaLog, catalogue: &Catalogue, amnesia: &Amnesia) -> bool {
+    meta.start.as_ref().is_some_and(|(own, _)| own.is_sole_voter())
+        && catalogue.servers.active().count() == 1
+        && (catalogue.servers.iter().count() > 1 || !amnesia.covers(META_GROUP))
 }
 
 /// `partial` is as much of the catalogue as could be read.

@@ -161,3 +161,9 @@ fn a_leaving_replica_with_every_entry_continues_its_stream() {
 fn a_stream_that_damage_brings_back_has_only_its_own_messages() {
     assert_eq!(Scenario::new(9_425_800).run().violation, None);
 }
+
+/// The first server's WAL loses the entries that added the others.
+#[test]
+fn a_founder_that_forgets_its_peers_does_not_lead_alone() {
+    assert_eq!(Scenario::new(9_561_930).run().violation, None);
+}
