@@ -98,7 +98,7 @@ impl Lineage {
         Vec::from_iter(self.ancestors.iter().map(Ancestor::to_string)).join(" ")
     }
 
-    pub(super) fn has_ancestors(&self) -> bool {
+    pub(crate) fn has_ancestors(&self) -> bool {
         !self.ancestors.is_empty()
     }
 

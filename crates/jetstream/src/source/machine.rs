@@ -19,7 +19,7 @@ use super::flow_control::FlowControl;
 use super::lineage::Lineage;
 use super::mark::{Baseline, Position};
 use super::message::{Kind, Outcome, Sourced, Taken};
-use super::origin::{self, ConsumerRequest, Level};
+use super::origin::{self, ConsumerRequest, Level, Start};
 use super::probe::{Probe, Suspicion};
 use super::receipt::{self, Receipt, contradicts};
 use super::retry::{self, Retry};
@@ -328,7 +328,10 @@ impl Source {
             kind: self.kind,
             source: &self.config,
             level,
-            start: self.cursor.start(ctx, self.kind, &self.config),
+            start: match self.diverged_after {
+                Some(shared) => Start::Sequence(shared.saturating_add(1).max(self.config.opt_start_seq)),
+                None => self.cursor.start(ctx, self.kind, &self.config),
+            },
             identity: self.cursor.identity(),
             receipt: self.receipt.as_ref().filter(|_| self.diverged_after.is_none()),
             unique: (&unique.0, &unique.1),

@@ -160,6 +160,12 @@ pub(super) fn probe(facts: &StreamFacts, kind: Kind, source: &StreamSource, repl
     probe
 }
 
+/// Whether the reader would continue after its own last sequence in a recreated stream. A source asks for an
+/// identity, and starts again if that has changed. A configured consumer has its own position.
+pub(crate) fn keeps_position(request_headers: &[u8]) -> bool {
+    codec::header::find(request_headers, IDENTITY).is_none()
+}
+
 /// Subject of the request that creates the consumer of this name, or resets the configured one.
 fn request_subject(source: &StreamSource, name: &str) -> Bytes {
     let stream = &source.name;

@@ -58,7 +58,7 @@ impl Receipt {
     /// If the origin never had this message, the last sequence that it shares with the reader. An error of the store
     /// gives zero, so that the reader repeats messages and skips none.
     pub(crate) fn find_rollback(&self, origin: &Origin<'_>) -> Option<u64> {
-        if *self.identity != *origin.identity {
+        if *self.identity != *origin.identity && !origin.checks_other_streams {
             return None;
         }
         let (store, time) = (origin.store, Timestamp(self.timestamp));
@@ -84,6 +84,8 @@ pub(crate) struct Origin<'a> {
     pub(crate) store: &'a dyn StreamStore,
     /// A mirror that has gone back fetches the same messages again.
     pub(crate) is_mirror: bool,
+    /// Whether it also checks a receipt from an earlier stream of its name.
+    pub(crate) checks_other_streams: bool,
     /// Its last sequence when its leader's term began.
     pub(crate) term_start: u64,
 }

@@ -34,6 +34,51 @@ async fn a_source_gets_everything_of_an_origin_in_memory_after_a_restart() {
     }
 }
 
+#[tokio::test]
+async fn a_mirror_stops_if_a_recreated_queue_has_used_its_sequences_before_it_reconnects() {
+    if !target().is_myelin() {
+        return;
+    }
+    for (retention, first_seq, published, stops) in [
+        ("workqueue", 1, 2, true),
+        ("workqueue", 1, 5, true),
+        ("interest", 1, 5, true),
+        ("workqueue", 4, 2, false),
+        ("limits", 1, 5, false),
+    ] {
+        let mut server = jetstream::server(&target()).await;
+        let mut js = JetStream::connect(&server).await;
+        let worker = json!({"stream_name": "O", "config": {"durable_name": "w", "ack_policy": "explicit"}});
+        let create = async |js: &mut JetStream, first_seq: u64, messages: u64| {
+            js.stream(json!({"name": "O", "retention": retention, "first_seq": first_seq})).await;
+            js.ok("CONSUMER.CREATE.O.w", worker.clone()).await;
+            for _ in 0..messages {
+                js.publish("O", "x").await;
+            }
+        };
+        create(&mut js, 1, 3).await;
+        js.stream(json!({"name": "M", "mirror": {"name": "O"}})).await;
+        until_it_has(&mut js, "M", 3).await;
+        js.ok("STREAM.DELETE.O", json!(null)).await;
+        create(&mut js, first_seq, published).await;
+        // The mirror reconnects without waiting for a missed heartbeat.
+        server.stop().await;
+        server.restart().await;
+        let mut js = JetStream::connect(&server).await;
+        if !stops {
+            until_it_has(&mut js, "M", 5).await;
+            continue;
+        }
+        js.until("STREAM.INFO.M", "it has stopped", |info| info["mirror"]["error"]["err_code"] == 10029)
+            .await;
+        js.ok("CONSUMER.DELETE.O.w", json!(null)).await;
+        for (stream, messages) in [("O", published), ("M", 3)] {
+            let info = js.ok(&format!("STREAM.INFO.{stream}"), json!(null)).await;
+            assert_eq!(info["state"]["messages"], messages, "{retention}: {info}");
+        }
+    }
+}
+
 /// Account `B` may read the streams of `A`.
 const ACCOUNTS: &str = r#"
 jetstream { store_dir: "%DIR%/js" }

@@ -9,7 +9,7 @@ pub(super) mod info;
 mod parked;
 
 use api::error::jetstream::ErrorCode;
-use api::jetstream::stream::StreamInfo;
+use api::jetstream::stream::{Retention, StreamInfo};
 
 pub(super) use consumers::find_consumer;
 pub(super) use description::{Description, Descriptions};
@@ -18,6 +18,7 @@ use direct::PendingGets;
 use super::context::Context;
 use super::state::{Notes, ReplicatedState};
 use crate::request::{HealthDetail, Request, Response, Token, check_get};
+use crate::source::keeps_position;
 use crate::source::receipt::{Origin, Receipt};
 
 /// Whether [`answer`] serves this request.
@@ -95,6 +96,10 @@ fn lineage(state: &ReplicatedState, emptied: i64, headers: &[u8]) -> Response {
         identity: lineage.identity(),
         store: &*state.store,
         is_mirror: state.config().mirror.is_some(),
+        // It would delete the messages that a mirror skips. With ancestors, the lineage stops the mirror.
+        checks_other_streams: state.config().retention != Retention::Limits
+            && !lineage.has_ancestors()
+            && keeps_position(headers),
         term_start: state.facts.term_start,
     };
     let shared = Receipt::of_request(headers).and_then(|receipt| receipt.find_rollback(&origin));
