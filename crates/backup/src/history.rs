@@ -357,7 +357,7 @@ impl History {
         mut manifest: Manifest,
     ) -> Result<(), Error> {
         let lists = Lists { segments: self.segments.clone(), live: manifest.live.clone() };
-        // It returns only after a success, so a base is used by an unbroken series of points.
+        // A failed upload forgets the base, so only consecutive points share one. Pruning relies on that.
         let earlier = self.base.take();
         if !upload.allows_bases
             || (lists.size() as u64) < SMALL_LISTS_MIN.max(upload.segment_bytes / SMALL_LISTS_DIVISOR)

@@ -176,7 +176,7 @@ pub struct Count {
     pub messages: u64,
     /// The last sequence that they cover.
     pub through: u64,
-    /// The counters of the subjects have failed to give the rest.
+    /// The per-subject totals cannot answer this count, so later steps go straight to the blocks.
     needs_blocks: bool,
 }
 
@@ -389,7 +389,7 @@ pub trait StreamStore: ReplicaStore + fmt::Debug + Send {
             .map(|messages| count.complete(messages, last))
     }
 
-    /// Begins a step of the caller's work. A step that is not limited is never spent, like the time before the first one.
+    /// Resets the read budget for the caller's next step. The budget is unlimited until the first call.
     fn begin_step(&self, _is_limited: bool) {}
 
     /// Whether the reads of this step have taken a few milliseconds, so that the caller should let other streams run.

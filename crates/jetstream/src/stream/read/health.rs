@@ -68,7 +68,7 @@ pub(super) fn add_consumer(health: &mut StreamHealth, info: ConsumerInfo) {
     health.consumers.push((info.name, *own));
 }
 
-/// Follows the last consumer.
+/// Sorts and limits the problems, after all consumers have been added.
 pub(super) fn finish(ctx: &Context<'_>, health: &mut StreamHealth) {
     health.problems.sort();
     health.totals.omitted = health.problems.len().saturating_sub(PROBLEMS_MAX) as u64;

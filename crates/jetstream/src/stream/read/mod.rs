@@ -96,7 +96,8 @@ fn lineage(state: &ReplicatedState, emptied: i64, headers: &[u8]) -> Response {
         identity: lineage.identity(),
         store: &*state.store,
         is_mirror: state.config().mirror.is_some(),
-        // It would delete the messages that a mirror skips. With ancestors, the lineage stops the mirror.
+        // An interest stream or work queue deletes the messages that a mirror skips. If the stream has ancestors,
+        // the mirror detects the divergence from the lineage instead.
         checks_other_streams: state.config().retention != Retention::Limits
             && !lineage.has_ancestors()
             && keeps_position(headers),
