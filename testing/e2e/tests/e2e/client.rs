@@ -40,8 +40,6 @@ pub(crate) struct Client {
     /// Prefix of reply subjects, unique in the cluster. The first request subscribes to it.
     inbox: String,
     requests: u64,
-    /// The reply subject of the last message that had one.
-    reply: Option<String>,
 }
 
 impl Client {
@@ -55,7 +53,6 @@ impl Client {
             skipped: VecDeque::new(),
             inbox: String::new(),
             requests: 0,
-            reply: None,
         };
         match client.next(CONNECT_LIMIT)? {
             Some(Event::Info(info)) => {
@@ -114,17 +111,6 @@ impl Client {
         let response: Value = serde_json::from_str(&text)?;
         ensure!(response["error"].is_null(), "{subject}: {text}");
         Ok(response)
-    }
-
-    /// Pulls one message, and returns its payload and ack subject; `None` if the pull expires after two seconds.
-    pub(crate) fn fetch(&mut self, stream: &str, consumer: &str) -> Result<Option<(String, String)>> {
-        let subject = format!("$JS.API.CONSUMER.MSG.NEXT.{stream}.{consumer}");
-        self.reply = None;
-        self.send_request(&subject, r#"{"batch": 1, "expires": 2000000000}"#)?;
-        // Without any answer this fails, because a further pull would leave two open.
-        let event = self.await_event(ANSWER_LIMIT, |event| matches!(event, Event::Message(..)))?;
-        let Event::Message(_, payload) = event else { bail!("{subject}: unexpected {event:?}") };
-        Ok(self.reply.take().map(|ack| (payload, ack)))
     }
 
     /// Returns when the server has worked through everything that was sent. An error of the server is an error here.
@@ -211,9 +197,6 @@ impl Client {
                     }
                     let payload = String::from_utf8_lossy(payload).into_owned();
                     used += length + 2;
-                    if let [_, _, reply, _] = words[..] {
-                        self.reply = Some(reply.to_owned());
-                    }
                     Some(Event::Message(words[0].to_owned(), payload))
                 }
                 "INFO" => Some(Event::Info(serde_json::from_str(rest)?)),

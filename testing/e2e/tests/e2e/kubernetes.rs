@@ -155,8 +155,17 @@ impl Kubernetes {
         self.load_program(name, &program, libraries)
     }
 
+    /// Builds the Go program in a directory of the repository, and loads an image of it.
+    pub(crate) fn load_go_program(&self, name: &str, directory: &str) -> Result<()> {
+        let (program, mut build) = (self.scratch_file("go-program"), Command::new("go"));
+        build.current_dir(ROOT).env("CGO_ENABLED", "0");
+        build.args(["-C", directory, "build", "-trimpath", "-o"]).arg(&program);
+        command::run(&mut build, "", CALL_LIMIT)?.success()?;
+        self.load_program(name, &program, std::iter::empty())
+    }
+
     /// Loads an image of one program and its libraries.
-    pub(crate) fn load_program<'a>(
+    fn load_program<'a>(
         &self,
         name: &str,
         program: &Path,

@@ -48,10 +48,10 @@ fn main() -> ExitCode {
 /// Runs the chosen scenarios. False when one of them failed.
 fn run() -> Result<bool> {
     let arguments: Vec<String> = std::env::args().skip(1).collect();
-    if let [first, protocol, address, user, password] = &arguments[..]
-        && first == worker::ARGUMENT
+    if let [mode, address, user, password] = &arguments[..]
+        && mode == worker::Worker::Mqtt.mode()
     {
-        worker::run(protocol, address, user, password);
+        worker::run_mqtt(address, user, password);
     }
     let parts: Vec<&String> = arguments.iter().filter(|argument| !argument.starts_with('-')).collect();
     let long = arguments.iter().any(|argument| argument == "--ignored");

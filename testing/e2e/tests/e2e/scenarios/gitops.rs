@@ -7,7 +7,7 @@ use std::time::Instant;
 use anyhow::{Result, ensure};
 use serde_json::{Value, json};
 
-use super::workers::{IMAGE, autoscaler, await_workers, deployment};
+use super::workers::{autoscaler, await_workers, deployment};
 use super::{READY_LIMIT, World, jetstream_object, users};
 use crate::bucket::Bucket;
 use crate::cluster::NatsCluster;
@@ -15,7 +15,7 @@ use crate::kubernetes::{CALL_LIMIT, Kubernetes};
 use crate::node_pool::with_nodes;
 use crate::session::Session;
 use crate::stream_load::{STREAM, StreamLoad};
-use crate::worker::{DONE, WORK};
+use crate::worker::{DONE, WORK, Worker};
 use crate::{command, wait};
 
 /// The namespace of the cluster, and of a stream and a bucket in its inline account.
@@ -32,7 +32,7 @@ pub(super) fn renamed_and_lost_twice(world: &World) -> Result<()> {
     let kubernetes = &world.kubernetes;
     let _bucket = Bucket::start(kubernetes)?;
     with_nodes(kubernetes, true, || {
-        kubernetes.load_own_image(IMAGE)?;
+        Worker::Abrupt.load_image(kubernetes)?;
         let (user, password) = ("load".to_owned(), "load-password".to_owned());
         let cluster = NatsCluster { kubernetes, namespace: HOME, name: "nats", user, password };
         let platform = platform(&cluster)?;
@@ -165,7 +165,7 @@ fn start_application<'a>(cluster: &NatsCluster<'a>) -> Result<NatsCluster<'a>> {
     let team =
         NatsCluster { namespace: TEAM, user: value("username")?, password: value("password")?, ..*cluster };
     let address = format!("{}:4222", cluster.service());
-    let [mut worker, helpers] = [WORK, HELPERS].map(|name| deployment(&team, name, "nats", &address));
+    let [mut worker, helpers] = [WORK, HELPERS].map(|name| deployment(&team, name, Worker::Abrupt, &address));
     let mut scaler = autoscaler(HELPERS, json!({"accountRef": {"kind": "NatsAccount", "name": "team"}}));
     scaler["spec"]["maxReplicas"] = json!(1);
     worker["spec"]["replicas"] = json!(1);

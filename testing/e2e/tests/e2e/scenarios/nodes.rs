@@ -16,7 +16,7 @@ use crate::session::Session;
 use crate::status_watch::{DISASTER_NAMESPACE, StatusWatch};
 use crate::stream_load::StreamLoad;
 use crate::wait;
-use crate::worker::{DONE, WORK};
+use crate::worker::{DONE, WORK, Worker};
 
 /// Keeps two workers busy for at least two minutes.
 const JOBS: usize = 1200;
@@ -172,7 +172,7 @@ fn cluster_on_uneven_nodes<'a>(beside: &NatsCluster<'a>) -> Result<NatsCluster<'
     };
     let cpu = format!("{}m", std::thread::available_parallelism()?.get() * 300);
     for node in &NODES[1..3] {
-        let mut spec = deployment(&cluster, node, "", "")["spec"]["template"]["spec"].take();
+        let mut spec = deployment(&cluster, node, Worker::Abrupt, "")["spec"]["template"]["spec"].take();
         spec["nodeName"] = json!(node);
         spec["containers"][0]["image"] = json!("kubenode/pause:1");
         spec["containers"][0]["resources"] = json!({"requests": {"cpu": cpu}});

@@ -6,13 +6,13 @@ use std::time::Duration;
 use anyhow::{Context, Result, ensure};
 use serde_json::{Value, json};
 
-use super::workers::{IMAGE, autoscaler, await_workers, deployment};
+use super::workers::{autoscaler, await_workers, deployment};
 use super::{World, jetstream_object, with_cluster};
 use crate::cluster::{NatsCluster, condition};
 use crate::session::Session;
 use crate::stream_load::stream_resource;
 use crate::wait;
-use crate::worker::{DONE, WORK};
+use crate::worker::{DONE, WORK, Worker};
 
 const KEYS: usize = 1000;
 /// Messages per key.
@@ -104,7 +104,7 @@ pub(super) fn with_workers(
     object: &Value,
     test: impl FnOnce(&NatsCluster<'_>, &mut Session<'_>) -> Result<()>,
 ) -> Result<()> {
-    world.kubernetes.load_own_image(IMAGE)?;
+    Worker::Abrupt.load_image(&world.kubernetes)?;
     with_cluster(world, namespace, object, |cluster| {
         let reference = json!({"name": cluster.name});
         let consumer = json!({
@@ -116,7 +116,7 @@ pub(super) fn with_workers(
         });
         let mut scaler = autoscaler(WORK, json!({"clusterRef": reference}));
         scaler["spec"]["paused"] = json!(true);
-        let workers = deployment(cluster, WORK, "nats", &format!("{}:4222", cluster.service()));
+        let workers = deployment(cluster, WORK, Worker::Abrupt, &format!("{}:4222", cluster.service()));
         let streams = [stream_resource(cluster, WORK, "work.>", 3), stream_resource(cluster, DONE, DONE, 3)];
         for object in streams.into_iter().chain([consumer, workers]) {
             world.kubernetes.apply(namespace, &object)?;

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Result, ensure};
 use serde_json::json;
 
-use super::workers::{IMAGE, await_workers, deployment};
+use super::workers::{await_workers, deployment};
 use super::{READY_LIMIT, World};
 use crate::cluster::{NatsCluster, condition};
 use crate::guide::Reader;
@@ -14,7 +14,7 @@ use crate::mqtt::Mqtt;
 use crate::session::Session;
 use crate::stream_load::stream_resource;
 use crate::wait;
-use crate::worker::{DONE, MQTT, SHARED};
+use crate::worker::{DONE, SHARED, Worker};
 
 const GUIDE: &str = include_str!("../../../../../docs/guides/autoscaling-mqtt.md");
 /// The guide's Deployment and NatsAutoscaler.
@@ -27,7 +27,7 @@ const IDLE: Duration = Duration::from_secs(75);
 
 pub(super) fn as_documented(world: &World) -> Result<()> {
     let (kubernetes, namespace) = (&world.kubernetes, "e2e-mqtt");
-    kubernetes.load_own_image(IMAGE)?;
+    Worker::Mqtt.load_image(kubernetes)?;
     let reader = Reader::start(kubernetes, namespace, GUIDE)?;
     let cluster = &reader.cluster;
     reader.follow("Enable MQTT")?;
@@ -37,7 +37,7 @@ pub(super) fn as_documented(world: &World) -> Result<()> {
     wait::until("the group is created", READY_LIMIT, || connect(u32::MAX)?.subscribe(SHARED))?;
     kubernetes.apply(namespace, &stream_resource(cluster, DONE, DONE, 3))?;
     cluster.kubectl(&["wait", "stream", DONE, "--for=condition=Ready", "--timeout=120s"])?;
-    kubernetes.apply(namespace, &deployment(cluster, WORKERS, MQTT, &service))?;
+    kubernetes.apply(namespace, &deployment(cluster, WORKERS, Worker::Mqtt, &service))?;
     reader.follow("Scale the workers")?;
     let hurry = json!({"spec": {"cooldown": "10s", "pollInterval": "2s"}}).to_string();
     cluster.kubectl(&["patch", "natsautoscaler", WORKERS, "--type=merge", "--patch", &hurry])?;

@@ -22,14 +22,7 @@ const LIMIT: Duration = Duration::from_mins(5);
 
 pub(super) fn as_documented(world: &World) -> Result<()> {
     let (kubernetes, namespace) = (&world.kubernetes, "e2e-work-queue");
-    let (worker, mut build) = (kubernetes.scratch_file("worker"), Command::new("go"));
-    build
-        .current_dir(ROOT)
-        .env("CGO_ENABLED", "0")
-        .args(["-C", "docs/examples/worker", "build", "-trimpath", "-o"])
-        .arg(&worker);
-    command::run(&mut build, "", LIMIT)?.success()?;
-    kubernetes.load_program("photo-worker:1", &worker, std::iter::empty())?;
+    kubernetes.load_go_program("photo-worker:1", "docs/examples/worker")?;
     let reader = Reader::start(kubernetes, namespace, GUIDE)?;
     let (cluster, mut session) = (&reader.cluster, Session::new(&reader.cluster)?);
     let port = ReservedPort::any();

@@ -6,10 +6,9 @@ use anyhow::{Result, ensure};
 use serde_json::{Value, json};
 
 use crate::cluster::NatsCluster;
-use crate::{wait, worker};
+use crate::wait;
+use crate::worker::{WORK, Worker};
 
-/// The name under which a scenario loads this program.
-pub(super) const IMAGE: &str = "myelin/e2e-worker:dev";
 const LIMIT: Duration = Duration::from_secs(600);
 
 /// Waits until a Deployment wants this many pods, and they are ready.
@@ -23,16 +22,17 @@ pub(super) fn await_workers(cluster: &NatsCluster<'_>, name: &str, count: u64) -
     })
 }
 
-/// The workers ignore SIGTERM, so a scale-down kills them in the middle of a message.
-pub(super) fn deployment(cluster: &NatsCluster<'_>, name: &str, protocol: &str, address: &str) -> Value {
+/// A Deployment without replicas.
+pub(super) fn deployment(cluster: &NatsCluster<'_>, name: &str, worker: Worker, address: &str) -> Value {
     let labels = json!({"app": name});
     let container = json!({
-        "name": "worker", "image": IMAGE,
-        "args": [worker::ARGUMENT, protocol, address, cluster.user, cluster.password],
+        "name": "worker", "image": worker.image(),
+        "args": [worker.mode(), address, cluster.user, cluster.password],
         "securityContext": {"allowPrivilegeEscalation": false, "capabilities": {"drop": ["ALL"]}},
     });
+    let grace_period = if matches!(worker, Worker::Abrupt | Worker::Mqtt) { 1 } else { 30 };
     let pod = json!({
-        "containers": [container], "terminationGracePeriodSeconds": 1,
+        "containers": [container], "terminationGracePeriodSeconds": grace_period,
         "securityContext": {"runAsNonRoot": true, "seccompProfile": {"type": "RuntimeDefault"}},
     });
     json!({
@@ -43,8 +43,7 @@ pub(super) fn deployment(cluster: &NatsCluster<'_>, name: &str, protocol: &str, 
 
 /// Scales a Deployment from 0 to 10 by the workers' consumer. `source` says how to connect.
 pub(super) fn autoscaler(name: &str, mut source: Value) -> Value {
-    source["consumer"] =
-        json!({"stream": worker::WORK, "consumer": worker::WORK, "backlogPerReplica": {"target": 50}});
+    source["consumer"] = json!({"stream": WORK, "consumer": WORK, "backlogPerReplica": {"target": 50}});
     json!({
         "apiVersion": "myelin.dev/v1alpha1", "kind": "NatsAutoscaler", "metadata": {"name": name},
         "spec": {
