@@ -16,7 +16,7 @@ const DESTRUCTIVE: [&str; 6] = [
     "kubectl taint",
 ];
 /// The namespaces whose servers have a node each. In the others, `SharedNode` is true.
-const ON_SEVERAL_NODES: [&str; 3] = ["e2e-drain", "e2e-gitops", "e2e-upgrade"];
+const ON_SEVERAL_NODES: [&str; 4] = ["e2e-drain", "e2e-gitops", "e2e-mixed-jobs", "e2e-upgrade"];
 /// The reasons of the warnings that scenarios cause on purpose, by namespace.
 const PROVOKED: &[(&str, &[&str])] = &[
     ("e2e-backup", &["StreamExists"]),

@@ -7,7 +7,7 @@ use std::time::Instant;
 use anyhow::{Result, ensure};
 use serde_json::{Value, json};
 
-use super::workers::{autoscaler, await_workers, deployment};
+use super::workers::{autoscaler, await_workers, backlog, deployment};
 use super::{READY_LIMIT, World, jetstream_object, users};
 use crate::bucket::Bucket;
 use crate::cluster::NatsCluster;
@@ -166,7 +166,8 @@ fn start_application<'a>(cluster: &NatsCluster<'a>) -> Result<NatsCluster<'a>> {
         NatsCluster { namespace: TEAM, user: value("username")?, password: value("password")?, ..*cluster };
     let address = format!("{}:4222", cluster.service());
     let [mut worker, helpers] = [WORK, HELPERS].map(|name| deployment(&team, name, Worker::Abrupt, &address));
-    let mut scaler = autoscaler(HELPERS, json!({"accountRef": {"kind": "NatsAccount", "name": "team"}}));
+    let mut scaler =
+        autoscaler(HELPERS, &backlog(json!({"accountRef": {"kind": "NatsAccount", "name": "team"}})));
     scaler["spec"]["maxReplicas"] = json!(1);
     worker["spec"]["replicas"] = json!(1);
     for object in [worker, helpers, scaler] {

@@ -1,5 +1,6 @@
 //! The list of scenarios and the NatsClusters they use. Each scenario can also run alone.
 
+mod autoscaling;
 mod backup;
 mod ca;
 mod example;
@@ -157,6 +158,10 @@ pub(crate) const SERIAL: &[Scenario] = &[
     Scenario {
         name: "long_rebalancing_evens_out_sixty_streams_on_five_servers",
         run: rebalance::three_to_five,
+    },
+    Scenario {
+        name: "long_four_nodes_scale_for_mixed_jobs_and_cut_none_short",
+        run: autoscaling::mixed_jobs,
     },
     Scenario { name: "long_four_nodes_are_drained_with_and_without_the_operator", run: nodes::drained },
     Scenario {

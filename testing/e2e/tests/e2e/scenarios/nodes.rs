@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, ensure};
 use serde_json::{Value, json};
 
+use super::autoscaling::QueueGroup;
 use super::ordered::with_workers;
 use super::workers::{await_workers, deployment};
 use super::{OPERATOR_NAMESPACE, READY_LIMIT, World, jetstream_object};
@@ -133,6 +134,7 @@ pub(super) fn one_is_lost(world: &World) -> Result<()> {
             let watch = StatusWatch::start(kubernetes)?;
             let manual = cluster_on_uneven_nodes(cluster)?;
             kubernetes.kubectl(&["uncordon", spare])?;
+            let group = QueueGroup::create(cluster, spare)?;
             let leader = load.await_replicas(3)?.remove(0);
             let node = cluster.kubectl(&["get", "pod", &leader, "--output=jsonpath={.spec.nodeName}"])?;
             for (action, is_back) in
@@ -144,6 +146,7 @@ pub(super) fn one_is_lost(world: &World) -> Result<()> {
                     load.await_replicas(3)?;
                 }
             }
+            group.check_scale_up(usize::from(leader == "nats-0"))?;
             follow_advice(&manual, "NodeUnresponsive", &node)?;
             kubernetes.kubectl(&["delete", "node", &node])?;
             let deleted = Instant::now();

@@ -6,7 +6,7 @@ use std::time::Duration;
 use anyhow::{Context, Result, ensure};
 use serde_json::{Value, json};
 
-use super::workers::{autoscaler, await_workers, deployment};
+use super::workers::{autoscaler, await_workers, backlog, deployment};
 use super::{World, jetstream_object, with_cluster};
 use crate::cluster::{NatsCluster, condition};
 use crate::session::Session;
@@ -114,7 +114,7 @@ pub(super) fn with_workers(
                 "ackPolicy": "explicit", "ackWait": "20s", "orderingKey": "tokens:2",
             },
         });
-        let mut scaler = autoscaler(WORK, json!({"clusterRef": reference}));
+        let mut scaler = autoscaler(WORK, &backlog(json!({"clusterRef": reference})));
         scaler["spec"]["paused"] = json!(true);
         let workers = deployment(cluster, WORK, Worker::Abrupt, &format!("{}:4222", cluster.service()));
         let streams = [stream_resource(cluster, WORK, "work.>", 3), stream_resource(cluster, DONE, DONE, 3)];

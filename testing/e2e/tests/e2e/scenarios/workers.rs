@@ -41,9 +41,14 @@ pub(super) fn deployment(cluster: &NatsCluster<'_>, name: &str, worker: Worker, 
     })
 }
 
-/// Scales a Deployment from 0 to 10 by the workers' consumer. `source` says how to connect.
-pub(super) fn autoscaler(name: &str, mut source: Value) -> Value {
-    source["consumer"] = json!({"stream": WORK, "consumer": WORK, "backlogPerReplica": {"target": 50}});
+/// A source that follows the backlog of the workers' consumer. `connection` has its reference.
+pub(super) fn backlog(mut connection: Value) -> Value {
+    connection["consumer"] = json!({"stream": WORK, "consumer": WORK, "backlogPerReplica": {"target": 50}});
+    connection
+}
+
+/// Scales a Deployment from 0 to 10.
+pub(super) fn autoscaler(name: &str, source: &Value) -> Value {
     json!({
         "apiVersion": "myelin.dev/v1alpha1", "kind": "NatsAutoscaler", "metadata": {"name": name},
         "spec": {
