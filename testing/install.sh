@@ -123,7 +123,10 @@ install_for() {
         from_debian /usr/bin/python3:python3
         provide_paho
         ;;
-      e2e) provide_prometheus ;;
+      e2e)
+        provide_prometheus
+        provide_helm4
+        ;;
       operator)
         provide_prometheus
         provide_helm4

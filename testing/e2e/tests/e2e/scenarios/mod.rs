@@ -14,6 +14,7 @@ mod nodes;
 mod ordered;
 mod rebalance;
 mod refuse;
+mod release;
 mod reload;
 mod remove;
 mod replicated;
@@ -58,6 +59,8 @@ pub(crate) const DEFINITIONS: [&str; 11] = [
 pub(crate) const BROKER_IMAGE: &str = "myelin/broker:dev";
 /// A cluster that starts or changes must be ready within this time.
 pub(crate) const READY_LIMIT: Duration = Duration::from_secs(240);
+/// The user and password of the JetStream clusters.
+const LOGIN: (&str, &str) = ("load", "load-password");
 
 /// What scenarios share.
 pub(crate) struct World {
@@ -252,10 +255,10 @@ fn with_cluster(
     test: impl FnOnce(&NatsCluster<'_>) -> Result<()>,
 ) -> Result<()> {
     let kubernetes = &world.kubernetes;
-    let (user, password) = ("load".to_owned(), "load-password".to_owned());
+    let (user, password) = (LOGIN.0.to_owned(), LOGIN.1.to_owned());
     let cluster = NatsCluster { kubernetes, namespace, name: "nats", user, password };
     kubernetes.create_namespace(namespace)?;
-    kubernetes.apply(namespace, &users(&[(&cluster.user, &cluster.password)]))?;
+    kubernetes.apply(namespace, &users(&[LOGIN]))?;
     kubernetes.apply(namespace, object)?;
     cluster.await_ready(serde_json::from_value(object["spec"]["replicas"].clone())?, READY_LIMIT)?;
     test(&cluster)?;

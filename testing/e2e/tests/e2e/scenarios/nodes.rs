@@ -8,8 +8,9 @@ use serde_json::{Value, json};
 
 use super::autoscaling::QueueGroup;
 use super::ordered::with_workers;
+use super::release::Release;
 use super::workers::{await_workers, deployment};
-use super::{OPERATOR_NAMESPACE, READY_LIMIT, World, jetstream_object};
+use super::{LOGIN, OPERATOR_NAMESPACE, READY_LIMIT, World, jetstream_object, users};
 use crate::cluster::{NatsCluster, condition};
 use crate::kubernetes::Kubernetes;
 use crate::node_pool::{NODES, drain, with_nodes};
@@ -30,7 +31,9 @@ pub(super) fn drained(world: &World) -> Result<()> {
     let object = jetstream_object(3, "256Mi");
     forbid_blocking_budgets(kubernetes, "e2e-drain")?;
     with_nodes(kubernetes, true, || {
+        let release = Release::install(kubernetes, "e2e-drain", vec![users(&[LOGIN]), object.clone()])?;
         under_load(world, "e2e-drain", &object, |cluster, load| {
+            release.check_renames(cluster)?;
             migrate_to_zonal_volumes(cluster)?;
             drain_without_the_operator(cluster, load)?;
             // Only the budgets hold a drain back.
