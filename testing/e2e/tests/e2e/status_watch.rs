@@ -28,7 +28,6 @@ const PROVOKED: &[(&str, &[&str])] = &[
     // All pods are deleted at once, streams are deleted by hand, and resources are deleted with their cluster.
     ("e2e-stored", &["QuorumLost", "StreamVanished", "ConsumerVanished", "Retained"]),
     ("e2e-walkthrough", &["StreamVanished", "Retained"]),
-    ("e2e-upgrade", &["RestoreFailed"]),
     ("e2e-volume", &["VolumeReplaced"]),
     ("e2e-watches", &["TwoServers"]),
     ("e2e-west", &["TwoServers"]),

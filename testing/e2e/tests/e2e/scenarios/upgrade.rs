@@ -12,8 +12,7 @@ use super::nodes::under_load;
 use super::{
     BROKER_IMAGE, DEFINITIONS, OPERATOR_NAMESPACE, READY_LIMIT, World, changing_object, jetstream_object,
 };
-use crate::bucket::Bucket;
-use crate::cluster::{NatsCluster, condition};
+use crate::cluster::NatsCluster;
 use crate::kubernetes::Kubernetes;
 use crate::node_pool::with_nodes;
 use crate::status_watch::StatusWatch;
@@ -79,11 +78,9 @@ fn change_the_broker_too(cluster: &NatsCluster<'_>, load: &mut StreamLoad<'_>) -
         })?;
         let now = ready_resources(cluster)?;
         ensure!(now.iter().map(|it| &it["spec"]).eq(before.iter().map(|it| &it["spec"])), "a spec changed");
-        // A NatsCluster is not Ready while its pods roll. Under the old operator, an autoscaler may not be either.
-        let may_change = |it: &Value| {
-            it["kind"] == "NatsCluster" || it["kind"] == "NatsAutoscaler" && image == PREVIOUS_BROKER
-        };
-        let interrupted = Vec::from_iter(now.iter().filter(|it| !before.contains(it) && !may_change(it)));
+        // A NatsCluster is not Ready while its pods roll.
+        let interrupted =
+            Vec::from_iter(now.iter().filter(|it| !before.contains(it) && it["kind"] != "NatsCluster"));
         ensure!(interrupted.is_empty(), "not Ready throughout the rollout of {image}: {interrupted:?}");
         load.await_progress()
     };
@@ -91,7 +88,7 @@ fn change_the_broker_too(cluster: &NatsCluster<'_>, load: &mut StreamLoad<'_>) -
     await_rollout(BROKER_IMAGE)?;
     wait::until("the upgrade waits for its finalization", READY_LIMIT, || {
         let upgrade = cluster.object()?["status"]["upgrade"].take();
-        ensure!(upgrade["state"] == "Pending" && upgrade["clusterVersion"] == 3, "{upgrade}");
+        ensure!(upgrade["state"] == "Pending" && upgrade["clusterVersion"] == 4, "{upgrade}");
         Ok(())
     })?;
     roll_back(cluster)?;
@@ -107,8 +104,7 @@ fn change_the_broker_too(cluster: &NatsCluster<'_>, load: &mut StreamLoad<'_>) -
 fn roll_back(cluster: &NatsCluster<'_>) -> Result<()> {
     let kubernetes = cluster.kubernetes;
     kubernetes.helm(&["rollback", "myelin", "1", "--namespace", OPERATOR_NAMESPACE, "--wait"])?.success()?;
-    await_one_operator(kubernetes)?;
-    cluster.kubectl(&["delete", "pdb", "nats-catching-up"]).map(drop)
+    await_one_operator(kubernetes)
 }
 
 /// Helm does not wait for the former pods to end.
@@ -186,35 +182,17 @@ fn config_hash(cluster: &NatsCluster<'_>) -> Result<Value> {
     Ok(cluster.object()?["status"]["config"]["hash"].take())
 }
 
-/// The old broker has to start with the setting that holds an upgrade. It lacks `fromNewest`.
+/// The old broker has to start with the setting that holds an upgrade.
 fn new_cluster_runs_the_old_image(beside: &NatsCluster<'_>) -> Result<()> {
     let cluster =
         NatsCluster { name: "new", user: beside.user.clone(), password: beside.password.clone(), ..*beside };
-    let _bucket = Bucket::start(cluster.kubernetes)?;
     let mut object = changing_object();
     object["metadata"]["name"] = json!(cluster.name);
     object["spec"]["jetstream"] = json!({"upgrade": {"hold": true}});
-    object["spec"]["bootstrap"] = json!({"restore": {}, "fromNewest": true});
-    object["spec"]["backup"] = json!({"url": "s3://backups/old", "endpoint": Bucket::endpoint(), "credentials": {"secretName": "s3"}});
-    cluster.kubectl(&[
-        "create",
-        "secret",
-        "generic",
-        "s3",
-        "--from-literal=ACCESS_KEY_ID=my-access-key",
-        "--from-literal=SECRET_ACCESS_KEY=my-secret-key",
-    ])?;
     cluster.kubernetes.apply(cluster.namespace, &object)?;
-    wait::until("the bootstrap is refused", READY_LIMIT, || {
-        let object = cluster.object()?;
-        let (.., message) = condition(&object, "Stalled")?;
-        ensure!(message.contains("predates fromNewest"), "{message}");
-        Ok(())
-    })?;
-    cluster.patch(&json!({"bootstrap": null}))?;
     cluster.await_ready(3, READY_LIMIT)?;
     let upgrade = cluster.object()?["status"]["upgrade"].take();
-    ensure!(upgrade.is_null(), "{upgrade}");
+    ensure!(upgrade["state"] == "Finalized" && upgrade["clusterVersion"] == 4, "{upgrade}");
     cluster
         .kubectl(&["delete", "natscluster", cluster.name, "--cascade=foreground", "--timeout=240s"])
         .map(drop)
