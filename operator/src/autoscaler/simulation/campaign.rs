@@ -102,8 +102,6 @@ fn scenario(seed: u64) -> (Scenario, String) {
             report_progress: true,
         },
         max_deliver: pick(random, &[None, Some(1), Some(3)]),
-        // A service reports a request's time only once it has ended.
-        must_keep_up: measure != "utilizationPercent" || other < 60.0,
         ..Scenario::new(source)
     };
     for (fault, seconds_max) in [

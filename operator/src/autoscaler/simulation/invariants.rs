@@ -73,7 +73,7 @@ impl Invariants {
             world.broker.waiting.front().is_some_and(is_late) && pods.all(|pod| pod.connection.is_some())
         };
         let could_grow = world.replicas() <= before && before < plan.limits(world.timestamp()).max;
-        if !(would_help && could_grow && world.scenario.must_keep_up) {
+        if !(would_help && could_grow && world.scenario.must_keep_up) || hides_its_load(world, plan) {
             self.late = None;
             return false;
         }
@@ -96,4 +96,11 @@ impl Invariants {
         world.now - self.active_at > (plan.cooldown + plan.poll * 2).as_secs_f64()
             && world.replicas() > plan.limits(world.timestamp()).idle
     }
+}
+
+/// A service reports a request's processing time only once it has ended.
+fn hides_its_load(world: &World<'_>, plan: &Plan) -> bool {
+    let is_unreported = |job: &Job| world.now - job.started.unwrap() > plan.poll.as_secs_f64();
+    world.scenario.spec["sources"][0]["service"]["utilizationPercent"].is_number()
+        && world.pods.values().flat_map(|pod| &pod.running).any(is_unreported)
 }

@@ -65,7 +65,7 @@ pub(super) struct Scenario {
     pub(super) workers: Workers,
     pub(super) max_deliver: Option<u32>,
     pub(super) max_ack_pending: Option<usize>,
-    /// False if the workers' dependency is the limit, or if the measure cannot see the load.
+    /// False if the workers' dependency is the limit, or if the target is too high for the load.
     pub(super) must_keep_up: bool,
 }
 
