@@ -38,7 +38,7 @@ const ROWS: &[Row] = &[
             assert!(store.remove(store.subject_state(b"rare.0").unwrap().first, false).unwrap().is_some());
         }
     }),
-    ("purge all", |store, n| assert_eq!(store.drop_blocks(n, 1).unwrap(), Dropped::UpTo(n))),
+    ("purge all", |store, n| assert_eq!(store.drop_blocks(n).unwrap(), Dropped::UpTo(n))),
     ("purge a subject, and save that", |store, n| {
         let found = store.search(&Filter::one("rare.0"), 0..=n, 1 << 20).unwrap().sequences;
         assert_eq!(found.iter().filter_map(|at| store.remove(*at, false).unwrap()).count() as u64, RARE);

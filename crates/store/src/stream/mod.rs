@@ -464,9 +464,8 @@ pub trait StreamStore: ReplicaStore + fmt::Debug + Send {
     /// first sequence becomes at least `up_to + 1`, even above the last one.
     fn purge(&mut self, up_to: u64, removed: &mut dyn FnMut(Removed)) -> Result<(), Error>;
 
-    /// A step of a purge whose caller need not learn of each message. It drops whole blocks up to a sequence, for about the
-    /// work of `max` removals.
-    fn drop_blocks(&mut self, up_to: u64, _max: usize) -> Result<Dropped, Error> {
+    /// A step of a purge whose caller need not learn of each message. It drops whole blocks up to a sequence.
+    fn drop_blocks(&mut self, up_to: u64) -> Result<Dropped, Error> {
         Ok(Dropped::NotBefore(up_to))
     }
 

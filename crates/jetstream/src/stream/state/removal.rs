@@ -141,18 +141,16 @@ impl ReplicatedState {
         if !self.schedules.purge(up_to, || self.steps.take()) {
             return Ok(Progress::Paused);
         }
-        let max = usize::try_from(self.steps.allowance).unwrap_or(usize::MAX);
         // Dead letters have to learn of each message.
-        let may_drop = max > 0 && self.dead_letters.is_empty();
-        let last =
-            match if may_drop { self.store.drop_blocks(up_to, max)? } else { Dropped::NotBefore(up_to) } {
-                Dropped::UpTo(last) => Some(last),
-                Dropped::Pending => None,
-                Dropped::NotBefore(end) => {
-                    let found = self.search_step(&Filter::All, 0, end)?;
-                    found.next.map_or(Some(end), |_| found.sequences.last().copied())
-                }
-            };
+        let may_drop = self.steps.allowance > 0 && self.dead_letters.is_empty();
+        let last = match if may_drop { self.store.drop_blocks(up_to)? } else { Dropped::NotBefore(up_to) } {
+            Dropped::UpTo(last) => Some(last),
+            Dropped::Pending => None,
+            Dropped::NotBefore(end) => {
+                let found = self.search_step(&Filter::All, 0, end)?;
+                found.next.map_or(Some(end), |_| found.sequences.last().copied())
+            }
+        };
         last.map_or(Ok(()), |last| self.purge_prefix(env, last))?;
         if last == Some(up_to) {
             return Ok(Progress::Done);

@@ -225,7 +225,7 @@ impl Stream {
         if max == 0 {
             return Ok(false);
         }
-        let last = match store.drop_blocks(up_to, max)? {
+        let last = match store.drop_blocks(up_to)? {
             Dropped::UpTo(last) => last,
             Dropped::Pending => return Ok(false),
             Dropped::NotBefore(end) => {

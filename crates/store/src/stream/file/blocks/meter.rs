@@ -72,8 +72,12 @@ impl Meter {
         PauseAt(self.spent.get() + self.step)
     }
 
+    pub(crate) fn has_reached(&self, pause: PauseAt) -> bool {
+        self.spent.get() >= pause.0
+    }
+
     /// Pauses a query that has done its step. The query must have saved some progress.
     pub(crate) fn check(&self, pause: PauseAt) -> Result<(), Error> {
-        if self.spent.get() < pause.0 { Ok(()) } else { Err(Error::Cold(ColdRead::empty())) }
+        if self.has_reached(pause) { Err(Error::Cold(ColdRead::empty())) } else { Ok(()) }
     }
 }

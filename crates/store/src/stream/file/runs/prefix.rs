@@ -5,14 +5,16 @@ use std::sync::Arc;
 use super::tally::{Scope, Tally};
 use crate::stream::file::blocks::Blocks;
 use crate::stream::file::blocks::block::Block;
-use crate::stream::file::files::run::{Run, RunFile};
+use crate::stream::file::files::run::Run;
 use crate::stream::file::format::table::Fault;
-use crate::stream::{SubjectId, SubjectIndex};
+use crate::stream::{SubjectId, SubjectIndex, SubjectState};
 
 /// Scanning a run costs less than removing the messages of one in this many of its blocks.
 const RUN_PARTS: usize = 32;
 /// The counters of all subjects change in one step, so a store with more removes each message instead.
 const SUBJECTS_MAX: usize = 1 << 18;
+/// Decoding a subject and finding it in the table costs as much as this many index entries.
+const SUBJECT_COST: usize = 8;
 
 /// The store's first blocks, which belong to one run.
 #[derive(Debug)]
@@ -48,28 +50,33 @@ impl Prefix {
         })
     }
 
-    /// Counts on, and returns whether it is done. `None` if the run cannot be read.
-    pub(crate) fn advance(
-        &mut self,
-        blocks: &Blocks,
-        subjects: &SubjectIndex,
-        budget: usize,
-    ) -> Option<bool> {
+    /// Counts for one step of the store's meter, and returns whether it is done. `None` if the run cannot be read.
+    pub(crate) fn advance(&mut self, blocks: &Blocks, subjects: &SubjectIndex) -> Option<bool> {
         let mut by_place = vec![None; self.run.blocks.len()];
         self.blocks
             .iter()
             .zip(blocks.list.iter())
             .for_each(|((place, _), block)| by_place[*place as usize] = Some(block));
-        let scope = Scope { run: &self.run, blocks: &by_place, changed: &blocks.changed_subjects };
-        let mut count = || -> Result<bool, Fault> {
+        let (pages, pause) = (&blocks.uncached_pages(&self.run), blocks.meter.after_step());
+        let scope = Scope { run: &self.run, pages, blocks: &by_place, changed: &blocks.changed_subjects };
+        let mut add = |name: &[u8], state: SubjectState| {
+            // A start fills the table in the order of the runs.
+            let next = self.counts.last().and_then(|(last, _)| subjects.id_after(*last, name));
+            self.counts.extend(next.or_else(|| subjects.id(name)).map(|id| (id, state.messages)));
+        };
+        let count = || -> Result<bool, Fault> {
             let tally = match &mut self.tally {
                 Some(tally) => tally,
-                None => self.tally.insert(Tally::new(RunFile::open(&blocks.shared, self.run.id)?, scope)?),
+                None => self.tally.insert(Tally::new(scope)?),
             };
-            tally.advance(scope, budget, |name, state| {
-                self.counts.extend(subjects.id(name).map(|id| (id, state.messages)))
-            })
+            while let Some(entries) = tally.advance(scope, &mut add)? {
+                blocks.meter.add_entries(entries + SUBJECT_COST);
+                if blocks.meter.has_reached(pause) {
+                    return Ok(false);
+                }
+            }
+            Ok(true)
         };
-        count().inspect_err(|fault| self.run.note_fault(&blocks.shared, fault)).ok()
+        blocks.waiting(count).inspect_err(|fault| self.run.note_fault(&blocks.shared, fault)).ok()
     }
 }

@@ -97,7 +97,12 @@ impl Preloaded {
             return Ok(self.members.len() > members_before);
         }
         let counted = Vec::from_iter(blocks.iter().map(Option::as_ref));
-        self.count_subjects(file, Scope { run, blocks: &counted, changed: recorded.changed_subjects })?;
+        self.count_subjects(Scope {
+            run,
+            pages: &file,
+            blocks: &counted,
+            changed: recorded.changed_subjects,
+        })?;
         self.blocks.extend(blocks.into_iter().flatten().map(|block| (block.meta.number, block)));
         Ok(true)
     }
@@ -141,16 +146,22 @@ impl Preloaded {
         Ok(Some(block))
     }
 
-    fn count_subjects(&mut self, file: RunFile, scope: Scope<'_>) -> Result<(), Fault> {
-        let (mut tally, mut is_done) = (Tally::new(file, scope)?, false);
+    fn count_subjects(&mut self, scope: Scope<'_>) -> Result<(), Fault> {
+        let (mut tally, mut is_done) = (Tally::new(scope)?, false);
         let (mut names, mut batch) = (Vec::new(), Vec::new());
         while !is_done {
-            is_done = tally.advance(scope, BATCH, |name, state| {
+            let entries = tally.advance(scope, |name, state| {
                 batch.push((names.len()..names.len() + name.len(), state));
                 names.extend_from_slice(name);
             })?;
-            counters::merge(&mut self.subjects, batch.drain(..).map(|(name, state)| (&names[name], state)));
-            names.clear();
+            is_done = entries.is_none();
+            if is_done || batch.len() == BATCH {
+                counters::merge(
+                    &mut self.subjects,
+                    batch.drain(..).map(|(name, state)| (&names[name], state)),
+                );
+                names.clear();
+            }
         }
         Ok(())
     }

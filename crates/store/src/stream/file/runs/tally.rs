@@ -8,14 +8,15 @@ use std::collections::BTreeMap;
 use crate::stream::SubjectState;
 use crate::stream::file::blocks::block::Block;
 use crate::stream::file::blocks::changed_subjects::ChangedSubjects;
-use crate::stream::file::files::run::{Run, RunFile};
+use crate::stream::file::files::run::Run;
 use crate::stream::file::format::postings::{self, Subject, WINDOW_BLOCKS};
-use crate::stream::file::format::table::{Cursor, Fault, pair_key};
+use crate::stream::file::format::table::{Cursor, Fault, Pages, pair_key};
 
 /// What a tally counts. The blocks must not change until it ends.
-#[derive(Debug, Clone, Copy)]
+#[derive(Clone, Copy)]
 pub(super) struct Scope<'a> {
     pub run: &'a Run,
+    pub pages: &'a dyn Pages,
     /// An item for each block of the run, which is `None` if it is not counted. The summaries of the others have to be exact.
     pub blocks: &'a [Option<&'a Block>],
     pub changed: &'a ChangedSubjects,
@@ -34,7 +35,6 @@ enum Pass {
 
 #[derive(Debug)]
 pub(super) struct Tally {
-    file: RunFile,
     pass: Pass,
     subjects: Cursor,
     postings: Option<Cursor>,
@@ -45,7 +45,7 @@ pub(super) struct Tally {
 }
 
 impl Tally {
-    pub(super) fn new(file: RunFile, Scope { run, blocks, changed }: Scope<'_>) -> Result<Self, Fault> {
+    pub(super) fn new(Scope { run, pages, blocks, changed }: Scope<'_>) -> Result<Self, Fault> {
         let pairs = blocks.iter().zip(&run.blocks);
         let deleted: Option<u64> =
             pairs.map(|(block, covered)| block.map(|own| u64::from(covered.live - own.live))).sum();
@@ -55,8 +55,7 @@ impl Tally {
             _ => Pass::Recount,
         };
         Ok(Self {
-            subjects: Cursor::new(&file, run.subjects, b"")?,
-            file,
+            subjects: Cursor::new(pages, run.subjects, b"")?,
             pass,
             postings: None,
             last_window: blocks.iter().rposition(Option::is_some).unwrap_or(0) as u32 / WINDOW_BLOCKS,
@@ -64,36 +63,32 @@ impl Tally {
         })
     }
 
-    /// Visits the next subjects that have messages, until it has read `budget` subjects and postings. Returns true at the
-    /// end.
+    /// Takes the next subject, and visits it if it has messages. Returns the entries that it has read, or `None` at the end.
     pub(super) fn advance(
         &mut self,
         scope: Scope<'_>,
-        budget: usize,
-        mut visit: impl FnMut(&[u8], SubjectState),
-    ) -> Result<bool, Fault> {
-        let mut work = 0;
-        while work < budget {
+        visit: impl FnOnce(&[u8], SubjectState),
+    ) -> Result<Option<usize>, Fault> {
+        loop {
             match (self.pass, self.subjects.entry()) {
-                (Pass::FindDeleted(0), _) => self.restart(scope.run, Pass::ReadCounters)?,
-                (Pass::FindDeleted(_), None) => self.restart(scope.run, Pass::Recount)?,
-                (_, None) => return Ok(true),
-                (_, Some(_)) => work += self.take_subject(scope, &mut visit)?,
+                (Pass::FindDeleted(0), _) => self.restart(scope, Pass::ReadCounters)?,
+                (Pass::FindDeleted(_), None) => self.restart(scope, Pass::Recount)?,
+                (_, None) => return Ok(None),
+                (_, Some(_)) => return self.take_subject(scope, visit).map(Some),
             }
         }
-        Ok(false)
     }
 
-    fn restart(&mut self, run: &Run, pass: Pass) -> Result<(), Fault> {
-        (self.pass, self.subjects, self.postings) = (pass, Cursor::new(&self.file, run.subjects, b"")?, None);
+    fn restart(&mut self, scope: Scope<'_>, pass: Pass) -> Result<(), Fault> {
+        (self.pass, self.subjects, self.postings) =
+            (pass, Cursor::new(scope.pages, scope.run.subjects, b"")?, None);
         Ok(())
     }
 
-    /// Handles one subject, and returns the work.
     fn take_subject(
         &mut self,
         scope: Scope<'_>,
-        visit: &mut impl FnMut(&[u8], SubjectState),
+        visit: impl FnOnce(&[u8], SubjectState),
     ) -> Result<usize, Fault> {
         let (name, value) = self.subjects.entry().ok_or(Fault::Damaged)?;
         let (Subject { number, state: listed }, mut work) = (Subject::decode(value)?, 1);
@@ -101,18 +96,16 @@ impl Tally {
             let (key, mut state) = (pair_key(number, 0), None);
             let cursor = match &mut self.postings {
                 Some(cursor) => cursor,
-                None => self.postings.insert(Cursor::new(&self.file, scope.run.postings, &key)?),
+                None => self.postings.insert(Cursor::new(scope.pages, scope.run.postings, &key)?),
             };
-            cursor.find(&self.file, &key)?;
-            postings::take_subject(cursor, &self.file, number, self.last_window, |posting| {
+            cursor.find(scope.pages, &key)?;
+            postings::take_subject(cursor, scope.pages, number, self.last_window, |posting| {
                 let block = scope.blocks[posting.block as usize];
                 if let Some(block) = block.filter(|own| !own.dead.contains(posting.slot)) {
                     postings::count(&mut state, block.meta.base, posting);
                 }
                 work += 1;
             })?;
-            // The skipped windows are read too.
-            work = work.max(listed.messages.min(scope.blocks.len() as u64) as usize);
             Ok(state)
         };
         let state = match &mut self.pass {
@@ -126,7 +119,9 @@ impl Tally {
             Pass::ReadCounters => self.corrections.remove(&number).unwrap_or(Some(listed)),
             Pass::Recount => recount()?,
         };
-        state.into_iter().for_each(|state| visit(name, state));
-        self.subjects.next(&self.file).map(|()| work)
+        if let Some(state) = state {
+            visit(name, state);
+        }
+        self.subjects.next(scope.pages).map(|()| work)
     }
 }

@@ -331,9 +331,9 @@ impl StreamStore for FileStore {
         self.guard(purged)
     }
 
-    fn drop_blocks(&mut self, up_to: u64, max: usize) -> Result<Dropped, Error> {
+    fn drop_blocks(&mut self, up_to: u64) -> Result<Dropped, Error> {
         self.check()?;
-        let dropped = self.drop_oldest(up_to, max);
+        let dropped = self.drop_oldest(up_to);
         self.guard(dropped)
     }
 

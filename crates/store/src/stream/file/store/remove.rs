@@ -10,7 +10,7 @@ use crate::stream::file::blocks::counters;
 use crate::stream::file::format::index::Index;
 use crate::stream::file::format::layout::Layout;
 use crate::stream::file::runs::prefix::Prefix;
-use crate::stream::{Damage, Dropped, EXAMINED_PER_MATCH, Error, Expiry, Removed};
+use crate::stream::{Damage, Dropped, Error, Expiry, Removed};
 
 /// An active block without live messages is closed and dropped once it has one part in this many of the block
 /// size.
@@ -119,7 +119,7 @@ impl FileStore {
         Ok(())
     }
 
-    pub(super) fn drop_oldest(&mut self, up_to: u64, max: usize) -> Result<Dropped, Error> {
+    pub(super) fn drop_oldest(&mut self, up_to: u64) -> Result<Dropped, Error> {
         let earlier = self.prefix.take();
         if self.blocks.list.len() < 2 {
             return Ok(Dropped::NotBefore(up_to));
@@ -136,7 +136,7 @@ impl FileStore {
         let Some(mut prefix) = Prefix::find(&self.blocks, &self.subjects, up_to, earlier) else {
             return Ok(one_by_one);
         };
-        Ok(match prefix.advance(&self.blocks, &self.subjects, max.saturating_mul(EXAMINED_PER_MATCH)) {
+        Ok(match prefix.advance(&self.blocks, &self.subjects) {
             None => one_by_one,
             Some(false) => {
                 self.prefix = Some(prefix);

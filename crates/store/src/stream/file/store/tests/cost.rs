@@ -5,9 +5,9 @@ use std::sync::Arc;
 
 use crate::Timestamp;
 use crate::disk::fault::FaultDisk;
-use crate::stream::work::BLOCK_VISITS;
+use crate::stream::work::{self, BLOCK_VISITS};
 use crate::stream::{
-    Append, Cache, Expiry, FileOptions, FileStore, Filter, Items, ReplicaStore, StreamStore,
+    Append, Cache, Dropped, Expiry, FileOptions, FileStore, Filter, Items, ReplicaStore, StreamStore,
 };
 
 /// The messages of the smaller store, ten to a block.
@@ -242,4 +242,33 @@ fn trimming_a_subject_does_not_search_its_removed_messages_again() {
     let first = store.subject_state(b"d.7").unwrap().first;
     store.remove(first + 100, false).unwrap();
     assert_eq!(store.subject_state(b"d.7").unwrap().first, first);
+}
+
+#[test]
+fn a_purge_counts_the_subjects_of_a_run_in_metered_steps() {
+    for subjects in [100, 1000] {
+        let mut store = open(&FaultDisk::new(1));
+        store.allow_indexing();
+        (1..=N).for_each(|sequence| append(&mut store, sequence, &format!("device.{}", sequence % subjects)));
+        checkpoint(&mut store);
+        while store.is_indexing() {
+            checkpoint(&mut store);
+        }
+        let mut pauses = 0;
+        loop {
+            store.begin_step(true);
+            let before = work::total();
+            let dropped = store.drop_blocks(N / 2).unwrap();
+            assert!(work::total() - before < 256, "a step of such small blocks has 128 entries");
+            match dropped {
+                Dropped::Pending => {
+                    assert!(store.is_step_spent(), "it has paused early, or without charging the meter");
+                    pauses += 1;
+                }
+                Dropped::UpTo(_) => {}
+                Dropped::NotBefore(_) => break,
+            }
+        }
+        assert!(pauses > 0 && store.state().first_sequence > N / 4, "{pauses} pauses; {:?}", store.state());
+    }
 }

@@ -102,7 +102,7 @@ fn books_agree_after_every_change() {
                         store.remove(sequence, false).unwrap();
                     }
                 }
-                17 if step % 4 == 0 => _ = store.drop_blocks(last_sequence, 1).unwrap(),
+                17 if step % 4 == 0 => _ = store.drop_blocks(last_sequence).unwrap(),
                 17 => store.skip_to(last_sequence + below(9), Timestamp(1)).unwrap(),
                 18 => checkpoint(&mut store, step),
                 _ => {

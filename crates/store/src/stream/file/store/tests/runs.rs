@@ -102,7 +102,7 @@ impl Bench {
     fn purge(&mut self, up_to: u64) -> usize {
         let mut visited = 0;
         while self.store.state().first_sequence <= up_to {
-            match self.store.drop_blocks(up_to, 10).unwrap() {
+            match self.store.drop_blocks(up_to).unwrap() {
                 Dropped::NotBefore(end) => self.store.purge(end, &mut |_| visited += 1).unwrap(),
                 // Damage can take a message between two steps.
                 Dropped::Pending if self.below(50) == 0 => {
