@@ -13,15 +13,15 @@ use crd::jetstream::{Consumer, FIELD_MANAGER, KeyValue, ObjectStore, Stream};
 use crd::{annotation, conditions};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
 use k8s_openapi::jiff::Timestamp;
-use kube::api::{ApiResource, DynamicObject};
+use kube::core::DeserializeGuard;
 use kube::runtime::controller::Action;
 use kube::runtime::events::Event;
-use kube::{Api, ResourceExt};
+use kube::{Api, Resource, ResourceExt};
 
 use super::asset::{Asset, Found, Status, Target};
 use super::index::{Entry, ObjectKey};
 use super::maintenance;
-use super::owner::Mark;
+use super::owner::{Mark, Owner};
 use super::plan::Rules;
 use super::pool::Shared;
 use super::report::{self, Decision, Outcome, ReadOnly};
@@ -145,39 +145,46 @@ impl<K: Asset> Reconciler<'_, K> {
         }))
     }
 
-    /// Whether the resource named in the stream's owner mark is gone. The uid must match, so a forged mark reveals
-    /// nothing about other namespaces. An owner that cannot be read counts as existing. One that is being deleted is
-    /// triggered, because it may be waiting for this resource.
-    async fn is_abandoned(&self, mark: &Mark, found: &Found) -> Result<bool, Problem> {
+    /// Whether the resource named in the stream's owner mark is gone, or declares another stream, of which this one is a
+    /// copy. The uid must match, so a forged mark reveals nothing about other namespaces. An owner that cannot be read
+    /// counts as existing. One that is being deleted is triggered, because it may be waiting for this resource.
+    pub(super) async fn is_abandoned(&self, mark: &Mark, found: &Found) -> Result<bool, Problem> {
         let Some(owner) = found.metadata().and_then(|metadata| mark.other_here(metadata)) else {
             return Ok(false);
         };
-        let (kind, resource, finalizer) = match owner.kind {
-            Stream::KIND => kind_of::<Stream>(),
-            Consumer::KIND => kind_of::<Consumer>(),
-            KeyValue::KIND => kind_of::<KeyValue>(),
-            ObjectStore::KIND => kind_of::<ObjectStore>(),
-            _ => return Ok(false),
-        };
-        let client = self.state.context.client.clone();
-        let api: Api<DynamicObject> = Api::namespaced_with(client, owner.namespace, &resource);
-        let live = match api.get_metadata_opt(owner.name).await {
+        match owner.kind {
+            Stream::KIND => self.is_abandoned_by::<Stream>(owner).await,
+            Consumer::KIND => self.is_abandoned_by::<Consumer>(owner).await,
+            KeyValue::KIND => self.is_abandoned_by::<KeyValue>(owner).await,
+            ObjectStore::KIND => self.is_abandoned_by::<ObjectStore>(owner).await,
+            _ => Ok(false),
+        }
+    }
+
+    async fn is_abandoned_by<O: Asset>(&self, owner: Owner<'_>) -> Result<bool, Problem> {
+        let api: Api<DeserializeGuard<O>> =
+            Api::namespaced(self.state.context.client.clone(), owner.namespace);
+        let live = match api.get_opt(owner.name).await {
             Err(kube::Error::Api(status)) if status.code == 403 => return Ok(false),
             live => live?,
         };
         let Some(live) = live.filter(|live| live.uid().as_deref() == Some(owner.uid)) else {
             return Ok(true);
         };
-        if live.metadata.deletion_timestamp.is_none() {
+        let declared = live.0.as_ref().ok().and_then(O::target);
+        if declared.is_some() && declared != self.object.target() {
+            return Ok(true);
+        }
+        if live.meta().deletion_timestamp.is_none() {
             return Ok(false);
         }
         // Another controller's finalizer may keep the resource for longer.
-        if !live.finalizers().iter().any(|it| it == finalizer) {
+        if !live.finalizers().iter().any(|it| it == O::FINALIZER) {
             return Ok(true);
         }
         self.state.remember(owner.uid, |memory| memory.claimed = Some(Timestamp::now()));
         self.state.wake([ObjectKey {
-            kind,
+            kind: O::KIND,
             namespace: owner.namespace.to_owned(),
             name: owner.name.to_owned(),
         }]);
@@ -404,11 +411,6 @@ impl<K: Asset> Reconciler<'_, K> {
     pub fn is_observe_only(&self) -> bool {
         self.object.options().mode == Mode::Observe
     }
-}
-
-/// The name, the API resource and the finalizer of a kind.
-fn kind_of<K: Asset>() -> (&'static str, ApiResource, &'static str) {
-    (K::KIND, ApiResource::erase::<K>(&()), K::FINALIZER)
 }
 
 /// Whether a `Healthy` reason is expected to clear by itself, so that cached listings are too old for it.

@@ -167,7 +167,12 @@ async fn end<K: Asset>(reconciler: &Reconciler<'_, K>) -> Result<End, Problem> {
     );
     let rules =
         DeletionRules { retain: is_retained(reconciler), protected, managed: reconciler.status().managed() };
-    let removal = plan::removal(observed, mark.as_ref(), options.adoption_policy, rules);
+    let mut removal = plan::removal(observed, mark.as_ref(), options.adoption_policy, rules);
+    if let (Removal::Foreign(owner), Some(mark), Some(found)) = (&mut removal, &mark, &found)
+        && reconciler.is_abandoned(mark, found).await?
+    {
+        "no resource".clone_into(owner);
+    }
     if let (Removal::Delete | Removal::Protected, Some(found)) = (&removal, &found) {
         if let Some(successor) = successor::find(reconciler, &target, found).await? {
             // The owner mark stays: the successor adopts a stream whose owner is gone.

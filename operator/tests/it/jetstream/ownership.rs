@@ -151,3 +151,21 @@ async fn an_object_that_leaves_its_stream_does_not_wait_for_servers() {
     apply::<Stream>(&world, "next", stream("kept", json!({}))).await.unwrap();
     until_ready::<Stream>(&world, "next").await;
 }
+
+#[tokio::test]
+async fn a_copy_with_the_mark_of_its_original_is_adopted_and_the_original_is_not() {
+    let (world, broker) = world().await;
+    let person = broker.person("a");
+    apply::<Stream>(&world, "original", stream("original", json!({}))).await.unwrap();
+    until_ready::<Stream>(&world, "original").await;
+    let metadata = person.js().stream("original").await.unwrap().unwrap().config.metadata;
+    let config = json!({ "name": "copy", "subjects": ["copy.>"], "num_replicas": 1, "metadata": metadata });
+    person.js().put_stream("CREATE", "copy", &config).await.unwrap();
+    person.publish("copy.a").await;
+
+    apply::<Stream>(&world, "copy", stream("copy", json!({}))).await.unwrap();
+    apply::<Stream>(&world, "rival", stream("original", json!({}))).await.unwrap();
+    until_ready::<Stream>(&world, "copy").await;
+    assert_eq!(messages(&person, "copy").await, Some(1));
+    until_says::<Stream>(&world, "rival", ("Stalled", "True", "OwnedByOther")).await;
+}
