@@ -6,6 +6,7 @@
 use std::time::Duration;
 
 use crd::jetstream::metadata::OWNER;
+use crd::jetstream::options::AssetOptions;
 use futures::future::join_all;
 use k8s_openapi::jiff::SignedDuration;
 
@@ -14,6 +15,7 @@ use super::declarations::Declaration;
 use super::index::ObjectKey;
 use super::reconciler::Reconciler;
 use super::state::State;
+use crate::connection::dependency::Dependency;
 use crate::connection::problem::Problem;
 use crate::kubernetes::renames;
 
@@ -45,16 +47,20 @@ pub(super) async fn find<K: Asset>(
     if reconciler.mark().await?.is_some_and(|mark| owner(found) == Some(&mark.to_string())) {
         candidates.retain(|candidate| !candidate.is_ready);
     }
+    if candidates.is_empty() {
+        return Ok(None);
+    }
+    let tenant = Tenant::of(reconciler).await;
     let checks: Vec<_> = candidates
         .iter()
         .map(|it| tokio::time::timeout(CHECK_TIMEOUT, fetch_as(state, it, target)))
         .collect();
     let results = join_all(checks).await;
     let successors = candidates.into_iter().zip(results).filter_map(|(candidate, result)| {
+        let is_new =
+            candidate.created.is_some_and(|time| reconciler.now.duration_since(time) < UNCONFIRMED_AGE_MAX);
         let is_plausible = candidate.key.namespace == reconciler.key.namespace
-            || candidate
-                .created
-                .is_some_and(|time| reconciler.now.duration_since(time) < UNCONFIRMED_AGE_MAX);
+            || is_new && tenant.as_ref().is_none_or(|tenant| tenant.may_be_reached_by(&candidate));
         let (counts, is_confirmed) = match result {
             Ok(Ok(seen)) => (seen.is_some_and(|seen| is_same(found, &seen)), true),
             _ => (is_plausible, false),
@@ -62,6 +68,39 @@ pub(super) async fn find<K: Asset>(
         counts.then_some(Successor { key: candidate.key, is_confirmed })
     });
     Ok(successors.max_by_key(|successor| successor.is_confirmed))
+}
+
+/// A namespace with NatsAccounts, other than that of their cluster. Its accounts' names begin with its own.
+struct Tenant {
+    namespace: String,
+    cluster_namespace: String,
+}
+
+impl Tenant {
+    /// The tenant whose NatsAccount a resource uses, if any.
+    async fn of<K: Asset>(reconciler: &Reconciler<'_, K>) -> Option<Self> {
+        let (own, options) = (&reconciler.key.namespace, reconciler.object.options());
+        let namespace = nats_account_namespace(own, options)?.to_owned();
+        let (_, depends) = reconciler.state.resolve(own, options).await;
+        let cluster_namespace = depends.iter().find_map(Dependency::as_cluster)?.0.to_owned();
+        (namespace != cluster_namespace).then_some(Self { namespace, cluster_namespace })
+    }
+
+    /// False if the candidate's reference cannot lead to one of the tenant's accounts. Credentials may lead to any.
+    fn may_be_reached_by(&self, candidate: &Declaration) -> bool {
+        match &candidate.options.cluster_ref {
+            Some(reference) => reference.account.starts_with(&format!("{}_", self.namespace)),
+            None => nats_account_namespace(&candidate.key.namespace, &candidate.options)
+                .is_none_or(|it| it == self.namespace || it == self.cluster_namespace),
+        }
+    }
+}
+
+/// The namespace of the NatsAccount through which a resource of namespace `own` connects.
+fn nats_account_namespace<'a>(own: &'a str, options: &'a AssetOptions) -> Option<&'a str> {
+    let reference =
+        options.account_ref.as_ref().filter(|it| it.is_nats_account() && options.servers.is_empty())?;
+    Some(if reference.namespace.is_empty() { own } else { &reference.namespace })
 }
 
 async fn fetch_as(state: &State, candidate: &Declaration, target: &Target) -> Result<Option<Found>, Problem> {

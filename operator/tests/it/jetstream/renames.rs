@@ -126,3 +126,34 @@ async fn a_nats_account_is_renamed_together_with_its_stream() {
     delete::<NatsAccount>(&world, "old").await;
     assert_eq!(until_ready::<Stream>(&world, "new").await.status.unwrap().state.unwrap().first_seq, 7);
 }
+
+#[tokio::test]
+async fn a_broken_resource_of_another_tenant_keeps_a_stream_only_if_it_names_the_same_account() {
+    let (mut home, own, other) = (World::with_node().await, World::empty().await, World::empty().await);
+    home.run_operator(
+        context(&format!("{},{},{}", home.namespace, own.namespace, other.namespace), None).await,
+    );
+    home.secret("users", &[("app", "x")]).await;
+    let changes = json!({ "jetstream": {}, "allowedNamespaces": { "names": [own.namespace] } });
+    home.apply("demo", with(spec(1), changes)).await.unwrap();
+    let cluster = json!({ "name": "demo", "namespace": home.namespace });
+    let account = json!({ "clusterRef": cluster, "jetstream": { "maxFile": "1Gi" } });
+    apply::<NatsAccount>(&own, "team", account).await.unwrap();
+    for (name, account_of, expected) in [("deleted", &other, 3), ("kept", &own, 7)] {
+        // The first sequence applies only at creation.
+        let declared = |account_of: &World, first: u64| {
+            let reference =
+                json!({ "kind": "NatsAccount", "name": "team", "namespace": account_of.namespace });
+            json!({ "accountRef": reference, "name": name, "storage": "file", "firstSequence": first })
+        };
+        apply::<Stream>(&own, name, declared(&own, 7)).await.unwrap();
+        until_ready::<Stream>(&own, name).await;
+        apply::<Stream>(&other, name, declared(account_of, 1)).await.unwrap();
+        let lost = json!({ "clusterRef": { "name": "missing" }, "name": name });
+        apply::<Stream>(&other, &format!("{name}-lost"), lost).await.unwrap();
+        delete::<Stream>(&own, name).await;
+        apply::<Stream>(&own, name, declared(&own, 3)).await.unwrap();
+        let state = until_ready::<Stream>(&own, name).await.status.unwrap().state.unwrap();
+        assert_eq!(state.first_seq, expected, "{name}");
+    }
+}
