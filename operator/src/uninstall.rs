@@ -7,6 +7,7 @@ use crd::{CLUSTER_FINALIZER, NatsAccount, NatsCluster, nats_account};
 use kube::api::{ListParams, PartialObjectMeta};
 use kube::{Api, Client, Resource, ResourceExt};
 
+use crate::kubernetes::leader::Elector;
 use crate::kubernetes::writer::{Object, Writer};
 use crate::settings::Settings;
 
@@ -27,10 +28,13 @@ const PAUSE: Duration = Duration::from_secs(2);
 pub async fn run(client: Client, settings: &Settings, release_finalizers: bool) -> anyhow::Result<()> {
     let work =
         Work { writer: Writer::new(client.clone(), None), client, settings, release: release_finalizers };
+    if release_finalizers {
+        return work.release_as_leader().await;
+    }
     let started = Instant::now();
     let held = loop {
         let held = work.all().await?;
-        if release_finalizers || held.is_empty() {
+        if held.is_empty() {
             return Ok(());
         }
         if held.iter().any(|object| !object.is_deleted) || started.elapsed() >= PATIENCE {
@@ -64,6 +68,21 @@ struct Work<'a> {
 }
 
 impl Work<'_> {
+    /// The operator still runs, and would put the finalizers back. Without its Lease it exits, and Helm removes it before
+    /// the Lease expires.
+    async fn release_as_leader(&self) -> anyhow::Result<()> {
+        let settings = self.settings;
+        let mut elector =
+            Elector::new(self.client.clone(), &settings.pod_namespace, &settings.pod_name, None)
+                .for_class(&settings.controller_class)
+                .watching(&settings.watch_namespaces);
+        let has_lease = settings.leader_elect && elector.seize().await?;
+        tokio::select! {
+            released = self.all() => released.map(drop),
+            () = elector.hold(), if has_lease => anyhow::bail!("the operator's Lease was lost: uninstall again"),
+        }
+    }
+
     async fn all(&self) -> anyhow::Result<Vec<Held>> {
         let mut held = self.of::<NatsCluster>(CLUSTER_FINALIZER, crd::FIELD_MANAGER).await?;
         held.extend(self.of::<NatsAccount>(nats_account::FINALIZER, crd::FIELD_MANAGER).await?);

@@ -36,6 +36,7 @@ spec:
           args:
             - uninstall
             - --jetstream-kinds={{ .Values.compat.jetstreamGroup.enabled }}
+            - --leader-elect={{ .Values.leaderElection.enabled }}
             - --release-finalizers={{ .Values.uninstall.releaseFinalizers }}
             {{- with .Values.watch.namespaces }}
             - --watch-namespaces={{ join "," . }}

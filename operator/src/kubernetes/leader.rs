@@ -139,6 +139,24 @@ impl Elector {
         }
     }
 
+    /// Takes the Lease from its holder, and waits until that one must have stopped. Returns false if there is no Lease.
+    /// The Lease keeps its owner, so it is not deleted with this process's pod.
+    ///
+    /// # Errors
+    /// If the API server refuses a request or does not answer.
+    pub async fn seize(&mut self) -> kube::Result<bool> {
+        while let Some(lease) = self.api.get_opt(&self.name).await? {
+            (self.owner, self.renewed) = (lease.owner_references().first().cloned(), Instant::now());
+            let claimed = Lease { spec: Some(self.claim(lease.spec.as_ref())), ..lease };
+            if won(self.api.replace(&self.name, &PostParams::default(), &claimed).await)?
+                && timeout(RENEW_DEADLINE, self.hold()).await.is_err()
+            {
+                return Ok(true);
+            }
+        }
+        Ok(false)
+    }
+
     /// Tries once to become the leader.
     pub async fn try_acquire(&mut self) -> bool {
         self.renewed = Instant::now();

@@ -25,6 +25,12 @@ pub(super) fn install(world: &World) -> Result<()> {
     let definitions: Vec<&str> = definitions.iter().map(String::as_str).collect();
     let established = ["--for=condition=Established", "--timeout=30s"];
     kubernetes.kubectl(&[&["wait"], &definitions[..], &established].concat())?;
+    install_operator(kubernetes)
+}
+
+/// Installs the operator's chart, beside that of the CRDs.
+pub(super) fn install_operator(kubernetes: &Kubernetes) -> Result<()> {
+    let namespace = ["--namespace", OPERATOR_NAMESPACE, "--wait", "--timeout=2m"];
     let operator = format!("{CHARTS}/operator");
     let image = format!("defaults.natsImage={BROKER_IMAGE}");
     // The nats CLI gives a login two seconds. On a busy node, the default bcrypt cost can take longer.

@@ -162,6 +162,7 @@ pub(crate) const SERIAL: &[Scenario] = &[
         name: "long_rebalancing_evens_out_sixty_streams_on_five_servers",
         run: rebalance::three_to_five,
     },
+    Scenario { name: "long_uninstalling_can_release_the_finalizers", run: remove::release_finalizers },
     Scenario {
         name: "long_four_nodes_scale_for_mixed_jobs_and_cut_none_short",
         run: autoscaling::mixed_jobs,

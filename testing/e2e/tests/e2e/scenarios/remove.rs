@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 
-use super::install::objects;
+use super::install::{CHARTS, install_operator, objects};
 use super::stored::store;
 use super::{DEFINITIONS, OPERATOR_NAMESPACE, World, changing, example};
 use crate::cluster::NatsCluster;
@@ -13,6 +13,42 @@ use crate::wait;
 
 /// Servers without clients leave at once; their objects follow within seconds.
 const REMOVE_LIMIT: Duration = Duration::from_secs(180);
+
+/// Removes only the operator, as the installation guide says, and installs it again.
+pub(super) fn release_finalizers(world: &World) -> Result<()> {
+    let (kubernetes, cluster) = (&world.kubernetes, store(world)?);
+    let (chart, pods) = (format!("{CHARTS}/operator"), cluster.pods()?);
+    let helm = |arguments: &[&str]| {
+        kubernetes.helm(&[arguments, &["--namespace", OPERATOR_NAMESPACE, "--wait"]].concat())?.success()
+    };
+    let finalizers =
+        || cluster.kubectl(&["get", "natsclusters,streams,consumers", "--output=jsonpath={..finalizers}"]);
+    let before = finalizers()?;
+    ensure!(!before.is_empty(), "there is no finalizer to release");
+    helm(&["upgrade", "myelin", &chart, "--reuse-values", "--set=uninstall.releaseFinalizers=true"])?;
+    helm(&["uninstall", "myelin"])?;
+    wait::until("the operator and its Lease are gone", REMOVE_LIMIT, || {
+        let left = kubernetes.kubectl(&[
+            "get",
+            "pods,leases",
+            "--namespace",
+            OPERATOR_NAMESPACE,
+            "--output=name",
+        ])?;
+        ensure!(left.is_empty(), "{left}");
+        Ok(())
+    })?;
+    let left = finalizers()?;
+    ensure!(left.is_empty(), "finalizers are left: {left}");
+    install_operator(kubernetes)?;
+    wait::until("the finalizers are back", REMOVE_LIMIT, || {
+        let now = finalizers()?;
+        ensure!(now == before, "{now}");
+        Ok(())
+    })?;
+    ensure!(cluster.pods()? == pods, "a server was restarted");
+    Ok(())
+}
 
 /// Nobody would be left to answer the finalizers of clusters, so Helm is stopped before it removes anything.
 pub(super) fn uninstall_is_refused(world: &World) -> Result<()> {
