@@ -177,15 +177,14 @@ impl Estimator {
                 if is_saturated { replicas } else { finished * self.job_time.unwrap_or(0.0) / seconds };
             busy = busy.max(expected.min(replicas - before.pulls.max(now.pulls)));
         }
-        let started = now.in_flight - before.in_flight + finished + given_up;
         let established = self.last(SETTLE).replicas.min(replicas);
         self.history.push_front(Interval {
             seconds,
-            arrived: (now.waiting - before.waiting + started).max(0.0),
+            arrived: (now.waiting - before.waiting + now.started_since(before)).max(0.0),
             finished,
             given_up,
             failed: (now.retrying - before.retrying).max(0.0) + given_up,
-            retried: (now.delivered.saturating_sub(before.delivered) as f64 - started).max(0.0),
+            retried: now.retried_since(before),
             has_progress: now.has_progress_since(before),
             worked: busy * seconds,
             reworked: (now.without_pull(established) - now.first_attempts()).max(0.0) * seconds,

@@ -32,6 +32,8 @@ pub struct Queue {
     pub given_up: f64,
     /// `max_ack_pending` is reached.
     pub is_at_limit: bool,
+    /// The seconds for which a job can run without a progress report.
+    pub ack_wait: f64,
     /// There is no `max_deliver`.
     pub retries_forever: bool,
     /// An upper bound for the messages that have reached `max_deliver` and are still in the stream.
@@ -65,6 +67,9 @@ impl Queue {
             given_up: health.map_or(0, |own| own.exhausted.count.saturating_add(own.dead_lettered.count))
                 as f64,
             is_at_limit: config.is_some_and(|own| (1..=info.num_ack_pending).contains(&own.max_ack_pending)),
+            ack_wait: config
+                .and_then(|own| own.backoff.iter().chain([&own.ack_wait]).map(|it| it.duration()).max())
+                .map_or(0.0, |wait| wait.as_secs_f64()),
             retries_forever: config.is_some_and(|own| own.max_deliver <= 0),
             exhausted: health.map_or(0, |own| own.exhausted.count).max(info.num_redelivered.unsigned_abs())
                 as f64,
@@ -74,7 +79,26 @@ impl Queue {
     /// The unacknowledged messages that were delivered once. The others may only be waiting for their next attempt.
     #[must_use]
     pub fn first_attempts(&self) -> f64 {
-        (self.in_flight - self.retrying.max(self.redelivered)).max(0.0)
+        self.in_flight - self.later_attempts()
+    }
+
+    /// The unacknowledged messages that were delivered more than once.
+    #[must_use]
+    pub fn later_attempts(&self) -> f64 {
+        self.retrying.max(self.redelivered).min(self.in_flight)
+    }
+
+    /// The first deliveries since an earlier poll.
+    #[must_use]
+    pub fn started_since(&self, before: &Self) -> f64 {
+        let started = |own: &Self| own.in_flight + own.finished + own.given_up;
+        started(self) - started(before)
+    }
+
+    /// The redeliveries since an earlier poll.
+    #[must_use]
+    pub fn retried_since(&self, before: &Self) -> f64 {
+        (self.delivered.saturating_sub(before.delivered) as f64 - self.started_since(before)).max(0.0)
     }
 
     /// How many of these workers have stopped asking for messages because they may have one.
@@ -111,6 +135,8 @@ impl Queue {
             pulls: self.pulls + other.pulls,
             finished: self.finished + other.finished,
             given_up: self.given_up + other.given_up,
+            ack_wait: self.ack_wait.max(other.ack_wait),
+            retries_forever: self.retries_forever || other.retries_forever,
             ..Self::default()
         }
     }

@@ -2,7 +2,7 @@
 //!
 //! A consumer counts its unacknowledged messages, but does not say who has them, or which only wait for a retry. One
 //! counts as running during its first attempt, and during a later one if a worker has stopped asking for messages
-//! or reports progress.
+//! or reports progress. Otherwise a later attempt may still be running until its ack wait ends.
 
 use std::collections::VecDeque;
 
@@ -62,6 +62,8 @@ pub(super) struct Tracker {
     last: Option<(Timestamp, Queue)>,
     /// When a poll last found a progress report.
     progress_at: Option<Timestamp>,
+    /// The poll before the latest redelivery that may be running.
+    retried_after: Option<Timestamp>,
     /// The jobs that have ended since the first poll. Unlike the consumer's count, it survives a new leader.
     ended: f64,
     /// The polls with a job that is still running, oldest first.
@@ -73,6 +75,26 @@ pub(super) struct Tracker {
 impl Tracker {
     /// Records a poll of a target with this many `replicas`.
     pub(super) fn observe(&mut self, at: Timestamp, queue: &Queue, replicas: i32) -> Running {
+        let seconds = self.silent_retry(at, queue);
+        let known = self.known_jobs(at, queue, replicas);
+        Running { jobs: known.jobs.max((seconds > 0.0).into()), seconds: known.seconds.max(seconds), ..known }
+    }
+
+    /// The seconds for which a retry may go on at a worker that keeps pulling and reports no progress. Without
+    /// `max_deliver` only second attempts count, or one poison job would keep the workers forever.
+    fn silent_retry(&mut self, at: Timestamp, queue: &Queue) -> f64 {
+        let (before, earlier) = self.last.unwrap_or_else(|| (at, Queue::default()));
+        if queue.later_attempts() == 0.0 {
+            self.retried_after = None;
+        } else if queue.later_attempts() > earlier.later_attempts()
+            || !queue.retries_forever && queue.retried_since(&earlier) > 0.0
+        {
+            self.retried_after = Some(before);
+        }
+        self.retried_after.map_or(0.0, |after| queue.ack_wait - at.duration_since(after).as_secs_f64())
+    }
+
+    fn known_jobs(&mut self, at: Timestamp, queue: &Queue, replicas: i32) -> Running {
         let last = self.last.replace((at, *queue));
         let (before, earlier) = last.unwrap_or((at, *queue));
         let ended = (queue.finished + queue.given_up - earlier.finished - earlier.given_up).max(0.0);
@@ -164,6 +186,24 @@ mod tests {
         let seen = observe([poll(2, 1)].into_iter().chain([poll(2, 2); 13]));
         assert_eq!([0, 1, 12, 13].map(|poll| seen[poll].jobs), [0, 1, 1, 0]);
         assert_eq!(observe([poll(2, 1), poll(3, 2)])[1].jobs, 0, "another attempt is no report");
+    }
+
+    #[test]
+    fn a_retry_may_run_for_its_ack_wait_but_endless_ones_count_once() {
+        let seconds = |retries_forever| {
+            let attempt = |delivered| Queue {
+                retrying: 1.0,
+                delivered,
+                ack_wait: 15.0,
+                retries_forever,
+                ..queue(1.0, 6.0, 0.0)
+            };
+            let polls =
+                [Queue::default()].into_iter().chain([2, 2, 2, 3].map(attempt)).chain([Queue::default()]);
+            Vec::from_iter(observe(polls).iter().map(|running| running.seconds * f64::from(running.jobs)))
+        };
+        assert_eq!(seconds(false), [0.0, 10.0, 5.0, 0.0, 10.0, 0.0]);
+        assert_eq!(seconds(true), [0.0, 10.0, 5.0, 0.0, 0.0, 0.0]);
     }
 
     #[test]

@@ -139,6 +139,23 @@ fn workers_grow_before_the_first_job_ends_only_if_they_report_progress() {
     assert_eq!(Run::of(&scenario, 0).unwrap().replicas_at(90.0), 4);
 }
 
+#[test]
+fn a_second_attempt_keeps_a_worker_that_prefetches_and_reports_no_progress() {
+    let mut scenario = Scenario {
+        batches: vec![(0.0, 1, good(130.0))],
+        faults: vec![(10.0..11.0, Fault::WorkerCrash)],
+        ack_wait: 200.0,
+        // The job returns shortly before this load ends.
+        rate: Box::new(|time| if (100.0..215.0).contains(&time) { 3.0 } else { 0.0 }),
+        ..Scenario::new(start_within())
+    };
+    (scenario.workers.client, scenario.workers.report_progress) = (Client::Prefetch(1), false);
+    for run in runs(&scenario) {
+        assert!(run.replicas_at(215.0) > 1);
+        assert_eq!((run.totals.killed, run.replicas_at(600.0)), (0, 0));
+    }
+}
+
 /// A hundred jobs that fail forever, and from the second minute three good ones a second.
 fn after_poison(attempt_seconds: f64) -> Scenario {
     Scenario {

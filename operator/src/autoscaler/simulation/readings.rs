@@ -71,6 +71,7 @@ impl World<'_> {
             self.unacknowledged().map(|job| job.sequence - 1).min().unwrap_or(broker.delivered);
         let config = info.config.get_or_insert_default();
         config.ack_policy = AckPolicy::Explicit;
+        config.ack_wait = Nanos((self.scenario.ack_wait * 1e9) as i64);
         config.max_deliver = self.scenario.max_deliver.map_or(-1, i64::from);
         config.max_ack_pending = self.scenario.max_ack_pending.map_or(-1, |limit| limit as i64);
         let health = info.health.get_or_insert_default();

@@ -63,6 +63,7 @@ pub(super) struct Scenario {
     pub(super) batches: Vec<(f64, usize, Work)>,
     pub(super) faults: Vec<(Range<f64>, Fault)>,
     pub(super) workers: Workers,
+    pub(super) ack_wait: f64,
     pub(super) max_deliver: Option<u32>,
     pub(super) max_ack_pending: Option<usize>,
     /// False if the workers' dependency is the limit, or if the target is too high for the load.
@@ -101,6 +102,7 @@ impl Scenario {
                 nak_delay: 20.0,
                 report_progress: true,
             },
+            ack_wait: 30.0,
             max_deliver: None,
             max_ack_pending: None,
             must_keep_up: true,

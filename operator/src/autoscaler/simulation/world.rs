@@ -7,7 +7,6 @@ use rand::{Rng, SeedableRng};
 
 use super::scenario::{Client, DEADLINE, Fault, Scenario, Work, exponential};
 
-const ACK_WAIT: f64 = 30.0;
 pub(super) const SERVERS: usize = 3;
 
 #[derive(Clone, Copy, Debug, Default)]
@@ -264,7 +263,7 @@ impl<'a> World<'a> {
         let pod = self.pods.remove(&id).unwrap();
         self.broker.asking.retain(|other| *other != id);
         self.running -= pod.running.len();
-        pod.running.iter().chain(&pod.buffer).for_each(|job| self.retry(*job, ACK_WAIT));
+        pod.running.iter().chain(&pod.buffer).for_each(|job| self.retry(*job, self.scenario.ack_wait));
         if !pod.is_terminating {
             self.pods.insert(id, Pod { ordinal: pod.ordinal, cost: pod.cost, ..Pod::default() });
             self.after(self.scenario.workers.start, Event::Connect(id));
