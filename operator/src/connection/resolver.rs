@@ -343,7 +343,7 @@ impl<'a> Resolver<'a> {
             Problem::stalled(
                 Reason::GrantMissing,
                 format!(
-                    "{what} of namespace `{home}` does not allow namespace `{}`: list it in allowedNamespaces there",
+                    "{what} of namespace `{home}` does not exist or does not allow namespace `{}`: list it in allowedNamespaces there",
                     self.namespace
                 ),
             )
