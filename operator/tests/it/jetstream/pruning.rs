@@ -132,6 +132,22 @@ async fn a_resource_without_a_tool_or_with_the_override_is_deleted_at_once() {
 }
 
 #[tokio::test]
+async fn retain_undoes_a_prune_during_the_window() {
+    let (world, broker) = world(LONG).await;
+    let (person, declared) = (broker.person("a"), stream("s", json!({})));
+    sync::<Stream>(&world, "s", &declared).await;
+    until_ready::<Stream>(&world, "s").await;
+    person.publish("s.a").await;
+    prune::<Stream>(&world, "s").await;
+    until_says::<Stream>(&world, "s", ("Ready", "False", "Deleting")).await;
+    sync::<Stream>(&world, "s", &stream("s", json!({ "deletionPolicy": "Retain" }))).await;
+    until_gone::<Stream>(&world, "s").await;
+    sync::<Stream>(&world, "s", &declared).await;
+    until_ready::<Stream>(&world, "s").await;
+    assert_eq!(messages(&person, "s").await, Some(1));
+}
+
+#[tokio::test]
 async fn without_a_successor_the_data_goes_after_the_window_and_the_same_name_starts_empty() {
     let (world, broker) = world(SHORT).await;
     let person = broker.person("a");
