@@ -121,8 +121,10 @@ impl Wal {
         self.write_and_sync()?;
         let is_needed = self.table.segments.iter().any(|segment| segment.live > 0);
         if !is_needed && self.bytes_in_use() > self.options.segment_bytes / SHORT_DIVISOR {
-            // Save the preallocated spares for segments that will be filled.
-            let spares = std::mem::take(&mut self.spares);
+            // Save the preallocated spares for segments that will be filled, unless one has the new file's name.
+            let (next, spares) = (self.table.newest_mut().sequence + 1, std::mem::take(&mut self.spares));
+            let (reused, spares) = spares.into_iter().partition(|spare| spare.number == next);
+            self.spares = reused;
             let rolled = self.roll();
             self.spares.extend(spares);
             rolled?;

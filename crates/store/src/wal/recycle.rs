@@ -97,6 +97,8 @@ impl Wal {
         if is_reusable {
             let spare = Spare { number: segment.sequence, len: segment.len };
             self.disk.rename(&path, &self.path(&spare_name(spare.number)))?;
+            // An interrupted roll may have left a spare of this name, which the rename has replaced.
+            self.spares.retain(|other| other.number != spare.number);
             self.spares.push_back(spare);
         } else {
             self.disk.remove_file(&path)?;

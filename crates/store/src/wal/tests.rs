@@ -180,6 +180,34 @@ fn stale_frames_in_a_recycled_file_are_ignored() {
 }
 
 #[test]
+fn a_spare_with_the_number_of_a_later_segment_is_listed_once() {
+    for leftover in 4..8 {
+        let disk = FaultDisk::new(1);
+        let (mut wal, _) = open(&disk, 1);
+        let use_segments = |wal: &mut Wal, segments| {
+            let next = fill(wal, ONE, segments);
+            (next..next + 2).for_each(|index| entry(wal, ONE, index, &[0; 1000]));
+            wal.release(ONE, next + 1, 1).unwrap();
+            wal.sync().unwrap();
+            wal.recycle().unwrap();
+        };
+        let check = |wal: &Wal| {
+            let mut listed = Vec::from_iter(wal.spares.iter().map(|it| segment::spare_name(it.number)));
+            listed.sort();
+            assert_eq!(listed, names(&disk)[wal.segments()..], "spare {leftover}");
+        };
+        use_segments(&mut wal, 3);
+        drop(wal);
+        disk.open(&Path::new("/log").join(segment::spare_name(leftover)), disk::Open::Create).unwrap();
+        let (mut wal, _) = open(&disk, 2);
+        use_segments(&mut wal, 3);
+        check(&wal);
+        wal.close().unwrap();
+        check(&wal);
+    }
+}
+
+#[test]
 fn a_removed_group_pins_no_segment_and_can_be_recreated() {
     let disk = FaultDisk::new(1);
     let (mut wal, _) = open(&disk, 1);

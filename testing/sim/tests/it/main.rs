@@ -173,3 +173,9 @@ fn a_founder_that_forgets_its_peers_does_not_lead_alone() {
 fn damage_to_the_wal_costs_a_server_its_votes_only_once() {
     assert_eq!(Scenario::new(9_578_085).run_with_backups().violation, None);
 }
+
+/// A rename fails during a shutdown, and leaves a spare WAL file with the number of the next segment.
+#[test]
+fn an_interrupted_roll_does_not_fail_the_wal_later() {
+    assert_eq!(Scenario::new(9_602_806).run().violation, None);
+}
