@@ -179,3 +179,9 @@ fn damage_to_the_wal_costs_a_server_its_votes_only_once() {
 fn an_interrupted_roll_does_not_fail_the_wal_later() {
     assert_eq!(Scenario::new(9_602_806).run().violation, None);
 }
+
+/// A follower with a flipped bit is not on a shard when that one begins its first scrub.
+#[test]
+fn a_replica_that_reaches_its_shard_late_is_scrubbed() {
+    assert_eq!(Scenario::new(9_603_731).run_with_backups().violation, None);
+}

@@ -10,7 +10,7 @@ use jetstream::stream::transfer::ScrubCursor;
 use multiraft::GroupId;
 use store::stream::Pass;
 
-use super::replica::Local;
+use super::replica::Replica;
 use super::replicas::Replicas;
 
 /// What a shard reads per maintenance round.
@@ -40,20 +40,22 @@ impl Scrub {
             self.passes.push_back((group, cursor));
         }
         let now = replicas.cx.now.monotonic;
-        if self.replicated_due <= now && self.begin_passes(replicas, Local::is_replicated) {
+        if self.replicated_due <= now && self.begin_passes(replicas, |own| own.local.is_replicated()) {
             self.replicated_due = now + PERIOD;
         }
+        // These may have opened late, or have come from another shard.
+        self.begin_passes(replicas, |own| own.needs_scrub && own.local.is_replicated());
         if *self.sole_due.get_or_insert(now + SOLE_DELAY) <= now {
-            self.begin_passes(replicas, |local| !local.is_replicated() && local.is_durable());
+            self.begin_passes(replicas, |own| !own.local.is_replicated() && own.local.is_durable());
             self.sole_due = Some(now + PERIOD);
         }
         (self.bytes_left, self.streams_left) = (ROUND_BYTES, ROUND_STREAMS.min(self.passes.len()));
     }
 
     /// Returns false if no stream is selected.
-    fn begin_passes(&mut self, replicas: &Replicas, is_selected: impl Fn(&Local) -> bool) -> bool {
+    fn begin_passes(&mut self, replicas: &Replicas, is_selected: impl Fn(&Replica) -> bool) -> bool {
         let unfinished = BTreeSet::from_iter(self.passes.iter().map(|(group, _)| *group));
-        let selected = replicas.select(|own| is_selected(&own.local));
+        let selected = replicas.select(is_selected);
         for own in selected
             .iter()
             .filter(|group| !unfinished.contains(group))
@@ -91,6 +93,7 @@ impl Scrub {
                     is_done = stream.scrub(effects, cursor, &mut self.bytes_left);
                     stream.store().set_bookmark(Pass::Scrub, cursor.sequence());
                 });
+                replica.needs_scrub = !is_done;
                 if is_done {
                     replica.integrity.restart_comparison(&replica.local, cx);
                 }

@@ -62,6 +62,8 @@ pub(super) struct Replica {
     pub(super) checkpoints: Checkpointer,
     pub(super) leadership: Leadership,
     pub(super) integrity: Integrity,
+    /// It was opened with messages, or its scrub has begun, and no pass has ended since.
+    pub(super) needs_scrub: bool,
     pub(super) clients: Clients,
     pub(super) pull_inboxes: PullInboxes,
     replica_reads: ReplicaReads,
@@ -72,6 +74,7 @@ pub(super) struct Replica {
 impl Replica {
     fn new(local: Local, assign: &Assign) -> Self {
         Self {
+            needs_scrub: local.stream.store().state().messages > 0,
             local,
             log: Log::default(),
             checkpoints: Checkpointer::new(assign.log.released.index),
