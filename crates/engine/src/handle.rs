@@ -10,6 +10,7 @@ use jetstream::{Request, Response};
 use parking_lot::Mutex;
 use store::stream::Cache;
 
+use crate::base::backup_status::BackupStatus;
 use crate::base::health::Health;
 use crate::base::host::{Host, Machine};
 use crate::base::settings::{AccountSettings, Config, Settings};
@@ -19,16 +20,20 @@ use crate::machines::api::Api;
 use crate::machines::backups::Backups;
 use crate::machines::link_driver::LinkDriver;
 use crate::machines::meta::Meta;
-use crate::machines::shard::Shard;
+use crate::machines::shard::{Resources, Shard};
 use crate::machines::wal_writer::WalWriter;
 use crate::peer::cluster::ClusterView;
 use crate::runtime::accounts::{self, Accounts};
 use crate::runtime::advisory;
+use crate::runtime::cluster_state::ClusterWriter;
+use crate::runtime::counters::Counters;
+use crate::runtime::frames;
 use crate::runtime::input::{
     ApiInput, BackupInput, ClientInput, ControlInput, LinkInput, MetaInput, ShardInput, ShardView,
 };
-use crate::runtime::shared::{Counters, Shared};
-use crate::storage::recovery::{self, StartError};
+use crate::runtime::kept_copies::KeptCopies;
+use crate::runtime::shared::Shared;
+use crate::storage::recovery::{self, Recovered, StartError};
 use crate::storage::set_aside::{self, SetAsideCopy};
 
 /// Creates a machine on the thread that will run it.
@@ -47,6 +52,9 @@ pub struct Opened {
 /// One server's JetStream.
 pub struct Engine {
     shared: Arc<Shared>,
+    cluster: ClusterWriter,
+    kept_copies: Arc<KeptCopies>,
+    backup_status: Arc<BackupStatus>,
     accounts: Mutex<Accounts>,
 }
 
@@ -59,33 +67,47 @@ impl Engine {
         settings: Settings,
         health: Arc<Health>,
     ) -> Result<Opened, StartError> {
-        let shared = Arc::new(Shared::new(host, config, settings, health));
+        let cluster = ClusterWriter::new(host.now());
+        let shared = Arc::new(Shared::new(host, config, settings, health, cluster.reader()));
         let (wal, recovered) =
             recovery::recover(&shared.config, &shared.storage, &*shared.host, &shared.health)?;
+        let kept_copies = Arc::new(KeptCopies::new(Arc::clone(&shared.storage), Arc::clone(&shared.usage)));
         for copy in set_aside::list(&shared.storage)? {
-            shared.kept_copies.add(&shared.usage, copy);
+            kept_copies.add(copy);
         }
-        shared.active_version.set(recovered.catalogue.cluster_version());
+        cluster.set_version(recovered.catalogue.cluster_version());
         let accounts = Accounts::default();
         accounts.configure(&shared);
-        let (for_meta, for_api) = (Arc::clone(&shared), Arc::clone(&shared));
-        let mut machines: Vec<(String, MachineBuilder)> = vec![
-            ("meta".to_owned(), Box::new(|| Box::new(Meta::new(for_meta, recovered)))),
-            ("api".to_owned(), Box::new(|| Box::new(Api::new(for_api)))),
-        ];
-        for number in 0..shared.shards.len() {
-            let shared = Arc::clone(&shared);
-            machines
-                .push((format!("shard-{number}"), Box::new(move || Box::new(Shard::new(number, shared)))));
+        let accounts = Mutex::new(accounts);
+        let engine = Self { shared, cluster, kept_copies, backup_status: Arc::default(), accounts };
+        Ok(Opened { machines: engine.machines(recovered), wal: WalWriter::new(wal, &engine.shared), engine })
+    }
+
+    /// Gives each machine the handles that it uses.
+    fn machines(&self, recovered: Recovered) -> Vec<(String, MachineBuilder)> {
+        fn named<M: Machine + 'static>(
+            name: impl Into<String>,
+            build: impl FnOnce() -> M + Send + 'static,
+        ) -> (String, MachineBuilder) {
+            (name.into(), Box::new(|| Box::new(build())))
         }
-        if shared.config.clustered {
-            let shared = Arc::clone(&shared);
-            machines.push(("links".to_owned(), Box::new(|| Box::new(LinkDriver::new(shared)))));
+        let (shared, cluster, kept_copies) =
+            (Arc::clone(&self.shared), self.cluster.clone(), Arc::clone(&self.kept_copies));
+        let mut machines = vec![named("meta", || Meta::new(shared, cluster, kept_copies, recovered))];
+        let shared = Arc::clone(&self.shared);
+        machines.push(named("api", || Api::new(shared)));
+        let resources = Arc::new(Resources::new(Arc::clone(&self.kept_copies)));
+        for number in 0..self.shared.mailboxes.shards.len() {
+            let (shared, resources) = (Arc::clone(&self.shared), Arc::clone(&resources));
+            machines.push(named(format!("shard-{number}"), move || Shard::new(number, shared, resources)));
         }
-        let for_backups = Arc::clone(&shared);
-        machines.push(("backup".to_owned(), Box::new(|| Box::new(Backups::new(for_backups)))));
-        let wal = WalWriter::new(wal, Arc::clone(&shared));
-        Ok(Opened { engine: Self { shared, accounts: Mutex::new(accounts) }, wal, machines })
+        if self.shared.config.clustered {
+            let transport = Arc::clone(&self.shared.transport);
+            machines.push(named("links", || LinkDriver::new(transport)));
+        }
+        let (shared, status) = (Arc::clone(&self.shared), Arc::clone(&self.backup_status));
+        machines.push(named("backup", || Backups::new(shared, status)));
+        machines
     }
 
     /// Whether all local streams are open, or only slow ones are left. This never depends on other servers.
@@ -106,8 +128,8 @@ impl Engine {
     pub fn reload(&self, settings: Settings) {
         self.shared.settings.store(Arc::new(settings));
         self.accounts.lock().configure(&self.shared);
-        self.shared.meta.push(MetaInput::SettingsChanged);
-        self.shared.backups.push(BackupInput::Wake);
+        self.shared.mailboxes.meta.push(MetaInput::SettingsChanged);
+        self.shared.mailboxes.backups.push(BackupInput::Wake);
         self.serve();
     }
 
@@ -121,19 +143,19 @@ impl Engine {
 
     /// Takes a frame from another server.
     pub fn receive_frame(&self, server_id: &str, frame: Bytes) {
-        self.shared.receive(server_id, frame, |name| drop(accounts::entry(&self.shared, name)));
+        frames::receive(&self.shared, server_id, frame, |name| drop(accounts::entry(&self.shared, name)));
     }
 
     /// Reports that [`Host::routes`] has changed.
     pub fn routes_changed(&self) {
-        self.shared.meta.push(MetaInput::RoutesChanged);
+        self.shared.mailboxes.meta.push(MetaInput::RoutesChanged);
     }
 
     /// Starts to transfer all leaderships, and accepts no new ones.
     pub fn hand_over(&self) {
-        self.shared.is_leaving.store(true, SeqCst);
-        self.shared.meta.push(MetaInput::HandOver);
-        self.shared.post_to_shards(|| ShardInput::HandOver);
+        self.cluster.leave();
+        self.shared.mailboxes.meta.push(MetaInput::HandOver);
+        self.shared.mailboxes.post_to_shards(|| ShardInput::HandOver);
     }
 
     /// Whether this server leads no replicated group and has passed on their clients, or has no peer to hand over to.
@@ -162,28 +184,28 @@ impl Engine {
 
     /// Tells waiting clients that the server is shutting down. Each shard then calls `done`.
     pub fn take_leave(&self, done: impl FnOnce() + Clone + Send + 'static) {
-        self.shared.post_to_shards(|| ShardInput::TakeLeave(Box::new(done.clone())));
+        self.shared.mailboxes.post_to_shards(|| ShardInput::TakeLeave(Box::new(done.clone())));
     }
 
     /// Has every server bring its continuous backup up to date, because this one's stop may end their quorums. `guard`
     /// is dropped afterwards, at the latest after [`crate::LAST_BACKUP_MAX`].
     pub fn back_up(&self, guard: impl Send + 'static) {
-        self.shared.backups.push(BackupInput::SaveAll(Box::new(guard)));
+        self.shared.mailboxes.backups.push(BackupInput::SaveAll(Box::new(guard)));
     }
 
     /// Makes the machines checkpoint and finish. Afterwards, write their last batches and close the WAL.
     pub fn stop(&self) {
         self.shared.wal.is_stopping.store(true, Relaxed);
-        self.shared.api.push(ApiInput::Stop);
-        self.shared.meta.push(MetaInput::Stop);
-        self.shared.link_driver.push(LinkInput::Stop);
-        self.shared.backups.push(BackupInput::Stop);
-        self.shared.post_to_shards(|| ShardInput::Stop);
+        self.shared.mailboxes.api.push(ApiInput::Stop);
+        self.shared.mailboxes.meta.push(MetaInput::Stop);
+        self.shared.mailboxes.link_driver.push(LinkInput::Stop);
+        self.shared.mailboxes.backups.push(BackupInput::Stop);
+        self.shared.mailboxes.post_to_shards(|| ShardInput::Stop);
     }
 
     /// Runs `inspect` on every shard.
     pub fn inspect(&self, inspect: impl FnOnce(&dyn ShardView) + Clone + Send + 'static) {
-        self.shared.post_to_shards(|| ShardInput::Inspect(Box::new(inspect.clone())));
+        self.shared.mailboxes.post_to_shards(|| ShardInput::Inspect(Box::new(inspect.clone())));
     }
 
     /// Reads stream or consumer information from the local replica, whether it leads or not.
@@ -194,12 +216,14 @@ impl Engine {
         respond: impl FnOnce(Result<Response, ApiError>) + Send + 'static,
     ) {
         let input = ClientInput::Glance(Box::new(request), Box::new(|_, result| respond(result)));
-        self.shared.post(stream.group, input);
+        self.shared.mailboxes.post(stream.group, input);
     }
 
     /// Asks for the stream's replica to move to a shard, whatever the load. The move may not take place.
     pub fn move_to_shard(&self, stream: &StreamEntry, shard: usize) {
-        self.shared.post(stream.group, ControlInput::MoveTo(shard % self.shared.shards.len()));
+        self.shared
+            .mailboxes
+            .post(stream.group, ControlInput::MoveTo(shard % self.shared.mailboxes.shards.len()));
     }
 
     /// The fixed configuration.
@@ -236,7 +260,7 @@ impl Engine {
 
     /// The copies that this server has set aside.
     pub fn set_aside(&self) -> Vec<SetAsideCopy> {
-        self.shared.kept_copies.all()
+        self.kept_copies.all()
     }
 
     /// What the local replicas use.
@@ -261,18 +285,18 @@ impl Engine {
 
     /// Number and bytes of the client messages queued at each shard.
     pub fn backlog(&self) -> Vec<(usize, usize)> {
-        self.shared.shards.iter().map(|shard| shard.backlog()).collect()
+        self.shared.mailboxes.shards.iter().map(|shard| shard.backlog()).collect()
     }
 
     /// The time that each shard has spent working.
     pub fn shard_times(&self) -> Vec<std::time::Duration> {
-        let nanos = self.shared.shard_loads.iter().map(|load| load.busy_nanos.load(Relaxed));
+        let nanos = self.shared.mailboxes.shards.loads.iter().map(|load| load.busy_nanos.load(Relaxed));
         nanos.map(std::time::Duration::from_nanos).collect()
     }
 
     /// Number of queued API requests.
     pub fn queued_requests(&self) -> usize {
-        self.shared.api.backlog().0
+        self.shared.mailboxes.api.backlog().0
     }
 
     /// Whether WAL syncs have repeatedly been slow of late.
@@ -292,7 +316,7 @@ impl Engine {
 
     /// This server's part of the continuous backup, if that is configured and has started.
     pub fn backup_status(&self) -> Option<api::jetstream::backup::ServerStatus> {
-        self.shared.backup_status.read(self.shared.host.now().monotonic)
+        self.backup_status.read(self.shared.host.now().monotonic)
     }
 
     /// How the working memory is used.
@@ -319,9 +343,9 @@ impl std::fmt::Debug for Engine {
 impl Drop for Engine {
     /// Queued requests refer to the shared state and would keep it alive.
     fn drop(&mut self) {
-        self.shared.api.clear();
-        self.shared.meta.clear();
-        self.shared.backups.clear();
-        self.shared.shards.iter().for_each(|shard| shard.clear());
+        self.shared.mailboxes.api.clear();
+        self.shared.mailboxes.meta.clear();
+        self.shared.mailboxes.backups.clear();
+        self.shared.mailboxes.shards.iter().for_each(|shard| shard.clear());
     }
 }

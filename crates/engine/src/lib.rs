@@ -43,7 +43,7 @@ pub use peer::cluster::{
 };
 pub use peer::tunnel;
 pub use protocol::peer::HOLD_PREFIX;
+pub use runtime::counters::Counters;
 pub use runtime::input::ShardView;
-pub use runtime::shared::Counters;
 pub use storage::recovery::StartError;
 pub use storage::set_aside::{SetAside, SetAsideCopy, SetAsideError};

@@ -9,14 +9,14 @@ use std::time::Duration;
 use crate::base::host::{Lane, Machine, Outgoing, Wait, Waker};
 use crate::peer::frame::LinkFrame;
 use crate::runtime::input::LinkInput;
-use crate::runtime::shared::Shared;
+use crate::runtime::transport::Transport;
 
 const STATUS_INTERVAL: Duration = Duration::from_millis(500);
 /// The pause after a connection has refused a frame. It doubles while the refusals go on.
 const RETRY_PAUSE_MIN: Duration = Duration::from_millis(5);
 
 pub(crate) struct LinkDriver {
-    shared: Arc<Shared>,
+    transport: Arc<Transport>,
     outgoing: Box<Outgoing>,
     inputs: VecDeque<LinkInput>,
     status_due: Duration,
@@ -28,35 +28,35 @@ pub(crate) struct LinkDriver {
 }
 
 impl LinkDriver {
-    pub(crate) fn new(shared: Arc<Shared>) -> Self {
+    pub(crate) fn new(transport: Arc<Transport>) -> Self {
         Self {
-            outgoing: shared.host.publisher(),
+            outgoing: transport.host.publisher(),
             inputs: VecDeque::new(),
             status_due: Duration::ZERO,
             retry_due: None,
             retry_pause: RETRY_PAUSE_MIN,
-            waiting_shards: vec![None; shared.shards.len()],
+            waiting_shards: vec![None; transport.mailboxes.shards.len()],
             is_finished: false,
-            shared,
+            transport,
         }
     }
 
     fn handle(&mut self, input: LinkInput) {
-        let (shared, outgoing) = (&*self.shared, &mut *self.outgoing);
+        let (transport, outgoing) = (&*self.transport, &mut *self.outgoing);
         match input {
             // The next mark makes up for an acknowledgement that is not sent.
-            LinkInput::Mark(link, number) => shared.with_link(outgoing, &link, |_, wire| {
+            LinkInput::Mark(link, number) => transport.with_link(outgoing, &link, |_, wire| {
                 wire.send_link_frame(Lane::Control, LinkFrame::MarkAck(number), [&[], &[]]);
             }),
-            LinkInput::Room(link) => shared.with_link(outgoing, &link, |sender, wire| sender.flush(wire)),
+            LinkInput::Room(link) => transport.with_link(outgoing, &link, |sender, wire| sender.flush(wire)),
             LinkInput::Drained(node) => {
-                if let Some(link) = shared.links.get(node) {
+                if let Some(link) = transport.links.get(node) {
                     self.handle(LinkInput::Room(link));
                 }
             }
             LinkInput::Refused => {
                 self.retry_pause = RETRY_PAUSE_MIN;
-                self.retry_due = Some(shared.host.now().monotonic + RETRY_PAUSE_MIN);
+                self.retry_due = Some(transport.host.now().monotonic + RETRY_PAUSE_MIN);
             }
             LinkInput::Stop => self.is_finished = true,
         }
@@ -64,8 +64,8 @@ impl LinkDriver {
 
     fn retry(&mut self, now: Duration) {
         let mut is_refused = false;
-        for link in self.shared.links.all().values() {
-            is_refused |= self.shared.with_link(&mut *self.outgoing, link, |sender, wire| {
+        for link in self.transport.links.all().values() {
+            is_refused |= self.transport.with_link(&mut *self.outgoing, link, |sender, wire| {
                 sender.flush(wire);
                 sender.needs_retry()
             });
@@ -75,13 +75,13 @@ impl LinkDriver {
     }
 
     fn send_statuses(&mut self) {
-        let (is_busy, view) = (self.has_late_shard(), self.shared.cluster.load());
-        self.shared.links.retain(|link| {
+        let (is_busy, view) = (self.has_late_shard(), self.transport.cluster.load());
+        self.transport.links.retain(|link| {
             let contact = view.servers.get(&link.node).and_then(|server| server.contact.as_ref());
             contact.is_some_and(|contact| contact.server_id == link.server_id)
         });
-        for link in view.servers.keys().filter_map(|node| self.shared.link(&view, *node)) {
-            self.shared
+        for link in view.servers.keys().filter_map(|node| self.transport.link(&view, *node)) {
+            self.transport
                 .with_link(&mut *self.outgoing, &link, |sender, wire| sender.send_status(wire, is_busy));
         }
     }
@@ -89,7 +89,7 @@ impl LinkDriver {
     /// Whether a shard has left Raft messages unhandled since the last status.
     fn has_late_shard(&mut self) -> bool {
         let mut is_late = false;
-        for (load, before) in self.shared.shard_loads.iter().zip(&mut self.waiting_shards) {
+        for (load, before) in self.transport.mailboxes.shards.loads.iter().zip(&mut self.waiting_shards) {
             let turns = load.has_queued().then(|| load.turns());
             is_late |= turns.is_some() && *before == turns;
             *before = turns;
@@ -100,11 +100,11 @@ impl LinkDriver {
 
 impl Machine for LinkDriver {
     fn turn(&mut self) {
-        self.shared.link_driver.take(&mut self.inputs, false);
+        self.transport.mailboxes.link_driver.take(&mut self.inputs, false);
         while let Some(input) = self.inputs.pop_front() {
             self.handle(input);
         }
-        let now = self.shared.host.now().monotonic;
+        let now = self.transport.host.now().monotonic;
         if self.retry_due.is_some_and(|due| due <= now) {
             self.retry(now);
         }
@@ -120,10 +120,10 @@ impl Machine for LinkDriver {
             return Wait::Finished;
         }
         let due = self.retry_due.map_or(self.status_due, |due| due.min(self.status_due));
-        self.shared.link_driver.wait(Some(due), false)
+        self.transport.mailboxes.link_driver.wait(Some(due), false)
     }
 
     fn set_waker(&self, waker: Waker) {
-        self.shared.link_driver.set_waker(waker);
+        self.transport.mailboxes.link_driver.set_waker(waker);
     }
 }

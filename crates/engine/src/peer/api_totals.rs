@@ -17,14 +17,14 @@ use crate::peer::frame::ApiCounts;
 /// Accounts in one report. The others follow with the next tick.
 const REPORT_ACCOUNTS_MAX: usize = 1024;
 
-#[derive(Default)]
+#[derive(Debug, Default)]
 pub(crate) struct ApiTotals {
     unreported: Mutex<Unreported>,
     /// The other servers' reports, by account.
     remote: Mutex<BTreeMap<Arc<str>, BTreeMap<NodeId, ApiCounts>>>,
 }
 
-#[derive(Default)]
+#[derive(Debug, Default)]
 struct Unreported {
     accounts: BTreeSet<Arc<str>>,
     /// The meta leader that has the counts of all other accounts, and its term.

@@ -60,7 +60,9 @@ pub(crate) fn entry(shared: &Arc<Shared>, name: &str) -> Arc<AccountEntry> {
         let watched = account.watched.lock();
         let notify = |(subject, groups): (&bytes::Bytes, &Vec<GroupId>)| {
             let Some(shared) = weak.upgrade() else { return };
-            groups.iter().for_each(|group| shared.post(*group, ClientInput::Interest(subject.clone())));
+            groups
+                .iter()
+                .for_each(|group| shared.mailboxes.post(*group, ClientInput::Interest(subject.clone())));
         };
         if subject::has_wildcard(subject) {
             // Only subjects with the same start can match, and an account may watch one for each MQTT session.
@@ -82,7 +84,7 @@ fn set_limits(shared: &Shared, entry: &AccountEntry, limits: Option<&AccountLimi
         account: limits.cloned().unwrap_or_default(),
         server_usage: Arc::clone(&shared.usage),
         account_usage: Arc::clone(&entry.usage),
-        cluster_version: Arc::clone(&shared.active_version),
+        cluster_version: Arc::clone(shared.cluster.version()),
     }));
 }
 
@@ -182,11 +184,11 @@ fn apply<'a>(shared: &Shared, updates: impl Iterator<Item = Update<'a>> + Clone)
     }
     // The shards start to serve before waiting requests reach them.
     if has_changed {
-        shared.post_to_shards(|| ShardInput::ServingChanged);
+        shared.mailboxes.post_to_shards(|| ShardInput::ServingChanged);
     }
     let resolves = shared.settings.load().resolves_accounts;
     updates.for_each(|(entry, account)| entry.is_unresolved.store(resolves && account.is_none(), SeqCst));
-    shared.wake_api();
+    shared.mailboxes.wake_api();
 }
 
 fn subscribe(

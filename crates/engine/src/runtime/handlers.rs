@@ -258,6 +258,7 @@ impl ApiHandler {
         if let Some(tokens) = tokens {
             let (group, ack) = (stream.group, Ack::copy(consumer, tokens, message));
             self.shared
+                .mailboxes
                 .shard(group)
                 .push_reserved(ack.size(), || ShardInput::Stream(group, ClientInput::Ack(ack).into()));
         }
@@ -294,7 +295,7 @@ impl ApiHandler {
     ) -> Option<()> {
         self.account.is_enabled().then(|| {
             let copy = || ShardInput::Stream(stream.group, input(Inbound::copy(message)).into());
-            self.shared.shard(stream.group).push_reserved(message.size(), copy);
+            self.shared.mailboxes.shard(stream.group).push_reserved(message.size(), copy);
         })
     }
 
@@ -306,7 +307,7 @@ impl ApiHandler {
         input: fn(Inbound) -> ClientInput,
     ) -> Option<()> {
         self.account.is_enabled().then(|| {
-            enqueue(&self.shared.shards, stream.group, message, input);
+            enqueue(&self.shared.mailboxes.shards, stream.group, message, input);
         })
     }
 }

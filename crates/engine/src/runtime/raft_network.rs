@@ -8,13 +8,13 @@ use multiraft::{GroupId, Network, NodeId, SlowPeer};
 use crate::base::settings::ELECTION_TIMEOUT_DEFAULT;
 use crate::catalogue::META_GROUP;
 use crate::peer::frame::Flow;
-use crate::runtime::shared::Shared;
 use crate::runtime::timeouts::ticks;
+use crate::runtime::transport::Transport;
 
 /// For this long a leader waits for a follower whose server is online and reports a late shard.
 const BUSY_PATIENCE: Duration = Duration::from_secs(10);
 
-pub(crate) struct RaftNetwork(pub(crate) Arc<Shared>);
+pub(crate) struct RaftNetwork(pub(crate) Arc<Transport>);
 
 /// The meta group does not ask for room. It is a single group, so Raft's own window bounds its appends.
 impl Network for RaftNetwork {

@@ -12,6 +12,7 @@ use multiraft::GroupId;
 use parking_lot::Mutex;
 
 use crate::base::mailbox::{Locked, Mailbox};
+use crate::base::shard_load::ShardLoad;
 use crate::runtime::input::{ShardInput, WalEvent};
 
 /// Groups that can be away from home. Those whose numbers are equal modulo this share a slot, which one can use.
@@ -21,6 +22,8 @@ const SHARD_BITS: u32 = 8;
 
 pub(crate) struct Shards {
     mailboxes: Vec<Arc<Mailbox<ShardInput>>>,
+    /// One for each mailbox.
+    pub(crate) loads: Vec<ShardLoad>,
     slots: Box<[AtomicU64; SLOTS]>,
     /// Held while input goes to all shards, and during a move, so that a moving replica cannot miss such input.
     broadcast: Mutex<()>,
@@ -29,7 +32,13 @@ pub(crate) struct Shards {
 impl Shards {
     pub(crate) fn new(mailboxes: Vec<Arc<Mailbox<ShardInput>>>) -> Self {
         assert!(mailboxes.len() <= 1 << SHARD_BITS, "{} shards", mailboxes.len());
-        Self { mailboxes, slots: Box::new([const { AtomicU64::new(0) }; SLOTS]), broadcast: Mutex::new(()) }
+        let loads = mailboxes.iter().map(|_| ShardLoad::default()).collect();
+        Self {
+            mailboxes,
+            loads,
+            slots: Box::new([const { AtomicU64::new(0) }; SLOTS]),
+            broadcast: Mutex::new(()),
+        }
     }
 
     pub(crate) fn home(&self, group: GroupId) -> usize {

@@ -11,7 +11,7 @@ use multiraft::NodeId;
 
 use crate::base::clock::TICK;
 use crate::base::settings::ELECTION_TIMEOUT_DEFAULT;
-use crate::runtime::shared::Shared;
+use crate::runtime::transport::Transport;
 
 /// Round trips in an election timeout. A delay is measured up to 600 ms after it begins, and the timeout has to
 /// grow fast enough to stay ahead of a heartbeat that is stuck since then.
@@ -28,7 +28,7 @@ pub(crate) fn ticks(duration: Duration) -> u32 {
     u32::try_from(duration.as_millis() / TICK.as_millis()).unwrap_or(u32::MAX)
 }
 
-impl Shared {
+impl Transport {
     /// The shortest election timeout of the groups that depend on a server.
     pub(crate) fn election_timeout(&self, node: NodeId) -> Duration {
         let delay = self.links.get(node).map_or(Duration::ZERO, |link| link.delay());

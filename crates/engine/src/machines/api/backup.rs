@@ -63,7 +63,7 @@ pub(super) fn begin(ctx: Ctx, outgoing: &mut Outgoing, name: &str, transfers: &m
         Err(error) => ctx.answer::<response::StreamSnapshot>(outgoing, Err(error)),
         Ok(_) => {
             let shared = Arc::clone(&ctx.shared);
-            shared.post(
+            shared.mailboxes.post(
                 group,
                 ControlInput::Task(Box::new(Backup {
                     request: Some((ctx, request)),
@@ -180,7 +180,7 @@ impl Sender {
             (Arc::clone(&ctx.shared), Arc::clone(&ctx.request.account.name), ctx.client());
         let (name, domain) = (image.config.name.clone(), shared.domain());
         let ack_prefix = format!("$JS.SNAPSHOT.ACK.{name}.{}", shared.unique_id());
-        let acks = Arc::new(Acks { count: 0.into(), shards: Arc::clone(&shared.shards), group });
+        let acks = Arc::new(Acks { count: 0.into(), shards: Arc::clone(&shared.mailboxes.shards), group });
         let subscription =
             outgoing.subscribe(&account, format!("{ack_prefix}.>").as_bytes(), None, acks.clone());
         ctx.answer(

@@ -119,7 +119,7 @@ fn step_down<T: Body + Send + 'static>(
             let shared = Arc::clone(&ctx.shared);
             let respond = ctx.then(|ctx, outgoing, result| ctx.answer(outgoing, result.map(|()| done)));
             let request = StepDown { placement: body.placement, consumer: consumer.map(Box::from) };
-            shared.post(stream.group, ClientInput::StepDown(Box::new(request), respond));
+            shared.mailboxes.post(stream.group, ClientInput::StepDown(Box::new(request), respond));
         }
     }
 }
@@ -174,7 +174,7 @@ fn purge_account(ctx: Ctx, account: &str) {
         let shared = Arc::clone(&ctx.shared);
         let result = result.map(|_| response::AccountPurge { initiated: true });
         let join = Join::new(ctx.then(|ctx, outgoing, _| ctx.answer(outgoing, result)));
-        shared.post_to_shards(|| ShardInput::Settle(None, join.part()));
+        shared.mailboxes.post_to_shards(|| ShardInput::Settle(None, join.part()));
         join.finish(outgoing);
     });
 }

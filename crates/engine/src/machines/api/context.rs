@@ -1,7 +1,7 @@
 //! What all requests share: parsing the body, asking the owner, answering, and the audit advisory.
 
 use std::sync::Arc;
-use std::sync::atomic::Ordering::{Relaxed, SeqCst};
+use std::sync::atomic::Ordering::Relaxed;
 
 use api::ApiError;
 use api::error::jetstream::ErrorCode;
@@ -25,6 +25,7 @@ use crate::directory::StreamEntry;
 use crate::peer::frame::{self, ApiFrame};
 use crate::peer::request::{ApiRequest, Stage};
 use crate::runtime::advisory;
+use crate::runtime::frames;
 use crate::runtime::input::{ApiInput, Change, ClientInput, MetaInput, Respond, ShardInput, StreamChange};
 use crate::runtime::relayed_answer::AWAITED_MAX;
 use crate::runtime::shared::Shared;
@@ -93,16 +94,16 @@ impl Ctx {
     /// Routes the request again after a pause.
     pub(super) fn retry(self) {
         let (shared, request) = self.release();
-        shared.api.push(ApiInput::Retry(request));
+        shared.mailboxes.api.push(ApiInput::Retry(request));
     }
 
     /// Routes the request to the owner of its next stage, whose catalogue must be as new as this one.
     pub(super) fn advance(self, stage: Stage) {
         let (shared, mut request) = self.release();
         let itinerary = &mut request.itinerary;
-        (itinerary.stage, itinerary.meta_index, itinerary.hops) = (stage, shared.meta_index.load(SeqCst), 0);
+        (itinerary.stage, itinerary.meta_index, itinerary.hops) = (stage, shared.cluster.meta_index(), 0);
         request.waiting_since = None;
-        shared.api.push(ApiInput::Request(request));
+        shared.mailboxes.api.push(ApiInput::Request(request));
     }
 
     /// The identity that a mirror or source expects the stream to have; empty if it only asks for it.
@@ -141,7 +142,7 @@ impl Ctx {
     }
 
     fn emptied(&self, asset: &Asset) -> i64 {
-        let (storage, started) = (asset.config.storage, self.shared.started.0);
+        let (storage, started) = (asset.config.storage, self.shared.cluster.started().0);
         let emptied = asset.assignment.initially_emptied(storage);
         // The catalogue learns of a restart when the server registers.
         let is_unrecorded = storage == Storage::Memory && !self.shared.cluster.load().is_registered;
@@ -236,7 +237,7 @@ impl Ctx {
         request: Request,
         next: impl FnOnce(Self, &mut Outgoing, Result<Response, ApiError>) + Send + 'static,
     ) {
-        let shards = Arc::clone(&self.shared.shards);
+        let shards = Arc::clone(&self.shared.mailboxes.shards);
         let input = ClientInput::Request(self.with_health(request), self.then(next));
         shards.lock(stream.group).push_request(ShardInput::Stream(stream.group, input.into()));
     }
@@ -248,7 +249,8 @@ impl Ctx {
         request: Request,
         next: impl FnOnce(Self, &mut Outgoing, Result<Response, ApiError>) + Send + 'static,
     ) {
-        Arc::clone(&self.shared).post(group, ClientInput::Glance(self.with_health(request), self.then(next)));
+        Arc::clone(&self.shared.mailboxes)
+            .post(group, ClientInput::Glance(self.with_health(request), self.then(next)));
     }
 
     /// Sends a request to the local replica, and answers with the document made from its response.
@@ -302,7 +304,7 @@ impl Ctx {
         change: Change,
         next: impl FnOnce(Self, &mut Outgoing, Outcome) + Send + 'static,
     ) {
-        Arc::clone(&self.shared).meta.push(MetaInput::Change(Box::new(change), self.then(next)));
+        Arc::clone(&self.shared.mailboxes).meta.push(MetaInput::Change(Box::new(change), self.then(next)));
     }
 
     pub(super) fn stream_change(&self, name: &str, change: StreamChange) -> Change {
@@ -347,7 +349,7 @@ impl Ctx {
             lengths: [to.len(), headers.len()],
         };
         let (frame, data) = (frame::Body::Api(Box::new(frame)), [to, headers, payload].concat());
-        self.shared.send(outgoing, origin, Lane::Account(account), frame, &data)
+        frames::send(&self.shared, outgoing, origin, Lane::Account(account), frame, &data)
     }
 
     pub(super) fn answer<T: Body>(self, outgoing: &mut Outgoing, result: Result<T, ApiError>) {
@@ -360,7 +362,7 @@ impl Ctx {
         if self.is_counted() {
             account.api.inflight.fetch_sub(1, Relaxed);
             account.api.errors.fetch_add(is_error.into(), Relaxed);
-            self.shared.api_totals.mark_changed(&account.name);
+            self.shared.counters.api_totals.mark_changed(&account.name);
         }
         // nats-server's errors have no headers, but a source needs the lineage when its identity is refused.
         let has = |name| codec::header::find(&self.headers, name).is_some();

@@ -40,7 +40,7 @@ fn submit<B, T: Body>(
             ctx.answer::<T>(outgoing, Err(error));
         }
         Ok(body) => {
-            let mailbox = Arc::clone(&ctx.shared.backups);
+            let mailbox = Arc::clone(&ctx.shared.mailboxes.backups);
             let respond = ctx.then(|ctx, outgoing, result| ctx.answer(outgoing, result));
             mailbox.push(BackupInput::Request(request(body, respond)));
         }

@@ -23,7 +23,7 @@ pub(super) fn start(ctx: Ctx, outgoing: &mut Outgoing, account: &str, name: &str
         return ctx.answer::<response::System>(outgoing, Err(ErrorCode::STREAM_NOT_FOUND.into()));
     };
     let step_bytes = shared.config.block_bytes.min(STEP_BYTES) as usize;
-    shared.post(
+    shared.mailboxes.post(
         stream.group,
         ControlInput::Task(Box::new(Digest { ctx: Some(ctx), step_bytes, pinned: None })),
     );

@@ -19,6 +19,7 @@ use crate::base::host::{Lane, Now, Outgoing};
 use crate::base::message::Inbound;
 use crate::peer::frame::{ApiFrame, Body};
 use crate::peer::request::{ApiRequest, Itinerary, Stage};
+use crate::runtime::frames;
 use crate::runtime::input::{Join, ShardInput};
 
 /// Streams that have not answered by then are listed as missing.
@@ -34,12 +35,12 @@ pub(super) fn account_info(ctx: Ctx, outgoing: &mut Outgoing) {
     let (shared, account) = (Arc::clone(&ctx.shared), Arc::clone(&ctx.request.account));
     let join = Join::new(ctx.then(|ctx, outgoing, _| {
         let mut stats = ctx.request.account.stats(ctx.shared.domain());
-        let (total, errors) = ctx.shared.api_totals.remote(&ctx.request.account.name);
+        let (total, errors) = ctx.shared.counters.api_totals.remote(&ctx.request.account.name);
         stats.api.total += total;
         stats.api.errors += errors;
         ctx.answer(outgoing, Ok(response::AccountInfo { stats: Some(stats) }));
     }));
-    shared.shards.broadcast(|shard| {
+    shared.mailboxes.shards.broadcast(|shard| {
         shard.lock().push_request(ShardInput::Settle(Some(Arc::clone(&account)), join.part()));
     });
     join.finish(outgoing);
@@ -216,6 +217,6 @@ pub(super) fn item(ctx: Ctx, outgoing: &mut Outgoing, name: &str) {
 pub(super) fn send_item(ctx: Ctx, outgoing: &mut Outgoing, info: Result<Box<StreamInfo>, ApiError>) {
     if let Stage::ListItem { name, node, list } = ctx.request.itinerary.stage {
         let frame = Body::Api(Box::new(ApiFrame::ListItem { list, name, info }));
-        ctx.shared.send(outgoing, node, Lane::Account(&ctx.request.account.name), frame, b"");
+        frames::send(&ctx.shared, outgoing, node, Lane::Account(&ctx.request.account.name), frame, b"");
     }
 }

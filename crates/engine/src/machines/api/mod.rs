@@ -23,7 +23,7 @@ mod watchers;
 
 use std::collections::VecDeque;
 use std::sync::Arc;
-use std::sync::atomic::Ordering::{Relaxed, SeqCst};
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use api::ApiError;
@@ -116,7 +116,7 @@ impl Api {
             return;
         }
         // Set before looking, so that no change is missed.
-        self.shared.is_api_waiting.store(self.shared.config.clustered, SeqCst);
+        self.shared.mailboxes.set_api_waiting(self.shared.config.clustered);
         let route = route::route(&self.shared, &mut request);
         request.is_leaderless = matches!(route, Route::Leaderless);
         match route {
@@ -271,7 +271,7 @@ impl Api {
 impl Machine for Api {
     fn turn(&mut self) {
         let mut inputs = VecDeque::new();
-        self.shared.api.take(&mut inputs, false);
+        self.shared.mailboxes.api.take(&mut inputs, false);
         self.now = self.shared.now();
         if self.retry_at <= self.now.monotonic {
             self.retry_waiting();
@@ -293,10 +293,10 @@ impl Machine for Api {
         }
         let retry = (!self.waiting.is_empty()).then_some(self.retry_at);
         let tasks = self.tasks.iter().map(|(due, _)| *due);
-        self.shared.api.wait(tasks.chain(retry).chain(self.lists.deadline()).min(), false)
+        self.shared.mailboxes.api.wait(tasks.chain(retry).chain(self.lists.deadline()).min(), false)
     }
 
     fn set_waker(&self, waker: Waker) {
-        self.shared.api.set_waker(waker);
+        self.shared.mailboxes.api.set_waker(waker);
     }
 }

@@ -37,7 +37,7 @@ pub(super) fn request(ctx: Ctx, outgoing: &mut Outgoing) {
         Ok(quorum) => quorum,
         Err(error) => return refuse_everywhere(ctx, outgoing, error),
     };
-    Arc::clone(&ctx.shared).meta.push(MetaInput::Rescue(ctx.then(move |ctx, outgoing, result| {
+    Arc::clone(&ctx.shared.mailboxes).meta.push(MetaInput::Rescue(ctx.then(move |ctx, outgoing, result| {
         if let Err(error) = result {
             return refuse_everywhere(ctx, outgoing, error);
         }

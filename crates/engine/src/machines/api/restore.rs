@@ -53,7 +53,7 @@ pub(super) fn begin(ctx: Ctx, outgoing: &mut Outgoing, name: &str, transfers: &m
     ctx.change(change, |ctx, outgoing, result| match result {
         Ok(Some(asset)) => {
             let shared = Arc::clone(&ctx.shared);
-            shared.api.push(ApiInput::Task(Box::new(Restore::new(ctx, request, asset, slot))));
+            shared.mailboxes.api.push(ApiInput::Task(Box::new(Restore::new(ctx, request, asset, slot))));
         }
         result => ctx.answer(outgoing, result.map(|_| response::StreamRestore::default())),
     });
@@ -85,7 +85,7 @@ struct Queue {
 impl Inbox {
     fn complete(&self, step: Result<Step, ApiError>) {
         self.queue.lock().step = Some(step);
-        self.shared.api.push(ApiInput::Wake);
+        self.shared.mailboxes.api.push(ApiInput::Wake);
     }
 }
 
@@ -102,7 +102,7 @@ impl Handler for Inbox {
         if !queue.has_overflowed {
             queue.chunks.push_back(Inbound::copy(message), bytes, limits.queues());
         }
-        self.shared.api.lock().push_optional(ApiInput::Wake);
+        self.shared.mailboxes.api.lock().push_optional(ApiInput::Wake);
         !queue.has_overflowed
     }
 }
@@ -241,7 +241,7 @@ impl Restore {
                 }
             }));
         });
-        self.inbox.shared.meta.push(MetaInput::Change(Box::new(change), respond));
+        self.inbox.shared.mailboxes.meta.push(MetaInput::Change(Box::new(change), respond));
     }
 
     fn finish(&mut self, outgoing: &mut Outgoing, result: Result<(), ApiError>, now: Now) {

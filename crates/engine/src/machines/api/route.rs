@@ -17,6 +17,7 @@ use crate::directory::{AccountEntry, StreamEntry};
 use crate::peer::cluster::{ClusterView, META_QUORUM_WAIT};
 use crate::peer::frame::{ApiFrame, Body};
 use crate::peer::request::{ApiRequest, Stage, UpdateKind};
+use crate::runtime::frames;
 use crate::runtime::shared::Shared;
 
 /// A request that was forwarded this often is refused.
@@ -57,15 +58,15 @@ pub(super) fn patience(shared: &Shared, request: &ApiRequest, code: ErrorCode) -
             META_QUORUM_WAIT
         }
         Stage::Restored { .. } => Duration::from_secs(3600),
-        Stage::Created { .. } | Stage::Updated { .. } => shared.stretch(Duration::from_secs(10)),
-        _ => shared.stretch(Duration::from_millis(2500)),
+        Stage::Created { .. } | Stage::Updated { .. } => shared.transport.stretch(Duration::from_secs(10)),
+        _ => shared.transport.stretch(Duration::from_millis(2500)),
     }
 }
 
 /// Whether the client has probably given up on a request that has had no effect yet.
 pub(super) fn is_overdue(shared: &Shared, request: &ApiRequest, now: Duration) -> bool {
     let age = request.age(now);
-    age > CLIENT_TIMEOUT && request.is_unstarted() && age > shared.stretch(CLIENT_TIMEOUT)
+    age > CLIENT_TIMEOUT && request.is_unstarted() && age > shared.transport.stretch(CLIENT_TIMEOUT)
 }
 
 pub(super) fn route(shared: &Shared, request: &mut ApiRequest) -> Route {
@@ -73,7 +74,7 @@ pub(super) fn route(shared: &Shared, request: &mut ApiRequest) -> Route {
     if let Some(route) = never_forwarded(shared, account) {
         return route;
     }
-    if shared.meta_index.load(SeqCst) < itinerary.meta_index {
+    if shared.cluster.meta_index() < itinerary.meta_index {
         return UNAVAILABLE;
     }
     let view = shared.cluster.load();
@@ -160,8 +161,8 @@ fn for_info(shared: &Shared, request: &ApiRequest, name: &str, route: Route) -> 
         && stream.is_running.load(SeqCst)
         && !asset.assignment.is_sole()
         && !view.is_stalled
-        && shared.is_serving.load(SeqCst)
-        && now.wall.saturating_since(shared.started) >= STARTUP
+        && shared.cluster.is_serving()
+        && now.wall.saturating_since(shared.cluster.started()) >= STARTUP
         && (has_waited || view.has_only_minority(&asset.assignment));
     if may_answer { Route::Leaderless } else { route }
 }
@@ -237,7 +238,8 @@ pub(super) fn forward(shared: &Shared, outgoing: &mut Outgoing, request: &ApiReq
     let reply = reply.as_deref().unwrap_or_default();
     let (account, lengths) = (Arc::clone(&request.account.name), [subject.len(), reply.len(), headers.len()]);
     let frame = Body::Api(Box::new(ApiFrame::Forward { account, itinerary, lengths }));
-    shared.send(
+    frames::send(
+        shared,
         outgoing,
         to,
         Lane::Account(&request.account.name),

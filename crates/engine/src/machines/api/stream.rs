@@ -151,7 +151,7 @@ pub(super) fn delete(ctx: Ctx, outgoing: &mut Outgoing, name: &str) {
 pub(super) fn finish_delete(ctx: Ctx, name: String, group: GroupId, mut remaining: Vec<NodeId>) {
     let view = ctx.shared.cluster.load();
     remaining.retain(|node| *node != view.node && view.is_online(*node));
-    let shards = Arc::clone(&ctx.shared.shards);
+    let shards = Arc::clone(&ctx.shared.mailboxes.shards);
     let respond = ctx.then(move |ctx, outgoing, _| {
         if remaining.is_empty() {
             confirm_delete(ctx, outgoing, &name)

@@ -11,6 +11,7 @@ use crate::base::host::{Lane, Outgoing, Watchers};
 use crate::base::message::{Inbound, Outbound};
 use crate::peer::frame::{ApiFrame, Body};
 use crate::peer::request::{ApiRequest, Stage};
+use crate::runtime::frames;
 use crate::runtime::shared::Shared;
 
 /// Copies a request, if this server has taken it from its client.
@@ -32,7 +33,7 @@ pub(super) fn announce(shared: &Shared, outgoing: &mut Outgoing, request: &ApiRe
         let (view, data) = (shared.cluster.load(), [subject.as_bytes(), &headers, &message.payload].concat());
         for node in view.online_peers() {
             let frame = Body::Api(Box::new(ApiFrame::Watched { lengths: [subject.len(), headers.len()] }));
-            shared.send(outgoing, node, Lane::Account(system), frame, &data);
+            frames::send(shared, outgoing, node, Lane::Account(system), frame, &data);
         }
     }
 }

@@ -13,11 +13,13 @@ use budget::{Backoff, Semaphore};
 use multiraft::NodeId;
 
 use super::timers::Timers;
+use crate::base::backup_status::BackupStatus;
 use crate::base::host::{Lane, Now, Outgoing};
 use crate::base::settings::BackupSettings;
 use crate::catalogue::Asset;
 use crate::directory::{AccountEntry, StreamEntry};
 use crate::peer::frame::{BackupFrame, Body};
+use crate::runtime::frames;
 use crate::runtime::shared::Shared;
 
 pub(super) type SharedOutgoing = Rc<RefCell<Box<Outgoing>>>;
@@ -28,6 +30,7 @@ const RETRY_DELAY: Duration = Duration::from_secs(10);
 
 pub(super) struct Context {
     pub(super) shared: Arc<Shared>,
+    pub(super) status: Arc<BackupStatus>,
     pub(super) outgoing: SharedOutgoing,
     pub(super) settings: Arc<BackupSettings>,
     pub(super) cluster: Cluster,
@@ -41,12 +44,13 @@ pub(super) struct Context {
 impl Context {
     pub(super) fn new(
         shared: Arc<Shared>,
+        status: Arc<BackupStatus>,
         outgoing: SharedOutgoing,
         settings: Arc<BackupSettings>,
         id: ClusterId,
     ) -> Self {
         let (bucket, keys) = (Arc::clone(&settings.bucket), Arc::clone(&settings.keys));
-        let repository = Repository::new(bucket, keys, Arc::clone(&shared.backup_status.stats));
+        let repository = Repository::new(bucket, keys, Arc::clone(&status.stats));
         let memory = (shared.settings.load().working_memory / 4).min(8 * settings.segment_bytes);
         Self {
             cluster: Cluster { repository, id },
@@ -55,6 +59,7 @@ impl Context {
             holds: RefCell::default(),
             losses: Cell::new(0),
             shared,
+            status,
             outgoing,
             settings,
         }
@@ -102,8 +107,8 @@ impl Context {
 
     /// Whether the server may act for its streams. With a doubtful clock, retention could delete too much.
     pub(super) fn is_serving(&self) -> bool {
-        self.shared.is_serving.load(SeqCst)
-            && !self.shared.is_time_doubtful.load(SeqCst)
+        self.shared.cluster.is_serving()
+            && !self.shared.cluster.is_time_doubtful()
             && !self.shared.cluster.load().is_fenced
     }
 
@@ -173,7 +178,14 @@ impl Context {
     pub(super) fn send(&self, to: NodeId, frame: BackupFrame) {
         // A report can be large, so it stays off the heartbeats' lane.
         let lane = Lane::Account(self.shared.config.system_account.as_deref().unwrap_or_default());
-        self.shared.send(&mut **self.outgoing.borrow_mut(), to, lane, Body::Backup(Box::new(frame)), &[]);
+        frames::send(
+            &self.shared,
+            &mut **self.outgoing.borrow_mut(),
+            to,
+            lane,
+            Body::Backup(Box::new(frame)),
+            &[],
+        );
     }
 }
 

@@ -28,7 +28,7 @@ async fn ask<T: Send + 'static>(send: impl FnOnce(Respond<T>)) -> Result<T, ApiE
 pub(super) async fn stream_barrier(shared: &Shared, group: GroupId) -> Result<Vec<u64>, ApiError> {
     let request = Box::new(Request::StreamInfo(StreamInfoDetails::default()));
     let input = |respond| ShardInput::Stream(group, ClientInput::Request(request, respond).into());
-    Ok(match ask(|respond| shared.shard(group).push_request(input(respond))).await? {
+    Ok(match ask(|respond| shared.mailboxes.shard(group).push_request(input(respond))).await? {
         Response::StreamPage { info, .. } => info.state.lost.unwrap_or_default().msgs,
         _ => Vec::new(),
     })
@@ -36,7 +36,7 @@ pub(super) async fn stream_barrier(shared: &Shared, group: GroupId) -> Result<Ve
 
 /// Sends a change to the meta machine.
 pub(super) async fn change(shared: &Shared, change: Change) -> Result<Option<Arc<Asset>>, ApiError> {
-    ask(|respond| shared.meta.push(MetaInput::Change(Box::new(change), respond))).await
+    ask(|respond| shared.mailboxes.meta.push(MetaInput::Change(Box::new(change), respond))).await
 }
 
 /// Runs `work` on the stream's shard, between two log entries. `None` unless the local replica leads.
@@ -47,7 +47,7 @@ pub(super) async fn on_leader<T: Send + 'static>(
 ) -> Option<T> {
     let (sender, receiver) = oneshot::channel();
     let call = move |stream: &mut Stream, now| drop(sender.send(work(stream, now)));
-    shared.post(group, ControlInput::Task(Box::new(Once(Some(call)))));
+    shared.mailboxes.post(group, ControlInput::Task(Box::new(Once(Some(call)))));
     receiver.await.ok()
 }
 

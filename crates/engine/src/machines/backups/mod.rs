@@ -43,6 +43,7 @@ use backup::ClusterId;
 use futures::FutureExt as _;
 use futures::future::LocalBoxFuture;
 
+use crate::base::backup_status::BackupStatus;
 use crate::base::host::{Machine, Wait, Waker};
 use crate::base::mailbox::Mailbox;
 use crate::base::settings::BackupSettings;
@@ -61,6 +62,7 @@ const START_POLL: Duration = Duration::from_millis(250);
 
 pub(crate) struct Backups {
     shared: Arc<Shared>,
+    status: Arc<BackupStatus>,
     outgoing: SharedOutgoing,
     alarm: Arc<Alarm>,
     /// `None` unless backups are configured and the server has a cluster id.
@@ -96,15 +98,19 @@ impl Wake for Alarm {
 }
 
 impl Backups {
-    pub(crate) fn new(shared: Arc<Shared>) -> Self {
+    pub(crate) fn new(shared: Arc<Shared>, status: Arc<BackupStatus>) -> Self {
         Self {
             outgoing: Rc::new(shared.host.publisher().into()),
-            alarm: Arc::new(Alarm { mailbox: Arc::clone(&shared.backups), is_ringing: false.into() }),
+            alarm: Arc::new(Alarm {
+                mailbox: Arc::clone(&shared.mailboxes.backups),
+                is_ringing: false.into(),
+            }),
             service: None,
             problem: None,
             deadline: Some(Duration::ZERO),
             is_finished: false,
             shared,
+            status,
         }
     }
 
@@ -112,7 +118,7 @@ impl Backups {
     fn follow_settings(&mut self) -> bool {
         let Some(settings) = self.shared.settings.load().backup.clone() else {
             (self.service, self.problem) = (None, None);
-            *self.shared.backup_status.current.lock() = None;
+            *self.status.current.lock() = None;
             return true;
         };
         let view = self.shared.cluster.load_full();
@@ -134,7 +140,8 @@ impl Backups {
     }
 
     fn start(&mut self, settings: Arc<BackupSettings>, id: ClusterId) {
-        let cx = Rc::new(Context::new(Arc::clone(&self.shared), Rc::clone(&self.outgoing), settings, id));
+        let (shared, status) = (Arc::clone(&self.shared), Arc::clone(&self.status));
+        let cx = Rc::new(Context::new(shared, status, Rc::clone(&self.outgoing), settings, id));
         tracing::info!("JetStream backs up to {}", cx.cluster.repository.url(&id.to_string()));
         self.service = Some(Service {
             uploader: Uploader::new(Rc::clone(&cx)),
@@ -149,7 +156,7 @@ impl Backups {
         if self.problem.as_ref() != Some(&problem) {
             tracing::error!("JetStream cannot back up: {problem}");
             let now = self.shared.now().monotonic;
-            self.shared.backup_status.publish(settings.interval, 0, Some(now), Some(problem.clone()));
+            self.status.publish(settings.interval, 0, Some(now), Some(problem.clone()));
             self.problem = Some(problem);
         }
     }
@@ -229,7 +236,7 @@ impl Service {
 impl Machine for Backups {
     fn turn(&mut self) {
         let mut inputs = VecDeque::new();
-        self.shared.backups.take(&mut inputs, false);
+        self.shared.mailboxes.backups.take(&mut inputs, false);
         self.alarm.is_ringing.store(false, SeqCst);
         self.deadline = (!self.follow_settings()).then(|| self.shared.now().monotonic + START_POLL);
         self.service.iter_mut().for_each(Service::follow_leadership);
@@ -245,10 +252,14 @@ impl Machine for Backups {
     }
 
     fn wait(&mut self) -> Wait {
-        if self.is_finished { Wait::Finished } else { self.shared.backups.wait(self.deadline, false) }
+        if self.is_finished {
+            Wait::Finished
+        } else {
+            self.shared.mailboxes.backups.wait(self.deadline, false)
+        }
     }
 
     fn set_waker(&self, waker: Waker) {
-        self.shared.backups.set_waker(waker);
+        self.shared.mailboxes.backups.set_waker(waker);
     }
 }

@@ -8,7 +8,7 @@ const FILE: Kind<'static> = Kind { magic: *b"MYELNBID", version: 1, name: "backu
 
 /// Reads the id, or creates one. Zero until the server serves.
 pub(super) fn load(shared: &Shared) -> Result<u64, String> {
-    if !shared.is_serving.load(std::sync::atomic::Ordering::SeqCst) {
+    if !shared.cluster.is_serving() {
         return Ok(0);
     }
     let remedy = "delete the file to start a new backup beside the old one";

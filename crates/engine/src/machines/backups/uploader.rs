@@ -99,12 +99,7 @@ impl Uploader {
             let oldest =
                 self.streams.values().map(|own| own.saved.map_or(own.since, |at| at.monotonic)).min();
             let error = self.errors().next().or(problem);
-            self.cx.shared.backup_status.publish(
-                self.cx.settings.interval,
-                self.streams.len(),
-                oldest,
-                error,
-            );
+            self.cx.status.publish(self.cx.settings.interval, self.streams.len(), oldest, error);
         }
         self.start_due(now);
         while let Poll::Ready(Some(run)) = self.running.poll_next_unpin(task) {
@@ -254,7 +249,7 @@ impl Uploader {
                 .filter(|(_, own)| own.failures > 0)
                 .map(|(group, _)| *group)
                 .collect(),
-            uploaded_bytes: self.cx.shared.backup_status.stats.uploaded_bytes.load(Relaxed),
+            uploaded_bytes: self.cx.status.stats.uploaded_bytes.load(Relaxed),
             errors: self.errors().take(LISTED_MAX).collect(),
         }
     }

@@ -6,7 +6,6 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::sync::atomic::Ordering::SeqCst;
 use std::time::Duration;
 
 use store::Timestamp;
@@ -104,23 +103,23 @@ impl ClusterTime {
         let servers = &member.group.catalogue.servers;
         let members = if is_extension { servers.active().count() } else { servers.electorate().len() };
         let readings = by_name.values().filter_map(|peer| reading_of(peer)).collect();
-        self.update(&cx.shared, readings, members.max(by_name.len() + 1));
+        self.update(cx, readings, members.max(by_name.len() + 1));
         cx.now.wall = cx.shared.now().wall;
     }
 
-    fn update(&mut self, shared: &Arc<Shared>, peers: Vec<Reading>, servers: usize) {
-        let system = shared.host.now();
+    fn update(&mut self, cx: &Context, peers: Vec<Reading>, servers: usize) {
+        let (shared, system) = (&cx.shared, cx.shared.host.now());
         let own = offset_of(system);
         let floor = self.saved.map_or(i64::MIN, |wall| offset_of(Now { wall, ..system }));
         let (before, had_warning) = (self.agreement, self.warning().is_some());
         self.agreement = before.next(&Poll { own, peers, servers, floor });
-        shared.clock.set_offset(self.agreement.offset());
+        cx.cluster.clock().set_offset(self.agreement.offset());
         if self.agreement != Agreement::Alone {
-            shared.clock.discard_lead(system);
+            cx.cluster.clock().discard_lead(system);
         }
         let is_doubtful = self.is_doubtful(shared.now());
-        if shared.is_time_doubtful.swap(is_doubtful, SeqCst) != is_doubtful {
-            shared.post_to_shards(|| ShardInput::ServingChanged);
+        if cx.cluster.set_time_doubtful(is_doubtful) {
+            shared.mailboxes.post_to_shards(|| ShardInput::ServingChanged);
         }
         self.skew = self.agreement.offset().map_or(0, |offset| own.saturating_sub(offset));
         match (had_warning, self.warning()) {

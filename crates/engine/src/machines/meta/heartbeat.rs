@@ -91,7 +91,7 @@ pub(super) fn own_hello(cx: &Context, member: &Member, peers: &Peers, watchdog: 
             memory_max: settings.limits.memory_bytes_max,
             storage_max: settings.limits.storage_bytes_max,
             boot: identity.boot.id,
-            started: shared.started.0,
+            started: shared.cluster.started().0,
             incarnation: identity.incarnation,
             versions: (VERSION, shared.config.supported_version.0),
         },
@@ -113,7 +113,7 @@ pub(super) fn own_hello(cx: &Context, member: &Member, peers: &Peers, watchdog: 
         meta_log: member.group.log_end(),
         is_ephemeral: settings.is_ephemeral,
         is_unavailable: watchdog.is_wal_stalled() || shared.wal.failure.get().is_some(),
-        is_leaving: shared.is_leaving.load(Relaxed),
+        is_leaving: shared.cluster.is_leaving(),
         stopped_leaders: shared.counters.stopped_leaders.load(Relaxed),
         leaders: shared.counters.leaders.load(Relaxed),
         memory_used: shared.usage.used.get(Storage::Memory),
@@ -141,7 +141,7 @@ pub(super) fn send(
     time: &ClusterTime,
     own: Hello,
 ) {
-    let (system, header) = (cx.shared.host.now(), cx.shared.header(&cx.shared.cluster.load()));
+    let (system, header) = (cx.shared.host.now(), cx.shared.transport.header(&cx.shared.cluster.load()));
     let hello = Hello { clock: Some(time.report(system)), ..own };
     let view = cx.shared.cluster.load_full();
     let progress = |node| member.leader.as_ref()?.rebalancer.progress(view.cluster_of(node)).cloned();

@@ -27,6 +27,7 @@ use crate::catalogue::{Asset, Catalogue, Command, META_GROUP, Server};
 use crate::peer::cluster::peer_id;
 use crate::planning::dead_letter_cycles::PendingGuard;
 use crate::runtime::advisory;
+use crate::runtime::frames;
 use crate::runtime::input::{Change, Respond};
 use crate::storage::draft::Draft;
 
@@ -190,7 +191,7 @@ impl Leader {
             match action {
                 RebalanceAction::Propose(command) => self.propose(group, command),
                 RebalanceAction::Send(node, frame) => {
-                    cx.shared.send(&mut *cx.outgoing, node, Lane::Control, frame, b"")
+                    frames::send(&cx.shared, &mut *cx.outgoing, node, Lane::Control, frame, b"")
                 }
             };
         }

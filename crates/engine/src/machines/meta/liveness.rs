@@ -28,7 +28,7 @@ impl Liveness {
         };
         for event in events {
             event.apply(&mut group.raft, node);
-            shared.post_to_shards(|| ShardInput::Peer(node, *event));
+            shared.mailboxes.post_to_shards(|| ShardInput::Peer(node, *event));
         }
     }
 }

@@ -84,7 +84,8 @@ impl Member {
         cx: &Context,
         work: impl FnOnce(&mut Streams, &Desired<'_>) -> T,
     ) -> T {
-        work(&mut self.streams, &Desired { shared: &cx.shared, identity: &self.identity, meta: &self.group })
+        let Context { shared, cluster, .. } = cx;
+        work(&mut self.streams, &Desired { shared, cluster, identity: &self.identity, meta: &self.group })
     }
 
     pub(super) fn demote(&mut self, cx: &mut Context) {

@@ -61,7 +61,10 @@ use crate::base::wal_batch::Record;
 use crate::catalogue::{META_GROUP, Rescue, Servers};
 use crate::peer::cluster::Succession;
 use crate::peer::frame::{ApiFrame, Body, Hello, MetaFrame};
+use crate::runtime::cluster_state::ClusterWriter;
+use crate::runtime::frames;
 use crate::runtime::input::{Change, MetaInput, PeerEvent, ShardInput, WalEvent};
+use crate::runtime::kept_copies::KeptCopies;
 use crate::runtime::shared::Shared;
 use crate::storage::raft_log::Persist;
 use crate::storage::recovery::Recovered;
@@ -92,6 +95,7 @@ pub(crate) struct Meta {
     watchdog: Watchdog,
     queue: ChangeQueue,
     quorum_loss: QuorumLoss,
+    kept_copies: Arc<KeptCopies>,
     /// The number of the last heartbeat.
     heartbeats: u64,
     next_tick: Duration,
@@ -100,7 +104,12 @@ pub(crate) struct Meta {
 }
 
 impl Meta {
-    pub(crate) fn new(shared: Arc<Shared>, recovered: Recovered) -> Self {
+    pub(crate) fn new(
+        shared: Arc<Shared>,
+        cluster: ClusterWriter,
+        kept_copies: Arc<KeptCopies>,
+        recovered: Recovered,
+    ) -> Self {
         let is_clustered = shared.config.clustered;
         let mut meta = Self {
             member: Member::new(&shared, recovered),
@@ -111,6 +120,7 @@ impl Meta {
             watchdog: Watchdog::new(&shared),
             queue: ChangeQueue::default(),
             quorum_loss: QuorumLoss::default(),
+            kept_copies,
             heartbeats: 0,
             next_tick: Duration::ZERO,
             next_refresh: Duration::ZERO,
@@ -122,6 +132,7 @@ impl Meta {
                 ticks: 0,
                 has_news: true,
                 shared,
+                cluster,
             },
         };
         if !is_clustered || meta.member.identity.cluster != 0 {
@@ -168,7 +179,8 @@ impl Meta {
     fn receive_frame(&mut self, frame: MetaFrame, data: &Bytes) {
         match frame {
             // The request was repeated while the snapshot was on its way.
-            MetaFrame::Fetch(replica) if self.cx.shared.is_sending_transfer(replica.node(), META_GROUP) => {}
+            MetaFrame::Fetch(replica)
+                if self.cx.shared.transport.is_sending_transfer(replica.node(), META_GROUP) => {}
             MetaFrame::Fetch(replica) => {
                 self.drain_raft();
                 self.member.group.send_snapshot(&mut self.cx, replica);
@@ -191,7 +203,9 @@ impl Meta {
                 healing::record_durables(leader, group, sender, change);
             }
             MetaFrame::Usage(usage) => self.member.streams.receive_usage(usage),
-            MetaFrame::Survey(survey) => self.cx.shared.post_to_shards(|| ShardInput::Survey(survey)),
+            MetaFrame::Survey(survey) => {
+                self.cx.shared.mailboxes.post_to_shards(|| ShardInput::Survey(survey))
+            }
             MetaFrame::Samples { round, leader: sender, samples } => {
                 let Some(leader) = &mut self.member.leader else { return };
                 leader.rebalancer.receive(&self.cx.shared.cluster.load(), round, sender, samples);
@@ -281,10 +295,10 @@ impl Meta {
     fn report_api_counts(&mut self) {
         let Context { shared, outgoing, .. } = &mut self.cx;
         if let Some((leader, counts)) =
-            shared.api_totals.take_report(&shared.cluster.load(), &shared.directory)
+            shared.counters.api_totals.take_report(&shared.cluster.load(), &shared.directory)
         {
             let frame = Body::Api(Box::new(ApiFrame::Counts(counts)));
-            shared.send(&mut **outgoing, leader, Lane::Control, frame, b"");
+            frames::send(shared, &mut **outgoing, leader, Lane::Control, frame, b"");
         }
     }
 
@@ -426,7 +440,7 @@ impl Meta {
                     member.group.persist(Persist { hard_state, reset, entries, membership }, ticket);
                 }
                 Output::Send { node, bytes } => {
-                    cx.shared.send_raft(&mut *cx.outgoing, node, Lane::Control, &bytes)
+                    cx.shared.transport.send_raft(&mut *cx.outgoing, node, Lane::Control, &bytes)
                 }
                 Output::Committed { entries, through, term, .. } => {
                     self.apply(&entries, Position { index: through, term })
@@ -485,7 +499,7 @@ impl Meta {
             self.publish_view();
         }
         if activated.is_some() {
-            self.cx.shared.post_to_shards(|| ShardInput::VersionChanged);
+            self.cx.shared.mailboxes.post_to_shards(|| ShardInput::VersionChanged);
         }
         self.member.with_streams(&self.cx, |streams, desired| streams.reconcile(desired, changed));
         self.member.leader.iter_mut().for_each(|leader| leader.answer_ready(&mut self.cx));
@@ -495,7 +509,7 @@ impl Meta {
 impl Machine for Meta {
     fn turn(&mut self) {
         let mut inputs = VecDeque::new();
-        self.cx.shared.meta.take(&mut inputs, false);
+        self.cx.shared.mailboxes.meta.take(&mut inputs, false);
         let finalization = self.next_finalization();
         self.cx.now = self.cx.shared.now();
         self.cx.has_news |= finalization.is_some_and(|time| time <= self.cx.now.monotonic);
@@ -508,7 +522,7 @@ impl Machine for Meta {
         }
         if self.next_refresh <= self.cx.now.monotonic {
             self.next_refresh = self.cx.now.monotonic + REFRESH_INTERVAL;
-            self.cx.shared.kept_copies.refresh(&self.cx.shared.usage, &self.cx.shared.storage);
+            self.kept_copies.refresh();
             if let Member { leader: Some(leader), group, .. } = &mut self.member {
                 leader.clean_up_readers(&mut self.cx, group);
             }
@@ -538,14 +552,13 @@ impl Machine for Meta {
             return Wait::Finished;
         }
         let shared = &self.cx.shared;
-        let has_checks =
-            || !shared.kept_copies.is_empty() || !self.member.group.catalogue.abandoned.is_empty();
+        let has_checks = || !self.kept_copies.is_empty() || !self.member.group.catalogue.abandoned.is_empty();
         let refresh = || has_checks().then_some(self.next_refresh);
         let tick = shared.config.clustered.then_some(self.next_tick).or_else(refresh);
-        shared.meta.wait(tick.or_else(|| self.next_finalization()), false)
+        shared.mailboxes.meta.wait(tick.or_else(|| self.next_finalization()), false)
     }
 
     fn set_waker(&self, waker: Waker) {
-        self.cx.shared.meta.set_waker(waker);
+        self.cx.shared.mailboxes.meta.set_waker(waker);
     }
 }

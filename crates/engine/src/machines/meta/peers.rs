@@ -73,7 +73,7 @@ impl Peer {
 
     /// Takes its newest heartbeat, whose frame had this WAL position.
     pub(super) fn greet(&mut self, cx: &Context, hello: Hello, position: u64) {
-        self.silent_ticks_max = ticks(cx.shared.silence_timeout(hello.node)).into();
+        self.silent_ticks_max = ticks(cx.shared.transport.silence_timeout(hello.node)).into();
         let used = &cx.shared.usage.used;
         self.full_at = Room::new(|storage| hello.room.get(storage).saturating_add(used.get(storage)));
         (self.hello, self.silent_ticks, self.greeted_at) = (hello, 0, cx.now.monotonic);
@@ -159,7 +159,7 @@ impl Peers {
             peer.silent_ticks =
                 if peer.contact.is_heard.swap(false, Relaxed) { 0 } else { peer.silent_ticks + 1 };
             if peer.silent_ticks < peer.silent_ticks_max {
-                let ticks_max = ticks(cx.shared.silence_timeout(peer.hello.node)).into();
+                let ticks_max = ticks(cx.shared.transport.silence_timeout(peer.hello.node)).into();
                 peer.silent_ticks_max = peer.silent_ticks.max(ticks_max);
             }
             cx.has_news |= peer.silent_ticks == peer.silent_ticks_max;

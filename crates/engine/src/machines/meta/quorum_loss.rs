@@ -49,7 +49,9 @@ impl QuorumLoss {
         }
         let awaited = self.leader.filter(|_| self.lost_at.is_some());
         let yields = awaited.is_some_and(|node| node != view.node && view.is_online(node))
-            && self.returned_at.is_none_or(|returned| now < returned + cx.shared.stretch(HEAD_START));
+            && self
+                .returned_at
+                .is_none_or(|returned| now < returned + cx.shared.transport.stretch(HEAD_START));
         group.raft.set_eligible(META_GROUP, !yields);
         awaited == Some(view.node)
     }

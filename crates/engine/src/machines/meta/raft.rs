@@ -15,6 +15,7 @@ use crate::base::wal_batch::{Batch, Receipt, Record};
 use crate::catalogue::{Catalogue, Command, DecodeError, META_GROUP, RaftState, ReplicaId};
 use crate::peer::cluster::GroupView;
 use crate::peer::frame::{Body, MetaFrame};
+use crate::runtime::frames;
 use crate::runtime::raft_network::RaftNetwork;
 use crate::runtime::shared::Shared;
 use crate::storage::catalogue_file;
@@ -68,7 +69,7 @@ impl MetaGroup {
         config.limits.inflight_bytes_max = u64::MAX;
         config.handover_ticks = HANDOVER_TICKS;
         Self {
-            raft: multiraft::Node::new(config).with_network(RaftNetwork(Arc::clone(shared))),
+            raft: multiraft::Node::new(config).with_network(RaftNetwork(Arc::clone(&shared.transport))),
             catalogue,
             is_catalogue_suspect: identity.has_peers && (identity.is_meta_retired || log.start.is_none()),
             descriptor: Descriptor::default(),
@@ -343,8 +344,8 @@ impl MetaGroup {
     pub(super) fn fetch_snapshot(&mut self, cx: &mut Context, leader: NodeId) {
         let frame = Body::Meta(MetaFrame::Fetch(self.descriptor.replica));
         if cx.ticks >= self.next_fetch
-            && !cx.shared.expects_transfer(leader, META_GROUP)
-            && cx.shared.send(&mut *cx.outgoing, leader, Lane::Control, frame, b"")
+            && !cx.shared.transport.expects_transfer(leader, META_GROUP)
+            && frames::send(&cx.shared, &mut *cx.outgoing, leader, Lane::Control, frame, b"")
         {
             self.next_fetch = cx.ticks + FETCH_TICKS;
         }
@@ -352,7 +353,14 @@ impl MetaGroup {
 
     pub(super) fn send_snapshot(&self, cx: &mut Context, to: ReplicaId) {
         if let Some(bytes) = self.snapshot(to) {
-            cx.shared.send(&mut *cx.outgoing, to.node(), Lane::Bulk, Body::Meta(MetaFrame::Snapshot), &bytes);
+            frames::send(
+                &cx.shared,
+                &mut *cx.outgoing,
+                to.node(),
+                Lane::Bulk,
+                Body::Meta(MetaFrame::Snapshot),
+                &bytes,
+            );
         }
     }
 

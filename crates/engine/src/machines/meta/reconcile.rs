@@ -19,6 +19,7 @@ use crate::catalogue::{Asset, Catalogue};
 use crate::directory::{AccountEntry, ConsumerEntry, StreamEntry, tier_index};
 use crate::peer::frame::StreamUsage;
 use crate::runtime::accounts;
+use crate::runtime::cluster_state::ClusterWriter;
 use crate::runtime::input::{Assign, ClientInput, ControlInput, Departure, ShardInput};
 use crate::runtime::shared::Shared;
 use crate::storage::draft::Draft;
@@ -39,13 +40,14 @@ pub(super) struct Streams {
 /// The state that the streams are brought in line with.
 pub(super) struct Desired<'a> {
     pub(super) shared: &'a Arc<Shared>,
+    pub(super) cluster: &'a ClusterWriter,
     pub(super) identity: &'a OwnIdentity,
     pub(super) meta: &'a MetaGroup,
 }
 
 impl Desired<'_> {
     fn discard(&self, group: GroupId, evidence: Evidence) {
-        self.shared.post(group, ControlInput::Depart(Departure::Judged(evidence)));
+        self.shared.mailboxes.post(group, ControlInput::Depart(Departure::Judged(evidence)));
     }
 
     fn is_suspended(&self, asset: &Asset) -> bool {
@@ -132,8 +134,8 @@ impl Streams {
                 None => self.remove_stream(desired, group),
             }
         }
-        desired.shared.meta_index.store(desired.meta.catalogue.applied, SeqCst);
-        desired.shared.wake_api();
+        desired.cluster.set_meta_index(desired.meta.catalogue.applied);
+        desired.shared.mailboxes.wake_api();
     }
 
     /// An outdated catalogue would recreate a replica that has been removed, or take a replica back to an id
@@ -183,16 +185,20 @@ impl Streams {
                 is_replayed,
                 is_recovering,
             };
-            desired.shared.post(group, ControlInput::Assign(Box::new(assign)));
+            desired.shared.mailboxes.post(group, ControlInput::Assign(Box::new(assign)));
             if is_updated {
                 desired
                     .shared
+                    .mailboxes
                     .shard(group)
                     .push_in_order(ShardInput::Stream(group, ClientInput::Reconfigure.into()));
             }
         } else if was_hosted {
             let has_forked = desired.identity.amnesia.is_forked;
-            desired.shared.post(group, ControlInput::Depart(Departure::Moved { asset, has_forked }));
+            desired
+                .shared
+                .mailboxes
+                .post(group, ControlInput::Depart(Departure::Moved { asset, has_forked }));
         }
         let remote_usage = known.map(|known| known.remote_usage).unwrap_or_default();
         self.is_usage_stale |= remote_usage != (0, 0);
@@ -254,7 +260,7 @@ impl Streams {
         account.remove_stream(&entry);
         // Its mirrors now answer its direct gets.
         for mirror in account.mirrors(&entry.name).iter().filter(|mirror| mirror.is_local()) {
-            desired.shared.post(mirror.group, ClientInput::Reconfigure);
+            desired.shared.mailboxes.post(mirror.group, ClientInput::Reconfigure);
         }
         desired.shared.health.forget(&account.name, &entry.name);
         if !is_hosted {
@@ -299,7 +305,7 @@ impl Streams {
                     draft: None,
                     is_recovering: false,
                 };
-                desired.shared.post(group, ControlInput::Assign(Box::new(assign)));
+                desired.shared.mailboxes.post(group, ControlInput::Assign(Box::new(assign)));
             }
             desired.discard(group, evidence);
         }

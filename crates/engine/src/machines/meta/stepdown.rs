@@ -61,7 +61,7 @@ pub(super) fn advance_promotion(leader: &mut Leader, cx: &Context, meta: &mut Me
 /// Passes the leadership on while the server is shutting down.
 pub(super) fn hand_over(leader: &mut Leader, cx: &Context, meta: &mut MetaGroup) {
     if meta.status().is_some_and(|status| !status.is_transferring)
-        && cx.shared.is_leaving.load(SeqCst)
+        && cx.shared.cluster.is_leaving()
         && let Err(error) = step_down(leader, cx, meta, Succession::Balanced)
     {
         tracing::debug!("JetStream cannot transfer the meta leadership: {error}");

@@ -2,10 +2,8 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::sync::atomic::Ordering::SeqCst;
 
 use api::monitor::{RebalanceInfo, UpgradeInfo};
-use jetstream::ClusterVersion;
 use multiraft::NodeId;
 
 use super::cluster_time::ClusterTime;
@@ -214,8 +212,7 @@ impl ViewBuilder<'_> {
 
 /// Makes `view` the one that all threads read, and returns the previous one.
 pub(super) fn publish(cx: &Context, view: &Arc<ClusterView>) -> Arc<ClusterView> {
-    cx.shared.active_version.set(ClusterVersion(view.upgrade.cluster_version));
-    let before = cx.shared.cluster.swap(Arc::clone(view));
+    let before = cx.cluster.publish(Arc::clone(view));
     for problem in view.problems.iter().filter(|problem| !before.problems.contains(problem)) {
         tracing::error!("JetStream: {problem}");
     }
@@ -229,12 +226,12 @@ pub(super) fn update_serving(cx: &Context, member: &mut Member, peers: &Peers, b
         || view.size == 1
         || member.group.is_current() && view.is_registered
         || cx.ticks >= GRACE_TICKS;
-    let was_serving = cx.shared.is_serving.load(SeqCst);
+    let was_serving = cx.shared.cluster.is_serving();
     // A replaced or copied store must not acknowledge messages that its cluster will never see.
     let is_serving = (was_serving || may_serve) && peers.refusal.is_none();
-    cx.shared.is_serving.store(is_serving, SeqCst);
+    cx.cluster.set_serving(is_serving);
     if (is_serving, view.is_fenced) != (was_serving, before.is_fenced) {
-        cx.shared.post_to_shards(|| ShardInput::ServingChanged);
+        cx.shared.mailboxes.post_to_shards(|| ShardInput::ServingChanged);
     }
     let has_rejoined = view.size > 1 && view.meta.problem.is_none() && before.meta.problem.is_some();
     if has_rejoined && cx.shared.health.forget_log_faults() {
@@ -242,5 +239,5 @@ pub(super) fn update_serving(cx: &Context, member: &mut Member, peers: &Peers, b
         // give those up too.
         member.group.push_record(Record::DamageRecorded);
     }
-    cx.shared.wake_api();
+    cx.shared.mailboxes.wake_api();
 }

@@ -18,7 +18,7 @@ pub(super) struct Watchdog {
 
 impl Watchdog {
     pub(super) fn new(shared: &Shared) -> Self {
-        Self { wal_activity: (0, 0), shard_rounds: vec![(0, 0); shared.shards.len()] }
+        Self { wal_activity: (0, 0), shard_rounds: vec![(0, 0); shared.mailboxes.shards.len()] }
     }
 
     pub(super) fn is_wal_stalled(&self) -> bool {
@@ -39,7 +39,7 @@ impl Watchdog {
     /// Hibernating followers trust their leader while its server sends heartbeats. If its shard is blocked,
     /// they have to wake up and find that out.
     fn watch_shards(&mut self, shared: &Shared) {
-        for (load, (rounds, ticks)) in shared.shard_loads.iter().zip(&mut self.shard_rounds) {
+        for (load, (rounds, ticks)) in shared.mailboxes.shards.loads.iter().zip(&mut self.shard_rounds) {
             let before = std::mem::replace(rounds, load.rounds.load(Relaxed));
             *ticks = if *rounds == before { *ticks + 1 } else { 0 };
             if *ticks == BLOCKED_TICKS && shared.counters.leaders.load(Relaxed) > 0 {

@@ -64,7 +64,7 @@ impl WitnessFile {
         let (for_job, witnesses) = (Arc::clone(shared), self.current.clone());
         shared.host.spawn(Box::new(move || {
             identity::save_witnesses(&for_job.storage, &witnesses);
-            for_job.meta.push(MetaInput::WitnessesSaved);
+            for_job.mailboxes.meta.push(MetaInput::WitnessesSaved);
         }));
     }
 

@@ -114,7 +114,7 @@ pub(super) fn receive_chunk(
 /// of one is the only sign that the others wait their turn.
 fn note_progress(cx: &mut Context, group: GroupId, leader: NodeId) {
     cx.catch_ups.stalls.remove(&group);
-    if cx.shared.link(&cx.shared.cluster.load(), leader).is_none() {
+    if cx.shared.transport.link(&cx.shared.cluster.load(), leader).is_none() {
         let waiting = cx.catch_ups.sessions.values_mut().filter(|session| session.leader == leader);
         waiting.for_each(|session| session.idle_ticks = 0);
     }
@@ -135,7 +135,7 @@ fn reserve(replica: &Replica, cx: &Context, size: Footprint) -> Result<Reservati
     let free =
         if is_measured { shared.wal.volume_free.load(Relaxed).saturating_sub(margin) } else { u64::MAX };
     let needed = size.beyond(Footprint::of(&local.stream));
-    shared.reservations.reserve(&local.account.limits.load(), &local.asset, needed, free)
+    cx.resources.reservations.reserve(&local.account.limits.load(), &local.asset, needed, free)
 }
 
 /// Keeps the room of a session reserved, or ends the session before its first chunk.
@@ -241,13 +241,14 @@ fn wait_for_disk(cx: &mut Context, group: GroupId, session: &mut CatchUp) {
 /// A session is not idle while its request or a chunk waits for the link, however long that takes.
 fn has_stalled(cx: &mut Context, group: GroupId, session: &mut CatchUp) -> bool {
     let (shared, leader) = (&cx.shared, session.leader);
-    if shared.expects_transfer(leader, group) || shared.is_sending_transfer(leader, group) {
+    if shared.transport.expects_transfer(leader, group) || shared.transport.is_sending_transfer(leader, group)
+    {
         session.idle_ticks = 0;
         return false;
     }
-    session.idle_ticks += u32::from(!shared.is_peer_busy(leader));
+    session.idle_ticks += u32::from(!shared.transport.is_peer_busy(leader));
     let stalls = cx.catch_ups.stalls.get(&group).copied().unwrap_or(0);
-    let timeout = shared.election_timeout(leader) * (STALL_ELECTION_TIMEOUTS << stalls);
+    let timeout = shared.transport.election_timeout(leader) * (STALL_ELECTION_TIMEOUTS << stalls);
     let has_stalled = session.idle_ticks >= ticks(timeout);
     if has_stalled {
         cx.catch_ups.stalls.insert(group, BACKOFF_DOUBLINGS_MAX.min(stalls + 1));

@@ -13,6 +13,7 @@ use store::stream::ColdRead;
 use super::admission::Admission;
 use super::agenda::Agenda;
 use super::reopens::Reopens;
+use super::resources::Resources;
 use super::sessions::{CatchUps, Exports};
 use super::wal_queue::WalQueue;
 use crate::base::health::{Fault, Report};
@@ -21,9 +22,11 @@ use crate::base::mailbox::Mailbox;
 use crate::catalogue::Asset;
 use crate::peer::frame::{Body, StreamFrame};
 use crate::runtime::advisory;
+use crate::runtime::frames;
 use crate::runtime::input::{ControlInput, JobResult, ShardInput};
 use crate::runtime::raft_network::RaftNetwork;
 use crate::runtime::shared::Shared;
+use crate::storage::discard::Discarded;
 use crate::storage::evidence::Evidence;
 
 /// Raft leaves the handover of a removed leader to the shard for this many ticks, longer than draining takes.
@@ -46,6 +49,7 @@ pub(super) enum Phase {
 /// Everything that a replica may use besides its own state. It gives no access to other replicas.
 pub(super) struct Context {
     pub(super) shared: Arc<Shared>,
+    pub(super) resources: Arc<Resources>,
     pub(super) mailbox: Arc<Mailbox<ShardInput>>,
     pub(super) outgoing: Box<Outgoing>,
     pub(super) raft: multiraft::Node,
@@ -67,28 +71,29 @@ pub(super) struct Context {
 }
 
 impl Context {
-    pub(super) fn new(number: usize, shared: Arc<Shared>) -> Self {
+    pub(super) fn new(number: usize, shared: Arc<Shared>, resources: Arc<Resources>) -> Self {
         let mut config = NodeConfig::new(shared.host.random());
         // The shard holds clients back instead: a refused proposal would lose assigned sequences.
         config.limits.inflight_bytes_max = u64::MAX;
         config.handover_ticks = HANDOVER_TICKS;
         config.limits.cache_bytes_max = shared.config.inflight_bytes_max / 2;
         Self {
-            mailbox: Arc::clone(&shared.shards[number]),
+            mailbox: Arc::clone(&shared.mailboxes.shards[number]),
             outgoing: shared.host.publisher(),
-            raft: multiraft::Node::new(config).with_network(RaftNetwork(Arc::clone(&shared))),
+            raft: multiraft::Node::new(config).with_network(RaftNetwork(Arc::clone(&shared.transport))),
             wal: WalQueue::new(number),
             agenda: Agenda::default(),
             catch_ups: CatchUps::default(),
             exports: Exports::default(),
             reopens: Reopens::default(),
-            admission: Admission::new(&shared.config, shared.shards[number].held_bytes.clone()),
+            admission: Admission::new(&shared.config, shared.mailboxes.shards[number].held_bytes.clone()),
             blocked: BTreeSet::new(),
             retained_bytes: Counter::default(),
             jobs: 0,
             now: shared.now(),
             phase: Phase::Running,
             shared,
+            resources,
         }
     }
 
@@ -106,7 +111,7 @@ impl Context {
         frame: StreamFrame,
         data: &[u8],
     ) -> bool {
-        self.shared.send(&mut *self.outgoing, to, lane, Body::Stream(group, frame), data)
+        frames::send(&self.shared, &mut *self.outgoing, to, lane, Body::Stream(group, frame), data)
     }
 
     /// Whether the shard may discard the group's files on its own thread.
@@ -116,10 +121,16 @@ impl Context {
             && self.shared.storage.stream_files(group).len() <= INLINE_DELETIONS_MAX
     }
 
+    /// Deletes the files of a closed replica or sets them aside, on this thread.
+    pub(super) fn discard(&self, group: GroupId, evidence: &Evidence) -> Discarded {
+        self.resources.kept_copies.discard(group, evidence, self.shared.now().wall)
+    }
+
     /// Discards the group's files in a job.
     pub(super) fn spawn_discard(&mut self, group: GroupId, evidence: Evidence) {
+        let kept_copies = Arc::clone(&self.resources.kept_copies);
         self.spawn(group, move |shared| {
-            let result = shared.discard(group, &evidence);
+            let result = kept_copies.discard(group, &evidence, shared.now().wall);
             JobResult::Discard(evidence, result)
         });
     }
@@ -138,19 +149,21 @@ impl Context {
     ) -> Job {
         let shared = Arc::clone(&self.shared);
         self.jobs += 1;
-        Box::new(move || shared.post(group, ControlInput::JobDone(Box::new(work(&shared)))))
+        Box::new(move || shared.mailboxes.post(group, ControlInput::JobDone(Box::new(work(&shared)))))
     }
 
     /// Has a reader thread load data into the page cache. The group gets a turn afterwards.
     pub(super) fn spawn_read(&self, group: GroupId, read: Weak<ColdRead>, priority: Priority) {
-        let shared = Arc::clone(&self.shared);
-        shared.cold_reads[priority as usize].lock().push(group, read);
+        let (mailboxes, resources) = (Arc::clone(&self.shared.mailboxes), Arc::clone(&self.resources));
+        resources.cold_reads[priority as usize].lock().push(group, read);
         self.shared.host.spawn_read(
             priority,
             Box::new(move || {
-                let Some((group, read)) = shared.cold_reads[priority as usize].lock().pop() else { return };
+                let Some((group, read)) = resources.cold_reads[priority as usize].lock().pop() else {
+                    return;
+                };
                 read.upgrade().iter().for_each(|read| read.run());
-                shared.post(group, ControlInput::ReadDone);
+                mailboxes.post(group, ControlInput::ReadDone);
             }),
         );
     }

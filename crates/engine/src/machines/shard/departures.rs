@@ -51,7 +51,7 @@ pub(super) fn advance(replicas: &mut Replicas, group: GroupId) {
     close(replicas, group, &evidence);
     if successor.is_none() && replicas.cx.is_discard_brief(group, &evidence) {
         // The error is logged, and the next start tries again.
-        let _ = replicas.cx.shared.discard(group, &evidence);
+        let _ = replicas.cx.discard(group, &evidence);
     } else {
         replicas.cx.spawn_discard(group, evidence);
         replicas.dying.insert(group, successor);

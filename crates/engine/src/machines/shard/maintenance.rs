@@ -51,7 +51,7 @@ impl Maintenance {
             self.due = self.due.max(self.scrub.idle_until());
             return self.scrub.advance(replicas);
         }
-        cx.shared.shard_loads[shard].rounds.fetch_add(1, Relaxed);
+        cx.shared.mailboxes.shards.loads[shard].rounds.fetch_add(1, Relaxed);
         self.rounds = self.rounds.wrapping_add(1);
         replicas.for_each(Replica::needs_maintenance, |replica, cx| self.maintain(replica, cx));
         if self.rounds % USAGE_ROUNDS == 2 {
@@ -79,7 +79,7 @@ impl Maintenance {
         let (disk, view) = (shared.disk_state(), shared.cluster.load());
         let has_disk_trouble = self.disk_trouble.lasts(disk, shared.wal.syncs.load(Relaxed));
         let concerns_all = has_disk_trouble
-            || shared.is_leaving.load(Relaxed)
+            || shared.cluster.is_leaving()
             || view.servers.get(&view.node).is_some_and(|own| !own.unlinked_accounts.is_empty());
         let is_due = |replica: &Replica| {
             replica.local.stage() == Stage::Leading && (concerns_all || replica.needs_maintenance())

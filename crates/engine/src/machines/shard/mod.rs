@@ -22,6 +22,7 @@ mod reopens;
 mod replica;
 mod replicas;
 mod reports;
+mod resources;
 mod scrub;
 mod sessions;
 mod snapshot_source;
@@ -47,6 +48,7 @@ use crate::directory::AccountEntry;
 use crate::peer::cluster::GroupStatus;
 use crate::peer::frame::Flow;
 use crate::runtime::advisory;
+use crate::runtime::frames;
 use crate::runtime::input::{
     ControlInput, MetaInput, PeerEvent, ShardInput, ShardView, StreamInput, WalEvent,
 };
@@ -56,6 +58,7 @@ use maintenance::Maintenance;
 use moves::{Move, Moves};
 use replica::{Occasion, Replica, Stage};
 use replicas::Replicas;
+pub(crate) use resources::Resources;
 use spreading::Spreader;
 use tasks::Tasks;
 
@@ -82,10 +85,10 @@ pub(crate) struct Shard {
 }
 
 impl Shard {
-    pub(crate) fn new(number: usize, shared: Arc<Shared>) -> Self {
+    pub(crate) fn new(number: usize, shared: Arc<Shared>, resources: Arc<Resources>) -> Self {
         Self {
             number,
-            replicas: Replicas::new(Context::new(number, shared)),
+            replicas: Replicas::new(Context::new(number, shared, resources)),
             tasks: Tasks::default(),
             maintenance: Maintenance::default(),
             spreader: Spreader::default(),
@@ -112,7 +115,7 @@ impl Shard {
                 match cx.raft.step(from, batch.clone()) {
                     Ok(0) => {}
                     // A group may have moved to another shard.
-                    Ok(_) => cx.shared.dispatch_raft(from, batch, Some(self.number)),
+                    Ok(_) => frames::dispatch_raft(&cx.shared, from, batch, Some(self.number)),
                     Err(error) => tracing::debug!("JetStream ignored a Raft batch from node {from}: {error}"),
                 }
             }
@@ -228,10 +231,13 @@ impl Shard {
                 cx.raft.persisted(group, ticket);
             } else {
                 // The group may have moved to another shard, or be on its way back.
-                cx.shared.post(group, ControlInput::Persisted(ticket));
+                cx.shared.mailboxes.post(group, ControlInput::Persisted(ticket));
             }
         }
-        receipt.set_aside.into_iter().for_each(|group| cx.shared.meta.push(MetaInput::SetAside(group)));
+        receipt
+            .set_aside
+            .into_iter()
+            .for_each(|group| cx.shared.mailboxes.meta.push(MetaInput::SetAside(group)));
         for (group, session) in receipt.sessions {
             self.replicas.with(group, |replica, cx| catch_up::fetch(replica, cx, session));
         }
@@ -290,7 +296,7 @@ impl Shard {
         let Context { shared, now, .. } = &self.replicas.cx;
         let busy =
             shared.host.now().monotonic.saturating_sub(now.monotonic + std::mem::take(&mut self.wal_time));
-        shared.shard_loads[self.number].busy_nanos.fetch_add(busy.as_nanos() as u64, Relaxed);
+        shared.mailboxes.shards.loads[self.number].busy_nanos.fetch_add(busy.as_nanos() as u64, Relaxed);
         if self.spreader.is_due(now.monotonic) {
             self.moves.wanted = self.spreader.end_window(&mut self.replicas, self.number);
             self.moves.release_routes(&mut self.replicas);
@@ -331,7 +337,8 @@ impl Shard {
     fn deadline(&self) -> Option<Duration> {
         let Context { shared, agenda, now: Now { monotonic, wall }, .. } = &self.replicas.cx;
         let cx = &self.replicas.cx;
-        let by_wall = agenda.next_deadline().into_iter().chain(shared.memory.deadline(&shared.storage.cache));
+        let by_wall =
+            agenda.next_deadline().into_iter().chain(cx.resources.memory.deadline(&shared.storage.cache));
         let needs_tick = !cx.raft.is_idle() || !cx.exports.is_empty() || !agenda.usage.is_empty();
         let others = [
             cx.wal.due(),
@@ -373,10 +380,10 @@ impl Machine for Shard {
         self.settle();
         self.spread();
         let (received, cx) = (std::mem::take(&mut self.received_bytes), &self.replicas.cx);
-        cx.shared.shard_loads[self.number].finish_turn(received, cx.wal.unsynced_bytes());
+        cx.shared.mailboxes.shards.loads[self.number].finish_turn(received, cx.wal.unsynced_bytes());
         self.advance_shutdown();
-        let Context { shared, now, .. } = &self.replicas.cx;
-        shared.memory.balance(&shared.settings.load(), &shared.storage.cache, &shared.usage, now.wall);
+        let Context { shared, resources, now, .. } = &self.replicas.cx;
+        resources.memory.balance(&shared.settings.load(), &shared.storage.cache, &shared.usage, now.wall);
         if let Some(job) = shared.storage.write_back.take_job() {
             shared.host.spawn(Box::new(job));
         }
@@ -404,7 +411,7 @@ impl Machine for Shard {
     fn expects_input(&self) -> bool {
         let cx = &self.replicas.cx;
         // With one shard there is no other core to bring the next request.
-        self.is_small_turn && cx.wal.unsynced_bytes() == 0 && cx.shared.shards.len() > 1
+        self.is_small_turn && cx.wal.unsynced_bytes() == 0 && cx.shared.mailboxes.shards.len() > 1
     }
 }
 

@@ -57,7 +57,7 @@ impl Moves {
     /// Frees the routes of guests that have been destroyed.
     pub(super) fn release_routes(&mut self, replicas: &mut Replicas) {
         self.guests.retain(|group| {
-            let to = replicas.cx.shared.shards.home(*group);
+            let to = replicas.cx.shared.mailboxes.shards.home(*group);
             replicas.knows(*group) || !send(replicas, Move { group: *group, to })
         });
     }
@@ -70,7 +70,7 @@ impl Moves {
         arrival: Box<dyn Any + Send>,
     ) {
         let Ok(arrival) = arrival.downcast::<Arrival>() else { unreachable!("only `send` creates arrivals") };
-        if replicas.cx.shared.shards.home(group) != shard {
+        if replicas.cx.shared.mailboxes.shards.home(group) != shard {
             self.guests.insert(group);
         }
         replicas.cx.raft.attach(group, arrival.raft);
@@ -95,14 +95,14 @@ pub(super) fn may_move(replicas: &Replicas, group: GroupId) -> bool {
 /// Returns false if the move is not possible now.
 fn send(replicas: &mut Replicas, Move { group, to }: Move) -> bool {
     let shared = Arc::clone(&replicas.cx.shared);
-    if replicas.cx.phase != Phase::Running || !shared.shards[to].lock().is_idle() {
+    if replicas.cx.phase != Phase::Running || !shared.mailboxes.shards[to].lock().is_idle() {
         return false;
     }
     // The group's records must reach the WAL before any that the other shard writes.
     if let Some(batch) = replicas.cx.wal.take() {
         shared.host.write_wal(batch);
     }
-    shared.shards.move_group(group, to, || {
+    shared.mailboxes.shards.move_group(group, to, || {
         let (mut replica, cx) = (replicas.remove(group), &mut replicas.cx);
         replica.iter_mut().for_each(|replica| replica.leave_shard(cx));
         ShardInput::Arrival(

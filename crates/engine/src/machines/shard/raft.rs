@@ -15,7 +15,7 @@ pub(super) fn drain(replicas: &mut Replicas) -> bool {
         has_worked = true;
         if let Output::Send { node, bytes } = &output {
             let cx = &mut replicas.cx;
-            cx.shared.send_raft(&mut *cx.outgoing, *node, Lane::Append, bytes);
+            cx.shared.transport.send_raft(&mut *cx.outgoing, *node, Lane::Append, bytes);
         } else if let Some(group) = output.group() {
             replicas.with(group, |replica, cx| handle(replica, cx, output));
         }

@@ -152,7 +152,7 @@ impl Replicas {
         if assign.is_recovering {
             shared.health.recovered(&assign.account.name, &assign.entry.name, self.cx.now.monotonic);
         }
-        shared.wake_api();
+        shared.mailboxes.wake_api();
     }
 
     /// Runs `work` on each replica that satisfies `filter`.

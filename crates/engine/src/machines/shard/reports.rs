@@ -9,6 +9,7 @@ use crate::base::host::Lane;
 use crate::base::room::Footprint;
 use crate::directory::{dead_letter_subject, tier_index};
 use crate::peer::frame::{Body, MetaFrame, StreamUsage, Survey};
+use crate::runtime::frames;
 
 /// Keeps the answers to a survey from delaying the heartbeats on their connection.
 const SAMPLES_PER_FRAME: usize = 1024;
@@ -22,7 +23,8 @@ pub(super) fn send_conditions(replicas: &mut Replicas) {
         groups.into_iter().filter_map(|group| replicas.get(group)?.report(&replicas.cx)).collect();
     let cx = &mut replicas.cx;
     if let Some(leader) = cx.shared.cluster.load().meta_leader.filter(|_| !reports.is_empty()) {
-        cx.shared.send(
+        frames::send(
+            &cx.shared,
             &mut *cx.outgoing,
             leader,
             Lane::Control,
@@ -43,7 +45,7 @@ pub(super) fn send_samples(replicas: &mut Replicas, Survey { meta_leader, round 
     let leader = cx.shared.cluster.load().node;
     for part in samples.chunks(SAMPLES_PER_FRAME) {
         let frame = Body::Meta(MetaFrame::Samples { round, leader, samples: part.to_vec() });
-        cx.shared.send(&mut *cx.outgoing, meta_leader, Lane::Control, frame, b"");
+        frames::send(&cx.shared, &mut *cx.outgoing, meta_leader, Lane::Control, frame, b"");
     }
 }
 
@@ -76,6 +78,13 @@ pub(super) fn send_usage(replicas: &mut Replicas) {
     }
     let cx = &mut replicas.cx;
     for (node, usage) in frames {
-        cx.shared.send(&mut *cx.outgoing, node, Lane::Control, Body::Meta(MetaFrame::Usage(usage)), b"");
+        frames::send(
+            &cx.shared,
+            &mut *cx.outgoing,
+            node,
+            Lane::Control,
+            Body::Meta(MetaFrame::Usage(usage)),
+            b"",
+        );
     }
 }

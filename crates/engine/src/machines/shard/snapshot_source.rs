@@ -14,6 +14,7 @@ use super::sessions::{Exports, Fetch, Next, Sending, WINDOW_CHUNKS};
 use crate::base::host::Lane;
 use crate::base::room::Footprint;
 use crate::peer::frame::{Body, Flow, SnapshotPoint, StreamFrame};
+use crate::runtime::frames;
 use crate::runtime::input::{ControlInput, Exported};
 use crate::runtime::timeouts::ticks;
 
@@ -28,7 +29,7 @@ pub(super) fn begin(replicas: &mut Replicas, group: GroupId, fetch: Fetch) {
         return;
     }
     // The receiver would ignore the chunks of its earlier session.
-    replicas.cx.shared.discard_transfer(to, group);
+    replicas.cx.shared.transport.discard_transfer(to, group);
     raft::drain(replicas);
     replicas.with(group, |replica, cx| pin(replica, cx, fetch));
 }
@@ -131,20 +132,20 @@ pub(super) fn chunk_read(
 
 fn end(replica: &mut Replica, cx: &mut Context, to: NodeId) {
     cx.exports.sending.remove(&(replica.local.group, to));
-    cx.shared.discard_transfer(to, replica.local.group);
+    cx.shared.transport.discard_transfer(to, replica.local.group);
     replica.local.touch(cx);
 }
 
 /// Sends the next chunk if the link has room, and has another one read if the receiver has.
 pub(super) fn send_chunks(replica: &mut Replica, cx: &mut Context, to: NodeId) {
     // The sessions share `max_outstanding_catchup`, but each may always have one chunk in flight.
-    let share = CHUNK_BYTES * cx.shared.shards.len() * cx.exports.sending.len().max(1);
+    let share = CHUNK_BYTES * cx.shared.mailboxes.shards.len() * cx.exports.sending.len().max(1);
     let window = (cx.shared.settings.load().catchup_bytes_max / share as u64).clamp(1, WINDOW_CHUNKS);
     let group = replica.local.group;
     let Some(session) = cx.exports.sending.get_mut(&(group, to)) else { return };
     match &session.next {
         None => {}
-        Some(_) if !cx.shared.admit(to, Flow::Transfer(group), CHUNK_BYTES) => return,
+        Some(_) if !cx.shared.transport.admit(to, Flow::Transfer(group), CHUNK_BYTES) => return,
         Some(Next::End) => {
             if replica.local.is_replicated() {
                 replica.local.stream.set_repairable(true);
@@ -157,7 +158,8 @@ pub(super) fn send_chunks(replica: &mut Replica, cx: &mut Context, to: NodeId) {
                 number: session.sent,
                 point: session.point.clone(),
             };
-            if !cx.shared.send(&mut *cx.outgoing, to, Lane::Bulk, Body::Stream(group, frame), chunk) {
+            if !frames::send(&cx.shared, &mut *cx.outgoing, to, Lane::Bulk, Body::Stream(group, frame), chunk)
+            {
                 return;
             }
             (session.sent, session.point, session.next) = (session.sent + 1, None, None);
@@ -169,7 +171,9 @@ pub(super) fn send_chunks(replica: &mut Replica, cx: &mut Context, to: NodeId) {
             Priority::Background,
             Box::new(move || {
                 let chunk = catch_unwind(AssertUnwindSafe(|| export.read(CHUNK_BYTES)));
-                shared.post(group, ControlInput::Exported(Box::new(Exported { to, pin, export, chunk })));
+                shared
+                    .mailboxes
+                    .post(group, ControlInput::Exported(Box::new(Exported { to, pin, export, chunk })));
             }),
         );
     }
@@ -179,9 +183,10 @@ pub(super) fn send_chunks(replica: &mut Replica, cx: &mut Context, to: NodeId) {
 pub(super) fn tick(replicas: &mut Replicas) {
     let (Exports { sending, pins, .. }, shared) = (&mut replicas.cx.exports, &replicas.cx.shared);
     pins.retain(|(group, to), (_, idle_ticks)| {
-        let is_moving = shared.is_sending_transfer(*to, *group) && shared.cluster.load().is_online(*to);
+        let is_moving =
+            shared.transport.is_sending_transfer(*to, *group) && shared.cluster.load().is_online(*to);
         *idle_ticks = if is_moving { 0 } else { *idle_ticks + 1 };
-        *idle_ticks < IDLE_ELECTION_TIMEOUTS * ticks(shared.election_timeout(*to))
+        *idle_ticks < IDLE_ELECTION_TIMEOUTS * ticks(shared.transport.election_timeout(*to))
     });
     sending.retain(|key, _| pins.contains_key(key));
     for (group, to) in Vec::from_iter(sending.keys().copied()) {

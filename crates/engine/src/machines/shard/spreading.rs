@@ -37,8 +37,8 @@ impl Spreader {
     pub(super) fn end_window(&mut self, replicas: &mut Replicas, shard: usize) -> Option<Move> {
         let (shared, now) = (&replicas.cx.shared, replicas.cx.now.monotonic);
         let elapsed = (now - std::mem::replace(&mut self.window_start, now)).as_nanos() as f64;
-        self.busy_nanos.resize(shared.shard_loads.len(), 0);
-        let loads = shared.shard_loads.iter().zip(&mut self.busy_nanos).map(|(load, before)| {
+        self.busy_nanos.resize(shared.mailboxes.shards.loads.len(), 0);
+        let loads = shared.mailboxes.shards.loads.iter().zip(&mut self.busy_nanos).map(|(load, before)| {
             let total = load.busy_nanos.load(Relaxed);
             (total - std::mem::replace(before, total)) as f64 / elapsed
         });
@@ -55,8 +55,9 @@ impl Spreader {
             |replica| replica.local.work > 0,
             |replica, _| work.push((replica.local.group, std::mem::take(&mut replica.local.work))),
         );
-        let is_movable =
-            |group| replicas.cx.shared.shards.has_slot_for(group) && super::moves::may_move(replicas, group);
+        let is_movable = |group| {
+            replicas.cx.shared.mailboxes.shards.has_slot_for(group) && super::moves::may_move(replicas, group)
+        };
         choose(&loads, shard, &work, is_movable).filter(|_| was_counting && is_steady)
     }
 }

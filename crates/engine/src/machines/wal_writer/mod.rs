@@ -7,6 +7,7 @@
 //! other error, and every failed sync, ends it until the server restarts.
 
 mod block_syncs;
+mod context;
 mod follower_read;
 mod idle;
 mod space;
@@ -14,7 +15,6 @@ mod space;
 mod tests;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
-use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
@@ -30,6 +30,7 @@ use crate::runtime::shared::Shared;
 use crate::storage::raft_log::GroupLog;
 use crate::storage::stub;
 use block_syncs::BlockSyncs;
+use context::Context;
 use idle::{IdleWatch, Usage};
 use space::SpaceWatch;
 
@@ -50,7 +51,7 @@ const RENEW_WITHIN: Duration = Duration::from_secs(60);
 /// Owns the WAL. All times are monotonic.
 pub struct WalWriter {
     wal: Wal,
-    shared: Arc<Shared>,
+    cx: Context,
     sync_due: Option<Duration>,
     mark_due: Option<Duration>,
     renewal_due: Option<Duration>,
@@ -78,14 +79,15 @@ fn in_wal(group: GroupId) -> wal::GroupId {
 }
 
 impl WalWriter {
-    pub(crate) fn new(wal: Wal, shared: Arc<Shared>) -> Self {
+    pub(crate) fn new(wal: Wal, shared: &Shared) -> Self {
+        let cx = Context::new(shared);
         // The previous process may have died between an erasure and the renewal.
-        let renewal_due = (wal.segments() > 1).then(|| shared.host.now().monotonic + RENEW_WITHIN);
+        let renewal_due = (wal.segments() > 1).then(|| cx.host.now().monotonic + RENEW_WITHIN);
         let mut space = SpaceWatch::default();
-        space.check(&shared, shared.host.now().monotonic);
+        space.check(&cx, cx.host.now().monotonic);
         Self {
             wal,
-            shared,
+            cx,
             sync_due: None,
             mark_due: None,
             renewal_due,
@@ -107,7 +109,7 @@ impl WalWriter {
         let mut backlog = std::mem::take(&mut self.backlog);
         if self.attempt(|writer| writer.commit(backlog.make_contiguous())) {
             for batch in backlog {
-                self.shared.post_wal_event(batch.owner, WalEvent::Persisted(batch.receipt));
+                self.cx.mailboxes.post_wal_event(batch.owner, WalEvent::Persisted(batch.receipt));
             }
             self.after_commit();
         } else if self.retry_due.is_some() {
@@ -130,11 +132,11 @@ impl WalWriter {
 
     /// When [`Self::handle_timeout`] is due.
     pub fn deadline(&self) -> Option<Duration> {
-        if self.retry_due.is_some() || self.shared.wal.failure.get().is_some() {
+        if self.retry_due.is_some() || self.cx.stats.failure.get().is_some() {
             return self.retry_due;
         }
         let ask_due = self.asked.filter(|_| self.needs_oldest_segment()).map(|(_, at)| at + ASK_AGAIN);
-        let space_due = self.space.deadline(&self.shared.config);
+        let space_due = self.space.deadline(&self.cx.config);
         [self.sync_due.or(self.mark_due), self.renewal_due, ask_due, space_due, self.idle.deadline()]
             .into_iter()
             .flatten()
@@ -153,7 +155,7 @@ impl WalWriter {
             } else if writer.mark_due.take_if(|due| *due <= now).is_some() {
                 writer.wal.mark()?;
             }
-            writer.space.check(&writer.shared, now);
+            writer.space.check(&writer.cx, now);
             if writer.idle.expire(writer.usage(), now) {
                 writer.renewal_due = Some(now);
             }
@@ -177,43 +179,43 @@ impl WalWriter {
     }
 
     fn now(&self) -> Duration {
-        self.shared.host.now().monotonic
+        self.cx.host.now().monotonic
     }
 
     fn attempt(&mut self, work: impl FnOnce(&mut Self) -> Result<(), wal::Error>) -> bool {
-        if self.shared.wal.failure.get().is_some() {
+        if self.cx.stats.failure.get().is_some() {
             return false;
         }
         // A stall counts as one long write, so that this server's leaders step down.
         let was_stalled = self.retry_due.take().is_some();
-        self.shared.wal.activity.fetch_add(u64::from(!was_stalled), Relaxed);
+        self.cx.stats.activity.fetch_add(u64::from(!was_stalled), Relaxed);
         let result = self.wal.resume().and_then(|()| work(self));
         match &result {
-            Err(error) if error.is_transient() && !self.shared.wal.is_stopping.load(Relaxed) => {
+            Err(error) if error.is_transient() && !self.cx.stats.is_stopping.load(Relaxed) => {
                 self.stall(error);
                 return false;
             }
             Err(error) => self.fail(error),
             Ok(()) => {}
         }
-        self.shared.wal.activity.fetch_add(1, Relaxed);
+        self.cx.stats.activity.fetch_add(1, Relaxed);
         result.is_ok()
     }
 
     fn stall(&mut self, error: &wal::Error) {
         let now = self.now();
         self.retry_due = Some(now + RETRY_AFTER);
-        self.space.check(&self.shared, now);
-        if self.shared.wal.stall.lock().replace(error.to_string()).is_none() {
+        self.space.check(&self.cx, now);
+        if self.cx.stats.stall.lock().replace(error.to_string()).is_none() {
             tracing::error!("JetStream WAL cannot be written and is retrying: {error}");
         }
     }
 
     fn after_commit(&mut self) {
         for (group, log) in self.reloaded.drain(..) {
-            self.shared.post(group, ControlInput::Reopen(Box::new(log)));
+            self.cx.mailboxes.post(group, ControlInput::Reopen(Box::new(log)));
         }
-        if self.attempt(Self::reclaim) && self.shared.wal.stall.lock().take().is_some() {
+        if self.attempt(Self::reclaim) && self.cx.stats.stall.lock().take().is_some() {
             tracing::info!("JetStream WAL can be written again");
         }
     }
@@ -231,7 +233,7 @@ impl WalWriter {
             self.appended += 1;
         }
         let must_sync = batches.iter().any(|batch| batch.must_sync);
-        match self.shared.config.sync {
+        match self.cx.config.sync {
             // A busy WAL never times out, so a due sync happens here.
             SyncPolicy::Every(interval) if !must_sync && self.sync_due.is_none_or(|due| self.now() < due) => {
                 self.wal.flush()?;
@@ -241,21 +243,21 @@ impl WalWriter {
         }
         self.appended = 0;
         let bytes = batches.iter().map(|batch| batch.receipt.bytes).sum();
-        self.shared.wal.bytes.fetch_add(bytes, Relaxed);
+        self.cx.stats.bytes.fetch_add(bytes, Relaxed);
         self.space.largest_commit = self.space.largest_commit.max(bytes);
         // Publishers that are about to be answered must find the volume's current state.
-        self.space.check(&self.shared, self.shared.host.now().monotonic);
+        self.space.check(&self.cx, self.cx.host.now().monotonic);
         Ok(())
     }
 
     /// Returns the groups whose entries can be logged as stubs.
     fn sync_blocks<'a>(&mut self, records: impl Iterator<Item = &'a (GroupId, Record)>) -> BTreeSet<GroupId> {
-        let blocks = BlockSyncs::of(records, self.shared.config.busy_bytes);
+        let blocks = BlockSyncs::of(records, self.cx.config.busy_bytes);
         if blocks.is_empty() {
             return BTreeSet::new();
         }
         let began = self.now();
-        let synced = blocks.run(&*self.shared.host);
+        let synced = blocks.run(&*self.cx.host);
         self.block_sync_time += self.now().saturating_sub(began);
         synced
     }
@@ -265,7 +267,7 @@ impl WalWriter {
         let bytes = entry.payload.len().saturating_sub(stub.len()) as u64;
         self.append(id, &Record::Entry(Entry { payload: stub.into(), ..*entry }))?;
         self.wal.count_referenced(bytes);
-        self.shared.wal.bytes_in_blocks.fetch_add(bytes, Relaxed);
+        self.cx.stats.bytes_in_blocks.fetch_add(bytes, Relaxed);
         Ok(())
     }
 
@@ -304,7 +306,7 @@ impl WalWriter {
             }
             Record::Read(ref range, bytes_max) => {
                 self.wal.flush()?;
-                follower_read::spawn(&self.shared, &self.wal, id, range.clone(), bytes_max);
+                follower_read::spawn(&self.cx, &self.wal, id, range.clone(), bytes_max);
                 return Ok(());
             }
         };
@@ -314,11 +316,11 @@ impl WalWriter {
     /// Relocates a group at most once per segment of new data. Otherwise a group with several segments of
     /// entries would be copied without end.
     fn relocate(&mut self, group: GroupId) -> Result<(), wal::Error> {
-        let written = self.shared.wal.bytes.load(Relaxed);
+        let written = self.cx.stats.bytes.load(Relaxed);
         if self.relocated.get(&group).is_some_and(|until| written < *until) && !self.wal.is_renewing() {
             return Ok(());
         }
-        self.relocated.insert(group, written + self.shared.config.wal.segment_bytes);
+        self.relocated.insert(group, written + self.cx.config.wal.segment_bytes);
         self.wal.relocate(in_wal(group)).or_else(|error| self.unreadable(group, error))
     }
 
@@ -333,7 +335,7 @@ impl WalWriter {
         if self.wal.failure().is_some() {
             return Err(error);
         }
-        self.shared.health.require_restart(format!("group {group} is unreadable: {error}"));
+        self.cx.health.require_restart(format!("group {group} is unreadable: {error}"));
         Ok(())
     }
 
@@ -345,8 +347,8 @@ impl WalWriter {
         let began = self.now().saturating_sub(std::mem::take(&mut self.block_sync_time));
         self.wal.sync()?;
         let ended = self.now();
-        self.shared.wal.record_sync(began, ended);
-        self.shared.wal.position.store(self.wal.position(), Relaxed);
+        self.cx.stats.record_sync(began, ended);
+        self.cx.stats.position.store(self.wal.position(), Relaxed);
         self.mark_due = Some(ended + MARK_AFTER);
         Ok(())
     }
@@ -357,11 +359,11 @@ impl WalWriter {
 
     fn usage(&self) -> Usage {
         Usage {
-            segment_bytes: self.shared.config.wal.segment_bytes,
+            segment_bytes: self.cx.config.wal.segment_bytes,
             held_bytes: self.wal.bytes(),
-            written_bytes: self.shared.wal.bytes.load(Relaxed),
+            written_bytes: self.cx.stats.bytes.load(Relaxed),
             groups: self.wal.group_count(),
-            is_disk_low: self.shared.usage.is_disk_low.load(Relaxed),
+            is_disk_low: self.cx.usage.is_disk_low.load(Relaxed),
         }
     }
 
@@ -374,9 +376,9 @@ impl WalWriter {
             self.renewal_due = None;
         }
         self.wal.recycle()?;
-        self.shared.wal.held.store(self.wal.bytes(), Relaxed);
-        let is_overfull = self.wal.bytes_in_use() > OVERFULL_SEGMENTS * self.shared.config.wal.segment_bytes;
-        self.shared.wal.is_overfull.store(is_overfull || self.space.is_tight, Relaxed);
+        self.cx.stats.held.store(self.wal.bytes(), Relaxed);
+        let is_overfull = self.wal.bytes_in_use() > OVERFULL_SEGMENTS * self.cx.config.wal.segment_bytes;
+        self.cx.stats.is_overfull.store(is_overfull || self.space.is_tight, Relaxed);
         if !self.needs_oldest_segment() {
             return Ok(());
         }
@@ -386,21 +388,21 @@ impl WalWriter {
         }
         self.asked = Some((extent, now));
         for group in self.wal.oldest_segment_groups().into_iter().map(|group| GroupId(group.0)) {
-            self.shared.post_wal_event(self.shared.owner(group), WalEvent::Reclaim { group });
+            self.cx.mailboxes.post_wal_event(self.cx.mailboxes.owner(group), WalEvent::Reclaim { group });
         }
         Ok(())
     }
 
     /// After a failed write or sync the WAL's contents are unknown, so it accepts nothing more.
     fn fail(&mut self, error: &wal::Error) {
-        if self.shared.wal.failure.set(error.to_string()).is_err() {
+        if self.cx.stats.failure.set(error.to_string()).is_err() {
             return;
         }
         tracing::error!("JetStream WAL failed; this server stores nothing until it is restarted: {error}");
-        self.shared.health.require_restart(error.to_string());
+        self.cx.health.require_restart(error.to_string());
         let failure = Failure::of(error);
-        for owner in (0..self.shared.shards.len()).map(Owner::Shard).chain([Owner::Meta]) {
-            self.shared.post_wal_event(owner, WalEvent::Failed(failure.clone()));
+        for owner in (0..self.cx.mailboxes.shards.len()).map(Owner::Shard).chain([Owner::Meta]) {
+            self.cx.mailboxes.post_wal_event(owner, WalEvent::Failed(failure.clone()));
         }
     }
 }

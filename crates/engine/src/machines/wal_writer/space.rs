@@ -8,9 +8,9 @@ use std::time::Duration;
 
 use api::jetstream::stream::Storage;
 
+use super::context::Context;
 use crate::base::settings::Config;
 use crate::runtime::input::ShardInput;
-use crate::runtime::shared::Shared;
 
 /// The longest time between checks while the WAL is written or the volume is full.
 const CHECK_EVERY: Duration = Duration::from_millis(250);
@@ -41,40 +41,40 @@ impl SpaceWatch {
         (config.clustered && config.reserve.is_some()).then(|| self.next_time + IDLE_CHECK_EVERY)
     }
 
-    pub(super) fn check(&mut self, shared: &Shared, now: Duration) {
-        let Some(reserve) = &shared.config.reserve else { return };
-        let written = shared.wal.bytes.load(Relaxed);
+    pub(super) fn check(&mut self, cx: &Context, now: Duration) {
+        let Some(reserve) = &cx.config.reserve else { return };
+        let written = cx.stats.bytes.load(Relaxed);
         if now < self.next_time && written < self.next_bytes && (self.is_full || !reserve.is_in_use()) {
             return;
         }
         // The last message has yet to be written to its block, and the next one to the WAL and to its block. On a small
         // volume, each can be larger than a segment. The WAL and the checkpoints need room beside them.
-        let message = self.largest_commit.min(shared.settings.load().limits.payload_max as u64);
-        let margin = 2 * shared.config.wal.segment_bytes + 3 * message;
+        let message = self.largest_commit.min(cx.settings.load().limits.payload_max as u64);
+        let margin = 2 * cx.config.wal.segment_bytes + 3 * message;
         (self.next_time, self.next_bytes) = (now + CHECK_EVERY, written + margin / CHECKS_PER_MARGIN);
         let is_full = !reserve.refill(margin);
-        let free = shared.config.disk.free_space(&shared.config.dir).ok().flatten().unwrap_or(u64::MAX);
-        let is_low = is_full || free < 2 * margin + shared.usage.used.get(Storage::File) / LOW_PART;
+        let free = cx.config.disk.free_space(&cx.config.dir).ok().flatten().unwrap_or(u64::MAX);
+        let is_low = is_full || free < 2 * margin + cx.usage.used.get(Storage::File) / LOW_PART;
         // Each message is written to the WAL and to a block.
         let room = free.saturating_add(reserve.spendable_bytes()) / 2;
-        shared.wal.bytes_max.store(written.saturating_add(room).max(1), Relaxed);
-        shared.wal.volume_free.store(free, Relaxed);
+        cx.stats.bytes_max.store(written.saturating_add(room).max(1), Relaxed);
+        cx.stats.volume_free.store(free, Relaxed);
         self.is_tight = free < margin + margin / 2;
-        shared.usage.is_disk_full.store(is_full, Relaxed);
-        shared.usage.is_disk_low.store(is_low, Relaxed);
+        cx.usage.is_disk_full.store(is_full, Relaxed);
+        cx.usage.is_disk_low.store(is_low, Relaxed);
         if is_low {
-            shared.post_to_shards(|| ShardInput::LowOnSpace);
+            cx.mailboxes.post_to_shards(|| ShardInput::LowOnSpace);
         }
         if std::mem::replace(&mut self.is_full, is_full) == is_full {
             return;
         }
-        let dir = shared.config.dir.display();
+        let dir = cx.config.dir.display();
         if is_full {
             tracing::error!(
                 "JetStream volume of {dir} is full: file streams refuse messages until {margin} bytes are free \
                  beside the reserve; purge or delete streams, or enlarge the volume"
             );
-            shared.shards[0].push(ShardInput::OutOfSpace);
+            cx.mailboxes.shards[0].push(ShardInput::OutOfSpace);
         } else {
             tracing::info!("JetStream volume of {dir} has free space again");
         }

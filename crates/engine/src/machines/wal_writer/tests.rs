@@ -1,7 +1,7 @@
 //! The writer's timers, and its handling of disk errors.
 
 use std::path::Path;
-use std::sync::OnceLock;
+use std::sync::{Arc, OnceLock};
 
 use api::event::ClientInfo;
 use jetstream::command::{Store, Traits, encode_store};
@@ -13,6 +13,7 @@ use store::stream::{Cache, Expiry, FileOptions, FileStore, StreamStore};
 use super::*;
 use crate::base::host::{Host, InterestObserver, Job, Now, Publisher, Routes};
 use crate::base::settings::{Config, Settings};
+use crate::runtime::cluster_state::ClusterWriter;
 use crate::runtime::input::ShardInput;
 
 const GROUP: GroupId = GroupId(16);
@@ -61,8 +62,9 @@ fn start(sync: SyncPolicy) -> (WalWriter, Arc<Clock>, Arc<FaultDisk>) {
     };
     let config = Config { sync, ..Config::new("server", disk.clone(), "/".into(), options.clone()) };
     let (wal, _) = Wal::open(disk.clone(), Path::new("/log"), options, &mut |_| {}).unwrap();
-    let shared = Shared::new(clock.clone(), config, Settings::default(), Arc::default());
-    (WalWriter::new(wal, Arc::new(shared)), clock, disk)
+    let cluster = ClusterWriter::new(clock.now()).reader();
+    let shared = Shared::new(clock.clone(), config, Settings::default(), Arc::default(), cluster);
+    (WalWriter::new(wal, &shared), clock, disk)
 }
 
 fn batch(records: impl IntoIterator<Item = Record>) -> Batch {
@@ -82,7 +84,7 @@ fn run_next_timer(writer: &mut WalWriter, clock: &Clock) {
 
 fn events(writer: &WalWriter) -> Vec<WalEvent> {
     let mut inputs = VecDeque::new();
-    writer.shared.shards[0].take(&mut inputs, true);
+    writer.cx.mailboxes.shards[0].take(&mut inputs, true);
     inputs
         .into_iter()
         .filter_map(|input| if let ShardInput::Wal(event) = input { Some(event) } else { None })
@@ -95,11 +97,11 @@ fn an_interval_sync_happens_whether_the_wal_is_busy_or_idle() {
     let (mut writer, clock, _) = start(SyncPolicy::Every(interval));
     for (index, syncs) in [(1, 0), (2, 1), (3, 1)] {
         assert!(writer.write_in_place(&batch([entry(index)])));
-        assert_eq!(writer.shared.wal.syncs.load(Relaxed), syncs);
+        assert_eq!(writer.cx.stats.syncs.load(Relaxed), syncs);
         clock.0.lock().monotonic += interval;
     }
     run_next_timer(&mut writer, &clock);
-    assert_eq!(writer.shared.wal.syncs.load(Relaxed), 2);
+    assert_eq!(writer.cx.stats.syncs.load(Relaxed), 2);
 }
 
 #[test]
@@ -123,7 +125,7 @@ fn stalled_batches_are_written_once_and_confirmed_in_order() {
     assert!(!writer.write_in_place(&batch(first.into_iter().chain((2..=20).map(entry)))));
     writer.write(vec![batch([entry(21)])]);
     run_next_timer(&mut writer, &clock);
-    assert!(events(&writer).is_empty() && writer.shared.wal.stall.lock().is_some());
+    assert!(events(&writer).is_empty() && writer.cx.stats.stall.lock().is_some());
     disk.clear_rules();
     run_next_timer(&mut writer, &clock);
     let [WalEvent::Persisted(first), WalEvent::Persisted(second)] = &events(&writer)[..] else {
@@ -131,7 +133,7 @@ fn stalled_batches_are_written_once_and_confirmed_in_order() {
     };
     assert_eq!((first.bytes, second.bytes), (20_000, 1000));
     assert_eq!(writer.wal.group(in_wal(GROUP)).unwrap().entries, 2..22);
-    assert!(writer.shared.wal.stall.lock().is_none() && writer.shared.health.restart_reason().is_none());
+    assert!(writer.cx.stats.stall.lock().is_none() && writer.cx.health.restart_reason().is_none());
 }
 
 #[test]
@@ -141,7 +143,7 @@ fn a_failed_sync_confirms_nothing_and_needs_a_restart() {
     writer.write(vec![batch([entry(1)])]);
     writer.write(vec![batch([entry(2)])]);
     assert!(matches!(events(&writer)[..], [WalEvent::Failed(_)]));
-    assert!(writer.deadline().is_none() && writer.shared.health.restart_reason().is_some());
+    assert!(writer.deadline().is_none() && writer.cx.health.restart_reason().is_some());
 }
 
 #[test]
@@ -177,7 +179,7 @@ fn the_sync_of_a_block_counts_towards_the_sync_time() {
         let record =
             if chunks.is_empty() { Record::Entry(entry) } else { Record::WrittenAhead(entry, chunks) };
         assert!(clock.1.set(disk).is_ok() && writer.write_in_place(&batch([record])));
-        let stats = &writer.shared.wal;
+        let stats = &writer.cx.stats;
         assert_eq!(
             (stats.syncs.load(Relaxed), stats.bytes_in_blocks.load(Relaxed) > 0),
             (1, is_written_ahead)
@@ -192,7 +194,7 @@ fn the_sync_of_a_block_counts_towards_the_sync_time() {
 fn a_commit_does_not_wait_for_the_read_of_a_follower() {
     let (mut writer, host, _) = start(SyncPolicy::BeforeAck);
     writer.write(vec![batch((1..=60).map(entry).chain([Record::Read(2..61, 58_500)]))]);
-    assert_eq!(writer.shared.wal.syncs.load(Relaxed), 1);
+    assert_eq!(writer.cx.stats.syncs.load(Relaxed), 1);
     assert!(!events(&writer).iter().any(|event| matches!(event, WalEvent::Entries { .. })));
     host.2.lock().pop().unwrap()();
     let [WalEvent::Entries { first: 2, entries, .. }] = &events(&writer)[..] else {

@@ -42,7 +42,8 @@ impl IdleLeaders {
         }
         if let Some(survey) = self.survey.take_if(|survey| survey.is_over(facts.now)) {
             let streams = u32::try_from(facts.planner.catalogue.all().len()).unwrap_or(u32::MAX);
-            self.due = facts.now + facts.planner.shared.stretch(INTERVAL) + TIME_PER_STREAM * streams;
+            self.due =
+                facts.now + facts.planner.shared.transport.stretch(INTERVAL) + TIME_PER_STREAM * streams;
             return self.plan(facts, cluster, &survey).into_iter().map(|next| self.start(next)).collect();
         }
         let counts = || servers().filter_map(|server| Some(facts.live(server)?.leaders));

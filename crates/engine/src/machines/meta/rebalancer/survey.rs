@@ -32,7 +32,7 @@ impl Survey {
         let wait = ANSWER_TIME + ANSWER_TIME_PER_STREAM * u32::try_from(expected).unwrap_or(u32::MAX);
         Self {
             round: facts.tick,
-            deadline: facts.now + facts.planner.shared.stretch(wait),
+            deadline: facts.now + facts.planner.shared.transport.stretch(wait),
             expected,
             first_new_group: facts.planner.catalogue.next_group(),
             samples: BTreeMap::new(),

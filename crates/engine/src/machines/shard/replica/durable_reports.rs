@@ -16,6 +16,7 @@ use crate::base::host::Lane;
 use crate::catalogue::{Durables, DurablesChange};
 use crate::machines::shard::context::Context;
 use crate::peer::frame::{Body, MetaFrame};
+use crate::runtime::frames;
 
 /// The shortest time between two reports, so that a series of creations shares the syncs of the meta group.
 const PAUSE: Duration = Duration::from_millis(50);
@@ -90,7 +91,7 @@ impl DurableReports {
         if let Some(leader) = cx.shared.cluster.load().meta_leader {
             let change = DurablesChange { group: local.group, version, consumers };
             let frame = Body::Meta(MetaFrame::Durables(local.descriptor.replica, change));
-            cx.shared.send(&mut *cx.outgoing, leader, Lane::Control, frame, b"");
+            frames::send(&cx.shared, &mut *cx.outgoing, leader, Lane::Control, frame, b"");
         }
         Some(cx.now.wall.saturating_add(RETRY_AFTER))
     }

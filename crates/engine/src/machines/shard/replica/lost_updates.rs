@@ -51,7 +51,7 @@ pub(super) fn restore_lost_updates(local: &Local, cx: &Context) {
     let (account, name) = (Arc::clone(&local.account), config.name.clone());
     let change = StreamChange::RestoreConfig { group: local.group, config, version };
     let stream = local.to_string();
-    cx.shared.meta.push(MetaInput::Change(
+    cx.shared.mailboxes.meta.push(MetaInput::Change(
             Box::new(Change::Stream { account, name, change }),
             Box::new(move |_, result| match result {
                 Ok(None) => {}

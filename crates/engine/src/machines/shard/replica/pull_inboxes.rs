@@ -205,8 +205,11 @@ fn send(cx: &mut Context, asset: &Asset, frame: InboxesFrame, data: &[u8]) {
     let nodes = asset.assignment.replicas.iter().map(|id| id.node());
     for node in nodes.filter(|node| *node != view.node && view.is_online(*node)) {
         // The frame shares a write with the turn's append, but must not take its place in a queue.
-        let lane =
-            if cx.shared.links.is_contended(node) { Lane::Account(&asset.account) } else { Lane::Append };
+        let lane = if cx.shared.transport.links.is_contended(node) {
+            Lane::Account(&asset.account)
+        } else {
+            Lane::Append
+        };
         cx.send((asset.group, node), lane, StreamFrame::Inboxes(frame), data);
     }
 }

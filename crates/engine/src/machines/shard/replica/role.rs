@@ -1,6 +1,6 @@
 //! Takes a replica's parts through the changes of its role, and starts and stops serving.
 
-use std::sync::atomic::Ordering::{Relaxed, SeqCst};
+use std::sync::atomic::Ordering::Relaxed;
 
 use api::ApiError;
 use api::error::jetstream::ErrorCode;
@@ -69,8 +69,8 @@ impl Replica {
     pub(in crate::machines::shard) fn update_serving(&mut self, cx: &mut Context) {
         let is_enabled = self.local.account.is_enabled();
         // An election already proves that a replicated stream is not outdated.
-        let may_be_outdated = !self.local.is_replicated() && !cx.shared.is_serving.load(SeqCst);
-        let is_held = cx.shared.cluster.load().is_fenced || cx.shared.is_time_doubtful.load(SeqCst);
+        let may_be_outdated = !self.local.is_replicated() && !cx.shared.cluster.is_serving();
+        let is_held = cx.shared.cluster.load().is_fenced || cx.shared.cluster.is_time_doubtful();
         if !is_enabled || may_be_outdated || is_held {
             let code =
                 if is_enabled { ErrorCode::CLUSTER_NOT_LEADER } else { ErrorCode::NOT_ENABLED_FOR_ACCOUNT };

@@ -1,7 +1,5 @@
 //! A planned leader change: the leader drains, Raft transfers the leadership, and the clients follow.
 
-use std::sync::atomic::Ordering::Relaxed;
-
 use api::ApiError;
 use bytes::Bytes;
 use jetstream::Stream;
@@ -123,7 +121,7 @@ impl Replica {
 fn loses_quorum_with_this_server(local: &Local, cx: &Context) -> bool {
     let view = cx.shared.cluster.load();
     let stays = |node: &NodeId| *node != view.node && view.is_online(*node);
-    cx.shared.is_leaving.load(Relaxed)
+    cx.shared.cluster.is_leaving()
         && cx.raft.membership(local.group).is_some_and(|members| {
             let staying = members.voters.iter().map(|peer| peer.node()).filter(stays);
             staying.count() * 2 <= members.voters.len()

@@ -167,7 +167,7 @@ impl Courier<'_> {
                 Some(export) => {
                     export.clients.clear();
                     export.offer = Offer::Accepted { by: from };
-                    export.deadline = cx.now.monotonic + cx.shared.stretch(OVERLAP);
+                    export.deadline = cx.now.monotonic + cx.shared.transport.stretch(OVERLAP);
                     export.relay.take().into_iter().for_each(|input| self.forward(cx, from, input));
                 }
                 None => {}
@@ -238,7 +238,7 @@ impl Courier<'_> {
         for input in export.relay.take() {
             match input {
                 // Like any follower without a leader, this replica answers from what it has.
-                ClientInput::DirectGet(_) => cx.shared.post(self.group, input),
+                ClientInput::DirectGet(_) => cx.shared.mailboxes.post(self.group, input),
                 _ => self.refuse(cx, input),
             }
         }

@@ -127,7 +127,7 @@ impl Subscriber<'_> {
         }
         publishes.update(outgoing, &account.name, subjects.to_vec(), None, || {
             Arc::new(PublishHandler {
-                shards: Arc::clone(&shared.shards),
+                shards: Arc::clone(&shared.mailboxes.shards),
                 group: self.group,
                 stream: Arc::clone(self.entry),
             })
@@ -181,8 +181,11 @@ impl Subscriber<'_> {
     }
 
     pub(crate) fn add_source(&mut self, cx: &mut Context, number: u64, subject: &[u8]) {
-        let handler =
-            SourceHandler { shards: Arc::clone(&cx.shared.shards), stream: Arc::clone(self.entry), number };
+        let handler = SourceHandler {
+            shards: Arc::clone(&cx.shared.mailboxes.shards),
+            stream: Arc::clone(self.entry),
+            number,
+        };
         let subscription = cx.outgoing.subscribe(&self.account.name, subject, None, Arc::new(handler));
         self.interest.sources.insert(number, subscription);
     }

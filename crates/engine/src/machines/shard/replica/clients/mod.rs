@@ -180,7 +180,7 @@ impl Clients {
             || local.is_touched();
         let time = cx.now.monotonic.saturating_sub(since);
         time >= DRAIN_MAX
-            || !is_busy && time >= DRAIN_MIN && time >= DRAIN_MIN + cx.shared.longest_round_trip()
+            || !is_busy && time >= DRAIN_MIN && time >= DRAIN_MIN + cx.shared.transport.longest_round_trip()
     }
 
     pub(super) fn leave_shard(&self, local: &Local, cx: &mut Context) {

@@ -20,7 +20,10 @@ const REPAIR_BYTES: usize = 4 << 20;
 impl Integrity {
     /// Asks again for a repair that has not arrived, unless a peer is still sending it.
     pub(crate) fn retry_repair(&mut self, local: &mut Local, cx: &mut Context) {
-        if !online_peers(local, cx).iter().any(|peer| cx.shared.expects_transfer(*peer, local.group)) {
+        if !online_peers(local, cx)
+            .iter()
+            .any(|peer| cx.shared.transport.expects_transfer(*peer, local.group))
+        {
             self.advance_repair(local, cx);
         }
     }
@@ -73,8 +76,8 @@ pub(in crate::machines::shard) fn serve_repair(
 ) {
     // The receiver asks again, unless this is a repeated request and the answer is already on its way.
     if !local.has_data_of(epoch)
-        || cx.shared.is_sending_transfer(to, local.group)
-        || !cx.shared.admit(to, Flow::Transfer(local.group), REPAIR_BYTES)
+        || cx.shared.transport.is_sending_transfer(to, local.group)
+        || !cx.shared.transport.admit(to, Flow::Transfer(local.group), REPAIR_BYTES)
     {
         return;
     }

@@ -94,7 +94,7 @@ impl Leadership {
         local.entry.set_leader(leader);
         local.entry.is_running.store(local.stage() != Stage::Abstaining, SeqCst);
         self.count(local, cx);
-        cx.shared.wake_api();
+        cx.shared.mailboxes.wake_api();
     }
 
     pub(crate) fn group_view<'a>(&self, local: &Local, cx: &'a Context) -> GroupView<'a> {
@@ -143,7 +143,7 @@ impl Leadership {
             (self.successors(local, integrity, cx), cx.shared.cluster.load(), cx.shared.disk_state());
         let (status, members) = (group.status?, group.membership?);
         let situation = Situation {
-            is_shutting_down: cx.shared.is_leaving.load(Relaxed),
+            is_shutting_down: cx.shared.cluster.is_leaving(),
             is_removed: !group.is_voter(local.descriptor.replica),
             repair_attempts: integrity.repair_attempts(),
             is_unresolved: local.account.is_unresolved.load(Relaxed),

@@ -109,7 +109,7 @@ impl Replica {
                 cx.spawn_discard(local.group, evidence);
                 return Ok(());
             }
-            cx.shared.discard(local.group, &evidence)?;
+            cx.discard(local.group, &evidence)?;
         }
         local.stream = cx.shared.storage.open_stream(&local.asset, OpenHints::empty(true))?.0;
         local.condition.enter(StoreCondition::Intact);

@@ -128,7 +128,7 @@ impl Replica {
                 .asset
                 .assignment
                 .is_forked
-                .then(|| local.stream.last_before(cx.shared.started)),
+                .then(|| local.stream.last_before(cx.shared.cluster.started())),
             membership_index: members.index,
         }
     }

@@ -1,21 +1,36 @@
 //! Passes frames through the links to other servers, and tells the shards when a link has room.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
+use arc_swap::ArcSwap;
 use bytes::Bytes;
 use multiraft::{GroupId, NodeId};
 
-use crate::base::host::{Lane, Outgoing};
+use crate::base::host::{Host, Lane, Outgoing};
+use crate::base::settings::Settings;
+use crate::base::wal_batch::WalStats;
 use crate::peer::cluster::ClusterView;
 use crate::peer::frame::{Body, Flow, Header, LinkFrame};
-use crate::peer::link::{Link, Sender, Wire};
+use crate::peer::link::{Link, Links, Sender, Wire};
+use crate::runtime::cluster_state::ClusterState;
 use crate::runtime::input::{LinkInput, PeerEvent, ShardInput};
-use crate::runtime::shared::Shared;
+use crate::runtime::mailboxes::Mailboxes;
+
+/// The links to the other servers.
+pub(crate) struct Transport {
+    pub(crate) host: Arc<dyn Host>,
+    pub(super) settings: Arc<ArcSwap<Settings>>,
+    pub(crate) cluster: Arc<ClusterState>,
+    pub(super) wal: Arc<WalStats>,
+    pub(crate) mailboxes: Arc<Mailboxes>,
+    pub(crate) links: Links,
+}
 
 /// The connections to one server, through the publisher of the calling machine.
 struct PeerWire<'a> {
-    shared: &'a Shared,
+    transport: &'a Transport,
     outgoing: &'a mut Outgoing,
     server_id: &'a str,
     node: NodeId,
@@ -24,7 +39,7 @@ struct PeerWire<'a> {
 
 impl Wire for PeerWire<'_> {
     fn now(&self) -> Duration {
-        self.shared.host.now().monotonic
+        self.transport.host.now().monotonic
     }
 
     fn send(&mut self, lane: Lane<'_>, parts: &[&[u8]]) -> bool {
@@ -37,12 +52,30 @@ impl Wire for PeerWire<'_> {
     }
 
     fn unsent(&mut self) -> usize {
-        let (driver, node) = (Arc::clone(&self.shared.link_driver), self.node);
+        let (driver, node) = (Arc::clone(&self.transport.mailboxes.link_driver), self.node);
         self.outgoing.flush_frames(self.server_id, Box::new(move || driver.push(LinkInput::Drained(node))))
     }
 }
 
-impl Shared {
+impl Transport {
+    pub(crate) fn header(&self, view: &ClusterView) -> Header {
+        let position = if view.is_recorded { self.wal.position.load(Relaxed) } else { 0 };
+        Header { cluster: view.id, from: view.node, position }
+    }
+
+    /// Sends a Raft batch. `lane` is for a server without flow control.
+    pub(crate) fn send_raft(&self, outgoing: &mut Outgoing, to: NodeId, lane: Lane<'_>, batch: &Bytes) {
+        let view = self.cluster.load();
+        let contact = view.servers.get(&to).and_then(|server| server.contact.as_ref());
+        let Some(contact) = contact.filter(|_| !view.is_stalled) else { return };
+        let header = self.header(&view).encode(0);
+        if let Some(link) = self.link(&view, to) {
+            self.send_batch(outgoing, &link, &header, batch);
+        } else {
+            outgoing.send_frame(&contact.server_id, lane, &[&header, batch]);
+        }
+    }
+
     /// The link to a server, if frames may be exchanged with it and it supports flow control.
     pub(crate) fn link(&self, view: &ClusterView, node: NodeId) -> Option<Arc<Link>> {
         let contact = view.servers.get(&node)?.contact.as_ref()?;
@@ -59,13 +92,13 @@ impl Shared {
     ) -> T {
         let header = self.header(&self.cluster.load());
         let mut wire =
-            PeerWire { shared: self, outgoing, server_id: &link.server_id, node: link.node, header };
+            PeerWire { transport: self, outgoing, server_id: &link.server_id, node: link.node, header };
         let (result, is_newly_refused) = self.with_sender(link, |sender| {
             let was_refused = sender.needs_retry();
             (work(sender, &mut wire), sender.needs_retry() && !was_refused)
         });
         if is_newly_refused {
-            self.link_driver.push(LinkInput::Refused);
+            self.mailboxes.link_driver.push(LinkInput::Refused);
         }
         result
     }
@@ -73,7 +106,7 @@ impl Shared {
     fn with_sender<T>(&self, link: &Link, work: impl FnOnce(&mut Sender) -> T) -> T {
         let (result, invited) = link.with_sender(|sender| (work(sender), sender.take_invited()));
         for flow in invited {
-            self.shard(flow.group()).push(ShardInput::Peer(link.node, PeerEvent::Room(flow)));
+            self.mailboxes.shard(flow.group()).push(ShardInput::Peer(link.node, PeerEvent::Room(flow)));
         }
         result
     }
@@ -127,7 +160,7 @@ impl Shared {
     }
 
     /// Sends a Raft batch. It stays one frame unless the link is congested; then only its appends wait.
-    pub(crate) fn send_batch(&self, outgoing: &mut Outgoing, link: &Link, header: &[u8], batch: &Bytes) {
+    fn send_batch(&self, outgoing: &mut Outgoing, link: &Link, header: &[u8], batch: &Bytes) {
         self.with_link(outgoing, link, |sender, wire| {
             let is_delayed = sender.is_delayed(wire.now());
             if !is_delayed && sender.send_at_once(wire, &[header, batch]) {
@@ -168,7 +201,7 @@ impl Shared {
                 has_backlog.then_some(LinkInput::Room(link))?
             }
         };
-        self.link_driver.push(input);
+        self.mailboxes.link_driver.push(input);
         None
     }
 }

@@ -1,0 +1,30 @@
+//! The state that the shards of a server share with each other, and with no other machine.
+
+use std::sync::Arc;
+
+use parking_lot::Mutex;
+
+use crate::base::cold_reads::ColdReads;
+use crate::base::memory::WorkingMemory;
+use crate::runtime::kept_copies::KeptCopies;
+use crate::runtime::reservations::Reservations;
+
+pub(crate) struct Resources {
+    pub(super) reservations: Reservations,
+    pub(super) memory: WorkingMemory,
+    /// By `Priority`.
+    pub(super) cold_reads: [Mutex<ColdReads>; 2],
+    /// The shards add to this list. The meta machine drops what a person has removed.
+    pub(super) kept_copies: Arc<KeptCopies>,
+}
+
+impl Resources {
+    pub(crate) fn new(kept_copies: Arc<KeptCopies>) -> Self {
+        Self {
+            reservations: Reservations::default(),
+            memory: WorkingMemory::default(),
+            cold_reads: Default::default(),
+            kept_copies,
+        }
+    }
+}
