@@ -8,6 +8,7 @@ use jetstream::Stream;
 use jetstream::consumer::Consumer;
 use jetstream::snapshot::document::SourcePosition;
 use jetstream::snapshot::extras::Extras;
+use jetstream::stream::{backup, transfer};
 use store::Timestamp;
 use store::stream::work::{self, Work};
 use store::stream::{Filter, Snapshot};
@@ -42,7 +43,7 @@ pub struct Capture {
     pub(crate) last_loss: Option<u64>,
     /// The ascending sequences that the stream's info lists as lost. The caller sets them if [`Self::has_damage`].
     pub damaged: Vec<u64>,
-    /// The live sequences of the last capture, and [`Stream::take_removals`].
+    /// The live sequences of the last capture, and [`backup::take_removals`].
     earlier: Option<(Sequences, Vec<RangeInclusive<u64>>)>,
     digest: u64,
     config: StreamConfig,
@@ -61,8 +62,8 @@ impl Capture {
         time: Timestamp,
         Previous { probe, live }: Previous,
     ) -> Result<Self, Error> {
-        let snapshot = stream.pin_messages().map_err(|error| Error::Stream(error.to_string()))?;
-        let earlier = live.zip(stream.take_removals());
+        let snapshot = transfer::pin_messages(stream).map_err(|error| Error::Stream(error.to_string()))?;
+        let earlier = live.zip(backup::take_removals(stream));
         let store = stream.store();
         let newest = probe.map(|last| store.last(&Filter::All, last)).transpose()?.flatten();
         let message = newest.map(|sequence| store.load(sequence)).transpose()?.flatten();
@@ -73,7 +74,7 @@ impl Capture {
             consumer.encode_state(&mut bytes);
             bytes
         });
-        let mut extras = stream.extras();
+        let mut extras = backup::extras(stream);
         extras.lineage = Some(stream.lineage(emptied));
         Ok(Self {
             time,
@@ -86,7 +87,7 @@ impl Capture {
             digest: stream.digest(),
             config: (**stream.config()).clone(),
             state: stream.committed_api_state(),
-            sources: stream.source_positions(),
+            sources: backup::source_positions(stream),
             extras,
             consumers: consumers.collect(),
         })

@@ -5,6 +5,7 @@
 
 mod docs;
 mod layers;
+mod methods;
 mod shape;
 mod sizes;
 mod walls;
@@ -87,6 +88,7 @@ fn check(files: &Files, packages: &[walls::Package], ratchet: &sizes::Ratchet) -
     findings.extend(docs::check_links(files));
     findings.extend(ratchet.check(files));
     findings.extend(layers::check(files));
+    findings.extend(methods::check(files));
     for (path, text) in files {
         findings.extend(shape::check_module_doc(path, text));
         findings.extend(shape::check_sleep_in_tests(path, text));

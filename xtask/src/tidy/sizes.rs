@@ -164,7 +164,7 @@ fn length(lines: &[&str]) -> Option<usize> {
 }
 
 /// Name of the function whose signature starts on this line.
-fn signature(line: &str, word: &str) -> Option<String> {
+pub(super) fn signature(line: &str, word: &str) -> Option<String> {
     let at = line.find(word)?;
     let before = line[..at].split_whitespace();
     let mut modifiers = before.filter(|part| !part.starts_with("pub") && !part.starts_with('"'));

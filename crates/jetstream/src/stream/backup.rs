@@ -13,7 +13,7 @@ use crate::snapshot::document::SourcePosition;
 use crate::snapshot::extras::{Extras, SCHEDULES_MAX};
 use crate::source::index_name;
 use crate::stream::Stream;
-use crate::stream::transfer::ExportError;
+use crate::stream::transfer::{self, ExportError};
 
 /// A point-in-time view of a stream, which yields the entries of its backup.
 #[derive(Debug)]
@@ -44,49 +44,46 @@ pub enum WriteError {
     Document(#[from] serde_json::Error),
 }
 
-impl Stream {
-    /// The additions to a backup, without the stream's own lineage and the positions of its sources.
-    pub fn extras(&self) -> Extras {
-        let firings = self.state.schedules.iter();
-        let is_listed = self.config().allow_msg_schedules && firings.len() <= SCHEDULES_MAX;
-        let listed =
-            firings.inspect(|_| work::count(Work::Entry)).map(|firing| (firing.sequence, firing.due.0));
-        Extras {
-            lineage: None,
-            sources: Default::default(),
-            baselines: self.state.positions.baselines().clone(),
-            origins: self.state.lineages.origins.clone(),
-            schedules: is_listed.then(|| listed.collect()),
-        }
+/// The additions to a backup, without the stream's own lineage and the positions of its sources.
+pub fn extras(stream: &Stream) -> Extras {
+    let firings = stream.state.schedules.iter();
+    let is_listed = stream.config().allow_msg_schedules && firings.len() <= SCHEDULES_MAX;
+    let listed = firings.inspect(|_| work::count(Work::Entry)).map(|firing| (firing.sequence, firing.due.0));
+    Extras {
+        lineage: None,
+        sources: Default::default(),
+        baselines: stream.state.positions.baselines().clone(),
+        origins: stream.state.lineages.origins.clone(),
+        schedules: is_listed.then(|| listed.collect()),
     }
+}
 
-    /// Messages that the stream had at the last call and has removed since, in no order. That leaves out lost messages, and
-    /// may leave out those before its first sequence. `None` if they are not known.
-    pub fn take_removals(&mut self) -> Option<Vec<RangeInclusive<u64>>> {
-        self.state.recent_removals.restart(self.state.store.state().last_sequence)
-    }
+/// Messages that the stream had at the last call and has removed since, in no order. That leaves out lost messages, and
+/// may leave out those before its first sequence. `None` if they are not known.
+pub fn take_removals(stream: &mut Stream) -> Option<Vec<RangeInclusive<u64>>> {
+    stream.state.recent_removals.restart(stream.state.store.state().last_sequence)
+}
 
-    /// The committed position of each source, in the order of the configuration.
-    pub fn source_positions(&self) -> Vec<SourcePosition> {
-        let position = |source| {
-            let own = self.state.positions.get(&index_name(source)).cloned().unwrap_or_default();
-            SourcePosition { sequence: own.sequence, identity: own.identity.into(), earlier: own.earlier.0 }
-        };
-        self.config().sources.iter().map(position).collect()
-    }
+/// The committed position of each source, in the order of the configuration.
+pub fn source_positions(stream: &Stream) -> Vec<SourcePosition> {
+    let position = |source| {
+        let own = stream.state.positions.get(&index_name(source)).cloned().unwrap_or_default();
+        SourcePosition { sequence: own.sequence, identity: own.identity.into(), earlier: own.earlier.0 }
+    };
+    stream.config().sources.iter().map(position).collect()
 }
 
 impl Image {
     /// Pins the current state of a stream.
     pub fn new(stream: &mut Stream, with_consumers: bool) -> Result<Self, ExportError> {
-        let snapshot = stream.pin_messages()?;
+        let snapshot = transfer::pin_messages(stream)?;
         Ok(Self::of_snapshot(stream, snapshot, with_consumers))
     }
 
     /// Pins whatever a copy has. If it is incomplete, its consumers do not match its messages and are left out.
     pub fn of_remains(stream: &mut Stream) -> Result<Self, StoreError> {
         let snapshot = stream.state.store.pin(0..=u64::MAX)?;
-        Ok(Self::of_snapshot(stream, snapshot, stream.is_complete()))
+        Ok(Self::of_snapshot(stream, snapshot, transfer::is_complete(stream)))
     }
 
     fn of_snapshot(stream: &Stream, snapshot: Box<dyn Snapshot>, with_consumers: bool) -> Self {
@@ -101,7 +98,7 @@ impl Image {
         Self {
             config: (**stream.config()).clone(),
             state: stream.api_state(),
-            extras: stream.extras().with_sources(stream.config(), stream.source_positions()),
+            extras: extras(stream).with_sources(stream.config(), source_positions(stream)),
             snapshot,
             next: 0,
             last: state.last_sequence,
@@ -162,10 +159,10 @@ impl Image {
                 Ok(()) => return Ok(entries),
                 // A replica that was wiped meanwhile cannot continue.
                 Err(StoreError::Cancelled) if stream.state().last_sequence >= self.last => {
-                    self.snapshot = stream.pin_messages()?
+                    self.snapshot = transfer::pin_messages(stream)?
                 }
                 Err(StoreError::Damaged(damage)) => {
-                    stream.report_damage(damage.clone());
+                    transfer::report_damage(stream, damage.clone());
                     // A sole copy has lost these messages. A replica will get them back, so a retry is complete.
                     match &damage.sequences {
                         Some(lost) if !stream.facts().replicated => {

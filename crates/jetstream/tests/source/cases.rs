@@ -441,7 +441,8 @@ fn a_mirror_records_the_lineage_of_its_origin_only_at_cluster_version_4() {
     net.limits().cluster_version.set(jetstream::ClusterVersion(3));
     net.create(r#"{"name":"M","mirror":{"name":"O"}}"#);
     net.pass(SECOND);
-    let has_recorded = |net: &Network| net.stream("M").extras() != Default::default();
+    let has_recorded =
+        |net: &Network| jetstream::stream::backup::extras(net.stream("M")) != Default::default();
     assert_eq!((net.bodies("M").len(), has_recorded(&net)), (2, false));
     net.limits().cluster_version.set(jetstream::ClusterVersion(4));
     net.publish("O", "o.3", &[], "m3");
@@ -518,7 +519,8 @@ fn a_source_without_messages_keeps_its_start_through_a_restart_and_a_restore() {
 #[test]
 fn the_start_of_a_source_is_recorded_only_at_cluster_version_4_and_while_it_is_configured() {
     let mut net = Network::new(1);
-    let has_recorded = |net: &Network| net.stream("S").extras() != Default::default();
+    let has_recorded =
+        |net: &Network| jetstream::stream::backup::extras(net.stream("S")) != Default::default();
     net.limits().cluster_version.set(jetstream::ClusterVersion(3));
     net.create(r#"{"name":"S","subjects":["s"],"sources":[{"name":"O"}]}"#);
     assert!(!has_recorded(&net));

@@ -52,7 +52,7 @@ fn a_purge_ends_exactly_the_schedules_of_its_messages() {
         assert_eq!(bench.replayed().digest(), bench.stream.digest());
         bench.checkpoint();
         bench.restart();
-        assert_eq!(bench.stream.extras().schedules.unwrap().len() as u64, kept);
+        assert_eq!(jetstream::stream::backup::extras(&bench.stream).schedules.unwrap().len() as u64, kept);
         bench.pass(2 * SECOND);
         assert_eq!(bench.stream.state().messages, kept);
     }

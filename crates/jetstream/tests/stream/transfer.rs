@@ -8,7 +8,7 @@ use api::jetstream::stream::{Retention, Storage, StreamConfig};
 use bytes::Bytes;
 use jetstream::effect::{Effect, Effects};
 use jetstream::facts::StreamFacts;
-use jetstream::stream::transfer::{ExportError, InstallError, Installed};
+use jetstream::stream::transfer::{self, Export, ExportError, InstallError, Installed, Installer};
 use jetstream::{Request, Stream};
 use store::disk::fault::{FaultDisk, Loss};
 use store::stream::{Cache, FileOptions, FileStore, MemoryStore, Recovered};
@@ -54,7 +54,8 @@ impl Replica {
         self.world.limits.server.step_removals_max = STEP;
         loop {
             let before = self.stream.state().messages;
-            let installed = self.stream.install(&mut self.world, &mut self.effects, chunk)?;
+            let installed =
+                Installer::new(&mut self.stream, &mut self.world, &mut self.effects).install(chunk)?;
             // Dropping all blocks is one step.
             let after = self.stream.state().messages;
             assert!(before <= after + STEP || after == 0, "a step removed too many messages");
@@ -66,7 +67,7 @@ impl Replica {
 
     /// Returns the number of bytes transferred.
     fn catch_up(&mut self, sender: &mut Stream) -> usize {
-        let chunks = chunks(sender, &self.stream.basis());
+        let chunks = chunks(sender, &transfer::basis(&self.stream));
         for (at, chunk) in chunks.iter().enumerate() {
             assert_eq!(self.install(chunk).unwrap(), at + 1 == chunks.len());
         }
@@ -101,7 +102,7 @@ impl Replica {
 }
 
 fn chunks(sender: &mut Stream, basis: &[u8]) -> Vec<Bytes> {
-    let mut export = sender.pin(basis).unwrap();
+    let mut export = Export::pin(sender, basis).unwrap();
     std::iter::from_fn(|| export.read(1000).unwrap()).collect()
 }
 
@@ -122,7 +123,7 @@ fn delete(bench: &mut Bench, sequence: u64, erase: bool) {
 
 /// One transfer while the leader works and the receiver may crash. Returns whether it completed.
 fn transfer_under_load(bench: &mut Bench, replica: &mut Replica, random: &mut Random) -> bool {
-    let mut export = bench.stream.pin(&replica.stream.basis()).unwrap();
+    let mut export = Export::pin(&mut bench.stream, &transfer::basis(&replica.stream)).unwrap();
     let (pinned, mut unacked) = (bench.stream.state(), Vec::new());
     let digest = content_digest(&mut bench.stream);
     loop {
@@ -186,13 +187,16 @@ fn a_snapshot_and_the_log_after_it_give_the_state_of_the_leader() {
 fn an_interrupted_install_survives_a_restart_and_resumes() {
     let mut bench = populated();
     let mut replica = Replica::empty(bench.stream.facts());
-    for chunk in &chunks(&mut bench.stream, &replica.stream.basis())[..20] {
+    for chunk in &chunks(&mut bench.stream, &transfer::basis(&replica.stream))[..20] {
         assert!(!replica.install(chunk).unwrap());
     }
     replica.checkpoint();
     replica.crash();
     assert!(replica.stream.is_installing());
-    assert!(matches!(replica.stream.pin(&bench.stream.basis()), Err(ExportError::NotIntact)));
+    assert!(matches!(
+        Export::pin(&mut replica.stream, &transfer::basis(&bench.stream)),
+        Err(ExportError::NotIntact)
+    ));
     let resumed = replica.catch_up(&mut bench.stream);
     assert!(resumed < 8000, "{resumed} bytes were sent again");
     replica.crash();
@@ -206,9 +210,9 @@ fn an_abandoned_install_keeps_its_messages() {
     let mut replica = Replica::copy_of(&mut bench.stream);
     let before = replica.stream.state();
     delete(&mut bench, 2, false);
-    let header = chunks(&mut bench.stream, &replica.stream.basis()).remove(0);
+    let header = chunks(&mut bench.stream, &transfer::basis(&replica.stream)).remove(0);
     assert!(!replica.install(&header).unwrap() && replica.stream.is_installing());
-    replica.stream.abandon_install(&mut replica.world, &mut replica.effects).unwrap();
+    Installer::new(&mut replica.stream, &mut replica.world, &mut replica.effects).abandon().unwrap();
     replica.checkpoint();
     replica.crash();
     assert_eq!((replica.stream.is_installing(), replica.stream.state()), (false, before));
@@ -218,9 +222,9 @@ fn an_abandoned_install_keeps_its_messages() {
 fn corrupt_misordered_and_old_chunks_are_refused() {
     let mut bench = populated();
     let mut replica = Replica::empty(bench.stream.facts());
-    let old = chunks(&mut bench.stream, &replica.stream.basis());
+    let old = chunks(&mut bench.stream, &transfer::basis(&replica.stream));
     delete(&mut bench, 2, false);
-    let new = chunks(&mut bench.stream, &replica.stream.basis());
+    let new = chunks(&mut bench.stream, &transfer::basis(&replica.stream));
     for at in 0..new[0].len() {
         let mut flipped = new[0].to_vec();
         flipped[at] ^= 4;
@@ -305,7 +309,7 @@ fn a_consumer_waits_at_a_damaged_message_until_it_is_repaired() {
     bench.pull("4");
     assert_eq!(delivered(&mut bench), ["<1>", "<2>"]);
     assert_eq!((bench.stream.damaged(), bench.stream.state().messages), (Some(3..=3), 100));
-    bench.stream.repair(peer.read_repair(3..=3, 1000).unwrap()).unwrap();
+    transfer::repair(&mut bench.stream, transfer::read_repair(&mut peer, 3..=3, 1000).unwrap()).unwrap();
     assert_eq!(delivered(&mut bench), ["<3>", "<4>"]);
 }
 
@@ -316,14 +320,16 @@ fn two_damaged_replicas_repair_each_other() {
     one.corrupt("<3>");
     one.corrupt("<5>");
     other.corrupt("<4>");
-    let mut cursor = Default::default();
-    while !one.stream.scrub(&mut Default::default(), &mut cursor, &mut { usize::MAX }) {
+    let mut cursor = transfer::ScrubCursor::default();
+    while !cursor.advance(&mut one.stream, &mut Default::default(), &mut { usize::MAX }) {
         cursor.stop_waiting();
     }
     assert_eq!(one.stream.damaged(), Some(3..=5));
-    one.stream.repair(other.stream.read_repair(3..=5, 1000).unwrap()).unwrap();
+    transfer::repair(&mut one.stream, transfer::read_repair(&mut other.stream, 3..=5, 1000).unwrap())
+        .unwrap();
     assert_eq!(other.stream.damaged(), Some(4..=4));
-    other.stream.repair(one.stream.read_repair(4..=4, 1000).unwrap()).unwrap();
+    transfer::repair(&mut other.stream, transfer::read_repair(&mut one.stream, 4..=4, 1000).unwrap())
+        .unwrap();
     for replica in [one, other] {
         assert_eq!((replica.stream.damaged(), facts(&replica.stream)), (None, facts(&bench.stream)));
     }
@@ -336,10 +342,13 @@ fn a_loss_without_an_index_needs_a_rebuild_until_it_is_written_off() {
     replica.corrupt("<99>");
     for _ in 0..2 {
         assert!(replica.stream.needs_rebuild() && replica.stream.checkpoint().is_err());
-        assert!(matches!(replica.stream.pin(&bench.stream.basis()), Err(ExportError::NotIntact)));
+        assert!(matches!(
+            Export::pin(&mut replica.stream, &transfer::basis(&bench.stream)),
+            Err(ExportError::NotIntact)
+        ));
         replica.crash();
     }
-    replica.stream.write_off_damage();
+    transfer::write_off_damage(&mut replica.stream);
     replica.checkpoint();
     replica.crash();
     assert_eq!((replica.stream.needs_rebuild(), replica.stream.state().messages), (false, 99));

@@ -7,7 +7,7 @@ use api::error::jetstream::ErrorCode;
 use api::jetstream::response;
 use jetstream::Stream;
 use jetstream::stream::ContentDigest;
-use jetstream::stream::transfer::ExportError;
+use jetstream::stream::transfer::{self, ExportError};
 
 use super::context::Ctx;
 use crate::base::host::{Now, Outgoing};
@@ -62,7 +62,7 @@ impl Task for Digest {
     fn poll(&mut self, stream: Option<&mut Stream>, outgoing: &mut Outgoing, now: Now) -> Option<Duration> {
         let result = stream.ok_or_else(|| ErrorCode::STREAM_OFFLINE.into()).and_then(|stream| {
             self.advance(stream).map_err(|error| {
-                stream.export_failed(&error);
+                transfer::export_failed(stream, &error);
                 ErrorCode::STREAM_OFFLINE_REASON.because(error)
             })
         });

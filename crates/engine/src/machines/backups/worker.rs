@@ -8,6 +8,7 @@ use std::time::Duration;
 use api::error::jetstream::ErrorCode;
 use api::jetstream::stream::Storage;
 use backup::{Capture, Epoch, Error, History, Outcome, Previous, Upload};
+use jetstream::stream::transfer;
 use store::Timestamp;
 use store::stream::Error as StoreError;
 
@@ -156,7 +157,7 @@ impl Worker {
             Err(Error::Store(StoreError::Damaged(damage))) => {
                 // The store then fetches the messages from a replica, or gives them up if it has none.
                 let error = Incomplete::from(Error::Store(StoreError::Damaged(damage.clone())));
-                on_leader(shared, group, |stream, _| stream.report_damage(damage)).await;
+                on_leader(shared, group, |stream, _| transfer::report_damage(stream, damage)).await;
                 return Err(error);
             }
             Err(error @ Error::PossibleLoss(_)) => {

@@ -9,7 +9,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use bytes::Bytes;
-use jetstream::stream::transfer::Installed;
+use jetstream::stream::transfer::{self, Installed};
 use multiraft::{GroupId, NodeId};
 
 use super::context::Context;
@@ -87,7 +87,7 @@ pub(super) fn fetch(replica: &Replica, cx: &mut Context, id: u64) {
     session.is_requested = true;
     let (leader, frame) =
         (session.leader, StreamFrame::Fetch { replica: replica.local.descriptor.replica, session: id });
-    cx.send((group, leader), Lane::Bulk, frame, &replica.local.stream.basis());
+    cx.send((group, leader), Lane::Bulk, frame, &transfer::basis(&replica.local.stream));
 }
 
 pub(super) fn receive_chunk(

@@ -90,7 +90,7 @@ impl Scrub {
             let is_done = replicas.with(*group, |replica, cx| {
                 let mut is_done = false;
                 replica.local.drive(cx, |stream, _, effects| {
-                    is_done = stream.scrub(effects, cursor, &mut self.bytes_left);
+                    is_done = cursor.advance(stream, effects, &mut self.bytes_left);
                     stream.store().set_bookmark(Pass::Scrub, cursor.sequence());
                 });
                 replica.needs_scrub = !is_done;

@@ -4,6 +4,7 @@ use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 use std::sync::Arc;
 
 use jetstream::effect::Priority;
+use jetstream::stream::transfer::{self, Export};
 use multiraft::{GroupId, NodeId};
 
 use super::context::Context;
@@ -71,7 +72,7 @@ fn pin(replica: &mut Replica, cx: &mut Context, fetch: Fetch) {
             replica.begin_checkpoint(cx);
         }
     }
-    match replica.local.stream.pin(&basis) {
+    match Export::pin(&mut replica.local.stream, &basis) {
         Ok(export) => {
             let (index, term) = (meta.position.index, meta.position.term);
             assert_eq!(export.index(), index, "{replica} and its Raft group disagree on the applied index");
@@ -124,7 +125,7 @@ pub(super) fn chunk_read(
         }
         Err(error) => {
             tracing::info!("{replica} cancels a snapshot: {error}");
-            replica.local.stream.export_failed(&error);
+            transfer::export_failed(&mut replica.local.stream, &error);
             end(replica, cx, to);
         }
     }

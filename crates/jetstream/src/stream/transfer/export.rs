@@ -40,56 +40,53 @@ enum Stage {
     Done,
 }
 
-impl Stream {
-    /// Whether the messages are those of the applied index.
-    pub(in crate::stream) fn is_complete(&self) -> bool {
-        !self.is_installing() && !self.needs_rebuild()
-    }
+/// Whether the messages are those of the applied index.
+pub(in crate::stream) fn is_complete(stream: &Stream) -> bool {
+    !stream.is_installing() && !stream.needs_rebuild()
+}
 
-    /// Pins the state at the applied index for a receiver with this [`basis`](Self::basis).
-    pub fn pin(&mut self, basis: &[u8]) -> Result<Export, ExportError> {
-        let mut body = Chunk::parse(self.state.facts.identity.group, basis)?.body_of(Kind::Basis)?;
-        let after = wire::get_sequence(&mut body)?;
-        if self.failure().is_some() || !self.is_complete() {
-            return Err(ExportError::NotIntact);
-        }
-        let snapshot = self.state.store.pin_for_replica()?;
-        let state = self.state.store.state();
-        let header = Header {
-            index: self.state.applied,
-            after,
-            messages: state.messages,
-            bytes: state.bytes,
-            erasures: self.transfer.erasures,
-            last_sequence: state.last_sequence,
-            last_timestamp: state.last_timestamp,
-            erased: self.transfer.erased.iter().copied().collect(),
-        };
-        let group = self.state.facts.identity.group;
-        Ok(Export { group, header, snapshot, items: self.items(), stage: Stage::Header, previous: 0 })
+/// Pins all messages of a replica that has lost none.
+pub fn pin_messages(stream: &mut Stream) -> Result<Box<dyn Snapshot>, ExportError> {
+    if !is_complete(stream) {
+        return Err(ExportError::NotIntact);
     }
+    Ok(stream.state.store.pin(0..=u64::MAX)?)
+}
 
-    /// Pins all messages of a replica that has lost none.
-    pub fn pin_messages(&mut self) -> Result<Box<dyn Snapshot>, ExportError> {
-        if !self.is_complete() {
-            return Err(ExportError::NotIntact);
-        }
-        Ok(self.state.store.pin(0..=u64::MAX)?)
-    }
-
-    /// Records the damage that an export has run into, if that is why it has failed.
-    pub fn export_failed(&mut self, error: &ExportError) {
-        if let ExportError::Store(StoreError::Damaged(damage)) = error {
-            self.state.store.report_damage(damage.clone());
-            if let Some(lost) = &damage.sequences {
-                let _ =
-                    self.state.store.scrub(&mut lost.end().saturating_add(1), &mut { SCRUB_BYTES }, false);
-            }
+/// Records the damage that an export has run into, if that is why it has failed.
+pub fn export_failed(stream: &mut Stream, error: &ExportError) {
+    if let ExportError::Store(StoreError::Damaged(damage)) = error {
+        stream.state.store.report_damage(damage.clone());
+        if let Some(lost) = &damage.sequences {
+            let _ = stream.state.store.scrub(&mut lost.end().saturating_add(1), &mut { SCRUB_BYTES }, false);
         }
     }
 }
 
 impl Export {
+    /// Pins the state at the applied index for a receiver with this [`basis`](super::basis).
+    pub fn pin(stream: &mut Stream, basis: &[u8]) -> Result<Self, ExportError> {
+        let mut body = Chunk::parse(stream.state.facts.identity.group, basis)?.body_of(Kind::Basis)?;
+        let after = wire::get_sequence(&mut body)?;
+        if stream.failure().is_some() || !is_complete(stream) {
+            return Err(ExportError::NotIntact);
+        }
+        let snapshot = stream.state.store.pin_for_replica()?;
+        let state = stream.state.store.state();
+        let header = Header {
+            index: stream.state.applied,
+            after,
+            messages: state.messages,
+            bytes: state.bytes,
+            erasures: stream.transfer.erasures,
+            last_sequence: state.last_sequence,
+            last_timestamp: state.last_timestamp,
+            erased: stream.transfer.erased.iter().copied().collect(),
+        };
+        let group = stream.state.facts.identity.group;
+        Ok(Self { group, header, snapshot, items: stream.items(), stage: Stage::Header, previous: 0 })
+    }
+
     /// Reads the next chunk, on any thread. `None` follows the last. A chunk exceeds `bytes_max` by at most one message.
     pub fn read(&mut self, bytes_max: usize) -> Result<Option<Bytes>, ExportError> {
         let Some(out) = self.next(bytes_max.clamp(CHUNK_BYTES_MIN, CHUNK_BYTES_MAX))? else {

@@ -21,7 +21,7 @@ const ITEMS_BYTES_MAX: usize = u32::MAX as usize;
 /// Subjects that the store prefetches at a time.
 const PREFETCH: usize = 32;
 
-/// How far [`Stream::install`] got.
+/// How far [`Installer::install`] got.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Installed {
     /// One step of the chunk's removals. The same chunk must be passed again.
@@ -54,86 +54,97 @@ pub(super) struct Receiving {
     items_bytes: usize,
 }
 
+/// Describes the messages of this replica, so that a sender can leave them out.
+pub fn basis(stream: &Stream) -> Bytes {
+    let mut out = wire::start(Kind::Basis, 0);
+    out.put_u64_le(received_through(stream));
+    wire::finish(stream.state.facts.identity.group, out).0
+}
+
+/// The last sequence of an empty stream does not count: it can stem from a configured `first_seq`.
+fn received_through(stream: &Stream) -> u64 {
+    let state = stream.state.store.state();
+    if state.messages == 0 { 0 } else { state.last_sequence }
+}
+
 impl Stream {
-    /// Describes the messages of this replica, so that a sender can leave them out.
-    pub fn basis(&self) -> Bytes {
-        let mut out = wire::start(Kind::Basis, 0);
-        out.put_u64_le(self.received_through());
-        wire::finish(self.state.facts.identity.group, out).0
-    }
-
-    /// The last sequence of an empty stream does not count: it can stem from a configured `first_seq`.
-    fn received_through(&self) -> u64 {
-        let state = self.state.store.state();
-        if state.messages == 0 { 0 } else { state.last_sequence }
-    }
-
     /// True from the first chunk of a snapshot until an install completes, also across restarts. In that
     /// time the replica must not apply entries, lead or serve reads.
     pub fn is_installing(&self) -> bool {
         self.transfer.is_installing
     }
+}
+
+/// A replica that receives a snapshot, for the duration of one call.
+pub struct Installer<'a> {
+    stream: &'a mut Stream,
+    outside: &'a mut dyn Outside,
+    effects: &'a mut Effects,
+}
+
+impl std::fmt::Debug for Installer<'_> {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Installer").field("transfer", &self.stream.transfer).finish_non_exhaustive()
+    }
+}
+
+impl<'a> Installer<'a> {
+    /// Continues the transfer that the stream has in progress, if it has one.
+    pub fn new(stream: &'a mut Stream, outside: &'a mut dyn Outside, effects: &'a mut Effects) -> Self {
+        Self { stream, outside, effects }
+    }
 
     /// Installs the next chunk of a snapshot, or a step of it. A first chunk abandons any transfer in progress
     /// but keeps its messages.
-    pub fn install(
-        &mut self,
-        outside: &mut dyn Outside,
-        effects: &mut Effects,
-        chunk: &[u8],
-    ) -> Result<Installed, InstallError> {
-        assert!(!self.is_leading(), "a leader cannot install a snapshot");
-        let chunk = Chunk::parse(self.state.facts.identity.group, chunk)?;
-        if self.needs_rebuild() {
+    pub fn install(&mut self, chunk: &[u8]) -> Result<Installed, InstallError> {
+        assert!(!self.stream.is_leading(), "a leader cannot install a snapshot");
+        let chunk = Chunk::parse(self.stream.state.facts.identity.group, chunk)?;
+        if self.stream.needs_rebuild() {
             return Err(InstallError::Diverged("it has lost data".to_owned()));
         }
-        if self.failure().is_some() {
+        if self.stream.failure().is_some() {
             return Err(StoreError::Failed { reason: "the stream has failed".to_owned() }.into());
         }
-        let installed = self.install_chunk(outside, effects, &chunk);
+        let installed = self.install_chunk(&chunk);
         if let Err(InstallError::Store(error)) = &installed {
-            self.fail(effects, error);
+            self.stream.fail(self.effects, error);
         }
-        self.settle(outside);
+        self.stream.settle(self.outside);
         installed
     }
 
-    fn install_chunk(
-        &mut self,
-        outside: &mut dyn Outside,
-        effects: &mut Effects,
-        chunk: &Chunk<'_>,
-    ) -> Result<Installed, InstallError> {
+    fn install_chunk(&mut self, chunk: &Chunk<'_>) -> Result<Installed, InstallError> {
         let mut receiving = if chunk.kind == Kind::Header {
             self.begin_install(Header::parse(chunk.body)?)?
         } else {
-            let current = self.transfer.receiving.take_if(|receiving| receiving.previous == chunk.previous);
+            let current =
+                self.stream.transfer.receiving.take_if(|receiving| receiving.previous == chunk.previous);
             current.ok_or(InstallError::OutOfOrder)?
         };
-        self.state.checkpoints.mark(Unsaved::Entries);
-        receiving.allowance = outside.limits().server.step_removals_max.max(1);
+        self.stream.state.checkpoints.mark(Unsaved::Entries);
+        receiving.allowance = self.outside.limits().server.step_removals_max.max(1);
         let installed = match chunk.kind {
             Kind::Header => Installed::Chunk,
-            Kind::Ranges if chunk.body.is_empty() => self.end_ranges(effects, &mut receiving)?,
+            Kind::Ranges if chunk.body.is_empty() => self.end_ranges(&mut receiving)?,
             Kind::Ranges => self.install_ranges(&mut receiving, chunk.body)?,
             Kind::Messages => {
                 self.install_messages(&receiving.header, chunk.body).map(|()| Installed::Chunk)?
             }
             Kind::Items => receiving.add_items(chunk.body).map(|()| Installed::Chunk)?,
             Kind::End => {
-                return self.complete_install(outside, effects, *receiving).map(|()| Installed::Snapshot);
+                return self.complete_install(*receiving).map(|()| Installed::Snapshot);
             }
             Kind::Basis | Kind::Repair => return Err(Malformed::Content.into()),
         };
         if installed == Installed::Chunk {
             (receiving.previous, receiving.offset) = (chunk.checksum, 0);
         }
-        self.transfer.receiving = Some(receiving);
+        self.stream.transfer.receiving = Some(receiving);
         Ok(installed)
     }
 
     fn begin_install(&mut self, header: Header) -> Result<Box<Receiving>, InstallError> {
-        let (index, applied, held) = (header.index, self.state.applied, self.received_through());
+        let (index, applied, held) = (header.index, self.stream.state.applied, received_through(self.stream));
         if index < applied {
             return Err(InstallError::Outdated { index, applied });
         }
@@ -146,13 +157,13 @@ impl Stream {
                 "it has sequence {held}, the snapshot ends at {last}"
             )));
         }
-        self.transfer.is_installing = true;
-        self.transfer.is_dirty = true;
-        self.state.history.note_content();
+        self.stream.transfer.is_installing = true;
+        self.stream.transfer.is_dirty = true;
+        self.stream.state.history.note_content();
         if held == 0 {
-            self.state.store.set_last(0, None)?;
+            self.stream.state.store.set_last(0, None)?;
         }
-        let missed = header.erasures.checked_sub(self.transfer.erasures);
+        let missed = header.erasures.checked_sub(self.stream.transfer.erasures);
         let is_listed = missed.is_some_and(|missed| missed <= header.erased.len() as u64);
         let (erased, items) = (is_listed.then(|| header.erased.iter().copied().collect()), BTreeMap::new());
         Ok(Box::new(Receiving {
@@ -170,7 +181,7 @@ impl Stream {
     }
 
     fn install_ranges(&mut self, receiving: &mut Receiving, body: &[u8]) -> Result<Installed, InstallError> {
-        let held = self.state.store.state().last_sequence;
+        let held = self.stream.state.store.state().last_sequence;
         let mut rest = body.get(receiving.offset..).ok_or(Malformed::Content)?;
         while !rest.is_empty() {
             let (first, last) = (wire::get_sequence(&mut rest)?, wire::get_sequence(&mut rest)?);
@@ -188,7 +199,7 @@ impl Stream {
 
     /// Removes the messages between the last live range and `up_to`. Returns false if it needs another step.
     fn remove_gap(&mut self, receiving: &mut Receiving, up_to: u64) -> Result<bool, StoreError> {
-        let (store, erase) = (&mut self.state.store, receiving.erased.is_none());
+        let (store, erase) = (&mut self.stream.state.store, receiving.erased.is_none());
         while let Some(erased) = &mut receiving.erased
             && let Some(&sequence) = erased.first().filter(|first| **first <= up_to)
         {
@@ -221,7 +232,7 @@ impl Stream {
     /// Like [`Self::remove_gap`], for the gap before the first live range. It drops whole blocks if it can.
     fn remove_oldest(&mut self, receiving: &mut Receiving, up_to: u64) -> Result<bool, StoreError> {
         let (store, max) =
-            (&mut self.state.store, usize::try_from(receiving.allowance).unwrap_or(usize::MAX));
+            (&mut self.stream.state.store, usize::try_from(receiving.allowance).unwrap_or(usize::MAX));
         if max == 0 {
             return Ok(false);
         }
@@ -239,25 +250,21 @@ impl Stream {
         Ok(last >= up_to)
     }
 
-    fn end_ranges(
-        &mut self,
-        effects: &mut Effects,
-        receiving: &mut Receiving,
-    ) -> Result<Installed, InstallError> {
-        if !self.remove_gap(receiving, self.state.store.state().last_sequence)? {
+    fn end_ranges(&mut self, receiving: &mut Receiving) -> Result<Installed, InstallError> {
+        if !self.remove_gap(receiving, self.stream.state.store.state().last_sequence)? {
             return Ok(Installed::Step);
         }
-        let (held, expected) = (self.state.store.state().messages, receiving.expected);
+        let (held, expected) = (self.stream.state.store.state().messages, receiving.expected);
         if held != expected {
             return Err(InstallError::Diverged(format!("it has {held} of {expected} earlier messages")));
         }
-        if self.transfer.erasures != receiving.header.erasures {
-            self.transfer.erasures = receiving.header.erasures;
-            self.transfer.is_dirty = true;
-            effects.push(Effect::Erased);
-        } else if self.state.store.has_garbage() {
+        if self.stream.transfer.erasures != receiving.header.erasures {
+            self.stream.transfer.erasures = receiving.header.erasures;
+            self.stream.transfer.is_dirty = true;
+            self.effects.push(Effect::Erased);
+        } else if self.stream.state.store.has_garbage() {
             // Free the space of the removed messages for the new ones.
-            effects.push(Effect::Checkpoint);
+            self.effects.push(Effect::Checkpoint);
         }
         Ok(Installed::Chunk)
     }
@@ -267,22 +274,17 @@ impl Stream {
         if messages.last().is_some_and(|last| last.sequence > header.last_sequence) {
             return Err(Malformed::Content.into());
         }
-        let held = self.state.store.state().last_sequence;
+        let held = self.stream.state.store.state().last_sequence;
         let known = messages.partition_point(|message| message.sequence <= held);
         for batch in messages[known..].chunks(PREFETCH) {
-            self.state.store.expect(&mut batch.iter().map(|message| message.subject));
-            batch.iter().try_for_each(|message| self.state.store.append(*message))?;
+            self.stream.state.store.expect(&mut batch.iter().map(|message| message.subject));
+            batch.iter().try_for_each(|message| self.stream.state.store.append(*message))?;
         }
         Ok(())
     }
 
-    fn complete_install(
-        &mut self,
-        outside: &mut dyn Outside,
-        effects: &mut Effects,
-        receiving: Receiving,
-    ) -> Result<(), InstallError> {
-        let (header, state) = (receiving.header, self.state.store.state());
+    fn complete_install(&mut self, receiving: Receiving) -> Result<(), InstallError> {
+        let (header, state) = (receiving.header, self.stream.state.store.state());
         if (state.messages, state.bytes) != (header.messages, header.bytes) {
             return Err(InstallError::Diverged(format!(
                 "it has {} messages of {} bytes, the snapshot {} of {}",
@@ -290,56 +292,58 @@ impl Stream {
             )));
         }
         let items: Items = receiving.items.into_iter().map(|(name, value)| (name, value.into())).collect();
-        self.state.store.set_last(header.last_sequence, header.last_timestamp)?;
+        self.stream.state.store.set_last(header.last_sequence, header.last_timestamp)?;
         let recovered = Recovered { applied: header.index, items, ..Recovered::default() };
-        self.reopen(outside, effects, recovered, header.erasures)
+        self.reopen(recovered, header.erasures)
     }
 
     /// Ends an install that can never complete, in a rescue. The stream keeps the messages that it has, with
     /// the configuration and consumers from before the install.
-    pub fn abandon_install(
-        &mut self,
-        outside: &mut dyn Outside,
-        effects: &mut Effects,
-    ) -> Result<(), InstallError> {
+    pub fn abandon(&mut self) -> Result<(), InstallError> {
         let damage = vec![Damage::somewhere("its catch-up was interrupted".to_owned())];
-        let recovered =
-            Recovered { applied: self.state.applied, items: self.items(), damage, returned: Vec::new() };
-        self.reopen(outside, effects, recovered, self.transfer.erasures)
+        let recovered = Recovered {
+            applied: self.stream.state.applied,
+            items: self.stream.items(),
+            damage,
+            returned: Vec::new(),
+        };
+        self.reopen(recovered, self.stream.transfer.erasures)
     }
 
     /// Reopens the stream on its store as if `recovered` were its checkpoint.
-    fn reopen(
-        &mut self,
-        outside: &mut dyn Outside,
-        effects: &mut Effects,
-        recovered: Recovered,
-        erasures: u64,
-    ) -> Result<(), InstallError> {
-        self.state.store.replace_items(recovered.items.clone());
-        let mut ctx = self.context(outside, effects);
+    fn reopen(&mut self, recovered: Recovered, erasures: u64) -> Result<(), InstallError> {
+        self.stream.state.store.replace_items(recovered.items.clone());
+        let mut ctx = self.stream.context(self.outside, self.effects);
         let (consumers, mut ctx) = ctx.consumers();
         for id in Vec::from_iter(consumers.iter_with_ids().map(|(id, _)| id)) {
             consumers.forget(&mut ctx, id);
         }
-        let store = std::mem::replace(&mut self.state.store, Box::new(MemoryStore::new()));
-        let opened =
-            Self::new(self.state.facts.identity.clone(), Arc::clone(self.config()), store, recovered);
+        let store = std::mem::replace(&mut self.stream.state.store, Box::new(MemoryStore::new()));
+        let opened = Stream::new(
+            self.stream.state.facts.identity.clone(),
+            Arc::clone(self.stream.config()),
+            store,
+            recovered,
+        );
         let new = opened.map_err(|error| {
-            self.transfer.needs_rebuild = true;
+            self.stream.transfer.needs_rebuild = true;
             InstallError::Diverged(error.to_string())
         })?;
-        let old = std::mem::replace(self, new);
-        self.state.facts.replicated = old.state.facts.replicated;
-        self.health.stopped = old.health.stopped;
-        self.source_ids = old.source_ids;
-        if self.needs_rebuild() {
+        let old = std::mem::replace(self.stream, new);
+        self.stream.state.facts.replicated = old.state.facts.replicated;
+        self.stream.health.stopped = old.health.stopped;
+        self.stream.source_ids = old.source_ids;
+        if self.stream.needs_rebuild() {
             return Err(InstallError::Diverged("a message that its consumers hold is damaged".to_owned()));
         }
-        self.transfer = Transfer { erasures, is_dirty: true, ..Transfer::default() };
-        self.state.checkpoints.mark(Unsaved::Entries);
-        for (id, consumer) in self.state.consumers.iter_with_ids() {
-            effects.push(Effect::ConsumerAdded(consumer.name().into(), id, Arc::clone(consumer.config())));
+        self.stream.transfer = Transfer { erasures, is_dirty: true, ..Transfer::default() };
+        self.stream.state.checkpoints.mark(Unsaved::Entries);
+        for (id, consumer) in self.stream.state.consumers.iter_with_ids() {
+            self.effects.push(Effect::ConsumerAdded(
+                consumer.name().into(),
+                id,
+                Arc::clone(consumer.config()),
+            ));
         }
         Ok(())
     }

@@ -1,6 +1,6 @@
 //! State transfer: brings a replica to the state that another had at one log index, and repairs damage.
 //!
-//! The receiver describes its messages with [`Stream::basis`]. The sender pins its state and exports a header,
+//! The receiver describes its messages with [`basis`]. The sender pins its state and exports a header,
 //! the live sequence ranges, the messages after the basis, and the checkpoint items. The receiver installs
 //! these chunks in place. Messages are immutable and deleted ones never return, so an interrupted install
 //! leaves a valid basis for any later snapshot.
@@ -15,9 +15,10 @@ use std::collections::VecDeque;
 use bytes::{Buf, BufMut};
 use store::stream::{Error as StoreError, Items};
 
-pub use export::Export;
-pub use install::Installed;
-pub use repair::ScrubCursor;
+pub(super) use export::is_complete;
+pub use export::{Export, export_failed, pin_messages};
+pub use install::{Installed, Installer, basis};
+pub use repair::{ScrubCursor, read_repair, repair, report_damage, write_off_damage};
 pub use wire::Malformed;
 
 #[cfg(doc)]

@@ -15,7 +15,7 @@ use crate::reader::Reader;
 use crate::stream::Stream;
 use crate::stream::state::Unsaved;
 
-/// The position of [`Stream::scrub`].
+/// The position of a scrub, which verifies the files of a stream.
 #[derive(Debug, Default)]
 pub struct ScrubCursor {
     sequence: u64,
@@ -44,6 +44,30 @@ impl ScrubCursor {
     /// Whether the next part is being loaded.
     pub fn is_waiting(&self) -> bool {
         self.reader.is_waiting()
+    }
+
+    /// Verifies the next part of the files, until it has spent the budget of bytes or has to wait for the disk. Returns
+    /// true when a pass is finished.
+    pub fn advance(&mut self, stream: &mut Stream, effects: &mut Effects, budget: &mut usize) -> bool {
+        if self.is_waiting() {
+            return false;
+        }
+        let (Self { sequence, end, reader }, before) = (self, *budget);
+        if *sequence > *end.get_or_insert_with(|| stream.state().last_sequence) {
+            // Only the checkpoint is left.
+            *sequence = u64::MAX;
+        }
+        // A copy that is being sent to a new replica has to give up its damaged messages, since each would end the transfer.
+        let only_reports = !stream.state.facts.replicated;
+        let result = reader.read(&mut *stream.state.store, effects, Priority::Background, |store| {
+            store.scrub(sequence, budget, only_reports)
+        });
+        if *budget < before {
+            reader.note_progress();
+        }
+        let is_done = result.unwrap_or(false);
+        end.take_if(|_| is_done);
+        is_done
     }
 }
 
@@ -80,88 +104,64 @@ impl Stream {
         let failed_on_damage = self.failure().is_some() && integrity.damaged.is_some();
         self.transfer.needs_rebuild || integrity.is_incomplete || failed_on_damage
     }
+}
 
-    /// Encodes the readable messages of `range` for a peer's [`repair`](Self::repair). The result exceeds
-    /// `bytes_max` by at most one message.
-    pub fn read_repair(
-        &mut self,
-        range: RangeInclusive<u64>,
-        bytes_max: usize,
-    ) -> Result<Bytes, ExportError> {
-        let mut snapshot = self.state.store.pin(range.clone())?;
-        let (mut from, last) = range.into_inner();
-        let mut out = wire::start(Kind::Repair, 0);
-        while from <= last {
-            let read = snapshot.read(from, &mut |message| {
-                if message.sequence <= last {
-                    wire::put_message(&mut out, &message);
-                }
-                message.sequence < last && out.len() < bytes_max
-            });
-            match read {
-                Ok(()) => break,
-                // Two replicas with different damage can still repair each other.
-                Err(StoreError::Damaged(damage)) => {
-                    from = damage.sequences.as_ref().map_or(from, |lost| from.max(*lost.end())) + 1;
-                    self.state.store.report_damage(damage);
-                }
-                Err(error) => return Err(error.into()),
+/// Encodes the readable messages of `range` for a peer's [`repair`]. The result exceeds
+/// `bytes_max` by at most one message.
+pub fn read_repair(
+    stream: &mut Stream,
+    range: RangeInclusive<u64>,
+    bytes_max: usize,
+) -> Result<Bytes, ExportError> {
+    let mut snapshot = stream.state.store.pin(range.clone())?;
+    let (mut from, last) = range.into_inner();
+    let mut out = wire::start(Kind::Repair, 0);
+    while from <= last {
+        let read = snapshot.read(from, &mut |message| {
+            if message.sequence <= last {
+                wire::put_message(&mut out, &message);
             }
-        }
-        Ok(wire::finish(self.state.facts.identity.group, out).0)
-    }
-
-    /// Restores unreadable messages from a peer's [`read_repair`](Self::read_repair). The next checkpoint
-    /// makes the repair durable.
-    pub fn repair(&mut self, bytes: Bytes) -> Result<(), InstallError> {
-        let body = Chunk::parse(self.state.facts.identity.group, &bytes)?.body_of(Kind::Repair)?;
-        // Repairing the messages does not complete a half-applied entry.
-        self.transfer.needs_rebuild = self.needs_rebuild();
-        self.state.store.repair(&wire::messages(body)?)?;
-        self.state.consumers.wake_waiting();
-        if let Some(leader) = &mut self.leader {
-            leader.messages_repaired();
-        }
-        Ok(())
-    }
-
-    /// Verifies the next part of the files, until it has spent the budget of bytes or has to wait for the disk. Returns
-    /// true when a pass is finished.
-    pub fn scrub(&mut self, effects: &mut Effects, cursor: &mut ScrubCursor, budget: &mut usize) -> bool {
-        if cursor.is_waiting() {
-            return false;
-        }
-        let (ScrubCursor { sequence, end, reader }, before) = (cursor, *budget);
-        if *sequence > *end.get_or_insert_with(|| self.state().last_sequence) {
-            // Only the checkpoint is left.
-            *sequence = u64::MAX;
-        }
-        // A copy that is being sent to a new replica has to give up its damaged messages, since each would end the transfer.
-        let only_reports = !self.state.facts.replicated;
-        let result = reader.read(&mut *self.state.store, effects, Priority::Background, |store| {
-            store.scrub(sequence, budget, only_reports)
+            message.sequence < last && out.len() < bytes_max
         });
-        if *budget < before {
-            reader.note_progress();
+        match read {
+            Ok(()) => break,
+            // Two replicas with different damage can still repair each other.
+            Err(StoreError::Damaged(damage)) => {
+                from = damage.sequences.as_ref().map_or(from, |lost| from.max(*lost.end())) + 1;
+                stream.state.store.report_damage(damage);
+            }
+            Err(error) => return Err(error.into()),
         }
-        let is_done = result.unwrap_or(false);
-        end.take_if(|_| is_done);
-        is_done
     }
+    Ok(wire::finish(stream.state.facts.identity.group, out).0)
+}
 
-    /// Gives up unreadable data in a rescue. The replica then differs from its log, so all other replicas
-    /// must be rebuilt from it. A stream that has failed must be reopened first.
-    pub fn write_off_damage(&mut self) {
-        for damage in self.state.store.write_off_damage() {
-            self.health.note_lost(damage.sequences, self.state().last_sequence);
-        }
-        self.transfer.needs_rebuild &= self.failure().is_some();
-        self.state.checkpoints.mark(Unsaved::Entries);
-        self.state.consumers.wake_waiting();
+/// Restores unreadable messages from a peer's [`read_repair`]. The next checkpoint
+/// makes the repair durable.
+pub fn repair(stream: &mut Stream, bytes: Bytes) -> Result<(), InstallError> {
+    let body = Chunk::parse(stream.state.facts.identity.group, &bytes)?.body_of(Kind::Repair)?;
+    // Repairing the messages does not complete a half-applied entry.
+    stream.transfer.needs_rebuild = stream.needs_rebuild();
+    stream.state.store.repair(&wire::messages(body)?)?;
+    stream.state.consumers.wake_waiting();
+    if let Some(leader) = &mut stream.leader {
+        leader.messages_repaired();
     }
+    Ok(())
+}
 
-    /// Records damage that a snapshot ran into.
-    pub fn report_damage(&mut self, damage: Damage) {
-        self.state.store.report_damage(damage);
+/// Gives up unreadable data in a rescue. The replica then differs from its log, so all other replicas
+/// must be rebuilt from it. A stream that has failed must be reopened first.
+pub fn write_off_damage(stream: &mut Stream) {
+    for damage in stream.state.store.write_off_damage() {
+        stream.health.note_lost(damage.sequences, stream.state().last_sequence);
     }
+    stream.transfer.needs_rebuild &= stream.failure().is_some();
+    stream.state.checkpoints.mark(Unsaved::Entries);
+    stream.state.consumers.wake_waiting();
+}
+
+/// Records damage that a snapshot ran into.
+pub fn report_damage(stream: &mut Stream, damage: Damage) {
+    stream.state.store.report_damage(damage);
 }

@@ -45,7 +45,7 @@ impl LastCopy {
         match self {
             Self::Reading { cursor, was_damaged } => {
                 let is_read =
-                    local.call(cx, |stream, _, effects| stream.scrub(effects, cursor, &mut { STEP_BYTES }));
+                    local.call(cx, |stream, _, effects| cursor.advance(stream, effects, &mut { STEP_BYTES }));
                 *was_damaged |= is_damaged(local);
                 if is_read {
                     *self = if *was_damaged { Self::Repairing } else { Self::Verified };

@@ -6,6 +6,7 @@ mod last_copy;
 mod prefetch;
 mod repair;
 
+use jetstream::stream::transfer;
 use multiraft::NodeId;
 
 use super::local::Local;
@@ -70,7 +71,7 @@ impl Integrity {
 
     /// Accepts the copy as it is, in a rescue.
     pub(super) fn write_off_damage(&mut self, local: &mut Local) {
-        local.stream.write_off_damage();
+        transfer::write_off_damage(&mut local.stream);
         self.repair_attempts = 0;
     }
 

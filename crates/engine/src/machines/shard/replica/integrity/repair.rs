@@ -5,6 +5,7 @@ use std::sync::atomic::Ordering::Relaxed;
 
 use bytes::Bytes;
 use jetstream::effect::Effect;
+use jetstream::stream::transfer;
 use multiraft::NodeId;
 
 use super::Integrity;
@@ -55,7 +56,7 @@ impl Integrity {
 
     pub(crate) fn apply_repair(&mut self, local: &mut Local, cx: &mut Context, epoch: u32, data: Bytes) {
         let Some(before) = local.stream.damaged().filter(|_| local.has_data_of(epoch)) else { return };
-        if let Err(error) = local.stream.repair(data) {
+        if let Err(error) = transfer::repair(&mut local.stream, data) {
             tracing::warn!("{local} could not apply a repair: {error}");
         }
         // Without progress, the next maintenance round asks another peer.
@@ -81,7 +82,7 @@ pub(in crate::machines::shard) fn serve_repair(
     {
         return;
     }
-    match local.stream.read_repair(range, REPAIR_BYTES) {
+    match transfer::read_repair(&mut local.stream, range, REPAIR_BYTES) {
         Ok(data) => drop(cx.send((local.group, to), Lane::Bulk, StreamFrame::Repair { epoch }, &data)),
         Err(error) => tracing::debug!("{local} cannot serve a repair request: {error}"),
     }

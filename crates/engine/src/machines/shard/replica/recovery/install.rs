@@ -2,7 +2,7 @@
 
 use std::sync::atomic::Ordering::Relaxed;
 
-use jetstream::stream::transfer::{InstallError, Installed};
+use jetstream::stream::transfer::{InstallError, Installed, Installer};
 use multiraft::{Membership, NodeId, Position, SnapshotMeta};
 use store::disk::Failure;
 
@@ -68,7 +68,9 @@ impl Replica {
         cx: &mut Context,
         chunk: &[u8],
     ) -> Option<Installed> {
-        let result = self.local.call(cx, |stream, outside, effects| stream.install(outside, effects, chunk));
+        let result = self
+            .local
+            .call(cx, |stream, outside, effects| Installer::new(stream, outside, effects).install(chunk));
         let installed = result.inspect_err(|error| self.install_failed(cx, error)).ok()?;
         if installed != Installed::Step {
             self.checkpoints.add_dirty(chunk.len());

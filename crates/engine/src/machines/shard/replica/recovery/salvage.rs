@@ -3,7 +3,8 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use jetstream::{Response, Stream};
+use jetstream::Response;
+use jetstream::stream::transfer::Installer;
 use multiraft::{Entry, Position};
 use store::disk::Failure;
 
@@ -46,7 +47,10 @@ impl Replica {
         if self.local.stream.is_installing() {
             // The received messages are newer than these entries.
             entries.clear();
-            if let Err(error) = self.local.call(cx, Stream::abandon_install) {
+            let abandoned = self
+                .local
+                .call(cx, |stream, outside, effects| Installer::new(stream, outside, effects).abandon());
+            if let Err(error) = abandoned {
                 return self.fail(cx, &Failure::of(&error));
             }
         }
