@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicU8, Ordering::SeqCst};
 
 use api::ApiError;
 use api::error::jetstream::ErrorCode;
-use api::jetstream::consumer::ConsumerConfig;
+use api::jetstream::consumer::{ConsumerConfig, Extension};
 use api::jetstream::staging;
 use api::jetstream::stream::{DIRECT_GETS, StreamConfig};
 use serde::{Deserialize, Serialize};
@@ -129,6 +129,15 @@ features! {
     }
 }
 
+/// The feature that a consumer option needs; `None` if the first release with replication has it.
+fn feature_of(extension: Extension) -> Option<Feature> {
+    match extension {
+        Extension::DeadLetterSubject | Extension::AckPendingPerSubject => None,
+        Extension::OrderingKey => Some(Feature::OrderingKeys),
+        Extension::Deadline => Some(Feature::Deadlines),
+    }
+}
+
 impl ClusterVersion {
     /// The last version that becomes active as soon as all servers support it. Later ones need a finalization.
     pub const UNFINALIZED_MAX: Self = Self(3);
@@ -154,13 +163,17 @@ impl ClusterVersion {
 
     /// Refuses the consumer options that a server of this version would drop or ignore.
     pub(crate) fn check_consumer(self, config: &ConsumerConfig) -> Result<(), ApiError> {
-        if !config.ordering_key.is_empty() {
-            self.require(Feature::OrderingKeys, "ordering_key")?;
+        for extension in Extension::ALL {
+            if let Some(feature) = feature_of(extension).filter(|_| extension.is_requested(config)) {
+                self.require(
+                    feature,
+                    if extension.is_set(config) { extension.field() } else { extension.key() },
+                )?;
+            }
         }
-        if config.requests_deadline() {
-            self.require(Feature::Deadlines, "deadline")?;
-        }
-        config.metadata_option().map_or(Ok(()), |key| self.require(Feature::MetadataOptions, key))
+        let key =
+            Extension::ALL.map(Extension::key).into_iter().find(|key| config.metadata.contains_key(*key));
+        key.map_or(Ok(()), |key| self.require(Feature::MetadataOptions, key))
     }
 
     /// Refuses the stream options that a server of this version would drop or ignore.

@@ -292,9 +292,9 @@ pub fn consumer(facts: &ConsumerFacts<'_>, rules: &Rules) -> Plan<ConsumerConfig
     }
     let validate = |wanted: &ConsumerConfig| {
         // The server's error suggests a metadata key, which is reserved in a Consumer.
-        if wanted.ordering_key != present.ordering_key {
-            let (old, new) = (&present.ordering_key, &wanted.ordering_key);
-            return Err(format!("orderingKey cannot change from \"{old}\" to \"{new}\""));
+        if let Some(fixed) = consumer::Extension::changed_fixed(&present, wanted) {
+            let (old, new) = (fixed.value(&present), fixed.value(wanted));
+            return Err(format!("{} cannot change from \"{old}\" to \"{new}\"", fixed.crd_field()));
         }
         // Only the server knows whether a push consumer has a subscriber.
         consumer::validate_update(&present, wanted, |_| false)

@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use api::Time;
 use api::jetstream::account::AccountStats;
-use api::jetstream::consumer::ConsumerConfig;
+use api::jetstream::consumer::{ConsumerConfig, Extension};
 use api::jetstream::metadata as level;
 use api::jetstream::stream::{Storage, StreamConfig, StreamInfo};
 use crd::conditions;
@@ -334,19 +334,12 @@ fn check_level(needed: i64, offered: i64) -> Result<(), Problem> {
     ))
 }
 
-/// Myelin's extensions, which nats-server silently drops.
-const OWN_OPTIONS: [(&str, &str); 4] = [
-    ("deadline", "deadline"),
-    ("dead_letter_subject", "deadLetterSubject"),
-    ("ordering_key", "orderingKey"),
-    ("max_ack_pending_per_subject", "maxAckPendingPerSubject"),
-];
-
-/// Fails if the server dropped one of those extensions.
+/// Fails if the server has dropped one of Myelin's extensions, as nats-server silently does.
 fn check_kept(kept: &[Change]) -> Result<(), Problem> {
-    let dropped = OWN_OPTIONS.iter().find(|(wire, _)| kept.iter().any(|change| change.field == *wire));
-    match dropped {
-        Some((_, field)) => Err(Problem::stalled(
+    let dropped =
+        Extension::ALL.into_iter().find(|own| kept.iter().any(|change| change.field == own.field()));
+    match dropped.map(Extension::crd_field) {
+        Some(field) => Err(Problem::stalled(
             Reason::ServerTooOld,
             format!("the server does not support {field}: remove it, or use Myelin servers"),
         )),

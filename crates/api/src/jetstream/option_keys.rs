@@ -4,22 +4,16 @@
 //! update request is decoded, so permission checks, replicas and earlier releases all see the proper key. Stored
 //! configurations, backups and imports are never renamed: there, another spelling has no effect.
 
+use super::consumer::Extension;
 use super::health::Kind;
 use super::metadata::Metadata;
 
 const PREFIX: &str = "myelin.dev/";
-pub(super) const ORDERING_KEY: &str = "myelin.dev/ordering-key";
-pub(super) const PER_SUBJECT: &str = "myelin.dev/max-ack-pending-per-subject";
-pub(super) const DEAD_LETTER_SUBJECT: &str = "myelin.dev/dead-letter-subject";
-pub(super) const DEADLINE: &str = "myelin.dev/deadline";
 /// Which replicas of a stream answer direct gets.
 pub const DIRECT_GETS: &str = "myelin.dev/direct-gets";
 /// The kinds of problems that are only infos for a stream or consumer, separated by commas.
 pub const INTENDED_PROBLEMS: &str = "myelin.dev/intended-problems";
 
-/// The options of a consumer.
-pub const OF_CONSUMER: [&str; 5] =
-    [ORDERING_KEY, PER_SUBJECT, DEAD_LETTER_SUBJECT, DEADLINE, INTENDED_PROBLEMS];
 /// The options of a stream.
 pub const OF_STREAM: [&str; 2] = [DIRECT_GETS, INTENDED_PROBLEMS];
 /// The keys that the operator and `myelin migrate` write.
@@ -28,6 +22,11 @@ const OF_TOOLS: [&str; 3] = ["myelin.dev/owner", "myelin.dev/start", "myelin.dev
 const SHOWN_CHARS_MAX: usize = 64;
 /// The share of letter pairs that a suggested name must have in common with the unknown one.
 const LIKENESS_MIN: f64 = 0.4;
+
+/// The options of a consumer.
+pub fn of_consumer() -> [&'static str; Extension::ALL.len() + 1] {
+    std::array::from_fn(|index| Extension::ALL.get(index).map_or(INTENDED_PROBLEMS, |own| own.key()))
+}
 
 /// The kinds that the metadata marks as intended, or the names that are no kind.
 pub fn intended(metadata: &Metadata) -> impl Iterator<Item = Result<Kind, &str>> {
@@ -44,7 +43,7 @@ pub fn find_unknown(metadata: &Metadata, options: &[&str]) -> Option<String> {
         let name = intended(metadata).find_map(Result::err)?;
         return Some(format!("In {INTENDED_PROBLEMS}, {}", suggest(name, &Kind::ALL.map(Kind::as_str))));
     };
-    let owners = [("consumers", &OF_CONSUMER[..]), ("streams", &OF_STREAM[..])];
+    let owners = [("consumers", &of_consumer()[..]), ("streams", &OF_STREAM[..])];
     Some(match owners.iter().find(|(_, keys)| keys.contains(&key)) {
         Some((owner, _)) => format!("The metadata {key:?} has no effect here. It is an option of {owner}."),
         None => format!("The metadata {}", suggest(key, options)),
@@ -133,7 +132,7 @@ mod tests {
             ("myelin.dev/owner", "", None),
             ("example.com/deadlin", "", None),
         ] {
-            let found = find_unknown(&Metadata::from([(key.into(), value.into())]), &OF_CONSUMER);
+            let found = find_unknown(&Metadata::from([(key.into(), value.into())]), &of_consumer());
             assert_eq!(found.is_some(), expected.is_some(), "{key}");
             assert!(found.iter().zip(expected).all(|(text, end)| text.ends_with(end)), "{found:?}");
         }

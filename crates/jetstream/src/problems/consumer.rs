@@ -95,7 +95,7 @@ pub(crate) fn of_consumer(
     if config.durable_name.is_empty() && config.ack_policy == AckPolicy::None && config.deadline.is_zero() {
         found.problems.iter_mut().for_each(|problem| problem.severity = Info);
     }
-    found.apply_metadata(&config.metadata, &option_keys::OF_CONSUMER);
+    found.apply_metadata(&config.metadata, &option_keys::of_consumer());
     found.worst_first()
 }
 

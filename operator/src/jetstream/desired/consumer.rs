@@ -183,6 +183,20 @@ mod tests {
     }
 
     #[test]
+    fn every_extension_is_a_field_of_the_spec() {
+        for extension in api::jetstream::consumer::Extension::ALL {
+            let (field, example) = (extension.crd_field(), extension.example());
+            let value: Value = serde_json::from_str(example).unwrap_or_else(|_| example.into());
+            let config = read(json!({ "ackPolicy": "explicit", field: value })).unwrap();
+            assert_eq!(
+                extension.value(&config),
+                example,
+                "add {field} to ConsumerSpec, and copy it in `consumer`"
+            );
+        }
+    }
+
+    #[test]
     fn the_default_wait_of_a_nanosecond_is_no_wish() {
         let config = read(json!({ "ackPolicy": "explicit" })).unwrap();
         assert_eq!(config.ack_wait, Nanos::from_secs(30));

@@ -1,6 +1,6 @@
 //! Checks of the options that the reference does not have.
 
-use super::{AckPolicy, ConsumerConfig, OrderingKey, metadata_options};
+use super::{AckPolicy, ConsumerConfig, Extension, OrderingKey, metadata_options};
 use crate::ApiError;
 use crate::duration::Nanos;
 use crate::error::jetstream::ErrorCode;
@@ -46,16 +46,14 @@ fn check_ordering_key(config: &ConsumerConfig) -> Result<(), ApiError> {
     Err(ErrorCode::CONSUMER_ORDERING_KEY_INVALID.because(format_args!("{key:?} {problem}")))
 }
 
-/// Another key would reorder the messages in flight, and a client that omits it probably does not know the option.
+/// Refuses an update that changes or omits a fixed extension. Another ordering key would reorder the messages in flight.
 pub(super) fn check_update(old: &ConsumerConfig, new: &ConsumerConfig) -> Result<(), ApiError> {
-    if old.ordering_key == new.ordering_key {
-        return Ok(());
-    }
-    Err(ErrorCode::CONSUMER_ORDERING_KEY_INVALID.because(format_args!(
-        "can not be updated from {:?} to {:?}; keep it in the field or in metadata myelin.dev/ordering-key, or \
-         recreate the consumer",
-        old.ordering_key,
-        new.ordering_key
+    let Some(fixed) = Extension::changed_fixed(old, new) else { return Ok(()) };
+    Err(fixed.code().because(format_args!(
+        "can not be updated from {:?} to {:?}; keep it in the field or in metadata {}, or recreate the consumer",
+        fixed.value(old),
+        fixed.value(new),
+        fixed.key()
     )))
 }
 

@@ -2,95 +2,29 @@
 
 use serde::{Deserialize, Deserializer};
 
-use super::{ConsumerConfig, features};
+use super::{ConsumerConfig, Extension, Update, features};
 use crate::ApiError;
-use crate::duration::{self, Nanos};
-use crate::error::jetstream::ErrorCode;
-use crate::jetstream::option_keys::{self, DEAD_LETTER_SUBJECT, DEADLINE, ORDERING_KEY, PER_SUBJECT};
+use crate::jetstream::option_keys;
 
-/// An option that is both a field and a metadata key.
-#[derive(Clone, Copy)]
-struct DualOption {
-    field: &'static str,
-    key: &'static str,
-    /// The value of an unset field. As metadata, it removes the option.
-    off: &'static str,
-    code: ErrorCode,
-    /// The value of its field.
-    value: fn(&ConsumerConfig) -> String,
-    /// Sets its field, or says what is wrong with the text.
-    set: fn(&mut ConsumerConfig, &str) -> Result<(), &'static str>,
+const ORDERING_KEY: &str = Extension::OrderingKey.key();
+const DEAD_LETTER_SUBJECT: &str = Extension::DeadLetterSubject.key();
+
+/// The extensions that an update may remove.
+fn removable() -> impl Iterator<Item = Extension> {
+    Extension::ALL.into_iter().filter(|own| own.update() == Update::Free)
 }
 
-/// The one option that no update can change.
-const ORDERING: DualOption = DualOption {
-    field: "ordering_key",
-    key: ORDERING_KEY,
-    off: "",
-    code: ErrorCode::CONSUMER_ORDERING_KEY_INVALID,
-    value: |config| config.ordering_key.clone(),
-    set: |config, text| {
-        text.clone_into(&mut config.ordering_key);
-        Ok(())
-    },
-};
-
-const REMOVABLE: [DualOption; 3] = [
-    DualOption {
-        field: "dead_letter_subject",
-        key: DEAD_LETTER_SUBJECT,
-        off: "",
-        code: ErrorCode::CONSUMER_DEAD_LETTER_SUBJECT_INVALID,
-        value: |config| config.dead_letter_subject.clone(),
-        set: |config, text| {
-            text.clone_into(&mut config.dead_letter_subject);
-            Ok(())
-        },
-    },
-    DualOption {
-        field: "max_ack_pending_per_subject",
-        key: PER_SUBJECT,
-        off: "0",
-        code: ErrorCode::CONSUMER_ACK_PENDING_PER_SUBJECT_INVALID,
-        value: |config| config.max_ack_pending_per_subject.to_string(),
-        set: |config, text| {
-            config.max_ack_pending_per_subject = text.parse().map_err(|_| "is not a number")?;
-            Ok(())
-        },
-    },
-    DualOption {
-        field: "deadline",
-        key: DEADLINE,
-        off: "",
-        code: ErrorCode::CONSUMER_DEADLINE_INVALID,
-        value: |config| if config.deadline.is_zero() { String::new() } else { config.deadline.to_string() },
-        set: |config, text| {
-            let nanos = if text.is_empty() { Ok(0) } else { duration::parse(text, &[]) };
-            config.deadline = Nanos(nanos.map_err(|_| "is not a duration such as 30s or 26h")?);
-            Ok(())
-        },
-    },
-];
-
-fn options() -> impl Iterator<Item = DualOption> {
-    [ORDERING].into_iter().chain(REMOVABLE)
-}
-
-impl DualOption {
-    fn is_set(&self, config: &ConsumerConfig) -> bool {
-        (self.value)(config) != self.off
-    }
-
+impl Extension {
     /// A metadata value in the form that `value` returns.
-    fn canonical(&self, text: &str) -> Result<String, &'static str> {
+    fn canonical(self, text: &str) -> Result<String, &'static str> {
         let mut config = ConsumerConfig::default();
-        (self.set)(&mut config, text).map(|()| (self.value)(&config))
+        self.set(&mut config, text).map(|()| self.value(&config))
     }
 
     /// Sets the field from the metadata. [`check`] reports an invalid value.
-    fn copy_to_field(&self, config: &mut ConsumerConfig) {
-        if let Some(text) = config.metadata.get(self.key).cloned() {
-            let _ = (self.set)(config, &text);
+    fn copy_to_field(self, config: &mut ConsumerConfig) {
+        if let Some(text) = config.metadata.get(self.key()).cloned() {
+            let _ = self.set(config, &text);
         }
     }
 }
@@ -102,30 +36,22 @@ impl ConsumerConfig {
         given.unwrap_or(&self.dead_letter_subject)
     }
 
-    /// The key of an option that the metadata sets, if there is one.
-    pub fn metadata_option(&self) -> Option<&'static str> {
-        options().map(|own| own.key).find(|name| self.metadata.contains_key(*name))
-    }
-
     /// The dead-letter subject in the metadata, which an update can make the effective one.
     pub fn dead_letter_subject_in_metadata(&self) -> &str {
         self.metadata.get(DEAD_LETTER_SUBJECT).map_or("", String::as_str)
     }
 
-    /// Whether the field or the metadata sets a deadline.
-    pub fn requests_deadline(&self) -> bool {
-        !self.deadline.is_zero() || self.metadata.get(DEADLINE).is_some_and(|own| !own.is_empty())
-    }
-
     /// Some clients send back the whole configuration with one form of an option changed. That form wins.
     pub fn prefer_changed_forms(&mut self, present: &Self, request: &[u8]) {
-        for option in options().filter(|own| own.is_set(present)) {
-            let Some(given) = self.metadata.get(option.key) else { continue };
-            let field = (option.value)(self);
-            if field == (option.value)(present) {
+        for option in Extension::ALL.into_iter().filter(|own| own.is_set(present)) {
+            let Some(given) = self.metadata.get(option.key()) else { continue };
+            let field = option.value(self);
+            if field == option.value(present) {
                 option.copy_to_field(self);
-            } else if Some(given) == present.metadata.get(option.key) && names_field(request, option.field) {
-                self.metadata.insert(option.key.to_owned(), field);
+            } else if Some(given) == present.metadata.get(option.key())
+                && names_field(request, option.field())
+            {
+                self.metadata.insert(option.key().to_owned(), field);
             }
         }
     }
@@ -138,7 +64,7 @@ impl ConsumerConfig {
     /// This configuration as an update that removes the options of `present` which it omits.
     pub fn removing_omitted(mut self, present: &Self) -> Self {
         for option in omitted(&self, present) {
-            self.metadata.insert(option.key.to_owned(), option.off.to_owned());
+            self.metadata.insert(option.key().to_owned(), option.off());
         }
         self
     }
@@ -147,8 +73,8 @@ impl ConsumerConfig {
     /// lost the difference between those and omitted ones. It has also lost how the ordering key was spelt.
     pub fn remove_emptied(&mut self, present: &Self, request: &[u8]) {
         for option in omitted(self, present) {
-            if names_field(request, option.field) {
-                self.metadata.insert(option.key.to_owned(), option.off.to_owned());
+            if names_field(request, option.field()) {
+                self.metadata.insert(option.key().to_owned(), option.off());
             }
         }
         keep_ignored_ordering_key(self, present, request);
@@ -164,7 +90,7 @@ pub(in crate::jetstream) fn deserialize_request<'de, D: Deserializer<'de>>(
     deserializer: D,
 ) -> Result<ConsumerConfig, D::Error> {
     let mut config = ConsumerConfig::deserialize(deserializer)?;
-    option_keys::normalize(&mut config.metadata, &option_keys::OF_CONSUMER)
+    option_keys::normalize(&mut config.metadata, &option_keys::of_consumer())
         .map_err(serde::de::Error::custom)?;
     Ok(config)
 }
@@ -185,22 +111,24 @@ fn keep_ignored_ordering_key(update: &mut ConsumerConfig, present: &ConsumerConf
 /// Whether `config` asks for `present`, whose options an earlier release may have stored in another spelling.
 pub(super) fn is_repetition(config: &ConsumerConfig, present: &ConsumerConfig) -> bool {
     let mut meant = present.clone();
-    let is_unambiguous = option_keys::normalize(&mut meant.metadata, &REMOVABLE.map(|own| own.key)).is_ok();
+    let keys = Vec::from_iter(removable().map(Extension::key));
+    let is_unambiguous = option_keys::normalize(&mut meant.metadata, &keys).is_ok();
     meant.fill_options();
     config == present || is_unambiguous && *config == meant
 }
 
 /// The options that `present` uses, and whose field `update` does not set.
-fn unset(update: &ConsumerConfig, present: &ConsumerConfig) -> Vec<DualOption> {
-    REMOVABLE.into_iter().filter(|option| option.is_set(present) && !option.is_set(update)).collect()
+fn unset(update: &ConsumerConfig, present: &ConsumerConfig) -> Vec<Extension> {
+    removable().filter(|option| option.is_set(present) && !option.is_set(update)).collect()
 }
 
 /// The options that `update` would change without naming them.
-fn omitted(update: &ConsumerConfig, present: &ConsumerConfig) -> Vec<DualOption> {
+fn omitted(update: &ConsumerConfig, present: &ConsumerConfig) -> Vec<Extension> {
     let is_limit_implied = !present.ordering_key.is_empty() && present.max_ack_pending_per_subject == 1;
     let mut options = unset(update, present);
     options.retain(|option| {
-        !(update.metadata.contains_key(option.key) || option.key == PER_SUBJECT && is_limit_implied)
+        !(update.metadata.contains_key(option.key())
+            || *option == Extension::AckPendingPerSubject && is_limit_implied)
     });
     options
 }
@@ -208,11 +136,9 @@ fn omitted(update: &ConsumerConfig, present: &ConsumerConfig) -> Vec<DualOption>
 /// Refuses an update that omits an option, because its client probably does not know it. Keeping the option instead
 /// would bypass the checks of the requester's permissions and of cycles, which see only the request.
 pub(super) fn check_omissions(update: &ConsumerConfig, present: &ConsumerConfig) -> Result<(), ApiError> {
-    let Some(DualOption { key, off, code, value, .. }) = omitted(update, present).into_iter().next() else {
-        return Ok(());
-    };
-    let value = value(present);
-    Err(code.because(format_args!(
+    let Some(option) = omitted(update, present).into_iter().next() else { return Ok(()) };
+    let (key, value, off) = (option.key(), option.value(present), option.off());
+    Err(option.code().because(format_args!(
         "{value:?} is missing from the update; set metadata {key} to {value:?} to keep it, or to {off:?} to remove it"
     )))
 }
@@ -220,13 +146,13 @@ pub(super) fn check_omissions(update: &ConsumerConfig, present: &ConsumerConfig)
 /// Drops the metadata that only asks for a removal, so that it is not stored.
 pub(super) fn strip_removals(update: &mut ConsumerConfig, present: &ConsumerConfig) {
     for option in unset(update, present) {
-        update.metadata.retain(|key, value| key != option.key || value != option.off);
+        update.metadata.retain(|key, value| key != option.key() || *value != option.off());
     }
 }
 
 /// Copies the options into the fields that are not set.
 pub(super) fn fill(config: &mut ConsumerConfig) {
-    for option in options() {
+    for option in Extension::ALL {
         if !option.is_set(config) {
             option.copy_to_field(config);
         }
@@ -235,14 +161,17 @@ pub(super) fn fill(config: &mut ConsumerConfig) {
 
 /// Checks that each option is valid metadata for its filled field.
 pub(super) fn check(config: &ConsumerConfig) -> Result<(), ApiError> {
-    for option @ DualOption { key, code, value, .. } in options() {
+    for option in Extension::ALL {
+        let key = option.key();
         let Some(given) = config.metadata.get(key) else { continue };
         let problem = match option.canonical(given) {
-            Ok(meant) if meant == value(config) => continue,
-            Ok(_) => format!("differs from the field, which is {:?}; set only one of them", value(config)),
+            Ok(meant) if meant == option.value(config) => continue,
+            Ok(_) => {
+                format!("differs from the field, which is {:?}; set only one of them", option.value(config))
+            }
             Err(problem) => problem.to_owned(),
         };
-        return Err(code.because(format_args!("{given:?} in metadata {key} {problem}")));
+        return Err(option.code().because(format_args!("{given:?} in metadata {key} {problem}")));
     }
     Ok(())
 }

@@ -1,6 +1,7 @@
 //! Consumers: their configuration and their state.
 
 mod admit;
+mod extensions;
 mod features;
 pub(super) mod metadata_options;
 mod ordering_key;
@@ -21,6 +22,7 @@ use crate::time::Time;
 pub use admit::{
     Admission, Consumers, CreateSubject, StreamView, admit, create_request, upgrade_sourcing, validate_update,
 };
+pub use extensions::{Extension, Update};
 pub use ordering_key::OrderingKey;
 pub use validate::{
     ACK_PENDING_DEFAULT, ACK_WAIT_DEFAULT, FLOW_CONTROL_HEARTBEAT, INACTIVE_THRESHOLD_DEFAULT,
