@@ -10,6 +10,8 @@ use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::Duration;
 
 use api::error::jetstream::ErrorCode;
+use api::jetstream::client::{self, Pager, Request};
+use api::jetstream::request::{MsgGet, Purge};
 use api::jetstream::stream::{PubAck, StoredMessage};
 use api::jetstream::{MQTT_MESSAGES, metadata};
 use jetstream::source::short_hash;
@@ -178,8 +180,7 @@ impl Store {
         }
         // Each waiting client would otherwise add its own timeout to those behind it.
         let turn = tokio::time::timeout(self.requests.timeout(), self.preparing.lock()).await;
-        let _turn =
-            turn.map_err(|_| StoreError::Unavailable(format!("\"{}STREAM.INFO\"", self.api_prefix)))?;
+        let _turn = turn.map_err(|_| self.no_info(SESSIONS))?;
         if self.is_ready.load(Relaxed) {
             return Ok(false);
         }
@@ -255,8 +256,7 @@ impl Store {
             let mut config = self.summary(name).await?.config;
             if config.is_object() && config["allow_msg_ttl"] != true {
                 config["allow_msg_ttl"] = true.into();
-                let updated = self.api(format_args!("STREAM.UPDATE.{name}"), &config);
-                let IgnoredAny = updated.await?;
+                let IgnoredAny = self.call(client::update_stream(name, &config).read_as()).await?;
             }
             Ok::<_, StoreError>(())
         };
@@ -289,7 +289,7 @@ impl Store {
         config["subjects"] = json!([subject]);
         config["storage"] = "file".into();
         config["num_replicas"] = replicas.into();
-        let created = self.api(format_args!("STREAM.CREATE.{name}"), &config);
+        let created = self.call(client::create_stream(name, &config).read_as());
         match optional(created.await, &[ErrorCode::STREAM_NAME_EXIST])? {
             Some(summary) => {
                 tracing::info!("Created the MQTT stream {name:?} with {replicas} replicas");
@@ -349,61 +349,51 @@ impl Store {
         (usize::from(is_local) + peers + missing).clamp(1, REPLICAS_MAX)
     }
 
-    fn request(&self, path: std::fmt::Arguments<'_>, body: &Value) -> Owned {
-        let body = if body.is_null() { String::new() } else { body.to_string() };
-        Owned::new(&[self.api_prefix.as_bytes(), path.to_string().as_bytes()], b"", body.as_bytes())
+    fn message<T>(&self, request: &Request<T>) -> Owned {
+        Owned::new(&[self.api_prefix.as_bytes(), request.path.as_bytes()], b"", request.body.as_bytes())
     }
 
-    fn api<T: DeserializeOwned>(
-        &self,
-        path: std::fmt::Arguments<'_>,
-        body: &Value,
-    ) -> impl Future<Output = Result<T, StoreError>> + use<'_, T> {
-        let request = self.request(path, body);
-        async move {
-            let outcome = self.requests.call(&request, PLAIN).await;
-            if outcome.as_ref().is_err_and(|error| error.is(&[ErrorCode::STREAM_NOT_FOUND])) {
-                self.invalidate();
-            }
-            outcome
+    async fn call<T: DeserializeOwned>(&self, request: Request<T>) -> Result<T, StoreError> {
+        let outcome = self.requests.call(&self.message(&request), PLAIN).await;
+        if outcome.as_ref().is_err_and(|error| error.is(&[ErrorCode::STREAM_NOT_FOUND])) {
+            self.invalidate();
         }
+        outcome
+    }
+
+    /// `None` if the object of the request does not exist.
+    async fn find<T: DeserializeOwned>(&self, request: Request<T>) -> Result<Option<T>, StoreError> {
+        let absent = request.absent;
+        optional(self.call(request).await, absent)
+    }
+
+    fn no_info(&self, stream: &str) -> StoreError {
+        StoreError::Unavailable(format!("\"{}{}\"", self.api_prefix, client::stream_info(stream).path))
     }
 
     pub(super) async fn summary(&self, stream: &str) -> Result<Summary, StoreError> {
-        let info = self.api(format_args!("STREAM.INFO.{stream}"), &Value::Null);
-        let info: Summary = info.await?;
+        let info: Summary = self.call(client::stream_info(stream).read_as()).await?;
         // Without a leader a replica answers with its own state, which may be old.
         if info.cluster["replicas"].is_array() && info.cluster["leader"].is_null() {
-            return Err(StoreError::Unavailable(format!("\"{}STREAM.INFO.{stream}\"", self.api_prefix)));
+            return Err(self.no_info(stream));
         }
         Ok(info)
     }
 
     /// The names of the account's streams that start with `prefix`.
     pub(super) async fn stream_names(&self, prefix: &str) -> Result<Vec<String>, StoreError> {
-        #[derive(Deserialize)]
-        struct Page {
-            total: usize,
-            streams: Option<Vec<String>>,
-        }
-        let (mut names, mut offset) = (Vec::new(), 0);
-        loop {
-            let page = self.api(format_args!("STREAM.NAMES"), &json!({"offset": offset}));
-            let Page { total, streams } = page.await?;
-            let streams = streams.unwrap_or_default();
-            offset += streams.len();
-            let is_last = streams.is_empty() || offset >= total;
+        let (mut names, mut pager) = (Vec::new(), Pager::default());
+        while let Some(offset) = pager.offset() {
+            let page = self.call(client::stream_names(offset)).await?;
+            pager.advance(page.streams.len(), page.page.total);
             let is_wanted = |name: &String| name.starts_with(prefix) && subject::is_literal(name.as_bytes());
-            names.extend(streams.into_iter().filter(is_wanted));
-            if is_last {
-                return Ok(names);
-            }
+            names.extend(page.streams.into_iter().filter(is_wanted));
         }
+        Ok(names)
     }
 
     pub(super) async fn delete_stream(&self, name: &str) -> Result<(), StoreError> {
-        let deleted = self.api(format_args!("STREAM.DELETE.{name}"), &Value::Null);
-        optional::<IgnoredAny>(deleted.await, &[ErrorCode::STREAM_NOT_FOUND]).map(|_| ())
+        self.find(client::delete_stream(name)).await.map(drop)
     }
 
     pub(super) async fn get(
@@ -411,21 +401,26 @@ impl Store {
         stream: &str,
         query: Query<'_>,
     ) -> Result<Option<StoredMessage>, StoreError> {
+        /// An answer without a message is invalid, and must not pass for a missing session.
         #[derive(Deserialize)]
         struct Found {
             message: StoredMessage,
         }
-        let query = match query {
-            Query::Last(filter) => json!({"last_by_subj": filter}),
-            Query::Next(filter, sequence) => json!({"next_by_subj": filter, "seq": sequence}),
-        };
-        let found = self.api(format_args!("STREAM.MSG.GET.{stream}"), &query);
-        Ok(optional::<Found>(found.await, &[ErrorCode::NO_MESSAGE_FOUND])?.map(|found| found.message))
+        let request = client::get_message(
+            stream,
+            &match query {
+                Query::Last(filter) => MsgGet { last_by_subj: filter.to_owned(), ..MsgGet::default() },
+                Query::Next(filter, seq) => {
+                    MsgGet { next_by_subj: filter.to_owned(), seq, ..MsgGet::default() }
+                }
+            },
+        );
+        Ok(self.find::<Found>(request.read_as()).await?.map(|found| found.message))
     }
 
     /// The request that deletes a message. See [`is_already_deleted`].
     pub(super) fn deletion(&self, stream: &str, sequence: u64) -> Owned {
-        self.request(format_args!("STREAM.MSG.DELETE.{stream}"), &json!({"seq": sequence, "no_erase": true}))
+        self.message(&client::delete_message(stream, sequence))
     }
 
     pub(super) async fn delete(&self, stream: &str, sequence: u64) -> Result<(), StoreError> {
@@ -436,12 +431,11 @@ impl Store {
     }
 
     /// Deletes a client's QoS 2 messages that wait for PUBREL.
-    pub(super) async fn purge_unreleased(&self, client: &str) -> Result<(), StoreError> {
-        let filter = format!("{}{client}.*", message::UNRELEASED);
+    pub(super) async fn purge_unreleased(&self, client_id: &str) -> Result<(), StoreError> {
+        let filter = format!("{}{client_id}.*", message::UNRELEASED);
         // Reading first spares most sessions a synced write.
         if self.get(UNRELEASED, Query::Last(&filter)).await?.is_some() {
-            let purge = self.api(format_args!("STREAM.PURGE.{UNRELEASED}"), &json!({"filter": filter}));
-            let IgnoredAny = purge.await?;
+            self.call(client::purge(UNRELEASED, &Purge { filter, ..Purge::default() })).await?;
         }
         Ok(())
     }
@@ -491,9 +485,7 @@ impl Store {
     }
 
     async fn write_consumer<T: DeserializeOwned>(&self, name: &str, config: &Value) -> Result<T, StoreError> {
-        let body = json!({"stream_name": MESSAGES, "config": config});
-        let created = self.api(format_args!("CONSUMER.DURABLE.CREATE.{MESSAGES}.{name}"), &body);
-        created.await
+        self.call(client::put_durable(MESSAGES, name, config).read_as()).await
     }
 
     /// Brings a session's consumer up to date, and returns its position. A missing one is not created.
@@ -514,8 +506,8 @@ impl Store {
         batch: usize,
         wait: Duration,
     ) -> bool {
-        let subject = format!("{}CONSUMER.MSG.NEXT.{MESSAGES}.{name}", self.api_prefix);
-        let body = format!(r#"{{"batch":{batch},"expires":{}}}"#, wait.as_nanos());
+        let Request { path, body, .. } = client::pull(MESSAGES, name, batch, wait);
+        let subject = format!("{}{path}", self.api_prefix);
         self.requests.post(publisher, subject.as_bytes(), Some(inbox.as_bytes()), body.as_bytes())
     }
 
@@ -524,16 +516,14 @@ impl Store {
         self.get(SESSIONS, Query::Last(&self.stored_session_subject(hash))).await
     }
 
-    /// `None` if the consumer does not exist.
+    /// `None` if the consumer does not exist. A missing stream is an error.
     pub(super) async fn progress(&self, name: &str) -> Result<Option<Progress>, StoreError> {
-        let info = self.api(format_args!("CONSUMER.INFO.{MESSAGES}.{name}"), &Value::Null);
+        let info = self.call(client::consumer_info(MESSAGES, name).read_as());
         optional(info.await, &[ErrorCode::CONSUMER_NOT_FOUND])
     }
 
     pub(super) async fn delete_consumer(&self, stream: &str, name: &str) -> Result<(), StoreError> {
-        let deleted = self.api(format_args!("CONSUMER.DELETE.{stream}.{name}"), &Value::Null);
-        let absent = [ErrorCode::CONSUMER_NOT_FOUND, ErrorCode::STREAM_NOT_FOUND];
-        optional::<IgnoredAny>(deleted.await, &absent).map(|_| ())
+        self.find(client::delete_consumer(stream, name)).await.map(drop)
     }
 }
 

@@ -6,8 +6,8 @@ use api::ApiError;
 use api::Time;
 use api::error::jetstream::ErrorCode;
 use api::jetstream::account::AccountStats;
-use api::jetstream::consumer::{ConsumerAction, ConsumerConfig, ConsumerInfo};
-use api::jetstream::request::{self, CreateConsumerRequest};
+use api::jetstream::client::{self, Pager, Request};
+use api::jetstream::consumer::{ConsumerAction, ConsumerInfo};
 use api::jetstream::response;
 use api::jetstream::stream::StreamInfo;
 use crd::conditions::Reason;
@@ -49,25 +49,26 @@ fn invalid_reply() -> Problem {
 }
 
 /// Names end up in subjects; every name was checked when its spec was read.
-fn assert_token(name: &str) {
+fn token(name: &str) -> &str {
     assert!(api::jetstream::name::is_valid(name), "invalid stream or consumer name");
+    name
+}
+
+/// The part of an info that keeps the fields which this version does not know.
+#[derive(serde::Deserialize)]
+struct RawInfo {
+    config: Map<String, Value>,
 }
 
 impl Js<'_> {
-    async fn call<T: DeserializeOwned>(
+    /// Sends a request, and returns the server's answer. `op` is its label in the metrics.
+    async fn send<T: DeserializeOwned>(
         &self,
         op: &'static str,
-        subject: &str,
-        body: &[u8],
-    ) -> Result<T, Problem> {
-        let bytes = self.raw(op, subject, body).await?;
-        serde_json::from_slice(&bytes).map_err(|_| invalid_reply())
-    }
-
-    /// Sends a request and returns the response, unless it is an error or nested too deeply.
-    async fn raw(&self, op: &'static str, subject: &str, body: &[u8]) -> Result<Vec<u8>, Problem> {
+        request: &Request<T>,
+    ) -> Result<Result<T, ApiError>, Problem> {
         let timer = self.metrics.request_seconds.with_label_values(&[op]).start_timer();
-        let subject = format!("{}.{subject}", self.prefix);
+        let (subject, body) = (format!("{}.{}", self.prefix, request.path), request.body.as_bytes());
         let answer = match op.ends_with("_info") || op.ends_with("_list") {
             true => Box::pin(self.session.read(&subject, body, self.timeout)).await,
             false => self.session.request(&subject, body, self.timeout).await,
@@ -79,8 +80,24 @@ impl Js<'_> {
         })?;
         let envelope: Envelope = document::parse(&bytes).map_err(|_| invalid_reply())?;
         match envelope.error {
-            Some(error) => Err(ApiProblem(error).into()),
-            None => Ok(bytes),
+            Some(error) => Ok(Err(error)),
+            None => serde_json::from_slice(&bytes).map(Ok).map_err(|_| invalid_reply()),
+        }
+    }
+
+    async fn call<T: DeserializeOwned>(&self, op: &'static str, request: Request<T>) -> Result<T, Problem> {
+        self.send(op, &request).await?.map_err(refusal)
+    }
+
+    /// `None` if the object of the request does not exist.
+    async fn find<T: DeserializeOwned>(
+        &self,
+        op: &'static str,
+        request: Request<T>,
+    ) -> Result<Option<T>, Problem> {
+        match self.send(op, &request).await? {
+            Err(error) if request.is_absent(&error) => Ok(None),
+            answer => answer.map(Some).map_err(refusal),
         }
     }
 
@@ -89,7 +106,7 @@ impl Js<'_> {
     /// # Errors
     /// If the request fails.
     pub async fn account(&self) -> Result<AccountStats, Problem> {
-        self.call("account_info", "INFO", b"").await
+        self.call("account_info", client::account_info()).await
     }
 
     /// The stream's info; `None` if it does not exist.
@@ -97,13 +114,11 @@ impl Js<'_> {
     /// # Errors
     /// If the request fails.
     pub async fn stream(&self, name: &str) -> Result<Option<StreamInfo>, Problem> {
-        assert_token(name);
-        let found: Result<StreamInfo, Problem> =
-            self.call("stream_info", &format!("STREAM.INFO.{name}"), b"").await;
-        // A hostile server may answer with another stream.
-        absent_is_none(found)?.map_or(Ok(None), |info| {
-            if info.config.name == name { Ok(Some(info)) } else { Err(invalid_reply()) }
-        })
+        match self.find("stream_info", client::stream_info(token(name))).await? {
+            // A hostile server may answer with another stream.
+            Some(info) if info.config.name != name => Err(invalid_reply()),
+            found => Ok(found),
+        }
     }
 
     /// The stream's raw configuration, including fields that this version does not know.
@@ -111,9 +126,7 @@ impl Js<'_> {
     /// # Errors
     /// If the request fails.
     pub async fn stream_fields(&self, name: &str) -> Result<Map<String, Value>, Problem> {
-        assert_token(name);
-        let bytes = self.raw("stream_info", &format!("STREAM.INFO.{name}"), b"").await?;
-        config_fields(&bytes)
+        Ok(self.call::<RawInfo>("stream_info", client::stream_info(token(name)).read_as()).await?.config)
     }
 
     /// The consumer's info; `None` if it or its stream does not exist.
@@ -121,13 +134,10 @@ impl Js<'_> {
     /// # Errors
     /// If the request fails.
     pub async fn consumer(&self, stream: &str, name: &str) -> Result<Option<ConsumerInfo>, Problem> {
-        assert_token(stream);
-        assert_token(name);
-        let found: Result<ConsumerInfo, Problem> =
-            self.call("consumer_info", &format!("CONSUMER.INFO.{stream}.{name}"), b"").await;
-        absent_is_none(found)?.map_or(Ok(None), |info| {
-            if info.name == name && info.config.is_some() { Ok(Some(info)) } else { Err(invalid_reply()) }
-        })
+        match self.find("consumer_info", client::consumer_info(token(stream), token(name))).await? {
+            Some(info) if info.name != name || info.config.is_none() => Err(invalid_reply()),
+            found => Ok(found),
+        }
     }
 
     /// The consumer's raw configuration.
@@ -135,24 +145,24 @@ impl Js<'_> {
     /// # Errors
     /// If the request fails.
     pub async fn consumer_fields(&self, stream: &str, name: &str) -> Result<Map<String, Value>, Problem> {
-        assert_token(stream);
-        assert_token(name);
-        let bytes = self.raw("consumer_info", &format!("CONSUMER.INFO.{stream}.{name}"), b"").await?;
-        config_fields(&bytes)
+        let request = client::consumer_info(token(stream), token(name));
+        Ok(self.call::<RawInfo>("consumer_info", request.read_as()).await?.config)
     }
 
-    /// Creates or updates a stream; `verb` is CREATE or UPDATE.
+    /// Creates a stream.
     ///
     /// # Errors
     /// If the request fails.
-    pub async fn put_stream(
-        &self,
-        verb: &str,
-        name: &str,
-        config: &impl Serialize,
-    ) -> Result<StreamInfo, Problem> {
-        assert_token(name);
-        self.call("stream_put", &format!("STREAM.{verb}.{name}"), &body(config)?).await
+    pub async fn create_stream(&self, name: &str, config: &impl Serialize) -> Result<StreamInfo, Problem> {
+        self.call("stream_put", client::create_stream(token(name), config)).await
+    }
+
+    /// Replaces a stream's configuration.
+    ///
+    /// # Errors
+    /// If the request fails.
+    pub async fn update_stream(&self, name: &str, config: &impl Serialize) -> Result<StreamInfo, Problem> {
+        self.call("stream_put", client::update_stream(token(name), config)).await
     }
 
     /// Creates or updates a consumer.
@@ -166,17 +176,7 @@ impl Js<'_> {
         config: Map<String, Value>,
         action: ConsumerAction,
     ) -> Result<ConsumerInfo, Problem> {
-        assert_token(stream);
-        assert_token(name);
-        let request = CreateConsumerRequest {
-            stream_name: stream.to_owned(),
-            config: ConsumerConfig::default(),
-            action,
-            pedantic: false,
-        };
-        let mut request = serde_json::to_value(request).map_err(|_| invalid_reply())?;
-        request["config"] = Value::Object(config);
-        self.call("consumer_put", &format!("CONSUMER.CREATE.{stream}.{name}"), &body(&request)?).await
+        self.call("consumer_put", client::put_consumer(token(stream), token(name), &config, action)).await
     }
 
     /// Pauses delivery. The zero time resumes it.
@@ -184,10 +184,7 @@ impl Js<'_> {
     /// # Errors
     /// If the request fails.
     pub async fn pause(&self, stream: &str, name: &str, until: Time) -> Result<(), Problem> {
-        assert_token(stream);
-        assert_token(name);
-        let request = body(&request::Pause { pause_until: until })?;
-        self.raw("consumer_pause", &format!("CONSUMER.PAUSE.{stream}.{name}"), &request).await.map(|_| ())
+        self.call("consumer_pause", client::pause_consumer(token(stream), token(name), until)).await.map(drop)
     }
 
     /// Deletes a stream, if it exists.
@@ -195,8 +192,7 @@ impl Js<'_> {
     /// # Errors
     /// If the request fails.
     pub async fn delete_stream(&self, name: &str) -> Result<(), Problem> {
-        assert_token(name);
-        absent_is_none(self.raw("stream_delete", &format!("STREAM.DELETE.{name}"), b"").await).map(|_| ())
+        self.find("stream_delete", client::delete_stream(token(name))).await.map(drop)
     }
 
     /// Deletes a consumer, if it exists.
@@ -204,10 +200,7 @@ impl Js<'_> {
     /// # Errors
     /// If the request fails.
     pub async fn delete_consumer(&self, stream: &str, name: &str) -> Result<(), Problem> {
-        assert_token(stream);
-        assert_token(name);
-        let subject = format!("CONSUMER.DELETE.{stream}.{name}");
-        absent_is_none(self.raw("consumer_delete", &subject, b"").await).map(|_| ())
+        self.find("consumer_delete", client::delete_consumer(token(stream), token(name))).await.map(drop)
     }
 
     /// Streams of the account that `wanted` names, page by page.
@@ -215,17 +208,12 @@ impl Js<'_> {
     /// # Errors
     /// If the request fails.
     pub async fn streams(&self, wanted: impl Fn(&str) -> bool) -> Result<Vec<StreamInfo>, Problem> {
-        let mut all = Vec::new();
-        let mut offset = 0;
+        let (mut all, mut pager) = (Vec::new(), Pager::default());
         for _ in 0..PAGES_MAX {
-            let request = body(&request::StreamList { offset, subject: String::new() })?;
-            let page: response::StreamList = self.call("stream_list", "STREAM.LIST", &request).await?;
-            let count = i64::try_from(page.streams.len()).unwrap_or(i64::MAX);
+            let Some(offset) = pager.offset() else { break };
+            let page = self.call("stream_list", client::stream_list(offset)).await?;
+            pager.advance(page.streams.len(), page.page.total);
             all.extend(page.streams.into_iter().filter(|info| wanted(&info.config.name)));
-            offset += count;
-            if count == 0 || offset >= page.page.total {
-                break;
-            }
         }
         Ok(all)
     }
@@ -239,16 +227,12 @@ impl Js<'_> {
         stream: &str,
         wanted: impl Fn(&str) -> bool,
     ) -> Result<Vec<ConsumerInfo>, Problem> {
-        let mut all = Vec::new();
-        let mut offset = 0;
+        let (mut all, mut pager) = (Vec::new(), Pager::default());
         for _ in 0..PAGES_MAX {
+            let Some(offset) = pager.offset() else { break };
             let Some(page) = self.consumers_from(stream, offset).await? else { break };
-            let count = i64::try_from(page.consumers.len()).unwrap_or(i64::MAX);
+            pager.advance(page.consumers.len(), page.page.total);
             all.extend(page.consumers.into_iter().filter(|info| wanted(&info.name) && info.config.is_some()));
-            offset += count;
-            if count == 0 || offset >= page.page.total {
-                break;
-            }
         }
         Ok(all)
     }
@@ -262,42 +246,14 @@ impl Js<'_> {
         stream: &str,
         offset: i64,
     ) -> Result<Option<response::ConsumerList>, Problem> {
-        assert_token(stream);
-        let request = body(&request::Consumers { offset })?;
-        let subject = format!("CONSUMER.LIST.{stream}");
-        absent_is_none(self.call("consumer_list", &subject, &request).await)
+        self.find("consumer_list", client::consumer_list(token(stream), offset)).await
     }
-}
-
-fn config_fields(bytes: &[u8]) -> Result<Map<String, Value>, Problem> {
-    #[derive(serde::Deserialize)]
-    struct Info {
-        config: Map<String, Value>,
-    }
-    let info: Info = serde_json::from_slice(bytes).map_err(|_| invalid_reply())?;
-    Ok(info.config)
-}
-
-fn body(value: &impl Serialize) -> Result<Vec<u8>, Problem> {
-    serde_json::to_vec(value).map_err(|_| invalid_reply())
 }
 
 /// Converts an API error into a [`Problem`], with a reason for a missing consumer.
-struct ApiProblem(ApiError);
-
-impl From<ApiProblem> for Problem {
-    fn from(ApiProblem(error): ApiProblem) -> Self {
-        if ErrorCode::CONSUMER_NOT_FOUND.is(&error) {
-            return Self::transient(Reason::ConsumerNotFound, "the server has no such consumer");
-        }
-        error.into()
+fn refusal(error: ApiError) -> Problem {
+    if ErrorCode::CONSUMER_NOT_FOUND.is(&error) {
+        return Problem::transient(Reason::ConsumerNotFound, "the server has no such consumer");
     }
-}
-
-fn absent_is_none<T>(result: Result<T, Problem>) -> Result<Option<T>, Problem> {
-    match result {
-        Ok(found) => Ok(Some(found)),
-        Err(Problem::Transient { reason: Reason::StreamNotFound | Reason::ConsumerNotFound, .. }) => Ok(None),
-        Err(problem) => Err(problem),
-    }
+    error.into()
 }

@@ -70,7 +70,7 @@ pub async fn stream<K: Asset>(
     site.shared.wrote(target);
     match &plan.step {
         Step::Create(config) => {
-            let info = site.js.put_stream("CREATE", name, config.as_ref()).await?;
+            let info = site.js.create_stream(name, config.as_ref()).await?;
             keep(reconciler, hash, &normal_stream(&info.config), config.as_ref());
             *found = Some(Found::Stream(Box::new(info)));
             // The user may lack the permission to receive advisories.
@@ -83,7 +83,7 @@ pub async fn stream<K: Asset>(
                 _ => serde_json::Map::new(),
             };
             let body = overlay(&present, &known, &fields(&stream_request(config)));
-            let info = site.js.put_stream("UPDATE", name, &body).await?;
+            let info = site.js.update_stream(name, &body).await?;
             keep(reconciler, hash, &normal_stream(&info.config), config.as_ref());
             *found = Some(Found::Stream(Box::new(info)));
         }

@@ -41,7 +41,7 @@ pub(super) async fn check_stream(
     )
     .map_err(|error| Problem::from(error).and(KEPT))?;
     let Some(probe) = probe(probe_name, present, wanted) else { return Ok(()) };
-    js.put_stream("CREATE", &probe.name, &probe)
+    js.create_stream(&probe.name, &probe)
         .await
         .map_err(|problem| problem.and(KEPT).and(" beside the existing stream"))?;
     js.delete_stream(&probe.name).await

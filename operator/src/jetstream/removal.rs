@@ -273,7 +273,7 @@ async fn unmark(js: &Js<'_>, target: &Target) -> Result<(), Problem> {
     match &target.consumer {
         None => {
             let config = without_mark(js.stream_fields(&target.stream).await?);
-            js.put_stream("UPDATE", &target.stream, &config).await.map(|_| ())
+            js.update_stream(&target.stream, &config).await.map(|_| ())
         }
         Some(name) => {
             let config = without_mark(js.consumer_fields(&target.stream, name).await?);

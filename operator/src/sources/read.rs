@@ -7,6 +7,7 @@ use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
 use api::jetstream::consumer::ConsumerInfo;
+use api::jetstream::request::StreamInfoDetails;
 use api::jetstream::stream::Retention;
 use crd::NatsCluster;
 use crd::conditions::Reason;
@@ -381,9 +382,14 @@ async fn messages(js: &Js<'_>, source: &WorkqueueSource) -> Result<(i64, Retenti
     let (mut messages, mut retention) = (0_i64, Retention::default());
     let mut offset = 0_u64;
     for _ in 0..SUBJECT_PAGES_MAX {
-        let request = serde_json::json!({ "subjects_filter": filter, "offset": offset }).to_string();
-        let subject = format!("{}.STREAM.INFO.{}", js.prefix, source.stream);
-        let bytes = js.session.request(&subject, request.as_bytes(), js.timeout).await?;
+        let details = StreamInfoDetails {
+            subjects_filter: filter.clone(),
+            offset: offset.cast_signed(),
+            deleted_details: false,
+        };
+        let request = api::jetstream::client::stream_details(&source.stream, &details);
+        let subject = format!("{}.{}", js.prefix, request.path);
+        let bytes = js.session.request(&subject, request.body.as_bytes(), js.timeout).await?;
         let answer = subjects(&bytes)?;
         if let Some(error) = answer.error {
             return Err(if error.code == 404 {

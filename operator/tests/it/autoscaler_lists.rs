@@ -39,7 +39,7 @@ async fn lists_tell_what_each_would_be_asked_for(broker: Broker) {
     let person = broker.person("a");
     let js = person.js();
     let config = json!({ "name": "ORDERS", "subjects": ["orders.>"] });
-    js.put_stream("CREATE", "ORDERS", &config).await.unwrap();
+    js.create_stream("ORDERS", &config).await.unwrap();
     make_consumers(&js, 0..SINGLE_MAX + 5).await;
     person.publish("orders.1").await;
     person.publish("orders.2").await;

@@ -41,7 +41,7 @@ impl Servers {
         let Ok(body) = serde_json::to_string(body) else { unreachable!("plain data has a JSON form") };
         let (path, began) = (format!("BACKUP.{verb}"), Instant::now());
         loop {
-            let reason = match self.0.request(&path, body.clone().into()).await {
+            let reason = match self.0.request_with(&path, None, body.clone().into()).await {
                 Ok(answer) => return Ok(answer),
                 Err(RequestError::Denied(text)) => {
                     return Err(Error::Failed(format!("{text}; grant that to the user")));

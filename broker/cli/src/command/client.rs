@@ -4,6 +4,8 @@ use std::time::Duration;
 
 use api::ApiError;
 use api::error::jetstream::ErrorCode;
+use api::jetstream::client::{self, Request};
+use api::jetstream::request::Snapshot;
 use async_nats::{Client, ConnectErrorKind, Event, HeaderMap, RequestErrorKind, ServerAddr, ServerError};
 use bytes::Bytes;
 use futures::StreamExt as _;
@@ -124,10 +126,14 @@ impl ApiClient {
         mut wants_more: impl FnMut(&[u8]) -> bool,
     ) -> Result<(), RequestError> {
         let inbox = self.client.new_inbox();
-        let body = serde_json::json!({"deliver_subject": inbox, "window_size": BACKUP_START_BYTES});
+        let body = Snapshot {
+            deliver_subject: inbox.clone(),
+            window_size: BACKUP_START_BYTES as i64,
+            ..Snapshot::default()
+        };
         let mut chunks =
             self.client.subscribe(inbox).await.map_err(|error| RequestError::Failed(error.to_string()))?;
-        self.request::<Envelope>(&format!("STREAM.SNAPSHOT.{stream}"), body.to_string().into()).await?;
+        self.request(&client::snapshot(stream, &body)).await?;
         let mut bytes = 0;
         while let Ok(Some(chunk)) = tokio::time::timeout(REQUEST_TIMEOUT, chunks.next()).await
             && !chunk.payload.is_empty()
@@ -140,16 +146,12 @@ impl ApiClient {
         Err(RequestError::Failed(format!("the backup ended after {bytes} bytes")))
     }
 
-    /// Sends `$JS.API.<path>`, which must be safe to repeat.
-    pub(crate) async fn request<T: DeserializeOwned>(
-        &self,
-        path: &str,
-        body: Bytes,
-    ) -> Result<T, RequestError> {
-        self.request_with(path, None, body).await
+    /// Sends a request, which must be safe to repeat.
+    pub(crate) async fn request<T: DeserializeOwned>(&self, request: &Request<T>) -> Result<T, RequestError> {
+        self.request_with(&request.path, None, request.body.clone().into()).await
     }
 
-    /// The same with a header.
+    /// Sends `$JS.API.<path>` with a header, in the same way.
     pub(crate) async fn request_with<T: DeserializeOwned>(
         &self,
         path: &str,

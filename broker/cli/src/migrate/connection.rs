@@ -2,17 +2,17 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use api::error::jetstream::ErrorCode;
 use api::jetstream::account::AccountStats;
-use api::jetstream::response::{MsgGet, StreamNames};
-use api::jetstream::staging::{Import, Imported};
+use api::jetstream::client::{self, Pager, Request};
+use api::jetstream::request;
+use api::jetstream::response::MsgGet;
+use api::jetstream::staging::Import;
 use api::jetstream::stream::{StoredMessage, StreamInfo, StreamState};
-use bytes::Bytes;
 use serde::de::{DeserializeOwned, IgnoredAny};
 use serde_json::{Value, json};
 use tokio::sync::Semaphore;
 
-use super::error::{Error, unless};
+use super::error::Error;
 use super::snapshot::Snapshot;
 use super::states::{Parser, States};
 use crate::command::{ApiClient, Endpoint, RequestError};
@@ -58,8 +58,16 @@ impl Connection {
     }
 
     /// Every request of the migration is safe to repeat.
-    async fn send<T: DeserializeOwned>(&self, path: &str, body: Bytes) -> Result<T, Error> {
-        self.client.request(path, body).await.map_err(|error| self.error(path, error))
+    pub(super) async fn request<T: DeserializeOwned>(&self, request: Request<T>) -> Result<T, Error> {
+        self.client.request(&request).await.map_err(|error| self.error(&request.path, error))
+    }
+
+    /// `None` if the object of the request does not exist.
+    async fn find<T: DeserializeOwned>(&self, request: Request<T>) -> Result<Option<T>, Error> {
+        match self.client.request(&request).await {
+            Err(RequestError::Api(error)) if request.is_absent(&error) => Ok(None),
+            result => result.map(Some).map_err(|error| self.error(&request.path, error)),
+        }
     }
 
     fn error(&self, path: &str, error: RequestError) -> Error {
@@ -71,36 +79,38 @@ impl Connection {
         }
     }
 
-    pub(super) async fn request<T: DeserializeOwned>(&self, path: &str, body: &Value) -> Result<T, Error> {
-        self.send(path, if body.is_null() { Bytes::new() } else { body.to_string().into() }).await
-    }
-
     /// Sends a request of whose answer only the success matters.
-    pub(super) async fn command(&self, path: &str, body: &Value) -> Result<(), Error> {
-        self.request::<IgnoredAny>(path, body).await.map(drop)
+    pub(super) async fn command<T>(&self, request: Request<T>) -> Result<(), Error> {
+        self.request::<IgnoredAny>(request.read_as()).await.map(drop)
     }
 
     pub(super) async fn account(&self) -> Result<AccountStats, Error> {
-        self.request("INFO", &Value::Null).await
+        self.request(client::account_info()).await
     }
 
     pub(super) async fn stream_names(&self) -> Result<BTreeSet<String>, Error> {
-        let (mut names, mut offset) = (BTreeSet::new(), 0);
-        loop {
-            let page: StreamNames = self.request("STREAM.NAMES", &json!({"offset": offset})).await?;
-            offset += page.streams.len() as i64;
-            let is_last = page.streams.is_empty() || offset >= page.page.total;
+        let (mut names, mut pager) = (BTreeSet::new(), Pager::default());
+        while let Some(offset) = pager.offset() {
+            let page = self.request(client::stream_names(offset)).await?;
+            pager.advance(page.streams.len(), page.page.total);
             names.extend(page.streams);
-            if is_last {
-                return Ok(names);
-            }
         }
+        Ok(names)
     }
 
     /// A stream's info as the server wrote it, or `None` if there is no such stream.
-    pub(super) async fn stream_info(&self, name: &str, body: &Value) -> Result<Option<Value>, Error> {
-        let info = self.request::<Value>(&format!("STREAM.INFO.{name}"), body).await;
-        let info = unless(ErrorCode::STREAM_NOT_FOUND, info)?;
+    pub(super) async fn stream_info(&self, name: &str) -> Result<Option<Value>, Error> {
+        self.leaders_info(client::stream_info(name)).await
+    }
+
+    /// The same, with the sequences of its deleted messages.
+    pub(super) async fn stream_info_with_gaps(&self, name: &str) -> Result<Option<Value>, Error> {
+        let details = request::StreamInfoDetails { deleted_details: true, ..Default::default() };
+        self.leaders_info(client::stream_details(name, &details)).await
+    }
+
+    async fn leaders_info(&self, request: Request<StreamInfo>) -> Result<Option<Value>, Error> {
+        let info = self.find::<Value>(request.read_as()).await?;
         // Without a leader, a replica of nats-server answers with its own state, which may be old.
         let is_leaderless = |cluster: &Value| cluster["replicas"].is_array() && cluster["leader"].is_null();
         if info.as_ref().is_some_and(|info| is_leaderless(&info["cluster"])) {
@@ -111,11 +121,10 @@ impl Connection {
 
     /// A stream with its consumers.
     pub(super) async fn snapshot(&self, name: &str) -> Result<Option<Snapshot>, Error> {
-        let Some(info) = self.stream_info(name, &Value::Null).await? else { return Ok(None) };
-        let (mut consumers, mut offset) = (BTreeMap::new(), 0);
-        loop {
-            let page: Value =
-                self.request(&format!("CONSUMER.LIST.{name}"), &json!({"offset": offset})).await?;
+        let Some(info) = self.stream_info(name).await? else { return Ok(None) };
+        let (mut consumers, mut pager) = (BTreeMap::new(), Pager::default());
+        while let Some(offset) = pager.offset() {
+            let page: Value = self.request(client::consumer_list(name, offset).read_as()).await?;
             let has_entries = |list: &&Value| !list.is_null() && **list != json!([]) && **list != json!({});
             // nats-server lists the consumers that need a newer version of it as offline.
             if let Some(reasons) = Some(&page["offline"]).filter(has_entries) {
@@ -126,10 +135,7 @@ impl Connection {
             }
             let listed = page["consumers"].as_array().map_or(&[][..], Vec::as_slice);
             consumers.extend(listed.iter().map(|info| (info["name"].to_string(), info.clone())));
-            offset += listed.len() as u64;
-            if listed.is_empty() || Some(offset) >= page["total"].as_u64() {
-                break;
-            }
+            pager.advance(listed.len(), page["total"].as_i64().unwrap_or(0));
         }
         let snapshot = Snapshot::parse(info, consumers.into_values());
         snapshot
@@ -145,7 +151,8 @@ impl Connection {
     }
 
     pub(super) async fn consumer_states(&self, stream: &str) -> Result<States, Error> {
-        let (mut parser, mut states, path) = (Parser::default(), None, format!("STREAM.SNAPSHOT.{stream}"));
+        let (mut parser, mut states, path) =
+            (Parser::default(), None, client::snapshot(stream, &Default::default()).path);
         let wants_more = |chunk: &[u8]| {
             states = parser.push(chunk);
             states.is_none()
@@ -168,9 +175,9 @@ impl Connection {
     ) -> Result<Option<StoredMessage>, Error> {
         let weight = size.saturating_mul(2).clamp(READ_BYTES_MIN.into(), READ_BYTES_MAX.into());
         let _permit = self.reads.acquire_many(weight as u32).await;
-        let body = json!({"seq": sequence, "next_by_subj": filter});
-        let answer = self.request::<MsgGet>(&format!("STREAM.MSG.GET.{stream}"), &body).await;
-        match unless(ErrorCode::NO_MESSAGE_FOUND, answer)? {
+        let query = request::MsgGet { seq: sequence, next_by_subj: filter.to_owned(), ..Default::default() };
+        let request = client::get_message(stream, &query);
+        match self.find(request).await? {
             None => Ok(None),
             Some(MsgGet { message: Some(message) }) if message.seq >= sequence => Ok(Some(message)),
             Some(_) => Err(Error::Failed(format!("{}: invalid answer for sequence {sequence}", self.side))),
@@ -179,26 +186,22 @@ impl Connection {
 
     /// Changes a staged stream, and returns its new state.
     pub(super) async fn import(&self, stream: &str, import: &Import) -> Result<StreamState, Error> {
-        let (path, text) = (format!("STREAM.IMPORT.{stream}"), encode(import));
-        if text.len() <= self.payload_max() {
-            return Ok(self.send::<Imported>(&path, text.into()).await?.state);
+        let whole = client::import(stream, import);
+        if whole.body.len() <= self.payload_max() {
+            return Ok(self.request(whole).await?.state);
         }
+        let text = whole.body;
         // Escaping JSON text again at most doubles it.
         let step = (self.payload_max().saturating_sub(PART_FIELDS_BYTES) / 2).max(4);
         let (id, total, mut offset) = (rand::random(), text.len(), 0);
         loop {
             let end = text.floor_char_boundary(offset + step);
             let part = Import::Part { id, offset, total, text: text[offset..end].to_owned() };
-            let answer: Imported = self.send(&path, encode(&part).into()).await?;
+            let answer = self.request(client::import(stream, &part)).await?;
             if end == total {
                 return Ok(answer.state);
             }
             offset = end;
         }
     }
-}
-
-fn encode(import: &Import) -> String {
-    let Ok(text) = serde_json::to_string(import) else { unreachable!("plain data has a JSON form") };
-    text
 }

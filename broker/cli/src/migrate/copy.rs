@@ -6,7 +6,6 @@ use std::time::{Duration, Instant};
 use api::jetstream::staging::{Adjust, Import, ImportedConsumer};
 use api::jetstream::stream::{StoredMessage, StreamInfo, StreamState};
 use futures::future::try_join_all;
-use serde_json::json;
 
 use super::connection::Connection;
 use super::error::Error;
@@ -119,7 +118,7 @@ impl Pair<'_> {
         source: &mut StreamState,
         mut copy: StreamState,
     ) -> Result<StreamState, Error> {
-        let info = self.source.stream_info(self.name, &json!({"deleted_details": true})).await?;
+        let info = self.source.stream_info_with_gaps(self.name).await?;
         let state = info.and_then(|mut info| serde_json::from_value(info.get_mut("state")?.take()).ok());
         let mut state: StreamState =
             state.ok_or_else(|| Error::Failed("source: the stream is gone".to_owned()))?;

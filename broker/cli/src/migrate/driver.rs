@@ -5,11 +5,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
+use api::jetstream::client;
 use api::jetstream::staging;
 use api::jetstream::stream::StreamConfig;
 use futures::StreamExt as _;
 use parking_lot::Mutex;
-use serde_json::{Value, json};
+use serde_json::Value;
 
 use super::connection::Connection;
 use super::copy::Pair;
@@ -151,8 +152,8 @@ async fn reconfigure(
     name: &str,
     change: fn(&Value) -> Option<Value>,
 ) -> Result<(), Error> {
-    match source.stream_info(name, &Value::Null).await?.and_then(|info| change(&info["config"])) {
-        Some(config) => source.command(&format!("STREAM.UPDATE.{name}"), &config).await,
+    match source.stream_info(name).await?.and_then(|info| change(&info["config"])) {
+        Some(config) => source.command(client::update_stream(name, &config)).await,
         None => Ok(()),
     }
 }
@@ -307,11 +308,11 @@ impl Migration<'_> {
             return Err(Error::Permanent(NO_STREAMS.to_owned()));
         }
         for name in copies.difference(&names) {
-            let copy = self.target.stream_info(name, &Value::Null).await?;
+            let copy = self.target.stream_info(name).await?;
             if copy.is_some_and(|copy| copy["config"]["metadata"][staging::STAGED].is_string())
-                && self.source.stream_info(name, &Value::Null).await?.is_none()
+                && self.source.stream_info(name).await?.is_none()
             {
-                self.target.command(&format!("STREAM.DELETE.{name}"), &Value::Null).await?;
+                self.target.command(client::delete_stream(name)).await?;
                 print(&format!("{name}: deleted on the source, so its copy is deleted too"));
             }
         }
@@ -374,16 +375,16 @@ impl Migration<'_> {
         let name = &config.name;
         if let Some(copy) = copy.filter(|_| step == Step::Resume) {
             if copy.info.config != *config {
-                self.target.command(&format!("STREAM.UPDATE.{name}"), &json!(config)).await?;
+                self.target.command(client::update_stream(name, config)).await?;
             }
             return Ok(copy);
         }
         self.verified.lock().remove(name);
         if step == Step::Recreate {
             print(&format!("{name}: recreated or reset on the source, so it is copied again"));
-            self.target.command(&format!("STREAM.DELETE.{name}"), &Value::Null).await?;
+            self.target.command(client::delete_stream(name)).await?;
         }
-        let info = self.target.request(&format!("STREAM.CREATE.{name}"), &json!(config)).await?;
+        let info = self.target.request(client::create_stream(name, config)).await?;
         Ok(Snapshot { info, ..Snapshot::default() })
     }
 
@@ -452,7 +453,7 @@ impl Migration<'_> {
             let names = settled.iter().filter(|(_, outcome)| is_due(outcome)).map(|(name, _)| name.clone());
             let activate = async |name: &str| {
                 let config = plan::activation(&settled[name].source, &self.options.selection);
-                self.target.command(&format!("STREAM.UPDATE.{name}"), &json!(config)).await.map(Some)
+                self.target.command(client::update_stream(name, &config)).await.map(Some)
             };
             let title = "some copies are not active yet; run --cutover again";
             self.retry(title, async || for_each(names.clone(), &activate).await).await?;

@@ -69,11 +69,3 @@ impl Error {
 pub(super) fn report(title: &str, lines: Vec<String>) -> Result<(), Error> {
     if lines.is_empty() { Ok(()) } else { Err(Error::Report { title: title.to_owned(), lines }) }
 }
-
-/// Turns one API error into `None`.
-pub(super) fn unless<T>(code: ErrorCode, result: Result<T, Error>) -> Result<Option<T>, Error> {
-    match result {
-        Err(error) if error.is(code) => Ok(None),
-        result => result.map(Some),
-    }
-}

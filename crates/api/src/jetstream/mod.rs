@@ -6,6 +6,7 @@
 pub mod account;
 pub mod advisory;
 pub mod backup;
+pub mod client;
 pub mod cluster;
 pub mod consumer;
 pub mod dead_letters;

@@ -174,7 +174,7 @@ async fn long_a_stream_that_is_retained_survives_every_death_of_its_operator() {
 async fn a_recreated_consumer_survives_every_death_of_its_operator() {
     let broker = Broker::start().await;
     let base = json!({ "name": "base", "subjects": ["base.>"] });
-    broker.person("a").js().put_stream("CREATE", "base", &base).await.unwrap();
+    broker.person("a").js().create_stream("base", &base).await.unwrap();
     let spec = |text: &str, waiting: u32| {
         let more = json!({ "description": text, "maxWaiting": waiting, "updateStrategy": "Recreate" });
         consumer("base", NAME, more)

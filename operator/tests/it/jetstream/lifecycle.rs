@@ -46,7 +46,7 @@ async fn life(broker: &Broker) {
     // A change on the server. There is no periodic resync, so the advisory triggers the reconcile.
     let mut config = js.stream_fields("orders").await.unwrap();
     config.insert("max_msgs".to_owned(), json!(7));
-    js.put_stream("UPDATE", "orders", &config).await.unwrap();
+    js.update_stream("orders", &config).await.unwrap();
     until("the edit to be undone", async || {
         (js.stream("orders").await.unwrap().unwrap().config.max_msgs == -1).then_some(())
     })

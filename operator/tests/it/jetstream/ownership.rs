@@ -34,7 +34,7 @@ async fn messages(person: &Person, name: &str) -> Option<u64> {
 /// An unmanaged stream with a message.
 async fn made_by_hand(person: &Person, name: &str) {
     let config = json!({ "name": name, "subjects": [format!("{name}.>")], "num_replicas": 1 });
-    person.js().put_stream("CREATE", name, &config).await.unwrap();
+    person.js().create_stream(name, &config).await.unwrap();
     person.publish(&format!("{name}.a")).await;
 }
 
@@ -160,7 +160,7 @@ async fn a_copy_with_the_mark_of_its_original_is_adopted_and_the_original_is_not
     until_ready::<Stream>(&world, "original").await;
     let metadata = person.js().stream("original").await.unwrap().unwrap().config.metadata;
     let config = json!({ "name": "copy", "subjects": ["copy.>"], "num_replicas": 1, "metadata": metadata });
-    person.js().put_stream("CREATE", "copy", &config).await.unwrap();
+    person.js().create_stream("copy", &config).await.unwrap();
     person.publish("copy.a").await;
 
     apply::<Stream>(&world, "copy", stream("copy", json!({}))).await.unwrap();

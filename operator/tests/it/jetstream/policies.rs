@@ -33,7 +33,7 @@ async fn what_exists_is_adopted_as_the_policy_says() {
     for name in ["one", "two", "three"] {
         let config =
             json!({ "name": name, "subjects": [format!("{name}.>")], "max_msgs": 7, "num_replicas": 1 });
-        js.put_stream("CREATE", name, &config).await.unwrap();
+        js.create_stream(name, &config).await.unwrap();
     }
     person.publish("one.a").await;
     apply::<Stream>(&world, "one", stream("one", json!({}))).await.unwrap();
@@ -133,7 +133,7 @@ async fn of_two_operators_that_make_one_stream_at_once_one_has_it_and_the_other_
     for number in 0..5 {
         let mut config = person.js().stream_fields("both").await.unwrap();
         config.insert("description".to_owned(), format!("by hand {number}").into());
-        person.js().put_stream("UPDATE", "both", &config).await.unwrap();
+        person.js().update_stream("both", &config).await.unwrap();
         until("the owner to correct it", async || {
             let info = person.js().stream("both").await.unwrap().unwrap();
             assert_eq!((info.created, info.config.max_msgs), (made.created, limit));
@@ -163,7 +163,7 @@ async fn observe_mode_pause_and_dry_run_write_nothing() {
     let plan = object.status.unwrap().report.plan.unwrap();
     assert_eq!(plan.action, "Create");
     let config = json!({ "name": "seen", "subjects": ["seen.>"], "max_msgs": 7, "num_replicas": 1 });
-    js.put_stream("CREATE", "seen", &config).await.unwrap();
+    js.create_stream("seen", &config).await.unwrap();
     let object: Stream = until_ready(&world, "seen").await;
     let status = object.status.unwrap();
     assert_eq!(status.report.plan.unwrap().changes, ["max_msgs: 7 -> -1"]);

@@ -269,7 +269,7 @@ async fn change_by_hand(person: &Person, numbers: RangeFrom<usize>) {
         let name = format!("s{number}");
         let mut config = person.js().stream_fields(&name).await.unwrap();
         config.insert("description".to_owned(), "by hand".into());
-        person.js().put_stream("UPDATE", &name, &config).await.unwrap();
+        person.js().update_stream(&name, &config).await.unwrap();
     }
 }
 
