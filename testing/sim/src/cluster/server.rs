@@ -170,7 +170,7 @@ impl Server {
             } else {
                 SyncPolicy::BeforeAck
             },
-            shards: 1 + random.index(3),
+            shards: 1 + random.index(world.shards_max),
             checkpoint_bytes: 500 << random.below(7),
             inflight_bytes_max: random.choose([2 << 10, 16 << 10, 64 << 20, 64 << 20]),
             append_backlog_bytes: 0,

@@ -95,6 +95,8 @@ pub(crate) struct World {
     pub(crate) conditions: Conditions,
     pub(crate) client_inbox: VecDeque<Message>,
     pub(crate) planted: Planted,
+    /// Each start of a server draws its number of shards, up to this.
+    pub(crate) shards_max: usize,
     /// Covers the time and content of every message and frame so far.
     pub(crate) traffic: crc32fast::Hasher,
     /// Ended processes whose routes look open until this time, as after a power loss.
@@ -120,6 +122,7 @@ impl World {
             conditions: Conditions::CALM,
             client_inbox: VecDeque::new(),
             planted,
+            shards_max: 3,
             traffic: crc32fast::Hasher::new(),
             lingering: Vec::new(),
             endpoints: Vec::new(),

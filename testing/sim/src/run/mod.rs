@@ -1,7 +1,7 @@
 //! One run: rounds of client requests under faults, each followed by recovery and an audit.
 //!
 //! One clustered run in five rebalances, and must end balanced. In one run in three, replicas keep moving
-//! between shards. One run in seven stays at the previous cluster version, where the engine's debug assertions
+//! between shards. Servers have up to three shards, and up to 16 in one run in eleven. One run in seven stays at the previous cluster version, where the engine's debug assertions
 //! catch a newer command or frame. With `--backups on`, the bucket fails, delays and repeats requests, and every restore
 //! point that the retention must keep has to restore to the stream's state at its log index.
 
@@ -77,6 +77,9 @@ impl Scenario {
         }
         if self.seed % 7 == 6 {
             run.version.0 -= 1;
+        }
+        if self.seed % 11 == 8 {
+            run.cluster.world.lock().shards_max = 16;
         }
         if self.seed % 3 == 1 {
             run.shard_moves = Some(Random::new(self.seed));
