@@ -350,7 +350,11 @@ impl Store {
     }
 
     fn message<T>(&self, request: &Request<T>) -> Owned {
-        Owned::new(&[self.api_prefix.as_bytes(), request.path.as_bytes()], b"", request.body.as_bytes())
+        Owned::new(
+            &[self.api_prefix.as_bytes(), request.path.as_bytes()],
+            request.headers.as_bytes(),
+            request.body.as_bytes(),
+        )
     }
 
     async fn call<T: DeserializeOwned>(&self, request: Request<T>) -> Result<T, StoreError> {

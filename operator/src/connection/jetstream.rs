@@ -70,7 +70,7 @@ impl Js<'_> {
         let timer = self.metrics.request_seconds.with_label_values(&[op]).start_timer();
         let (subject, body) = (format!("{}.{}", self.prefix, request.path), request.body.as_bytes());
         let answer = match op.ends_with("_info") || op.ends_with("_list") {
-            true => Box::pin(self.session.read(&subject, body, self.timeout)).await,
+            true => Box::pin(self.session.read(&subject, request.headers, body, self.timeout)).await,
             false => self.session.request(&subject, body, self.timeout).await,
         };
         timer.observe_duration();
@@ -121,6 +121,15 @@ impl Js<'_> {
         }
     }
 
+    /// The number of replayed jobs that the stream's consumers hold. It checks the health of all of them.
+    ///
+    /// # Errors
+    /// If the request fails.
+    pub async fn replayed_jobs(&self, name: &str) -> Result<u64, Problem> {
+        let info = self.find("stream_info", client::stream_info(token(name)).with_health()).await?;
+        Ok(info.and_then(|info| info.health).map_or(0, |health| health.replaying))
+    }
+
     /// The stream's raw configuration, including fields that this version does not know.
     ///
     /// # Errors
@@ -134,7 +143,10 @@ impl Js<'_> {
     /// # Errors
     /// If the request fails.
     pub async fn consumer(&self, stream: &str, name: &str) -> Result<Option<ConsumerInfo>, Problem> {
-        match self.find("consumer_info", client::consumer_info(token(stream), token(name))).await? {
+        match self
+            .find("consumer_info", client::consumer_info(token(stream), token(name)).with_health())
+            .await?
+        {
             Some(info) if info.name != name || info.config.is_none() => Err(invalid_reply()),
             found => Ok(found),
         }
@@ -246,7 +258,7 @@ impl Js<'_> {
         stream: &str,
         offset: i64,
     ) -> Result<Option<response::ConsumerList>, Problem> {
-        self.find("consumer_list", client::consumer_list(token(stream), offset)).await
+        self.find("consumer_list", client::consumer_list(token(stream), offset).with_health()).await
     }
 }
 

@@ -109,16 +109,14 @@ impl Target {
         if self.consumer.is_some() {
             return Ok(());
         }
-        for ConsumerInfo { name, dead_letters, .. } in js.consumers(&self.stream, |_| true).await? {
-            if let Some(jobs @ 1..) = dead_letters.map(|own| own.replaying) {
-                let text = format!(
-                    "stream `{}` is not empty: consumer `{name}` has {jobs} replayed jobs; let its workers finish them",
-                    self.stream
-                );
-                return Err(Problem::transient(Reason::Protected, text));
-            }
+        let (stream, jobs) = (&self.stream, js.replayed_jobs(&self.stream).await?);
+        if jobs == 0 {
+            return Ok(());
         }
-        Ok(())
+        let text = format!(
+            "stream `{stream}` is not empty: it has {jobs} replayed jobs; let its workers finish them"
+        );
+        Err(Problem::transient(Reason::Protected, text))
     }
 
     /// The target, if both names are valid subject tokens.

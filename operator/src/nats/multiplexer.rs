@@ -5,7 +5,6 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
-use api::jetstream::health::HEADER_BLOCK;
 use parking_lot::Mutex;
 use tokio::io::{AsyncWriteExt, BufReader, ReadHalf, WriteHalf, split};
 use tokio::sync::{Notify, mpsc, oneshot};
@@ -144,9 +143,19 @@ impl Multiplexer {
         payload: &[u8],
         limit: Duration,
     ) -> Result<Vec<u8>, Error> {
+        self.request_with((subject, ""), payload, limit).await
+    }
+
+    /// `headers` is a header block, or empty.
+    pub(super) async fn request_with(
+        &self,
+        (subject, headers): (&str, &str),
+        payload: &[u8],
+        limit: Duration,
+    ) -> Result<Vec<u8>, Error> {
         let (answer, answered) = oneshot::channel();
         let exchange = async {
-            let _forget = self.send(subject, payload, Receiver::One(answer)).await?;
+            let _forget = self.send(subject, headers, payload, Receiver::One(answer)).await?;
             answered.await.unwrap_or(Err(Error::Closed))
         };
         timeout(limit, exchange).await.map_err(|_| Error::Timeout(limit))?
@@ -168,7 +177,7 @@ impl Multiplexer {
         window: Duration,
     ) -> Result<Vec<Vec<u8>>, Error> {
         let (answer, mut answers) = mpsc::channel(ANSWERS_MAX);
-        let _forget = self.send(subject, payload, Receiver::Many(answer)).await?;
+        let _forget = self.send(subject, "", payload, Receiver::Many(answer)).await?;
         let end = tokio::time::Instant::now() + window;
         let mut all = Vec::new();
         while all.len() < ANSWERS_MAX {
@@ -182,7 +191,13 @@ impl Multiplexer {
     }
 
     /// Sends a request. Its replies are passed on until the result is dropped.
-    async fn send(&self, subject: &str, payload: &[u8], answer: Receiver) -> Result<Forget<'_>, Error> {
+    async fn send(
+        &self,
+        subject: &str,
+        headers: &str,
+        payload: &[u8],
+        answer: Receiver,
+    ) -> Result<Forget<'_>, Error> {
         let number = self.next.fetch_add(1, Ordering::Relaxed);
         {
             let mut pending = self.pending.lock();
@@ -196,15 +211,9 @@ impl Multiplexer {
         }
         let forget = Forget { link: self, number };
         let (inbox, length) = (&self.inbox, payload.len());
-        // nats-server ignores the header.
-        let mut frame = if subject.contains(".CONSUMER.INFO.") || subject.contains(".CONSUMER.LIST.") {
-            format!(
-                "HPUB {subject} {inbox}.{number} {} {}\r\n{HEADER_BLOCK}",
-                HEADER_BLOCK.len(),
-                HEADER_BLOCK.len() + length
-            )
-        } else {
-            format!("PUB {subject} {inbox}.{number} {length}\r\n")
+        let mut frame = match headers.len() {
+            0 => format!("PUB {subject} {inbox}.{number} {length}\r\n"),
+            size => format!("HPUB {subject} {inbox}.{number} {size} {}\r\n{headers}", size + length),
         }
         .into_bytes();
         frame.extend_from_slice(payload);

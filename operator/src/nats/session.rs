@@ -135,19 +135,26 @@ impl Session {
     }
 
     /// Sends a request that changes nothing. A node that dies closes no connection, so in a cluster the request is
-    /// repeated once if it gets no reply, through another server if this one has gone silent.
+    /// repeated once if it gets no reply, through another server if this one has gone silent. `headers` is a
+    /// header block, or empty.
     ///
     /// # Errors
     /// As for [`Self::request`].
-    pub async fn read(&self, subject: &str, payload: &[u8], limit: Duration) -> Result<Vec<u8>, Error> {
+    pub async fn read(
+        &self,
+        subject: &str,
+        headers: &str,
+        payload: &[u8],
+        limit: Duration,
+    ) -> Result<Vec<u8>, Error> {
         let link = self.inner.connected().await?;
         let is_cluster = self.inner.options.addresses.len() > 1;
-        match link.request(subject, payload, limit).await {
+        match link.request_with((subject, headers), payload, limit).await {
             Err(Error::Timeout(_)) if is_cluster => link.probe(PROBE_TIMEOUT).await,
             Err(_) if is_cluster && !link.is_alive() => {}
             result => return result,
         }
-        self.request(subject, payload, limit).await
+        self.inner.connected().await?.request_with((subject, headers), payload, limit).await
     }
 
     /// Sends a request and returns all replies within `window`.

@@ -213,6 +213,22 @@ async fn a_protected_stream_is_neither_recreated_nor_deleted_while_it_has_a_repl
 }
 
 #[tokio::test]
+async fn a_stream_with_a_replayed_job_is_not_empty_enough_to_be_recreated() {
+    let (world, mut client) = with_dead_letter().await;
+    replay(&world).await;
+    let change =
+        json!({ "storage": "file", "deletionProtection": "None", "updateStrategy": "RecreateIfEmpty" });
+    apply::<Stream>(&world, "orders", with(protected_queue(), change)).await.unwrap();
+    let status = async || json!(world.api::<Stream>().get("orders").await.unwrap().status).to_string();
+    until("the refusal", async || status().await.contains("has 1 replayed jobs").then_some(())).await;
+    let ack = fetch(&mut client).await;
+    client.write(&format!("PUB {ack} 0\r\n\r\n")).await;
+    let storage =
+        async || ask(&world, "$JS.API.STREAM.INFO.ORDERS", Value::Null).await["config"]["storage"].take();
+    until("the new stream", async || (storage().await == "file").then_some(())).await;
+}
+
+#[tokio::test]
 async fn a_replayed_dead_letter_wakes_the_workers_of_an_empty_work_queue() {
     let (world, _client) = with_dead_letter().await;
     deploy(&world, 0).await;

@@ -25,6 +25,8 @@ const NO_CONSUMER: &[ErrorCode] = &[ErrorCode::CONSUMER_NOT_FOUND, ErrorCode::ST
 pub struct Request<T> {
     /// The subject after the API's prefix, such as `STREAM.INFO.orders`.
     pub path: String,
+    /// A header block, or empty.
+    pub headers: &'static str,
     /// JSON, or empty.
     pub body: String,
     /// The errors which mean that the object of the request does not exist.
@@ -34,7 +36,7 @@ pub struct Request<T> {
 
 impl<T> Request<T> {
     fn new(path: String) -> Self {
-        Self { path, body: String::new(), absent: &[], response: PhantomData }
+        Self { path, headers: "", body: String::new(), absent: &[], response: PhantomData }
     }
 
     fn with_body(self, body: &impl Serialize) -> Self {
@@ -46,9 +48,15 @@ impl<T> Request<T> {
         Self { absent, ..self }
     }
 
+    /// Asks for the health of the streams or consumers in the response. nats-server ignores that.
+    pub fn with_health(self) -> Self {
+        Self { headers: super::health::HEADER_BLOCK, ..self }
+    }
+
     /// The same request, whose response is read as another type.
     pub fn read_as<U>(self) -> Request<U> {
-        Request { path: self.path, body: self.body, absent: self.absent, response: PhantomData }
+        let Self { path, headers, body, absent, .. } = self;
+        Request { path, headers, body, absent, response: PhantomData }
     }
 
     /// Whether the error is one of [`Self::absent`].

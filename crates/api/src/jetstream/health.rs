@@ -161,6 +161,9 @@ pub struct StreamHealth {
     /// The error of the latest.
     #[serde(skip_serializing_if = "is_zero")]
     pub last_rejection: String,
+    /// Unfinished replayed jobs. The consumers hold them, so the stream's state does not count them.
+    #[serde(skip_serializing_if = "is_zero")]
+    pub replaying: u64,
     /// Worst first.
     pub problems: Vec<Problem>,
     /// Only between servers, where `problems` includes those of the consumers.

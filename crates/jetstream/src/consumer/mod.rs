@@ -124,6 +124,11 @@ impl Consumer {
         self.view().0.has_dead_letters()
     }
 
+    /// The number of unfinished replayed jobs.
+    pub(crate) fn replayed_jobs(&self) -> usize {
+        self.view().0.replays().map_or(0, |own| own.jobs().len())
+    }
+
     /// Whether an ack is for a replayed job, which need not be of the stream's history.
     pub(crate) fn is_replayed(&self, ack: AckTokens) -> bool {
         self.view().0.alias_of(ack).is_some()

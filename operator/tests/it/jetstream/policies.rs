@@ -233,6 +233,20 @@ async fn what_must_not_be_changed_or_deleted_is_not() {
 }
 
 #[tokio::test]
+async fn a_user_that_cannot_list_consumers_deletes_an_empty_protected_stream() {
+    let broker = Broker::denying("$JS.API.CONSUMER.LIST.*").await;
+    let mut world = World::empty().await;
+    account(&world, "main", &broker).await;
+    world.start_operator().await;
+    apply::<Stream>(&world, "empty", stream("empty", json!({ "deletionProtection": "NonEmpty" })))
+        .await
+        .unwrap();
+    until_ready::<Stream>(&world, "empty").await;
+    delete::<Stream>(&world, "empty").await;
+    assert!(broker.person("a").js().stream("empty").await.unwrap().is_none());
+}
+
+#[tokio::test]
 async fn immutable_changes_are_refused_or_recreate() {
     let (world, broker) = world().await;
     let person = broker.person("a");

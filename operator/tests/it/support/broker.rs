@@ -45,6 +45,7 @@ pub(crate) struct Identity {
 /// Additional server configuration.
 #[derive(Default)]
 struct More {
+    options_of_user_a: String,
     users_of_a: String,
     users_of_b: String,
     top: String,
@@ -99,6 +100,12 @@ impl Broker {
     /// Myelin.
     pub(crate) async fn start() -> Self {
         Self::of(kubelet::broker(), |_, _| More::default()).await
+    }
+
+    /// Myelin, where user `a` may not publish to this subject.
+    pub(crate) async fn denying(subject: &str) -> Self {
+        let options_of_user_a = format!(", permissions {{ publish {{ deny: {subject:?} }} }}");
+        Self::of(kubelet::broker(), |_, _| More { options_of_user_a, ..More::default() }).await
     }
 
     /// nats-server, with a placement tag and an nkey user in account B.
@@ -158,11 +165,12 @@ impl Broker {
             "listen: \"127.0.0.1:{port}\"\nserver_name: broker-{port}\njetstream {{ store_dir: \"{}\" }}\n\
              authorization {{ timeout: 60 }}\n\
              accounts {{\n\
-               A {{ jetstream: enabled, users: [ {{ user: a, password: secret-a }}{} ] }}\n\
+               A {{ jetstream: enabled, users: [ {{ user: a, password: secret-a{} }}{} ] }}\n\
                B {{ jetstream: enabled, users: [ {{ user: b, password: secret-b }}{} ] }}\n\
                SYS {{ users: [ {{ user: sys, password: secret-sys }} ] }}\n\
              }}\nsystem_account: SYS\n{}",
             folder.path().join("store").display(),
+            more.options_of_user_a,
             more.users_of_a,
             more.users_of_b,
             more.top
