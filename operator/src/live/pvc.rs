@@ -9,6 +9,36 @@ use k8s_openapi::api::core::v1::PersistentVolumeClaim;
 use k8s_openapi::jiff::Timestamp;
 use kube::ResourceExt;
 
+/// The phase of a PVC, with the steps of an expansion.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum State {
+    /// It has no volume yet.
+    #[default]
+    Pending,
+    /// Its volume has the requested size.
+    Bound,
+    /// Its volume is smaller than requested.
+    Resizing,
+    /// Its volume has grown, and the file system on it has not.
+    FileSystemPending,
+    /// Its volume is gone.
+    Lost,
+}
+
+impl State {
+    /// The name that the status shows.
+    #[must_use]
+    pub fn as_str(self) -> &'static str {
+        match self {
+            Self::Pending => "Pending",
+            Self::Bound => "Bound",
+            Self::Resizing => "Resizing",
+            Self::FileSystemPending => "FileSystemPending",
+            Self::Lost => "Lost",
+        }
+    }
+}
+
 /// A PVC.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Pvc {
@@ -19,7 +49,7 @@ pub struct Pvc {
     /// The capacity, as a quantity.
     pub capacity: Option<String>,
     /// `Pending`, `Bound` or `Lost`.
-    pub phase: String,
+    pub phase: State,
     /// The volume has grown and the file system on it has not.
     pub file_system_pending: bool,
     /// Labels.
@@ -60,7 +90,11 @@ impl Pvc {
             name: claim.metadata.name.clone().unwrap_or_default(),
             requested: requests.and_then(amount).unwrap_or_default(),
             capacity: status.and_then(|status| status.capacity.as_ref()).and_then(amount),
-            phase: status.and_then(|status| status.phase.clone()).unwrap_or_default(),
+            phase: match status.and_then(|status| status.phase.as_deref()) {
+                Some("Bound") => State::Bound,
+                Some("Lost") => State::Lost,
+                _ => State::Pending,
+            },
             file_system_pending: conditions
                 .into_iter()
                 .flatten()
@@ -89,19 +123,17 @@ impl Pvc {
     /// Whether the PVC has never had a volume, and so holds no data.
     #[must_use]
     pub fn is_unbound(&self) -> bool {
-        self.state() == "Pending" && !self.has_volume
+        self.state() == State::Pending && !self.has_volume
     }
 
     /// The state that the status shows.
     #[must_use]
-    pub fn state(&self) -> &str {
-        if self.phase != "Bound" {
-            return if self.phase.is_empty() { "Pending" } else { &self.phase };
+    pub fn state(&self) -> State {
+        match self.phase {
+            State::Bound if self.file_system_pending => State::FileSystemPending,
+            State::Bound if self.is_growing() => State::Resizing,
+            phase => phase,
         }
-        if self.file_system_pending {
-            return "FileSystemPending";
-        }
-        if self.is_growing() { "Resizing" } else { "Bound" }
     }
 
     fn is_growing(&self) -> bool {

@@ -12,7 +12,7 @@ use crate::cluster::observed::health::{self, Health, State};
 use crate::cluster::rollout::plan::{self, Rollout, Step};
 use crate::cluster::storage::node_loss;
 use crate::cluster::storage::recovery::{self, Recovery};
-use crate::live::pvc::Pvc;
+use crate::live::pvc::{self, Pvc};
 use crate::live::server::Server;
 use crate::nats::system::{Group, JetStreamReport, Replica, Report};
 
@@ -418,7 +418,7 @@ fn replicas_need_distinct_zones() {
 
 #[test]
 fn a_lost_pvc_needs_only_a_meta_leader() {
-    let lost = Pvc { name: "js-c-0".to_owned(), phase: "Lost".to_owned(), ..Pvc::default() };
+    let lost = Pvc { name: "js-c-0".to_owned(), phase: pvc::State::Lost, ..Pvc::default() };
     let mut cluster = Cluster::new(5, 2);
     for server in &mut cluster.servers[..2] {
         (server.report, server.ready_since) = (None, None);
@@ -432,7 +432,7 @@ fn a_lost_pvc_needs_only_a_meta_leader() {
 #[test]
 fn removed_servers_do_not_wait_for_each_other_to_get_new_pvcs() {
     let deleted =
-        Pvc { name: "js-c-0".to_owned(), phase: "Bound".to_owned(), deleting: true, ..Pvc::default() };
+        Pvc { name: "js-c-0".to_owned(), phase: pvc::State::Bound, deleting: true, ..Pvc::default() };
     let mut cluster = Cluster::new(5, 2);
     cluster.meta(2).replicas.retain(|peer| peer.name != name(1));
     assert!(cluster.recover(&deleted, None).unwrap().unwrap_err().starts_with("c-1 to join"));
@@ -442,9 +442,9 @@ fn removed_servers_do_not_wait_for_each_other_to_get_new_pvcs() {
 
 #[test]
 fn a_pvc_is_replaced_only_if_no_readable_data_is_lost() {
-    let bound = Pvc { name: "js-c-0".to_owned(), phase: "Bound".to_owned(), ..Pvc::default() };
+    let bound = Pvc { name: "js-c-0".to_owned(), phase: pvc::State::Bound, ..Pvc::default() };
     let deleted = Pvc { deleting: true, ..bound.clone() };
-    let lost = Pvc { phase: "Lost".to_owned(), ..bound.clone() };
+    let lost = Pvc { phase: pvc::State::Lost, ..bound.clone() };
     let mut single = Cluster::new(1, 0);
     single.servers[0].volume_deleted = true;
     assert!(single.recover(&deleted, None).unwrap().unwrap_err().contains("back up the streams"));
@@ -459,7 +459,7 @@ fn a_pvc_is_replaced_only_if_no_readable_data_is_lost() {
     cluster.wipe(2);
     assert!(cluster.recover(&deleted, None).unwrap().unwrap_err().starts_with("c-2 to"));
 
-    let mut pending = Pvc { phase: "Pending".to_owned(), class: Some("a".to_owned()), ..bound };
+    let mut pending = Pvc { phase: pvc::State::Pending, class: Some("a".to_owned()), ..bound };
     assert_eq!(cluster.recover(&pending, Some("a")), None);
     assert_eq!(cluster.recover(&pending, None), None, "the class is the default one");
     assert_eq!(cluster.recover(&pending, Some("b")), Some(Ok(())));

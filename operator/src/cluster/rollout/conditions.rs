@@ -6,6 +6,7 @@ use crd::conditions::{ConditionType, Finding, Reason, finding};
 use super::plan::Step;
 use crate::cluster::observed::Observed;
 use crate::cluster::observed::health::State;
+use crate::live::pvc;
 use crate::live::server::{Server, count};
 
 /// `Stalled`, if a new pod does not start.
@@ -101,10 +102,10 @@ pub fn pending_cause(observed: &Observed<'_>) -> Option<(Reason, String)> {
             .live
             .claims
             .iter()
-            .find(|claim| claim.ordinal() == Some(server.ordinal) && claim.phase != "Bound");
+            .find(|claim| claim.ordinal() == Some(server.ordinal) && claim.phase != pvc::State::Bound);
         let volume = claim.map(|claim| {
             let class = claim.class.as_deref().unwrap_or("none");
-            format!("PVC {} is {} (storage class: {class})", claim.name, claim.state())
+            format!("PVC {} is {} (storage class: {class})", claim.name, claim.state().as_str())
         });
         let pod = server
             .unschedulable

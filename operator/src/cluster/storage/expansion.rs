@@ -15,7 +15,7 @@ use crate::cluster::observed::Observed;
 use crate::cluster::refusals::Refusals;
 use crate::context::Context;
 use crate::error::Error;
-use crate::live::pvc::Pvc;
+use crate::live::pvc::{self, Pvc};
 use crate::objects::identity::prune_protection;
 
 /// The merge patch for each PVC that differs from the spec, by PVC name.
@@ -85,7 +85,7 @@ fn patch(claim: &Pvc, volume: &Volume) -> Option<Value> {
     if let Some(annotations) = missing(&wanted, &claim.annotations) {
         change["metadata"]["annotations"] = json!(annotations);
     }
-    if claim.phase == "Bound" && claim.is_smaller_than(volume) {
+    if claim.phase == pvc::State::Bound && claim.is_smaller_than(volume) {
         change["spec"]["resources"]["requests"]["storage"] = json!(volume.size);
     }
     (change != json!({})).then_some(change)
@@ -155,15 +155,15 @@ pub fn growth(claims: &[Pvc], volume: &Volume, refused: Option<(String, String)>
     if !larger.is_empty() {
         return Growth::Larger(larger);
     }
-    let unbound = names(&|claim| claim.phase != "Bound");
+    let unbound = names(&|claim| claim.phase != pvc::State::Bound);
     if !unbound.is_empty() {
         return Growth::Unbound(unbound);
     }
-    let pending = names(&|claim| claim.state() == "FileSystemPending");
+    let pending = names(&|claim| claim.state() == pvc::State::FileSystemPending);
     if !pending.is_empty() {
         return Growth::FileSystemPending(pending);
     }
-    let growing = names(&|claim| claim.state() == "Resizing" || claim.is_smaller_than(volume));
+    let growing = names(&|claim| claim.state() == pvc::State::Resizing || claim.is_smaller_than(volume));
     if growing.is_empty() { Growth::Done } else { Growth::Resizing(growing) }
 }
 
@@ -176,7 +176,7 @@ mod tests {
             name: "js-demo-0".to_owned(),
             requested: requested.to_owned(),
             capacity: Some(capacity.to_owned()),
-            phase: "Bound".to_owned(),
+            phase: pvc::State::Bound,
             annotations: prune_protection(&BTreeMap::new()),
             ..Pvc::default()
         }
@@ -193,7 +193,7 @@ mod tests {
         assert_eq!(grown, json!({"spec": {"resources": {"requests": {"storage": "2Gi"}}}}));
         assert_eq!(change(&claim("2Gi", "2Gi"), "2048Mi"), None);
         assert_eq!(change(&claim("2Gi", "2Gi"), "1Gi"), None);
-        assert_eq!(change(&Pvc { phase: "Pending".to_owned(), ..claim("1Gi", "1Gi") }, "2Gi"), None);
+        assert_eq!(change(&Pvc { phase: pvc::State::Pending, ..claim("1Gi", "1Gi") }, "2Gi"), None);
     }
 
     #[test]

@@ -69,7 +69,7 @@ fn volumes(old: &[Volume], claims: &[Pvc], servers: &[Server], replicas: i32) ->
             claim: claim.name.clone(),
             requested: claim.requested.clone(),
             capacity: claim.capacity.clone(),
-            state: claim.state().to_owned(),
+            state: claim.state().as_str().to_owned(),
             unreplicated,
             lost,
             has_set_aside_copies: server.and_then(Server::faults).map_or_else(

@@ -10,7 +10,7 @@ use crate::cluster::refusals::Refusals;
 use crate::context::Context;
 use crate::error::Error;
 use crate::events;
-use crate::live::pvc::Pvc;
+use crate::live::pvc::{self, Pvc};
 use crate::live::server::Server;
 
 /// The next step for a PVC that cannot be used any more.
@@ -109,7 +109,7 @@ pub fn next<'a>(
 }
 
 fn bound<'a>(server: &'a Server, claim: &'a Pvc, health: &Health) -> Option<Recovery<'a>> {
-    let is_gone = claim.phase == "Lost" && !server.is_ready();
+    let is_gone = claim.phase == pvc::State::Lost && !server.is_ready();
     let reason = if claim.deleting {
         "it was deleted"
     } else if is_gone {
@@ -127,7 +127,7 @@ fn bound<'a>(server: &'a Server, claim: &'a Pvc, health: &Health) -> Option<Reco
         return wait(obstacle);
     }
     // A deleted PVC keeps its data until the pod is gone, so unreplicated streams can still be saved.
-    if claim.phase != "Lost" && is_member(&server.name) {
+    if claim.phase != pvc::State::Lost && is_member(&server.name) {
         if let Some(obstacle) = health.wipe_obstacle() {
             return wait(obstacle);
         }
