@@ -4,14 +4,15 @@ mod links;
 mod login;
 
 use std::fmt::Debug;
-use std::time::Duration;
 
 use crate::duration::format_duration;
+use crate::key::ReloadClass;
 use crate::options::{
     Address, Cipher, Cluster, DEFAULT_SYSTEM_ACCOUNT, JetStream, LameDuck, Limits, Listen, LogFormat,
     Logging, Monitoring, Options, Port, RoutePool, SyncMode, Tls, WriteTimeout,
 };
-use crate::reload_class::{ReloadClass, reload_class};
+use crate::reload_class::reload_class;
+use crate::show::Show;
 
 /// Calls `differ.method(arguments.., &old.field, &new.field)` for each row. The caller compares the fields after
 /// `except`. A field that is in neither list does not compile, so a reload cannot overlook a new option.
@@ -352,58 +353,15 @@ impl Differ {
     }
 }
 
-/// Values as the reload texts show them.
-trait Show {
-    fn show(&self) -> String;
-}
-
-macro_rules! show_as_displayed {
-    ($($type:ty),*) => {
-        $(impl Show for $type {
-            fn show(&self) -> String {
-                self.to_string()
-            }
-        })*
-    };
-}
-
-show_as_displayed!(String, bool, u8, u32, u64, Port);
-
-impl Show for Duration {
+impl Show for Option<Port> {
     fn show(&self) -> String {
-        format_duration(*self)
+        self.as_ref().map_or_else(|| "0".into(), Show::show)
     }
 }
 
-/// Nothing is shown as the empty text, or as 0 where the option is a number.
-impl Show for Option<String> {
+impl Show for Port {
     fn show(&self) -> String {
-        self.clone().unwrap_or_default()
-    }
-}
-
-macro_rules! show_none_as_zero {
-    ($($type:ty),*) => {
-        $(impl Show for Option<$type> {
-            fn show(&self) -> String {
-                self.as_ref().map_or_else(|| "0".into(), Show::show)
-            }
-        })*
-    };
-}
-
-show_none_as_zero!(u8, u32, Port, Duration);
-
-/// A size that is found out is -1.
-impl Show for Option<u64> {
-    fn show(&self) -> String {
-        self.map_or_else(|| "-1".into(), |size| size.to_string())
-    }
-}
-
-impl Show for Vec<String> {
-    fn show(&self) -> String {
-        format!("[{}]", self.join(" "))
+        self.to_string()
     }
 }
 

@@ -1,7 +1,8 @@
 //! From a file name and a command line to options.
 
-use crate::decode::{Decoded, Places, Report, decode};
+use crate::decode::{Decoded, Places, decode};
 use crate::diagnostic::Diagnostic;
+use crate::field::Report;
 use crate::flags::Overrides;
 use crate::lang::{self, Source, Value};
 use crate::options::Options;

@@ -2,30 +2,8 @@
 //!
 //! The classes stand in the table of options ([`crate::schema`]); broker and operator both read them here.
 
-use std::fmt;
-
+use crate::key::ReloadClass;
 use crate::schema;
-
-/// What a change of an option asks for.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub enum ReloadClass {
-    /// A reload applies it to the running server.
-    Hot,
-    /// Only a server that starts anew applies it; a reload that holds such a change is refused as a whole.
-    Restart,
-    /// This version has no such option, so neither a reload nor a restart takes it.
-    Refused,
-}
-
-impl fmt::Display for ReloadClass {
-    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        formatter.write_str(match self {
-            Self::Hot => "hot",
-            Self::Restart => "restart",
-            Self::Refused => "refused",
-        })
-    }
-}
 
 /// The class of an option by its dotted path with canonical names, such as `max_payload` or `cluster.listen`. What
 /// lies below a listed path has the class of the longest listed path above it: `authorization.users` that of

@@ -4,9 +4,10 @@ mod imports;
 mod links;
 mod login;
 
-use crate::decode::{Places, Report, check_advertise};
+use crate::decode::{Places, check_advertise};
 use crate::diagnostic::Diagnostic;
 use crate::duration::format_duration;
+use crate::field::Report;
 use crate::options::{Cluster, Credentials, DEFAULT_SYSTEM_ACCOUNT, GLOBAL_ACCOUNT, Options, RoutePool};
 
 /// `max_payload` above which the server warns.

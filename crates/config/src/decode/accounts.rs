@@ -1,9 +1,9 @@
 //! `accounts`.
 
 use super::authorization::{apply_default_permissions, decode_permissions, decode_users};
-use super::field::Field;
 use super::{Report, described, imports, is_public_key, jetstream, rate_limit, sampling, set, shown_key};
 use crate::diagnostic::Position;
+use crate::field::Field;
 use crate::lang::{Kind, Map};
 use crate::options::{Account, AccountLimits, GLOBAL_ACCOUNT};
 use crate::schema::Section;

@@ -3,10 +3,22 @@
 use std::net::Ipv6Addr;
 
 use super::Report;
-use super::field::Field;
 use crate::Secret;
+use crate::field::Field;
 use crate::lang::Kind;
 use crate::options::{Address, Port, RouteUrl};
+
+impl Field<'_> {
+    /// A port: -1 is random, 0 none.
+    pub(super) fn port(&self, report: &mut Report) -> Option<Option<Port>> {
+        let number = self.integer(report)?;
+        let port = port_of(number);
+        if port.is_none() {
+            report.error(&self.value.position, format!("{} {number} is not a port", self.written));
+        }
+        port
+    }
+}
 
 /// Host and port as far as they were given, from `listen` or from `host` and `port`.
 #[derive(Debug, Default)]

@@ -3,10 +3,10 @@
 use std::collections::{BTreeSet, HashSet};
 use std::time::Duration;
 
-use super::field::Field;
 use super::{Report, callout, described, is_public_key, oidc, rate_limit, set, shown_key};
 use crate::Secret;
 use crate::diagnostic::Position;
+use crate::field::Field;
 use crate::lang::{Kind, Map, Value};
 use crate::options::{
     Authorization, ConnectionType, Credentials, Permissions, RESPONSES_EXPIRES_DEFAULT,

@@ -4,7 +4,7 @@ use std::str::FromStr;
 use std::time::Duration;
 
 use super::Report;
-use super::field::Field;
+use crate::field::Field;
 use crate::options::{Backup, ObjectStorage, SecretSource, ServerSideEncryption, StorageCredentials};
 use crate::schema::Section;
 use crate::{Secret, format_duration, parse_long_duration};

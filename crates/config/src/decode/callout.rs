@@ -1,7 +1,7 @@
 //! `auth_callout`.
 
-use super::field::Field;
 use super::{Report, is_public_key, set, shown_key};
+use crate::field::Field;
 use crate::options::{AuthCallout, GLOBAL_ACCOUNT};
 use crate::schema::Section;
 

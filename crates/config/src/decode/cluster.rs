@@ -5,9 +5,9 @@ use std::time::Duration;
 
 use super::address::{AddressParts, hide_credentials};
 use super::authorization::decode_permissions;
-use super::field::Field;
 use super::{Report, parse_route_url, set, tls};
 use crate::Secret;
+use crate::field::Field;
 use crate::lang::{Kind, Value};
 use crate::options::{
     Cluster, Compression, HOST_DEFAULT, PING_INTERVAL_MAX, POOL_SIZE_DEFAULT, RTT_THRESHOLDS_DEFAULT,

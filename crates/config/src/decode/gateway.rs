@@ -1,8 +1,8 @@
 //! `gateway`.
 
 use super::address::{AddressParts, hide_credentials};
-use super::field::Field;
 use super::{Report, cluster, parse_route_url, set, tls};
+use crate::field::Field;
 use crate::options::{Address, GATEWAY_PING_INTERVAL_MAX, Gateway, HOST_DEFAULT, Port, RemoteGateway};
 use crate::schema::Section;
 

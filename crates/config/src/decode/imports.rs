@@ -5,11 +5,11 @@ use std::time::Duration;
 
 use subject::Transform;
 
-use super::field::Field;
 use super::{Report, sampling};
 use crate::account_hash::Scope;
 use crate::diagnostic::Position;
 use crate::duration;
+use crate::field::Field;
 use crate::lang::{Kind, Map, Value};
 use crate::options::{
     Destination, Export, ExportKind, Import, ImportKind, Latency, Mapping, RESPONSE_THRESHOLD_DEFAULT,

@@ -2,11 +2,11 @@
 
 use std::time::Duration;
 
-use super::field::Field;
 use super::{Report, backup, set};
 use crate::Secret;
 use crate::diagnostic::Position;
 use crate::duration;
+use crate::field::Field;
 use crate::lang::{Kind, Map, Value};
 use crate::options::{
     BatchLimits, Cipher, ExtensionHint, JetStream, JetStreamAccountLimits, JetStreamLimits, Rebalance,

@@ -6,7 +6,6 @@ mod authorization;
 mod backup;
 mod callout;
 mod cluster;
-mod field;
 mod gateway;
 mod imports;
 mod jetstream;
@@ -27,29 +26,14 @@ mod tests;
 use std::collections::BTreeMap;
 
 pub(crate) use address::{check_advertise, parse_host_port, parse_route_url};
-use field::Field;
 
-use crate::diagnostic::{Diagnostic, Position};
+use crate::diagnostic::Position;
+use crate::field::{Field, Report, described, is_switched_off};
 use crate::lang::{Kind, Map, Source, Value};
 use crate::options::Options;
 use crate::schema::{self, Section};
 
-/// What was found wrong so far.
-#[derive(Debug, Default)]
-pub(crate) struct Report {
-    pub(crate) errors: Vec<Diagnostic>,
-    pub(crate) warnings: Vec<Diagnostic>,
-}
-
 impl Report {
-    pub(crate) fn error(&mut self, position: &Position, message: impl Into<String>) {
-        self.errors.push(Diagnostic::at(position, message));
-    }
-
-    pub(crate) fn warn(&mut self, position: &Position, message: impl Into<String>) {
-        self.warnings.push(Diagnostic::at(position, message));
-    }
-
     /// The known and supported entries of a map; the others are reported.
     fn fields<'a>(&mut self, section: Section, map: &'a Map) -> Vec<Field<'a>> {
         let mut fields = Vec::with_capacity(map.len());
@@ -115,20 +99,6 @@ pub(crate) fn decode(root: &Value, source: &dyn Source) -> Decoded {
     Decoded { options, places, report }
 }
 
-/// True if a value is `false`, zero, `disabled` or empty.
-fn is_switched_off(value: &Value) -> bool {
-    match &value.kind {
-        Kind::Bool(value) => !value,
-        Kind::Integer(number) => *number == 0,
-        Kind::String(text) => text.is_empty() || text.eq_ignore_ascii_case("disabled"),
-        Kind::Array(values) => values.is_empty(),
-        Kind::Map(map) => map
-            .into_iter()
-            .all(|(key, entry)| key.eq_ignore_ascii_case("remotes") && is_switched_off(&entry.value)),
-        Kind::Float(_) | Kind::Datetime(_) => false,
-    }
-}
-
 fn unknown_text(section: Section, written: &str) -> String {
     match section {
         Section::Permissions | Section::Responses => {
@@ -158,13 +128,6 @@ pub(crate) fn is_public_key(text: &str, kind: char) -> bool {
 /// A key for an error message. A seed that was given in place of a public key is not shown.
 fn shown_key(text: &str) -> String {
     if text.starts_with(['S', 'P']) && text.len() > 50 { "a private key".into() } else { format!("{text:?}") }
-}
-
-/// A kind of value with its article.
-fn described(kind: &Kind) -> String {
-    let name = kind.name();
-    let article = if name.starts_with(['a', 'i']) { "an" } else { "a" };
-    format!("{article} {name}")
 }
 
 fn set<T>(slot: &mut T, value: Option<T>) {

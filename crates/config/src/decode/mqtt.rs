@@ -2,8 +2,8 @@
 
 use super::address::AddressParts;
 use super::authorization::listener_credentials;
-use super::field::Field;
 use super::{Report, set, tls};
+use crate::field::Field;
 use crate::options::{Address, HOST_DEFAULT, Mqtt, Port};
 use crate::schema::Section;
 

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use super::field::Field;
 use super::{Report, is_switched_off, set};
+use crate::field::Field;
 use crate::lang::Kind;
 use crate::options::{Ocsp, OcspCache, OcspMode, OcspPeer};
 use crate::schema::Section;

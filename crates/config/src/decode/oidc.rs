@@ -1,8 +1,8 @@
 //! `oidc`: token issuers, and the tokens that match a user.
 
-use super::field::Field;
 use super::{Report, set};
 use crate::diagnostic::Position;
+use crate::field::Field;
 use crate::lang::Map;
 use crate::options::{OidcIdentity, OidcIssuer};
 use crate::schema::Section;

@@ -3,7 +3,7 @@
 use std::num::NonZeroU64;
 
 use super::Report;
-use super::field::Field;
+use crate::field::Field;
 use crate::options::RateLimit;
 use crate::schema::Section;
 

@@ -1,7 +1,7 @@
 //! `msg_trace` and `latency`: a destination subject and a share of messages.
 
 use super::Report;
-use super::field::Field;
+use crate::field::Field;
 use crate::lang::Kind;
 use crate::options::{Latency, MessageTrace, Sampling};
 use crate::schema::Section;

@@ -1,8 +1,8 @@
 //! `tls` blocks.
 
-use super::field::Field;
 use super::{Report, described, ocsp, set};
 use crate::duration;
+use crate::field::Field;
 use crate::lang::{Kind, Map, Value};
 use crate::options::{
     Certificate, CipherSuite, Curve, HANDSHAKE_FIRST_FALLBACK_DEFAULT, HandshakeFirst, Tls, TlsVersion,

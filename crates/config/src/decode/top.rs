@@ -3,13 +3,13 @@
 use std::time::Duration;
 
 use super::address::AddressParts;
-use super::field::Field;
 use super::{
     Report, accounts, authorization, cluster, gateway, imports, jetstream, leafnodes, mqtt, ocsp, oidc, set,
     tls, trust, websocket,
 };
 use crate::diagnostic::Position;
 use crate::duration::{format_duration, parse_long_duration};
+use crate::field::Field;
 use crate::lang::{Kind, Map, Source};
 use crate::options::{
     EPHEMERAL_STORAGE, FINALIZE_UPGRADE_AFTER, HOST_DEFAULT, Limits, LogFormat, Options, PORT_DEFAULT, Port,

@@ -2,9 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use super::field::Field;
 use super::{Report, is_public_key, set, shown_key, tls};
 use crate::Secret;
+use crate::field::Field;
 use crate::lang::{Map, Source};
 use crate::options::{
     CacheResolver, FullResolver, Options, RESOLVER_CACHE_LIMIT_DEFAULT, RESOLVER_INTERVAL_DEFAULT,

@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 
 use super::address::AddressParts;
 use super::authorization::listener_credentials;
-use super::field::Field;
 use super::{Report, set, tls};
+use crate::field::Field;
 use crate::options::{Address, HOST_DEFAULT, Origin, Port, WebSocket};
 use crate::schema::Section;
 

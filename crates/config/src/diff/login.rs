@@ -2,8 +2,8 @@
 
 use super::links::{is_same_address, maps_users};
 use super::{Differ, compare_fields};
+use crate::key::ReloadClass;
 use crate::options::{AuthCallout, Authorization, Resolver, Trust, WebSocket};
-use crate::reload_class::ReloadClass;
 
 impl Differ {
     /// Records a change without its values, which are long or secret.

@@ -2,6 +2,8 @@
 
 use std::time::Duration;
 
+use crate::field::{Field, Report};
+
 /// What happens to a connection whose write deadline passed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum WriteTimeout {
@@ -12,6 +14,21 @@ pub enum WriteTimeout {
     Close,
     /// `retry`.
     Retry,
+}
+
+impl Field<'_> {
+    pub(crate) fn write_timeout(&self, report: &mut Report) -> Option<WriteTimeout> {
+        let policy = match self.text(report)?.to_ascii_lowercase().as_str() {
+            "default" | "" => Some(WriteTimeout::Default),
+            "close" => Some(WriteTimeout::Close),
+            "retry" => Some(WriteTimeout::Retry),
+            _ => None,
+        };
+        if policy.is_none() {
+            report.error(&self.value.position, "write_timeout must be 'default', 'close' or 'retry'");
+        }
+        policy
+    }
 }
 
 /// Limits of client connections.

@@ -5,9 +5,9 @@ mod remotes;
 use std::collections::HashSet;
 
 use super::address::AddressParts;
-use super::field::Field;
 use super::{Report, cluster, is_public_key, set, shown_key, tls};
 use crate::Secret;
+use crate::field::Field;
 use crate::lang::Source;
 use crate::options::{Compression, HOST_DEFAULT, LeafAuthorization, LeafCompression, LeafUser, Leafnodes};
 use crate::schema::Section;

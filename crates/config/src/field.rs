@@ -3,34 +3,49 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use super::{Report, described};
-use crate::diagnostic::Position;
+use crate::diagnostic::{Diagnostic, Position};
 use crate::duration;
+use crate::key::Key;
 use crate::lang::{Kind, Map, Value};
-use crate::options::{Port, WriteTimeout};
-use crate::schema::Key;
 
 /// Longest timeout that is not suspected to be a mistake.
 const TIMEOUT_USUAL_MAX: Duration = Duration::from_secs(60);
 
+/// What was found wrong so far.
+#[derive(Debug, Default)]
+pub(crate) struct Report {
+    pub(crate) errors: Vec<Diagnostic>,
+    pub(crate) warnings: Vec<Diagnostic>,
+}
+
+impl Report {
+    pub(crate) fn error(&mut self, position: &Position, message: impl Into<String>) {
+        self.errors.push(Diagnostic::at(position, message));
+    }
+
+    pub(crate) fn warn(&mut self, position: &Position, message: impl Into<String>) {
+        self.warnings.push(Diagnostic::at(position, message));
+    }
+}
+
 /// One entry of a known key.
 #[derive(Clone, Copy)]
-pub(super) struct Field<'a> {
-    pub(super) key: &'static Key,
+pub(crate) struct Field<'a> {
+    pub(crate) key: &'static Key,
     /// The key as written.
-    pub(super) written: &'a str,
-    pub(super) position: &'a Position,
-    pub(super) value: &'a Value,
+    pub(crate) written: &'a str,
+    pub(crate) position: &'a Position,
+    pub(crate) value: &'a Value,
 }
 
 impl<'a> Field<'a> {
-    pub(super) fn name(&self) -> &'static str {
+    pub(crate) fn name(&self) -> &'static str {
         self.key.name
     }
 
     /// Accepts an option that only tunes nats-server's internals, with a warning if it is switched on.
-    pub(super) fn ignore(&self, report: &mut Report) {
-        if !super::is_switched_off(self.value) {
+    pub(crate) fn ignore(&self, report: &mut Report) {
+        if !is_switched_off(self.value) {
             report.warn(
                 self.position,
                 format!("{:?} is specific to nats-server and has no effect", self.written),
@@ -46,7 +61,7 @@ impl<'a> Field<'a> {
         );
     }
 
-    pub(super) fn boolean(&self, report: &mut Report) -> Option<bool> {
+    pub(crate) fn boolean(&self, report: &mut Report) -> Option<bool> {
         match self.value.kind {
             Kind::Bool(value) => Some(value),
             _ => {
@@ -56,7 +71,7 @@ impl<'a> Field<'a> {
         }
     }
 
-    pub(super) fn text(&self, report: &mut Report) -> Option<&'a str> {
+    pub(crate) fn text(&self, report: &mut Report) -> Option<&'a str> {
         let text = self.value.as_str();
         if text.is_none() {
             self.mismatch("a string", report);
@@ -64,16 +79,16 @@ impl<'a> Field<'a> {
         text
     }
 
-    pub(super) fn string(&self, report: &mut Report) -> Option<String> {
+    pub(crate) fn string(&self, report: &mut Report) -> Option<String> {
         self.text(report).map(Into::into)
     }
 
     /// A text, where an empty one is the same as none.
-    pub(super) fn optional_string(&self, report: &mut Report) -> Option<Option<String>> {
+    pub(crate) fn optional_string(&self, report: &mut Report) -> Option<Option<String>> {
         self.text(report).map(|text| (!text.is_empty()).then(|| text.into()))
     }
 
-    pub(super) fn integer(&self, report: &mut Report) -> Option<i64> {
+    pub(crate) fn integer(&self, report: &mut Report) -> Option<i64> {
         match self.value.kind {
             Kind::Integer(number) => Some(number),
             _ => {
@@ -84,7 +99,7 @@ impl<'a> Field<'a> {
     }
 
     /// An integer from 0 up to `max`.
-    pub(super) fn unsigned(&self, max: u32, report: &mut Report) -> Option<u32> {
+    pub(crate) fn unsigned(&self, max: u32, report: &mut Report) -> Option<u32> {
         let number = self.integer(report)?;
         if number < 0 {
             report.error(&self.value.position, format!("{} value can not be negative", self.name()));
@@ -94,7 +109,7 @@ impl<'a> Field<'a> {
     }
 
     /// An integer up to `max`, where what is below 1 means none.
-    pub(super) fn optional_count(&self, max: u32, report: &mut Report) -> Option<Option<u32>> {
+    pub(crate) fn optional_count(&self, max: u32, report: &mut Report) -> Option<Option<u32>> {
         let number = self.integer(report)?;
         if number < 1 { Some(None) } else { self.fitting(number, max, report).map(Some) }
     }
@@ -108,22 +123,12 @@ impl<'a> Field<'a> {
     }
 
     /// An integer from 0 up to `max`, where 0 means the default.
-    pub(super) fn unsigned_or_default(&self, max: u32, default: u32, report: &mut Report) -> Option<u32> {
+    pub(crate) fn unsigned_or_default(&self, max: u32, default: u32, report: &mut Report) -> Option<u32> {
         self.unsigned(max, report).map(|number| if number == 0 { default } else { number })
     }
 
-    /// A port: -1 is random, 0 none.
-    pub(super) fn port(&self, report: &mut Report) -> Option<Option<Port>> {
-        let number = self.integer(report)?;
-        let port = super::address::port_of(number);
-        if port.is_none() {
-            report.error(&self.value.position, format!("{} {number} is not a port", self.written));
-        }
-        port
-    }
-
     /// A duration as text; a bare integer counts seconds and is warned about.
-    pub(super) fn duration(&self, report: &mut Report) -> Option<Duration> {
+    pub(crate) fn duration(&self, report: &mut Report) -> Option<Duration> {
         if let Kind::Integer(seconds) = self.value.kind {
             let name = self.name();
             let mut message = format!(
@@ -146,12 +151,12 @@ impl<'a> Field<'a> {
     }
 
     /// As [`Self::duration`], but zero is `None`.
-    pub(super) fn nonzero_duration(&self, report: &mut Report) -> Option<Duration> {
+    pub(crate) fn nonzero_duration(&self, report: &mut Report) -> Option<Duration> {
         self.duration(report).filter(|duration| !duration.is_zero())
     }
 
     /// A duration as text, not negative.
-    pub(super) fn strict_duration(&self, report: &mut Report) -> Option<Duration> {
+    pub(crate) fn strict_duration(&self, report: &mut Report) -> Option<Duration> {
         match self.signed_duration(report)? {
             (true, duration) => {
                 let shown = duration::format_duration(duration);
@@ -164,7 +169,7 @@ impl<'a> Field<'a> {
     }
 
     /// A duration as text, and whether it is negative.
-    pub(super) fn signed_duration(&self, report: &mut Report) -> Option<(bool, Duration)> {
+    pub(crate) fn signed_duration(&self, report: &mut Report) -> Option<(bool, Duration)> {
         let Kind::String(text) = &self.value.kind else {
             self.mismatch("a duration such as \"2m\"", report);
             return None;
@@ -179,7 +184,7 @@ impl<'a> Field<'a> {
     }
 
     /// Seconds as a number, or a duration as text, for `timeout` of a block called `block`.
-    pub(super) fn timeout(&self, block: &str, report: &mut Report) -> Option<Duration> {
+    pub(crate) fn timeout(&self, block: &str, report: &mut Report) -> Option<Duration> {
         let seconds = |number: f64| Duration::try_from_secs_f64(number).ok();
         let (shown, timeout) = match &self.value.kind {
             Kind::Integer(number) => (number.to_string(), seconds(*number as f64)),
@@ -217,20 +222,7 @@ impl<'a> Field<'a> {
         Some(timeout)
     }
 
-    pub(super) fn write_timeout(&self, report: &mut Report) -> Option<WriteTimeout> {
-        let policy = match self.text(report)?.to_ascii_lowercase().as_str() {
-            "default" | "" => Some(WriteTimeout::Default),
-            "close" => Some(WriteTimeout::Close),
-            "retry" => Some(WriteTimeout::Retry),
-            _ => None,
-        };
-        if policy.is_none() {
-            report.error(&self.value.position, "write_timeout must be 'default', 'close' or 'retry'");
-        }
-        policy
-    }
-
-    pub(super) fn map(&self, report: &mut Report) -> Option<&'a Map> {
+    pub(crate) fn map(&self, report: &mut Report) -> Option<&'a Map> {
         let map = self.value.as_map();
         if map.is_none() {
             self.mismatch("a map", report);
@@ -238,7 +230,7 @@ impl<'a> Field<'a> {
         map
     }
 
-    pub(super) fn array(&self, report: &mut Report) -> Option<&'a [Value]> {
+    pub(crate) fn array(&self, report: &mut Report) -> Option<&'a [Value]> {
         match &self.value.kind {
             Kind::Array(values) => Some(values),
             _ => {
@@ -249,7 +241,7 @@ impl<'a> Field<'a> {
     }
 
     /// A map whose values are strings.
-    pub(super) fn string_map(&self, report: &mut Report) -> Option<BTreeMap<String, String>> {
+    pub(crate) fn string_map(&self, report: &mut Report) -> Option<BTreeMap<String, String>> {
         let mut strings = BTreeMap::new();
         for (key, entry) in self.map(report)? {
             match entry.value.as_str() {
@@ -267,7 +259,7 @@ impl<'a> Field<'a> {
     }
 
     /// Seconds as a number, or a duration as text.
-    pub(super) fn seconds(&self, report: &mut Report) -> Option<Duration> {
+    pub(crate) fn seconds(&self, report: &mut Report) -> Option<Duration> {
         let seconds = match self.value.kind {
             Kind::Integer(number) => number as f64,
             Kind::Float(number) => number,
@@ -283,12 +275,12 @@ impl<'a> Field<'a> {
     }
 
     /// The strings of [`Self::strings`], without their places.
-    pub(super) fn names(&self, report: &mut Report) -> Vec<String> {
+    pub(crate) fn names(&self, report: &mut Report) -> Vec<String> {
         self.strings(report).unwrap_or_default().into_iter().map(|(name, _)| name.into()).collect()
     }
 
     /// Maps with their places; one map stands for a list of one.
-    pub(super) fn maps(&self, report: &mut Report) -> Vec<(&'a Map, &'a Position)> {
+    pub(crate) fn maps(&self, report: &mut Report) -> Vec<(&'a Map, &'a Position)> {
         let values = match &self.value.kind {
             Kind::Array(values) => values.as_slice(),
             _ => std::slice::from_ref(self.value),
@@ -301,7 +293,7 @@ impl<'a> Field<'a> {
     }
 
     /// Strings with their places; one string stands for a list of one.
-    pub(super) fn strings(&self, report: &mut Report) -> Option<Vec<(&'a str, &'a Position)>> {
+    pub(crate) fn strings(&self, report: &mut Report) -> Option<Vec<(&'a str, &'a Position)>> {
         if let Some(text) = self.value.as_str() {
             return Some(vec![(text, &self.value.position)]);
         }
@@ -322,6 +314,27 @@ impl<'a> Field<'a> {
         }
         Some(strings)
     }
+}
+
+/// True if a value is `false`, zero, `disabled` or empty.
+pub(crate) fn is_switched_off(value: &Value) -> bool {
+    match &value.kind {
+        Kind::Bool(value) => !value,
+        Kind::Integer(number) => *number == 0,
+        Kind::String(text) => text.is_empty() || text.eq_ignore_ascii_case("disabled"),
+        Kind::Array(values) => values.is_empty(),
+        Kind::Map(map) => map
+            .into_iter()
+            .all(|(key, entry)| key.eq_ignore_ascii_case("remotes") && is_switched_off(&entry.value)),
+        Kind::Float(_) | Kind::Datetime(_) => false,
+    }
+}
+
+/// A kind of value with its article.
+pub(crate) fn described(kind: &Kind) -> String {
+    let name = kind.name();
+    let article = if name.starts_with(['a', 'i']) { "an" } else { "a" };
+    format!("{article} {name}")
 }
 
 /// The range of a 64-bit count of nanoseconds.

@@ -1,0 +1,59 @@
+//! Option values as the texts of a reload show them.
+
+use std::time::Duration;
+
+use crate::duration::format_duration;
+
+pub(crate) trait Show {
+    fn show(&self) -> String;
+}
+
+macro_rules! show_as_displayed {
+    ($($type:ty),*) => {
+        $(impl Show for $type {
+            fn show(&self) -> String {
+                self.to_string()
+            }
+        })*
+    };
+}
+
+show_as_displayed!(String, bool, u8, u32, u64);
+
+impl Show for Duration {
+    fn show(&self) -> String {
+        format_duration(*self)
+    }
+}
+
+/// Nothing is shown as the empty text, or as 0 where the option is a number.
+impl Show for Option<String> {
+    fn show(&self) -> String {
+        self.clone().unwrap_or_default()
+    }
+}
+
+macro_rules! show_none_as_zero {
+    ($($type:ty),*) => {
+        $(impl Show for Option<$type> {
+            fn show(&self) -> String {
+                self.as_ref().map_or_else(|| "0".into(), Show::show)
+            }
+        })*
+    };
+}
+
+show_none_as_zero!(u8, u32, Duration);
+
+/// A size that is found out is -1.
+impl Show for Option<u64> {
+    fn show(&self) -> String {
+        self.map_or_else(|| "-1".into(), |size| size.to_string())
+    }
+}
+
+impl Show for Vec<String> {
+    fn show(&self) -> String {
+        format!("[{}]", self.join(" "))
+    }
+}
