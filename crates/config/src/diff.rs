@@ -5,11 +5,14 @@ mod login;
 
 use std::fmt::Debug;
 
+use crate::Secret;
+use crate::declaration::{Declared, Difference};
 use crate::duration::format_duration;
 use crate::key::ReloadClass;
 use crate::options::{
-    Address, Cipher, Cluster, DEFAULT_SYSTEM_ACCOUNT, JetStream, LameDuck, Limits, Listen, LogFormat,
-    Logging, Monitoring, Options, Port, RoutePool, SyncMode, Tls, WriteTimeout,
+    Address, Backup, BatchLimits, Cipher, Cluster, Credentials, DEFAULT_SYSTEM_ACCOUNT, ExtensionHint,
+    JetStream, JetStreamLimits, Listen, LogFormat, Logging, Monitoring, Options, Port, Rebalance, RoutePool,
+    SyncMode, SyslogAddress, Tls, WriteTimeout,
 };
 use crate::reload_class::reload_class;
 use crate::show::Show;
@@ -68,9 +71,9 @@ pub fn diff(old: &Options, new: &Options) -> Vec<Change> {
         ports_file_dir: compare("ports_file_dir", "PortsFileDir"),
         connect_error_reports: compare("connect_error_reports", "ConnectErrorReports"),
         reconnect_error_reports: compare("reconnect_error_reports", "ReconnectErrorReports"),
-        lame_duck: lame_duck(),
+        lame_duck: declared(""),
         logging: logging(),
-        limits: limits(),
+        limits: declared(""),
         tls: tls(),
         authorization: authorization(),
         accounts: compare_block("accounts", "Accounts"),
@@ -160,36 +163,20 @@ impl Differ {
         }
     }
 
-    fn lame_duck(&mut self, old: &LameDuck, new: &LameDuck) {
-        compare_fields!(
-            self,
-            old,
-            new,
-            LameDuck {
-                duration: compare("lame_duck_duration", "LameDuckDuration"),
-                grace_period: compare("lame_duck_grace_period", "LameDuckGracePeriod"),
-                on_term: compare("lame_duck_on_term", "LameDuckOnTerm"),
-            }
-        );
+    /// Compares every field of a declared block, whose keys have this prefix in their paths.
+    fn declared<T: Declared>(&mut self, prefix: &str, old: &T, new: &T) {
+        for Difference { name, reported, old, new } in old.differences(new) {
+            self.push(&format!("{prefix}{name}"), reported, old.show(), new.show());
+        }
+    }
+
+    /// The change of this path, if there is one.
+    fn find(&mut self, path: &str) -> Option<&mut Change> {
+        self.changes.iter_mut().find(|change| change.path == path)
     }
 
     fn logging(&mut self, old: &Logging, new: &Logging) {
-        compare_fields!(self, old, new, Logging {
-            debug: compare("debug", "Debug"),
-            trace: compare("trace", "Trace"),
-            trace_verbose: compare("trace_verbose", "TraceVerbose"),
-            trace_headers: compare("trace_headers", "TraceHeaders"),
-            logtime: compare("logtime", "Logtime"),
-            logtime_utc: compare("logtime_utc", "LogtimeUTC"),
-            file: compare("log_file", "LogFile"),
-            size_limit: compare("log_size_limit", "LogSizeLimit"),
-            max_num: compare("log_max_num", "LogMaxFiles"),
-            format: compare("log_format", "LogFormat"),
-            syslog: compare("syslog", "Syslog"),
-        } except remote_syslog);
-        let [old_url, new_url] =
-            [old, new].map(|logging| logging.remote_syslog.as_ref().map(ToString::to_string));
-        self.compare("remote_syslog", "RemoteSyslog", &old_url, &new_url);
+        self.declared("", old, new);
         if old.file != new.file {
             // A new file is opened with the new limits.
             for change in &mut self.changes {
@@ -198,29 +185,6 @@ impl Differ {
                 }
             }
         }
-    }
-
-    fn limits(&mut self, old: &Limits, new: &Limits) {
-        compare_fields!(
-            self,
-            old,
-            new,
-            Limits {
-                max_control_line: compare("max_control_line", "MaxControlLine"),
-                max_payload: compare("max_payload", "MaxPayload"),
-                max_pending: compare("max_pending", "MaxPending"),
-                max_pending_total: compare("max_pending_total", "MaxPendingTotal"),
-                max_connections: compare("max_connections", "MaxConn"),
-                max_subscriptions: compare("max_subscriptions", "MaxSubs"),
-                max_sub_tokens: compare("max_sub_tokens", "MaxSubTokens"),
-                max_traced_msg_len: compare("max_traced_msg_len", "MaxTracedMsgLen"),
-                max_closed_clients: compare("max_closed_clients", "MaxClosedClients"),
-                ping_interval: compare("ping_interval", "PingInterval"),
-                ping_max: compare("ping_max", "MaxPingsOut"),
-                write_deadline: compare("write_deadline", "WriteDeadline"),
-                write_timeout: compare("write_timeout", "WriteTimeout"),
-            }
-        );
     }
 
     fn tls(&mut self, old: &Option<Tls>, new: &Option<Tls>) {
@@ -252,33 +216,19 @@ impl Differ {
     }
 
     fn jetstream(&mut self, [from, to]: [&Options; 2], old: &JetStream, new: &JetStream) {
-        let enabled = [old.enabled, new.enabled];
-        self.compare("jetstream.enabled", "JetStream", &old.enabled, &new.enabled);
+        self.declared("jetstream.", old, new);
         self.store_dir(from, to);
-        self.compare("jetstream.strict", "NoJetStreamStrict", &!old.strict, &!new.strict);
-        compare_fields!(self, old, new, JetStream {
-            max_memory_store: storage_limit("jetstream.max_memory_store", "JetStreamMaxMemory", enabled),
-            max_file_store: storage_limit("jetstream.max_file_store", "JetStreamMaxStore", enabled),
-            sync: compare("jetstream.sync_interval", "SyncInterval"),
-            domain: compare("jetstream.domain", "JetStreamDomain"),
-            encryption_key: compare_block("jetstream.encryption_key", "JetStreamKey"),
-            previous_encryption_key: compare_block("jetstream.prev_encryption_key", "JetStreamOldKey"),
-            extension_hint: compare_block("jetstream.extension_hint", "JetStreamExtHint"),
-            cipher: compare("jetstream.cipher", "JetStreamCipher"),
-            unique_tag: compare("jetstream.unique_tag", "JetStreamUniqueTag"),
-            election_timeout: compare("jetstream.election_timeout", "JetStreamElectionTimeout"),
-            rebalance: compare_block("jetstream.rebalance", "JetStreamRebalance"),
-            backup: compare_block("jetstream.backup", "JetStreamBackup"),
-            max_outstanding_catchup: compare("jetstream.max_outstanding_catchup", "JetStreamMaxCatchup"),
-            max_buffered_bytes: compare("jetstream.max_buffered_size", "StreamMaxBufferedSize"),
-            max_buffered_messages: compare("jetstream.max_buffered_msgs", "StreamMaxBufferedMsgs"),
-            max_working_memory: compare("jetstream.max_working_memory", "JetStreamMaxWorkingMemory"),
-            request_queue_limit: compare("jetstream.request_queue_limit", "JetStreamRequestQueueLimit"),
-            info_queue_limit: compare("jetstream.info_queue_limit", "JetStreamInfoQueueLimit"),
-            limits: compare_block("jetstream.limits", "JetStreamLimits"),
-        } except enabled, strict, cluster_id);
-        let id = |options: &JetStream| options.cluster_id.map(|id| format!("{id:016x}"));
-        self.compare("jetstream.cluster_id", "JetStreamClusterID", &id(old), &id(new));
+        let enabled = [old.enabled, new.enabled];
+        self.storage_limit("jetstream.max_memory_store", enabled, old.max_memory_store, new.max_memory_store);
+        self.storage_limit("jetstream.max_file_store", enabled, old.max_file_store, new.max_file_store);
+        // nats-server reports the opposite of this option.
+        if let Some(change) = self.find("jetstream.strict") {
+            (change.old, change.new) = ((!old.strict).show(), (!new.strict).show());
+        }
+        if let Some(change) = self.find("jetstream.cluster_id") {
+            let id = |options: &JetStream| options.cluster_id.map(|id| format!("{id:016x}")).show();
+            (change.old, change.new) = (id(old), id(new));
+        }
     }
 
     /// A directory that is not in use may change, and one that is may go together with JetStream.
@@ -301,15 +251,11 @@ impl Differ {
     fn storage_limit(
         &mut self,
         path: &str,
-        field: &'static str,
         [was_enabled, is_enabled]: [bool; 2],
-        old: &Option<u64>,
-        new: &Option<u64>,
+        old: Option<u64>,
+        new: Option<u64>,
     ) {
-        self.compare(path, field, old, new);
-        if old == new {
-            return;
-        }
+        let Some(change) = self.find(path) else { return };
         let refused = match (old, new) {
             _ if !was_enabled => None,
             (Some(old), Some(new)) if new > old => None,
@@ -318,7 +264,6 @@ impl Differ {
             (None, _) => Some("jetstream dynamic max memory and store"),
             _ => Some("decreasing jetstream max memory and store"),
         };
-        let Some(change) = self.changes.last_mut() else { return };
         change.refused = refused;
         change.class = if refused.is_some() { ReloadClass::Restart } else { ReloadClass::Hot };
     }
@@ -350,6 +295,26 @@ impl Differ {
         }
         let [from, to] = [old, new].map(|cluster| (cluster.compression, &cluster.rtt_thresholds));
         self.compare_block("cluster.compression", "Cluster", &from, &to);
+    }
+}
+
+/// Blocks are shown in their `Debug` form, in which secrets print nothing.
+macro_rules! show_as_debugged {
+    ($($type:ty),*) => {
+        $(impl Show for $type {
+            fn show(&self) -> String {
+                format!("{self:?}")
+            }
+        })*
+    };
+}
+
+show_as_debugged!(Address, BatchLimits, Credentials, JetStreamLimits);
+show_as_debugged!(Option<Backup>, Option<ExtensionHint>, Option<Rebalance>, Option<Secret>, Option<Tls>);
+
+impl Show for Option<SyslogAddress> {
+    fn show(&self) -> String {
+        self.as_ref().map(ToString::to_string).show()
     }
 }
 

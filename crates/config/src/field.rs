@@ -8,6 +8,8 @@ use crate::duration;
 use crate::key::Key;
 use crate::lang::{Kind, Map, Value};
 
+/// Largest size of the protocol, a signed 32-bit number.
+pub(crate) const SIZE_MAX: u32 = i32::MAX as u32;
 /// Longest timeout that is not suspected to be a mistake.
 const TIMEOUT_USUAL_MAX: Duration = Duration::from_secs(60);
 
@@ -114,17 +116,31 @@ impl<'a> Field<'a> {
         if number < 1 { Some(None) } else { self.fitting(number, max, report).map(Some) }
     }
 
+    /// As [`Self::optional_count`], up to the largest `u32`.
+    pub(crate) fn count(&self, report: &mut Report) -> Option<Option<u32>> {
+        self.optional_count(u32::MAX, report)
+    }
+
+    /// An integer up to [`SIZE_MAX`]; `None` for 0, which means the default.
+    pub(crate) fn nonzero(&self, report: &mut Report) -> Option<u32> {
+        self.unsigned(SIZE_MAX, report).filter(|number| *number > 0)
+    }
+
+    /// A number of bytes that is not negative; `None` for 0, which means the default.
+    pub(crate) fn bytes(&self, report: &mut Report) -> Option<u64> {
+        let bytes = u64::try_from(self.integer(report)?).ok();
+        if bytes.is_none() {
+            report.error(&self.value.position, format!("{} value can not be negative", self.name()));
+        }
+        bytes.filter(|bytes| *bytes > 0)
+    }
+
     fn fitting(&self, number: i64, max: u32, report: &mut Report) -> Option<u32> {
         let fitting = u32::try_from(number).ok().filter(|number| *number <= max);
         if fitting.is_none() {
             report.error(&self.value.position, format!("{} value is too big", self.name()));
         }
         fitting
-    }
-
-    /// An integer from 0 up to `max`, where 0 means the default.
-    pub(crate) fn unsigned_or_default(&self, max: u32, default: u32, report: &mut Report) -> Option<u32> {
-        self.unsigned(max, report).map(|number| if number == 0 { default } else { number })
     }
 
     /// A duration as text; a bare integer counts seconds and is warned about.
@@ -335,6 +351,17 @@ pub(crate) fn described(kind: &Kind) -> String {
     let name = kind.name();
     let article = if name.starts_with(['a', 'i']) { "an" } else { "a" };
     format!("{article} {name}")
+}
+
+/// A value in a text.
+pub(crate) fn shown(value: &Value) -> String {
+    match &value.kind {
+        Kind::String(text) | Kind::Datetime(text) => text.clone(),
+        Kind::Integer(number) => number.to_string(),
+        Kind::Float(number) => number.to_string(),
+        Kind::Bool(value) => value.to_string(),
+        kind => kind.name().into(),
+    }
 }
 
 /// The range of a 64-bit count of nanoseconds.

@@ -4,6 +4,7 @@
 //! ([`load`]). This crate touches no file and no environment: both come through [`lang::Source`].
 
 pub mod account_hash;
+mod declaration;
 mod decode;
 mod diagnostic;
 mod diff;

@@ -18,7 +18,7 @@ macro_rules! show_as_displayed {
     };
 }
 
-show_as_displayed!(String, bool, u8, u32, u64);
+show_as_displayed!(String, bool, u8, u16, u32, u64);
 
 impl Show for Duration {
     fn show(&self) -> String {

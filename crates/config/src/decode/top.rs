@@ -1,26 +1,17 @@
 //! The outermost map.
 
-use std::time::Duration;
-
 use super::address::AddressParts;
 use super::{
     Report, accounts, authorization, cluster, gateway, imports, jetstream, leafnodes, mqtt, ocsp, oidc, set,
     tls, trust, websocket,
 };
+use crate::declaration::Declared;
 use crate::diagnostic::Position;
-use crate::duration::{format_duration, parse_long_duration};
-use crate::field::Field;
+use crate::duration::parse_long_duration;
+use crate::field::{Field, SIZE_MAX};
 use crate::lang::{Kind, Map, Source};
-use crate::options::{
-    EPHEMERAL_STORAGE, FINALIZE_UPGRADE_AFTER, HOST_DEFAULT, Limits, LogFormat, Options, PORT_DEFAULT, Port,
-    SyslogAddress,
-};
+use crate::options::{EPHEMERAL_STORAGE, FINALIZE_UPGRADE_AFTER, HOST_DEFAULT, Options, PORT_DEFAULT, Port};
 use crate::schema::Section;
-
-/// Shortest `lame_duck_duration`.
-const LAME_DUCK_DURATION_MIN: Duration = Duration::from_secs(30);
-/// Largest size of the protocol, a signed 32-bit number.
-const SIZE_MAX: u32 = i32::MAX as u32;
 
 /// Options whose parts may stand in several keys.
 #[derive(Default)]
@@ -41,14 +32,13 @@ pub(super) fn decode(map: &Map, source: &dyn Source, report: &mut Report) -> Opt
     for field in report.fields(Section::Top, map) {
         let is_taken = identity(&field, &mut options, report)
             || listen(&field, &mut options, &mut parts, report)
-            || logging(&field, &mut options, report)
-            || limits(&field, &mut options, &mut parts, report)
-            || times(&field, &mut options, report)
+            || declared(&field, &mut options, &mut parts, report)
             || trust::decode(&field, source, &mut options.trust, report)
             || links(&field, source, &mut options, report)
             || blocks(&field, &mut options, &mut parts, report);
         assert!(is_taken, "key {} is in the table of options but is not decoded", field.name());
     }
+    options.logging.trace |= options.logging.trace_verbose || options.logging.trace_headers;
     let host = parts.client.host.unwrap_or_else(|| HOST_DEFAULT.into());
     options.monitoring.http = parts.http.address(&host);
     options.monitoring.https = parts.https.address(&host);
@@ -88,7 +78,7 @@ fn identity(field: &Field<'_>, options: &mut Options, report: &mut Report) -> bo
         }
         "server_metadata" => server_metadata(field, options, report),
         "prof_port" | "prof_block_rate" | "disable_sublist_cache" => field.ignore(report),
-        "feature_flags" | "syslog" | "remote_syslog" if super::is_switched_off(field.value) => {}
+        "feature_flags" if super::is_switched_off(field.value) => {}
         "feature_flags" => feature_flags(field, options, report),
         "pid_file" => set(&mut options.pid_file, field.optional_string(report)),
         "store_dir" => set(&mut options.store_dir, field.optional_string(report)),
@@ -152,127 +142,15 @@ fn listen(field: &Field<'_>, options: &mut Options, parts: &mut Parts, report: &
     true
 }
 
-fn logging(field: &Field<'_>, options: &mut Options, report: &mut Report) -> bool {
-    let logging = &mut options.logging;
-    match field.name() {
-        "debug" => set(&mut logging.debug, field.boolean(report)),
-        "trace" => logging.trace |= field.boolean(report).unwrap_or(false),
-        "trace_verbose" => {
-            logging.trace_verbose = field.boolean(report).unwrap_or(false);
-            logging.trace |= logging.trace_verbose;
-        }
-        "trace_headers" => {
-            logging.trace_headers = field.boolean(report).unwrap_or(false);
-            logging.trace |= logging.trace_headers;
-        }
-        "logtime" => set(&mut logging.logtime, field.boolean(report)),
-        "logtime_utc" => set(&mut logging.logtime_utc, field.boolean(report)),
-        "log_file" => set(&mut logging.file, field.optional_string(report)),
-        "log_size_limit" => match field.integer(report).map(u64::try_from) {
-            Some(Ok(size)) => logging.size_limit = size,
-            Some(Err(_)) => report.error(&field.value.position, "log_size_limit value can not be negative"),
-            None => {}
-        },
-        "syslog" => set(&mut logging.syslog, field.boolean(report)),
-        "remote_syslog" => match field.text(report).map(SyslogAddress::parse).transpose() {
-            Ok(address) => logging.remote_syslog = address,
-            Err(message) => report.error(&field.value.position, message),
-        },
-        "log_max_num" => set(&mut logging.max_num, field.unsigned(SIZE_MAX, report)),
-        "log_format" => match field.text(report).map(str::to_ascii_lowercase).as_deref() {
-            Some("text") => logging.format = LogFormat::Text,
-            Some("json") => logging.format = LogFormat::Json,
-            Some(_) => report.error(&field.value.position, "log_format must be 'text' or 'json'"),
-            None => {}
-        },
-        _ => return false,
+/// The keys of the declared blocks.
+fn declared(field: &Field<'_>, options: &mut Options, parts: &mut Parts, report: &mut Report) -> bool {
+    if field.name() == "max_payload" && field.value.kind == Kind::Integer(-1) {
+        parts.is_payload_unlimited = true;
+        return true;
     }
-    true
-}
-
-fn limits(field: &Field<'_>, options: &mut Options, parts: &mut Parts, report: &mut Report) -> bool {
-    let limits = &mut options.limits;
-    let default = Limits::default();
-    match field.name() {
-        "max_control_line" => set(
-            &mut limits.max_control_line,
-            field.unsigned_or_default(SIZE_MAX, default.max_control_line, report),
-        ),
-        "max_payload" if field.value.kind == Kind::Integer(-1) => parts.is_payload_unlimited = true,
-        "max_payload" => {
-            set(&mut limits.max_payload, field.unsigned_or_default(SIZE_MAX, default.max_payload, report));
-        }
-        "max_pending" => match field.integer(report).map(u64::try_from) {
-            Some(Ok(0)) => limits.max_pending = default.max_pending,
-            Some(Ok(size)) => limits.max_pending = size,
-            Some(Err(_)) => report.error(&field.value.position, "max_pending value can not be negative"),
-            None => {}
-        },
-        "max_pending_total" => match field.integer(report).map(u64::try_from) {
-            Some(Err(_)) => report.error(&field.value.position, "max_pending_total can not be negative"),
-            size => limits.max_pending_total = size.and_then(Result::ok).filter(|size| *size > 0),
-        },
-        // Anything below 1 lets nobody in.
-        "max_connections" => {
-            let count = field.optional_count(u32::MAX, report);
-            set(&mut limits.max_connections, count.map(Option::unwrap_or_default));
-        }
-        "max_subscriptions" => set(&mut limits.max_subscriptions, field.optional_count(u32::MAX, report)),
-        "max_sub_tokens" => {
-            let tokens = field.unsigned(u8::MAX.into(), report);
-            set(&mut limits.max_sub_tokens, tokens.map(|tokens| (tokens > 0).then_some(tokens as u8)));
-        }
-        "max_traced_msg_len" => set(&mut limits.max_traced_msg_len, field.optional_count(SIZE_MAX, report)),
-        "max_closed_clients" => set(
-            &mut limits.max_closed_clients,
-            field.unsigned_or_default(SIZE_MAX, default.max_closed_clients, report),
-        ),
-        "connect_error_reports" => set(&mut options.connect_error_reports, field.unsigned(u32::MAX, report)),
-        "reconnect_error_reports" => {
-            set(&mut options.reconnect_error_reports, field.unsigned(u32::MAX, report))
-        }
-        _ => return false,
-    }
-    true
-}
-
-fn times(field: &Field<'_>, options: &mut Options, report: &mut Report) -> bool {
-    let limits = &mut options.limits;
-    let default = Limits::default();
-    let or_default = |time: Option<Duration>, default: Duration| {
-        time.map(|time| if time.is_zero() { default } else { time })
-    };
-    match field.name() {
-        "ping_interval" => {
-            set(&mut limits.ping_interval, or_default(field.duration(report), default.ping_interval));
-        }
-        "ping_max" => {
-            set(&mut limits.ping_max, field.unsigned_or_default(SIZE_MAX, default.ping_max, report))
-        }
-        "write_deadline" => {
-            set(&mut limits.write_deadline, or_default(field.duration(report), default.write_deadline));
-        }
-        "write_timeout" => set(&mut limits.write_timeout, field.write_timeout(report)),
-        "lame_duck_duration" => {
-            let duration = field.strict_duration(report);
-            if let Some(duration) = duration.filter(|duration| *duration < LAME_DUCK_DURATION_MIN) {
-                let shown = format_duration(duration);
-                let message = format!("invalid lame_duck_duration of {shown}, minimum is 30 seconds");
-                report.error(&field.value.position, message);
-            }
-            set(&mut options.lame_duck.duration, duration);
-        }
-        "lame_duck_grace_period" => match field.signed_duration(report) {
-            Some((true, _)) => {
-                report.error(&field.value.position, "invalid lame_duck_grace_period, needs to be positive");
-            }
-            Some((false, duration)) => options.lame_duck.grace_period = duration,
-            None => {}
-        },
-        "lame_duck_on_term" => set(&mut options.lame_duck.on_term, field.boolean(report)),
-        _ => return false,
-    }
-    true
+    options.logging.read(field, report)
+        || options.limits.read(field, report)
+        || options.lame_duck.read(field, report)
 }
 
 fn links(field: &Field<'_>, source: &dyn Source, options: &mut Options, report: &mut Report) -> bool {
@@ -280,6 +158,10 @@ fn links(field: &Field<'_>, source: &dyn Source, options: &mut Options, report: 
         "cluster" => options.cluster = cluster::decode(field, report),
         "gateway" => options.gateway = gateway::decode(field, report),
         "leafnodes" => options.leafnodes = leafnodes::decode(field, source, report),
+        "connect_error_reports" => set(&mut options.connect_error_reports, field.unsigned(u32::MAX, report)),
+        "reconnect_error_reports" => {
+            set(&mut options.reconnect_error_reports, field.unsigned(u32::MAX, report))
+        }
         "default_js_domain" => set(&mut options.default_js_domain, field.string_map(report)),
         _ => return false,
     }

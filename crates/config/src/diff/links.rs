@@ -1,9 +1,12 @@
 //! Changes of leafnodes, gateways and MQTT.
 
-use super::{Differ, compare_fields};
+use super::Differ;
+use crate::declaration::Declared;
+use crate::key::ReloadClass;
 use crate::options::{
     Address, Gateway, LeafAuthorization, LeafCompression, Leafnodes, Mqtt, Port, RemoteGateway, Tls,
 };
+use crate::reload_class::reload_class;
 
 impl Differ {
     pub(super) fn leafnodes(&mut self, old: &Leafnodes, new: &Leafnodes) {
@@ -42,28 +45,21 @@ impl Differ {
         self.compare_hidden("gateway.tls", "Gateway", &(&old.tls, &old.remotes), &(&new.tls, &new.remotes));
     }
 
+    /// As in nats-server, a change that needs a restart is one of the whole block.
     pub(super) fn mqtt(&mut self, old: &Option<Mqtt>, new: &Option<Mqtt>) {
-        let (old, new) = (old.as_ref(), new.as_ref());
-        let [from, to] = [old, new].map(|block| {
-            block.map(|block| {
-                let login = (&block.credentials, block.auth_timeout, &block.no_auth_user);
-                let store = (block.js_api_timeout, &block.js_domain);
-                let qos2 = (block.reject_qos2_publish, block.downgrade_qos2_subscribe);
-                (maps_users(block.tls.as_ref()), login, store, qos2)
-            })
-        });
-        let is_same = from == to && is_same_address(old.map(|old| &old.listen), new.map(|new| &new.listen));
+        let (Some(old), Some(new)) = (old, new) else { return self.compare_hidden("mqtt", "MQTT", old, new) };
+        let mut is_same = is_same_address(Some(&old.listen), Some(&new.listen))
+            && maps_users(old.tls.as_ref()) == maps_users(new.tls.as_ref());
+        for difference in old.differences(new) {
+            let path = format!("mqtt.{}", difference.name);
+            match difference.name {
+                "listen" => {}
+                "tls" => self.compare_hidden(&path, "MQTT", &old.tls, &new.tls),
+                _ if reload_class(&path) != Some(ReloadClass::Hot) => is_same = false,
+                _ => self.push(&path, "MQTT", difference.old.show(), difference.new.show()),
+            }
+        }
         self.compare_hidden("mqtt", "MQTT", &true, &is_same);
-        let (Some(old), Some(new)) = (old, new) else { return };
-        compare_fields!(self, old, new, Mqtt {
-            tls: compare_hidden("mqtt.tls", "MQTT"),
-            ack_wait: compare("mqtt.ack_wait", "MQTT"),
-            max_ack_pending: compare_block("mqtt.max_ack_pending", "MQTT"),
-            stream_replicas: compare("mqtt.stream_replicas", "MQTT"),
-            consumer_memory_storage: compare("mqtt.consumer_memory_storage", "MQTT"),
-            consumer_inactive_threshold: compare("mqtt.consumer_inactive_threshold", "MQTT"),
-        } except listen, credentials, auth_timeout, no_auth_user, js_api_timeout, js_domain,
-            reject_qos2_publish, downgrade_qos2_subscribe);
     }
 }
 

@@ -1,5 +1,8 @@
 //! Log destination, level and form.
 
+use crate::declaration::options;
+use crate::field::{Field, Report};
+
 /// Form of a log line.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum LogFormat {
@@ -46,50 +49,60 @@ impl std::fmt::Display for SyslogAddress {
     }
 }
 
-/// Logging options.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Logging {
-    /// `debug`.
-    pub debug: bool,
-    /// `trace`; implied by `trace_verbose` and `trace_headers`.
-    pub trace: bool,
-    /// `trace_verbose`: trace the system account too.
-    pub trace_verbose: bool,
-    /// `trace_headers`: trace the headers of a message and not its payload.
-    pub trace_headers: bool,
-    /// `logtime`: lines carry a time.
-    pub logtime: bool,
-    /// `logtime_utc`.
-    pub logtime_utc: bool,
-    /// `logfile`; `None` is standard error.
-    pub file: Option<String>,
-    /// `logfile_size_limit` in bytes; 0 never rotates.
-    pub size_limit: u64,
-    /// `logfile_max_num`: files kept, the open one among them; 0 keeps all.
-    pub max_num: u32,
-    /// `log_format`. Not an option of the reference server.
-    pub format: LogFormat,
-    /// `syslog`.
-    pub syslog: bool,
-    /// `remote_syslog`.
-    pub remote_syslog: Option<SyslogAddress>,
+options! {
+    /// Logging options. `trace` is also set by the options that imply it.
+    #[derive(Debug, Clone, PartialEq, Eq)]
+    pub struct Logging in Top {
+        /// Log debug lines.
+        key ["debug"], HOT, ["boolean", "false"]
+            => debug: bool, read: Field::boolean, reported: "Debug";
+        /// Log protocol lines.
+        key ["trace"], HOT, ["boolean", "false"]
+            => trace: bool, read: Field::boolean, reported: "Trace";
+        /// Log protocol lines of the system account too; implies `trace`.
+        key ["trace_verbose"], HOT, ["boolean", "false"]
+            => trace_verbose: bool, read: Field::boolean, reported: "TraceVerbose";
+        /// Log headers and not payloads; implies `trace`.
+        key ["trace_headers"], HOT, ["boolean", "false"]
+            => trace_headers: bool, read: Field::boolean, reported: "TraceHeaders";
+        /// Add timestamps to log lines.
+        key ["logtime"], HOT, ["boolean", "true"]
+            => logtime: bool = true, read: Field::boolean, reported: "Logtime";
+        /// Use UTC in log timestamps.
+        key ["logtime_utc"], HOT, ["boolean", "false"]
+            => logtime_utc: bool, read: Field::boolean, reported: "LogtimeUTC";
+        /// Log file.
+        key ["log_file", "logfile"], HOT, ["path", "standard error"]
+            => file: Option<String>, read: Field::optional_string, reported: "LogFile";
+        /// Size at which the log file is rotated; 0 never.
+        key ["log_size_limit", "logfile_size_limit"], RESTART, ["size", "0"]
+            => size_limit: u64, read: Field::bytes, reported: "LogSizeLimit";
+        /// Log files kept; 0 keeps all.
+        key ["log_max_num", "logfile_max_num"], RESTART, ["integer", "0"]
+            => max_num: u32, read: Field::nonzero, reported: "LogMaxFiles";
+        /// Log format. A Myelin extension.
+        key ["log_format"], HOT, ["`text` or `json`", "text"]
+            => format: LogFormat, read: log_format, reported: "LogFormat";
+        /// Log to the local syslog daemon. `log_file` and `remote_syslog` take precedence.
+        optional ["syslog"], HOT, ["boolean", "false"]
+            => syslog: bool, read: Field::boolean, reported: "Syslog";
+        /// Log to `udp://host:port`, `tcp://host:port` or `unix:///path`. `log_file` takes precedence.
+        optional ["remote_syslog"], HOT, ["URL", ""]
+            => remote_syslog: Option<SyslogAddress>, read: remote_syslog, reported: "RemoteSyslog";
+    }
 }
 
-impl Default for Logging {
-    fn default() -> Self {
-        Self {
-            debug: false,
-            trace: false,
-            trace_verbose: false,
-            trace_headers: false,
-            logtime: true,
-            logtime_utc: false,
-            file: None,
-            size_limit: 0,
-            max_num: 0,
-            syslog: false,
-            remote_syslog: None,
-            format: LogFormat::Text,
-        }
+fn log_format(field: &Field<'_>, report: &mut Report) -> Option<LogFormat> {
+    match field.text(report)?.to_ascii_lowercase().as_str() {
+        "text" => return Some(LogFormat::Text),
+        "json" => return Some(LogFormat::Json),
+        _ => report.error(&field.value.position, "log_format must be 'text' or 'json'"),
     }
+    None
+}
+
+fn remote_syslog(field: &Field<'_>, report: &mut Report) -> Option<SyslogAddress> {
+    SyslogAddress::parse(field.text(report)?)
+        .map_err(|message| report.error(&field.value.position, message))
+        .ok()
 }

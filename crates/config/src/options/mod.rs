@@ -42,6 +42,7 @@ pub use cluster::{
 pub(crate) use cluster::{PING_INTERVAL_MAX, POOL_SIZE_DEFAULT};
 pub(crate) use gateway::GATEWAY_PING_INTERVAL_MAX;
 pub use gateway::{Gateway, RemoteGateway};
+pub(crate) use jetstream::count;
 pub use jetstream::{
     BatchLimits, Cipher, ExtensionHint, JetStream, JetStreamAccountLimits, JetStreamLimits, Rebalance,
     SyncMode,

@@ -1,20 +1,25 @@
 //! The table of every key: names, where it stands, whether this version has it, and what a change asks for.
 //!
 //! Decoding takes names and aliases from here, `reload_class` the classes, and the option reference all of it.
+//! A block of plain options declares its keys with its fields, in [`crate::options`]. The keys here are decoded by hand.
 
 mod gateway;
 mod jetstream;
 mod leafnodes;
 mod login;
-mod mqtt;
 mod ocsp;
 mod reference;
 mod websocket;
 
 pub use reference::reference;
 
+use crate::declaration::Declared;
 use crate::key::{Aliases, BLOCK, HOT, RESTART, ReloadClass, absent, key, optional};
 pub use crate::key::{Key, Section};
+use crate::options::{
+    BatchLimits, JetStream, JetStreamAccountLimits, JetStreamLimits, LameDuck, Limits, Logging, Mqtt,
+    Rebalance,
+};
 
 /// Every key, section by section.
 pub fn keys() -> impl Iterator<Item = &'static Key> {
@@ -45,15 +50,26 @@ pub(crate) fn by_path(path: &str) -> Option<&'static Key> {
 
 const KEYS: &[&[Key]] = &[
     TOP,
+    Logging::KEYS,
+    TOP_PROCESS,
+    Limits::KEYS,
+    LameDuck::KEYS,
+    TOP_LINKS_AND_BLOCKS,
     AUTHORIZATION,
     ACCOUNTS,
+    JetStreamAccountLimits::KEYS,
+    JetStream::KEYS,
+    JetStreamLimits::KEYS,
+    BatchLimits::KEYS,
+    Rebalance::KEYS,
     jetstream::KEYS,
     TLS,
     CLUSTER,
     gateway::KEYS,
     leafnodes::KEYS,
     websocket::KEYS,
-    mqtt::KEYS,
+    &[optional(Section::Top, "mqtt", &[], RESTART, ["map", "", "MQTT listener."])],
+    Mqtt::KEYS,
     login::KEYS,
     ocsp::KEYS,
 ];
@@ -76,18 +92,10 @@ const TOP: &[Key] = &[
     top("server_name", &[], RESTART, ["string", "server id", "Name of the server; no spaces."]),
     top("server_tags", &[], HOT, ["string or list", "", "Tags for stream placement, also shown in monitoring."]),
     top("server_metadata", &[], HOT, ["map of strings", "", "Metadata shown in monitoring. The entry `myelin.dev/finalize-upgrade-after` is the time after which an upgrade is finalized: a duration, by default `24h`, or `never`. `myelin.dev/ephemeral-storage: \"true\"` declares that a lost store never returns, so that the cluster does not wait for it."]),
-    top("debug", &[], HOT, ["boolean", "false", "Log debug lines."]),
-    top("trace", &[], HOT, ["boolean", "false", "Log protocol lines."]),
-    top("trace_verbose", &[], HOT, ["boolean", "false", "Log protocol lines of the system account too; implies `trace`."]),
-    top("trace_headers", &[], HOT, ["boolean", "false", "Log headers and not payloads; implies `trace`."]),
-    top("logtime", &[], HOT, ["boolean", "true", "Add timestamps to log lines."]),
-    top("logtime_utc", &[], HOT, ["boolean", "false", "Use UTC in log timestamps."]),
-    top("log_file", &["logfile"], HOT, ["path", "standard error", "Log file."]),
-    top("log_size_limit", &["logfile_size_limit"], RESTART, ["size", "0", "Size at which the log file is rotated; 0 never."]),
-    top("log_max_num", &["logfile_max_num"], RESTART, ["integer", "0", "Log files kept; 0 keeps all."]),
-    top("log_format", &[], HOT, ["`text` or `json`", "text", "Log format. A Myelin extension."]),
-    top("syslog", &[], HOT, ["boolean", "false", "Log to the local syslog daemon. `log_file` and `remote_syslog` take precedence."]),
-    top("remote_syslog", &[], HOT, ["URL", "", "Log to `udp://host:port`, `tcp://host:port` or `unix:///path`. `log_file` takes precedence."]),
+];
+
+#[rustfmt::skip]
+const TOP_PROCESS: &[Key] = &[
     top("feature_flags", &[], RESTART, ["map of booleans", "", "`js_ack_fc_v2` adds the domain and account hash to ack and flow control subjects. Other flags are ignored with a warning."]),
     top("prof_port", &[], HOT, ["integer", "0", "Go profiler port of nats-server. Ignored with a warning."]),
     top("prof_block_rate", &[], HOT, ["integer", "0", "Go profiler setting of nats-server. Ignored with a warning."]),
@@ -95,23 +103,11 @@ const TOP: &[Key] = &[
     top("pid_file", &["pidfile"], HOT, ["path", "", "File that receives the process id."]),
     top("store_dir", &["storedir"], RESTART, ["directory", "", "Parent of the `jetstream` data directory. Can also be set in the `jetstream` block."]),
     top("ports_file_dir", &[], HOT, ["directory", "", "Directory for a JSON file with the ports in use."]),
-    top("max_control_line", &[], HOT, ["size", "4096", "Longest protocol line, for new connections."]),
-    top("max_payload", &[], HOT, ["size", "1MB", "Largest message; at most `max_pending`. -1 is as much as `max_pending` allows."]),
-    top("max_pending", &[], RESTART, ["size", "64MB", "Bytes waiting for one connection before it is a slow consumer."]),
-    top("max_pending_total", &[], HOT, ["size", "1/4 of the memory limit, else unlimited", "Outbound buffer memory of all clients together. Above half of it publishers are slowed down; above it, clients that hold more than an equal share are closed as slow consumers. A Myelin extension."]),
-    top("max_connections", &["max_conn"], HOT, ["integer", "65536", "Maximum client connections; 0 refuses all."]),
-    top("max_subscriptions", &["max_subs"], RESTART, ["integer", "0", "Maximum subscriptions per connection; 0 is unlimited."]),
-    top("max_sub_tokens", &["max_subscription_tokens"], RESTART, ["integer up to 255", "0", "Maximum tokens in a subscription's subject; 0 is unlimited."]),
-    top("max_traced_msg_len", &[], HOT, ["integer", "0", "Bytes of a message in a trace line; 0 is all."]),
-    top("max_closed_clients", &[], RESTART, ["integer", "10000", "Closed connections kept for monitoring."]),
-    top("ping_interval", &[], HOT, ["duration", "`\"2m\"`", "Time between PINGs."]),
-    top("ping_max", &[], HOT, ["integer", "2", "Unanswered PINGs before a connection is stale."]),
-    top("write_deadline", &[], HOT, ["duration", "10s", "Timeout for one socket write."]),
-    top("write_timeout", &[], RESTART, ["`default`, `close` or `retry`", "default", "Action when `write_deadline` is exceeded."]),
     top("no_fast_producer_stall", &[], HOT, ["boolean", "false", "Drop messages for a slow consumer instead of slowing the producer."]),
-    top("lame_duck_duration", &[], RESTART, ["duration from 30s", "2m", "Time in which clients are closed in lame duck mode."]),
-    top("lame_duck_grace_period", &[], RESTART, ["duration", "10s", "Time before the first client is closed."]),
-    top("lame_duck_on_term", &[], HOT, ["boolean", "false", "SIGTERM starts lame duck mode. A Myelin extension."]),
+];
+
+#[rustfmt::skip]
+const TOP_LINKS_AND_BLOCKS: &[Key] = &[
     top("connect_error_reports", &[], HOT, ["integer", "3600", "Log every nth failed attempt to connect a route, gateway or leafnode."]),
     top("reconnect_error_reports", &[], HOT, ["integer", "1", "Log every nth failed attempt to reconnect a route, gateway or leafnode."]),
     top("no_header_support", &[], RESTART, ["boolean", "false", "Disable message headers."]),

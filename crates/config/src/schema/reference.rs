@@ -57,7 +57,7 @@ const SECTIONS: &[(Section, &str)] = &[
 const PREFACE: &str = "\
 # Options
 
-Generated from `crates/config/src/schema`; do not edit.
+Generated from the declarations in `crates/config`; do not edit.
 
 Keys are case-insensitive. In the *Reload* column, **hot** options can be reloaded, and changing a **restart** option
 makes a reload fail. An empty cell inherits from the enclosing block. Quote

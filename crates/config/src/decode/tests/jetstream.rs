@@ -49,7 +49,6 @@ fn every_key_of_the_block_is_decoded() {
     );
     assert_eq!(options.store_dir.as_deref(), Some("/d"));
     let expected = JetStream {
-        extension_hint: None,
         enabled: true,
         strict: false,
         max_memory_store: Some(2 << 30),
@@ -83,6 +82,7 @@ fn every_key_of_the_block_is_decoded() {
                 timeout: Some(Duration::from_secs(9)),
             },
         },
+        ..JetStream::default()
     };
     assert_eq!(options.jetstream, expected);
     assert!(!format!("{:?}", options.jetstream).contains("k1"));
