@@ -149,10 +149,9 @@ fn engine_config(
         crypt: keyring(options).map(Arc::new),
         entropy: Arc::new(SystemEntropy),
     };
-    let shards = std::thread::available_parallelism()
-        .map_or(1, usize::from)
-        .min(SHARDS_MAX)
-        .min(capacity.shards_max());
+    let cores = || std::thread::available_parallelism().map_or(1, usize::from);
+    let shards = jetstream.shards.map_or_else(cores, |count| count as usize);
+    let shards = shards.min(SHARDS_MAX).min(capacity.shards_max());
     let buffered_bytes = capacity.buffered_bytes(jetstream, shards, options.limits.max_payload.into());
     let interval = match jetstream.sync {
         SyncMode::Always => None,

@@ -1,7 +1,7 @@
 //! Hot streams spread over the shards.
 
 use serde_json::{Value, json};
-use testkit::jetstream_cluster::{CONFIG, RECOVERY};
+use testkit::jetstream_cluster::RECOVERY;
 use testkit::{Builder, Server, Target, Wire};
 
 const WINDOW: u64 = 200;
@@ -14,13 +14,24 @@ async fn metric(server: &Server, name: &str) -> Vec<f64> {
         .collect()
 }
 
+/// A server that is configured with this many shards, and the number that it runs.
+async fn start(shards: usize) -> (Server, usize) {
+    let config = format!("jetstream {{ store_dir: \"%DIR%/js\", shards: {shards} }}\n");
+    let server = Builder::new(&Target::myelin()).config(&config).monitoring().start().await;
+    let running = metric(&server, "myelin_jetstream_shard_busy_seconds_total").await.len();
+    (server, running)
+}
+
+#[tokio::test]
+async fn the_number_of_shards_is_an_option_with_a_limit() {
+    assert_eq!((start(1).await.1, start(3).await.1), (1, 3));
+    // A small machine allows fewer.
+    assert!((3..=16).contains(&start(1000).await.1));
+}
+
 #[tokio::test]
 async fn two_hot_streams_on_one_shard_are_separated_and_keep_their_order() {
-    let server = Builder::new(&Target::myelin()).config(CONFIG).monitoring().start().await;
-    let shards = metric(&server, "myelin_jetstream_shard_busy_seconds_total").await.len();
-    if shards == 1 {
-        return testkit::skip("needs two cores");
-    }
+    let (server, shards) = start(2).await;
     // New streams go to the shards in turn, so the first and the last share one.
     let mut wire = Wire::login(server.client_addr(), None).await.unwrap();
     for number in 0..=shards {

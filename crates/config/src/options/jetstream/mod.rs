@@ -75,6 +75,9 @@ options! {
         /// reload reads its files again.
         key ["backup"], HOT, ["map", ""]
             => backup: Option<Backup>, reported: "JetStreamBackup";
+        /// Threads that run streams. At most 16 are used, and at most one per 128 MiB of memory. A Myelin extension.
+        key ["shards"], RESTART, ["integer", "one per core"]
+            => shards: Option<u32>, read: count;
         /// Maximum bytes in flight to replicas that are catching up.
         key ["max_outstanding_catchup"], RESTART, ["size", "1/32 of the memory, at most 64MB"]
             => max_outstanding_catchup: Option<u64>, read: catch_up_bytes, reported: "JetStreamMaxCatchup";
