@@ -37,6 +37,9 @@ var steps = map[string]func(options) error{
 	"service":       callService,
 	"connections":   holdConnections,
 	"worker":        runWorker,
+	"drain":         drain,
+	"jobs":          steadyJobs,
+	"declare":       declare,
 }
 
 // options holds the flags of all steps.
@@ -53,6 +56,7 @@ type options struct {
 	replicas int
 	entities int
 	types    int
+	confirm  bool
 	rate     float64
 	duration time.Duration
 }
@@ -93,6 +97,7 @@ func parse(arguments []string) options {
 	flags.IntVar(&o.replicas, "replicas", 1, "replicas of a bucket")
 	flags.IntVar(&o.entities, "entities", 1, "ids in event subjects")
 	flags.IntVar(&o.types, "types", 1, "common types in event subjects")
+	flags.BoolVar(&o.confirm, "confirm", false, "wait for the answer to each ack")
 	flags.Float64Var(&o.rate, "rate", 1, "messages per second")
 	flags.DurationVar(&o.duration, "duration", time.Second, "length of a timed step")
 	flags.Parse(arguments)

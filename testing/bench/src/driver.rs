@@ -11,6 +11,7 @@ use std::time::Duration;
 use anyhow::{Context, Result, anyhow, ensure};
 use serde_json::Value;
 
+use crate::kernel_work::KernelWork;
 use crate::measure::{Measure, Processes, Unit, cpu_time, percentile};
 
 const PROGRAM: &str = "bench-driver";
@@ -32,6 +33,7 @@ pub(crate) struct Outcome {
     pub(crate) bytes: u64,
     pub(crate) elapsed: Duration,
     pub(crate) server_cpu: Duration,
+    kernel_work: KernelWork,
     /// Nanoseconds, sorted.
     latencies: Vec<u64>,
 }
@@ -65,12 +67,12 @@ impl Driver {
         Ok(())
     }
 
-    /// Runs the measured part, and counts the CPU time of these processes.
+    /// Runs the measured part, and counts the work of these processes.
     pub(crate) fn measure(&mut self, processes: Processes) -> Result<Outcome> {
         let before = cpu_time(processes)?;
-        self.proceed()?;
-        let outcome = self.outcome()?;
-        Ok(Outcome { server_cpu: cpu_time(processes)?.saturating_sub(before), ..outcome })
+        let (outcome, kernel_work) =
+            KernelWork::during(processes, || self.proceed().and_then(|()| self.outcome()))?;
+        Ok(Outcome { server_cpu: cpu_time(processes)?.saturating_sub(before), kernel_work, ..outcome })
     }
 
     /// Sends the line that the step is waiting for.
@@ -87,7 +89,14 @@ impl Driver {
         latencies.sort_unstable();
         let elapsed = Duration::from_nanos(number("elapsed_ns")?);
         let (count, bytes) = (number("count")?, number("bytes")?);
-        Ok(Outcome { count, bytes, elapsed, server_cpu: Duration::ZERO, latencies })
+        Ok(Outcome {
+            count,
+            bytes,
+            elapsed,
+            server_cpu: Duration::ZERO,
+            kernel_work: KernelWork::default(),
+            latencies,
+        })
     }
 
     /// Lets the step run its final checks.
@@ -127,6 +136,11 @@ impl Outcome {
     pub(crate) fn per_operation(&self, rate: &'static str, cpu: &'static str) -> [Measure; 2] {
         let value = self.count as f64 / self.elapsed.as_secs_f64();
         [Measure { name: rate, unit: Unit::PerSecond, value }, self.cpu_each(cpu)]
+    }
+
+    /// The rate, and the CPU time, wake-ups and system calls per operation.
+    pub(crate) fn costs(&self) -> Vec<Measure> {
+        [self.per_operation("rate", "CPU each").to_vec(), self.kernel_work.each(self.count)].concat()
     }
 
     /// CPU time per operation.

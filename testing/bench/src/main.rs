@@ -9,6 +9,7 @@ mod client;
 mod cluster;
 mod driver;
 mod frames;
+mod kernel_work;
 mod measure;
 mod mqtt;
 mod options;
@@ -42,6 +43,7 @@ const DESCRIPTORS_SPARE: u64 = 256;
 
 fn main() -> Result<()> {
     let options = options::parse(std::env::args().skip(1))?;
+    kernel_work::COUNTS_SYSTEM_CALLS.store(options.counts_system_calls, std::sync::atomic::Ordering::Relaxed);
     let output = match &options.command {
         Command::Help => options::HELP.to_owned(),
         Command::Version => concat!("bench ", env!("CARGO_PKG_VERSION"), "\n").to_owned(),

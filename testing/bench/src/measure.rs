@@ -102,6 +102,10 @@ impl Processes {
         processes
     }
 
+    pub(crate) fn ids(self) -> impl Iterator<Item = u32> {
+        self.0.into_iter().flatten()
+    }
+
     fn generator() -> Self {
         Self::of([std::process::id()])
     }
@@ -113,7 +117,7 @@ impl Processes {
             let text = fs::read_to_string(&path).with_context(|| path.clone())?;
             parse(&text).with_context(|| format!("unexpected content of {path}: {text}"))
         };
-        self.0.into_iter().flatten().map(read).sum()
+        self.ids().map(read).sum()
     }
 }
 

@@ -43,6 +43,7 @@ Options:
   --volume-in-file    keep the volumes in sparse files in TMPDIR instead of memory
   --always-sync       give both servers sync_interval: always
   --pin               server and generator on one core each
+  --system-calls      count the system calls of the workloads with `perf`, which needs root and slows them
   --json              JSON instead of a Markdown table
 
 Sizes of the workloads, disk and scale groups:
@@ -81,11 +82,12 @@ Groups and their cases (default: all but mqtt5, disk, scale and readings; run le
   cluster    r3-publish-1-synced r3-publish-256 r3-publish-4000 r3-fetch r3-work-queue r3-kv-put-256
              r3-kv-get-256 r3-consumers-100 r3-leader-killed r3-leader-paused r3-busy-cpu r3-streams
              r3-catch-up r3-keys-fetch r3-keys-workers r3-keys-election
-  workloads  large-r1 large-r3 object-r3 latency-alone latency-mixed publishers-48 kv-watches events
-             kv-overwrite json-s2 service, and deliver-16k js-acks js-interior from above
+  workloads  large-r1 large-r3 object-r3 latency-alone latency-mixed publishers-48 publisher-memory
+             workers-32 workers-32-confirmed jobs-100 declare kv-watches events kv-overwrite json-s2
+             service, and deliver-16k js-acks js-interior from above
   mqtt5      mqtt5-qos0 mqtt5-qos1-100 mqtt5-connections
-  disk       write-1k-r1 write-1k-r3 write-events write-32k-encrypted write-32k-r3 spread-r3 cold-gets
-             cold-replay
+  disk       write-1k-r1 write-1k-r3 write-events write-32k-encrypted write-32k-r3 publishers-8-r1
+             spread-r3 cold-gets cold-replay
   scale      scale-connections scale-subjects scale-replay
   readings   readings-r1 readings-failover
   (no group) mqtt-fleet
@@ -115,6 +117,7 @@ pub(crate) struct Options {
     pub(crate) volume_mebibytes: Option<u64>,
     pub(crate) volume_backing: Backing,
     pub(crate) always_syncs: bool,
+    pub(crate) counts_system_calls: bool,
     pub(crate) pin: bool,
     pub(crate) json: bool,
 }
@@ -166,6 +169,7 @@ const NO_OPTIONS: Options = Options {
     volume_mebibytes: None,
     volume_backing: Backing::Memory,
     always_syncs: false,
+    counts_system_calls: false,
     pin: false,
     json: false,
 };
@@ -197,6 +201,7 @@ pub(crate) fn parse(mut arguments: impl Iterator<Item = String>) -> Result<Optio
             "--volume-in-file" => options.volume_backing = Backing::File,
             "--unconfined" => options.settings.is_confined = false,
             "--always-sync" => options.always_syncs = true,
+            "--system-calls" => options.counts_system_calls = true,
             "--pin" => options.pin = true,
             "--json" => options.json = true,
             "--help" | "-h" => return Ok(options),

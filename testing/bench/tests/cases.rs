@@ -326,6 +326,15 @@ fn long_compare_measures_workloads_on_three_servers() {
     assert_measured(&results, "latency-alone", &["latency p99"]);
 }
 
+#[test]
+fn compare_counts_the_wake_ups_of_waiting_clients() {
+    let cases = "publisher-memory,publishers-8-r1,workers-32,workers-32-confirmed,jobs-100,declare";
+    let results = compare_workloads("", cases, "");
+    cases.split(',').for_each(|case| assert_measured(&results, case, &["rate", "wake-ups each"]));
+    assert_measured(&results, "publishers-8-r1", &["times the rate of one"]);
+    assert_measured(&results, "jobs-100", &["written per job and server"]);
+}
+
 /// Needs root.
 #[test]
 #[ignore = "long"]

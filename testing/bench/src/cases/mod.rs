@@ -235,13 +235,18 @@ pub(crate) const CLUSTER: [(&str, Case); 16] = [
 ];
 
 /// Application workloads by name, in the order of the table.
-pub(crate) const WORKLOADS: [(&str, Case); 11] = [
+pub(crate) const WORKLOADS: [(&str, Case); 16] = [
     ("large-r1", Case::Workload(Workload::Large { replicas: 1 })),
     ("large-r3", Case::Workload(Workload::Large { replicas: 3 })),
     ("object-r3", Case::Workload(Workload::Object)),
     ("latency-alone", Case::Workload(Workload::Latency { is_mixed: false })),
     ("latency-mixed", Case::Workload(Workload::Latency { is_mixed: true })),
     ("publishers-48", Case::Workload(Workload::Publishers)),
+    ("publisher-memory", Case::Workload(Workload::MemoryPublisher)),
+    ("workers-32", Case::Workload(Workload::Workers { is_confirmed: false })),
+    ("workers-32-confirmed", Case::Workload(Workload::Workers { is_confirmed: true })),
+    ("jobs-100", Case::Workload(Workload::QuietQueue)),
+    ("declare", Case::Workload(Workload::Declarations)),
     ("kv-watches", Case::Workload(Workload::Watches)),
     ("events", Case::Workload(Workload::Events)),
     ("kv-overwrite", Case::Workload(Workload::Overwrite)),
@@ -257,12 +262,13 @@ const fn write(replicas: usize, setup: Setup, size: u64, subjects: u64) -> Case 
 }
 
 /// Cases for `--volume-mib` or a real cloud volume, which run only when named.
-const DISK: [(&str, Case); 8] = [
+const DISK: [(&str, Case); 9] = [
     ("write-1k-r1", write(1, Setup::JetStream, 1 << 10, 1)),
     ("write-1k-r3", write(3, Setup::JetStream, 1 << 10, 1)),
     ("write-events", write(1, Setup::JetStream, 200, 100_000)),
     ("write-32k-encrypted", write(1, Setup::Encrypted, 32 << 10, 1)),
     ("write-32k-r3", write(3, Setup::JetStream, 32 << 10, 1)),
+    ("publishers-8-r1", Case::Workload(Workload::SharedSyncs)),
     ("spread-r3", Case::Workload(Workload::Spread)),
     ("cold-gets", Case::Workload(Workload::Cold { step: "get" })),
     ("cold-replay", Case::Workload(Workload::Cold { step: "read" })),

@@ -19,17 +19,26 @@ const SPREAD_RATE: u64 = 1000;
 /// Pipelined publishes, until every replica has them on its device.
 pub(super) fn write(rig: &Rig<'_>, settings: &Settings, size: u64, subjects: u64) -> Result<Vec<Measure>> {
     rig.create_stream(json!({"name": "S"}), 0)?;
-    let flush = || rig.servers.iter().map(|server| flush_device(&server.store())).sum::<Result<u64>>();
-    let before = flush()?;
+    let before = flush(rig)?;
     let (count, window) = ((settings.sizes.disk_mebibytes << 20) / size, WINDOW.0.min(WINDOW.1 / size));
     let shape = if subjects > 1 { format!("-shape event -entities {subjects}") } else { String::new() };
     let mut outcome =
         rig.run(&format!("publish -stream S -count {count} -size {size} -window {window} {shape}"))?;
     let acknowledged = Instant::now();
-    let value = (flush()? - before) as f64 / (outcome.bytes * rig.servers.len() as u64) as f64;
+    let amplification = device_bytes_per_byte(rig, before, outcome.bytes)?;
     outcome.elapsed += acknowledged.elapsed();
     let [rate, cpu] = outcome.per_byte("rate", "CPU per MiB");
-    Ok(vec![rate, cpu, Measure { name: "device bytes per byte", unit: Unit::Factor, value }])
+    Ok(vec![rate, cpu, amplification])
+}
+
+/// Syncs the servers' devices, and returns the bytes that they have been sent so far.
+fn flush(rig: &Rig<'_>) -> Result<u64> {
+    rig.servers.iter().map(|server| flush_device(&server.store())).sum()
+}
+
+fn device_bytes_per_byte(rig: &Rig<'_>, before: u64, payload_bytes: u64) -> Result<Measure> {
+    let value = (flush(rig)? - before) as f64 / (payload_bytes * rig.servers.len() as u64) as f64;
+    Ok(Measure { name: "device bytes per byte", unit: Unit::Factor, value })
 }
 
 /// A steady load on many streams.
@@ -43,7 +52,10 @@ pub(super) fn spread(rig: &Rig<'_>, settings: &Settings) -> Result<Vec<Measure>>
     let count = (settings.sizes.disk_mebibytes << 20) / MESSAGE_BYTES;
     let flags =
         format!("-stream S -streams {streams} -count {count} -size {MESSAGE_BYTES} -rate {SPREAD_RATE}");
-    rig.run(&format!("publish-paced {flags}"))?.latencies()
+    let before = flush(rig)?;
+    let mut measures = rig.run(&format!("publish-paced {flags}"))?.latencies()?;
+    measures.push(device_bytes_per_byte(rig, before, count * MESSAGE_BYTES)?);
+    Ok(measures)
 }
 
 /// A step that reads messages which are not cached, and the ack latency of other streams meanwhile.

@@ -67,6 +67,32 @@ pub(super) fn publishers(rig: &Rig<'_>, settings: &Settings) -> Result<Vec<Measu
     timed(rig, settings, &step)
 }
 
+/// One waiting publisher, whose stream needs no sync.
+pub(super) fn memory_publisher(rig: &Rig<'_>, settings: &Settings) -> Result<Vec<Measure>> {
+    rig.create_stream(json!({"name": "CACHE0", "storage": "memory"}), 0)?;
+    timed(rig, settings, "publish-acked -stream CACHE")
+}
+
+/// Eight waiting publishers, and how much more they get than one.
+pub(super) fn shared_syncs(rig: &Rig<'_>, settings: &Settings) -> Result<Vec<Measure>> {
+    let run = |clients: u32| {
+        rig.create_stream(json!({"name": format!("OF{clients}_0")}), 0)?;
+        timed(rig, settings, &format!("publish-acked -stream OF{clients}_ -clients {clients} -size 1024"))
+    };
+    let (one, mut eight) = (run(1)?, run(8)?);
+    eight.push(Measure {
+        name: "times the rate of one",
+        unit: Unit::Factor,
+        value: eight[0].value / one[0].value,
+    });
+    Ok(eight)
+}
+
+/// Services start, and declare a stream and a consumer that exist already.
+pub(super) fn declarations(rig: &Rig<'_>, settings: &Settings) -> Result<Vec<Measure>> {
+    timed(rig, settings, &format!("declare -stream ORDERS -clients 6 -replicas {}", rig.servers.len()))
+}
+
 pub(super) fn watches(rig: &Rig<'_>, settings: &Settings) -> Result<Vec<Measure>> {
     let flags = "-stream CONFIG -count 200";
     rig.run(&format!("bucket {flags} -replicas {}", rig.servers.len()))?;
@@ -80,5 +106,5 @@ pub(super) fn service(rig: &Rig<'_>, settings: &Settings) -> Result<Vec<Measure>
 
 fn timed(rig: &Rig<'_>, settings: &Settings, step: &str) -> Result<Vec<Measure>> {
     let outcome = rig.run(&format!("{step} -duration {}ms", settings.duration.as_millis()))?;
-    Ok(outcome.per_operation("rate", "CPU each").to_vec())
+    Ok(outcome.costs())
 }

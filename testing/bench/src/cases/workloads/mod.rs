@@ -2,6 +2,7 @@
 
 mod disk;
 mod interactive;
+mod jobs;
 mod rig;
 mod scale;
 mod storage;
@@ -54,6 +55,16 @@ pub(crate) enum Workload {
     Latency { is_mixed: bool },
     /// Many publishers that each wait for every ack, on R3.
     Publishers,
+    /// One publisher that waits for every ack, on an R3 memory stream.
+    MemoryPublisher,
+    /// One waiting publisher and then eight, on R1.
+    SharedSyncs,
+    /// Workers drain an R3 work queue, one job at a time.
+    Workers { is_confirmed: bool },
+    /// The same workers get a few jobs.
+    QuietQueue,
+    /// An unchanged R3 stream and its consumer are declared again and again.
+    Declarations,
     /// Short-lived watches of an R3 bucket.
     Watches,
     /// Filtered reads and purges of an event store.
@@ -88,6 +99,15 @@ impl Workload {
                 Rig::with(launcher, 3, |rig| interactive::latency(rig, settings, is_mixed))
             }
             Self::Publishers => Rig::with(launcher, 3, |rig| interactive::publishers(rig, settings)),
+            Self::MemoryPublisher => {
+                Rig::with(launcher, 3, |rig| interactive::memory_publisher(rig, settings))
+            }
+            Self::SharedSyncs => Rig::with(launcher, 1, |rig| interactive::shared_syncs(rig, settings)),
+            Self::Workers { is_confirmed } => {
+                Rig::with(launcher, 3, |rig| jobs::backlog(rig, settings, is_confirmed))
+            }
+            Self::QuietQueue => Rig::with(launcher, 3, |rig| jobs::quiet(rig, settings)),
+            Self::Declarations => Rig::with(launcher, 3, |rig| interactive::declarations(rig, settings)),
             Self::Watches => Rig::with(launcher, 3, |rig| interactive::watches(rig, settings)),
             Self::Events => Rig::with(launcher, 1, |rig| storage::events(rig, settings)),
             Self::Overwrite => Rig::with(launcher, 1, |rig| storage::overwrite(rig, settings)),

@@ -1,0 +1,42 @@
+//! Workers that fetch one job at a time from a work queue, and acknowledge it.
+
+use anyhow::Result;
+use serde_json::json;
+
+use super::rig::Rig;
+use crate::cases::Settings;
+use crate::measure::{Measure, Unit, written_bytes};
+
+/// The backlog has this many jobs for each second of a case.
+const BACKLOG_PER_SECOND: f64 = 10_000.0;
+/// Jobs per second of a quiet queue.
+const QUIET_RATE: f64 = 100.0;
+const FLAGS: &str = "-stream JOBS -size 256 -clients 32";
+
+fn create_queue(rig: &Rig<'_>) -> Result<()> {
+    rig.create_stream(json!({"name": "JOBS", "retention": "workqueue"}), 0)?;
+    // No job may be redelivered during a stall.
+    let config = json!({"durable_name": "JOBS", "ack_policy": "explicit", "ack_wait": 600_000_000_000_u64});
+    let request = json!({"stream_name": "JOBS", "config": config});
+    rig.session()?.request("$JS.API.CONSUMER.CREATE.JOBS.JOBS", &request.to_string())?;
+    rig.lead_on(0, "CONSUMER", "JOBS.JOBS")
+}
+
+/// The workers drain a backlog. If `is_confirmed`, each waits for the answer to its ack.
+pub(super) fn backlog(rig: &Rig<'_>, settings: &Settings, is_confirmed: bool) -> Result<Vec<Measure>> {
+    create_queue(rig)?;
+    let count = (settings.duration.as_secs_f64() * BACKLOG_PER_SECOND).ceil();
+    rig.run(&format!("publish {FLAGS} -count {count} -window 1000"))?;
+    Ok(rig.run(&format!("drain {FLAGS} -count {count} -confirm={is_confirmed}"))?.costs())
+}
+
+/// Jobs arrive so slowly that none shares a wake-up or a sync with another.
+pub(super) fn quiet(rig: &Rig<'_>, settings: &Settings) -> Result<Vec<Measure>> {
+    create_queue(rig)?;
+    let count = (settings.duration.as_secs_f64() * QUIET_RATE).ceil();
+    let before = written_bytes(rig.processes())?;
+    let outcome = rig.run(&format!("jobs {FLAGS} -count {count} -rate {QUIET_RATE}"))?;
+    let value = (written_bytes(rig.processes())? - before) as f64 / count / rig.servers.len() as f64;
+    Ok([outcome.costs(), vec![Measure { name: "written per job and server", unit: Unit::Bytes, value }]]
+        .concat())
+}
