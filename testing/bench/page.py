@@ -5,6 +5,7 @@ Usage: page.py RESULT_DIRECTORY, with myelin, bench, bench-driver, nats, nats-se
 Finished sections are kept in that directory for each commit, so an interrupted run continues.
 """
 
+import json
 import math
 import re
 import shutil
@@ -12,6 +13,7 @@ import subprocess
 import sys
 from dataclasses import dataclass
 from pathlib import Path
+from typing import Any
 
 ROOT = Path(__file__).resolve().parents[2]
 
@@ -90,18 +92,11 @@ OMITTED = re.compile(
 )
 # Smaller differences are within the machine's noise.
 SLOWER_BELOW = 0.95
-PREFIXES = {"n": 1e-9, "u": 1e-6, "m": 1e-3, "": 1, "k": 1e3, "M": 1e6, "B": 1, "KiB": 2**10, "MiB": 2**20}
-
-
-def number(text: str) -> float:
-    """The value of a rate or a time, such as `4.77 k/s` or `188 us`."""
-    value, unit = text.split()
-    return float(value) * PREFIXES[unit.rstrip("/s")]
 
 
 @dataclass(frozen=True)
 class Row:
-    """A line of the table that `bench compare` prints."""
+    """One figure of `bench compare`, as the page shows it."""
 
     case: str
     figure: str
@@ -109,13 +104,22 @@ class Row:
     reference: str
     ratio: str
     spread: str
+    # How many times faster Myelin is, if the figure is a rate or a waiting time.
+    speedup: float | None
 
-    def speedup(self) -> float | None:
-        """How many times faster Myelin is, if the figure is a rate or a waiting time."""
-        if self.reference == "-" or "CPU" in self.figure or not self.ours.endswith("s"):
-            return None
-        ratio = number(self.ours) / number(self.reference)
-        return ratio if self.ours.endswith("/s") else 1 / ratio
+    @staticmethod
+    def of(result: dict[str, Any]) -> "Row":
+        """Reads an entry of `results`. A figure that failed or is zero has no ratio."""
+        ratio = spread = "-"
+        speedup = None
+        if result["ratio"] is not None:
+            ratio, spread = f"{result['ratio']:.2f}", f"{result['ratio_min']:.2f}-{result['ratio_max']:.2f}"
+            ours, reference = result["ours"], result["reference"]
+            if "CPU" not in result["figure"] and all(isinstance(x, float) and x for x in (ours, reference)):
+                power = {"per_second": 1, "bytes_per_second": 1, "ns": -1}.get(result["unit"])
+                speedup = power and (ours / reference) ** power
+        texts = result["ours_text"], result["reference_text"] or "-"
+        return Row(result["case"], result["figure"], *texts, ratio, spread, speedup)
 
 
 def program(name: str) -> str:
@@ -123,14 +127,15 @@ def program(name: str) -> str:
     return shutil.which(name) or sys.exit(f"{name} is not on PATH")
 
 
-def measure(section: Section, directory: Path) -> str:
-    """Returns the output of `bench compare`."""
+def measure(section: Section, directory: Path) -> dict[str, Any]:
+    """Returns the JSON document of `bench compare`."""
     command = ["bench", "compare", "--ours", program("myelin"), "--reference", program(section.reference)]
-    path = directory / f"{slug(section)}.txt"
-    if not path.exists() or not path.read_text().startswith(f"{section.options}\n"):
-        output = subprocess.check_output(command + section.options.split(), text=True)
-        path.write_text(f"{section.options}\n{output}")
-    return path.read_text().partition("\n")[2]
+    path = directory / f"{slug(section)}.json"
+    document: dict[str, Any] = json.loads(path.read_text()) if path.exists() else {}
+    if document.get("options") != section.options:
+        document = json.loads(subprocess.check_output([*command, "--json", *section.options.split()]))
+        path.write_text(json.dumps(document | {"options": section.options}))
+    return document
 
 
 def slug(section: Section) -> str:
@@ -138,10 +143,9 @@ def slug(section: Section) -> str:
     return section.title.lower().replace(",", "").replace(" ", "-")
 
 
-def parse(output: str) -> list[Row]:
+def parse(document: dict[str, Any]) -> list[Row]:
     """Returns the rows that the page shows."""
-    rows = [Row(*line[2:-2].split(" | ")) for line in output.splitlines() if line.startswith("| ")]
-    return [row for row in rows[1:] if not OMITTED.search(row.figure)]
+    return [Row.of(result) for result in document["results"] if not OMITTED.search(result["figure"])]
 
 
 def table(labels: list[str], numbers: list[str], rows: list[list[str]]) -> str:
@@ -174,7 +178,7 @@ def render_slower(results: dict[Section, list[Row]]) -> str:
         [f"[{section.title}](#{slug(section)})", f"`{row.case}`, {row.figure}", row.ours, row.reference]
         for section, rows in results.items()
         for row in rows
-        if (row.speedup() or 1) < SLOWER_BELOW
+        if (row.speedup or 1) < SLOWER_BELOW
     ]
     return table(["Section", "Figure"], ["Myelin", "Other broker"], lines)
 
@@ -188,7 +192,7 @@ def chart(title: str, rows: list[tuple[str, Row]]) -> str:
         f'<text x="8" y="20" font-weight="bold">{title}: speed relative to nats-server (log scale)</text>',
     ]
     for index, (label, row) in enumerate(rows):
-        speedup, top = row.speedup() or sys.exit(f"{label} has no ratio"), 36 + 24 * index
+        speedup, top = row.speedup or sys.exit(f"{label} has no ratio"), 36 + 24 * index
         left, right = sorted([axis, axis + round(math.log10(speedup) * pixels_per_decade)])
         colour = "#3f51b5" if speedup >= 1 else "#d95f02"
         parts += [
@@ -213,8 +217,8 @@ def main(directory: Path) -> None:
     directory.mkdir(parents=True, exist_ok=True)
     outputs = {section: measure(section, directory) for section in SECTIONS}
     results = {section: parse(output) for section, output in outputs.items()}
-    versions, setup, *_ = outputs[CORE].splitlines()
-    reference, machine = versions.split()[-1].strip("v."), setup.partition(", not pinned")[0]
+    reference = outputs[CORE]["reference"].split()[-1].lstrip("v")
+    machine = outputs[CORE]["setup"].partition(", not pinned")[0]
     origin = f"Measured at commit {commit} against nats-server {reference}. Machine: {machine}."
     headlines = [
         (label, section, next(row for row in results[section] if (row.case, row.figure) == (case, figure)))

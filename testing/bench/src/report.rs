@@ -71,6 +71,8 @@ pub(crate) fn json(rows: &[Row]) -> Value {
             json!({
                 "case": row.case, "figure": row.name, "unit": row.unit.name(),
                 "ours": json_value(row.ours), "reference": row.reference.map(json_value),
+                "ours_text": row.unit.format(row.ours),
+                "reference_text": row.reference.map(|value| row.unit.format(value)),
                 "ratio": row.ratio.map(|ratio| ratio[0]),
                 "ratio_min": row.ratio.map(|ratio| ratio[1]),
                 "ratio_max": row.ratio.map(|ratio| ratio[2]),
@@ -159,6 +161,7 @@ mod tests {
         let value = json(&sample());
         assert_eq!(value[0]["ratio"], 2.5);
         assert_eq!(value[0]["unit"], "per_second");
+        assert_eq!(value[0]["ours_text"], "4.00 M/s");
         assert!(value[1]["ratio"].is_null());
         let single = json_single(&[("request", figures(1.0, 2.0))]);
         assert_eq!(single[1]["value"], 2.0);
