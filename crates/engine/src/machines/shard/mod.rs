@@ -66,6 +66,8 @@ use tasks::Tasks;
 const SMALL_TURN_INPUTS: usize = 8;
 /// How often handovers are checked.
 const TRANSFER_POLL: Duration = Duration::from_millis(5);
+/// How long a stop waits for work that runs in steps. The clients of all streams are disconnected meanwhile.
+const STEPS_AT_STOP_MAX: Duration = Duration::from_secs(1);
 
 pub(crate) struct Shard {
     number: usize,
@@ -82,6 +84,8 @@ pub(crate) struct Shard {
     received_bytes: usize,
     is_small_turn: bool,
     next_tick: Duration,
+    /// When a shard that is stopping gives up the work that runs in steps.
+    steps_until: Option<Duration>,
 }
 
 impl Shard {
@@ -98,6 +102,7 @@ impl Shard {
             received_bytes: 0,
             is_small_turn: false,
             next_tick: Duration::ZERO,
+            steps_until: None,
         }
     }
 
@@ -166,7 +171,7 @@ impl Shard {
                 self.settle();
                 done();
             }
-            ShardInput::Stop => cx.phase = Phase::Flushing,
+            ShardInput::Stop => self.begin_shutdown(),
         }
     }
 
@@ -304,14 +309,28 @@ impl Shard {
         self.moves.try_wanted(&mut self.replicas, &self.tasks);
     }
 
-    /// Takes the last checkpoints, so that the next start replays nothing.
+    fn begin_shutdown(&mut self) {
+        self.replicas.cx.phase = Phase::Flushing;
+        self.steps_until = Some(self.replicas.cx.now.monotonic + STEPS_AT_STOP_MAX);
+    }
+
+    /// Takes the last checkpoints, so that the next start replays nothing. A stream that is still applying a long command
+    /// gets none: the WAL has the command, and the next start applies it while the other streams serve.
     fn advance_shutdown(&mut self) {
         let cx = &mut self.replicas.cx;
+        if self.steps_until.is_some_and(|until| until <= cx.now.monotonic) {
+            cx.agenda.applying.clear();
+        }
         if cx.phase == Phase::Flushing && cx.wal.is_flushed() && cx.agenda.applying.is_empty() {
             cx.phase = Phase::Checkpointing;
             self.replicas.for_each(
                 |_| true,
                 |replica, cx| {
+                    if replica.local.stream.is_applying() {
+                        return tracing::info!(
+                            "{replica} is in a long operation, and repeats it at the next start"
+                        );
+                    }
                     replica
                         .checkpoints
                         .begin_final(&mut replica.local, cx)

@@ -12,3 +12,4 @@ mod quarantine;
 mod reads;
 mod rounds;
 mod spreading;
+mod stops;
