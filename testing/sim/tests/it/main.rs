@@ -186,6 +186,12 @@ fn a_block_before_an_adopted_one_takes_no_appends() {
     assert_eq!(Scenario::new(9_622_712).run_with_backups().violation, None);
 }
 
+/// A message expires while the one before it is acknowledged. Its own ack-all is confirmed, and then the leader changes.
+#[test]
+fn the_ack_floor_stays_at_a_confirmed_ack_of_an_expired_message() {
+    assert_eq!(Scenario::new(9_641_045).run().violation, None);
+}
+
 /// A follower with a flipped bit is not on a shard when that one begins its first scrub.
 #[test]
 fn a_replica_that_reaches_its_shard_late_is_scrubbed() {

@@ -44,8 +44,11 @@ impl WorkingCopy {
             self.deferred_ack = before.max(sequence);
             sequence > before
         } else {
-            self.finish_up_to(sequence)
+            // The ack is logged even if it finishes nothing. A follower may have applied a removal before an earlier ack,
+            // and the leader after it, so only the leader's floor has passed the removed message.
+            self.finish_up_to(sequence) || sequence > self.acked_up_to
         };
+        self.acked_up_to = self.acked_up_to.max(sequence);
         if is_new {
             self.report.acked_at = Some(now);
             self.journal.record(Operation::AckedUpTo { sequence }, now);
@@ -69,8 +72,7 @@ impl WorkingCopy {
         }
     }
 
-    /// Removes the messages up to this one from the working state. Returns false if it had none and the ack floor
-    /// stays. Replicas learn of a floor that passes removed messages only from the logged ack.
+    /// Removes the messages up to this one from the working state. Returns false if it had none.
     fn finish_up_to(&mut self, sequence: u64) -> bool {
         let mut changed = self.state.exhausted.remove_up_to(sequence);
         while let Some(first) = self.state.pending.keys().next().copied().filter(|first| *first <= sequence) {
@@ -79,10 +81,9 @@ impl WorkingCopy {
             self.state.finish(first);
             self.queue.remove(first);
         }
-        let before = self.report.floor.position().stream;
-        if changed || sequence > before {
+        if changed || sequence > self.report.floor.position().stream {
             self.report.floor.finished_up_to(&self.state, sequence);
         }
-        changed || self.report.floor.position().stream > before
+        changed
     }
 }

@@ -44,6 +44,8 @@ pub(super) struct WorkingCopy {
     displaced: Displaced,
     /// The messages up to this sequence are acknowledged, but still in the state. Zero if there are none.
     deferred_ack: u64,
+    /// The highest ack-all that this copy has logged.
+    acked_up_to: u64,
     pub(super) report: Report,
     pub(super) journal: Journal,
     /// Deliveries may be possible.
@@ -76,6 +78,7 @@ impl WorkingCopy {
             keys,
             displaced: committed.displaced().clone(),
             deferred_ack: 0,
+            acked_up_to: 0,
             report: *committed.report(),
             journal,
             is_ready: true,
