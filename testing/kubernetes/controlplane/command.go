@@ -50,8 +50,9 @@ func Command(args []string) error {
 	}
 	endWith(*watchInput)
 	failed := make(chan error)
-	go func() { failed <- runChild(path, "etcd", c.EtcdArguments()) }()
-	go func() { failed <- runChild(path, "kube-apiserver", c.APIServerArguments()) }()
+	// Before 3.4.21, a single etcd confirms a write before it is in its WAL, so SIGKILL can lose confirmed writes.
+	go func() { failed <- runChild(path, "etcd", c.EtcdArguments(), syscall.SIGTERM) }()
+	go func() { failed <- runChild(path, "kube-apiserver", c.APIServerArguments(), syscall.SIGKILL) }()
 	go func() {
 		if err := awaitReady(c); err != nil {
 			failed <- fmt.Errorf("%w; see the logs in %s", err, path)
@@ -59,7 +60,7 @@ func Command(args []string) error {
 		}
 		fmt.Println(filepath.Join(path, "kubeconfig"))
 		if *controllers != "" {
-			failed <- runChild(path, "kube-controller-manager", controllerArguments(path, *controllers))
+			failed <- runChild(path, "kube-controller-manager", controllerArguments(path, *controllers), syscall.SIGKILL)
 		}
 	}()
 	return <-failed
@@ -195,8 +196,8 @@ func controllerArguments(path, controllers string) []string {
 	}
 }
 
-// runChild runs a program that dies with this process. Any exit of the program is an error.
-func runChild(path, name string, arguments []string) error {
+// runChild runs a program that gets the signal `stop` when this process ends. Any exit of the program is an error.
+func runChild(path, name string, arguments []string, stop syscall.Signal) error {
 	// Pdeathsig fires when the starting thread exits, so that thread has to stay.
 	runtime.LockOSThread()
 	log, err := os.Create(filepath.Join(path, name+".log"))
@@ -206,6 +207,6 @@ func runChild(path, name string, arguments []string) error {
 	defer log.Close()
 	command := exec.Command(programs.Path(name), arguments...)
 	command.Stdout, command.Stderr = log, log
-	command.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
+	command.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: stop}
 	return errors.Join(fmt.Errorf("%s exited; see %s", name, log.Name()), command.Run())
 }

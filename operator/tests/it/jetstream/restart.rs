@@ -99,6 +99,7 @@ async fn an_api_server_that_is_killed_while_objects_come_change_and_go_loses_and
         }
         let object: Stream = until_ready(&world, &name).await;
         until_ready::<Consumer>(&world, &name).await;
+        assert_eq!(object.metadata.generation, Some(2), "the API server has lost the change of {name}");
         let config = person.js().stream(&name).await.unwrap().unwrap().config;
         assert_eq!(config.max_msgs, i64::try_from(number).unwrap() + 1);
         let owner = &config.metadata["myelin.dev/owner"];

@@ -44,7 +44,7 @@ impl Apiserver {
         tokio::task::spawn_blocking(start).await.unwrap()
     }
 
-    /// Kills API server, etcd and controllers at once.
+    /// Kills the API server and the controllers, and stops etcd, which keeps every confirmed write.
     pub(crate) fn kill(&mut self) {
         self.process.kill().unwrap();
         self.process.wait().unwrap();
