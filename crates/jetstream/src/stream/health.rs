@@ -18,7 +18,7 @@ const LOST_MAX: usize = 1_000;
 pub(super) struct Health {
     /// The store or a command failed, so the state is undefined.
     pub(super) failure: Option<Failure>,
-    /// Why proposals can no longer commit. The state can still be read.
+    /// Why proposals can no longer commit. A leader's state can still be read.
     pub(super) stopped: Option<String>,
     /// The usage of this server at which too few replicas have room.
     pub(super) quorum_full_at: Option<u64>,

@@ -182,7 +182,14 @@ impl Stream {
         }
     }
 
+    /// Why the state cannot be read. A stream that was stopped before it led may not have replayed its log.
     fn failure_error(&self) -> Option<ApiError> {
-        self.failure().map(|failure| ErrorCode::STREAM_GENERAL.because(&failure.reason))
+        match (self.failure(), &self.health.stopped) {
+            (Some(failure), _) => Some(ErrorCode::STREAM_GENERAL.because(&failure.reason)),
+            (None, Some(reason)) if !self.is_leading() => {
+                Some(ErrorCode::STREAM_OFFLINE_REASON.because(reason))
+            }
+            (None, _) => None,
+        }
     }
 }

@@ -1,9 +1,11 @@
-//! Starts with slow streams, with a copied store, and with a lost WAL.
+//! Starts with slow streams, with a copied store, and with a lost or failing WAL.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use engine::Progress;
 use serde_json::json;
+use store::disk::fault::{EIO, Effect, Operation, Rule};
 
 use super::testbed::Testbed;
 use crate::cluster::server_name;
@@ -33,6 +35,38 @@ fn requests_for_a_stream_that_is_still_opening_wait_for_it() {
         assert_eq!(publish(&mut bed, stream), Some(2));
     }
     assert_eq!(bed.engine(0).health().progress(), Progress::Done);
+}
+
+#[test]
+fn a_stream_whose_wal_fails_answers_reads_only_if_it_has_replayed_its_log() {
+    const OFFLINE: u64 = 10_194;
+    let mut error_codes = BTreeSet::new();
+    for good_syncs in 0..12 {
+        let mut bed = Testbed::new(1);
+        bed.create_stream("S", 1, json!({"allow_direct": true}));
+        assert_eq!(publish(&mut bed, "S"), Some(1));
+        bed.kill(0);
+        let server = &mut bed.cluster.servers[0];
+        server.disk.inject(Rule::new(Operation::Sync, Effect::Fail(EIO)).at("/log/").after(good_syncs));
+        if server.start().is_err() {
+            continue;
+        }
+        bed.run_for(5 * SECOND);
+        let has_failed = |bed: &mut Testbed| {
+            bed.publish(0, "S", 10);
+            bed.run_for(SECOND);
+            bed.engine(0).health().restart_reason().is_some()
+        };
+        assert!((0..20).any(|_| has_failed(&mut bed)));
+
+        let answer = bed.api(0, ACCOUNT, "STREAM.MSG.GET.S", json!({"seq": 1}));
+        error_codes.insert(answer["error"]["err_code"].as_u64());
+        let direct = bed.send_api(0, ACCOUNT, "DIRECT.GET.S", json!({"seq": 1}));
+        bed.run_for(SECOND);
+        let has_message = bed.answers(direct).iter().any(|answer| answer.message.body.len() == 10);
+        assert_eq!(has_message, answer["message"]["seq"] == 1, "{answer}");
+    }
+    assert_eq!(error_codes, BTreeSet::from([None, Some(OFFLINE)]));
 }
 
 #[test]

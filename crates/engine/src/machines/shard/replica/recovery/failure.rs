@@ -1,4 +1,4 @@
-//! Storage failures. A failed R1 stream stays readable; a failed replica leaves the work to its peers.
+//! Storage failures. An R1 stream that was serving stays readable; a failed replica leaves the work to its peers.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
