@@ -197,3 +197,9 @@ fn the_ack_floor_stays_at_a_confirmed_ack_of_an_expired_message() {
 fn a_replica_that_reaches_its_shard_late_is_scrubbed() {
     assert_eq!(Scenario::new(9_603_731).run_with_backups().violation, None);
 }
+
+/// A disk error keeps a replica from opening. The server is killed just after it has set the files aside.
+#[test]
+fn a_replica_heals_after_a_crash_between_setting_its_files_aside_and_its_snapshot() {
+    assert_eq!(Scenario::new(9_642_737).run_with_backups().violation, None);
+}
