@@ -126,6 +126,8 @@ features! {
         TerminationCounts,
         /// Permission checks of both forms of a dead-letter subject, so that an update may change just one
         ChangedForms,
+        /// Stream updates that change nothing and write no log entry
+        UnchangedUpdates,
     }
 }
 

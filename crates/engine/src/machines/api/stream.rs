@@ -102,8 +102,11 @@ pub(super) fn finish_update(mut ctx: Ctx, outgoing: &mut Outgoing, name: &str, k
         return confirm_scale_down(ctx, asset);
     }
     ctx.await_interest(served_subjects(&asset.config));
-    let request =
-        Request::UpdateStream { config: Box::new((*asset.config).clone()), version: asset.config_version };
+    let request = match asset.config_version {
+        // A stream cannot tell whether it has applied this version, and would let it undo a later one.
+        0 => plain_info(),
+        version => Request::UpdateStream { config: Box::new((*asset.config).clone()), version },
+    };
     ctx.ask_then(&stream, request, move |ctx, outgoing, result| match result {
         // Applying a version twice has no effect, so the next leader can answer.
         Err(error) if ErrorCode::CLUSTER_NOT_AVAIL.is(&error) => ctx.retry(),

@@ -162,15 +162,8 @@ impl Planner<'_> {
                 Ok(Decision::announced(&asset, command, Action::Create, Some(guard)))
             }
             StreamChange::Update(request, consumers) => {
-                let mut config = validate::update(self.catalogue, account, name, &request, &consumers)?;
-                if self.catalogue.cluster_version().allows(Feature::SourceNames) {
-                    keep_consumer_names(&existing?.config, &mut config);
-                }
-                let guard = dead_letter_cycles::check_stream(account, &config)?;
-                let assignment = self.place_update(existing?, &config)?.map(Arc::new);
-                let command =
-                    Command::Update { account: Arc::clone(&account.name), config: config.into(), assignment };
-                Ok(Decision::announced(existing?, command, Action::Modify, Some(guard)))
+                let config = validate::update(self.catalogue, account, name, &request, &consumers)?;
+                self.update_stream(account, existing?, config)
             }
             StreamChange::RestoreConfig { group, config, version } => {
                 let asset = existing.ok().filter(|asset| asset.group == group);
@@ -207,6 +200,28 @@ impl Planner<'_> {
             StreamChange::CancelMove => cancel_move(&self.without_destination(existing?)),
             StreamChange::Rescue => self.rescue_stream(existing?),
         }
+    }
+
+    /// An update that changes nothing needs no log entry. It is announced all the same, as by nats-server.
+    fn update_stream(
+        &self,
+        account: &Arc<AccountEntry>,
+        asset: &Arc<Asset>,
+        mut config: StreamConfig,
+    ) -> Result<Decision, ApiError> {
+        if self.catalogue.cluster_version().allows(Feature::SourceNames) {
+            keep_consumer_names(&asset.config, &mut config);
+        }
+        let guard = dead_letter_cycles::check_stream(account, &config)?;
+        let assignment = self.place_update(asset, &config)?.map(Arc::new);
+        // The stream's leader in an earlier release would log the old configuration again, and could undo a later update.
+        let is_unchanged = assignment.is_none()
+            && config == *asset.config
+            && self.catalogue.cluster_version().allows(Feature::UnchangedUpdates);
+        let command =
+            Command::Update { account: Arc::clone(&account.name), config: config.into(), assignment };
+        let decision = Decision::announced(asset, command, Action::Modify, Some(guard));
+        Ok(if is_unchanged { Decision { commands: Vec::new(), ..decision } } else { decision })
     }
 
     fn new_asset(&self, account: &AccountEntry, config: StreamConfig, nodes: &[NodeId]) -> Arc<Asset> {
