@@ -1,15 +1,15 @@
-//! One key of the configuration: its names, its section, its text in the manual, and what a change asks for.
+//! One key of the configuration: its names, its section, its text in the manual, and its reload class.
 
 use std::fmt;
 
-/// What a change of an option asks for.
+/// How a changed option takes effect.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum ReloadClass {
     /// A reload applies it to the running server.
     Hot,
-    /// Only a server that starts anew applies it; a reload that holds such a change is refused as a whole.
+    /// It needs a restart. A reload with such a change is rejected as a whole.
     Restart,
-    /// This version has no such option, so neither a reload nor a restart takes it.
+    /// The option is not supported, so a reload and a start both reject it.
     Refused,
 }
 
@@ -23,7 +23,7 @@ impl fmt::Display for ReloadClass {
     }
 }
 
-/// Where a key may stand.
+/// The block that contains a key.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum Section {
     /// The outermost map.
@@ -50,7 +50,7 @@ pub enum Section {
     Export,
     /// An entry of `imports`.
     Import,
-    /// `stream` or `service` of that.
+    /// `stream` or `service` of an import.
     ImportSource,
     /// A destination of `mappings`, as a map.
     Destination,
@@ -60,7 +60,7 @@ pub enum Section {
     JetStream,
     /// `limits` of `jetstream`.
     JetStreamLimits,
-    /// `batch` of those.
+    /// `batch` of `jetstream.limits`.
     JetStreamBatch,
     /// `rebalance` of `jetstream`.
     JetStreamRebalance,
@@ -84,7 +84,7 @@ pub enum Section {
     Leafnodes,
     /// `authorization` of `leafnodes`.
     LeafAuthorization,
-    /// An entry of `users` in that block.
+    /// An entry of `users` in `leafnodes.authorization`.
     LeafUser,
     /// An entry of `remotes`.
     LeafRemote,
@@ -123,7 +123,7 @@ pub enum Section {
 /// One key of one section.
 #[derive(Debug)]
 pub struct Key {
-    /// Where it stands.
+    /// The block that contains it.
     pub section: Section,
     /// Its canonical name.
     pub name: &'static str,
@@ -133,18 +133,18 @@ pub struct Key {
     pub kind: &'static str,
     /// Its default, in words; empty if there is none.
     pub default: &'static str,
-    /// What a change asks for; `None` inside blocks whose class is that of the block.
+    /// Its reload class; `None` if it has that of its block.
     pub(crate) class: Option<ReloadClass>,
     /// False if this version refuses it.
     pub is_supported: bool,
     /// True if `false`, zero or an empty value is the same as omitting the key.
     pub(crate) is_optional: bool,
-    /// What it means.
+    /// Its description in the manual.
     pub summary: &'static str,
 }
 
 impl Key {
-    /// What a change of it asks for. A key inside a block without a class of its own is as the block.
+    /// How a change of this key takes effect. Its block may require a restart in addition.
     pub fn reload_class(&self) -> ReloadClass {
         if !self.is_supported {
             return ReloadClass::Refused;
@@ -163,10 +163,10 @@ pub(crate) type Aliases = &'static [&'static str];
 
 pub(crate) const HOT: Option<ReloadClass> = Some(ReloadClass::Hot);
 pub(crate) const RESTART: Option<ReloadClass> = Some(ReloadClass::Restart);
-/// As the block around it.
+/// The reload class of the enclosing block.
 pub(crate) const BLOCK: Option<ReloadClass> = None;
 
-/// A key this version has; type, default and summary come from `described`.
+/// A supported key. `described` has its type, default and summary.
 pub(crate) const fn key(
     section: Section,
     name: &'static str,

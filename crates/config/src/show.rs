@@ -1,4 +1,4 @@
-//! Option values as the texts of a reload show them.
+//! Formats option values for the log lines and errors of a reload.
 
 use std::time::Duration;
 
@@ -26,7 +26,7 @@ impl Show for Duration {
     }
 }
 
-/// Nothing is shown as the empty text, or as 0 where the option is a number.
+/// An unset string is shown as empty, and an unset number as 0.
 impl Show for Option<String> {
     fn show(&self) -> String {
         self.clone().unwrap_or_default()
@@ -45,7 +45,7 @@ macro_rules! show_none_as_zero {
 
 show_none_as_zero!(u8, u32, Duration);
 
-/// A size that is found out is -1.
+/// A size that the server detects itself is shown as -1.
 impl Show for Option<u64> {
     fn show(&self) -> String {
         self.map_or_else(|| "-1".into(), |size| size.to_string())

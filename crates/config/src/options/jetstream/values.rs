@@ -1,5 +1,6 @@
 //! The values of JetStream's options, and their parsers.
 
+use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use crate::field::{Field, Report, shown};
@@ -117,23 +118,29 @@ pub(super) fn cluster_id(field: &Field<'_>, report: &mut Report) -> Option<u64> 
 }
 
 pub(super) fn election_timeout(field: &Field<'_>, report: &mut Report) -> Option<Duration> {
-    let timeout = field.duration(report)?;
-    let is_valid = (Duration::from_secs(1)..=Duration::from_secs(60)).contains(&timeout);
-    if !is_valid {
-        let message = format!("invalid election_timeout of {}s: use 1s to 1m", timeout.as_secs_f64());
-        report.error(&field.value.position, message);
-    }
-    is_valid.then_some(timeout)
+    let range = Duration::from_secs(1)..=Duration::from_secs(60);
+    duration_in(field, "election_timeout", (range, "1s to 1m"), report)
 }
 
 pub(super) fn rebalance_interval(field: &Field<'_>, report: &mut Report) -> Option<Duration> {
-    let interval = field.duration(report)?;
-    let is_valid = (Duration::from_millis(100)..=Duration::from_secs(3600)).contains(&interval);
-    if !is_valid {
-        let message = format!("invalid rebalance interval of {}s: use 100ms to 1h", interval.as_secs_f64());
+    let range = Duration::from_millis(100)..=Duration::from_secs(3600);
+    duration_in(field, "rebalance interval", (range, "100ms to 1h"), report)
+}
+
+/// A duration in `range`. The error for any other value has `name` and `range_text`.
+fn duration_in(
+    field: &Field<'_>,
+    name: &str,
+    (range, range_text): (RangeInclusive<Duration>, &str),
+    report: &mut Report,
+) -> Option<Duration> {
+    let duration = field.duration(report)?;
+    if !range.contains(&duration) {
+        let message = format!("invalid {name} of {}s: use {range_text}", duration.as_secs_f64());
         report.error(&field.value.position, message);
+        return None;
     }
-    is_valid.then_some(interval)
+    Some(duration)
 }
 
 pub(super) fn rebalance_rate(field: &Field<'_>, report: &mut Report) -> Option<u64> {
