@@ -192,7 +192,8 @@ fn record_offset(number: usize) -> usize {
 #[test]
 fn losses_after_deleted_messages_are_reported() {
     for form in FORMS {
-        for (step, deleted) in [(1, &[1, 2, 6][..]), (3, &[1]), (3, &[1, 2, 6]), (3, &[2, 4, 7, 8, 12])] {
+        let sparse = [&[1][..], &[1, 2, 6], &[2, 4, 7, 8, 12], &[5, 10]].map(|deleted| (3, deleted));
+        for (step, deleted) in [(1, &[1, 2, 6][..]), (1, &[5, 10])].into_iter().chain(sparse) {
             let (disk, held) = small(form, step, deleted, false);
             let block = files(&disk, ".blk").remove(0);
             let bytes = disk.read(&block).unwrap().len();
@@ -216,6 +217,18 @@ fn losses_after_deleted_messages_are_reported() {
                 }
             }
         }
+    }
+}
+
+/// A bad sector covers the end of a deleted message, and the header and first message of the next chunk.
+#[test]
+fn a_damaged_deleted_message_does_not_hide_the_loss_of_the_next_chunk() {
+    for step in [1, 3] {
+        let (disk, held) = small(Form::Plain, step, &[5], false);
+        let block = files(&disk, ".blk").remove(0);
+        disk.alter(&block, |bytes| bytes[record_offset(5) + 40..record_offset(7)].fill(0));
+        let (lost, damage) = check_recovery(&disk, Form::Plain, &held, &format!("every {step}th"));
+        assert!((1..=5).contains(&lost), "{lost} lost, {damage:?}");
     }
 }
 

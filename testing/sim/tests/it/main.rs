@@ -203,3 +203,9 @@ fn a_replica_that_reaches_its_shard_late_is_scrubbed() {
 fn a_replica_heals_after_a_crash_between_setting_its_files_aside_and_its_snapshot() {
     assert_eq!(Scenario::new(9_642_737).run_with_backups().violation, None);
 }
+
+/// A block with sequence gaps is cut inside a deleted message, which is the last of its chunk.
+#[test]
+fn the_chunks_behind_a_truncation_are_reported_as_lost() {
+    assert_eq!(Scenario::new(9_653_220).run().violation, None);
+}

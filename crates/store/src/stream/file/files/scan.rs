@@ -72,7 +72,11 @@ pub(crate) fn block(shared: &Shared, meta: &BlockMeta) -> disk::Result<Scanned> 
     for (number, piece) in pieces.iter().enumerate() {
         let following = pieces[number + 1..].iter().find_map(|piece| piece.first(scan.identity));
         let limit = following.unwrap_or_else(|| meta.last.saturating_add(1)).min(meta.last.saturating_add(1));
-        scan.piece(piece, limit);
+        let is_limit_adjacent = match pieces.get(number + 1) {
+            Some(next) => next.first(scan.identity).is_some(),
+            None => piece.end() >= u64::from(meta.len),
+        };
+        scan.piece(piece, limit, is_limit_adjacent);
     }
     if meta.slots > 0 && scan.next <= meta.last {
         let reason = format!("truncated to {} of {} bytes", bytes.len(), meta.len);
@@ -118,6 +122,11 @@ fn next_header(codec: &ChunkCodec, bytes: &[u8], from: usize) -> usize {
 }
 
 impl Piece {
+    /// The offset after it, even if the file ends earlier.
+    fn end(&self) -> u64 {
+        u64::from(self.at) + HEADER as u64 + u64::from(self.stored)
+    }
+
     /// The sequence of the first record, if it can be determined.
     fn first(&self, identity: Identity) -> Option<u64> {
         let parsed = || record::parse(identity, self.raw.as_ref().ok()?).ok();
@@ -136,8 +145,9 @@ struct Scan {
 }
 
 impl Scan {
-    /// Indexes the records of a piece. Later pieces begin at sequence `limit`.
-    fn piece(&mut self, piece: &Piece, limit: u64) {
+    /// Indexes the records of a piece. Later pieces begin at sequence `limit`. Unless `is_limit_adjacent`, unreadable or
+    /// truncated chunks come first, and a loss at the end of this piece includes their messages.
+    fn piece(&mut self, piece: &Piece, limit: u64, is_limit_adjacent: bool) {
         let raw = match &piece.raw {
             Ok(raw) if !raw.is_empty() => raw,
             Ok(_) => return self.missing(piece.at, limit, "chunk is empty"),
@@ -172,7 +182,7 @@ impl Scan {
         }
         self.index.close_chunk(piece.stored);
         let slots = self.index.slots() - slots;
-        if piece.header.is_none_or(|header| header.records != slots) {
+        if !is_limit_adjacent || piece.header.is_none_or(|header| header.records != slots) {
             self.lost[lost..].iter_mut().for_each(|lost| lost.is_exact = false);
         }
         if self.dense && self.next < limit {
