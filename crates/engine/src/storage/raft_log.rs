@@ -207,8 +207,11 @@ impl GroupLog {
 
     /// The index after which the log of a replica that waits for a snapshot starts. A checkpoint at `applied` deletes
     /// blocks before the release of their stubs is durable, so those stubs count as released.
+    ///
+    /// The checkpoint of a snapshot can be ahead of the WAL's commit index, and its entries may then be of a deposed leader.
+    /// The one at `applied` stays, because Raft refuses a snapshot at the start of its log with another term.
     pub(crate) fn base_for_snapshot(&self, applied: u64) -> u64 {
-        let covered = applied.min(self.hard_state.commit);
+        let covered = if applied <= self.hard_state.commit { applied } else { applied - 1 };
         let last_stub = self.entries.iter().rfind(|entry| entry.index <= covered && stub::is_stub(entry));
         last_stub.map_or(self.released.index, |entry| entry.index)
     }
@@ -349,6 +352,16 @@ mod tests {
             log(2, CheckpointId::Bare.into(), 4..=5),
         ];
         assert!(!partial.iter().any(GroupLog::is_whole));
+    }
+
+    #[test]
+    fn a_snapshots_checkpoint_covers_stubs_that_are_not_known_to_be_committed() {
+        let mut log = log(0, 0, 1..=9);
+        for entry in log.entries.iter_mut().filter(|entry| [3, 6, 9].contains(&entry.index)) {
+            entry.payload = stub::encode(b"", &[]).into();
+        }
+        log.hard_state.commit = 3;
+        assert_eq!([0, 2, 3, 6, 7, 20].map(|applied| log.base_for_snapshot(applied)), [0, 0, 3, 3, 6, 9]);
     }
 
     #[test]

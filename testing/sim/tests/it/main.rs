@@ -204,6 +204,13 @@ fn a_replica_heals_after_a_crash_between_setting_its_files_aside_and_its_snapsho
     assert_eq!(Scenario::new(9_642_737).run_with_backups().violation, None);
 }
 
+/// A follower loses power after the checkpoint of a snapshot, while another one is damaged. Its WAL ends with entries that
+/// it did not know to be committed, and whose blocks that checkpoint has deleted.
+#[test]
+fn a_replica_keeps_its_vote_if_it_crashes_at_the_end_of_a_snapshot() {
+    assert_eq!(Scenario::new(9_654_246).run().violation, None);
+}
+
 /// A block with sequence gaps is cut inside a deleted message, which is the last of its chunk.
 #[test]
 fn the_chunks_behind_a_truncation_are_reported_as_lost() {
