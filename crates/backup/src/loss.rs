@@ -95,7 +95,8 @@ impl Loss {
         let continues = |own: &Manifest| {
             own.lineage().shared_with(&self.lineage, self.last_sequence) == Some(self.last_sequence)
         };
-        self.replaced_at == 0 || continues(newest) && !continues(carrier)
+        let has_returned = continues(newest) && !continues(carrier);
+        self.replaced_at == 0 || has_returned && !newest.lineage().may_have_forgotten(&carrier.lineage())
     }
 
     /// The messages that a stream has among the point's sequences. That number grows only when lost ones return.

@@ -140,6 +140,16 @@ impl Lineage {
         histories.filter_map(|(identity, last)| self.shared_with_identity(identity, last)).max()
     }
 
+    /// Whether it attributes messages to an ancestor that are from after the time when `other` left that ancestor. A stream
+    /// does so if it has lost its lineage with its checkpoint, and those messages are then of `other`.
+    pub fn may_have_forgotten(&self, other: &Self) -> bool {
+        self.ancestors.iter().any(|own| {
+            let theirs = other.ancestors.iter().find(|theirs| theirs.identity == own.identity);
+            theirs
+                .is_some_and(|theirs| own.sequence > theirs.sequence && own.undone.start >= theirs.undone.end)
+        })
+    }
+
     /// The sequence to which this origin went back, if a mirror has later messages of another history.
     pub(super) fn find_divergence(&self, followed: &Self, last_sequence: u64) -> Option<u64> {
         let [origin, followed] = [self, followed].map(|lineage| lineage.clone().after_refetch());
@@ -281,6 +291,19 @@ mod tests {
         assert_eq!(shared, [Some(50), Some(60), Some(40), Some(10), None]);
         assert_eq!(shortened.shared_with(&root, 60), Some(10));
         assert_eq!(branch(&left, 2, 70), left);
+    }
+
+    #[test]
+    fn a_branch_with_messages_from_after_another_branch_may_have_forgotten_it() {
+        let first = branch(&created(1), 20, 5);
+        let later = |sequence, last_message| {
+            created(1).branch(Timestamp(40), sequence, Some(Timestamp(last_message)))
+        };
+        assert!(later(9, 30).may_have_forgotten(&first));
+        // An old copy that returns has no such messages.
+        assert!(!later(9, 10).may_have_forgotten(&first));
+        let continued = first.clone().branch(Timestamp(40), 9, Some(Timestamp(30)));
+        assert!(!continued.may_have_forgotten(&first));
     }
 
     #[test]

@@ -216,3 +216,9 @@ fn a_replica_keeps_its_vote_if_it_crashes_at_the_end_of_a_snapshot() {
 fn the_chunks_behind_a_truncation_are_reported_as_lost() {
     assert_eq!(Scenario::new(9_653_220).run().violation, None);
 }
+
+/// A single server loses a message, and later the checkpoint with the lineage that recorded this.
+#[test]
+fn the_backup_keeps_a_lost_message_after_its_stream_has_forgotten_the_loss() {
+    assert_eq!(Scenario::new(9_662_404).run_with_backups().violation, None);
+}
