@@ -105,6 +105,12 @@ impl Error {
         is_full(&self.source)
     }
 
+    /// Whether the operation was to change a file or directory, or to make a change durable.
+    pub fn is_write(&self) -> bool {
+        let verbs = ["write", "set length", "reserve", "sync", "create", "rename", "remove"];
+        verbs.iter().any(|verb| self.operation.starts_with(verb))
+    }
+
     /// Whether the operation may be repeated once space or file descriptors are available. A sync never may:
     /// the kernel can drop the pages that it failed to write.
     pub fn is_transient(&self) -> bool {

@@ -6,7 +6,6 @@ use std::sync::mpsc::{Receiver, Sender, channel};
 use std::time::Duration;
 
 use api::jetstream::stream::Storage;
-use engine::Fault;
 use jetstream::ClusterVersion;
 use jetstream::limits::TierLimits;
 
@@ -47,9 +46,6 @@ pub(super) struct Run {
     pub(super) limits: TierLimits,
     /// Servers whose files have been tampered with.
     pub(super) damaged_servers: BTreeSet<usize>,
-    /// Replicas, by server and stream, that a disk error kept from opening. Their files are set aside for a copy from the
-    /// leader, so a restart before that arrives finds them missing.
-    unopened_replicas: BTreeSet<(usize, Box<str>)>,
     /// A single server's WAL or catalogue has been tampered with.
     pub(super) is_catalogue_damaged: bool,
     /// Servers whose evacuation was requested. Placement may avoid them.
@@ -78,7 +74,6 @@ impl Run {
             syncs_lazily: random.one_in(8),
             limits: TierLimits::default(),
             damaged_servers: BTreeSet::new(),
-            unopened_replicas: BTreeSet::new(),
             is_catalogue_damaged: false,
             evacuated: BTreeSet::new(),
             version: ClusterVersion::LATEST,
@@ -263,12 +258,7 @@ impl Run {
         let is_single = self.size() == 1;
         for server in &mut self.cluster.servers {
             for (report, has_disk_errors) in server.take_reports() {
-                let replica = (server.index, report.stream.clone());
-                let mut is_explained =
-                    has_disk_errors || self.is_catalogue_damaged || self.unopened_replicas.contains(&replica);
-                if has_disk_errors && !is_single && matches!(report.fault, Fault::Lost(_)) {
-                    self.unopened_replicas.insert(replica);
-                }
+                let mut is_explained = has_disk_errors || self.is_catalogue_damaged;
                 is_explained |= self.damaged_servers.contains(&server.index)
                     && (!is_single || !self.clients.streams.contains_key(&*report.stream));
                 for stream in self.clients.streams.values_mut() {

@@ -198,10 +198,11 @@ fn a_replica_that_reaches_its_shard_late_is_scrubbed() {
     assert_eq!(Scenario::new(9_603_731).run_with_backups().violation, None);
 }
 
-/// A disk error keeps a replica from opening. The server is killed just after it has set the files aside.
+/// A write error keeps a replica from opening. Then its server is killed, or another replica is damaged.
 #[test]
-fn a_replica_heals_after_a_crash_between_setting_its_files_aside_and_its_snapshot() {
+fn a_replica_whose_disk_refuses_writes_at_a_start_keeps_its_files_and_its_vote() {
     assert_eq!(Scenario::new(9_642_737).run_with_backups().violation, None);
+    assert_eq!(Scenario::new(9_671_599).run().violation, None);
 }
 
 /// A follower loses power after the checkpoint of a snapshot, while another one is damaged. Its WAL ends with entries that

@@ -1,4 +1,4 @@
-//! How long quarantined replicas wait before they are reopened.
+//! How long replicas wait to be reopened after a failure that may repeat.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -9,12 +9,12 @@ const DELAY: budget::Backoff = budget::Backoff::new(Duration::from_secs(5), Dura
 /// A replica that has worked for this long starts again with the shortest delay.
 const FORGET_AFTER: Duration = Duration::from_secs(3600);
 
-/// For each group, the number of quarantines in a row and the time of the last one.
+/// For each group, the number of failures in a row and the time of the last one.
 #[derive(Default)]
 pub(super) struct Backoff(BTreeMap<GroupId, (u32, Duration)>);
 
 impl Backoff {
-    /// Counts a quarantine, and returns its duration.
+    /// Counts a failure, and returns the delay.
     pub(super) fn record(&mut self, group: GroupId, now: Duration) -> Duration {
         self.0.retain(|_, (_, last)| now < *last + FORGET_AFTER);
         let (count, last) = self.0.entry(group).or_default();

@@ -11,7 +11,7 @@ use store::stream::{CheckpointDone, Error as StoreError};
 
 use super::context::{Context, Phase};
 use super::reopens::Obstacles;
-use super::replica::{Replica, Stage, Unopened};
+use super::replica::{Replica, Retry, Stage, Unopened};
 use super::replicas::{Opening, Reopening, Replicas};
 use super::{catch_up, departures, space};
 use crate::base::wal_batch::Record;
@@ -73,10 +73,13 @@ fn finish_opening(
             replicas.insert(replica);
             replicas.with(group, |replica, cx| replica.start(cx, &assign.log, findings));
         }
-        Ok(Err(Unopened { error, is_only_copy, is_shortage })) => {
+        Ok(Err(Unopened { error, is_only_copy, retry })) => {
             replicas.mark_unopened(&assign, is_only_copy, ErrorCode::STREAM_OFFLINE_REASON.because(error));
-            if is_shortage {
-                replicas.cx.reopens.add(assign, replicas.cx.now.monotonic);
+            let Context { reopens, now, .. } = &mut replicas.cx;
+            match retry {
+                Some(Retry::Soon) => reopens.add(assign, now.monotonic),
+                Some(Retry::WithBackoff) => reopens.add_with_backoff(assign, now.monotonic),
+                None => {}
             }
         }
         Err(panic) => {

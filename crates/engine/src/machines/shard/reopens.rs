@@ -1,4 +1,5 @@
-//! Streams that wait to be reopened, because disk space or file descriptors ran out, or after a quarantine.
+//! Streams that wait to be reopened, because disk space or file descriptors ran out, a write failed while they were
+//! opened, or after a quarantine.
 //!
 //! Nothing of the failed replica is trusted. As at a restart, the stream is opened at its last checkpoint and
 //! its log is read from the WAL.
@@ -52,8 +53,8 @@ pub(super) struct Reopens {
 struct Waiting {
     /// Its log has at most a descriptor.
     assign: Assign,
-    /// The end of its quarantine, if it is in one.
-    quarantined_until: Option<Duration>,
+    /// The end of its backoff, unless it only waits for space or file descriptors.
+    backoff_until: Option<Duration>,
     is_log_requested: bool,
 }
 
@@ -63,15 +64,16 @@ impl Reopens {
         self.insert(assign, None, now);
     }
 
-    pub(super) fn add_quarantined(&mut self, assign: Assign, now: Duration) {
+    /// Adds a stream whose failure may repeat: a panic, or a write error while it was opened.
+    pub(super) fn add_with_backoff(&mut self, assign: Assign, now: Duration) {
         let until = now + self.backoff.record(assign.asset.group, now);
         self.insert(assign, Some(until), now);
     }
 
-    fn insert(&mut self, assign: Assign, quarantined_until: Option<Duration>, now: Duration) {
+    fn insert(&mut self, assign: Assign, backoff_until: Option<Duration>, now: Duration) {
         let log = GroupLog { descriptor: assign.log.descriptor.clone(), ..GroupLog::default() };
         let assign = Assign { log, is_recovering: false, ..assign };
-        let waiting = Waiting { assign, quarantined_until, is_log_requested: false };
+        let waiting = Waiting { assign, backoff_until, is_log_requested: false };
         self.streams.insert(waiting.assign.asset.group, waiting);
         self.due.get_or_insert(now + RETRY_AFTER);
     }
@@ -122,8 +124,7 @@ impl Reopens {
     pub(super) fn request_log(&mut self, group: GroupId, obstacles: Obstacles, now: Duration) -> bool {
         let waits_for_space = obstacles.is_disk_full && self.rounds > 0 && !self.has_purge(group);
         let Some(waiting) = self.streams.get_mut(&group) else { return false };
-        if obstacles.has_job || waits_for_space || waiting.quarantined_until.is_some_and(|until| now < until)
-        {
+        if obstacles.has_job || waits_for_space || waiting.backoff_until.is_some_and(|until| now < until) {
             self.due = Some(now + RETRY_AFTER);
             return false;
         }
@@ -158,7 +159,7 @@ impl Reopens {
         request: &Request,
         respond: Respond,
     ) -> Option<Respond> {
-        let waiting = self.streams.get(&group).filter(|waiting| waiting.quarantined_until.is_none());
+        let waiting = self.streams.get(&group).filter(|waiting| waiting.backoff_until.is_none());
         let asset = waiting.map(|waiting| &waiting.assign.asset);
         let (Request::Purge(purge), Some(asset)) =
             (request, asset.filter(|asset| asset.assignment.is_sole()))

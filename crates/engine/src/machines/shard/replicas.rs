@@ -141,7 +141,7 @@ impl Replicas {
         self.cx.shared.counters.quarantines.fetch_add(1, Relaxed);
         self.cx.report(&assign.asset, Fault::Quarantined(reason.into()));
         self.mark_unopened(&assign, is_only_copy, quarantine_error());
-        self.cx.reopens.add_quarantined(assign, self.cx.now.monotonic);
+        self.cx.reopens.add_with_backoff(assign, self.cx.now.monotonic);
     }
 
     /// Makes the requests of a stream without a replica fail with `error`, unless other replicas can answer them.

@@ -4,7 +4,7 @@ use std::path::PathBuf;
 use std::sync::atomic::Ordering::Relaxed;
 
 use serde_json::json;
-use store::disk::fault::{ENOSPC, Effect, Operation, Rule};
+use store::disk::fault::{EIO, ENOSPC, Effect, Operation, Rule};
 
 use crate::cluster::{LinkSpeed, Outage};
 use crate::message::{ACCOUNT, Message};
@@ -230,6 +230,28 @@ fn a_damaged_copy_is_deleted_once_it_is_replaced() {
         bed.run_for(20 * SECOND);
         assert_eq!(bed.engine(1).set_aside(), []);
         assert_eq!(bed.engine(1).health().faults(), []);
+    }
+}
+
+#[test]
+fn a_copy_that_does_not_open_is_replaced_after_a_read_error_and_reopened_after_a_write_error() {
+    for (servers, operation, snapshots) in
+        [(1, Operation::Write, 0), (3, Operation::Write, 0), (3, Operation::Read, 1)]
+    {
+        let (mut bed, server) = (checkpointed(servers), servers - 1);
+        bed.run_for(SECOND);
+        bed.stop(server);
+        // Opening cuts this off.
+        let (disk, blocks) = (&bed.cluster.servers[server].disk, files(&bed, server, ".blk"));
+        assert!(disk.alter(&blocks[0], |bytes| bytes.push(0)));
+        disk.inject(Rule::new(operation, Effect::Fail(EIO)).at("/streams/").once());
+        bed.start(server);
+        let has_fault = |bed: &mut Testbed| !bed.engine(server).health().faults().is_empty();
+        assert!(bed.run_until(SECOND, has_fault), "{operation:?}");
+        bed.run_for(20 * SECOND);
+        assert_eq!(bed.engine(server).health().faults(), []);
+        assert_eq!(bed.replicas("S")[&server].messages, 64);
+        assert_eq!(bed.engine(server).counters().snapshots.load(Relaxed), snapshots, "{operation:?}");
     }
 }
 

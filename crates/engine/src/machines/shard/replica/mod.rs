@@ -49,7 +49,7 @@ use leadership::Leadership;
 pub(super) use leadership::Occasion;
 pub(super) use local::Local;
 use log::{Checkpointer, Log};
-pub(super) use open::Unopened;
+pub(super) use open::{Retry, Unopened};
 use pull_inboxes::PullInboxes;
 use recovery::Recovery;
 use replica_reads::ReplicaReads;

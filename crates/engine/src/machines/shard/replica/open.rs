@@ -6,7 +6,7 @@ use jetstream::stream::{Branch, OpenError};
 use jetstream::{Feature, Stream};
 use multiraft::{HardState, Position};
 use store::disk::Failure;
-use store::stream::{CHECKPOINT, Damage};
+use store::stream::{CHECKPOINT, Damage, Error as StoreError};
 
 use super::Replica;
 use super::local::{Local, Replication};
@@ -33,12 +33,20 @@ pub(in crate::machines::shard) struct Findings {
 pub(in crate::machines::shard) struct Unopened {
     pub(in crate::machines::shard) error: OpenError,
     pub(in crate::machines::shard) is_only_copy: bool,
-    /// Disk space or file descriptors ran out, so a later attempt may succeed.
-    pub(in crate::machines::shard) is_shortage: bool,
+    pub(in crate::machines::shard) retry: Option<Retry>,
+}
+
+/// When to try again after an error that says nothing about the stream's files.
+#[derive(Debug, Clone, Copy)]
+pub(in crate::machines::shard) enum Retry {
+    /// Disk space or file descriptors ran out.
+    Soon,
+    /// The disk has refused a write. It would refuse a new copy too.
+    WithBackoff,
 }
 
 impl Replica {
-    /// Makes the replica of a loaded stream. If its peers can replace files that could not be opened, a
+    /// Makes the replica of a loaded stream. If its peers can replace files that could not be read, a
     /// placeholder takes their place.
     pub(in crate::machines::shard) fn open(
         cx: &mut Context,
@@ -51,15 +59,19 @@ impl Replica {
             Ok((stream, damage)) => (stream, damage, StoreCondition::Intact),
             Err(error) => {
                 let failure = Failure::of(&error);
-                let (is_only_copy, is_shortage) =
-                    (is_alone || asset.assignment.replicas.len() == 1, failure.is_shortage);
+                let is_only_copy = is_alone || asset.assignment.replicas.len() == 1;
+                let retry = if failure.is_shortage {
+                    Some(Retry::Soon)
+                } else {
+                    is_write_error(&error).then_some(Retry::WithBackoff)
+                };
                 cx.report(asset, Fault::Lost(failure));
-                let placeholder = if is_only_copy || is_shortage {
+                let placeholder = if is_only_copy || retry.is_some() {
                     Err(error)
                 } else {
                     cx.shared.storage.placeholder(asset)
                 };
-                let stream = placeholder.map_err(|error| Unopened { error, is_only_copy, is_shortage })?;
+                let stream = placeholder.map_err(|error| Unopened { error, is_only_copy, retry })?;
                 (stream, Vec::new(), StoreCondition::Missing)
             }
         };
@@ -224,6 +236,10 @@ impl Replica {
         self.clients.unsubscribe(&self.local, cx);
         self.clients.refuse_taken(cx, &error.into());
     }
+}
+
+fn is_write_error(error: &OpenError) -> bool {
+    matches!(error, OpenError::Store(StoreError::Disk(cause)) if cause.is_write())
 }
 
 /// The lost entries may have had the stream's last messages, whose sequences will now name others.
