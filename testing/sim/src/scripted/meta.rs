@@ -89,6 +89,58 @@ fn cut_off(bed: &mut Testbed, server: usize) {
     }
 }
 
+mod unchanged_updates {
+    use super::*;
+
+    fn logged_bytes(bed: &Testbed, servers: usize) -> u64 {
+        (0..servers).map(|server| bed.engine(server).wal_stats().bytes.load(Relaxed)).sum()
+    }
+
+    #[test]
+    fn only_an_update_that_changes_the_stream_is_logged() {
+        for servers in [1, 3] {
+            let mut bed = Testbed::new(servers);
+            let mut config = json!({"name": "S", "subjects": ["S.>"], "num_replicas": servers});
+            bed.api(0, ACCOUNT, "STREAM.CREATE.S", &config);
+            store(&mut bed, 0, "S", "x", 3);
+            // The first round repeats the configuration of the creation, and the second that of an update.
+            for messages in [3, 2] {
+                bed.run_for(5 * SECOND);
+                let before = logged_bytes(&bed, servers);
+                for via in 0..servers {
+                    assert_eq!(update(&mut bed, via, &config)["state"]["messages"], messages);
+                }
+                assert_eq!(logged_bytes(&bed, servers), before);
+
+                config["max_msgs"] = json!(messages - 1);
+                assert_eq!(update(&mut bed, 0, &config)["state"]["messages"], messages - 1);
+                assert!(logged_bytes(&bed, servers) > before);
+            }
+        }
+    }
+
+    #[test]
+    fn a_deposed_leader_does_not_confirm_an_update_that_is_unchanged_only_for_it() {
+        let mut bed = Testbed::new(3);
+        let config = json!({"name": "S", "subjects": ["S.>"], "num_replicas": 3});
+        bed.api(0, ACCOUNT, "STREAM.CREATE.S", &config);
+        store(&mut bed, 0, "S", "x", 1);
+        let deposed = bed.meta_leader(0).unwrap();
+        bed.move_leader("S", deposed);
+        let other = (deposed + 1) % 3;
+        for other in [other, (deposed + 2) % 3] {
+            bed.world().break_link(deposed, other, Outage::Silent);
+            bed.world().break_link(other, deposed, Outage::Silent);
+        }
+        let ticket = bed.send_api(deposed, ACCOUNT, "STREAM.UPDATE.S", &config);
+        assert!(
+            bed.run_until(10 * SECOND, |bed| bed.meta_leader(other).is_some_and(|leader| leader != deposed))
+        );
+        bed.run_for(15 * SECOND);
+        assert!(bed.answers(ticket).iter().all(|answer| answer.json()["error"].is_object()));
+    }
+}
+
 mod clocks {
     use super::*;
 
@@ -113,54 +165,6 @@ mod clocks {
             let error = messages[&2].timestamp.0.abs_diff((EPOCH + before).cast_signed());
             assert!(error < SECOND, "the timestamp is wrong by {error} ns");
         }
-    }
-
-    fn wal_bytes(bed: &Testbed, servers: usize) -> u64 {
-        (0..servers).map(|server| bed.engine(server).wal_stats().bytes.load(Relaxed)).sum()
-    }
-
-    #[test]
-    fn only_an_update_that_changes_the_stream_is_logged() {
-        for servers in [1, 3] {
-            let mut bed = Testbed::new(servers);
-            let mut config = json!({"name": "S", "subjects": ["S.>"], "num_replicas": servers});
-            bed.api(0, ACCOUNT, "STREAM.CREATE.S", &config);
-            store(&mut bed, 0, "S", "x", 3);
-            // The first round repeats the configuration of the creation, and the second that of an update.
-            for messages in [3, 2] {
-                bed.run_for(5 * SECOND);
-                let before = wal_bytes(&bed, servers);
-                for via in 0..servers {
-                    assert_eq!(update(&mut bed, via, &config)["state"]["messages"], messages);
-                }
-                assert_eq!(wal_bytes(&bed, servers), before);
-
-                config["max_msgs"] = json!(messages - 1);
-                assert_eq!(update(&mut bed, 0, &config)["state"]["messages"], messages - 1);
-                assert!(wal_bytes(&bed, servers) > before);
-            }
-        }
-    }
-
-    #[test]
-    fn a_deposed_leader_does_not_confirm_an_update_that_is_unchanged_only_for_it() {
-        let mut bed = Testbed::new(3);
-        let config = json!({"name": "S", "subjects": ["S.>"], "num_replicas": 3});
-        bed.api(0, ACCOUNT, "STREAM.CREATE.S", &config);
-        store(&mut bed, 0, "S", "x", 1);
-        let deposed = bed.meta_leader(0).unwrap();
-        bed.move_leader("S", deposed);
-        let other = (deposed + 1) % 3;
-        for other in [other, (deposed + 2) % 3] {
-            bed.world().break_link(deposed, other, Outage::Silent);
-            bed.world().break_link(other, deposed, Outage::Silent);
-        }
-        let ticket = bed.send_api(deposed, ACCOUNT, "STREAM.UPDATE.S", &config);
-        assert!(
-            bed.run_until(10 * SECOND, |bed| bed.meta_leader(other).is_some_and(|leader| leader != deposed))
-        );
-        bed.run_for(15 * SECOND);
-        assert!(bed.answers(ticket).iter().all(|answer| answer.json()["error"].is_object()));
     }
 
     #[test]
