@@ -208,8 +208,8 @@ impl GroupLog {
     /// The index after which the log of a replica that waits for a snapshot starts. A checkpoint at `applied` deletes
     /// blocks before the release of their stubs is durable, so those stubs count as released.
     ///
-    /// The checkpoint of a snapshot can be ahead of the WAL's commit index, and its entries may then be of a deposed leader.
-    /// The one at `applied` stays, because Raft refuses a snapshot at the start of its log with another term.
+    /// After a snapshot, `applied` can exceed the WAL's commit index, and the WAL's entry at `applied` may have a stale term.
+    /// The log must not start at that entry: Raft would refuse a snapshot with the same index and the right term.
     pub(crate) fn base_for_snapshot(&self, applied: u64) -> u64 {
         let covered = if applied <= self.hard_state.commit { applied } else { applied - 1 };
         let last_stub = self.entries.iter().rfind(|entry| entry.index <= covered && stub::is_stub(entry));

@@ -140,8 +140,8 @@ impl Lineage {
         histories.filter_map(|(identity, last)| self.shared_with_identity(identity, last)).max()
     }
 
-    /// Whether it attributes messages to an ancestor that are from after the time when `other` left that ancestor. A stream
-    /// does so if it has lost its lineage with its checkpoint, and those messages are then of `other`.
+    /// Whether this lineage assigns messages to a common ancestor although they were stored after `other` had branched
+    /// from it. That happens when a stream loses its checkpoint, which holds its lineage. The messages then belong to `other`.
     pub fn may_have_forgotten(&self, other: &Self) -> bool {
         self.ancestors.iter().any(|own| {
             let theirs = other.ancestors.iter().find(|theirs| theirs.identity == own.identity);
