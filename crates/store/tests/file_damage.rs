@@ -298,6 +298,8 @@ fn messages_are_recovered_from_blocks_without_a_checkpoint() {
         for (sequence, message) in &held {
             assert_eq!(store.load(*sequence).unwrap().as_ref(), Some(message), "{form:?}");
         }
+        let last = store.load(store.state().last_sequence).unwrap().unwrap();
+        assert_eq!(store.state().last_timestamp, Some(last.timestamp), "{form:?}");
         check_counters(&store);
         append_next(&mut store);
         checkpoint(&mut store, 100).unwrap();

@@ -92,6 +92,8 @@ struct Builder {
     missing: Vec<u64>,
     /// Sequence of the last slot so far.
     last: u64,
+    /// The newest timestamp of the blocks so far that no run covers.
+    newest: Option<Timestamp>,
 }
 
 /// A block's recovered index and lost messages.
@@ -118,6 +120,7 @@ impl Builder {
             preloaded: Preloaded::default(),
             missing: Vec::new(),
             last: 0,
+            newest: None,
         }
     }
 
@@ -211,7 +214,7 @@ impl Builder {
                 self.history.damage.push(Damage { file: block_name(meta.number), sequences, reason });
                 continue;
             }
-            self.last = meta.last;
+            (self.last, self.newest) = (meta.last, self.newest.max(Some(meta.newest)));
             self.add_block(meta, one);
         }
     }
@@ -348,8 +351,8 @@ impl Builder {
     }
 
     fn finish(self) -> (Opened, Recovered) {
-        let Self { blocks, history, preloaded: Preloaded { runs, subjects, expiries, .. }, missing, last } =
-            self;
+        let Self { blocks, history, preloaded, missing, last, newest } = self;
+        let Preloaded { runs, subjects, expiries, .. } = preloaded;
         if blocks.is_replicated && history.damage.iter().any(Damage::is_loss) {
             blocks.is_incomplete.set(true);
         }
@@ -369,8 +372,12 @@ impl Builder {
             has_erased_slots: blocks.list.total().has_erased,
             ..Checkpoints::default()
         };
-        let (last_sequence, last_timestamp) =
-            (history.last.last_sequence.max(last), history.last.last_timestamp);
+        // After the loss of the checkpoint, only the blocks know where the stream ends.
+        let (last_sequence, last_timestamp) = if last > history.last.last_sequence {
+            (last, newest)
+        } else {
+            (history.last.last_sequence, history.last.last_timestamp)
+        };
         (Opened { blocks, subjects, expiries, checkpoints, last_sequence, last_timestamp }, recovered)
     }
 }
