@@ -100,11 +100,9 @@ impl Host for SimHost {
     fn spawn(&self, job: Job) {
         let world = &mut *self.world.lock();
         assert!(!world.planted.is(Plant::JobsPanic), "planted panic");
-        if !world.planted.is(Plant::JobsDropped) {
-            let begins_at = world.soon(world.conditions.job_delay).max(world.thread_time());
-            let time = world.hardware[self.server].synced_at(begins_at);
-            world.schedule(self.server, time, Event::Job(begins_at, job));
-        }
+        let begins_at = world.soon(world.conditions.job_delay).max(world.thread_time());
+        let time = world.hardware[self.server].synced_at(begins_at);
+        world.schedule(self.server, time, Event::Job(begins_at, job));
     }
 }
 

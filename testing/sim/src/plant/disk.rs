@@ -12,6 +12,7 @@ pub(super) enum Defect {
     SyncIgnored(&'static str),
     SyncRetried,
     KeysKept,
+    SegmentsLeaked,
 }
 
 #[derive(Debug)]
@@ -87,6 +88,13 @@ impl Disk for BrokenDisk {
     fn rename(&self, from: &Path, to: &Path) -> Result<()> {
         if self.defect == Defect::KeysKept && to.ends_with("key") && self.inner.open(to, Open::Read).is_ok() {
             return Ok(());
+        }
+        if self.defect == Defect::SegmentsLeaked
+            && to.to_string_lossy().contains("/spare-")
+            && let Some((store, name)) = from.ancestors().nth(2).zip(from.file_name())
+        {
+            // The disk may be failing, or have the file already.
+            let _ = self.inner.open(&store.join(name), Open::Create);
         }
         self.inner.rename(from, to)
     }

@@ -26,10 +26,10 @@ pub enum Plant {
     SyncRetried,
     /// The disk does not replace a stream's key file when the master key changes.
     KeysKept,
+    /// The disk leaves a file behind for each WAL segment that is recycled.
+    SegmentsLeaked,
     /// The host hides the engine's damage reports.
     DamageUnreported,
-    /// The host never runs background jobs.
-    JobsDropped,
     /// The host panics when it is given a background job.
     JobsPanic,
     /// The host panics when a message is sent to this subject.
@@ -98,6 +98,7 @@ impl Planted {
             }
             Some(Plant::SyncRetried) => Defect::SyncRetried,
             Some(Plant::KeysKept) => Defect::KeysKept,
+            Some(Plant::SegmentsLeaked) => Defect::SegmentsLeaked,
             _ => return Arc::new(inner),
         };
         Arc::new(BrokenDisk { inner, defect, is_active: Arc::new(true.into()) })

@@ -67,8 +67,8 @@ fn unreported_damage_is_noticed() {
 }
 
 #[test]
-fn the_wal_grows_without_checkpoints() {
-    assert_found(1, Plant::JobsDropped, Rule::LogGrows);
+fn leaked_wal_segments_are_noticed() {
+    assert_found(1, Plant::SegmentsLeaked, Rule::LogGrows);
 }
 
 #[test]
