@@ -147,7 +147,10 @@ fn every_direct_get_is_answered_once_while_the_leader_steps_down_or_stops() {
         } else {
             bed.send_api(0, ACCOUNT, "STREAM.LEADER.STEPDOWN.S", "");
         }
-        let gets = Vec::from_iter((0..300).map(|_| {
+        let elections = bed.elections();
+        let gets = Vec::from_iter((0..300).map(|number| {
+            // Draining takes 20 ms, and the gets must not prolong it.
+            assert!(number < 40 || bed.elections() > elections, "stops: {stops}");
             bed.run_for(MILLISECOND);
             bed.send_api(1, ACCOUNT, "DIRECT.GET.S.S.data", "")
         }));

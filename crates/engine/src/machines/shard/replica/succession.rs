@@ -42,6 +42,10 @@ impl Replica {
     /// Transfers the leadership once the leader has drained, and resumes it if the transfer has failed.
     pub(in crate::machines::shard) fn advance_handover(&mut self, cx: &mut Context) {
         self.advance_clients(cx);
+        // Reads leave no work behind, and must not keep a leader from draining.
+        if matches!(self.local.stage(), Stage::Draining { .. }) && self.local.is_touched() {
+            self.finish_turn(cx);
+        }
         let Stage::Draining { since, to } = self.local.stage() else {
             let status =
                 cx.raft.status(self.local.group).filter(|_| self.local.stage() == Stage::Transferring);
