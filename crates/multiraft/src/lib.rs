@@ -9,6 +9,8 @@
 //! - A committed entry is durable on a majority of the voters, and on the replica that hands it out.
 //! - `Committed` hands out each index once and in order, after [`Start::applied`] or a restored snapshot.
 //! - [`Role::Leader`] is reported only after all entries of earlier terms have been handed out.
+//! - A follower may learn of a commit a tick later than its leader. Membership changes and a new leader's first entry
+//!   are announced at once, as are entries for which the owner calls [`Node::announce_commit`].
 //! - Messages may be lost, repeated, delayed and reordered.
 //!
 //! # Membership

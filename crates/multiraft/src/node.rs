@@ -199,6 +199,12 @@ impl Node {
         Ok(())
     }
 
+    /// Makes the leader tell its followers as soon as the entries proposed so far have committed. Otherwise they learn
+    /// that with the next append or tick, which saves a message to each of them per round.
+    pub fn announce_commit(&mut self, id: GroupId) {
+        self.with_group(id, |group, _| group.replica_mut().map(Replica::announce_commit));
+    }
+
     /// Handles a batch from another server. Returns the number of messages dropped because they are for an
     /// unknown group or another replica id, name a sender on another server, or contradict the local log.
     ///

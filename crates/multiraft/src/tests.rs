@@ -101,9 +101,10 @@ fn a_delayed_rejection_does_not_rewind_below_the_matched_index() {
 }
 
 #[test]
-fn a_commit_takes_one_append_before_the_sync_and_one_notice() {
+fn an_announced_commit_takes_one_append_before_the_sync_and_one_notice() {
     let mut node = leader();
     (0..3).for_each(|_| node.propose(GROUP, "x".into()).unwrap());
+    node.announce_commit(GROUP);
     let outputs = poll(&mut node);
     assert_eq!(Vec::from_iter(sent_to_peer(&outputs).iter().map(|append| append.entries.len())), [3]);
     confirm(&mut node, &outputs);

@@ -34,6 +34,7 @@ impl Replica {
         let Some(leadership) = &mut self.leadership else { return };
         leadership.ticks = leadership.ticks.wrapping_add(1);
         leadership.recent_commits = [leadership.recent_commits[1], commit];
+        leadership.announced = last;
         leadership.has_read_failed = false;
         for follower in &mut leadership.followers {
             follower.silent_ticks = follower.silent_ticks.saturating_add(1);

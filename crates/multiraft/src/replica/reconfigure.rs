@@ -64,6 +64,7 @@ impl Replica {
         }
         next.index = self.log().last() + 1;
         self.append(next.encode(), true);
+        self.announce_commit();
     }
 
     /// Whether the owner has had its time to hand over, since this leader was voted out of the membership.

@@ -49,7 +49,7 @@ impl Replica {
                 }
             }
             // While entries are uncommitted, a later message will carry the commit index anyway.
-            let is_commit_due = follower.sent_commit < self.commit()
+            let is_commit_due = follower.sent_commit < self.commit().min(leadership.announced)
                 && self.commit() == self.log().last()
                 && self.sent_through(follower.id) == self.commit();
             if follower.needs_heartbeat || is_commit_due {
@@ -64,6 +64,12 @@ impl Replica {
             }
         }
         self.leadership = Some(leadership);
+    }
+
+    /// Tells the followers as soon as the entries so far have committed.
+    pub(crate) fn announce_commit(&mut self) {
+        let last = self.log().last();
+        self.leadership.iter_mut().for_each(|leadership| leadership.announced = last);
     }
 
     /// Whether voters wait for a snapshot while this leader has committed nothing in its term. It may not know how far

@@ -73,6 +73,8 @@ pub(super) struct Leadership {
     pub(super) ticks: u32,
     /// The commit index at the last two ticks, older first. A follower that has the older one is caught up.
     pub(super) recent_commits: [u64; 2],
+    /// Followers are told as soon as the entries up to this index have committed.
+    pub(super) announced: u64,
     pub(super) transfer: Option<Transfer>,
     /// The tick at which this leader found that it is not among the new voters.
     pub(super) outgoing_since: Option<u32>,
@@ -368,6 +370,7 @@ impl Replica {
             self.leadership = Some(Box::default());
             self.failed_elections = 0;
             self.track_followers();
+            self.announce_commit();
         }
     }
 }

@@ -42,6 +42,28 @@ fn committed_entries_outlive_their_leader() {
 }
 
 #[test]
+fn only_an_announced_commit_takes_messages_of_its_own() {
+    const ROUNDS: u64 = 100;
+    let mut net = cluster(3, 1);
+    let before = net.counts.batches;
+    (0..ROUNDS).for_each(|_| commit(&mut net, 1));
+    // Each follower gets an append and responds. A tick adds a notice or a heartbeat to every few rounds.
+    let batches = net.counts.batches - before;
+    assert!((4 * ROUNDS..6 * ROUNDS).contains(&batches), "{batches}");
+
+    for is_announced in [false, true].repeat(STEPS_PER_TICK as usize) {
+        let index = net.node(A).status(GROUP).unwrap().last + 1;
+        assert!(net.propose(A, GROUP, "x"));
+        if is_announced {
+            net.node(A).announce_commit(GROUP);
+        }
+        net.advance_until(|net| net.running(A, GROUP).applied == index);
+        let delay = net.advance_until(|net| [B, C].iter().all(|id| net.running(*id, GROUP).applied == index));
+        assert!(delay <= if is_announced { 1 } else { STEPS_PER_TICK + 1 }, "{delay} steps");
+    }
+}
+
+#[test]
 fn an_isolated_leader_neither_commits_nor_reads_and_steps_down() {
     let mut net = cluster(3, 1);
     net.isolate(A);

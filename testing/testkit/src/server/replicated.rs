@@ -2,6 +2,8 @@
 
 use std::time::Duration;
 
+use serde_json::{Map, Value};
+
 use super::adapter::Adapter;
 use super::{Builder, Server, known};
 use crate::target::Topology;
@@ -79,6 +81,24 @@ impl Server {
             Ok(())
         })
         .await;
+    }
+
+    /// Waits until every replica has applied its log. Like a single server, it then replays nothing after a clean stop.
+    pub(crate) async fn await_applied(&self) {
+        if self.peers.is_empty() {
+            return;
+        }
+        for server in self.peers.iter().chain([self]) {
+            let jsz = server.get_json("/jsz?accounts=true").await;
+            let accounts = jsz["account_details"].as_array().into_iter().flatten();
+            for account in accounts.filter_map(|account| account["id"].as_str()) {
+                let is_applied = |raftz: &Value| {
+                    let mut groups = raftz[account].as_object().into_iter().flat_map(Map::values);
+                    groups.all(|group| group["applied"] == group["pindex"])
+                };
+                server.await_json(&format!("/raftz?acc={account}"), "the logs are applied", is_applied).await;
+            }
+        }
     }
 
     #[expect(clippy::print_stderr, reason = "explains a failed test")]

@@ -141,6 +141,7 @@ impl Session {
                 if verb == "kill" {
                     self.server.kill().await;
                 } else {
+                    self.server.await_applied().await;
                     self.server.stop().await;
                 }
                 self.server.restart().await;

@@ -202,6 +202,8 @@ impl Leader {
         self.overlay.cluster_version().debug_assert_allows(command.feature());
         let is_accepted = group.raft.propose(META_GROUP, command.encode()).is_ok();
         if is_accepted {
+            // Every server acts on the catalogue.
+            group.raft.announce_commit(META_GROUP);
             self.overlay.apply(command.clone());
             self.proposed.push_back(command);
         }

@@ -34,13 +34,25 @@ impl Replica {
             commands.flatten().for_each(|command| version.debug_assert_allows(command.feature()));
         }
         match cx.raft.propose(self.local.group, payload) {
-            Ok(()) if self.local.is_replicated() => self.log.count_uncommitted(&self.local, cx),
+            Ok(()) if self.local.is_replicated() => self.entry_proposed(cx),
             Ok(()) => {}
             Err(ProposeError::NotLeader { .. }) if self.local.stage().is_leader() => {
                 self.set_stage(cx, Stage::Transferring);
             }
             Err(ProposeError::NotLeader { .. } | ProposeError::UnknownGroup) => {}
             Err(error) => self.fail(cx, &Failure::of(&error)),
+        }
+    }
+
+    fn entry_proposed(&mut self, cx: &mut Context) {
+        self.log.count_uncommitted(&self.local, cx);
+        let has_requests = self.clients.has_requests();
+        if has_requests && let Some(status) = cx.raft.status(self.local.group) {
+            self.clients.entry_proposed(status.last);
+        }
+        // Clients of the followers' servers can see the effect of a request, and with replica reads the messages too.
+        if has_requests || self.local.asset.config.has_replica_reads() {
+            cx.raft.announce_commit(self.local.group);
         }
     }
 
@@ -61,6 +73,7 @@ impl Replica {
         if !self.local.is_readable() {
             return;
         }
+        self.clients.entry_committed(through.index);
         let mut rest = entries;
         if let Some(index) = self.integrity.check_index().filter(|index| *index <= through.index) {
             let checked;

@@ -1,5 +1,6 @@
 //! Lets consumers deliver, and holds output back until a quorum has confirmed the leadership.
 
+use jetstream::Token;
 use jetstream::consumer::Budget;
 use jetstream::effect::Effect;
 
@@ -32,10 +33,12 @@ impl Clients {
     }
 
     /// The read barrier that the queued output has to wait for. Answers that depend on a replicated leader's state
-    /// get a new one.
+    /// get a new one, unless a commit has confirmed the leadership since their requests arrived.
     pub(crate) fn barrier(&mut self, local: &mut Local, cx: &mut Context) -> Option<u64> {
         let is_flagged = std::mem::take(&mut local.effects.needs_barrier);
-        if local.is_replicated() && local.stream.is_leading() && (is_flagged || self.has_reply(local)) {
+        let has_unconfirmed_reply =
+            || self.replies(local).any(|token| !self.barriers.is_confirmed_for(token));
+        if local.is_replicated() && local.stream.is_leading() && (is_flagged || has_unconfirmed_reply()) {
             let token = self.requests.next_token();
             cx.raft.read_barrier(local.group, token);
             return Some(token);
@@ -44,8 +47,30 @@ impl Clients {
     }
 
     pub(crate) fn has_reply(&self, local: &Local) -> bool {
+        self.replies(local).next().is_some()
+    }
+
+    /// The requests whose answers are queued.
+    fn replies<'a>(&self, local: &'a Local) -> impl Iterator<Item = u64> + use<'a> {
+        let effects = self.has_requests().then_some(&local.effects.queue).into_iter().flatten();
+        effects.filter_map(|effect| match effect {
+            Effect::Reply(Token::Reply(token), _) => Some(*token),
+            _ => None,
+        })
+    }
+
+    /// Whether the stream has taken requests that it has not answered.
+    pub(crate) fn has_requests(&self) -> bool {
         self.requests.has_responders()
-            && local.effects.queue.iter().any(|effect| matches!(effect, Effect::Reply(..)))
+    }
+
+    /// Notes the index of an entry that was proposed after all requests so far.
+    pub(crate) fn entry_proposed(&mut self, index: u64) {
+        self.barriers.entry_proposed(index, self.requests.last_token());
+    }
+
+    pub(crate) fn entry_committed(&mut self, index: u64) {
+        self.barriers.entry_committed(index);
     }
 
     /// Returns the effect unless it has to wait for `barrier`.

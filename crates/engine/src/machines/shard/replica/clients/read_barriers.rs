@@ -1,7 +1,10 @@
 //! Output of a replicated leader that waits until a quorum has confirmed the leadership.
 //!
 //! A leader may have been deposed without knowing it. Answers that depend on its state therefore wait for a read
-//! barrier, and later output waits behind them to keep its order.
+//! barrier, and later output waits behind them to keep its order. The commit of an entry that was proposed after a
+//! request arrived proves as much as a barrier, so the answer to a change needs none.
+
+use std::collections::VecDeque;
 
 use budget::Queue;
 use jetstream::effect::Effect;
@@ -16,9 +19,28 @@ pub(super) struct ReadBarriers {
     held: Queue<(u64, Effect)>,
     /// The queues of the account were full. Only a release ends this, because that also wakes the stream.
     is_over_share: bool,
+    /// Indexes of uncommitted entries, each with the token of the last request that arrived before it was proposed.
+    confirming: VecDeque<(u64, u64)>,
+    /// The token of the last request that arrived before a committed entry was proposed.
+    confirmed: u64,
 }
 
 impl ReadBarriers {
+    pub(super) fn entry_proposed(&mut self, index: u64, last_token: u64) {
+        self.confirming.push_back((index, last_token));
+    }
+
+    pub(super) fn entry_committed(&mut self, index: u64) {
+        while let Some((_, token)) = self.confirming.pop_front_if(|(own, _)| *own <= index) {
+            self.confirmed = token;
+        }
+    }
+
+    /// Whether a quorum has confirmed the leadership since this request arrived.
+    pub(super) fn is_confirmed_for(&self, token: u64) -> bool {
+        token <= self.confirmed
+    }
+
     pub(super) fn is_empty(&self) -> bool {
         self.held.is_empty()
     }

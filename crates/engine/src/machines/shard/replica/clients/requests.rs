@@ -27,6 +27,10 @@ impl Requests {
         self.last_token
     }
 
+    pub(super) fn last_token(&self) -> u64 {
+        self.last_token
+    }
+
     pub(super) fn register(&mut self, respond: Respond) -> Token {
         let token = Token::Reply(self.next_token());
         self.responders.insert(token, respond);
