@@ -11,7 +11,7 @@ use store::disk::Failure;
 use crate::base::wal_batch::{Batch, Owner, Receipt, Record};
 
 /// Records that no client waits for are delayed this long, so that they share a sync.
-pub(super) const BATCH_DELAY: Duration = Duration::from_millis(2);
+const BATCH_DELAY: Duration = Duration::from_millis(2);
 /// They are written at once above this size.
 const DELAYED_BYTES_MAX: u64 = 1 << 20;
 /// Lazy records that may wait for other records indefinitely.

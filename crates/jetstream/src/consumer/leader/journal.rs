@@ -30,6 +30,8 @@ pub(super) struct Journal {
     output: Vec<Effect>,
     /// The same for each proposed command.
     in_flight: VecDeque<Vec<Effect>>,
+    /// The newest of those commands is a step of a dead letter.
+    has_dead_letters: bool,
     /// Size of the deliveries and status messages that wait for a commit.
     held_bytes: usize,
     /// Every delivery is logged. Otherwise only the position is, at `position_due`.
@@ -92,6 +94,7 @@ impl Journal {
         if self.batch.is_empty() {
             return false;
         }
+        self.has_dead_letters = self.batch.has_dead_letters();
         self.batch.take(generation, out);
         self.in_flight.push_back(std::mem::take(&mut self.output));
         true
@@ -105,7 +108,7 @@ impl Journal {
     }
 
     pub(super) fn is_awaited(&self) -> bool {
-        self.in_flight.back().is_some_and(|output| !output.is_empty())
+        self.in_flight.back().is_some_and(|output| !output.is_empty() || self.has_dead_letters)
     }
 
     pub(super) fn held_bytes(&self) -> usize {

@@ -177,9 +177,9 @@ impl Leader {
         self.receivers.is_waiting()
     }
 
-    /// Whether a client waits for the commit of the last command.
+    /// Whether a client, a dead letter or the next delivery waits for the commit of the last command.
     pub(crate) fn is_awaited(&self) -> bool {
-        self.working.journal.is_awaited()
+        self.working.journal.is_awaited() || self.has_deferred_ack()
     }
 
     /// Whether the working state lags behind an ack that is not applied yet.

@@ -127,6 +127,10 @@ impl Batch {
         put_cause(&mut self.bytes, cause);
     }
 
+    pub(crate) fn has_dead_letters(&self) -> bool {
+        self.dead_letters
+    }
+
     /// Whether there is nothing to propose.
     pub(crate) fn is_empty(&self) -> bool {
         self.open.is_none() && self.bytes.is_empty()

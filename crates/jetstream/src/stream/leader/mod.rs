@@ -286,10 +286,13 @@ impl Leader {
         self.sources.record_baselines(ctx, &mut self.proposer);
         self.sources.record_receipts(ctx, &mut self.proposer);
         let pending = &self.proposer.pending;
-        // Where acks remove messages, a publisher may be waiting for the space.
-        let frees_space = ctx.state.config().retention != Retention::Limits && !pending.is_empty();
+        // Where acks remove messages, a publisher may be waiting for the space. It can wait for a deferred proposal,
+        // but not for a delayed write.
+        let frees_space = ctx.state.config().retention != Retention::Limits
+            && !ctx.state.facts.replicated
+            && !pending.is_empty();
         let effects = &mut *ctx.env.effects;
-        let is_urgent = effects.awaited || frees_space || pending.requests() > 0 || self.has_waiting_input();
+        let is_urgent = effects.awaited || pending.requests() > 0 || self.has_waiting_input();
         effects.deferrable_bytes = if was_deferrable && !is_urgent { acks_end } else { 0 };
         effects.awaited |= frees_space || pending.is_awaited();
         has_more
@@ -370,6 +373,7 @@ pub(super) fn check_restored(
     has_ttl: bool,
 ) -> Result<(), ApiError> {
     let pending = &PendingCommands::default();
-    let view = View { state, health, pending, last_id: &[], limits, now: Timestamp::default(), batch: None };
+    let (last_id, now) = (&[], Timestamp::default());
+    let view = View { state, health, pending, last_id, limits, now, batch: None, has_deferred_acks: false };
     validate::check_restored(&view, subject, has_ttl)
 }

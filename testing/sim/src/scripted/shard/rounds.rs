@@ -1,10 +1,10 @@
-//! The Raft rounds that a publish, its delivery and its ack take.
+//! The Raft rounds that a publish, its delivery, its ack and a request take.
 
 use std::sync::atomic::Ordering::Relaxed;
 
-use serde_json::json;
+use serde_json::{Value, json};
 
-use crate::cluster::DiskSpeed;
+use crate::cluster::{DiskSpeed, LinkSpeed, Outage};
 use crate::message::{ACCOUNT, Message};
 use crate::scripted::testbed::{Testbed, Ticket};
 use crate::time::{MILLISECOND, SECOND};
@@ -40,8 +40,98 @@ fn a_publish_its_delivery_and_the_previous_ack_share_one_round() {
     }
     assert_eq!(syncs(&bed) - before, 10);
     // The last ack has no entry to share.
-    bed.run_for(2 * SYNC);
+    bed.run_for(3 * SYNC);
     assert_eq!(syncs(&bed) - before, 11);
+}
+
+/// An R3 work queue on fast disks, and a waiting pull request.
+fn work_queue(mut stream: Value, mut consumer: Value) -> (Testbed, Ticket) {
+    let mut bed = Testbed::new(3);
+    stream["retention"] = json!("workqueue");
+    bed.create_stream("S", 3, stream);
+    bed.move_leader("S", 0);
+    (consumer["durable_name"], consumer["ack_policy"]) = (json!("C"), json!("explicit"));
+    bed.api(0, ACCOUNT, "CONSUMER.CREATE.S.C", json!({"stream_name": "S", "config": consumer}));
+    let pull = bed.send_api(0, ACCOUNT, "CONSUMER.MSG.NEXT.S.C", json!({"batch": 10}));
+    bed.run_for(5 * SECOND);
+    (bed, pull)
+}
+
+/// Publishes a job, and answers its delivery without asking for a confirmation. That takes 15 ms.
+fn do_job(bed: &mut Testbed, pull: Ticket, answer: &str) {
+    let done = bed.answers(pull).len();
+    bed.publish(0, "S", 10);
+    bed.run_for(5 * MILLISECOND);
+    let subject = bed.answers(pull)[done].message.reply.clone().unwrap();
+    bed.world().publish(0, ACCOUNT, Message::new(subject, answer));
+    bed.run_for(10 * MILLISECOND);
+}
+
+/// The messages of each replica, without a request to the leader.
+fn messages(bed: &mut Testbed, stream: &str) -> Vec<u64> {
+    bed.replicas(stream).values().map(|replica| replica.messages).collect()
+}
+
+#[test]
+fn the_ack_of_a_job_shares_the_round_of_the_next_job() {
+    let (mut bed, pull) = work_queue(json!({}), json!({}));
+    let syncs = |bed: &Testbed| bed.engine(1).wal_stats().syncs.load(Relaxed);
+    let before = syncs(&bed);
+    (0..10).for_each(|_| do_job(&mut bed, pull, "+ACK"));
+    assert_eq!(syncs(&bed) - before, 10);
+    bed.run_for(130 * MILLISECOND);
+    assert_eq!((syncs(&bed) - before, messages(&mut bed, "S")), (11, vec![0; 3]));
+}
+
+#[test]
+fn a_publish_sees_the_acks_that_wait_for_a_round() {
+    let mut expecting = Message::new("S.data", "again");
+    expecting.add_header("Nats-Expected-Last-Subject-Sequence", 0);
+    for (limits, message) in
+        [(json!({"discard": "new", "max_msgs": 1}), Message::new("S.other", "next")), (json!({}), expecting)]
+    {
+        for (answer, is_stored) in [("+ACK", true), ("+WPI", false)] {
+            let (mut bed, pull) = work_queue(limits.clone(), json!({}));
+            do_job(&mut bed, pull, answer);
+            let ticket = bed.send(0, ACCOUNT, message.clone());
+            bed.run_for(10 * MILLISECOND);
+            assert_eq!(bed.answers(ticket).len(), 1, "{limits} after {answer}");
+            assert_eq!(bed.acked(ticket).is_some(), is_stored, "{limits} after {answer}");
+        }
+    }
+}
+
+#[test]
+fn a_dead_letter_does_not_wait_for_the_next_job() {
+    let (mut bed, pull) = work_queue(json!({}), json!({"dead_letter_subject": "D.jobs"}));
+    bed.create_stream("D", 1, json!({}));
+    do_job(&mut bed, pull, "+TERM");
+    assert_eq!(messages(&mut bed, "D"), [1]);
+}
+
+#[test]
+fn a_commit_confirms_the_leadership_only_for_the_requests_before_it() {
+    const ROUND_TRIP: u64 = 40 * MILLISECOND;
+    let (mut bed, _) = work_queue(json!({}), json!({}));
+    bed.world().set_links(LinkSpeed { latency: ROUND_TRIP / 2, ..LinkSpeed::UNLIMITED });
+    bed.run_for(5 * SECOND);
+    bed.publish(0, "S", 10);
+    bed.run_for(SECOND);
+    let purge = bed.send_api(0, ACCOUNT, "STREAM.PURGE.S", "");
+    bed.run_for(2 * ROUND_TRIP - 10 * MILLISECOND);
+    assert_eq!(bed.answers(purge)[0].json()["purged"], 1);
+    assert_eq!(messages(&mut bed, "S"), [0; 3]);
+
+    // The leader is cut off after the followers have responded, and before the read arrives.
+    let purge = bed.send_api(0, ACCOUNT, "STREAM.PURGE.S", "");
+    bed.run_for(ROUND_TRIP * 3 / 4);
+    (1..3).for_each(|follower| bed.world().break_link(0, follower, Outage::Silent));
+    let read = bed.send_api(0, ACCOUNT, "CONSUMER.INFO.S.C", "");
+    bed.run_for(ROUND_TRIP);
+    let commits = bed.replicas("S")[&0].status.raft.map(|raft| raft.last - raft.commit);
+    assert_eq!(commits, Some(0), "{:?}", bed.answers(purge));
+    bed.run_for(SECOND / 2);
+    assert!(bed.answers(read).is_empty(), "{:?}", bed.answers(read));
 }
 
 #[test]

@@ -17,11 +17,12 @@ use super::stage::Stage;
 use crate::base::settings::SyncPolicy;
 use crate::base::wal_batch::Record;
 use crate::machines::shard::context::{Context, Phase};
-use crate::machines::shard::wal_queue::BATCH_DELAY;
 use crate::storage::raft_log::{Persist, is_command};
 pub(super) use checkpointer::Checkpointer;
 use retained_log::RetainedLog;
 
+/// Commands that no client waits for are kept this long, so that the next message or delivery takes them along.
+const PROPOSAL_DELAY: Duration = Duration::from_millis(25);
 /// A new stream's log begins with Raft's empty entry and the configuration.
 const INITIAL_ENTRIES: u64 = 2;
 /// A follower logs entries of this total size even on a full volume. They may be a purge or a membership change.
@@ -68,7 +69,7 @@ impl Log {
             && (local.stage(), cx.phase) == (Stage::Leading, Phase::Running)
             && !has_answer();
         self.proposal_due =
-            may_wait.then(|| self.proposal_due.unwrap_or(now + BATCH_DELAY)).filter(|due| now < *due);
+            may_wait.then(|| self.proposal_due.unwrap_or(now + PROPOSAL_DELAY)).filter(|due| now < *due);
         self.proposal_due.map(|due| cx.now.wall.saturating_add(due - now))
     }
 
