@@ -17,7 +17,7 @@ const GROW_BYTES: u64 = 1 << 20;
 /// After a write of this size, no zeros follow: writing every byte twice would cost more than the metadata.
 const LARGE_WRITE_BYTES: usize = 256 << 10;
 /// The smallest write of zeros.
-const ZEROS_BYTES_MIN: u64 = 16 << 10;
+const ZEROS_BYTES_MIN: u64 = PAGE_BYTES;
 /// Closing a fully released WAL frees its segments only if it holds more than `1 / SHORT_DIVISOR` of a
 /// segment.
 const SHORT_DIVISOR: u64 = 64;
