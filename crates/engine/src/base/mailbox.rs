@@ -15,6 +15,8 @@ use crate::base::host::{Wait, Waker};
 
 /// Optional inputs per turn.
 const OPTIONAL_MAX: usize = 4096;
+/// Inputs that may wait for a sleeping machine.
+const QUIET_MAX: usize = 4;
 /// Client inputs per turn, so that control input and deliveries are not starved.
 pub(crate) const TURN_MESSAGES: usize = 2048;
 
@@ -173,6 +175,14 @@ impl<T: Weighted> Locked<'_, T> {
         self.wake();
     }
 
+    /// Queues control input that matters only to later input, and so need not wake the machine.
+    pub(crate) fn push_quietly(mut self, input: T) {
+        self.queue.control.push_back(input);
+        if self.queue.control.len() > QUIET_MAX {
+            self.wake();
+        }
+    }
+
     /// Queues an API request behind earlier client messages, or ahead of them if their lane is full.
     pub(crate) fn push_request(self, input: T) {
         if self.queue.clients.len() < self.mailbox.messages_max {
@@ -303,6 +313,17 @@ mod tests {
         assert_eq!(take(&mailbox, true), ["control"]);
         assert_eq!(mailbox.wait(None, false), Wait::Ready);
         assert_eq!(take(&mailbox, false), ["m"]);
+    }
+
+    #[test]
+    fn only_a_few_quiet_inputs_wait_for_a_sleeping_machine() {
+        let mailbox = Mailbox::new(0, 0);
+        assert_eq!(mailbox.wait(None, false), Wait::Input);
+        (0..QUIET_MAX).for_each(|_| mailbox.lock().push_quietly("quiet"));
+        assert!(mailbox.lock().is_idle());
+        mailbox.lock().push_quietly("quiet");
+        assert!(!mailbox.lock().is_idle());
+        assert_eq!(take(&mailbox, false).len(), QUIET_MAX + 1);
     }
 
     #[test]

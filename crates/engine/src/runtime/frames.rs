@@ -130,7 +130,11 @@ fn dispatch(shared: &Shared, from: NodeId, body: Body, mut data: Bytes) {
                 .push_message(get.size(), || ShardInput::Stream(group, ClientInput::DirectGet(get).into()));
         }
         Body::Stream(group, frame) => {
-            shared.mailboxes.post(group, ControlInput::Frame(from, Box::new(frame), data))
+            // A follower needs the inboxes of pull requests only after an election.
+            let is_quiet = matches!(frame, StreamFrame::Inboxes(_));
+            let input = ShardInput::Stream(group, ControlInput::Frame(from, Box::new(frame), data).into());
+            let mailbox = shared.mailboxes.shard(group);
+            if is_quiet { mailbox.push_quietly(input) } else { mailbox.push(input) }
         }
         Body::Api(frame) => match *frame {
             ApiFrame::ListItem { list, name, info } => {
