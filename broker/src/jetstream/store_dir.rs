@@ -10,7 +10,7 @@ use std::path::{Path, PathBuf};
 use store::disk::os::{Calls, FILE_MODE, OsDisk};
 use store::disk::{self, Disk};
 
-use crate::base::platform::preallocate;
+use crate::base::platform::{keep_access_time, preallocate};
 
 /// The store's directory inside `store_dir`.
 pub(super) const DIRECTORY: &str = "jetstream";
@@ -171,6 +171,7 @@ pub(super) fn os_disk() -> OsDisk {
         reserve: Some(preallocate),
         free_space: Some(free_space),
         read_cached: Some(super::cached_read::read),
+        keep_access_time: Some(keep_access_time),
     })
 }
 

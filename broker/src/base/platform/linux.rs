@@ -11,6 +11,11 @@ pub(crate) fn preallocate(file: BorrowedFd<'_>, bytes: u64) -> io::Result<()> {
     Ok(rustix::fs::fallocate(file, rustix::fs::FallocateFlags::KEEP_SIZE, 0, bytes)?)
 }
 
+/// Stops reads from updating the file's access time. Linux refuses that for a file of another user, which does no harm.
+pub(crate) fn keep_access_time(file: BorrowedFd<'_>) {
+    let _ = rustix::fs::fcntl_setfl(file, rustix::fs::OFlags::NOATIME);
+}
+
 /// Reads from the page cache, or fails with `WouldBlock`.
 pub(crate) fn read_cached(file: BorrowedFd<'_>, buffer: &mut [u8], offset: u64) -> io::Result<usize> {
     Ok(rustix::io::preadv2(

@@ -17,6 +17,7 @@ pub(crate) const SYSLOG_SOCKET: &str = if cfg!(target_os = "macos") { "/var/run/
 
 #[cfg(all(test, target_os = "linux"))]
 mod tests {
+    use std::os::fd::AsFd;
     use std::os::unix::fs::MetadataExt;
 
     use store::disk::os::{Calls, OsDisk};
@@ -54,6 +55,16 @@ mod tests {
             file.write_at(b"cached", 0).unwrap();
             assert_eq!((file.read_cached(&mut buffer, 2).unwrap(), &buffer), (Some(4), b"ched\0\0"));
         }
+    }
+
+    #[test]
+    fn only_linux_keeps_the_access_time_of_a_file() {
+        let file = tempfile::tempfile().unwrap();
+        let is_kept = || rustix::fs::fcntl_getfl(&file).unwrap().contains(rustix::fs::OFlags::NOATIME);
+        portable::keep_access_time(file.as_fd());
+        assert!(!is_kept());
+        linux::keep_access_time(file.as_fd());
+        assert!(is_kept());
     }
 
     #[test]

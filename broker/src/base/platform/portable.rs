@@ -11,6 +11,9 @@ pub(crate) fn preallocate(_: BorrowedFd<'_>, _: u64) -> io::Result<()> {
     Err(io::ErrorKind::Unsupported.into())
 }
 
+/// Leaves that to the mount options.
+pub(crate) fn keep_access_time(_: BorrowedFd<'_>) {}
+
 /// Leaves that to the size of the socket's buffer.
 pub(crate) fn limit_unsent(_: &socket2::Socket, _: u32) -> io::Result<()> {
     Err(io::ErrorKind::Unsupported.into())

@@ -27,6 +27,8 @@ pub struct Calls {
     pub free_space: Option<fn(&Path) -> io::Result<u64>>,
     /// Reads from the page cache, or fails with `WouldBlock` (`preadv2` with `RWF_NOWAIT`).
     pub read_cached: Option<ReadAt>,
+    /// Stops reads from updating a file's access time, for which they could wait for the journal (`O_NOATIME`).
+    pub keep_access_time: Option<fn(BorrowedFd<'_>)>,
 }
 
 type ReadAt = fn(BorrowedFd<'_>, &mut [u8], u64) -> io::Result<usize>;
@@ -67,6 +69,7 @@ impl Disk for OsDisk {
         let mut options = fs::OpenOptions::new();
         options.read(true).write(how != Open::Read).create_new(how == Open::Create).mode(FILE_MODE);
         let file = options.open(path).at("open", path)?;
+        self.calls.keep_access_time.iter().for_each(|call| call(file.as_fd()));
         Ok(Arc::new(OsFile { file, path: path.to_owned(), calls: self.calls }))
     }
 
@@ -266,7 +269,7 @@ mod tests {
         let disk = OsDisk::with_calls(Calls {
             reserve: Some(refuse),
             free_space: Some(|_| Ok(7)),
-            read_cached: None,
+            ..Calls::default()
         });
         assert_eq!(disk.free_space(directory.path()).unwrap(), Some(7));
         let file = disk.open(&directory.path().join("f"), Open::Create).unwrap();

@@ -22,6 +22,8 @@ pub(super) struct Agenda {
     pub(super) usage: BTreeSet<GroupId>,
     /// Leaders that wait for their turn to compare digests.
     pub(super) unchecked: VecDeque<GroupId>,
+    /// Replicas with entries in a segment that the WAL needs back.
+    pub(super) reclaims: BTreeSet<GroupId>,
     deadlines: BTreeSet<(Timestamp, GroupId)>,
 }
 
@@ -36,7 +38,7 @@ impl Agenda {
 
     /// Drops the work of a replica that leaves for another shard between turns.
     pub(super) fn forget(&mut self, group: GroupId) {
-        for groups in [&mut self.unfinished, &mut self.applying, &mut self.usage] {
+        for groups in [&mut self.unfinished, &mut self.applying, &mut self.usage, &mut self.reclaims] {
             groups.remove(&group);
         }
         self.unchecked.retain(|own| *own != group);

@@ -128,7 +128,7 @@ impl Shard {
             ShardInput::Wal(WalEvent::Entries { group, first, entries }) => {
                 raft::supply(cx, group, first, entries);
             }
-            ShardInput::Wal(WalEvent::Reclaim { group }) => space::reclaim(replicas, group),
+            ShardInput::Wal(WalEvent::Reclaim { group }) => _ = cx.agenda.reclaims.insert(group),
             ShardInput::LowOnSpace => space::compact(replicas),
             ShardInput::Wal(WalEvent::Failed(failure)) => self.wal_failed(&failure),
             ShardInput::Peer(node, PeerEvent::Room(Flow::Transfer(group))) => {
@@ -392,6 +392,7 @@ impl Machine for Shard {
         if self.replicas.cx.phase == Phase::Running {
             input::resume_backlogs(&mut self.replicas);
             self.run_timers();
+            space::reclaim_next(&mut self.replicas);
             for group in std::mem::take(&mut self.replicas.cx.agenda.unfinished) {
                 self.replicas.with(group, |replica, cx| replica.local.touch(cx));
             }
@@ -415,7 +416,9 @@ impl Machine for Shard {
             _ if !cx.agenda.applying.is_empty() => Wait::Ready,
             Phase::Flushing | Phase::Checkpointing => cx.mailbox.wait(None, true),
             Phase::Running
-                if !cx.agenda.unfinished.is_empty() || input::can_resume_backlog(&self.replicas) =>
+                if !cx.agenda.unfinished.is_empty()
+                    || !cx.agenda.reclaims.is_empty()
+                    || input::can_resume_backlog(&self.replicas) =>
             {
                 Wait::Ready
             }

@@ -2,8 +2,6 @@
 
 use std::sync::atomic::Ordering::Relaxed;
 
-use multiraft::GroupId;
-
 use super::context::Phase;
 use super::replicas::Replicas;
 use crate::base::health::Progress;
@@ -38,8 +36,12 @@ pub(super) fn compact(replicas: &mut Replicas) {
     }
 }
 
-/// The WAL needs its oldest segment back. It asks again if that takes too long.
-pub(super) fn reclaim(replicas: &mut Replicas, group: GroupId) {
+/// Gets one replica's entries out of the WAL's oldest segment. The WAL asks again if that takes too long.
+///
+/// Starting a checkpoint takes a write, which can wait for the file system's journal while other checkpoints sync. With
+/// one per turn, clients do not wait for the sum of those writes.
+pub(super) fn reclaim_next(replicas: &mut Replicas) {
+    let Some(group) = replicas.cx.agenda.reclaims.pop_first() else { return };
     if replicas.cx.reopens.contains(group) || replicas.opening.contains_key(&group) {
         // Setting entries aside needs a new file, which is what the stream could not get.
         return replicas.cx.wal.push(group, Record::Relocate);

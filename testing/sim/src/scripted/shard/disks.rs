@@ -1,4 +1,6 @@
-//! When a leader leaves a bad disk, and when it stays.
+//! When a leader leaves a bad disk, when it stays, and what checkpoints cost other streams.
+
+use std::sync::atomic::Ordering::Relaxed;
 
 use serde_json::json;
 
@@ -234,4 +236,28 @@ fn reads_wait_for_at_most_the_first_slow_sync() {
     let before = bed.now();
     assert_eq!(bed.api(0, ACCOUNT, "STREAM.INFO.T", "")["state"]["messages"], 0);
     assert!(bed.now() - before < 20 * MILLISECOND);
+}
+
+#[test]
+fn the_checkpoints_that_free_a_wal_segment_do_not_start_in_one_turn() {
+    const STREAMS: u64 = 100;
+    let mut bed = Testbed::new(1);
+    bed.create_stream("BIG", 1, json!({}));
+    bed.create_stream("OTHER", 1, json!({"storage": "memory"}));
+    for name in (0..STREAMS).map(|number| format!("S{number}")) {
+        bed.create_stream(&name, 1, json!({}));
+        bed.publish(0, &name, 10);
+    }
+    bed.run_for(SECOND);
+    bed.world().hardware[0].cpu.operation = MILLISECOND;
+    let mut probes = Vec::new();
+    while bed.engine(0).counters().checkpoints.load(Relaxed) < STREAMS {
+        assert!(probes.len() < 1000, "the WAL keeps its segments");
+        bed.publish(0, "BIG", 100 * KIB);
+        probes.push(bed.publish(0, "OTHER", 10));
+        bed.run_for(20 * MILLISECOND);
+    }
+    bed.run_for(SECOND);
+    let longest = probes.iter().map(|probe| bed.acked(*probe).unwrap()).max().unwrap();
+    assert!(longest < STREAMS * MILLISECOND / 4, "{longest} ns");
 }
