@@ -60,10 +60,10 @@ func (w *workers) doJob(consumer jetstream.Consumer) error {
 	return job.Ack()
 }
 
-// awaitEmpty waits for the server to handle the last acks.
-func (w *workers) awaitEmpty(js jetstream.JetStream) error {
+// awaitLeft waits for the server to handle the last acks.
+func (w *workers) awaitLeft(js jetstream.JetStream, jobs int) error {
 	for deadline := time.Now().Add(patience); ; time.Sleep(time.Millisecond) {
-		if err := expectMessages(js, w.stream, 0); err == nil || time.Now().After(deadline) {
+		if err := expectMessages(js, w.stream, jobs); err == nil || time.Now().After(deadline) {
 			return err
 		}
 	}
@@ -72,6 +72,27 @@ func (w *workers) awaitEmpty(js jetstream.JetStream) error {
 // drain works off the jobs that publish stored.
 func drain(o options) error {
 	return o.work(func(jetstream.JetStream) error { return nil })
+}
+
+// drainFor does the same for the duration. The jobs must not run out before it is over.
+func drainFor(o options) error {
+	js := o.connect(0)
+	w, err := o.connectWorkers()
+	if err != nil {
+		return err
+	}
+	return measure(func() (result, error) {
+		outcome, err := repeat(o.clients, o.duration, func(worker, number int) error {
+			if number >= o.count {
+				return fmt.Errorf("all %d jobs were done within %v; raise --limit-mib", o.count, o.duration)
+			}
+			return w.doJob(w.consumers[worker])
+		})
+		if err != nil {
+			return outcome, err
+		}
+		return outcome, w.awaitLeft(js, o.count-outcome.Count)
+	})
 }
 
 // steadyJobs works off the jobs as they are published on schedule.
@@ -94,7 +115,7 @@ func (o options) work(publisher func(jetstream.JetStream) error) error {
 		if err := parallel(len(roles), func(role int) error { return roles[role]() }); err != nil {
 			return result{}, err
 		}
-		return result{Count: o.count}, w.awaitEmpty(js)
+		return result{Count: o.count}, w.awaitLeft(js, 0)
 	})
 }
 

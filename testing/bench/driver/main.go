@@ -38,6 +38,7 @@ var steps = map[string]func(options) error{
 	"connections":   holdConnections,
 	"worker":        runWorker,
 	"drain":         drain,
+	"drain-for":     drainFor,
 	"jobs":          steadyJobs,
 	"declare":       declare,
 }

@@ -11,11 +11,11 @@ import (
 	"github.com/nats-io/nats.go/jetstream"
 )
 
-// runWorker consumes a stream with the client's defaults, from before it is ready. The measured part waits for the
+// runWorker consumes new messages with the client's defaults, from before it is ready. The measured part waits for the
 // stream's last message, and reports the times between deliveries of new messages as latencies.
 func runWorker(o options) error {
 	js := o.connect(0)
-	consumer, err := js.CreateConsumer(ctx, o.stream, jetstream.ConsumerConfig{Durable: "worker"})
+	consumer, err := js.CreateConsumer(ctx, o.stream, jetstream.ConsumerConfig{Durable: "worker", DeliverPolicy: jetstream.DeliverNewPolicy})
 	if err != nil {
 		return err
 	}

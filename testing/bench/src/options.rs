@@ -46,7 +46,8 @@ Options:
   --system-calls      count the system calls of the workloads with `perf`, which needs root and slows them
   --json              JSON instead of a Markdown table
 
-Sizes of the workloads, disk and scale groups:
+Sizes of the workloads, disk, steady and scale groups:
+  --limit-mib N           payloads that the stream of a steady case holds (default 256)
   --disk-mib N            payloads that a disk case publishes (default 384)
   --large-mib N           stream of large messages (default 1024)
   --message-kib N         one large message (default 64, at most 1000)
@@ -68,7 +69,7 @@ Options of the readings group:
   --row-seconds N     time after which a row is reported as timed out (default 60)
   --unconfined        no cgroups and volumes of its own, which need root
 
-Groups and their cases (default: all but mqtt5, disk, scale and readings; run leaves out cases that start or stop servers):
+Groups and their cases (default: all but mqtt5, disk, steady, scale and readings; run leaves out cases that start or stop servers):
   core       publish-16 publish-128 publish-1024 deliver-16 deliver-128 deliver-1024 deliver-16k deliver-256k
              lagging-1k lagging-16k lagging-256k cli-1k cli-16k cli-256k fan-out-5 fan-out-100 queue-8
              request connections subscriptions
@@ -88,12 +89,14 @@ Groups and their cases (default: all but mqtt5, disk, scale and readings; run le
   mqtt5      mqtt5-qos0 mqtt5-qos1-100 mqtt5-connections
   disk       write-1k-r1 write-1k-r3 write-events write-32k-encrypted write-32k-r3 publishers-8-r1
              spread-r3 cold-gets cold-replay
+  steady     steady-r1-1 steady-r1-256 steady-r1-1k steady-r3-4000 steady-r3-1k steady-r3-64k
+             steady-queue steady-workers steady-latency steady-leader-killed
   scale      scale-connections scale-subjects scale-replay
   readings   readings-r1 readings-failover
   (no group) mqtt-fleet
 
 Stores are created in TMPDIR: point it at the disk you want to measure. The cli cases run `nats` from PATH,
-and the r3-leader cases and the workloads, disk and scale groups `bench-driver`, which is built from testing/bench/driver.
+and the r3-leader cases and the workloads, disk, steady and scale groups `bench-driver`, which is built from testing/bench/driver.
 ";
 
 /// What to do.
@@ -145,6 +148,7 @@ const DEFAULTS: Settings = Settings {
     is_confined: true,
     sizes: Sizes {
         disk_mebibytes: 384,
+        limit_mebibytes: 256,
         large_mebibytes: 1024,
         message_kibibytes: 64,
         object_mebibytes: 256,
@@ -263,6 +267,7 @@ fn size_option<'a>(settings: &'a mut Settings, name: &str) -> Option<&'a mut u64
         "--readings-mib" => &mut settings.readings_mebibytes,
         "--row-seconds" => &mut settings.row_seconds,
         "--disk-mib" => &mut sizes.disk_mebibytes,
+        "--limit-mib" => &mut sizes.limit_mebibytes,
         "--large-mib" => &mut sizes.large_mebibytes,
         "--message-kib" => &mut sizes.message_kibibytes,
         "--object-mib" => &mut sizes.object_mebibytes,
@@ -336,7 +341,7 @@ mod tests {
         assert_eq!(
             read("compare --ours a --reference b").unwrap().cases.len(),
             all().count()
-                - ["disk", "scale", "readings", "mqtt5", "mqtt-fleet"]
+                - ["disk", "steady", "scale", "readings", "mqtt5", "mqtt-fleet"]
                     .map(|name| find(name).unwrap().len())
                     .iter()
                     .sum::<usize>()

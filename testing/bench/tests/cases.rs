@@ -327,6 +327,24 @@ fn long_compare_measures_workloads_on_three_servers() {
 }
 
 #[test]
+fn compare_measures_full_streams() {
+    let cases = "steady-r1-1,steady-r1-1k,steady-queue";
+    let results = compare_workloads("", cases, "--limit-mib 2");
+    cases.split(',').for_each(|case| assert_measured(&results, case, &["rate"]));
+}
+
+#[test]
+#[ignore = "long"]
+fn long_compare_measures_every_steady_case() {
+    let results = compare_workloads("", "steady", "--limit-mib 8");
+    for case in ["steady-r1-256", "steady-r3-4000", "steady-r3-1k", "steady-r3-64k", "steady-workers"] {
+        assert_measured(&results, case, &["rate"]);
+    }
+    assert_measured(&results, "steady-latency", &["latency p50"]);
+    assert_measured(&results, "steady-leader-killed", &["elections"]);
+}
+
+#[test]
 fn compare_counts_the_wake_ups_of_waiting_clients() {
     let cases = "publisher-memory,publishers-8-r1,workers-32,workers-32-confirmed,jobs-100,declare";
     let results = compare_workloads("", cases, "");

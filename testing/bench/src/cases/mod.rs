@@ -21,7 +21,7 @@ use std::time::Duration;
 use anyhow::{Context, Result};
 
 use self::deliver::Audience::{self, All, Queue};
-use self::jetstream::{JetStream, Replicated, Storage};
+use self::jetstream::{JetStream, Replicated, Steady, Storage};
 use self::mqtt::Mqtt;
 use self::operator_mode::OperatorMode;
 use self::readings::Readings;
@@ -274,6 +274,24 @@ const DISK: [(&str, Case); 9] = [
     ("cold-replay", Case::Workload(Workload::Cold { step: "read" })),
 ];
 
+const fn steady(size: usize, window: usize) -> JetStream {
+    JetStream::Steady(Steady { size, window, is_queue: false })
+}
+
+/// Cases on full streams, which are meant for a long `--seconds`, and so run only when named.
+const STEADY: [(&str, Case); 10] = [
+    ("steady-r1-1", Case::JetStream(steady(128, 1))),
+    ("steady-r1-256", Case::JetStream(steady(128, 256))),
+    ("steady-r1-1k", Case::JetStream(steady(1 << 10, 4000))),
+    ("steady-r3-4000", r3(steady(128, 4000))),
+    ("steady-r3-1k", r3(steady(1 << 10, 4000))),
+    ("steady-r3-64k", r3(steady(64 << 10, 128))),
+    ("steady-queue", r3(JetStream::Steady(Steady { size: 128, window: 4000, is_queue: true }))),
+    ("steady-workers", Case::Workload(Workload::SteadyWorkers)),
+    ("steady-latency", Case::Workload(Workload::SteadyLatency)),
+    ("steady-leader-killed", Case::Replicated(Replicated::FullLeaderKilled)),
+];
+
 /// Cases that need much time, disk space or a privilege, and so run only when named.
 const SCALE: [(&str, Case); 3] = [
     ("scale-connections", Case::Workload(Workload::ScaleConnections)),
@@ -301,7 +319,8 @@ pub(crate) fn defaults() -> impl Iterator<Item = (&'static str, Case)> {
 
 /// All cases.
 pub(crate) fn all() -> impl Iterator<Item = (&'static str, Case)> {
-    defaults().chain(MQTT_5).chain(DISK).chain(SCALE).chain(READINGS).chain([("mqtt-fleet", Case::Fleet)])
+    let named_only = MQTT_5.into_iter().chain(DISK).chain(STEADY).chain(SCALE).chain(READINGS);
+    defaults().chain(named_only).chain([("mqtt-fleet", Case::Fleet)])
 }
 
 /// The case or the group of cases with this name.
@@ -318,6 +337,7 @@ pub(crate) fn find(name: &str) -> Result<Vec<(&'static str, Case)>> {
         }
         "mqtt5" => return Ok(MQTT_5.to_vec()),
         "disk" => return Ok(DISK.to_vec()),
+        "steady" => return Ok(STEADY.to_vec()),
         "scale" => return Ok(SCALE.to_vec()),
         "readings" => return Ok(READINGS.to_vec()),
         _ => {}
@@ -326,7 +346,7 @@ pub(crate) fn find(name: &str) -> Result<Vec<(&'static str, Case)>> {
     let found = all().find(|(known, _)| *known == name);
     Ok(vec![found.with_context(|| {
         format!(
-            "unknown case {name}; known: core, access, edge, jetstream, cluster, workloads, mqtt5, disk, scale, readings, {}",
+            "unknown case {name}; known: core, access, edge, jetstream, cluster, workloads, mqtt5, disk, steady, scale, readings, {}",
             names()
         )
     })?])

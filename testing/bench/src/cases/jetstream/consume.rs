@@ -17,7 +17,7 @@ use crate::session::{Frame, Session};
 
 const CONSUMER: &str = "READER";
 /// Messages of one pull request.
-const BATCH: u64 = 500;
+pub(super) const BATCH: u64 = 500;
 /// A pull request waits at the server no longer than this; nanoseconds.
 const EXPIRES: u64 = 30_000_000_000;
 
@@ -156,7 +156,10 @@ pub(super) struct Puller<'a> {
 impl Puller<'_> {
     /// Receives so many messages, and acknowledges them.
     pub(super) fn pull(&mut self, total: u64) -> Result<()> {
-        let expected = payload(SIZE);
+        self.pull_with_payload(total, &payload(SIZE))
+    }
+
+    pub(super) fn pull_with_payload(&mut self, total: u64, expected: &[u8]) -> Result<()> {
         let (mut received, mut outstanding) = (0, 0);
         let mut sending = Vec::new();
         while received < total {

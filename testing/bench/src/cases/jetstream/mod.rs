@@ -10,6 +10,7 @@ mod publish;
 mod replicated;
 mod scale;
 mod start;
+mod steady;
 
 use std::time::Duration;
 
@@ -17,6 +18,7 @@ use anyhow::{Context, Result, ensure};
 use serde_json::{Value, json};
 
 pub(crate) use self::replicated::Replicated;
+pub(crate) use self::steady::Steady;
 use super::Settings;
 use crate::cluster::lead_on_first;
 use crate::frames::payload;
@@ -62,6 +64,8 @@ pub(crate) enum JetStream {
     Push,
     /// A work queue: published, pulled and acknowledged at the same time.
     WorkQueue,
+    /// A full stream is published to and consumed.
+    Steady(Steady),
     /// Values of a bucket are written with so many unanswered.
     KvPut { window: usize },
     /// Values of a bucket are read directly with so many unanswered.
@@ -128,6 +132,7 @@ impl JetStream {
             Self::OrderedPull => consume::ordered_pull(target, settings),
             Self::Push => consume::push(target, settings),
             Self::WorkQueue => consume::work_queue(target, settings),
+            Self::Steady(load) => load.run(target, settings),
             Self::KvPut { window } => kv::put(target, settings, window),
             Self::KvGet { window } => kv::get(target, settings, window),
             Self::KvWatch => kv::watch(target, settings),

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Result, ensure};
 
 use super::start::create_streams;
-use super::{JetStream, SIZE, STREAM, SUBJECT, Storage, create_stream, keys, named, rest, stored};
+use super::{JetStream, SIZE, STREAM, SUBJECT, Steady, Storage, create_stream, keys, named, rest, stored};
 use crate::cases::Settings;
 use crate::client::STORE_PATIENCE;
 use crate::cluster::{Cluster, ELECTION_TIMEOUT, poll};
@@ -15,7 +15,7 @@ use crate::driver::Driver;
 use crate::frames::{payload, publish};
 use crate::measure::{Measure, Meter, Target, Unit, cpu_time, memory, memory_at_end, memory_growth};
 use crate::script::{Goal, Script};
-use crate::server::Setup;
+use crate::server::{Server, Setup};
 use crate::session::{Session, TimedOut};
 
 /// Interval between the publishes that probe availability, and so the resolution of an ack gap.
@@ -30,6 +30,8 @@ pub(crate) enum Replicated {
     Load(JetStream),
     /// The stream leader gets SIGKILL.
     LeaderKilled,
+    /// The same for a stream that has reached its limit.
+    FullLeaderKilled,
     /// The stream leader gets SIGSTOP, which leaves its connections open.
     LeaderPaused,
     /// Other threads saturate every core. There should be no election.
@@ -56,9 +58,10 @@ impl Replicated {
     pub(crate) fn run(self, cluster: &mut Cluster, settings: &Settings) -> Result<Vec<Measure>> {
         match self {
             Self::Load(case) => case.run(cluster.target(), settings),
-            Self::LeaderKilled => failover(cluster, settings, |cluster| cluster.servers[0].kill()),
-            Self::LeaderPaused => failover(cluster, settings, |cluster| cluster.servers[0].pause()),
-            Self::BusyCpu => busy_cpu(cluster, settings),
+            Self::LeaderKilled => failover(with_empty_stream(cluster)?, settings, Server::kill),
+            Self::FullLeaderKilled => failover(with_full_stream(cluster, settings)?, settings, Server::kill),
+            Self::LeaderPaused => failover(with_empty_stream(cluster)?, settings, |leader| leader.pause()),
+            Self::BusyCpu => busy_cpu(with_empty_stream(cluster)?, settings),
             Self::Streams => streams(cluster, settings),
             Self::CatchUp => catch_up(cluster, settings),
             Self::KeyedFetch => keys::fetch(cluster.target(), settings),
@@ -66,6 +69,19 @@ impl Replicated {
             Self::KeyedElection => keys::election(cluster, settings),
         }
     }
+}
+
+/// Creates the stream, led by the first server.
+fn with_empty_stream(cluster: &mut Cluster) -> Result<&mut Cluster> {
+    let target = cluster.target();
+    create_stream(&mut Session::connect(target.address)?, target, Storage::File, "limits")?;
+    Ok(cluster)
+}
+
+fn with_full_stream<'a>(cluster: &'a mut Cluster, settings: &Settings) -> Result<&'a mut Cluster> {
+    let (target, load) = (cluster.target(), Steady { size: SIZE, window: 1, is_queue: false });
+    load.fill(&mut Session::connect(target.address)?, target, settings)?;
+    Ok(cluster)
 }
 
 fn time(name: &'static str, duration: Duration) -> Measure {
@@ -82,10 +98,8 @@ struct Probe {
 }
 
 impl Probe {
-    /// Creates the stream, led by the first server, and publishes through the second until acks arrive.
+    /// Publishes through the second server until acks arrive.
     fn start(cluster: &Cluster, settings: &Settings) -> Result<Self> {
-        let target = cluster.target();
-        create_stream(&mut Session::connect(target.address)?, target, Storage::File, "limits")?;
         let mut session = Session::connect(cluster.servers[1].target().address)?;
         session.send(
             format!("SUB $JS.EVENT.ADVISORY.STREAM.LEADER_ELECTED.{STREAM} elections\r\n").as_bytes(),
@@ -138,15 +152,15 @@ impl Probe {
 fn failover(
     cluster: &mut Cluster,
     settings: &Settings,
-    fault: fn(&mut Cluster) -> Result<()>,
+    fault: fn(&mut Server) -> Result<()>,
 ) -> Result<Vec<Measure>> {
     let mut probe = Probe::start(cluster, settings)?;
     let mut worker =
         Driver::start(&[cluster.servers[1].target().address], &format!("worker -stream {STREAM}"))?;
     // The worker's start is not a gap.
     probe.last_ack = None;
-    probe.run("consuming", settings.warm_up())?;
-    fault(cluster)?;
+    probe.run("consuming", settings.duration / 2)?;
+    fault(&mut cluster.servers[0])?;
     probe.run("failover", settings.duration / 2)?;
     let mut measures = probe.finish(cluster)?;
     worker.proceed()?;

@@ -10,20 +10,15 @@ use crate::measure::{Measure, Unit};
 
 /// Messages per second whose latency is measured.
 pub(super) const PACED_RATE: u64 = 500;
+const PACED_BYTES: u64 = 128;
 const BACKGROUND_STREAMS: usize = 2;
 const PUBLISHER_STREAMS: usize = 4;
 
 pub(super) fn latency(rig: &Rig<'_>, settings: &Settings, is_mixed: bool) -> Result<Vec<Measure>> {
     rig.create_stream(json!({"name": "SMALL"}), 0)?;
-    // No message may be redelivered during a stall.
-    let config = json!({"durable_name": "SMALL", "ack_policy": "explicit", "ack_wait": 600_000_000_000_u64});
-    let request = json!({"stream_name": "SMALL", "config": config});
-    rig.session()?.request("$JS.API.CONSUMER.CREATE.SMALL.SMALL", &request.to_string())?;
-    rig.lead_on(0, "CONSUMER", "SMALL.SMALL")?;
-    let step = format!("latency -stream SMALL -count {} -rate {PACED_RATE}", settings.sizes.paced_messages);
+    let step = prepare_latency(rig, settings.sizes.paced_messages)?;
     if !is_mixed {
-        let outcome = rig.run(&step)?;
-        return Ok([outcome.latencies()?, vec![outcome.cpu_each("CPU each")]].concat());
+        return latency_alone(rig, &step);
     }
     let size = settings.sizes.message_kibibytes << 10;
     let rate = (settings.sizes.background_mebibytes << 20) as f64 / size as f64 / BACKGROUND_STREAMS as f64;
@@ -34,6 +29,32 @@ pub(super) fn latency(rig: &Rig<'_>, settings: &Settings, is_mixed: bool) -> Res
     let value = outcome.server_cpu.as_nanos() as f64 / outcome.elapsed.as_secs_f64();
     measures.push(Measure { name: "CPU per second", unit: Unit::Nanoseconds, value });
     Ok(measures)
+}
+
+/// The same alone, for the time of the case, on a stream that has reached its limit.
+pub(super) fn steady_latency(rig: &Rig<'_>, settings: &Settings) -> Result<Vec<Measure>> {
+    let held = (settings.sizes.limit_mebibytes << 20) / PACED_BYTES;
+    rig.create_stream(json!({"name": "SMALL", "max_msgs": held}), 0)?;
+    rig.run(&format!("publish -stream SMALL -count {held} -size {PACED_BYTES} -window 4000"))?;
+    let count = (settings.duration.as_secs_f64() * PACED_RATE as f64).ceil() as u64;
+    latency_alone(rig, &prepare_latency(rig, count)?)
+}
+
+/// Creates the consumer, and returns the step that measures so many messages.
+fn prepare_latency(rig: &Rig<'_>, count: u64) -> Result<String> {
+    // No message may be redelivered during a stall.
+    let config = json!({
+        "durable_name": "SMALL", "deliver_policy": "new", "ack_policy": "explicit", "ack_wait": 600_000_000_000_u64,
+    });
+    let request = json!({"stream_name": "SMALL", "config": config});
+    rig.session()?.request("$JS.API.CONSUMER.CREATE.SMALL.SMALL", &request.to_string())?;
+    rig.lead_on(0, "CONSUMER", "SMALL.SMALL")?;
+    Ok(format!("latency -stream SMALL -count {count} -size {PACED_BYTES} -rate {PACED_RATE}"))
+}
+
+fn latency_alone(rig: &Rig<'_>, step: &str) -> Result<Vec<Measure>> {
+    let outcome = rig.run(step)?;
+    Ok([outcome.latencies()?, vec![outcome.cpu_each("CPU each")]].concat())
 }
 
 /// Runs a step while other processes publish, each with a message size and rate, to a stream of its own. In a

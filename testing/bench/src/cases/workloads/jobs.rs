@@ -11,6 +11,7 @@ use crate::measure::{Measure, Unit, written_bytes};
 const BACKLOG_PER_SECOND: f64 = 10_000.0;
 /// Jobs per second of a quiet queue.
 const QUIET_RATE: f64 = 100.0;
+const JOB_BYTES: u64 = 256;
 const FLAGS: &str = "-stream JOBS -size 256 -clients 32";
 
 fn create_queue(rig: &Rig<'_>) -> Result<()> {
@@ -28,6 +29,14 @@ pub(super) fn backlog(rig: &Rig<'_>, settings: &Settings, is_confirmed: bool) ->
     let count = (settings.duration.as_secs_f64() * BACKLOG_PER_SECOND).ceil();
     rig.run(&format!("publish {FLAGS} -count {count} -window 1000"))?;
     Ok(rig.run(&format!("drain {FLAGS} -count {count} -confirm={is_confirmed}"))?.costs())
+}
+
+/// The workers take from a backlog of `--limit-mib` for the time of the case.
+pub(super) fn large_backlog(rig: &Rig<'_>, settings: &Settings) -> Result<Vec<Measure>> {
+    create_queue(rig)?;
+    let flags = format!("{FLAGS} -count {}", (settings.sizes.limit_mebibytes << 20) / JOB_BYTES);
+    rig.run(&format!("publish {flags} -window 1000"))?;
+    Ok(rig.run(&format!("drain-for {flags} -duration {}ms", settings.duration.as_millis()))?.costs())
 }
 
 /// Jobs arrive so slowly that none shares a wake-up or a sync with another.

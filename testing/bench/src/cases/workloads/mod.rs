@@ -19,6 +19,8 @@ use crate::server::{Launcher, Setup};
 pub(crate) struct Sizes {
     /// The payloads that a case of the `disk` group publishes.
     pub(crate) disk_mebibytes: u64,
+    /// The payloads that a stream of the `steady` group holds.
+    pub(crate) limit_mebibytes: u64,
     /// The stream of large messages.
     pub(crate) large_mebibytes: u64,
     /// One large message.
@@ -53,6 +55,8 @@ pub(crate) enum Workload {
     Object,
     /// Small messages at a steady rate on R3, alone or beside large ones.
     Latency { is_mixed: bool },
+    /// The same alone, on a stream that has reached its limit.
+    SteadyLatency,
     /// Many publishers that each wait for every ack, on R3.
     Publishers,
     /// One publisher that waits for every ack, on an R3 memory stream.
@@ -61,6 +65,8 @@ pub(crate) enum Workload {
     SharedSyncs,
     /// Workers drain an R3 work queue, one job at a time.
     Workers { is_confirmed: bool },
+    /// The same workers take from a large backlog.
+    SteadyWorkers,
     /// The same workers get a few jobs.
     QuietQueue,
     /// An unchanged R3 stream and its consumer are declared again and again.
@@ -98,6 +104,7 @@ impl Workload {
             Self::Latency { is_mixed } => {
                 Rig::with(launcher, 3, |rig| interactive::latency(rig, settings, is_mixed))
             }
+            Self::SteadyLatency => Rig::with(launcher, 3, |rig| interactive::steady_latency(rig, settings)),
             Self::Publishers => Rig::with(launcher, 3, |rig| interactive::publishers(rig, settings)),
             Self::MemoryPublisher => {
                 Rig::with(launcher, 3, |rig| interactive::memory_publisher(rig, settings))
@@ -106,6 +113,7 @@ impl Workload {
             Self::Workers { is_confirmed } => {
                 Rig::with(launcher, 3, |rig| jobs::backlog(rig, settings, is_confirmed))
             }
+            Self::SteadyWorkers => Rig::with(launcher, 3, |rig| jobs::large_backlog(rig, settings)),
             Self::QuietQueue => Rig::with(launcher, 3, |rig| jobs::quiet(rig, settings)),
             Self::Declarations => Rig::with(launcher, 3, |rig| interactive::declarations(rig, settings)),
             Self::Watches => Rig::with(launcher, 3, |rig| interactive::watches(rig, settings)),
