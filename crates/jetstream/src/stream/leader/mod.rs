@@ -280,17 +280,20 @@ impl Leader {
         let (consumers, mut consumer_ctx) = ctx.consumers();
         consumer_ctx.proposed = proposed;
         let has_more = may_deliver && consumers.deliver(&mut consumer_ctx, budget);
-        let was_deferrable = ctx.env.effects.deferrable_bytes == ctx.env.effects.proposal.len();
+        let acks_start = ctx.env.effects.proposal.len();
+        let was_deferrable = ctx.env.effects.deferrable_bytes == acks_start;
         self.proposer.propose_consumer_states(ctx);
         let acks_end = ctx.env.effects.proposal.len();
+        let acks_remove = ctx.state.config().retention != Retention::Limits;
+        // A publish waits only for the acks before it, because a busy queue always has some pending.
+        if acks_remove && acks_end > acks_start && !self.has_waiting_input() {
+            self.proposer.pending.note_removing_acks();
+        }
         self.sources.record_baselines(ctx, &mut self.proposer);
         self.sources.record_receipts(ctx, &mut self.proposer);
         let pending = &self.proposer.pending;
-        // Where acks remove messages, a publisher may be waiting for the space. It can wait for a deferred proposal,
-        // but not for a delayed write.
-        let frees_space = ctx.state.config().retention != Retention::Limits
-            && !ctx.state.facts.replicated
-            && !pending.is_empty();
+        // A publisher may be waiting for the space. That ends the deferral of a proposal, but not the delay of a write.
+        let frees_space = acks_remove && !ctx.state.facts.replicated && !pending.is_empty();
         let effects = &mut *ctx.env.effects;
         let is_urgent = effects.awaited || pending.requests() > 0 || self.has_waiting_input();
         effects.deferrable_bytes = if was_deferrable && !is_urgent { acks_end } else { 0 };
@@ -373,7 +376,6 @@ pub(super) fn check_restored(
     has_ttl: bool,
 ) -> Result<(), ApiError> {
     let pending = &PendingCommands::default();
-    let (last_id, now) = (&[], Timestamp::default());
-    let view = View { state, health, pending, last_id, limits, now, batch: None, has_deferred_acks: false };
+    let view = View { state, health, pending, last_id: &[], limits, now: Timestamp::default(), batch: None };
     validate::check_restored(&view, subject, has_ttl)
 }

@@ -93,6 +93,8 @@ pub(super) struct PendingCommands {
     consumer_changes: usize,
     background: usize,
     requests: usize,
+    /// The number of entries up to the last one with acks that remove messages.
+    acks_end: usize,
     subjects: OnceCell<HashMap<Bytes, PendingSubject>>,
     /// The sequence of each pending message id.
     ids: HashMap<IdDigest, u64>,
@@ -145,6 +147,15 @@ impl PendingCommands {
     #[inline]
     pub(super) fn has_removals(&self) -> bool {
         self.removals > 0
+    }
+
+    /// Notes that the newest commands may have acks that remove messages.
+    pub(super) fn note_removing_acks(&mut self) {
+        self.acks_end = self.queue.len();
+    }
+
+    pub(super) fn has_removing_acks(&self) -> bool {
+        self.acks_end > 0
     }
 
     pub(super) fn has_consumer_changes(&self) -> bool {
@@ -251,6 +262,7 @@ impl PendingCommands {
     #[inline]
     pub(super) fn pop(&mut self) -> Option<PendingCommand> {
         let command = self.queue.pop_front()?;
+        self.acks_end = self.acks_end.saturating_sub(1);
         match &command {
             PendingCommand::Message(message) => self.forget(message),
             PendingCommand::Removal(_) | PendingCommand::Deletion(_) => self.removals -= 1,
@@ -318,6 +330,7 @@ impl PendingCommands {
             tokens.push(token);
             false
         });
+        self.acks_end = self.acks_end.min(self.queue.len());
         tokens
     }
 }

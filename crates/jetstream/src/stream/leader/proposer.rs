@@ -83,8 +83,7 @@ impl Proposer {
     /// The stream as it will be once the pending commands are applied.
     #[inline]
     pub(super) fn view<'a>(&'a self, ctx: &'a Context<'_>) -> View<'a> {
-        let has_deferred_acks = ctx.env.effects.deferrable_bytes > 0;
-        View { has_deferred_acks, ..self.view_of(&ctx.state, ctx.health, ctx.env.outside) }
+        self.view_of(&ctx.state, ctx.health, ctx.env.outside)
     }
 
     #[inline]
@@ -95,8 +94,7 @@ impl Proposer {
         outside: &'a dyn Outside,
     ) -> View<'a> {
         let (limits, now) = (outside.limits(), state.facts.now(outside));
-        let (pending, last_id) = (&self.pending, &self.last_id);
-        View { state, health, pending, last_id, limits, now, batch: None, has_deferred_acks: false }
+        View { state, health, pending: &self.pending, last_id: &self.last_id, limits, now, batch: None }
     }
 
     /// Takes the last id from the applied state. Imports do not set it when they are proposed.

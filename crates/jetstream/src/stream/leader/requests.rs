@@ -310,7 +310,8 @@ fn awaits_ack(ctx: &Context<'_>, request: &Request) -> bool {
 /// Whether a direct get asks for one message that no pending command can change. Reads of a key-value bucket
 /// thus do not wait for writes to other keys.
 fn is_unaffected(view: &View<'_>, request: &MsgGet) -> bool {
-    if request.batch != 0 || !request.multi_last.is_empty() || view.has_removals() {
+    let has_removals = view.has_removals() || view.pending.has_removing_acks();
+    if request.batch != 0 || !request.multi_last.is_empty() || has_removals {
         return false;
     }
     match request.last_by_subj.as_bytes() {

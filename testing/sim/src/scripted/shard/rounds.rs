@@ -2,6 +2,7 @@
 
 use std::sync::atomic::Ordering::Relaxed;
 
+use jetstream::limits::TierLimits;
 use serde_json::{Value, json};
 
 use crate::cluster::{DiskSpeed, LinkSpeed, Outage};
@@ -84,20 +85,38 @@ fn the_ack_of_a_job_shares_the_round_of_the_next_job() {
 }
 
 #[test]
-fn a_publish_sees_the_acks_that_wait_for_a_round() {
+fn a_publish_is_not_refused_because_an_earlier_ack_is_deferred_or_being_synced() {
     let mut expecting = Message::new("S.data", "again");
     expecting.add_header("Nats-Expected-Last-Subject-Sequence", 0);
-    for (limits, message) in
-        [(json!({"discard": "new", "max_msgs": 1}), Message::new("S.other", "next")), (json!({}), expecting)]
-    {
-        for (answer, is_stored) in [("+ACK", true), ("+WPI", false)] {
+    let full = json!({"discard": "new", "max_msgs": 1});
+    for (limits, message) in [(full, Message::new("S.other", "next")), (json!({}), expecting)] {
+        for (answer, pause, is_stored) in [("+ACK", 0, true), ("+ACK", SYNC, true), ("+WPI", 0, false)] {
             let (mut bed, pull) = work_queue(limits.clone(), json!({}));
             do_job(&mut bed, pull, answer);
+            bed.world().hardware.iter_mut().for_each(|own| own.disk = DiskSpeed::syncing_in(SYNC));
+            bed.run_for(pause);
             let ticket = bed.send(0, ACCOUNT, message.clone());
-            bed.run_for(10 * MILLISECOND);
-            assert_eq!(bed.answers(ticket).len(), 1, "{limits} after {answer}");
-            assert_eq!(bed.acked(ticket).is_some(), is_stored, "{limits} after {answer}");
+            bed.run_for(2 * SYNC + 5 * MILLISECOND);
+            assert_eq!(bed.answers(ticket).len(), 1, "{limits}, {pause} ns after {answer}");
+            assert_eq!(bed.acked(ticket).is_some(), is_stored, "{limits}, {pause} ns after {answer}");
         }
+    }
+}
+
+#[test]
+fn an_account_at_its_limit_gets_the_space_of_a_job_back_at_once_on_every_server() {
+    let (mut bed, pull) = work_queue(json!({}), json!({}));
+    bed.create_stream("OTHER", 3, json!({}));
+    bed.move_leader("OTHER", 1);
+    // That is room for three replicas of one message.
+    let limits = TierLimits { storage_bytes_max: 200, ..TierLimits::default() };
+    bed.cluster.servers.iter_mut().for_each(|server| server.set_account_limits(&limits));
+    bed.run_for(SECOND);
+    do_job(&mut bed, pull, "+ACK");
+    for is_stored in [true, false] {
+        let ticket = bed.publish(1, "OTHER", 10);
+        bed.wait(ticket);
+        assert_eq!(bed.acked(ticket).is_some(), is_stored);
     }
 }
 

@@ -50,8 +50,8 @@ impl Replica {
         if has_requests && let Some(status) = cx.raft.status(self.local.group) {
             self.clients.entry_proposed(status.last);
         }
-        // Clients of the followers' servers can see the effect of a request, and with replica reads the messages too.
-        if has_requests || self.local.asset.config.has_replica_reads() {
+        // In these cases, clients of the followers' servers would notice a late commit.
+        if has_requests || self.local.asset.config.has_replica_reads() || self.local.is_near_storage_limit() {
             cx.raft.announce_commit(self.local.group);
         }
     }

@@ -199,6 +199,15 @@ impl Local {
         !self.condition.is_placeholder() && (!self.stream.is_installing() || has_messages)
     }
 
+    /// Whether its account or this server has so little room that a late change of its size could decide a publish.
+    pub(super) fn is_near_storage_limit(&self) -> bool {
+        const MARGIN_BYTES: u64 = 64 << 20;
+        let (limits, config) = (self.account.limits.load(), self.stream.config());
+        let replicas = usize::try_from(config.num_replicas).unwrap_or(1).max(1);
+        limits.account_exceeded(config.storage, replicas, MARGIN_BYTES)
+            || limits.server_exceeded(config.storage, MARGIN_BYTES)
+    }
+
     pub(super) fn set_replicated(&mut self, is_replicated: bool) {
         self.replication = if is_replicated { Replication::Quorum } else { Replication::Alone };
         self.stream.set_replicated(is_replicated);

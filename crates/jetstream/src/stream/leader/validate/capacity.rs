@@ -38,6 +38,16 @@ pub(super) fn check(
     rollup: Rollup,
     has_ttl: bool,
 ) -> Result<(), Rejection> {
+    check_now(view, request, rollup, has_ttl).map_err(|refusal| view.after_acks(refusal))
+}
+
+#[inline]
+fn check_now(
+    view: &View<'_>,
+    request: &PublishRequest<'_>,
+    rollup: Rollup,
+    has_ttl: bool,
+) -> Result<(), Rejection> {
     let subject = request.subject;
     if request.known.message_id.is_some() && view.state.dedupe.is_full(view.limits, view.pending.id_count()) {
         return Err(store_failed(NO_ID_MEMORY));

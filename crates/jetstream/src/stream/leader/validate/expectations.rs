@@ -58,7 +58,7 @@ pub(super) fn check_subject_sequence(view: &View<'_>, request: &PublishRequest<'
         _ => last_of_subject(view, pattern),
     };
     if parse_number(expected) != Some(last) {
-        return Err(ErrorCode::STREAM_WRONG_LAST_SEQUENCE.because(last).into());
+        return Err(view.after_acks(ErrorCode::STREAM_WRONG_LAST_SEQUENCE.because(last).into()));
     }
     Ok(())
 }

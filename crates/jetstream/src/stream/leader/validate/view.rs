@@ -26,8 +26,6 @@ pub(in crate::stream::leader) struct View<'a> {
     pub(in crate::stream::leader) now: Timestamp,
     /// The earlier messages of the same atomic batch.
     pub(in crate::stream::leader) batch: Option<&'a BatchView>,
-    /// The driver keeps acks of earlier turns for the next entry.
-    pub(in crate::stream::leader) has_deferred_acks: bool,
 }
 
 /// The effect of the validated part of an atomic batch.
@@ -86,12 +84,14 @@ impl View<'_> {
         self.batch.map_or(0, |batch| batch.bytes)
     }
 
-    /// Whether a pending or paused command removes messages, so that the store's contents are not final. Acks count
-    /// only while they are deferred, because a busy queue always has some that are being replicated.
+    /// Whether a pending or paused command removes messages, so that the store's contents are not final.
     pub(in crate::stream::leader) fn has_removals(&self) -> bool {
-        self.pending.has_removals()
-            || self.state.is_paused()
-            || self.has_deferred_acks && self.config().retention != Retention::Limits
+        self.pending.has_removals() || self.state.is_paused()
+    }
+
+    /// Postpones a refusal that the removal of messages could avert, while earlier acks are pending.
+    pub(super) fn after_acks(&self, refusal: Rejection) -> Rejection {
+        if self.pending.has_removing_acks() { Rejection::Wait } else { refusal }
     }
 
     pub(super) fn wait_for_removals(&self) -> Result<(), Rejection> {

@@ -55,7 +55,7 @@ impl Log {
     }
 
     /// The time until which the stream's proposal waits for further commands, if it may. Unconfirmed acks then need
-    /// no Raft round of their own. They are not deferred if an answer may show them.
+    /// no Raft round of their own. They are not deferred if an answer may show them, or another stream may need their space.
     pub(super) fn defer_proposal(
         &mut self,
         local: &Local,
@@ -67,6 +67,7 @@ impl Log {
             && bytes == local.effects.deferrable_bytes
             && local.is_replicated()
             && (local.stage(), cx.phase) == (Stage::Leading, Phase::Running)
+            && !local.is_near_storage_limit()
             && !has_answer();
         self.proposal_due =
             may_wait.then(|| self.proposal_due.unwrap_or(now + PROPOSAL_DELAY)).filter(|due| now < *due);
