@@ -15,7 +15,7 @@ use crate::base::host::{Wait, Waker};
 
 /// Optional inputs per turn.
 const OPTIONAL_MAX: usize = 4096;
-/// Inputs that may wait for a sleeping machine.
+/// `push_quietly` wakes the machine once more control inputs than this are queued.
 const QUIET_MAX: usize = 4;
 /// Client inputs per turn, so that control input and deliveries are not starved.
 pub(crate) const TURN_MESSAGES: usize = 2048;

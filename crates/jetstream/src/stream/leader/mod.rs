@@ -292,7 +292,7 @@ impl Leader {
         self.sources.record_baselines(ctx, &mut self.proposer);
         self.sources.record_receipts(ctx, &mut self.proposer);
         let pending = &self.proposer.pending;
-        // A publisher may be waiting for the space. That ends the deferral of a proposal, but not the delay of a write.
+        // An unreplicated stream writes acks that free space at once: a waiting publish does not end the WAL's batch delay.
         let frees_space = acks_remove && !ctx.state.facts.replicated && !pending.is_empty();
         let effects = &mut *ctx.env.effects;
         let is_urgent = effects.awaited || pending.requests() > 0 || self.has_waiting_input();

@@ -50,7 +50,7 @@ impl Replica {
         if has_requests && let Some(status) = cx.raft.status(self.local.group) {
             self.clients.entry_proposed(status.last);
         }
-        // In these cases, clients of the followers' servers would notice a late commit.
+        // Followers must apply the entry at once if it can change their API answers, direct gets or free storage.
         if has_requests || self.local.asset.config.has_replica_reads() || self.local.is_near_storage_limit() {
             cx.raft.announce_commit(self.local.group);
         }

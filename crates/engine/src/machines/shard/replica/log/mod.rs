@@ -21,7 +21,7 @@ use crate::storage::raft_log::{Persist, is_command};
 pub(super) use checkpointer::Checkpointer;
 use retained_log::RetainedLog;
 
-/// Commands that no client waits for are kept this long, so that the next message or delivery takes them along.
+/// Commands that no client waits for are deferred this long, so that they can share the next log entry.
 const PROPOSAL_DELAY: Duration = Duration::from_millis(25);
 /// A new stream's log begins with Raft's empty entry and the configuration.
 const INITIAL_ENTRIES: u64 = 2;
