@@ -10,7 +10,7 @@ use crate::base::message::Inbound;
 use crate::base::wal_batch::Owner;
 use crate::peer::frame::{self, ApiFrame, Body, Header, LinkFrame, StreamFrame};
 use crate::peer::request::ApiRequest;
-use crate::runtime::input::{ApiInput, BackupInput, ClientInput, ControlInput, MetaInput, ShardInput};
+use crate::runtime::input::{ApiInput, BackupInput, ClientInput, MetaInput, ShardInput};
 use crate::runtime::relayed_answer::RelayedAnswer;
 use crate::runtime::shared::Shared;
 
@@ -129,13 +129,7 @@ fn dispatch(shared: &Shared, from: NodeId, body: Body, mut data: Bytes) {
                 .shard(group)
                 .push_message(get.size(), || ShardInput::Stream(group, ClientInput::DirectGet(get).into()));
         }
-        Body::Stream(group, frame) => {
-            // A follower needs the inboxes of pull requests only after an election.
-            let is_quiet = matches!(frame, StreamFrame::Inboxes(_));
-            let input = ShardInput::Stream(group, ControlInput::Frame(from, Box::new(frame), data).into());
-            let mailbox = shared.mailboxes.shard(group);
-            if is_quiet { mailbox.push_quietly(input) } else { mailbox.push(input) }
-        }
+        Body::Stream(group, frame) => shared.mailboxes.post_frame(group, from, frame, data),
         Body::Api(frame) => match *frame {
             ApiFrame::ListItem { list, name, info } => {
                 shared.mailboxes.api.push(ApiInput::ListItem { list, name, info })

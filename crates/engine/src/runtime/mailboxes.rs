@@ -4,14 +4,18 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
 
 use budget::Counter;
-use multiraft::GroupId;
+use bytes::Bytes;
+use multiraft::{GroupId, NodeId};
 
 use crate::base::mailbox::{Locked, Mailbox};
 use crate::base::message::Inbound;
 use crate::base::settings::Config;
 use crate::base::wal_batch::Owner;
 use crate::catalogue::META_GROUP;
-use crate::runtime::input::{ApiInput, BackupInput, LinkInput, MetaInput, ShardInput, StreamInput, WalEvent};
+use crate::peer::frame::StreamFrame;
+use crate::runtime::input::{
+    ApiInput, BackupInput, ControlInput, LinkInput, MetaInput, ShardInput, StreamInput, WalEvent,
+};
 use crate::runtime::shards::Shards;
 
 /// Bytes of other servers' requests that may wait to be shown to the system account. Further ones are not shown.
@@ -60,6 +64,15 @@ impl Mailboxes {
     /// Queues control input for a stream.
     pub(crate) fn post(&self, group: GroupId, input: impl Into<StreamInput>) {
         self.shard(group).push(ShardInput::Stream(group, input.into()));
+    }
+
+    /// Queues a server's frame for a stream.
+    pub(crate) fn post_frame(&self, group: GroupId, from: NodeId, frame: StreamFrame, data: Bytes) {
+        // A follower needs the inboxes of pull requests only after an election, so they do not wake its shard.
+        let is_quiet = matches!(frame, StreamFrame::Inboxes(_));
+        let input = ShardInput::Stream(group, ControlInput::Frame(from, Box::new(frame), data).into());
+        let mailbox = self.shard(group);
+        if is_quiet { mailbox.push_quietly(input) } else { mailbox.push(input) }
     }
 
     pub(crate) fn post_to_shards(&self, input: impl Fn() -> ShardInput) {
