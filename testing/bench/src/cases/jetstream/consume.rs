@@ -15,7 +15,7 @@ use crate::measure::{Measure, Meter, Target, memory_at_end};
 use crate::script::{Goal, printable};
 use crate::session::{Frame, Session};
 
-const CONSUMER: &str = "READER";
+pub(super) const CONSUMER: &str = "READER";
 /// Messages of one pull request.
 pub(super) const BATCH: u64 = 500;
 /// A pull request waits at the server no longer than this; nanoseconds.

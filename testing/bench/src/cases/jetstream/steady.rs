@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, ensure};
 use serde_json::json;
 
-use super::consume::{BATCH, Puller};
+use super::consume::{BATCH, CONSUMER, Puller};
 use super::{STREAM, SUBJECT, WINDOW_FILL, await_settled, create, create_consumer, expect_messages, stored};
 use crate::cases::Settings;
 use crate::frames::payload;
@@ -15,7 +15,6 @@ use crate::measure::{Measure, Meter, Target, memory_at_end};
 use crate::script::{Goal, Script};
 use crate::session::Session;
 
-const CONSUMER: &str = "READER";
 /// The payload bytes of a script, and those in flight while a stream is filled.
 const SCRIPT_BYTES: usize = 8 << 20;
 /// The publisher may be this far ahead of the consumer, or eight windows if that is more.

@@ -12,7 +12,11 @@ const BACKLOG_PER_SECOND: f64 = 10_000.0;
 /// Jobs per second of a quiet queue.
 const QUIET_RATE: f64 = 100.0;
 const JOB_BYTES: u64 = 256;
-const FLAGS: &str = "-stream JOBS -size 256 -clients 32";
+
+/// The driver's flags for `count` jobs.
+fn flags(count: u64) -> String {
+    format!("-stream JOBS -size {JOB_BYTES} -clients 32 -count {count}")
+}
 
 fn create_queue(rig: &Rig<'_>) -> Result<()> {
     rig.create_stream(json!({"name": "JOBS", "retention": "workqueue"}), 0)?;
@@ -26,15 +30,15 @@ fn create_queue(rig: &Rig<'_>) -> Result<()> {
 /// The workers drain a backlog. If `is_confirmed`, each waits for the answer to its ack.
 pub(super) fn backlog(rig: &Rig<'_>, settings: &Settings, is_confirmed: bool) -> Result<Vec<Measure>> {
     create_queue(rig)?;
-    let count = (settings.duration.as_secs_f64() * BACKLOG_PER_SECOND).ceil();
-    rig.run(&format!("publish {FLAGS} -count {count} -window 1000"))?;
-    Ok(rig.run(&format!("drain {FLAGS} -count {count} -confirm={is_confirmed}"))?.costs())
+    let flags = flags((settings.duration.as_secs_f64() * BACKLOG_PER_SECOND).ceil() as u64);
+    rig.run(&format!("publish {flags} -window 1000"))?;
+    Ok(rig.run(&format!("drain {flags} -confirm={is_confirmed}"))?.costs())
 }
 
 /// The workers take from a backlog of `--limit-mib` for the time of the case.
 pub(super) fn large_backlog(rig: &Rig<'_>, settings: &Settings) -> Result<Vec<Measure>> {
     create_queue(rig)?;
-    let flags = format!("{FLAGS} -count {}", (settings.sizes.limit_mebibytes << 20) / JOB_BYTES);
+    let flags = flags((settings.sizes.limit_mebibytes << 20) / JOB_BYTES);
     rig.run(&format!("publish {flags} -window 1000"))?;
     Ok(rig.run(&format!("drain-for {flags} -duration {}ms", settings.duration.as_millis()))?.costs())
 }
@@ -44,7 +48,7 @@ pub(super) fn quiet(rig: &Rig<'_>, settings: &Settings) -> Result<Vec<Measure>> 
     create_queue(rig)?;
     let count = (settings.duration.as_secs_f64() * QUIET_RATE).ceil();
     let before = written_bytes(rig.processes())?;
-    let outcome = rig.run(&format!("jobs {FLAGS} -count {count} -rate {QUIET_RATE}"))?;
+    let outcome = rig.run(&format!("jobs {} -rate {QUIET_RATE}", flags(count as u64)))?;
     let value = (written_bytes(rig.processes())? - before) as f64 / count / rig.servers.len() as f64;
     Ok([outcome.costs(), vec![Measure { name: "written per job and server", unit: Unit::Bytes, value }]]
         .concat())
