@@ -22,10 +22,21 @@ IS_DEV = $(filter dev,$(PROFILE))
 OUTPUT = $(TARGET)/$(if $(IS_DEV),debug,$(HOST)/$(PROFILE))
 # Packed relocations save 0.7 MB, but a program that is linked with a glibc before 2.36 cannot start with them.
 PACK_RELOCATIONS = $(shell getconf GNU_LIBC_VERSION 2>/dev/null | awk -F. '$$2 >= 36 { print "-C link-arg=-Wl,-z,pack-relative-relocs" }')
-STATIC_BUILD = RUSTFLAGS="-C target-feature=+crt-static $(PACK_RELOCATIONS)" $(CARGO) build --profile $(PROFILE) --target $(HOST)
-# $(call BUILD,PROGRAM...). Without -p, Cargo resolves the same features as for the tests, and compiles nothing twice.
+STATIC_BUILD = RUSTFLAGS="-C target-feature=+crt-static $(PACK_RELOCATIONS) $(2)" $(CARGO) build --profile $(PROFILE) --target $(HOST)
+# $(call BUILD,PROGRAM...[,RUSTFLAGS]). Without -p, Cargo resolves the same features as for the tests, and compiles nothing twice.
 # Optimised builds leave out the features that only tests need.
 BUILD = $(if $(IS_DEV),$(CARGO) build,$(STATIC_BUILD) -p broker -p operator -p bench) --locked $(1:%=--bin %)
+
+# Profile-guided optimisation, for `dist`, `release-local` and `bench-page`. PGO=no halves their build time.
+PGO ?= yes
+PGO_PROFILE = $(abspath $(TARGET))/pgo/myelin.profdata
+# The instrumented build names no commit, so that only a change of the code makes a new profile.
+define GUIDED_BUILD
+testing/packaging/pgo.sh "$(OUTPUT)" "$(PGO_PROFILE)" env MYELIN_COMMIT=training $(call BUILD,myelin bench,-C profile-generate)
+$(call BUILD,$(1),-C profile-use=$(PGO_PROFILE))
+endef
+# $(call RELEASE_BUILD,PROGRAM...) builds what a release ships.
+RELEASE_BUILD = $(call $(if $(IS_DEV)$(filter no,$(PGO)),BUILD,GUIDED_BUILD),$(1))
 
 .PHONY: help
 help: ## List the targets
@@ -148,13 +159,13 @@ image: ## Write image archives to target/images, without a container engine
 
 .PHONY: dist
 dist: ## Write binaries, images, charts, install.yaml and checksums to target/dist
-	@$(call BUILD,myelin myelin-operator)
+	@$(call RELEASE_BUILD,myelin myelin-operator)
 	rm -rf "$(TARGET)/dist"
 	testing/packaging/dist.sh "$(OUTPUT)" "$(TARGET)/dist"
 
 .PHONY: release-local
 release-local: ## Publish a release to a local registry, and install from it; needs what the demo needs
-	@$(call BUILD,myelin myelin-operator)
+	@$(call RELEASE_BUILD,myelin myelin-operator)
 	testing/packaging/rehearse.sh "$(OUTPUT)"
 
 .PHONY: chart
@@ -165,11 +176,13 @@ chart: ## Package both charts
 
 .PHONY: bench bench-page
 bench: ## Benchmark Myelin against nats-server; ARGS="--cases core" selects cases
+bench: COMPILE = BUILD
 bench: MEASURE = bench compare --ours $(OUTPUT)/myelin --reference "$$tools/nats-server" $(ARGS)
 bench-page: ## Measure and rewrite docs/benchmarks.md; needs root, Python and Mosquitto
+bench-page: COMPILE = RELEASE_BUILD
 bench-page: MEASURE = testing/bench/page.py "$(TARGET)/bench-results"
 bench bench-page:
-	@$(call BUILD,myelin bench)
+	@$(call $(COMPILE),myelin bench)
 	tools=$$(testing/tools/build.sh)
 	CGO_ENABLED=0 go -C testing/bench/driver build -trimpath -o "$(abspath $(OUTPUT))/"
 	PATH=$$tools:$(abspath $(OUTPUT)):$$PATH $(MEASURE)

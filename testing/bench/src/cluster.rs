@@ -3,6 +3,7 @@
 use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpStream};
 use std::path::Path;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::thread;
 use std::time::{Duration, Instant};
 
@@ -21,6 +22,9 @@ pub(crate) const NAMES: [&str; 3] = ["n0", "n1", "n2"];
 /// Upper bound for forming the cluster or electing a leader.
 pub(crate) const ELECTION_TIMEOUT: Duration = Duration::from_secs(90);
 const POLL: Duration = Duration::from_millis(20);
+
+/// Whether dropping a cluster leaves it to each server to stop cleanly.
+pub(crate) static STOPS_CLEANLY: AtomicBool = AtomicBool::new(false);
 
 /// A running cluster. Dropping it kills the processes.
 pub(crate) struct Cluster {
@@ -113,6 +117,9 @@ impl Cluster {
 
 impl Drop for Cluster {
     fn drop(&mut self) {
+        if STOPS_CLEANLY.load(Relaxed) {
+            return;
+        }
         // A clean stop would wait for leadership handovers, and a paused server cannot stop at all.
         for server in &mut self.servers {
             let _ = server.kill();

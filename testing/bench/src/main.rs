@@ -26,6 +26,7 @@ mod volume;
 
 use std::io::{Write, stderr, stdout};
 use std::path::{Path, PathBuf};
+use std::sync::atomic::Ordering::Relaxed;
 
 use anyhow::{Context, Result, ensure};
 use rustix::process::{Resource, getrlimit, setrlimit};
@@ -43,7 +44,8 @@ const DESCRIPTORS_SPARE: u64 = 256;
 
 fn main() -> Result<()> {
     let options = options::parse(std::env::args().skip(1))?;
-    kernel_work::COUNTS_SYSTEM_CALLS.store(options.counts_system_calls, std::sync::atomic::Ordering::Relaxed);
+    kernel_work::COUNTS_SYSTEM_CALLS.store(options.counts_system_calls, Relaxed);
+    cluster::STOPS_CLEANLY.store(options.stops_cleanly, Relaxed);
     let output = match &options.command {
         Command::Help => options::HELP.to_owned(),
         Command::Version => concat!("bench ", env!("CARGO_PKG_VERSION"), "\n").to_owned(),

@@ -44,6 +44,7 @@ Options:
   --always-sync       give both servers sync_interval: always
   --pin               server and generator on one core each
   --system-calls      count the system calls of the workloads with `perf`, which needs root and slows them
+  --clean-stop        end a cluster with SIGTERM, as a single server, so that an instrumented build writes its profile
   --json              JSON instead of a Markdown table
 
 Sizes of the workloads, disk, steady and scale groups:
@@ -121,6 +122,7 @@ pub(crate) struct Options {
     pub(crate) volume_backing: Backing,
     pub(crate) always_syncs: bool,
     pub(crate) counts_system_calls: bool,
+    pub(crate) stops_cleanly: bool,
     pub(crate) pin: bool,
     pub(crate) json: bool,
 }
@@ -174,6 +176,7 @@ const NO_OPTIONS: Options = Options {
     volume_backing: Backing::Memory,
     always_syncs: false,
     counts_system_calls: false,
+    stops_cleanly: false,
     pin: false,
     json: false,
 };
@@ -206,6 +209,7 @@ pub(crate) fn parse(mut arguments: impl Iterator<Item = String>) -> Result<Optio
             "--unconfined" => options.settings.is_confined = false,
             "--always-sync" => options.always_syncs = true,
             "--system-calls" => options.counts_system_calls = true,
+            "--clean-stop" => options.stops_cleanly = true,
             "--pin" => options.pin = true,
             "--json" => options.json = true,
             "--help" | "-h" => return Ok(options),

@@ -2,7 +2,7 @@
 
 #![allow(clippy::unwrap_used, reason = "a test that panics has failed")]
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::{Command, Output};
 use std::sync::LazyLock;
 
@@ -405,6 +405,28 @@ fn long_compare_measures_readings_in_pods() {
     assert_measured(&results, "readings-failover", &["failover", "failover: elections"]);
 }
 
+fn install_script(path: &Path, script: &str) {
+    // A file that this process has written could still be open in another test's child, and then cannot be run.
+    let mut install = Command::new("sh");
+    install.args(["-c", r#"printf %s "$1" > "$0" && chmod +x "$0""#]).arg(path).arg(script);
+    assert!(install.status().unwrap().success());
+}
+
+#[test]
+fn a_cluster_is_killed_unless_it_must_stop_cleanly() {
+    for (options, clean_stops) in [(&[][..], 0), (&["--clean-stop"], 3)] {
+        let directory = tempfile::tempdir().unwrap();
+        let (server, log) = (directory.path().join("server"), directory.path().join("log"));
+        install_script(&server, &format!("#!/bin/sh\nexec {:?} \"$@\" 2>> {log:?}\n", testkit::broker()));
+        let mut command = program();
+        command.args("measure --cases r3-publish-256 --seconds 0.1".split(' ')).args(options);
+        let output = command.arg("--ours").arg(&server).output().unwrap();
+        assert!(output.status.success(), "{output:?}");
+        let log = std::fs::read_to_string(log).unwrap();
+        assert_eq!(log.matches("Server Exiting").count(), clean_stops, "{log}");
+    }
+}
+
 #[test]
 fn a_row_that_fails_is_reported_and_the_others_run() {
     let directory = tempfile::tempdir().unwrap();
@@ -413,10 +435,7 @@ fn a_row_that_fails_is_reported_and_the_others_run() {
     // The second start fails.
     let script =
         format!("#!/bin/sh\necho >> {starts:?}\n[ $(wc -l < {starts:?}) -ne 2 ] && exec {broker:?} \"$@\"\n");
-    // A file that this process has written could still be open in another test's child, and then cannot be run.
-    let mut install = Command::new("sh");
-    install.args(["-c", r#"printf %s "$1" > "$0" && chmod +x "$0""#]).arg(&server).arg(script);
-    assert!(install.status().unwrap().success());
+    install_script(&server, &script);
     let mut command = program();
     command.args("measure --cases readings-r1 --readings-mib 2 --unconfined --seconds 0.1 --json".split(' '));
     let output = command.arg("--ours").arg(&server).output().unwrap();
