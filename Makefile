@@ -27,7 +27,7 @@ STATIC_BUILD = RUSTFLAGS="-C target-feature=+crt-static $(PACK_RELOCATIONS) $(2)
 # Optimised builds leave out the features that only tests need.
 BUILD = $(if $(IS_DEV),$(CARGO) build,$(STATIC_BUILD) -p broker -p operator -p bench) --locked $(1:%=--bin %)
 
-# Profile-guided optimisation, for `dist`, `release-local` and `bench-page`. PGO=no halves their build time.
+# Profile-guided optimisation, for `dist`, `release-local` and `bench-page`. PGO=no builds the broker only once.
 PGO ?= yes
 PGO_PROFILE = $(abspath $(TARGET))/pgo/myelin.profdata
 # The instrumented build names no commit, so that only a change of the code makes a new profile.
