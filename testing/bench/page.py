@@ -25,38 +25,53 @@ class Section:
     title: str
     options: str
     reference: str = "nats-server"
+    # The page shows only the figures whose names match.
+    figures: str = ""
 
 
+FULL = Section(
+    "Full streams",
+    "--cases steady-r1-1,steady-r1-256,steady-r3-4000,steady-r3-64k,steady-queue,steady-workers,"
+    "steady-latency,steady-leader-killed --rounds 1 --seconds 30",
+)
+FULL_CLOUD = Section(
+    "Full streams on cloud volumes",
+    "--cases steady-r1-1k,steady-r3-1k,steady-latency --volume-mib 2048 --rounds 1 --seconds 30",
+)
+LARGE = Section(
+    "Large streams",
+    "--cases readings --rounds 1 --readings-mib 1024",
+    figures=r"^[^:]+$|(device|consumer|half|failover): other ack p99|device: disk reads each|: elections$",
+)
 CORE = Section("Core NATS", "--cases core,access,edge --seconds 0.5 --connections 3000 --accounts 2000")
-JETSTREAM = Section(
-    "JetStream",
-    "--cases js-publish-1,js-publish-1-synced,js-publish-256,js-publish-4000,js-memory-4000,js-fetch,"
-    "js-ordered,js-push,js-work-queue,kv-put-256,kv-get-1,kv-get-256,kv-watch,r3-publish-1-synced,"
-    "r3-publish-256,r3-publish-4000,r3-fetch,r3-work-queue,r3-kv-put-256,r3-kv-get-256,r3-consumers-100 "
-    "--seconds 0.7 --messages 100000 --keys 30000",
-)
-WORKLOADS = Section(
-    "Workloads",
-    "--cases workloads --seconds 1 --messages 100000 --large-mib 384 --object-mib 128 --paced-messages 1500 "
-    "--events 400000 --entities 20000 --overwritten-keys 40000 --json-mib 100",
-)
-FAILOVER = Section(
-    "Failover, startup and idle objects",
-    "--cases r3-leader-killed,r3-leader-paused,r3-catch-up,r3-streams,js-streams,js-consumers,js-subjects,"
-    "js-start,js-start-killed --rounds 1 --seconds 1 --catch-up-mib 512 --r3-streams 300 --streams 3000 "
-    "--consumers 3000",
-)
-CLOUD = Section(
-    "Cloud volumes",
-    "--cases disk,latency-alone --volume-mib 2048 --seconds 2 --disk-mib 200 --large-mib 512 "
-    "--paced-messages 1500",
-)
 SECTIONS = [
+    FULL,
+    FULL_CLOUD,
+    LARGE,
     CORE,
-    JETSTREAM,
-    WORKLOADS,
-    FAILOVER,
-    CLOUD,
+    Section(
+        "JetStream",
+        "--cases js-publish-1,js-publish-1-synced,js-publish-256,js-publish-4000,js-memory-4000,js-fetch,"
+        "js-ordered,js-push,js-work-queue,kv-put-256,kv-get-1,kv-get-256,kv-watch,r3-publish-1-synced,"
+        "r3-publish-256,r3-publish-4000,r3-fetch,r3-work-queue,r3-kv-put-256,r3-kv-get-256,r3-consumers-100 "
+        "--seconds 0.7 --messages 100000 --keys 30000",
+    ),
+    Section(
+        "Workloads",
+        "--cases workloads --seconds 1 --messages 100000 --large-mib 384 --object-mib 128 "
+        "--paced-messages 1500 --events 400000 --entities 20000 --overwritten-keys 40000 --json-mib 100",
+    ),
+    Section(
+        "Failover, startup and idle objects",
+        "--cases r3-leader-killed,r3-leader-paused,r3-catch-up,r3-streams,js-streams,js-consumers,"
+        "js-subjects,js-start,js-start-killed --rounds 1 --seconds 1 --catch-up-mib 512 --r3-streams 300 "
+        "--streams 3000 --consumers 3000",
+    ),
+    Section(
+        "Cloud volumes",
+        "--cases disk,latency-alone --volume-mib 2048 --seconds 2 --disk-mib 200 --large-mib 512 "
+        "--paced-messages 1500",
+    ),
     Section(
         "Cloud volumes, both syncing",
         "--cases write-1k-r3,write-32k-encrypted,write-32k-r3,latency-alone --volume-mib 2048 --always-sync "
@@ -74,18 +89,22 @@ SECTIONS = [
 HEADLINES = [
     ("Core publish and deliver", CORE, "deliver-128", "rate"),
     ("The same with 16 KiB messages", CORE, "deliver-16k", "rate"),
-    ("R1 publish, 1 in flight", JETSTREAM, "js-publish-1", "rate"),
-    ("R1 publish, 256 in flight", JETSTREAM, "js-publish-256", "rate"),
-    ("R3 publish, 4,000 in flight", JETSTREAM, "r3-publish-4000", "rate"),
-    ("R3 work queue", JETSTREAM, "r3-work-queue", "rate"),
-    ("R3 publish of 64 KiB", WORKLOADS, "large-r3", "rate"),
-    ("R3 publish to delivery, p50", WORKLOADS, "latency-alone", "latency p50"),
-    ("Ack gap when a leader is killed", FAILOVER, "r3-leader-killed", "longest ack gap"),
-    ("Cloud: R1 publish of 1 KiB", CLOUD, "write-1k-r1", "rate"),
-    ("Cloud: R3 publish of 1 KiB", CLOUD, "write-1k-r3", "rate"),
-    ("Cloud: Uncached gets in 512 MiB", CLOUD, "cold-gets", "read rate"),
-    ("Cloud: R3 publish to delivery, p50", CLOUD, "latency-alone", "latency p50"),
+    ("R1 publish, 1 in flight", FULL, "steady-r1-1", "rate"),
+    ("R1 publish, 256 in flight", FULL, "steady-r1-256", "rate"),
+    ("R3 publish, 4,000 in flight", FULL, "steady-r3-4000", "rate"),
+    ("R3 publish of 64 KiB", FULL, "steady-r3-64k", "rate"),
+    ("R3 work queue, in batches", FULL, "steady-queue", "rate"),
+    ("R3 work queue, 32 workers", FULL, "steady-workers", "rate"),
+    ("R3 publish to delivery, p50", FULL, "steady-latency", "latency p50"),
+    ("Ack gap when a leader is killed", FULL, "steady-leader-killed", "longest ack gap"),
+    ("Cloud: R1 publish of 1 KiB", FULL_CLOUD, "steady-r1-1k", "rate"),
+    ("Cloud: R3 publish of 1 KiB", FULL_CLOUD, "steady-r3-1k", "rate"),
+    ("Cloud: R3 publish to delivery, p50", FULL_CLOUD, "steady-latency", "latency p50"),
+    ("Cloud: Start with 1 GiB", LARGE, "readings-r1", "start, clean"),
+    ("Cloud: New consumer in 1 GiB", LARGE, "readings-r1", "device consumer"),
 ]
+# Labels with this prefix go in the second chart.
+CLOUD_PREFIX = "Cloud: "
 # Figures that describe the load generator, repeat another, or need more samples.
 OMITTED = re.compile(
     r"generator|background|PSS|page faults|written each|p99\.9|^first |before reading|^servers$"
@@ -143,9 +162,10 @@ def slug(section: Section) -> str:
     return section.title.lower().replace(",", "").replace(" ", "-")
 
 
-def parse(document: dict[str, Any]) -> list[Row]:
+def parse(section: Section, document: dict[str, Any]) -> list[Row]:
     """Returns the rows that the page shows."""
-    return [Row.of(result) for result in document["results"] if not OMITTED.search(result["figure"])]
+    rows = map(Row.of, document["results"])
+    return [row for row in rows if re.search(section.figures, row.figure) and not OMITTED.search(row.figure)]
 
 
 def table(labels: list[str], numbers: list[str], rows: list[list[str]]) -> str:
@@ -196,7 +216,7 @@ def chart(title: str, rows: list[tuple[str, Row]]) -> str:
         left, right = sorted([axis, axis + round(math.log10(speedup) * pixels_per_decade)])
         colour = "#3f51b5" if speedup >= 1 else "#d95f02"
         parts += [
-            f'<text x="8" y="{top + 13}">{label.removeprefix("Cloud: ")}</text>',
+            f'<text x="8" y="{top + 13}">{label.removeprefix(CLOUD_PREFIX)}</text>',
             f'<rect x="{left}" y="{top}" width="{right - left}" height="16" fill="{colour}"/>',
             f'<text x="{right + 6}" y="{top + 13}">{speedup:.{2 if speedup < 10 else 0}f}</text>',
         ]
@@ -216,18 +236,18 @@ def main(directory: Path) -> None:
     directory /= commit or sys.exit("myelin --version names no commit; use an optimised build of a checkout")
     directory.mkdir(parents=True, exist_ok=True)
     outputs = {section: measure(section, directory) for section in SECTIONS}
-    results = {section: parse(output) for section, output in outputs.items()}
+    results = {section: parse(section, output) for section, output in outputs.items()}
     reference = outputs[CORE]["reference"].split()[-1].lstrip("v")
     machine = outputs[CORE]["setup"].partition(", not pinned")[0]
     origin = f"Measured at commit {commit} against nats-server {reference}. Machine: {machine}."
     headlines = [
-        (label, section, next(row for row in results[section] if (row.case, row.figure) == (case, figure)))
+        (label, next(row for row in results[section] if (row.case, row.figure) == (case, figure)))
         for label, section, case, figure in HEADLINES
     ]
     for name, title, is_cloud in [("local", "Local disk", False), ("cloud", "Cloud volumes", True)]:
-        rows = [(label, row) for label, section, row in headlines if (section == CLOUD) == is_cloud]
+        rows = [(label, row) for label, row in headlines if label.startswith(CLOUD_PREFIX) == is_cloud]
         (ROOT / f"docs/images/speed-{name}.svg").write_text(chart(title, rows))
-    lines = [[label, row.ours, row.reference] for label, _, row in headlines]
+    lines = [[label, row.ours, row.reference] for label, row in headlines]
     replace_block("README.md", "results", f"{origin}\n\n{table(['Case'], ['Myelin', 'nats-server'], lines)}")
     replace_block("docs/benchmarks.md", "origin", origin)
     sections = [render_section(section, rows) for section, rows in results.items()]
