@@ -26,12 +26,14 @@ STATIC_BUILD = RUSTFLAGS="-C target-feature=+crt-static $(PACK_RELOCATIONS) $(2)
 # $(call BUILD,PROGRAM...[,RUSTFLAGS]). Without -p, Cargo resolves the same features as for the tests, and compiles nothing twice.
 # Optimised builds leave out the features that only tests need.
 BUILD = $(if $(IS_DEV),$(CARGO) build,$(STATIC_BUILD) -p broker -p operator -p bench) --locked $(1:%=--bin %)
+BUILD_DRIVER = CGO_ENABLED=0 go -C testing/bench/driver build -trimpath -o "$(abspath $(OUTPUT))/"
 
 # Profile-guided optimisation, for `dist`, `release-local` and `bench-page`. PGO=no builds the broker only once.
 PGO ?= yes
 PGO_PROFILE = $(abspath $(TARGET))/pgo/myelin.profdata
 # The instrumented build names no commit, so that only a change of the code makes a new profile.
 define GUIDED_BUILD
+$(BUILD_DRIVER)
 testing/packaging/pgo.sh "$(OUTPUT)" "$(PGO_PROFILE)" env MYELIN_COMMIT=training $(call BUILD,myelin bench,-C profile-generate)
 $(call BUILD,$(1),-C profile-use=$(PGO_PROFILE))
 endef
@@ -184,7 +186,7 @@ bench-page: MEASURE = testing/bench/page.py "$(TARGET)/bench-results"
 bench bench-page:
 	@$(call $(COMPILE),myelin bench)
 	tools=$$(testing/tools/build.sh)
-	CGO_ENABLED=0 go -C testing/bench/driver build -trimpath -o "$(abspath $(OUTPUT))/"
+	$(BUILD_DRIVER)
 	PATH=$$tools:$(abspath $(OUTPUT)):$$PATH $(MEASURE)
 
 .PHONY: fuzz

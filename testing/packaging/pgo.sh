@@ -1,8 +1,8 @@
 #!/usr/bin/env bash
 # Records the profile for a profile-guided build of the broker, by running benchmark cases on an instrumented build.
 #
-# The command builds myelin and bench with `-C profile-generate` into BINARY_DIRECTORY. The servers listen on loopback,
-# and their stores go in TMPDIR.
+# COMMAND builds myelin and bench with `-C profile-generate` into BINARY_DIRECTORY, which must already have bench-driver.
+# The servers listen on loopback, and their stores go in TMPDIR.
 set -euo pipefail
 [ $# -ge 3 ] || { echo "usage: pgo.sh BINARY_DIRECTORY PROFILE_FILE COMMAND..." >&2; exit 2; }
 binaries=$(realpath -m "$1") profile=$(realpath -m "$2")
@@ -25,7 +25,6 @@ sizes=(
 profdata=$(rustc --print target-libdir)/../bin/llvm-profdata
 [ -x "$profdata" ] || rustup component add llvm-tools ||
   { echo "$profdata is missing; install Rust's llvm-tools component, or build with PGO=no" >&2; exit 1; }
-CGO_ENABLED=0 go -C testing/bench/driver build -trimpath -o "$binaries/"
 "$@"
 
 # No two profiles are equal, and a new one makes Cargo compile every crate again.
