@@ -31,7 +31,7 @@ BUILD_DRIVER = CGO_ENABLED=0 go -C testing/bench/driver build -trimpath -o "$(ab
 # Profile-guided optimisation, for `dist`, `release-local` and `bench-page`. PGO=no builds the broker only once.
 PGO ?= yes
 PGO_PROFILE = $(abspath $(TARGET))/pgo/myelin.profdata
-# The instrumented build names no commit, so that only a change of the code makes a new profile.
+# The instrumented build has a fixed commit id, so that a commit which changes no code keeps the profile.
 define GUIDED_BUILD
 $(BUILD_DRIVER)
 testing/packaging/pgo.sh "$(OUTPUT)" "$(PGO_PROFILE)" env MYELIN_COMMIT=training $(call BUILD,myelin bench,-C profile-generate)

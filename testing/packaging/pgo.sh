@@ -9,7 +9,7 @@ binaries=$(realpath -m "$1") profile=$(realpath -m "$2")
 shift 2
 cd "$(dirname "$0")/../.."
 
-# The compiler optimises code that no case runs for size, so every kind of load and transport needs a case here.
+# The training workload. Code that it never runs is optimised for size instead of speed.
 cases=(
   deliver-128 request queue-8 connections route-128 tls-128 websocket-128 jwt-logins mqtt-qos0 mqtt-qos1-100
   js-publish-1 js-publish-256 js-memory-4000 js-push js-interior js-start-killed kv-get-256
@@ -21,19 +21,19 @@ sizes=(
   --large-mib 64 --disk-mib 32 --catch-up-mib 64 --json-mib 20 --events 100000 --entities 5000
 )
 
-# Only the version from the compiler's own LLVM reads its profiles.
+# llvm-profdata must match the LLVM version of rustc.
 profdata=$(rustc --print target-libdir)/../bin/llvm-profdata
 [ -x "$profdata" ] || rustup component add llvm-tools ||
   { echo "$profdata is missing; install Rust's llvm-tools component, or build with PGO=no" >&2; exit 1; }
 "$@"
 
-# No two profiles are equal, and a new one makes Cargo compile every crate again.
+# The profile is reused while its inputs are unchanged, because a new one makes Cargo compile every crate again.
 inputs=$(cat "$binaries"/{myelin,bench} testing/packaging/pgo.sh | sha256sum)
 if [ -e "$profile" ] && [ "$inputs" = "$(cat "$profile.inputs" 2> /dev/null)" ]; then exit; fi
 
 scratch=$(mktemp -d)
 trap 'rm -rf "$scratch"' EXIT
-# The load generator is instrumented too, so only the servers get a place for their counts.
+# bench is instrumented too. Its profile goes to /dev/null, and this wrapper keeps those of the servers.
 cat > "$scratch/myelin" << 'EOF'
 #!/bin/sh
 LLVM_PROFILE_FILE=$(dirname "$0")/%m.profraw exec myelin "$@"

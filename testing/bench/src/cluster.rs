@@ -23,10 +23,10 @@ pub(crate) const NAMES: [&str; 3] = ["n0", "n1", "n2"];
 pub(crate) const ELECTION_TIMEOUT: Duration = Duration::from_secs(90);
 const POLL: Duration = Duration::from_millis(20);
 
-/// Whether dropping a cluster leaves it to each server to stop cleanly.
+/// Set by `--clean-stop`: the servers of a dropped cluster get SIGTERM instead of SIGKILL.
 pub(crate) static STOPS_CLEANLY: AtomicBool = AtomicBool::new(false);
 
-/// A running cluster. Dropping it kills the processes.
+/// A running cluster. Dropping it ends the processes.
 pub(crate) struct Cluster {
     pub(crate) servers: Vec<Server>,
     monitors: Vec<SocketAddr>,

@@ -44,7 +44,7 @@ Options:
   --always-sync       give both servers sync_interval: always
   --pin               server and generator on one core each
   --system-calls      count the system calls of the workloads with `perf`, which needs root and slows them
-  --clean-stop        end a cluster with SIGTERM, as a single server, so that an instrumented build writes its profile
+  --clean-stop        stop clusters with SIGTERM instead of SIGKILL, so that an instrumented build writes its profile
   --json              JSON instead of a Markdown table
 
 Sizes of the workloads, disk, steady and scale groups:
