@@ -26,7 +26,8 @@ STATIC_BUILD = RUSTFLAGS="-C target-feature=+crt-static $(PACK_RELOCATIONS) $(2)
 # $(call BUILD,PROGRAM...[,RUSTFLAGS]). Without -p, Cargo resolves the same features as for the tests, and compiles nothing twice.
 # Optimised builds leave out the features that only tests need.
 BUILD = $(if $(IS_DEV),$(CARGO) build,$(STATIC_BUILD) -p broker -p operator -p bench) --locked $(1:%=--bin %)
-BUILD_DRIVER = CGO_ENABLED=0 go -C testing/bench/driver build -trimpath -o "$(abspath $(OUTPUT))/"
+# Without the commit id, the driver changes only with its code.
+BUILD_DRIVER = CGO_ENABLED=0 go -C testing/bench/driver build -trimpath -buildvcs=false -o "$(abspath $(OUTPUT))/"
 
 # Profile-guided optimisation, for `dist`, `release-local` and `bench-page`. PGO=no builds the broker only once.
 PGO ?= yes

@@ -28,7 +28,7 @@ profdata=$(rustc --print target-libdir)/../bin/llvm-profdata
 "$@"
 
 # The profile is reused while its inputs are unchanged, because a new one makes Cargo compile every crate again.
-inputs=$(cat "$binaries"/{myelin,bench} testing/packaging/pgo.sh | sha256sum)
+inputs=$(cat "$binaries"/{myelin,bench,bench-driver} testing/packaging/pgo.sh | sha256sum)
 if [ -e "$profile" ] && [ "$inputs" = "$(cat "$profile.inputs" 2> /dev/null)" ]; then exit; fi
 
 scratch=$(mktemp -d)
