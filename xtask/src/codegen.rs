@@ -1,10 +1,9 @@
-//! Generates CRDs, their chart copies, RBAC rules, JetStream errors and reference pages from types and tables.
+//! Generates CRDs, their chart copies, RBAC rules and reference pages from types and tables.
 //!
 //! The output is checked in, so installing needs no Rust toolchain. `--check` and a test fail when it is stale.
 
 mod chart_readme;
 mod crd_reference;
-mod errors;
 mod markdown;
 mod snippets;
 mod yaml;
@@ -73,7 +72,6 @@ fn definitions() -> Vec<Definition> {
 fn generate(root: &Path) -> Result<Vec<Generated>> {
     let mut files = vec![
         Generated { path: "charts/operator/templates/_rules.tpl".into(), text: rules()? },
-        errors::jetstream(root)?,
         chart_readme::page(root, "charts/operator")?,
         chart_readme::page(root, CRD_CHART)?,
         snippets::page(root, "docs/guides/applications.md")?,

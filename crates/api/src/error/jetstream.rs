@@ -1,8 +1,5 @@
-//! The table of JetStream errors.
-//!
-//! The data is `data/jetstream-errors.tsv`; constants are generated from it. Texts are part of the contract.
+//! JetStream error codes. Their numbers and texts, which `table.rs` lists, are part of the protocol.
 
-#[rustfmt::skip]
 mod table;
 
 use std::fmt::{Display, Write as _};
