@@ -61,7 +61,7 @@ check: ## Type-check everything
 
 .PHONY: quick
 quick: tidy lint-format lint-rust ## Run the Rust lints and the unit tests; needs only Rust
-	$(CARGO) test --quiet --lib --bins
+	$(CARGO) test --quiet --lib --bins --no-fail-fast
 
 .PHONY: test
 test: ## Run lints and tests; STAGES="broker e2e" selects stages

@@ -6,8 +6,10 @@
 //!     => field: Type = default, read: parser, reported: "NameInReloadErrors";
 //! ```
 //!
+//! - `RESTART` rejects a reload that changes the option, and `HOT` accepts it. `BLOCK` follows the enclosing block.
 //! - A parser is a `fn(&Field, &mut Report) -> Option<T>`. `None` keeps the default, after an error too.
-//! - Without `= default`, the type's default applies. Without `reported`, errors name the key.
+//! - Without `= default`, the type's default applies.
+//! - `reported` is for options that nats-server has, whose errors use its name for them. Otherwise errors name the key.
 //! - A key without `read`, or without a field, is decoded by hand in [`crate::decode`].
 //! - `optional` in place of `key` ignores a value that is `false`, zero or empty.
 

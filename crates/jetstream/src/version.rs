@@ -40,6 +40,7 @@ macro_rules! features {
     };
 }
 
+// A released version never changes. A new feature belongs to the version after the last released one.
 features! {
     2: {
         /// Super-clusters
@@ -132,6 +133,7 @@ features! {
 }
 
 /// The feature that a consumer option needs; `None` if the first release with replication has it.
+/// A new option needs a new feature, or older servers would drop it during an upgrade.
 fn feature_of(extension: Extension) -> Option<Feature> {
     match extension {
         Extension::DeadLetterSubject | Extension::AckPendingPerSubject => None,
@@ -257,6 +259,30 @@ mod tests {
                 page == expected,
                 "run `UPDATE=1 cargo test --lib lists_every_feature`; the rows are\n{table}"
             );
+        }
+    }
+
+    #[test]
+    fn released_versions_keep_their_features() {
+        let count = |version| Feature::DESCRIBED.iter().filter(|(own, _)| own.since().0 == version).count();
+        assert_eq!([2, 3, 4].map(count), [2, 14, 11], "add the feature to a version that is not released");
+    }
+
+    #[test]
+    fn each_later_consumer_option_has_a_feature_of_its_own() {
+        let mut taken = vec![];
+        for extension in Extension::ALL {
+            if matches!(extension, Extension::DeadLetterSubject | Extension::AckPendingPerSubject) {
+                continue;
+            }
+            let feature = feature_of(extension);
+            let is_new = |own: Feature| extension == Extension::OrderingKey || own.since().0 > 4;
+            assert!(
+                feature.is_some_and(is_new) && !taken.contains(&feature),
+                "add a feature for {} to `features!`, and return it from `feature_of`",
+                extension.field()
+            );
+            taken.push(feature);
         }
     }
 

@@ -104,6 +104,19 @@ mod tests {
     }
 
     #[test]
+    fn the_manual_explains_each_error_that_nats_server_lacks() {
+        let pages = ["consumers", "errors"]
+            .map(|page| std::fs::read_to_string(format!("../../docs/reference/{page}.md")).unwrap())
+            .concat();
+        for number in ALL.map(ErrorCode::err_code).into_iter().filter(|number| *number >= 20_000) {
+            assert!(
+                pages.contains(&format!("\n| {number} |")),
+                "add a row for error {number} to docs/reference/consumers.md, or to errors.md if it is not a consumer's"
+            );
+        }
+    }
+
+    #[test]
     fn values_fill_the_places_of_a_text_in_order() {
         let error = ErrorCode::STREAM_EXTERNAL_API_OVERLAP.with(&[&"$JS.{a}", &7]);
         assert_eq!(

@@ -191,7 +191,8 @@ mod tests {
             assert_eq!(
                 extension.value(&config),
                 example,
-                "add {field} to ConsumerSpec, and copy it in `consumer`"
+                "add {field} to ConsumerSpec in crates/crd/src/jetstream/consumer.rs, copy it in `consumer` in this \
+                 file, and run `make codegen`"
             );
         }
     }

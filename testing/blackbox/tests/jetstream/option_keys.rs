@@ -1,5 +1,6 @@
 //! Myelin's options as metadata: their spellings, their fields, and the official clients.
 
+use api::jetstream::consumer::{Extension, Update};
 use serde_json::{Value, json};
 use testkit::jetstream::{CONFIG, JetStream};
 use testkit::{Server, Target};
@@ -85,6 +86,16 @@ fn changeable() -> [(&'static str, &'static str, Values); 3] {
         ),
         ("deadline", "deadline", [("90s", seconds(90)), ("26h", seconds(26 * 3600)), ("", json!(0))]),
     ]
+}
+
+#[test]
+fn these_tests_change_every_option_that_can_be_changed() {
+    let free = Extension::ALL.into_iter().filter(|own| own.update() == Update::Free);
+    assert_eq!(
+        Vec::from_iter(free.map(Extension::field)),
+        changeable().map(|(_, field, _)| field),
+        "add the option to `changeable`"
+    );
 }
 
 /// A field as consumer info shows it.

@@ -72,6 +72,8 @@ macro_rules! extensions {
     };
 }
 
+// A field is a `String`, an `i64` or `Nanos`, and is unset while it is empty or zero. `code` names a row of
+// `error/jetstream/table.rs`.
 extensions! {
     OrderingKey {
         field: ordering_key, key: "myelin.dev/ordering-key", crd_field: "orderingKey", update: Fixed,
@@ -97,7 +99,7 @@ extensions! {
 pub enum Update {
     /// It keeps the value with which the consumer was created.
     Fixed,
-    /// It can be added, changed and removed.
+    /// It can be added, changed and removed. An update that only omits it is refused.
     Free,
 }
 
@@ -183,7 +185,10 @@ mod tests {
     fn each_is_sent_only_if_it_is_set_and_reads_its_own_text() {
         for extension in Extension::ALL {
             let (mut config, field) = (ConsumerConfig::default(), extension.field());
-            assert!(serde_json::json!(config)[field].is_null(), "skip {field} while it is zero");
+            assert!(
+                serde_json::json!(config)[field].is_null(),
+                "give {field} `skip_serializing_if = \"is_zero\"`"
+            );
             extension.set(&mut config, extension.example()).unwrap();
             assert_eq!(extension.value(&config), extension.example());
             assert!(extension.is_set(&config) && !serde_json::json!(config)[field].is_null(), "{field}");

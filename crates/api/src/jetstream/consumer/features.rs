@@ -20,10 +20,13 @@ pub(super) fn fill(config: &mut ConsumerConfig) {
 /// What comes after everything that the reference checks, so that its answers stay as they are.
 pub(super) fn check(config: &ConsumerConfig, stream: &StreamConfig) -> Result<(), ApiError> {
     metadata_options::check(config)?;
-    check_dead_letter(config, stream)?;
-    check_ordering_key(config)?;
-    check_deadline(config)?;
-    check_per_subject(config)
+    // Each extension needs an arm that refuses its invalid values.
+    Extension::ALL.into_iter().try_for_each(|extension| match extension {
+        Extension::OrderingKey => check_ordering_key(config),
+        Extension::DeadLetterSubject => check_dead_letter(config, stream),
+        Extension::AckPendingPerSubject => check_per_subject(config),
+        Extension::Deadline => check_deadline(config),
+    })
 }
 
 /// A shorter one is probably a number of seconds in a field of nanoseconds.
