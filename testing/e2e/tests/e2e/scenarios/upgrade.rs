@@ -126,7 +126,7 @@ fn await_reconcile(cluster: &NatsCluster<'_>, mark: &str) -> Result<()> {
 }
 
 fn remove_operator(kubernetes: &Kubernetes) -> Result<()> {
-    kubernetes.kubectl(&["delete", KINDS, "--all", "--all-namespaces", "--timeout=240s"])?;
+    kubernetes.kubectl(&["delete", &DEFINITIONS.join(","), "--all", "--all-namespaces", "--timeout=240s"])?;
     kubernetes
         .helm(&["uninstall", "myelin", "myelin-crds", "--namespace", OPERATOR_NAMESPACE, "--wait"])?
         .success()?;
