@@ -87,10 +87,12 @@ async fn long_a_file_system_that_is_smaller_than_its_pvc_is_reported_when_full()
 async fn long_a_quarantined_stream_is_named() {
     let folder = tempfile::tempdir().unwrap();
     let store = folder.path().to_str().unwrap();
-    // The standard library panics if a write reports more bytes than it was given.
+    // The standard library panics if a write reports more bytes than it was given. Writes to later blocks must panic
+    // too, or the stream would reopen with another block and be healthy.
+    let block = |number| format!("-P {store}/jetstream/streams/0000000000000010/{number}.blk ");
     let strace = format!(
-        "strace -D -f --seccomp-bpf -o /dev/null -P {store}/jetstream/streams/0000000000000010/1.blk \
-         -e trace=pwrite64 -e inject=pwrite64:retval=2000000000"
+        "strace -D -f --seccomp-bpf -o /dev/null {}-e trace=pwrite64 -e inject=pwrite64:retval=2000000000",
+        String::from_iter((1..=32).map(block))
     );
     let changes =
         json!({ "allowOverrides": true, "additionalConfig": { "jetstream": { "store_dir": store } } });
