@@ -1,6 +1,7 @@
 # Installs the programs that tests need and the machine lacks into the cache where possible, and puts them on PATH.
 # testing/test.sh sources this file. What cannot be installed stays missing, and its stage then reports a skip.
 # shellcheck shell=bash
+: "${long?}"
 
 cache=${XDG_CACHE_HOME:-$HOME/.cache}/myelin
 
@@ -122,6 +123,10 @@ install_for() {
         provide mosquitto=2.0.20 mosquitto mosquitto_pub mosquitto_sub
         from_debian /usr/bin/python3:python3
         provide_paho
+        if [ -n "$long" ]; then
+          has_node || from_conda nodejs=22 node npm npx
+          from_debian ip:iproute2 "${MYELIN_CHROMIUM:-chromium}:chromium"
+        fi
         ;;
       e2e)
         provide_prometheus
@@ -130,7 +135,7 @@ install_for() {
       operator)
         provide_prometheus
         provide_helm4
-        from_debian lua5.1:lua5.1
+        from_debian lua5.1:lua5.1 ${long:+strace:strace faketime:faketime}
         ;;
     esac
   done

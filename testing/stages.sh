@@ -7,8 +7,8 @@ export MYELIN_BROKER=$target/debug/myelin
 broker_tests='package(broker) | package(blackbox) | package(bench) | package(lossyfs) | package(testkit)'
 # These have sockets and timeouts too, so they must not run at low priority.
 broker_tests+=' | (package(operator) & kind(lib) & test(/^(nats|kubernetes|jetstream::pool)::/))'
-# They mostly wait, so more of them run at once than there are cores.
-waiting_threads=${RUST_TEST_THREADS:-$(($(nproc) + 4))}
+# The short ones mostly wait, so more of them run at once than there are cores. A long one keeps a core busy.
+broker_threads=${RUST_TEST_THREADS:-$(($(nproc) + (long ? 0 : 4)))}
 # Unlike --tests, this includes the suites that run only by name.
 all_tests=(--lib --bins --test '*')
 # Why the API server or the whole node cannot run here; empty if it can. `stage_tools` sets them.
@@ -106,7 +106,7 @@ stage_broker() {
   if skipped "benchmark cases" "$(missing go mosquitto)"; then excluded='binary(cases)'; fi
   # Without the last release, the upgrade tests report themselves as skipped.
   if [ -n "$long" ] && [ -z "${MYELIN_PREVIOUS:-}" ]; then MYELIN_PREVIOUS=$(testing/tools/previous.sh); fi
-  MYELIN_PREVIOUS=${MYELIN_PREVIOUS:-} run_tests "($broker_tests) - $excluded" --test-threads "$waiting_threads"
+  MYELIN_PREVIOUS=${MYELIN_PREVIOUS:-} run_tests "($broker_tests) - $excluded" --test-threads "$broker_threads"
 }
 
 stage_differential() {
@@ -135,7 +135,10 @@ stage_operator() {
   skipped "operator integration tests" "$no_apiserver" && return
   if skipped "dashboard and alert rules" "$(missing prometheus promtool)"; then arguments=(--skip monitoring::); fi
   if skipped "Argo CD health check" "$(missing lua5.1)"; then arguments+=(--skip argo_cd::); fi
-  [ -z "$long" ] || threads=1
+  if [ -n "$long" ]; then
+    threads=1
+    if skipped "faults of servers" "$(missing faketime strace unshare)"; then arguments+=(--skip server_faults::); fi
+  fi
   RUST_TEST_THREADS=$threads run_suite controllers "${arguments[@]}"
 }
 
