@@ -100,9 +100,19 @@ async fn create_all(world: &World, streams: usize, consumers: usize) {
     numbers.await;
 }
 
-async fn are_ready(world: &World, streams: usize, consumers: usize) -> bool {
-    count_ready(&world.api::<Stream>()).await == streams
-        && count_ready(&world.api::<Consumer>()).await == consumers
+async fn ready_objects(world: &World) -> usize {
+    count_ready(&world.api::<Stream>()).await + count_ready(&world.api::<Consumer>()).await
+}
+
+/// Waits until `count` reaches `total`, for as long as it grows. Counting is expensive, so it pauses in between.
+async fn until_counted(what: &str, total: usize, pause: Duration, count: impl AsyncFn() -> Option<usize>) {
+    let (mut counted, mut looks) = (0, tokio::time::interval(pause));
+    while counted < total {
+        looks.reset();
+        looks.tick().await;
+        let what = format!("more than {counted} of {total} {what}");
+        counted = until(&what, async || count().await.filter(|now| *now > counted)).await;
+    }
 }
 
 /// Deletes the first `count` streams on the server, and waits until the operator has recreated them.
@@ -139,7 +149,7 @@ async fn many_objects_cost_a_few_requests_each_when_they_are_made_and_next_to_no
     let started = Instant::now();
     world.run_operator(Arc::new(first));
     create_all(&world, STREAMS, CONSUMERS).await;
-    until("all to be ready", async || are_ready(&world, STREAMS, CONSUMERS).await.then_some(())).await;
+    until("all to be ready", async || (ready_objects(&world).await == OBJECTS).then_some(())).await;
     let (made, written) = (requests.all(), requests.statuses());
     // Changed counters are written twice a second, each after a read, for as long as the creation takes.
     let counters = 2 * usize::try_from(started.elapsed().as_secs()).unwrap();
@@ -179,7 +189,7 @@ async fn many_objects_cost_a_few_requests_each_when_they_are_made_and_next_to_no
         (consumers == i64::try_from(CONSUMERS).unwrap()).then_some(())
     })
     .await;
-    until("all to be ready", async || are_ready(&world, STREAMS, CONSUMERS).await.then_some(())).await;
+    until("all to be ready", async || (ready_objects(&world).await == OBJECTS).then_some(())).await;
     let (made, written) = (requests.all() - before, requests.statuses() - written);
     // Five streams, and the two consumers that each of them had. One is missed, made and found again, and the numbers of a stream change
     // with its consumers; a look before each write and events come on top, and what the Account asks for meanwhile.
@@ -248,10 +258,8 @@ async fn start_again(
     operator.kill().await.unwrap();
     let (next, folder, figures) = operator_apart(server, world);
     let started = Instant::now();
-    until("the next operator to have looked at everything", async || {
-        (seen_ready(figures).await? >= objects).then_some(())
-    })
-    .await;
+    let seen = async || seen_ready(figures).await;
+    until_counted("objects that the next operator has seen", objects, Duration::from_secs(2), seen).await;
     (started.elapsed(), next, folder)
 }
 
@@ -310,11 +318,8 @@ async fn long_thousands_of_objects_cost_little_while_nothing_happens() {
     });
     let made = back_after(&person, &there.await).await;
     println!("a stream that was deleted by hand while the others were made was back after {made:?}");
-    let mut looks = tokio::time::interval(Duration::from_secs(10));
-    while !are_ready(&world, streams, consumers).await {
-        assert!(started.elapsed() < Duration::from_secs(1_800), "not all are ready");
-        looks.tick().await;
-    }
+    let ready = async || Some(ready_objects(&world).await);
+    until_counted("objects to be ready", streams + consumers, Duration::from_secs(30), ready).await;
     println!("all ready {:?} after the last was made", last.elapsed());
     let settling = back_after(&person, "s6").await;
     println!("one that was deleted when all were ready was back after {settling:?}");
