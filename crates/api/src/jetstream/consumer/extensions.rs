@@ -73,15 +73,15 @@ macro_rules! extensions {
 }
 
 // A field is a `String`, an `i64` or `Nanos`, and is unset while it is empty or zero. `code` names a row of
-// `error/jetstream/table.rs`.
+// `error/jetstream/table.rs`. A request gets the error of its first invalid row, so add new rows at the end.
 extensions! {
-    OrderingKey {
-        field: ordering_key, key: "myelin.dev/ordering-key", crd_field: "orderingKey", update: Fixed,
-        code: CONSUMER_ORDERING_KEY_INVALID, example: "subject",
-    }
     DeadLetterSubject {
         field: dead_letter_subject, key: "myelin.dev/dead-letter-subject", crd_field: "deadLetterSubject", update: Free,
         code: CONSUMER_DEAD_LETTER_SUBJECT_INVALID, example: "dead.letters",
+    }
+    OrderingKey {
+        field: ordering_key, key: "myelin.dev/ordering-key", crd_field: "orderingKey", update: Fixed,
+        code: CONSUMER_ORDERING_KEY_INVALID, example: "subject",
     }
     AckPendingPerSubject {
         field: max_ack_pending_per_subject, key: "myelin.dev/max-ack-pending-per-subject",

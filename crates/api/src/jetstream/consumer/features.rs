@@ -22,8 +22,8 @@ pub(super) fn check(config: &ConsumerConfig, stream: &StreamConfig) -> Result<()
     metadata_options::check(config)?;
     // Each extension needs an arm that refuses its invalid values.
     Extension::ALL.into_iter().try_for_each(|extension| match extension {
-        Extension::OrderingKey => check_ordering_key(config),
         Extension::DeadLetterSubject => check_dead_letter(config, stream),
+        Extension::OrderingKey => check_ordering_key(config),
         Extension::AckPendingPerSubject => check_per_subject(config),
         Extension::Deadline => check_deadline(config),
     })
@@ -189,6 +189,22 @@ mod tests {
             });
             assert_eq!(off.0, 0);
         }
+    }
+
+    /// All three options need explicit acks.
+    #[test]
+    fn several_invalid_options_give_the_error_of_earlier_releases() {
+        let refused = |dead_letter_subject: &str, ordering_key: &str| {
+            let (code, _) = judge(|config, _| {
+                config.ack_policy = AckPolicy::All;
+                config.dead_letter_subject = dead_letter_subject.to_owned();
+                config.ordering_key = ordering_key.to_owned();
+            });
+            code
+        };
+        assert_eq!(refused("dead", "subject"), 20_003);
+        assert_eq!(refused("", "subject"), 20_006);
+        assert_eq!(refused("", ""), 20_004);
     }
 
     #[test]
