@@ -240,6 +240,8 @@ mod tests {
 
     const PAGE: &str = "../../docs/reference/releases.md";
     const HEADING: &str = "| Version | Features |\n|---|---|\n";
+    /// Each released version with its number of features. A release adds its own.
+    const RELEASED: [(u8, usize); 3] = [(2, 2), (3, 14), (4, 11)];
 
     /// `UPDATE=1` rewrites the table.
     #[test]
@@ -264,8 +266,10 @@ mod tests {
 
     #[test]
     fn released_versions_keep_their_features() {
-        let count = |version| Feature::DESCRIBED.iter().filter(|(own, _)| own.since().0 == version).count();
-        assert_eq!([2, 3, 4].map(count), [2, 14, 11], "add the feature to a version that is not released");
+        for (version, features) in RELEASED {
+            let count = Feature::DESCRIBED.iter().filter(|(own, _)| own.since().0 == version).count();
+            assert_eq!(count, features, "version {version} is released; add the feature to a later one");
+        }
     }
 
     #[test]
@@ -276,7 +280,8 @@ mod tests {
                 continue;
             }
             let feature = feature_of(extension);
-            let is_new = |own: Feature| extension == Extension::OrderingKey || own.since().0 > 4;
+            let is_released = |own: Feature| RELEASED.iter().any(|(version, _)| own.since().0 == *version);
+            let is_new = |own: Feature| extension == Extension::OrderingKey || !is_released(own);
             assert!(
                 feature.is_some_and(is_new) && !taken.contains(&feature),
                 "add a feature for {} to `features!`, and return it from `feature_of`",
