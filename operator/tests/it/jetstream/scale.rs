@@ -104,12 +104,13 @@ async fn ready_objects(world: &World) -> usize {
     count_ready(&world.api::<Stream>()).await + count_ready(&world.api::<Consumer>()).await
 }
 
-/// Waits until `count` reaches `total`, for as long as it grows. Counting is expensive, so it pauses in between.
-async fn until_counted(what: &str, total: usize, pause: Duration, count: impl AsyncFn() -> Option<usize>) {
-    let (mut counted, mut looks) = (0, tokio::time::interval(pause));
+/// Waits until `count` reaches `total`, for as long as it grows. Counting is expensive, so a count that has grown
+/// is repeated only after `interval`.
+async fn until_counted(what: &str, total: usize, interval: Duration, count: impl AsyncFn() -> Option<usize>) {
+    let (mut counted, mut polls) = (0, tokio::time::interval(interval));
+    polls.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
     while counted < total {
-        looks.reset();
-        looks.tick().await;
+        polls.tick().await;
         let what = format!("more than {counted} of {total} {what}");
         counted = until(&what, async || count().await.filter(|now| *now > counted)).await;
     }
