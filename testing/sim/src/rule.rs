@@ -62,7 +62,7 @@ pub enum Rule {
     NeedlessElection,
     /// A planned leader change refused, lost, repeated or reordered a read or a publish.
     Refused,
-    /// Less than 80 % of the bytes of a transfer were useful.
+    /// Less than 90 % of the bytes of a transfer were useful.
     WastedTransfer,
     /// A stream does not work, or not at the pace of a majority of its replicas, although that majority could.
     NoProgress,

@@ -4,7 +4,7 @@
 //! the sizes, the speeds and the affected servers.
 //!
 //! - `burst`, `catch-up`, `scale-up`, `mirrors`: with 8 MiB to copy over 2 to 8 Mbit/s, there is no election,
-//!   and at least 80% of the traffic is useful.
+//!   and at least 90% of the traffic is useful, apart from a fixed rate for heartbeats and probes.
 //! - `lost-minority`, `slow-disk`, `full-disk`: 20 s after a minority is impaired, acks take at most 200 ms.
 //! - `successive-losses`, `memory-restart`, `lost-origin`: the remaining servers create streams, serve a
 //!   memory stream, and answer direct gets from a mirror.

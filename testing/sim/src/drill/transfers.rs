@@ -12,8 +12,14 @@ use crate::rule::{Checked, ensure, violation};
 use crate::testbed::{KIB, MIB, Testbed};
 use crate::time::{MILLISECOND, SECOND};
 
-/// The share of a transfer's bytes, and of its link's time, that must be useful.
-const USEFUL_PERCENT_MIN: u64 = 80;
+/// The share of a link's time in which it must carry the load.
+const USEFUL_TIME_PERCENT_MIN: u64 = 80;
+/// The share of the traffic that must be the load, apart from the background traffic.
+const USEFUL_BYTES_PERCENT_MIN: u64 = 90;
+/// The heartbeats of the three servers, which do not depend on a transfer.
+const HEARTBEAT_BYTES_PER_SECOND: usize = 24 * KIB;
+/// The probes of one stream, its Raft heartbeats and its digest checks.
+const STREAM_BYTES_PER_SECOND: usize = 2 * KIB;
 /// Time for a transfer to begin and to end.
 const SETUP_TIME: u64 = 8 * SECOND;
 /// The bytes of all streams together.
@@ -43,7 +49,13 @@ impl Load {
     /// The time for so many copies of all messages over one link.
     fn time_limit(&self, copies: u64) -> u64 {
         SETUP_TIME
-            + copies * TOTAL_BYTES as u64 * SECOND / self.link.bytes_per_second * 100 / USEFUL_PERCENT_MIN
+            + copies * TOTAL_BYTES as u64 * SECOND / self.link.bytes_per_second * 100
+                / USEFUL_TIME_PERCENT_MIN
+    }
+
+    /// The traffic that the cluster may have in this time without a transfer.
+    fn background_bytes(&self, time: u64) -> u64 {
+        (HEARTBEAT_BYTES_PER_SECOND + self.streams * STREAM_BYTES_PER_SECOND) as u64 * time / SECOND
     }
 
     /// The bytes of the load that have reached the selected replicas.
@@ -67,18 +79,22 @@ impl Transfer {
     }
 
     /// `useful` of the `needed` bytes have arrived.
-    fn check(&self, bed: &Testbed, useful: u64, needed: u64) -> Checked {
+    fn check(&self, bed: &Testbed, load: &Load, useful: u64, needed: u64) -> Checked {
         let (elections, carried) = (bed.elections() - self.elections, carried(bed) - self.carried);
+        let time = bed.now() - self.began;
+        let background = load.background_bytes(time);
         let summary = format!(
-            "{} of {} KiB arrived in {} s, for {} KiB of traffic",
+            "{} of {} KiB arrived in {} s, for {} KiB of traffic, of which {} KiB may be background",
             useful >> 10,
             needed >> 10,
-            (bed.now() - self.began) / SECOND,
-            carried >> 10
+            time / SECOND,
+            carried >> 10,
+            background >> 10
         );
         tracing::info!("{summary}");
         ensure!(elections == 0, NeedlessElection, "{elections} elections; {summary}");
-        ensure!(100 * useful >= USEFUL_PERCENT_MIN * carried, WastedTransfer, "{summary}");
+        let transferred = carried.saturating_sub(background);
+        ensure!(100 * useful >= USEFUL_BYTES_PERCENT_MIN * transferred, WastedTransfer, "{summary}");
         ensure!(useful >= needed, NoProgress, "{summary}");
         Ok(())
     }
@@ -107,7 +123,7 @@ fn await_copies(
     let (transfer, needed) = (Transfer::begin(bed, load.link), copies * TOTAL_BYTES as u64);
     let probes = Probes::until(bed, targets, load.time_limit(1), |bed| load.stored(bed, &is_copy) >= needed);
     let stored = load.stored(bed, &is_copy);
-    transfer.check(bed, stored, needed).map(|()| probes)
+    transfer.check(bed, load, stored, needed).map(|()| probes)
 }
 
 /// All messages are published at once.
