@@ -208,6 +208,12 @@ impl Merge {
         self.inputs[0].member.is_none()
     }
 
+    /// Whether a block or a source run has proved unusable. No later merge reads that one.
+    pub(super) fn has_lost_input(&self) -> bool {
+        let is_discarded = |input: &Input| input.member.as_ref().is_some_and(|own| own.run.is_discarded());
+        self.bad_block.is_some() || self.inputs.iter().any(is_discarded)
+    }
+
     /// Works until the budget is spent. Returns the run once it is complete and durable.
     pub(super) fn advance(&mut self, shared: &Arc<Shared>, budget: &mut u64) -> Result<Option<Run>, Fault> {
         let mut out = match self.output.take() {

@@ -264,7 +264,7 @@ impl RunWork {
                 Some(None) => self.merges.push(merge),
                 None => {
                     run::remove(shared, merge.id);
-                    self.is_stuck |= merge.bad_block.is_none();
+                    self.is_stuck |= !merge.has_lost_input();
                     self.bad_blocks.extend(merge.bad_block);
                 }
             }

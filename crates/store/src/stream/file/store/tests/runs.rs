@@ -7,7 +7,7 @@ use std::sync::Arc;
 use super::check;
 use crate::Timestamp;
 use crate::crypt::{Cipher, Keyring, MasterKey, SeededEntropy};
-use crate::disk::fault::{FaultDisk, Loss};
+use crate::disk::fault::{EIO, Effect, FaultDisk, Loss, Operation, Rule};
 use crate::disk::{Disk, Open};
 use crate::stream::{
     Append, Cache, Compression, Dropped, Expiry, FileOptions, FileStore, Filter, ReplicaStore, StreamStore,
@@ -126,6 +126,12 @@ impl Bench {
     fn settle(&mut self) {
         let is_settled = (0..200).any(|_| self.checkpoint_around(|_| {}) && !self.store.wants_checkpoint());
         assert!(is_settled, "the background work does not end");
+    }
+
+    /// Settles, and returns whether no work was left for a later checkpoint, which an idle stream does not take.
+    fn settle_completely(&mut self) -> bool {
+        self.settle();
+        self.checkpoint_around(|_| {}) && !self.store.wants_checkpoint()
     }
 
     fn restart(&mut self, loss: Loss) {
@@ -257,7 +263,7 @@ fn run_seed(seed: u64) {
     }
     // A block with a damaged index gets no run until a scrub has rewritten that.
     assert!(bench.store.scrub(&mut 0, &mut { usize::MAX }, false).unwrap());
-    bench.settle();
+    assert!(bench.settle_completely(), "seed {seed}");
     assert!(bench.uncovered() <= 4 && bench.runs().len() <= 16, "seed {seed}: {:?}", bench.runs());
     bench.restart(Loss::Everything);
     check(&bench.store);
@@ -336,6 +342,33 @@ fn names_are_encrypted_with_the_stream_and_go_with_their_last_erased_message() {
     bench.store.remove(1, true).unwrap();
     bench.settle();
     assert!(!bench.runs_contain("secret") && bench.uncovered() <= 4);
+}
+
+#[test]
+fn merges_continue_after_one_has_lost_a_source() {
+    for lost in 0..12 {
+        let mut bench = Bench::new(0);
+        bench.append(4000);
+        while bench.runs().len() < 12 {
+            assert!(bench.checkpoint_around(|_| {}));
+        }
+        let path = bench.runs().swap_remove(lost);
+        // This checkpoint prepares the merges, and the queries discard the source before its turn.
+        assert!(bench.checkpoint_around(|_| {}));
+        bench.disk.vanish(&path);
+        bench.compare();
+        assert!(bench.settle_completely() && bench.uncovered() <= 4, "{path:?}");
+    }
+}
+
+#[test]
+fn a_run_that_cannot_be_written_waits_for_a_later_checkpoint() {
+    let mut bench = Bench::new(0);
+    bench.disk.inject(Rule::new(Operation::Create, Effect::Fail(EIO)).at(".run"));
+    bench.append(4000);
+    assert!(!bench.settle_completely() && bench.runs().is_empty());
+    bench.disk.clear_rules();
+    assert!(bench.settle_completely() && bench.uncovered() <= 4);
 }
 
 #[test]
