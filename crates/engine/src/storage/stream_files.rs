@@ -42,8 +42,10 @@ pub(crate) fn load(storage: &Storage, node: NodeId, source: Source<'_>) -> Loade
     let is_alone = is_usable && (descriptor.is_alone() || has_only_learners(&descriptor, log));
     let referenced = log.referenced.clone();
     let hints = OpenHints { confirmed: log.checkpoint, is_replayed, is_replicated: !is_alone, referenced };
+    // A copy of another epoch is deleted for a snapshot before its descriptor has the mark of an install.
+    let is_replaced = descriptor.is_installing || descriptor.epoch != asset.assignment.epoch;
     // Opening removes and creates files, so they are listed first.
-    let old_files = (!is_member || descriptor.is_installing).then(|| storage.stream_files(asset.group));
+    let old_files = (!is_member || is_replaced).then(|| storage.stream_files(asset.group));
     let stream = match (draft.and_then(|draft| draft.adopt()), expanded) {
         (Some(stream), _) => Ok((stream, Vec::new())),
         (None, Err(error)) => Err(error.into()),

@@ -6,10 +6,10 @@ use std::sync::atomic::Ordering::Relaxed;
 use serde_json::json;
 use store::disk::fault::{EIO, ENOSPC, Effect, Operation, Rule};
 
-use crate::cluster::{LinkSpeed, Outage};
+use crate::cluster::{DiskSpeed, LinkSpeed, Outage};
 use crate::message::{ACCOUNT, Message};
 use crate::scripted::testbed::{KIB, MIB, Testbed};
-use crate::time::SECOND;
+use crate::time::{MILLISECOND, SECOND};
 
 fn store(bed: &mut Testbed, count: usize, bytes: usize) {
     for _ in 0..count {
@@ -164,6 +164,57 @@ fn an_interrupted_install_is_not_reported_as_damage() {
     bed.kill(2);
     bed.start(2);
     assert_eq!(bed.engine(2).health().faults(), []);
+}
+
+/// Kills the first of these servers whose blocks go, and returns it. Its disk is left as it was a millisecond earlier,
+/// but without the blocks.
+fn crash_when_blocks_go(bed: &mut Testbed, servers: [usize; 2]) -> usize {
+    for _ in 0..10 * SECOND / MILLISECOND {
+        let earlier = servers.map(|server| (server, bed.cluster.servers[server].disk.fork(1)));
+        bed.run_for(MILLISECOND);
+        if let Some((server, disk)) = earlier.into_iter().find(|(own, _)| files(bed, *own, ".blk").is_empty())
+        {
+            bed.kill(server);
+            bed.cluster.servers[server].disk = disk;
+            for block in files(bed, server, ".blk") {
+                assert!(bed.cluster.servers[server].disk.vanish(&block));
+            }
+            return server;
+        }
+    }
+    panic!("{servers:?} keep their blocks");
+}
+
+/// Two of four replicas are lost. One survivor founds an epoch, and the other deletes its copy for a snapshot before
+/// its descriptor says so. Either its checkpoint or its log then refers to missing blocks.
+#[test]
+fn an_interrupted_wipe_is_not_reported_as_damage() {
+    for checkpoint_bytes in [KIB, 64 * MIB] {
+        let mut bed = Testbed::with(5, 1, move |config, _| {
+            (config.checkpoint_bytes, config.busy_bytes) = (checkpoint_bytes as u64, 64);
+        });
+        bed.create_stream("S", 4, json!({}));
+        store(&mut bed, 8, 4 * KIB);
+        bed.run_for(SECOND);
+        let holders = Vec::from_iter(bed.replicas("S").into_keys());
+        // No sync ends within the millisecond that the crash takes back.
+        holders[..2]
+            .iter()
+            .for_each(|own| bed.world().hardware[*own].disk = DiskSpeed::syncing_in(10 * MILLISECOND));
+        holders[2..].iter().for_each(|lost| drop(bed.wipe(*lost)));
+        holders[2..].iter().for_each(|lost| bed.start(*lost));
+        let server = crash_when_blocks_go(&mut bed, [holders[0], holders[1]]);
+        bed.start(server);
+        assert_eq!(bed.engine(server).health().faults(), [], "checkpoint_bytes {checkpoint_bytes}");
+
+        // In the current epoch, a missing block is damage.
+        bed.run_for(10 * SECOND);
+        assert_eq!(bed.replicas("S")[&server].messages, 8);
+        bed.kill(server);
+        assert!(bed.cluster.servers[server].disk.vanish(&files(&bed, server, ".blk")[0]));
+        bed.start(server);
+        assert_ne!(bed.engine(server).health().faults(), [], "checkpoint_bytes {checkpoint_bytes}");
+    }
 }
 
 /// The power fails before the WAL records the stream's first checkpoint, which is then destroyed.

@@ -25,7 +25,7 @@ pub(in crate::machines::shard) struct Findings {
     /// The replica may continue under the id in its descriptor.
     is_usable: bool,
     damage: Vec<Damage>,
-    /// The files from before the opening, if the catalogue has removed their replica.
+    /// The files from before the opening, if their deletion may have begun.
     old_files: Option<Vec<String>>,
 }
 
@@ -91,7 +91,7 @@ impl Replica {
         self.local.call(cx, |stream, outside, _| stream.settle(outside));
         report_found_damage(&self.local, cx, findings.damage, findings.old_files.as_deref());
         if self.local.is_replicated() {
-            self.start_replicated(cx, log, findings.is_usable);
+            self.start_replicated(cx, log, findings.is_usable, findings.old_files.is_some());
         } else {
             self.start_alone(cx, log);
             restore_lost_updates(&self.local, cx);
@@ -162,7 +162,7 @@ impl Replica {
     }
 
     /// Starts a replica that has peers. What is missing comes from the leader, if the group still has one.
-    fn start_replicated(&mut self, cx: &mut Context, log: &GroupLog, is_usable: bool) {
+    fn start_replicated(&mut self, cx: &mut Context, log: &GroupLog, is_usable: bool, is_old_copy: bool) {
         let tail = log.tail(self.local.stream.applied(), self.local.stream.newest_checkpoint().into());
         let is_installing = self.local.descriptor.is_installing || self.local.stream.is_installing();
         self.checkpoints.continue_after(&mut self.local, tail.base);
@@ -178,7 +178,7 @@ impl Replica {
         let needed_after =
             if needs_snapshot { log.base_for_snapshot(tail.base.index) } else { tail.base.index };
         let lacks_payloads = log.has_stub_after(needed_after);
-        if lacks_payloads && !needs_snapshot && is_usable {
+        if lacks_payloads && !needs_snapshot && is_usable && !is_old_copy {
             let reason = format!("payloads of WAL entries after index {needed_after} cannot be read");
             cx.report(&self.local.asset, Fault::Damaged(Damage::somewhere(reason)));
         }
