@@ -17,6 +17,7 @@ pub mod outside;
 pub mod problems;
 mod reader;
 pub mod request;
+mod requester;
 pub mod snapshot;
 pub mod source;
 pub mod stream;

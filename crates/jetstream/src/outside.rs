@@ -11,6 +11,10 @@ pub trait Outside {
     fn now(&self) -> Timestamp;
     /// Whether any subscription in the stream's account matches this literal subject.
     fn has_interest(&self, subject: &[u8]) -> bool;
+    /// The same for another account. False if the driver does not know that account.
+    fn has_interest_in(&self, _account: &str, _subject: &[u8]) -> bool {
+        false
+    }
     /// Whether a subscription has exactly this subject and queue group, which is empty for none. Wildcard
     /// subscriptions do not count.
     fn has_receiver(&self, subject: &[u8], group: &[u8]) -> bool;

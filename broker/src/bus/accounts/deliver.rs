@@ -165,7 +165,7 @@ impl<'c, 'd> Crossing<'c, 'd> {
             (None, _) => {}
         }
         let origin = self.dispatch.origin;
-        let (share, info) = self.describe(service, (&importer, &exporter), message.reply);
+        let (share, info) = self.describe(service, (&importer, &exporter), &subject, message.reply);
         let (payload, header_len) = request_info::set(&message, &info);
         let forwarded =
             Message { reply: opened.as_deref().or(reply), header_len, payload: &payload, ..message };
@@ -193,11 +193,13 @@ impl<'c, 'd> Crossing<'c, 'd> {
         &self,
         service: &ServiceImport,
         (importer, exporter): (&Account, &Account),
+        subject: &[u8],
         reply: Option<&[u8]>,
     ) -> (bool, ClientInfo) {
         let share = self.via.map_or(service.share, |hop| hop.share);
         let asks = request_info::Request {
             importer: importer.name(),
+            subject,
             reply,
             shared_first: share,
             shared_here: service.share,

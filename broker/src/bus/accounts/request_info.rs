@@ -17,6 +17,8 @@ pub(super) const NAME: &[u8] = b"Nats-Request-Info";
 const VERSION: &[u8] = b"NATS/1.0\r\n";
 /// End of a reply whose requestor has to be known as it was.
 const FAST_BATCH_SUFFIX: &[u8] = b".$FI";
+/// Pull requests, without and with a domain.
+const PULLS: [&[u8]; 2] = [b"$JS.API.CONSUMER.MSG.NEXT.>", b"$JS.*.API.CONSUMER.MSG.NEXT.>"];
 
 /// The local client or leafnode that sent a request.
 #[derive(Debug, Clone, Copy)]
@@ -30,6 +32,8 @@ pub(super) struct Requester<'a> {
 pub(super) struct Request<'a> {
     /// The requesting account.
     pub(super) importer: &'a str,
+    /// Subject in the exporting account.
+    pub(super) subject: &'a [u8],
     /// Reply subject in the requesting account.
     pub(super) reply: Option<&'a [u8]>,
     /// Whether the first import of the chain shares client details.
@@ -74,10 +78,16 @@ fn first(requester: Option<Requester<'_>>, request: &Request<'_>) -> ClientInfo 
             };
         }
     }
-    if let Some(reply) = request.reply.filter(|reply| reply.ends_with(FAST_BATCH_SUFFIX)) {
+    // A consumer's leader on another server needs it to notice that the client has unsubscribed.
+    let is_needed = |reply: &&[u8]| reply.ends_with(FAST_BATCH_SUFFIX) || is_pull(request.subject);
+    if let Some(reply) = request.reply.filter(is_needed) {
         info.reply = String::from_utf8_lossy(reply).into_owned();
     }
     info
+}
+
+fn is_pull(subject: &[u8]) -> bool {
+    subject.starts_with(b"$JS.") && PULLS.iter().any(|pattern| subject::overlaps(subject, pattern))
 }
 
 /// The account and round-trip time of a local client or leafnode.
@@ -220,6 +230,7 @@ mod tests {
     fn a_second_service_hears_of_the_first_and_of_the_account_in_between() {
         let request = Request {
             importer: "A",
+            subject: b"s",
             reply: Some(b"x.$FI"),
             shared_first: false,
             shared_here: false,
@@ -233,5 +244,25 @@ mod tests {
         let second = describe(None, Some(&first), &Request { importer: "B", ..request });
         let facts = (second.account.as_str(), second.service.as_str(), second.reply.as_str());
         assert_eq!(facts, ("A", "B", "x.$FI"));
+    }
+
+    #[test]
+    fn a_pull_request_shows_its_reply_subject_and_other_requests_do_not() {
+        for (subject, shown) in [
+            ("$JS.API.CONSUMER.MSG.NEXT.S.c", "inbox"),
+            ("$JS.hub.API.CONSUMER.MSG.NEXT.S.c", "inbox"),
+            ("$JS.API.CONSUMER.INFO.S.c", ""),
+            ("orders", ""),
+        ] {
+            let request = Request {
+                importer: "A",
+                subject: subject.as_bytes(),
+                reply: Some(b"inbox"),
+                shared_first: false,
+                shared_here: false,
+                for_system: false,
+            };
+            assert_eq!(describe(None, None, &request).reply, shown, "{subject}");
+        }
     }
 }

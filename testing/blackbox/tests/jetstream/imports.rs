@@ -1,8 +1,8 @@
 //! What is published to a stream of another account, by way of imports.
 
-use serde_json::json;
+use serde_json::{Value, json};
 use testkit::jetstream::{CONFIG, JetStream, headers};
-use testkit::{Client, Server};
+use testkit::{Client, Server, Target, Topology};
 
 use crate::target;
 
@@ -40,6 +40,11 @@ async fn a_batch_is_measured_as_it_was_published() {
 
 #[tokio::test]
 async fn an_imported_pull_ends_with_its_requesters_subscription() {
+    end_imported_pulls(&target()).await;
+}
+
+/// Pulls through one import, and through a chain of two.
+pub(super) async fn end_imported_pulls(target: &Target) {
     let (next, user) =
         ("$JS.API.CONSUMER.MSG.NEXT", |name| format!("users: [{{ user: {name}, password: p }}]"));
     let export = format!("exports: [{{ service: '{next}.>', response: stream }}]");
@@ -52,19 +57,28 @@ async fn an_imported_pull_ends_with_its_requesters_subscription() {
         user("c"),
         import("B"),
     );
-    let server = Server::start(&target(), &config).await;
+    let server = Server::start(target, &config).await;
     let mut owner = JetStream::user(&server, "a", "p").await;
     owner.stream(json!({"name": "S"})).await;
     owner.consumer("S", json!({"durable_name": "c", "ack_policy": "none"})).await;
     for name in ["b", "c"] {
         let mut importer = JetStream::user(&server, name, "p").await;
-        importer.client.subscribe("pulled", "pulled").await;
-        importer.send(&format!("{next}.S.c"), "pulled", "", "10").await;
+        let inbox = format!("pulled.{name}");
+        importer.client.subscribe(&inbox, "pulled").await;
+        for peer in server.peers() {
+            let knows_inbox = |routez: &Value| routez.to_string().contains(&inbox);
+            peer.await_json("/routez?subs=1", "the subscription arrives", knows_inbox).await;
+        }
+        importer.send(&format!("{next}.S.c"), &inbox, "", "10").await;
         owner.until("CONSUMER.INFO.S.c", "the pull waits", |info| info["num_waiting"] == 1).await;
         owner.publish("S", "first").await;
         assert_eq!(importer.client.message().await.payload, "first");
         importer.client.op("UNSUB pulled").await;
         importer.client.flush().await;
+        if target.topology != Topology::Single {
+            // The leader's server learns of it with a delay.
+            owner.until("CONSUMER.INFO.S.c", "the pull ends", |info| info["num_waiting"] == 0).await;
+        }
         owner.publish("S", "second").await;
         assert_eq!(owner.fetch("S", "c", 1).await.len(), 1, "{name}");
     }

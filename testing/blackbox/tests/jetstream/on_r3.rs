@@ -104,6 +104,11 @@ sample! {
 }
 
 #[tokio::test]
+async fn an_imported_pull_ends_with_its_requesters_subscription() {
+    super::imports::end_imported_pulls(&r3()).await;
+}
+
+#[tokio::test]
 async fn streams_have_three_replicas_and_none_on_the_server_of_the_client() {
     let server = server(&r3()).await;
     let mut js = JetStream::connect(&server).await;

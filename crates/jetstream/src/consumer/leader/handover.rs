@@ -289,6 +289,7 @@ impl Decoder<'_> {
     fn pull(&mut self) -> Option<Pull> {
         let pull = Pull {
             reply: Bytes::copy_from_slice(self.reader.string().ok()?),
+            requester: None,
             id: self.text()?,
             no_wait: self.flag()?,
             delivered: self.reader.varint().ok()?,

@@ -13,6 +13,7 @@ use super::pull_queue::{Pull, Pulls};
 use super::wire::send_status;
 use crate::consumer::context::Context;
 use crate::consumer::state::definition::Definition;
+use crate::requester::Requester;
 use crate::waiting::PULLS_FREE;
 
 /// The upper limit of `max_waiting`.
@@ -118,13 +119,14 @@ impl Admission<'_> {
             return false;
         }
         let silence = request.idle_heartbeat.0;
-        let pull = Pull {
+        let mut pull = Pull {
             // The subject shares its buffer with the whole message.
             reply: if headers.len() + body.len() > REQUEST_BYTES_KEPT {
                 Bytes::copy_from_slice(reply)
             } else {
                 reply.clone()
             },
+            requester: Requester::of(reply, headers),
             batch: request.batch,
             bytes: request.max_bytes,
             delivered: 0,
@@ -138,6 +140,10 @@ impl Admission<'_> {
             min_ack_pending: request.min_ack_pending,
             priority: request.priority,
         };
+        if pull.requester.is_some() {
+            // The client may have left by the next check, which must know that it was there.
+            pull.has_interest(ctx);
+        }
         self.pulls.add(pull, self.definition.settings.priority);
         true
     }

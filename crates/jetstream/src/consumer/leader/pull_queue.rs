@@ -11,6 +11,7 @@ use super::receiver::{Idle, Receiver};
 use super::wire::{heartbeat, send_status};
 use crate::consumer::context::Context;
 use crate::consumer::state::progress::Position;
+use crate::requester::Requester;
 
 /// The status that ends a `no_wait` request.
 const NO_MESSAGES: &[u8] = b"NATS/1.0 404 No Messages\r\n\r\n";
@@ -26,6 +27,8 @@ const SWEEP_PAUSE: Duration = Duration::from_millis(100);
 #[derive(Debug)]
 pub(super) struct Pull {
     pub(super) reply: Bytes,
+    /// Set if the request came through a service import. A leader change does not carry it.
+    pub(super) requester: Option<Box<Requester>>,
     /// Messages left. A request that starts below one ends with its first message.
     pub(super) batch: i64,
     /// Bytes left; below one for no limit.
@@ -62,7 +65,7 @@ pub(super) struct Choice {
 #[derive(Debug, Default)]
 pub(super) struct Pulls {
     waiting: VecDeque<Pull>,
-    /// The total length of the reply subjects.
+    /// The memory that the reply subjects and requesters take.
     reply_bytes: usize,
     no_wait: usize,
     /// No timeout comes before this one.
@@ -95,7 +98,7 @@ impl Pulls {
         self.waiting.len()
     }
 
-    /// Length of the reply subjects of all requests.
+    /// The memory that the reply subjects and requesters of all requests take.
     pub(super) fn reply_bytes(&self) -> usize {
         self.reply_bytes
     }
@@ -147,7 +150,7 @@ impl Pulls {
 
     pub(super) fn add(&mut self, pull: Pull, policy: PriorityPolicy) {
         self.no_wait += usize::from(pull.no_wait);
-        self.reply_bytes += pull.reply.len();
+        self.reply_bytes += pull.reply_bytes();
         self.earlier(pull.expires);
         self.earlier(pull.heartbeat_at);
         self.insert(pull, policy);
@@ -166,7 +169,7 @@ impl Pulls {
     fn take(&mut self, index: usize) -> Option<Pull> {
         let pull = self.waiting.remove(index)?;
         self.no_wait -= usize::from(pull.no_wait);
-        self.reply_bytes -= pull.reply.len();
+        self.reply_bytes -= pull.reply_bytes();
         Some(pull)
     }
 
@@ -178,10 +181,10 @@ impl Pulls {
     /// Like `sweep`. With `is_idle`, it also ends `no_wait` requests.
     fn end_expired(&mut self, ctx: &mut Context<'_>, now: Timestamp, is_idle: bool) -> usize {
         let mut index = 0;
-        while let Some(pull) = self.waiting.get(index) {
+        while let Some(pull) = self.waiting.get_mut(index) {
             let over = pull.expires.is_some_and(|expires| now >= expires);
             let unserved = !over && is_idle && pull.ends_when_idle();
-            if !over && !unserved && ctx.outside.has_interest(&pull.reply) {
+            if !over && !unserved && pull.has_interest(ctx) {
                 index += 1;
                 continue;
             }
@@ -250,7 +253,7 @@ impl Pulls {
         while let Some(pull) = self.waiting.get_mut(index) {
             let status = if pull.expires.is_some_and(|expires| choice.now >= expires) {
                 Some("408 Request Timeout")
-            } else if pull.seen != choice.turn && !ctx.outside.has_interest(&pull.reply) {
+            } else if pull.seen != choice.turn && !pull.has_interest(ctx) {
                 None
             } else if pull.seen != choice.turn && ctx.outside.is_congested(&pull.reply) {
                 idle = Idle::Congested;
@@ -327,6 +330,17 @@ enum Eligibility {
 }
 
 impl Pull {
+    /// Whether its client still waits for messages.
+    pub(super) fn has_interest(&mut self, ctx: &Context<'_>) -> bool {
+        let has_interest = |account: &str, subject: &[u8]| ctx.outside.has_interest_in(account, subject);
+        !self.requester.as_mut().is_some_and(|requester| requester.has_left(has_interest))
+            && ctx.outside.has_interest(&self.reply)
+    }
+
+    fn reply_bytes(&self) -> usize {
+        self.reply.len() + self.requester.as_ref().map_or(0, |requester| requester.bytes())
+    }
+
     /// Whether its expiry or a heartbeat is due.
     fn is_due(&self, now: Timestamp) -> bool {
         self.expires.is_some_and(|due| due <= now) || self.heartbeat_at.is_some_and(|due| due <= now)

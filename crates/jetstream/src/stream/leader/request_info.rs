@@ -5,18 +5,13 @@
 
 use std::sync::LazyLock;
 
-use api::event::ClientInfo;
 use bytes::Bytes;
 use codec::header;
 use memchr::memmem::Finder;
 
 use super::batch::is_fast_reply;
 use super::message::Publish;
-
-/// The header that identifies the publisher.
-const REQUEST_INFO: &[u8] = b"Nats-Request-Info";
-/// The prefix of an import's reply subjects, which clients cannot use.
-const IMPORT_REPLY: &[u8] = b"_R_.";
+use crate::requester::{self, REQUEST_INFO};
 
 static FINDER: LazyLock<Finder<'static>> = LazyLock::new(|| Finder::new(REQUEST_INFO));
 
@@ -28,10 +23,8 @@ pub(super) fn strip(publish: &Publish) -> Option<(Publish, Option<Bytes>)> {
         return None;
     }
     let block = header::without(&publish.headers, |name| name == REQUEST_INFO)?;
-    let is_import = publish.reply.as_ref().is_some_and(|reply| reply.starts_with(IMPORT_REPLY));
-    let info = header::find(&publish.headers, REQUEST_INFO).filter(|_| is_import);
-    let reply = info.and_then(|info| serde_json::from_slice(info).ok()).map(|info: ClientInfo| info.reply);
-    let reply = reply.filter(|reply| is_fast_reply(reply.as_bytes())).map(Bytes::from);
+    let info = publish.reply.as_ref().and_then(|reply| requester::describe(reply, &publish.headers));
+    let reply = info.map(|info| info.reply).filter(|reply| is_fast_reply(reply.as_bytes())).map(Bytes::from);
     Some((Publish { headers: block.into(), ..publish.clone() }, reply))
 }
 

@@ -268,7 +268,11 @@ impl Outside for Surroundings<'_> {
     }
 
     fn has_interest(&self, subject: &[u8]) -> bool {
-        self.outgoing.borrow_mut().has_interest(self.account, subject)
+        self.has_interest_in(self.account, subject)
+    }
+
+    fn has_interest_in(&self, account: &str, subject: &[u8]) -> bool {
+        self.outgoing.borrow_mut().has_interest(account, subject)
     }
 
     fn has_receiver(&self, subject: &[u8], group: &[u8]) -> bool {
