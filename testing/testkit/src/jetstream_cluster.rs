@@ -14,7 +14,7 @@ use tokio::runtime::Runtime;
 
 use crate::proxy::Proxy;
 use crate::server::{Builder, Server};
-use crate::target::Target;
+use crate::target::{Target, Topology};
 use crate::wait::poll;
 use crate::wire::Wire;
 
@@ -101,8 +101,9 @@ impl JetStreamCluster {
 
     /// Starts the next planned server and does not wait for it to join.
     pub async fn add(&mut self, target: &Target, config: &str) {
-        let at = self.servers.len();
-        let server = Builder::new(target).config(self.config(at, config)).monitoring().start().await;
+        // A member is one process, whatever the topology of the suite.
+        let (at, target) = (self.servers.len(), Target { topology: Topology::Single, ..target.clone() });
+        let server = Builder::new(&target).config(self.config(at, config)).monitoring().start().await;
         for (_, link) in self.links.iter().filter(|((_, to), _)| *to == at) {
             link.forward_to(server.cluster_addr());
             link.refuse(false);

@@ -1,6 +1,7 @@
 //! Consumers: creation, updates, deletion and information, with every rule of their configuration.
 
 use serde_json::{Value, json};
+use testkit::Topology;
 use testkit::jetstream::JetStream;
 use testkit::jetstream_cluster::{CONFIG, JetStreamCluster};
 
@@ -77,7 +78,9 @@ async fn positions_pass_the_messages_that_a_purge_removes() {
     let expired = js.request("$JS.API.CONSUMER.MSG.NEXT.S.c", "", r#"{"batch":1,"expires":50000000}"#).await;
     assert!(expired.headers.contains("408"), "{expired:?}");
     js.ok("STREAM.PURGE.S", json!({"filter": "a"})).await;
-    for (name, expected) in [("a", [5, 5]), ("c", [1, 0])] {
+    // A replicated consumer also passes the messages that it skips.
+    let delivered = if target().topology == Topology::Single { 1 } else { 5 };
+    for (name, expected) in [("a", [5, 5]), ("c", [delivered, 0])] {
         let info = js.ok(&format!("CONSUMER.INFO.S.{name}"), Value::Null).await;
         assert_eq!([&info["delivered"]["stream_seq"], &info["ack_floor"]["stream_seq"]], expected, "{info}");
     }

@@ -13,11 +13,14 @@ const SINGLE_SERVER: &[(&str, &[&str])] = &[
     (
         "they read, damage or fill one server's files; `replication::` does that to replicas",
         &[
+            "busy::no_stub",
+            "capacity_remedies::",
             "crash::a_server_whose_log_is_gone",
             "damage::",
             "encryption::",
             "old_stores::",
             "recovery::a_start_that_takes_long",
+            "recovery::a_stream_that_is_slow_to_open",
             "recovery::messages_expire",
             "replay::letters_of_the_first_release",
             "resources::",
@@ -51,6 +54,11 @@ const SINGLE_SERVER: &[(&str, &[&str])] = &[
         "replicated streams always sync",
         &["limits::a_weaker_sync_mode", "recovery::what_was_told_holds_after_a_pause"],
     ),
+    ("a replicated consumer keeps its state despite `mem_storage`", &["replay::a_consumer_in_memory"]),
+    (
+        "a leafnode must not have the cluster name of its hub",
+        &["imports::an_account_without_jetstream_leaves"],
+    ),
     ("account limits count every replica", &["cases::limit_of_each_stream", "limits::bytes_of_an_account"]),
     ("only the leader's server answers pulls when it stops", &["waiting::server_stops"]),
     (
@@ -60,6 +68,7 @@ const SINGLE_SERVER: &[(&str, &[&str])] = &[
     (
         "other servers learn of usage, dead-letter subjects and ended subscriptions with a delay",
         &[
+            "api::account_info",
             "order::",
             "dead_letters::a_circle_that_two_close_at_once",
             "snapshot_refused::a_client_that_stops_sending",
