@@ -153,11 +153,24 @@ stage_e2e() {
     MYELIN_IMAGES=$target/test-images run_suite e2e
 }
 
+# sim_runs FROM TO: prints the simulator's arguments for these seeds, one process to a line.
+sim_runs() {
+  local from to
+  for ((from = $1; from < $2; from = to)); do
+    to=$((from + 250 < $2 ? from + 250 : $2))
+    printf '%s\n' "--seeds $from..$to" "--seeds $from..$to --backups on"
+  done
+}
+
 # Repeats the seeded tests of the short run with more seeds and rounds.
 stage_seeds() {
-  local status=0 selection=()
-  attempt "$target/debug/sim" --seeds "0..${SIM_SEEDS:-10000}"
-  attempt "$target/debug/sim" --seeds "0..${SIM_SEEDS:-10000}" --backups on
+  local status=0 selection=() runs=
+  if [[ ${SIM_SEEDS:-10000} =~ ^(([0-9]+)\.\.)?([0-9]+)$ ]]; then
+    runs=$(sim_runs "${BASH_REMATCH[2]:-0}" "${BASH_REMATCH[3]}")
+  fi
+  [ -n "$runs" ] || { echo "FAILED: SIM_SEEDS=$SIM_SEEDS has no seeds; give a count, or FROM..TO"; return 1; }
+  "$cargo" build --profile campaign --package sim || return
+  attempt xargs -t -L 1 -P "$(nproc)" "$target/campaign/sim" <<< "$runs"
   MYELIN_WAL_SEEDS=${MYELIN_WAL_SEEDS:-2000} run_tests 'package(store)' || status=1
   MYELIN_LOSSY_ROUNDS=${MYELIN_LOSSY_ROUNDS:-100} run_tests 'binary(crash) & test(nothing_acknowledged)' || status=1
   return $status
