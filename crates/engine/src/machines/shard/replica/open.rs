@@ -29,6 +29,13 @@ pub(in crate::machines::shard) struct Findings {
     old_files: Option<Vec<String>>,
 }
 
+impl Findings {
+    /// Whether the files belong to a current replica, so that nothing should be missing.
+    fn is_current_copy(&self) -> bool {
+        self.is_usable && self.old_files.is_none()
+    }
+}
+
 /// Why there is no replica.
 pub(in crate::machines::shard) struct Unopened {
     pub(in crate::machines::shard) error: OpenError,
@@ -89,9 +96,9 @@ impl Replica {
         }
         self.local.list_consumers();
         self.local.call(cx, |stream, outside, _| stream.settle(outside));
-        report_found_damage(&self.local, cx, findings.damage, findings.old_files.as_deref());
+        report_found_damage(&self.local, cx, &findings);
         if self.local.is_replicated() {
-            self.start_replicated(cx, log, findings.is_usable, findings.old_files.is_some());
+            self.start_replicated(cx, log, &findings);
         } else {
             self.start_alone(cx, log);
             restore_lost_updates(&self.local, cx);
@@ -162,7 +169,7 @@ impl Replica {
     }
 
     /// Starts a replica that has peers. What is missing comes from the leader, if the group still has one.
-    fn start_replicated(&mut self, cx: &mut Context, log: &GroupLog, is_usable: bool, is_old_copy: bool) {
+    fn start_replicated(&mut self, cx: &mut Context, log: &GroupLog, findings: &Findings) {
         let tail = log.tail(self.local.stream.applied(), self.local.stream.newest_checkpoint().into());
         let is_installing = self.local.descriptor.is_installing || self.local.stream.is_installing();
         self.checkpoints.continue_after(&mut self.local, tail.base);
@@ -178,13 +185,13 @@ impl Replica {
         let needed_after =
             if needs_snapshot { log.base_for_snapshot(tail.base.index) } else { tail.base.index };
         let lacks_payloads = log.has_stub_after(needed_after);
-        if lacks_payloads && !needs_snapshot && is_usable && !is_old_copy {
+        if lacks_payloads && !needs_snapshot && findings.is_current_copy() {
             let reason = format!("payloads of WAL entries after index {needed_after} cannot be read");
             cx.report(&self.local.asset, Fault::Damaged(Damage::somewhere(reason)));
         }
         let has_lost_entries =
             log.has_hole() || lacks_payloads || !is_installing && tail.base.index > log.end().index;
-        if !is_usable || descriptor.has_joined() && has_lost_entries {
+        if !findings.is_usable || descriptor.has_joined() && has_lost_entries {
             report_hole(
                 &self.local,
                 cx,
@@ -263,12 +270,13 @@ fn report_hole(local: &Local, cx: &mut Context, hole: Option<u64>) {
 
 /// An interrupted deletion or install explains a missing file, and any damage if the checkpoint is missing. Other damage is
 /// reported.
-fn report_found_damage(local: &Local, cx: &mut Context, found: Vec<Damage>, old_files: Option<&[String]>) {
+fn report_found_damage(local: &Local, cx: &mut Context, findings: &Findings) {
+    let old_files = findings.old_files.as_deref();
     let is_deleted =
         |file: &str| !file.is_empty() && old_files.is_some_and(|files| files.iter().all(|own| own != file));
-    for damage in found {
+    for damage in &findings.damage {
         if !is_deleted(&damage.file) && !is_deleted(CHECKPOINT) {
-            cx.report(&local.asset, Fault::Damaged(damage));
+            cx.report(&local.asset, Fault::Damaged(damage.clone()));
         } else {
             tracing::info!("{local} has an incomplete old copy: {damage}");
         }
