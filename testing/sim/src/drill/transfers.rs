@@ -66,23 +66,24 @@ impl Load {
 }
 
 /// The state of a cluster when a transfer begins.
-struct Transfer {
+struct Transfer<'a> {
+    load: &'a Load,
     began: u64,
     carried: u64,
     elections: u64,
 }
 
-impl Transfer {
-    fn begin(bed: &Testbed, link: LinkSpeed) -> Self {
-        bed.world().set_links(link);
-        Self { began: bed.now(), carried: carried(bed), elections: bed.elections() }
+impl<'a> Transfer<'a> {
+    fn begin(bed: &Testbed, load: &'a Load) -> Self {
+        bed.world().set_links(load.link);
+        Self { load, began: bed.now(), carried: carried(bed), elections: bed.elections() }
     }
 
     /// `useful` of the `needed` bytes have arrived.
-    fn check(&self, bed: &Testbed, load: &Load, useful: u64, needed: u64) -> Checked {
+    fn check(&self, bed: &Testbed, useful: u64, needed: u64) -> Checked {
         let (elections, carried) = (bed.elections() - self.elections, carried(bed) - self.carried);
         let time = bed.now() - self.began;
-        let background = load.background_bytes(time);
+        let background = self.load.background_bytes(time);
         let summary = format!(
             "{} of {} KiB arrived in {} s, for {} KiB of traffic, of which {} KiB may be background",
             useful >> 10,
@@ -120,10 +121,10 @@ fn await_copies(
     copies: u64,
     is_copy: impl Fn(&Image) -> bool,
 ) -> Checked<Probes> {
-    let (transfer, needed) = (Transfer::begin(bed, load.link), copies * TOTAL_BYTES as u64);
+    let (transfer, needed) = (Transfer::begin(bed, load), copies * TOTAL_BYTES as u64);
     let probes = Probes::until(bed, targets, load.time_limit(1), |bed| load.stored(bed, &is_copy) >= needed);
     let stored = load.stored(bed, &is_copy);
-    transfer.check(bed, load, stored, needed).map(|()| probes)
+    transfer.check(bed, stored, needed).map(|()| probes)
 }
 
 /// All messages are published at once.
