@@ -78,7 +78,7 @@ fn first(requester: Option<Requester<'_>>, request: &Request<'_>) -> ClientInfo 
             };
         }
     }
-    // A consumer's leader on another server needs it to notice that the client has unsubscribed.
+    // With the reply subject of a pull, a leader on another server notices that the client has unsubscribed.
     let is_needed = |reply: &&[u8]| reply.ends_with(FAST_BATCH_SUFFIX) || is_pull(request.subject);
     if let Some(reply) = request.reply.filter(is_needed) {
         info.reply = String::from_utf8_lossy(reply).into_owned();
@@ -87,7 +87,7 @@ fn first(requester: Option<Requester<'_>>, request: &Request<'_>) -> ClientInfo 
 }
 
 fn is_pull(subject: &[u8]) -> bool {
-    subject.starts_with(b"$JS.") && PULLS.iter().any(|pattern| subject::overlaps(subject, pattern))
+    subject.starts_with(b"$JS.") && PULLS.iter().any(|pattern| subject::matches(subject, pattern))
 }
 
 /// The account and round-trip time of a local client or leafnode.
