@@ -105,6 +105,35 @@ fn budget_bounds_a_turn_and_says_that_more_is_left() {
 }
 
 #[test]
+fn a_new_leader_indexes_the_keys_of_held_messages_within_the_budget_of_each_turn() {
+    const BUDGET: u64 = 10;
+    for (ordering_key, messages) in
+        [("subject", 100), ("subject", 1_000), ("tokens:1", 100), ("header:Id", 100)]
+    {
+        let config = ConsumerConfig {
+            ordering_key: ordering_key.into(),
+            max_ack_pending_per_subject: 1,
+            ..explicit()
+        };
+        let mut harness = filled(&config, messages);
+        harness.pull("first", "2");
+        harness.settle();
+        assert_eq!(harness.deliveries().len(), 1);
+        harness.with(|consumer, ctx| consumer.step_down(ctx));
+        harness.with(|consumer, ctx| consumer.lead(ctx));
+        harness.budget = Budget { messages: BUDGET as u32, bytes: u64::MAX };
+        harness.pull("next", "2");
+        let full_turns = std::iter::repeat_with(|| harness.turn()).take_while(|has_more| *has_more).count();
+        assert_eq!(full_turns as u64, messages / BUDGET, "{ordering_key}");
+        harness.settle();
+        assert!(harness.deliveries().is_empty(), "the key is still busy");
+        harness.ack(b"$JS.ACK.S.c.1.1.1.0.0", b"+ACK", None);
+        harness.settle();
+        assert_eq!(harness.deliveries().len(), 1);
+    }
+}
+
+#[test]
 fn one_command_a_turn_however_many_messages() {
     let mut harness = filled(&explicit(), 1_000);
     harness.pull("in", "1000");

@@ -47,10 +47,13 @@ impl Keys {
                 index.finish_building();
                 break;
             };
-            let key = match state.replayed(*sequence) {
-                Some(job) => Some(key_of(settings.ordering(), &job.message.subject, &job.message.headers)),
-                None => stored_key(store, settings.ordering(), *sequence, budget)?,
+            let ordering = settings.ordering();
+            let (key, read_bytes) = match state.replayed(*sequence) {
+                Some(job) => (Some(key_of(ordering, &job.message.subject, &job.message.headers)), 0),
+                None => stored_key(store, ordering, *sequence)?,
             };
+            budget.take(read_bytes);
+            budget.end_with_step(store);
             index.build(*sequence, key, parked == Some(sequence));
         }
         Ok(())
@@ -129,19 +132,18 @@ pub(super) fn key_of(ordering: &OrderingKey, subject: &[u8], header_block: &[u8]
     Key(hasher.finish())
 }
 
-/// The key of a stored message. Only a header costs a read, which is taken from the budget.
+/// The key of a stored message, and the bytes that were read for it. Only a header needs the message itself.
 fn stored_key(
     store: &dyn StreamStore,
     ordering: &OrderingKey,
     sequence: u64,
-    budget: &mut Budget,
-) -> Result<Option<Key>, Error> {
+) -> Result<(Option<Key>, u64), Error> {
     if !matches!(ordering, OrderingKey::Header(_)) {
-        return Ok(store.subject_of(sequence)?.map(|subject| key_of(ordering, &subject, b"")));
+        return Ok((store.subject_of(sequence)?.map(|subject| key_of(ordering, &subject, b"")), 0));
     }
-    Ok(store.load(sequence)?.map(|message| {
-        budget.take((message.headers.len() + message.payload.len()) as u64);
-        key_of(ordering, &message.subject, &message.headers)
+    Ok(store.load(sequence)?.map_or((None, 0), |message| {
+        let read_bytes = (message.headers.len() + message.payload.len()) as u64;
+        (Some(key_of(ordering, &message.subject, &message.headers)), read_bytes)
     }))
 }
 
