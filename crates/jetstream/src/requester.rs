@@ -5,6 +5,8 @@
 use api::event::ClientInfo;
 use codec::header;
 
+use crate::outside::Outside;
+
 /// The header that describes the client.
 pub(crate) const REQUEST_INFO: &[u8] = b"Nats-Request-Info";
 /// The prefix of an import's reply subjects, which clients cannot use.
@@ -23,22 +25,23 @@ pub(crate) fn describe(reply: &[u8], headers: &[u8]) -> Option<ClientInfo> {
 /// Other servers know only a wildcard for all reply subjects of an import. That stays when the client unsubscribes.
 #[derive(Debug)]
 pub(crate) struct Requester {
-    account: Box<str>,
-    reply: Box<str>,
-    /// Its subscription has been visible here. It may arrive after the request, or never if it is behind a leafnode.
-    was_subscribed: bool,
+    pub(crate) account: Box<str>,
+    pub(crate) reply: Box<str>,
+    /// A leader has seen the subscription. That may arrive after the request, or never if it is behind a leafnode.
+    pub(crate) was_subscribed: bool,
 }
 
 impl Requester {
     /// `None` unless an import has named the original reply subject.
-    pub(crate) fn of(reply: &[u8], headers: &[u8]) -> Option<Box<Self>> {
+    pub(crate) fn of(outside: &dyn Outside, reply: &[u8], headers: &[u8]) -> Option<Box<Self>> {
         let info = describe(reply, headers).filter(|info| !info.reply.is_empty())?;
-        Some(Box::new(Self { account: info.account.into(), reply: info.reply.into(), was_subscribed: false }))
+        let was_subscribed = outside.has_interest_in(&info.account, info.reply.as_bytes());
+        Some(Box::new(Self { account: info.account.into(), reply: info.reply.into(), was_subscribed }))
     }
 
-    /// Whether its subscription has come and gone. `has_interest` takes an account and a subject.
-    pub(crate) fn has_left(&mut self, has_interest: impl FnOnce(&str, &[u8]) -> bool) -> bool {
-        let is_subscribed = has_interest(&self.account, self.reply.as_bytes());
+    /// Whether its subscription has come and gone.
+    pub(crate) fn has_left(&mut self, outside: &dyn Outside) -> bool {
+        let is_subscribed = outside.has_interest_in(&self.account, self.reply.as_bytes());
         self.was_subscribed |= is_subscribed;
         self.was_subscribed && !is_subscribed
     }
@@ -46,27 +49,5 @@ impl Requester {
     /// The memory that it takes.
     pub(crate) fn bytes(&self) -> usize {
         size_of::<Self>() + self.account.len() + self.reply.len()
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    const HEADERS: &[u8] = b"NATS/1.0\r\nNats-Request-Info: {\"acc\":\"B\",\"reply\":\"inbox\"}\r\n\r\n";
-
-    #[test]
-    fn a_requester_has_left_only_after_its_subscription_was_visible() {
-        let mut requester = Requester::of(b"_R_.a.b", HEADERS).unwrap();
-        assert!(!requester.has_left(|_, _| false));
-        assert!(!requester.has_left(|account, subject| account == "B" && subject == b"inbox"));
-        assert!(requester.has_left(|_, _| false));
-    }
-
-    #[test]
-    fn only_an_import_can_name_a_requester() {
-        assert!(Requester::of(b"inbox", HEADERS).is_none());
-        let without_reply = b"NATS/1.0\r\nNats-Request-Info: {\"acc\":\"B\"}\r\n\r\n";
-        assert!(Requester::of(b"_R_.a.b", without_reply).is_none());
     }
 }

@@ -129,6 +129,8 @@ features! {
         ChangedForms,
         /// Stream updates that change nothing and write no log entry
         UnchangedUpdates,
+        /// Carrying the client of an imported pull request through a leader change
+        PullRequesters,
     }
 }
 

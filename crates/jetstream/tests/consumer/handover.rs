@@ -7,6 +7,7 @@ use api::jetstream::stream::Retention;
 use bytes::{Bytes, BytesMut};
 use jetstream::consumer::{HANDOVER_BYTES_MAX, Handover, HandoverError, HandoverWriter, cancel_handover};
 use jetstream::effect::{Effect, Effects};
+use jetstream::{ClusterVersion, Outside};
 use serde_json::{Value, json};
 use store::Timestamp;
 
@@ -51,7 +52,7 @@ impl Group {
 
     /// Exports and steps down, as the engine does.
     fn export(&mut self) -> Bytes {
-        let mut writer = HandoverWriter::new(self.leader.world.now);
+        let mut writer = HandoverWriter::new(self.leader.world.now, self.leader.world.cluster_version());
         self.leader.with(|consumer, ctx| consumer.export(ctx, ID, &mut writer));
         let mut command = BytesMut::new();
         if self.leader.replica.consumer.on_leader(|leader| leader.take_command(&mut command)) {
@@ -286,6 +287,61 @@ fn pulls_beyond_the_size_limit_end_with_a_status() {
     let ended = group.sent();
     assert!(ended.iter().all(|line| line.ends_with("409 Leadership Change")));
     assert_eq!(ended.len() + group.info().num_waiting as usize, PULLS);
+}
+
+/// What an import adds to a pull request of account B.
+const IMPORTED: &str = "NATS/1.0\r\nNats-Request-Info: {\"acc\":\"B\",\"reply\":\"inbox\"}\r\n\r\n";
+
+/// Sets whether the client in account B is subscribed, as far as the leader knows.
+fn set_subscribed(group: &mut Group, is_subscribed: bool) {
+    let interest = &mut group.leader.world.interest;
+    interest.retain(|subject| subject != b"B inbox");
+    interest.extend(is_subscribed.then(|| b"B inbox".to_vec()));
+}
+
+#[test]
+fn an_imported_pull_ends_once_its_subscription_has_come_and_gone() {
+    // Whether the subscription is visible at the request, at the leader change, at a later check, and for a message.
+    for (visible, expected) in [
+        ([true, true, true, true], &["_R_.a 1.1.1"][..]),
+        ([false, false, false, false], &["_R_.a 1.1.1"]),
+        ([true, true, true, false], &[]),
+        ([true, false, false, false], &[]),
+        ([false, false, true, false], &[]),
+    ] {
+        let stay: fn(&mut Group) = |_| {};
+        for change in [stay, Group::hand_over] {
+            let mut group = Group::new(json!({"ack_policy": "none"}));
+            set_subscribed(&mut group, visible[0]);
+            group.leader.pull_with("_R_.a", IMPORTED, "9");
+            group.leader.settle();
+            set_subscribed(&mut group, visible[1]);
+            change(&mut group);
+            set_subscribed(&mut group, visible[2]);
+            group.info();
+            set_subscribed(&mut group, visible[3]);
+            group.publish(1, 1);
+            let delivered = Vec::from_iter(group.sent().into_iter().filter(|line| !line.contains(" 408 ")));
+            assert_eq!(delivered, expected, "{visible:?}");
+        }
+    }
+}
+
+#[test]
+fn a_handover_names_a_requester_only_after_an_import_and_a_finalization() {
+    let export = |version, reply: &str, headers: &str| {
+        let mut group = Group::new(json!({}));
+        group.leader.world.limits().cluster_version.set(ClusterVersion(version));
+        set_subscribed(&mut group, true);
+        group.leader.pull_with(reply, headers, "1");
+        group.export()
+    };
+    let plain = export(4, "_R_.a", "");
+    assert_eq!(export(4, "_R_.a", IMPORTED), plain);
+    assert_eq!(export(5, "_R_.a", IMPORTED), [&plain[..], b"\x07\x01B\x05inbox\x01"].concat());
+    assert_eq!(export(5, "_R_.a", &IMPORTED.replace("inbox", "")), plain);
+    // Without an import, the header is the client's own.
+    assert_eq!(export(5, "a", IMPORTED), export(5, "a", ""));
 }
 
 /// Consumer 7 with a pin, one pull request and one queued redelivery. Servers of different releases exchange this.

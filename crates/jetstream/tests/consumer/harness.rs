@@ -27,7 +27,7 @@ const STEP: u64 = 3;
 #[derive(Debug)]
 pub(crate) struct World {
     pub(crate) now: Timestamp,
-    /// Subjects that have a subscriber.
+    /// Subjects that have a subscriber. Those of another account follow its name and a space.
     pub(crate) interest: BTreeSet<Vec<u8>>,
     seed: u64,
     limits: Limits,
@@ -50,6 +50,10 @@ impl Outside for World {
 
     fn has_interest(&self, subject: &[u8]) -> bool {
         self.interest.contains(subject)
+    }
+
+    fn has_interest_in(&self, account: &str, subject: &[u8]) -> bool {
+        self.has_interest(&[account.as_bytes(), b" ", subject].concat())
     }
 
     fn random(&mut self) -> u64 {
@@ -299,10 +303,14 @@ impl Harness {
     }
 
     pub(crate) fn pull(&mut self, reply: &str, body: &str) {
+        self.pull_with(reply, "", body);
+    }
+
+    pub(crate) fn pull_with(&mut self, reply: &str, headers: &str, body: &str) {
         self.world.interest.insert(reply.into());
         let reply = Bytes::copy_from_slice(reply.as_bytes());
         self.with(|consumer, ctx| {
-            consumer.on_leader(|leader| leader.handle_pull(ctx, &reply, &[], body.as_bytes()))
+            consumer.on_leader(|leader| leader.handle_pull(ctx, &reply, headers.as_bytes(), body.as_bytes()))
         });
     }
 

@@ -43,7 +43,7 @@ async fn an_imported_pull_ends_with_its_requesters_subscription() {
     end_imported_pulls(&target()).await;
 }
 
-/// Pulls through one import, and through a chain of two.
+/// Pulls through one import, and through a chain of two. In a cluster, the first pull outlasts a leader change.
 pub(super) async fn end_imported_pulls(target: &Target) {
     let (next, user) =
         ("$JS.API.CONSUMER.MSG.NEXT", |name| format!("users: [{{ user: {name}, password: p }}]"));
@@ -71,6 +71,15 @@ pub(super) async fn end_imported_pulls(target: &Target) {
         }
         importer.send(&format!("{next}.S.c"), &inbox, "", "10").await;
         owner.until("CONSUMER.INFO.S.c", "the pull waits", |info| info["num_waiting"] == 1).await;
+        if let (Some(peer), "b") = (server.peers().first(), name) {
+            let leader =
+                |jsz: &Value| jsz["account_details"][0]["stream_detail"][0]["cluster"]["leader"].clone();
+            let before = leader(&peer.get_json("/jsz?acc=A&streams=true").await);
+            owner.ok("STREAM.LEADER.STEPDOWN.S", Value::Null).await;
+            let has_changed = |jsz: &Value| leader(jsz).is_string() && leader(jsz) != before;
+            peer.await_json("/jsz?acc=A&streams=true", "the leader changes", has_changed).await;
+            owner.until("CONSUMER.INFO.S.c", "the pull has moved", |info| info["num_waiting"] == 1).await;
+        }
         owner.publish("S", "first").await;
         assert_eq!(importer.client.message().await.payload, "first");
         importer.client.op("UNSUB pulled").await;

@@ -25,6 +25,8 @@ use super::push::PushTimers;
 use super::wire::{CONSUMER_DELETED, LEADERSHIP_CHANGE};
 use crate::consumer::state::report::Report;
 use crate::effect::{Effect, Effects, Send};
+use crate::requester::Requester;
+use crate::version::{ClusterVersion, Feature};
 
 const VERSION: u8 = 1;
 /// The size limit of a handover, enough for about 50,000 pull requests. Those that do not fit stay with the old
@@ -43,6 +45,8 @@ const PULL: u8 = 4;
 const REDELIVERY: u8 = 5;
 /// This record belongs to the stream.
 const FAST_BATCH: u8 = 6;
+/// This record belongs to the `PULL` before it.
+const REQUESTER: u8 = 7;
 
 /// The bytes are not a handover that this server can read.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
@@ -66,14 +70,15 @@ pub enum HandoverError {
 pub struct HandoverWriter {
     bytes: Vec<u8>,
     header_bytes: usize,
+    cluster_version: ClusterVersion,
 }
 
 impl HandoverWriter {
     /// An empty handover. `now` is the stream's time.
-    pub fn new(now: Timestamp) -> Self {
+    pub fn new(now: Timestamp, cluster_version: ClusterVersion) -> Self {
         let mut bytes = vec![VERSION];
         bytes.put_signed(now.0);
-        Self { header_bytes: bytes.len(), bytes }
+        Self { header_bytes: bytes.len(), bytes, cluster_version }
     }
 
     /// The encoded handover, of at most [`HANDOVER_BYTES_MAX`]. It is empty if nothing was exported.
@@ -111,7 +116,16 @@ impl HandoverWriter {
     }
 
     pub(super) fn add_pull(&mut self, pull: &Pull) -> bool {
-        self.record(PULL, |out| put_pull(out, pull))
+        let requester =
+            pull.requester.as_deref().filter(|_| self.cluster_version.allows(Feature::PullRequesters));
+        // Both records fit, or neither.
+        self.record(PULL, |out| {
+            put_pull(out, pull);
+            if let Some(requester) = requester {
+                out.put_byte(REQUESTER);
+                put_requester(out, requester);
+            }
+        })
     }
 
     pub(super) fn add_redeliveries(&mut self, sequences: impl Iterator<Item = u64>) {
@@ -254,6 +268,12 @@ fn put_pull(out: &mut Vec<u8>, pull: &Pull) {
     }
 }
 
+fn put_requester(out: &mut Vec<u8>, requester: &Requester) {
+    out.put_string(requester.account.as_bytes());
+    out.put_string(requester.reply.as_bytes());
+    out.put_byte(requester.was_subscribed.into());
+}
+
 /// Reads records. Every method returns `None` for damaged bytes.
 struct Decoder<'a> {
     reader: Reader<'a>,
@@ -280,6 +300,11 @@ impl Decoder<'_> {
                 clients.push = Some(PushTimers { heartbeat_at, window_bytes: self.reader.varint().ok()? });
             }
             PULL => clients.pulls.push(self.pull()?),
+            REQUESTER => {
+                let requester =
+                    Requester { account: self.text()?, reply: self.text()?, was_subscribed: self.flag()? };
+                clients.pulls.last_mut()?.requester = Some(Box::new(requester));
+            }
             REDELIVERY => clients.redeliveries.push(self.reader.varint().ok()?),
             _ => return None,
         }

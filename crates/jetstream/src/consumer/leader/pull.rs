@@ -119,14 +119,14 @@ impl Admission<'_> {
             return false;
         }
         let silence = request.idle_heartbeat.0;
-        let mut pull = Pull {
+        let pull = Pull {
             // The subject shares its buffer with the whole message.
             reply: if headers.len() + body.len() > REQUEST_BYTES_KEPT {
                 Bytes::copy_from_slice(reply)
             } else {
                 reply.clone()
             },
-            requester: Requester::of(reply, headers),
+            requester: Requester::of(ctx.outside, reply, headers),
             batch: request.batch,
             bytes: request.max_bytes,
             delivered: 0,
@@ -140,10 +140,6 @@ impl Admission<'_> {
             min_ack_pending: request.min_ack_pending,
             priority: request.priority,
         };
-        if pull.requester.is_some() {
-            // The client may have left by the next check, which must know that it was there.
-            pull.has_interest(ctx);
-        }
         self.pulls.add(pull, self.definition.settings.priority);
         true
     }

@@ -27,7 +27,7 @@ const SWEEP_PAUSE: Duration = Duration::from_millis(100);
 #[derive(Debug)]
 pub(super) struct Pull {
     pub(super) reply: Bytes,
-    /// Set if the request came through a service import. A leader change does not carry it.
+    /// The client, if the request came through a service import.
     pub(super) requester: Option<Box<Requester>>,
     /// Messages left. A request that starts below one ends with its first message.
     pub(super) batch: i64,
@@ -331,9 +331,8 @@ enum Eligibility {
 
 impl Pull {
     /// Whether its client still waits for messages.
-    pub(super) fn has_interest(&mut self, ctx: &Context<'_>) -> bool {
-        let has_interest = |account: &str, subject: &[u8]| ctx.outside.has_interest_in(account, subject);
-        !self.requester.as_mut().is_some_and(|requester| requester.has_left(has_interest))
+    fn has_interest(&mut self, ctx: &Context<'_>) -> bool {
+        !self.requester.as_mut().is_some_and(|requester| requester.has_left(ctx.outside))
             && ctx.outside.has_interest(&self.reply)
     }
 

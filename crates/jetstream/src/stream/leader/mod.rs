@@ -303,7 +303,7 @@ impl Leader {
 
     /// Proposes the positions of consumers with unlogged deliveries, and returns their clients and the fast batches.
     pub(super) fn export_handover(&mut self, ctx: &mut Context<'_>) -> Bytes {
-        let mut writer = HandoverWriter::new(ctx.now());
+        let mut writer = HandoverWriter::new(ctx.now(), ctx.env.outside.cluster_version());
         self.fast_batches.export(ctx, &mut writer);
         let (consumers, mut consumer_ctx) = ctx.consumers();
         consumers.export_handover(&mut consumer_ctx, &mut writer);
