@@ -9,14 +9,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use api::jetstream::consumer::BusyKey;
 use hashbrown::HashMap;
 
+use crate::consumer::state::key::Key;
 use crate::consumer::state::replays::original;
 
 /// Keys that consumer info lists.
 const BUSIEST: usize = 5;
-
-/// The hash of an ordering key. A collision only makes two keys wait for each other.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
-pub(super) struct Key(pub(super) u64);
 
 #[derive(Debug, Default)]
 struct Queue {

@@ -1,14 +1,12 @@
 //! Limits the pending messages per ordering key. A message whose key is at the limit is parked, and others pass it.
 
-use std::hash::{DefaultHasher, Hash, Hasher};
-
 use api::jetstream::consumer::{ConsumerInfo, OrderingKey};
-use codec::header;
 use store::stream::{Error, Message, StreamStore};
 
-use super::key_index::{Key, KeyIndex};
+use super::key_index::KeyIndex;
 use crate::consumer::context::{Budget, Context};
 use crate::consumer::state::displaced::Displaced;
+use crate::consumer::state::key::{Key, key_of};
 use crate::consumer::state::progress::State;
 use crate::consumer::state::settings::Settings;
 use crate::reader::Reader;
@@ -117,21 +115,6 @@ impl Keys {
     }
 }
 
-pub(super) fn key_of(ordering: &OrderingKey, subject: &[u8], header_block: &[u8]) -> Key {
-    let mut hasher = DefaultHasher::new();
-    let token = |position: &u8| subject.split(|byte| *byte == b'.').nth(usize::from(*position) - 1);
-    match ordering {
-        OrderingKey::Tokens(positions) if positions.iter().all(|position| token(position).is_some()) => {
-            positions.iter().filter_map(token).for_each(|token| token.hash(&mut hasher));
-        }
-        OrderingKey::Header(name) => {
-            header::find(header_block, name.as_bytes()).unwrap_or(subject).hash(&mut hasher);
-        }
-        OrderingKey::Subject | OrderingKey::Tokens(_) => subject.hash(&mut hasher),
-    }
-    Key(hasher.finish())
-}
-
 /// The key of a stored message, and the bytes that were read for it. Only a header needs the message itself.
 fn stored_key(
     store: &dyn StreamStore,
@@ -145,24 +128,4 @@ fn stored_key(
         let read_bytes = (message.headers.len() + message.payload.len()) as u64;
         (Some(key_of(ordering, &message.subject, &message.headers)), read_bytes)
     }))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_message_without_the_tokens_or_the_header_is_keyed_by_its_subject() {
-        let key = |ordering: &str, subject: &str, value: &str| {
-            let block =
-                if value.is_empty() { String::new() } else { format!("NATS/1.0\r\nId: {value}\r\n\r\n") };
-            key_of(&ordering.parse().unwrap(), subject.as_bytes(), block.as_bytes())
-        };
-        assert_eq!(key("tokens:2", "a.7.new", ""), key("tokens:2", "b.7", ""));
-        assert_ne!(key("tokens:1,2", "ab.c", ""), key("tokens:1,2", "a.bc", ""));
-        assert_eq!(key("tokens:1,3", "a.7", ""), key("subject", "a.7", ""));
-        assert_eq!(key("header:Id", "a", "7"), key("header:Id", "b", "7"));
-        assert_ne!(key("header:Id", "a", "7"), key("header:Id", "a", "8"));
-        assert_eq!(key("header:id", "a", "7"), key("subject", "a", ""));
-    }
 }

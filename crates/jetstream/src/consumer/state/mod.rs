@@ -11,6 +11,7 @@ pub(super) mod displaced;
 pub(super) mod exhausted;
 pub(super) mod floor;
 pub(super) mod info;
+pub(super) mod key;
 mod listing;
 pub(super) mod progress;
 pub(super) mod replays;
