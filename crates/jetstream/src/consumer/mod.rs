@@ -323,7 +323,7 @@ impl Consumer {
 
     /// Handles the removal of one message.
     pub fn handle_removed(&mut self, ctx: &mut Context<'_>, removed: &Removed, reason: RemoveReason) {
-        self.committed.remove(removed.sequence, reason);
+        self.committed.remove(removed, reason);
         self.on_leader(|leader| leader.handle_removed(ctx, removed, reason));
         self.charge_standby(ctx.outside.limits());
     }

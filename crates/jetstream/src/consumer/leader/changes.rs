@@ -74,7 +74,7 @@ impl Leader {
         {
             self.count(Loss::RemovedUnread, 1);
         }
-        self.working.remove(ctx, removed.sequence, reason);
+        self.working.remove(ctx, removed, reason);
     }
 
     /// Counts the undelivered ones of many messages that limits have removed. With a filter, it estimates from a sample.

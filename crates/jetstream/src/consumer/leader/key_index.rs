@@ -1,7 +1,6 @@
 //! The pending and parked messages of a consumer, by ordering key.
 //!
-//! After a leader change, a consumer with a header key reads its unacknowledged and held-back messages before
-//! it delivers.
+//! After a leader change, a consumer looks up the keys of its unacknowledged and held-back messages before it delivers.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -33,7 +32,7 @@ pub(super) struct KeyIndex {
     queues: HashMap<Key, Queue>,
     /// Parked messages whose key is below the limit again.
     freed: BTreeSet<u64>,
-    /// Displaced messages that were removed before their key was read.
+    /// Displaced messages whose key is not known.
     unknown: BTreeSet<u64>,
     /// The other displaced messages.
     displaced: BTreeSet<u64>,
@@ -128,7 +127,10 @@ impl KeyIndex {
     }
 
     /// Notes a displaced message. If its key is unknown, any new message could overtake it.
-    pub(super) fn add_displaced(&mut self, sequence: u64) {
+    pub(super) fn add_displaced(&mut self, sequence: u64, key: Option<Key>) {
+        if let Some(key) = key.filter(|_| !self.keys.contains_key(&sequence)) {
+            self.deliver(sequence, key);
+        }
         match self.keys.get(&sequence).and_then(|key| self.queues.get_mut(key)) {
             Some(queue) => queue.displaced += usize::from(self.displaced.insert(sequence)),
             None => _ = self.unknown.insert(sequence),

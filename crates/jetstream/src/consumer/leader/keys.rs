@@ -35,7 +35,7 @@ impl Keys {
         }
         let index = self.0.get_or_insert_with(|| {
             let mut index = Box::new(KeyIndex::new(settings.pending_per_key_max));
-            displaced.sequences().for_each(|sequence| index.add_displaced(sequence));
+            displaced.sequences().for_each(|sequence| index.add_displaced(sequence, displaced.key(sequence)));
             index
         });
         while let Some(from) = index.unread().filter(|_| !budget.is_spent()) {

@@ -4,7 +4,7 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use api::jetstream::consumer::AckPolicy;
-use store::stream::StreamStore;
+use store::stream::{Removed, StreamStore};
 
 use super::apply::{Applied, Transition};
 use super::backlog::Backlog;
@@ -140,11 +140,12 @@ impl Committed {
         Transition::new(&mut self.state, store, false).run_acks(last)
     }
 
-    pub(crate) fn remove(&mut self, sequence: u64, reason: RemoveReason) {
+    pub(crate) fn remove(&mut self, removed: &Removed, reason: RemoveReason) {
+        let sequence = removed.sequence;
         if self.state.covers(sequence) && self.state.is_holding() {
             self.dirty = true;
             if let Some(pending) = self.report.remove_from(&mut self.state, sequence, reason) {
-                self.displaced.insert(&self.definition.settings, sequence, pending);
+                self.displaced.insert(&self.definition.settings, sequence, Some(&removed.subject), pending);
             }
         }
     }
@@ -157,7 +158,7 @@ impl Committed {
     pub(crate) fn purge(&mut self, up_to: u64) {
         self.dirty = true;
         for (sequence, pending) in self.state.pending.range(..=up_to) {
-            self.displaced.insert(&self.definition.settings, *sequence, *pending);
+            self.displaced.insert(&self.definition.settings, *sequence, None, *pending);
         }
         self.state.purge(up_to);
         self.report.floor.finished(&self.state, up_to);

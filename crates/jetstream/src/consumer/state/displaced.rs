@@ -2,13 +2,16 @@
 //! answers or its ack wait ends.
 //!
 //! Replicas derive them from the log, so that a new leader knows them. Checkpoints and digests leave them out.
-//! A new leader cannot read their keys, so all new messages wait for them.
+//! A header key is gone with its message, and an unfiltered purge reports no subjects. A new leader does not know
+//! such a key, so all new messages wait for it.
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use api::jetstream::consumer::OrderingKey;
 use store::Timestamp;
 
 use super::command::{Operation, Operations};
+use super::key::{Key, key_of};
 use super::progress::{Pending, State};
 use super::settings::Settings;
 
@@ -21,42 +24,84 @@ pub(crate) struct Displaced(Option<Box<Waits>>);
 
 #[derive(Debug, Clone, Default)]
 struct Waits {
-    /// The end and length of each message's ack wait.
-    by_sequence: BTreeMap<u64, (Timestamp, i64)>,
+    by_sequence: BTreeMap<u64, Wait>,
     by_end: BTreeSet<(Timestamp, u64)>,
 }
 
+/// The ack wait of one message.
+#[derive(Debug, Clone, Copy)]
+struct Wait {
+    start: Timestamp,
+    length: i64,
+    key: Option<Key>,
+}
+
+impl Wait {
+    fn end(self) -> Timestamp {
+        Timestamp(self.start.0.saturating_add(self.length))
+    }
+}
+
 impl Displaced {
-    /// Adds a removed message. Returns false if it occupies no key.
-    pub(crate) fn insert(&mut self, settings: &Settings, sequence: u64, pending: Pending) -> bool {
+    /// Adds a removed message, with its subject if that is known. Returns false if it occupies no key.
+    pub(crate) fn insert(
+        &mut self,
+        settings: &Settings,
+        sequence: u64,
+        subject: Option<&[u8]>,
+        pending: Pending,
+    ) -> bool {
         let has_room = self.0.as_ref().is_none_or(|waits| waits.by_end.len() < DISPLACED_MAX);
-        let wait = settings.wait(pending.count).filter(|_| settings.limits_keys() && has_room);
-        wait.inspect(|wait| self.start_wait(sequence, pending.at, *wait)).is_some()
+        let Some(length) = settings.wait(pending.count).filter(|_| settings.limits_keys() && has_room) else {
+            return false;
+        };
+        let key = match settings.ordering() {
+            OrderingKey::Header(_) => None,
+            ordering => subject.map(|subject| key_of(ordering, subject, b"")),
+        };
+        self.set(sequence, Wait { start: pending.at, length, key });
+        true
     }
 
-    fn start_wait(&mut self, sequence: u64, at: Timestamp, wait: i64) {
+    fn get(&self, sequence: u64) -> Option<Wait> {
+        self.0.as_ref()?.by_sequence.get(&sequence).copied()
+    }
+
+    fn set(&mut self, sequence: u64, wait: Wait) {
         self.remove(sequence);
-        let (waits, end) = (self.0.get_or_insert_default(), Timestamp(at.0.saturating_add(wait)));
-        waits.by_sequence.insert(sequence, (end, wait));
-        waits.by_end.insert((end, sequence));
+        let waits = self.0.get_or_insert_default();
+        waits.by_sequence.insert(sequence, wait);
+        waits.by_end.insert((wait.end(), sequence));
     }
 
-    /// Returns the length of the message's ack wait, if it was in the set.
-    pub(crate) fn remove(&mut self, sequence: u64) -> Option<i64> {
-        let waits = self.0.as_mut()?;
-        let (end, wait) = waits.by_sequence.remove(&sequence)?;
-        waits.by_end.remove(&(end, sequence));
+    /// Returns false if the message was not in the set.
+    pub(crate) fn remove(&mut self, sequence: u64) -> bool {
+        let Some(waits) = self.0.as_mut() else { return false };
+        let Some(wait) = waits.by_sequence.remove(&sequence) else { return false };
+        waits.by_end.remove(&(wait.end(), sequence));
         self.0.take_if(|waits| waits.by_end.is_empty());
-        Some(wait)
+        true
     }
 
     /// Restarts a message's ack wait. Returns false if it is not in the set.
-    pub(crate) fn postpone(&mut self, sequence: u64, at: Timestamp) -> bool {
-        self.remove(sequence).inspect(|wait| self.start_wait(sequence, at, *wait)).is_some()
+    pub(crate) fn postpone(&mut self, sequence: u64, start: Timestamp) -> bool {
+        self.get(sequence).inspect(|wait| self.set(sequence, Wait { start, ..*wait })).is_some()
+    }
+
+    /// Starts a message's ack wait now, if the delay of a NAK has moved it into the future.
+    pub(crate) fn cancel_delay(&mut self, sequence: u64, now: Timestamp) {
+        if self.get(sequence).is_some_and(|wait| wait.start > now) {
+            self.postpone(sequence, now);
+        }
     }
 
     pub(crate) fn sequences(&self) -> impl Iterator<Item = u64> {
         self.0.iter().flat_map(|waits| waits.by_sequence.keys().copied())
+    }
+
+    /// A message's key, if it is known.
+    pub(crate) fn key(&self, sequence: u64) -> Option<Key> {
+        self.get(sequence)?.key
     }
 
     /// The ack wait that ends first, with its sequence.
@@ -72,7 +117,7 @@ impl Displaced {
                 // The removal may precede the delivery in the log.
                 Operation::Delivered { first, count, position } => {
                     for sequence in (first..first + count).filter(|own| !state.pending.contains_key(own)) {
-                        self.insert(settings, sequence, Pending { position, at, count: 1 });
+                        self.insert(settings, sequence, None, Pending { position, at, count: 1 });
                     }
                 }
                 Operation::Redelivered { sequence, .. } => _ = self.postpone(sequence, at),

@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use store::Timestamp;
-use store::stream::{Error, Message, StreamStore};
+use store::stream::{Error, Message, Removed, StreamStore};
 
 use super::advisory::{self, Delivery};
 use super::deadlines::Deadlines;
@@ -69,6 +69,8 @@ impl WorkingCopy {
         }
         let mut deadlines = Deadlines::default();
         deadlines.rebuild(&state, &definition.settings);
+        let mut displaced = committed.displaced().clone();
+        committed.displaced().sequences().for_each(|sequence| displaced.cancel_delay(sequence, now));
         let (queue, keys) = Default::default();
         Self {
             definition,
@@ -76,7 +78,7 @@ impl WorkingCopy {
             queue,
             deadlines,
             keys,
-            displaced: committed.displaced().clone(),
+            displaced,
             deferred_ack: 0,
             acked_up_to: 0,
             report: *committed.report(),
@@ -171,11 +173,12 @@ impl WorkingCopy {
     }
 
     /// A message left the stream.
-    pub(super) fn remove(&mut self, ctx: &mut Context<'_>, sequence: u64, reason: RemoveReason) {
+    pub(super) fn remove(&mut self, ctx: &mut Context<'_>, removed: &Removed, reason: RemoveReason) {
+        let sequence = removed.sequence;
         if !self.state.covers(sequence) {
             return;
         }
-        self.displace(ctx, sequence);
+        self.displace(ctx, sequence, Some(&removed.subject));
         let parked = self.state.parked.contains(&sequence);
         let exhausted = self.state.exhausted.contains_key(&sequence);
         let pending = self.report.remove_from(&mut self.state, sequence, reason);
@@ -206,7 +209,7 @@ impl WorkingCopy {
         if self.definition.settings.limits_keys() {
             let pending = self.state.pending.range(..=up_to).map(|(sequence, _)| sequence);
             for sequence in Vec::from_iter(self.state.parked.range(..=up_to).chain(pending).copied()) {
-                self.displace(ctx, sequence);
+                self.displace(ctx, sequence, None);
             }
         }
         self.state.purge(up_to);
@@ -216,21 +219,24 @@ impl WorkingCopy {
     }
 
     /// Frees the key of a message that leaves the stream, unless a worker still has the message.
-    fn displace(&mut self, ctx: &Context<'_>, sequence: u64) {
+    fn displace(&mut self, ctx: &Context<'_>, sequence: u64, subject: Option<&[u8]>) {
         let settings = &self.definition.settings;
         let pending = if settings.limits_keys() { self.state.pending.get(&sequence) } else { None };
-        if !pending.is_some_and(|pending| self.displaced.insert(settings, sequence, *pending)) {
+        if !pending.is_some_and(|pending| self.displaced.insert(settings, sequence, subject, *pending)) {
             self.keys.release(sequence);
         } else if self.queue.contains(sequence) || self.state.is_given_up(sequence) {
             self.release_displaced(sequence, ctx.now());
-        } else if let Some(index) = self.keys.index() {
-            index.add_displaced(sequence);
+        } else {
+            self.displaced.cancel_delay(sequence, ctx.now());
+            if let Some(index) = self.keys.index() {
+                index.add_displaced(sequence, self.displaced.key(sequence));
+            }
         }
     }
 
     /// Frees the key of a message if it is displaced. The logged ack only informs the followers.
     pub(super) fn release_displaced(&mut self, sequence: u64, now: Timestamp) {
-        if self.displaced.remove(sequence).is_some() {
+        if self.displaced.remove(sequence) {
             self.keys.release(sequence);
             self.journal.record(Operation::Acked { first: sequence, count: 1 }, now);
             self.is_ready = true;
