@@ -61,6 +61,8 @@ struct Hop<'a> {
     share: bool,
     /// Client info passed to the previous service.
     info: Option<&'a ClientInfo>,
+    /// The reply subject of the client that `info` describes.
+    reply: Option<&'a [u8]>,
     previous: Option<&'a Self>,
 }
 
@@ -165,11 +167,13 @@ impl<'c, 'd> Crossing<'c, 'd> {
             (None, _) => {}
         }
         let origin = self.dispatch.origin;
-        let (share, info) = self.describe(service, (&importer, &exporter), &subject, message.reply);
+        let client_reply = self.via.and_then(|hop| hop.reply).or(message.reply);
+        let (share, info) = self.describe(service, (&importer, &exporter), &subject, client_reply);
         let (payload, header_len) = request_info::set(&message, &info);
         let forwarded =
             Message { reply: opened.as_deref().or(reply), header_len, payload: &payload, ..message };
-        let hop = Hop { export: service.export, share, info: Some(&info), previous: self.via };
+        let hop =
+            Hop { export: service.export, share, info: Some(&info), reply: client_reply, previous: self.via };
         let mut there = within(self.dispatch, &exporter, &subject, forwarded);
         let is_delivered = match self.trace.as_deref_mut() {
             Some(trace) if service.allow_trace => {
@@ -283,7 +287,7 @@ impl<'c, 'd> Crossing<'c, 'd> {
             server_reply::mark(opened);
         }
         let forwarded = Message { reply: opened.as_deref().or(message.reply), ..message };
-        let hop = Hop { export: answer.export, share: false, info: None, previous: self.via };
+        let hop = Hop { export: answer.export, share: false, info: None, reply: None, previous: self.via };
         let mut there = within(self.dispatch, &requestor, &answer.reply, forwarded);
         let is_delivered = there.send_as_response(INTERNAL)
             || deliver_untraced(&mut there, (&plan, Source::Local), &hop, self.trace.is_some());

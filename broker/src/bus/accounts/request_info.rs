@@ -34,7 +34,7 @@ pub(super) struct Request<'a> {
     pub(super) importer: &'a str,
     /// Subject in the exporting account.
     pub(super) subject: &'a [u8],
-    /// Reply subject in the requesting account.
+    /// Reply subject in the first account of the chain.
     pub(super) reply: Option<&'a [u8]>,
     /// Whether the first import of the chain shares client details.
     pub(super) shared_first: bool,
@@ -59,6 +59,11 @@ pub(super) fn describe(
     if !request.shared_first && (is_shared_later || request.for_system) {
         add_server(&mut info, requester);
     }
+    // With the reply subject of a pull, a leader on another server notices that the client has unsubscribed.
+    let is_needed = |reply: &&[u8]| reply.ends_with(FAST_BATCH_SUFFIX) || is_pull(request.subject);
+    if let Some(reply) = request.reply.filter(is_needed) {
+        info.reply = String::from_utf8_lossy(reply).into_owned();
+    }
     info
 }
 
@@ -77,11 +82,6 @@ fn first(requester: Option<Requester<'_>>, request: &Request<'_>) -> ClientInfo 
                 ..details(requester.bus, requester.origin).unwrap_or_default()
             };
         }
-    }
-    // With the reply subject of a pull, a leader on another server notices that the client has unsubscribed.
-    let is_needed = |reply: &&[u8]| reply.ends_with(FAST_BATCH_SUFFIX) || is_pull(request.subject);
-    if let Some(reply) = request.reply.filter(is_needed) {
-        info.reply = String::from_utf8_lossy(reply).into_owned();
     }
     info
 }

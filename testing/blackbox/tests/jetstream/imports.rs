@@ -43,19 +43,24 @@ async fn an_imported_pull_ends_with_its_requesters_subscription() {
     end_imported_pulls(&target()).await;
 }
 
-/// Pulls through one import, and through a chain of two. In a cluster, the first pull outlasts a leader change.
+/// Pulls through an import that renames the subject, and through a chain of two. In a cluster, the first pull outlasts
+/// a leader change.
 pub(super) async fn end_imported_pulls(target: &Target) {
     let (next, user) =
         ("$JS.API.CONSUMER.MSG.NEXT", |name| format!("users: [{{ user: {name}, password: p }}]"));
-    let export = format!("exports: [{{ service: '{next}.>', response: stream }}]");
-    let import = |from| format!("imports: [{{ service: {{ account: {from}, subject: '{next}.>' }} }}]");
+    let export = |subject| format!("exports: [{{ service: '{subject}.>', response: stream }}]");
+    let import = |from, subject| {
+        format!("imports: [{{ service: {{ account: {from}, subject: '{subject}.>' }}, to: 'next.>' }}]")
+    };
     let config = format!(
-        "{CONFIG}accounts {{ A {{ jetstream: enabled, {}, {export} }}\nB {{ {}, {}, {export} }}\nC {{ {}, {} }} }}",
+        "{CONFIG}accounts {{ A {{ jetstream: enabled, {}, {} }}\nB {{ {}, {}, {} }}\nC {{ {}, {} }} }}",
         user("a"),
+        export(next),
         user("b"),
-        import("A"),
+        import("A", next),
+        export("next"),
         user("c"),
-        import("B"),
+        import("B", "next"),
     );
     let server = Server::start(target, &config).await;
     let mut owner = JetStream::user(&server, "a", "p").await;
@@ -69,7 +74,7 @@ pub(super) async fn end_imported_pulls(target: &Target) {
             let knows_inbox = |routez: &Value| routez.to_string().contains(&inbox);
             peer.await_json("/routez?subs=1", "the subscription arrives", knows_inbox).await;
         }
-        importer.send(&format!("{next}.S.c"), &inbox, "", "10").await;
+        importer.send("next.S.c", &inbox, "", "10").await;
         owner.until("CONSUMER.INFO.S.c", "the pull waits", |info| info["num_waiting"] == 1).await;
         if let (Some(peer), "b") = (server.peers().first(), name) {
             let leader =
