@@ -32,7 +32,7 @@ impl Host for SimHost {
     fn now(&self) -> Now {
         let mut world = self.world.lock();
         let time = world.thread_time();
-        world.clock.latest_reading = world.clock.latest_reading.max(time);
+        world.clock.note_reading(time);
         let wall = (EPOCH + time).cast_signed() + world.hardware[self.server].clock_offset;
         Now { monotonic: Duration::from_nanos(time), wall: Timestamp(wall) }
     }

@@ -55,7 +55,7 @@ impl StreamHistory {
             reaches(contents.last_sequence.saturating_sub(sequence), config.max_msgs)
                 || reaches(bytes as u64, config.max_bytes)
                 || reaches(successors as u64, config.max_msgs_per_subject)
-                || reaches(clock.now + clock.skew - message.sent_at, config.max_age.0)
+                || reaches(clock.latest() - message.sent_at, config.max_age.0)
         };
         message.expires.is_some_and(|time| clock.may_have_reached(time))
             || self.recent_configs.iter().chain(&self.kept_config).any(exceeds)

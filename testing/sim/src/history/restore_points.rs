@@ -163,7 +163,7 @@ impl RestorePoints {
 
 /// No server's clock has shown a later time.
 fn latest(clock: Clock) -> Timestamp {
-    Timestamp((EPOCH + clock.now.max(clock.latest_reading) + clock.skew).cast_signed())
+    Timestamp((EPOCH + clock.latest()).cast_signed())
 }
 
 /// Reads an archive as a restore does.
