@@ -24,6 +24,8 @@ pub(crate) struct Solo {
     pub(crate) commit: u64,
     /// The latest read barrier that has not been reported yet.
     pub(crate) read_token: Option<u64>,
+    /// The last heartbeat round of this term. A member that returns can still answer it, so the count must not restart.
+    pub(crate) round: u64,
 }
 
 impl Solo {
@@ -37,6 +39,7 @@ impl Solo {
             term: start.hard_state.term + 1,
             is_term_written: false,
             read_token: None,
+            round: 0,
         };
         solo.propose(Bytes::new());
         solo

@@ -247,6 +247,39 @@ fn a_rescued_survivor_commits_its_log_and_skips_old_membership_entries() {
     assert_eq!((node.membership(GROUP), node.status(GROUP).unwrap().role), (Some(&membership), Role::Leader));
 }
 
+#[test]
+fn a_late_response_from_before_the_fast_path_neither_passes_nor_blocks_a_read_barrier() {
+    let passes = |node: &mut Node, round| {
+        deliver(node, &Message { round, ..message(Kind::HeartbeatResponse) });
+        settle(node).iter().any(|output| matches!(output, Output::ReadReady { .. }))
+    };
+    let begin_round = |node: &mut Node| {
+        node.read_barrier(GROUP, 1);
+        sent_to_peer(&settle(node)).iter().map(|heartbeat| heartbeat.round).max().unwrap()
+    };
+    let reconfigure = |node: &mut Node, version, voters: &[PeerId]| {
+        node.set_target(GROUP, version, voters, &[]);
+        for _ in 0..4 {
+            settle(node);
+            let last = node.status(GROUP).unwrap().last;
+            deliver(node, &ack(last));
+        }
+        assert!(node.is_settled(GROUP));
+    };
+    for earlier_rounds in [1, 2] {
+        let (mut node, mut late) = (leader(), 0);
+        for _ in 0..earlier_rounds {
+            late = begin_round(&mut node);
+            assert!(passes(&mut node, late));
+        }
+        reconfigure(&mut node, 1, &[OWN]);
+        reconfigure(&mut node, 2, &[OWN, PEER]);
+        let round = begin_round(&mut node);
+        assert!(!passes(&mut node, late));
+        assert!(passes(&mut node, round));
+    }
+}
+
 /// A silent learner keeps the second node on raft-rs.
 #[test]
 fn the_fast_path_produces_the_same_outputs_as_raft_rs() {

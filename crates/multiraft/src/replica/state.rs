@@ -212,6 +212,9 @@ impl Replica {
         replica.raft.leader_id = solo.id.0;
         replica.written_membership = solo.membership.index;
         replica.install_membership(solo.membership);
+        if let Some(leadership) = &mut replica.leadership {
+            leadership.round = solo.round;
+        }
         if let Some(token) = solo.read_token {
             replica.read_barrier(token);
         }
@@ -232,6 +235,7 @@ impl Replica {
             is_term_written: true,
             commit: self.raft.raft_log.persisted,
             read_token: leadership.next_read.or(leadership.active_read).map(|barrier| barrier.token),
+            round: leadership.round,
             membership: std::mem::take(&mut self.membership),
             log: std::mem::take(self.log_mut()),
         })
