@@ -430,6 +430,12 @@ impl Node {
         self.with_group(id, |group, shared| group.leave_solo(shared).hold());
     }
 
+    /// Tells a held replica that its owner's data is the result of this log up to `index`, as after an install that a
+    /// crash has interrupted. A new leader learns that from the replica, and can then send a snapshot that is not older.
+    pub fn note_committed(&mut self, id: GroupId, index: u64) {
+        self.with_group(id, |group, _| group.replica_mut().map(|replica| replica.note_committed(index)));
+    }
+
     /// The Raft state at the applied index; drain [`Self::poll`] first. `None` if the replica has applied nothing
     /// or is itself waiting for a snapshot.
     #[must_use]

@@ -144,6 +144,10 @@ impl Replica {
         self.ask_for_heartbeat();
     }
 
+    pub(crate) fn note_committed(&mut self, index: u64) {
+        self.leader_commit = self.leader_commit.max(index);
+    }
+
     pub(crate) fn restore(&mut self, snapshot: SnapshotMeta) -> bool {
         let SnapshotMeta { position, membership } = snapshot;
         let is_valid = [position.index, position.term].iter().all(|number| (1..=NUMBER_MAX).contains(number))

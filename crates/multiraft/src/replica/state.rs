@@ -31,7 +31,7 @@ pub(crate) struct Replica {
     /// The membership in effect.
     pub(crate) membership: Membership,
     pub(crate) effects: Effects,
-    /// The highest commit index heard from a leader.
+    /// The highest commit index heard from a leader, or found in the owner's data.
     pub(crate) leader_commit: u64,
     /// Present exactly while raft-rs is in the leader state.
     pub(super) leadership: Option<Box<Leadership>>,

@@ -166,6 +166,33 @@ fn an_interrupted_install_is_not_reported_as_damage() {
     assert_eq!(bed.engine(2).health().faults(), []);
 }
 
+/// The replica loses power at each sync that ends its install, so that its files can be ahead of its log. The leader
+/// restarts from an older checkpoint, and needs this replica to commit again.
+#[test]
+fn a_replica_whose_files_are_ahead_of_a_restarted_leader_completes_its_install() {
+    const SYNC: u64 = 20 * MILLISECOND;
+    for syncs in 0..12 {
+        let mut bed = Testbed::with(3, 1, |config, _| {
+            (config.checkpoint_bytes, config.wal.segment_bytes) = (32 * KIB as u64, 64 * KIB as u64);
+        });
+        bed.create_stream("S", 3, json!({}));
+        bed.move_leader("S", 0);
+        bed.stop(2);
+        store(&mut bed, 12, 40 * KIB);
+        bed.run_for(SECOND);
+        store(&mut bed, 2, 1);
+        bed.world().hardware[2].disk = DiskSpeed::syncing_in(SYNC);
+        bed.start(2);
+        assert!(bed.run_until(10 * SECOND, |bed| !files(bed, 2, ".blk").is_empty()));
+        bed.run_for(syncs * SYNC);
+        bed.cluster.servers.iter_mut().for_each(|server| server.cut_power());
+        [0, 2].into_iter().for_each(|server| bed.start(server));
+        assert!(bed.run_until(20 * SECOND, |bed| bed.leader("S").is_some()), "after {syncs} syncs");
+        store(&mut bed, 1, 1);
+        assert!(bed.run_until(SECOND, |bed| bed.replicas("S").values().all(|image| image.messages == 15)));
+    }
+}
+
 /// Kills the first of these servers whose blocks go, and returns it. Its disk is left as it was a millisecond earlier,
 /// but without the blocks.
 fn crash_when_blocks_go(bed: &mut Testbed, servers: [usize; 2]) -> usize {

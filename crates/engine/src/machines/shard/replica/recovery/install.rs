@@ -91,6 +91,7 @@ impl Replica {
             InstallError::Outdated { .. } if !self.local.descriptor.has_joined() => {
                 self.local.condition.mark_diverged()
             }
+            InstallError::Outdated { applied, .. } => cx.raft.note_committed(self.local.group, *applied),
             InstallError::Store(_) if !self.local.stream.needs_rebuild() => {
                 self.fail(cx, &Failure::of(error))
             }
