@@ -383,6 +383,13 @@ impl Directory {
         self.accounts.read().get(name).cloned()
     }
 
+    /// Whether the stream still exists. Another one with its name does not count.
+    pub(crate) fn contains(&self, stream: &StreamEntry) -> bool {
+        self.entry(&stream.asset.load().account)
+            .and_then(|account| account.stream(stream.name.as_bytes()))
+            .is_some_and(|current| current.group == stream.group)
+    }
+
     /// The accounts with JetStream enabled, ordered by name.
     pub fn accounts(&self) -> Vec<Arc<AccountEntry>> {
         self.accounts.read().values().filter(|entry| entry.is_enabled()).cloned().collect()

@@ -205,7 +205,7 @@ impl ApiHandler {
             // The long form starts with the domain and an account hash.
             let skip = if subject::tokens(rest).count() > 3 { 2 } else { 0 };
             let stream = self.account.stream(subject::tokens(rest).nth(skip)?)?;
-            return self.pass_reserved(&stream, message, ClientInput::FlowControl);
+            return self.pass_reserved(stream.group, message, ClientInput::FlowControl);
         }
         let in_domain =
             self.domain_prefix.as_ref().and_then(|prefix| subject.strip_prefix(prefix.as_bytes()));
@@ -269,7 +269,7 @@ impl ApiHandler {
         let (stream, consumer) = std::str::from_utf8(names).ok()?.split_once('.')?;
         let stream = self.account.stream(stream.as_bytes())?;
         stream.consumers.read().get(consumer)?;
-        self.pass_reserved(&stream, message, ClientInput::Pull)
+        self.pass_reserved(stream.group, message, |pull| ClientInput::Pull(stream, pull))
     }
 
     fn direct_get(&self, rest: &[u8], message: &Message<'_>) -> Option<()> {
@@ -289,13 +289,13 @@ impl ApiHandler {
     /// Like `pass`, but may use the room that is reserved for consumers.
     fn pass_reserved(
         &self,
-        stream: &StreamEntry,
+        group: GroupId,
         message: &Message<'_>,
-        input: fn(Inbound) -> ClientInput,
+        input: impl FnOnce(Inbound) -> ClientInput,
     ) -> Option<()> {
         self.account.is_enabled().then(|| {
-            let copy = || ShardInput::Stream(stream.group, input(Inbound::copy(message)).into());
-            self.shared.mailboxes.shard(stream.group).push_reserved(message.size(), copy);
+            let copy = || ShardInput::Stream(group, input(Inbound::copy(message)).into());
+            self.shared.mailboxes.shard(group).push_reserved(message.size(), copy);
         })
     }
 

@@ -122,7 +122,8 @@ pub(crate) enum ClientInput {
     Probe(Probe),
     /// A publish found the mailbox full. This is its reply subject.
     Refuse(Bytes),
-    Pull(Inbound),
+    /// The entry tells whom to answer if the stream is deleted while the pull is queued.
+    Pull(Arc<StreamEntry>, Inbound),
     Ack(Ack),
     FlowControl(Inbound),
     DirectGet(Inbound),
@@ -256,7 +257,7 @@ impl Weighted for ClientInput {
     fn size(&self) -> usize {
         match self {
             Self::Publish(message)
-            | Self::Pull(message)
+            | Self::Pull(_, message)
             | Self::FlowControl(message)
             | Self::DirectGet(message)
             | Self::Sourced(_, message) => message.size(),

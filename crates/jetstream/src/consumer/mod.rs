@@ -28,7 +28,7 @@ pub(crate) use leader::handover::BatchProgress;
 pub use leader::handover::{
     Clients, HANDOVER_BYTES_MAX, Handover, HandoverError, HandoverWriter, cancel_handover,
 };
-pub use leader::wire::LEADERSHIP_CHANGE;
+pub use leader::wire::{CONSUMER_DELETED, LEADERSHIP_CHANGE};
 pub(crate) use replay::{Admission, Author};
 pub use state::apply::Applied;
 pub use state::backup::DocumentError;

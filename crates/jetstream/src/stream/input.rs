@@ -8,8 +8,8 @@ use super::Stream;
 use super::context::Context;
 use super::leader::{self, Publish};
 use super::read::{self, direct};
-use crate::consumer::{Acknowledgement, FlowControlSubject};
-use crate::effect::{Effect, Effects};
+use crate::consumer::{Acknowledgement, CONSUMER_DELETED, FlowControlSubject};
+use crate::effect::{Effect, Effects, Send};
 use crate::outside::Outside;
 use crate::request::{Request, Token};
 use crate::source::Sourced;
@@ -109,7 +109,7 @@ impl Stream {
         effects.push(Effect::Reply(token, Err(error)));
     }
 
-    /// Handles a pull request. For an unknown consumer, the driver has already answered "no responders".
+    /// Handles a pull request. The driver accepts one only for a known consumer, so a missing one has been deleted since.
     pub fn handle_pull(
         &mut self,
         outside: &mut dyn Outside,
@@ -121,11 +121,13 @@ impl Stream {
         if self.state.rules.is_staged {
             return direct::send_status(effects, reply.clone(), direct::OFFLINE);
         }
-        if let Some(id) = self.consumer_number(consumer) {
-            self.context(outside, effects).call_consumer(id, |consumer, ctx| {
-                consumer.on_leader(|leader| leader.handle_pull(ctx, reply, pull.headers, pull.payload))
-            });
-        }
+        let Some(id) = self.consumer_number(consumer) else {
+            let (subject, headers) = (reply.clone(), Bytes::from_static(CONSUMER_DELETED));
+            return effects.push(Effect::Send(Send { subject, reply: None, headers, payload: Bytes::new() }));
+        };
+        self.context(outside, effects).call_consumer(id, |consumer, ctx| {
+            consumer.on_leader(|leader| leader.handle_pull(ctx, reply, pull.headers, pull.payload))
+        });
     }
 
     /// Handles a client's answer to a delivery.

@@ -3,6 +3,7 @@
 use api::jetstream::request::StreamInfoDetails;
 use bytes::Bytes;
 use jetstream::Request;
+use jetstream::consumer::CONSUMER_DELETED;
 use multiraft::{GroupId, NodeId};
 
 use super::replica::{EARLY_MAX, Occasion, Replica, serve_repair};
@@ -10,6 +11,7 @@ use super::replicas::Replicas;
 use super::sessions::Fetch;
 use super::tasks::Tasks;
 use super::{catch_up, departures, lifecycle, snapshot_source};
+use crate::base::message::{Inbound, Outbound};
 use crate::directory::AccountEntry;
 use crate::peer::frame::StreamFrame;
 use crate::planning::leadership::BalanceRequest;
@@ -65,7 +67,8 @@ fn control(replicas: &mut Replicas, tasks: &mut Tasks, group: GroupId, input: Co
     }
 }
 
-/// Answers a request for a group that has no replica here. Messages are dropped.
+/// Answers a request for a group that has no replica here, and ends a pull that the stream's deletion has overtaken.
+/// Other messages are dropped.
 fn refuse_absent(replicas: &mut Replicas, group: GroupId, input: ClientInput) {
     let error = replicas.absence_error(group);
     let (reopens, outgoing) = (&mut replicas.cx.reopens, &mut *replicas.cx.outgoing);
@@ -77,6 +80,11 @@ fn refuse_absent(replicas: &mut Replicas, group: GroupId, input: ClientInput) {
         }
         ClientInput::Glance(_, respond) => respond(outgoing, Err(error)),
         ClientInput::StepDown(_, respond) => respond(outgoing, Err(error)),
+        ClientInput::Pull(stream, Inbound { reply: Some(reply), .. })
+            if !replicas.cx.shared.directory.contains(&stream) =>
+        {
+            outgoing.send(&stream.asset.load().account, &Outbound::new(&reply, CONSUMER_DELETED, b""));
+        }
         _ => {}
     }
 }

@@ -9,7 +9,8 @@ use crate::effect::{Effect, Send};
 
 /// Status for clients whose requests end with the leadership.
 pub const LEADERSHIP_CHANGE: &[u8] = b"NATS/1.0 409 Leadership Change\r\n\r\n";
-pub(super) const CONSUMER_DELETED: &[u8] = b"NATS/1.0 409 Consumer Deleted\r\n\r\n";
+/// Status for pull requests whose consumer or stream is deleted.
+pub const CONSUMER_DELETED: &[u8] = b"NATS/1.0 409 Consumer Deleted\r\n\r\n";
 
 /// Publishes a status line, which is a header block.
 pub(crate) fn send_status(ctx: &mut Context<'_>, subject: Bytes, headers: impl Into<Bytes>) {

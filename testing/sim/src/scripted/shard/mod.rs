@@ -9,6 +9,7 @@ mod large_messages;
 mod leaders;
 mod problems;
 mod quarantine;
+mod queued_pulls;
 mod reads;
 mod rounds;
 mod spreading;

@@ -57,13 +57,13 @@ impl Replica {
                     );
                 });
             }
-            ClientInput::Pull(_) | ClientInput::Ack(_) if !self.local.stream.is_leading() => {
+            ClientInput::Pull(..) | ClientInput::Ack(_) if !self.local.stream.is_leading() => {
                 self.clients.courier(&self.local).relay(cx, input)
             }
             ClientInput::DirectGet(_) if self.clients.handover().is_exporting() => {
                 self.clients.courier(&self.local).relay(cx, input)
             }
-            ClientInput::Pull(message) => {
+            ClientInput::Pull(_, message) => {
                 self.pull_inboxes.add(message.reply.as_deref());
                 drive_leader(&mut self.local, cx, |stream, outside, effects| {
                     let name = message.subject.rsplit(|byte| *byte == b'.').next().unwrap_or_default();

@@ -12,6 +12,7 @@
 //! filter or a purge has moved them past the last delivery. These values survive a failover. They are not in
 //! checkpoints, so a restart can lose them.
 
+use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
@@ -25,6 +26,7 @@ use super::relay::{self, Relay};
 use crate::base::host::Lane;
 use crate::base::message::{Inbound, Outbound};
 use crate::catalogue::ReplicaId;
+use crate::directory::StreamEntry;
 use crate::machines::shard::context::{Context, Phase};
 use crate::machines::shard::direct_get::NO_LEADER;
 use crate::peer::frame::{HandoverFrame, StreamFrame};
@@ -88,6 +90,7 @@ pub(in crate::machines::shard) struct Courier<'a> {
     pub(super) handover: &'a mut Handover,
     pub(super) group: GroupId,
     pub(super) account: &'a str,
+    pub(super) entry: &'a Arc<StreamEntry>,
     pub(super) own: ReplicaId,
 }
 
@@ -124,7 +127,7 @@ impl Courier<'_> {
 
     fn refuse(&self, cx: &mut Context, input: ClientInput) {
         let (reply, status) = match input {
-            ClientInput::Pull(Inbound { reply: Some(reply), .. }) => (reply, LEADERSHIP_CHANGE),
+            ClientInput::Pull(_, Inbound { reply: Some(reply), .. }) => (reply, LEADERSHIP_CHANGE),
             ClientInput::DirectGet(Inbound { reply: Some(reply), .. }) => (reply, NO_LEADER),
             _ => return,
         };
@@ -172,7 +175,7 @@ impl Courier<'_> {
                 }
                 None => {}
             },
-            HandoverFrame::Relay(frame) => return relay::decode(frame, data),
+            HandoverFrame::Relay(frame) => return relay::decode(self.entry, frame, data),
         }
         None
     }

@@ -146,6 +146,7 @@ impl Clients {
             handover: &mut self.handover,
             group: local.group,
             account: &local.account.name,
+            entry: &local.entry,
             own: local.descriptor.replica,
         }
     }

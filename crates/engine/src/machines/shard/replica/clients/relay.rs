@@ -1,10 +1,13 @@
 //! The pulls, acks and direct gets that reach a former leader before clients can reach its successor.
 
+use std::sync::Arc;
+
 use bytes::Bytes;
 use jetstream::consumer::AckTokens;
 
 use crate::base::mailbox::Weighted;
 use crate::base::message::{Ack, Inbound};
+use crate::directory::StreamEntry;
 use crate::machines::shard::direct_get;
 use crate::peer::frame::{HandoverFrame, RelayFrame, StreamFrame};
 use crate::runtime::input::ClientInput;
@@ -39,7 +42,7 @@ impl Relay {
 pub(super) fn encode(input: ClientInput) -> Option<(StreamFrame, Vec<u8>)> {
     let relayed = |frame| StreamFrame::Handover(HandoverFrame::Relay(frame));
     match input {
-        ClientInput::Pull(Inbound { subject, reply: Some(reply), headers, payload }) => {
+        ClientInput::Pull(_, Inbound { subject, reply: Some(reply), headers, payload }) => {
             let lengths = [subject.len(), reply.len(), headers.len()];
             Some((relayed(RelayFrame::Pull { lengths }), [subject, reply, headers, payload].concat()))
         }
@@ -56,17 +59,13 @@ pub(super) fn encode(input: ClientInput) -> Option<(StreamFrame, Vec<u8>)> {
 }
 
 /// Returns `None` if the data is too short.
-pub(super) fn decode(frame: RelayFrame, mut data: Bytes) -> Option<ClientInput> {
+pub(super) fn decode(stream: &Arc<StreamEntry>, frame: RelayFrame, mut data: Bytes) -> Option<ClientInput> {
     let mut take = |length| (length <= data.len()).then(|| data.split_to(length));
     match frame {
         RelayFrame::Pull { lengths } => {
             let [subject, reply, headers] = lengths.map(take);
-            Some(ClientInput::Pull(Inbound {
-                subject: subject?,
-                reply: Some(reply?),
-                headers: headers?,
-                payload: data,
-            }))
+            let pull = Inbound { subject: subject?, reply: Some(reply?), headers: headers?, payload: data };
+            Some(ClientInput::Pull(Arc::clone(stream), pull))
         }
         RelayFrame::Ack {
             consumer,
