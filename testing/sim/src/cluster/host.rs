@@ -14,7 +14,8 @@ use store::Timestamp;
 use store::disk::fault::FaultDisk;
 
 use super::link::Connection;
-use super::world::{Event, Output, Subscriber, World};
+use super::subscribers::Subscriber;
+use super::world::{Event, Output, World};
 use crate::message::{Message, is_for_clients, text};
 use crate::plant::{Plant, alter_append};
 use crate::time::EPOCH;
@@ -183,9 +184,8 @@ impl Publisher for SimHost {
 
     fn withdraw(&mut self, account: &str, subscription: &Subscription) {
         let mut world = self.world.lock();
-        let subscribers = &mut world.endpoints[self.server].subscribers;
-        if let Some((id, subscriber)) =
-            subscription.downcast_ref::<u64>().and_then(|id| subscribers.remove_entry(id))
+        if let Some(&id) = subscription.downcast_ref::<u64>()
+            && let Some(subscriber) = world.endpoints[self.server].subscribers.remove(id)
         {
             world.announce_interest(account, &subscriber.subject);
             world.endpoints[self.server].withdrawn.insert(id, subscriber);

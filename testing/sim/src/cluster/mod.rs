@@ -12,6 +12,7 @@ mod process;
 mod server;
 mod shard_syncs;
 mod sites;
+mod subscribers;
 mod timed_disk;
 mod turn_reads;
 mod wal_thread;

@@ -263,7 +263,7 @@ impl Process {
         let world = self.host.world.lock();
         let endpoint = &world.endpoints[self.host.server];
         let Some(subscriber) =
-            endpoint.subscribers.get(&subscription).or_else(|| endpoint.withdrawn.get(&subscription))
+            endpoint.subscribers.get(subscription).or_else(|| endpoint.withdrawn.get(&subscription))
         else {
             return false;
         };

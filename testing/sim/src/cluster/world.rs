@@ -9,12 +9,13 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use engine::{Handler, InterestObserver, Job};
+use engine::{InterestObserver, Job};
 
 use super::hardware::{Hardware, TaskClock};
 use super::link::Connection;
 use super::network::{Network, Packet};
 use super::shard_syncs::ShardSyncs;
+use super::subscribers::{Subscriber, Subscribers};
 use super::wal_thread::WalThread;
 use crate::message::{Message, is_for_clients, text};
 use crate::plant::Planted;
@@ -68,13 +69,6 @@ pub(super) enum Event {
     Job(u64, Job),
 }
 
-pub(super) struct Subscriber {
-    pub(super) account: String,
-    pub(super) subject: Vec<u8>,
-    pub(super) queue: Option<Vec<u8>>,
-    pub(super) handler: Arc<dyn Handler>,
-}
-
 /// The part of a process that other servers and its own host can reach. Empty while the server is stopped.
 #[derive(Default)]
 pub(super) struct Endpoint {
@@ -82,7 +76,7 @@ pub(super) struct Endpoint {
     pub(super) id: Option<Arc<str>>,
     /// By due time and order of creation.
     pub(super) events: BTreeMap<(u64, u64), Event>,
-    pub(super) subscribers: BTreeMap<u64, Subscriber>,
+    pub(super) subscribers: Subscribers,
     /// These only receive the messages that are already on their way.
     pub(super) withdrawn: BTreeMap<u64, Subscriber>,
     pub(super) observers: Vec<(String, Arc<InterestObserver>)>,
@@ -204,13 +198,12 @@ impl World {
     ) -> impl Iterator<Item = (usize, u64, &'a Subscriber)> {
         let reachable =
             self.endpoints.iter().enumerate().filter(move |(server, _)| self.is_connected(from, *server));
-        let all = reachable.flat_map(|(server, endpoint)| {
-            endpoint.subscribers.iter().map(move |(id, own)| (server, *id, own))
-        });
-        all.filter(move |(_, _, own)| {
-            own.account == account
-                && may_match(subject, &own.subject)
-                && subject::matches(subject, &own.subject)
+        reachable.flat_map(move |(server, endpoint)| {
+            endpoint
+                .subscribers
+                .matching(account, subject)
+                .into_iter()
+                .map(move |(id, own)| (server, id, own))
         })
     }
 
@@ -276,13 +269,4 @@ impl World {
             }
         }
     }
-}
-
-/// A quick filter: compares the part of the pattern before its first wildcard.
-fn may_match(subject: &[u8], pattern: &[u8]) -> bool {
-    subject
-        .iter()
-        .zip(pattern)
-        .find(|(own, wanted)| own != wanted)
-        .is_none_or(|(_, wanted)| matches!(wanted, b'*' | b'>'))
 }
