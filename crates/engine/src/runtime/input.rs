@@ -122,7 +122,7 @@ pub(crate) enum ClientInput {
     Probe(Probe),
     /// A publish found the mailbox full. This is its reply subject.
     Refuse(Bytes),
-    /// The entry tells whom to answer if the stream is deleted while the pull is queued.
+    /// A pull request. If its stream is deleted while it is queued, the entry supplies the account for the reply.
     Pull(Arc<StreamEntry>, Inbound),
     Ack(Ack),
     FlowControl(Inbound),

@@ -109,7 +109,7 @@ impl Stream {
         effects.push(Effect::Reply(token, Err(error)));
     }
 
-    /// Handles a pull request. The driver accepts one only for a known consumer, so a missing one has been deleted since.
+    /// Handles a pull request. The driver queues pulls only for existing consumers, so an unknown consumer was deleted.
     pub fn handle_pull(
         &mut self,
         outside: &mut dyn Outside,

@@ -37,7 +37,7 @@ impl Subscribers {
         self.by_id.get(&id)
     }
 
-    /// Those that receive `subject`, in the order of their ids, so that a seed does not depend on the index.
+    /// The subscribers of `subject`, sorted by id, so that the trie's order does not affect a seeded run.
     pub(super) fn matching(&self, account: &str, subject: &[u8]) -> Vec<(u64, &Subscriber)> {
         let mut ids = Ids::default();
         self.by_subject.matching(subject, &mut ids);

@@ -74,7 +74,7 @@ fn the_deletion_of_the_consumer_ends_it() {
     }
 }
 
-/// Clients would stop pulling for good.
+/// Clients stop pulling after `409 Consumer Deleted`, but a quarantined stream reopens.
 #[test]
 fn a_quarantine_is_not_reported_as_a_deletion() {
     let mut bed = cluster(1);
