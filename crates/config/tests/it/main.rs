@@ -3,5 +3,6 @@
 mod examples;
 mod mutation;
 mod reference;
+mod replay;
 mod round_trip;
 mod support;

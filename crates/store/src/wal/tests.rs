@@ -1,4 +1,4 @@
-//! Unit tests of the WAL. `tests/wal.rs` has the randomised crash tests.
+//! Unit tests of the WAL. `tests/it/wal.rs` has the randomised crash tests.
 
 use std::path::Path;
 

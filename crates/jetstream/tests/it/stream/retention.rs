@@ -1,0 +1,200 @@
+//! Acks, resets and updates of consumers remove no message or option that is still needed.
+
+use api::jetstream::consumer::ConsumerAction;
+use bytes::Bytes;
+use jetstream::command::{Command, commands};
+use jetstream::effect::Effect;
+use jetstream::request::{HealthDetail, Response};
+use jetstream::stream::Incoming;
+use jetstream::{ClusterVersion, Request};
+use serde_json::{Value, json};
+
+use crate::stream::harness::{Bench, block};
+
+const SECOND: i64 = 1_000_000_000;
+
+fn request(bench: &mut Bench, request: Request) -> Result<(), u16> {
+    bench.request(request);
+    let answer = bench.settle().into_iter().find_map(|effect| match effect {
+        Effect::Reply(_, answer) => Some(answer.as_ref().map(|_| ()).map_err(|error| error.err_code)),
+        _ => None,
+    });
+    answer.unwrap()
+}
+
+fn put(bench: &mut Bench, config: Value) -> Result<(), u16> {
+    let config = serde_json::from_value(config).unwrap();
+    request(bench, Request::CreateConsumer { config, action: ConsumerAction::default(), pedantic: false })
+}
+
+pub(crate) fn put_worker(bench: &mut Bench, mut config: Value) -> Result<(), u16> {
+    (config["durable_name"], config["ack_policy"]) = ("c".into(), "explicit".into());
+    put(bench, config)
+}
+
+/// Asks for a consumer as a source does.
+fn put_source(bench: &mut Bench, inbox: &str) -> Result<(), u16> {
+    put(
+        bench,
+        json!({"name": "m", "direct": true, "sourcing": true, "deliver_subject": inbox, "filter_subject": "s.*"}),
+    )
+}
+
+/// A stream with the worker `c` and three messages.
+fn filled(retention: &str, version: ClusterVersion) -> Bench {
+    let mut bench = Bench::with(&format!(r#""retention":"{retention}""#));
+    bench.world.limits.cluster_version.set(version);
+    put_worker(&mut bench, json!({})).unwrap();
+    (0..3).for_each(|_| bench.publish("s.x", Bytes::new(), Bytes::new(), None));
+    bench.settle();
+    bench
+}
+
+/// The ack subjects of the messages that `c` delivers now.
+pub(crate) fn fetch(bench: &mut Bench) -> Vec<Bytes> {
+    bench.pull(r#"{"batch":10,"no_wait":true}"#);
+    let replies = bench.settle().into_iter().filter_map(|effect| match effect {
+        Effect::Deliver(message) if message.to == "p" => Some(message.reply),
+        _ => None,
+    });
+    replies.collect()
+}
+
+fn ack_as_worker(bench: &mut Bench) {
+    let jobs = fetch(bench);
+    assert_eq!(jobs.len(), 3);
+    jobs.iter().for_each(|job| bench.ack(job, None, b""));
+    bench.settle();
+}
+
+fn ack_as_source(bench: &mut Bench) {
+    let inbox = bench.stream.consumer("m").unwrap().config().deliver_subject.clone().into_bytes();
+    bench.world.interest.insert(inbox.clone());
+    bench.stream.handle_interest(&mut bench.world, &mut bench.effects, &inbox);
+    let reply = bench.pass(2 * SECOND).into_iter().find_map(|effect| match effect {
+        Effect::Send(request) => request.reply,
+        _ => None,
+    });
+    let (subject, headers) = (reply.unwrap(), block(&["Nats-Last-Stream: 3"]));
+    let answer = Incoming { subject: &subject, reply: None, headers: &headers, payload: b"" };
+    bench.stream.handle_flow_control(&mut bench.world, &mut bench.effects, answer);
+    bench.settle();
+}
+
+#[test]
+fn a_work_queue_keeps_a_message_until_its_worker_and_its_source_have_it() {
+    let (old, new) = (ClusterVersion(3), ClusterVersion(4));
+    for (before, after) in [(old, old), (old, new), (new, new)] {
+        for [first, second] in [[ack_as_source, ack_as_worker], [ack_as_worker, ack_as_source]] {
+            let mut bench = filled("workqueue", before);
+            put_source(&mut bench, "inbox").unwrap();
+            first(&mut bench);
+            assert_eq!((bench.stream.state().messages, bench.replayed().state().messages), (3, 3));
+            bench.stream.follow(&mut bench.world, &mut bench.effects);
+            bench.world.limits.cluster_version.set(after);
+            bench.stream.lead(&mut bench.world, &mut bench.effects);
+            bench.settle();
+            bench.world.interest.remove(&b"inbox"[..]);
+            put_source(&mut bench, "again").unwrap();
+            second(&mut bench);
+            assert_eq!((bench.stream.state().messages, bench.replayed().state().messages), (0, 0));
+            let mut logged = bench.log.iter().flat_map(|(_, entry)| commands(entry));
+            assert_eq!(
+                logged.any(|command| matches!(command, Ok(Command::QueueConsumer { .. }))),
+                after == new
+            );
+        }
+    }
+}
+
+/// How many messages the worker reports as given up.
+fn exhausted(bench: &mut Bench) -> u64 {
+    let info = Box::new(Request::ConsumerInfo { consumer: "c".into() });
+    bench.request(Request::WithHealth(info, HealthDetail::Own));
+    let count = bench.settle().into_iter().find_map(|effect| match effect {
+        Effect::Reply(_, Ok(Response::Consumer(info))) => Some(info.health?.exhausted.count),
+        _ => None,
+    });
+    count.unwrap()
+}
+
+#[test]
+fn only_jobs_that_ran_out_of_deliveries_count_as_exhausted() {
+    let mut bench = filled("workqueue", ClusterVersion(3));
+    put_worker(&mut bench, json!({"max_deliver": 1})).unwrap();
+    put_source(&mut bench, "inbox").unwrap();
+    let jobs = fetch(&mut bench);
+    jobs[..2].iter().for_each(|job| bench.ack(job, None, b""));
+    bench.settle();
+    assert_eq!(exhausted(&mut bench), 0);
+    bench.ack(&jobs[2], None, b"-NAK");
+    fetch(&mut bench);
+    assert_eq!(exhausted(&mut bench), 1);
+}
+
+#[test]
+fn a_source_whose_filter_overlaps_a_workers_can_reconnect() {
+    let mut bench = filled("workqueue", ClusterVersion::LATEST);
+    assert_eq!(["first", "second"].map(|inbox| put_source(&mut bench, inbox)), [Ok(()); 2]);
+}
+
+#[test]
+fn a_reset_beyond_the_end_removes_nothing() {
+    let reset = |sequence| Request::ResetConsumer { consumer: "c".into(), sequence };
+    for (version, answer) in [(ClusterVersion(3), Err(20_005)), (ClusterVersion(4), Ok(()))] {
+        let mut bench = filled("interest", version);
+        assert_eq!(request(&mut bench, reset(5)), answer);
+        put_worker(&mut bench, json!({"max_ack_pending": 7})).unwrap();
+        request(&mut bench, Request::PauseConsumer { consumer: "c".into(), until: api::Time::ZERO }).unwrap();
+        request(&mut bench, reset(1)).unwrap();
+        assert_eq!((fetch(&mut bench).len(), bench.replayed().state().messages), (3, 3));
+        request(&mut bench, reset(4)).unwrap();
+        assert_eq!(bench.stream.state().messages, 0);
+    }
+}
+
+#[test]
+fn only_an_update_that_drops_a_filter_searches_for_messages_to_remove() {
+    let mut bench = filled("interest", ClusterVersion::LATEST);
+    for (filters, searches, left) in [
+        (json!(["s.x"]), true, 3),
+        (json!(["s.y", "s.x"]), false, 3),
+        (json!(["s.y", "s.z"]), true, 0),
+        (json!([]), false, 0),
+    ] {
+        let earlier = bench.log.len();
+        put_worker(&mut bench, json!({"filter_subjects": filters})).unwrap();
+        let mut logged = bench.log[earlier..].iter().flat_map(|(_, entry)| commands(entry));
+        assert_eq!(
+            logged.any(|command| matches!(command, Ok(Command::UpdateConsumer { .. }))),
+            searches,
+            "{filters}"
+        );
+        assert_eq!(bench.stream.state().messages, left, "{filters}");
+    }
+}
+
+#[test]
+fn an_update_removes_an_extension_only_if_it_says_so() {
+    let (dead, limit) = ("myelin.dev/dead-letter-subject", "myelin.dev/max-ack-pending-per-subject");
+    let ordered = json!({"ordering_key": "subject"});
+    for (created, mut update, key, [on, off], code) in [
+        (json!({"dead_letter_subject": "d"}), json!({}), dead, ["d", ""], 20_001),
+        (json!({"metadata": {dead: "d"}}), json!({}), dead, ["d", ""], 20_001),
+        (json!({"max_ack_pending_per_subject": 1}), json!({}), limit, ["1", "0"], 20_004),
+        (json!({"ordering_key": "subject", "metadata": {limit: "5"}}), ordered, limit, ["5", "0"], 20_004),
+    ] {
+        let mut bench = filled("limits", ClusterVersion::LATEST);
+        request(&mut bench, Request::DeleteConsumer { consumer: "c".into() }).unwrap();
+        put_worker(&mut bench, created).unwrap();
+        let omitting = update.clone();
+        assert_eq!(put_worker(&mut bench, omitting.clone()), Err(code));
+        for (value, answer) in [(on, Err(code)), (off, Ok(()))] {
+            update["metadata"] = json!({key: value});
+            put_worker(&mut bench, update.clone()).unwrap();
+            let config = bench.stream.consumers().next().unwrap().config();
+            assert_eq!(config.metadata.contains_key(key), value == on);
+            assert_eq!(put_worker(&mut bench, omitting.clone()), answer);
+        }
+    }
+}
