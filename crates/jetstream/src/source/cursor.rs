@@ -117,6 +117,12 @@ impl Cursor {
         Order::Next
     }
 
+    /// Whether a removed source of the same origin has copied this message.
+    #[inline]
+    pub(super) fn was_copied(&self, delivery: &Delivery<'_>, subject: &[u8]) -> bool {
+        self.baseline.copied.contains(delivery, subject, &self.identity)
+    }
+
     /// Where a new consumer starts.
     pub(super) fn start(&self, ctx: &Context<'_>, kind: Kind, config: &StreamSource) -> Start {
         let wanted = config.opt_start_time;

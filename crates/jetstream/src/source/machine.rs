@@ -574,6 +574,9 @@ impl Source {
         let (sequence, identity) = (delivery.stream, self.cursor.identity());
         let timestamp = delivery.timestamp.0;
         self.receipt = Some(Receipt { identity: Arc::clone(&self.history), sequence, timestamp });
+        if self.cursor.was_copied(&delivery, &message.subject) {
+            return Outcome::Nothing;
+        }
         Outcome::Store(Taken {
             source: self.id(),
             kind: self.kind,

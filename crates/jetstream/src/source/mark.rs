@@ -5,12 +5,15 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use api::jetstream::stream::SEQUENCE_MAX;
+use api::jetstream::stream::{SEQUENCE_MAX, StreamSource};
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use serde::{Deserialize, Serialize};
 use store::stream::State;
 
+use super::copied::{Copied, Last};
 use super::delivery::decimal;
+use super::origin::index_name;
+use super::receipt::Receipt;
 
 /// Name of the header.
 pub(crate) const SOURCE: &[u8] = b"Nats-Stream-Source";
@@ -19,6 +22,8 @@ pub(crate) const SOURCE: &[u8] = b"Nats-Stream-Source";
 const VERSION: u8 = 1;
 /// The most earlier streams that a lineage or a source remembers.
 pub(super) const ANCESTORS_MAX: usize = 8;
+/// The most origins for which a stream remembers what removed sources have copied.
+const ORIGINS_MAX: usize = 256;
 
 /// The parsed header: `<stream> <sequence> <filters> <destinations> <subject> [<identity>]`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -106,22 +111,36 @@ impl From<Mark<'_>> for Position {
 
 /// Where a source without a position begins. The default is its origin's first message. A restored or imported stream
 /// may have removed all the messages of a source, so there it follows from the stream's state at that time.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Baseline {
     /// The time of the stream's last message, in Unix nanoseconds.
     pub(super) last: Option<i64>,
     /// Whether the stream had removed messages.
     pub(super) had_removed: bool,
+    /// The messages that the source skips. Earlier releases ignore this field.
+    #[serde(default, skip_serializing_if = "Copied::is_empty")]
+    pub(super) copied: Copied,
 }
 
 impl From<State> for Baseline {
     fn from(stream: State) -> Self {
-        Self { last: stream.last_timestamp.map(|time| time.0), had_removed: stream.first_sequence > 1 }
+        let last = stream.last_timestamp.map(|time| time.0);
+        Self { last, had_removed: stream.first_sequence > 1, ..Self::default() }
     }
 }
 
-/// By index name. Empty before cluster version 4.
+/// By index name. An entry under the name of an origin is for the sources that are added later, and earlier releases
+/// drop it. Empty before cluster version 4.
 pub(crate) type Baselines = BTreeMap<Box<str>, Baseline>;
+
+/// The first field of an index name.
+fn origin_of(index: &str) -> &str {
+    index.split_once(' ').map_or(index, |(origin, _)| origin)
+}
+
+fn is_origin(key: &str) -> bool {
+    !key.contains(' ')
+}
 
 /// The positions of a stream's sources, by index name.
 #[derive(Debug, Default)]
@@ -148,18 +167,19 @@ impl Positions {
         &self.baselines
     }
 
-    /// Records the baselines of configured sources that have none.
+    /// Records the baselines of configured sources and of origins that have none.
     pub(crate) fn add_baselines(&mut self, baselines: Baselines) {
-        for (index, baseline) in baselines.into_iter().filter(|(index, _)| self.known.contains_key(index)) {
+        let is_needed = |key: &str| is_origin(key) || self.known.contains_key(key);
+        for (index, baseline) in baselines.into_iter().filter(|(key, _)| is_needed(key)) {
             self.baselines.entry(index).or_insert(baseline);
             self.dirty = true;
         }
     }
 
     /// Gives this baseline to the sources that have neither a position nor a baseline.
-    pub(crate) fn assume_baseline(&mut self, baseline: Baseline) {
+    pub(crate) fn assume_baseline(&mut self, baseline: &Baseline) {
         let unknown = self.known.iter().filter(|(_, position)| position.sequence == 0);
-        self.add_baselines(unknown.map(|(index, _)| (index.clone(), baseline)).collect());
+        self.add_baselines(unknown.map(|(index, _)| (index.clone(), baseline.clone())).collect());
     }
 
     /// The checkpoint item of the baselines, if there are any.
@@ -184,11 +204,55 @@ impl Positions {
         self.dirty = true;
     }
 
+    /// Passes on what the sources that an update removes have copied. [`Self::configure`] has to follow.
+    pub(crate) fn pass_on_copies(
+        &mut self,
+        (before, after): (&[StreamSource], &[StreamSource]),
+        receipts: &BTreeMap<Box<str>, Receipt>,
+    ) {
+        let (before, after) = (by_index(before), by_index(after));
+        for (index, source) in before.iter().filter(|(index, _)| !after.contains_key(*index)) {
+            self.record_copies(index, source, receipts.get(index));
+        }
+        for (index, source) in after.into_iter().filter(|(index, _)| !before.contains_key(index)) {
+            let copied = self.baselines.get(origin_of(&index)).map(|origin| origin.copied.for_source(source));
+            if let Some(copied) = copied.filter(|copied| !copied.is_empty()) {
+                self.baselines.insert(index, Baseline { copied, ..Baseline::default() });
+            }
+        }
+        let mut origins = 0;
+        self.baselines.retain(|key, baseline| {
+            if !is_origin(key) {
+                return true;
+            }
+            baseline.copied.forget_start_sequences();
+            origins += usize::from(!baseline.copied.is_empty());
+            !baseline.copied.is_empty() && origins <= ORIGINS_MAX
+        });
+    }
+
+    /// Adds the messages of a removed source to the entry of its origin.
+    fn record_copies(&mut self, index: &str, source: &StreamSource, receipt: Option<&Receipt>) {
+        let baseline = self.baselines.remove(index);
+        // Either of them shows that the cluster version allows baselines.
+        if baseline.is_none() && receipt.is_none() {
+            return;
+        }
+        let copied = &mut self.baselines.entry(origin_of(index).into()).or_default().copied;
+        copied.extend(baseline.unwrap_or_default().copied);
+        if let Some(Position { sequence, identity, .. }) =
+            self.known.get(index).filter(|own| own.sequence > 0)
+        {
+            let timestamp = receipt.map(|receipt| receipt.timestamp).filter(|time| *time != 0);
+            copied.add(source, Last { sequence: *sequence, identity: identity.clone(), timestamp });
+        }
+    }
+
     /// Keeps only the given sources, and returns those that are new.
     pub(crate) fn configure(&mut self, indexes: &[Box<str>]) -> Vec<Box<str>> {
         let configured: BTreeSet<&Box<str>> = indexes.iter().collect();
         self.known.retain(|index, _| configured.contains(index));
-        self.baselines.retain(|index, _| configured.contains(index));
+        self.baselines.retain(|key, _| is_origin(key) || configured.contains(key));
         let fresh: Vec<Box<str>> =
             indexes.iter().filter(|index| !self.known.contains_key(*index)).cloned().collect();
         self.known.extend(fresh.iter().map(|index| (index.clone(), Position::default())));
@@ -250,6 +314,12 @@ impl Positions {
         }
         true
     }
+}
+
+/// The sources by index name, without those that have a configured consumer, which keeps a position of its own.
+fn by_index(sources: &[StreamSource]) -> BTreeMap<Box<str>, &StreamSource> {
+    let own = sources.iter().filter(|source| source.consumer.is_none());
+    own.map(|source| (index_name(source).into(), source)).collect()
 }
 
 fn put_entry(out: &mut BytesMut, index: &str, sequence: u64, identity: &str) {

@@ -10,6 +10,7 @@
 //! were delivered, and a delivery counts as a repeat only if it agrees with the last `Receipt`.
 
 mod context;
+mod copied;
 mod cursor;
 mod delivery;
 mod flow_control;

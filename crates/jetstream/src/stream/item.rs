@@ -21,7 +21,7 @@ pub(crate) type Change = (Item, Option<Bytes>);
 #[derive(Debug)]
 pub(crate) enum Item {
     /// JSON: for each source, the time of the stream's last message when the source was added, and whether the stream had
-    /// removed any.
+    /// removed any. For sources and origins, the messages that removed sources have copied.
     Baselines,
     Config,
     Consumer(Box<str>),

@@ -226,6 +226,7 @@ impl Leader {
             return Ok(None);
         }
         let encoded = serde_json::to_vec(config).map_err(|error| ErrorCode::STREAM_UPDATE.because(error))?;
+        self.sources.prepare_update(ctx, &mut self.proposer);
         self.proposer.propose(
             ctx,
             &Command::Update { config: &encoded, version },

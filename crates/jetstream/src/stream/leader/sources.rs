@@ -1,7 +1,7 @@
 //! Runs the mirror and the sources of a stream, and proposes the messages that they fetch.
 //!
-//! A message whose validation depends on a pending removal waits in a backlog, with all messages after it. The
-//! origin gets its flow control answer only when the messages before the request are applied.
+//! A message whose validation depends on a pending removal or update waits in a backlog, with all messages after it.
+//! The origin gets its flow control answer only when the messages before the request are applied.
 
 use std::collections::BTreeSet;
 
@@ -40,6 +40,8 @@ pub(super) struct Sources {
     unrecorded: Baselines,
     /// The stream is being imported, so its sources may have copied messages that it no longer has.
     is_imported: bool,
+    /// An update is proposed. A message behind it would not count for a source that it removes, and be copied twice.
+    is_updating: bool,
     /// The ids of the sources whose receipt is not logged.
     unlogged: BTreeSet<u32>,
 }
@@ -52,12 +54,21 @@ impl Sources {
             backlog: Queue::default(),
             unrecorded: Baselines::new(),
             is_imported: false,
+            is_updating: false,
             unlogged: BTreeSet::new(),
         }
     }
 
+    /// Logs how far the sources have come, because an update is about to be proposed. Further messages wait until
+    /// [`Self::configure`] follows it.
+    pub(super) fn prepare_update(&mut self, ctx: &mut Context<'_>, proposer: &mut Proposer) {
+        self.record_receipts(ctx, proposer);
+        self.is_updating = true;
+    }
+
     /// Starts, updates and removes sources to match the configuration.
     pub(super) fn configure(&mut self, ctx: &mut Context<'_>, proposer: &mut Proposer) {
+        self.is_updating = false;
         let was_imported = std::mem::replace(&mut self.is_imported, ctx.state.rules.is_staged);
         if self.is_imported {
             return;
@@ -80,10 +91,10 @@ impl Sources {
             self.ids.0 += 1;
             let position = ctx.state.positions.get(&index).filter(|_| kind == Kind::Source).cloned();
             let receipt = ctx.state.notes.receipts.get(&*index).cloned();
-            let recorded = ctx.state.positions.baselines().get(&*index).copied();
-            let baseline = recorded.unwrap_or(assumed);
+            let recorded = ctx.state.positions.baselines().get(&*index);
+            let baseline = recorded.unwrap_or(&assumed).clone();
             if recorded.is_none() && position.as_ref().is_some_and(|position| position.sequence == 0) {
-                self.unrecorded.insert(index.into(), baseline);
+                self.unrecorded.insert(index.into(), baseline.clone());
             }
             let ctx = &mut source_context(ctx, proposer);
             self.list.push(Source::new(
@@ -261,6 +272,9 @@ impl Sources {
 
     /// Proposes, skips or refuses a message. Returns false if it must wait.
     fn try_propose(&mut self, ctx: &mut Context<'_>, proposer: &mut Proposer, fetched: &Taken) -> bool {
+        if self.is_updating && fetched.kind == Kind::Source {
+            return false;
+        }
         let mirrored_at = Some(fetched.timestamp).filter(|_| fetched.kind == Kind::Mirror);
         if mirrored_at.is_some() && fetched.sequence <= proposer.pending.last_sequence() {
             return true;

@@ -162,7 +162,7 @@ impl Restore {
         if outside.cluster_version().allows(Feature::Histories) {
             self.stream.state.positions.add_baselines(std::mem::take(&mut self.extras.baselines));
             let restored = self.stream.state();
-            self.stream.state.positions.assume_baseline(restored.into());
+            self.stream.state.positions.assume_baseline(&restored.into());
             self.finish_lineages();
         }
         self.stream.state.read_ids()?;

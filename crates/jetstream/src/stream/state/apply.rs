@@ -249,6 +249,8 @@ impl ReplicatedState {
             self.unindexed_ttls = self.store.state().last_sequence;
         }
         if *self.config() != config {
+            let sources = (&self.facts.config.sources[..], &config.sources[..]);
+            self.positions.pass_on_copies(sources, &self.notes.receipts);
             self.facts.config = Arc::new(config);
         }
         let config = &self.facts.config;
