@@ -37,6 +37,49 @@ fn requests_for_a_stream_that_is_still_opening_wait_for_it() {
     assert_eq!(bed.engine(0).health().progress(), Progress::Done);
 }
 
+/// A server that accepts clients while some of these streams are opening. Each has one message.
+fn restarted_slowly(streams: &[&str], buffered_messages: usize) -> Testbed {
+    let mut bed = Testbed::with(1, 1, move |config, _| {
+        (config.recovery_patience, config.buffered_messages_max) = (Duration::ZERO, buffered_messages);
+    });
+    for stream in streams {
+        bed.create_stream(stream, 1, json!({}));
+        assert_eq!(publish(&mut bed, stream), Some(1));
+    }
+    bed.kill(0);
+    bed.world().conditions.job_delay = 2 * SECOND;
+    bed.start(0);
+    assert_ne!(bed.engine(0).health().progress(), Progress::Done);
+    bed
+}
+
+#[test]
+fn publishes_to_a_stream_that_is_still_opening_are_stored_in_order() {
+    let streams = ["A", "B", "C", "D", "E", "F"];
+    let (mut bed, mut rounds) = (restarted_slowly(&streams, 10_000), Vec::new());
+    while bed.engine(0).health().progress() != Progress::Done {
+        rounds.push(streams.map(|stream| bed.publish(0, stream, 10)));
+        bed.run_for(SECOND / 100);
+    }
+    for (sequence, tickets) in (2..).zip(rounds) {
+        assert_eq!(tickets.map(|ticket| bed.wait(ticket)["seq"].as_u64()), [Some(sequence); 6]);
+    }
+}
+
+#[test]
+fn a_stream_that_is_still_opening_refuses_the_publishes_beyond_its_limit() {
+    let streams = ["A", "B", "C", "D", "E", "F"];
+    let mut bed = restarted_slowly(&streams, 4);
+    let (_, stream) = bed.engine(0).health().find_recovering(|_, _| true).unwrap();
+    let tickets = [(); 5].map(|()| {
+        bed.run_for(SECOND / 1000);
+        bed.publish(0, &stream, 10)
+    });
+    let answers = tickets.map(|ticket| bed.wait(ticket));
+    assert_eq!(Vec::from_iter(answers[..4].iter().map(|answer| &answer["seq"])), [2, 3, 4, 5]);
+    assert_eq!(answers[4]["error"]["code"], 429);
+}
+
 #[test]
 fn a_stream_whose_wal_fails_answers_reads_only_if_it_has_replayed_its_log() {
     const OFFLINE: u64 = 10_194;

@@ -20,12 +20,19 @@ use crate::runtime::input::{ClientInput, ControlInput, Join, Respond, StreamInpu
 pub(super) fn handle(replicas: &mut Replicas, tasks: &mut Tasks, group: GroupId, input: StreamInput) {
     if let Some(opening) = replicas.opening.get_mut(&group) {
         match input {
+            StreamInput::Client(ClientInput::Publish(message))
+                if let Some(early) = &mut opening.publishes =>
+            {
+                return early.push(&mut replicas.cx, message);
+            }
             StreamInput::Client(ClientInput::Request(..)) | StreamInput::Control(ControlInput::Task(_))
                 if opening.held.len() < EARLY_MAX =>
             {
                 return opening.held.push(input);
             }
-            StreamInput::Control(ControlInput::Assign(_) | ControlInput::Depart(_)) => {
+            StreamInput::Control(ControlInput::Assign(_)) => return opening.held.push(input),
+            StreamInput::Control(ControlInput::Depart(_)) => {
+                opening.publishes.take().into_iter().for_each(|early| early.discard(&mut replicas.cx));
                 return opening.held.push(input);
             }
             _ => {}

@@ -11,7 +11,7 @@ use store::stream::{CheckpointDone, Error as StoreError};
 
 use super::context::{Context, Phase};
 use super::reopens::Obstacles;
-use super::replica::{Replica, Retry, Stage, Unopened};
+use super::replica::{EarlyPublishes, Replica, Retry, Stage, Unopened};
 use super::replicas::{Opening, Reopening, Replicas};
 use super::{catch_up, departures, space};
 use crate::base::wal_batch::Record;
@@ -48,28 +48,32 @@ fn open(replicas: &mut Replicas, mut assign: Box<Assign>, reopening: Option<Reop
     let is_found = assign.is_recovering && assign.asset.config.storage == Storage::File;
     if !is_found && !cx.shared.storage.may_have_files(&assign.asset) {
         let loaded = load(&cx.shared, &mut assign);
-        return finish_opening(replicas, *assign, loaded, reopening);
+        return finish_opening(replicas, *assign, loaded, reopening, &mut None);
     }
+    let publishes = EarlyPublishes::begin(cx, &assign);
     let job = cx.job(group, move |shared| {
         let loaded = load(shared, &mut assign);
         JobResult::Opening(assign, loaded)
     });
     cx.shared.host.spawn_opening(job);
-    replicas.opening.insert(group, Opening { reopening, ..Opening::default() });
+    replicas.opening.insert(group, Opening { held: Vec::new(), reopening, publishes });
 }
 
+/// A replica that opens takes the `publishes`.
 fn finish_opening(
     replicas: &mut Replicas,
     assign: Assign,
     loaded: std::thread::Result<Box<Loaded>>,
     reopening: Option<Reopening>,
+    publishes: &mut Option<Box<EarlyPublishes>>,
 ) {
     let (cx, group) = (&mut replicas.cx, assign.asset.group);
     if reopening.is_some() {
         cx.shared.health.forget_failures(&assign.account.name, &assign.entry.name);
     }
     match loaded.and_then(|loaded| catch_unwind(AssertUnwindSafe(|| Replica::open(cx, &assign, *loaded)))) {
-        Ok(Ok((replica, findings))) => {
+        Ok(Ok((mut replica, findings))) => {
+            publishes.take().into_iter().for_each(|early| replica.clients.adopt(early));
             replicas.insert(replica);
             replicas.with(group, |replica, cx| replica.start(cx, &assign.log, findings));
         }
@@ -114,13 +118,16 @@ pub(super) fn job_done(replicas: &mut Replicas, group: GroupId, result: JobResul
     let dying = replicas.dying.remove(&group);
     match (result, dying.is_some()) {
         (JobResult::Opening(assign, loaded), _) => {
-            let Opening { held, reopening } = replicas.opening.remove(&group).unwrap_or_default();
-            // A stopping shard drops its input, and the next start opens the stream.
+            let Opening { mut held, reopening, mut publishes } =
+                replicas.opening.remove(&group).unwrap_or_default();
             if replicas.cx.phase == Phase::Running {
-                finish_opening(replicas, *assign, loaded, reopening);
-                return held;
+                finish_opening(replicas, *assign, loaded, reopening, &mut publishes);
+            } else {
+                // A stopping shard drops its input, and the next start opens the stream.
+                held.clear();
             }
-            return Vec::new();
+            publishes.into_iter().for_each(|early| early.discard(&mut replicas.cx));
+            return held;
         }
         (JobResult::Checkpoint(result), false) => checkpoint_done(replicas, group, result),
         (JobResult::Checkpoint(_), true) => {}

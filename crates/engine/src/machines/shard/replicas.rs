@@ -14,7 +14,7 @@ use hashbrown::HashMap;
 use multiraft::GroupId;
 
 use super::context::Context;
-use super::replica::Replica;
+use super::replica::{EarlyPublishes, Replica};
 use crate::base::health::Fault;
 use crate::runtime::input::{Assign, ClientInput, StreamInput};
 use crate::storage::evidence::Evidence;
@@ -44,6 +44,7 @@ pub(super) struct Opening {
     /// Requests and changes of the catalogue that wait for the replica.
     pub(super) held: Vec<StreamInput>,
     pub(super) reopening: Option<Reopening>,
+    pub(super) publishes: Option<Box<EarlyPublishes>>,
 }
 
 pub(super) struct Leaving {

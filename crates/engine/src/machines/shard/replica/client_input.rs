@@ -42,6 +42,9 @@ impl Replica {
 
     pub(super) fn dispatch(&mut self, cx: &mut Context, input: ClientInput) {
         match input {
+            ClientInput::Publish(message) if let Some(early) = self.clients.early_publishes() => {
+                early.push(cx, message)
+            }
             ClientInput::Publish(Inbound { subject, reply, headers, payload }) => {
                 drive_leader(&mut self.local, cx, |stream, outside, effects| {
                     stream.handle_publish(outside, effects, Publish { subject, reply, headers, payload });
@@ -88,7 +91,9 @@ impl Replica {
             ClientInput::Probe(probe) => {
                 drive_leader(&mut self.local, cx, |stream, outside, _| probe(stream, outside))
             }
-            ClientInput::Refuse(reply) => refuse_publish(&self.local, cx, &reply),
+            ClientInput::Refuse(reply) => {
+                refuse_publish(cx, &self.local.account.name, &self.local.entry, &reply)
+            }
             ClientInput::DirectGet(message) => self.direct_get(cx, message),
             ClientInput::Request(request, respond) => self.request(cx, request, respond),
             ClientInput::Glance(request, respond) => self.glance(cx, *request, respond),

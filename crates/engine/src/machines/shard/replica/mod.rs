@@ -40,8 +40,8 @@ use multiraft::NodeId;
 
 use crate::machines::shard::context::Context;
 use crate::runtime::input::Assign;
-pub(super) use clients::EARLY_MAX;
 use clients::{Clients, Subscriber};
+pub(super) use clients::{EARLY_MAX, EarlyPublishes};
 use durable_reports::DurableReports;
 use integrity::Integrity;
 pub(super) use integrity::serve_repair;

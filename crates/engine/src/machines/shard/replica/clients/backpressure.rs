@@ -10,6 +10,7 @@ use api::error::jetstream::ErrorCode;
 use super::Clients;
 use crate::base::mailbox::Weighted;
 use crate::base::message::Outbound;
+use crate::directory::StreamEntry;
 use crate::machines::shard::context::Context;
 use crate::machines::shard::replica::local::Local;
 use crate::machines::shard::replica::log::Log;
@@ -44,7 +45,10 @@ impl Clients {
             self.publish_congestion(local, cx);
         } else if let ClientInput::Publish(message) = input {
             // A mirror or source sees the gap instead, and asks again.
-            message.reply.iter().for_each(|reply| refuse_publish(local, cx, reply));
+            message
+                .reply
+                .iter()
+                .for_each(|reply| refuse_publish(cx, &local.account.name, &local.entry, reply));
         }
     }
 
@@ -93,10 +97,15 @@ fn takes_message(local: &Local, log: &Log, cx: &Context) -> bool {
     has_share && !(local.is_durable() && cx.is_disk_behind()) && local.stream.takes_messages()
 }
 
-pub(in crate::machines::shard::replica) fn refuse_publish(local: &Local, cx: &mut Context, reply: &[u8]) {
+pub(in crate::machines::shard::replica) fn refuse_publish(
+    cx: &mut Context,
+    account: &str,
+    stream: &StreamEntry,
+    reply: &[u8],
+) {
     let error = ApiError::from(ErrorCode::STREAM_TOO_MANY_REQUESTS);
-    let payload = jetstream::stream::publish_error(&local.entry.name, &error);
-    cx.outgoing.send(&local.account.name, &Outbound::new(reply, TOO_MANY_REQUESTS, &payload));
+    let payload = jetstream::stream::publish_error(&stream.name, &error);
+    cx.outgoing.send(account, &Outbound::new(reply, TOO_MANY_REQUESTS, &payload));
 }
 
 #[inline]

@@ -25,7 +25,7 @@ const SYSTEM_QUEUE: Option<&[u8]> = Some(b"_sys_");
 /// A replica's subscriptions.
 #[derive(Default)]
 pub(super) struct Interest {
-    publishes: Subscriptions,
+    pub(super) publishes: Subscriptions,
     /// While the leader drains: publishes that other servers have already sent.
     late_publishes: Subscriptions,
     /// During a handover: makes publishers wait. These begin before the subscriptions above end, and end after the
@@ -88,6 +88,8 @@ pub(in crate::machines::shard) struct Subscriber<'a> {
     pub(super) entry: &'a Arc<StreamEntry>,
     pub(super) stream: &'a Stream,
     pub(super) is_serving: bool,
+    /// It is recovering, and queues its messages meanwhile.
+    pub(super) has_early_publishes: bool,
     /// It finishes its work before a handover.
     pub(super) is_draining: bool,
     /// It takes pulls, acks and direct gets for its successor, and holds publishers.
@@ -118,7 +120,8 @@ impl Subscriber<'_> {
     fn update_inputs(&mut self, cx: &mut Context) {
         let (shared, outgoing, account) = (&cx.shared, &mut *cx.outgoing, self.account);
         let (config, is_serving) = (self.entry.config(), self.is_serving);
-        let subjects = if is_serving && !is_staged(&config) { &config.subjects[..] } else { &[] };
+        let takes_messages = is_serving || self.has_early_publishes;
+        let subjects = if takes_messages && !is_staged(&config) { &config.subjects[..] } else { &[] };
         let Interest { publishes, late_publishes, .. } = self.interest;
         if self.is_draining {
             publishes.withdraw(outgoing, &account.name, late_publishes);
