@@ -43,7 +43,6 @@ mod websocket_client;
 
 use std::net::SocketAddr;
 use std::sync::{Arc, OnceLock};
-use std::time::Duration;
 
 use api::event::ClientInfo;
 use arc_swap::ArcSwap;
@@ -67,7 +66,7 @@ pub use link_kind::{Direction, Gateway, GatewayFilter, Kind, Leafnode, Role};
 pub use links::{ClusterName, Conflict, Links};
 pub use mqtt_client::{MqttClient, MqttEvent, MqttOptions};
 pub use protocol::peer::FRAME_BYTES_MAX;
-pub use publisher::{DeniedSubject, Envelope, Hold, Publisher};
+pub use publisher::{DeniedSubject, Envelope, HELD_BYTES_MAX, HOLD_MAX, HOLD_POLL, Hold, Publisher};
 pub use routing::interest::{Announce, HoldScope, InterestObserver, Side};
 pub use routing::leaf_permission::LeafPermissions;
 pub use silence::watch_routes;
@@ -76,11 +75,6 @@ pub use websocket_client::{Upgraded, WebSocketClient};
 
 use crate::base::{Identity, Life, Lifecycle, Stats, memory_limit};
 use crate::transport::flush::DirtySet;
-
-/// How often a message that waits for its stream's next leader is tried again.
-pub const HOLD_POLL: Duration = Duration::from_millis(10);
-/// Its longest wait, which is below the clients' default timeouts for an acknowledgement.
-pub const HOLD_MAX: Duration = Duration::from_secs(2);
 
 /// Routing state shared by all connections and services.
 #[derive(Debug)]

@@ -3,6 +3,7 @@
 //! Sending appends to the receivers' buffers; [`Publisher::flush`] then writes each buffer once. Other
 //! publishers rely on that flush, so the owner must call it before it blocks.
 
+mod held_queue;
 mod holds;
 mod ingress;
 mod local;
@@ -11,8 +12,10 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
 use hashbrown::HashMap;
-pub use holds::Hold;
+use held_queue::HeldQueue;
+pub use holds::{HELD_BYTES_MAX, HOLD_MAX, HOLD_POLL, Hold};
 pub use ingress::DeniedSubject;
+use parking_lot::Mutex;
 use protocol::peer::Link as LinkKind;
 use routing::deliver::{self, Plan, PlanCache};
 use routing::random::Random;
@@ -68,6 +71,8 @@ pub struct Publisher {
     scratch: Vec<u8>,
     /// The trace of the client's current message.
     trace: Option<Box<Trace>>,
+    /// Present while messages wait for their stream's next leader.
+    held: Option<Arc<Mutex<HeldQueue>>>,
 }
 
 impl Publisher {
@@ -87,12 +92,30 @@ impl Publisher {
             drop_for_slow: false,
             scratch: Vec::new(),
             trace: None,
+            held: None,
         }
     }
 
-    /// Sends a message from inside the server. Returns the number of receivers; a route counts as one.
+    /// Sends a request or response from inside the server, regardless of holds. Returns the number of receivers; a
+    /// route counts as one.
     pub fn send(&mut self, account: &Arc<Account>, envelope: &Envelope<'_>) -> u32 {
-        let Envelope { to, subject, reply, headers, mut payload } = *envelope;
+        self.with_joined(envelope, |own, message| {
+            own.dispatch(account, message, envelope.to, Origin::Internal)
+        })
+    }
+
+    /// [`Self::publish_or_queue`] for a message from inside the server that a stream may store.
+    pub fn send_or_queue(&mut self, account: &Arc<Account>, envelope: &Envelope<'_>) {
+        self.with_joined(envelope, |own, message| own.publish_or_queue(account, None, message, envelope.to));
+    }
+
+    #[inline(always)]
+    fn with_joined<T>(
+        &mut self,
+        envelope: &Envelope<'_>,
+        send: impl FnOnce(&mut Self, Message<'_>) -> T,
+    ) -> T {
+        let Envelope { subject, reply, headers, mut payload, .. } = *envelope;
         let mut scratch = std::mem::take(&mut self.scratch);
         if !headers.is_empty() {
             scratch.clear();
@@ -100,10 +123,9 @@ impl Publisher {
             scratch.extend_from_slice(payload);
             payload = &scratch;
         }
-        let message = Message { subject, reply, header_len: headers.len(), payload };
-        let receivers = self.dispatch(account, message, to, Origin::Internal);
+        let result = send(self, Message { subject, reply, header_len: headers.len(), payload });
         self.scratch = scratch;
-        receivers
+        result
     }
 
     /// Like [`Self::send`], for headers and a body that are in one piece already. It keeps no copy.
@@ -118,10 +140,23 @@ impl Publisher {
         self.tally.received.add(bytes);
     }
 
-    /// Delivers a client's message, which has passed mappings and permissions. Returns the number of
-    /// receivers.
+    /// Delivers a message of a client or a service, regardless of holds. Returns the number of receivers.
+    #[inline(always)]
+    fn send_from(
+        &mut self,
+        account: &Arc<Account>,
+        client: Option<&Client>,
+        message: Message<'_>,
+        to: &[u8],
+    ) -> u32 {
+        match client {
+            Some(client) => self.send_from_client(account, client, message),
+            None => self.dispatch(account, message, to, Origin::Internal),
+        }
+    }
+
     #[inline]
-    pub fn send_from_client(&mut self, account: &Arc<Account>, client: &Client, message: Message<'_>) -> u32 {
+    fn send_from_client(&mut self, account: &Arc<Account>, client: &Client, message: Message<'_>) -> u32 {
         if needs_guard(message.subject, &message) {
             return self.send_guarded(account, client, message);
         }
@@ -161,7 +196,7 @@ impl Publisher {
         verdict
     }
 
-    /// Traces the next [`Self::send_from_client`]. The caller must then call [`Self::end_trace`].
+    /// Traces the next [`Self::publish`]. The caller must then call [`Self::end_trace`].
     pub fn begin_trace(&mut self, trace: Box<Trace>) {
         self.trace = Some(trace);
     }

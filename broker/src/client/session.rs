@@ -21,7 +21,7 @@ use super::login;
 use super::reload;
 use crate::auth::{Expiry, Refusal};
 use crate::base::{Volume, clock};
-use crate::bus::{Binding, Client, Congestion, HoldScope, Message, Presented, Publisher, Sink, Subscription};
+use crate::bus::{Binding, Client, Congestion, Message, Presented, Publisher, Sink, Subscription};
 use crate::client::ClientService;
 use crate::transport::Flow;
 
@@ -355,28 +355,20 @@ impl Session {
             return self.deny(denied, publish);
         }
         self.ok();
-        self.deliver(publish, true);
+        self.deliver(publish);
         Flow::Continue
     }
 
     /// Delivers a message that has passed all checks.
     #[inline(always)]
-    fn deliver(&mut self, publish: &Publish<'_>, may_hold: bool) {
+    fn deliver(&mut self, publish: &Publish<'_>) {
         let Some(binding) = self.binding.as_ref() else { return };
         let Publish { subject, reply, header_len, payload } = *publish;
         let message = Message { subject, reply, header_len, payload };
-        let find_hold = |publisher: &mut Publisher| {
-            may_hold.then(|| publisher.find_hold(&binding.account, subject, HoldScope::All)).flatten()
-        };
-        let hold = find_hold(&mut self.publisher);
-        if hold.is_none() && self.publisher.send_from_client(&binding.account, &self.client, message) > 0 {
-            return;
-        }
-        // A hold may have begun during the delivery.
-        if let Some(hold) = hold.or_else(|| find_hold(&mut self.publisher)) {
-            self.held = Some(held::Held::new(hold, subject));
-        } else if let Some(reply) = reply.filter(|_| self.settings.no_responders) {
-            self.no_responders(subject, reply);
+        match (self.publisher.publish(&binding.account, &self.client, message), reply) {
+            (Ok(0), Some(reply)) if self.settings.no_responders => self.no_responders(subject, reply),
+            (Ok(_), _) => {}
+            (Err(hold), _) => self.held = Some(held::Held::new(hold, subject)),
         }
     }
 

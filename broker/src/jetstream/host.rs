@@ -215,7 +215,7 @@ impl engine::Publisher for BusPublisher {
     fn send(&mut self, account: &str, message: &Outbound<'_>) {
         let Outbound { to, subject, reply, headers, payload } = *message;
         self.in_account(account, |inner, account| {
-            inner.send(account, &Envelope { to, subject, reply, headers, payload })
+            inner.send_or_queue(account, &Envelope { to, subject, reply, headers, payload })
         });
     }
 

@@ -11,10 +11,7 @@ use budget::Lease;
 use protocol::peer::{Message, PeerLimits, PeerOp, Step, parse};
 
 use crate::base::clock;
-use crate::bus::{Account, Bus, HOLD_MAX, holder};
-
-/// The memory for one account's messages on one link.
-const BYTES_MAX: usize = 16 << 20;
+use crate::bus::{Account, Bus, HELD_BYTES_MAX, HOLD_MAX, holder};
 
 /// By the account's name on the wire, which is empty for a leafnode.
 #[derive(Default)]
@@ -64,7 +61,7 @@ impl HeldMessages {
         let new = Queue { account, messages: VecDeque::new(), bytes: 0, is_full: false };
         let queue = self.0.entry(message.account.unwrap_or_default().into()).or_insert(new);
         queue.bytes += bytes;
-        queue.is_full |= queue.bytes > BYTES_MAX || matches!(lease, Some(None));
+        queue.is_full |= queue.bytes > HELD_BYTES_MAX || matches!(lease, Some(None));
         let deadline = clock::now() + HOLD_MAX;
         queue.messages.push_back(Held { wire: wire.into(), deadline, _lease: lease.flatten() });
     }

@@ -4,13 +4,21 @@
 //! because an importer must not slow its exporter's publishers.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use routing::interest::{HoldScope, has_any_hold};
 use routing::random::Random;
 
 use super::Publisher;
 use crate::bus::accounts::deliver::{HOPS_MAX, Import};
-use crate::bus::{Account, Sink, Subscription};
+use crate::bus::{Account, Client, Message, Sink, Subscription};
+
+/// How often a message that waits for its stream's next leader is tried again.
+pub const HOLD_POLL: Duration = Duration::from_millis(10);
+/// Its longest wait. The shortest default timeout for a publish ack is the 2 s of nats.java.
+pub const HOLD_MAX: Duration = Duration::from_millis(1500);
+/// The memory for the held messages of one sender, or of one account on a link.
+pub const HELD_BYTES_MAX: usize = 16 << 20;
 
 /// The reason why a message waits.
 #[derive(Debug)]
@@ -29,6 +37,39 @@ impl Hold {
 }
 
 impl Publisher {
+    /// Delivers a client's message, which has passed mappings and permissions, and returns the number of receivers.
+    ///
+    /// # Errors
+    /// The message is held, and the caller has to try again.
+    #[inline(always)]
+    pub fn publish(
+        &mut self,
+        account: &Arc<Account>,
+        client: &Client,
+        message: Message<'_>,
+    ) -> Result<u32, Hold> {
+        self.publish_to(account, Some(client), message, message.subject)
+    }
+
+    /// The entry for the messages that originate on this server.
+    #[inline(always)]
+    pub(super) fn publish_to(
+        &mut self,
+        account: &Arc<Account>,
+        client: Option<&Client>,
+        message: Message<'_>,
+        to: &[u8],
+    ) -> Result<u32, Hold> {
+        if let Some(hold) = self.find_hold(account, to, HoldScope::All) {
+            return Err(hold);
+        }
+        match self.send_from(account, client, message, to) {
+            // A hold may have begun during the delivery.
+            0 => self.find_hold(account, to, HoldScope::All).map_or(Ok(0), Err),
+            receivers => Ok(receivers),
+        }
+    }
+
     /// The hold on a message with this mapped subject, if there is one.
     #[inline]
     pub fn find_hold(&mut self, account: &Arc<Account>, subject: &[u8], scope: HoldScope) -> Option<Hold> {

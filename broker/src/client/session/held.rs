@@ -42,11 +42,10 @@ impl Session {
             .map_or((publish.payload, publish.header_len), |(own, len)| (own.as_slice(), *len));
         while let Some(held) = self.held.take() {
             tokio::time::sleep(HOLD_POLL).await;
-            let is_overdue = clock::now() >= deadline;
-            if is_overdue {
+            if clock::now() >= deadline {
                 held.hold.lift();
             }
-            self.deliver(&Publish { subject: &held.subject, header_len, payload, ..publish }, !is_overdue);
+            self.deliver(&Publish { subject: &held.subject, header_len, payload, ..publish });
         }
         self.publisher.end_trace();
     }

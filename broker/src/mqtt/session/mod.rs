@@ -42,7 +42,7 @@ use super::record::granted_expiry;
 use super::registry::Seat;
 use super::{session_streams, sweeper};
 use crate::base::clock;
-use crate::bus::{Client, Congestion, MqttEvent, client_snapshot};
+use crate::bus::{Client, Congestion, HOLD_POLL, MqttEvent, client_snapshot};
 use crate::client::{ClientService, Login};
 use crate::transport::buffer::{ReadBuffer, SIZE_MAX};
 
@@ -289,8 +289,12 @@ impl Session {
         CloseReason::ClientClosed.into()
     }
 
-    /// Whether a rate limit holds the next message.
+    /// Whether the next packet waits for a rate limit, or for a message whose stream is changing its leader.
     fn is_paused(&mut self) -> bool {
+        if self.cx.publisher.has_queued() {
+            self.paused_until = Some(clock::now() + HOLD_POLL);
+            return true;
+        }
         let throttle = self.cx.throttle.as_mut().filter(|throttle| throttle.is_paused());
         let Some(wait) = throttle.and_then(|throttle| throttle.resume()) else { return false };
         self.paused_until = Some(clock::now() + wait.min(PAUSE_POLL));

@@ -286,7 +286,7 @@ impl Inbound {
 
 #[inline]
 fn send_live(cx: &mut Context, message: Message<'_>) {
-    cx.publisher.send_from_client(&cx.binding.account, &cx.client, message);
+    cx.publisher.publish_or_queue(&cx.binding.account, Some(&cx.client), message, message.subject);
 }
 
 fn send_reply(cx: &mut Context, reply: Reply) {

@@ -197,6 +197,7 @@ impl Delayed {
 
     fn send(&self, publisher: &mut Publisher, message: &Owned) {
         let (subject, headers, payload) = (message.subject(), message.headers(), message.body());
-        publisher.send(&self.account, &Envelope { to: subject, subject, reply: None, headers, payload });
+        publisher
+            .send_or_queue(&self.account, &Envelope { to: subject, subject, reply: None, headers, payload });
     }
 }

@@ -4,8 +4,8 @@
 //! importing account or a leafnode holds nothing, and peers do not hear of it.
 
 use std::sync::Arc;
-use std::sync::atomic::AtomicUsize;
 use std::sync::atomic::Ordering::{Acquire, Relaxed, Release};
+use std::sync::atomic::{AtomicU64, AtomicUsize};
 
 use protocol::peer::HOLD_PREFIX;
 use subject::Sublist;
@@ -14,11 +14,17 @@ use super::{Reach, Search, Side, Subscription};
 
 /// The number of [`Table`]s in the process.
 static TABLES: AtomicUsize = AtomicUsize::new(0);
+static ENDED: AtomicU64 = AtomicU64::new(0);
 
 /// Whether any account has a hold. A publish searches for holds only while this is true.
 #[inline]
 pub fn has_any_hold() -> bool {
     TABLES.load(Acquire) > 0
+}
+
+/// Increases whenever a hold ends in any account, before a search can miss that hold.
+pub fn count_ended_holds() -> u64 {
+    ENDED.load(Acquire)
 }
 
 /// The holds that a message waits for.
@@ -72,9 +78,15 @@ impl<S> Holds<S> {
         let Some((Table(holds), subject)) = self.0.as_mut().zip(held_subject(subscription)) else {
             return false;
         };
+        ENDED.fetch_add(1, Release);
         let was_hold = holds.remove(subject, None, |other| Arc::ptr_eq(other, subscription)).is_some();
         self.0.take_if(|Table(holds)| holds.is_empty());
         was_hold
+    }
+
+    pub(super) fn clear(&mut self) {
+        ENDED.fetch_add(1, Release);
+        self.0 = None;
     }
 
     pub(super) fn is_empty(&self) -> bool {

@@ -16,7 +16,7 @@ use std::time::Instant;
 use announce::Peers;
 pub use announce::{Announce, Line};
 use holds::Holds;
-pub use holds::{HoldScope, has_any_hold};
+pub use holds::{HoldScope, count_ended_holds, has_any_hold};
 pub use leaf::{Audience, LOOP_PREFIX, LeafOrigin, NO_CLUSTER, Reach};
 use parking_lot::{RwLock, RwLockReadGuard, RwLockWriteGuard};
 use recent::Epochs;
@@ -565,7 +565,7 @@ impl<S: Clone + PartialEq> Interest<S> {
     /// Ignores all present holds, because one has lasted too long. Its server may hang with many more.
     pub fn lift_holds(&self) {
         let mut inner = self.inner.write();
-        inner.holds = Holds::default();
+        inner.holds.clear();
         self.has_holds.store(false, Ordering::Release);
     }
 

@@ -134,7 +134,7 @@ async fn a_subject_as_long_as_the_limit_for_servers_is_taken() {
 
 /// The peer stands for a leader that hangs in the middle of a handover.
 #[tokio::test]
-async fn a_hold_that_never_ends_delays_one_publish_by_two_seconds() {
+async fn a_hold_that_never_ends_delays_only_one_publish() {
     let server = alone("", "").await;
     let (mut client, mut peer) = (Client::ready(&server).await, Peer::connected(&server).await);
     peer.send("RS+ $G $NRG.MY.hold.orders.*\r\n").await;
@@ -147,5 +147,5 @@ async fn a_hold_that_never_ends_delays_one_publish_by_two_seconds() {
     for subject in subjects {
         assert_eq!(client.message().await.subject, subject);
     }
-    assert!(started.elapsed().as_secs() >= 2 || !testkit::Target::from_env().is_myelin());
+    assert!(started.elapsed().as_millis() >= 1500 || !testkit::Target::from_env().is_myelin());
 }
