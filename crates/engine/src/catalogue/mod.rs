@@ -327,6 +327,11 @@ impl Catalogue {
         }
     }
 
+    /// Increases with every rescue and fork. Of two catalogues of one cluster, that of the later epoch prevails.
+    pub(crate) fn epoch(&self) -> u32 {
+        self.servers.version / RESCUE_GAP
+    }
+
     /// Skips the group numbers, nodes and meta replica ids that lost entries may have used.
     fn skip_numbers(&mut self, gap: u32) {
         let next_group = self.next_group();

@@ -167,7 +167,7 @@ pub struct ClusterView {
     pub warnings: Vec<String>,
     /// How far the system clock is ahead of the cluster's time. Negative if it is behind.
     pub clock_skew_seconds: f64,
-    /// Another reachable cluster takes precedence, so this server serves no streams.
+    /// Another cluster or a later epoch of this one takes precedence, or may do so. This server serves no streams.
     pub is_fenced: bool,
     /// The progress of rebalancing in this server's cluster, if this server has it enabled.
     pub rebalance: Option<RebalanceInfo>,

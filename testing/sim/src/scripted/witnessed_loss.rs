@@ -3,8 +3,8 @@
 use serde_json::{Value, json};
 
 use super::testbed::Testbed;
-use crate::cluster::Outage;
-use crate::message::ACCOUNT;
+use crate::cluster::{Outage, server_name};
+use crate::message::{ACCOUNT, SYSTEM_ACCOUNT};
 use crate::time::SECOND;
 
 /// A cluster with the R3 file stream `S`, which has one message.
@@ -154,4 +154,69 @@ fn the_stores_can_still_return_after_a_survivor_has_continued() {
         }
         scene.assert_continues();
     }
+}
+
+/// The survivor continues with two empty stores and stores a second message. Then both volumes return together.
+fn return_volumes_together(scene: &mut Scene, survivor_restarts: bool) {
+    let volumes = scene.lost.map(|server| (server, scene.bed.wipe(server)));
+    scene.lost.into_iter().for_each(|server| scene.bed.start(server));
+    scene.assert_continues();
+    scene.bed.run_for(3 * SECOND);
+    for (server, volume) in volumes {
+        scene.bed.kill(server);
+        scene.bed.cluster.servers[server].disk = volume;
+    }
+    if survivor_restarts {
+        scene.bed.kill(scene.survivor);
+        scene.bed.start(scene.survivor);
+    }
+    scene.lost.into_iter().for_each(|server| scene.bed.start(server));
+}
+
+/// The sequences that publishes through a returned server get in the next 30 seconds.
+fn acknowledged_after_return(scene: &mut Scene) -> Vec<u64> {
+    let tickets = [(); 150].map(|()| {
+        scene.bed.run_for(SECOND / 5);
+        scene.bed.publish(scene.lost[0], "S", 1)
+    });
+    scene.bed.run_for(SECOND);
+    let answers = tickets.iter().filter(|ticket| scene.bed.acked(**ticket).is_some());
+    answers.filter_map(|ticket| scene.bed.answers(*ticket)[0].json()["seq"].as_u64()).collect()
+}
+
+#[test]
+fn stores_that_return_together_acknowledge_nothing_in_their_old_epoch_and_rejoin() {
+    let mut scene = scenes(|_| {}).next().unwrap();
+    return_volumes_together(&mut scene, false);
+    let sequences = acknowledged_after_return(&mut scene);
+    assert_eq!(sequences.first(), Some(&3));
+    let copies = scene.bed.replicas("S").into_values().map(|image| image.messages);
+    assert_eq!(Vec::from_iter(copies), [2 + sequences.len() as u64; 3]);
+}
+
+#[test]
+fn stores_that_return_together_wait_for_a_rescue_if_the_survivor_is_no_witness() {
+    let mut scene = scenes(|_| {}).next().unwrap();
+    return_volumes_together(&mut scene, true);
+    assert_eq!(acknowledged_after_return(&mut scene), [0_u64; 0]);
+    let problems = |server| scene.bed.engine(server).cluster().problems.join("\n");
+    assert!(problems(scene.lost[0]).contains(&format!("of server {:?}", server_name(scene.survivor))));
+    assert!(problems(scene.survivor).contains("META.RESCUE"));
+    let rescued = scene.bed.api(scene.survivor, SYSTEM_ACCOUNT, "META.RESCUE", json!({"quorum_needed": 1}));
+    assert_eq!(rescued["error"], Value::Null);
+    assert_eq!(acknowledged_after_return(&mut scene).first(), Some(&3));
+}
+
+#[test]
+fn a_restart_frees_the_stores_from_a_later_epoch_that_is_gone() {
+    let mut scene = scenes(|_| {}).next().unwrap();
+    return_volumes_together(&mut scene, true);
+    scene.bed.run_for(5 * SECOND);
+    scene.bed.kill(scene.survivor);
+    assert_eq!(acknowledged_after_return(&mut scene), [0_u64; 0]);
+    for server in scene.lost {
+        scene.bed.stop(server);
+        scene.bed.start(server);
+    }
+    assert_eq!(acknowledged_after_return(&mut scene).first(), Some(&2));
 }

@@ -111,6 +111,7 @@ pub(super) fn own_hello(cx: &Context, member: &Member, peers: &Peers, watchdog: 
         retired_meta_replica: identity.is_meta_retired.then_some(identity.meta_replica),
         leads_meta: member.leader.is_some(),
         meta_log: member.group.log_end(),
+        epoch: Some(member.group.catalogue.epoch()),
         is_ephemeral: settings.is_ephemeral,
         is_unavailable: watchdog.is_wal_stalled() || shared.wal.failure.get().is_some(),
         is_leaving: shared.cluster.is_leaving(),

@@ -7,6 +7,7 @@
 //! |---|---|
 //! | [`Member`] | The identity, the meta replica with its catalogue, the local streams, and a leader's state |
 //! | [`Peers`], [`WitnessFile`], [`Liveness`] | The other servers' heartbeats, WAL positions and reported state |
+//! | [`HeardEpochs`] | The rescues that this server has missed |
 //! | [`ClusterTime`], [`Watchdog`] | The agreed time, and the progress of this server's WAL and shards |
 //! | [`ChangeQueue`] | The changes that wait for a decision |
 //! | [`QuorumLoss`] | The wait of a former leader for its quorum |
@@ -22,6 +23,7 @@ mod formation;
 mod healing;
 mod heartbeat;
 mod last_contacts;
+mod later_epoch;
 mod leader;
 mod liveness;
 mod member;
@@ -71,6 +73,7 @@ use crate::storage::recovery::Recovered;
 use cluster_time::ClusterTime;
 use context::Context;
 use formation::{Formation, Step};
+use later_epoch::HeardEpochs;
 use leader::Leader;
 use liveness::Liveness;
 use member::Member;
@@ -89,6 +92,7 @@ pub(crate) struct Meta {
     cx: Context,
     member: Member,
     peers: Peers,
+    heard_epochs: HeardEpochs,
     witnesses: WitnessFile,
     liveness: Liveness,
     time: ClusterTime,
@@ -115,6 +119,7 @@ impl Meta {
             member: Member::new(&shared, recovered),
             witnesses: WitnessFile::load(&shared),
             peers: Peers::new(&shared),
+            heard_epochs: HeardEpochs::default(),
             liveness: Liveness::default(),
             time: ClusterTime::load(&shared),
             watchdog: Watchdog::new(&shared),
@@ -188,6 +193,7 @@ impl Meta {
             MetaFrame::Snapshot => {
                 self.drain_raft();
                 if self.member.install_snapshot(&mut self.cx, data) {
+                    self.heard_epochs.reset(&self.member, &self.peers);
                     self.publish_view();
                     self.member.with_streams(&self.cx, Streams::reconcile_all);
                 }
@@ -214,7 +220,7 @@ impl Meta {
     }
 
     fn receive_hello(&mut self, server_id: Arc<str>, position: u64, mut hello: Hello) {
-        let Self { cx, member, peers, witnesses, .. } = self;
+        let Self { cx, member, peers, heard_epochs, witnesses, .. } = self;
         hello.echo.take_if(|echo| echo.store != member.identity.store);
         let Some(mut peer) = peers.take_sender(&server_id, &hello, cx.ticks) else {
             // A server that leads nothing stops at once, and the end of its routes can overtake its last heartbeat.
@@ -234,10 +240,14 @@ impl Meta {
         cx.has_news |= member.leader.is_some() && (hello.cluster == 0 || is_returning);
         peers.last_contacts.hear(&member.group.catalogue.servers, &hello, cx.now.monotonic);
         peer.greet(cx, hello, position);
+        heard_epochs.hear(member, &peer);
+        let is_outdated = peer.hello.cluster == member.identity.cluster
+            && peer.hello.is_before(member.group.catalogue.epoch());
         let echo = peer.hello.echo.as_ref().filter(|_| peer.is_verified());
         if let Some(admission) = echo.and_then(|echo| echo.admission.as_ref()) {
             // A deposed leader may still send a refusal, which no later heartbeat would withdraw.
-            peers.refusal = admission.as_ref().err().filter(|_| member.leader.is_none()).cloned();
+            peers.refusal =
+                admission.as_ref().err().filter(|_| member.leader.is_none() && !is_outdated).cloned();
             admission.iter().for_each(|admission| member.join(cx, &peer.hello, *admission));
         }
         cx.has_news |= before != peer.summary();
@@ -317,10 +327,15 @@ impl Meta {
     fn rescue(&mut self, streams: Rescue) -> Result<(), ApiError> {
         self.drain_raft();
         let own = self.hello();
-        self.member.rescue(&mut self.cx, &own, streams)
+        self.member.rescue(&mut self.cx, &own, streams)?;
+        self.heard_epochs.reset(&self.member, &self.peers);
+        Ok(())
     }
 
     fn rescue_wiped_majority(&mut self) {
+        if self.heard_epochs.later_server(&self.member).is_some() {
+            return;
+        }
         let Some(reason) = wiped_majority::rescue_reason(&self.cx, &self.member, &self.peers) else { return };
         match self.rescue(Rescue::No) {
             Ok(()) => tracing::warn!("JetStream: {reason}"),
@@ -364,7 +379,10 @@ impl Meta {
     fn form_cluster(&mut self) {
         match Formation::new(&self.cx, &self.member, &self.peers).next_step() {
             Some(Step::Found) => self.member.found(&mut self.cx),
-            Some(Step::Abandon) if self.member.abandon(&mut self.cx) => self.peers.all.clear(),
+            Some(Step::Abandon) if self.member.abandon(&mut self.cx) => {
+                self.peers.all.clear();
+                self.heard_epochs.reset(&self.member, &self.peers);
+            }
             Some(Step::NotePeers) => {
                 self.member.identity.change(&self.cx.shared, |identity| identity.has_peers = true);
             }
@@ -374,8 +392,10 @@ impl Meta {
 
     fn publish_view(&mut self) {
         let (own, is_stalled) = (self.hello(), self.watchdog.is_wal_stalled());
-        let Self { cx, member, peers, time, .. } = self;
-        let (mut view, states) = ViewBuilder { cx, member, peers, time, own, is_stalled }.build();
+        let Self { cx, member, peers, heard_epochs, time, .. } = self;
+        heard_epochs.listen(cx, member, peers);
+        let (mut view, states) =
+            ViewBuilder { cx, member, peers, heard_epochs, time, own, is_stalled }.build();
         view.awaits_meta_quorum = self.quorum_loss.advance(cx, &view, &mut member.group);
         if let Some(leader) = &mut member.leader {
             leader.presence.observe(&view, cx.now.monotonic);

@@ -67,8 +67,9 @@ impl Peer {
 
     /// The facts whose change the cluster view has to show at once.
     pub(super) fn summary(&self) -> impl PartialEq + use<> {
-        let Hello { cluster, founder, is_leaving, stopped_leaders, .. } = self.hello;
-        (self.is_heard(), self.is_online(), self.is_verified(), cluster, founder, is_leaving, stopped_leaders)
+        let Hello { cluster, founder, epoch, is_leaving, stopped_leaders, .. } = self.hello;
+        let contact = (self.is_heard(), self.is_online(), self.is_verified());
+        (contact, cluster, founder, epoch, is_leaving, stopped_leaders)
     }
 
     /// Takes its newest heartbeat, whose frame had this WAL position.
@@ -109,6 +110,11 @@ impl Peers {
         self.all.values().filter(|peer| peer.is_heard())
     }
 
+    /// Whether a peer leads the meta group in this epoch or a later one.
+    pub(super) fn has_meta_leader(&self, epoch: u32) -> bool {
+        self.heard().any(|peer| peer.hello.leads_meta && !peer.hello.is_before(epoch))
+    }
+
     pub(super) fn gateway_since(&self, name: &str) -> Option<u64> {
         self.gateways_since.get(name).copied()
     }
@@ -119,7 +125,9 @@ impl Peers {
         let is_member = |peer: &&Peer| {
             let Hello { cluster, node, ref profile, meta_log: (_, last_index), .. } = peer.hello;
             // Entries that this server lacks may have taken the store back, and it may even be the leader.
-            let may_have_returned = !group.is_current() && last_index > catalogue.applied;
+            let may_have_returned = !group.is_current()
+                && last_index > catalogue.applied
+                && !peer.hello.is_before(catalogue.epoch());
             let record = catalogue.servers.get(node).filter(|server| server.profile.store == profile.store);
             identity.has_peers
                 && peer.is_verified()

@@ -9,6 +9,7 @@ use multiraft::NodeId;
 use super::cluster_time::ClusterTime;
 use super::context::Context;
 use super::formation::Formation;
+use super::later_epoch::HeardEpochs;
 use super::member::Member;
 use super::peers::{Peer, Peers};
 use super::upgrade::{self, Upgrade};
@@ -51,6 +52,7 @@ pub(super) struct ViewBuilder<'a> {
     pub(super) cx: &'a Context,
     pub(super) member: &'a Member,
     pub(super) peers: &'a Peers,
+    pub(super) heard_epochs: &'a HeardEpochs,
     pub(super) time: &'a ClusterTime,
     /// This server's heartbeat.
     pub(super) own: Hello,
@@ -130,6 +132,7 @@ impl ViewBuilder<'_> {
     /// The conditions that need an administrator.
     fn problems(&self, formation: &Formation<'_>) -> Vec<String> {
         let mut problems = formation.problems();
+        problems.extend(self.heard_epochs.problem(self.member, self.peers));
         problems.extend(wiped_majority::problem(self.cx, self.member, self.peers));
         problems.extend(wiped_majority::rollback_problem(self.cx, self.member, self.peers));
         problems.extend(self.member.leader.iter().flat_map(|leader| epochs::problems(leader, self.cx)));
@@ -168,7 +171,7 @@ impl ViewBuilder<'_> {
             problems: self.problems(&formation),
             warnings: self.warnings(),
             clock_skew_seconds: self.time.skew_seconds(),
-            is_fenced: formation.is_outranked(&self.own),
+            is_fenced: formation.is_outranked(&self.own) || self.heard_epochs.fences(self.member),
             rebalance: self.own.rebalancing.map(|_| self.rebalance(members)),
             meta_voters: group
                 .membership

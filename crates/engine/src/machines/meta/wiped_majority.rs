@@ -10,7 +10,8 @@ use multiraft::{NodeId, PeerId};
 use super::context::Context;
 use super::member::Member;
 use super::peers::{Peer, Peers};
-use crate::catalogue::{Server, ServerState};
+use crate::catalogue::{Catalogue, Server, ServerState};
+use crate::peer::frame::Hello;
 
 /// Ticks for which all servers have to be connected.
 const CONNECTED_TICKS: u64 = 30;
@@ -39,7 +40,7 @@ pub(super) fn problem(cx: &Context, member: &Member, peers: &Peers) -> Option<St
 /// The same if voters have given up their votes, because their stores are old copies or damaged. Only a leader could
 /// give them new ones.
 pub(super) fn rollback_problem(cx: &Context, member: &Member, peers: &Peers) -> Option<String> {
-    if member.leader.is_some() || peers.heard().any(|peer| peer.hello.leads_meta) {
+    if member.leader.is_some() || peers.has_meta_leader(member.group.catalogue.epoch()) {
         return None;
     }
     let has_retired = |server: &Server| match only_process(cx, peers, server) {
@@ -66,7 +67,7 @@ pub(super) fn rollback_problem(cx: &Context, member: &Member, peers: &Peers) -> 
 pub(super) fn rescue_reason(cx: &Context, member: &Member, peers: &Peers) -> Option<&'static str> {
     let (view, servers) = (member.group.view(), &member.group.catalogue.servers);
     let membership = view.membership.filter(|_| view.leader().is_none())?;
-    if member.group.is_catalogue_suspect || peers.heard().any(|peer| peer.hello.leads_meta) {
+    if member.group.is_catalogue_suspect || peers.has_meta_leader(member.group.catalogue.epoch()) {
         return None;
     }
     let Stores { intact, lost } = Stores::survey(cx, member, peers)?;
@@ -109,7 +110,7 @@ pub(super) fn rescue_reason(cx: &Context, member: &Member, peers: &Peers) -> Opt
 /// The stores of the servers that may vote.
 struct Stores {
     intact: Vec<NodeId>,
-    /// Their servers run with empty stores.
+    /// Their servers run with empty stores, or with those that an earlier rescue has given up.
     lost: Vec<NodeId>,
 }
 
@@ -130,7 +131,7 @@ impl Stores {
                 }
                 // A replica that has given up its id reports term zero.
                 stores.intact.extend((hello.meta_log.0 > 0).then_some(server.node));
-            } else if hello.cluster == 0 && !hello.is_populated {
+            } else if hello.cluster == 0 && !hello.is_populated || has_returned(&group.catalogue, hello) {
                 stores.lost.push(server.node);
             } else {
                 return None;
@@ -138,6 +139,16 @@ impl Stores {
         }
         Some(stores)
     }
+}
+
+/// Whether the sender has started again on a store that was replaced, and has missed a rescue.
+fn has_returned(catalogue: &Catalogue, hello: &Hello) -> bool {
+    hello.is_before(catalogue.epoch())
+        && catalogue.servers.iter().any(|Server { state, profile, .. }| {
+            *state == ServerState::Replaced
+                && profile.store == hello.profile.store
+                && profile.boot != hello.profile.boot
+        })
 }
 
 /// The process that runs under a server's name in its cluster, if there is just one and it has been connected for

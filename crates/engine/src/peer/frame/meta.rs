@@ -52,6 +52,8 @@ pub(crate) struct Hello {
     pub(crate) leads_meta: bool,
     /// How good the sender's catalogue is for a rescue: last term and index of its log.
     pub(crate) meta_log: (u64, u64),
+    /// The epoch of its catalogue. Absent from releases that do not say.
+    pub(crate) epoch: Option<u32>,
     /// Its store ends with its pod or machine, so an earlier store under its name cannot return.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub(crate) is_ephemeral: bool,
@@ -77,6 +79,13 @@ pub(crate) struct Hello {
     pub(crate) finalization: Finalization,
     /// Present while the sender hears the receiver.
     pub(crate) echo: Option<Echo>,
+}
+
+impl Hello {
+    /// Whether its sender is known to have missed a rescue or fork that led to this epoch.
+    pub(crate) fn is_before(&self, epoch: u32) -> bool {
+        self.epoch.is_some_and(|own| own < epoch)
+    }
 }
 
 /// Whether a server's settings allow an upgrade to be finalized without a request.
