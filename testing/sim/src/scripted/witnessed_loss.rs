@@ -112,6 +112,22 @@ fn a_survivor_that_was_paused_waits() {
 }
 
 #[test]
+fn a_survivor_that_was_paused_after_the_others_announced_their_shutdown_waits() {
+    let mut scene = scenes(|_| {}).next().unwrap();
+    scene.lost.into_iter().for_each(|server| scene.bed.stop(server));
+    scene.bed.run_for(SECOND / 2);
+    // A paused server accepts no route.
+    scene.cut_off_survivor(Outage::Closed);
+    let until = scene.bed.now() + 20 * SECOND;
+    scene.bed.cluster.servers[scene.survivor].process.iter_mut().for_each(|own| own.paused_until = until);
+    scene.lost.into_iter().for_each(|server| scene.bed.start(server));
+    scene.bed.run_for(10 * SECOND);
+    assert_eq!(scene.publish(scene.lost[0]), 2);
+    scene.replace_after(10);
+    scene.assert_waits();
+}
+
+#[test]
 fn a_survivor_that_has_restarted_waits_unless_the_stores_are_ephemeral() {
     for is_ephemeral in [false, true] {
         for mut scene in scenes(move |settings| settings.is_ephemeral = is_ephemeral) {

@@ -2,7 +2,7 @@
 //!
 //! A store is *witnessed* if its server heard this one until it went, and another store took its name soon afterwards.
 //! It had no time to serve without this server in between. The contacts are kept only in memory, so a server that was
-//! down is no witness.
+//! down is no witness. Nor is one that was paused.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -38,45 +38,59 @@ impl Contact {
     }
 }
 
-/// By store, for those in the catalogue.
 #[derive(Default)]
-pub(super) struct LastContacts(BTreeMap<u64, Contact>);
+pub(super) struct LastContacts {
+    /// For the stores in the catalogue.
+    by_store: BTreeMap<u64, Contact>,
+    /// Until then, a heartbeat may have waited in its socket while this server was paused.
+    stale_until: Duration,
+}
 
 impl LastContacts {
+    /// Follows the time between two turns. During a pause, a server may have returned and served without this one.
+    pub(super) fn advance(&mut self, before: Duration, now: Duration) {
+        if now > before + DELAY_MAX {
+            self.by_store.retain(|_, contact| contact.replaced_at.is_some());
+            self.stale_until = now + DELAY_MAX;
+        }
+    }
+
     pub(super) fn hear(&mut self, servers: &Servers, hello: &Hello, now: Duration) {
         let profile = &hello.profile;
         for record in servers.iter().map(|server| &server.profile) {
             if record.store == profile.store {
                 let replace_within = hello.is_leaving.then_some(AFTER_SHUTDOWN);
-                let is_mutual = hello.echo.is_some();
-                self.0.insert(
+                let is_mutual = hello.echo.is_some() && now >= self.stale_until;
+                self.by_store.insert(
                     record.store,
                     Contact { heard_at: now, is_mutual, replace_within, replaced_at: None },
                 );
             } else if record.name == profile.name
                 && !record.is_elsewhere(profile)
-                && let Some(contact) = self.0.get_mut(&record.store)
+                && let Some(contact) = self.by_store.get_mut(&record.store)
             {
                 // A heartbeat that has waited in a queue gives too late a time.
                 let started_at = now.saturating_sub(hello.uptime);
                 contact.replaced_at = Some(contact.replaced_at.map_or(started_at, |at| at.min(started_at)));
             }
         }
-        if self.0.len() > servers.iter().count() {
-            self.0.retain(|store, _| servers.iter().any(|server| server.profile.store == *store));
+        if self.by_store.len() > servers.iter().count() {
+            self.by_store.retain(|store, _| servers.iter().any(|server| server.profile.store == *store));
         }
     }
 
     /// The routes to a server have closed. That counts only if this server has heard it just before, and was not paused.
     pub(super) fn close(&mut self, store: u64, now: Duration) {
-        if let Some(contact) = self.0.get_mut(&store).filter(|contact| now <= contact.heard_at + DELAY_MAX) {
+        if let Some(contact) =
+            self.by_store.get_mut(&store).filter(|contact| now <= contact.heard_at + DELAY_MAX)
+        {
             contact.replace_within.get_or_insert(AFTER_CLOSE);
         }
     }
 
     /// The servers whose stores are witnessed.
     pub(super) fn witnessed(&self, servers: &Servers) -> Vec<NodeId> {
-        let is_witnessed = |store| self.0.get(&store).is_some_and(Contact::is_witnessed);
+        let is_witnessed = |store| self.by_store.get(&store).is_some_and(Contact::is_witnessed);
         servers.iter().filter(|server| is_witnessed(server.profile.store)).map(|server| server.node).collect()
     }
 }

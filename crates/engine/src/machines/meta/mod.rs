@@ -531,7 +531,8 @@ impl Machine for Meta {
         let mut inputs = VecDeque::new();
         self.cx.shared.mailboxes.meta.take(&mut inputs, false);
         let finalization = self.next_finalization();
-        self.cx.now = self.cx.shared.now();
+        let before = std::mem::replace(&mut self.cx.now, self.cx.shared.now());
+        self.peers.last_contacts.advance(before.monotonic, self.cx.now.monotonic);
         self.cx.has_news |= finalization.is_some_and(|time| time <= self.cx.now.monotonic);
         for input in inputs {
             self.handle(input);
