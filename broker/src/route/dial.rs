@@ -1,25 +1,32 @@
 //! Dials routes. Configured routes are retried indefinitely, gossiped ones `connect_retries` times. Host
 //! names are resolved at every attempt.
+//!
+//! A task keeps the pool to one peer. A name may stand for several servers, so it is also resolved at intervals, and
+//! each further address gets a task of its own.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
+use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 
 use budget::Backoff;
 use config::options::RouteUrl;
+use futures::future::{FutureExt as _, OptionFuture, join};
 use protocol::info::Info;
+use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::handshake::{self, HandshakeError, Origin};
 use crate::bus::Slot;
 use crate::peer::dial;
 use crate::route::RouteService;
+use crate::transport::address::canonical;
 
 /// First retry delay for a configured route that is unreachable. It doubles up to the regular pause.
 const RETRY_MIN: Duration = Duration::from_millis(50);
 /// The largest random addition to the pause between two handshakes for one slot.
 const JITTER_MAX: Duration = Duration::from_millis(500);
-/// Interval at which a complete pool is checked again.
+/// Interval at which a complete pool is checked, and a name is resolved again.
 const WATCH_INTERVAL: Duration = Duration::from_secs(10);
 
 /// An address to keep connections to.
@@ -27,6 +34,8 @@ const WATCH_INTERVAL: Duration = Duration::from_secs(10);
 pub(super) struct Target {
     url: RouteUrl,
     origin: Origin,
+    /// One of the addresses of the URL's host, if the task dials no other.
+    address: Option<SocketAddr>,
     /// Server expected there, once known.
     peer_id: Option<String>,
 }
@@ -34,20 +43,56 @@ pub(super) struct Target {
 impl Target {
     /// An address of the configuration.
     pub(super) fn configured(url: RouteUrl) -> Self {
-        Self { url, origin: Origin::Configured, peer_id: None }
+        Self { url, origin: Origin::Configured, address: None, peer_id: None }
     }
 
     /// Name of the task that dials it.
     pub(super) fn key(&self) -> String {
         self.url.authority()
     }
+
+    /// Records the server that a configured route leads to. One address does not speak for its name: an empty server
+    /// that has reached only itself would create a cluster.
+    fn record_peer(&self, service: &RouteService, server_id: &str) {
+        if self.address.is_none() {
+            service.bus.links.resolve_configured(&self.key(), server_id);
+        }
+    }
+
+    /// Whether it is a configured name, whose addresses may change.
+    fn is_name(&self) -> bool {
+        self.origin == Origin::Configured && self.url.host.parse::<IpAddr>().is_err()
+    }
 }
 
 /// Starts to dial `target`.
 pub(super) fn start(service: &Arc<RouteService>, target: Target) {
     let key = target.key();
-    let task = tokio::spawn(maintain(Arc::clone(service), target));
+    let name = target.is_name().then(|| discover(Arc::clone(service), target.url.clone()));
+    let task = tokio::spawn(join(maintain(Arc::clone(service), target), OptionFuture::from(name)));
     service.register_task(&key, task.abort_handle());
+}
+
+/// Dials every address of a name that has several. Gossip alone cannot join two groups of servers that have each
+/// reached only their own.
+async fn discover(service: Arc<RouteService>, url: RouteUrl) {
+    // The tasks end with this one, when a reload removes the route.
+    let (mut tasks, mut dialled) = (JoinSet::new(), HashSet::new());
+    // The name's own task dials first.
+    let mut pause = dial::ATTEMPT_INTERVAL;
+    loop {
+        sleep(std::mem::replace(&mut pause, WATCH_INTERVAL)).await;
+        while let Some(Ok(address)) = tasks.try_join_next() {
+            dialled.remove(&address);
+        }
+        // The name's own task reports a failure, and dials a single address.
+        let addresses = dial::resolve(&url.host, url.port).await.ok().filter(|all| all.len() > 1);
+        for address in addresses.into_iter().flatten().filter(|address| dialled.insert(*address)) {
+            let target =
+                Target { url: url.clone(), origin: Origin::Gossiped, address: Some(address), peer_id: None };
+            tasks.spawn(maintain(Arc::clone(&service), target).map(move |()| address));
+        }
+    }
 }
 
 /// Dials a gossiped server, unless it is connected or being dialled.
@@ -57,7 +102,8 @@ pub(super) fn start_gossiped(service: &Arc<RouteService>, info: &Info) {
         return;
     }
     let Some(url) = parse_url(&info.ip) else { return };
-    let target = Target { url, origin: Origin::Gossiped, peer_id: Some(info.server_id.clone()) };
+    let target =
+        Target { url, origin: Origin::Gossiped, address: None, peer_id: Some(info.server_id.clone()) };
     if !service.is_dialling(&target.key()) {
         tracing::debug!("Route to {} learnt from a peer", target.key());
         start(service, target);
@@ -103,7 +149,7 @@ async fn maintain(service: Arc<RouteService>, mut target: Target) {
         match outcome {
             Ok(peer_id) | Err(HandshakeError::Duplicate(peer_id)) => {
                 (failures, has_connected) = (0, true);
-                service.bus.links.resolve_configured(&target.key(), &peer_id);
+                target.record_peer(&service, &peer_id);
                 if target.peer_id.as_ref() != Some(&peer_id) {
                     // Attempts on a previous process must not delay the pool of this one.
                     attempted.retain(|slot, _| *slot == Slot::Pool(0));
@@ -111,7 +157,11 @@ async fn maintain(service: Arc<RouteService>, mut target: Target) {
                 target.peer_id = Some(peer_id);
             }
             Err(HandshakeError::Itself) => {
-                return service.bus.links.resolve_configured(&target.key(), &service.bus.identity.id);
+                target.record_peer(&service, &service.bus.identity.id);
+                if !target.is_name() {
+                    return;
+                }
+                sleep(WATCH_INTERVAL).await;
             }
             Err(HandshakeError::Stopping) => return,
             Err(e) => {
@@ -142,13 +192,27 @@ fn pause(service: &RouteService, failures: u32) -> Duration {
     dial::pause(failures, backoff)
 }
 
-/// Tries every address that the name has now, in random order.
+/// The addresses to try, in random order. A pool grows at the address of its first connection.
+async fn addresses(service: &RouteService, target: &Target) -> std::io::Result<Vec<SocketAddr>> {
+    let first = target.peer_id.as_ref().and_then(|id| service.bus.links.get(id, &Slot::Pool(0)));
+    let all = match target.address {
+        Some(address) => vec![address],
+        None => dial::resolve(&target.url.host, target.url.port).await?,
+    };
+    let Some(first) = first.filter(|link| link.solicited && all.len() > 1) else { return Ok(all) };
+    // The resolver's form has the scope of a link-local address.
+    Ok(vec![all.into_iter().find(|address| canonical(*address) == first.peer).unwrap_or(first.peer)])
+}
+
 async fn attempt(service: &Arc<RouteService>, target: &Target, slot: Slot) -> Result<String, HandshakeError> {
-    let addresses =
-        dial::resolve(&target.url.host, target.url.port).await.map_err(HandshakeError::Unreachable)?;
+    let addresses = addresses(service, target).await.map_err(HandshakeError::Unreachable)?;
     let mut failure = HandshakeError::Unreachable(std::io::Error::other("the host name has no address"));
     let mut found_itself = false;
     for address in addresses {
+        if service.own_addresses.lock().contains(&address) {
+            found_itself = true;
+            continue;
+        }
         let stream = match dial::connect(address, dial::TIMEOUT).await {
             Ok(stream) => stream,
             Err(e) => {
@@ -158,7 +222,10 @@ async fn attempt(service: &Arc<RouteService>, target: &Target, slot: Slot) -> Re
         };
         match handshake::solicit(service, stream, &target.url, (slot.clone(), target.origin)).await {
             // A name for the whole cluster resolves to this server too.
-            Err(HandshakeError::Itself) => found_itself = true,
+            Err(HandshakeError::Itself) => {
+                service.own_addresses.lock().insert(address);
+                found_itself = true;
+            }
             outcome => return outcome,
         }
     }
@@ -175,7 +242,8 @@ fn report(
 ) {
     let options = service.bus.options();
     let every = if has_connected { options.reconnect_error_reports } else { options.connect_error_reports };
-    if dial::is_reported(failures, every) {
+    // A name may have an address on which no server listens, such as its IPv6 one.
+    if target.address.is_none() && dial::is_reported(failures, every) {
         tracing::error!("Error trying to connect to route (attempt {failures}) {}: {error}", target.url);
     } else {
         tracing::debug!("Error trying to connect to route (attempt {failures}) {}: {error}", target.url);

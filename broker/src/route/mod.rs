@@ -8,7 +8,7 @@ mod permissions;
 mod reload;
 mod session;
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -54,6 +54,8 @@ pub struct RouteService {
     address: Mutex<Option<SocketAddr>>,
     /// Dial tasks by target address. The accept task has the empty key.
     tasks: Mutex<HashMap<String, AbortHandle>>,
+    /// The dialled addresses at which this server has answered itself.
+    own_addresses: Mutex<HashSet<SocketAddr>>,
     /// The configured route password, which remembers its last bcrypt check.
     password: Mutex<Option<(Secret, Arc<Password>)>>,
     stopping: AtomicBool,
@@ -66,6 +68,7 @@ impl RouteService {
             tls: ArcSwap::from_pointee(Self::prepare(&bus.options())?),
             address: Mutex::default(),
             tasks: Mutex::default(),
+            own_addresses: Mutex::default(),
             password: Mutex::default(),
             stopping: AtomicBool::new(false),
             bus,

@@ -9,6 +9,7 @@ mod identity;
 mod info;
 mod mesh;
 mod mixed;
+mod one_name;
 mod peer;
 mod peer_auth;
 mod peer_interest;

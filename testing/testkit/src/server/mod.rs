@@ -143,6 +143,14 @@ impl Builder {
         self
     }
 
+    /// With this file in place of `/etc/hosts`. It needs root or user namespaces.
+    pub fn hosts(mut self, file: &Path) -> Self {
+        let flags = if rustix::process::geteuid().is_root() { "-m" } else { "-rm" };
+        let mount = r#"mount --bind "$0" /etc/hosts && exec "$@""#;
+        self.wrapper.extend(["unshare", flags, "sh", "-c", mount, &file.to_string_lossy()].map(String::from));
+        self
+    }
+
     /// In the network namespace of a process, where it listens on `host`.
     pub(crate) fn in_namespace(mut self, pid: u32, host: Ipv4Addr) -> Self {
         self.wrapper.extend(["nsenter".to_owned(), format!("--target={pid}"), "--net".to_owned()]);
