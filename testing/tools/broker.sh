@@ -6,7 +6,7 @@ cd "$(dirname "$0")/../.."
 if [ -z "${MYELIN_BROKER:-}" ]; then
   # Cargo sets these for the calling test. Build scripts that watch them would run again.
   unset "${!CARGO_PKG_@}" "${!CARGO_MANIFEST_@}" OUT_DIR
-  MYELIN_BROKER=$("${CARGO:-cargo}" build --profile test --bin myelin --message-format=json-render-diagnostics |
+  MYELIN_BROKER=$("${CARGO:-cargo}" build --bin myelin --message-format=json-render-diagnostics |
     sed -n 's/.*"executable":"\([^"]*\)".*/\1/p')
 fi
 # nextest passes the variables in this file to its tests.
