@@ -14,6 +14,7 @@ mod words;
 use std::collections::BTreeMap;
 use std::fmt;
 use std::fs;
+use std::io::ErrorKind;
 use std::path::Path;
 use std::process::Command;
 
@@ -21,6 +22,9 @@ use anyhow::{Context, Result, bail};
 
 /// Tolerated sizes, relative to the top of the repository.
 const RATCHET: &str = "xtask/ratchet.txt";
+
+/// The directories that are left out where git is not installed.
+const UNTRACKED: [&str; 3] = [".git", "node_modules", "target"];
 
 /// Files larger than this are listed as unchecked: no text of ours comes near it.
 const READ_BYTES_MAX: u64 = 4 * 1024 * 1024;
@@ -103,18 +107,39 @@ fn check(files: &Files, packages: &[walls::Package], ratchet: &sizes::Ratchet) -
     findings
 }
 
-/// Reads every text that is in the repository or about to be added to it.
-fn read_files(root: &Path) -> Result<Files> {
-    let listed = Command::new("git")
-        .args(["ls-files", "-z", "--cached", "--others", "--exclude-standard"])
-        .current_dir(root)
-        .output()
-        .context("run git ls-files")?;
-    if !listed.status.success() {
-        bail!("git ls-files: {}", String::from_utf8_lossy(&listed.stderr).trim());
+/// The files that are in the repository or about to be added to it. Without git, all but Cargo's.
+fn list_files(root: &Path) -> Result<Vec<String>> {
+    let mut git = Command::new("git");
+    git.args(["ls-files", "-z", "--cached", "--others", "--exclude-standard"]).current_dir(root);
+    match git.output() {
+        Ok(listed) if listed.status.success() => {
+            Ok(String::from_utf8(listed.stdout)?.split_terminator('\0').map(str::to_owned).collect())
+        }
+        Ok(listed) => bail!("git ls-files: {}", String::from_utf8_lossy(&listed.stderr).trim()),
+        Err(error) if error.kind() == ErrorKind::NotFound => walk(root, ""),
+        Err(error) => Err(error).context("run git ls-files"),
     }
+}
+
+/// The files below a directory. `prefix` is its path with a final slash, or empty for the root.
+fn walk(root: &Path, prefix: &str) -> Result<Vec<String>> {
+    let mut paths = Vec::new();
+    for entry in fs::read_dir(root.join(prefix)).with_context(|| format!("list {prefix}"))? {
+        let entry = entry?;
+        let name = entry.file_name().to_string_lossy().into_owned();
+        if !entry.file_type()?.is_dir() {
+            paths.push(format!("{prefix}{name}"));
+        } else if !UNTRACKED.contains(&name.as_str()) {
+            paths.extend(walk(root, &format!("{prefix}{name}/"))?);
+        }
+    }
+    Ok(paths)
+}
+
+/// Reads every text of the repository.
+fn read_files(root: &Path) -> Result<Files> {
     let mut files = Files::new();
-    for path in String::from_utf8(listed.stdout)?.split_terminator('\0') {
+    for path in &list_files(root)? {
         let full = root.join(path);
         // A file that was removed but not yet committed is still listed; links are not followed.
         let Ok(metadata) = fs::symlink_metadata(&full) else { continue };
@@ -131,6 +156,13 @@ fn read_files(root: &Path) -> Result<Files> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn without_git_the_sources_are_found_but_no_build_results() {
+        let paths = walk(&crate::root().unwrap(), "").unwrap();
+        assert!(paths.iter().any(|path| path == "xtask/src/tidy/mod.rs"));
+        assert!(!paths.iter().any(|path| path.starts_with("target/") || path.starts_with(".git/")));
+    }
 
     #[test]
     fn this_repository_is_tidy() {
