@@ -12,6 +12,7 @@ use crate::time::{SECOND, api_time};
 const QUEUE: &[Dimension] = &[Messages, PendingAcks];
 const BUCKET: &[Dimension] = &[Subjects];
 
+const LOADS_STATE: &str = "it loads the state, and recounts runs with deletions";
 const DESCRIBES_ALL: &str = "it describes every consumer";
 const MOVES_ALL: &str = "it may move every consumer";
 const CAPTURES_ALL: &str = "it compares every consumer and schedule with its base";
@@ -32,6 +33,11 @@ fn replicate(s: &mut Setup) {
     }
     // The new replicas build their runs in the background.
     s.bed.run_for(240 * SECOND);
+}
+
+fn start(s: &mut Setup) {
+    s.bed.start(0);
+    s.call("STREAM.INFO.S");
 }
 
 fn step_down(s: &mut Setup, path: &str) {
@@ -75,8 +81,7 @@ fn remap_consumer(s: &mut Setup, verb: &str) {
 pub(super) const ROWS: &[Row] = &[
     row("a start after a kill", |s| {
         s.bed.kill(0);
-        s.bed.start(0);
-        s.call("STREAM.INFO.S");
+        start(s);
     })
     .after(|s| s.publish("S.device.last", &[]))
     .with_checkpoint()
@@ -271,13 +276,14 @@ pub(super) const ROWS: &[Row] = &[
         })
         .before(|s| s.call("STREAM.DELETE.I"))
         .only(&[Messages]),
-    row("a start", |s| {
+    row("a clean restart", |s| {
         s.bed.stop(0);
-        s.bed.start(0);
-        s.call("STREAM.INFO.S");
+        start(s);
     })
     .with_checkpoint()
-    .grows(&Dimension::ALL, "it loads the state, and recounts runs with deletions"),
+    .grows(&Dimension::ALL, LOADS_STATE)
+    .writes(&[Consumers], "the shutdown saves the catalogue, which lists every durable"),
+    row("a start", start).after(|s| s.bed.stop(0)).grows(&Dimension::ALL, LOADS_STATE),
     row("STREAM.LEADER.STEPDOWN", |s| step_down(s, "STREAM.LEADER.STEPDOWN.S"))
         .after(replicate)
         .grows(&[Consumers], "it starts every consumer"),
