@@ -8,7 +8,7 @@ SHELL := bash
 CARGO ?= cargo
 TARGET := $(or $(CARGO_TARGET_DIR),target)
 HOST := $(shell rustc -vV 2>/dev/null | sed -n 's/^host: //p')
-XTASK ?= $(CARGO) run -q --profile test --bin xtask --
+XTASK ?= $(CARGO) run -q --bin xtask --
 FUZZ_SECONDS ?= 60
 # The version of the library that draws the diagrams of the site.
 MERMAID := 11.12.0
@@ -64,12 +64,24 @@ quick: tidy lint-format lint-rust ## Run the Rust lints and the unit tests; need
 	$(CARGO) test --quiet --lib --bins --no-fail-fast
 
 .PHONY: test
-test: ## Run lints and tests; STAGES="broker e2e" selects stages
+test: ## Run the Rust lints, unit tests and black-box tests; needs only Rust. STAGES="broker e2e" runs whole stages instead
 	@testing/test.sh $(STAGES)
+
+.PHONY: test-system
+test-system: ## Run the other lints and short tests, with nats-server and Kubernetes; installs its tools, and needs root
+	@testing/test.sh --system $(STAGES)
+
+.PHONY: test-sample
+test-sample: ## Run the few seeds and long tests that the commit's hash selects
+	@testing/test.sh --sample $(STAGES)
 
 .PHONY: test-long
 test-long: ## Run the long tests: many seeds, scale, wide end-to-end scenarios
 	@testing/test.sh --long $(STAGES)
+
+.PHONY: setup
+setup: ## Install the tools of `make test-system`, and run nothing
+	@testing/test.sh --setup
 
 .PHONY: it
 it: ## Run the broker's black-box tests, including those that need nats-server

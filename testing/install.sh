@@ -1,5 +1,6 @@
 # Installs the programs that tests need and the machine lacks into the cache where possible, and puts them on PATH.
-# testing/test.sh sources this file. What cannot be installed stays missing, and its stage then reports a skip.
+# testing/test.sh sources this file; its basic tier installs nothing.
+# What cannot be installed stays missing, and its stage then reports a skip.
 # shellcheck shell=bash
 : "${long?}"
 

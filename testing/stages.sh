@@ -1,16 +1,21 @@
 # The stages of testing/test.sh, which sources this file. A stage fails by returning non-zero.
 # shellcheck shell=bash
-: "${cargo:?}" "${target:?}" "${logs:?}" "${hang_limit:?}" "${long?}" "${selection[*]-}" "${stages[*]:?}"
+: "${cargo:?}" "${target:?}" "${logs:?}" "${hang_limit:?}" "${tier:?}" "${long?}" "${cache:?}" "${selection[*]-}" "${stages[*]:?}"
 
 export MYELIN_BROKER=$target/debug/myelin
 # These tests start broker processes.
 broker_tests='package(broker) | package(blackbox) | package(bench) | package(lossyfs) | package(testkit)'
-# These have sockets and timeouts too, so they must not run at low priority.
-broker_tests+=' | (package(operator) & kind(lib) & test(/^(nats|kubernetes|jetstream::pool)::/))'
 # The short ones mostly wait, so more of them run at once than there are cores. A long one keeps a core busy.
 broker_threads=${RUST_TEST_THREADS:-$(($(nproc) + (long ? 0 : 4)))}
 # Unlike --tests, this includes the suites that run only by name.
 all_tests=(--lib --bins --test '*')
+# The targets of the basic tier besides `blackbox`, for Cargo and for nextest.
+basic_units=(--lib --bins --test it)
+basic_unit_set='kind(lib) | kind(bin) | binary(=it)'
+# The basic tier's tests find only these programs, which every Linux has, so that a further need shows on any machine.
+basic_programs=(cat cp grep gzip mkfifo mv prlimit rm setpriv sh sleep tar)
+# A sample has one in this many long tests.
+sample_parts=32
 # Why the API server or the whole node cannot run here; empty if it can. `stage_tools` sets them.
 no_apiserver=
 no_node=
@@ -40,10 +45,50 @@ attempt() {
   status=1
 }
 
-# run_tests FILTERSET [OPTION...]: runs each matching test in a process of its own.
+# Prints a number below the argument that depends only on the commit.
+rotation() {
+  echo $((16#$(git rev-parse --short=12 HEAD) % $1))
+}
+
+# system_names KIND FORMAT: prints each name of this kind in system-tests.txt.
+system_names() {
+  awk -v kind="$1" -v format="$2" '$1 == kind { printf format, $2 }' testing/system-tests.txt
+}
+
+# Prints the filterset of the tests that the basic tier runs.
+basic_set() {
+  echo "(($basic_unit_set)$(system_names unit ' - test(~%s)')) | (binary(=blackbox)$(system_names blackbox ' - test(~%s)'))"
+}
+
+# run_tests FILTERSET [OPTION...]: runs each matching test of this tier in a process of its own.
 run_tests() {
-  "$cargo" nextest run --cargo-quiet "${all_tests[@]}" ${long:+--profile long} ${FILTER:+--no-tests warn} \
-    --filterset "$1" "${@:2}" -- "${selection[@]}"
+  local share='all()' options=()
+  case $tier in
+    system) share="not ($(basic_set))" ;;
+    long) options=(--profile long) ;;
+    sample) options=(--profile sample --partition "hash:$(($(rotation $sample_parts) + 1))/$sample_parts") ;;
+  esac
+  if [ -n "${FILTER:-}" ] || [ "$tier" = sample ]; then options+=(--no-tests warn); fi
+  "$cargo" nextest run --cargo-quiet "${all_tests[@]}" "${options[@]}" \
+    --filterset "($1) & ($share)" "${@:2}" -- "${selection[@]}"
+}
+
+# Prints the path of the nats CLI, if an earlier run has installed it.
+schema_tool() {
+  find "$cache/tools" -name nats -printf '%T@ %p\n' 2> /dev/null | sort -n | tail -n 1 | cut -d ' ' -f 2-
+}
+
+# run_basic_tests KIND TARGET...: runs the basic tier's share of these targets with Cargo's own harness.
+run_basic_tests() {
+  local status=0 program runner others sandbox=$logs/sandbox
+  mkdir -p "$sandbox"
+  for program in "${basic_programs[@]}"; do ln -sf "$(type -P "$program")" "$sandbox/"; done
+  # A test that would skip itself fails instead.
+  runner="['env', 'CI=1', 'PATH=$sandbox', 'XDG_CACHE_HOME=$sandbox', 'MYELIN_SCHEMAS=$(schema_tool)']"
+  mapfile -t others < <(system_names "$1" '--skip=%s\n')
+  attempt "$cargo" test --quiet --no-fail-fast --config "target.'cfg(all())'.runner=$runner" "${@:2}" -- \
+    "${others[@]}" "${selection[@]}"
+  return $status
 }
 
 # run_suite TARGET [ARGUMENT...]: runs tests that share a Kubernetes in one process.
@@ -71,11 +116,23 @@ stage_tools() {
 }
 
 stage_build() {
-  "$cargo" test --no-run "${all_tests[@]}" && "$cargo" build --profile test --bins
+  if [ "$tier" = basic ]; then
+    "$cargo" build --locked --bin myelin && "$cargo" test --no-run "${basic_units[@]}" --test blackbox
+  else
+    "$cargo" test --no-run "${all_tests[@]}" && "$cargo" build --bins
+  fi
 }
 
 stage_lint() {
-  local status=0 checks=(tidy lint-format lint-rust)
+  local status=0 checks=()
+  [ "$tier" = system ] || checks+=(tidy lint-format lint-rust)
+  [ "$tier" = basic ] || add_other_lints
+  attempt make --no-print-directory --keep-going "${checks[@]}" CARGO="$cargo"
+  return $status
+}
+
+# Adds the lints that need more than Rust to the caller's `checks`.
+add_other_lints() {
   skipped "Go and chart lints" "$(missing go)" || checks+=(lint-go lint-charts)
   skipped "dependency lint" "$(missing cargo-deny)" || checks+=(lint-dependencies)
   skipped "Python lint" "$(missing flake8 mypy)" || checks+=(lint-python)
@@ -84,13 +141,15 @@ stage_lint() {
   skipped "shell lint" "$(missing shellcheck)" || checks+=(lint-shell)
   skipped "workflow lint" "$(missing actionlint)" || checks+=(lint-workflows)
   skipped "compose and systemd lint" "$(missing docker-compose systemd-analyze)" || checks+=(lint-examples)
-  attempt make --no-print-directory --keep-going "${checks[@]}" CARGO="$cargo"
-  return $status
 }
 
 # Every test that no other stage covers.
 stage_unit() {
-  run_tests "not ($broker_tests | binary(controllers) | binary(e2e))"
+  if [ "$tier" = basic ]; then
+    run_basic_tests unit "${basic_units[@]}"
+  else
+    run_tests "not ($broker_tests | binary(controllers) | binary(e2e))"
+  fi
 }
 
 stage_doc() {
@@ -102,16 +161,41 @@ stage_go() {
 }
 
 stage_broker() {
-  local excluded='none()'
+  if [ "$tier" = basic ]; then
+    RUST_TEST_THREADS=$broker_threads run_basic_tests blackbox --test blackbox
+    return
+  fi
+  local excluded='none()' previous=${MYELIN_PREVIOUS:-}
   if skipped "benchmark cases" "$(missing go mosquitto)"; then excluded='binary(cases)'; fi
-  # Without the last release, the upgrade tests report themselves as skipped.
-  if [ -n "$long" ] && [ -z "${MYELIN_PREVIOUS:-}" ]; then MYELIN_PREVIOUS=$(testing/tools/previous.sh); fi
-  MYELIN_PREVIOUS=${MYELIN_PREVIOUS:-} run_tests "($broker_tests) - $excluded" --test-threads "$broker_threads"
+  # Building an earlier release would take longer than the whole sample.
+  if [ "$tier" = sample ]; then excluded+=' | test(/upgrade|_releases_|survives_a_rollback/)'; fi
+  # Without one, the upgrade tests report themselves as skipped.
+  if [ "$tier" = long ] && [ -z "$previous" ]; then previous=$(testing/tools/previous.sh); fi
+  MYELIN_PREVIOUS=$previous run_tests "($broker_tests) - ($excluded)" --test-threads "$broker_threads"
+}
+
+# sample_seeds TOTAL COUNT: prints a range of COUNT of the long tier's seeds.
+sample_seeds() {
+  local from
+  from=$(($(rotation $(($1 / $2))) * $2))
+  echo "$from..$((from + $2))"
 }
 
 stage_differential() {
-  local status=0 seeds=${DIFFERENTIAL_SEEDS:-${long:+0..1000}}
-  skipped "differential test" "$(missing go)" || attempt "$target/debug/differential" --seeds "${seeds:-0..24}" --shrink 0
+  local status=0 seeds=0..24
+  case $tier in
+    long) seeds=0..1000 ;;
+    sample) seeds=$(sample_seeds 1000 4) ;;
+  esac
+  skipped "differential test" "$(missing go)" || attempt "$target/debug/differential" --seeds "${DIFFERENTIAL_SEEDS:-$seeds}" --shrink 0
+  return $status
+}
+
+stage_release() {
+  local status=0 release
+  release=${MYELIN_PREVIOUS:-$(testing/tools/previous.sh --last)} || return
+  MYELIN_PREVIOUS=$release attempt "$target/debug/differential" --modes fresh,rollback,finalize \
+    --seeds "${DIFFERENTIAL_SEEDS:-0..300}" --shrink 0
   return $status
 }
 
@@ -131,7 +215,7 @@ stage_console() {
 
 stage_operator() {
   # These tests share one API server and wait for it most of the time.
-  local arguments=() threads=${RUST_TEST_THREADS:-$(($(nproc) * 2 + 8))}
+  local arguments=() threads=${RUST_TEST_THREADS:-$(($(nproc) * 2 + 4))}
   skipped "operator integration tests" "$no_apiserver" && return
   if skipped "dashboard and alert rules" "$(missing prometheus promtool)"; then arguments=(--skip monitoring::); fi
   if skipped "Argo CD health check" "$(missing lua5.1)"; then arguments+=(--skip argo_cd::); fi
@@ -165,6 +249,11 @@ sim_runs() {
 # Repeats the seeded tests of the short run with more seeds and rounds.
 stage_seeds() {
   local status=0 selection=() runs=
+  if [ "$tier" = sample ]; then
+    runs=$(sample_seeds 10000 20)
+    attempt xargs -t -L 1 -P "$(nproc)" "$target/debug/sim" <<< "$(sim_runs "${runs%..*}" "${runs#*..}")"
+    return $status
+  fi
   if [[ ${SIM_SEEDS:-10000} =~ ^(([0-9]+)\.\.)?([0-9]+)$ ]]; then
     runs=$(sim_runs "${BASH_REMATCH[2]:-0}" "${BASH_REMATCH[3]}")
   fi

@@ -1,27 +1,40 @@
 #!/usr/bin/env bash
-# Compiles the workspace once, runs every test stage, and reports results, times and skips.
+# Compiles the workspace once, runs the stages of one tier, and reports results, times and skips.
 #
-#   testing/test.sh [--long] [STAGE...]
+#   testing/test.sh                      the basic tier, which installs nothing
+#   testing/test.sh --system [STAGE...]  the other short tests
+#   testing/test.sh STAGE...             the short tests of both tiers in these stages
+#   testing/test.sh --long [STAGE...]    the long tests
+#   testing/test.sh --sample [STAGE...]  a share of them that depends on the commit
+#   testing/test.sh --setup              only installs the tools of the system tier
 #
 # docs/testing.md describes the stages and the variables CARGO, CI, FILTER and SERIAL.
 set -uo pipefail
 cd "$(dirname "$0")/.." || exit
 
+tier=basic
+case ${1:-} in
+  --system | --long | --sample | --setup) tier=${1#--} && shift ;;
+  ?*) tier=short ;;
+esac
 cargo=${CARGO:-cargo}
 target=$(realpath -m "${CARGO_TARGET_DIR:-target}")
-logs=$target/test-logs
-stages=(lint unit doc go broker differential local console operator e2e)
+logs=$target/test-logs/$tier
+# The steps before the stages.
+steps=(tools build)
+stages=(lint unit go broker differential local console operator e2e)
 # Arguments that select tests, and the time after which a command counts as hung.
 read -ra selection <<< "${FILTER:-}"
 hang_limit=30m
 long=
-if [ "${1:-}" = --long ]; then
-  shift
-  long=1
-  stages=(unit seeds broker differential r3 operator e2e demo dist)
-  read -ra selection <<< "--ignored ${FILTER:-long_}"
-  hang_limit=6h
-fi
+case $tier in
+  basic) steps=(build) stages=(lint unit broker) ;;
+  short) stages+=(doc) ;;
+  setup) steps=(tools) ;;
+  sample) long=1 stages=(unit seeds broker differential) ;;
+  long) long=1 stages=(unit doc seeds broker differential release r3 operator e2e demo dist) hang_limit=6h ;;
+esac
+[ -z "$long" ] || read -ra selection <<< "--ignored ${FILTER:-long_}"
 for name; do
   [[ " ${stages[*]} " == *" $name "* ]] || { echo "unknown stage \"$name\" (stages: ${stages[*]})" >&2; exit 2; }
 done
@@ -36,18 +49,30 @@ duration() {
   printf '%d:%02d' $(($1 / 60)) $(($1 % 60))
 }
 
+# Sets `cpu` to the CPU seconds of all commands that this shell has waited for.
+read_cpu() {
+  local file=$logs/times.$BASHPID
+  times > "$file"
+  cpu=$(tr 'ms,' '  .' < "$file" | LC_ALL=C awk 'END { printf "%d", 60 * ($1 + $3) + $2 + $4 }')
+  rm "$file"
+}
+
 # Runs stage_NAME, records its result, and then prints its log in one piece.
 run_stage() {
-  local name=$1 started=$SECONDS result=ok passed
+  local name=$1 started=$SECONDS result=ok passed cpu cpu_before
   local log=$logs/$name.log
   echo "=== $name started at $(duration $SECONDS); log: $log"
-  MYELIN_SKIP_LOG=$log "stage_$name" >> "$log" 2>&1 < /dev/null || result=FAILED
+  read_cpu
+  cpu_before=$cpu
+  MYELIN_SKIP_LOG=$log MYELIN_CPU_LOG=$logs/$name.cpu "stage_$name" >> "$log" 2>&1 < /dev/null || result=FAILED
+  read_cpu
   passed=$(awk '/^test result: / { n += $4 } /^ +Summary / { sub(/.* run: /, ""); n += $1 }
     /^--- PASS|^✔ / { n++ } END { print n + 0 }' "$log")
   # A test that skips itself returns early, which its runner counts as a pass.
   passed=$((passed - $(grep -aoE '^test [a-z0-9_:]+ \.\.\. ignored, skipped: ' "$log" | sort -u | wc -l)))
   if [ $result = ok ] && grep -qa ' ignored, skipped: ' "$log"; then result=skips; fi
-  printf '%-10s %-7s %7s %7d\n' "$name" $result "$(duration $((SECONDS - started)))" "$passed" > "$logs/$name.result"
+  printf '%-12s %-7s %7s %7s %7d\n' "$name" $result "$(duration $((SECONDS - started)))" \
+    "$(duration $((cpu - cpu_before)))" "$passed" > "$logs/$name.result"
   echo "=== $name: $result" | flock "$logs" cat "$log" -
 }
 
@@ -61,15 +86,15 @@ run_stages() {
 
 report() {
   local name skips status=0 verdict=OK
-  printf '\n%-10s %-7s %7s %7s\n' Stage Result Time Passed
-  for name in tools build "${stages[@]}"; do
-    [ -s "$logs/$name.result" ] || printf '%-10s FAILED (did not finish)\n' "$name" > "$logs/$name.result"
+  printf '\n%-12s %-7s %7s %7s %7s\n' Stage Result Time CPU Passed
+  for name in "${steps[@]}" "${stages[@]}"; do
+    [ -s "$logs/$name.result" ] || printf '%-12s FAILED (did not finish)\n' "$name" > "$logs/$name.result"
     cat "$logs/$name.result"
   done
   if grep -q FAILED "$logs"/*.result; then
     status=1
     printf '\nFailures (logs in %s):\n' "$logs"
-    (cd "$logs" && grep -aE '^(test .* \.\.\. FAILED| +(FAIL|TIMEOUT|SIG[A-Z]+) \[|FAILED: |--- FAIL|✖ )' -- *.log)
+    (cd "$logs" && grep -aE '^(test .* \.\.\. FAILED|.* --- FAILED| +(FAIL|TIMEOUT|SIG[A-Z]+) \[|FAILED: |--- FAIL|✖ )' -- *.log)
     # CI systems may keep only the end of the output.
     printf '\nFirst causes:\n'
     grep -l FAILED "$logs"/*.result | sed 's/result$/log/' |
@@ -86,8 +111,17 @@ report() {
   fi
   [ $status = 0 ] || verdict=FAILED
   printf '\n=== %s: %d tests passed and %d skipped in %s\n' "$verdict" \
-    "$(awk '{ n += $4 } END { print n + 0 }' "$logs"/*.result)" "$(grep -c . <<< "$skips")" "$(duration $SECONDS)"
+    "$(awk '{ n += $5 } END { print n + 0 }' "$logs"/*.result)" "$(grep -c . <<< "$skips")" "$(duration $SECONDS)"
+  if [ "$tier" = basic ]; then name_other_tiers; fi
   return $status
+}
+
+name_other_tiers() {
+  echo
+  echo "This was the first of three tiers; see docs/testing.md."
+  echo "  make test-system   the other short tests, with nats-server and Kubernetes; installs its tools, and needs root"
+  echo "  make test-long     seed campaigns, scale and the wide end-to-end scenarios; takes hours"
+  [ -n "$(schema_tool)" ] || echo "Once \`make setup\` has installed the nats CLI, this tier also checks responses against its JSON schemas."
 }
 
 # Starts stages in the background at a niceness, in a process group that `interrupt` can stop as a whole.
@@ -109,16 +143,18 @@ interrupt() {
 rm -rf "$logs"
 mkdir -p "$logs"
 trap interrupt INT TERM HUP
-run_stage tools
-! grep -q FAILED "$logs/tools.result" || exit 1
-run_stage build
-if [ -n "$long${SERIAL:-}" ]; then
+for name in "${steps[@]}"; do
+  run_stage "$name"
+  ! grep -q FAILED "$logs/$name.result" || [ "$name" != tools ] || exit 1
+done
+[ "$tier" != setup ] || exit 0
+if [ -n "$long${SERIAL:-}" ] || [ "$tier" = basic ]; then
   start_lane 0 "${stages[@]}"
 else
-  # CPU-bound stages use the time that the others spend waiting. Those others have timeouts, and each
-  # can keep two cores busy, so they take turns.
-  start_lane 10 unit doc go lint
-  start_lane 0 broker differential local console operator e2e
+  # The lints use the time that the tests spend waiting. Tests have timeouts, and each stage can keep two cores
+  # busy, so those take turns.
+  start_lane 10 doc go lint
+  start_lane 0 unit broker differential local console operator e2e
 fi
 wait
 report

@@ -7,7 +7,7 @@ on:
   workflow_call:
     inputs:
       long-stage:
-        description: A stage of `make test-long` to run instead of `make test`
+        description: A stage of `make test-long` to run instead of the short tiers
         type: string
 
 permissions:
@@ -19,7 +19,7 @@ jobs:
     timeout-minutes: ${{ inputs.long-stage && 360 || 120 }}
     env:
       CARGO_INCREMENTAL: 0
-      GOAL: ${{ inputs.long-stage && 'test-long' || 'test' }}
+      GOALS: ${{ inputs.long-stage && 'test-long' || 'setup test test-system test-sample' }}
       STAGES: ${{ inputs.long-stage }}
     steps:
       - name: Free disk space, since a runner guarantees only 14 GB
@@ -43,7 +43,9 @@ jobs:
           cache: false
       - run: rustup toolchain install
       # Root installs packages and starts the local Kubernetes, whose programs come through conda.
-      - run: sudo --preserve-env env "HOME=$HOME" "PATH=$PATH:$CONDA/condabin:/usr/sbin" make "$GOAL"
+      - run: |
+          read -ra goals <<< "$GOALS"
+          sudo --preserve-env env "HOME=$HOME" "PATH=$PATH:$CONDA/condabin:/usr/sbin" make --keep-going "${goals[@]}"
       - name: Report the disk space, and make root's files readable for the cache
         if: always()
         run: |

@@ -2,7 +2,7 @@
 //! small stand-in for the kubelet, and real servers.
 //!
 //! `MYELIN_KUBENODE` names the local Kubernetes (`make kubernetes` prints it), `MYELIN_BROKER` the server binary;
-//! without the second the one that `cargo build -p broker` left is used. `make test` sets both.
+//! without the second the one that `cargo build -p broker` left is used. `make test-system` sets both.
 
 #![allow(clippy::unwrap_used, clippy::expect_used)]
 

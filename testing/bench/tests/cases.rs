@@ -32,7 +32,7 @@ fn reference() -> PathBuf {
     let path = std::env::var_os("MYELIN_REFERENCE").map(PathBuf::from).unwrap_or_default();
     assert!(
         path.is_file(),
-        "MYELIN_REFERENCE must name the program of the reference server (make test sets it), it is {path:?}"
+        "MYELIN_REFERENCE must name the program of the reference server (make test-system sets it), it is {path:?}"
     );
     path
 }

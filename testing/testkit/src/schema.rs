@@ -20,6 +20,8 @@ use serde_json::{Value, json};
 
 use crate::tools;
 
+/// Names the tool for these checks alone. `make test` leaves it empty until the tool is installed, and says so.
+const TOOL_VARIABLE: &str = "MYELIN_SCHEMAS";
 /// How every document begins that names its schema.
 const TYPED: &[u8] = b"{\"type\":\"io.nats.";
 /// How an acknowledgement of a publish begins, when it is one and when it is a refusal.
@@ -59,6 +61,9 @@ struct Schema {
 type Slot = Arc<OnceLock<Option<Schema>>>;
 
 static TOOL: LazyLock<Option<PathBuf>> = LazyLock::new(|| {
+    if let Some(path) = std::env::var_os(TOOL_VARIABLE) {
+        return Some(PathBuf::from(path)).filter(|path| !path.as_os_str().is_empty());
+    }
     let path = tools::find_nats();
     if path.is_none() {
         crate::skip::report("JSON schema checks", tools::NO_NATS);

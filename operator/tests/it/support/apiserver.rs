@@ -132,7 +132,7 @@ impl Apiserver {
 fn run(folder: &Path, more: &[&str]) -> (Child, String) {
     let Some(program) = std::env::var_os("MYELIN_KUBENODE") else {
         panic!(
-            "MYELIN_KUBENODE is not set: these tests need a real API server. `make test` sets it; by hand, \
+            "MYELIN_KUBENODE is not set: these tests need a real API server. `make test-system` sets it; by hand, \
              MYELIN_KUBENODE=$(testing/kubernetes/build.sh)/kubenode cargo test --test controllers"
         );
     };

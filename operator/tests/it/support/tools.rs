@@ -24,7 +24,7 @@ pub(crate) fn helm() -> PathBuf {
 pub(crate) fn helm4() -> Option<PathBuf> {
     let path = std::env::var_os("MYELIN_HELM4").map(PathBuf::from);
     if path.is_none() {
-        testkit::skip("MYELIN_HELM4 does not name Helm 4; `make test` installs it");
+        testkit::skip("MYELIN_HELM4 does not name Helm 4; `make test-system` installs it");
     }
     path
 }
@@ -41,7 +41,7 @@ fn find(variable: &str, name: &str) -> PathBuf {
     let beside = || std::env::var_os("MYELIN_TOOLS").map(|tools| PathBuf::from(tools).join(name));
     let Some(path) = named.or_else(beside) else {
         panic!(
-            "{name} is not known: `make test` names it; by hand, set MYELIN_TOOLS=$(testing/tools/build.sh)"
+            "{name} is not known: `make test-system` names it; by hand, set MYELIN_TOOLS=$(testing/tools/build.sh)"
         );
     };
     assert!(path.is_file(), "{}: no such file", path.display());
