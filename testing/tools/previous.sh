@@ -1,14 +1,18 @@
 #!/usr/bin/env bash
-# Builds the broker of the last release from this repository's history, once, and prints the path of the program.
+# Builds the broker of an earlier release from this repository's history, once, and prints the path of the program.
+# That is the last release with an earlier cluster version, or with --last, the last release.
 # With --kubernetes, builds its operator too, and prints a directory with both images (tag `previous`) and the charts.
 set -euo pipefail
 cd "$(dirname "$0")/../.."
 
 release=43e1cb7
+kubernetes=
+case ${1:-} in
+  --last) release=5fd58f9 ;;
+  --kubernetes) kubernetes=1 ;;
+esac
 target=${XDG_CACHE_HOME:-$HOME/.cache}/myelin/releases/$release
 mkdir -p "$target"
-kubernetes=
-if [ "${1:-}" = --kubernetes ]; then kubernetes=1; fi
 
 # Two builds wait for each other instead of doing the work twice.
 exec 9>"$target/.lock"

@@ -6,7 +6,7 @@ use anyhow::{Context, Result, ensure};
 use futures::future::join_all;
 use serde_json::Value;
 use testkit::jetstream_cluster::{JetStreamCluster, RECOVERY};
-use testkit::{Server, Target};
+use testkit::{Server, Target, Wire};
 use tokio::process::Command;
 
 use crate::comparison::{Comparison, Difference, Outcome};
@@ -16,12 +16,13 @@ use crate::step::{ACCOUNTS, Step};
 use crate::view::View;
 
 const POLL: Duration = Duration::from_millis(50);
+const SYSTEM_USER: &str = "sys";
 
 #[derive(Clone, Copy)]
 pub(crate) struct Setup<'a> {
     pub(crate) mode: Mode,
     pub(crate) myelin: &'a Target,
-    /// nats-server if the mode uses it, and otherwise Myelin.
+    /// nats-server or the last release if the mode uses it, and otherwise Myelin.
     pub(crate) other: &'a Target,
     pub(crate) patience: Duration,
 }
@@ -43,8 +44,11 @@ impl Tested {
 impl Setup<'_> {
     pub(crate) async fn run(self, sequences: &[Vec<Step>]) -> Vec<Outcome> {
         let config = config(sequences.len());
-        let (first, expected) =
-            if self.mode == Mode::Migrate { (self.other, self.myelin) } else { (self.myelin, self.other) };
+        let (first, expected) = match self.mode {
+            Mode::Migrate => (self.other, self.myelin),
+            Mode::Rollback | Mode::Finalize => (self.other, self.other),
+            _ => (self.myelin, self.other),
+        };
         let expected = Server::start(expected, &config).await;
         let mut tested = match self.mode.replicas() {
             1 => Tested::Single(Box::new(Server::start(first, &config).await)),
@@ -88,6 +92,17 @@ impl Setup<'_> {
             (Mode::Restart, Tested::Single(server)) => {
                 server.stop().await;
                 server.restart().await;
+            }
+            (Mode::Finalize, Tested::Single(server)) => {
+                if round > 0 {
+                    finalize(server).await;
+                }
+                server.stop().await;
+                server.restart_as(self.myelin).await;
+            }
+            (Mode::Rollback, Tested::Cluster(cluster)) => {
+                let target = if round == 0 { self.myelin } else { self.other };
+                cluster.upgrade(0..cluster.servers().len(), target).await;
             }
             (Mode::Restore | Mode::Migrate, Tested::Single(server)) => {
                 return Some(std::mem::replace(server, Server::start(self.myelin, config).await));
@@ -168,9 +183,19 @@ fn config(sequences: usize) -> String {
     };
     // A session answers no ping while it waits for the other sequences.
     format!(
-        "jetstream {{ store_dir: \"%DIR%/js\" }}\nping_max: 1000\nauthorization {{ timeout: 60 }}\naccounts {{{}\n}}\n",
+        "jetstream {{ store_dir: \"%DIR%/js\" }}\nping_max: 1000\nauthorization {{ timeout: 60 }}\n\
+         accounts {{{}\n  $SYS {{ users: [{{user: {SYSTEM_USER}, password: {PASSWORD}}}] }}\n}}\n",
         String::from_iter((0..sequences).map(pair))
     )
+}
+
+async fn finalize(server: &Server) {
+    let request = async {
+        let mut system = Wire::login(server.client_addr(), Some((SYSTEM_USER, PASSWORD))).await?;
+        system.request("$JS.API.META.UPGRADE.FINALIZE", "", "").await
+    };
+    let answer = request.await;
+    assert!(answer.as_ref().is_ok_and(|answer| answer["error"].is_null()), "no finalization: {answer:?}");
 }
 
 async fn step_down(session: &mut Session, stream: char) -> Result<()> {

@@ -165,9 +165,12 @@ fn compare(
 ) -> Result<Value, Difference> {
     let mut tested = tested.map_err(|error| Difference::failure("tested", &error))?;
     let mut expected = expected.map_err(|error| Difference::failure("expected", &error))?;
-    // A migration repeats pending messages, which changes these counts.
-    let dropped: &[&str] =
-        if mode == Mode::Migrate { &["consumer_seq", "number", "attempt", "num_redelivered"] } else { &[] };
+    let dropped: &[&str] = match mode {
+        _ if mode.uses_last_release() => &[],
+        // A migration repeats pending messages, which changes these counts.
+        Mode::Migrate => &["metadata", "description", "consumer_seq", "number", "attempt", "num_redelivered"],
+        _ => &["metadata", "description"],
+    };
     normalise(&mut tested, dropped);
     normalise(&mut expected, dropped);
     let Some((path, detail)) = difference(&tested, &expected) else { return Ok(expected) };

@@ -4,8 +4,8 @@ use base64::prelude::{BASE64_STANDARD, Engine};
 use serde_json::{Map, Value, json};
 use testkit::Message;
 
-/// Times, topology and error texts, and positions that servers may advance at different moments.
-const DROPPED_FIELDS: [&str; 19] = [
+/// Times and topology, and positions that servers may advance at different moments.
+const DROPPED_FIELDS: [&str; 17] = [
     "created",
     "ts",
     "time",
@@ -17,8 +17,6 @@ const DROPPED_FIELDS: [&str; 19] = [
     "cluster",
     "alternates",
     "num_replicas",
-    "metadata",
-    "description",
     "consumer_count",
     "ack_floor",
     "stream_seq",

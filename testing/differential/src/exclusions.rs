@@ -1,7 +1,10 @@
 //! The steps that are left out, given the state that they would start from. Each has a reason, and runs count them.
 //!
-//! Times, topology, metadata, error texts, `ack_floor` and `delivered.stream_seq` are not compared, nor are
-//! delivery counts in the mode `migrate`. Ack waits and `max_age` never expire.
+//! Times, topology, `ack_floor` and `delivered.stream_seq` are not compared, nor are delivery counts in the mode
+//! `migrate`. Metadata and error texts are compared only with the last release. Ack waits and `max_age` never expire.
+//!
+//! No step is left out because it differs from the last release. Such a step needs a reason here and, if users can see
+//! the difference, a note in `docs/reference/releases.md`.
 
 use serde_json::{Value, json};
 
@@ -22,13 +25,13 @@ struct Situation<'a> {
 
 /// Removes the options whose state the mode's disturbance is allowed to change.
 pub(crate) fn adapt(mode: Mode, step: &mut Step) {
-    if matches!(mode, Mode::Restart | Mode::Failover | Mode::Restore) {
+    if matches!(mode, Mode::Restart | Mode::Failover | Mode::Restore | Mode::Finalize) {
         step.fields.remove("storage");
     }
     if mode == Mode::Failover && step.field("ack_policy") == "none" {
         step.fields.remove("ack_policy");
     }
-    if !matches!(mode, Mode::Single | Mode::Stepdown) && step.field("priority_policy") == "pinned_client" {
+    if !mode.is_undisturbed() && mode != Mode::Stepdown && step.field("priority_policy") == "pinned_client" {
         step.fields.retain(|name, _| !name.starts_with("priority_"));
     }
     // Repeating a pending message uses up one of its deliveries.
@@ -36,7 +39,7 @@ pub(crate) fn adapt(mode: Mode, step: &mut Step) {
         step.fields.remove("max_deliver");
     }
     // A filtered mirror that reconnects skips ahead to its origin's first sequence, as on nats-server.
-    if mode != Mode::Single
+    if !mode.is_undisturbed()
         && let Some(Value::Object(mirror)) = step.fields.get_mut("mirror")
     {
         mirror.remove("filter_subject");
@@ -191,14 +194,14 @@ impl Situation<'_> {
                 "a copy that reconnects leaves its durable consumer on a limits stream"
             }
             Action::CreateStream
-                if mode != Mode::Single
+                if !mode.is_undisturbed()
                     && self.step.has("mirror")
                     && self.any_origin(|origin, _| ends_in_gap(&origin["state"])) =>
             {
                 "a mirror that reconnects skips the gap at its origin's end"
             }
             // nats-server's mirror also takes the origin's new last sequence only when it reconnects.
-            Action::Purge if mode != Mode::Single && self.is_beyond_end("seq") && self.is_mirrored() => {
+            Action::Purge if !mode.is_undisturbed() && self.is_beyond_end("seq") && self.is_mirrored() => {
                 "a mirror that reconnects skips the gap at its origin's end"
             }
             Action::Reset if self.is_copied() && self.is_beyond_end("seq") => {

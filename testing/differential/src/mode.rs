@@ -14,11 +14,19 @@ pub(crate) enum Mode {
     Restore,
     /// A migration from nats-server to Myelin and then to another Myelin, against Myelin.
     Migrate,
+    /// One Myelin server with a new store, against the last release.
+    Fresh,
+    /// Three servers of the last release are upgraded in turn and then rolled back, against that release.
+    Rollback,
+    /// One server of the last release is upgraded, and then finalized and restarted, against that release.
+    Finalize,
 }
 
 impl Mode {
-    pub(crate) const ALL: [Self; 6] =
+    /// The modes that need no build of the last release.
+    pub(crate) const DEFAULT: [Self; 6] =
         [Self::Single, Self::Stepdown, Self::Restart, Self::Failover, Self::Restore, Self::Migrate];
+    pub(crate) const OF_LAST_RELEASE: [Self; 3] = [Self::Fresh, Self::Rollback, Self::Finalize];
 
     pub(crate) fn name(self) -> &'static str {
         match self {
@@ -28,6 +36,9 @@ impl Mode {
             Self::Failover => "failover",
             Self::Restore => "restore",
             Self::Migrate => "migrate",
+            Self::Fresh => "fresh",
+            Self::Rollback => "rollback",
+            Self::Finalize => "finalize",
         }
     }
 
@@ -35,7 +46,16 @@ impl Mode {
         matches!(self, Self::Single | Self::Stepdown | Self::Migrate)
     }
 
+    pub(crate) fn uses_last_release(self) -> bool {
+        Self::OF_LAST_RELEASE.contains(&self)
+    }
+
+    /// Whether the tested side's streams keep their leader and their memory.
+    pub(crate) fn is_undisturbed(self) -> bool {
+        matches!(self, Self::Single | Self::Fresh)
+    }
+
     pub(crate) fn replicas(self) -> usize {
-        if matches!(self, Self::Stepdown | Self::Failover) { 3 } else { 1 }
+        if matches!(self, Self::Stepdown | Self::Failover | Self::Rollback) { 3 } else { 1 }
     }
 }

@@ -11,14 +11,15 @@ pub(crate) const USAGE: &str = "\
 usage: differential [OPTION...]
 
   --seeds FROM..TO    Seeds to run (default 0..60)
-  --modes LIST        Of single, stepdown, restart, failover, restore and migrate (default all).
-                      The seeds take the modes in turn.
+  --modes LIST        Of single, stepdown, restart, failover, restore and migrate (the default), and
+                      fresh, rollback and finalize. The seeds take the modes in turn.
   --replay FILE       Runs these steps, one per line, in each mode instead of seeds
   --parallel COUNT    Sequences that share one set of servers (default 30)
   --patience SECONDS  How long the sides may disagree after a step (default 20)
   --shrink COUNT      Differences to shrink in each mode (default 1)
 
-MYELIN_BROKER names the myelin binary, and MYELIN_REFERENCE nats-server. Stores are created in TMPDIR.";
+MYELIN_BROKER names the myelin binary, MYELIN_REFERENCE nats-server, and MYELIN_PREVIOUS the last release.
+Stores are created in TMPDIR.";
 
 pub(crate) struct Options {
     pub(crate) seeds: Range<u64>,
@@ -32,8 +33,14 @@ pub(crate) struct Options {
 impl Options {
     pub(crate) fn parse(mut arguments: impl Iterator<Item = String>) -> Result<Self> {
         let patience = Duration::from_secs(20);
-        let mut options =
-            Self { seeds: 0..60, modes: Mode::ALL.into(), replay: None, parallel: 30, patience, shrink: 1 };
+        let mut options = Self {
+            seeds: 0..60,
+            modes: Mode::DEFAULT.into(),
+            replay: None,
+            parallel: 30,
+            patience,
+            shrink: 1,
+        };
         while let Some(name) = arguments.next() {
             let value = arguments.next().unwrap_or_default();
             options.set(&name, &value).with_context(|| format!("{name} {value}"))?;
@@ -49,8 +56,13 @@ impl Options {
                 ensure!(!self.seeds.is_empty(), "the range is empty");
             }
             "--modes" => {
-                let find =
-                    |name| Mode::ALL.into_iter().find(|mode| mode.name() == name).context("unknown mode");
+                let find = |name| {
+                    Mode::DEFAULT
+                        .into_iter()
+                        .chain(Mode::OF_LAST_RELEASE)
+                        .find(|mode| mode.name() == name)
+                        .context("unknown mode")
+                };
                 self.modes = value.split(',').map(find).collect::<Result<_>>()?;
             }
             "--replay" => self.replay = Some(value.to_owned()),

@@ -83,13 +83,19 @@ impl Target {
         Some(Self { kind: Kind::Reference, binary, topology: Topology::Single })
     }
 
-    /// The last release of our broker. Reports a skip if the environment does not name it.
+    /// The earlier release of our broker that the environment names.
+    pub fn earlier_release() -> Option<Self> {
+        let path = env::var_os(PREVIOUS_VARIABLE).filter(|path| !path.is_empty())?;
+        Some(Self { binary: path.into(), ..Self::myelin() })
+    }
+
+    /// The same, and reports a skip if there is none.
     pub fn previous_release() -> Option<Self> {
-        let path = env::var(PREVIOUS_VARIABLE).ok().filter(|path| !path.is_empty());
-        if path.is_none() {
+        let release = Self::earlier_release();
+        if release.is_none() {
             skip(&format!("{PREVIOUS_VARIABLE} is not set; see testing/tools/previous.sh"));
         }
-        path.map(|path| Self { binary: path.into(), ..Self::myelin() })
+        release
     }
 
     /// Whether this is our broker.
