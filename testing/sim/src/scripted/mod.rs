@@ -9,6 +9,7 @@ mod handover;
 mod health;
 mod large_streams;
 mod lost_history;
+mod lost_majority;
 mod memory;
 mod meta;
 mod mirrors;
@@ -23,6 +24,5 @@ mod shard;
 mod starts;
 mod transport;
 mod wiped_majority;
-mod witnessed_loss;
 
 use crate::testbed;
