@@ -12,7 +12,7 @@ use crate::exclusions;
 use crate::mode::Mode;
 use crate::requests::Request;
 use crate::session::Session;
-use crate::step::{Action, CONSUMERS, Step, StreamId, all_streams};
+use crate::step::{Action, CONSUMERS, RECEIVERS, Step, StreamId, all_streams};
 use crate::view::{self, View, origins};
 
 const POLL_MIN: Duration = Duration::from_millis(5);
@@ -133,7 +133,7 @@ impl Comparison<'_> {
         for id in streams {
             self.view.0.insert(*id, agreed[label(*id)].take());
             for session in [&mut self.tested[id.0], &mut self.expected[id.0]] {
-                CONSUMERS.iter().for_each(|name| session.worker(id.1, name).forget_compared());
+                RECEIVERS.iter().for_each(|name| session.worker(id.1, name).forget_compared());
             }
         }
         self.view.0.retain(|_, stream| !stream.is_null());

@@ -13,6 +13,8 @@ use crate::mode::Mode;
 use crate::step::{Action, BRIEF, Step};
 use crate::view::{View, is_blocked, origins};
 
+const MYELIN_OPTIONS: [&str; 3] = ["ordering_key", "max_ack_pending_per_subject", "deadline"];
+
 type Reason = Option<&'static str>;
 
 struct Situation<'a> {
@@ -27,6 +29,10 @@ struct Situation<'a> {
 pub(crate) fn adapt(mode: Mode, step: &mut Step) {
     if matches!(mode, Mode::Restart | Mode::Failover | Mode::Restore | Mode::Finalize) {
         step.fields.remove("storage");
+        step.fields.remove("mem_storage");
+    }
+    if mode.uses_nats_server() {
+        step.fields.retain(|name, _| !MYELIN_OPTIONS.contains(&name.as_str()));
     }
     if mode == Mode::Failover && step.field("ack_policy") == "none" {
         step.fields.remove("ack_policy");
@@ -43,6 +49,7 @@ pub(crate) fn adapt(mode: Mode, step: &mut Step) {
         && let Some(Value::Object(mirror)) = step.fields.get_mut("mirror")
     {
         mirror.remove("filter_subject");
+        mirror.remove("subject_transforms");
     }
     // Only the ids of messages that still exist are copied.
     if matches!(mode, Mode::Restore | Mode::Migrate) {
@@ -127,7 +134,7 @@ impl Situation<'_> {
         use Action::*;
         let step = self.step;
         Some(match step.action {
-            CreateStream if self.any_origin(|origin, _| origin.is_null()) => "no such stream",
+            CreateStream | UpdateStream if self.any_origin(|origin, _| origin.is_null()) => "no such stream",
             CreateStream => return None,
             _ if self.stream.is_null() => "no such stream",
             UpdateConsumer | Reset | Pull | Ack | Nak if self.consumer.is_null() => "no such consumer",
@@ -136,6 +143,11 @@ impl Situation<'_> {
                 if step.target.ends_with(BRIEF) && !step.has("Nats-TTL") && !step.has("Nats-Schedule") =>
             {
                 "no timer"
+            }
+            Publish
+                if step.target.ends_with(BRIEF) && count(&self.config["subject_delete_marker_ttl"]) > 0 =>
+            {
+                "the marker of a brief message would look overdue"
             }
             _ => return None,
         })
@@ -167,7 +179,7 @@ impl Situation<'_> {
             }
             DirectGet if self.is_copied() => "race: a mirror may answer a direct get",
             DeleteStream if self.is_copied() => "race: a copy notices late that its origin is gone",
-            CreateStream
+            CreateStream | UpdateStream
                 if self.step.field("sources")[1].is_object()
                     && !self.any_origin(|origin, _| origin["state"]["messages"] == 0) =>
             {
@@ -213,7 +225,7 @@ impl Situation<'_> {
                 "a restart may raise the ack floor, at which a reset begins"
             }
             Action::Nak if may_wait => "only the leader knows of a queued redelivery",
-            Action::CreateStream
+            Action::CreateStream | Action::UpdateStream
                 if mode == Mode::Migrate && self.any_origin(|_, link| link["external"].is_object()) =>
             {
                 "a migration covers one account"
@@ -227,6 +239,9 @@ impl Situation<'_> {
         use Action::*;
         let (step, config) = (self.step, self.config);
         Some(match step.action {
+            UpdateStream if self.any_origin(|_, link| has_start(link)) => {
+                "differs: an edited source with a start"
+            }
             Publish if self.rolls_up() && is_limited(config) => "differs: a rollup in a limited stream",
             AtomicBatch | FastBatch
                 if config["discard"] == "new" && count(&config["max_msgs_per_subject"]) > 0 =>
@@ -311,10 +326,19 @@ impl Situation<'_> {
             Reset if !step.has("seq") && count(&config["max_deliver"]) > 0 => {
                 "differs: the ack floor at max_deliver"
             }
+            Pull if config["deliver_policy"] == "last_per_subject"
+                && config["priority_policy"] == "overflow" =>
+            {
+                "differs: an overflow pull under last_per_subject"
+            }
             Reset if config["deliver_policy"] == "last_per_subject" => "differs: a reset of last_per_subject",
             _ => return None,
         })
     }
+}
+
+fn has_start(link: &Value) -> bool {
+    !link["opt_start_seq"].is_null() || !link["opt_start_time"].is_null()
 }
 
 fn ends_in_gap(state: &Value) -> bool {

@@ -8,7 +8,7 @@ use testkit::jetstream::{delivery, header};
 use testkit::{Client, Frame, Message, PATIENCE, Server};
 
 use crate::document::{content, count};
-use crate::step::{CONSUMERS, STREAMS, Step};
+use crate::step::{CONSUMERS, REPUBLISHED, STREAMS, Step};
 
 pub(crate) const PASSWORD: &str = "p";
 
@@ -169,7 +169,9 @@ impl Session {
         let worker = self.workers.entry(names.to_owned()).or_default();
         let wanted = worker.open_pulls.remove(pull).unwrap_or(0);
         let mut entry = content(message);
-        if let Some(reply) = &message.reply {
+        if names.ends_with(REPUBLISHED) {
+            entry["subject"] = message.subject.as_str().into();
+        } else if let Some(reply) = &message.reply {
             let numbers = delivery(message);
             entry["subject"] = message.subject.as_str().into();
             entry["delivery"] = json!({"sequence": numbers.stream_sequence, "attempt": numbers.deliveries, "number": numbers.consumer_sequence});
@@ -206,8 +208,11 @@ impl Session {
 
 async fn subscribed(server: &Server, user: &str) -> Client {
     let mut client = Client::user(server, user, PASSWORD).await;
-    let push =
-        |stream| CONSUMERS.map(|name| format!("SUB push.{stream}.{name} push.{stream}.{name}\r\n")).concat();
+    let push = |stream| {
+        let deliveries =
+            CONSUMERS.map(|name| format!("SUB push.{stream}.{name} push.{stream}.{name}\r\n")).concat();
+        format!("{deliveries}SUB {REPUBLISHED}.{stream}.> push.{stream}.{REPUBLISHED}\r\n")
+    };
     client
         .send(format!("SUB answer.> answers\r\nSUB snapshot snapshot\r\n{}", STREAMS.map(push).concat()))
         .await;

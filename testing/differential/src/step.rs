@@ -10,6 +10,10 @@ pub(crate) const ACCOUNTS: usize = 2;
 /// Two streams with subjects, a mirror, and a stream with sources. Origins come before their copies.
 pub(crate) const STREAMS: [char; 4] = ['A', 'B', 'M', 'S'];
 pub(crate) const CONSUMERS: [&str; 3] = ["c", "d", "e"];
+/// The first token of the subjects to which streams republish. The client receives them as from a consumer of this name.
+pub(crate) const REPUBLISHED: &str = "republished";
+/// The names under which the client receives the messages of a stream.
+pub(crate) const RECEIVERS: [&str; 4] = [CONSUMERS[0], CONSUMERS[1], CONSUMERS[2], REPUBLISHED];
 /// The last token of a subject whose message removes itself at once: a due schedule, or a short TTL.
 pub(crate) const BRIEF: &str = "brief";
 

@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 
 use crate::document::{count, items};
 use crate::session::{Session, Worker};
-use crate::step::{BRIEF, CONSUMERS, StreamId};
+use crate::step::{BRIEF, CONSUMERS, RECEIVERS, StreamId};
 
 const STREAM_NOT_FOUND: u64 = 10059;
 const MESSAGE_NOT_FOUND: u64 = 10037;
@@ -60,11 +60,13 @@ pub(crate) async fn read(sessions: &mut [Session], (account, name): StreamId) ->
             "a copy is not connected: {name} has {link}"
         );
         let configured = origins(account, &info["config"]).find(|(other, _)| *other == origin);
-        let filter = configured.and_then(|(_, config)| config["filter_subject"].as_str()).unwrap_or(">");
+        let config = configured.map_or(&Value::Null, |(_, config)| config);
+        let filter =
+            config["filter_subject"].as_str().or_else(|| config["subject_transforms"][0]["src"].as_str());
         let reported = if info["mirror"].is_null() { &link["seq"] } else { &info["state"]["last_seq"] };
         let position = sessions[account].positions.entry((name, origin.1)).or_default();
         *position = reported.as_u64().unwrap_or(*position);
-        let request = json!({"seq": *position + 1, "next_by_subj": filter});
+        let request = json!({"seq": count(&config["opt_start_seq"]).max(*position + 1), "next_by_subj": filter.unwrap_or(">")});
         let next = sessions[origin.0].api(&format!("STREAM.MSG.GET.{}", origin.1), &request).await?;
         ensure!(
             next["error"]["err_code"] == MESSAGE_NOT_FOUND,
@@ -84,7 +86,7 @@ pub(crate) async fn read(sessions: &mut [Session], (account, name): StreamId) ->
             ensure!(open == 0, "a copy has not acknowledged: {consumer}");
         }
     }
-    for consumer in CONSUMERS {
+    for consumer in RECEIVERS {
         stream["received"][consumer] = session.worker(name, consumer).report();
     }
     Ok(stream)
@@ -95,6 +97,11 @@ pub(crate) fn is_blocked(info: &Value) -> bool {
     (1..=count(&info["num_ack_pending"])).contains(&count(&info["config"]["max_ack_pending"]))
 }
 
+/// Whether a consumer holds back the messages of a key that has one pending.
+pub(crate) fn is_ordered(config: &Value) -> bool {
+    config["ordering_key"].is_string() || count(&config["max_ack_pending_per_subject"]) > 0
+}
+
 fn check_idle(info: &Value, worker: &Worker) -> Result<()> {
     let (config, open) = (&info["config"], worker.open_pulls.len() as u64);
     ensure!(count(&info["num_waiting"]) == open, "pulls are unanswered: the client has {open} for {info}");
@@ -103,6 +110,7 @@ fn check_idle(info: &Value, worker: &Worker) -> Result<()> {
     let is_wanted = open > 0 || config["deliver_subject"].is_string();
     let may_hold_back = info["paused"] == true
         || is_blocked(info)
+        || is_ordered(config) && info["num_ack_pending"] != 0
         || matches!(config["priority_policy"].as_str(), Some("overflow" | "pinned_client"));
     ensure!(!is_wanted || may_hold_back || info["num_pending"] == 0, "a consumer does not deliver: {info}");
     Ok(())

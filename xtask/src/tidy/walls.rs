@@ -81,7 +81,7 @@ const ROOMS: &[Room] = &[
         uses: &[],
         tests_use: &["subject", "codec", "api", "jwt", "routing", "testkit"],
     },
-    Room { name: "differential", uses: &["testkit"], tests_use: &[] },
+    Room { name: "differential", uses: &["testkit"], tests_use: &["api"] },
     Room { name: "lossyfs", uses: &[], tests_use: &["testkit"] },
     Room { name: "xtask", uses: &["subject", "api", "config", "crd"], tests_use: &[] },
     Room { name: "e2e", uses: &["api", "crd", "testkit"], tests_use: &[] },

@@ -1,5 +1,9 @@
 //! Turns a seed into steps. A seed enables only some features, so that those meet often.
 
+#[cfg(test)]
+mod coverage;
+mod options;
+
 use serde_json::{Value, json};
 
 use crate::step::{Action, BRIEF, CONSUMERS, Step, StreamId};
@@ -34,6 +38,13 @@ enum Feature {
     WaitingPulls,
     Push,
     PriorityGroups,
+    StreamOptions,
+    SourceOptions,
+    SourceEdits,
+    ConsumerOptions,
+    MyelinOptions,
+    /// An application declares its streams and consumers again after each disturbance.
+    Declarations,
 }
 
 struct Generator {
@@ -51,6 +62,9 @@ pub(crate) fn generate(seed: u64) -> Vec<Step> {
     let mut steps = vec![generator.create_stream((0, 'A')), generator.create_consumer((0, 'A'))];
     for phase in 0..3 {
         steps.extend((phase > 0).then(|| Step::new(Action::Disturb, (0, 'A'), "", Value::Null)));
+        if phase > 0 && generator.has(Feature::Declarations) {
+            steps.extend(generator.declarations(&steps));
+        }
         steps.extend(std::iter::repeat_with(|| generator.step()).flatten().take(PHASE_STEPS));
     }
     let drain = |(stream, name)| Step::new(Action::Pull, stream, name, json!({"batch": 200}));
@@ -117,6 +131,23 @@ impl Generator {
         }
     }
 
+    /// Repeats the last creation of each stream and consumer, and updates it without a change.
+    fn declarations(&self, steps: &[Step]) -> Vec<Step> {
+        let streams =
+            self.streams.iter().map(|stream| (Action::CreateStream, Action::UpdateStream, *stream, ""));
+        let consumers = self
+            .consumers
+            .iter()
+            .map(|(stream, name)| (Action::CreateConsumer, Action::UpdateConsumer, *stream, *name));
+        let declare = |(create, update, stream, name)| {
+            let creation = steps
+                .iter()
+                .rfind(|step| (step.action, step.stream, &*step.target) == (create, stream, name));
+            creation.cloned().into_iter().chain([Step::new(update, stream, name, Value::Null)])
+        };
+        streams.chain(consumers).flat_map(declare).collect()
+    }
+
     fn further_stream(&mut self) -> Option<Step> {
         let account = usize::from(self.uses(Feature::Accounts, 2));
         let (name, feature) = self.pick(&[
@@ -133,10 +164,7 @@ impl Generator {
         self.streams.push(stream);
         let mut config = match stream.1 {
             'M' => json!({"mirror": self.origin((stream.0, 'A'))}),
-            'S' if self.streams.contains(&(stream.0, 'B')) => {
-                json!({"sources": [self.origin((stream.0, 'A')), self.origin((stream.0, 'B'))]})
-            }
-            'S' => json!({"sources": [self.origin((stream.0, 'A'))]}),
+            'S' => json!({"sources": self.sources(stream.0)}),
             _ if self.uses(Feature::Counters, 3) => json!({"allow_msg_counter": true}),
             _ => json!({"retention": self.pick(&["limits", "limits", "interest", "workqueue"])}),
         };
@@ -163,13 +191,27 @@ impl Generator {
             &mut config,
             &[json!({}), json!({}), json!({"compression": "s2"}), json!({"storage": "memory"})],
         );
+        if self.uses(Feature::StreamOptions, 3) {
+            self.add_fixed_stream_option(stream, &mut config);
+        }
+        while self.uses(Feature::StreamOptions, 2) {
+            self.add_stream_option(stream, &mut config);
+        }
         Step::new(Action::CreateStream, stream, "", config)
+    }
+
+    fn sources(&mut self, account: usize) -> Vec<Value> {
+        let count = 1 + usize::from(self.streams.contains(&(account, 'B')));
+        ['A', 'B'][..count].iter().map(|name| self.origin((account, *name))).collect()
     }
 
     fn origin(&mut self, stream: StreamId) -> Value {
         let mut origin = json!({"name": stream.1});
         if self.below(2) == 0 {
             origin["filter_subject"] = self.subject(stream, &FILTERS).into();
+        }
+        if self.uses(Feature::SourceOptions, 2) {
+            self.add_source_option(stream, &mut origin);
         }
         if !self.streams.contains(&stream) {
             origin["external"] = json!({"api": "first.API", "deliver": "copies"});
@@ -190,6 +232,16 @@ impl Generator {
         let (sequence, filter) = (self.sequence(), self.subject(stream, &FILTERS));
         let mut fields = json!({});
         let action = match self.below(16) {
+            _ if stream.1 == 'S' && self.uses(Feature::SourceEdits, 2) => {
+                let mut sources = self.sources(stream.0);
+                sources.retain(|_| self.below(3) > 0);
+                fields["sources"] = sources.into();
+                Action::UpdateStream
+            }
+            _ if self.uses(Feature::StreamOptions, 3) => {
+                self.add_stream_option(stream, &mut fields);
+                Action::UpdateStream
+            }
             0..3 => {
                 let gets = [
                     json!({"seq": sequence}),
@@ -308,6 +360,9 @@ impl Generator {
                 &[pinned, json!({"priority_policy": "overflow"}), json!({"priority_policy": "prioritized"})],
             );
         }
+        while self.uses(Feature::ConsumerOptions, 2) {
+            self.add_consumer_option(name, &mut config);
+        }
         Step::new(Action::CreateConsumer, stream, name, config)
     }
 
@@ -335,6 +390,10 @@ impl Generator {
         let (stream, name) = self.pick(&self.consumers.clone());
         let mut fields = json!({});
         let action = match self.below(30) {
+            _ if self.uses(Feature::ConsumerOptions, 10) => {
+                self.add_consumer_option(name, &mut fields);
+                Action::UpdateConsumer
+            }
             0..11 => {
                 fields["batch"] = self.pick(&[1, 1, 2, 3, 10]).into();
                 if self.uses(Feature::WaitingPulls, 2) || self.uses(Feature::PriorityGroups, 2) {
