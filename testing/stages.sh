@@ -165,13 +165,14 @@ stage_broker() {
     RUST_TEST_THREADS=$broker_threads run_basic_tests blackbox --test blackbox
     return
   fi
-  local excluded='none()' previous=${MYELIN_PREVIOUS:-}
+  local excluded='none()' previous=${MYELIN_PREVIOUS:-} last=${MYELIN_LAST:-}
   if skipped "benchmark cases" "$(missing go mosquitto)"; then excluded='binary(cases)'; fi
   # Building an earlier release would take longer than the whole sample.
   if [ "$tier" = sample ]; then excluded+=' | test(/upgrade|_releases_|survives_a_rollback/)'; fi
   # Without one, the upgrade tests report themselves as skipped.
   if [ "$tier" = long ] && [ -z "$previous" ]; then previous=$(testing/tools/previous.sh); fi
-  MYELIN_PREVIOUS=$previous run_tests "($broker_tests) - ($excluded)" --test-threads "$broker_threads"
+  if [ "$tier" = long ] && [ -z "$last" ]; then last=$(testing/tools/previous.sh --last); fi
+  MYELIN_PREVIOUS=$previous MYELIN_LAST=$last run_tests "($broker_tests) - ($excluded)" --test-threads "$broker_threads"
 }
 
 # sample_seeds TOTAL COUNT: prints a range of COUNT of the long tier's seeds.

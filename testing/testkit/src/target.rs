@@ -13,6 +13,8 @@ const TOPOLOGY_VARIABLE: &str = "MYELIN_TEST_TOPOLOGY";
 const REFERENCE_VARIABLE: &str = "MYELIN_REFERENCE";
 /// Path of the last release's binary.
 const PREVIOUS_VARIABLE: &str = "MYELIN_PREVIOUS";
+/// Names the program of the last release, which may have this build's cluster version.
+const LAST_VARIABLE: &str = "MYELIN_LAST";
 
 /// The two servers that a test can run against.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -96,6 +98,15 @@ impl Target {
             skip(&format!("{PREVIOUS_VARIABLE} is not set; see testing/tools/previous.sh"));
         }
         release
+    }
+
+    /// The last release of our broker. Reports a skip if the environment names none.
+    pub fn last_release() -> Option<Self> {
+        let path = env::var_os(LAST_VARIABLE).filter(|path| !path.is_empty());
+        if path.is_none() {
+            skip(&format!("{LAST_VARIABLE} is not set; see testing/tools/previous.sh --last"));
+        }
+        Some(Self { binary: path?.into(), ..Self::myelin() })
     }
 
     /// Whether this is our broker.

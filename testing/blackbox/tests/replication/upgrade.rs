@@ -27,13 +27,25 @@ const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(1);
 #[tokio::test]
 #[ignore = "long"]
 async fn long_file_streams_stay_whole_and_available() {
-    upgrade_in_turn("file").await;
+    let Some(previous) = Target::previous_release() else { return };
+    upgrade_in_turn(JetStreamCluster::start(&previous, 3).await, &previous, "file").await;
 }
 
 #[tokio::test]
 #[ignore = "long"]
 async fn long_memory_streams_stay_whole_and_available() {
-    upgrade_in_turn("memory").await;
+    let Some(previous) = Target::previous_release() else { return };
+    upgrade_in_turn(JetStreamCluster::start(&previous, 3).await, &previous, "memory").await;
+}
+
+/// The last release has this build's cluster version, so the one before it creates a cluster that can still be finalized.
+#[tokio::test]
+#[ignore = "long"]
+async fn long_an_upgrade_from_the_last_release_loses_nothing() {
+    let (Some(previous), Some(last)) = (Target::previous_release(), Target::last_release()) else { return };
+    let mut cluster = JetStreamCluster::start(&previous, 3).await;
+    cluster.upgrade(0..3, &last).await;
+    upgrade_in_turn(cluster, &last, "file").await;
 }
 
 #[tokio::test]
@@ -108,9 +120,7 @@ async fn assert_sourced_as(cluster: &JetStreamCluster, sequence: u64) {
     assert_eq!(copy["message"]["data"], original["message"]["data"]);
 }
 
-async fn upgrade_in_turn(storage: &'static str) {
-    let Some(previous) = Target::previous_release() else { return };
-    let mut cluster = JetStreamCluster::start(&previous, 3).await;
+async fn upgrade_in_turn(mut cluster: JetStreamCluster, previous: &Target, storage: &'static str) {
     let load = Workload::start(&cluster, storage, 3).await;
     let mut writers = Vec::new();
     for bucket in BUCKETS {
@@ -119,7 +129,7 @@ async fn upgrade_in_turn(storage: &'static str) {
     let mut streams = Vec::from_iter(STREAMS.map(str::to_owned));
     streams.extend(BUCKETS.map(|bucket| format!("KV_{bucket}")));
     let current = Target::myelin();
-    for (step, target) in [[&current; 3], [&previous; 3], [&current; 3]].concat().into_iter().enumerate() {
+    for (step, target) in [[&current; 3], [previous; 3], [&current; 3]].concat().into_iter().enumerate() {
         let at = step % 3;
         // The server leads everything when it stops, and has something to catch up on when it returns.
         lead_all(&cluster, &streams, at).await;
