@@ -6,6 +6,7 @@ mod capacity;
 mod host;
 mod linger;
 mod peers;
+mod pod_storage;
 mod settings;
 mod shell_requests;
 mod start;
@@ -43,7 +44,7 @@ pub struct JetStream {
     host: Arc<BrokerHost>,
     capacity: Capacity,
     backup: Mutex<Backup>,
-    _store_dir: store_dir::StoreDir,
+    store_dir: store_dir::StoreDir,
     machines: Mutex<Vec<JoinHandle<()>>>,
 }
 
@@ -67,7 +68,13 @@ impl JetStream {
     /// Applies reloaded limits, tags, accounts and backup settings.
     pub fn reload(&self, options: &Options, backup: Backup) {
         backup.commit();
-        self.engine.reload(settings::from_options(&self.host.bus, options, self.capacity, &backup));
+        self.engine.reload(settings::from_options(
+            &self.host.bus,
+            options,
+            self.capacity,
+            &self.store_dir,
+            &backup,
+        ));
         *self.backup.lock() = backup;
     }
 

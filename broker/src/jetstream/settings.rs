@@ -8,6 +8,7 @@ use jetstream::limits::{BatchLimits, ServerLimits};
 
 use super::backup::Backup;
 use super::capacity::Capacity;
+use super::store_dir::StoreDir;
 use crate::bus::accounts::{AccountObserver, AccountSpec, Changes};
 use crate::bus::{Bus, extension};
 
@@ -24,7 +25,13 @@ pub(super) fn without_effect(options: &Options) -> Vec<&'static str> {
     all.into_iter().filter(|(_, is_set)| *is_set).map(|(name, _)| name).collect()
 }
 
-pub(super) fn from_options(bus: &Bus, options: &Options, capacity: Capacity, backup: &Backup) -> Settings {
+pub(super) fn from_options(
+    bus: &Bus,
+    options: &Options,
+    capacity: Capacity,
+    dir: &StoreDir,
+    backup: &Backup,
+) -> Settings {
     let jetstream = &options.jetstream;
     let configured = bus.accounts.entries().into_iter().filter(|entry| entry.spec.jwt.is_none());
     Settings {
@@ -40,7 +47,11 @@ pub(super) fn from_options(bus: &Bus, options: &Options, capacity: Capacity, bac
         ha_assets_max: jetstream.limits.max_ha_assets,
         catchup_bytes_max: capacity.catchup_bytes(jetstream),
         cluster_id: jetstream.cluster_id,
-        is_ephemeral: options.server_metadata.get(EPHEMERAL_STORAGE).is_some_and(|value| value == "true"),
+        is_ephemeral: match options.server_metadata.get(EPHEMERAL_STORAGE) {
+            Some(declared) => declared == "true",
+            // A server with `cluster_id` may only have started without its volume.
+            None => dir.ends_with_pod && jetstream.cluster_id.is_none(),
+        },
         election_timeout: jetstream.election_timeout.unwrap_or(engine::ELECTION_TIMEOUT_DEFAULT),
         finalize_upgrade_after: options.finalize_upgrade_after,
         rebalance: jetstream.rebalance.map(|own| RebalanceSettings {

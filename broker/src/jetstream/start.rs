@@ -62,9 +62,14 @@ pub async fn start(bus: &Arc<Bus>, health: Arc<Health>) -> Result<Option<JetStre
         tokio::task::spawn_blocking(move || Capacity::measure(&dir)).await.map_err(std::io::Error::from)?;
     descriptors::reserve();
     let config = engine_config(bus, &options, &store_dir.path, capacity)?;
-    let settings = settings::from_options(bus, &options, capacity, &backup);
+    let settings = settings::from_options(bus, &options, capacity, &store_dir, &backup);
     bus.buffers.route_window.get_or_init(|| route_window(config.buffered_bytes_max));
     announce(&config, &options, capacity);
+    if config.clustered && settings.is_ephemeral {
+        tracing::info!(
+            "  Store Lifetime:  ends with this pod or machine; the cluster does not wait for it to return"
+        );
+    }
     let tunnel = TunnelDriver::new(bus, &config);
     let host = Arc::new(BrokerHost {
         bus: Arc::clone(bus),
@@ -105,7 +110,7 @@ pub async fn start(bus: &Arc<Bus>, health: Arc<Health>) -> Result<Option<JetStre
     }
     shell_requests::start(bus, &store_dir.path);
     let (backup, machines) = (backup.into(), machines.into());
-    Ok(Some(JetStream { engine, host, capacity, backup, _store_dir: store_dir, machines }))
+    Ok(Some(JetStream { engine, host, capacity, backup, store_dir, machines }))
 }
 
 /// Logs the progress of the recovery, and its end.

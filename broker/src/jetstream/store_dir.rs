@@ -10,6 +10,7 @@ use std::path::{Path, PathBuf};
 use store::disk::os::{Calls, FILE_MODE, OsDisk};
 use store::disk::{self, Disk};
 
+use super::pod_storage::ends_with_pod;
 use crate::base::platform::{keep_access_time, preallocate};
 
 /// The store's directory inside `store_dir`.
@@ -57,6 +58,7 @@ impl From<disk::Error> for StoreDirError {
 #[derive(Debug)]
 pub(super) struct StoreDir {
     pub(super) path: PathBuf,
+    pub(super) ends_with_pod: bool,
     _lock: File,
 }
 
@@ -101,7 +103,7 @@ impl StoreDir {
             );
         }
         create(&path)?;
-        Ok(Self { _lock: lock(&path)?, path })
+        Ok(Self { _lock: lock(&path)?, ends_with_pod: ends_with_pod(&path), path })
     }
 }
 

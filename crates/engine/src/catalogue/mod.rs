@@ -122,6 +122,10 @@ impl Catalogue {
         self.accounts.get(account).into_iter().flat_map(Account::totals)
     }
 
+    pub(crate) fn has_file_streams(&self) -> bool {
+        self.accounts.values().flat_map(Account::totals).any(|totals| totals.storage == Storage::File)
+    }
+
     pub(crate) fn load(&self, node: NodeId) -> Load {
         self.loads.get(&node).copied().unwrap_or_default()
     }

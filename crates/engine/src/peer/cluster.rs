@@ -134,6 +134,15 @@ impl<'a> Succession<'a> {
     }
 }
 
+/// A stream that gets no leader until an administrator acts.
+#[derive(Debug, Clone)]
+pub(crate) struct WaitingStream {
+    /// The servers of its replicas.
+    pub(crate) nodes: Vec<NodeId>,
+    /// The cause and the remedy.
+    pub(crate) problem: String,
+}
+
 /// A snapshot of the cluster's state.
 #[derive(Debug, Clone, Default)]
 pub struct ClusterView {
@@ -171,8 +180,8 @@ pub struct ClusterView {
     pub is_fenced: bool,
     /// The progress of rebalancing in this server's cluster, if this server has it enabled.
     pub rebalance: Option<RebalanceInfo>,
-    /// The replaced servers that this one was in contact with until they went.
-    pub(crate) witnessed: Vec<NodeId>,
+    /// On the meta leader: some of the streams that wait for an administrator.
+    pub(crate) waiting_streams: Vec<WaitingStream>,
     /// The servers whose votes count in the meta group.
     pub(crate) meta_voters: Vec<NodeId>,
     /// This server led the meta group until it lost its quorum a moment ago, and no leader is known.

@@ -3,7 +3,7 @@
 use serde_json::{Value, json};
 use testkit::jetstream::JetStream;
 use testkit::jetstream_cluster::{ACCOUNTS, CONFIG, JetStreamCluster, recovers};
-use testkit::{Builder, Client, Signal};
+use testkit::{Builder, Client, ReservedPort, Signal};
 
 use super::api::{await_holders, myelin, publish};
 
@@ -194,6 +194,54 @@ async fn a_new_cluster_waits_for_every_server_in_its_routes() {
 #[tokio::test]
 async fn one_unreachable_route_counts_as_the_servers_own_address() {
     two_of_three(false).await.await_healthy().await;
+}
+
+/// An empty server whose only route leads to itself, and its configuration.
+async fn empty_seed() -> (JetStreamCluster, String) {
+    let config = |name| {
+        let listen = "listen: \"127.0.0.1:%CLUSTER_PORT%\"";
+        format!("server_name: {name}\n{CONFIG}{ACCOUNTS}cluster {{ name: c1, {listen}, routes: [ROUTE] }}")
+    };
+    let own = config("n0").replace("ROUTE", "\"nats://127.0.0.1:%CLUSTER_PORT%\"");
+    let mut cluster = JetStreamCluster::plan(0).await;
+    cluster.adopt(Builder::new(&myelin()).config(own).monitoring().start().await);
+    await_health_error(&cluster, 0, "its configured routes lead only to itself").await;
+    (cluster, config("n1"))
+}
+
+#[tokio::test]
+async fn an_empty_seed_founds_a_cluster_only_with_another_server() {
+    let (mut cluster, other) = empty_seed().await;
+    let other = other.replace("ROUTE", &format!("\"nats://{}\"", cluster[0].cluster_addr()));
+    cluster.adopt(Builder::new(&myelin()).config(other).monitoring().start().await);
+    cluster.await_healthy().await;
+}
+
+#[tokio::test]
+async fn an_empty_seed_without_its_routes_is_a_cluster_of_one() {
+    let (mut cluster, config) = empty_seed().await;
+    cluster[0].reload(&config.replace("ROUTE", "").replace("n1", "n0")).await.unwrap();
+    cluster.await_healthy().await;
+}
+
+#[tokio::test]
+async fn an_empty_server_rejoins_its_cluster_while_their_hub_is_unreachable() {
+    let (hub_port, mut cluster) = (ReservedPort::any(), JetStreamCluster::plan(3).await);
+    let accounts = "accounts { SYS { users: [{user: sys, password: sys}] } }\nsystem_account: SYS\n";
+    let jetstream = |domain| format!("jetstream {{ store_dir: \"%DIR%/js\", domain: {domain} }}\n{accounts}");
+    let address = format!("127.0.0.1:{}", hub_port.number());
+    let hub = format!("{}leafnodes {{ listen: {address:?} }}", jetstream("hub"));
+    let mut hub = Builder::new(&myelin()).config(hub).start().await;
+    let remote = format!("leafnodes {{ remotes: [{{ url: \"nats://sys:sys@{address}\", account: SYS }}] }}");
+    for _ in 0..3 {
+        cluster.add(&myelin(), &format!("{}{remote}", jetstream("edge"))).await;
+    }
+    cluster.await_healthy().await;
+    hub.stop().await;
+    cluster[0].stop().await;
+    std::fs::remove_dir_all(cluster.store_dir(0)).unwrap();
+    cluster[0].restart().await;
+    cluster.await_healthy().await;
 }
 
 #[tokio::test]

@@ -14,13 +14,17 @@ const HEALING_TIME: u64 = 60 * SECOND;
 
 pub(super) fn replaced_pods(random: &mut Random, plant: Option<Plant>) -> Checked {
     let servers = random.choose([3, 3, 5]);
-    let mut bed = Testbed::seeded(servers, random).planted(plant);
+    let storages = [(); 2].map(|()| random.choose(["file", "memory"]));
+    // Pods know that their stores end with them. Memory streams heal without that.
+    let is_ephemeral = storages.contains(&"file") || random.one_in(2);
+    let configure = move |_: &mut _, settings: &mut engine::Settings| settings.is_ephemeral = is_ephemeral;
+    let mut bed = Testbed::with(servers, random.next_u64(), configure).planted(plant);
     let (survivor, count) = (random.index(servers), 1 + random.index(20));
     let lost =
         Vec::from_iter((1..=1 + random.index(servers - 1)).map(|offset| (survivor + offset) % servers));
-    for (name, replicas, mut fields) in [("ALL", servers, json!({})), ("ONE", 1, placed_on(lost[0]))] {
-        (fields["storage"], fields["retention"]) =
-            (random.choose(["file", "memory"]).into(), "interest".into());
+    let streams = [("ALL", servers, json!({})), ("ONE", 1, placed_on(lost[0]))];
+    for ((name, replicas, mut fields), storage) in streams.into_iter().zip(storages) {
+        (fields["storage"], fields["retention"]) = (storage.into(), "interest".into());
         bed.create_stream(name, replicas, fields);
         let request = json!({"stream_name": name, "config": {"durable_name": "c", "ack_policy": "explicit"}});
         bed.api(survivor, ACCOUNT, &format!("CONSUMER.CREATE.{name}.c"), request);
@@ -35,7 +39,7 @@ pub(super) fn replaced_pods(random: &mut Random, plant: Option<Plant>) -> Checke
         bed.wipe(*server);
         bed.run_for(random.below(SECOND / 2));
     }
-    bed.run_for(random.below(if is_announced { 60 } else { 4 } * SECOND));
+    bed.run_for(random.below(60 * SECOND));
     for server in &lost {
         bed.start(*server);
         bed.run_for(random.below(SECOND / 2));

@@ -1,4 +1,4 @@
-//! Two of a stream's three servers return with empty stores. It continues without a person only if waiting is of no use.
+//! Two of a stream's three servers return with empty stores. It continues without a person only if they cannot return.
 
 use serde_json::{Value, json};
 
@@ -7,18 +7,30 @@ use crate::cluster::{Outage, server_name};
 use crate::message::{ACCOUNT, SYSTEM_ACCOUNT};
 use crate::time::SECOND;
 
-/// A cluster with the R3 file stream `S`, which has one message.
+/// A cluster with the R3 stream `S`, which has one message.
 struct Scene {
     bed: Testbed,
     survivor: usize,
     lost: [usize; 2],
 }
 
+#[derive(Clone, Copy, PartialEq)]
+enum Medium {
+    Volumes,
+    Ephemeral,
+    /// The stream is in memory, and the servers do not say what their stores are on.
+    Memory,
+}
+
 /// With three servers the meta group loses its majority too, and with five it does not.
-fn scenes(configure: impl Fn(&mut engine::Settings) + Copy + 'static) -> impl Iterator<Item = Scene> {
+fn scenes(medium: Medium) -> impl Iterator<Item = Scene> {
     [3, 5].into_iter().map(move |servers| {
-        let mut bed = Testbed::with(servers, 1, move |_, settings| configure(settings));
-        bed.create_stream("S", 3, json!({}));
+        let mut bed = Testbed::with(servers, 1, move |_, own| own.is_ephemeral = medium == Medium::Ephemeral);
+        bed.create_stream(
+            "S",
+            3,
+            json!({"storage": if medium == Medium::Memory { "memory" } else { "file" }}),
+        );
         let [survivor, first, second] = Vec::from_iter(bed.replicas("S").into_keys())[..] else { panic!() };
         bed.move_leader("S", first);
         let mut scene = Scene { bed, survivor, lost: [first, second] };
@@ -70,95 +82,90 @@ impl Scene {
 }
 
 #[test]
-fn a_survivor_continues_if_the_others_are_replaced_soon_after_a_kill() {
-    for mut scene in scenes(|_| {}) {
-        scene.replace_after(5);
-        scene.assert_continues();
-    }
-}
-
-#[test]
-fn a_survivor_continues_minutes_after_the_others_have_announced_their_shutdown() {
-    for mut scene in scenes(|_| {}) {
-        scene.lost.into_iter().for_each(|server| scene.bed.stop(server));
-        scene.replace_after(120);
-        scene.assert_continues();
-    }
-}
-
-#[test]
-fn a_survivor_that_was_cut_off_waits() {
-    for (outage, seconds) in [(Outage::Silent, 3), (Outage::Closed, 12)] {
-        for mut scene in scenes(|_| {}) {
-            scene.cut_off_survivor(outage);
-            scene.bed.run_for(seconds * SECOND);
-            assert!(scene.bed.run_until(5 * SECOND, |bed| bed.leader("S").is_some()));
-            assert_eq!(scene.publish(scene.lost[0]), 2);
+fn a_survivor_on_a_volume_waits_however_the_others_went() {
+    for is_clean in [false, true] {
+        for mut scene in scenes(Medium::Volumes) {
+            scene.lost.into_iter().filter(|_| is_clean).for_each(|server| scene.bed.stop(server));
             scene.replace_after(0);
             scene.assert_waits();
         }
     }
 }
 
+/// To the survivor, this looks the same as two servers that take 10 seconds to be replaced.
 #[test]
-fn a_survivor_that_was_paused_waits() {
-    for mut scene in scenes(|_| {}) {
-        let until = scene.bed.now() + 8 * SECOND;
-        scene.bed.cluster.servers[scene.survivor].process.iter_mut().for_each(|own| own.paused_until = until);
-        scene.bed.run_for(4 * SECOND);
-        scene.replace_after(0);
-        scene.assert_waits();
-    }
-}
-
-#[test]
-fn a_survivor_that_was_paused_after_the_others_announced_their_shutdown_waits() {
-    let mut scene = scenes(|_| {}).next().unwrap();
+fn a_survivor_that_was_cut_off_while_the_others_restarted_waits() {
+    let mut scene = scenes(Medium::Volumes).next().unwrap();
     scene.lost.into_iter().for_each(|server| scene.bed.stop(server));
     scene.bed.run_for(SECOND / 2);
-    // A paused server accepts no route.
     scene.cut_off_survivor(Outage::Closed);
-    let until = scene.bed.now() + 20 * SECOND;
-    scene.bed.cluster.servers[scene.survivor].process.iter_mut().for_each(|own| own.paused_until = until);
     scene.lost.into_iter().for_each(|server| scene.bed.start(server));
     scene.bed.run_for(10 * SECOND);
     assert_eq!(scene.publish(scene.lost[0]), 2);
-    scene.replace_after(10);
+    scene.replace_after(0);
     scene.assert_waits();
 }
 
 #[test]
-fn a_survivor_that_has_restarted_waits_unless_the_stores_are_ephemeral() {
-    for is_ephemeral in [false, true] {
-        for mut scene in scenes(move |settings| settings.is_ephemeral = is_ephemeral) {
-            scene.bed.kill(scene.survivor);
-            scene.replace_after(0);
-            scene.bed.start(scene.survivor);
-            if is_ephemeral { scene.assert_continues() } else { scene.assert_waits() }
+fn a_survivor_continues_if_the_stores_are_ephemeral_or_hold_no_stream() {
+    for medium in [Medium::Ephemeral, Medium::Memory] {
+        for mut scene in scenes(medium) {
+            scene.replace_after(20);
+            scene.assert_continues();
         }
     }
 }
 
 #[test]
-fn a_pinned_cluster_waits_although_the_loss_was_witnessed() {
-    for mut scene in scenes(|_| {}) {
-        let id = scene.bed.engine(0).cluster().id;
-        for server in 0..scene.bed.cluster.servers.len() {
-            scene.bed.stop(server);
-            let pin =
-                move |_: &mut engine::Config, settings: &mut engine::Settings| settings.cluster_id = Some(id);
-            scene.bed.cluster.servers[server].configure = Some(std::sync::Arc::new(pin));
-            scene.bed.start(server);
-            scene.bed.run_for(5 * SECOND);
-        }
+fn a_survivor_that_has_restarted_continues_only_if_the_stores_are_ephemeral() {
+    for medium in [Medium::Ephemeral, Medium::Memory] {
+        let mut scene = scenes(medium).next().unwrap();
+        scene.bed.kill(scene.survivor);
         scene.replace_after(0);
-        scene.assert_waits();
+        scene.bed.start(scene.survivor);
+        if medium == Medium::Ephemeral { scene.assert_continues() } else { scene.assert_waits() }
     }
+}
+
+#[test]
+fn one_file_stream_makes_the_catalogue_wait() {
+    let mut scene = scenes(Medium::Memory).next().unwrap();
+    scene.bed.create_stream("F", 1, json!({}));
+    scene.bed.run_for(SECOND);
+    scene.replace_after(0);
+    scene.assert_waits();
+}
+
+#[test]
+fn a_pinned_cluster_of_memory_streams_waits() {
+    let mut scene = scenes(Medium::Memory).next().unwrap();
+    let id = scene.bed.engine(0).cluster().id;
+    let pin = move |_: &mut engine::Config, settings: &mut engine::Settings| settings.cluster_id = Some(id);
+    for server in scene.lost {
+        scene.bed.cluster.servers[server].configure = Some(std::sync::Arc::new(pin));
+    }
+    scene.replace_after(0);
+    scene.assert_waits();
+}
+
+#[test]
+fn every_server_of_a_waiting_stream_names_the_remedy() {
+    let mut scene = scenes(Medium::Volumes).last().unwrap();
+    scene.replace_after(0);
+    scene.assert_waits();
+    let names_remedy = |scene: &Scene, server| {
+        let view = scene.bed.engine(server).cluster();
+        view.problems.iter().chain(&view.warnings).any(|text| text.contains("STREAM.RESCUE.S"))
+    };
+    assert!(scene.lost.into_iter().chain([scene.survivor]).all(|server| names_remedy(&scene, server)));
+    scene.bed.api(scene.survivor, ACCOUNT, "STREAM.RESCUE.S", "");
+    scene.assert_continues();
+    assert!((0..5).all(|server| !names_remedy(&scene, server)));
 }
 
 #[test]
 fn the_stores_can_still_return_after_a_survivor_has_continued() {
-    for mut scene in scenes(|_| {}) {
+    for mut scene in scenes(Medium::Ephemeral) {
         let volumes = scene.lost.map(|server| (server, scene.bed.wipe(server)));
         scene.lost.into_iter().for_each(|server| scene.bed.start(server));
         scene.bed.run_for(30 * SECOND);
@@ -173,18 +180,18 @@ fn the_stores_can_still_return_after_a_survivor_has_continued() {
 }
 
 /// The survivor continues with two empty stores and stores a second message. Then both volumes return together.
-fn return_volumes_together(scene: &mut Scene, survivor_restarts: bool) {
+fn return_volumes_together(scene: &mut Scene, needs_rescue: bool) {
     let volumes = scene.lost.map(|server| (server, scene.bed.wipe(server)));
     scene.lost.into_iter().for_each(|server| scene.bed.start(server));
+    if needs_rescue {
+        scene.bed.run_for(10 * SECOND);
+        scene.bed.api(scene.survivor, SYSTEM_ACCOUNT, "META.RESCUE", json!({"quorum_needed": 1}));
+    }
     scene.assert_continues();
     scene.bed.run_for(3 * SECOND);
     for (server, volume) in volumes {
         scene.bed.kill(server);
         scene.bed.cluster.servers[server].disk = volume;
-    }
-    if survivor_restarts {
-        scene.bed.kill(scene.survivor);
-        scene.bed.start(scene.survivor);
     }
     scene.lost.into_iter().for_each(|server| scene.bed.start(server));
 }
@@ -202,17 +209,49 @@ fn acknowledged_after_return(scene: &mut Scene) -> Vec<u64> {
 
 #[test]
 fn stores_that_return_together_acknowledge_nothing_in_their_old_epoch_and_rejoin() {
-    let mut scene = scenes(|_| {}).next().unwrap();
-    return_volumes_together(&mut scene, false);
-    let sequences = acknowledged_after_return(&mut scene);
-    assert_eq!(sequences.first(), Some(&3));
-    let copies = scene.bed.replicas("S").into_values().map(|image| image.messages);
-    assert_eq!(Vec::from_iter(copies), [2 + sequences.len() as u64; 3]);
+    for mut scene in scenes(Medium::Ephemeral) {
+        return_volumes_together(&mut scene, false);
+        let sequences = acknowledged_after_return(&mut scene);
+        assert_eq!(sequences.first(), Some(&3));
+        let copies = scene.bed.replicas("S").into_values().map(|image| image.messages);
+        assert_eq!(Vec::from_iter(copies), [2 + sequences.len() as u64; 3]);
+    }
+}
+
+/// Only the stream has a new epoch, and the meta group has no leader that could take the stores back.
+#[test]
+fn replaced_stores_acknowledge_nothing_beside_a_server_that_knows_of_it() {
+    let mut scene = scenes(Medium::Ephemeral).last().unwrap();
+    let volumes = scene.lost.map(|server| (server, scene.bed.wipe(server)));
+    scene.lost.into_iter().for_each(|server| scene.bed.start(server));
+    scene.assert_continues();
+    (0..5).filter(|server| *server != scene.survivor).for_each(|server| scene.bed.kill(server));
+    scene.bed.run_for(5 * SECOND);
+    for (server, volume) in volumes {
+        scene.bed.cluster.servers[server].disk = volume;
+        scene.bed.start(server);
+    }
+    assert_eq!(acknowledged_after_return(&mut scene), [0_u64; 0]);
+    let problems = scene.bed.engine(scene.lost[0]).cluster().problems.join("\n");
+    assert!(problems.contains("has replaced the store of this server"), "{problems}");
 }
 
 #[test]
-fn stores_that_return_together_wait_for_a_rescue_if_the_survivor_is_no_witness() {
-    let mut scene = scenes(|_| {}).next().unwrap();
+fn only_a_server_that_may_have_been_replaced_listens_after_a_pause() {
+    for medium in [Medium::Volumes, Medium::Ephemeral, Medium::Memory] {
+        let mut scene = scenes(medium).next().unwrap();
+        let (paused, until) = (scene.lost[0], scene.bed.now() + 5 * SECOND);
+        scene.bed.cluster.servers[paused].process.iter_mut().for_each(|own| own.paused_until = until);
+        scene.bed.run_for(5 * SECOND + SECOND / 20);
+        assert_eq!(scene.bed.engine(paused).cluster().is_fenced, medium != Medium::Volumes);
+        scene.bed.run_for(SECOND);
+        assert!(!scene.bed.engine(paused).cluster().is_fenced);
+    }
+}
+
+#[test]
+fn volumes_that_return_together_after_a_rescue_wait_for_another() {
+    let mut scene = scenes(Medium::Volumes).next().unwrap();
     return_volumes_together(&mut scene, true);
     assert_eq!(acknowledged_after_return(&mut scene), [0_u64; 0]);
     let problems = |server| scene.bed.engine(server).cluster().problems.join("\n");
@@ -225,7 +264,7 @@ fn stores_that_return_together_wait_for_a_rescue_if_the_survivor_is_no_witness()
 
 #[test]
 fn a_restart_frees_the_stores_from_a_later_epoch_that_is_gone() {
-    let mut scene = scenes(|_| {}).next().unwrap();
+    let mut scene = scenes(Medium::Volumes).next().unwrap();
     return_volumes_together(&mut scene, true);
     scene.bed.run_for(5 * SECOND);
     scene.bed.kill(scene.survivor);

@@ -192,3 +192,16 @@ fn two_rescues_that_did_not_know_of_each_other_merge_and_erase_nothing() {
     assert_eq!(Vec::from_iter(kept.map(|(_, messages)| messages.len())), [1]);
     assert_eq!(bed.replicas("A").len() + bed.replicas("B").len(), 1);
 }
+
+#[test]
+fn one_of_two_servers_continues_if_the_other_returns_on_an_old_copy() {
+    let (mut bed, id, _) = stopped(2, 0);
+    let copy = bed.cluster.servers[0].disk.fork(1);
+    (0..2).for_each(|server| bed.start(server));
+    bed.run_for(15 * SECOND);
+    bed.kill(0);
+    bed.cluster.servers[0].disk = copy;
+    bed.start(0);
+    bed.run_for(30 * SECOND);
+    assert_whole(&mut bed, 2, id);
+}

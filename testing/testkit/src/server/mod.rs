@@ -144,10 +144,16 @@ impl Builder {
     }
 
     /// With this file in place of `/etc/hosts`. It needs root or user namespaces.
-    pub fn hosts(mut self, file: &Path) -> Self {
+    pub fn hosts(self, file: &Path) -> Self {
+        self.mount(file, Path::new("/etc/hosts"))
+    }
+
+    /// With `source` mounted at `target`. It needs root or user namespaces.
+    pub fn mount(mut self, source: &Path, target: &Path) -> Self {
         let flags = if rustix::process::geteuid().is_root() { "-m" } else { "-rm" };
-        let mount = r#"mount --bind "$0" /etc/hosts && exec "$@""#;
-        self.wrapper.extend(["unshare", flags, "sh", "-c", mount, &file.to_string_lossy()].map(String::from));
+        let mount = r#"mount --bind "$0" "$1" && shift && exec "$@""#;
+        self.wrapper.extend(["unshare", flags, "sh", "-c", mount].map(String::from));
+        self.wrapper.extend([source, target].map(|path| path.to_string_lossy().into_owned()));
         self
     }
 
@@ -229,6 +235,8 @@ impl Builder {
         for name in ["HTTP_PROXY", "HTTPS_PROXY", "NO_PROXY"] {
             command.env_remove(name).env_remove(name.to_ascii_lowercase());
         }
+        // Tests that run in a pod would otherwise have ephemeral stores.
+        command.env_remove("KUBERNETES_SERVICE_HOST");
         command.envs(self.envs.iter().map(|(name, value)| (name, value)));
         command
     }

@@ -1,8 +1,5 @@
-//! Decides whether a stream without a quorum starts a new epoch, and from which replica.
-//!
-//! A new epoch may lose acknowledged messages. It starts by itself only if nothing can be lost, if the stream never
-//! promised to survive what has happened, if its missing stores cannot return or had at most their last moments more
-//! than a survivor, or if an administrator has removed the missing servers.
+//! Collects the facts about a stream without a quorum for the [policy](crate::planning::quorum), and starts a new epoch
+//! on its verdict.
 //!
 //! If one of two voters needs a snapshot, its longer log can keep the other from being elected. A new epoch
 //! then starts after 6 s without a leader, and loses nothing. A missing store holds back the new epoch of an
@@ -26,8 +23,10 @@ use super::decide::assign;
 use super::leader::Leader;
 use super::raft::MetaGroup;
 use crate::base::health::{Fault, Report};
-use crate::catalogue::{Asset, Assignment, ReplicaId, Rescue, ServerState};
+use crate::catalogue::{Asset, Assignment, ReplicaId, ServerState};
+use crate::peer::cluster::WaitingStream;
 use crate::peer::frame::Survivor;
+use crate::planning::quorum::{Candidate, Group, Medium, Removed, Verdict, Voter};
 use crate::runtime::advisory;
 
 /// How long a memory stream with an intact copy waits for an offline replica, which may have more messages.
@@ -48,8 +47,8 @@ struct Census<'a> {
     reports: Vec<(ReplicaId, &'a Survivor)>,
     /// Replicas on offline members of the cluster, and for how long each has been offline.
     offline: Vec<(ReplicaId, Duration)>,
-    /// For each replica on a removed, offline server: whether the wait for it is over.
-    removed: Vec<bool>,
+    /// The replicas on removed, offline servers, and whether the wait for each is over.
+    removed: Vec<(ReplicaId, bool)>,
     /// The servers of voters whose stores were replaced, and may return.
     missing: Vec<NodeId>,
 }
@@ -64,9 +63,8 @@ impl<'a> Census<'a> {
                 (Some(ServerState::Active), Some(time)) => census.offline.push((id, time)),
                 (Some(ServerState::Removed(at)), Some(time)) => {
                     let was_dead = now.saturating_sub(time).0 <= at;
-                    census
-                        .removed
-                        .push(time >= if was_dead { DEAD_SERVER_WAIT } else { LEAVING_SERVER_WAIT });
+                    let wait = if was_dead { DEAD_SERVER_WAIT } else { LEAVING_SERVER_WAIT };
+                    census.removed.push((id, time >= wait));
                 }
                 (Some(ServerState::Replaced) | None, _) => {}
                 (_, None) => census.reports.push((id, leader.stranded.get(asset, id)?)),
@@ -108,48 +106,71 @@ impl<'a> Census<'a> {
             && wait.is_some_and(|wait| shortest >= wait)
     }
 
-    /// Whether waiting for the missing stores is of no use, because they are ephemeral or their end was witnessed.
-    fn may_skip_missing(&self, cx: &Context) -> bool {
+    /// The state of the replica that voted under this id.
+    fn voter(&self, id: ReplicaId) -> Voter {
+        let is_complete = |own: &Survivor| own.is_intact || own.former_id.is_some();
+        let best =
+            self.reports.iter().filter(|(_, own)| is_complete(own)).filter_map(|(_, own)| own.log).max();
+        // A voter that awaits a snapshot counts if it would vote for the best complete one.
+        let would_vote = |own: &Survivor| {
+            own.held_log.zip(best).is_some_and(|(held, best)| held.0 == best.0 && held <= best)
+        };
+        let mut offline = self.offline.iter().map(|(id, _)| id).chain(self.removed.iter().map(|(id, _)| id));
+        match self.reports.iter().find(|(own, _)| *own == id) {
+            Some((_, own)) if own.is_sound => Voter::Sound,
+            Some((_, own)) if own.is_intact || would_vote(own) => Voter::Intact,
+            Some(_) => Voter::Damaged,
+            None if self.reports.iter().any(|(_, own)| own.former_id == Some(id)) => Voter::Returned,
+            None if self.missing.contains(&id.node()) => Voter::Missing,
+            None if offline.any(|own| *own == id) => Voter::Offline,
+            None => Voter::Reset,
+        }
+    }
+
+    fn decide(&self, cx: &Context, asset: &Asset) -> Verdict<(ReplicaId, &'a Survivor)> {
         let view = cx.shared.cluster.load();
         let is_ephemeral =
             |id: &ReplicaId| view.servers.get(&id.node()).is_some_and(|server| server.is_ephemeral);
-        let voters = || voter_sets(&self.reports).iter().flatten();
-        let is_covered = |voter: &ReplicaId| {
-            self.reports.iter().any(|report| {
-                intact_id(report) == Some(*voter)
-                    || report.1.witnessed.contains(&voter.node()) && voters().any(|own| *own == report.0)
-            })
+        let candidate = |&(id, own): &(ReplicaId, &'a Survivor)| Candidate {
+            id: (id, own),
+            log: own.log.map(|log| (log, own.is_intact)),
+            is_complete: own.is_intact || own.former_id.is_some(),
         };
-        let is_witnessed = !self.missing.is_empty() && voters().all(is_covered) && voters().next().is_some();
-        let has_lost_stores =
-            !self.missing.is_empty() || self.reports.iter().all(|(_, own)| own.log.is_none());
-        has_lost_stores && self.reports.iter().all(|(id, _)| is_ephemeral(id))
-            || is_witnessed && cx.shared.settings.load().cluster_id.is_none()
-    }
-
-    fn allowed(&self, cx: &Context, asset: &Asset) -> Rescue {
-        let is_given_up = self.removed.iter().all(|is_over| *is_over);
-        // A stream that stays on one server continues from the missing store if that returns.
-        let awaits_store = !self.missing.is_empty() && asset.assignment.replicas.len() > 1;
-        let may_lose = asset.config.storage == Storage::Memory
-            || is_given_up && self.may_skip_missing(cx)
-            || is_given_up && !awaits_store && (asset.config.num_replicas <= 1 || !self.removed.is_empty());
-        match asset.assignment.rescue {
-            Rescue::No if may_lose => Rescue::IfMajorityLost,
-            rescue => rescue,
-        }
+        let states = |set: &Vec<ReplicaId>| set.iter().map(|id| self.voter(*id)).collect();
+        let group = Group {
+            voters: voter_sets(&self.reports).iter().map(states).collect(),
+            candidates: self.reports.iter().map(candidate).collect(),
+            // The catalogue keeps the remaining replicas from the lost ones, and a copy of an earlier epoch is not complete.
+            is_half_enough: true,
+            awaits_server: !self.may_skip_offline(asset),
+            has_missing_store: !self.missing.is_empty(),
+            removed: match self.removed.iter().all(|(_, is_over)| *is_over) {
+                _ if self.removed.is_empty() => Removed::None,
+                true => Removed::GivenUp,
+                false => Removed::Awaited,
+            },
+            medium: match asset.config.storage {
+                Storage::Memory => Medium::Memory,
+                Storage::File if self.reports.iter().all(|(id, _)| is_ephemeral(id)) => Medium::Ephemeral,
+                Storage::File => Medium::Persistent,
+            },
+            is_unreplicated: asset.config.num_replicas <= 1,
+            has_several_replicas: asset.assignment.replicas.len() > 1,
+            rescue: asset.assignment.rescue,
+        };
+        group.decide()
     }
 }
 
 /// Starts a new epoch if every replica that is waited for has reported, and the rules allow it.
 pub(super) fn refound(leader: &Leader, cx: &mut Context, asset: &Asset) -> Option<Assignment> {
-    let census = Census::take(leader, asset, cx.now.wall);
-    let census = census.filter(|census| census.may_skip_offline(asset))?;
+    let census = Census::take(leader, asset, cx.now.wall)?;
     let is_forked = asset.assignment.is_forked;
-    let (id, survivor) = if is_forked {
-        choose_history(&census.reports)?
+    let ((id, survivor), may_lose) = if is_forked {
+        (choose_history(&census.reports).filter(|_| census.may_skip_offline(asset))?, true)
     } else {
-        choose_survivor(&census.reports, census.allowed(cx, asset))?
+        let Verdict::Continue { from, may_lose } = census.decide(cx, asset) else { return None };
+        (from, may_lose)
     };
     let mut next = asset.assignment.refound(id.node());
     if cx.shared.cluster_version().allows(Feature::Histories) {
@@ -171,8 +192,7 @@ pub(super) fn refound(leader: &Leader, cx: &mut Context, asset: &Asset) -> Optio
             asset.config.storage == Storage::Memory && !survivor.is_intact && !is_forked,
         ),
     };
-    let keeps_all =
-        if is_forked { next.contained.len() == next.replicas.len() } else { is_lossless(&census.reports) };
+    let keeps_all = if is_forked { next.contained.len() == next.replicas.len() } else { !may_lose };
     let saves_lineage = cx.shared.cluster_version().allows(Feature::Histories);
     // Without a lineage, only a new identity keeps a source from acknowledging other messages under the sequences it has.
     if is_new_history || (!keeps_all && !saves_lineage && asset.config.retention != Retention::Limits) {
@@ -196,28 +216,24 @@ pub(super) fn refound(leader: &Leader, cx: &mut Context, asset: &Asset) -> Optio
     Some(next)
 }
 
-/// Names the file streams that will not get a leader until an administrator acts.
-pub(super) fn problems(leader: &Leader, cx: &Context) -> Vec<String> {
+/// The first file streams that will not get a leader until an administrator acts.
+pub(super) fn waiting_streams(leader: &Leader, cx: &Context) -> Vec<WaitingStream> {
     let describe = |asset: &Asset| {
         let census = Census::take(leader, asset, cx.now.wall)?;
         let awaited = if asset.assignment.is_forked {
             let (id, _) = census.offline.first()?;
             format!("start server {:?}", cx.shared.cluster.load().server_name(id.node()))
-        } else if census.offline.is_empty()
-            && census.removed.iter().all(|is_over| *is_over)
-            && census.allowed(cx, asset) == Rescue::No
-            && !can_elect(&census.reports)
-            && choose_survivor(&census.reports, Rescue::No).is_none()
-        {
+        } else if matches!(census.decide(cx, asset), Verdict::AwaitStores) {
             "start its servers with their newest stores".to_owned()
         } else {
             return None;
         };
         let (account, name) = (&asset.account, &asset.config.name);
-        Some(format!(
+        let problem = format!(
             "stream '{account} > {name}' waits for a copy that may have more messages; {awaited}. Only if that is \
              impossible, request $JS.API.STREAM.RESCUE.{name} in its account, which can lose acknowledged messages"
-        ))
+        );
+        Some(WaitingStream { nodes: asset.assignment.replicas.iter().map(|id| id.node()).collect(), problem })
     };
     let stranded = leader.stranded.groups().filter_map(|group| leader.overlay().group(group));
     let waiting = stranded.filter(|own| own.config.storage == Storage::File && !own.assignment.is_settled);
@@ -248,62 +264,12 @@ fn voter_sets<'a>(reports: &[(ReplicaId, &'a Survivor)]) -> &'a [Vec<ReplicaId>]
     members.max_by_key(|survivor| survivor.membership_index).map_or(&[], |own| &own.voters)
 }
 
-/// Whether enough of `ids` are in each voter set. `is_enough` compares twice their number with the size of the set.
-fn has_share(
-    reports: &[(ReplicaId, &Survivor)],
-    ids: impl Iterator<Item = ReplicaId> + Clone,
-    is_enough: fn(&usize, &usize) -> bool,
-) -> bool {
-    let (sets, count) =
-        (voter_sets(reports), |set: &[ReplicaId]| ids.clone().filter(|id| set.contains(id)).count());
-    !sets.is_empty() && sets.iter().all(|set| is_enough(&(2 * count(set)), &set.len()))
-}
-
-fn can_elect(reports: &[(ReplicaId, &Survivor)]) -> bool {
-    has_share(reports, reports.iter().map(|(id, _)| *id), usize::gt)
-}
-
-fn intact_id((id, own): &(ReplicaId, &Survivor)) -> Option<ReplicaId> {
-    own.is_intact.then_some(*id).or(own.former_id)
-}
-
-/// Half of the voters are no majority, but they share a member with every majority. A voter that awaits a snapshot
-/// counts if it would vote for the best intact one.
-fn is_lossless(reports: &[(ReplicaId, &Survivor)]) -> bool {
-    let best =
-        reports.iter().filter(|report| intact_id(report).is_some()).filter_map(|(_, own)| own.log).max();
-    let would_vote =
-        |own: &Survivor| own.held_log.zip(best).is_some_and(|(held, best)| held.0 == best.0 && held <= best);
-    let ids = reports
-        .iter()
-        .filter_map(|report| intact_id(report).or_else(|| would_vote(report.1).then_some(report.0)));
-    has_share(reports, ids, usize::ge)
-}
-
 /// Describes a copy of a forked stream that ends differently from the founder's.
 fn rival(founder: &Survivor, other: &Survivor) -> Option<Rival> {
     let (end, last) = (founder.last_message?, other.last_message?);
     // The second side began with the start of a server.
     let early = [last, other.before_start?].into_iter().find(|(_, time)| *time <= end.1);
     (last != end).then(|| Rival { last_sequence: last.0, early_message: early.unwrap_or_default() })
-}
-
-/// The replica that a new epoch starts from, or `None` if the group has to wait.
-fn choose_survivor<'a>(
-    reports: &[(ReplicaId, &'a Survivor)],
-    allowed: Rescue,
-) -> Option<(ReplicaId, &'a Survivor)> {
-    let is_lossless = is_lossless(reports);
-    let sound = reports.iter().filter(|(_, own)| own.is_sound).map(|(id, _)| *id);
-    let may_refound = match allowed {
-        Rescue::No => !can_elect(reports) && is_lossless,
-        Rescue::IfMajorityLost => !can_elect(reports),
-        // The reports may date from an election that has ended since.
-        Rescue::Forced => !has_share(reports, sound, usize::gt),
-    };
-    let candidates =
-        reports.iter().filter(|report| may_refound && (intact_id(report).is_some() || !is_lossless));
-    candidates.max_by_key(|(_, survivor)| (survivor.log, survivor.is_intact)).copied()
 }
 
 /// The replica of a forked stream that has stored the most messages. The terms of two histories cannot be compared,
@@ -331,48 +297,14 @@ fn contains(founder: &Survivor, other: &Survivor, is_forked: bool) -> bool {
 mod tests {
     use super::*;
 
-    /// Replicas 1 to `voters` were the voters. Those in `intact` remain, with these last indexes.
-    fn choose(voters: u64, intact: &[u64], allowed: Rescue) -> Option<u64> {
-        let voter = |index: &u64| Survivor {
-            log: Some((0, 1, *index)),
-            is_intact: true,
-            is_sound: true,
-            voters: vec![(1..=voters).map(ReplicaId).collect()],
-            ..Survivor::default()
-        };
-        let (survivors, wiped): (Vec<_>, _) = (intact.iter().map(voter).collect(), Survivor::default());
-        let reports: Vec<_> = (1..).map(ReplicaId).zip(&survivors).chain([(ReplicaId(99), &wiped)]).collect();
-        choose_survivor(&reports, allowed).map(|(id, _)| id.0)
-    }
-
     #[test]
-    fn a_group_that_can_elect_is_left_alone() {
-        assert_eq!(choose(3, &[5, 7], Rescue::IfMajorityLost), None);
-        assert_eq!(choose(3, &[5, 7], Rescue::Forced), None);
-    }
-
-    #[test]
-    fn a_possible_loss_needs_permission() {
-        assert_eq!(choose(5, &[7, 5], Rescue::No), None);
-        assert_eq!(choose(5, &[7, 5], Rescue::IfMajorityLost), Some(1));
-        assert_eq!(choose(3, &[], Rescue::No), None);
-        assert_eq!(choose(3, &[], Rescue::IfMajorityLost), Some(99));
-    }
-
-    #[test]
-    fn a_voter_that_awaits_a_snapshot_counts_unless_its_log_is_longer() {
-        let voters = vec![(1..=4).map(ReplicaId).collect()];
-        let intact = Survivor { log: Some((0, 1, 7)), is_intact: true, voters, ..Survivor::default() };
-        for (index, founder) in [(7, Some(1)), (8, None)] {
+    fn a_voter_that_awaits_a_snapshot_is_intact_unless_its_log_is_longer() {
+        let intact = Survivor { log: Some((0, 1, 7)), is_intact: true, ..Survivor::default() };
+        for (index, state) in [(7, Voter::Intact), (8, Voter::Damaged)] {
             let held = Survivor { held_log: Some((0, 1, index)), ..Survivor::default() };
-            let chosen = choose_survivor(&[(ReplicaId(1), &intact), (ReplicaId(2), &held)], Rescue::No);
-            assert_eq!(chosen.map(|(id, _)| id.0), founder);
+            let census =
+                Census { reports: vec![(ReplicaId(1), &intact), (ReplicaId(2), &held)], ..Census::default() };
+            assert_eq!(census.voter(ReplicaId(2)), state);
         }
-    }
-
-    #[test]
-    fn half_of_the_voters_continue_without_permission() {
-        assert_eq!(choose(2, &[5], Rescue::No), Some(1));
-        assert_eq!(choose(4, &[5, 7], Rescue::No), Some(2));
     }
 }

@@ -15,6 +15,7 @@ use super::member::Member;
 use super::peers::{Peer, Peers};
 use super::super_cluster::Links;
 use crate::peer::frame::{Hello, VERSION};
+use crate::planning::quorum::Reach;
 use crate::storage::identity::Identity;
 
 /// Ticks for which a server waits for peers that its routes do not name, or for a route that may be its own. Longer
@@ -169,6 +170,11 @@ impl<'a> Formation<'a> {
                      cluster.routes, or remove cluster_id to create a new cluster"
                 ))
             }
+            None if !self.has_routes() && routes.configured == 0 && routes.peers.is_empty() => Some(
+                "this server has a new store, and its configured routes lead only to itself, so it cannot rule out an \
+                 existing cluster; start another server, or remove cluster.routes if this is the only one"
+                    .to_owned(),
+            ),
             None if !self.has_routes() && self.peers.heard().all(|peer| peer.hello.cluster == 0) => {
                 Some(format!(
                     "this server has a new store and reaches {} of its {} configured routes, which is too few to \
@@ -196,19 +202,17 @@ impl<'a> Formation<'a> {
         })
     }
 
-    /// Whether the configured servers are connected. Any missing one may hold an existing cluster.
-    ///
-    /// A server may be unable to dial its own address, as behind a NAT. So as on nats-server, it is enough if there are
-    /// as many servers as routes.
     fn has_routes(&self) -> bool {
         let routes = &self.peers.routes;
-        let peers = routes.peers.iter().filter(|peer| peer.remote_cluster.is_none()).count();
-        let has_waited = self.ticks >= FOUNDING_TICKS;
-        if routes.reached >= routes.configured {
-            return routes.configured > 0 || peers > 0 || has_waited;
-        }
-        let is_majority = 2 * (routes.reached + 1) > routes.configured + 1;
-        has_waited && is_majority && peers.max(routes.reached) + 1 >= routes.configured + routes.own
+        let reach = Reach {
+            routes: routes.configured,
+            reached: routes.reached,
+            own_routes: routes.own,
+            peers: routes.peers.iter().filter(|peer| peer.remote_cluster.is_none()).count(),
+            hears_empty_server: self.peers.heard().any(|peer| peer.hello.cluster == 0),
+            has_waited: self.ticks >= FOUNDING_TICKS,
+        };
+        reach.is_complete()
     }
 
     /// Whether this server reaches enough others to rule out an existing cluster.

@@ -16,7 +16,7 @@ use super::witnesses::WitnessFile;
 use super::{store_check, upgrade};
 use crate::base::host::Lane;
 use crate::base::room::Room;
-use crate::catalogue::{Amnesia, Lineage, Profile};
+use crate::catalogue::{Amnesia, Lineage, Profile, ServerState};
 use crate::peer::frame::{Body, Echo, Hello, VERSION};
 use crate::planning::placement;
 use crate::planning::rebalancing::Offer;
@@ -146,6 +146,11 @@ pub(super) fn send(
     let hello = Hello { clock: Some(time.report(system)), ..own };
     let view = cx.shared.cluster.load_full();
     let progress = |node| member.leader.as_ref()?.rebalancer.progress(view.cluster_of(node)).cloned();
+    let servers = &member.group.catalogue.servers;
+    let is_replaced = |store| {
+        servers.iter().any(|server| server.profile.store == store && server.state == ServerState::Replaced)
+    };
+    let waiting_stream = |node| view.waiting_streams.iter().find(|stream| stream.nodes.contains(&node));
     let admissions = member
         .leader
         .as_ref()
@@ -158,7 +163,9 @@ pub(super) fn send(
             fork: store_check::find_fork(member, &peer.hello),
             is_verified: peer.is_self_verified,
             monotonic: cluster_time::monotonic_of(peer, system.monotonic),
-            admission: admissions.as_ref().and_then(|own| own.answer(&member.group.catalogue.servers, peer)),
+            admission: admissions.as_ref().and_then(|own| own.answer(servers, peer)),
+            replaced_in: is_replaced(peer.hello.profile.store).then_some(servers.version),
+            waiting_stream: waiting_stream(peer.hello.node).map(|stream| stream.problem.clone()),
             rebalance: progress(peer.hello.node),
         });
         let is_verified = peer.is_some_and(|peer| peer.is_self_verified);

@@ -1,38 +1,54 @@
-//! Stops a server whose catalogue a rescue has left behind.
+//! Stops a server that the cluster may have continued without.
 //!
-//! The servers that a rescue has given up may return together. They are still a majority of the old groups, and the
-//! rescued side may have no leader that could tell them otherwise. So every heartbeat names its sender's epoch, and a
-//! server that has heard of a later one serves nothing: the cluster would set aside whatever it acknowledged.
+//! The servers that a new epoch has given up may return together. They are still a majority of the old groups, and the
+//! other side may have no leader that could tell them otherwise. So every heartbeat names its sender's epoch, and says
+//! whether the receiver's store is replaced. A server that has heard either serves nothing until it has rejoined.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use super::context::Context;
 use super::member::Member;
 use super::peers::{Peer, Peers};
+use crate::base::clock::TICK;
 use crate::catalogue::Server;
+use crate::planning::quorum::PeerCatalogue;
 
 /// Ticks for which a server waits to hear every other one, once its recovery lets it open routes.
 const LISTENING_TICKS: u64 = 15;
+/// The shortest pause in which a server can be replaced.
+pub(super) const PAUSE_MIN: Duration = Duration::from_secs(3);
 
-/// What the other servers of this cluster have said about their epochs.
+/// What the other servers of this cluster have said about their catalogues.
 #[derive(Default)]
 pub(super) struct HeardEpochs {
-    /// The last epoch of each server that was ahead of this one, by name. It outlasts the routes, which a server closes
+    /// The last word of each server that was ahead of this one, by name. It outlasts the routes, which a server closes
     /// to a replaced store.
-    later: BTreeMap<String, u32>,
-    /// The tick at which the routes could open.
+    later: BTreeMap<String, PeerCatalogue>,
+    /// The tick at which the routes could open, or a pause ended.
     listens_since: Option<u64>,
-    /// Since its start, this server has heard every other one or has waited long enough.
+    /// Heartbeats that arrive earlier may have waited in their sockets during a pause.
+    fresh_from: Duration,
+    /// Since then, this server has heard every other one or has waited long enough.
     has_listened: bool,
+}
+
+fn supersedes(heard: &PeerCatalogue, member: &Member) -> bool {
+    let own = &member.group.catalogue;
+    heard.supersedes(own.epoch(), own.servers.version)
 }
 
 impl HeardEpochs {
     pub(super) fn hear(&mut self, member: &Member, peer: &Peer) {
-        let name = &peer.hello.profile.name;
-        let is_comparable = peer.has_say() && peer.hello.cluster == member.identity.cluster;
-        match peer.hello.epoch.filter(|epoch| is_comparable && *epoch > member.group.catalogue.epoch()) {
-            Some(epoch) => _ = self.later.insert(name.clone(), epoch),
-            None => _ = self.later.remove(name),
+        let hello = &peer.hello;
+        let heard = PeerCatalogue {
+            epoch: hello.epoch.unwrap_or(0),
+            replaced_in: hello.echo.as_ref().and_then(|echo| echo.replaced_in),
+        };
+        if peer.has_say() && hello.cluster == member.identity.cluster && supersedes(&heard, member) {
+            self.later.insert(hello.profile.name.clone(), heard);
+        } else {
+            self.later.remove(&hello.profile.name);
         }
     }
 
@@ -42,18 +58,31 @@ impl HeardEpochs {
         peers.heard().for_each(|peer| self.hear(member, peer));
     }
 
-    /// A server with a later epoch than this one's catalogue.
-    pub(super) fn later_server(&self, member: &Member) -> Option<&str> {
-        let own = member.group.catalogue.epoch();
-        self.later.iter().find(|(_, epoch)| **epoch > own).map(|(name, _)| name.as_str())
+    /// Waits for the other servers again, after a pause.
+    pub(super) fn listen_again(&mut self, cx: &mut Context) {
+        (self.listens_since, self.fresh_from, self.has_listened) = (None, cx.now.monotonic + TICK, false);
+        cx.has_news = true;
     }
 
-    /// Ends the wait after a start, if it is time.
+    /// The servers whose catalogues supersede this one's.
+    fn later_servers(&self, member: &Member) -> impl Iterator<Item = (&str, &PeerCatalogue)> {
+        let later = self.later.iter().filter(|(_, heard)| supersedes(heard, member));
+        later.map(|(name, heard)| (name.as_str(), heard))
+    }
+
+    pub(super) fn is_superseded(&self, member: &Member) -> bool {
+        self.later_servers(member).next().is_some()
+    }
+
+    /// Ends the wait after a start or a pause, if it is time.
     pub(super) fn listen(&mut self, cx: &Context, member: &Member, peers: &Peers) {
         self.listens_since = self.listens_since.or_else(|| cx.shared.health.is_serving().then_some(cx.ticks));
         let is_heard = |server: &Server| {
+            let mut fresh = peers.heard().filter(|peer| peer.greeted_at >= self.fresh_from);
+            // A heartbeat speaks about this store only once its sender has heard it.
             server.node == member.identity.node
-                || peers.heard().any(|peer| peer.hello.profile.name == server.profile.name)
+                || fresh
+                    .any(|peer| peer.hello.profile.name == server.profile.name && peer.hello.echo.is_some())
         };
         self.has_listened = self.has_listened
             || !member.identity.has_peers
@@ -61,19 +90,25 @@ impl HeardEpochs {
             || member.group.catalogue.servers.electorate().into_iter().all(is_heard);
     }
 
-    /// Whether this server must not serve, because it has heard of a later epoch or may be about to.
+    /// Whether this server must not serve, because it is superseded or may be about to hear so.
     pub(super) fn fences(&self, member: &Member) -> bool {
-        !self.has_listened || self.later_server(member).is_some()
+        !self.has_listened || self.is_superseded(member)
     }
 
-    /// What an administrator has to do, unless a leader of the later epoch is about to answer this server.
+    /// What an administrator has to do, unless a leader that knows more is about to answer this server.
     pub(super) fn problem(&self, member: &Member, peers: &Peers) -> Option<String> {
-        let (name, own) = (self.later_server(member)?, Some(member.group.catalogue.epoch()));
-        let has_leader = peers.heard().any(|peer| peer.hello.leads_meta && peer.hello.epoch > own);
-        (!has_leader).then(|| {
+        let (name, heard) = self.later_servers(member).next()?;
+        let leads = |name| peers.heard().any(|peer| peer.hello.leads_meta && peer.hello.profile.name == name);
+        let has_leader = self.later_servers(member).any(|(name, _)| leads(name));
+        let cause = if heard.epoch > member.group.catalogue.epoch() {
+            "the cluster was rescued without this server"
+        } else {
+            "the cluster has replaced the store of this server"
+        };
+        (!has_leader && peers.refusal.is_none()).then(|| {
             format!(
-                "the cluster was rescued without this server, which serves nothing until it has rejoined; see \
-                 /healthz?details=true of server {name:?}. If that server is gone for good, restart this one"
+                "{cause}, which serves nothing until it has rejoined; see /healthz?details=true of server {name:?}. If \
+                 that server is gone for good, restart this one"
             )
         })
     }

@@ -7,7 +7,7 @@
 //! |---|---|
 //! | [`Member`] | The identity, the meta replica with its catalogue, the local streams, and a leader's state |
 //! | [`Peers`], [`WitnessFile`], [`Liveness`] | The other servers' heartbeats, WAL positions and reported state |
-//! | [`HeardEpochs`] | The rescues that this server has missed |
+//! | [`HeardEpochs`] | Whether the cluster has continued without this server |
 //! | [`ClusterTime`], [`Watchdog`] | The agreed time, and the progress of this server's WAL and shards |
 //! | [`ChangeQueue`] | The changes that wait for a decision |
 //! | [`QuorumLoss`] | The wait of a former leader for its quorum |
@@ -22,7 +22,6 @@ mod evacuation;
 mod formation;
 mod healing;
 mod heartbeat;
-mod last_contacts;
 mod later_epoch;
 mod leader;
 mod liveness;
@@ -222,13 +221,7 @@ impl Meta {
     fn receive_hello(&mut self, server_id: Arc<str>, position: u64, mut hello: Hello) {
         let Self { cx, member, peers, heard_epochs, witnesses, .. } = self;
         hello.echo.take_if(|echo| echo.store != member.identity.store);
-        let Some(mut peer) = peers.take_sender(&server_id, &hello, cx.ticks) else {
-            // A server that leads nothing stops at once, and the end of its routes can overtake its last heartbeat.
-            if hello.is_leaving {
-                peers.last_contacts.hear(&member.group.catalogue.servers, &hello, cx.now.monotonic);
-            }
-            return;
-        };
+        let Some(mut peer) = peers.take_sender(&server_id, &hello, cx.ticks) else { return };
         let before = peer.summary();
         if let Some(echo) = &hello.echo {
             peer.is_self_verified =
@@ -238,7 +231,6 @@ impl Meta {
         // A store takes another's place only in the turn of its own heartbeat.
         let is_returning = member.group.catalogue.servers.is_replaced(hello.node) && !hello.leads_meta;
         cx.has_news |= member.leader.is_some() && (hello.cluster == 0 || is_returning);
-        peers.last_contacts.hear(&member.group.catalogue.servers, &hello, cx.now.monotonic);
         peer.greet(cx, hello, position);
         heard_epochs.hear(member, &peer);
         let is_outdated = peer.hello.cluster == member.identity.cluster
@@ -333,7 +325,7 @@ impl Meta {
     }
 
     fn rescue_wiped_majority(&mut self) {
-        if self.heard_epochs.later_server(&self.member).is_some() {
+        if self.heard_epochs.is_superseded(&self.member) {
             return;
         }
         let Some(reason) = wiped_majority::rescue_reason(&self.cx, &self.member, &self.peers) else { return };
@@ -532,7 +524,13 @@ impl Machine for Meta {
         self.cx.shared.mailboxes.meta.take(&mut inputs, false);
         let finalization = self.next_finalization();
         let before = std::mem::replace(&mut self.cx.now, self.cx.shared.now());
-        self.peers.last_contacts.advance(before.monotonic, self.cx.now.monotonic);
+        // Elsewhere an administrator stops the lost servers, and the wait would only drop publishes.
+        if self.cx.now.monotonic > before.monotonic + later_epoch::PAUSE_MIN
+            && self.member.identity.has_peers
+            && wiped_majority::is_replaceable(&self.cx, &self.member, &self.peers)
+        {
+            self.heard_epochs.listen_again(&mut self.cx);
+        }
         self.cx.has_news |= finalization.is_some_and(|time| time <= self.cx.now.monotonic);
         for input in inputs {
             self.handle(input);

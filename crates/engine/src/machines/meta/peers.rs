@@ -8,7 +8,6 @@ use std::time::Duration;
 use multiraft::NodeId;
 
 use super::context::Context;
-use super::last_contacts::LastContacts;
 use super::raft::MetaGroup;
 use crate::base::clock::TICK;
 use crate::base::host::{GatewayState, Routes};
@@ -69,7 +68,8 @@ impl Peer {
     pub(super) fn summary(&self) -> impl PartialEq + use<> {
         let Hello { cluster, founder, epoch, is_leaving, stopped_leaders, .. } = self.hello;
         let contact = (self.is_heard(), self.is_online(), self.is_verified());
-        (contact, cluster, founder, epoch, is_leaving, stopped_leaders)
+        let replaced_in = self.hello.echo.as_ref().and_then(|echo| echo.replaced_in);
+        (contact, cluster, founder, epoch, replaced_in, is_leaving, stopped_leaders)
     }
 
     /// Takes its newest heartbeat, whose frame had this WAL position.
@@ -93,7 +93,6 @@ pub(super) struct Peers {
     gateways_since: BTreeMap<String, u64>,
     /// The tick at which each server was last online.
     pub(super) last_heard: BTreeMap<NodeId, u64>,
-    pub(super) last_contacts: LastContacts,
     /// Why the meta leader does not admit this server.
     pub(super) refusal: Option<String>,
 }
@@ -151,11 +150,7 @@ impl Peers {
 
     pub(super) fn refresh_routes(&mut self, cx: &mut Context) {
         self.routes = cx.shared.host.routes();
-        let closed =
-            self.all.extract_if(.., |id, _| self.routes.peers.iter().all(|peer| peer.server_id != *id));
-        for (_, peer) in closed {
-            self.last_contacts.close(peer.hello.profile.store, cx.now.monotonic);
-        }
+        self.all.retain(|id, _| self.routes.peers.iter().any(|peer| peer.server_id == *id));
         let connected = self.routes.gateways.iter().filter(|own| own.state != GatewayState::Down);
         let since = |name: &str| self.gateway_since(name).unwrap_or(cx.ticks);
         self.gateways_since = connected.map(|own| (own.name.clone(), since(&own.name))).collect();

@@ -30,8 +30,12 @@ impl<'a> Links<'a> {
             Extension::No => false,
             Extension::Yes => true,
             Extension::Undecided => {
-                let own = catalogue.servers.get(identity.node);
-                identity.cluster == 0 || own.is_some_and(|server| server.profile.is_extension)
+                // The servers of one cluster have the same remotes, so a new one asks the members beside it.
+                let own = catalogue.servers.get(identity.node).filter(|_| identity.cluster != 0);
+                let member =
+                    peers.heard().find(|peer| peer.remote_cluster.is_none() && peer.hello.cluster != 0);
+                let profile = own.map(|server| &server.profile).or_else(|| Some(&member?.hello.profile));
+                profile.map_or(identity.cluster == 0, |profile| profile.is_extension)
             }
         };
         Self { peers, cluster: identity.cluster, ticks, is_extension }

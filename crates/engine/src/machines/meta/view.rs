@@ -17,7 +17,7 @@ use super::{epochs, liveness, wiped_majority};
 use crate::base::clock::TICK;
 use crate::base::wal_batch::Record;
 use crate::catalogue::{Server, ServerState};
-use crate::peer::cluster::{ClusterView, GroupStatus, ServerView};
+use crate::peer::cluster::{ClusterView, GroupStatus, ServerView, WaitingStream};
 use crate::peer::frame::Hello;
 use crate::runtime::input::ShardInput;
 
@@ -130,12 +130,11 @@ impl ViewBuilder<'_> {
     }
 
     /// The conditions that need an administrator.
-    fn problems(&self, formation: &Formation<'_>) -> Vec<String> {
+    fn problems(&self, formation: &Formation<'_>, waiting: &[WaitingStream]) -> Vec<String> {
         let mut problems = formation.problems();
         problems.extend(self.heard_epochs.problem(self.member, self.peers));
-        problems.extend(wiped_majority::problem(self.cx, self.member, self.peers));
-        problems.extend(wiped_majority::rollback_problem(self.cx, self.member, self.peers));
-        problems.extend(self.member.leader.iter().flat_map(|leader| epochs::problems(leader, self.cx)));
+        problems.extend(wiped_majority::problems(self.cx, self.member, self.peers));
+        problems.extend(waiting.iter().map(|stream| stream.problem.clone()));
         problems
     }
 
@@ -143,7 +142,8 @@ impl ViewBuilder<'_> {
         let active = self.cx.shared.cluster_version();
         let peers = self.peers.heard().filter(|_| self.member.is_registered());
         let outdated = peers.filter_map(|peer| upgrade::refusal(&peer.hello.profile, active));
-        self.time.warning().into_iter().chain(outdated).collect()
+        let waiting = self.peers.heard().filter_map(|peer| peer.hello.echo.as_ref()?.waiting_stream.clone());
+        self.time.warning().into_iter().chain(outdated).chain(waiting).collect()
     }
 
     fn build_view(&self, members: &BTreeMap<NodeId, &Peer>) -> ClusterView {
@@ -156,6 +156,8 @@ impl ViewBuilder<'_> {
         let is_following = group.status.is_some() && !self.is_stalled;
         let voters = self.member.group.catalogue.servers.meta_target().0;
         let voting = group.membership.map(|members| members.voters.len()).filter(|count| *count > 0);
+        let leader = self.member.leader.iter();
+        let waiting_streams = Vec::from_iter(leader.flat_map(|own| epochs::waiting_streams(own, self.cx)));
         let mut view = ClusterView {
             id: self.member.identity.cluster,
             name: self.peers.routes.cluster_name.clone(),
@@ -168,7 +170,7 @@ impl ViewBuilder<'_> {
             meta_leader: if is_following { group.leader() } else { claimed },
             meta: GroupStatus::default(),
             is_meta_voter: group.status.is_some() && group.is_voter(self.member.identity.meta_replica),
-            problems: self.problems(&formation),
+            problems: self.problems(&formation, &waiting_streams),
             warnings: self.warnings(),
             clock_skew_seconds: self.time.skew_seconds(),
             is_fenced: formation.is_outranked(&self.own) || self.heard_epochs.fences(self.member),
@@ -179,7 +181,7 @@ impl ViewBuilder<'_> {
                 .flat_map(|members| members.voters.iter().chain(&members.outgoing))
                 .map(|peer| peer.node())
                 .collect(),
-            witnessed: self.peers.last_contacts.witnessed(&self.member.group.catalogue.servers),
+            waiting_streams,
             awaits_meta_quorum: false,
             is_stalled: self.is_stalled,
             is_recorded: self.member.identity.is_recorded(),

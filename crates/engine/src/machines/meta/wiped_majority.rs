@@ -1,144 +1,181 @@
-//! A meta group that cannot elect a leader, because half or more of its voters run with empty or old stores.
-//!
-//! The real stores may only be missing. So the group restarts by itself only if the other half is intact, which shares
-//! a member with every majority, if this server has [witnessed](super::last_contacts) their end, or if they cannot
-//! return. Otherwise it waits for the stores or for an administrator. With `cluster_id` it always does, unless the
-//! stores cannot return.
+//! Collects the facts about a meta group without a leader for the [policy](crate::planning::quorum), and describes
+//! its verdict.
 
-use multiraft::{NodeId, PeerId};
+use multiraft::NodeId;
 
 use super::context::Context;
 use super::member::Member;
 use super::peers::{Peer, Peers};
-use crate::catalogue::{Catalogue, Server, ServerState};
+use crate::catalogue::{Catalogue, Rescue, Server, ServerState};
 use crate::peer::frame::Hello;
+use crate::planning::quorum::{Candidate, Group, Medium, Removed, Verdict, Voter};
 
 /// Ticks for which all servers have to be connected.
 const CONNECTED_TICKS: u64 = 30;
 
-/// What an administrator has to do about such a group.
-pub(super) fn problem(cx: &Context, member: &Member, peers: &Peers) -> Option<String> {
-    let (view, servers) = (member.group.view(), &member.group.catalogue.servers);
-    let voters = &view.membership.filter(|_| view.leader().is_none())?.voters;
-    let is_empty = |server: &&Server| {
-        only_process(cx, peers, server).is_some_and(|peer| {
-            peer.hello.profile.store != server.profile.store || server.state == ServerState::Replaced
-        })
-    };
-    let empty = voters.iter().filter_map(|voter| servers.get(voter.node())).filter(is_empty);
-    let names = Vec::from_iter(empty.map(|server| server.profile.name.as_str()));
-    (!names.is_empty() && 2 * names.len() >= voters.len() && rescue_reason(cx, member, peers).is_none()).then(|| {
-        format!(
-            "the stores of servers {} are missing, and may have the newest data; start these servers with their \
-             volumes. Only if those are lost, request $JS.API.META.RESCUE, which can lose acknowledged messages. \
-             Without a system user, see `myelin request --help`",
-            names.join(", ")
-        )
-    })
+/// The servers that may vote, as this one hears them.
+struct Census<'a> {
+    cx: &'a Context,
+    member: &'a Member,
+    peers: &'a Peers,
 }
 
-/// The same if voters have given up their votes, because their stores are old copies or damaged. Only a leader could
-/// give them new ones.
-pub(super) fn rollback_problem(cx: &Context, member: &Member, peers: &Peers) -> Option<String> {
-    if member.leader.is_some() || peers.has_meta_leader(member.group.catalogue.epoch()) {
-        return None;
+impl<'a> Census<'a> {
+    /// `None` while the meta group has a leader.
+    fn take(cx: &'a Context, member: &'a Member, peers: &'a Peers) -> Option<Self> {
+        let has_leader =
+            member.group.view().leader().is_some() || peers.has_meta_leader(member.group.catalogue.epoch());
+        (!has_leader).then_some(Self { cx, member, peers })
     }
-    let has_retired = |server: &Server| match only_process(cx, peers, server) {
-        Some(peer) => peer.hello.retired_meta_replica.is_some(),
-        None => server.node == member.identity.node && member.identity.is_meta_retired,
-    };
-    let is_empty = |server: &Server| {
-        only_process(cx, peers, server).is_some_and(|peer| peer.hello.profile.store != server.profile.store)
-    };
-    let voters = member.group.catalogue.servers.electorate();
-    let lost = voters.iter().filter(|server| has_retired(server) || is_empty(server));
-    let names = Vec::from_iter(lost.map(|server| server.profile.name.as_str()));
-    (voters.iter().any(|server| has_retired(server)) && 2 * names.len() >= voters.len()).then(|| {
-        format!(
-            "the stores of servers {} lack data that they had synced, and cannot vote; start all servers with their \
-             newest volumes. If this remains, request $JS.API.META.RESCUE, which can lose acknowledged messages. \
-             Without a system user, see `myelin request --help`",
-            names.join(", ")
-        )
-    })
-}
 
-/// Why such a group may restart from this server's catalogue, as a line for the server log.
-pub(super) fn rescue_reason(cx: &Context, member: &Member, peers: &Peers) -> Option<&'static str> {
-    let (view, servers) = (member.group.view(), &member.group.catalogue.servers);
-    let membership = view.membership.filter(|_| view.leader().is_none())?;
-    if member.group.is_catalogue_suspect || peers.has_meta_leader(member.group.catalogue.epoch()) {
-        return None;
+    /// The heartbeat of the process that runs under a server's name in its cluster, if there is just one and it has been
+    /// connected for a while.
+    fn hello(&self, server: &Server) -> Option<&'a Hello> {
+        let is_namesake = |peer: &&Peer| {
+            peer.hello.profile.name == server.profile.name
+                && !server.profile.is_elsewhere(&peer.hello.profile)
+        };
+        let mut named = self.peers.heard().filter(is_namesake);
+        let peer = named.next().filter(|_| named.next().is_none())?;
+        let is_steady = self.cx.ticks >= peer.first_tick + CONNECTED_TICKS;
+        (peer.is_online() && peer.is_verified() && is_steady).then_some(&peer.hello)
     }
-    let Stores { intact, lost } = Stores::survey(cx, member, peers)?;
-    let has_half = |nodes: &[NodeId], voters: &[PeerId]| {
-        2 * voters.iter().filter(|voter| nodes.contains(&voter.node())).count() >= voters.len()
-    };
-    let sets = [&membership.voters, &membership.outgoing].into_iter().filter(|voters| !voters.is_empty());
-    if !sets.clone().any(|voters| has_half(&lost, voters)) {
-        return None;
-    }
-    let mut others = sets.clone().flatten().map(|voter| voter.node()).filter(|node| !intact.contains(node));
-    let settings = cx.shared.settings.load();
-    let is_pinned =
-        settings.cluster_id.is_some() || peers.heard().any(|peer| peer.hello.pinned_cluster.is_some());
-    let cannot_return = |node| {
-        let replacement = servers.get(node).and_then(|server| only_process(cx, peers, server));
-        settings.is_ephemeral
-            && lost.contains(&node)
-            && replacement.is_some_and(|peer| peer.hello.is_ephemeral)
-    };
-    let witnessed = peers.last_contacts.witnessed(servers);
-    if !is_pinned && sets.clone().all(|voters| has_half(&intact, voters)) {
-        Some(
-            "half of the meta group's voters have returned with empty stores; the others have the whole catalogue",
-        )
-    } else if others.clone().all(cannot_return) {
-        Some(
-            "the meta group has lost its majority with their ephemeral stores; changes that only those had are lost",
-        )
-    } else if !is_pinned && member.group.was_current() && others.all(|node| witnessed.contains(&node)) {
-        Some(
-            "most of the meta group's voters have returned with empty stores; this server was in contact until they \
-             went, so only changes of their last moments may be lost",
-        )
-    } else {
-        None
-    }
-}
 
-/// The stores of the servers that may vote.
-struct Stores {
-    intact: Vec<NodeId>,
-    /// Their servers run with empty stores, or with those that an earlier rescue has given up.
-    lost: Vec<NodeId>,
-}
+    /// A server's state, and the end of its log if it runs with its own store.
+    fn state(&self, server: &Server) -> (Voter, Option<(u64, u64)>) {
+        let Member { identity, group, .. } = self.member;
+        let (is_retired, log) = match self.hello(server) {
+            _ if server.node == identity.node => (identity.is_meta_retired, group.log_end()),
+            _ if server.state == ServerState::Replaced => return (Voter::Missing, None),
+            Some(hello) if hello.profile.store != server.profile.store => return (Voter::Missing, None),
+            Some(hello) if server.is_active() => (hello.retired_meta_replica.is_some(), hello.meta_log),
+            _ => return (Voter::Offline, None),
+        };
+        // A replica that is not running reports term zero.
+        let state = match log {
+            _ if is_retired => Voter::Reset,
+            (0, _) => Voter::Damaged,
+            _ => Voter::Sound,
+        };
+        (state, Some(log))
+    }
 
-impl Stores {
-    /// `None` unless all those servers are online, and this is the one with the longest log.
-    fn survey(cx: &Context, Member { group, identity, .. }: &Member, peers: &Peers) -> Option<Self> {
-        let servers = &group.catalogue.servers;
-        let (own, others): (Vec<_>, Vec<_>) =
-            servers.electorate().into_iter().partition(|server| server.node == identity.node);
-        let replaced = servers.iter().filter(|server| server.state == ServerState::Replaced);
-        let mut stores =
-            Self { intact: vec![own.first()?.node], lost: replaced.map(|server| server.node).collect() };
-        for server in others {
-            let hello = &only_process(cx, peers, server)?.hello;
-            if hello.profile.store == server.profile.store {
-                if (hello.meta_log, server.node) > (group.log_end(), identity.node) {
-                    return None;
-                }
-                // A replica that has given up its id reports term zero.
-                stores.intact.extend((hello.meta_log.0 > 0).then_some(server.node));
-            } else if hello.cluster == 0 && !hello.is_populated || has_returned(&group.catalogue, hello) {
-                stores.lost.push(server.node);
-            } else {
-                return None;
+    /// The sets of voters. A replica that has given up its id knows only who may vote.
+    fn voters(&self) -> Vec<Vec<NodeId>> {
+        let group = &self.member.group;
+        let sets = match group.view().membership {
+            Some(members) => [&members.voters, &members.outgoing]
+                .map(|set| Vec::from_iter(set.iter().map(|voter| voter.node())))
+                .into(),
+            None => {
+                vec![Vec::from_iter(group.catalogue.servers.electorate().iter().map(|server| server.node))]
             }
-        }
-        Some(stores)
+        };
+        sets.into_iter().filter(|set| !set.is_empty()).collect()
     }
+
+    fn group(&self) -> Group<NodeId, ((u64, u64), NodeId)> {
+        let Member { identity, group, .. } = self.member;
+        let servers = &group.catalogue.servers;
+        let state = |node: NodeId| servers.get(node).map_or(Voter::Offline, |server| self.state(server).0);
+        let voters =
+            Vec::from_iter(self.voters().into_iter().map(|set| set.into_iter().map(state).collect()));
+        let has = |wanted| voters.iter().any(|set: &Vec<Voter>| set.contains(&wanted));
+        let electorate = servers.electorate();
+        let others = || electorate.iter().filter(|server| server.node != identity.node);
+        let is_known = |server: &Server, hello: &Hello| {
+            hello.profile.store == server.profile.store
+                || hello.cluster == 0 && !hello.is_populated
+                || has_returned(&group.catalogue, hello)
+        };
+        let candidate = |server: &&Server| {
+            let (state, log) = self.state(server);
+            Some(Candidate {
+                id: server.node,
+                log: Some((log?, server.node)),
+                is_complete: state == Voter::Sound,
+            })
+        };
+        let is_usable = !group.is_catalogue_suspect && group.view().membership.is_some();
+        let are_ephemeral = self.cx.shared.settings.load().is_ephemeral
+            && others().all(|server| self.hello(server).is_some_and(|hello| hello.is_ephemeral));
+        // A catalogue that is older than this run may lack file streams.
+        let is_volatile = || group.was_current() && has_only_memory_streams(self.cx, self.member, self.peers);
+        Group {
+            candidates: electorate.iter().filter(|_| is_usable).filter_map(candidate).collect(),
+            // Nothing tells the remaining half of an epoch that the missing half has begun, or keeps it from serving
+            // with that half until it hears of the rescue.
+            is_half_enough: !is_pinned(self.cx, self.peers),
+            awaits_server: has(Voter::Offline)
+                || !others().all(|server| self.hello(server).is_some_and(|hello| is_known(server, hello))),
+            has_missing_store: has(Voter::Missing),
+            removed: Removed::None,
+            medium: if are_ephemeral || is_volatile() { Medium::Ephemeral } else { Medium::Persistent },
+            is_unreplicated: false,
+            has_several_replicas: true,
+            rescue: Rescue::No,
+            voters,
+        }
+    }
+
+    /// The names of the voters in one state, as a list.
+    fn names(&self, wanted: Voter) -> Option<String> {
+        let voters = self.voters().concat();
+        let servers =
+            self.member.group.catalogue.servers.iter().filter(|server| voters.contains(&server.node));
+        let found = servers.filter(|server| self.state(server).0 == wanted);
+        let names = Vec::from_iter(found.map(|server| server.profile.name.as_str()));
+        (!names.is_empty()).then(|| names.join(", "))
+    }
+}
+
+/// What an administrator has to do about a meta group whose voters have lost their stores or their ids.
+pub(super) fn problems(cx: &Context, member: &Member, peers: &Peers) -> Vec<String> {
+    const RESCUE: &str = "request $JS.API.META.RESCUE, which can lose acknowledged messages. Without a system user, see \
+                          `myelin request --help`";
+    let census = Census::take(cx, member, peers).filter(|own| own.group().decide() == Verdict::AwaitStores);
+    let Some(census) = census else { return Vec::new() };
+    let missing = census.names(Voter::Missing).map(|names| {
+        format!(
+            "the stores of servers {names} are missing, and may have the newest data; start these servers with their \
+             volumes. Only if those are lost, {RESCUE}"
+        )
+    });
+    let reset = census.names(Voter::Reset).map(|names| {
+        format!(
+            "the stores of servers {names} lack data that they had synced, and cannot vote; start all servers with \
+             their newest volumes. If this remains, {RESCUE}"
+        )
+    });
+    missing.into_iter().chain(reset).collect()
+}
+
+/// Why the meta group restarts from this server's catalogue, as a line for the server log. `None` if it does not.
+pub(super) fn rescue_reason(cx: &Context, member: &Member, peers: &Peers) -> Option<&'static str> {
+    match Census::take(cx, member, peers)?.group().decide() {
+        Verdict::Continue { from, may_lose } if from == member.identity.node => Some(if may_lose {
+            "the meta group has lost its majority, and has only ephemeral stores or memory streams; changes that only \
+             the lost stores had are gone"
+        } else {
+            "half of the meta group's voters have lost their stores; the others have the whole catalogue"
+        }),
+        _ => None,
+    }
+}
+
+/// Whether the others may replace a majority and continue without an administrator.
+pub(super) fn is_replaceable(cx: &Context, member: &Member, peers: &Peers) -> bool {
+    cx.shared.settings.load().is_ephemeral || has_only_memory_streams(cx, member, peers)
+}
+
+/// Whether no message depends on the stores, and no `cluster_id` asks to wait for them anyway.
+fn has_only_memory_streams(cx: &Context, member: &Member, peers: &Peers) -> bool {
+    !is_pinned(cx, peers) && !member.group.catalogue.has_file_streams()
+}
+
+fn is_pinned(cx: &Context, peers: &Peers) -> bool {
+    cx.shared.settings.load().cluster_id.is_some()
+        || peers.heard().any(|peer| peer.hello.pinned_cluster.is_some())
 }
 
 /// Whether the sender has started again on a store that was replaced, and has missed a rescue.
@@ -149,14 +186,4 @@ fn has_returned(catalogue: &Catalogue, hello: &Hello) -> bool {
                 && profile.store == hello.profile.store
                 && profile.boot != hello.profile.boot
         })
-}
-
-/// The process that runs under a server's name in its cluster, if there is just one and it has been connected for
-/// a while.
-fn only_process<'a>(cx: &Context, peers: &'a Peers, server: &Server) -> Option<&'a Peer> {
-    let mut named = peers.heard().filter(|peer| {
-        peer.hello.profile.name == server.profile.name && !server.profile.is_elsewhere(&peer.hello.profile)
-    });
-    let peer = named.next().filter(|_| named.next().is_none())?;
-    (peer.is_online() && peer.is_verified() && cx.ticks >= peer.first_tick + CONNECTED_TICKS).then_some(peer)
 }

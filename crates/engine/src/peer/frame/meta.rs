@@ -122,6 +122,12 @@ pub(crate) struct Echo {
     pub(crate) monotonic: Option<i64>,
     /// From the meta leader: the receiver's place in the cluster, or why it has none.
     pub(crate) admission: Option<Result<Admission, String>>,
+    /// The version of the sender's list of servers, if that shows the receiver's store as replaced.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) replaced_in: Option<u32>,
+    /// From the meta leader: the problem of a stream on the receiver that waits for an administrator.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) waiting_stream: Option<String>,
     /// From the meta leader: the progress of rebalancing in the receiver's cluster.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) rebalance: Option<RebalanceInfo>,
@@ -235,9 +241,6 @@ pub(crate) struct Survivor {
     /// The id that it had before its store went missing. It still has every entry that it acknowledged under that id.
     #[serde(default)]
     pub(crate) former_id: Option<ReplicaId>,
-    /// The replaced servers that it was in contact with until they went. Empty unless it was current then.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub(crate) witnessed: Vec<NodeId>,
 }
 
 /// Sent by a stream's leader to the servers that have no replica.

@@ -32,11 +32,6 @@ impl LeaderWatch {
         self.commits[0]
     }
 
-    /// Whether a replica whose log ends at `index` has had a leader, and was current under the last one.
-    pub(crate) fn was_current_at(&self, index: u64) -> bool {
-        self.since != Timestamp::default() && index >= self.recent_commit()
-    }
-
     /// Whether the commit index has been `index` for two rounds.
     pub(crate) fn is_idle_at(&self, index: u64) -> bool {
         self.commits == [index; 2]

@@ -94,7 +94,7 @@ impl Replica {
 
     /// What the copy and its unapplied entries could contribute to a new epoch.
     pub(in crate::machines::shard::replica) fn survivor(&self, cx: &Context) -> Survivor {
-        let (local, integrity, watch) = (&self.local, &self.integrity, self.leadership.watch());
+        let (local, integrity) = (&self.local, &self.integrity);
         let status = cx.raft.status(local.group).filter(|_| local.is_readable());
         let held = cx
             .raft
@@ -117,11 +117,6 @@ impl Replica {
             last_message: is_applied
                 .then(|| (state.last_sequence, state.last_timestamp.map_or(0, |time| time.0))),
             former_id: None,
-            witnessed: if status.is_some_and(|own| watch.was_current_at(own.last)) {
-                view.witnessed.clone()
-            } else {
-                Vec::new()
-            },
             reachable: replicas.iter().copied().filter(|id| view.is_online(id.node())).collect(),
             log: has_data.then_some((local.descriptor.epoch, term, index)),
             held_log: held.map(|held| (local.descriptor.epoch, held.last_term, held.last)),
