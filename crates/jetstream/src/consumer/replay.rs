@@ -22,7 +22,9 @@ pub(crate) enum Author {
     Consumer,
     /// The letter has the consumer's id, but not its signature.
     Unverified,
-    /// The consumer does not exist, or is younger than the letter.
+    /// An earlier consumer of that name, as before a restore. This one continues its work.
+    Predecessor,
+    /// The consumer does not exist, or is younger than the letter and does not continue the work of its author.
     Gone,
     /// A consumer of the same name in another account or domain.
     Namesake,
@@ -38,16 +40,20 @@ impl Author {
         } else if id.starts_with(definition.dead_letter_id_prefix(ctx).as_bytes()) {
             if job.sequence <= state.unsigned_up_to(ctx.store) { Self::Consumer } else { Self::Unverified }
         } else if timestamp(letter.stored().time) < definition.created {
-            Self::Gone
+            // No key proves such a letter, so it must give its replayer no more than a publish of the job would. Its
+            // subject tells it from most letters of other accounts.
+            let is_continued = ctx.facts.config.stores_as_published(&job.subject)
+                && letter.stored().subject == definition.config.dead_letter_subject;
+            if is_continued { Self::Predecessor } else { Self::Gone }
         } else {
             Self::Namesake
         }
     }
 
-    /// Refuses a letter that the consumer has not written.
+    /// Refuses a letter that neither the consumer nor its predecessor has written.
     pub(crate) fn require_consumer(self) -> Result<(), Refusal> {
         let reason = match self {
-            Self::Consumer => return Ok(()),
+            Self::Consumer | Self::Predecessor => return Ok(()),
             Self::Unverified => "it lacks the consumer's signature; check it, then republish or discard it",
             Self::Gone => "the consumer that gave it up no longer exists; republish it to all consumers",
             Self::Namesake => "it is not from this account's consumer of that name",

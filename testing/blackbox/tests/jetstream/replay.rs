@@ -328,9 +328,43 @@ async fn replayed_jobs_outlive_a_purge_a_reset_a_restore_and_their_consumer() {
         .await;
     assert_eq!(count(&mut js, "DEAD").await, 4);
     js.consumer("WORK", worker()).await;
-    expect(&restored, "replay DEAD", 1, "the consumer that gave it up no longer exists").await;
-    expect(&restored, "replay DEAD --republish", 0, "4 dead letters republished").await;
-    assert_eq!(backlog(&mut js, "WORK.w").await, 4);
+    expect(&restored, "replay DEAD", 0, "4 dead letters replayed").await;
+    assert_eq!([backlog(&mut js, "WORK.w").await, count(&mut js, "WORK").await], [4, 0]);
+}
+
+#[tokio::test]
+async fn a_recreated_consumer_takes_only_the_letters_that_a_publish_could_have_given_it() {
+    let transform = json!({"subject_transform": {"src": "work.*", "dest": "work.new.{{wildcard(1)}}"}});
+    let (kept, taken) =
+        ((1, "the consumer that gave it up no longer exists"), (0, "2 dead letters replayed"));
+    for (config, subject, (code, text)) in
+        [(json!({}), "DEAD", taken), (json!({}), "elsewhere", kept), (transform, "DEAD", kept)]
+    {
+        let Some((server, mut js)) = failed_queue(2).await else { return };
+        js.ok("CONSUMER.DELETE.WORK.w", Value::Null).await;
+        js.ok("STREAM.UPDATE.WORK", queue(config)).await;
+        let mut successor = worker();
+        successor["dead_letter_subject"] = json!(subject);
+        js.consumer("WORK", successor).await;
+        expect(&server, "replay DEAD", code, text).await;
+        expect(&server, "replay DEAD --republish", 0, "republished").await;
+        assert_eq!(backlog(&mut js, "WORK.w").await, 2);
+    }
+}
+
+#[tokio::test]
+async fn unsigned_letters_are_replayed_after_a_restore() {
+    if !target().is_myelin() {
+        return;
+    }
+    let (_store, old) = old_stores::start_on("wal2-plain.tar.gz", "").await;
+    let server = jetstream::server(&target()).await;
+    let (mut source, mut js) = (JetStream::connect(&old).await, JetStream::connect(&server).await);
+    for name in ["DEAD", "ORDERS"] {
+        let copy = snapshot::take(&mut source, name, json!({})).await;
+        assert_eq!(snapshot::put(&mut js, name, &copy, 4096).await["error"], Value::Null);
+    }
+    expect(&server, "replay DEAD", 0, "2 dead letters replayed").await;
 }
 
 #[tokio::test]

@@ -186,6 +186,14 @@ pub struct StreamConfig {
     pub metadata: BTreeMap<String, String>,
 }
 
+impl StreamConfig {
+    /// Whether a message that is published to this subject is stored under it.
+    pub fn stores_as_published(&self, literal: &[u8]) -> bool {
+        self.subject_transform.is_none()
+            && self.subjects.iter().any(|own| subject::matches(literal, own.as_bytes()))
+    }
+}
+
 /// Another stream that messages come from.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename = "StreamSource")]

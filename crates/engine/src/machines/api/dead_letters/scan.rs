@@ -142,8 +142,7 @@ impl Scan {
         }
         let config =
             ctx.stream(&letter.stream).map_err(|_| "its stream does not exist in this account")?.config();
-        let is_input = config.subject_transform.is_none()
-            && config.subjects.iter().any(|own| subject::matches(subject.as_bytes(), own.as_bytes()));
+        let is_input = config.stores_as_published(subject.as_bytes());
         let is_unrestricted = self.scopes.iter().all(|scope| *scope == PublishScope::all());
         if self.batch.action == Action::Republish && !is_input && !is_unrestricted {
             return Err(
