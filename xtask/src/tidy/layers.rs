@@ -34,7 +34,8 @@ const STREAM_LAYERS: &[&[&str]] = &[
 ];
 
 /// The layers of a consumer, lowest first.
-const CONSUMER_LAYERS: &[&[&str]] = &[&["context", "subjects"], &["state"], &["leader", "replay", "stored"]];
+const CONSUMER_LAYERS: &[&[&str]] =
+    &[&["context", "subjects"], &["state"], &["identity", "leader", "replay", "stored"]];
 
 /// The operator's layers, lowest first.
 const OPERATOR_LAYERS: &[&[&str]] = &[

@@ -5,6 +5,7 @@
 //! it. `Consumer` applies each change to the committed state and then tells the leader.
 
 mod context;
+mod identity;
 mod leader;
 mod replay;
 mod state;
@@ -22,6 +23,7 @@ use store::stream::{Error as StoreError, Filter, Removed, StreamStore};
 
 pub(crate) use context::Loss;
 pub use context::{Budget, Context, RemoveReason};
+pub use identity::Identity;
 pub use leader::Leader;
 pub use leader::ack::Acknowledgement;
 pub(crate) use leader::handover::BatchProgress;
@@ -300,7 +302,11 @@ impl Consumer {
         live: bool,
     ) -> Result<Applied, CommandError> {
         let applied = self.committed.apply(ctx.store, command, self.leader.is_none())?;
-        self.on_leader(|leader| leader.handle_applied(ctx, &applied, live));
+        // The stream proposes the key of a durable that returns, so the leader does not wait for that command.
+        let signer = if applied.sets_signer { self.committed.state().signer() } else { None };
+        let is_inherited =
+            signer.is_some_and(|signer| self.on_leader(|leader| leader.inherit_signer(signer)));
+        self.on_leader(|leader| leader.handle_applied(ctx, &applied, live && !is_inherited));
         self.charge_standby(ctx.outside.limits());
         Ok(applied)
     }

@@ -33,9 +33,8 @@ pub(crate) enum Author {
 impl Author {
     pub(crate) fn of(ctx: &Context<'_>, consumer: &Committed, letter: &DeadLetter, job: &Message) -> Self {
         let (definition, state) = (consumer.definition(), consumer.state());
-        let signer = state.replays().and_then(|replays| replays.signer);
         let id = header::find(&letter.stored().hdrs, MESSAGE_ID).unwrap_or_default();
-        if signer.is_some_and(|signer| signer.verifies(job, letter.field("Signature"))) {
+        if state.signer().is_some_and(|signer| signer.verifies(job, letter.field("Signature"))) {
             Self::Consumer
         } else if id.starts_with(definition.dead_letter_id_prefix(ctx).as_bytes()) {
             if job.sequence <= state.unsigned_up_to(ctx.store) { Self::Consumer } else { Self::Unverified }

@@ -9,6 +9,7 @@ use api::jetstream::consumer::ConsumerConfig;
 use serde::{Deserialize, Serialize};
 
 use super::Stream;
+use crate::consumer::Identity;
 use crate::effect::Effects;
 use crate::outside::Outside;
 
@@ -19,14 +20,18 @@ pub struct Durable {
     pub id: u64,
     /// Its configuration.
     pub config: Arc<ConsumerConfig>,
+    /// Without one, it returns as a new consumer. Servers of the first release with these records ignore and drop it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub identity: Option<Identity>,
 }
 
 impl Stream {
     /// The durable consumer with this name.
     pub fn durable(&self, name: &str) -> Option<Durable> {
         let id = self.consumer_number(name)?;
-        let config = self.state.consumers.get(id)?.config();
-        (!config.durable_name.is_empty()).then(|| Durable { id, config: Arc::clone(config) })
+        let consumer = self.state.consumers.get(id)?;
+        let (config, identity) = (consumer.config(), Identity::of(consumer.committed()));
+        (!config.durable_name.is_empty()).then(|| Durable { id, config: Arc::clone(config), identity })
     }
 
     /// Whether the consumer was created after the state that this stream continues from.
@@ -46,8 +51,9 @@ impl Stream {
         let mut lost = Vec::from_iter(recorded.filter(|durable| self.has_lost(durable)));
         lost.sort_unstable_by_key(|durable| durable.id);
         if let Some((leader, mut ctx)) = self.as_leader(outside, effects) {
-            lost.into_iter()
-                .for_each(|durable| leader.restore_durable(&mut ctx, durable.id, &durable.config));
+            lost.into_iter().for_each(|durable| {
+                leader.restore_durable(&mut ctx, durable.id, &durable.config, durable.identity)
+            });
         }
     }
 }

@@ -501,6 +501,33 @@ async fn a_consumer_in_memory_outlasts_a_restart_only_while_it_has_replayed_jobs
     }
 }
 
+/// The transform keeps a new consumer from taking the letters as those of its predecessor.
+#[tokio::test]
+async fn a_durable_that_returns_empty_keeps_its_creation_time_and_its_letters() {
+    for (storage, mem_storage) in [("memory", false), ("file", true)] {
+        let Some((mut server, mut js)) = failed_queue(0).await else { return };
+        let transform = json!({"src": "S", "dest": "stored"});
+        js.stream(json!({"name": "S", "storage": storage, "retention": "workqueue", "subject_transform": transform})).await;
+        let mut config = worker();
+        config["mem_storage"] = json!(mem_storage);
+        let created = js.consumer("S", config.clone()).await["created"].take();
+        for job in ["first", "second"] {
+            js.publish("S", job).await;
+            fail(&mut js, "S", 1).await;
+            server.stop().await;
+            server.restart().await;
+            js = JetStream::connect(&server).await;
+            assert_eq!(js.consumer("S", config.clone()).await["created"], created, "{storage}");
+        }
+        for job in ["first", "second"] {
+            expect(&server, "replay DEAD --limit 1", 0, "1 dead letter replayed").await;
+            assert_eq!(work(&mut js, ("S", "w"), 1, "+ACK").await[0].payload, job);
+        }
+        js.ok("CONSUMER.DELETE.S.w", Value::Null).await;
+        assert_ne!(js.consumer("S", config).await["created"], created);
+    }
+}
+
 #[tokio::test]
 async fn a_message_that_fails_again_after_a_reset_gets_a_new_letter() {
     let Some((server, mut js)) = failed_queue(0).await else { return };

@@ -12,7 +12,7 @@ use crate::consumer::context::{Context, Loss, RemoveReason};
 use crate::consumer::state::apply::Applied;
 use crate::consumer::state::committed::Committed;
 use crate::consumer::state::definition::Definition;
-use crate::consumer::state::replays::ReplayChange;
+use crate::consumer::state::replays::{ReplayChange, Signer};
 use crate::consumer::state::settings::keeps_messages;
 use crate::consumer::state::update::Update;
 
@@ -51,6 +51,11 @@ impl Leader {
         }
         self.working.is_ready |= self.working.journal.held_bytes() > 0;
         self.working.journal.release_committed(ctx);
+    }
+
+    /// A key was committed. Returns true if this leader has not proposed it.
+    pub(in crate::consumer) fn inherit_signer(&mut self, signer: Signer) -> bool {
+        self.working.inherit_signer(signer)
     }
 
     pub(in crate::consumer) fn handle_replay(&mut self, change: &ReplayChange) {

@@ -286,7 +286,7 @@ fn dead_letter_headers(
     if let Some(original) = header::find(&message.headers, headers::MESSAGE_ID) {
         built.line(b"Nats-Dead-Letter-Msg-Id", original);
     }
-    let Some(signer) = state.replays().and_then(|own| own.signer) else { return built.finish().into() };
+    let Some(signer) = state.signer() else { return built.finish().into() };
     for (name, value) in header::fields(&message.headers) {
         if !is_kept(name) && name != headers::MESSAGE_ID {
             built.line(&[ORIGINAL_PREFIX, name].concat(), value);

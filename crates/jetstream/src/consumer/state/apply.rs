@@ -24,6 +24,8 @@ pub struct Applied {
     pub(crate) acked_and_kept: usize,
     /// How many of `acked` are done because their dead letter is stored.
     pub dead_lettered: u64,
+    /// The command has given the consumer the key for its dead letters.
+    pub(crate) sets_signer: bool,
     /// The leader's time when it wrote the command.
     pub time: Timestamp,
     /// The highest sequence up to which it acknowledged all messages.
@@ -115,7 +117,8 @@ impl<'a> Transition<'a> {
                 self.ack(sequence);
             }
             Operation::Sign(signer) => {
-                self.state.dead_letters.get_or_insert_default().replays.signer = Some(signer)
+                self.state.set_signer(signer);
+                self.applied.sets_signer = true;
             }
             Operation::Skipped { .. } => {}
         }

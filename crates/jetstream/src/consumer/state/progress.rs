@@ -10,7 +10,7 @@ use store::Timestamp;
 use store::stream::{Error, Message, StreamStore};
 
 use super::exhausted::{ACKED_AND_KEPT, Exhausted};
-use super::replays::{ALIAS, Job, ReplayChange, Replays, is_alias};
+use super::replays::{ALIAS, Job, ReplayChange, Replays, Signer, is_alias};
 use super::sequence_list::SequenceList;
 use crate::consumer::subjects::AckTokens;
 
@@ -303,13 +303,22 @@ impl State {
         }
     }
 
+    /// The key for its dead letters, which it gets with the first one.
+    pub(crate) fn signer(&self) -> Option<Signer> {
+        self.replays()?.signer
+    }
+
+    pub(crate) fn set_signer(&mut self, signer: Signer) {
+        self.dead_letters.get_or_insert_default().replays.signer = Some(signer);
+    }
+
     /// The highest sequence whose dead letter may lack a signature.
     pub(crate) fn unsigned_up_to(&self, store: &dyn StreamStore) -> u64 {
         let log = self.dead_letters.as_deref();
         // A reset forgets the count of dead letters.
         let has_written =
             self.generation > 0 || self.has_dead_letters() || log.is_some_and(|log| log.stored > 0);
-        match log.and_then(|log| log.replays.signer) {
+        match self.signer() {
             Some(signer) => signer.unsigned_up_to,
             None if has_written => store.state().last_sequence,
             None => 0,

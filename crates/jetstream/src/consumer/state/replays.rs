@@ -16,6 +16,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use bytes::Bytes;
 use codec::{Put, Reader};
 use hmac::{Hmac, Mac};
+use serde::{Deserialize, Serialize};
 use sha2::Sha256;
 use store::Timestamp;
 use store::stream::Message;
@@ -49,7 +50,7 @@ pub(crate) fn receipt(id: &str) -> u64 {
 }
 
 /// Signs a consumer's dead letters.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Signer {
     pub(crate) key: [u64; 2],
     /// Messages up to this sequence may have a dead letter from before the key existed.

@@ -21,6 +21,7 @@ mod read_queue;
 mod replay;
 mod request_info;
 mod requests;
+mod returned_durables;
 mod scheduler;
 mod sources;
 mod tallies;
@@ -49,6 +50,7 @@ pub use pub_ack::publish_error;
 use publish::Input;
 use read_queue::ReadQueue;
 pub use requests::{check_deletable, check_purgeable};
+use returned_durables::ReturnedDurables;
 use scheduler::Scheduler;
 pub(super) use sources::SourceIds;
 use sources::Sources;
@@ -59,7 +61,7 @@ use super::health::Health;
 use super::read::{Descriptions, info};
 use super::state::{Outcome, ReplicatedState};
 use crate::command::Command;
-use crate::consumer::{Budget, Handover, HandoverWriter};
+use crate::consumer::{Budget, Handover, HandoverWriter, Identity};
 use crate::effect::{Effect, Effects, Send};
 use crate::limits::Limits;
 use crate::outside::Outside;
@@ -90,8 +92,7 @@ pub(super) struct Leader {
     must_align_consumers: bool,
     /// When a stream info first found expired messages that are still stored.
     info_waits_since: Option<Timestamp>,
-    /// The id after those of the durables that it has created again, which may not be applied yet.
-    next_recreated_id: u64,
+    returned: ReturnedDurables,
     /// `first_seq` was configured when the term began.
     has_first_seq: bool,
     /// When the term began.
@@ -119,7 +120,7 @@ impl Leader {
             deleted: 0,
             must_align_consumers: false,
             info_waits_since: None,
-            next_recreated_id: 0,
+            returned: ReturnedDurables::default(),
             has_first_seq: ctx.state.config().first_seq > 0,
         });
         // A stream restored from a backup has its configuration in a checkpoint.
@@ -133,11 +134,12 @@ impl Leader {
         let ended = consumers.lead(&mut consumer_ctx);
         leader.sources.configure(ctx, &mut leader.proposer);
         for id in ended {
-            let config = ctx.state.consumers.get(id).map(|consumer| Arc::clone(consumer.config()));
+            let Some(consumer) = ctx.state.consumers.get(id) else { continue };
+            let (config, identity) = (Arc::clone(consumer.config()), Identity::of(consumer.committed()));
             leader.proposer.propose_consumer_change(ctx, &Command::ForgetConsumer { id }, None);
             // A durable in memory loses only its state.
-            if let Some(config) = config.filter(|config| !config.durable_name.is_empty() && !config.direct) {
-                leader.create_again(ctx, 0, &config);
+            if !config.durable_name.is_empty() && !config.direct {
+                leader.returned.create(ctx, &mut leader.proposer, 0, &config, identity);
             }
         }
         leader
@@ -145,24 +147,21 @@ impl Leader {
 
     /// Creates a durable that was lost with the stream's data. A start sequence that it has names a message of the lost
     /// history, and would make it skip new ones.
-    pub(super) fn restore_durable(&mut self, ctx: &mut Context<'_>, id: u64, config: &ConsumerConfig) {
+    pub(super) fn restore_durable(
+        &mut self,
+        ctx: &mut Context<'_>,
+        id: u64,
+        config: &ConsumerConfig,
+        identity: Option<Identity>,
+    ) {
         if ctx.state.rules.is_staged {
             return;
         }
         let sequence = self.proposer.pending.last_sequence() + 1;
-        if let Some(id) = self.create_again(ctx, id, config).filter(|_| config.opt_start_seq > sequence) {
+        let id = self.returned.create(ctx, &mut self.proposer, id, config, identity);
+        if let Some(id) = id.filter(|_| config.opt_start_seq > sequence) {
             self.proposer.propose_consumer_change(ctx, &Command::SeekConsumer { id, sequence }, None);
         }
-    }
-
-    /// Creates a durable without state, at the start of a term. Returns its id, which is at least `id_min`.
-    fn create_again(&mut self, ctx: &mut Context<'_>, id_min: u64, config: &ConsumerConfig) -> Option<u64> {
-        let id = id_min.max(ctx.state.consumers.next_id()).max(self.next_recreated_id);
-        let (name, config) = (&config.durable_name, &serde_json::to_vec(config).ok()?);
-        let command = Command::CreateConsumer { id, created: ctx.now(), name, config };
-        self.proposer.propose_consumer_change(ctx, &command, None);
-        self.next_recreated_id = id + 1;
-        Some(id)
     }
 
     /// The first command is the whole configuration, so that replay does not depend on the local catalogue.

@@ -311,7 +311,18 @@ impl Consumers {
         command: &[u8],
     ) -> Option<Result<Applied, CommandError>> {
         let is_leading = self.is_leading;
-        self.call(ctx, id, |consumer, ctx| consumer.apply(ctx, command, is_leading))
+        self.call(ctx, id, |consumer, ctx| {
+            let applied = consumer.apply(ctx, command, is_leading)?;
+            if applied.sets_signer {
+                // The driver's record of a durable includes the key.
+                ctx.effects.push(Effect::ConsumerAdded(
+                    consumer.name().into(),
+                    id,
+                    Arc::clone(consumer.config()),
+                ));
+            }
+            Ok(applied)
+        })
     }
 
     /// Records whether a client waits for the consumer's messages.

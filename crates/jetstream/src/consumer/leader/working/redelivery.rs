@@ -198,6 +198,13 @@ impl WorkingCopy {
             && !matches!(ctx.store.subject_of(sequence), Ok(Some(subject)) if subject == own)
     }
 
+    /// Takes a committed key. Returns false if it has made that key itself.
+    pub(crate) fn inherit_signer(&mut self, signer: Signer) -> bool {
+        let is_new = self.state.signer().is_none();
+        self.state.set_signer(signer);
+        is_new
+    }
+
     /// Gives up a pending message. Its dead letter is published after the commit.
     pub(crate) fn begin_dead_letter(
         &mut self,
@@ -206,12 +213,10 @@ impl WorkingCopy {
         cause: &Cause,
         now: Timestamp,
     ) {
-        if self.state.replays().is_none_or(|own| own.signer.is_none())
-            && ctx.outside.cluster_version().allows(Feature::Replays)
-        {
+        if self.state.signer().is_none() && ctx.outside.cluster_version().allows(Feature::Replays) {
             let key = [ctx.outside.secret(), ctx.outside.secret()];
             let signer = Signer { key, unsigned_up_to: self.state.unsigned_up_to(ctx.store) };
-            self.state.dead_letters.get_or_insert_default().replays.signer = Some(signer);
+            self.state.set_signer(signer);
             self.journal.record(Operation::Sign(signer), now);
         }
         if self.state.give_up(sequence, cause.clone()) {
