@@ -66,6 +66,7 @@ mod redelivery;
 mod remedies;
 pub(crate) mod replay;
 pub(crate) mod resources;
+mod returned_durables;
 mod shards;
 pub(crate) mod snapshot;
 mod snapshot_cli;

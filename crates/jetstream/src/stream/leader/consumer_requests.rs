@@ -100,7 +100,7 @@ fn update(
 }
 
 /// Whether an update at most adds filters.
-fn keeps_filters(old: &ConsumerConfig, new: &ConsumerConfig) -> bool {
+pub(super) fn keeps_filters(old: &ConsumerConfig, new: &ConsumerConfig) -> bool {
     let (old, new) = (old.filters(), BTreeSet::from_iter(new.filters()));
     new.is_empty() || !old.is_empty() && old.iter().all(|filter| new.contains(filter))
 }
@@ -234,9 +234,32 @@ pub(crate) fn admit_consumer(
     action: ConsumerAction,
     pedantic: bool,
 ) -> Result<Admission, ApiError> {
+    admit_beside(stream, &Existing { consumers, outside, replaced: None }, config, action, pedantic)
+}
+
+/// The same, as if the consumer with this id did not exist.
+pub(super) fn admit_replacement(
+    ctx: &Context<'_>,
+    id: u64,
+    config: &ConsumerConfig,
+    action: ConsumerAction,
+    pedantic: bool,
+) -> Result<Admission, ApiError> {
+    let existing = Existing { consumers: &ctx.state.consumers, outside: ctx.env.outside, replaced: Some(id) };
+    admit_beside(ctx.state.config(), &existing, config, action, pedantic)
+}
+
+fn admit_beside(
+    stream: &StreamConfig,
+    existing: &Existing<'_>,
+    config: &ConsumerConfig,
+    action: ConsumerAction,
+    pedantic: bool,
+) -> Result<Admission, ApiError> {
+    let Existing { consumers, outside, .. } = *existing;
     let view = StreamView {
         config: stream,
-        consumers: &Existing { consumers, outside },
+        consumers: existing,
         server: &server_limits(outside.limits(), stream),
         limits: &account_limits(outside.limits()),
     };
@@ -270,20 +293,23 @@ fn unused_name(ctx: &mut Context<'_>) -> String {
 struct Existing<'a> {
     consumers: &'a Consumers,
     outside: &'a dyn Outside,
+    /// The id of a consumer that is left out. It is not that of a mirror or source.
+    replaced: Option<u64>,
 }
 
 impl api::jetstream::consumer::Consumers for Existing<'_> {
     fn consumer(&self, name: &str) -> Option<&ConsumerConfig> {
-        let id = self.consumers.find(name)?;
+        let id = self.consumers.find(name).filter(|id| Some(*id) != self.replaced)?;
         self.consumers.get(id).map(|consumer| &**consumer.config())
     }
 
     fn visit(&self, function: &mut dyn FnMut(&str, &ConsumerConfig)) {
-        self.consumers.iter().for_each(|consumer| function(consumer.name(), consumer.config()));
+        let others = self.consumers.iter_with_ids().filter(|(id, _)| Some(*id) != self.replaced);
+        others.for_each(|(_, consumer)| function(consumer.name(), consumer.config()));
     }
 
     fn count(&self) -> i64 {
-        self.consumers.counted() as i64
+        self.consumers.counted() as i64 - i64::from(self.replaced.is_some())
     }
 
     fn has_interest(&self, subject: &str) -> bool {

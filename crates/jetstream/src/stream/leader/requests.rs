@@ -131,6 +131,9 @@ impl Leader {
                 proposed.map(|is_proposed| (!is_proposed).then(|| self.stream_response(ctx)))
             }
             Request::CreateConsumer { config, action, pedantic } => {
+                if self.returned.replace(ctx, proposer, token, (&config, action, pedantic)) {
+                    return;
+                }
                 consumers::create(ctx, proposer, token, *config, action, pedantic).map(|unchanged| {
                     let description = read::Description::of_consumer(token, unchanged?);
                     self.descriptions.schedule(ctx, &proposer.tallies.changed, description);

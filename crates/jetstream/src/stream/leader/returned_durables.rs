@@ -1,12 +1,19 @@
 //! Creates the durables again that have lost their state, at the start of a term.
+//!
+//! A program may count on the loss, and create its durable with another inbox or start after each restart. A returned
+//! durable therefore gives way to the first request that conflicts with it, unless a client has used it.
 
-use api::jetstream::consumer::ConsumerConfig;
+use std::collections::BTreeSet;
 
+use api::jetstream::consumer::{Admission, ConsumerAction, ConsumerConfig, Extension};
+use api::jetstream::stream::Retention;
+
+use super::consumer_requests::{admit_consumer, admit_replacement, keeps_filters};
 use super::pending::PendingCommand;
 use super::proposer::Proposer;
 use crate::Feature;
 use crate::command::{Command, encode_consumer};
-use crate::consumer::Identity;
+use crate::consumer::{Consumer, Identity, Leader};
 use crate::request::Token;
 use crate::stream::context::Context;
 
@@ -14,6 +21,8 @@ use crate::stream::context::Context;
 pub(super) struct ReturnedDurables {
     /// The id after theirs. Their creation may not be applied yet.
     next_id: u64,
+    /// The ids of those that no request has created or updated since.
+    undeclared: BTreeSet<u64>,
 }
 
 impl ReturnedDurables {
@@ -30,8 +39,60 @@ impl ReturnedDurables {
         let encoded = serde_json::to_vec(config).ok()?;
         propose_creation(ctx, proposer, (id, &config.durable_name, &encoded), identity, None);
         self.next_id = id + 1;
+        self.undeclared.insert(id);
         Some(id)
     }
+
+    /// Handles a `CONSUMER.CREATE` that only an unused returned durable stands in the way of. Returns false for any other.
+    pub(super) fn replace(
+        &mut self,
+        ctx: &mut Context<'_>,
+        proposer: &mut Proposer,
+        token: Token,
+        (config, action, pedantic): (&ConsumerConfig, ConsumerAction, bool),
+    ) -> bool {
+        let (stream, consumers, name) = (ctx.state.config(), &ctx.state.consumers, &*config.durable_name);
+        let Some(old) = consumers.find(name).filter(|id| self.undeclared.contains(id)) else { return false };
+        if admit_consumer(stream, consumers, ctx.env.outside, config, action, pedantic).is_ok() {
+            self.undeclared.remove(&old);
+            return false;
+        }
+        let (Some(present), Ok(Admission::Create(mut config))) =
+            (consumers.get(old), admit_replacement(ctx, old, config, action, pedantic))
+        else {
+            return false;
+        };
+        name.clone_into(&mut config.name);
+        let is_interest = stream.retention == Retention::Interest;
+        let encoded =
+            serde_json::to_vec(&config).ok().filter(|_| may_give_way(present, &config, is_interest));
+        let Some(config) = encoded.as_deref() else { return false };
+        let (id, identity) = (consumers.next_id(), Identity::of(present.committed()));
+        self.undeclared.remove(&old);
+        proposer.propose_consumer_change(ctx, &Command::ForgetConsumer { id: old }, None);
+        propose_creation(ctx, proposer, (id, name, config), identity, Some(token));
+        if is_interest {
+            // This removes the messages that were kept for the old consumer, and lie before the new one's start.
+            proposer.propose_consumer_change(
+                ctx,
+                &Command::UpdateConsumer { id, time: ctx.now(), config },
+                None,
+            );
+        }
+        true
+    }
+}
+
+/// Whether no client uses the durable, and `new` keeps its options and the subjects that an interest stream holds for it.
+fn may_give_way(present: &Consumer, new: &ConsumerConfig, is_interest: bool) -> bool {
+    let old = present.config();
+    present.delivered().consumer == 0
+        && present.replayed_jobs() == 0
+        && !present.leader().is_some_and(Leader::is_waited_for)
+        && !old.is_internal()
+        && !new.is_internal()
+        && Extension::ALL.into_iter().all(|option| option.is_set(new) || !option.is_set(old))
+        && (!is_interest || keeps_filters(old, new))
 }
 
 /// The key follows in the same entry, so no replica leads the consumer without it.
