@@ -324,8 +324,7 @@ async fn replayed_jobs_outlive_a_purge_a_reset_a_restore_and_their_consumer() {
     assert_eq!(backlog(&mut js, "WORK.w").await, 3);
     expect(&restored, "replay DEAD", 0, "4 dead letters replayed").await;
     assert_eq!(backlog(&mut js, "WORK.w").await, 4);
-    js.until("CONSUMER.DELETE.WORK.w", "the jobs are dead letters again", |answer| answer["success"] == true)
-        .await;
+    js.ok("CONSUMER.DELETE.WORK.w", Value::Null).await;
     assert_eq!(count(&mut js, "DEAD").await, 4);
     js.consumer("WORK", worker()).await;
     expect(&restored, "replay DEAD", 0, "4 dead letters replayed").await;
@@ -445,16 +444,11 @@ async fn a_consumer_and_its_subject_stay_until_its_replayed_jobs_are_dead_letter
         expect(&server, "replay DEAD", 0, "3 dead letters replayed").await;
         js.fetch_wait("WORK", "w", 1).await;
         js.ok("STREAM.DELETE.DEAD", Value::Null).await;
-        for _ in ["begins", "waits"] {
-            let error = js.api(path, &body).await["error"].take();
-            assert!(error["err_code"] == 20_009 && error.to_string().contains("3 now return"), "{error}");
-        }
+        let error = js.api(path, &body).await["error"].take();
+        assert!(error["err_code"] == 20_009 && error.to_string().contains("3 now return"), "{error}");
         js.stream(json!({"name": "DEAD"})).await;
-        recovers("the jobs are stored", async || {
-            let answer = js.api(path, &body).await;
-            if answer["error"].is_null() { Ok(()) } else { Err(answer.to_string()) }
-        })
-        .await;
+        // The request waits for the next attempt to store them.
+        js.ok(path, body).await;
         expect(&server, "replay DEAD", 1, then).await;
         assert_eq!(count(&mut js, "DEAD").await, 3);
     }
@@ -471,7 +465,9 @@ async fn a_refused_deletion_keeps_the_order_of_keys() {
     for job in ["first", "second"] {
         js.publish("work.0", job).await;
     }
+    js.ok("STREAM.DELETE.DEAD", Value::Null).await;
     assert_eq!(js.api("CONSUMER.DELETE.WORK.w", &Value::Null).await["error"]["err_code"], 20_009);
+    js.stream(json!({"name": "DEAD"})).await;
     for job in ["first", "second"] {
         assert_eq!(work(&mut js, ("WORK", "w"), 1, "+ACK").await[0].payload, job);
     }

@@ -206,8 +206,6 @@ pub(super) const ROWS: &[Row] = &[
         s.ask("STREAM.MSG.DELETE.S", json!({"seq": s.middle.0, "no_erase": true}));
     }),
     row("the requests for dead letters", handle_dead_letters).after(write_dead_letters).before(|s| {
-        assert_eq!(s.bed.api(0, ACCOUNT, "CONSUMER.DELETE.S.dying", "")["error"]["err_code"], 20009);
-        s.bed.run_for(SECOND);
         s.call("CONSUMER.DELETE.S.dying");
         s.call("STREAM.DELETE.D");
     }),

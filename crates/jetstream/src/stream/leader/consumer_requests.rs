@@ -139,15 +139,15 @@ pub(super) fn delete(ctx: &mut Context<'_>, proposer: &mut Proposer, token: Toke
 }
 
 /// A consumer has the only copy of its replayed jobs. It and its dead-letter subject therefore stay until a stream has
-/// stored them again, which this begins.
+/// stored them again, which this begins. The error becomes the answer only if that takes too long.
 fn return_replayed_jobs(ctx: &mut Context<'_>, id: u64, reason: &str) -> Result<(), ApiError> {
     let left = ctx.call_consumer(id, |consumer, ctx| {
         (consumer.on_leader(|leader| leader.give_up_replayed(ctx, reason)), Arc::clone(consumer.config()))
     });
     let Some((jobs @ 1.., config)) = left else { return Ok(()) };
     Err(ErrorCode::CONSUMER_HAS_REPLAYED_JOBS.because(format_args!(
-        "{jobs} now return to {:?} as dead letters; repeat this request, and if it keeps failing, create a stream for \
-         that subject or make room in it",
+        "{jobs} now return to {:?} as dead letters; create a stream for that subject or make room in it, and repeat \
+         this request",
         config.dead_letter_subject
     )))
 }

@@ -21,6 +21,7 @@ mod read_queue;
 mod replay;
 mod request_info;
 mod requests;
+mod retirements;
 mod returned_durables;
 mod scheduler;
 mod sources;
@@ -50,6 +51,7 @@ pub use pub_ack::publish_error;
 use publish::Input;
 use read_queue::ReadQueue;
 pub use requests::{check_deletable, check_purgeable};
+use retirements::Retirements;
 use returned_durables::ReturnedDurables;
 use scheduler::Scheduler;
 pub(super) use sources::SourceIds;
@@ -93,6 +95,7 @@ pub(super) struct Leader {
     /// When a stream info first found expired messages that are still stored.
     info_waits_since: Option<Timestamp>,
     returned: ReturnedDurables,
+    retirements: Retirements,
     /// `first_seq` was configured when the term began.
     has_first_seq: bool,
     /// When the term began.
@@ -121,6 +124,7 @@ impl Leader {
             must_align_consumers: false,
             info_waits_since: None,
             returned: ReturnedDurables::default(),
+            retirements: Retirements::default(),
             has_first_seq: ctx.state.config().first_seq > 0,
         });
         // A stream restored from a backup has its configuration in a checkpoint.
@@ -243,6 +247,7 @@ impl Leader {
             self.atomic_batches.poll_timeout(),
             self.fast_batches.poll_timeout(),
             self.sources.poll_timeout(),
+            self.retirements.poll_timeout(),
             self.proposer.tallies.due,
             state.consumers.poll_timeout(),
         ];
@@ -261,6 +266,7 @@ impl Leader {
         self.atomic_batches.handle_timeout(ctx);
         self.fast_batches.handle_timeout(ctx, &mut self.proposer);
         self.sources.handle_timeout(ctx, &self.proposer);
+        self.retirements.handle_timeout(ctx);
         if self.proposer.tallies.due.is_some_and(|due| due <= ctx.now()) {
             self.proposer.propose_tallies(ctx);
         }
@@ -335,7 +341,7 @@ impl Leader {
         self.import_parts.clear();
         self.descriptions.refuse(effects, to_requests);
         let reads = std::iter::from_fn(|| self.reads.waiting.pop_front()).map(|(token, _)| token);
-        for token in reads.chain(self.proposer.pending.take_requests()) {
+        for token in reads.chain(self.proposer.pending.take_requests()).chain(self.retirements.take_all()) {
             effects.push(Effect::Reply(token, Err(to_requests.clone())));
         }
         while let Some(input) = self.waiting.pop_front() {

@@ -84,6 +84,9 @@ impl Leader {
         // The rest of the waiting input continues after the entry that this fills.
         while !ctx.env.effects.is_entry_full() && self.retry_waiting(ctx, gets) {}
         self.sources.entry_applied(ctx, &mut self.proposer);
+        while let Some((token, request)) = self.retirements.pop_ready(&ctx.state) {
+            self.handle_request(ctx, gets, token, request);
+        }
     }
 
     #[inline]

@@ -13,7 +13,7 @@ use super::consumer_requests::Handled;
 use super::pending::PendingCommand;
 use super::publish::Input;
 use super::validate::{View, staged_error};
-use super::{Leader, consumer_requests as consumers, import, replay};
+use super::{Leader, consumer_requests as consumers, import, replay, retirements};
 use crate::command::Command;
 use crate::consumer::Consumer;
 use crate::effect::Effect;
@@ -106,7 +106,7 @@ impl Leader {
         token: Token,
         request: Request,
     ) {
-        let proposer = &mut self.proposer;
+        let (proposer, retirement) = (&mut self.proposer, retirements::candidate(&ctx.state, &request));
         let handled = match request {
             Request::Purge(_)
             | Request::DeleteMessage { .. }
@@ -156,8 +156,10 @@ impl Leader {
             | Request::ConsumerInfo { .. }
             | Request::ListConsumers { .. } => return self.schedule_read(ctx, gets, token, request),
         };
-        if let Some(answer) = handled.transpose() {
-            ctx.reply(token, answer);
+        match handled {
+            Ok(None) => {}
+            Ok(Some(response)) => ctx.reply(token, Ok(response)),
+            Err(error) => self.retirements.refuse_or_hold(ctx, token, retirement, error),
         }
     }
 
