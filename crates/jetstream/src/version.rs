@@ -177,9 +177,18 @@ impl ClusterVersion {
                 )?;
             }
         }
-        let key =
-            Extension::ALL.map(Extension::key).into_iter().find(|key| config.metadata.contains_key(*key));
+        let strict = Extension::ALL.into_iter().filter(|own| !own.has_lenient_key());
+        let key = strict.map(Extension::key).find(|key| config.metadata.contains_key(*key));
         key.map_or(Ok(()), |key| self.require(Feature::MetadataOptions, key))
+    }
+
+    /// Unsets the options that this version lacks. After [`Self::check_consumer`], only a lenient key can have set one.
+    pub(crate) fn limit_consumer(self, config: &mut ConsumerConfig) {
+        for extension in Extension::ALL {
+            if feature_of(extension).is_some_and(|feature| !self.allows(feature)) {
+                extension.clear(config);
+            }
+        }
     }
 
     /// Refuses the stream options that a server of this version would drop or ignore.

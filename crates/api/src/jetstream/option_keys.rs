@@ -35,8 +35,18 @@ pub fn intended(metadata: &Metadata) -> impl Iterator<Item = Result<Kind, &str>>
     names.filter(|name| !name.is_empty()).map(kind)
 }
 
-/// Describes the first `myelin.dev/` key that is none of `options`, or else the first intended kind that is unknown.
+/// Describes the first option with a value that has no effect, `myelin.dev/` key that is none of `options`, or intended
+/// kind that is unknown.
 pub fn find_unknown(metadata: &Metadata, options: &[&str]) -> Option<String> {
+    let is_ignored = |own: &Extension| metadata.get(own.key()).is_some_and(|text| own.ignores(text));
+    if let Some(option) =
+        Extension::ALL.into_iter().filter(|own| options.contains(&own.key())).find(is_ignored)
+    {
+        let (key, example) = (option.key(), option.example());
+        return Some(format!(
+            "The metadata {key} has no effect. Set a duration of at least 1s, such as {example}."
+        ));
+    }
     let has_prefix = |key: &&str| key.get(..PREFIX.len()).is_some_and(|own| own.eq_ignore_ascii_case(PREFIX));
     let mut keys = metadata.keys().map(String::as_str).filter(has_prefix);
     let Some(key) = keys.find(|key| !options.contains(key) && !OF_TOOLS.contains(key)) else {
@@ -124,6 +134,8 @@ mod tests {
             ("myelin.dev/dead-letter", "", Some("mean myelin.dev/dead-letter-subject?")),
             ("Myelin.dev/ordering_key", "", Some("mean myelin.dev/ordering-key?")),
             ("myelin.dev/deadlin", "", Some("mean myelin.dev/deadline?")),
+            ("myelin.dev/deadline", "friday", Some("such as 30s.")),
+            ("myelin.dev/deadline", "5m", None),
             (DIRECT_GETS, "", Some("an option of streams.")),
             (INTENDED_PROBLEMS, "Paused,NoReader", Some("mean NoReaders?")),
             (INTENDED_PROBLEMS, "Foo", Some("Remove it.")),

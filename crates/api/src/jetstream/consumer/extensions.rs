@@ -114,9 +114,35 @@ impl Extension {
         Self::ALL.into_iter().find(|own| own.update() == Update::Fixed && own.value(old) != own.value(new))
     }
 
-    /// Whether the field or the metadata sets it.
+    /// Whether earlier releases have stored its key as plain metadata. Programs may use such a key for their own ends, so
+    /// it never makes a request fail: where it cannot take effect, it has none.
+    pub const fn has_lenient_key(self) -> bool {
+        matches!(self, Self::Deadline)
+    }
+
+    /// Whether this value of its key is stored without effect.
+    pub(in crate::jetstream) fn ignores(self, text: &str) -> bool {
+        let mut config = ConsumerConfig::default();
+        self.has_lenient_key() && (self.set(&mut config, text).is_err() || config.has_short_deadline())
+    }
+
+    /// Whether a server has to support it for this request.
     pub fn is_requested(self, config: &ConsumerConfig) -> bool {
-        self.is_set(config) || config.metadata.get(self.key()).is_some_and(|own| *own != self.off())
+        let by_key = config.metadata.get(self.key()).is_some_and(|own| *own != self.off());
+        self.is_set(config) || by_key && !self.has_lenient_key()
+    }
+
+    /// Unsets its field.
+    pub fn clear(self, config: &mut ConsumerConfig) {
+        // Every type reads its own text.
+        let _ = self.set(config, &self.off());
+    }
+}
+
+impl ConsumerConfig {
+    /// A deadline below a second is probably a number of seconds in a field of nanoseconds.
+    pub(super) fn has_short_deadline(&self) -> bool {
+        !self.deadline.is_zero() && self.deadline < Nanos::from_secs(1)
     }
 }
 

@@ -2,7 +2,6 @@
 
 use super::{AckPolicy, ConsumerConfig, Extension, OrderingKey, metadata_options};
 use crate::ApiError;
-use crate::duration::Nanos;
 use crate::error::jetstream::ErrorCode;
 use crate::jetstream::stream::StreamConfig;
 use crate::jetstream::subjects;
@@ -29,9 +28,8 @@ pub(super) fn check(config: &ConsumerConfig, stream: &StreamConfig) -> Result<()
     })
 }
 
-/// A shorter one is probably a number of seconds in a field of nanoseconds.
 fn check_deadline(config: &ConsumerConfig) -> Result<(), ApiError> {
-    if config.deadline.is_zero() || config.deadline >= Nanos::from_secs(1) {
+    if !config.has_short_deadline() {
         return Ok(());
     }
     Err(ErrorCode::CONSUMER_DEADLINE_INVALID

@@ -23,7 +23,7 @@ impl Extension {
 
     /// Sets the field from the metadata. [`check`] reports an invalid value.
     fn copy_to_field(self, config: &mut ConsumerConfig) {
-        if let Some(text) = config.metadata.get(self.key()).cloned() {
+        if let Some(text) = config.metadata.get(self.key()).filter(|text| !self.ignores(text)).cloned() {
             let _ = self.set(config, &text);
         }
     }
@@ -136,6 +136,15 @@ fn omitted(update: &ConsumerConfig, present: &ConsumerConfig) -> Vec<Extension> 
 /// Refuses an update that omits an option, because its client probably does not know it. Keeping the option instead
 /// would bypass the checks of the requester's permissions and of cycles, which see only the request.
 pub(super) fn check_omissions(update: &ConsumerConfig, present: &ConsumerConfig) -> Result<(), ApiError> {
+    for option in unset(update, present) {
+        // A value without effect would turn the option off.
+        if let Some(given) = update.metadata.get(option.key()).filter(|text| option.ignores(text)) {
+            let (key, example) = (option.key(), option.example());
+            let problem =
+                format!("{given:?} in metadata {key} is not a duration of at least 1s, such as {example}");
+            return Err(option.code().because(problem));
+        }
+    }
     let Some(option) = omitted(update, present).into_iter().next() else { return Ok(()) };
     let (key, value, off) = (option.key(), option.value(present), option.off());
     Err(option.code().because(format_args!(
@@ -165,6 +174,7 @@ pub(super) fn check(config: &ConsumerConfig) -> Result<(), ApiError> {
         let key = option.key();
         let Some(given) = config.metadata.get(key) else { continue };
         let problem = match option.canonical(given) {
+            _ if option.ignores(given) && !option.is_set(config) => continue,
             Ok(meant) if meant == option.value(config) => continue,
             Ok(_) => {
                 format!("differs from the field, which is {:?}; set only one of them", option.value(config))

@@ -263,9 +263,10 @@ fn admit_beside(
         server: &server_limits(outside.limits(), stream),
         limits: &account_limits(outside.limits()),
     };
-    let admission = admit(config, action, view, pedantic)?;
+    let mut admission = admit(config, action, view, pedantic)?;
     outside.cluster_version().check_consumer(config)?;
-    let (limits, Admission::Create(new) | Admission::Update(new)) = (outside.limits(), &admission);
+    let (limits, Admission::Create(new) | Admission::Update(new)) = (outside.limits(), &mut admission);
+    outside.cluster_version().limit_consumer(new);
     let old = consumers.find(new.effective_name()).and_then(|id| consumers.get(id));
     limits.check_config(
         limits.account_usage.consumers().max(0) as usize,

@@ -198,3 +198,21 @@ fn an_update_removes_an_extension_only_if_it_says_so() {
         }
     }
 }
+
+#[test]
+fn the_key_of_a_deadline_has_no_effect_where_it_cannot_have_one() {
+    let mut bench = filled("limits", ClusterVersion(4));
+    let deadline = |bench: &mut Bench, text: &str| {
+        put_worker(bench, json!({"metadata": {"myelin.dev/deadline": text}}))?;
+        let config = bench.stream.consumer("c").unwrap().config();
+        assert_eq!(config.metadata["myelin.dev/deadline"], text);
+        Ok(config.deadline.0 / SECOND)
+    };
+    assert_eq!(put_worker(&mut bench, json!({"deadline": SECOND})), Err(20_005));
+    assert_eq!(["friday", "5m", "5m"].map(|text| deadline(&mut bench, text)), [Ok(0); 3]);
+    bench.world.limits.cluster_version.set(ClusterVersion::LATEST);
+    assert_eq!(
+        ["friday", "5ms", "5m", "friday", "5ms"].map(|text| deadline(&mut bench, text)),
+        [Ok(0), Ok(0), Ok(300), Err(20_008), Err(20_008)]
+    );
+}
