@@ -6,7 +6,6 @@ use super::{ConsumerConfig, Extension, Update, features};
 use crate::ApiError;
 use crate::jetstream::option_keys;
 
-const ORDERING_KEY: &str = Extension::OrderingKey.key();
 const DEAD_LETTER_SUBJECT: &str = Extension::DeadLetterSubject.key();
 
 /// The extensions that an update may remove.
@@ -70,14 +69,31 @@ impl ConsumerConfig {
     }
 
     /// Makes this update remove the options of `present` whose fields its request sets to `""` or `0`. Decoding has
-    /// lost the difference between those and omitted ones. It has also lost how the ordering key was spelt.
+    /// lost the difference between those and omitted ones.
     pub fn remove_emptied(&mut self, present: &Self, request: &[u8]) {
         for option in omitted(self, present) {
             if names_field(request, option.field()) {
                 self.metadata.insert(option.key().to_owned(), option.off());
             }
         }
-        keep_ignored_ordering_key(self, present, request);
+    }
+
+    /// Restores the spellings that this update repeats, and that `present` stores without effect, where renaming them would
+    /// stop the program that created the consumer: no update can add a fixed option, and after a rollback the program's
+    /// request would omit any other.
+    pub fn keep_ignored_spellings(&mut self, present: &Self, request: &[u8], may_roll_back: bool) {
+        let is_kept =
+            |own: &Extension| !own.is_set(present) && (may_roll_back || own.update() == Update::Fixed);
+        for proper in Extension::ALL.into_iter().filter(is_kept).map(Extension::key) {
+            let stored = present.metadata.iter().find(|(key, _)| option_keys::is_variant(key, proper));
+            let Some((key, value)) = stored else { continue };
+            let request: serde_json::Value = serde_json::from_slice(request).unwrap_or_default();
+            let metadata = &request["config"]["metadata"];
+            if metadata[key] == *value && metadata[proper].is_null() {
+                self.metadata.remove(proper);
+                self.metadata.insert(key.clone(), value.clone());
+            }
+        }
     }
 }
 
@@ -93,19 +109,6 @@ pub(in crate::jetstream) fn deserialize_request<'de, D: Deserializer<'de>>(
     option_keys::normalize(&mut config.metadata, &option_keys::of_consumer())
         .map_err(serde::de::Error::custom)?;
     Ok(config)
-}
-
-/// No update can add an ordering key. A request that repeats a spelling which `present` stores without effect therefore
-/// keeps it, or the program that created the consumer could no longer start.
-fn keep_ignored_ordering_key(update: &mut ConsumerConfig, present: &ConsumerConfig, request: &[u8]) {
-    let stored = present.metadata.iter().find(|(key, _)| option_keys::is_variant(key, ORDERING_KEY));
-    let Some((key, value)) = stored.filter(|_| present.ordering_key.is_empty()) else { return };
-    let request: serde_json::Value = serde_json::from_slice(request).unwrap_or_default();
-    let metadata = &request["config"]["metadata"];
-    if metadata[key] == *value && metadata[ORDERING_KEY].is_null() {
-        update.metadata.remove(ORDERING_KEY);
-        update.metadata.insert(key.clone(), value.clone());
-    }
 }
 
 /// Whether `config` asks for `present`, whose options an earlier release may have stored in another spelling.
