@@ -31,7 +31,7 @@ pub use leader::handover::{
     Clients, HANDOVER_BYTES_MAX, Handover, HandoverError, HandoverWriter, cancel_handover,
 };
 pub use leader::wire::{CONSUMER_DELETED, LEADERSHIP_CHANGE};
-pub(crate) use replay::{Admission, Author};
+pub(crate) use replay::{Admission, Author, check_filter};
 pub use state::apply::Applied;
 pub use state::backup::DocumentError;
 pub use state::checkpoint::StateError;

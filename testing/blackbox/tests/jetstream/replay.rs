@@ -557,14 +557,31 @@ async fn a_request_that_could_delete_more_than_was_meant_is_refused() {
 }
 
 #[tokio::test]
-async fn letters_of_the_first_release_are_replayed_once_the_upgrade_is_finalized() {
+async fn letters_of_the_first_release_are_republished_until_the_upgrade_is_finalized() {
     if !target().is_myelin() {
         return;
     }
     let (store, server) = old_stores::start_on("wal2-plain.tar.gz", "").await;
     let mut js = JetStream::connect(&server).await;
-    expect(&server, "replay DEAD", 1, "finalize the upgrade").await;
-    expect(&server, "replay DEAD --republish --start-seq 2", 0, "1 dead letter republished").await;
+    expect(
+        &server,
+        "replay DEAD --start-seq 2",
+        0,
+        "1 dead letter replayed\nEvery consumer of their subjects",
+    )
+    .await;
+    let letter = js.ok("STREAM.MSG.GET.DEAD", json!({"seq": 1})).await["message"].take();
+    let subject = js.ok("STREAM.MSG.GET.ORDERS", json!({"seq": 2})).await["message"]["subject"].take();
+    let origin = [
+        ("Nats-Dead-Letter-Stream", "ORDERS"),
+        ("Nats-Dead-Letter-Consumer", "gone"),
+        ("Nats-Dead-Letter-Subject", subject.as_str().unwrap()),
+        ("Nats-Dead-Letter-Sequence", "1"),
+        ("Nats-Dead-Letter-Time-Stamp", "2026-01-01T00:00:00Z"),
+    ];
+    js.publish_with(letter["subject"].as_str().unwrap(), &origin, "").await;
+    expect(&server, "replay DEAD --consumer gone", 1, "the consumer that gave it up no longer exists").await;
+    expect(&server, "discard DEAD --consumer gone --force", 0, "1 dead letter discarded").await;
     let mut finalize = Command::new(testkit::broker());
     let output = finalize
         .args(["request", "$JS.API.META.UPGRADE.FINALIZE", "--store-dir"])

@@ -15,7 +15,7 @@ use super::pub_ack::Ack;
 use super::validate::{self, Rejection, View};
 use crate::Feature;
 use crate::command::Command;
-use crate::consumer::{Admission, Author, Consumer, ReplayChange, receipt};
+use crate::consumer::{Admission, Author, Consumer, ReplayChange, check_filter, receipt};
 use crate::dead_letter::{DeadLetter, Refusal, Return, Target};
 use crate::headers::{Known, MESSAGE_ID};
 use crate::request::{Response, Token};
@@ -49,7 +49,10 @@ pub(super) fn take_back(
         let result = identify(ctx, id, letter).and_then(|(job, author)| match request.target {
             _ if is_done => Ok(()),
             Target::Stream { .. } if author == Author::Namesake => author.require_consumer(),
-            Target::Stream { first_lane } => {
+            Target::Stream { first_lane, needs_consumer } => {
+                if needs_consumer {
+                    check_receives(id.and_then(|id| ctx.state.consumers.get(id)), &job)?;
+                }
                 republish(ctx, proposer, id, as_publish(job, &replay_id, first_lane.wrapping_add(position)))
             }
             Target::Consumer { epoch } => {
@@ -117,6 +120,10 @@ fn identify(
     let consumer = consumer.and_then(|id| consumers.get(id));
     let author = consumer.map_or(Author::Gone, |own| Author::of(&ctx, own.committed(), letter, &job));
     Ok((job, author))
+}
+
+fn check_receives(consumer: Option<&Consumer>, job: &Message) -> Result<(), Refusal> {
+    consumer.map_or_else(|| Author::Gone.require_consumer(), |own| check_filter(own.committed(), job))
 }
 
 /// Leaves out the `Nats-` headers, which would instruct the stream.

@@ -55,12 +55,14 @@ fn validate(ctx: &Ctx, name: &str) -> Result<LetterBatch, ApiError> {
                 error.description
             ))
         })?;
-        check_version(ctx, action)?;
+        check_servers(ctx, action)?;
     }
+    let replaces_replay = action == Action::Replay && !ctx.shared.cluster_version().allows(Feature::Replays);
     Ok(LetterBatch {
         holder: name.to_owned(),
         group: stream.group,
-        action,
+        action: if replaces_replay { Action::Republish } else { action },
+        replaces_replay,
         filter,
         steps: [Step::Scan].into(),
         epochs: Vec::new(),
@@ -70,17 +72,18 @@ fn validate(ctx: &Ctx, name: &str) -> Result<LetterBatch, ApiError> {
     })
 }
 
-/// Only a replay stores something new. The other actions need servers that check their permissions and know their steps.
-fn check_version(ctx: &Ctx, action: Action) -> Result<(), ApiError> {
-    let (active, view) = (ctx.shared.cluster_version(), ctx.shared.cluster.load());
+/// An action that deletes needs servers that check its permissions and know its steps.
+fn check_servers(ctx: &Ctx, action: Action) -> Result<(), ApiError> {
+    let view = ctx.shared.cluster.load();
     let mut peers = view.servers.iter().filter(|(node, server)| **node != view.node && server.is_online);
-    if action == Action::Replay {
-        active.require(Feature::Replays, "a replay to one consumer, unlike a republish,")
-    } else if peers.any(|(_, server)| !server.version.allows(Feature::Replays)) {
-        active.require(Feature::Replays, &format!("a {action} of dead letters"))
-    } else {
-        Ok(())
+    if ctx.shared.cluster_version().allows(Feature::Replays)
+        || peers.all(|(_, server)| server.version.allows(Feature::Replays))
+    {
+        return Ok(());
     }
+    let error = ErrorCode::FEATURE_NOT_SUPPORTED.because(format_args!("a request to {action} dead letters"));
+    let description = format!("{}; upgrade them, or use `myelin dead-letters`", error.description);
+    Err(ApiError { description, ..error })
 }
 
 /// Takes the next step, on the leader of its stream.

@@ -167,8 +167,8 @@ impl Scan {
         }
         let mut first_lane = self.first_lane();
         for (origin, letters) in std::mem::take(&mut self.letters) {
-            let target =
-                self.epoch(&origin).map_or(Target::Stream { first_lane }, |epoch| Target::Consumer { epoch });
+            let stream = Target::Stream { first_lane, needs_consumer: self.batch.replaces_replay };
+            let target = self.epoch(&origin).map_or(stream, |epoch| Target::Consumer { epoch });
             first_lane = first_lane.wrapping_add(letters.len() as u64);
             let (holder, consumer) = (self.batch.holder.clone(), origin.consumer.clone());
             self.batch.steps.push_back(Step::Return(origin, Return { holder, consumer, target, letters }));
