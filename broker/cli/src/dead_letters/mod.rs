@@ -2,6 +2,9 @@
 //!
 //! The server does the work, a page per request. The command can be killed and repeated at any point.
 
+mod plain_requests;
+mod target;
+
 use std::cmp::Reverse;
 use std::process::ExitCode;
 use std::time::{Duration, Instant, SystemTime};
@@ -13,6 +16,7 @@ use clap::builder::NonEmptyStringValueParser;
 use clap::{Arg, ArgAction, ArgMatches, Command, value_parser};
 use serde_json::json;
 
+use self::plain_requests::PlainRequests;
 use crate::command::output::{Progress, counted, printable, table};
 use crate::command::{self, ApiClient, Endpoint, EndpointFlags, RequestError, Usage, print};
 use crate::loader::Loader;
@@ -162,21 +166,22 @@ fn filter(matches: &ArgMatches) -> Filter {
 /// An action that deletes is limited to the letters that it has counted. A job that fails again is left to the next run.
 async fn execute(client: &ApiClient, options: &Options, total: &mut Page) -> Result<(), String> {
     let mut filter = options.filter.clone();
+    let pages = &mut Pages { client, stream: &options.stream, fallback: None };
     if options.action.deletes() {
         let mut found = Page::default();
-        add_pages(client, options, Action::Count, filter.clone(), &mut found).await?;
+        add_pages(pages, options, Action::Count, filter.clone(), &mut found).await?;
         if !options.is_json {
             print(&format!("{} to {}", counted(found.count, "dead letter"), options.action));
         }
         filter.start_seq = found.groups.first().map_or(found.end_seq + 1, |group| group.first_seq);
         (filter.end_seq, filter.limit) = (Some(found.end_seq), None);
     }
-    add_pages(client, options, options.action, filter, total).await
+    add_pages(pages, options, options.action, filter, total).await
 }
 
 /// Requests all pages and adds them to `total`, whose `end_seq` becomes the last sequence that they cover.
 async fn add_pages(
-    client: &ApiClient,
+    pages: &mut Pages<'_>,
     options: &Options,
     action: Action,
     mut filter: Filter,
@@ -184,11 +189,7 @@ async fn add_pages(
 ) -> Result<(), String> {
     let (mut progress, mut advanced_at) = (Progress::new(), Instant::now());
     loop {
-        let (path, body) = (action.path(&options.stream), json!(filter).to_string());
-        let page: Page = client
-            .request_with(&path, Some((HEADER, action.as_str())), body.into())
-            .await
-            .map_err(explain)?;
+        let page = pages.request(action, &filter).await?;
         total.republished |= page.republished;
         page.letters.iter().for_each(|letter| list(options, letter));
         (total.count, total.end_seq) =
@@ -218,15 +219,27 @@ async fn add_pages(
     }
 }
 
-/// A server without these requests takes the filter for an invalid get or delete.
-fn explain(error: RequestError) -> String {
-    match error {
-        RequestError::Api(error)
-            if ErrorCode::INVALID_JSON.is(&error) || ErrorCode::BAD_REQUEST.is(&error) =>
-        {
-            "its leader has no dead-letter requests; upgrade it, or use the command of its release".into()
+/// Requests pages from the servers, until one of them turns out to be too old.
+struct Pages<'a> {
+    client: &'a ApiClient,
+    stream: &'a str,
+    fallback: Option<PlainRequests<'a>>,
+}
+
+impl Pages<'_> {
+    async fn request(&mut self, action: Action, filter: &Filter) -> Result<Page, RequestError> {
+        // A server without these requests takes the filter for an invalid get or delete.
+        const TOO_OLD: [ErrorCode; 3] =
+            [ErrorCode::INVALID_JSON, ErrorCode::BAD_REQUEST, ErrorCode::FEATURE_NOT_SUPPORTED];
+        if self.fallback.is_none() {
+            let (path, body) = (action.path(self.stream), json!(filter).to_string());
+            match self.client.request_with(&path, Some((HEADER, action.as_str())), body.into()).await {
+                Err(RequestError::Api(error)) if TOO_OLD.iter().any(|code| code.is(&error)) => {}
+                answer => return answer,
+            }
         }
-        error => error.into(),
+        let fallback = self.fallback.get_or_insert_with(|| PlainRequests::new(self.client, self.stream));
+        Box::pin(fallback.page(action, filter)).await
     }
 }
 

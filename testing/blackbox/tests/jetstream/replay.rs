@@ -54,7 +54,7 @@ async fn work(
     all
 }
 
-async fn fail(js: &mut JetStream, stream: &str, jobs: usize) -> Vec<Message> {
+pub(crate) async fn fail(js: &mut JetStream, stream: &str, jobs: usize) -> Vec<Message> {
     work(js, (stream, "w"), jobs, "+TERM no database").await
 }
 
@@ -90,7 +90,7 @@ pub(crate) fn command(server: &Server, arguments: &str) -> Command {
     command
 }
 
-pub(super) async fn expect(server: &Server, arguments: &str, code: i32, text: &str) {
+pub(crate) async fn expect(server: &Server, arguments: &str, code: i32, text: &str) {
     let output = command(server, arguments).output().await.unwrap();
     let printed = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
     assert!(

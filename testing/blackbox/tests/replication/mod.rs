@@ -13,3 +13,4 @@ mod rebalancing;
 mod replica_reads;
 mod slow_links;
 mod upgrade;
+mod upgrade_dead_letters;
