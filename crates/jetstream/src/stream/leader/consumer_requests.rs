@@ -19,6 +19,7 @@ use super::pending::PendingCommand;
 use super::proposer::Proposer;
 use crate::Feature;
 use crate::command::Command;
+use crate::consumer::Consumer;
 use crate::limits::{self, Limits};
 use crate::outside::Outside;
 use crate::request::{Response, Token};
@@ -155,15 +156,29 @@ fn return_replayed_jobs(ctx: &mut Context<'_>, id: u64, reason: &str) -> Result<
 /// The command that deletes a consumer. Only that of a mirror or source shares a work queue's jobs with a worker.
 pub(super) fn deletion(ctx: &Context<'_>, id: u64) -> Command<'static> {
     let keeps_messages = match ctx.state.config().retention {
-        Retention::WorkQueue => {
-            ctx.state.consumers.get(id).is_some_and(|consumer| consumer.config().is_internal())
-        }
+        Retention::WorkQueue => ctx
+            .state
+            .consumers
+            .get(id)
+            .is_some_and(|consumer| consumer.config().is_internal() && lags_behind_others(ctx, consumer)),
         retention => retention == Retention::Interest,
     };
     match keeps_messages && ctx.env.outside.cluster_version().allows(Feature::ReaderCleanup) {
         true => Command::DeleteReader { id },
         false => Command::DeleteConsumer { id },
     }
+}
+
+/// Whether a work queue may keep a job only for this reader. If not, the jobs that no consumer needs are those that a
+/// reset has skipped, and stay.
+fn lags_behind_others(ctx: &Context<'_>, reader: &Consumer) -> bool {
+    let (first, last) = (reader.first_needed(), ctx.state.store.state().last_sequence);
+    ctx.state.consumers.iter().filter(|other| other.name() != reader.name()).any(|other| {
+        // A position beyond the stored messages comes from a reset, unless its delivery has yet to commit.
+        let passed = other.delivered().stream;
+        let is_committed = passed == other.committed().state().delivered.stream;
+        first <= if is_committed { passed.min(last) } else { passed }
+    })
 }
 
 /// `CONSUMER.PAUSE`. The zero time resumes.

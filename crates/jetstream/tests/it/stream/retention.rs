@@ -216,3 +216,19 @@ fn the_key_of_a_deadline_has_no_effect_where_it_cannot_have_one() {
         [Ok(0), Ok(0), Ok(300), Err(20_008), Err(20_008)]
     );
 }
+
+#[test]
+fn deleting_a_reader_removes_the_jobs_that_it_held_but_not_those_that_a_reset_has_skipped() {
+    for reset_to in [None, Some(3), Some(9)] {
+        let mut bench = filled("workqueue", ClusterVersion::LATEST);
+        put_source(&mut bench, "inbox").unwrap();
+        if let Some(sequence) = reset_to {
+            ack_as_source(&mut bench);
+            request(&mut bench, Request::ResetConsumer { consumer: "c".into(), sequence }).unwrap();
+        } else {
+            ack_as_worker(&mut bench);
+        }
+        request(&mut bench, Request::DeleteConsumer { consumer: "m".into() }).unwrap();
+        assert_eq!(bench.stream.state().messages, if reset_to.is_some() { 3 } else { 0 }, "{reset_to:?}");
+    }
+}
