@@ -132,7 +132,8 @@ impl Leader {
         }
         match pending {
             PendingCommand::Removal(Some(token)) if outcome == Outcome::Updated => {
-                self.answer_update(ctx, token)
+                self.sources.finish_update();
+                self.answer_update(ctx, token);
             }
             PendingCommand::Removal(Some(token)) | PendingCommand::ConsumerChange(Some(token)) => {
                 self.respond(ctx, token, outcome);

@@ -40,8 +40,8 @@ pub(super) struct Sources {
     unrecorded: Baselines,
     /// The stream is being imported, so its sources may have copied messages that it no longer has.
     is_imported: bool,
-    /// An update is proposed. A message behind it would not count for a source that it removes, and be copied twice.
-    is_updating: bool,
+    /// The proposed updates. A message behind one would not count for a source that it removes, and be copied twice.
+    updates: usize,
     /// The ids of the sources whose receipt is not logged.
     unlogged: BTreeSet<u32>,
 }
@@ -54,21 +54,25 @@ impl Sources {
             backlog: Queue::default(),
             unrecorded: Baselines::new(),
             is_imported: false,
-            is_updating: false,
+            updates: 0,
             unlogged: BTreeSet::new(),
         }
     }
 
     /// Logs how far the sources have come, because an update is about to be proposed. Further messages wait until
-    /// [`Self::configure`] follows it.
+    /// [`Self::finish_update`].
     pub(super) fn prepare_update(&mut self, ctx: &mut Context<'_>, proposer: &mut Proposer) {
         self.record_receipts(ctx, proposer);
-        self.is_updating = true;
+        self.updates += 1;
+    }
+
+    /// The oldest of those updates is applied.
+    pub(super) fn finish_update(&mut self) {
+        self.updates -= 1;
     }
 
     /// Starts, updates and removes sources to match the configuration.
     pub(super) fn configure(&mut self, ctx: &mut Context<'_>, proposer: &mut Proposer) {
-        self.is_updating = false;
         let was_imported = std::mem::replace(&mut self.is_imported, ctx.state.rules.is_staged);
         if self.is_imported {
             return;
@@ -272,7 +276,7 @@ impl Sources {
 
     /// Proposes, skips or refuses a message. Returns false if it must wait.
     fn try_propose(&mut self, ctx: &mut Context<'_>, proposer: &mut Proposer, fetched: &Taken) -> bool {
-        if self.is_updating && fetched.kind == Kind::Source {
+        if self.updates > 0 && fetched.kind == Kind::Source {
             return false;
         }
         let mirrored_at = Some(fetched.timestamp).filter(|_| fetched.kind == Kind::Mirror);

@@ -97,6 +97,20 @@ fn a_message_that_arrives_during_the_update_is_copied_once() {
 }
 
 #[test]
+fn a_message_that_arrives_between_two_updates_is_copied_once() {
+    let mut net = finished("limits", &filtered("o.eu"));
+    net.held.insert("S".to_owned());
+    net.update(&config(&filtered("o.eu")));
+    let first = net.take_entry("S");
+    net.update(&config(&filtered("o.*")));
+    net.commit("S", &first);
+    publish(&mut net, &["eu3"]);
+    net.held.clear();
+    net.settle();
+    assert_eq!(finish(&mut net), ["us1", "eu3"]);
+}
+
+#[test]
 fn an_edit_keeps_the_position_of_a_source_with_a_start_but_adding_it_again_does_not() {
     let from_second = |filter: &str| json!([{"name": "O", "filter_subject": filter, "opt_start_seq": 2}]);
     let mut net = finished("limits", &from_second("o.eu"));

@@ -234,6 +234,18 @@ impl Network {
         self.settle();
     }
 
+    /// Takes the proposals of a held stream as one entry, for [`Self::commit`].
+    pub(crate) fn take_entry(&mut self, name: &str) -> Bytes {
+        self.nodes.get_mut(name).expect("stream").effects.proposal.split().freeze()
+    }
+
+    pub(crate) fn commit(&mut self, name: &str, entry: &Bytes) {
+        let node = self.nodes.get_mut(name).expect("stream");
+        node.log.push(entry.clone());
+        node.stream.apply(&mut self.world, &mut node.effects, node.log.len() as u64, entry);
+        self.settle();
+    }
+
     pub(crate) fn update(&mut self, config: &str) {
         let config: StreamConfig = serde_json::from_str(config).expect("configuration");
         let name = config.name.clone();
