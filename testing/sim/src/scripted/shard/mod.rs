@@ -1,6 +1,7 @@
 //! Replicas on their shard: panics, slow and full disks, backpressure and divergence.
 
 mod backpressure;
+mod commit_notices;
 mod damage;
 mod disks;
 mod divergence;

@@ -42,7 +42,8 @@ impl Replica {
         release_if_small(&mut self.local.effects.queue);
         let inboxes_due = self.pull_inboxes.advance(cx, &self.local.asset, &self.local.stream);
         let report_due = self.durable_reports.advance(&self.local, cx);
-        let deadline = [self.local.stream.poll_timeout(), inboxes_due, proposal_due, report_due]
+        let notice_due = self.log.advance_commit_notice(&self.local, cx);
+        let deadline = [self.local.stream.poll_timeout(), inboxes_due, proposal_due, report_due, notice_due]
             .into_iter()
             .flatten()
             .min();
