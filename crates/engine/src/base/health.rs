@@ -257,6 +257,12 @@ impl Health {
         }
     }
 
+    /// Whether the stream was found at the start, and has neither been recovered nor failed.
+    pub(crate) fn is_recovering(&self, account: &str, stream: &str) -> bool {
+        let remaining = &self.recovery.lock().remaining;
+        !remaining.is_empty() && remaining.contains(&(account.into(), stream.into()))
+    }
+
     /// The first stream that is still recovering and satisfies `selects`, with its account.
     pub fn find_recovering(&self, selects: impl Fn(&str, &str) -> bool) -> Option<StreamName> {
         self.recovery.lock().remaining.iter().find(|(account, stream)| selects(account, stream)).cloned()

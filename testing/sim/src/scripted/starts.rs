@@ -81,6 +81,40 @@ fn a_stream_that_is_still_opening_refuses_the_publishes_beyond_its_limit() {
 }
 
 #[test]
+fn requests_for_a_stream_that_stays_unopened_fail_in_time() {
+    let mut bed = Testbed::with(1, 1, |config, _| config.recovery_patience = Duration::ZERO);
+    let consumer = |stream: &str| json!({"stream_name": stream, "config": {"durable_name": "C"}});
+    for stream in ["A", "B", "C", "D", "E", "F"] {
+        bed.create_stream(stream, 1, json!({"allow_direct": true}));
+        assert_eq!(
+            bed.api(0, ACCOUNT, &format!("CONSUMER.CREATE.{stream}.C"), consumer(stream))["name"],
+            "C"
+        );
+    }
+    bed.stop(0);
+    bed.world().conditions.job_delay = 20 * SECOND;
+    bed.start(0);
+    let mut probe = |path: &str, has_body: bool| {
+        let (_, stream) = bed.engine(0).health().find_recovering(|_, _| true).unwrap();
+        let body = if has_body { consumer(&stream).to_string() } else { String::new() };
+        bed.send_api(0, ACCOUNT, &path.replace('*', &stream), body)
+    };
+    let paths = [
+        "CONSUMER.INFO.*.C",
+        "CONSUMER.RESET.*.C",
+        "CONSUMER.DELETE.*.C",
+        "CONSUMER.LIST.*",
+        "STREAM.INFO.*",
+    ];
+    let mut tickets = Vec::from(paths.map(|path| probe(path, false)));
+    tickets.push(probe("CONSUMER.CREATE.*.C", true));
+    for ticket in tickets {
+        assert_eq!(bed.wait(ticket)["error"]["err_code"], 10_008, "{ticket:?}");
+        assert!((5 * SECOND / 2..3 * SECOND).contains(&bed.answers(ticket)[0].latency), "{ticket:?}");
+    }
+}
+
+#[test]
 fn a_stream_whose_wal_fails_answers_reads_only_if_it_has_replayed_its_log() {
     const OFFLINE: u64 = 10_194;
     let mut error_codes = BTreeSet::new();

@@ -275,6 +275,9 @@ pub(super) fn unpin(ctx: Ctx, outgoing: &mut Outgoing, stream: &str, name: &str)
 }
 
 pub(super) fn reset(ctx: Ctx, outgoing: &mut Outgoing, stream: &str, name: &str) {
+    if ctx.stream(stream).is_ok_and(|stream| ctx.is_opening(&stream)) {
+        return ctx.retry();
+    }
     // As on nats-server, a request for an unknown consumer gets no answer.
     let known = ctx.stream(stream).is_ok_and(|stream| stream.consumers.read().contains_key(name));
     if !known {

@@ -230,6 +230,13 @@ impl Ctx {
         })
     }
 
+    /// Whether the request has to wait for a standalone server to open the stream. In a cluster, such a stream has no
+    /// leader, so the request waits for its route.
+    pub(super) fn is_opening(&self, stream: &StreamEntry) -> bool {
+        !self.shared.config.clustered
+            && self.shared.health.is_recovering(&self.request.account.name, &stream.name)
+    }
+
     /// Sends a request to the local replica.
     pub(super) fn ask_then(
         self,
@@ -237,6 +244,9 @@ impl Ctx {
         request: Request,
         next: impl FnOnce(Self, &mut Outgoing, Result<Response, ApiError>) + Send + 'static,
     ) {
+        if self.is_opening(stream) {
+            return self.retry();
+        }
         let shards = Arc::clone(&self.shared.mailboxes.shards);
         let input = ClientInput::Request(self.with_health(request), self.then(next));
         shards.lock(stream.group).push_request(ShardInput::Stream(stream.group, input.into()));
