@@ -32,6 +32,7 @@ use crate::runtime::input::{
     ApiInput, BackupInput, ClientInput, ControlInput, LinkInput, MetaInput, ShardInput, ShardView,
 };
 use crate::runtime::kept_copies::KeptCopies;
+use crate::runtime::reply_audit::Audited;
 use crate::runtime::shared::Shared;
 use crate::storage::recovery::{self, Recovered, StartError};
 use crate::storage::set_aside::{self, SetAsideCopy};
@@ -107,7 +108,11 @@ impl Engine {
         }
         let (shared, status) = (Arc::clone(&self.shared), Arc::clone(&self.backup_status));
         machines.push(named("backup", || Backups::new(shared, status)));
-        machines
+        let audited = |(name, build): (String, MachineBuilder)| -> (String, MachineBuilder) {
+            let shared = Arc::clone(&self.shared);
+            (name, Box::new(|| Audited::wrap(build(), shared)))
+        };
+        machines.into_iter().map(audited).collect()
     }
 
     /// Whether all local streams are open, or only slow ones are left. This never depends on other servers.

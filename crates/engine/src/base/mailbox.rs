@@ -183,13 +183,14 @@ impl<T: Weighted> Locked<'_, T> {
         }
     }
 
+    /// Whether the client lane has its maximum number of messages.
+    pub(crate) fn is_full(&self) -> bool {
+        self.queue.clients.len() >= self.mailbox.messages_max
+    }
+
     /// Queues an API request behind earlier client messages, or ahead of them if their lane is full.
     pub(crate) fn push_request(self, input: T) {
-        if self.queue.clients.len() < self.mailbox.messages_max {
-            self.push_in_order(input)
-        } else {
-            self.push(input)
-        }
+        if self.is_full() { self.push(input) } else { self.push_in_order(input) }
     }
 
     /// Queues input behind earlier client messages, even if their lane is full.

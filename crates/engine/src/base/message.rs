@@ -3,6 +3,8 @@
 use bytes::Bytes;
 use jetstream::consumer::AckTokens;
 
+use super::reply::Reply;
+
 /// A message borrowed from a connection's buffer.
 #[derive(Debug, Clone, Copy)]
 pub struct Message<'a> {
@@ -57,10 +59,10 @@ impl<'a> Outbound<'a> {
 const SEPARATE_BODY_BYTES: usize = 4 << 10;
 
 /// A message copied into one allocation, or two if it is large.
-#[derive(Debug, Clone, Default)]
+#[derive(Debug, Default)]
 pub(crate) struct Inbound {
     pub(crate) subject: Bytes,
-    pub(crate) reply: Option<Bytes>,
+    pub(crate) reply: Reply,
     pub(crate) headers: Bytes,
     pub(crate) payload: Bytes,
 }
@@ -76,12 +78,19 @@ impl Inbound {
         let reply = rest.split_to(reply.len());
         let headers = rest.split_to(message.header_len);
         let payload = if is_large { Bytes::copy_from_slice(body) } else { rest };
-        Self { subject, reply: message.reply.map(|_| reply), headers, payload }
+        Self { subject, reply: message.reply.map(|_| reply).into(), headers, payload }
+    }
+
+    /// A second request with the same reply subject, which needs an answer of its own.
+    pub(crate) fn duplicate(&self) -> Self {
+        let Self { subject, reply, headers, payload } = self;
+        let reply = reply.subject().cloned().into();
+        Self { subject: subject.clone(), reply, headers: headers.clone(), payload: payload.clone() }
     }
 
     pub(crate) fn size(&self) -> usize {
         self.subject.len()
-            + self.reply.as_ref().map_or(0, Bytes::len)
+            + self.reply.subject().map_or(0, Bytes::len)
             + self.headers.len()
             + self.payload.len()
     }
@@ -93,7 +102,7 @@ pub(crate) struct Ack {
     /// The consumer's number within its stream.
     pub(crate) consumer: u64,
     pub(crate) tokens: AckTokens,
-    pub(crate) reply: Option<Bytes>,
+    pub(crate) reply: Reply,
     pub(crate) body: Bytes,
 }
 
@@ -105,10 +114,15 @@ impl Ack {
             b"+ACK" => Bytes::from_static(b"+ACK"),
             body => Bytes::copy_from_slice(body),
         };
-        Self { consumer, tokens, reply: message.reply.map(Bytes::copy_from_slice), body }
+        Self { consumer, tokens, reply: message.reply.map(Bytes::copy_from_slice).into(), body }
+    }
+
+    /// The size of a copy.
+    pub(crate) fn size_of(message: &Message<'_>) -> usize {
+        size_of::<Self>() + message.reply.map_or(0, <[u8]>::len) + message.payload.len() - message.header_len
     }
 
     pub(crate) fn size(&self) -> usize {
-        size_of::<Self>() + self.reply.as_ref().map_or(0, Bytes::len) + self.body.len()
+        size_of::<Self>() + self.reply.subject().map_or(0, Bytes::len) + self.body.len()
     }
 }

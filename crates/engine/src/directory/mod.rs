@@ -384,10 +384,8 @@ impl Directory {
     }
 
     /// Whether the stream still exists. Another one with its name does not count.
-    pub(crate) fn contains(&self, stream: &StreamEntry) -> bool {
-        self.entry(&stream.asset.load().account)
-            .and_then(|account| account.stream(stream.name.as_bytes()))
-            .is_some_and(|current| current.group == stream.group)
+    pub(crate) fn contains(&self, account: &str, name: &str, group: GroupId) -> bool {
+        self.entry(account).and_then(|own| own.stream(name.as_bytes())).is_some_and(|own| own.group == group)
     }
 
     /// The accounts with JetStream enabled, ordered by name.

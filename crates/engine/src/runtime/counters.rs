@@ -11,6 +11,8 @@ use crate::peer::api_totals::ApiTotals;
 pub struct Counters {
     /// API requests dropped because too many were waiting, or because they had waited too long.
     pub dropped_requests: AtomicU64,
+    /// Turns that dropped a request without an answer or a reason, which is a bug. Needs debug assertions.
+    pub dropped_replies: AtomicU64,
     /// Checkpoints written.
     pub checkpoints: AtomicU64,
     /// Slow checkpoints.

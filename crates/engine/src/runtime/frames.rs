@@ -122,12 +122,12 @@ fn dispatch(shared: &Shared, from: NodeId, body: Body, mut data: Bytes) {
         Body::Meta(frame) => shared.mailboxes.meta.push(MetaInput::Frame(frame, data)),
         // A client has sent it, so it counts against the client lane, and is dropped if that is full.
         Body::Stream(group, StreamFrame::DirectGet { lengths }) => {
-            let [subject, reply] = lengths.map(|length| data.split_to(length.min(data.len())));
-            let get = Inbound { subject, reply: Some(reply), headers: Bytes::new(), payload: data };
-            shared
-                .mailboxes
-                .shard(group)
-                .push_message(get.size(), || ShardInput::Stream(group, ClientInput::DirectGet(get).into()));
+            shared.mailboxes.shard(group).push_message(data.len(), || {
+                let [subject, reply] = lengths.map(|length| data.split_to(length.min(data.len())));
+                let get =
+                    Inbound { subject, reply: Some(reply).into(), headers: Bytes::new(), payload: data };
+                ShardInput::Stream(group, ClientInput::DirectGet(get).into())
+            });
         }
         Body::Stream(group, frame) => shared.mailboxes.post_frame(group, from, frame, data),
         Body::Api(frame) => match *frame {
@@ -143,7 +143,7 @@ fn dispatch(shared: &Shared, from: NodeId, body: Body, mut data: Bytes) {
             }
             ApiFrame::Watched { lengths } => {
                 let [subject, headers] = lengths.map(|length| data.split_to(length.min(data.len())));
-                let copy = Inbound { subject, reply: None, headers, payload: data };
+                let copy = Inbound { subject, headers, payload: data, ..Inbound::default() };
                 shared.mailboxes.post_watched(copy);
             }
             ApiFrame::Forward { account, itinerary, lengths } => {
@@ -153,7 +153,9 @@ fn dispatch(shared: &Shared, from: NodeId, body: Body, mut data: Bytes) {
                     );
                 };
                 let [subject, reply, headers] = lengths.map(|length| data.split_to(length.min(data.len())));
-                let message = Inbound { subject, reply: Some(reply), headers, payload: data };
+                // The part of a list has no reply subject.
+                let reply = Some(reply).filter(|reply| !reply.is_empty()).into();
+                let message = Inbound { subject, reply, headers, payload: data };
                 shared.submit(ApiRequest::new(account, itinerary, message, shared.host.now().monotonic));
             }
         },

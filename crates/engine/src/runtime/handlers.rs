@@ -112,8 +112,9 @@ pub(crate) struct PublishHandler {
 
 impl Handler for PublishHandler {
     fn preview(&self, message: &Message<'_>, done: PreviewReply) -> Option<String> {
-        enqueue(&self.shards, self.group, message, |Inbound { subject, reply, headers, payload }| {
-            let publish = Publish { subject, reply, headers, payload };
+        enqueue(&self.shards, self.group, message, |Inbound { subject, mut reply, headers, payload }| {
+            // The trace answers, not the stream.
+            let publish = Publish { subject, reply: reply.take(), headers, payload };
             ClientInput::Probe(Box::new(move |stream, outside| {
                 let result = stream.preview(outside, &publish);
                 done(result.map(|(subject, no_interest)| Preview { subject, no_interest }));
@@ -256,11 +257,13 @@ impl ApiHandler {
         let consumer =
             stream.consumers.read().get(consumer).filter(|known| takes_acks(&known.config))?.number;
         if let Some(tokens) = tokens {
-            let (group, ack) = (stream.group, Ack::copy(consumer, tokens, message));
-            self.shared
-                .mailboxes
-                .shard(group)
-                .push_reserved(ack.size(), || ShardInput::Stream(group, ClientInput::Ack(ack).into()));
+            let copy = || {
+                ShardInput::Stream(
+                    stream.group,
+                    ClientInput::Ack(Ack::copy(consumer, tokens, message)).into(),
+                )
+            };
+            self.shared.mailboxes.shard(stream.group).push_reserved(Ack::size_of(message), copy);
         }
         Some(())
     }
@@ -269,7 +272,7 @@ impl ApiHandler {
         let (stream, consumer) = std::str::from_utf8(names).ok()?.split_once('.')?;
         let stream = self.account.stream(stream.as_bytes())?;
         stream.consumers.read().get(consumer)?;
-        self.pass_reserved(stream.group, message, |pull| ClientInput::Pull(stream, pull))
+        self.pass_reserved(stream.group, message, ClientInput::Pull)
     }
 
     fn direct_get(&self, rest: &[u8], message: &Message<'_>) -> Option<()> {

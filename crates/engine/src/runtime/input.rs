@@ -115,15 +115,14 @@ impl From<ControlInput> for StreamInput {
     }
 }
 
-/// Messages and requests, which a replica may hold back, relay or refuse.
+/// Messages and requests, which a replica may hold back, relay or refuse. `shard::refusal` has the answer to each.
 pub(crate) enum ClientInput {
     Publish(Inbound),
     /// Runs on the leader, in order with publishes. Dropped on any other replica.
     Probe(Probe),
     /// A publish found the mailbox full. This is its reply subject.
     Refuse(Bytes),
-    /// A pull request. If its stream is deleted while it is queued, the entry supplies the account for the reply.
-    Pull(Arc<StreamEntry>, Inbound),
+    Pull(Inbound),
     Ack(Ack),
     FlowControl(Inbound),
     DirectGet(Inbound),
@@ -257,12 +256,18 @@ impl Weighted for ClientInput {
     fn size(&self) -> usize {
         match self {
             Self::Publish(message)
-            | Self::Pull(_, message)
+            | Self::Pull(message)
             | Self::FlowControl(message)
             | Self::DirectGet(message)
             | Self::Sourced(_, message) => message.size(),
             Self::Ack(ack) => ack.size(),
-            _ => 0,
+            Self::Probe(_)
+            | Self::Refuse(_)
+            | Self::Interest(_)
+            | Self::Request(..)
+            | Self::Glance(..)
+            | Self::StepDown(..)
+            | Self::Reconfigure => 0,
         }
     }
 }

@@ -11,6 +11,7 @@ pub(crate) mod kept_copies;
 pub(crate) mod mailboxes;
 pub(crate) mod raft_network;
 pub(crate) mod relayed_answer;
+pub(crate) mod reply_audit;
 pub(crate) mod reservations;
 pub(crate) mod shards;
 pub(crate) mod shared;

@@ -116,22 +116,17 @@ impl Shared {
     pub(crate) fn submit(&self, mut request: ApiRequest) {
         let api = &self.mailboxes.api;
         let (limits, own) = (&self.settings.load().limits, &request.account.requests);
-        let has_room = !matches!(request.itinerary.stage, Stage::New)
-            || own.may_queue(limits, api.backlog().0, self.config.requests_max);
+        let is_new = matches!(request.itinerary.stage, Stage::New);
+        let has_room = !is_new || own.may_queue(limits, api.backlog().0, self.config.requests_max);
         let memory = self.usage.memory.counters(&request.account.usage.memory, Purpose::Requests);
         request.permit =
             has_room.then(|| own.admit(memory, limits, (&request.itinerary.path, request.size()))).flatten();
-        let is_queued = match request.itinerary.stage {
-            _ if request.permit.is_none() => false,
-            Stage::New => api.lock().push_message(0, || ApiInput::Request(Box::new(request))),
-            _ => {
-                api.lock().push_in_order(ApiInput::Request(Box::new(request)));
-                true
-            }
-        };
-        if !is_queued {
-            self.counters.dropped_requests.fetch_add(1, Relaxed);
-            api.lock().push_optional(ApiInput::Wake);
+        let mailbox = api.lock();
+        if request.permit.is_some() && !(is_new && mailbox.is_full()) {
+            return mailbox.push_in_order(ApiInput::Request(Box::new(request)));
         }
+        self.counters.dropped_requests.fetch_add(1, Relaxed);
+        mailbox.push_optional(ApiInput::Wake);
+        request.message.reply.abandon("too many API requests are waiting");
     }
 }

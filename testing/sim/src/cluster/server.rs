@@ -235,6 +235,14 @@ impl Server {
             let quarantines = engine.counters().quarantines.load(Relaxed);
             assert!(quarantines == 0, "n{} has panicked: {:?}", self.index, engine.health().faults());
         }
+        if let Some(Process { engine, .. }) = &self.process {
+            let dropped = engine.counters().dropped_replies.load(Relaxed);
+            assert!(
+                dropped == 0,
+                "n{} has dropped a request; with RUST_BACKTRACE=1 its log says where",
+                self.index
+            );
+        }
         if let Some((backups, process)) =
             self.backups.as_ref().zip(self.process.as_ref()).filter(|_| is_backup_turn)
         {

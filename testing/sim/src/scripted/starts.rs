@@ -92,13 +92,16 @@ fn requests_for_a_stream_that_stays_unopened_fail_in_time() {
         );
     }
     bed.stop(0);
-    bed.world().conditions.job_delay = 20 * SECOND;
+    bed.world().conditions.job_delay = 2 * SECOND;
     bed.start(0);
-    let mut probe = |path: &str, has_body: bool| {
-        let (_, stream) = bed.engine(0).health().find_recovering(|_, _| true).unwrap();
-        let body = if has_body { consumer(&stream).to_string() } else { String::new() };
-        bed.send_api(0, ACCOUNT, &path.replace('*', &stream), body)
-    };
+    let (_, stream) = bed.engine(0).health().find_recovering(|_, _| true).unwrap();
+    let get = bed.send_api(0, ACCOUNT, &format!("DIRECT.GET.{stream}.key"), "");
+    bed.wait(get);
+    assert_eq!(bed.answers(get)[0].message.headers.trim(), "NATS/1.0 503 Stream Offline");
+
+    // The shard has to take the opened files, so this keeps the stream unopened.
+    let until = bed.now() + 5 * SECOND;
+    bed.cluster.servers[0].process.as_mut().unwrap().shards_blocked_until = until;
     let paths = [
         "CONSUMER.INFO.*.C",
         "CONSUMER.RESET.*.C",
@@ -106,12 +109,14 @@ fn requests_for_a_stream_that_stays_unopened_fail_in_time() {
         "CONSUMER.LIST.*",
         "STREAM.INFO.*",
     ];
-    let mut tickets = Vec::from(paths.map(|path| probe(path, false)));
-    tickets.push(probe("CONSUMER.CREATE.*.C", true));
+    let mut tickets = Vec::from(paths.map(|path| bed.send_api(0, ACCOUNT, &path.replace('*', &stream), "")));
+    tickets.push(bed.send_api(0, ACCOUNT, &format!("CONSUMER.CREATE.{stream}.C"), consumer(&stream)));
     for ticket in tickets {
         assert_eq!(bed.wait(ticket)["error"]["err_code"], 10_008, "{ticket:?}");
         assert!((5 * SECOND / 2..3 * SECOND).contains(&bed.answers(ticket)[0].latency), "{ticket:?}");
     }
+    bed.run_for(5 * SECOND);
+    assert_eq!(bed.api(0, ACCOUNT, &format!("CONSUMER.INFO.{stream}.C"), "")["name"], "C");
 }
 
 #[test]

@@ -87,7 +87,11 @@ impl Ctx {
     }
 
     /// Leaves the request unanswered, like one for an unknown endpoint.
-    pub(super) fn ignore(self) {
+    pub(super) fn ignore(mut self) {
+        self.request
+            .message
+            .reply
+            .abandon("it is not for this JetStream, or nats-server would not answer either");
         self.release();
     }
 
@@ -367,7 +371,8 @@ impl Ctx {
         self.answer_raw(outgoing, &encode(result), is_error);
     }
 
-    pub(super) fn answer_raw(self, outgoing: &mut Outgoing, payload: &[u8], is_error: bool) {
+    pub(super) fn answer_raw(mut self, outgoing: &mut Outgoing, payload: &[u8], is_error: bool) {
+        let reply = self.request.message.reply.take().unwrap_or_default();
         let ApiRequest { account, itinerary, message, .. } = &self.request;
         if self.is_counted() {
             account.api.inflight.fetch_sub(1, Relaxed);
@@ -378,7 +383,7 @@ impl Ctx {
         let has = |name| codec::header::find(&self.headers, name).is_some();
         let has_headers = !is_error || has(LINEAGE_HEADER) || has(SHARED_HEADER);
         let headers = if has_headers { self.headers.as_slice() } else { &[] };
-        let answer = Outbound::new(message.reply.as_deref().unwrap_or_default(), headers, payload);
+        let answer = Outbound::new(&reply, headers, payload);
         if !self.relay(outgoing, &answer, if is_error { &[] } else { &self.awaited }) {
             outgoing.send(&account.name, &answer);
         }

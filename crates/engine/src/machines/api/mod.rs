@@ -113,7 +113,7 @@ impl Api {
         // A change is still carried out, because its client need not wait for the answer.
         if route::is_overdue(&self.shared, &request, self.now.monotonic) && request.is_read() {
             self.shared.counters.dropped_requests.fetch_add(1, Relaxed);
-            return;
+            return request.message.reply.abandon("its client has given up");
         }
         // Set before looking, so that no change is missed.
         self.shared.mailboxes.set_api_waiting(self.shared.config.clustered);
@@ -129,7 +129,9 @@ impl Api {
                     }
                 })
             }
-            Route::To(node) if route::forward(&self.shared, &mut *self.outgoing, &request, node) => {}
+            Route::To(node) if route::forward(&self.shared, &mut *self.outgoing, &request, node) => {
+                request.message.reply.mark_forwarded()
+            }
             Route::To(_) => self.delay(request, ErrorCode::CLUSTER_NOT_AVAIL),
             Route::Wait(code) => self.delay(request, code),
         }

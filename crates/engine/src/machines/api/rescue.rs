@@ -68,14 +68,16 @@ fn refuse_everywhere(ctx: Ctx, outgoing: &mut Outgoing, error: ApiError) {
 fn echo(ctx: &Ctx, error: ApiError) -> impl FnOnce(&mut Outgoing) + use<> {
     let (shared, ApiRequest { account, itinerary, message, .. }) = (Arc::clone(&ctx.shared), &ctx.request);
     let itinerary = Itinerary { stage: Stage::RescueRefused(error), ..itinerary.clone() };
-    let copy = ApiRequest::new(Arc::clone(account), itinerary, message.clone(), shared.now().monotonic);
+    let mut copy =
+        ApiRequest::new(Arc::clone(account), itinerary, message.duplicate(), shared.now().monotonic);
     move |outgoing| {
         if !shared.cluster_version().allows(Feature::RescueAnswers) {
-            return;
+            return copy.message.reply.abandon("only this server answers");
         }
         for node in shared.cluster.load().online_peers() {
             route::forward(&shared, outgoing, &copy, node);
         }
+        copy.message.reply.mark_forwarded();
     }
 }
 

@@ -82,6 +82,14 @@ struct Queue {
     step: Option<Result<Step, ApiError>>,
 }
 
+impl Drop for Queue {
+    fn drop(&mut self) {
+        while let Some(mut chunk) = self.chunks.pop_front() {
+            chunk.reply.abandon("its restore has ended");
+        }
+    }
+}
+
 impl Inbox {
     fn complete(&self, step: Result<Step, ApiError>) {
         self.queue.lock().step = Some(step);
@@ -192,8 +200,8 @@ impl Restore {
         let Some(mut draft) = self.draft.take_if(|_| queue.has_overflowed || !queue.chunks.is_empty()) else {
             return;
         };
-        let Inbound { reply, payload, .. } = queue.chunks.pop_front().unwrap_or_default();
-        self.reply = reply;
+        let Inbound { mut reply, payload, .. } = queue.chunks.pop_front().unwrap_or_default();
+        self.reply = reply.take();
         let refusal = if queue.has_overflowed {
             Some("too many unacknowledged chunks; wait for the answer to each".to_owned())
         } else {
@@ -270,7 +278,7 @@ impl Restore {
         let stage = Stage::Restored { name: name.clone() };
         let itinerary =
             Itinerary { path: format!("STREAM.CREATE.{name}"), stage: stage.clone(), ..Itinerary::default() };
-        let message = Inbound { reply: self.reply.take(), ..Inbound::default() };
+        let message = Inbound { reply: self.reply.take().into(), ..Inbound::default() };
         Ctx::new(
             Arc::clone(shared),
             ApiRequest::new(Arc::clone(&self.account), itinerary, message, shared.now().monotonic),

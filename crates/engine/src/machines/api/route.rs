@@ -235,7 +235,7 @@ pub(super) fn forward(shared: &Shared, outgoing: &mut Outgoing, request: &ApiReq
         itinerary.client = Some(Box::new(shared.host.client(connection)));
     }
     let Inbound { subject, reply, headers, payload } = &request.message;
-    let reply = reply.as_deref().unwrap_or_default();
+    let reply = reply.subject().map_or(&[][..], |subject| subject);
     let (account, lengths) = (Arc::clone(&request.account.name), [subject.len(), reply.len(), headers.len()]);
     let frame = Body::Api(Box::new(ApiFrame::Forward { account, itinerary, lengths }));
     frames::send(

@@ -7,8 +7,6 @@ use api::jetstream::request::MsgGet;
 use crate::base::message::Inbound;
 use crate::peer::frame::StreamFrame;
 
-/// The answer to a get that cannot reach the leader.
-pub(super) const NO_LEADER: &[u8] = b"NATS/1.0 503 Stream Offline\r\n\r\n";
 const EMPTY: &str = "408 Empty Request";
 const MALFORMED: &str = "408 Malformed Request";
 const BAD: &str = "408 Bad Request";
@@ -38,7 +36,7 @@ pub(super) fn read(message: &Inbound) -> Result<MsgGet, &'static str> {
 
 /// The frame and data that pass a get to the leader. `None` if it has no reply subject.
 pub(super) fn forwarded(get: &Inbound) -> Option<(StreamFrame, Vec<u8>)> {
-    let reply = get.reply.as_deref()?;
+    let reply = &**get.reply.subject()?;
     let frame = StreamFrame::DirectGet { lengths: [get.subject.len(), reply.len()] };
     Some((frame, [&get.subject, reply, &get.payload].concat()))
 }

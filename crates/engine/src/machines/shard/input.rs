@@ -3,7 +3,6 @@
 use api::jetstream::request::StreamInfoDetails;
 use bytes::Bytes;
 use jetstream::Request;
-use jetstream::consumer::CONSUMER_DELETED;
 use multiraft::{GroupId, NodeId};
 
 use super::replica::{EARLY_MAX, Occasion, Replica, serve_repair};
@@ -11,7 +10,6 @@ use super::replicas::Replicas;
 use super::sessions::Fetch;
 use super::tasks::Tasks;
 use super::{catch_up, departures, lifecycle, snapshot_source};
-use crate::base::message::{Inbound, Outbound};
 use crate::directory::AccountEntry;
 use crate::peer::frame::StreamFrame;
 use crate::planning::leadership::BalanceRequest;
@@ -39,11 +37,7 @@ pub(super) fn handle(replicas: &mut Replicas, tasks: &mut Tasks, group: GroupId,
         }
     }
     match input {
-        StreamInput::Client(input) => {
-            if let Some(input) = replicas.deliver(group, input) {
-                refuse_absent(replicas, group, input);
-            }
-        }
+        StreamInput::Client(input) => replicas.deliver(group, input),
         StreamInput::Control(input) => control(replicas, tasks, group, input),
     }
 }
@@ -71,28 +65,6 @@ fn control(replicas: &mut Replicas, tasks: &mut Tasks, group: GroupId, input: Co
         }
         ControlInput::Frame(from, frame, data) => handle_frame(replicas, group, from, *frame, data),
         ControlInput::MoveTo(_) => unreachable!("it waits for the end of the turn"),
-    }
-}
-
-/// Answers a request for a group that has no replica here, and ends a pull that the stream's deletion has overtaken.
-/// Other messages are dropped.
-fn refuse_absent(replicas: &mut Replicas, group: GroupId, input: ClientInput) {
-    let error = replicas.absence_error(group);
-    let (reopens, outgoing) = (&mut replicas.cx.reopens, &mut *replicas.cx.outgoing);
-    match input {
-        ClientInput::Request(request, respond) => {
-            if let Some(respond) = reopens.divert_purge(outgoing, group, &request, respond) {
-                respond(outgoing, Err(error));
-            }
-        }
-        ClientInput::Glance(_, respond) => respond(outgoing, Err(error)),
-        ClientInput::StepDown(_, respond) => respond(outgoing, Err(error)),
-        ClientInput::Pull(stream, Inbound { reply: Some(reply), .. })
-            if !replicas.cx.shared.directory.contains(&stream) =>
-        {
-            outgoing.send(&stream.asset.load().account, &Outbound::new(&reply, CONSUMER_DELETED, b""));
-        }
-        _ => {}
     }
 }
 

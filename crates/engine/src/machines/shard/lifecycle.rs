@@ -9,6 +9,7 @@ use multiraft::GroupId;
 use store::disk::Failure;
 use store::stream::{CheckpointDone, Error as StoreError};
 
+use super::addressee::Addressee;
 use super::context::{Context, Phase};
 use super::reopens::Obstacles;
 use super::replica::{EarlyPublishes, Replica, Retry, Stage, Unopened};
@@ -50,13 +51,13 @@ fn open(replicas: &mut Replicas, mut assign: Box<Assign>, reopening: Option<Reop
         let loaded = load(&cx.shared, &mut assign);
         return finish_opening(replicas, *assign, loaded, reopening, &mut None);
     }
-    let publishes = EarlyPublishes::begin(cx, &assign);
+    let (stream, publishes) = (Addressee::of(&assign.asset), EarlyPublishes::begin(cx, &assign));
     let job = cx.job(group, move |shared| {
         let loaded = load(shared, &mut assign);
         JobResult::Opening(assign, loaded)
     });
     cx.shared.host.spawn_opening(job);
-    replicas.opening.insert(group, Opening { held: Vec::new(), reopening, publishes });
+    replicas.opening.insert(group, Opening { stream, held: Vec::new(), reopening, publishes });
 }
 
 /// A replica that opens takes the `publishes`.
@@ -118,8 +119,8 @@ pub(super) fn job_done(replicas: &mut Replicas, group: GroupId, result: JobResul
     let dying = replicas.dying.remove(&group);
     match (result, dying.is_some()) {
         (JobResult::Opening(assign, loaded), _) => {
-            let Opening { mut held, reopening, mut publishes } =
-                replicas.opening.remove(&group).unwrap_or_default();
+            let opening = replicas.opening.remove(&group).map(|own| (own.held, own.reopening, own.publishes));
+            let (mut held, reopening, mut publishes) = opening.unwrap_or_default();
             if replicas.cx.phase == Phase::Running {
                 finish_opening(replicas, *assign, loaded, reopening, &mut publishes);
             } else {

@@ -6,6 +6,7 @@
 //! Each [`Replica`] is a state machine of its own. The shard looks it up and passes it the [`Context`], which has
 //! everything that replicas share.
 
+mod addressee;
 mod admission;
 mod agenda;
 mod backoff;
@@ -18,6 +19,7 @@ mod lifecycle;
 mod maintenance;
 mod moves;
 mod raft;
+mod refusal;
 mod reopens;
 mod replica;
 mod replicas;

@@ -13,6 +13,7 @@ use api::error::jetstream::ErrorCode;
 use hashbrown::HashMap;
 use multiraft::GroupId;
 
+use super::addressee::Addressee;
 use super::context::Context;
 use super::replica::{EarlyPublishes, Replica};
 use crate::base::health::Fault;
@@ -28,7 +29,7 @@ pub(super) struct Replicas {
     /// How many of them are memory streams.
     in_memory: usize,
     /// Streams that could not be opened or are quarantined, with the error for their requests.
-    pub(super) unopened: HashMap<GroupId, ApiError>,
+    pub(super) unopened: HashMap<GroupId, (Addressee, ApiError)>,
     /// Streams whose files a worker is opening.
     pub(super) opening: BTreeMap<GroupId, Opening>,
     /// Replicas whose files cannot be discarded yet.
@@ -39,8 +40,8 @@ pub(super) struct Replicas {
     pub(super) abandoned_jobs: BTreeSet<GroupId>,
 }
 
-#[derive(Default)]
 pub(super) struct Opening {
+    pub(super) stream: Addressee,
     /// Requests and changes of the catalogue that wait for the replica.
     pub(super) held: Vec<StreamInput>,
     pub(super) reopening: Option<Reopening>,
@@ -113,14 +114,22 @@ impl Replicas {
         catch_unwind(AssertUnwindSafe(|| work(replica, cx))).map_err(|panic| self.evict(group, &*panic)).ok()
     }
 
-    /// Passes a client's input to its replica, inside the same boundary. Returns it if the group has none here.
+    /// Passes a client's input to its replica, inside the same boundary. Refuses it if the group has none here.
     #[inline]
-    pub(super) fn deliver(&mut self, group: GroupId, input: ClientInput) -> Option<ClientInput> {
-        let Some(replica) = self.open.get_mut(&group) else { return Some(input) };
+    pub(super) fn deliver(&mut self, group: GroupId, input: ClientInput) {
+        let Some(replica) = self.open.get_mut(&group) else { return self.refuse_absent(group, input) };
         if let Err(panic) = catch_unwind(AssertUnwindSafe(|| replica.handle(&mut self.cx, input))) {
             self.evict(group, &*panic);
         }
-        None
+    }
+
+    #[cold]
+    fn refuse_absent(&mut self, group: GroupId, input: ClientInput) {
+        let stream = self.unopened.get(&group).map(|(stream, _)| stream);
+        let stream = stream.or_else(|| self.opening.get(&group).map(|opening| &opening.stream)).cloned();
+        let (stream, error) =
+            (stream.or_else(|| self.cx.resources.closed.find(group)), self.absence_error(group));
+        input.refuse(&mut self.cx, stream.as_ref(), &error);
     }
 
     #[cold]
@@ -148,7 +157,7 @@ impl Replicas {
     /// Makes the requests of a stream without a replica fail with `error`, unless other replicas can answer them.
     pub(super) fn mark_unopened(&mut self, assign: &Assign, is_only_copy: bool, error: ApiError) {
         let shared = &self.cx.shared;
-        self.unopened.insert(assign.asset.group, error);
+        self.unopened.insert(assign.asset.group, (Addressee::of(&assign.asset), error));
         assign.entry.set_leader(is_only_copy.then(|| shared.cluster.load().node));
         if assign.is_recovering {
             shared.health.recovered(&assign.account.name, &assign.entry.name, self.cx.now.monotonic);
@@ -170,7 +179,9 @@ impl Replicas {
     /// The answer to a request for a group without a replica here.
     pub(super) fn absence_error(&self, group: GroupId) -> ApiError {
         // Routing the request again finds out whether the stream was moved or deleted.
-        self.unopened.get(&group).cloned().unwrap_or_else(|| ErrorCode::CLUSTER_NOT_LEADER.into())
+        self.unopened
+            .get(&group)
+            .map_or_else(|| ErrorCode::CLUSTER_NOT_LEADER.into(), |(_, error)| error.clone())
     }
 
     pub(super) fn insert(&mut self, replica: Box<Replica>) {
@@ -185,8 +196,12 @@ impl Replicas {
     /// Drops a replica and answers its open requests with `error`. Its log and files stay.
     pub(super) fn close(&mut self, group: GroupId, error: ErrorCode) {
         self.with(group, |replica, cx| replica.close(cx, error));
-        let has_job = self.remove(group).is_some_and(|replica| replica.checkpoints.is_running());
-        self.unopened.remove(&group);
+        let replica = self.remove(group);
+        let has_job = replica.as_ref().is_some_and(|replica| replica.checkpoints.is_running());
+        let unopened = self.unopened.remove(&group).map(|(stream, _)| stream);
+        if let Some(stream) = replica.map(|replica| Addressee::of(&replica.local.asset)).or(unopened) {
+            self.cx.resources.closed.add(stream);
+        }
         self.cx.reopens.remove(group);
         if self.abandoned_jobs.remove(&group) || has_job {
             self.dying.insert(group, None);

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use parking_lot::Mutex;
 
+use super::addressee::Closed;
 use crate::base::cold_reads::ColdReads;
 use crate::base::memory::WorkingMemory;
 use crate::runtime::kept_copies::KeptCopies;
@@ -14,6 +15,7 @@ pub(crate) struct Resources {
     pub(super) memory: WorkingMemory,
     /// By `Priority`.
     pub(super) cold_reads: [Mutex<ColdReads>; 2],
+    pub(super) closed: Closed,
     /// The shards add to this list. The meta machine drops what a person has removed.
     pub(super) kept_copies: Arc<KeptCopies>,
 }
@@ -24,6 +26,7 @@ impl Resources {
             reservations: Reservations::default(),
             memory: WorkingMemory::default(),
             cold_reads: Default::default(),
+            closed: Closed::default(),
             kept_copies,
         }
     }

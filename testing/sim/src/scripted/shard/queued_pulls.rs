@@ -1,4 +1,4 @@
-//! A pull request that is still in the shard's mailbox when its consumer ends.
+//! Requests that are still in the shard's mailbox when their consumer or stream ends.
 
 use serde_json::json;
 
@@ -9,6 +9,7 @@ use crate::scripted::testbed::{KIB, Testbed, Ticket};
 use crate::time::{MILLISECOND, SECOND};
 
 const CONSUMER_DELETED: &str = "NATS/1.0 409 Consumer Deleted";
+const OFFLINE: &str = "NATS/1.0 503 Stream Offline";
 const POISON: &str = "poison";
 /// More client input than a shard takes in one turn.
 const AHEAD: usize = 3000;
@@ -33,18 +34,31 @@ fn cluster(servers: usize) -> Testbed {
     bed
 }
 
-/// Keeps the shard busy for longer than a command takes to commit, and queues a pull behind a turn's worth of input.
-fn queue_pull(bed: &mut Testbed) -> Ticket {
+/// Keeps the shard busy for longer than a command takes to commit, and queues requests behind a turn's worth of input.
+fn queue<const N: usize>(bed: &mut Testbed, requests: [Message; N]) -> [Ticket; N] {
     bed.run_for(10 * MILLISECOND);
     bed.world().hardware[0].cpu = CpuCost { kibibyte: 10 * MILLISECOND, ..CpuCost::FREE };
     bed.send_api(0, ACCOUNT, "DIRECT.GET.BUSY", json!({"seq": 1}));
     bed.run_for(10 * MILLISECOND);
     bed.world().hardware[0].cpu = CpuCost::FREE;
     (0..AHEAD).for_each(|_| _ = bed.send_api(0, ACCOUNT, "DIRECT.GET.BUSY", json!({"seq": 2})));
-    let pull = bed.send_api(0, ACCOUNT, "CONSUMER.MSG.NEXT.S.C", json!({"batch": 1}));
+    let tickets = requests.map(|request| bed.send(0, ACCOUNT, request));
     bed.run_for(10 * MILLISECOND);
-    assert_eq!(bed.engine(0).backlog()[0].0, AHEAD + 1);
-    pull
+    assert_eq!(bed.engine(0).backlog()[0].0, AHEAD + N);
+    tickets
+}
+
+fn pull() -> Message {
+    Message::new("$JS.API.CONSUMER.MSG.NEXT.S.C", json!({"batch": 1}))
+}
+
+fn queue_pull(bed: &mut Testbed) -> Ticket {
+    queue(bed, [pull()])[0]
+}
+
+/// A pull, a direct get and a publish.
+fn queue_all(bed: &mut Testbed) -> [Ticket; 3] {
+    queue(bed, [pull(), Message::new("$JS.API.DIRECT.GET.S", json!({"seq": 1})), Message::new("S.data", "x")])
 }
 
 fn statuses(bed: &Testbed, pull: Ticket) -> Vec<&str> {
@@ -52,18 +66,35 @@ fn statuses(bed: &Testbed, pull: Ticket) -> Vec<&str> {
 }
 
 #[test]
-fn the_deletion_of_the_stream_ends_it() {
+fn the_deletion_of_the_stream_ends_them() {
     for servers in [1, 3] {
         let mut bed = cluster(servers);
-        let pull = queue_pull(&mut bed);
+        let [pull, get, publish] = queue_all(&mut bed);
         assert_eq!(bed.api(0, ACCOUNT, "STREAM.DELETE.S", "")["success"], true);
         bed.run_for(SECOND);
         assert_eq!(statuses(&bed, pull), [CONSUMER_DELETED], "{servers} servers");
+        assert_eq!(statuses(&bed, get), [OFFLINE], "{servers} servers");
+        assert_eq!(bed.wait(publish)["error"]["err_code"], 10_059, "{servers} servers");
     }
 }
 
 #[test]
-fn the_deletion_of_the_consumer_ends_it() {
+fn a_publish_gets_no_error_if_a_new_stream_has_its_subject() {
+    let mut bed = cluster(1);
+    let [_, get, publish] = queue_all(&mut bed);
+    let deletion = bed.send_api(0, ACCOUNT, "STREAM.DELETE.S", "");
+    bed.run_for(10 * MILLISECOND);
+    let subjects = json!({"name": "NEW", "subjects": ["S.>"], "storage": "memory"});
+    let creation = bed.send_api(0, ACCOUNT, "STREAM.CREATE.NEW", subjects);
+    assert_eq!(bed.wait(deletion)["success"], true);
+    assert_eq!(bed.wait(creation)["config"]["name"], "NEW");
+    bed.run_for(SECOND);
+    assert_eq!(statuses(&bed, get), [OFFLINE]);
+    assert!(bed.answers(publish).is_empty(), "{:?}", bed.answers(publish));
+}
+
+#[test]
+fn the_deletion_of_the_consumer_ends_a_pull() {
     for servers in [1, 3] {
         let mut bed = cluster(servers);
         let deletion = bed.send_api(0, ACCOUNT, "CONSUMER.DELETE.S.C", "");
@@ -82,8 +113,9 @@ fn a_quarantine_is_not_reported_as_a_deletion() {
     bed.world().planted = Planted::new(Some(Plant::SendPanics(POISON)));
     let poison = Message { reply: Some(POISON.to_owned()), ..Message::new("S.data", "x") };
     bed.world().publish(0, ACCOUNT, poison);
-    let pull = queue_pull(&mut bed);
+    let [pull, get, publish] = queue_all(&mut bed);
     assert!(bed.run_until(SECOND, |bed| !bed.engine(0).health().faults().is_empty()));
     bed.run_for(SECOND);
-    assert!(!statuses(&bed, pull).contains(&CONSUMER_DELETED));
+    assert_eq!([pull, get].map(|ticket| statuses(&bed, ticket)), [[OFFLINE]; 2]);
+    assert!(bed.answers(publish).is_empty(), "{:?}", bed.answers(publish));
 }

@@ -1,18 +1,17 @@
 //! The first half of a turn: passes messages and requests to the stream.
 
 use api::error::jetstream::ErrorCode;
+use bytes::Bytes;
 use jetstream::consumer::Acknowledgement;
 use jetstream::effect::{Effect, Effects};
 use jetstream::source::Sourced;
 use jetstream::stream::{Incoming, Publish};
-use jetstream::{Outside, Request, Stream, Token};
+use jetstream::{Request, Token};
 
 use super::Replica;
-use super::clients::refuse_publish;
-use super::local::Local;
 use super::replica_reads::is_reading_follower;
 use crate::base::mailbox::{TURN_MESSAGES, Weighted};
-use crate::base::message::{Inbound, Outbound};
+use crate::base::message::{Ack, Inbound, Outbound};
 use crate::machines::shard::context::Context;
 use crate::machines::shard::direct_get;
 use crate::runtime::input::{ClientInput, Respond};
@@ -41,59 +40,64 @@ impl Replica {
     }
 
     pub(super) fn dispatch(&mut self, cx: &mut Context, input: ClientInput) {
+        let is_leading = self.local.stream.is_leading();
         match input {
             ClientInput::Publish(message) if let Some(early) = self.clients.early_publishes() => {
                 early.push(cx, message)
             }
-            ClientInput::Publish(Inbound { subject, reply, headers, payload }) => {
-                drive_leader(&mut self.local, cx, |stream, outside, effects| {
-                    stream.handle_publish(outside, effects, Publish { subject, reply, headers, payload });
-                });
-            }
-            ClientInput::Sourced(number, Inbound { subject, reply, headers, payload }) => {
-                drive_leader(&mut self.local, cx, |stream, outside, effects| {
-                    stream.handle_sourced(
-                        outside,
-                        effects,
-                        number,
-                        Sourced { subject, reply, headers, payload },
-                    );
-                });
-            }
-            ClientInput::Pull(..) | ClientInput::Ack(_) if !self.local.stream.is_leading() => {
+            ClientInput::Pull(_) | ClientInput::Ack(_) if !is_leading => {
                 self.clients.courier(&self.local).relay(cx, input)
             }
             ClientInput::DirectGet(_) if self.clients.handover().is_exporting() => {
                 self.clients.courier(&self.local).relay(cx, input)
             }
-            ClientInput::Pull(_, message) => {
-                self.pull_inboxes.add(message.reply.as_deref());
-                drive_leader(&mut self.local, cx, |stream, outside, effects| {
-                    let name = message.subject.rsplit(|byte| *byte == b'.').next().unwrap_or_default();
-                    stream.handle_pull(outside, effects, &String::from_utf8_lossy(name), incoming(&message));
+            ClientInput::Publish(_)
+            | ClientInput::Refuse(_)
+            | ClientInput::Sourced(..)
+            | ClientInput::FlowControl(_)
+            | ClientInput::Interest(_)
+            | ClientInput::Probe(_)
+                if !is_leading =>
+            {
+                self.local.refuse(cx, input, ErrorCode::CLUSTER_NOT_LEADER)
+            }
+            ClientInput::Publish(Inbound { subject, mut reply, headers, payload }) => {
+                let publish = Publish { subject, reply: reply.take(), headers, payload };
+                self.local
+                    .drive(cx, |stream, outside, effects| stream.handle_publish(outside, effects, publish));
+            }
+            ClientInput::Sourced(number, Inbound { subject, mut reply, headers, payload }) => {
+                let message = Sourced { subject, reply: reply.take(), headers, payload };
+                self.local.drive(cx, |stream, outside, effects| {
+                    stream.handle_sourced(outside, effects, number, message)
                 });
             }
-            ClientInput::Ack(ack) => drive_leader(&mut self.local, cx, |stream, outside, effects| {
-                let (consumer, tokens, reply, body) =
-                    (ack.consumer, ack.tokens, ack.reply.as_ref(), &ack.body);
-                stream.handle_ack(outside, effects, &Acknowledgement { consumer, tokens, reply, body });
-            }),
-            ClientInput::FlowControl(message) => {
-                drive_leader(&mut self.local, cx, |stream, outside, effects| {
-                    stream.handle_flow_control(outside, effects, incoming(&message));
-                })
+            ClientInput::Pull(mut message) => {
+                let reply = message.reply.take();
+                self.pull_inboxes.add(reply.as_deref());
+                self.local.drive(cx, |stream, outside, effects| {
+                    let name = message.subject.rsplit(|byte| *byte == b'.').next().unwrap_or_default();
+                    let pull = incoming(&message, reply.as_ref());
+                    stream.handle_pull(outside, effects, &String::from_utf8_lossy(name), pull);
+                });
+            }
+            ClientInput::Ack(Ack { consumer, tokens, mut reply, body }) => {
+                let reply = reply.take();
+                let ack = Acknowledgement { consumer, tokens, reply: reply.as_ref(), body: &body };
+                self.local.drive(cx, |stream, outside, effects| stream.handle_ack(outside, effects, &ack));
+            }
+            ClientInput::FlowControl(mut message) => {
+                let reply = message.reply.take();
+                self.local.drive(cx, |stream, outside, effects| {
+                    stream.handle_flow_control(outside, effects, incoming(&message, reply.as_ref()));
+                });
             }
             ClientInput::Interest(subject) => {
-                drive_leader(&mut self.local, cx, |stream, outside, effects| {
-                    stream.handle_interest(outside, effects, &subject);
-                })
+                self.local
+                    .drive(cx, |stream, outside, effects| stream.handle_interest(outside, effects, &subject));
             }
-            ClientInput::Probe(probe) => {
-                drive_leader(&mut self.local, cx, |stream, outside, _| probe(stream, outside))
-            }
-            ClientInput::Refuse(reply) => {
-                refuse_publish(cx, &self.local.account.name, &self.local.entry, &reply)
-            }
+            ClientInput::Probe(probe) => self.local.drive(cx, |stream, outside, _| probe(stream, outside)),
+            ClientInput::Refuse(_) => self.local.refuse(cx, input, ErrorCode::STREAM_TOO_MANY_REQUESTS),
             ClientInput::DirectGet(message) => self.direct_get(cx, message),
             ClientInput::Request(request, respond) => self.request(cx, request, respond),
             ClientInput::Glance(request, respond) => self.glance(cx, *request, respond),
@@ -148,16 +152,16 @@ impl Replica {
         } else {
             Some(message)
         };
-        let Some(message) = kept.and_then(|get| self.clients.hold_early_get(&self.local, get)) else {
+        let Some(mut message) = kept.and_then(|get| self.clients.hold_early_get(&self.local, get)) else {
             return;
         };
-        let Some(reply) = &message.reply else { return };
         if !self.local.is_readable() {
-            return;
+            return self.local.refuse(cx, ClientInput::DirectGet(message), ErrorCode::CLUSTER_NOT_LEADER);
         }
+        let Some(reply) = message.reply.take() else { return };
         match direct_get::read(&message) {
             Ok(request) => {
-                let request = Request::DirectGet { reply: reply.clone(), request: Box::new(request) };
+                let request = Request::DirectGet { reply, request: Box::new(request) };
                 if !self.local.effects.queue.is_empty() {
                     self.run_effects(cx);
                 }
@@ -173,27 +177,13 @@ impl Replica {
             }
             Err(status) => {
                 let headers = format!("NATS/1.0 {status}\r\n\r\n");
-                cx.outgoing.send(&self.local.account.name, &Outbound::new(reply, headers.as_bytes(), b""));
+                cx.outgoing.send(&self.local.account.name, &Outbound::new(&reply, headers.as_bytes(), b""));
             }
         }
     }
 }
 
-fn incoming(message: &Inbound) -> Incoming<'_> {
-    let Inbound { subject, reply, headers, payload } = message;
-    Incoming { subject, reply: reply.as_ref(), headers, payload }
-}
-
-/// A former leader drops client input without an answer: the new leader may have received it too.
-#[inline]
-fn drive_leader(
-    local: &mut Local,
-    cx: &mut Context,
-    work: impl FnOnce(&mut Stream, &mut dyn Outside, &mut Effects),
-) {
-    local.drive(cx, |stream, outside, effects| {
-        if stream.is_leading() {
-            work(stream, outside, effects);
-        }
-    });
+fn incoming<'a>(message: &'a Inbound, reply: Option<&'a Bytes>) -> Incoming<'a> {
+    let Inbound { subject, headers, payload, .. } = message;
+    Incoming { subject, reply, headers, payload }
 }

@@ -3,6 +3,7 @@
 use std::cell::RefCell;
 use std::sync::Arc;
 
+use api::ApiError;
 use api::jetstream::stream::Storage;
 use jetstream::effect::Effects;
 use jetstream::limits::Limits;
@@ -15,8 +16,9 @@ use super::stage::Stage;
 use crate::base::host::Outgoing;
 use crate::catalogue::Asset;
 use crate::directory::{AccountEntry, ConsumerEntry, StreamEntry};
+use crate::machines::shard::addressee::Addressee;
 use crate::machines::shard::context::Context;
-use crate::runtime::input::Assign;
+use crate::runtime::input::{Assign, ClientInput};
 use crate::storage::raft_log::Descriptor;
 
 /// Handling a message costs about as much as copying this many bytes.
@@ -217,6 +219,11 @@ impl Local {
         if self.is_durable() {
             cx.wal.push_synced(self.group, self.descriptor.record());
         }
+    }
+
+    /// Ends input that this replica will not handle.
+    pub(crate) fn refuse(&self, cx: &mut Context, input: ClientInput, error: impl Into<ApiError>) {
+        input.refuse(cx, Some(&Addressee::of(&self.asset)), &error.into());
     }
 
     /// Counts the stream as recovered, once.

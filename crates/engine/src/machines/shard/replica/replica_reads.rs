@@ -8,6 +8,7 @@
 
 use std::sync::atomic::Ordering::Relaxed;
 
+use api::error::jetstream::ErrorCode;
 use jetstream::Feature;
 use jetstream::effect::Effect;
 use multiraft::NodeId;
@@ -16,10 +17,11 @@ use super::local::Local;
 use super::recovery::StoreCondition;
 use super::stage::Stage;
 use crate::base::host::Lane;
-use crate::base::message::{Inbound, Outbound};
+use crate::base::message::Inbound;
 use crate::machines::shard::context::Context;
-use crate::machines::shard::direct_get::{self, NO_LEADER};
+use crate::machines::shard::direct_get;
 use crate::peer::frame::StreamFrame;
+use crate::runtime::input::ClientInput;
 
 /// A follower answers until its answers in one turn exceed this size. The leader queues further gets.
 const TURN_BYTES: usize = 1 << 20;
@@ -43,17 +45,23 @@ impl ReplicaReads {
     }
 
     /// Returns the get if this follower should answer it. Otherwise passes it to the leader or refuses it.
-    pub(super) fn keep_direct_get(&self, local: &Local, cx: &mut Context, get: Inbound) -> Option<Inbound> {
+    pub(super) fn keep_direct_get(
+        &self,
+        local: &Local,
+        cx: &mut Context,
+        mut get: Inbound,
+    ) -> Option<Inbound> {
         let leader = reachable_leader(local, cx);
         if leader.is_some() && self.answered_bytes < TURN_BYTES && is_current(local, cx) {
             return Some(get);
         }
-        let (reply, account) = (get.reply.as_deref()?, &local.account.name);
         let (frame, data) = direct_get::forwarded(&get)?;
         // On the account's connection, the get stays behind the subscription to its reply subject.
-        if !leader.is_some_and(|leader| cx.send((local.group, leader), Lane::Account(account), frame, &data))
-        {
-            cx.outgoing.send(account, &Outbound::new(reply, NO_LEADER, b""));
+        let lane = Lane::Account(&local.account.name);
+        if leader.is_some_and(|leader| cx.send((local.group, leader), lane, frame, &data)) {
+            get.reply.mark_forwarded();
+        } else {
+            local.refuse(cx, ClientInput::DirectGet(get), ErrorCode::CLUSTER_NOT_LEADER);
         }
         None
     }

@@ -9,14 +9,10 @@ use api::error::jetstream::ErrorCode;
 
 use super::Clients;
 use crate::base::mailbox::Weighted;
-use crate::base::message::Outbound;
-use crate::directory::StreamEntry;
 use crate::machines::shard::context::Context;
 use crate::machines::shard::replica::local::Local;
 use crate::machines::shard::replica::log::Log;
 use crate::runtime::input::ClientInput;
-
-const TOO_MANY_REQUESTS: &[u8] = b"NATS/1.0 429 Too Many Requests\r\n\r\n";
 
 impl Clients {
     /// Whether the input can be handled now.
@@ -43,12 +39,8 @@ impl Clients {
             let bytes = size_of::<ClientInput>() + input.size();
             self.backlog.push_back(input, bytes, [&cx.admission.backlog_bytes]);
             self.publish_congestion(local, cx);
-        } else if let ClientInput::Publish(message) = input {
-            // A mirror or source sees the gap instead, and asks again.
-            message
-                .reply
-                .iter()
-                .for_each(|reply| refuse_publish(cx, &local.account.name, &local.entry, reply));
+        } else {
+            local.refuse(cx, input, ErrorCode::STREAM_TOO_MANY_REQUESTS);
         }
     }
 
@@ -66,12 +58,10 @@ impl Clients {
         })
     }
 
-    /// Drops the waiting messages, and answers the waiting requests with `error`.
+    /// Refuses the waiting messages and requests.
     pub(crate) fn refuse_backlog(&mut self, local: &Local, cx: &mut Context, error: &ApiError) {
         while let Some(input) = self.backlog.pop_front() {
-            if let ClientInput::Request(_, respond) = input {
-                respond(&mut *cx.outgoing, Err(error.clone()));
-            }
+            local.refuse(cx, input, error.clone());
         }
         self.publish_congestion(local, cx);
     }
@@ -95,17 +85,6 @@ fn takes_message(local: &Local, log: &Log, cx: &Context) -> bool {
     let pending = local.effects.proposal.len() as u64;
     let has_share = !local.is_replicated() || cx.admission.may_propose(log.uncommitted_bytes(), pending);
     has_share && !(local.is_durable() && cx.is_disk_behind()) && local.stream.takes_messages()
-}
-
-pub(in crate::machines::shard::replica) fn refuse_publish(
-    cx: &mut Context,
-    account: &str,
-    stream: &StreamEntry,
-    reply: &[u8],
-) {
-    let error = ApiError::from(ErrorCode::STREAM_TOO_MANY_REQUESTS);
-    let payload = jetstream::stream::publish_error(&stream.name, &error);
-    cx.outgoing.send(account, &Outbound::new(reply, TOO_MANY_REQUESTS, &payload));
 }
 
 #[inline]

@@ -12,23 +12,21 @@
 //! filter or a purge has moved them past the last delivery. These values survive a failover. They are not in
 //! checkpoints, so a restart can lose them.
 
-use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
+use api::error::jetstream::ErrorCode;
 use bytes::Bytes;
 use jetstream::Feature;
-use jetstream::consumer::{LEADERSHIP_CHANGE, cancel_handover};
+use jetstream::consumer::cancel_handover;
 use jetstream::effect::{Effect, Effects};
 use multiraft::{GroupId, NodeId};
 
 use super::relay::{self, Relay};
 use crate::base::host::Lane;
-use crate::base::message::{Inbound, Outbound};
-use crate::catalogue::ReplicaId;
-use crate::directory::StreamEntry;
+use crate::base::message::Outbound;
 use crate::machines::shard::context::{Context, Phase};
-use crate::machines::shard::direct_get::NO_LEADER;
+use crate::machines::shard::replica::local::Local;
 use crate::peer::frame::{HandoverFrame, StreamFrame};
 use crate::runtime::input::ClientInput;
 
@@ -89,9 +87,7 @@ impl Handover {
 pub(in crate::machines::shard) struct Courier<'a> {
     pub(super) handover: &'a mut Handover,
     pub(super) group: GroupId,
-    pub(super) account: &'a str,
-    pub(super) entry: &'a Arc<StreamEntry>,
-    pub(super) own: ReplicaId,
+    pub(super) local: &'a Local,
 }
 
 impl Courier<'_> {
@@ -108,9 +104,9 @@ impl Courier<'_> {
         cx.shared.counters.handovers.fetch_add(1, Relaxed);
     }
 
-    /// Passes a pull, an ack or a direct get to the next leader, or keeps it until there is one. Outside a handover it is dropped.
+    /// Passes a pull, an ack or a direct get to the next leader, or keeps it until there is one. Outside a handover it is refused.
     pub(crate) fn relay(&mut self, cx: &mut Context, input: ClientInput) {
-        let Some(export) = &mut self.handover.export else { return };
+        let Some(export) = &mut self.handover.export else { return self.refuse(cx, input) };
         if let Offer::Accepted { by } = export.offer {
             self.forward(cx, by, input);
         } else if let Some(input) = export.relay.hold(input) {
@@ -118,20 +114,19 @@ impl Courier<'_> {
         }
     }
 
-    fn forward(&self, cx: &mut Context, to: NodeId, input: ClientInput) {
-        if let Some((frame, data)) = relay::encode(input) {
-            // This lane never repeats a frame.
-            cx.send((self.group, to), Lane::Account(self.account), frame, &data);
+    fn forward(&self, cx: &mut Context, to: NodeId, mut input: ClientInput) {
+        // This lane never repeats a frame.
+        let lane = Lane::Account(&self.local.account.name);
+        if let Some((frame, data, reply)) = relay::encode(&mut input)
+            && cx.send((self.group, to), lane, frame, &data)
+        {
+            return reply.mark_forwarded();
         }
+        self.refuse(cx, input);
     }
 
     fn refuse(&self, cx: &mut Context, input: ClientInput) {
-        let (reply, status) = match input {
-            ClientInput::Pull(_, Inbound { reply: Some(reply), .. }) => (reply, LEADERSHIP_CHANGE),
-            ClientInput::DirectGet(Inbound { reply: Some(reply), .. }) => (reply, NO_LEADER),
-            _ => return,
-        };
-        cx.outgoing.send(self.account, &Outbound::new(&reply, status, b""));
+        self.local.refuse(cx, input, ErrorCode::CLUSTER_NOT_LEADER);
     }
 
     /// Gives up the pending clients of a replica that leaves its group.
@@ -175,7 +170,7 @@ impl Courier<'_> {
                 }
                 None => {}
             },
-            HandoverFrame::Relay(frame) => return relay::decode(self.entry, frame, data),
+            HandoverFrame::Relay(frame) => return relay::decode(frame, data),
         }
         None
     }
@@ -217,7 +212,7 @@ impl Courier<'_> {
         let Some(status) = cx.raft.status(self.group).filter(|status| status.term > after_term) else {
             return;
         };
-        let Some(leader) = status.leader.filter(|peer| *peer != self.own.peer()) else {
+        let Some(leader) = status.leader.filter(|peer| *peer != self.local.descriptor.replica.peer()) else {
             return;
         };
         let (to, term) = (leader.node(), status.term);
@@ -239,10 +234,11 @@ impl Courier<'_> {
     fn cancel_export(&mut self, cx: &mut Context) {
         let Some(mut export) = self.handover.take_export(cx) else { return };
         for input in export.relay.take() {
-            match input {
+            if matches!(input, ClientInput::DirectGet(_)) {
                 // Like any follower without a leader, this replica answers from what it has.
-                ClientInput::DirectGet(_) => cx.shared.mailboxes.post(self.group, input),
-                _ => self.refuse(cx, input),
+                cx.shared.mailboxes.post(self.group, input);
+            } else {
+                self.refuse(cx, input);
             }
         }
         let mut effects = Effects::default();
@@ -251,7 +247,8 @@ impl Courier<'_> {
         }
         for effect in effects.queue {
             if let Effect::Send(status) = effect {
-                cx.outgoing.send(self.account, &Outbound::new(&status.subject, &status.headers, b""));
+                cx.outgoing
+                    .send(&self.local.account.name, &Outbound::new(&status.subject, &status.headers, b""));
             }
         }
     }

@@ -23,7 +23,6 @@ use super::stage::Stage;
 use crate::base::message::Inbound;
 use crate::machines::shard::context::Context;
 use crate::runtime::input::{ClientInput, Respond};
-pub(super) use backpressure::refuse_publish;
 pub(in crate::machines::shard) use early_publishes::EarlyPublishes;
 use handover::{Courier, Handover};
 use interest::Interest;
@@ -112,19 +111,14 @@ impl Clients {
         }
     }
 
-    /// Answers the requests that waited for a stream that will not serve, and drops its early publishes.
+    /// Refuses the input that waited for a stream that will not serve.
     pub(crate) fn refuse_early(&mut self, local: &Local, cx: &mut Context, error: &ApiError) {
         if let Some(early) = self.early_publishes.take() {
             self.interest.publishes.clear(&mut *cx.outgoing, &local.account.name);
             early.discard(cx);
         }
         for input in self.requests.take_early() {
-            if let ClientInput::Request(request, respond) = input
-                && let Some(respond) =
-                    cx.reopens.divert_purge(&mut *cx.outgoing, local.group, &request, respond)
-            {
-                respond(&mut *cx.outgoing, Err(error.clone()));
-            }
+            local.refuse(cx, input, error.clone());
         }
     }
 
@@ -171,13 +165,7 @@ impl Clients {
     }
 
     pub(crate) fn courier<'a>(&'a mut self, local: &'a Local) -> Courier<'a> {
-        Courier {
-            handover: &mut self.handover,
-            group: local.group,
-            account: &local.account.name,
-            entry: &local.entry,
-            own: local.descriptor.replica,
-        }
+        Courier { handover: &mut self.handover, group: local.group, local }
     }
 
     /// Whether it takes pulls, acks and direct gets although it is handing over. A successor of an older version would not

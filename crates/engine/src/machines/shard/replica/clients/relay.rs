@@ -1,13 +1,11 @@
 //! The pulls, acks and direct gets that reach a former leader before clients can reach its successor.
 
-use std::sync::Arc;
-
 use bytes::Bytes;
 use jetstream::consumer::AckTokens;
 
 use crate::base::mailbox::Weighted;
 use crate::base::message::{Ack, Inbound};
-use crate::directory::StreamEntry;
+use crate::base::reply::Reply;
 use crate::machines::shard::direct_get;
 use crate::peer::frame::{HandoverFrame, RelayFrame, StreamFrame};
 use crate::runtime::input::ClientInput;
@@ -38,34 +36,47 @@ impl Relay {
     }
 }
 
-/// The frame and data that carry such input.
-pub(super) fn encode(input: ClientInput) -> Option<(StreamFrame, Vec<u8>)> {
+/// The frame and data that carry such input, and its reply subject. `None` for input that is not relayed.
+pub(super) fn encode(input: &mut ClientInput) -> Option<(StreamFrame, Vec<u8>, &mut Reply)> {
     let relayed = |frame| StreamFrame::Handover(HandoverFrame::Relay(frame));
     match input {
-        ClientInput::Pull(_, Inbound { subject, reply: Some(reply), headers, payload }) => {
-            let lengths = [subject.len(), reply.len(), headers.len()];
-            Some((relayed(RelayFrame::Pull { lengths }), [subject, reply, headers, payload].concat()))
+        ClientInput::Pull(Inbound { subject, reply, headers, payload }) => {
+            let inbox = reply.subject()?;
+            let lengths = [subject.len(), inbox.len(), headers.len()];
+            let data = [&subject[..], inbox, headers, payload].concat();
+            Some((relayed(RelayFrame::Pull { lengths }), data, reply))
         }
         ClientInput::Ack(Ack { consumer, tokens, reply, body }) => {
-            let timestamp = tokens.timestamp;
+            let (consumer, timestamp, inbox) = (*consumer, tokens.timestamp, reply.subject());
             let tokens = [tokens.deliveries, tokens.stream_sequence, tokens.consumer_sequence];
-            let frame =
-                RelayFrame::Ack { consumer, tokens, timestamp, reply_length: reply.as_ref().map(Bytes::len) };
-            Some((relayed(frame), [reply.unwrap_or_default(), body].concat()))
+            let frame = RelayFrame::Ack { consumer, tokens, timestamp, reply_length: inbox.map(Bytes::len) };
+            let data = [inbox.map_or(&[][..], |inbox| inbox), body].concat();
+            Some((relayed(frame), data, reply))
         }
-        ClientInput::DirectGet(get) => direct_get::forwarded(&get),
-        _ => None,
+        ClientInput::DirectGet(get) => {
+            direct_get::forwarded(get).map(|(frame, data)| (frame, data, &mut get.reply))
+        }
+        ClientInput::Publish(_)
+        | ClientInput::Probe(_)
+        | ClientInput::Refuse(_)
+        | ClientInput::FlowControl(_)
+        | ClientInput::Sourced(..)
+        | ClientInput::Interest(_)
+        | ClientInput::Request(..)
+        | ClientInput::Glance(..)
+        | ClientInput::StepDown(..)
+        | ClientInput::Reconfigure => None,
     }
 }
 
 /// Returns `None` if the data is too short.
-pub(super) fn decode(stream: &Arc<StreamEntry>, frame: RelayFrame, mut data: Bytes) -> Option<ClientInput> {
+pub(super) fn decode(frame: RelayFrame, mut data: Bytes) -> Option<ClientInput> {
     let mut take = |length| (length <= data.len()).then(|| data.split_to(length));
     match frame {
         RelayFrame::Pull { lengths } => {
             let [subject, reply, headers] = lengths.map(take);
-            let pull = Inbound { subject: subject?, reply: Some(reply?), headers: headers?, payload: data };
-            Some(ClientInput::Pull(Arc::clone(stream), pull))
+            let (subject, reply, headers) = (subject?, reply?, headers?);
+            Some(ClientInput::Pull(Inbound { subject, reply: Some(reply).into(), headers, payload: data }))
         }
         RelayFrame::Ack {
             consumer,
@@ -78,7 +89,7 @@ pub(super) fn decode(stream: &Arc<StreamEntry>, frame: RelayFrame, mut data: Byt
                 None => None,
             };
             let tokens = AckTokens { deliveries, stream_sequence, consumer_sequence, timestamp };
-            Some(ClientInput::Ack(Ack { consumer, tokens, reply, body: data }))
+            Some(ClientInput::Ack(Ack { consumer, tokens, reply: reply.into(), body: data }))
         }
     }
 }
