@@ -13,7 +13,7 @@ use std::sync::atomic::Ordering::Relaxed;
 
 use hashbrown::HashMap;
 use held_queue::HeldQueue;
-pub use holds::{HELD_BYTES_MAX, HOLD_MAX, HOLD_POLL, Hold};
+pub use holds::{HOLD_MAX, HOLD_POLL, Hold};
 pub use ingress::DeniedSubject;
 use parking_lot::Mutex;
 use protocol::peer::Link as LinkKind;
@@ -138,21 +138,6 @@ impl Publisher {
     pub fn count_received(&mut self, account: &Arc<Account>, bytes: usize) {
         self.select(account);
         self.tally.received.add(bytes);
-    }
-
-    /// Delivers a message of a client or a service, regardless of holds. Returns the number of receivers.
-    #[inline(always)]
-    fn send_from(
-        &mut self,
-        account: &Arc<Account>,
-        client: Option<&Client>,
-        message: Message<'_>,
-        to: &[u8],
-    ) -> u32 {
-        match client {
-            Some(client) => self.send_from_client(account, client, message),
-            None => self.dispatch(account, message, to, Origin::Internal),
-        }
     }
 
     #[inline]

@@ -16,9 +16,7 @@ use super::announce::Announcer;
 use super::handshake::{self, Refusal};
 use super::{Running, gossip, info};
 use crate::bus::gateways::{Connection, EVERYTHING, Filter, Mode, Modes};
-use crate::bus::{
-    Agreement, Direction, FRAME_VERSIONS, Gateway, Hold, HoldScope, Kind, Link, PeerInfo, Remote, extension,
-};
+use crate::bus::{Agreement, Direction, FRAME_VERSIONS, Gateway, Kind, Link, PeerInfo, Remote, extension};
 use crate::peer::{self, Context, Driver, Handshake, HandshakeError, Label, Session, TRACING_PROTO};
 use crate::transport::input::Input;
 use crate::transport::stream::{ReadHalf, WriteHalf};
@@ -208,11 +206,6 @@ struct Inbound {
 impl Driver for Inbound {
     fn ping_settings(&self, options: &Options) -> (Duration, u32) {
         ping_settings(options)
-    }
-
-    fn find_hold(&self, context: &mut Context, message: &Message<'_>) -> Option<Hold> {
-        let account = context.accounts.get(&context.bus.accounts, message.account?)?;
-        context.publisher.find_hold(account, message.subject, HoldScope::Cluster)
     }
 
     #[inline]

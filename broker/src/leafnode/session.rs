@@ -9,7 +9,6 @@ use protocol::client::encode;
 use protocol::error::{self, CloseReason, ParseError};
 use protocol::info::Info;
 use protocol::peer::{Message, PeerLimits, PeerOp as Op};
-use routing::account::Mapped;
 use routing::permission::Permissions;
 
 use super::remote::Remote;
@@ -17,7 +16,7 @@ use super::{LeafService, checks, label, limits};
 use crate::auth::Expiry;
 use crate::bus::leafnodes::Leaf;
 use crate::bus::rate_limit::Throttle;
-use crate::bus::{Congestion, DeniedSubject, Hold, HoldScope, Publisher, Rejected, Remote as Interest, Role};
+use crate::bus::{Congestion, DeniedSubject, Publisher, Rejected, Remote as Interest, Role};
 use crate::peer::{Context, Driver};
 use crate::transport::Flow;
 
@@ -166,14 +165,6 @@ impl Driver for LeafDriver {
         self.throttle.as_mut().is_none_or(|throttle| throttle.admit(message.payload.len()))
     }
 
-    fn find_hold(&self, context: &mut Context, message: &Message<'_>) -> Option<Hold> {
-        let account = &self.leaf.account;
-        let mapped = account.mappings().map(|all| all.select(message.subject, context.publisher.random()));
-        let subject = if let Some(Mapped::To(to)) = &mapped { to } else { message.subject };
-        let scope = if self.is_hub() { HoldScope::All } else { HoldScope::Cluster };
-        context.publisher.find_hold(account, subject, scope)
-    }
-
     #[inline]
     fn message(&mut self, context: &mut Context, message: &Message<'_>) -> Flow {
         match context.publisher.send_from_leaf(&context.link, message) {
@@ -245,7 +236,8 @@ impl Driver for LeafDriver {
 
     fn on_ping_timer(&mut self, context: &mut Context) {
         let messages = context.link.received.messages.load(Relaxed);
-        if std::mem::replace(&mut self.messages_seen, messages) == messages {
+        if std::mem::replace(&mut self.messages_seen, messages) == messages && !context.publisher.has_queued()
+        {
             // Frees the cached delivery plans of an idle connection.
             context.publisher = Publisher::new(Arc::clone(&context.bus));
         }

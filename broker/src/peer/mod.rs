@@ -3,7 +3,6 @@
 pub mod dial;
 mod flow_control;
 mod handshake;
-mod held;
 mod session;
 
 use protocol::peer::Link as LinkKind;

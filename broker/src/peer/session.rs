@@ -10,16 +10,14 @@ use config::options::Options;
 use protocol::client::encode as text;
 use protocol::error::{self, CloseReason, ParseError};
 use protocol::peer::{Link as LinkKind, Message, PeerLimits, PeerOp as Op, Step, parse};
-use routing::interest::has_any_hold;
 use tokio::task::JoinHandle;
 use tokio::time::{sleep, sleep_until};
 
 use super::Label;
 use super::flow_control::FlowControl;
-use super::held::{HeldMessages, Urgency};
 use crate::base::{Volume, clock};
 use crate::bus::accounts::AccountCache;
-use crate::bus::{Bus, HOLD_POLL, Hold, Kind, Link, Publisher};
+use crate::bus::{Bus, Kind, Link, Publisher};
 use crate::transport::Flow;
 use crate::transport::buffer::ReadBuffer;
 use crate::transport::input;
@@ -48,12 +46,6 @@ pub trait Driver: Send + 'static {
     #[inline]
     fn admits(&mut self, _message: &Message<'_>) -> bool {
         true
-    }
-
-    /// The hold on the message, if it should wait for its stream's next leader.
-    #[inline]
-    fn find_hold(&self, _context: &mut Context, _message: &Message<'_>) -> Option<Hold> {
-        None
     }
 
     /// Handles a message.
@@ -120,7 +112,6 @@ pub struct Session<D> {
     frame: Option<(Vec<u8>, usize)>,
     /// The buffer starts with a message that the driver has not admitted yet.
     is_throttled: bool,
-    held: HeldMessages,
     ping_sent: Option<Instant>,
     first_ping: Duration,
 }
@@ -143,7 +134,6 @@ impl<D: Driver> Session<D> {
             flow_control: FlowControl::new(window),
             frame: None,
             is_throttled: false,
-            held: HeldMessages::default(),
             ping_sent: None,
             first_ping: FIRST_PING,
         }
@@ -168,9 +158,6 @@ impl<D: Driver> Session<D> {
             if self.work(input) == Flow::Close || self.context.link.out.is_closing() {
                 break;
             }
-            if !self.held.is_empty() && self.release(input.limits, Urgency::MayWait) == Flow::Close {
-                break;
-            }
             self.context.publisher.flush();
             while let Some(pause) = self.driver.pause(&mut self.context) {
                 Box::pin(sleep(pause)).await;
@@ -192,41 +179,10 @@ impl<D: Driver> Session<D> {
                     input.buffer.shrink();
                     timer.as_mut().reset((clock::now() + interval).into());
                 }
-                () = poll_after(if self.flow_control.has_paused() { RESUME_POLL } else { HOLD_POLL }),
-                    if self.flow_control.has_paused() || !self.held.is_empty() => {}
+                () = poll_after(RESUME_POLL), if self.flow_control.has_paused() => {}
             }
         }
-        let _ = self.release(input.limits, Urgency::Now);
         self.end()
-    }
-
-    /// Delivers the held messages that need not wait any longer. Those after a violation are dropped.
-    fn release(&mut self, limits: PeerLimits, urgency: Urgency) -> Flow {
-        let (Self { held, driver, context, .. }, mut flow) = (self, Flow::Continue);
-        held.release(limits, |message, own| {
-            if flow == Flow::Continue {
-                match (urgency.max(own), driver.find_hold(context, message)) {
-                    (Urgency::MayWait, Some(_)) => return false,
-                    (Urgency::Overdue, Some(hold)) => hold.lift(),
-                    (Urgency::Now, _) | (_, None) => {}
-                }
-                flow = driver.message(context, message);
-            }
-            true
-        });
-        flow
-    }
-
-    /// Delivers or holds a message that was parsed from `wire`.
-    #[inline(always)]
-    fn receive(&mut self, message: &Message<'_>, wire: &[u8]) -> Flow {
-        let Self { held, driver, context, .. } = self;
-        let held_account = || Some(has_any_hold().then(|| driver.find_hold(context, message))??.sender);
-        let Some(account) = held.waiting_account(message).or_else(held_account) else {
-            return driver.message(context, message);
-        };
-        held.push(&context.bus, account, message, wire);
-        Flow::Continue
     }
 
     /// Handles every complete operation in the buffer.
@@ -243,7 +199,7 @@ impl<D: Driver> Session<D> {
                         break Flow::Continue;
                     }
                     received.add(message.payload.len());
-                    (self.receive(&message, &input.buffer.filled()[..consumed]), consumed)
+                    (self.driver.message(&mut self.context, &message), consumed)
                 }
                 Ok(Step::Op { op, consumed }) => (self.handle(&op), consumed),
                 Ok(Step::NeedMore { .. }) => break Flow::Continue,

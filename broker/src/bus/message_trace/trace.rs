@@ -200,7 +200,7 @@ impl Trace {
     }
 
     /// The approximate size of the document.
-    pub(super) fn bytes(&self) -> usize {
+    pub(in crate::bus) fn bytes(&self) -> usize {
         self.bytes
     }
 }

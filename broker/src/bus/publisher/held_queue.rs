@@ -1,85 +1,144 @@
-//! The held messages of a sender that cannot wait, such as a stream that republishes.
+//! The held messages of a sender that cannot wait, such as a stream that republishes, or a link that has to keep reading.
 //!
-//! Only messages whose subject is held wait here. Before any other message, the sender releases those whose hold has
-//! ended, so each stream gets its messages in order. A task does the same for an idle or closed sender.
+//! A link's later messages of the same account wait too, which keeps the order of the clients behind it. For any other
+//! sender, only messages whose subject is held wait here. Before it sends another message, the sender releases those whose
+//! hold has ended, so each stream gets its messages in order. A task does the same for an idle or closed sender.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Instant;
 
 use budget::Lease;
+use hashbrown::HashSet;
 use parking_lot::Mutex;
-use routing::interest::{HoldScope, count_ended_holds};
+use protocol::peer::Queues;
+use routing::interest::count_ended_holds;
 
 use super::Publisher;
-use super::holds::{HELD_BYTES_MAX, HOLD_MAX, HOLD_POLL};
+use super::holds::{HOLD_MAX, HOLD_POLL, Publication, Sender};
+use super::ingress::Addressing;
 use crate::base::clock;
-use crate::bus::{Account, Bus, Client, Message, holder};
+use crate::bus::message_trace::Trace;
+use crate::bus::routed_replies::Prefix;
+use crate::bus::{Account, Bus, Client, Link, Message, holder};
+
+/// The memory for the held messages of one sender.
+const BYTES_MAX: usize = 16 << 20;
 
 /// A queue has a task for as long as it has messages.
 #[derive(Debug, Default)]
 pub(super) struct HeldQueue {
     messages: VecDeque<HeldMessage>,
     bytes: usize,
+    /// The addresses of the accounts whose later messages have to wait.
+    blocked: HashSet<usize>,
     /// [`count_ended_holds`] when the messages were last tried.
     tried_at: Option<u64>,
 }
 
 #[derive(Debug)]
 struct HeldMessage {
+    copy: OwnedPublication,
+    trace: Option<Box<Trace>>,
+    bytes: usize,
+    deadline: Instant,
+    lease: Option<Lease>,
+}
+
+#[derive(Debug)]
+struct OwnedPublication {
     account: Arc<Account>,
-    client: Option<Arc<Client>>,
+    sender: OwnedSender,
     to: Box<[u8]>,
     subject: Box<[u8]>,
     reply: Option<Box<[u8]>>,
     header_len: usize,
     payload: Box<[u8]>,
-    deadline: Instant,
-    lease: Option<Lease>,
 }
 
-impl HeldMessage {
-    fn new(account: &Arc<Account>, client: Option<&Arc<Client>>, message: Message<'_>, to: &[u8]) -> Self {
+#[derive(Debug)]
+enum OwnedSender {
+    Service,
+    Client(Arc<Client>),
+    Link {
+        link: Arc<Link>,
+        subject_prefix: Option<Prefix>,
+        reply_prefix: Option<Prefix>,
+        queues: Option<Vec<u8>>,
+    },
+}
+
+impl OwnedPublication {
+    fn new(Publication { account, sender, message, to }: Publication<'_>) -> Self {
+        let sender = match sender {
+            Sender::Service => OwnedSender::Service,
+            Sender::Client(client) => OwnedSender::Client(Arc::clone(client)),
+            Sender::Link(link, addressing) => OwnedSender::Link {
+                link: Arc::clone(link),
+                subject_prefix: addressing.subject_prefix.copied(),
+                reply_prefix: addressing.reply_prefix.copied(),
+                queues: addressing.queues.map(|names| Vec::from_iter(names).join(&b' ')),
+            },
+        };
         Self {
             account: Arc::clone(account),
-            client: client.cloned(),
+            sender,
             to: to.into(),
             subject: message.subject.into(),
             reply: message.reply.map(Into::into),
             header_len: message.header_len,
             payload: message.payload.into(),
-            deadline: clock::now() + HOLD_MAX,
-            lease: None,
         }
     }
 
-    fn message(&self) -> Message<'_> {
-        let Self { subject, reply, header_len, payload, .. } = self;
-        Message { subject, reply: reply.as_deref(), header_len: *header_len, payload }
+    fn borrow(&self) -> Publication<'_> {
+        let Self { account, sender, to, subject, reply, header_len, payload } = self;
+        let sender = match sender {
+            OwnedSender::Service => Sender::Service,
+            OwnedSender::Client(client) => Sender::Client(client),
+            OwnedSender::Link { link, subject_prefix, reply_prefix, queues } => {
+                let (subject_prefix, reply_prefix) = (subject_prefix.as_ref(), reply_prefix.as_ref());
+                let queues = queues.as_deref().map(Queues::new);
+                Sender::Link(link, Addressing { subject_prefix, reply_prefix, queues })
+            }
+        };
+        let message = Message { subject, reply: reply.as_deref(), header_len: *header_len, payload };
+        Publication { account, sender, message, to }
     }
 
     fn size(&self) -> usize {
+        let queues =
+            if let OwnedSender::Link { queues: Some(names), .. } = &self.sender { names.len() } else { 0 };
         let reply = self.reply.as_deref().unwrap_or_default();
-        size_of::<Self>() + self.to.len() + self.subject.len() + reply.len() + self.payload.len()
+        self.to.len() + self.subject.len() + reply.len() + self.payload.len() + queues
     }
+}
+
+/// The key in [`HeldQueue::blocked`], if the message keeps its place among the others of its account.
+fn order_key(publication: Publication<'_>) -> Option<usize> {
+    matches!(publication.sender, Sender::Link(..)).then(|| Arc::as_ptr(publication.account).addr())
 }
 
 impl HeldQueue {
     /// Appends a message. Without memory for it, all messages are delivered although they are held.
-    fn push(&mut self, publisher: &mut Publisher, mut held: HeldMessage) {
+    fn push(&mut self, publisher: &mut Publisher, publication: Publication<'_>, trace: Option<Box<Trace>>) {
+        let copy = OwnedPublication::new(publication);
+        let bytes = size_of::<HeldMessage>() + copy.size() + trace.as_ref().map_or(0, |trace| trace.bytes());
+        let mut held = HeldMessage { copy, trace, bytes, deadline: clock::now() + HOLD_MAX, lease: None };
         let budget = publisher.bus.buffers.inbound.as_ref();
-        held.lease = budget.and_then(|budget| budget.try_acquire(holder(&held.account), held.size()));
-        self.bytes += held.size();
-        let is_full = self.bytes > HELD_BYTES_MAX || budget.is_some() && held.lease.is_none();
+        held.lease = budget.and_then(|budget| budget.try_acquire(holder(publication.account), bytes));
+        self.bytes += bytes;
+        let is_full = self.bytes > BYTES_MAX || budget.is_some() && held.lease.is_none();
+        self.blocked.extend(order_key(publication));
         self.messages.push_back(held);
         if is_full {
             for held in std::mem::take(self).messages {
-                publisher.send_from(&held.account, held.client.as_deref(), held.message(), &held.to);
+                publisher.send_unheld(held.copy.borrow(), held.trace);
             }
         }
     }
 
-    /// Delivers the messages whose hold has ended.
+    /// Delivers the messages that need not wait any longer.
     fn release(&mut self, publisher: &mut Publisher) {
         loop {
             let ended = count_ended_holds();
@@ -87,22 +146,28 @@ impl HeldQueue {
                 return;
             }
             self.bytes = 0;
-            self.messages.retain(|held| {
-                let HeldMessage { account, client, to, .. } = held;
+            self.blocked.clear();
+            self.messages.retain_mut(|held| {
+                let (publication, key) = (held.copy.borrow(), order_key(held.copy.borrow()));
                 // If a hold has ended just now, an earlier message for this one's stream may have been kept.
-                let stays = publisher.find_hold(account, to, HoldScope::All).is_some()
+                let stays = key.is_some_and(|key| self.blocked.contains(&key))
+                    || publisher.check_holds(publication).is_err()
                     || self.bytes > 0 && count_ended_holds() != ended
-                    || publisher.publish_to(account, client.as_deref(), held.message(), to).is_err();
-                self.bytes += if stays { held.size() } else { 0 };
+                    || publisher.enter(publication, &mut held.trace).is_err();
+                if stays {
+                    self.bytes += held.bytes;
+                    self.blocked.extend(key);
+                }
                 stays
             });
         }
     }
 
-    /// Lifts the hold of the oldest message if that has waited too long, and releases messages.
+    /// Lifts the holds of the messages that have waited too long, and releases messages.
     fn poll(&mut self, publisher: &mut Publisher) {
-        if let Some(oldest) = self.messages.front().filter(|oldest| clock::now() >= oldest.deadline) {
-            publisher.find_hold(&oldest.account, &oldest.to, HoldScope::All).inspect(|hold| hold.lift());
+        let now = clock::now();
+        for overdue in self.messages.iter().take_while(|held| now >= held.deadline) {
+            publisher.check_holds(overdue.copy.borrow()).unwrap_or_else(|hold| hold.lift());
             self.tried_at = None;
         }
         self.release(publisher);
@@ -129,45 +194,54 @@ impl Publisher {
         message: Message<'_>,
         to: &[u8],
     ) {
-        if self.held.is_some() || self.publish_to(account, client.map(Arc::as_ref), message, to).is_err() {
-            self.publish_behind_queue(account, client, message, to);
-        }
+        let sender = client.map_or(Sender::Service, Sender::Client);
+        self.enter_or_queue(Publication { account, sender, message, to }, None);
     }
 
-    /// Whether any message of [`Self::publish_or_queue`] still waits.
+    /// Whether any of its messages still waits.
     #[inline]
     pub fn has_queued(&mut self) -> bool {
         self.held.take_if(|queue| queue.lock().messages.is_empty());
         self.held.is_some()
     }
 
+    /// Returns the number of receivers. A queued message counts as having one.
+    #[inline(always)]
+    pub(super) fn enter_or_queue(
+        &mut self,
+        publication: Publication<'_>,
+        mut trace: Option<Box<Trace>>,
+    ) -> u32 {
+        if self.held.is_none()
+            && let Ok(receivers) = self.enter(publication, &mut trace)
+        {
+            return receivers;
+        }
+        self.enter_behind_queue(publication, trace)
+    }
+
     #[cold]
     #[inline(never)]
-    fn publish_behind_queue(
-        &mut self,
-        account: &Arc<Account>,
-        client: Option<&Arc<Client>>,
-        message: Message<'_>,
-        to: &[u8],
-    ) {
+    fn enter_behind_queue(&mut self, publication: Publication<'_>, mut trace: Option<Box<Trace>>) -> u32 {
         let shared = self.held.take().unwrap_or_default();
         let mut queue = shared.lock();
         let has_task = !queue.messages.is_empty();
         // The hold is checked first: one that ends after the release must not let this message overtake.
-        let is_held = self.find_hold(account, to, HoldScope::All).is_some() || {
+        let may_pass = self.check_holds(publication).is_ok() && {
             queue.release(self);
-            self.publish_to(account, client.map(Arc::as_ref), message, to).is_err()
+            order_key(publication).is_none_or(|key| !queue.blocked.contains(&key))
         };
-        if is_held {
-            queue.push(self, HeldMessage::new(account, client, message, to));
+        let receivers = if may_pass { self.enter(publication, &mut trace).ok() } else { None };
+        if receivers.is_none() {
+            queue.push(self, publication, trace);
         }
-        if queue.messages.is_empty() {
-            return;
+        if !queue.messages.is_empty() {
+            drop(queue);
+            if !has_task {
+                tokio::spawn(poll_until_empty(Arc::clone(&self.bus), Arc::clone(&shared)));
+            }
+            self.held = Some(shared);
         }
-        drop(queue);
-        if !has_task {
-            tokio::spawn(poll_until_empty(Arc::clone(&self.bus), Arc::clone(&shared)));
-        }
-        self.held = Some(shared);
+        receivers.unwrap_or(1)
     }
 }

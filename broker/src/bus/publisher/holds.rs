@@ -1,7 +1,7 @@
-//! Finds the hold that a message waits for while its stream changes its leader as planned.
+//! The one entry for publishes, which holds a message while its stream changes its leader as planned.
 //!
-//! The stream may be in the sender's account, or in one that service imports lead to. A stream import is not followed,
-//! because an importer must not slow its exporter's publishers.
+//! The stream may be in the sender's account, or in one that service imports lead to. Only messages from routes pass
+//! this entry by: their first server has checked its holds, and they cannot be sent on to the next leader.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -10,29 +10,60 @@ use routing::interest::{HoldScope, has_any_hold};
 use routing::random::Random;
 
 use super::Publisher;
+use super::ingress::Addressing;
 use crate::bus::accounts::deliver::{HOPS_MAX, Import};
-use crate::bus::{Account, Client, Message, Sink, Subscription};
+use crate::bus::message_trace::Trace;
+use crate::bus::{Account, Client, Link, Message, Origin, Role, Sink, Subscription};
 
 /// How often a message that waits for its stream's next leader is tried again.
 pub const HOLD_POLL: Duration = Duration::from_millis(10);
 /// Its longest wait. The shortest default timeout for a publish ack is the 2 s of nats.java.
 pub const HOLD_MAX: Duration = Duration::from_millis(1500);
-/// The memory for the held messages of one sender, or of one account on a link.
-pub const HELD_BYTES_MAX: usize = 16 << 20;
+
+/// The origins of publishes. The test `every_origin_is_stored_during_stepdowns` needs a row for each.
+#[derive(Clone, Copy)]
+pub(super) enum Sender<'a> {
+    /// A service inside the server, such as a stream that republishes.
+    Service,
+    /// A NATS or MQTT client.
+    Client(&'a Arc<Client>),
+    /// A gateway or leafnode connection.
+    Link(&'a Arc<Link>, Addressing<'a>),
+}
+
+/// A message that has passed mappings and permissions.
+#[derive(Clone, Copy)]
+pub(super) struct Publication<'a> {
+    pub(super) account: &'a Arc<Account>,
+    pub(super) sender: Sender<'a>,
+    pub(super) message: Message<'a>,
+    /// The subject that finds the receivers.
+    pub(super) to: &'a [u8],
+}
+
+impl Publication<'_> {
+    fn scope(&self) -> HoldScope {
+        match self.sender {
+            Sender::Service | Sender::Client(_) => HoldScope::All,
+            Sender::Link(link, _) if link.leafnode().is_some_and(|leaf| leaf.role() == Role::Hub) => {
+                HoldScope::All
+            }
+            Sender::Link(..) => HoldScope::Cluster,
+        }
+    }
+}
 
 /// The reason why a message waits.
 #[derive(Debug)]
 pub struct Hold {
-    /// The account in which the message was published.
-    pub sender: Arc<Account>,
-    /// The account of the stream.
-    receiver: Arc<Account>,
+    /// The account that has the hold.
+    account: Arc<Account>,
 }
 
 impl Hold {
-    /// Ends the holds of the stream's account, because this one has lasted too long.
+    /// Ends the holds of the account, because this one has lasted too long.
     pub fn lift(&self) {
-        self.receiver.interest.lift_holds();
+        self.account.interest.lift_holds();
     }
 }
 
@@ -45,48 +76,65 @@ impl Publisher {
     pub fn publish(
         &mut self,
         account: &Arc<Account>,
-        client: &Client,
+        client: &Arc<Client>,
         message: Message<'_>,
     ) -> Result<u32, Hold> {
-        self.publish_to(account, Some(client), message, message.subject)
+        self.enter(
+            Publication { account, sender: Sender::Client(client), message, to: message.subject },
+            &mut None,
+        )
     }
 
-    /// The entry for the messages that originate on this server.
+    /// Delivers a message unless it is held. `trace` is that of a link's message, and ends with its delivery.
     #[inline(always)]
-    pub(super) fn publish_to(
+    pub(super) fn enter(
         &mut self,
-        account: &Arc<Account>,
-        client: Option<&Client>,
-        message: Message<'_>,
-        to: &[u8],
+        publication: Publication<'_>,
+        trace: &mut Option<Box<Trace>>,
     ) -> Result<u32, Hold> {
-        if let Some(hold) = self.find_hold(account, to, HoldScope::All) {
-            return Err(hold);
-        }
-        match self.send_from(account, client, message, to) {
+        self.check_holds(publication)?;
+        // A message that only asks for a trace must not be tried again without it.
+        let may_repeat = trace.is_none();
+        match self.send_unheld(publication, trace.take()) {
             // A hold may have begun during the delivery.
-            0 => self.find_hold(account, to, HoldScope::All).map_or(Ok(0), Err),
+            0 if may_repeat => self.check_holds(publication).map(|()| 0),
             receivers => Ok(receivers),
         }
     }
 
-    /// The hold on a message with this mapped subject, if there is one.
-    #[inline]
-    pub fn find_hold(&mut self, account: &Arc<Account>, subject: &[u8], scope: HoldScope) -> Option<Hold> {
-        if has_any_hold() { self.search_holds(account, subject, scope) } else { None }
+    /// Delivers a message regardless of holds, and returns the number of receivers.
+    #[inline(always)]
+    pub(super) fn send_unheld(&mut self, publication: Publication<'_>, trace: Option<Box<Trace>>) -> u32 {
+        let Publication { account, sender, message, to } = publication;
+        match sender {
+            Sender::Service => self.dispatch(account, message, to, Origin::Internal),
+            Sender::Client(client) => self.send_from_client(account, client, message),
+            Sender::Link(link, addressing) => {
+                self.send_from_link(account, link, addressing.of(message, to), trace)
+            }
+        }
+    }
+
+    #[inline(always)]
+    pub(super) fn check_holds(&mut self, publication: Publication<'_>) -> Result<(), Hold> {
+        if has_any_hold() {
+            self.find_hold(publication.account, publication.to, publication.scope()).map_or(Ok(()), Err)
+        } else {
+            Ok(())
+        }
     }
 
     #[cold]
     #[inline(never)]
-    fn search_holds(&mut self, account: &Arc<Account>, subject: &[u8], scope: HoldScope) -> Option<Hold> {
-        let receiver = if account.interest.is_held(subject, scope) {
+    fn find_hold(&mut self, account: &Arc<Account>, subject: &[u8], scope: HoldScope) -> Option<Hold> {
+        let account = if account.interest.is_held(subject, scope) {
             Arc::clone(account)
         } else {
             self.select(account);
             let services = &self.plans.get(&account.interest, subject).services;
             Search { scope, random: &mut self.random, imports_left: HOPS_MAX }.follow(services, subject)?
         };
-        Some(Hold { sender: Arc::clone(account), receiver })
+        Some(Hold { account })
     }
 }
 

@@ -9,6 +9,7 @@ use routing::leaf_permission::ROUTED_REPLY_PREFIX;
 use routing::session::client::is_reserved_subject;
 
 use super::Publisher;
+use super::holds::{Publication, Sender};
 use crate::bus::accounts::deliver::Crossing;
 use crate::bus::accounts::request_info;
 use crate::bus::api_guard::{Verdict, needs_guard};
@@ -28,7 +29,7 @@ pub enum DeniedSubject {
 
 /// A peer's message, with the prefixes and the stored subject taken out of its subjects.
 #[derive(Clone, Copy)]
-struct Arrival<'a> {
+pub(super) struct Arrival<'a> {
     message: Message<'a>,
     routed_by: &'a [u8],
     /// Set for a response that is addressed to a server.
@@ -36,6 +37,22 @@ struct Arrival<'a> {
     reply_prefix: Option<&'a Prefix>,
     /// The queue groups to serve; `None` for all.
     queues: Option<Queues<'a>>,
+}
+
+/// The parts of an [`Arrival`] that the messages of clients lack.
+#[derive(Clone, Copy)]
+pub(super) struct Addressing<'a> {
+    pub(super) subject_prefix: Option<&'a Prefix>,
+    pub(super) reply_prefix: Option<&'a Prefix>,
+    pub(super) queues: Option<Queues<'a>>,
+}
+
+impl<'a> Addressing<'a> {
+    #[inline(always)]
+    pub(super) fn of(self, message: Message<'a>, routed_by: &'a [u8]) -> Arrival<'a> {
+        let Self { subject_prefix, reply_prefix, queues } = self;
+        Arrival { message, routed_by, subject_prefix, reply_prefix, queues }
+    }
 }
 
 impl<'a> Arrival<'a> {
@@ -72,29 +89,33 @@ impl Publisher {
     /// Counts a routed message and delivers it to local subscribers and downstream leafnodes.
     #[inline]
     pub fn send_from_route(&mut self, account: &Arc<Account>, link: &Link, routed: &peer::Message<'_>) {
-        let source = Source::Route(routed.origin.unwrap_or_default());
-        self.send_from_cluster(account, (Origin::Route(link), source), routed, peer::Link::Route);
+        let from = (Origin::Route(link), Source::Route(routed.origin.unwrap_or_default()));
+        let arrival = self.receive(account, routed, peer::Link::Route);
+        if let Some(trace) = self.admit_from_cluster(account, from.0, arrival) {
+            self.deliver_any(account, from, arrival, trace);
+        }
     }
 
-    /// Counts a message from another cluster and delivers it in this one. Returns the number of receivers.
+    /// Counts a message from another cluster, and delivers it in this one or holds it. Returns the number of receivers.
     #[inline]
     pub fn send_from_gateway(
         &mut self,
         account: &Arc<Account>,
-        link: &Link,
+        link: &Arc<Link>,
         received: &peer::Message<'_>,
     ) -> u32 {
-        self.send_from_cluster(
-            account,
-            (Origin::Gateway(link), Source::Gateway),
-            received,
-            peer::Link::Gateway,
-        )
+        let arrival = self.receive(account, received, peer::Link::Gateway);
+        let Some(trace) = self.admit_from_cluster(account, Origin::Gateway(link), arrival) else { return 0 };
+        self.enter_from_link(account, link, arrival, trace)
     }
 
-    /// Counts a leafnode's message, checks its permissions, applies the account's mappings and delivers it.
+    /// Counts a leafnode's message, checks its permissions, applies the account's mappings, and delivers or holds it.
     #[inline]
-    pub fn send_from_leaf(&mut self, link: &Link, received: &peer::Message<'_>) -> Result<(), DeniedSubject> {
+    pub fn send_from_leaf(
+        &mut self,
+        link: &Arc<Link>,
+        received: &peer::Message<'_>,
+    ) -> Result<(), DeniedSubject> {
         let Some(leaf) = link.leafnode() else {
             unreachable!("a leafnode's message on another kind of link")
         };
@@ -117,7 +138,7 @@ impl Publisher {
         {
             return self.send_from_leaf_slowly((link, leaf), arrival);
         }
-        self.deliver(account, (Origin::Leafnode(link), Source::Leaf(&leaf.origin)), arrival);
+        self.enter_from_link(account, link, arrival, None);
         Ok(())
     }
 
@@ -126,7 +147,7 @@ impl Publisher {
     #[inline(never)]
     fn send_stored_from_leaf(
         &mut self,
-        (link, leaf): (&Link, &Leafnode),
+        (link, leaf): (&Arc<Link>, &Leafnode),
         arrival: Arrival<'_>,
     ) -> Result<(), DeniedSubject> {
         let stored_subject = arrival.message.subject;
@@ -145,18 +166,18 @@ impl Publisher {
     #[inline(never)]
     fn send_from_leaf_slowly(
         &mut self,
-        (link, leaf): (&Link, &Leafnode),
+        (link, leaf): (&Arc<Link>, &Leafnode),
         arrival: Arrival<'_>,
     ) -> Result<(), DeniedSubject> {
-        let (account, from) = (&leaf.account, (Origin::Leafnode(link), Source::Leaf(&leaf.origin)));
+        let (account, origin) = (&leaf.account, Origin::Leafnode(link));
         if arrival.subject_prefix.is_some() {
-            let verdict = self.guard_leaf_dead_letters(account, from.0, arrival);
+            let verdict = self.guard_leaf_dead_letters(account, origin, arrival);
             if let Some(message) = verdict.admit(arrival.message) {
-                self.route_response(account, from.0, Arrival { message, ..arrival });
+                self.enter_from_link(account, link, Arrival { message, ..arrival }, None);
             }
             return Ok(());
         }
-        let mut trace = match self.start_trace(account, from.0, &arrival.message) {
+        let mut trace = match self.start_trace(account, origin, &arrival.message) {
             Start::Untraced | Start::Disabled => None,
             Start::Dropped => return Ok(()),
             Start::Traced(trace) => Some(trace),
@@ -177,13 +198,9 @@ impl Publisher {
             trace.record_mapping(subject);
         }
         let arrival = mapped.as_deref().map_or(arrival, |subject| arrival.mapped(subject));
-        let verdict = self.guard_leaf_dead_letters(account, from.0, arrival);
+        let verdict = self.guard_leaf_dead_letters(account, origin, arrival);
         let Some(message) = verdict.admit(arrival.message) else { return Ok(()) };
-        let arrival = Arrival { message, ..arrival };
-        match trace {
-            Some(trace) => self.deliver_traced(account, from, arrival, trace),
-            None => self.deliver(account, from, arrival),
-        };
+        self.enter_from_link(account, link, Arrival { message, ..arrival }, trace);
         Ok(())
     }
 
@@ -199,31 +216,67 @@ impl Publisher {
         self.guard_dead_letters(account, arrival.message, arrival.routed_by, origin)
     }
 
-    /// Routes and gateways are trusted: the first server has checked permissions and applied mappings.
+    /// Returns the message's trace, if any, or `None` to drop the message. Routes and gateways are trusted: the first
+    /// server has checked permissions and applied mappings.
     #[inline(always)]
-    fn send_from_cluster(
+    fn admit_from_cluster(
+        &self,
+        account: &Arc<Account>,
+        origin: Origin<'_>,
+        arrival: Arrival<'_>,
+    ) -> Option<Option<Box<Trace>>> {
+        if arrival.subject_prefix.is_some() || arrival.message.header_len == 0 {
+            return Some(None);
+        }
+        match self.start_trace(account, origin, &arrival.message) {
+            // Forwarding disables the trace of a message that is not traced here.
+            Start::Untraced | Start::Disabled => Some(None),
+            Start::Dropped => None,
+            Start::Traced(trace) => may_trace(origin, &trace).then_some(Some(trace)),
+        }
+    }
+
+    #[inline(always)]
+    fn enter_from_link(
+        &mut self,
+        account: &Arc<Account>,
+        link: &Arc<Link>,
+        Arrival { message, routed_by, subject_prefix, reply_prefix, queues }: Arrival<'_>,
+        trace: Option<Box<Trace>>,
+    ) -> u32 {
+        let sender = Sender::Link(link, Addressing { subject_prefix, reply_prefix, queues });
+        self.enter_or_queue(Publication { account, sender, message, to: routed_by }, trace)
+    }
+
+    /// Delivers the message of a gateway or leafnode connection, regardless of holds.
+    #[inline(always)]
+    pub(super) fn send_from_link(
+        &mut self,
+        account: &Arc<Account>,
+        link: &Link,
+        arrival: Arrival<'_>,
+        trace: Option<Box<Trace>>,
+    ) -> u32 {
+        let from = match link.leafnode() {
+            Some(leaf) => (Origin::Leafnode(link), Source::Leaf(&leaf.origin)),
+            None => (Origin::Gateway(link), Source::Gateway),
+        };
+        self.deliver_any(account, from, arrival, trace)
+    }
+
+    #[inline(always)]
+    fn deliver_any(
         &mut self,
         account: &Arc<Account>,
         from: (Origin<'_>, Source<'_>),
-        received: &peer::Message<'_>,
-        kind: peer::Link,
+        arrival: Arrival<'_>,
+        trace: Option<Box<Trace>>,
     ) -> u32 {
-        let arrival = self.receive(account, received, kind);
-        if arrival.subject_prefix.is_some() {
-            return self.route_response(account, from.0, arrival);
+        match trace {
+            Some(trace) => self.deliver_traced(account, from, arrival, trace),
+            None if arrival.subject_prefix.is_some() => self.route_response(account, from.0, arrival),
+            None => self.deliver(account, from, arrival),
         }
-        if arrival.message.header_len > 0 {
-            match self.start_trace(account, from.0, &arrival.message) {
-                // Forwarding disables the trace of a message that is not traced here.
-                Start::Untraced | Start::Disabled => {}
-                Start::Dropped => return 0,
-                Start::Traced(trace) if may_trace(from.0, &trace) => {
-                    return self.deliver_traced(account, from, arrival, trace);
-                }
-                Start::Traced(_) => return 0,
-            }
-        }
-        self.deliver(account, from, arrival)
     }
 
     #[inline(always)]

@@ -114,7 +114,12 @@ pub struct Message<'a> {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Queues<'a>(Args<'a>);
 
-impl Queues<'_> {
+impl<'a> Queues<'a> {
+    /// The names in a list that blanks separate.
+    pub fn new(names: &'a [u8]) -> Self {
+        Self(Args::new(names))
+    }
+
     /// Whether there is no name left.
     pub const fn is_empty(&self) -> bool {
         self.0.is_empty()

@@ -58,15 +58,23 @@ async fn a_hub_holds_the_mapped_message_of_a_leafnode() {
 }
 
 #[tokio::test]
-async fn messages_are_delivered_if_the_hold_never_ends_or_their_link_closes() {
+async fn messages_are_delivered_if_the_hold_never_ends() {
     let server = start(&Far::listen().await).await;
-    let mut peer = holding_leader(&server).await;
-    for stays_open in [false, true] {
-        let mut gateway = dial(&server).await;
-        send(&mut gateway, &["RMSG $G orders.new", "RMSG $G other"]).await;
-        let _open = stays_open.then_some(gateway);
-        expect(&mut peer, "$G other").await;
-    }
+    let (mut peer, mut gateway) = (holding_leader(&server).await, dial(&server).await);
+    send(&mut gateway, &["RMSG $G orders.new", "RMSG $G other"]).await;
+    expect(&mut peer, "$G other").await;
+}
+
+#[tokio::test]
+async fn a_message_outlasts_its_link_and_keeps_its_reply_subject_and_queue_groups() {
+    let server = start(&Far::listen().await).await;
+    let (mut peer, mut gateway) = (holding_leader(&server).await, dial(&server).await);
+    send(&mut gateway, &["RMSG $G orders.new + answer one two"]).await;
+    gateway.send("BOGUS\r\n").await;
+    gateway.read_to_end().await;
+    let groups = ["two", "three"].map(|name| format!("RS+ $G orders.* {name} 1\r\n")).concat();
+    peer.send(&format!("{groups}RS- {HOLD}\r\n")).await;
+    expect(&mut peer, "$G orders.new + answer two 0").await;
 }
 
 /// Its sender has given the stream in that cluster a copy of its own.
