@@ -36,7 +36,12 @@ impl End<'_> {
         // The index is by subject, so the peer could make entries with a queue slow. It filters those itself.
         let plain = deny_pub.iter().map(|text| Pattern::parse(text)).filter(|entry| entry.queue.is_none());
         let user_deny = publish.deny.clone();
-        self.finish(Rules { deny: subscribe.deny.with(plain), ..subscribe }, publish, user_deny)
+        self.finish(
+            Rules { deny: subscribe.deny.with(plain), ..subscribe },
+            publish,
+            user_deny,
+            !connect.is_hub,
+        )
     }
 
     /// The permissions of a connection that this server dialled, given the hub's account and INFO.
@@ -49,7 +54,7 @@ impl End<'_> {
         let (send, receive) = (from_wire(info.export.as_ref()), from_wire(info.import.as_ref()));
         let scope = Scope::deny_list(self.account.name(), hub_account);
         let [exports, imports] = [&remote.deny_exports, &remote.deny_imports].map(|list| expand(list, scope));
-        self.finish(denying(send, &exports), denying(receive, &imports), PatternList::default())
+        self.finish(denying(send, &exports), denying(receive, &imports), PatternList::default(), false)
     }
 
     /// Whether the account has no JetStream here, and is configured to use this domain's.
@@ -65,6 +70,7 @@ impl End<'_> {
         mut send: Rules,
         mut receive: Rules,
         user_deny: PatternList,
+        announces_holds: bool,
     ) -> Option<Arc<LeafPermissions>> {
         let (is_system, jetstream) = (self.account.is_system(), &self.options.jetstream);
         let passes_api = !is_system
@@ -83,7 +89,14 @@ impl End<'_> {
         let is_open = send == Rules::default() && receive == Rules::default();
         let aliases = domain_aliases(self.options, self.account.name());
         (!is_open).then(|| {
-            Arc::new(LeafPermissions { send, announce: receive.clone(), receive, user_deny, aliases })
+            Arc::new(LeafPermissions {
+                send,
+                announce: receive.clone(),
+                receive,
+                user_deny,
+                aliases,
+                announces_holds,
+            })
         })
     }
 }

@@ -1,5 +1,7 @@
 //! The subjects that may cross a leafnode connection.
 
+use protocol::peer::HOLD_PREFIX;
+
 use crate::domain::DomainAliases;
 use crate::interest::LOOP_PREFIX;
 use crate::permission::{PatternList, Rules};
@@ -22,6 +24,9 @@ pub struct LeafPermissions {
     pub user_deny: PatternList,
     /// The domains that stand for the plain JetStream subjects.
     pub aliases: DomainAliases,
+    /// Whether the peer is told of the holds on the subjects that it may send. A hub ignores holds, and could close the
+    /// connection for one that its rules do not name.
+    pub announces_holds: bool,
 }
 
 impl LeafPermissions {
@@ -49,12 +54,16 @@ impl LeafPermissions {
     /// Whether the peer's interest is accepted. Wildcards always are, because each message is checked.
     #[must_use]
     pub fn accepts_interest(&self, subject: &[u8], queue: Option<&[u8]>) -> bool {
-        is_internal(subject) || subject::has_wildcard(subject) || self.may_send(subject, queue)
+        is_internal(subject)
+            || subject::has_wildcard(subject)
+            || self.may_send(subject, queue)
+            || held_subject(subject).is_some_and(|held| self.may_send(held, None))
     }
 
     /// Whether the peer is told of interest. It is enough that some matching subject is allowed.
     #[must_use]
     pub fn may_announce(&self, subject: &[u8], queue: Option<&[u8]>) -> bool {
+        let subject = held_subject(subject).filter(|_| self.announces_holds).unwrap_or(subject);
         let overlaps = |allow: &PatternList| allow.any_overlapping(subject, |entry| entry.queue.is_none());
         let is_allowed = self.announce.allows(subject, queue)
             || subject.starts_with(MQTT_PREFIX)
@@ -70,6 +79,10 @@ impl LeafPermissions {
             rules.allow.is_none() && rules.deny.iter().all(|entry| entry.subject.starts_with(b"$"))
         })
     }
+}
+
+fn held_subject(interest: &[u8]) -> Option<&[u8]> {
+    interest.strip_prefix(HOLD_PREFIX.as_bytes())
 }
 
 /// Interest that the protocol itself needs.
@@ -113,6 +126,22 @@ mod tests {
         assert!(permissions.may_announce(b"_GR_.>", None));
         assert!(permissions.may_receive(b"_R_.a.b") && !permissions.may_publish(b"_R_.a.b"));
         assert!(permissions.may_send(b"$MQTT.msgs.a", None) && !permissions.may_send(b"$MQTT.rmsgs.a", None));
+    }
+
+    #[test]
+    fn a_hold_crosses_from_the_hub_if_its_subject_does() {
+        let spoke = all(Some(&["a.*"]), &["a.secret"]);
+        let hub = LeafPermissions { announces_holds: true, ..spoke.clone() };
+        for (subject, crosses) in [("a.b", true), ("a.secret", false), ("b", false)] {
+            let hold = format!("{HOLD_PREFIX}{subject}").into_bytes();
+            assert_eq!(
+                (hub.may_announce(&hold, None), spoke.accepts_interest(&hold, None)),
+                (crosses, crosses)
+            );
+            assert!(
+                !spoke.may_announce(&hold, None) && !spoke.may_send(&hold, None) && !hub.may_receive(&hold)
+            );
+        }
     }
 
     #[test]
