@@ -12,7 +12,6 @@ mod qos;
 mod retained;
 mod round_trips;
 mod sessions;
-mod stepdowns;
 mod version_5;
 
 use serde_json::Value;

@@ -4,6 +4,7 @@ mod domains;
 mod formation;
 mod gateways;
 mod leafnodes;
+mod stepdowns;
 mod upgrade;
 
 use serde_json::{Value, json};
