@@ -17,11 +17,15 @@ use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 // jemalloc has no background thread on macOS.
 #[cfg(target_os = "linux")]
 mod allocator;
+#[cfg(all(target_os = "linux", target_env = "gnu"))]
+mod name_service;
 
 /// The exit code of `--test_reload` for a valid file that needs a restart.
 const NEEDS_RESTART: u8 = 3;
 
 fn main() -> ExitCode {
+    #[cfg(all(target_os = "linux", target_env = "gnu"))]
+    name_service::use_built_in_sources();
     let arguments: Vec<String> = std::env::args().skip(1).collect();
     match arguments.first().map(String::as_str) {
         Some("backup") => return cli::backup_command::run(&arguments[1..], &FileLoader),

@@ -20,11 +20,17 @@ use operator::settings::{self, Command, Settings};
 use operator::{autoscaler, backup, convert, external_metrics, jetstream, telemetry, uninstall};
 use tokio::signal::unix::{SignalKind, signal};
 
+#[cfg(all(target_os = "linux", target_env = "gnu"))]
+#[path = "../../broker/src/name_service.rs"]
+mod name_service;
+
 /// Pause between attempts to reach the API server at the start.
 const CONNECT_RETRY: Duration = Duration::from_secs(2);
 
 #[tokio::main]
 async fn main() -> ExitCode {
+    #[cfg(all(target_os = "linux", target_env = "gnu"))]
+    name_service::use_built_in_sources();
     match run().await {
         Ok(code) => code,
         Err(error) => {

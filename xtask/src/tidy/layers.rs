@@ -9,7 +9,7 @@ use super::{Files, Finding};
 
 /// The broker's layers, lowest first. A module may import only from lower layers.
 const BROKER_LAYERS: &[&[&str]] = &[
-    &["allocator", "base"],
+    &["allocator", "base", "name_service"],
     &["transport"],
     &["bus", "object_storage"],
     &["auth", "peer"],

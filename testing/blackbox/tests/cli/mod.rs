@@ -4,6 +4,7 @@ mod config;
 pub(crate) mod encodings;
 mod files;
 mod flags;
+mod host_names;
 mod log;
 mod operations;
 mod signals;

@@ -1,0 +1,28 @@
+//! How the program resolves host names.
+
+use std::fs;
+use std::path::Path;
+
+use tempfile::NamedTempFile;
+use testkit::{Builder, Client, Target};
+
+fn file(text: &str) -> NamedTempFile {
+    let file = NamedTempFile::new().unwrap();
+    fs::write(file.path(), text).unwrap();
+    file
+}
+
+#[tokio::test]
+async fn only_a_dynamically_linked_program_uses_the_modules_of_nsswitch_conf() {
+    let target = Target::myelin();
+    let is_static = !fs::read(&target.binary).unwrap()[..4096].windows(9).any(|bytes| bytes == b"/ld-linux");
+    let (hosts, sources) = (file("127.0.0.1 own\n"), file("hosts: not_installed\n"));
+    let builder = Builder::new(&target).own_listen().config("listen: \"own:-1\"");
+    let builder = builder.hosts(hosts.path()).mount(sources.path(), Path::new("/etc/nsswitch.conf"));
+    if is_static {
+        Client::ready(&builder.start().await).await;
+    } else {
+        let stderr = builder.run().await.stderr;
+        assert!(stderr.contains("failed to lookup address"), "{stderr}");
+    }
+}
