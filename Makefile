@@ -14,9 +14,10 @@ FUZZ_SECONDS ?= 60
 MERMAID := 11.12.0
 export CARGO
 
-# The Cargo profile: `image`, `dist`, `release-local` and `bench*` default to release-lto, `run` and `demo` to dev.
+# The Cargo profile: `image`, `dist`, `release-local` and `bench*` default to release-lto, `static` to release, `run` and `demo` to dev.
 # All but dev link statically.
 image dist release-local bench bench-page: PROFILE ?= release-lto
+static: PROFILE ?= release
 run: PROFILE ?= dev
 IS_DEV = $(filter dev,$(PROFILE))
 OUTPUT = $(TARGET)/$(if $(IS_DEV),debug,$(HOST)/$(PROFILE))
@@ -166,6 +167,11 @@ docs: ## Build the manual as a site in target/site; needs npm and Python 3.11 or
 screenshots: ## Retake the manual's pictures of the console; needs npm, Chromium and pngquant
 	$(CARGO) build --bin myelin
 	MYELIN_BROKER="$$(realpath $(TARGET)/debug/myelin)" testing/browser/npm.sh screenshots
+
+.PHONY: static
+static: ## Link the broker statically, as a release does, and print its path
+	@$(call BUILD,myelin)
+	realpath "$(OUTPUT)/myelin"
 
 .PHONY: image
 image: ## Write image archives to target/images, without a container engine

@@ -120,7 +120,7 @@ install_for() {
         has_node || from_conda nodejs=22 node npm npx
         from_debian "${MYELIN_CHROMIUM:-chromium}:chromium"
         ;;
-      broker | r3)
+      broker | r3 | static)
         provide mosquitto=2.0.20 mosquitto mosquitto_pub mosquitto_sub
         from_debian /usr/bin/python3:python3
         provide_paho

@@ -273,6 +273,14 @@ stage_r3() {
   MYELIN_TEST_TOPOLOGY=r3 run_tests 'package(blackbox)'
 }
 
+# Repeats the short black-box tests on a statically linked broker, as a release ships it.
+stage_static() {
+  local broker selection=()
+  read -ra selection <<< "${FILTER:-}"
+  broker=${MYELIN_STATIC:-$(make --silent --no-print-directory static CARGO="$cargo")} || return
+  MYELIN_BROKER=$broker run_tests 'package(blackbox)' --test-threads "$broker_threads"
+}
+
 stage_demo() {
   local status=0
   skipped "make demo" "$no_node" && return

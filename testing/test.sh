@@ -32,7 +32,7 @@ case $tier in
   short) stages+=(doc) ;;
   setup) steps=(tools) ;;
   sample) long=1 stages=(unit seeds broker differential) ;;
-  long) long=1 stages=(unit doc seeds broker differential release r3 operator e2e demo dist) hang_limit=6h ;;
+  long) long=1 stages=(unit doc seeds broker differential release r3 static operator e2e demo dist) hang_limit=6h ;;
 esac
 [ -z "$long" ] || read -ra selection <<< "--ignored ${FILTER:-long_}"
 for name; do

@@ -48,9 +48,12 @@ jobs:
           path: target/dist
 
   rehearse:
+    strategy:
+      matrix:
+        stage: [static, dist]
     uses: ./.github/workflows/test.yml
     with:
-      long-stage: dist
+      long-stage: ${{ matrix.stage }}
 
   publish:
     if: github.event_name == 'push'
