@@ -11,7 +11,7 @@ use super::capacity::keep_limits_that_fit;
 use super::directory::{Capacity, Directory};
 use super::installer::Queued;
 use super::key::AccountKey;
-use super::verify::Verified;
+use super::verify::{Verified, check_order};
 use super::{DirectoryError, Resolver, TokenError};
 use crate::base::clock;
 use crate::bus::accounts::check_mappings;
@@ -79,7 +79,7 @@ impl Recent {
 }
 
 impl Resolver {
-    /// Applies a pushed JWT, even if the stored one is newer. `name` is the account that the request's subject
+    /// Applies a pushed JWT, unless the stored one is newer. `name` is the account that the request's subject
     /// names. Returns the account's key if the JWT can be decoded, and whether the JWT was kept: only a full
     /// resolver keeps accounts that it does not use.
     pub async fn update(
@@ -120,6 +120,7 @@ impl Resolver {
         check_mappings(&verified.claims).map_err(TokenError::Invalid)?;
         let key = verified.key;
         let mut recent = self.writes.lock();
+        check_order(verified.claims.issued_at, self.latest_issue(&options, key))?;
         let is_kept = |directory: &&Directory| {
             matches!(options.trust.resolver, Some(Kind::Full(_)))
                 || directory.contains(key)
@@ -144,6 +145,17 @@ impl Resolver {
             keep_limits_that_fit(&options, key, &old.spec, new);
         }
         Ok((key, directory.is_some(), self.queue_change(key, Some(spec))))
+    }
+
+    /// The issue time of the account's newest trusted JWT, even if that has expired or was deleted. Blocks.
+    fn latest_issue(&self, options: &Options, key: AccountKey) -> Option<i64> {
+        let stored = match &self.directory {
+            Some(directory) => directory.read(key).ok().flatten().or_else(|| directory.read_removed(key)),
+            None => options.trust.preload.get(key.as_str()).cloned(),
+        };
+        let stored = stored.and_then(|text| Verified::decode(options, key, &text).ok());
+        let loaded = self.loaded(key.as_str()).and_then(|entry| self.issued_at(&entry.spec));
+        loaded.max(stored.map(|stored| stored.claims.issued_at))
     }
 
     /// Stores a JWT unless the stored one is at least as new. Blocks.
@@ -172,8 +184,7 @@ impl Resolver {
         // the loaded JWT is compared instead.
         let stored =
             directory.read(key).ok().flatten().and_then(|text| Verified::decode(&options, key, &text).ok());
-        let loaded =
-            self.loaded(key.as_str()).and_then(|entry| Some(entry.spec.jwt.as_ref()?.claims.issued_at));
+        let loaded = self.loaded(key.as_str()).and_then(|entry| self.issued_at(&entry.spec));
         let is_newer = match stored.map(|stored| stored.claims) {
             None => loaded.is_none_or(|issued_at| new.claims.issued_at >= issued_at),
             Some(old) if old.issued_at != new.claims.issued_at => old.issued_at < new.claims.issued_at,

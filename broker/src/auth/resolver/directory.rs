@@ -20,6 +20,8 @@ use crate::base::{clock, text_file};
 const FILE_BYTES_MAX: u64 = 2 * jwt::TOKEN_BYTES_MAX as u64 + 2048;
 /// The subdirectory with one file per deleted account. nats-server ignores these, because they do not end in `.jwt`.
 const DELETIONS: &str = "deletions";
+/// The extension of a deleted account's file.
+const REMOVED: &str = "jwt.deleted";
 
 /// The SHA-256 hash of a token, or the XOR of several.
 pub(super) type Hash = [u8; 32];
@@ -149,6 +151,11 @@ impl Directory {
         }
     }
 
+    /// Reads the copy that [`Self::remove`] has kept.
+    pub(super) fn read_removed(&self, key: AccountKey) -> Option<String> {
+        read_token(&self.file(key).with_extension(REMOVED)).ok()
+    }
+
     /// Stores a token whose `exp` is `expires`, with `written` as the time of the file, and forgets an earlier
     /// deletion. If `is_durable`, it survives a power failure.
     pub(super) fn write(
@@ -232,11 +239,8 @@ impl Directory {
     /// Removes an account's file durably. With `keep_copy`, it is renamed to `<key>.jwt.deleted`.
     pub(super) fn remove(&self, key: AccountKey, keep_copy: bool) -> Result<(), DirectoryError> {
         let path = self.file(key);
-        let result = if keep_copy {
-            fs::rename(&path, path.with_extension("jwt.deleted"))
-        } else {
-            fs::remove_file(&path)
-        };
+        let result =
+            if keep_copy { fs::rename(&path, path.with_extension(REMOVED)) } else { fs::remove_file(&path) };
         match result {
             Err(error) if error.kind() == io::ErrorKind::NotFound => {}
             result => result.map_err(failed("remove", &path))?,

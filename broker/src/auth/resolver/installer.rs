@@ -14,6 +14,7 @@ use tokio::sync::{oneshot, watch};
 
 use super::flights::Cause;
 use super::key::AccountKey;
+use super::verify::check_order;
 use super::{LookupError, Resolver};
 use crate::base::{Life, clock};
 use crate::bus::accounts::{AccountLoader, AccountSpec, Changes};
@@ -161,7 +162,11 @@ impl Installer {
                     batch.finished.insert(key, None);
                 }
                 if is_used && old.as_deref().and_then(token) != spec.as_deref().and_then(token) {
-                    batch.changes.insert(key, spec);
+                    let [new, current] = [&spec, &old].map(|spec| self.resolver.issued_at(spec.as_ref()?));
+                    match new.map_or(Ok(()), |new| check_order(new, current)) {
+                        Ok(()) => drop(batch.changes.insert(key, spec)),
+                        Err(error) => tracing::warn!("Ignoring a change of account {key}: {error}"),
+                    }
                 }
                 batch.replies.push((applied, is_used));
             }
@@ -170,7 +175,7 @@ impl Installer {
 
     /// Whether a fetched JWT replaces the loaded one, which may have been pushed since.
     fn is_renewal(&self, old: &AccountSpec, new: &AccountSpec) -> bool {
-        let issued = |spec: &AccountSpec| spec.jwt.as_ref().map(|jwt| jwt.claims.issued_at);
+        let issued = |spec| self.resolver.issued_at(spec);
         let may_tie = !old.is_valid(clock::unix_seconds()) && token(old) != token(new);
         !self.resolver.is_memory() && (issued(new) > issued(old) || may_tie && issued(new) == issued(old))
     }

@@ -43,7 +43,7 @@ use self::key::AccountKey;
 use super::account_source::{AccountSource, Observer, Resolved};
 use crate::base::clock;
 use crate::base::gate::Gate;
-use crate::bus::accounts::{AccountLoader, Entry};
+use crate::bus::accounts::{AccountLoader, AccountSpec, Entry};
 use crate::bus::{Account, Bus, PeerInfo};
 use crate::transport::http_client::{HttpClient, Limits};
 use crate::transport::tls::TlsError;
@@ -266,6 +266,11 @@ impl Resolver {
     /// An account that has a JWT, which may have expired.
     fn loaded(&self, name: &str) -> Option<Entry> {
         self.bus.accounts.entry(name).filter(|entry| entry.spec.jwt.is_some())
+    }
+
+    /// The issue time of an account's JWT.
+    fn issued_at(&self, spec: &AccountSpec) -> Option<i64> {
+        spec.jwt.as_ref().map(|jwt| jwt.claims.issued_at)
     }
 
     fn is_memory(&self) -> bool {

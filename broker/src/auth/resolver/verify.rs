@@ -23,9 +23,19 @@ pub enum TokenError {
     /// Its issuer is unknown.
     #[error("issuer {0} is not a trusted operator key")]
     Untrusted(String),
+    /// The server has a JWT of the account that was issued later.
+    #[error("jwt is older than the stored jwt, it must be re-issued (iat {0}, stored {1})")]
+    Older(i64, i64),
     /// Its claims break a rule.
     #[error("{0}")]
     Invalid(String),
+}
+
+/// Refuses an issue time before that of the current JWT, so that an outdated copy cannot undo a revocation.
+pub(super) fn check_order(issued_at: i64, current: Option<i64>) -> Result<(), TokenError> {
+    current
+        .filter(|current| *current > issued_at)
+        .map_or(Ok(()), |current| Err(TokenError::Older(issued_at, current)))
 }
 
 /// An account JWT that passed all checks except those of time.

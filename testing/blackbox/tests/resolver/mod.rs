@@ -10,6 +10,7 @@ mod http;
 mod imports;
 mod jetstream;
 mod nsc;
+mod older;
 mod url;
 
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
