@@ -112,13 +112,14 @@ impl Authenticator {
         let Some(now) = resolver.current(binding.account.name()) else {
             return Renewal::Refused(Refusal::AccountExpired);
         };
-        if Arc::ptr_eq(before, &now.claims) {
+        let signer = &jwt.claims.issuer;
+        // A reload may have made the operator strict.
+        if Arc::ptr_eq(before, &now.claims) && self.is_signer(before, signer) {
             return Renewal::Unchanged;
         }
         if is_revoked(&jwt.claims, &now.claims) {
             return Renewal::Refused(Refusal::Revoked);
         }
-        let signer = &jwt.claims.issuer;
         let [old_scope, scope] = [before, &now.claims].map(|account| account.nats.signing_keys.scope(signer));
         if !self.is_signer(&now.claims, signer) || old_scope != scope {
             return Renewal::SignerChanged;

@@ -285,6 +285,9 @@ impl Resolver {
             let removed = preloads(old).map(|(key, _)| key).filter(is_removed);
             queued.extend(removed.map(|key| self.queue_change(key, None)));
         }
+        if old.trust.trusted_keys != options.trust.trusted_keys {
+            queued.push(self.queue_trust_check());
+        }
         queued
     }
 

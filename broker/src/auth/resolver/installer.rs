@@ -32,6 +32,8 @@ pub(super) enum Job {
     Fetched { key: AccountKey, flight: u64, result: Result<Arc<AccountSpec>, LookupError> },
     /// An update, or without a spec a deletion. It applies only if the server uses the account.
     Change { key: AccountKey, spec: Option<Arc<AccountSpec>>, applied: oneshot::Sender<bool> },
+    /// The trusted keys have changed.
+    CheckTrust { applied: oneshot::Sender<bool> },
 }
 
 /// A change that is queued.
@@ -54,6 +56,13 @@ impl Resolver {
     pub(super) fn queue_change(&self, key: AccountKey, spec: Option<Arc<AccountSpec>>) -> Queued {
         let (applied, queued) = oneshot::channel();
         self.submit(Job::Change { key, spec, applied });
+        Queued(queued)
+    }
+
+    /// Unloads the accounts whose signing key is no longer trusted, after the changes that are queued.
+    pub(super) fn queue_trust_check(&self) -> Queued {
+        let (applied, queued) = oneshot::channel();
+        self.submit(Job::CheckTrust { applied });
         Queued(queued)
     }
 }
@@ -170,6 +179,15 @@ impl Installer {
                 }
                 batch.replies.push((applied, is_used));
             }
+            Job::CheckTrust { applied } => {
+                for entry in self.resolver.bus.accounts.entries() {
+                    let key = AccountKey::parse(entry.account.name());
+                    if let Some(key) = key.filter(|_| !self.resolver.is_trusted(&entry.spec)) {
+                        batch.changes.entry(key).or_insert(Some(entry.spec));
+                    }
+                }
+                batch.replies.push((applied, true));
+            }
         }
     }
 
@@ -180,7 +198,22 @@ impl Installer {
         !self.resolver.is_memory() && (issued(new) > issued(old) || may_tie && issued(new) == issued(old))
     }
 
-    fn install(&mut self, batch: Batch) {
+    /// Turns the changes whose key is not trusted into deletions. A JWT may have been verified before a reload.
+    fn drop_untrusted(&self, batch: &mut Batch) {
+        let options = self.resolver.bus.options();
+        for (key, spec) in &mut batch.changes {
+            if spec.as_ref().is_some_and(|spec| !self.resolver.is_trusted(spec)) {
+                tracing::warn!(
+                    "Account {key} is signed by a key that the operator no longer has; sign and push it again"
+                );
+                // The server itself uses the system account, so that only loses its users.
+                spec.take_if(|_| options.system_account_name() != Some(key.as_str()));
+            }
+        }
+    }
+
+    fn install(&mut self, mut batch: Batch) {
+        self.drop_untrusted(&mut batch);
         let now = clock::unix_seconds();
         for (key, spec) in &batch.changes {
             match spec.as_ref().and_then(|spec| spec.jwt.as_ref()?.next_deadline(now)) {
@@ -217,7 +250,7 @@ impl Installer {
 
     /// Keeps trying to fetch an account that is missing or expired, for as long as the server needs it.
     fn schedule_retry(&mut self, key: AccountKey, failure: Option<&LookupError>) {
-        let is_valid = |entry: crate::bus::accounts::Entry| entry.spec.is_valid(clock::unix_seconds());
+        let is_valid = |entry: crate::bus::accounts::Entry| self.resolver.is_usable(&entry.spec);
         let is_missing = if self.resolver.loaded(key.as_str()).is_some_and(is_valid) {
             // A cache has dropped the file, so only a retry refreshes the account.
             failure.is_some() && self.resolver.is_cache()

@@ -207,7 +207,7 @@ impl Resolver {
     }
 
     async fn find(&self, name: &str) -> Result<Resolved, LookupError> {
-        let known = self.loaded(name).filter(|entry| entry.spec.is_valid(clock::unix_seconds()));
+        let known = self.loaded(name).filter(|entry| self.is_usable(&entry.spec));
         if let Some(entry) = &known
             && (entry.spec.imports.is_empty() || self.flights.is_empty())
         {
@@ -227,7 +227,9 @@ impl Resolver {
         }
         match (self.current(name), failure) {
             (Some(resolved), _) => Ok(resolved),
-            (None, _) if self.loaded(name).is_some() => Err(LookupError::Expired),
+            (None, _) if self.loaded(name).is_some_and(|entry| self.is_trusted(&entry.spec)) => {
+                Err(LookupError::Expired)
+            }
             (None, failure) => Err(failure.unwrap_or(LookupError::NotFound)),
         }
     }
@@ -268,9 +270,19 @@ impl Resolver {
         self.bus.accounts.entry(name).filter(|entry| entry.spec.jwt.is_some())
     }
 
-    /// The issue time of an account's JWT.
+    /// Whether the key that signed an account's JWT is still trusted. A reload may have removed it.
+    fn is_trusted(&self, spec: &AccountSpec) -> bool {
+        spec.jwt.as_ref().is_none_or(|jwt| self.bus.options().trust.trusted_keys.contains(&jwt.claims.issuer))
+    }
+
+    /// Whether the account's users may log in.
+    fn is_usable(&self, spec: &AccountSpec) -> bool {
+        spec.is_valid(clock::unix_seconds()) && self.is_trusted(spec)
+    }
+
+    /// The issue time of an account's JWT, if it is trusted.
     fn issued_at(&self, spec: &AccountSpec) -> Option<i64> {
-        spec.jwt.as_ref().map(|jwt| jwt.claims.issued_at)
+        spec.jwt.as_ref().filter(|_| self.is_trusted(spec)).map(|jwt| jwt.claims.issued_at)
     }
 
     fn is_memory(&self) -> bool {
@@ -324,7 +336,7 @@ impl AccountSource for Resolver {
 
     fn current(&self, key: &str) -> Option<Resolved> {
         match self.loaded(key) {
-            Some(entry) => resolved(&entry).filter(|_| entry.spec.is_valid(clock::unix_seconds())),
+            Some(entry) => resolved(&entry).filter(|_| self.is_usable(&entry.spec)),
             None => self.provisional.get().filter(|system| system.account.name() == key).cloned(),
         }
     }

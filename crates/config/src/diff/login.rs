@@ -3,7 +3,7 @@
 use super::links::{is_same_address, maps_users};
 use super::{Differ, compare_fields};
 use crate::key::ReloadClass;
-use crate::options::{AuthCallout, Authorization, Resolver, Trust, WebSocket};
+use crate::options::{AuthCallout, Authorization, Resolver, Trust, TrustedOperator, WebSocket};
 
 impl Differ {
     /// Records a change without its values, which are long or secret.
@@ -41,6 +41,9 @@ impl Differ {
 
     pub(super) fn trust(&mut self, from: &Trust, to: &Trust) {
         self.compare_hidden("operator", "TrustedOperators", &from.operators, &to.operators);
+        if !from.operators.iter().map(identity).eq(to.operators.iter().map(identity)) {
+            self.amend(|change| change.class = ReloadClass::Restart);
+        }
         if from.operators == to.operators {
             self.compare_hidden("trusted_keys", "TrustedKeys", &from.trusted_keys, &to.trusted_keys);
         }
@@ -73,6 +76,11 @@ impl Differ {
             self.compare_hidden("websocket.tls", "Websocket", &from, &to);
         }
     }
+}
+
+/// The parts of an operator's JWT that a reload cannot change.
+fn identity(operator: &TrustedOperator) -> impl PartialEq {
+    (&operator.key, &operator.system_account, &operator.assert_server_version)
 }
 
 /// The kind and directory of a resolver, which a reload cannot change.

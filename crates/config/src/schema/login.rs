@@ -4,7 +4,7 @@ use super::{BLOCK, HOT, Key, RESTART, Section, key, optional};
 
 #[rustfmt::skip]
 pub(super) const KEYS: &[Key] = &[
-    optional(Section::Top, "operator", &["operators", "root", "roots", "root_operator", "root_operators"], RESTART, ["JWT, path or list", "", "Trusted operators. Clients must then present a user JWT."]),
+    optional(Section::Top, "operator", &["operators", "root", "roots", "root_operator", "root_operators"], HOT, ["JWT, path or list", "", "Trusted operators. Clients must then present a user JWT. Changing an operator's identity key, system account or asserted version needs a restart."]),
     optional(Section::Top, "trusted_keys", &["trusted"], RESTART, ["public operator key or list", "", "Keys that may sign accounts, instead of `operator`."]),
     optional(Section::Top, "resolver", &["account_resolver", "accounts_resolver"], HOT, ["`MEMORY`, `URL(url)` or map", "", "Source of account JWTs. Changing its type or directory needs a restart."]),
     optional(Section::Top, "resolver_tls", &[], HOT, ["map", "", "TLS for a URL resolver."]),

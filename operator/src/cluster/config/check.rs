@@ -73,7 +73,8 @@ pub fn restart_fields(old: &str, new: &Options) -> Vec<String> {
     };
     config::diff(&old, new)
         .into_iter()
-        .filter(|change| change.class != ReloadClass::Hot)
+        // Servers of earlier releases refuse to reload the operator's JWT.
+        .filter(|change| change.class != ReloadClass::Hot || change.path == "operator")
         .map(|change| change.path)
         .take(FIELDS_MAX)
         .collect()
@@ -96,5 +97,15 @@ mod tests {
         assert_eq!(restart_fields("max_pending: 2000000\nmax_payload: 1000\n", &new), Vec::<String>::new());
         assert_eq!(restart_fields("max_pending: 1000000\nmax_payload: 1000\n", &new), ["max_pending"]);
         assert_eq!(restart_fields("colour: red", &new), [UNREADABLE]);
+    }
+
+    #[test]
+    fn a_new_jwt_of_the_operator_restarts_servers_that_may_be_unable_to_reload_it() {
+        let key = jwt::KeyPair::new_operator();
+        let [old, new] = [1, 2].map(|issued_at| {
+            let token = jwt::OperatorClaims::new(key.public_key()).encode(&key, issued_at).unwrap();
+            format!("operator: {token}, resolver: MEMORY")
+        });
+        assert_eq!(restart_fields(&old, &load(&new).unwrap()), ["operator"]);
     }
 }

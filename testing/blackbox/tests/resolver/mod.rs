@@ -11,6 +11,7 @@ mod imports;
 mod jetstream;
 mod nsc;
 mod older;
+mod operator_reload;
 mod url;
 
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
