@@ -84,6 +84,7 @@ impl Session {
         };
         let limits = Limits {
             control_line_max: options.limits.max_control_line as usize,
+            connect_line_max: options.max_connect_line() as usize,
             payload_max: Some(options.limits.max_payload as usize),
             headers: false,
         };

@@ -2,7 +2,8 @@
 
 use protocol::client::{Limits, Op, Publish, Step, parse};
 
-const LIMITS: Limits = Limits { control_line_max: 256, payload_max: Some(4096), headers: true };
+const LIMITS: Limits =
+    Limits { control_line_max: 256, connect_line_max: 512, payload_max: Some(4096), headers: true };
 
 /// Reads `data` as a connection would, and checks every step.
 pub(crate) fn check(data: &[u8]) {
@@ -47,7 +48,8 @@ fn check_op(op: &Op<'_>, limits: &Limits) {
             word(sid);
             assert_ne!(*max, Some(0));
         }
-        Op::Connect(text) | Op::Info(text) | Op::Err(text) => assert!(text.len() <= limits.control_line_max),
+        Op::Connect(text) => assert!(text.len() <= limits.connect_line_max),
+        Op::Info(text) | Op::Err(text) => assert!(text.len() <= limits.control_line_max),
         Op::Ping | Op::Pong | Op::Ok => {}
     }
 }

@@ -42,6 +42,11 @@ options! {
         /// Longest protocol line, for new connections.
         key ["max_control_line"], HOT, ["size", "4096"]
             => max_control_line: u32 = 4096, read: Field::nonzero, reported: "MaxControlLine";
+        /// Longest CONNECT of a client. With JWTs, an auth callout or OIDC, the default is at least 64 KiB, unless
+        /// `max_control_line` is below 4096.
+        key ["max_connect_line"], HOT, ["size", "`max_control_line`"]
+            => max_connect_line: Option<u32>,
+               read: |field, report| field.optional_count(SIZE_MAX, report), reported: "MaxConnectLine";
         /// Largest message; at most `max_pending`. -1 is as much as `max_pending` allows.
         key ["max_payload"], HOT, ["size", "1MB"]
             => max_payload: u32 = 1 << 20, read: Field::nonzero, reported: "MaxPayload";

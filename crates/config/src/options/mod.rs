@@ -262,6 +262,18 @@ impl Options {
             && self.accounts.iter().all(|account| Some(account.name.as_str()) == self.system_account_name())
     }
 
+    /// The longest CONNECT of a client: `max_connect_line`, or its default.
+    pub fn max_connect_line(&self) -> u32 {
+        const WITH_TOKEN: u32 = 64 << 10;
+        let line = self.limits.max_control_line;
+        let has_tokens =
+            self.trust.is_enabled() || self.authorization.callout.is_some() || !self.oidc.is_empty();
+        let is_lowered = line < Limits::default().max_control_line;
+        self.limits
+            .max_connect_line
+            .unwrap_or_else(|| if has_tokens && !is_lowered { line.max(WITH_TOKEN) } else { line })
+    }
+
     /// True if a connection must present credentials: there are some, and neither `no_auth_user` nor
     /// [`Options::has_open_global_account`] lets it in without.
     pub fn is_auth_required(&self) -> bool {

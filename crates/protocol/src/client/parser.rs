@@ -11,6 +11,8 @@ use crate::scan::{self, After, Args, Row};
 pub struct Limits {
     /// Most bytes of arguments on a line.
     pub control_line_max: usize,
+    /// The same for CONNECT, which may carry a JWT.
+    pub connect_line_max: usize,
     /// Most bytes of header block and body; `None` is unlimited.
     pub payload_max: Option<usize>,
     /// Whether HPUB is allowed.
@@ -139,12 +141,13 @@ fn parse_any<'a>(buf: &'a [u8], limits: &Limits) -> Result<Step<'a>, ParseError>
     let Some((name, name_len)) = scan::operation(buf, NAMES)? else {
         return Ok(Step::NeedMore { hint: 0 });
     };
-    match name {
+    let line_max = match name {
         Name::Publish => return publish(buf, name_len, limits, false),
         Name::PublishWithHeaders => return publish(buf, name_len, limits, true),
-        _ => {}
-    }
-    let Some((line, consumed)) = scan::line(buf, name_len, limits.control_line_max)? else {
+        Name::Connect => limits.connect_line_max,
+        _ => limits.control_line_max,
+    };
+    let Some((line, consumed)) = scan::line(buf, name_len, line_max)? else {
         return Ok(Step::NeedMore { hint: 0 });
     };
     let op = match name {

@@ -248,7 +248,12 @@ fn run(name: &str) {
     let path = format!("{}/tests/testdata/{name}.txt", env!("CARGO_MANIFEST_DIR"));
     let script = std::fs::read_to_string(&path).unwrap();
     let mut setting = Setting {
-        client: Limits { control_line_max: 4096, payload_max: Some(1_048_576), headers: true },
+        client: Limits {
+            control_line_max: 4096,
+            connect_line_max: 4096,
+            payload_max: Some(1_048_576),
+            headers: true,
+        },
         peer: None,
     };
     let mut actual = String::new();

@@ -55,6 +55,35 @@ async fn the_control_line_limit_is_configurable_and_holds_for_connect_too() {
 }
 
 #[tokio::test]
+async fn connect_has_its_own_limit_which_is_larger_with_jwts() {
+    if !crate::target().is_myelin() {
+        return;
+    }
+    let operator = testkit::jwt::Operator::default();
+    let (jwts, user) = (operator.memory_config(&[]), operator.system.issue_user(serde_json::json!({})));
+    for (config, limit) in [
+        (String::new(), 4096),
+        ("max_connect_line: 9000".to_owned(), 9000),
+        (jwts.clone(), 65_536),
+        (format!("{jwts}max_control_line: 3000"), 3000),
+        (format!("{jwts}max_connect_line: 3000"), 3000),
+    ] {
+        let server = server(&config).await;
+        let mut client = Client::open(server.client_addr()).await;
+        let mut fields =
+            if config.contains("operator") { user.fields(&client) } else { serde_json::json!({}) };
+        fields["name"] = "x".repeat(limit - 1500).into();
+        client.connect(fields).await;
+        client.flush().await;
+        client.send(format!("SUB {} 1", "x".repeat(4100))).await;
+        client.expect_fatal("maximum control line exceeded").await;
+        let mut client = Client::open(server.client_addr()).await;
+        client.send(format!("CONNECT {}", "x".repeat(limit + 10))).await;
+        client.expect_fatal("maximum control line exceeded").await;
+    }
+}
+
+#[tokio::test]
 async fn a_connection_over_the_limit_is_greeted_and_closed() {
     let server = server("max_connections: 2").await;
     let first = Client::ready(&server).await;
