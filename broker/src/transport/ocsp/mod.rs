@@ -107,9 +107,8 @@ impl Ocsp {
             }
             match (listener.connector, &listener.options.ocsp_peer) {
                 (Some(connector), _) if is_stapled => {
-                    let (cache, is_required) = (Arc::clone(&self.route_cache), options.ocsp.is_configured);
-                    let check = Arc::new(RouteCheck::new(&options.ocsp.urls, cache, is_required));
-                    if is_required {
+                    let check = Arc::new(RouteCheck::new(&options.ocsp, Arc::clone(&self.route_cache)));
+                    if options.ocsp.is_configured {
                         connector.require_staple(Arc::clone(&check) as _);
                     }
                     listener.acceptor.set_peer_check(check);
@@ -205,6 +204,7 @@ impl Ocsp {
         let must_be_good = matches!(options.ocsp.mode, OcspMode::Always | OcspMode::Must);
         let settings = Settings {
             urls: &options.ocsp.urls,
+            clock_skew: options.ocsp.allowed_clock_skew,
             store_dir: options.store_dir.as_deref(),
             ca_file: listener.options.ca_file.as_deref(),
             is_required: options.ocsp.is_configured,

@@ -185,13 +185,12 @@ pub(super) struct RouteCheck {
 }
 
 impl RouteCheck {
-    pub(super) fn new(urls: &[String], cache: Arc<Cache>, is_required: bool) -> Self {
+    pub(super) fn new(options: &config::options::Ocsp, cache: Arc<Cache>) -> Self {
+        let is_required = options.is_configured;
+        let freshness = Freshness { clock_skew: options.allowed_clock_skew, ..Freshness::ROUTE };
         let timeout = if is_required { ROUTE_TIMEOUT } else { ROUTE_TIMEOUT_OPTIONAL };
-        let responders = Responders::new(urls, Method::Post, timeout);
-        Self {
-            resolver: Resolver { responders, freshness: Freshness::ROUTE, cache: Some(cache) },
-            is_required,
-        }
+        let responders = Responders::new(&options.urls, Method::Post, timeout);
+        Self { resolver: Resolver { responders, freshness, cache: Some(cache) }, is_required }
     }
 
     async fn run(&self, session: &Session) -> Result<(), TlsError> {

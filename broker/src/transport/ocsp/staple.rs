@@ -61,6 +61,7 @@ enum Problem {
 /// The options that affect a staple.
 pub(super) struct Settings<'a> {
     pub(super) urls: &'a [String],
+    pub(super) clock_skew: Duration,
     pub(super) store_dir: Option<&'a str>,
     pub(super) ca_file: Option<&'a str>,
     /// Whether the start and handshakes fail without a current staple.
@@ -180,6 +181,7 @@ struct Source {
     file: String,
     query: Query,
     responders: Responders,
+    clock_skew: Duration,
     /// The stored response, named as by nats-server.
     path: Option<PathBuf>,
 }
@@ -202,6 +204,7 @@ impl Source {
             file: credential.file.clone(),
             query,
             responders: Responders::new(settings.urls, Method::Post, timeout),
+            clock_skew: settings.clock_skew,
             path: settings.store_dir.map(|directory| Path::new(directory).join("ocsp").join(name)),
         })
     }
@@ -239,7 +242,7 @@ impl Source {
     fn verify(&self, der: Bytes) -> Result<Staple, Problem> {
         let now = unix_seconds();
         let staple = Staple { answer: self.query.verify(&der, now)?, der };
-        let freshness = Freshness { default_lifetime: Duration::MAX, ..Freshness::ROUTE };
+        let freshness = Freshness { clock_skew: self.clock_skew, default_lifetime: Duration::MAX };
         if staple.answer.is_current(now, freshness) && !staple.is_expired() {
             Ok(staple)
         } else {

@@ -3,12 +3,14 @@
 use std::time::Duration;
 
 use super::{Report, is_switched_off, set};
+use crate::duration::format_duration;
 use crate::field::Field;
 use crate::lang::Kind;
 use crate::options::{Ocsp, OcspCache, OcspMode, OcspPeer};
 use crate::schema::Section;
 
 const SAVE_INTERVAL_MIN: Duration = Duration::from_secs(1);
+const CLOCK_SKEW_MAX: Duration = Duration::from_secs(300);
 
 /// The entries of a map. `true` has none, and a value that is switched off gives `None`.
 fn entries<'a>(field: &Field<'a>, section: Section, report: &mut Report) -> Option<Vec<Field<'a>>> {
@@ -23,12 +25,23 @@ fn entries<'a>(field: &Field<'a>, section: Section, report: &mut Report) -> Opti
 /// Decodes `ocsp`.
 pub(super) fn stapling(field: &Field<'_>, report: &mut Report) -> Ocsp {
     let Some(entries) = entries(field, Section::Ocsp, report) else {
-        return Ocsp { is_configured: true, mode: OcspMode::Never, urls: Vec::new() };
+        return Ocsp { is_configured: true, mode: OcspMode::Never, ..Ocsp::default() };
     };
     let mut ocsp = Ocsp { is_configured: true, ..Ocsp::default() };
     for inner in entries {
         if inner.name() == "urls" {
             ocsp.urls = inner.names(report);
+            continue;
+        }
+        if inner.name() == "allowed_clockskew" {
+            set(&mut ocsp.allowed_clock_skew, inner.seconds(report));
+            if ocsp.allowed_clock_skew > CLOCK_SKEW_MAX {
+                let skew = format_duration(ocsp.allowed_clock_skew);
+                report.error(
+                    &inner.value.position,
+                    format!("ocsp allowed_clockskew of {skew} is too long: use at most 5m"),
+                );
+            }
             continue;
         }
         match inner.text(report).map(str::to_ascii_lowercase).as_deref() {

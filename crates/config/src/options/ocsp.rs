@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 /// `ocsp`: stapling for the server's own certificates.
-#[derive(Debug, Clone, PartialEq, Eq, Default)]
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Ocsp {
     /// The option is present. Without it, a missing staple is only a warning.
     pub is_configured: bool,
@@ -11,6 +11,19 @@ pub struct Ocsp {
     pub mode: OcspMode,
     /// `url` or `urls`, instead of the responders named in the certificate.
     pub urls: Vec<String>,
+    /// `allowed_clockskew`.
+    pub allowed_clock_skew: Duration,
+}
+
+impl Default for Ocsp {
+    fn default() -> Self {
+        Self {
+            is_configured: false,
+            mode: OcspMode::default(),
+            urls: Vec::new(),
+            allowed_clock_skew: Duration::from_secs(30),
+        }
+    }
 }
 
 /// Certificates that get a staple.

@@ -9,6 +9,7 @@ pub(super) const KEYS: &[Key] = &[
     optional(Section::Tls, "ocsp_peer", &[], BLOCK, ["boolean or map", "false", "Check the peer's certificates with OCSP."]),
     key(Section::Ocsp, "mode", &[], BLOCK, ["`auto`, `must`, `always` or `never`", "auto", "`auto` and `must` staple only must-staple certificates. With `must` and `always`, a revoked certificate stops the server."]),
     key(Section::Ocsp, "urls", &["url"], BLOCK, ["URL or list", "from the certificate", "OCSP responders."]),
+    key(Section::Ocsp, "allowed_clockskew", &[], BLOCK, ["seconds or duration", "30s", "Tolerance for the times of a staple, and of a route or gateway peer's status; at most 5m."]),
     key(Section::OcspCache, "type", &[], BLOCK, ["`local` or `none`", "local", "Kind of cache."]),
     key(Section::OcspCache, "local_store", &[], BLOCK, ["directory", "`_rc_`", "Directory of the cache file."]),
     key(Section::OcspCache, "preserve_revoked", &[], BLOCK, ["boolean", "false", "Keep revoked responses after they expire."]),

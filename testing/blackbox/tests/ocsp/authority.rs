@@ -34,6 +34,8 @@ pub(crate) struct State {
     pub(crate) service: Service,
     /// Seconds from now to `nextUpdate`, instead of an hour.
     pub(crate) lifetime: Option<i64>,
+    /// Seconds by which the responder's clock is ahead. It applies only with a `lifetime`.
+    pub(crate) ahead: i64,
     /// Signs instead of the CA.
     pub(crate) signer: Option<&'static str>,
     pub(crate) revoked: Vec<&'static str>,
@@ -165,18 +167,20 @@ impl Authority {
              -reqin request.der -respout -"
         ));
         match state.lifetime {
-            Some(seconds) => self.with_lifetime(response, seconds),
+            Some(seconds) => self.with_times(response, state.ahead, seconds),
             None => response,
         }
     }
 
-    /// Changes `nextUpdate` and signs again, because `openssl ocsp` counts in minutes. The offsets are those of a
+    /// Changes `thisUpdate` and `nextUpdate` and signs again, because `openssl ocsp` counts in minutes. The offsets are those of a
     /// response with a 2048-bit RSA signature and no certificates.
-    fn with_lifetime(&self, mut response: Vec<u8>, seconds: i64) -> Vec<u8> {
+    fn with_times(&self, mut response: Vec<u8>, ahead: i64, lifetime: i64) -> Vec<u8> {
         let start = response.windows(4).position(|bytes| bytes == b"\xa0\x11\x18\x0f").unwrap() + 4;
-        let time =
-            (Timestamp::now() + SignedDuration::from_secs(seconds)).strftime("%Y%m%d%H%M%SZ").to_string();
-        response[start..start + 15].copy_from_slice(time.as_bytes());
+        for (start, seconds) in [(start - 19, ahead), (start, ahead + lifetime)] {
+            let time =
+                (Timestamp::now() + SignedDuration::from_secs(seconds)).strftime("%Y%m%d%H%M%SZ").to_string();
+            response[start..start + 15].copy_from_slice(time.as_bytes());
+        }
         response.truncate(response.len() - 256);
         self.write("signed.der", &response[34..response.len() - 20]);
         response.extend(self.openssl("dgst -sha256 -sign ca.key signed.der"));

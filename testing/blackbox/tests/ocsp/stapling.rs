@@ -194,3 +194,18 @@ async fn without_an_ocsp_option_the_server_does_not_depend_on_the_responder() {
     authority.state().service = Service::Up;
     await_status(&server, "good").await;
 }
+
+#[tokio::test]
+async fn a_responder_may_be_ahead_by_the_allowed_clock_skew() {
+    if !target().is_myelin() {
+        return;
+    }
+    let authority = Authority::start().await;
+    authority.issue("server", &[RESPONDER, MUST_STAPLE]);
+    authority.state().lifetime = Some(3600);
+    authority.state().ahead = 120;
+    let allowing = |skew| builder(&authority, "server", &format!("ocsp {{ allowed_clockskew: {skew:?} }}"));
+    assert!(start_error(allowing("1m")).await.contains("check the clocks"));
+    assert!(start_error(allowing("6m")).await.contains("use at most 5m"));
+    assert_eq!(status(&allowing("3m").start().await).await, "good");
+}

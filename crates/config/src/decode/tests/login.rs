@@ -194,7 +194,12 @@ fn ocsp_and_route_compression_are_decoded() {
     );
     assert_eq!(
         loaded.ocsp,
-        Ocsp { is_configured: true, mode: OcspMode::Always, urls: vec!["http://ca".into()] }
+        Ocsp {
+            is_configured: true,
+            mode: OcspMode::Always,
+            urls: vec!["http://ca".into()],
+            ..Ocsp::default()
+        }
     );
     assert!(!loaded.ocsp_cache.is_enabled);
     assert_eq!(loaded.tls.unwrap().ocsp_peer.unwrap().ca_timeout, Duration::from_millis(500));
