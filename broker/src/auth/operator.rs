@@ -42,6 +42,7 @@ impl Authenticator {
             (None, None) => return Err(Refusal::token("a user JWT is required")),
         };
         let claims = user_jwt::validate(claims.map_err(Refusal::token)?)?;
+        self.options.trust.check_algorithm(token.expose()).map_err(Refusal::token)?;
         let account = self.look_up(claims.account()).await?;
         let user = self.trust_user(&claims, &account, false)?;
         if !user.access.bearer_token && !signature::is_signed_by(attempt, &claims.subject) {

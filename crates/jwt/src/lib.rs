@@ -37,7 +37,7 @@ pub use nkeys::KeyPair;
 pub use operator::{Operator, parse_version};
 pub use signing_keys::{SigningKeys, UserScope};
 pub use template::TemplateError;
-pub use token::{Error, TOKEN_BYTES_MAX, unverified_expiry};
+pub use token::{Error, TOKEN_BYTES_MAX, has_v1_header, unverified_expiry};
 pub use user::{Permission, Permissions, ResponsePermission, TimeRange, User, UserAccess, parse_cidr};
 
 /// An operator JWT.

@@ -37,7 +37,9 @@ pub enum Error {
     #[error("JWT {0} is malformed: {1}")]
     Json(&'static str, String),
     /// The header names another type or algorithm.
-    #[error("JWT header must have typ \"JWT\" and alg \"ed25519-nkey\" or \"ed25519\"")]
+    #[error(
+        "JWT header must have typ \"JWT\" and alg \"ed25519-nkey\" or \"ed25519\"; post-quantum keys are not supported"
+    )]
     Header,
     /// The claims have an unknown version.
     #[error("JWT has version {0}; versions 1 and 2 are supported")]
@@ -116,6 +118,11 @@ impl<'a> Envelope<'a> {
 /// must not decide access.
 pub fn unverified_expiry(token: &str) -> Result<i64, Error> {
     Ok(Envelope::open(token)?.1.get("exp").and_then(Value::as_i64).unwrap_or(0))
+}
+
+/// Whether a token's header names `ed25519`, the algorithm of version 1.
+pub fn has_v1_header(token: &str) -> bool {
+    Envelope::open(token).is_ok_and(|(envelope, _)| envelope.has_v1_header)
 }
 
 /// Checks that `issuer` is one of the kinds that may sign claims of type `kind`.

@@ -71,6 +71,7 @@ impl Verified {
                 TokenError::Untrusted(claims.issuer)
             });
         }
+        options.trust.check_algorithm(token).map_err(|text| TokenError::Invalid(text.to_owned()))?;
         claims.validate_content().map_err(|issue| TokenError::Invalid(issue.description))?;
         let key = AccountKey::parse(name).ok_or(TokenError::Subject)?;
         Ok(Self { key, token: token.to_owned(), claims })

@@ -28,6 +28,7 @@ pub(super) fn decode(field: &Field<'_>, source: &dyn Source, trust: &mut Trust, 
         "resolver_tls" => trust.resolver_tls = tls::decode(field, tls::Use::Clients, report),
         "resolver_preload" => trust.preload = preload(field, report),
         "default_sentinel" => trust.default_sentinel = sentinel(field, report),
+        "allowed_algorithms" => trust.refuses_v1 = !allows_v1(field, report),
         _ => return false,
     }
     true
@@ -78,6 +79,31 @@ fn operator(text: &str) -> Result<TrustedOperator, String> {
         account_server_url: given(claims.nats.account_server_url),
         assert_server_version: given(claims.nats.assert_server_version),
     })
+}
+
+/// Decodes `allowed_algorithms`. Each supported algorithm allows JWTs of version 2.
+fn allows_v1(field: &Field<'_>, report: &mut Report) -> bool {
+    let Some(names) = field.strings(report) else { return true };
+    let (mut has_v1, mut has_v2) = (false, false);
+    for (name, position) in names {
+        match name.to_ascii_lowercase().as_str() {
+            "ed25519" => has_v1 = true,
+            "ed25519-nkey" => has_v2 = true,
+            "ml-dsa-44" | "ml-dsa-65" | "ml-dsa-87" => report.warn(
+                position,
+                format!("skipping {name:?} in allowed_algorithms: post-quantum keys are not supported"),
+            ),
+            _ => report.error(
+                position,
+                format!("unsupported algorithm {name:?} in allowed_algorithms: use ed25519-nkey or ed25519"),
+            ),
+        }
+    }
+    if !has_v1 && !has_v2 {
+        let message = "allowed_algorithms needs ed25519-nkey or ed25519: post-quantum keys are not supported";
+        report.error(&field.value.position, message);
+    }
+    has_v1
 }
 
 fn preload(field: &Field<'_>, report: &mut Report) -> BTreeMap<String, String> {

@@ -56,6 +56,7 @@ impl Differ {
             preload: compare_hidden("resolver_preload", "ResolverPreloads"),
             pinned_accounts: compare_hidden("resolver_pinned_accounts", "ResolverPinnedAccounts"),
             default_sentinel: compare_hidden("default_sentinel", "DefaultSentinel"),
+            refuses_v1: compare_hidden("allowed_algorithms", "AllowedAlgorithms"),
         } except operators, trusted_keys, resolver);
     }
 

@@ -30,9 +30,21 @@ pub struct Trust {
     pub pinned_accounts: BTreeSet<String>,
     /// `default_sentinel`: the user JWT of clients that present none.
     pub default_sentinel: Option<Secret>,
+    /// `allowed_algorithms` is set and lacks `ed25519`, the algorithm of version 1 JWTs.
+    pub refuses_v1: bool,
 }
 
 impl Trust {
+    /// Checks the algorithm of a JWT against `allowed_algorithms`.
+    pub fn check_algorithm(&self, token: &str) -> Result<(), &'static str> {
+        if self.refuses_v1 && jwt::has_v1_header(token) {
+            return Err(
+                "the JWT's algorithm \"ed25519\" is not in allowed_algorithms: issue it again as version 2",
+            );
+        }
+        Ok(())
+    }
+
     /// Whether clients must present a user JWT.
     pub fn is_enabled(&self) -> bool {
         !self.trusted_keys.is_empty() || !self.operators.is_empty()

@@ -6,6 +6,7 @@ use super::{BLOCK, HOT, Key, RESTART, Section, key, optional};
 pub(super) const KEYS: &[Key] = &[
     optional(Section::Top, "operator", &["operators", "root", "roots", "root_operator", "root_operators"], HOT, ["JWT, path or list", "", "Trusted operators. Clients must then present a user JWT. Changing an operator's identity key, system account or asserted version needs a restart."]),
     optional(Section::Top, "trusted_keys", &["trusted"], RESTART, ["public operator key or list", "", "Keys that may sign accounts, instead of `operator`."]),
+    key(Section::Top, "allowed_algorithms", &[], RESTART, ["list", "all", "Algorithms of operator, account and user JWTs: `ed25519-nkey` for version 2, or `ed25519` for both versions. `ML-DSA-44`, `-65` and `-87` are skipped with a warning."]),
     optional(Section::Top, "resolver", &["account_resolver", "accounts_resolver"], HOT, ["`MEMORY`, `URL(url)` or map", "", "Source of account JWTs. Changing its type or directory needs a restart."]),
     optional(Section::Top, "resolver_tls", &[], HOT, ["map", "", "TLS for a URL resolver."]),
     optional(Section::Top, "resolver_preload", &[], HOT, ["map", "", "Account JWTs by public key."]),

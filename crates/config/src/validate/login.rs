@@ -57,6 +57,11 @@ impl Checker<'_> {
         for (_, message) in rules.into_iter().filter(|(is_broken, _)| *is_broken) {
             self.error(path, message);
         }
+        for operator in &trust.operators {
+            if let Err(message) = trust.check_algorithm(&operator.jwt) {
+                self.error(path, format!("operator {}: {message}", operator.key));
+            }
+        }
     }
 
     pub(super) fn callout(&mut self) {

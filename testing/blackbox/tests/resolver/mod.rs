@@ -1,5 +1,6 @@
 //! Account JWTs: their claims, the resolvers and the `$SYS.REQ.CLAIMS` API.
 
+mod algorithms;
 mod bootstrap;
 mod capacity;
 mod claims;
