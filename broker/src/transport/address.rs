@@ -30,7 +30,8 @@ pub fn with_port(address: &Address, port: u16) -> String {
     authority(&address.host, port)
 }
 
-/// Opens a listener. As in nats-server, `0.0.0.0` also accepts IPv6 where available.
+/// Opens a listener. As in nats-server, `0.0.0.0` also accepts IPv6 where available, and a name stands for its
+/// IPv4 address if it has one.
 async fn open(address: &Address) -> Result<TcpListener, BindError> {
     let failed = |source| BindError { address: address.to_string(), source };
     let port = address.port.to_bind();
@@ -39,8 +40,8 @@ async fn open(address: &Address) -> Result<TcpListener, BindError> {
     {
         return Ok(listener);
     }
-    let mut addresses = tokio::net::lookup_host((address.host.as_str(), port)).await.map_err(failed)?;
-    let Some(first) = addresses.next() else {
+    let addresses = tokio::net::lookup_host((address.host.as_str(), port)).await.map_err(failed)?;
+    let Some(first) = addresses.min_by_key(SocketAddr::is_ipv6) else {
         return Err(failed(std::io::Error::other("the host name has no address")));
     };
     listen(first, true).map_err(failed)

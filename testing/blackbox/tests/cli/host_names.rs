@@ -6,6 +6,8 @@ use std::path::Path;
 use tempfile::NamedTempFile;
 use testkit::{Builder, Client, Target};
 
+use crate::target;
+
 fn file(text: &str) -> NamedTempFile {
     let file = NamedTempFile::new().unwrap();
     fs::write(file.path(), text).unwrap();
@@ -24,5 +26,16 @@ async fn only_a_dynamically_linked_program_uses_the_modules_of_nsswitch_conf() {
     } else {
         let stderr = builder.run().await.stderr;
         assert!(stderr.contains("failed to lookup address"), "{stderr}");
+    }
+}
+
+#[tokio::test]
+async fn a_listener_takes_the_ipv4_address_of_its_name_if_there_is_one() {
+    for (hosts, expected) in [("::1 own\n127.0.0.1 own\n", "127.0.0.1"), ("::1 own\n", "::1")] {
+        let hosts = file(hosts);
+        let builder = Builder::new(&target()).own_listen().config("listen: \"own:-1\"");
+        let server = builder.hosts(hosts.path()).start().await;
+        assert_eq!(server.client_addr().ip().to_string(), expected);
+        Client::ready(&server).await;
     }
 }
