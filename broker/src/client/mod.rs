@@ -154,7 +154,12 @@ impl ClientService {
     /// Loads the certificates for a reload, without activating them.
     pub fn prepare(options: &Options) -> Result<ClientTls, TlsError> {
         Ok(ClientTls {
-            standard: options.tls.as_ref().map(Acceptor::new).transpose()?,
+            standard: options
+                .tls
+                .as_ref()
+                .filter(|_| !options.is_tls_at_proxy())
+                .map(Acceptor::new)
+                .transpose()?,
             websocket: options.websocket.as_ref().map_or(Ok(None), websocket::acceptor)?,
             mqtt: options.mqtt.as_ref().and_then(|mqtt| mqtt.tls.as_ref()).map(Acceptor::new).transpose()?,
         })

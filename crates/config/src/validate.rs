@@ -189,7 +189,8 @@ impl Checker<'_> {
         if let (Some(http), Some(https)) = (&monitoring.http, &monitoring.https) {
             let message = format!("can't specify both HTTP ({}) and HTTPs ({}) ports", http.port, https.port);
             self.error(if self.places.contains_key("https") { "https" } else { "https_port" }, message);
-        } else if monitoring.https.is_some() && self.options.tls.is_none() {
+        } else if monitoring.https.is_some() && (self.options.tls.is_none() || self.options.is_tls_at_proxy())
+        {
             let path = if self.places.contains_key("https") { "https" } else { "https_port" };
             self.error(path, "TLS cert and key required for HTTPS");
         }
@@ -203,7 +204,7 @@ impl Checker<'_> {
             ("gateway.tls", self.options.gateway.as_ref().and_then(|gateway| gateway.tls.as_ref())),
             ("leafnodes.tls", leafnodes.tls.as_ref().filter(|_| leafnodes.listen.is_some())),
             ("mqtt.tls", self.options.mqtt.as_ref().and_then(|mqtt| mqtt.tls.as_ref())),
-            ("tls", self.options.tls.as_ref()),
+            ("tls", self.options.tls.as_ref().filter(|_| !self.options.is_tls_at_proxy())),
             ("websocket.tls", self.options.websocket.as_ref().and_then(|websocket| websocket.tls.as_ref())),
             ("cluster.tls", cluster.and_then(|cluster| cluster.tls.as_ref())),
         ] {

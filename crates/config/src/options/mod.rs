@@ -262,6 +262,18 @@ impl Options {
             && self.accounts.iter().all(|account| Some(account.name.as_str()) == self.system_account_name())
     }
 
+    /// Whether the client port only announces TLS, which a proxy in front of it terminates: `allow_non_tls`, and a `tls`
+    /// block that has no certificate and demands nothing of a handshake.
+    pub fn is_tls_at_proxy(&self) -> bool {
+        let is_unused = |tls: &Tls| {
+            tls.certificates.is_empty()
+                && !tls.verify
+                && tls.pinned_certs.is_empty()
+                && tls.handshake_first == HandshakeFirst::Off
+        };
+        self.listen.allow_non_tls && self.tls.as_ref().is_some_and(is_unused)
+    }
+
     /// The longest CONNECT of a client: `max_connect_line`, or its default.
     pub fn max_connect_line(&self) -> u32 {
         const WITH_TOKEN: u32 = 64 << 10;

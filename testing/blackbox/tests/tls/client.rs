@@ -256,3 +256,34 @@ async fn tls_first_may_be_given_in_quotes() {
         }
     }
 }
+
+const AT_PROXY: &str = "tls {}\nallow_non_tls: true\n";
+
+#[tokio::test]
+async fn without_a_certificate_tls_can_be_announced_for_a_proxy() {
+    let mut server = crate::server(AT_PROXY).await;
+    server.reload(AT_PROXY).await.unwrap();
+    let client = Client::ready(&server).await;
+    assert!(
+        client.info()["tls_available"] == true && client.info()["tls_required"].is_null(),
+        "{}",
+        client.info()
+    );
+}
+
+#[tokio::test]
+async fn a_server_that_has_to_shake_hands_needs_a_certificate() {
+    for config in [
+        "tls {}",
+        "tls { verify: true }\nallow_non_tls: true",
+        "tls { handshake_first: true }\nallow_non_tls: true",
+        &format!("{AT_PROXY}https_port: -1"),
+    ] {
+        let finished = testkit::Builder::new(&testkit::Target::myelin()).config(config).run().await;
+        assert!(
+            finished.code == Some(1) && finished.stderr.contains("cert"),
+            "{config}: {}",
+            finished.stderr
+        );
+    }
+}
