@@ -6,10 +6,10 @@ use std::time::Duration;
 
 use http_body_util::Full;
 use hyper::body::{Bytes, Incoming};
-use hyper::header::{ACCESS_CONTROL_ALLOW_ORIGIN, CONTENT_TYPE, HeaderValue};
+use hyper::header::{ACCESS_CONTROL_ALLOW_ORIGIN, CONTENT_TYPE, HeaderValue, LOCATION};
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
-use hyper::{Request, Response, StatusCode};
+use hyper::{Request, Response, StatusCode, Uri};
 use hyper_util::rt::{TokioIo, TokioTimer};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpListener, TcpStream};
@@ -28,6 +28,8 @@ use crate::transport::stream::Socket;
 const CONNECTIONS_MAX: usize = 1000;
 /// Documents built concurrently. Further requests wait.
 const PAGES_MAX: usize = 4;
+/// The longest such wait. A client that has left looks like one that has only closed its sending side.
+const QUEUE_TIME: Duration = Duration::from_secs(10);
 /// Time for the head of a request, and between two requests.
 const HEAD_TIME: Duration = Duration::from_secs(30);
 /// Bytes of a request's head, and of what is read ahead.
@@ -74,6 +76,8 @@ async fn connection(service: Arc<HttpService>, stream: impl AsyncRead + AsyncWri
     let connection = http1::Builder::new()
         .timer(TokioTimer::new())
         .header_read_timeout(HEAD_TIME)
+        // netcat closes its sending side after the request.
+        .half_close(true)
         .max_buf_size(HEAD_BYTES_MAX)
         .serve_connection(io, service);
     tokio::pin!(connection);
@@ -91,14 +95,16 @@ async fn answer(
 ) -> Response<Full<Bytes>> {
     let options = service.reporter.bus.options();
     let Some(name) = pages::find(&options.monitoring.http_base_path, request.uri().path()) else {
-        return respond(Page::text(404, "404 page not found\n"));
+        return redirect(request.uri()).unwrap_or_else(|| respond(Page::text(404, "404 page not found\n")));
     };
     let query = request.uri().query().unwrap_or_default().to_owned();
     if pages::is_immediate(&service.reporter, name, &query) {
         return respond(pages::make(&service.reporter, name, &query));
     }
     // Large documents are slow to build, so they use a blocking thread.
-    let permit = makers.enter(Some(CLIENT_TIMEOUT)).await;
+    let Ok(permit) = timeout(QUEUE_TIME, makers.enter(Some(CLIENT_TIMEOUT))).await else {
+        return respond(Page::text(503, "too many monitoring requests are waiting; ask less often\n"));
+    };
     let page = tokio::task::spawn_blocking(move || {
         // Held here, because the thread goes on when the client disconnects.
         let _permit = permit;
@@ -106,6 +112,28 @@ async fn answer(
     });
     let page = page.await;
     respond(page.unwrap_or_else(|_| Page::text(500, "internal server error\n")))
+}
+
+/// Redirects a path with empty or dot segments, such as `//varz`. Serving it would bypass a proxy's rules for paths.
+fn redirect(uri: &Uri) -> Option<Response<Full<Bytes>>> {
+    let mut segments = Vec::new();
+    for segment in uri.path().split('/') {
+        match segment {
+            "" | "." => {}
+            ".." => drop(segments.pop()),
+            name => segments.push(name),
+        }
+    }
+    segments.extend(uri.path().ends_with('/').then_some(""));
+    let path = format!("/{}", segments.join("/"));
+    // A browser takes `/\host` for another site.
+    if path == uri.path() || path.contains('\\') {
+        return None;
+    }
+    let location = uri.query().map_or_else(|| path.clone(), |query| format!("{path}?{query}"));
+    let mut response = respond(Page::text(307, ""));
+    response.headers_mut().insert(LOCATION, HeaderValue::try_from(location).ok()?);
+    Some(response)
 }
 
 fn respond(page: Page) -> Response<Full<Bytes>> {

@@ -1,6 +1,10 @@
 //! The endpoints as HTTP: types, bad queries, base path, TLS.
 
-use testkit::{Builder, Client};
+use std::io::Write;
+use std::net::{Shutdown, TcpStream};
+
+use testkit::{Builder, Client, PATIENCE, within};
+use tokio::io::AsyncReadExt;
 
 use crate::{monitored, target};
 
@@ -139,4 +143,33 @@ async fn monitoring_may_be_set_in_the_configuration() {
     let server = Builder::new(&target()).config("http: \"127.0.0.1:-1\"").start().await;
     assert_eq!(server.get_json("/varz").await["http_host"], "127.0.0.1");
     Client::ready(&server).await.expect_silence().await;
+}
+
+#[tokio::test]
+async fn a_path_with_empty_or_dot_segments_is_redirected() {
+    let server = monitored("").await;
+    for (path, location) in [
+        ("//varz?a=b", Some("/varz?a=b")),
+        ("/x/.././varz", Some("/varz")),
+        ("//", Some("/")),
+        ("/varz/", None),
+    ] {
+        let response = server.get(path).await;
+        assert_eq!(response.header("location"), location, "{path}");
+        assert_eq!(response.status / 100, if location.is_some() { 3 } else { 4 }, "{path}");
+    }
+}
+
+#[tokio::test]
+async fn a_client_that_closes_its_sending_side_gets_its_answer() {
+    let server = monitored("").await;
+    for path in ["/healthz", "/jsz"].repeat(20) {
+        let mut stream = TcpStream::connect(server.monitoring_addr()).unwrap();
+        stream.write_all(format!("GET {path} HTTP/1.0\r\n\r\n").as_bytes()).unwrap();
+        stream.shutdown(Shutdown::Write).unwrap();
+        stream.set_nonblocking(true).unwrap();
+        let (mut stream, mut answer) = (tokio::net::TcpStream::from_std(stream).unwrap(), String::new());
+        within(PATIENCE, path, stream.read_to_string(&mut answer)).await.unwrap();
+        assert!(answer.starts_with("HTTP/1.0 200"), "{path}: {answer:?}");
+    }
 }
