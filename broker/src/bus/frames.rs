@@ -36,6 +36,11 @@ pub trait FrameHandler: std::fmt::Debug + Send + Sync {
     /// A connection to the peer opened or closed. `connected` tells whether any connection remains.
     fn peer_changed(&self, server_id: &str, connected: bool);
 
+    /// The id of this server's JetStream cluster, or of the one that it is configured to join.
+    fn cluster_id(&self) -> Option<u64> {
+        None
+    }
+
     /// Whether another store has replaced the peer's, so that the peer has no claim to its name.
     fn is_replaced(&self, _server_id: &str) -> bool {
         false

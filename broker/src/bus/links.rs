@@ -155,6 +155,17 @@ impl Links {
         Ok(is_new)
     }
 
+    /// The id of this server's JetStream cluster, or of the one that it is configured to join.
+    pub fn cluster_id(&self) -> Option<u64> {
+        self.frame_handler()?.cluster_id()
+    }
+
+    /// Whether a peer has announced that id too.
+    pub fn has_same_cluster_id(&self, peer_id: &str) -> bool {
+        let theirs = self.peers.read().get(peer_id).and_then(|peer| peer.info.myelin_cluster_id);
+        theirs.is_some() && theirs == self.cluster_id()
+    }
+
     /// Whether another JetStream store has replaced that of a connected server.
     pub fn is_replaced(&self, peer_id: &str) -> bool {
         self.frame_handler().is_some_and(|handler| handler.is_replaced(peer_id))
@@ -258,7 +269,12 @@ impl Links {
         let changed = peer.info.connect_urls != info.connect_urls
             || peer.info.ws_connect_urls != info.ws_connect_urls
             || peer.info.ldm != info.ldm;
+        let has_new_cluster_id = peer.info.myelin_cluster_id != info.myelin_cluster_id;
         peer.info = info;
+        drop(peers);
+        if has_new_cluster_id {
+            self.notify_peer_changed(peer_id);
+        }
         changed
     }
 

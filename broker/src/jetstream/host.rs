@@ -121,6 +121,10 @@ impl FrameHandler for Frames {
         self.0.routes_changed();
     }
 
+    fn cluster_id(&self) -> Option<u64> {
+        Some(self.0.cluster().id).filter(|id| *id != 0).or_else(|| self.0.settings().cluster_id)
+    }
+
     fn is_replaced(&self, server_id: &str) -> bool {
         self.0.cluster().replaced.iter().any(|id| **id == *server_id)
     }

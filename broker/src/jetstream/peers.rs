@@ -11,7 +11,9 @@ pub(super) fn routes(bus: &Bus, tunnel: Option<&TunnelDriver>) -> Routes {
     let options = bus.options();
     // Counted first, so that every reached server is among the peers.
     let (reached, own, configured) = bus.links.configured_routes();
-    let routed = bus.links.peers().into_iter().filter(|peer| is_in_domain(&options, peer));
+    // The servers of one cluster stay together while a rollout changes their domain.
+    let is_member = |peer: &PeerInfo| bus.links.has_same_cluster_id(&peer.server_id);
+    let routed = bus.links.peers().into_iter().filter(|peer| is_in_domain(&options, peer) || is_member(peer));
     let routed = routed.map(|peer| RoutedPeer {
         server_id: peer.server_id.into(),
         name: peer.name,

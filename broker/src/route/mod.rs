@@ -1,5 +1,6 @@
 //! Routes: a full mesh between the servers of a cluster, with a pool of connections per pair.
 
+mod cluster_id;
 mod compression;
 mod dial;
 mod handshake;
@@ -52,7 +53,7 @@ pub struct RouteService {
     bus: Arc<Bus>,
     tls: ArcSwap<Option<RouteTls>>,
     address: Mutex<Option<SocketAddr>>,
-    /// Dial tasks by target address. The accept task has the empty key.
+    /// Dial tasks by `host:port`, and the other tasks by a name without a colon.
     tasks: Mutex<HashMap<String, AbortHandle>>,
     /// The dialled addresses at which this server has answered itself.
     own_addresses: Mutex<HashSet<SocketAddr>>,
@@ -91,6 +92,12 @@ impl RouteService {
             self.register_task(
                 "",
                 tokio::spawn(handshake::accept(Arc::clone(self), listener)).abort_handle(),
+            );
+        }
+        if options.jetstream.enabled {
+            self.register_task(
+                "cluster id",
+                tokio::spawn(cluster_id::announce(Arc::clone(self))).abort_handle(),
             );
         }
         for url in &cluster.routes {

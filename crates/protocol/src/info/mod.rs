@@ -167,6 +167,9 @@ pub struct Info {
     /// Supported versions of peer frames. A Myelin extension, sent on routes only.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub myelin_frames: Option<VersionRange>,
+    /// The id of the server's JetStream cluster. A Myelin extension, sent on routes only.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub myelin_cluster_id: Option<u64>,
     /// Leafnodes may extend this server's JetStream domain. A Myelin extension, sent to leafnodes only.
     #[serde(skip_serializing_if = "is_false")]
     pub myelin_extend: bool,

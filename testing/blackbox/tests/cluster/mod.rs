@@ -3,6 +3,7 @@
 mod accounts;
 mod compression;
 mod delivery;
+mod domains;
 mod faults;
 mod holds;
 mod identity;
