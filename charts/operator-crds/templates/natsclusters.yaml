@@ -2246,8 +2246,8 @@ spec:
                 properties:
                   domain:
                     description: |-
-                      JetStream domain, which separates the JetStream APIs of connected clusters. Immutable in a replicated
-                      cluster.
+                      JetStream domain, which separates the JetStream APIs of connected clusters. A change restarts the servers;
+                      upgrade them first. Immutable with a gateway or a leafnode remote for the system account.
                     maxLength: 64
                     minLength: 1
                     nullable: true
@@ -5393,8 +5393,8 @@ spec:
         x-kubernetes-validations:
         - message: 'serverNamePrefix cannot change in a replicated JetStream cluster, because members are identified by name: restore the old value'
           rule: '!has(oldSelf.status) || !has(oldSelf.status.metaGroup) || (has(self.spec.serverNamePrefix) ? self.spec.serverNamePrefix : '''') == (has(oldSelf.spec.serverNamePrefix) ? oldSelf.spec.serverNamePrefix : '''')'
-        - message: 'jetstream.domain cannot change in a replicated JetStream cluster, because a rollout would split it: restore the old value'
-          rule: '!has(oldSelf.status) || !has(oldSelf.status.metaGroup) || !has(self.spec.jetstream) || !has(oldSelf.spec.jetstream) || (has(self.spec.jetstream.domain) ? self.spec.jetstream.domain : '''') == (has(oldSelf.spec.jetstream.domain) ? oldSelf.spec.jetstream.domain : '''')'
+        - message: 'jetstream.domain cannot change in a cluster with a gateway or a leafnode remote for the system account, because it would leave their meta group: restore the old value'
+          rule: '!has(oldSelf.status) || !has(oldSelf.status.metaGroup) || !has(self.spec.jetstream) || !has(oldSelf.spec.jetstream) || (has(self.spec.jetstream.domain) ? self.spec.jetstream.domain : '''') == (has(oldSelf.spec.jetstream.domain) ? oldSelf.spec.jetstream.domain : '''') || !(has(oldSelf.spec.gateway) || has(oldSelf.spec.leafnodes) && has(oldSelf.spec.leafnodes.remotes) && oldSelf.spec.leafnodes.remotes.exists(r, has(r.account) && r.account == oldSelf.spec.auth.systemAccount))'
         - message: 'choose a metadata.name of at most 40 lower-case letters, digits and dashes that starts with a letter: Services and pods are named after it'
           rule: self.metadata.name.matches('^[a-z]([-a-z0-9]*[a-z0-9])?$') && size(self.metadata.name) <= 40
     served: true

@@ -79,6 +79,25 @@ pub(crate) async fn assert_message_is_kept(world: &World) {
 }
 
 #[tokio::test]
+async fn a_rollout_adds_a_domain_unless_other_clusters_may_share_it() {
+    let (world, _) = start(servers(3)).await;
+    orders(&world, 3, &[]).await;
+    publish(&world).await;
+    let in_domain = |domain: &str| with(servers(3), json!({ "jetstream": { "domain": domain } }));
+    let before: Vec<_> = world.pods().await.iter().map(ResourceExt::uid).collect();
+    assert_eq!(converge(&world, in_domain("hub")).await.members.len(), 3);
+    assert!(world.pods().await.iter().all(|pod| !before.contains(&pod.uid())));
+    assert_message_is_kept(&world).await;
+
+    let remote = json!({ "name": "hub", "account": "SYS", "urls": ["nats-leaf://127.0.0.1:1"] });
+    for link in [json!({ "leafnodes": { "remotes": [remote] } }), json!({ "gateway": {} })] {
+        world.apply("demo", with(in_domain("hub"), link.clone())).await.unwrap();
+        let refusal = world.apply("demo", with(in_domain("other"), link)).await.unwrap_err();
+        assert!(refusal.to_string().contains("jetstream.domain cannot change"), "{refusal}");
+    }
+}
+
+#[tokio::test]
 async fn a_populated_server_grows_to_three_and_shrinks_once_its_streams_fit() {
     let (world, _) = start(servers(1)).await;
     orders(&world, 1, &[]).await;

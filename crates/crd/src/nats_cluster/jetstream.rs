@@ -18,8 +18,8 @@ pub struct JetStream {
     /// Enables JetStream.
     #[serde(default = "default_true")]
     pub enabled: bool,
-    /// JetStream domain, which separates the JetStream APIs of connected clusters. Immutable in a replicated
-    /// cluster.
+    /// JetStream domain, which separates the JetStream APIs of connected clusters. A change restarts the servers;
+    /// upgrade them first. Immutable with a gateway or a leafnode remote for the system account.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 64), regex(pattern = r"^[A-Za-z0-9_-]+$"))]
     pub domain: Option<String>,

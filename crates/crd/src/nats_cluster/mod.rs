@@ -74,8 +74,8 @@ pub const REPLICAS_MAX: i32 = 35;
     printcolumn(name = "Meta Leader", type_ = "string", json_path = ".status.metaGroup.leader", priority = 1),
     validation = Rule::new("!has(oldSelf.status) || !has(oldSelf.status.metaGroup) || (has(self.spec.serverNamePrefix) ? self.spec.serverNamePrefix : '') == (has(oldSelf.spec.serverNamePrefix) ? oldSelf.spec.serverNamePrefix : '')")
         .message("serverNamePrefix cannot change in a replicated JetStream cluster, because members are identified by name: restore the old value"),
-    validation = Rule::new("!has(oldSelf.status) || !has(oldSelf.status.metaGroup) || !has(self.spec.jetstream) || !has(oldSelf.spec.jetstream) || (has(self.spec.jetstream.domain) ? self.spec.jetstream.domain : '') == (has(oldSelf.spec.jetstream.domain) ? oldSelf.spec.jetstream.domain : '')")
-        .message("jetstream.domain cannot change in a replicated JetStream cluster, because a rollout would split it: restore the old value"),
+    validation = Rule::new("!has(oldSelf.status) || !has(oldSelf.status.metaGroup) || !has(self.spec.jetstream) || !has(oldSelf.spec.jetstream) || (has(self.spec.jetstream.domain) ? self.spec.jetstream.domain : '') == (has(oldSelf.spec.jetstream.domain) ? oldSelf.spec.jetstream.domain : '') || !(has(oldSelf.spec.gateway) || has(oldSelf.spec.leafnodes) && has(oldSelf.spec.leafnodes.remotes) && oldSelf.spec.leafnodes.remotes.exists(r, has(r.account) && r.account == oldSelf.spec.auth.systemAccount))")
+        .message("jetstream.domain cannot change in a cluster with a gateway or a leafnode remote for the system account, because it would leave their meta group: restore the old value"),
     validation = Rule::new("self.metadata.name.matches('^[a-z]([-a-z0-9]*[a-z0-9])?$') && size(self.metadata.name) <= 40")
         .message("choose a metadata.name of at most 40 lower-case letters, digits and dashes that starts with a letter: Services and pods are named after it")
 )]
