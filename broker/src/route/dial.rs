@@ -26,7 +26,7 @@ use crate::transport::address::canonical;
 const RETRY_MIN: Duration = Duration::from_millis(50);
 /// The largest random addition to the pause between two handshakes for one slot.
 const JITTER_MAX: Duration = Duration::from_millis(500);
-/// Interval at which a complete pool is checked, and a name is resolved again.
+/// Interval at which a complete pool is checked, a name is resolved again, and a route to this server is retried.
 const WATCH_INTERVAL: Duration = Duration::from_secs(10);
 
 /// An address to keep connections to.
@@ -156,12 +156,14 @@ async fn maintain(service: Arc<RouteService>, mut target: Target) {
                 }
                 target.peer_id = Some(peer_id);
             }
+            Err(HandshakeError::Itself) if target.origin == Origin::Gossiped => return,
+            // A load balancer may choose another server next time.
             Err(HandshakeError::Itself) => {
-                target.record_peer(&service, &service.bus.identity.id);
-                if !target.is_name() {
-                    return;
+                target.peer_id.take_if(|id| !service.bus.links.is_connected(id));
+                if target.peer_id.is_none() {
+                    target.record_peer(&service, &service.bus.identity.id);
+                    sleep(WATCH_INTERVAL).await;
                 }
-                sleep(WATCH_INTERVAL).await;
             }
             Err(HandshakeError::Stopping) => return,
             Err(e) => {
@@ -209,10 +211,6 @@ async fn attempt(service: &Arc<RouteService>, target: &Target, slot: Slot) -> Re
     let mut failure = HandshakeError::Unreachable(std::io::Error::other("the host name has no address"));
     let mut found_itself = false;
     for address in addresses {
-        if service.own_addresses.lock().contains(&address) {
-            found_itself = true;
-            continue;
-        }
         let stream = match dial::connect(address, dial::TIMEOUT).await {
             Ok(stream) => stream,
             Err(e) => {
@@ -222,10 +220,7 @@ async fn attempt(service: &Arc<RouteService>, target: &Target, slot: Slot) -> Re
         };
         match handshake::solicit(service, stream, &target.url, (slot.clone(), target.origin)).await {
             // A name for the whole cluster resolves to this server too.
-            Err(HandshakeError::Itself) => {
-                service.own_addresses.lock().insert(address);
-                found_itself = true;
-            }
+            Err(HandshakeError::Itself) => found_itself = true,
             outcome => return outcome,
         }
     }

@@ -9,7 +9,7 @@ mod permissions;
 mod reload;
 mod session;
 
-use std::collections::{HashMap, HashSet};
+use std::collections::HashMap;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -55,8 +55,6 @@ pub struct RouteService {
     address: Mutex<Option<SocketAddr>>,
     /// Dial tasks by `host:port`, and the other tasks by a name without a colon.
     tasks: Mutex<HashMap<String, AbortHandle>>,
-    /// The dialled addresses at which this server has answered itself.
-    own_addresses: Mutex<HashSet<SocketAddr>>,
     /// The configured route password, which remembers its last bcrypt check.
     password: Mutex<Option<(Secret, Arc<Password>)>>,
     stopping: AtomicBool,
@@ -69,7 +67,6 @@ impl RouteService {
             tls: ArcSwap::from_pointee(Self::prepare(&bus.options())?),
             address: Mutex::default(),
             tasks: Mutex::default(),
-            own_addresses: Mutex::default(),
             password: Mutex::default(),
             stopping: AtomicBool::new(false),
             bus,

@@ -8,6 +8,7 @@ mod faults;
 mod holds;
 mod identity;
 mod info;
+mod load_balancer;
 mod mesh;
 mod mixed;
 mod one_name;
