@@ -206,6 +206,13 @@ impl Links {
         slots.into_iter().find(|slot| !taken(slot))
     }
 
+    /// The negotiated slots of a peer that have no connection.
+    pub fn empty_slots(&self, peer_id: &str) -> Vec<Slot> {
+        let peers = self.peers.read();
+        let Some(peer) = peers.get(peer_id) else { return Vec::new() };
+        peer.layout.slots().into_iter().filter(|slot| !peer.slots.contains_key(slot)).collect()
+    }
+
     /// Whether the peer dialled the first connection, and so dials the others too.
     pub fn is_led_by_peer(&self, peer_id: &str) -> bool {
         let peers = self.peers.read();

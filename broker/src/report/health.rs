@@ -1,4 +1,5 @@
-//! `/healthz`: whether the server accepts clients, and whether its JetStream replicas are writable and current.
+//! `/healthz`: whether the server accepts clients, its route pools are complete, and its JetStream replicas are writable
+//! and current.
 //!
 //! A stream that lost data but still works does not fail the check. It is listed with `details=true`.
 
@@ -21,6 +22,28 @@ pub fn may_block(reporter: &Reporter, options: &HealthzOptions) -> bool {
 
 /// Runs a health check.
 pub fn healthz(reporter: &Reporter, options: &HealthzOptions) -> HealthStatus {
+    let mut status = server(reporter, options);
+    // Probes use the narrower checks, and must not take both ends of a route out of service.
+    let is_narrow =
+        options.js_server_only || options.js_enabled_only || options.js_enabled || options.js_meta_only;
+    if is_narrow || !options.account.is_empty() {
+        return status;
+    }
+    for pool in reporter.route_service.incomplete_pools() {
+        let (kind, error) = (HealthErrorKind::Connection, pool.to_string());
+        if pool.is_unhealthy() && status.status_code == 200 {
+            let errors = status.errors;
+            status = HealthStatus::failed(503, kind, error, options.details);
+            status.errors.extend(errors);
+        } else if options.details {
+            status.errors.push(HealthError { kind, error, ..HealthError::default() });
+        }
+    }
+    status
+}
+
+/// Checks everything but the routes.
+fn server(reporter: &Reporter, options: &HealthzOptions) -> HealthStatus {
     if let Some(status) = basics(reporter.bus.life(), reporter.recovery(), options) {
         return status;
     }

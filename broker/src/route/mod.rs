@@ -6,6 +6,7 @@ mod dial;
 mod handshake;
 mod info;
 mod permissions;
+mod pool_watch;
 mod reload;
 mod session;
 
@@ -20,6 +21,7 @@ use config::options::Options;
 use parking_lot::Mutex;
 use tokio::task::AbortHandle;
 
+pub use self::pool_watch::IncompletePool;
 use crate::auth::Password;
 use crate::bus::{Bus, ClusterName};
 use crate::transport::address::{self, BindError};
@@ -55,6 +57,7 @@ pub struct RouteService {
     address: Mutex<Option<SocketAddr>>,
     /// Dial tasks by `host:port`, and the other tasks by a name without a colon.
     tasks: Mutex<HashMap<String, AbortHandle>>,
+    incomplete_pools: Mutex<Vec<IncompletePool>>,
     /// The configured route password, which remembers its last bcrypt check.
     password: Mutex<Option<(Secret, Arc<Password>)>>,
     stopping: AtomicBool,
@@ -67,6 +70,7 @@ impl RouteService {
             tls: ArcSwap::from_pointee(Self::prepare(&bus.options())?),
             address: Mutex::default(),
             tasks: Mutex::default(),
+            incomplete_pools: Mutex::default(),
             password: Mutex::default(),
             stopping: AtomicBool::new(false),
             bus,
@@ -91,6 +95,7 @@ impl RouteService {
                 tokio::spawn(handshake::accept(Arc::clone(self), listener)).abort_handle(),
             );
         }
+        self.register_task("pools", tokio::spawn(pool_watch::run(Arc::clone(self))).abort_handle());
         if options.jetstream.enabled {
             self.register_task(
                 "cluster id",
@@ -101,6 +106,11 @@ impl RouteService {
             dial::start(self, dial::Target::configured(url.clone()));
         }
         Ok(())
+    }
+
+    /// The running peers to which connections have been missing for a while.
+    pub fn incomplete_pools(&self) -> Vec<IncompletePool> {
+        self.incomplete_pools.lock().clone()
     }
 
     fn password(&self, configured: &Secret) -> Arc<Password> {

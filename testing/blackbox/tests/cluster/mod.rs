@@ -7,6 +7,7 @@ mod domains;
 mod faults;
 mod holds;
 mod identity;
+mod incomplete_pool;
 mod info;
 mod load_balancer;
 mod mesh;
