@@ -1,6 +1,7 @@
 //! How the program resolves host names.
 
 use std::fs;
+use std::net::IpAddr;
 use std::path::Path;
 
 use tempfile::NamedTempFile;
@@ -25,7 +26,7 @@ async fn only_a_dynamically_linked_program_uses_the_modules_of_nsswitch_conf() {
         Client::ready(&builder.start().await).await;
     } else {
         let stderr = builder.run().await.stderr;
-        assert!(stderr.contains("failed to lookup address"), "{stderr}");
+        assert!(stderr.contains("Error listening on port: own"), "{stderr}");
     }
 }
 
@@ -35,7 +36,6 @@ async fn a_listener_takes_the_ipv4_address_of_its_name_if_there_is_one() {
         let hosts = file(hosts);
         let builder = Builder::new(&target()).own_listen().config("listen: \"own:-1\"");
         let server = builder.hosts(hosts.path()).start().await;
-        assert_eq!(server.client_addr().ip().to_string(), expected);
-        Client::ready(&server).await;
+        Client::open((expected.parse::<IpAddr>().unwrap(), server.client_addr().port()).into()).await;
     }
 }

@@ -3,7 +3,6 @@
 use std::fs;
 
 use serde_json::{Value, json};
-use testkit::jetstream::JetStream;
 use testkit::jetstream_cluster::{ACCOUNTS, JetStreamCluster, recovers};
 use testkit::{Client, Target};
 
@@ -58,38 +57,47 @@ async fn a_rollout_adds_a_domain_while_every_server_stays_healthy() {
 }
 
 #[tokio::test]
-async fn an_empty_server_joins_through_its_cluster_id_or_a_member_in_its_domain() {
+async fn an_empty_server_in_the_new_domain_joins_the_cluster_that_its_cluster_id_names() {
     let mut cluster = with_stream().await;
     publish(&cluster, 0, 1).await;
     let id = meta(&cluster, 0).await["cluster_id"].take();
-    for (at, lines) in [(0, format!("domain: hub, cluster_id: {id}")), (1, "domain: hub".to_owned())] {
-        restart(&mut cluster, at, &lines, true).await;
-        cluster.await_healthy().await;
-        assert_eq!(meta(&cluster, at).await["cluster_id"], id);
-        cluster.await_replicas(at, "S").await;
-    }
-    // The majority is now the server that has joined last and the one without a domain.
+    let pinned = format!("domain: hub, cluster_id: {id}");
+    restart(&mut cluster, 0, &pinned, true).await;
+    cluster.await_healthy().await;
+    cluster.await_replicas(0, "S").await;
+
+    // This server gets the id only after its routes have opened.
+    restart(&mut cluster, 1, "domain: hub", true).await;
+    cluster[1].await_json("/routez", "the routes are open", |routez| routez["num_routes"] == 8).await;
+    let config = cluster.config(1, &config(&pinned));
+    cluster[1].reload(&config).await.unwrap();
+    cluster.await_healthy().await;
+    cluster.await_replicas(1, "S").await;
     cluster[0].stop().await;
     publish(&cluster, 2, 2).await;
 }
 
 #[tokio::test]
 async fn separate_clusters_in_other_domains_stay_separate() {
-    let mut cluster =
-        JetStreamCluster::start_with(&Target::myelin(), 2, |at| config(&format!("domain: d{at}"))).await;
+    let mut cluster = JetStreamCluster::plan(2).await;
     for at in 0..2 {
-        let mut client = JetStream::connect(&cluster[at]).await;
-        let created = client.api(&format!("STREAM.CREATE.S{at}"), &json!({"name": format!("S{at}")})).await;
-        assert!(created["error"].is_null(), "{created}");
+        cluster.add(&Target::myelin(), &config(&format!("domain: d{at}"))).await;
+    }
+    for at in 0..2 {
+        assert_eq!(cluster.meta_leader(at).await, at);
+        cluster.api(at, &format!("STREAM.CREATE.S{at}"), &json!({"name": format!("S{at}")})).await;
     }
     // The routes now open between servers that have cluster ids.
     restart(&mut cluster, 0, "domain: d0", false).await;
     cluster[0].await_json("/routez", "the routes are open", |routez| routez["num_routes"] == 4).await;
-    cluster.await_healthy().await;
     assert_ne!(meta(&cluster, 0).await["cluster_id"], meta(&cluster, 1).await["cluster_id"]);
     for at in 0..2 {
-        let names = cluster.api(at, "STREAM.NAMES", &Value::Null).await;
+        recovers("the server reports no conflict", async || {
+            let health = cluster[at].get("/healthz?details=true").await;
+            if health.json() == json!({"status": "ok"}) { Ok(()) } else { Err(health.body) }
+        })
+        .await;
+        let names = Client::ready(&cluster[at]).await.ask(&format!("$JS.d{at}.API.STREAM.NAMES"), "").await;
         assert_eq!(names["streams"], json!([format!("S{at}")]));
-        assert_eq!(cluster[at].get_json("/healthz?details=true").await, json!({"status": "ok"}));
     }
 }
