@@ -20,6 +20,7 @@ pub(crate) struct ClusterState {
     meta_index: AtomicU64,
     is_serving: AtomicBool,
     is_time_doubtful: AtomicBool,
+    holds_messages: AtomicBool,
     is_leaving: AtomicBool,
 }
 
@@ -63,6 +64,12 @@ impl ClusterState {
         self.is_time_doubtful.load(SeqCst)
     }
 
+    /// Whether leaders keep new messages waiting, because the cluster may have continued while this server was paused.
+    #[inline]
+    pub(crate) fn holds_messages(&self) -> bool {
+        self.holds_messages.load(SeqCst)
+    }
+
     /// Whether this server is handing over its leaderships before it stops.
     pub(crate) fn is_leaving(&self) -> bool {
         self.is_leaving.load(SeqCst)
@@ -83,6 +90,7 @@ impl ClusterWriter {
             meta_index: 0.into(),
             is_serving: false.into(),
             is_time_doubtful: false.into(),
+            holds_messages: false.into(),
             is_leaving: false.into(),
         }))
     }
@@ -116,6 +124,11 @@ impl ClusterWriter {
     /// Returns whether that is a change.
     pub(crate) fn set_time_doubtful(&self, is_doubtful: bool) -> bool {
         self.0.is_time_doubtful.swap(is_doubtful, SeqCst) != is_doubtful
+    }
+
+    /// Returns whether that is a change.
+    pub(crate) fn set_holds_messages(&self, holds: bool) -> bool {
+        self.0.holds_messages.swap(holds, SeqCst) != holds
     }
 
     pub(crate) fn leave(&self) {

@@ -237,15 +237,18 @@ fn replaced_stores_acknowledge_nothing_beside_a_server_that_knows_of_it() {
 }
 
 #[test]
-fn only_a_server_that_may_have_been_replaced_listens_after_a_pause() {
+fn messages_wait_after_a_pause_only_where_the_server_may_have_been_replaced_and_none_is_lost() {
     for medium in [Medium::Volumes, Medium::Ephemeral, Medium::Memory] {
         let mut scene = scenes(medium).next().unwrap();
-        let (paused, until) = (scene.lost[0], scene.bed.now() + 5 * SECOND);
-        scene.bed.cluster.servers[paused].process.iter_mut().for_each(|own| own.paused_until = until);
-        scene.bed.run_for(5 * SECOND + SECOND / 20);
-        assert_eq!(scene.bed.engine(paused).cluster().is_fenced, medium != Medium::Volumes);
+        let (leader, until) = (scene.lost[0], scene.bed.now() + 5 * SECOND);
+        let processes = scene.bed.cluster.servers.iter_mut().filter_map(|server| server.process.as_mut());
+        processes.for_each(|own| own.paused_until = until);
+        scene.bed.run_for(5 * SECOND + SECOND / 100);
+        let ticket = scene.bed.publish(leader, "S", 1);
+        scene.bed.run_for(SECOND / 20);
+        assert_eq!(scene.bed.acked(ticket).is_some(), medium == Medium::Volumes);
         scene.bed.run_for(SECOND);
-        assert!(!scene.bed.engine(paused).cluster().is_fenced);
+        assert_eq!(scene.bed.wait(ticket)["seq"], 2);
     }
 }
 

@@ -13,6 +13,7 @@ use super::peers::{Peer, Peers};
 use crate::base::clock::TICK;
 use crate::catalogue::Server;
 use crate::planning::quorum::PeerCatalogue;
+use crate::runtime::input::ShardInput;
 
 /// Ticks for which a server waits to hear every other one, once its recovery lets it open routes.
 const LISTENING_TICKS: u64 = 15;
@@ -27,8 +28,8 @@ pub(super) struct HeardEpochs {
     later: BTreeMap<String, PeerCatalogue>,
     /// The tick at which the routes could open, or a pause ended.
     listens_since: Option<u64>,
-    /// Heartbeats that arrive earlier may have waited in their sockets during a pause.
-    fresh_from: Duration,
+    /// Set by a pause. Heartbeats that arrive earlier may have waited in their sockets.
+    fresh_from: Option<Duration>,
     /// Since then, this server has heard every other one or has waited long enough.
     has_listened: bool,
 }
@@ -58,10 +59,14 @@ impl HeardEpochs {
         peers.heard().for_each(|peer| self.hear(member, peer));
     }
 
-    /// Waits for the other servers again, after a pause.
+    /// Waits for the other servers again, after a pause. The streams keep serving, so that they lose no message, but
+    /// store none meanwhile.
     pub(super) fn listen_again(&mut self, cx: &mut Context) {
-        (self.listens_since, self.fresh_from, self.has_listened) = (None, cx.now.monotonic + TICK, false);
-        cx.has_news = true;
+        if self.has_listened || self.fresh_from.is_some() {
+            self.fresh_from = Some(cx.now.monotonic + TICK);
+            cx.cluster.set_holds_messages(true);
+        }
+        (self.listens_since, self.has_listened, cx.has_news) = (None, false, true);
     }
 
     /// The servers whose catalogues supersede this one's.
@@ -78,7 +83,7 @@ impl HeardEpochs {
     pub(super) fn listen(&mut self, cx: &Context, member: &Member, peers: &Peers) {
         self.listens_since = self.listens_since.or_else(|| cx.shared.health.is_serving().then_some(cx.ticks));
         let is_heard = |server: &Server| {
-            let mut fresh = peers.heard().filter(|peer| peer.greeted_at >= self.fresh_from);
+            let mut fresh = peers.heard().filter(|peer| Some(peer.greeted_at) >= self.fresh_from);
             // A heartbeat speaks about this store only once its sender has heard it.
             server.node == member.identity.node
                 || fresh
@@ -88,11 +93,14 @@ impl HeardEpochs {
             || !member.identity.has_peers
             || self.listens_since.is_some_and(|since| cx.ticks >= since + LISTENING_TICKS)
             || member.group.catalogue.servers.electorate().into_iter().all(is_heard);
+        if self.has_listened && !self.is_superseded(member) && cx.cluster.set_holds_messages(false) {
+            cx.shared.mailboxes.post_to_shards(|| ShardInput::ServingChanged);
+        }
     }
 
-    /// Whether this server must not serve, because it is superseded or may be about to hear so.
+    /// Whether this server must not serve, because it is superseded, or has just started and may be about to hear so.
     pub(super) fn fences(&self, member: &Member) -> bool {
-        !self.has_listened || self.is_superseded(member)
+        !self.has_listened && self.fresh_from.is_none() || self.is_superseded(member)
     }
 
     /// What an administrator has to do, unless a leader that knows more is about to answer this server.

@@ -524,7 +524,7 @@ impl Machine for Meta {
         self.cx.shared.mailboxes.meta.take(&mut inputs, false);
         let finalization = self.next_finalization();
         let before = std::mem::replace(&mut self.cx.now, self.cx.shared.now());
-        // Elsewhere an administrator stops the lost servers, and the wait would only drop publishes.
+        // In other clusters only a rescue replaces a majority, and its administrator stops the lost servers.
         if self.cx.now.monotonic > before.monotonic + later_epoch::PAUSE_MIN
             && self.member.identity.has_peers
             && wiped_majority::is_replaceable(&self.cx, &self.member, &self.peers)

@@ -1,4 +1,5 @@
-//! Holds back the messages of one stream while its disk or its followers are behind, or a removal is unfinished.
+//! Holds back the messages of one stream while its disk or its followers are behind, a removal is unfinished, or its server
+//! has just resumed from a pause.
 //!
 //! Requests queue behind waiting messages, so that they see them. Pulls, acks and direct gets never wait.
 
@@ -84,7 +85,8 @@ impl Clients {
 fn takes_message(local: &Local, log: &Log, cx: &Context) -> bool {
     let pending = local.effects.proposal.len() as u64;
     let has_share = !local.is_replicated() || cx.admission.may_propose(log.uncommitted_bytes(), pending);
-    has_share && !(local.is_durable() && cx.is_disk_behind()) && local.stream.takes_messages()
+    let is_held = local.is_durable() && cx.is_disk_behind() || cx.shared.cluster.holds_messages();
+    has_share && !is_held && local.stream.takes_messages()
 }
 
 #[inline]
