@@ -45,7 +45,7 @@ async fn the_first_request_may_have_a_new_inbox_or_start() {
         }
         assert_eq!(declare(&mut js, action, &new).await, 0, "{stream}");
         assert_eq!(js.ok("CONSUMER.INFO.S.c", Value::Null).await["num_pending"], left, "{stream}");
-        assert_eq!(js.ok("STREAM.INFO.S", Value::Null).await["state"]["messages"], left, "{stream}");
+        assert_eq!(js.ok("STREAM.INFO.S", Value::Null).await["state"]["messages"], 2, "{stream}");
         assert_eq!(declare(&mut js, "create", &old).await, 10_148, "{stream}");
     }
 }

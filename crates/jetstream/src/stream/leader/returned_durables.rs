@@ -69,16 +69,9 @@ impl ReturnedDurables {
         let Some(config) = encoded.as_deref() else { return false };
         let (id, identity) = (consumers.next_id(), Identity::of(present.committed()));
         self.undeclared.remove(&old);
+        // An interest stream keeps its messages, even those before the new consumer's start.
         proposer.propose_consumer_change(ctx, &Command::ForgetConsumer { id: old }, None);
         propose_creation(ctx, proposer, (id, name, config), identity, Some(token));
-        if is_interest {
-            // This removes the messages that were kept for the old consumer, and lie before the new one's start.
-            proposer.propose_consumer_change(
-                ctx,
-                &Command::UpdateConsumer { id, time: ctx.now(), config },
-                None,
-            );
-        }
         true
     }
 }
