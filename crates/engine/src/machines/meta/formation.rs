@@ -172,7 +172,7 @@ impl<'a> Formation<'a> {
             }
             None if !self.has_routes() && routes.configured == 0 && routes.peers.is_empty() => Some(
                 "this server has a new store, and its configured routes lead only to itself, so it cannot rule out an \
-                 existing cluster; start another server, or remove cluster.routes if this is the only one"
+                 existing cluster; start another JetStream server, or remove cluster.routes if this is the only one"
                     .to_owned(),
             ),
             None if !self.has_routes() && self.peers.heard().all(|peer| peer.hello.cluster == 0) => {
