@@ -97,7 +97,9 @@ async fn a_leafnode_with_streams_never_displaces_its_hub() {
     let mut network = wiped(vec![site("hub", 1, "").clustered().hub(""), leaf], ["hub", "edge"]).await;
     populate_alone(&mut network, "edge").await;
     link(&mut network, "edge").await;
-    link(&mut network, "hub").await;
+    // With a route to itself, the empty hub would wait for the rest of its cluster.
+    let alone = network.config("hub", 0).replace("routes:", "# routes:");
+    restart_with(&mut network["hub"][0], &alone).await;
     await_health(&network["edge"][0], 503, "cannot extend its hub's domain").await;
     assert_eq!(create(&network["hub"][0], json!({"name": "HUB"})).await["cluster"]["name"], "hub");
     let config = network.config("edge", 0).replace("will_extend", "no_extend");
