@@ -5,7 +5,7 @@ use serde_json::{Map, Value, json};
 use testkit::Message;
 
 /// Times and topology, and positions that servers may advance at different moments.
-const DROPPED_FIELDS: [&str; 17] = [
+const DROPPED_FIELDS: [&str; 19] = [
     "created",
     "ts",
     "time",
@@ -23,6 +23,8 @@ const DROPPED_FIELDS: [&str; 17] = [
     "active",
     "lag",
     "did_create",
+    "parallelism",
+    "held_back",
 ];
 /// Headers of which only the presence is compared.
 const OPAQUE_HEADERS: [&str; 3] = ["Nats-Time-Stamp", "Nats-Pin-Id", "Nats-Stream-Source"];

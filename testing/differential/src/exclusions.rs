@@ -3,8 +3,8 @@
 //! Times, topology, `ack_floor` and `delivered.stream_seq` are not compared, nor are delivery counts in the mode
 //! `migrate`. Metadata and error texts are compared only with the last release. Ack waits and `max_age` never expire.
 //!
-//! No step is left out because it differs from the last release. Such a step needs a reason here and, if users can see
-//! the difference, a note in `docs/reference/releases.md`.
+//! A step that differs from the last release needs a reason here and, if users can see the difference, a note in
+//! `docs/reference/releases.md`.
 
 use serde_json::{Value, json};
 
@@ -190,9 +190,16 @@ impl Situation<'_> {
     }
 
     fn lost_state(&self, mode: Mode) -> Reason {
+        let is_source_edit =
+            !items(self.step.field("sources")).is_empty() && self.stream["state"]["last_seq"] != 0;
         let may_wait =
             self.consumer["paused"] == true || self.consumer["config"]["priority_groups"].is_array();
         Some(match self.step.action {
+            Action::UpdateStream
+                if is_source_edit && (mode.uses_nats_server() || mode.uses_last_release()) =>
+            {
+                "differs: nats-server and the last release copy an edited source's messages again"
+            }
             Action::Pause | Action::UpdateConsumer
                 if mode == Mode::Migrate && count(&self.consumer["num_ack_pending"]) > 0 =>
             {
@@ -239,8 +246,10 @@ impl Situation<'_> {
         use Action::*;
         let (step, config) = (self.step, self.config);
         Some(match step.action {
-            UpdateStream if self.any_origin(|_, link| has_start(link)) => {
-                "differs: an edited source with a start"
+            Publish | AtomicBatch | FastBatch
+                if config["allow_msg_counter"] == true && count(&config["max_msg_size"]) > 0 =>
+            {
+                "differs: the size of a counter's message"
             }
             Publish if self.rolls_up() && is_limited(config) => "differs: a rollup in a limited stream",
             AtomicBatch | FastBatch
@@ -335,10 +344,6 @@ impl Situation<'_> {
             _ => return None,
         })
     }
-}
-
-fn has_start(link: &Value) -> bool {
-    !link["opt_start_seq"].is_null() || !link["opt_start_time"].is_null()
 }
 
 fn ends_in_gap(state: &Value) -> bool {

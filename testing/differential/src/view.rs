@@ -65,7 +65,8 @@ pub(crate) async fn read(sessions: &mut [Session], (account, name): StreamId) ->
             config["filter_subject"].as_str().or_else(|| config["subject_transforms"][0]["src"].as_str());
         let reported = if info["mirror"].is_null() { &link["seq"] } else { &info["state"]["last_seq"] };
         let position = sessions[account].positions.entry((name, origin.1)).or_default();
-        *position = reported.as_u64().unwrap_or(*position);
+        // An edited source reports the last message that it has stored, not those that it has skipped since.
+        *position = count(reported).max(*position);
         let request = json!({"seq": count(&config["opt_start_seq"]).max(*position + 1), "next_by_subj": filter.unwrap_or(">")});
         let next = sessions[origin.0].api(&format!("STREAM.MSG.GET.{}", origin.1), &request).await?;
         ensure!(

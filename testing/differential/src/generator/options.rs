@@ -34,10 +34,10 @@ impl Generator {
             json!({"compression": self.pick(&["none", "s2"])}),
             json!({"deny_delete": self.below(3) > 0}),
             json!({"deny_purge": self.below(3) > 0}),
-            json!({"sealed": self.below(3) == 0}),
             json!({"consumer_limits": limits}),
             json!({"allow_direct": self.below(2) == 0}),
-            // The rest is for streams with subjects. A copy would stop at a message that is too large.
+            // The rest is for streams with subjects. A copy would stop when it is sealed, or at a message that is too large.
+            json!({"sealed": self.below(3) == 0}),
             json!({"max_msg_size": self.pick(&[-1, 30])}),
             json!({"subjects": [own(self, ">"), format!("more.{}", stream.1)]}),
             json!({"subject_transform": self.pick(&[transform, Value::Null])}),
@@ -45,7 +45,7 @@ impl Generator {
             json!({"discard": "new", "discard_new_per_subject": true, "max_msgs_per_subject": 2}),
             json!({"subject_delete_marker_ttl": HOUR}),
         ];
-        self.add(config, &choices[..choices.len() - if matches!(stream.1, 'A' | 'B') { 0 } else { 6 }]);
+        self.add(config, &choices[..choices.len() - if matches!(stream.1, 'A' | 'B') { 0 } else { 7 }]);
     }
 
     /// Adds an option to the link to `origin`.
