@@ -30,15 +30,19 @@ pub(super) struct Last {
     pub(super) identity: Box<str>,
     /// At least its timestamp, in Unix nanoseconds. Absent before cluster version 5.
     pub(super) timestamp: Option<i64>,
+    /// Stands in for a missing timestamp: the time of the copying stream's last message. A restore or migration keeps
+    /// such times, but gives the origin another identity.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) stored_by: Option<i64>,
 }
 
 impl Last {
     /// Whether the delivery is this message or an earlier one. An origin that was recreated or rolled back uses its
     /// sequences again, with later timestamps.
     fn includes(&self, delivery: &Delivery<'_>, identity: &str) -> bool {
-        let is_same_origin = || !identity.is_empty() && *self.identity == *identity;
-        delivery.stream <= self.sequence
-            && self.timestamp.map_or_else(is_same_origin, |time| delivery.timestamp.0 <= time)
+        let is_same_origin = self.timestamp.is_none() && !identity.is_empty() && *self.identity == *identity;
+        let is_older = self.timestamp.or(self.stored_by).is_some_and(|time| delivery.timestamp.0 <= time);
+        delivery.stream <= self.sequence && (is_older || is_same_origin)
     }
 }
 

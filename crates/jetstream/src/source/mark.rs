@@ -209,10 +209,11 @@ impl Positions {
         &mut self,
         (before, after): (&[StreamSource], &[StreamSource]),
         receipts: &BTreeMap<Box<str>, Receipt>,
+        stream: State,
     ) {
         let (before, after) = (by_index(before), by_index(after));
         for (index, source) in before.iter().filter(|(index, _)| !after.contains_key(*index)) {
-            self.record_copies(index, source, receipts.get(index));
+            self.record_copies(index, source, receipts.get(index), stream);
         }
         for (index, source) in after.into_iter().filter(|(index, _)| !before.contains_key(index)) {
             let copied = self.baselines.get(origin_of(&index)).map(|origin| origin.copied.for_source(source));
@@ -232,7 +233,13 @@ impl Positions {
     }
 
     /// Adds the messages of a removed source to the entry of its origin.
-    fn record_copies(&mut self, index: &str, source: &StreamSource, receipt: Option<&Receipt>) {
+    fn record_copies(
+        &mut self,
+        index: &str,
+        source: &StreamSource,
+        receipt: Option<&Receipt>,
+        stream: State,
+    ) {
         let baseline = self.baselines.remove(index);
         // Either of them shows that the cluster version allows baselines.
         if baseline.is_none() && receipt.is_none() {
@@ -244,7 +251,9 @@ impl Positions {
             self.known.get(index).filter(|own| own.sequence > 0)
         {
             let timestamp = receipt.map(|receipt| receipt.timestamp).filter(|time| *time != 0);
-            copied.add(source, Last { sequence: *sequence, identity: identity.clone(), timestamp });
+            let stored_by = stream.last_timestamp.filter(|_| timestamp.is_none()).map(|time| time.0);
+            copied
+                .add(source, Last { sequence: *sequence, identity: identity.clone(), timestamp, stored_by });
         }
     }
 

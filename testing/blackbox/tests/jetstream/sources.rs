@@ -1,9 +1,10 @@
 //! Mirrors and sources of one server: what they take, what they leave at their origin, and changes under way.
 
-use serde_json::json;
+use serde_json::{Value, json};
 use testkit::Builder;
 use testkit::jetstream::{self, JetStream};
 
+use super::snapshot::{put, take};
 use crate::target;
 
 transcripts! { "sources":
@@ -141,4 +142,26 @@ async fn layers_of_many_sources_and_long_transforms_cost_little() {
             .await;
         assert_eq!(answer.get("error").is_some(), is_refused, "{answer}");
     }
+}
+
+#[tokio::test]
+async fn an_edit_after_a_restore_copies_nothing_twice() {
+    let myelin = testkit::Target::myelin();
+    let servers = [jetstream::server(&myelin).await, jetstream::server(&myelin).await];
+    let (mut old, mut new) = (JetStream::connect(&servers[0]).await, JetStream::connect(&servers[1]).await);
+    let copy = |filter| json!({"name": "COPY", "sources": [{"name": "A", "filter_subject": filter}]});
+    old.stream(json!({"name": "A", "subjects": ["a.>"]})).await;
+    old.stream(copy("a.*")).await;
+    for subject in ["a.x", "a.x.1", "a.y"] {
+        old.publish(subject, "before").await;
+    }
+    old.until("STREAM.INFO.COPY", "it has copied", |info| info["state"]["messages"] == 2).await;
+    for stream in ["A", "COPY"] {
+        let snapshot = take(&mut old, stream, json!({})).await;
+        assert_eq!(put(&mut new, stream, &snapshot, 1 << 16).await["error"], Value::Null);
+    }
+    new.ok("STREAM.UPDATE.COPY", copy("a.>")).await;
+    new.publish("a.last", "after").await;
+    let has_last = |info: &Value| info["sources"][0]["seq"] == 4;
+    assert_eq!(new.until("STREAM.INFO.COPY", "it has caught up", has_last).await["state"]["messages"], 4);
 }

@@ -63,6 +63,18 @@ impl Sources {
     /// [`Self::finish_update`].
     pub(super) fn prepare_update(&mut self, ctx: &mut Context<'_>, proposer: &mut Proposer) {
         self.record_receipts(ctx, proposer);
+        // A restored source has only a position. Without a baseline, its removal would leave no record.
+        let (positions, receipts) = (&ctx.state.positions, &ctx.state.notes.receipts);
+        let restored =
+            self.list.iter().filter(|source| source.kind() == Kind::Source).map(Source::index).filter(
+                |index| {
+                    positions.get(index).is_some_and(|position| position.sequence > 0)
+                        && !positions.baselines().contains_key(*index)
+                        && !receipts.contains_key(*index)
+                },
+            );
+        self.unrecorded.extend(restored.map(|index| (index.into(), Baseline::default())));
+        self.record_baselines(ctx, proposer);
         self.updates += 1;
     }
 
