@@ -1,6 +1,6 @@
 //! Describes this server's routes, gateways and leafnode remotes to the engine.
 
-use config::options::Options;
+use config::options::{CONFIG_HASH, Options};
 use engine::{Extension, Gateway, GatewayState, RoutedPeer, Routes};
 
 use super::tunnel::{TunnelDriver, cluster_name};
@@ -27,13 +27,15 @@ pub(super) fn routes(bus: &Bus, tunnel: Option<&TunnelDriver>) -> Routes {
     // The engine starts before the routes are dialled.
     let is_dialling =
         configured > 0 || options.cluster.as_ref().is_none_or(|cluster| cluster.routes.is_empty());
+    // The operator lists every server. If that is only this one, it is a cluster of one, and not a seed.
+    let is_alone = own == configured && options.server_metadata.contains_key(CONFIG_HASH);
     Routes {
         cluster_name: cluster_name(bus),
         is_name_generated: options.cluster.is_some() && bus.links.name().dynamic,
         peers,
         configured: if is_dialling { configured - own } else { 1 },
         reached,
-        own,
+        own: if is_alone { 0 } else { own },
         gateways: if tunnel.is_some() { gateways(bus, &options) } else { Vec::new() },
         extension: extension(bus, &options),
         unlinked_accounts: unlinked_accounts(bus),

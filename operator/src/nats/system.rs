@@ -11,6 +11,7 @@ use api::monitor::{
     ConnInfo, ConnState, Connz, ConnzOptions, Demandz, DemandzOptions, Empty, HealthError, HealthStatus, Jsz,
     JszOptions, MetaClusterInfo, ServerFaults, StreamDetail, SubjectDemand, UpgradeInfo, Varz,
 };
+use config::options::CONFIG_HASH;
 use serde::de::DeserializeOwned;
 
 use super::client::{Connection, Error, Target};
@@ -27,8 +28,6 @@ pub const REMOVE: &str = "$JS.API.SERVER.REMOVE";
 pub const STEP_DOWN: &str = "$JS.API.META.LEADER.STEPDOWN";
 /// Lowers the meta group's quorum.
 pub const RESCUE: &str = "$JS.API.META.RESCUE";
-/// Key of the server metadata entry that holds the hash of the running configuration.
-pub const HASH_KEY: &str = "k8s-config-hash";
 /// Prefix of the operator's reply subjects.
 pub const INBOX_PREFIX: &str = "_INBOX_MYELIN_OPERATOR";
 
@@ -351,7 +350,7 @@ async fn report(connection: &mut Connection) -> Result<Report, Error> {
         jetstream,
         server_id: varz.server_id,
         version: varz.version,
-        config_hash: varz.metadata.get(HASH_KEY).cloned(),
+        config_hash: varz.metadata.get(CONFIG_HASH).cloned(),
         connections: varz.connections,
         routes: varz.routes,
         peers: varz.remotes,

@@ -69,6 +69,8 @@ pub use websocket::{CookieNames, Origin, WebSocket};
 pub const FINALIZE_UPGRADE_AFTER: &str = "myelin.dev/finalize-upgrade-after";
 /// The key in `server_metadata` that says that the store ends with the server's pod or machine, and never returns.
 pub const EPHEMERAL_STORAGE: &str = "myelin.dev/ephemeral-storage";
+/// The key in `server_metadata` under which the operator records the hash of the configuration that it has written.
+pub const CONFIG_HASH: &str = "k8s-config-hash";
 /// Followed by a server's name, the key in `server_metadata` that says where it runs.
 pub const LOCATION_PREFIX: &str = "myelin.dev/location.";
 const FINALIZE_UPGRADE_AFTER_DEFAULT: Duration = Duration::from_secs(24 * 3600);

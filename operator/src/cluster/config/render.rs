@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use config::lang::{self, Value};
-use config::options::{EPHEMERAL_STORAGE, FINALIZE_UPGRADE_AFTER, LOCATION_PREFIX};
+use config::options::{CONFIG_HASH, EPHEMERAL_STORAGE, FINALIZE_UPGRADE_AFTER, LOCATION_PREFIX};
 use crd::NatsCluster;
 use crd::common::Size;
 use crd::nats_cluster::network::WEBSOCKET_PORT_DEFAULT;
@@ -15,7 +15,6 @@ use crate::cluster::links;
 use crate::credentials::percent_encode;
 use crate::digest::hash;
 use crate::error::Error;
-use crate::nats::system::HASH_KEY;
 use crate::objects::files::{CLIENTS, ROUTES, SERVER_CONFIG, TlsFiles, WEBSOCKET, find};
 use crate::objects::identity::Identity;
 
@@ -112,7 +111,7 @@ pub fn render(identity: &Identity, cluster: &NatsCluster, inputs: &Inputs<'_>) -
     let unmarked = lang::render(&root);
     let parts = [&unmarked, inputs.certificates_hash].into_iter().chain(files.values().map(String::as_str));
     let hash = hash(&parts.collect::<Vec<_>>());
-    set_metadata(&mut root, HASH_KEY, &hash);
+    set_metadata(&mut root, CONFIG_HASH, &hash);
     let mut text = lang::render(&root);
     if cluster.zone_tag().is_some() {
         text.push_str(&format!("include {SERVER_CONFIG}\n"));

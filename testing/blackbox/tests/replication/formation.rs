@@ -196,32 +196,45 @@ async fn one_unreachable_route_counts_as_the_servers_own_address() {
     two_of_three(false).await.await_healthy().await;
 }
 
-/// An empty server whose only route leads to itself, and its configuration.
-async fn empty_seed() -> (JetStreamCluster, String) {
-    let config = |name| {
-        let listen = "listen: \"127.0.0.1:%CLUSTER_PORT%\"";
-        format!("server_name: {name}\n{CONFIG}{ACCOUNTS}cluster {{ name: c1, {listen}, routes: [ROUTE] }}")
-    };
-    let own = config("n0").replace("ROUTE", "\"nats://127.0.0.1:%CLUSTER_PORT%\"");
+/// A configuration in which `ROUTE` stands for the routes.
+fn seed_config(name: &str) -> String {
+    let listen = "listen: \"127.0.0.1:%CLUSTER_PORT%\"";
+    format!("server_name: {name}\n{CONFIG}{ACCOUNTS}cluster {{ name: c1, {listen}, routes: [ROUTE] }}\n")
+}
+
+/// An empty server whose only route leads to itself.
+async fn routed_to_itself(options: &str) -> JetStreamCluster {
+    let config = seed_config("n0").replace("ROUTE", "\"nats://127.0.0.1:%CLUSTER_PORT%\"") + options;
     let mut cluster = JetStreamCluster::plan(0).await;
-    cluster.adopt(Builder::new(&myelin()).config(own).monitoring().start().await);
+    cluster.adopt(Builder::new(&myelin()).config(config).monitoring().start().await);
+    cluster
+}
+
+async fn empty_seed() -> JetStreamCluster {
+    let cluster = routed_to_itself("").await;
     await_health_error(&cluster, 0, "its configured routes lead only to itself").await;
-    (cluster, config("n1"))
+    cluster
 }
 
 #[tokio::test]
 async fn an_empty_seed_founds_a_cluster_only_with_another_server() {
-    let (mut cluster, other) = empty_seed().await;
-    let other = other.replace("ROUTE", &format!("\"nats://{}\"", cluster[0].cluster_addr()));
+    let mut cluster = empty_seed().await;
+    let other = seed_config("n1").replace("ROUTE", &format!("\"nats://{}\"", cluster[0].cluster_addr()));
     cluster.adopt(Builder::new(&myelin()).config(other).monitoring().start().await);
     cluster.await_healthy().await;
 }
 
 #[tokio::test]
 async fn an_empty_seed_without_its_routes_is_a_cluster_of_one() {
-    let (mut cluster, config) = empty_seed().await;
-    cluster[0].reload(&config.replace("ROUTE", "").replace("n1", "n0")).await.unwrap();
+    let mut cluster = empty_seed().await;
+    cluster[0].reload(&seed_config("n0").replace("ROUTE", "")).await.unwrap();
     cluster.await_healthy().await;
+}
+
+/// The operator of 2ffffd4 gives a single server a route to itself.
+#[tokio::test]
+async fn an_empty_server_that_the_operator_lists_alone_is_a_cluster_of_one() {
+    routed_to_itself("server_metadata { k8s-config-hash: a1 }").await.await_healthy().await;
 }
 
 #[tokio::test]
