@@ -308,6 +308,42 @@ fn messages_are_recovered_from_blocks_without_a_checkpoint() {
     }
 }
 
+/// The base record is damaged. A delta names the first block as open, and no record names the second.
+#[test]
+fn a_block_before_an_adopted_one_takes_no_appends() {
+    let disk = FaultDisk::new(1);
+    let (mut store, _) = open(&disk, Form::Plain).unwrap();
+    let path = PathBuf::from(DIR).join("checkpoint");
+    append_next(&mut store);
+    checkpoint(&mut store, 1).unwrap();
+    let base = disk.read(&path).unwrap().len();
+    append_next(&mut store);
+    checkpoint(&mut store, 2).unwrap();
+    let mut records = disk.read(&path).unwrap();
+    records[..base].fill(0xee);
+    while files(&disk, ".blk").len() < 2 {
+        append_next(&mut store);
+    }
+    checkpoint(&mut store, 3).unwrap();
+    let last = last_sequence_of(&store);
+    drop(store);
+    assert!(disk.alter(&path, |bytes| *bytes = records));
+
+    let (mut store, recovered) = open(&disk, Form::Plain).unwrap();
+    assert_eq!((recovered.applied, last_sequence_of(&store)), (2, last), "{:?}", recovered.damage);
+    let mut expected = Vec::from_iter(messages(&store).iter().map(|message| message.sequence));
+    append_next(&mut store);
+    expected.push(last + 1);
+    let sequences =
+        |store: &FileStore| Vec::from_iter(messages(store).iter().map(|message| message.sequence));
+    assert_eq!(sequences(&store), expected);
+    check_counters(&store);
+    checkpoint(&mut store, 4).unwrap();
+    drop(store);
+    let (store, recovered) = open(&disk, Form::Plain).unwrap();
+    assert_eq!((recovered.damage, sequences(&store)), (vec![], expected));
+}
+
 /// A store with a checkpoint keeps its messages regardless of the WAL. One without needs its whole history in
 /// the WAL.
 #[test]
