@@ -5,7 +5,9 @@ use std::time::Duration;
 use api::jetstream::consumer::{ConsumerConfig, ConsumerInfo};
 use api::jetstream::stream::Retention;
 use bytes::{Bytes, BytesMut};
-use jetstream::consumer::{HANDOVER_BYTES_MAX, Handover, HandoverError, HandoverWriter, cancel_handover};
+use jetstream::consumer::{
+    HANDOVER_BYTES_MAX, Handover, HandoverError, HandoverWriter, RemoveReason, cancel_handover,
+};
 use jetstream::effect::{Effect, Effects};
 use jetstream::{ClusterVersion, Outside};
 use serde_json::{Value, json};
@@ -422,4 +424,22 @@ fn a_position_beyond_an_uncommitted_delivery_is_undone_with_it() {
     leader.with(|consumer, ctx| consumer.step_down(ctx));
     leader.with(|consumer, ctx| consumer.lead(ctx));
     assert_eq!(position(leader), (0, 1));
+}
+
+/// The leader sees the first ack before the removal of the second message, and the log has them in the other order.
+#[test]
+fn a_follower_learns_of_an_ack_all_for_a_message_that_has_expired() {
+    let mut group = Group::new(json!({"ack_policy": "all"}));
+    group.publish(3, 1);
+    group.leader.pull("inbox", "3");
+    group.leader.settle();
+    let deliveries = group.leader.deliveries();
+    group.leader.log.push(Entry::Remove { sequence: 2, reason: RemoveReason::Limits });
+    let mut floors_after_ack = |delivery: usize| {
+        group.leader.ack(&deliveries[delivery].reply, b"+ACK", Some("confirm"));
+        group.leader.settle();
+        (group.leader.replica.consumer.ack_floor().stream, group.follower().consumer.ack_floor().stream)
+    };
+    assert_eq!(floors_after_ack(0), (2, 1), "only the leader's floor has passed the expired message");
+    assert_eq!(floors_after_ack(1), (2, 2));
 }

@@ -1,12 +1,13 @@
 //! Every state that clients can give a stream is restored from its backup.
 
 use api::jetstream::consumer::ConsumerAction;
-use api::jetstream::stream::{SEQUENCE_MAX, StreamConfig};
+use api::jetstream::stream::{Retention, SEQUENCE_MAX, StreamConfig};
 use bytes::Bytes;
 use jetstream::effect::{Effect, Effects};
 use jetstream::snapshot::Entry;
 use jetstream::stream::backup::Image;
 use jetstream::{Publish, Request, Stream, Token};
+use serde_json::json;
 
 use crate::snapshot::{NOW, World, config, entries, make, message, pack, restore, state, world};
 
@@ -128,6 +129,27 @@ fn consumers_that_an_updated_stream_would_not_admit_are_restored() {
     });
     let copy = original.restored(0);
     assert_eq!((copy.consumers().count(), copy.consumer("a").unwrap().config().max_ack_pending), (2, 500));
+}
+
+/// A work queue admits no overlapping consumers, but an update may remove a filter.
+#[test]
+fn a_work_queue_whose_consumer_has_lost_its_filter_is_restored() {
+    for unfiltered in ["a", "b"] {
+        let mut original = Original::new(StreamConfig { retention: Retention::WorkQueue, ..config() });
+        for (name, filter, action) in [
+            ("a", "r.a", ConsumerAction::Create),
+            ("b", "r.b", ConsumerAction::Create),
+            (unfiltered, "", ConsumerAction::Update),
+        ] {
+            let config = json!({"durable_name": name, "ack_policy": "explicit", "filter_subject": filter});
+            let config = serde_json::from_value(config).unwrap();
+            original.request(Request::CreateConsumer { config, action, pedantic: false });
+        }
+        original.publish("r.a", "", "job");
+        let copy = original.restored(1);
+        assert_eq!((copy.config().retention, copy.consumers().count()), (Retention::WorkQueue, 2));
+        assert!(copy.consumer(unfiltered).unwrap().config().filters().is_empty());
+    }
 }
 
 /// When the leader of a stream next has work, in seconds from now.
