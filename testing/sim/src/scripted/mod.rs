@@ -23,6 +23,7 @@ mod schedules;
 mod shard;
 mod starts;
 mod transport;
+mod wal_damage;
 mod wiped_majority;
 
 use crate::testbed;

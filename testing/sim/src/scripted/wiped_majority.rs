@@ -205,3 +205,39 @@ fn one_of_two_servers_continues_if_the_other_returns_on_an_old_copy() {
     bed.run_for(30 * SECOND);
     assert_whole(&mut bed, 2, id);
 }
+
+/// A rescue skips configuration versions. The empty stream has none before its first entry, which must not look like
+/// lost updates.
+#[test]
+fn a_stream_that_restarts_empty_after_a_rescue_takes_the_update_that_it_missed() {
+    let mut bed = Testbed::new(3);
+    let mut config = bed.create_stream("M", 2, json!({"storage": "memory"}));
+    // With a file stream, the meta group waits for the rescue.
+    bed.create_stream("S", 3, json!({}));
+    let [first, second] = Vec::from_iter(bed.replicas("M").into_keys())[..] else { panic!() };
+    let survivor = 3 - first - second;
+    bed.run_for(SECOND);
+    [first, second].into_iter().for_each(|server| drop(bed.wipe(server)));
+    [first, second].into_iter().for_each(|server| bed.cluster.servers[server].start().unwrap());
+    bed.run_for(20 * SECOND);
+    let rescued = bed.api(survivor, SYSTEM_ACCOUNT, "META.RESCUE", json!({"quorum_needed": 1}));
+    assert!(rescued.is_object() && rescued["error"].is_null(), "{rescued}");
+    bed.run_for(20 * SECOND);
+    assert!(bed.leader("M").is_some());
+
+    // Both replicas open empty with the old limit. The update's request times out before either leads.
+    [first, second].into_iter().for_each(|server| bed.kill(server));
+    bed.start(first);
+    bed.run_for(3 * SECOND);
+    config["max_msgs"] = json!(2);
+    bed.send_api(survivor, ACCOUNT, "STREAM.UPDATE.M", &config);
+    bed.run_for(15 * SECOND);
+    let recorded = |bed: &Testbed| {
+        bed.engine(survivor).directory().account(ACCOUNT).unwrap().stream(b"M").unwrap().config().max_msgs
+    };
+    assert_eq!((bed.leader("M"), recorded(&bed), bed.replicas("M")[&first].config.max_msgs), (None, 2, -1));
+    bed.start(second);
+    bed.run_for(10 * SECOND);
+    let applied = Vec::from_iter(bed.replicas("M").values().map(|image| image.config.max_msgs));
+    assert_eq!((recorded(&bed), applied), (2, vec![2, 2]));
+}

@@ -250,6 +250,39 @@ fn a_rollback_without_a_witness_is_weighed_like_any_other() {
     assert_eq!(restored_and_named(&mut bed), (5, 5));
 }
 
+/// Without its checkpoint, the stream assigns all messages to its first history, as if the lost one had returned.
+#[test]
+fn a_loss_keeps_its_point_after_the_stream_has_lost_its_lineage() {
+    let mut bed = Testbed::with_backups(1, 1, &backups());
+    bed.create_stream("S", 1, json!({}));
+    add(&mut bed, 2);
+    publish(&mut bed, "S", "qwertyuiop");
+    bed.run_for(2 * INTERVAL);
+    bed.create_stream("LATER", 1, json!({}));
+    bed.kill(0);
+    let disk = &bed.cluster.servers[0].disk;
+    let segment =
+        disk.files().into_iter().find(|file| file.extension().is_some_and(|own| own == "wal")).unwrap();
+    let offset = disk.read(&segment).unwrap().windows(10).position(|bytes| bytes == b"qwertyuiop").unwrap();
+    assert!(disk.flip_bit(&segment, 8 * offset as u64));
+    bed.start(0);
+    bed.run_for(2 * INTERVAL);
+    assert_eq!(messages(&mut bed, "S").len(), 2);
+    add(&mut bed, 3);
+
+    bed.stop(0);
+    let disk = &bed.cluster.servers[0].disk;
+    let checkpoint = disk.files().into_iter().find(|file| file.ends_with("checkpoint")).unwrap();
+    assert!(disk.alter(&checkpoint, |bytes| bytes.fill(0xee)));
+    bed.start(0);
+    assert!(bed.engine(0).health().faults().iter().any(|report| &*report.stream == "S"));
+    bed.run_for(3 * RETENTION);
+    let (count, message) = restore_copy(&mut bed, "DEFAULT", None);
+    let oldest = times(&message).last().copied();
+    assert_eq!((count, restore_copy(&mut bed, "OLDEST", oldest).0), (5, 3), "{message}");
+    assert_eq!(messages(&mut bed, "OLDEST")[2].payload, "qwertyuiop");
+}
+
 #[test]
 fn a_bootstrap_restores_the_other_streams_and_asks_about_this_one() {
     let backups = backups();

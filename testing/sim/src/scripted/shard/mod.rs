@@ -13,5 +13,7 @@ mod quarantine;
 mod queued_pulls;
 mod reads;
 mod rounds;
+mod scrub;
 mod spreading;
 mod stops;
+mod votes;
