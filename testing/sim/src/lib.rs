@@ -6,7 +6,8 @@
 //! | `cluster` | implements the engine's `Host` and schedules its machines |
 //! | `workload` | sends client requests, as subjects and JSON |
 //! | `history` | records the answers and checks them against each other and against the replicas |
-//! | `run` | alternates between rounds of faults and audits of the healed cluster |
+//! | `run` | generates, plays and shrinks scripts of requests, faults and audits |
+//! | `marks` | records the rare branches that the engine takes |
 //! | `testbed` | a cluster with production settings, and a client that follows a script |
 //! | `drill` | puts the testbed through one kind of trouble, and bounds the time and traffic that it takes |
 //! | [`cost`] | counts the work of each operation on a small and a large stream |
@@ -17,6 +18,7 @@ mod cluster;
 pub mod cost;
 mod drill;
 mod history;
+mod marks;
 mod message;
 mod plant;
 mod random;
@@ -29,6 +31,7 @@ mod time;
 mod workload;
 
 pub use drill::Drill;
+pub use marks::{Mark, start_log};
 pub use plant::Plant;
 pub use rule::{Rule, Violation};
-pub use run::{Outcome, Scenario};
+pub use run::{Outcome, SERVER_COUNTS, Scenario, Script};

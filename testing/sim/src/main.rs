@@ -1,17 +1,18 @@
-//! Runs a range of seeds and prints the failures.
+//! Runs a range of seeds or a script, and prints the failures.
 
 #![allow(clippy::print_stdout, reason = "the program's output")]
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::process::ExitCode;
 
 use sim::cost::Dimension;
-use sim::{Drill, Scenario};
+use sim::{Drill, Mark, Outcome, SERVER_COUNTS, Scenario, Script};
 use tracing::Level;
 
-const USAGE: &str = "usage: sim [--seeds FROM..TO | --seed SEED] [--servers 1|3|5|6|7|9 | --drill NAME|all] \
-                     [--costs DIMENSION|all] [--backups on] [--log info|debug|trace]";
+const USAGE: &str = "usage: sim [--seeds FROM..TO | --seed SEED | --shrink SEED | --script FILE] \
+                     [--servers 1|3|5|6|7|9 | --drill NAME|all] [--costs DIMENSION|all] [--backups on] \
+                     [--log info|debug|trace]";
 /// Seeds between progress lines.
 const PROGRESS_INTERVAL: u64 = 1000;
 
@@ -22,14 +23,20 @@ struct Arguments {
     costs: Vec<Dimension>,
     has_backups: bool,
     log: Option<Level>,
+    shrinks: bool,
+    script_file: Option<String>,
 }
 
 impl Arguments {
     fn set(&mut self, flag: &str, value: &str) -> Option<()> {
         match flag {
-            "--seed" => {
+            "--seed" | "--shrink" => {
                 let seed: u64 = value.parse().ok()?;
-                self.seeds = seed..seed.checked_add(1)?;
+                (self.seeds, self.shrinks) = (seed..seed.checked_add(1)?, flag == "--shrink");
+                self.log = self.log.or((!self.shrinks).then_some(Level::INFO));
+            }
+            "--script" => {
+                self.script_file = Some(value.to_owned());
                 self.log.get_or_insert(Level::INFO);
             }
             "--seeds" => {
@@ -37,7 +44,7 @@ impl Arguments {
                 self.seeds = Some(from.parse().ok()?..to.parse().ok()?).filter(|seeds| !seeds.is_empty())?;
             }
             "--servers" => {
-                self.servers = Some(value.parse().ok().filter(|count| [1, 3, 5, 6, 7, 9].contains(count))?)
+                self.servers = Some(value.parse().ok().filter(|count| SERVER_COUNTS.contains(count))?)
             }
             "--drill" if value == "all" => self.drills.extend(Drill::ALL),
             "--drill" => self.drills.push(Drill::named(value)?),
@@ -59,6 +66,8 @@ fn main() -> ExitCode {
         costs: Vec::new(),
         has_backups: false,
         log: None,
+        shrinks: false,
+        script_file: None,
     };
     let mut words = std::env::args().skip(1);
     while let Some(flag) = words.next() {
@@ -72,10 +81,10 @@ fn main() -> ExitCode {
             return ExitCode::FAILURE;
         }
     }
-    if let Some(level) = arguments.log {
-        tracing_subscriber::fmt().with_max_level(level).without_time().with_target(false).init();
-    }
-    let failed = if !arguments.costs.is_empty() {
+    sim::start_log(arguments.log);
+    let failed = if let Some(file) = &arguments.script_file {
+        run_script(file)
+    } else if !arguments.costs.is_empty() {
         print_costs(&arguments.costs)
     } else if arguments.drills.is_empty() {
         run_scenarios(&arguments)
@@ -88,14 +97,21 @@ fn main() -> ExitCode {
 /// Returns the number of failures.
 fn run_scenarios(arguments: &Arguments) -> u64 {
     let (mut done, mut failed, mut totals) = (0_u64, 0, BTreeMap::<_, u64>::new());
+    let mut reached = BTreeSet::new();
     for seed in arguments.seeds.clone() {
         let mut scenario = Scenario::new(seed);
         scenario.servers = arguments.servers.unwrap_or(scenario.servers);
-        let outcome = if arguments.has_backups { scenario.run_with_backups() } else { scenario.run() };
-        outcome.counts.into_iter().for_each(|(what, count)| *totals.entry(what).or_default() += count);
-        if let Some(violation) = outcome.violation {
+        let script = scenario.script(arguments.has_backups);
+        let Outcome { violation, counts, marks, .. } = script.run(None);
+        counts.into_iter().for_each(|(what, count)| *totals.entry(what).or_default() += count);
+        reached.extend(marks);
+        if let Some(violation) = violation {
             failed += 1;
             let backups = if arguments.has_backups { " --backups on" } else { "" };
+            if arguments.shrinks {
+                println!("// {violation}\n{}", script.shrink(violation.rule, None));
+                return failed;
+            }
             println!("--seed {seed} --servers {}{backups}: {violation}", scenario.servers);
         }
         done += 1;
@@ -105,7 +121,32 @@ fn run_scenarios(arguments: &Arguments) -> u64 {
     }
     let totals = Vec::from_iter(totals.iter().map(|(what, count)| format!("{count} {what}")));
     println!("{done} seeds, {failed} failed: {}", totals.join(", "));
+    if done > 1 {
+        print_missed_marks(&reached);
+    }
     failed
+}
+
+fn print_missed_marks(reached: &BTreeSet<Mark>) {
+    match Mark::all() {
+        Ok(all) => {
+            let missed = Vec::from_iter(all.difference(reached).map(Mark::to_string));
+            println!("{} of {} marks were never reached: {}", missed.len(), all.len(), missed.join(" "));
+        }
+        Err(error) => println!("cannot list the marks without the engine's source files: {error}"),
+    }
+}
+
+/// Returns the number of failures.
+fn run_script(file: &str) -> u64 {
+    let script =
+        std::fs::read_to_string(file).map_err(|error| error.to_string()).and_then(|text| text.parse());
+    let failure = match script {
+        Ok(script) => Script::run(&script, None).violation.map(|violation| violation.to_string()),
+        Err(error) => Some(error),
+    };
+    println!("{file}: {}", failure.as_deref().unwrap_or("passed"));
+    u64::from(failure.is_some())
 }
 
 /// Returns the number of failures.

@@ -39,6 +39,10 @@ impl Message {
         self.to.len() + self.reply.as_ref().map_or(0, String::len) + self.headers.len() + self.body.len()
     }
 
+    pub(crate) fn header(&self, name: &str) -> Option<&str> {
+        self.headers.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(": "))
+    }
+
     pub(crate) fn add_header(&mut self, name: &str, value: impl std::fmt::Display) {
         let earlier = self.headers.strip_suffix("\r\n").unwrap_or("NATS/1.0\r\n");
         self.headers = format!("{earlier}{name}: {value}\r\n\r\n");

@@ -46,6 +46,8 @@ pub enum Rule {
     SilentDamage,
     /// A server reported damage, or refused to start, without a fault that explains it.
     UncausedDamage,
+    /// A stream's count of messages or subjects, or its first sequence, differs from its contents.
+    Counters,
     /// `num_pending` is wrong.
     Pending,
     /// The cluster does not recover or answer after the faults have stopped.

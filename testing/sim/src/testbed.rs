@@ -79,13 +79,6 @@ impl Testbed {
         servers: usize,
         configure: impl Fn(&mut Config, &mut Settings) + 'static,
     ) -> Self {
-        if let Some(level) =
-            std::env::var("SIM_LOG").ok().and_then(|level| level.parse::<tracing::Level>().ok())
-        {
-            // Another test may have been first.
-            let _ =
-                tracing_subscriber::fmt().with_max_level(level).without_time().with_test_writer().try_init();
-        }
         let configure = Arc::new(move |config: &mut Config, settings: &mut Settings| {
             use_production_sizes(config, settings);
             configure(config, settings);

@@ -1,6 +1,6 @@
 //! A copy of one replica's state, taken on its shard.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::mpsc::Sender;
 
@@ -9,6 +9,8 @@ use engine::{Engine, GroupStatus};
 use jetstream::Stream;
 use jetstream::stream::CheckpointId;
 use store::stream::{Filter, Message};
+
+use crate::rule::{Checked, ensure};
 
 #[derive(Debug)]
 pub(crate) struct Image {
@@ -31,6 +33,8 @@ pub(crate) struct Image {
 pub(crate) struct Contents {
     pub(crate) last_sequence: u64,
     pub(crate) messages: BTreeMap<u64, Message>,
+    /// What the store reports as its messages, first sequence, subjects and deleted messages.
+    counters: [u64; 4],
     /// The ack floor of each consumer.
     pub(crate) consumers: BTreeMap<String, u64>,
 }
@@ -96,6 +100,18 @@ impl Contents {
         super::turn_reads::measure(|| Self::read(stream)).0
     }
 
+    /// The store adjusts its counters with each change. They must equal a new count.
+    pub(crate) fn check_counters(&self, stream: &str) -> Checked {
+        let count = self.messages.len() as u64;
+        let first = self.messages.keys().next().copied().unwrap_or(self.counters[1]);
+        let subjects =
+            BTreeSet::from_iter(self.messages.values().map(|message| &message.subject)).len() as u64;
+        let deleted = if count == 0 { 0 } else { self.last_sequence + 1 - first - count };
+        let (reported, counted) = (self.counters, [count, first, subjects, deleted]);
+        ensure!(reported == counted, Counters, "{stream} reports {reported:?}, and has {counted:?}");
+        Ok(())
+    }
+
     fn read(stream: &Stream) -> Option<Self> {
         let (mut messages, mut next) = (BTreeMap::new(), 0);
         while let Some(message) = stream.store().next(&Filter::All, next).ok()? {
@@ -104,6 +120,8 @@ impl Contents {
         }
         let consumers =
             stream.consumers().map(|consumer| (consumer.name().to_owned(), consumer.ack_floor().stream));
-        Some(Self { last_sequence: stream.state().last_sequence, messages, consumers: consumers.collect() })
+        let state = stream.state();
+        let counters = [state.messages, state.first_sequence, state.subjects, state.deleted];
+        Some(Self { last_sequence: state.last_sequence, counters, messages, consumers: consumers.collect() })
     }
 }

@@ -30,10 +30,11 @@ pub(crate) use backups::{Backups, State};
 pub(crate) use bucket::{BucketConditions, LATE_EFFECT_MAX, ObjectStore};
 pub(crate) use hardware::{CpuCost, DiskSpeed};
 pub(crate) use image::{Contents, Image};
+pub(crate) use keys::Keys;
 pub(crate) use link::LinkSpeed;
 pub(crate) use network::Outage;
 pub(crate) use server::Server;
-pub(crate) use sites::LEAF;
+pub(crate) use sites::{LEAF, is_super_cluster};
 pub(crate) use world::{Conditions, World, server_name};
 
 /// A run with more events than this is in a busy loop.
@@ -49,6 +50,7 @@ pub(crate) struct Cluster {
 
 impl Cluster {
     pub(crate) fn new(random: Random, planted: Planted) -> Self {
+        crate::marks::start_log(None);
         Self {
             world: Arc::new(Mutex::new(World::new(random, planted))),
             servers: Vec::new(),

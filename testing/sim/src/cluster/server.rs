@@ -22,6 +22,7 @@ use super::keys::Keys;
 use super::process::{Process, Task};
 use super::timed_disk::Timed;
 use super::world::{Endpoint, World, server_name};
+use crate::marks;
 use crate::message::{ACCOUNT, SYSTEM_ACCOUNT};
 use crate::plant::Plant;
 use crate::time::DAY;
@@ -48,6 +49,9 @@ pub(crate) struct Server {
     pub(crate) configure: Option<Configure>,
     /// The highest cluster version that its next start offers.
     pub(crate) supported_version: ClusterVersion,
+    pub(crate) is_ephemeral: bool,
+    /// If set, the power fails this many changes of the disk after the next mark.
+    pub(crate) writes_after_mark: Option<u64>,
     account_limits: TierLimits,
     rebalance: Option<RebalanceSettings>,
     pub(crate) backups: Option<Backups>,
@@ -83,6 +87,8 @@ impl Server {
             capacity: None,
             configure: None,
             supported_version: ClusterVersion::LATEST,
+            is_ephemeral: false,
+            writes_after_mark: None,
             account_limits: TierLimits::default(),
             rebalance: None,
             backups,
@@ -199,6 +205,7 @@ impl Server {
                 ..ServerLimits::default()
             },
             rebalance: self.rebalance,
+            is_ephemeral: self.is_ephemeral,
             backup: self.backups.as_ref().map(|own| own.settings(&self.world, self.index, &self.disk).into()),
             ..Settings::default()
         };
@@ -216,6 +223,7 @@ impl Server {
         };
         // The driver makes the store directory durable.
         let created = self.disk.create_dir_all(&config.dir).and_then(|()| self.disk.sync_dir(Path::new("/")));
+        let marks_before = marks::count();
         let started = created
             .and_then(|()| self.capacity.map_or(Ok(()), |_| add_reserve(&mut config)))
             .map_err(StartError::from)
@@ -225,11 +233,19 @@ impl Server {
             self.cut_power();
             return Ok(());
         }
+        self.plan_power_loss(marks_before);
         started
+    }
+
+    fn plan_power_loss(&mut self, marks_before: usize) {
+        if let Some(writes) = self.writes_after_mark.take_if(|_| marks::count() > marks_before) {
+            self.disk.crash_at(1 + writes);
+        }
     }
 
     pub(super) fn run(&mut self, task: Task) {
         let is_backup_turn = self.process.as_ref().is_some_and(|process| process.is_backup_turn(task));
+        let marks_before = marks::count();
         let is_running = self.process.as_mut().is_some_and(|process| process.run(task));
         if let Some(Process { engine, .. }) = self.process.as_ref().filter(|_| !self.expects_quarantines) {
             let quarantines = engine.counters().quarantines.load(Relaxed);
@@ -253,6 +269,7 @@ impl Server {
         } else if !is_running {
             self.kill();
         }
+        self.plan_power_loss(marks_before);
     }
 
     /// Ends the process. Its unsynced writes stay in the page cache, and the disk works again.

@@ -12,9 +12,13 @@ const SITE_SERVERS: usize = 3;
 const GATEWAYS: [&str; 2] = ["east", "west"];
 pub(crate) const LEAF: &str = "edge";
 
+pub(crate) fn is_super_cluster(servers: usize) -> bool {
+    [2 * SITE_SERVERS, 3 * SITE_SERVERS].contains(&servers)
+}
+
 impl World {
     pub(crate) fn is_super_cluster(&self) -> bool {
-        [2 * SITE_SERVERS, 3 * SITE_SERVERS].contains(&self.endpoints.len())
+        is_super_cluster(self.endpoints.len())
     }
 
     /// The name of a server's cluster.

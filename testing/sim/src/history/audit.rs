@@ -17,6 +17,7 @@ impl StreamHistory {
     pub(crate) fn audit_config(&mut self, found: Option<&StreamConfig>) -> Checked {
         let (name, expected) = (&self.name, self.existence);
         ensure!(self.existence.resolve(found.is_some()), Catalogue, "{name} should be {expected:?}");
+        self.was_audited = found.is_some();
         let Some(found) = found else { return Ok(()) };
         let key = |config: &StreamConfig| (config.description.clone(), config.num_replicas, config.max_msgs);
         if let Some(update) = self.update.take().filter(|update| key(update) == key(found)) {
@@ -268,7 +269,8 @@ impl StreamHistory {
         let undelivered =
             contents.messages.range(info.delivered.stream_seq + 1..).map(|(_, message)| message);
         let matching = undelivered.filter(|message| {
-            filters.is_empty() || filters.iter().any(|filter| message.subject == filter.as_bytes())
+            filters.is_empty()
+                || filters.iter().any(|filter| subject::matches(&message.subject, filter.as_bytes()))
         });
         let count = matching.count() as u64
             + info.subjects_ack_pending.as_ref().map_or(0, |subjects| subjects.held_back);

@@ -66,6 +66,8 @@ pub(crate) struct Batch {
 pub(crate) struct StreamHistory {
     pub(crate) name: String,
     pub(crate) existence: Existence,
+    /// It existed at the last audit.
+    pub(crate) was_audited: bool,
     /// The last confirmed configuration.
     pub(crate) config: StreamConfig,
     /// An unconfirmed update.

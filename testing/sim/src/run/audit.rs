@@ -117,7 +117,7 @@ impl Run {
         self.audit_servers()?;
         self.check_restore_points(true)?;
         self.clients.end_round();
-        self.round = Round::default();
+        self.round = Round { is_quiet: true, allows_loss: true, ..Round::default() };
         self.note("audits", 0);
         Ok(())
     }
@@ -236,7 +236,7 @@ impl Run {
             .map(|entry| (entry.name.to_string(), Replicas { config: entry.config(), images: Vec::new() }))
             .collect();
         for image in receiver.try_iter() {
-            self.check_digest(&image)?;
+            self.check_image(&image)?;
             if let Some(Replicas { images, .. }) = survey.get_mut(&image.config.name) {
                 images.insert(if image.is_leading { 0 } else { images.len() }, image);
             }
@@ -306,6 +306,7 @@ impl Run {
     }
 
     fn audit_streams(&mut self, survey: &Survey) -> Checked {
+        let may_lose_changes = self.is_catalogue_damaged || self.round.has_lost_majority;
         let streams_max = usize::try_from(self.limits.streams_max).unwrap_or(usize::MAX);
         ensure!(survey.len() <= streams_max, OverLimit, "the account has {} streams", survey.len());
         for (name, replicas) in survey {
@@ -324,7 +325,7 @@ impl Run {
                 }
                 returned
             });
-            if self.is_catalogue_damaged {
+            if may_lose_changes {
                 stream.update = Some((*replicas.config).clone());
                 stream.kept_config = replicas.images.first().map(|image| (*image.config).clone());
             }
@@ -335,7 +336,7 @@ impl Run {
             }
         }
         for (name, stream) in &mut self.clients.streams {
-            if self.is_catalogue_damaged {
+            if may_lose_changes {
                 stream.existence = Existence::Unknown;
             }
             stream.keeps_durables =
@@ -396,6 +397,9 @@ impl Run {
 
     fn audit_servers(&mut self) -> Checked {
         for engine in self.cluster.servers.iter().filter_map(Server::engine) {
+            if engine.cluster().upgrade.cluster_version > self.version.0 {
+                *self.counts.entry("audits after a finalization").or_default() += 1;
+            }
             let counters = engine.counters();
             for (what, counter) in [
                 ("snapshots installed", &counters.snapshots),

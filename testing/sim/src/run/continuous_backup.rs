@@ -9,6 +9,7 @@ use parking_lot::Mutex;
 use serde_json::{Value, json};
 use store::Timestamp;
 
+use super::setting::Setting;
 use super::state::Run;
 use crate::cluster::{Backups, BucketConditions, LATE_EFFECT_MAX, ObjectStore};
 use crate::history::{Promise, RestorePoints};
@@ -53,12 +54,12 @@ impl Run {
     }
 
     pub(super) fn check_restore_points(&mut self, is_audit: bool) -> Checked {
+        let may_lose_any = self.has(Setting::LazySyncs) || self.is_catalogue_damaged;
         let (clock, streams) = (self.cluster.clock(), &self.clients.streams);
         let Some(points) = &mut self.restore_points else { return Ok(()) };
         let harmed = streams.values().filter(|stream| stream.is_damaged || stream.may_lose_data);
         points.harmed.extend(harmed.map(|stream| stream.name.clone()));
         points.check(clock, is_audit)?;
-        let may_lose_any = self.syncs_lazily || self.is_catalogue_damaged;
         let is_watched = |name: &str| !may_lose_any && streams.contains_key(name);
         if is_audit { points.check_default_restores(clock, is_watched) } else { Ok(()) }
     }
@@ -102,7 +103,7 @@ impl Run {
                 self.clients.probe(name);
             }
             let steps = self.random.choose([0, 0, 30]);
-            self.work(steps, 0)?;
+            self.work(steps)?;
             self.advance(pause)?;
             self.check_restore_points(true)?;
         }

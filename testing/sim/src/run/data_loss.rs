@@ -1,10 +1,11 @@
-//! Rounds in which one server loses synced data. Replicated streams must survive that without any loss.
+//! One server loses synced data. Replicated streams must survive that without any loss.
 
 use std::path::{Path, PathBuf};
 
 use serde_json::json;
 use store::disk::fault::{FaultDisk, Loss};
 
+use super::setting::Setting;
 use super::state::Run;
 use crate::cluster::server_name;
 use crate::message::{ACCOUNT, SYSTEM_ACCOUNT};
@@ -14,51 +15,55 @@ use crate::time::SECOND;
 pub(super) const CATALOGUE: &str = "/store/catalogue";
 
 impl Run {
-    pub(super) fn play_round(&mut self) -> Checked {
-        let victim = self.random.index(self.size());
-        let (steps, fault_interval) = (20 + self.random.below(40), self.random.choose([5, 10, 20]));
-        let server = &self.cluster.servers[victim];
-        let backup = (server.disk.fork(self.random.next_u64()), server.keys.clone());
+    #[allow(clippy::unnecessary_wraps, reason = "the signature of an action")]
+    pub(super) fn copy_disk(&mut self, index: usize) -> Checked {
+        let server = &self.cluster.servers[index];
+        let disk = server.disk.fork(self.random.next_u64());
         // A copy of the files does not inherit the disk's errors.
-        backup.0.clear_rules();
-        self.change_conditions();
-        self.work(steps, fault_interval)?;
-        match self.random.below(10) {
-            0..=2 if self.size() == 1 && !self.syncs_lazily => self.corrupt_single_server()?,
-            _ if self.size() == 1 => {}
-            0..=2 => {
-                self.stop_for_data_loss(victim, "corruptions");
-                for _ in 0..=self.random.below(2) {
-                    let file = self
-                        .pick_file(victim)
-                        .filter(|file| Some(file) != self.newest_segment(victim).as_ref());
-                    file.filter(|file| !file.ends_with("identity-copy"))
-                        .inspect(|file| self.corrupt(victim, file, true));
-                }
-            }
-            3 => self.wipe(victim)?,
-            4 => self.with_witnesses(victim, "rollbacks", |run| {
-                let server = &mut run.cluster.servers[victim];
-                (server.disk, server.keys) = backup;
-            })?,
-            5 => self.with_witnesses(victim, "corruptions of the WAL's end", |run| {
-                run.newest_segment(victim).inspect(|file| run.corrupt(victim, file, true));
-            })?,
-            6 => {
-                self.note("server removals", victim);
-                (self.round.removed, self.round.has_data_loss) = (Some(victim), true);
-                self.round.restarted.insert(victim);
-                self.clients.administer(
-                    SYSTEM_ACCOUNT,
-                    "SERVER.REMOVE",
-                    json!({"peer": server_name(victim)}),
-                );
-            }
-            7 => self.replace_catalogue(victim, backup.0.read(Path::new(CATALOGUE))),
-            8 => self.work_with_a_wrong_clock(victim)?,
-            _ => {}
+        disk.clear_rules();
+        self.round.copies.insert(index, (disk, server.keys.clone()));
+        Ok(())
+    }
+
+    pub(super) fn corrupt_files(&mut self, victim: usize) -> Checked {
+        self.stop_for_data_loss(victim, "corruptions");
+        for _ in 0..=self.random.below(2) {
+            let file =
+                self.pick_file(victim).filter(|file| Some(file) != self.newest_segment(victim).as_ref());
+            file.filter(|file| !file.ends_with("identity-copy"))
+                .inspect(|file| self.corrupt(victim, file, true));
         }
-        self.work(steps, fault_interval)
+        self.interrupt_recovery(victim);
+        self.check_reports()
+    }
+
+    pub(super) fn corrupt_wal_end(&mut self, victim: usize) -> Checked {
+        self.with_witnesses(victim, "corruptions of the WAL's end", |run| {
+            run.newest_segment(victim).inspect(|file| run.corrupt(victim, file, true));
+        })
+    }
+
+    pub(super) fn roll_back_disk(&mut self, victim: usize) -> Checked {
+        let Some(copy) = self.round.copies.remove(&victim) else { return Ok(()) };
+        self.with_witnesses(victim, "rollbacks", |run| {
+            let server = &mut run.cluster.servers[victim];
+            (server.disk, server.keys) = copy;
+        })
+    }
+
+    pub(super) fn roll_back_catalogue(&mut self, victim: usize) -> Checked {
+        let old = self.round.copies.remove(&victim).and_then(|(disk, _)| disk.read(Path::new(CATALOGUE)));
+        self.replace_catalogue(victim, old);
+        self.check_reports()
+    }
+
+    #[allow(clippy::unnecessary_wraps, reason = "the signature of an action")]
+    pub(super) fn remove_server(&mut self, victim: usize) -> Checked {
+        self.note("server removals", victim);
+        (self.round.removed, self.round.has_data_loss) = (Some(victim), true);
+        self.round.restarted.insert(victim);
+        self.clients.administer(SYSTEM_ACCOUNT, "SERVER.REMOVE", json!({"peer": server_name(victim)}));
+        Ok(())
     }
 
     /// Puts an old catalogue file back, or removes the file. No stream may suffer, not even an unreplicated one.
@@ -74,7 +79,7 @@ impl Run {
         };
     }
 
-    fn stop_for_data_loss(&mut self, victim: usize, what: &'static str) {
+    pub(super) fn stop_for_data_loss(&mut self, victim: usize, what: &'static str) {
         self.note(what, victim);
         let account =
             self.cluster.servers[victim].engine().and_then(|engine| engine.directory().account(ACCOUNT));
@@ -107,16 +112,20 @@ impl Run {
     ) -> Checked {
         self.heal()?;
         self.await_convergence()?;
-        self.work(10, 0)?;
+        self.work(10)?;
         self.stop_for_data_loss(victim, what);
         lose_data(self);
         self.start(victim)?;
-        self.work(10, 0)?;
+        self.work(10)?;
         self.advance(SECOND)
     }
 
     /// A single server may lose the damaged data, but must report that and keep its other streams.
-    fn corrupt_single_server(&mut self) -> Checked {
+    pub(super) fn corrupt_single_server(&mut self, _: usize) -> Checked {
+        // A cluster grows only from an intact server.
+        if self.has(Setting::LazySyncs) || self.final_size > 1 {
+            return Ok(());
+        }
         self.recover_and_audit()?;
         // An idle WAL writes a mark that tells later damage from a torn write.
         self.advance(SECOND)?;
@@ -138,12 +147,21 @@ impl Run {
         self.corrupt(0, &file, self.newest_segment(0).as_ref() != Some(&file));
         self.damaged_servers.insert(0);
         self.is_catalogue_damaged |= is_shared;
+        self.interrupt_recovery(0);
         match self.start(0) {
             // It refuses to run without its catalogue, and the administrator restores a backup.
             Err(_) if is_shared => self.cluster.servers[0].disk = backup,
             result => result?,
         }
         self.recover_and_audit()
+    }
+
+    /// In half of the cases, the power fails at one of the first writes of the stopped server's next start.
+    fn interrupt_recovery(&mut self, server: usize) {
+        if self.random.one_in(2) {
+            self.note("interrupted recoveries", server);
+            self.cluster.servers[server].disk.crash_at(1 + self.random.below(40));
+        }
     }
 
     fn newest_segment(&self, server: usize) -> Option<PathBuf> {

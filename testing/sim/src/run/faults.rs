@@ -5,6 +5,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use serde_json::json;
 use store::disk::fault::{EIO, ENOSPC, Effect, Operation, Rule as DiskFault};
 
+use super::setting::Setting;
 use super::state::Run;
 use crate::cluster::{BucketConditions, Conditions, Outage, server_name};
 use crate::message::{ACCOUNT, SYSTEM_ACCOUNT};
@@ -12,41 +13,12 @@ use crate::rule::{Checked, violation};
 use crate::time::{MILLISECOND, SECOND};
 
 impl Run {
-    pub(super) fn inject_fault(&mut self) -> Checked {
-        let index = self.random.index(self.size());
-        let choice = self.random.below(if self.size() == 1 { 12 } else { 24 });
-        let what = match choice {
-            _ if self.restore_points.is_some() && self.random.one_in(4) => self.change_bucket_conditions(),
-            _ if self.random.one_in(6) => self.limit_a_resource(index),
-            0..=5 => self.stop_server(index),
-            6 | 7 => self.break_disk(index),
-            8 => self.pause(index),
-            9 => {
-                let step = self.random.choose([50, -50, 1500, -1500, 20_000, -20_000]) * MILLISECOND as i64;
-                self.cluster.world.lock().step_clock(index, step);
-                "clock steps"
-            }
-            10 | 11 => self.change_conditions(),
-            12 if self.random.one_in(2) => self.block_shards(index),
-            12 => self.pause(index),
-            13 | 14 if !self.clients.sites.is_empty() => {
-                let link = self.random.choose([Outage::Silent, Outage::Closed]);
-                self.cut_site(index, link)
-            }
-            13..=16 => self.partition(index),
-            17..=19 => {
-                self.cluster.world.lock().repair_links();
-                "network repairs"
-            }
-            _ => self.reconfigure(index),
-        };
-        self.note(what, index);
-        if self.random.one_in(3) { self.start_all() } else { Ok(()) }
-    }
-
     /// Asks some servers to move a replica to another shard, often enough to meet every other event.
     pub(super) fn move_between_shards(&mut self) {
-        let Some(random) = &mut self.shard_moves else { return };
+        if !self.has(Setting::ShardMoves) {
+            return;
+        }
+        let random = &mut self.timing;
         for engine in self.cluster.servers.iter().filter_map(|server| server.engine()) {
             let Some(account) = engine.directory().account(ACCOUNT).filter(|_| random.one_in(4)) else {
                 continue;
@@ -59,43 +31,57 @@ impl Run {
         }
     }
 
-    fn stop_server(&mut self, index: usize) -> &'static str {
-        let server = &mut self.cluster.servers[index];
-        match self.random.below(9) {
-            0 | 1 => {
-                self.cluster.world.lock().linger(index, self.random.below(3) * SECOND);
-                server.cut_power();
-                if self.random.one_in(3) {
-                    server.disk.crash_at(1 + self.random.below(40));
-                }
-                "power losses"
-            }
-            2..=4 => {
-                server.disk.crash_at(1 + self.random.below(25));
-                "power losses during a write"
-            }
-            5 => {
-                self.cluster.servers.iter_mut().for_each(|server| server.cut_power());
-                "power losses on all servers"
-            }
-            6 => {
-                server.kill();
-                "kills"
-            }
-            _ => {
-                server.process.iter_mut().for_each(|process| process.shut_down());
-                "shutdowns"
-            }
-        }
+    pub(super) fn kill(&mut self, index: usize) -> &'static str {
+        self.cluster.servers[index].kill();
+        "kills"
     }
 
-    fn pause(&mut self, index: usize) -> &'static str {
+    pub(super) fn shut_down(&mut self, index: usize) -> &'static str {
+        self.cluster.servers[index].process.iter_mut().for_each(|process| process.shut_down());
+        "shutdowns"
+    }
+
+    pub(super) fn cut_power(&mut self, index: usize) -> &'static str {
+        self.cluster.world.lock().linger(index, self.random.below(3) * SECOND);
+        let server = &mut self.cluster.servers[index];
+        server.cut_power();
+        if self.random.one_in(3) {
+            server.disk.crash_at(1 + self.random.below(40));
+        }
+        "power losses"
+    }
+
+    pub(super) fn cut_power_in_write(&mut self, index: usize) -> &'static str {
+        self.cluster.servers[index].disk.crash_at(1 + self.random.below(25));
+        "power losses during a write"
+    }
+
+    /// Each server loses power soon after its next rare branch, which another fault causes.
+    pub(super) fn cut_power_at_mark(&mut self, _: usize) -> &'static str {
+        for server in &mut self.cluster.servers {
+            server.writes_after_mark = Some(self.random.below(12));
+        }
+        "power losses at a mark"
+    }
+
+    pub(super) fn cut_all_power(&mut self, _: usize) -> &'static str {
+        self.cluster.servers.iter_mut().for_each(|server| server.cut_power());
+        "power losses on all servers"
+    }
+
+    pub(super) fn step_clock(&mut self, index: usize) -> &'static str {
+        let step = self.random.choose([50, -50, 1500, -1500, 20_000, -20_000]) * MILLISECOND as i64;
+        self.cluster.world.lock().step_clock(index, step);
+        "clock steps"
+    }
+
+    pub(super) fn pause(&mut self, index: usize) -> &'static str {
         let until = self.cluster.clock().now + self.random.below(4 * SECOND);
         self.cluster.servers[index].process.iter_mut().for_each(|process| process.paused_until = until);
         "pauses"
     }
 
-    fn block_shards(&mut self, index: usize) -> &'static str {
+    pub(super) fn block_shards(&mut self, index: usize) -> &'static str {
         let until = self.cluster.clock().now + self.random.below(6 * SECOND);
         self.cluster.servers[index]
             .process
@@ -104,11 +90,11 @@ impl Run {
         "blocked shards"
     }
 
-    fn break_disk(&mut self, index: usize) -> &'static str {
+    pub(super) fn break_disk(&mut self, index: usize) -> &'static str {
         use Operation::{Create, Remove, Rename, Sync, SyncDirectory, Write};
         let operation = self.random.choose([Write, Write, Sync, Sync, Create, Rename, Remove, SyncDirectory]);
         // With `sync_interval`, a failed sync may lose acknowledged messages.
-        let is_unsafe = operation == Sync && self.syncs_lazily && self.size() == 1;
+        let is_unsafe = operation == Sync && self.has(Setting::LazySyncs) && self.size() == 1;
         let server = &mut self.cluster.servers[index];
         server.has_disk_errors = true;
         if is_unsafe || self.random.one_in(4) {
@@ -140,7 +126,7 @@ impl Run {
     }
 
     /// Separates one or two servers from some or all of the others.
-    fn partition(&mut self, index: usize) -> &'static str {
+    pub(super) fn partition(&mut self, index: usize) -> &'static str {
         let side = [index, if self.size() > 3 { self.random.index(self.size()) } else { index }];
         let (outbound, inbound) =
             self.random.choose([(true, true), (true, true), (true, false), (false, true)]);
@@ -164,6 +150,16 @@ impl Run {
         if outbound && inbound { "partitions" } else { "one-way partitions" }
     }
 
+    pub(super) fn repair_links(&mut self, _: usize) -> &'static str {
+        self.cluster.world.lock().repair_links();
+        "network repairs"
+    }
+
+    pub(super) fn cut_some_site(&mut self, index: usize) -> &'static str {
+        let link = self.random.choose([Outage::Silent, Outage::Closed]);
+        self.cut_site(index, link)
+    }
+
     /// Separates a server's cluster from the other clusters.
     pub(super) fn cut_site(&mut self, index: usize, link: Outage) -> &'static str {
         let mut world = self.cluster.world.lock();
@@ -176,45 +172,50 @@ impl Run {
         "cut clusters"
     }
 
-    fn reconfigure(&mut self, index: usize) -> &'static str {
-        let Some(stream) = self.clients.some_stream().filter(|_| !self.random.one_in(6)) else {
-            let preferred = json!({"placement": {"preferred": server_name(index)}}).to_string();
-            let body = if self.clients.sites.is_empty() { "" } else { &preferred };
-            self.clients.administer(SYSTEM_ACCOUNT, "META.LEADER.STEPDOWN", body);
-            return "stepdowns";
-        };
-        let name = server_name(index);
-        match self.random.below(8) {
-            0 | 1 => {
-                self.clients.administer(ACCOUNT, &format!("STREAM.LEADER.STEPDOWN.{stream}"), "");
-                return "stepdowns";
-            }
-            2 => self.clients.administer(
-                ACCOUNT,
-                &format!("STREAM.PEER.EVACUATE.{stream}"),
-                json!({"peer": name}),
-            ),
-            3 => self.clients.administer(
-                SYSTEM_ACCOUNT,
-                &format!("ACCOUNT.STREAM.MOVE.{ACCOUNT}.{stream}"),
-                json!({"server": name}),
-            ),
-            4 => {
-                self.evacuated.insert(index);
-                self.clients.administer(SYSTEM_ACCOUNT, "SERVER.EVACUATE", json!({"peer": name}))
-            }
-            _ => {
-                self.clients.update_stream(&stream);
-                return "scale requests";
-            }
-        };
+    pub(super) fn step_down_meta_leader(&mut self, successor: usize) -> &'static str {
+        let preferred = json!({"placement": {"preferred": server_name(successor)}}).to_string();
+        let body = if self.clients.sites.is_empty() { "" } else { &preferred };
+        self.clients.administer(SYSTEM_ACCOUNT, "META.LEADER.STEPDOWN", body);
+        "stepdowns"
+    }
+
+    pub(super) fn step_down(&mut self, _: usize) -> &'static str {
+        if let Some(stream) = self.clients.some_stream() {
+            self.clients.administer(ACCOUNT, &format!("STREAM.LEADER.STEPDOWN.{stream}"), "");
+        }
+        "stepdowns"
+    }
+
+    pub(super) fn move_replica(&mut self, from: usize) -> &'static str {
+        let name = server_name(from);
+        if let Some(stream) = self.clients.some_stream() {
+            let (account, path, body) = if self.random.one_in(2) {
+                (ACCOUNT, format!("STREAM.PEER.EVACUATE.{stream}"), json!({"peer": name}))
+            } else {
+                (SYSTEM_ACCOUNT, format!("ACCOUNT.STREAM.MOVE.{ACCOUNT}.{stream}"), json!({"server": name}))
+            };
+            self.clients.administer(account, &path, body);
+        }
         "move requests"
+    }
+
+    pub(super) fn evacuate(&mut self, index: usize) -> &'static str {
+        self.evacuated.insert(index);
+        self.clients.administer(SYSTEM_ACCOUNT, "SERVER.EVACUATE", json!({"peer": server_name(index)}));
+        "move requests"
+    }
+
+    pub(super) fn scale(&mut self, _: usize) -> &'static str {
+        if let Some(stream) = self.clients.some_stream() {
+            self.clients.update_stream(&stream);
+        }
+        "scale requests"
     }
 
     /// Starts the stopped servers, and sometimes restarts one whose disk has failed.
     pub(super) fn start_all(&mut self) -> Checked {
         for index in 0..self.size() {
-            if self.cluster.servers[index].has_disk_errors && self.random.one_in(8) {
+            if self.cluster.servers[index].has_disk_errors && self.timing.one_in(8) {
                 self.cluster.servers[index].kill();
             }
             self.start(index)?;
@@ -247,7 +248,9 @@ impl Run {
         drop(world);
         self.set_bucket_conditions(BucketConditions::CALM);
         self.lift_resource_limits();
+        self.attach_volumes()?;
         for server in &mut self.cluster.servers {
+            server.writes_after_mark = None;
             // This postpones a planned power loss beyond the run.
             server.disk.crash_at(u64::from(u32::MAX));
             server

@@ -1,33 +1,40 @@
-//! One run: rounds of client requests under faults, each followed by recovery and an audit.
+//! Fault runs: rounds of client requests under faults, each followed by recovery and an audit.
 //!
-//! One clustered run in five rebalances, and must end balanced. In one run in three, replicas keep moving
-//! between shards. Servers have up to three shards, and up to 16 in one run in eleven. One run in seven stays at the previous cluster version, where the engine's debug assertions
-//! catch a newer command or frame. With `--backups on`, the bucket fails, delays and repeats requests, and every restore
-//! point that the retention must keep has to restore to the stream's state at its log index.
+//! The `generator` turns a seed into a [`Script`] of `actions`, which `play` runs. A failing script can be shrunk.
 
+mod actions;
 mod audit;
 mod backup;
 mod continuous_backup;
 mod data_loss;
 mod faults;
+mod generator;
+mod play;
 mod rebalancing;
 mod rescue;
 mod resources;
+mod script;
+mod setting;
+mod shrink;
 mod single_faults;
 mod state;
 #[cfg(test)]
 mod super_cluster_tests;
 #[cfg(test)]
 mod tests;
+mod upgrade;
+mod volumes;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
+use crate::marks::{self, Mark};
 use crate::plant::Plant;
-use crate::random::Random;
-use crate::rule::{Violation, catch_panic};
+use crate::rule::{Rule, Violation, catch_panic};
+use generator::Generator;
+pub use script::{SERVER_COUNTS, Script};
 use state::Run;
 
-/// Everything that determines a run.
+/// A random run.
 #[derive(Debug, Clone, Copy)]
 pub struct Scenario {
     /// Decides every random choice.
@@ -45,6 +52,8 @@ pub struct Outcome {
     pub violation: Option<Violation>,
     /// How often each kind of fault and event occurred.
     pub counts: BTreeMap<&'static str, u64>,
+    /// The rare branches that the engine has taken.
+    pub marks: BTreeSet<Mark>,
     /// A checksum of the time and content of all messages and frames.
     pub traffic: u32,
 }
@@ -53,44 +62,49 @@ impl Scenario {
     /// A scenario without a planted bug, whose number of servers follows from the seed.
     #[must_use]
     pub fn new(seed: u64) -> Self {
-        let servers = if seed % 16 == 15 { 7 } else { [1, 3, 3, 5][(seed % 4) as usize] };
-        Self { seed, servers, plant: None }
+        let (small, large) = ([1, 3, 3, 5][(seed % 4) as usize], [7, 6, 7, 9][(seed / 16 % 4) as usize]);
+        Self { seed, servers: if seed % 16 == 15 { large } else { small }, plant: None }
+    }
+
+    /// The steps of the scenario, with or without continuous backup.
+    #[must_use]
+    pub fn script(self, has_backups: bool) -> Script {
+        Generator::script(self.seed, self.servers, has_backups)
     }
 
     /// Runs the scenario.
     #[must_use]
     pub fn run(self) -> Outcome {
-        self.execute(Run::new(self.seed, self.plant))
+        self.script(false).run(self.plant)
     }
 
     /// Runs the scenario with continuous backup to a bucket that has faults of its own.
     #[must_use]
     pub fn run_with_backups(self) -> Outcome {
-        let mut run = Run::new(self.seed, self.plant);
-        run.enable_backups(self.plant);
-        self.execute(run)
+        self.script(true).run(self.plant)
     }
+}
 
-    fn execute(self, mut run: Run) -> Outcome {
-        if self.servers > 1 && self.seed % 5 == 3 {
-            run.enable_rebalancing();
-        }
-        if self.seed % 7 == 6 {
-            run.version.0 -= 1;
-        }
-        if self.seed % 11 == 8 {
-            run.cluster.world.lock().shards_max = 16;
-        }
-        if self.seed % 3 == 1 {
-            run.shard_moves = Some(Random::new(self.seed));
-        }
-        let result = catch_panic(|| run.execute(self.servers));
+impl Script {
+    /// Plays the steps, and ends with an audit before and after a power loss.
+    #[must_use]
+    pub fn run(&self, plant: Option<Plant>) -> Outcome {
+        let mut run = Run::prepare(self, plant);
+        marks::take();
+        let result = catch_panic(|| run.execute(self));
         run.counts
             .extend([("acknowledged publishes", run.clients.acknowledged), ("events", run.cluster.events)]);
         run.counts.insert("deliveries in key order", run.clients.key_successors);
+        run.counts.insert("direct gets", run.clients.direct_gets);
         run.counts.extend(run.restore_points.iter().flat_map(|points| points.counts()));
         run.counts.extend(run.cluster.backups.iter().flat_map(|own| own.store.lock().counts.clone()));
         let traffic = run.cluster.world.lock().traffic.clone().finalize();
-        Outcome { violation: result.err(), counts: run.counts, traffic }
+        Outcome { violation: result.err(), counts: run.counts, marks: marks::take(), traffic }
+    }
+
+    /// A shorter script that still breaks the rule.
+    #[must_use]
+    pub fn shrink(self, rule: Rule, plant: Option<Plant>) -> Self {
+        shrink::shrink(self, |script| script.run(plant).violation.is_some_and(|own| own.rule == rule))
     }
 }

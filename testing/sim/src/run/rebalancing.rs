@@ -28,9 +28,8 @@ impl Run {
         self.rebalance_interval = Some(Duration::from_millis(self.random.choose([100, 100, 700])));
     }
 
-    /// Creates streams on only some of the servers, and injects a fault as soon as the first of them moves.
-    pub(super) fn begin_rebalancing(&mut self) -> Checked {
-        let first = self.random.index(self.size());
+    /// Creates streams on only some of the servers, and returns as soon as the first of them moves.
+    pub(super) fn begin_rebalancing(&mut self, first: usize) -> Checked {
         for offset in 0..self.size() / 2 {
             let index = (first + offset) % self.size();
             self.cluster.servers[index].set_excluded(true);
@@ -39,7 +38,7 @@ impl Run {
         (0..3).for_each(|_| self.clients.create_streams());
         self.advance(100 * MILLISECOND)?;
         self.cluster.servers.iter().for_each(|server| server.set_excluded(false));
-        self.work(20, 0)?;
+        self.work(20)?;
         self.change_conditions();
         self.set_rebalancing(false);
         for _ in 0..100 {
@@ -48,7 +47,7 @@ impl Run {
             if survey.values().flat_map(|own| &own.images).any(|image| image.status.cluster.desired.is_some())
             {
                 self.note("faults during a move", 0);
-                return self.inject_fault();
+                break;
             }
         }
         Ok(())

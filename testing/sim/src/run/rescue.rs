@@ -13,9 +13,8 @@ const ATTEMPTS: usize = 10;
 
 impl Run {
     /// Runs after an audit. Every replica is current then, so a stream with one surviving replica loses nothing.
-    pub(super) fn rescue_from_a_minority(&mut self) -> Checked {
+    pub(super) fn rescue_from_a_minority(&mut self, first: usize) -> Checked {
         self.note("rescues", 0);
-        let first = self.random.index(self.size());
         let survivors = 1 + self.random.index(self.size() / 2);
         let lost = Vec::from_iter((survivors..self.size()).map(|offset| (first + offset) % self.size()));
         let survey = self.await_convergence()?;

@@ -8,36 +8,33 @@ use crate::rule::Checked;
 use crate::time::{DAY, MICROSECOND, MILLISECOND};
 
 impl Run {
-    pub(super) fn limit_a_resource(&mut self, index: usize) -> &'static str {
-        match self.random.below(if self.size() == 1 { 4 } else { 7 }) {
-            0 | 1 => {
-                self.cluster.world.lock().hardware[index].disk = DiskSpeed {
-                    sync_latency: self.random.choose([2, 30, 200, 900]) * MILLISECOND,
-                    bytes_per_second: self.random.choose([200_000, 10_000_000]),
-                };
-                "slow disks"
-            }
-            2 => {
-                let operation = self.random.choose([10, 300]) * MICROSECOND;
-                let cpu = CpuCost { turn: 5 * operation, operation, kibibyte: operation };
-                self.cluster.world.lock().hardware[index].cpu = cpu;
-                "slow processors"
-            }
-            3 => {
-                let bytes = self.random.below(30_000).cast_signed();
-                self.set_limits(&TierLimits {
-                    memory_bytes_max: bytes,
-                    storage_bytes_max: bytes,
-                    ..self.limits.clone()
-                });
-                "account limits"
-            }
-            _ => self.slow_links(index),
-        }
+    pub(super) fn slow_disk(&mut self, index: usize) -> &'static str {
+        self.cluster.world.lock().hardware[index].disk = DiskSpeed {
+            sync_latency: self.random.choose([2, 30, 200, 900]) * MILLISECOND,
+            bytes_per_second: self.random.choose([200_000, 10_000_000]),
+        };
+        "slow disks"
+    }
+
+    pub(super) fn slow_processor(&mut self, index: usize) -> &'static str {
+        let operation = self.random.choose([10, 300]) * MICROSECOND;
+        let cpu = CpuCost { turn: 5 * operation, operation, kibibyte: operation };
+        self.cluster.world.lock().hardware[index].cpu = cpu;
+        "slow processors"
+    }
+
+    pub(super) fn limit_account(&mut self, _: usize) -> &'static str {
+        let bytes = self.random.below(30_000).cast_signed();
+        self.set_limits(&TierLimits {
+            memory_bytes_max: bytes,
+            storage_bytes_max: bytes,
+            ..self.limits.clone()
+        });
+        "account limits"
     }
 
     /// Slows the links of one server, or all links. Heartbeats take a few KB a second.
-    fn slow_links(&mut self, index: usize) -> &'static str {
+    pub(super) fn slow_links(&mut self, index: usize) -> &'static str {
         let speed = LinkSpeed {
             bytes_per_second: self.random.choose([5_000, 20_000, 200_000]),
             latency: self.random.choose([0, 20, 300]) * MILLISECOND,
@@ -72,8 +69,8 @@ impl Run {
         self.note("wrong clocks", index);
         let step = self.random.choose([2, 2, -2]) * DAY.cast_signed();
         self.cluster.world.lock().hardware[index].clock_offset += step;
-        self.work(15, 0)?;
+        self.work(15)?;
         self.cluster.world.lock().hardware[index].clock_offset -= step;
-        self.work(5, 0)
+        self.work(5)
     }
 }

@@ -67,8 +67,7 @@ impl Run {
     }
 
     /// One server dies, with or without closing its routes. Every stream with three or more replicas goes on.
-    pub(super) fn serve_without_one_server(&mut self) -> Checked {
-        let victim = self.random.index(self.size());
+    pub(super) fn serve_without(&mut self, victim: usize) -> Checked {
         if self.random.one_in(2) {
             self.cluster.world.lock().linger(victim, 30 * SECOND);
         }

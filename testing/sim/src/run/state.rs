@@ -1,29 +1,35 @@
-//! The course of a run, and the exchange between clients and servers.
+//! The state of a run, and the exchange between clients and servers.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::atomic::Ordering::Relaxed;
 use std::sync::mpsc::{Receiver, Sender, channel};
 use std::time::Duration;
 
 use api::jetstream::stream::Storage;
 use jetstream::ClusterVersion;
 use jetstream::limits::TierLimits;
+use store::disk::fault::FaultDisk;
 
-use crate::cluster::{Cluster, Image};
+use super::setting::Setting;
+use crate::cluster::{Cluster, Image, Keys};
 use crate::history::RestorePoints;
 use crate::plant::{Plant, Planted};
 use crate::random::Random;
 use crate::rule::{Checked, ensure};
-use crate::time::MILLISECOND;
 use crate::workload::{Clients, Outgoing};
 
-const ROUNDS: usize = 3;
 /// Far more than a run writes.
 const VOLUME_BYTES: u64 = 1 << 30;
+
+/// A disk, and the keys that open it.
+pub(super) type Store = (FaultDisk, Option<Keys>);
 
 /// The faults since the last audit.
 #[derive(Default)]
 pub(super) struct Round {
+    /// No step has followed the audit.
+    pub(super) is_quiet: bool,
+    /// No data has been destroyed since the audit, so the cluster can survive that.
+    pub(super) allows_loss: bool,
     /// Servers that have lost their memory.
     pub(super) restarted: BTreeSet<usize>,
     /// A server of a cluster has lost data on disk.
@@ -32,16 +38,26 @@ pub(super) struct Round {
     pub(super) spared: BTreeSet<String>,
     /// A server whose removal was requested. It is wiped at the end of the round.
     pub(super) removed: Option<usize>,
+    /// Most servers have lost their ephemeral stores.
+    pub(super) has_lost_majority: bool,
+    /// Copies of the servers' stores.
+    pub(super) copies: BTreeMap<usize, Store>,
+    /// The stores that are missing from their servers.
+    pub(super) detached: BTreeMap<usize, Store>,
 }
 
 pub(super) struct Run {
+    /// For the details of a step.
     pub(super) random: Random,
+    /// For choices whose number depends on the timing.
+    pub(super) timing: Random,
+    pub(super) settings: BTreeSet<Setting>,
+    /// The number of servers once the cluster has grown.
+    pub(super) final_size: usize,
     pub(super) cluster: Cluster,
     pub(super) clients: Clients,
     pub(super) round: Round,
     pub(super) counts: BTreeMap<&'static str, u64>,
-    /// Whether the servers use `sync_interval`.
-    pub(super) syncs_lazily: bool,
     /// The limits of the account while no fault tightens them.
     pub(super) limits: TierLimits,
     /// Servers whose files have been tampered with.
@@ -52,12 +68,12 @@ pub(super) struct Run {
     pub(super) evacuated: BTreeSet<usize>,
     /// The last operation that a single server may leave unanswered.
     pub(super) last_excused: u64,
-    /// The cluster version of the whole run.
+    /// The cluster version at the start, which is all that the checks may count on.
     pub(super) version: ClusterVersion,
+    /// The finalization of the upgrade was requested.
+    pub(super) may_be_finalized: bool,
     /// Set if the servers have rebalancing enabled.
     pub(super) rebalance_interval: Option<Duration>,
-    /// Set if replicas are moved between shards at random.
-    pub(super) shard_moves: Option<Random>,
     /// Set if the servers back up continuously.
     pub(super) restore_points: Option<RestorePoints>,
     samples: (Sender<Image>, Receiver<Image>),
@@ -71,7 +87,10 @@ impl Run {
             clients: Clients::new(Random::new(random.next_u64())),
             round: Round::default(),
             counts: BTreeMap::new(),
-            syncs_lazily: random.one_in(8),
+            timing: Random::new(random.next_u64()),
+            settings: BTreeSet::new(),
+            final_size: 0,
+            may_be_finalized: false,
             limits: TierLimits::default(),
             damaged_servers: BTreeSet::new(),
             is_catalogue_damaged: false,
@@ -79,76 +98,30 @@ impl Run {
             version: ClusterVersion::LATEST,
             last_excused: 0,
             rebalance_interval: None,
-            shard_moves: None,
             restore_points: None,
             samples: channel(),
             random,
         }
     }
 
-    pub(super) fn execute(&mut self, servers: usize) -> Checked {
-        if self.random.one_in(6) {
-            (self.limits.streams_max, self.limits.consumers_max) = (3, 3);
-        }
-        if servers > 1 && !self.syncs_lazily && self.random.one_in(6) {
-            self.grow_to(1)?;
-            self.work(40, 20)?;
-            self.recover_and_audit()?;
-            self.note("growth from one server", 0);
-        }
-        self.grow_to(servers)?;
-        for _ in 0..ROUNDS {
-            if self.rebalance_interval.is_some() {
-                self.begin_rebalancing()?;
-            }
-            self.clients.create_streams();
-            self.play_round()?;
-            self.recover_and_audit()?;
-            if self.restore_points.is_some() {
-                self.use_backups()?;
-            }
-            match self.random.below(12) {
-                0 | 1 => self.restore_a_stream()?,
-                2 if servers > 1 && self.clients.sites.is_empty() => self.rescue_from_a_minority()?,
-                3 if servers > 1 => self.keep_leaders_on_slow_links()?,
-                4 if servers > 1 => self.serve_without_one_server()?,
-                _ => {}
-            }
-        }
-        if self.rebalance_interval.is_some() {
-            self.finish_rebalancing()?;
-        }
-        self.end_with_power_loss()
-    }
-
-    /// Everything that the last audit saw must be durable, and so must a message acknowledged just now.
-    fn end_with_power_loss(&mut self) -> Checked {
-        self.cluster.world.lock().planted.is_ending.store(true, Relaxed);
-        self.check_progress()?;
-        self.cluster.servers.iter_mut().for_each(|server| server.cut_power());
-        if self.random.one_in(2) {
-            // The clients are back before the audit.
-            self.start_all()?;
-            self.advance(20 * MILLISECOND)?;
-            for name in self.writable_streams() {
-                self.clients.probe(&name);
-            }
-        }
-        self.recover_and_audit()
+    pub(super) fn has(&self, setting: Setting) -> bool {
+        self.settings.contains(&setting)
     }
 
     pub(super) fn grow_to(&mut self, servers: usize) -> Checked {
         self.cluster.servers.iter_mut().for_each(|server| server.kill());
+        let version = self.cluster.servers.first().map_or(self.version, |first| first.supported_version);
         for index in self.size()..servers {
-            self.cluster.add_server(self.syncs_lazily);
-            self.cluster.servers[index].supported_version = self.version;
+            self.cluster.add_server(self.has(Setting::LazySyncs));
+            self.cluster.servers[index].supported_version = version;
+            self.cluster.servers[index].is_ephemeral = self.has(Setting::Ephemeral);
             self.cluster.servers[index].set_account_limits(&self.limits);
             if self.random.one_in(2) {
                 self.cluster.servers[index].set_capacity(VOLUME_BYTES);
             }
         }
         // In a cluster with `sync_interval`, only replicated streams survive a power loss.
-        let fewest = if self.syncs_lazily { 3 } else { 1 };
+        let fewest = if self.has(Setting::LazySyncs) { 3 } else { 1 };
         let world = self.cluster.world.lock();
         self.clients.sites =
             (0..servers).map(|server| world.site(server)).filter(|_| world.is_super_cluster()).collect();
@@ -157,11 +130,7 @@ impl Run {
         self.clients.replica_counts = [fewest, fewest, fewest.max(2), 3, 3, 3, 3, 3, 4, 5, 5, 5]
             .map(|count: i64| count.min(most as i64))
             .into();
-        self.start_all()?;
-        if self.random.one_in(4) {
-            self.work(15, 4)?;
-        }
-        self.recover_and_audit()
+        self.start_all()
     }
 
     pub(super) fn size(&self) -> usize {
@@ -174,24 +143,9 @@ impl Run {
         *self.counts.entry(what).or_default() += 1;
     }
 
-    /// Runs the workload, with a fault about every `fault_interval` steps, or none if that is 0.
-    pub(super) fn work(&mut self, steps: u64, fault_interval: u64) -> Checked {
-        for _ in 0..steps {
-            if fault_interval > 0 && self.random.one_in(fault_interval) {
-                self.inject_fault()?;
-            }
-            if self.random.one_in(if self.size() == 1 { 2 } else { 12 }) {
-                self.start_all()?;
-            }
-            self.clients.act();
-            if self.random.one_in(if self.size() == 1 { 2 } else { 6 }) {
-                self.request_images(false, &self.samples.0);
-            }
-            let longest = if self.random.one_in(40) { 2500 } else { self.random.choose([1, 1, 5, 30, 150]) };
-            let pause = self.random.below(longest * MILLISECOND);
-            self.advance(pause)?;
-        }
-        Ok(())
+    /// Asks for the replicas' digests, which are compared when they arrive.
+    pub(super) fn sample_digests(&self) {
+        self.request_images(false, &self.samples.0);
     }
 
     pub(super) fn request_images(&self, with_contents: bool, results: &Sender<Image>) {
@@ -214,7 +168,7 @@ impl Run {
             self.check_restore_points(false)?;
             self.permit_losses();
             while let Ok(image) = self.samples.1.try_recv() {
-                self.check_digest(&image)?;
+                self.check_image(&image)?;
             }
             if !has_messages {
                 return Ok(());
@@ -226,7 +180,7 @@ impl Run {
 
     fn send_queued(&mut self) {
         let serving = self.cluster.servers.iter().filter(|server| server.engine().is_some());
-        let server = self.random.pick(serving.map(|server| server.index));
+        let server = self.timing.pick(serving.map(|server| server.index));
         for Outgoing { account, message } in self.clients.outbox.drain(..) {
             if !server.is_some_and(|server| self.cluster.world.lock().publish(server, account, message)) {
                 self.last_excused = self.clients.last_operation;
@@ -234,11 +188,15 @@ impl Run {
         }
     }
 
-    pub(super) fn check_digest(&mut self, image: &Image) -> Checked {
+    pub(super) fn check_image(&mut self, image: &Image) -> Checked {
         let stream = self.clients.streams.get_mut(&image.config.name);
-        stream
-            .filter(|stream| !stream.may_lose_data && !stream.is_damaged)
-            .map_or(Ok(()), |stream| stream.digests.check(image))
+        let Some(stream) = stream.filter(|stream| !stream.may_lose_data && !stream.is_damaged) else {
+            return Ok(());
+        };
+        // A read skips a damaged message before the counters do.
+        let is_intact = image.digest.is_some() && !self.damaged_servers.contains(&image.server);
+        image.contents.iter().filter(|_| is_intact).try_for_each(|own| own.check_counters(&stream.name))?;
+        stream.digests.check(image)
     }
 
     /// Marks the streams that this round's faults may legitimately harm.
@@ -248,6 +206,7 @@ impl Run {
             let tolerated = stream.fewest_replicas().min(usable) / 2;
             stream.may_lose_data |=
                 stream.config.storage == Storage::Memory && self.round.restarted.len() > tolerated;
+            stream.may_lose_data |= self.round.has_lost_majority;
             if self.round.has_data_loss && tolerated == 0 && !self.round.spared.contains(&stream.name) {
                 (stream.may_lose_data, stream.is_damaged) = (true, true);
             }

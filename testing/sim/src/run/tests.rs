@@ -19,12 +19,7 @@ fn config(replicas: i64) -> serde_json::Value {
 
 /// Three servers and a stream with an acknowledged message.
 fn cluster(seed: u64, replicas: i64) -> Run {
-    let log =
-        tracing_subscriber::fmt().with_max_level(tracing::Level::DEBUG).without_time().with_test_writer();
-    // Another test may have been first.
-    let _ = log.try_init();
     let mut run = Run::new(seed, None);
-    run.syncs_lazily = false;
     (0..3).for_each(|_| run.cluster.add_server(false));
     run.recover_and_audit().unwrap();
     run.clients.create_stream(serde_json::from_value(config(replicas)).unwrap());

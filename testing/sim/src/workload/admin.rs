@@ -14,7 +14,7 @@ impl Clients {
 
     /// Creates most of the streams whose names are free.
     pub(crate) fn create_streams(&mut self) {
-        for name in configs::STREAMS {
+        for name in configs::STREAMS.into_iter().filter(|name| *name != COPY) {
             if !self.streams.contains_key(name) && !self.random.one_in(3) {
                 let config = configs::stream(name, self.some_replica_count(), &mut self.random);
                 self.create_stream(config);
@@ -61,6 +61,19 @@ impl Clients {
             let stream = self.stream(name);
             stream.first_sequence_min = stream.first_sequence_min.min(config.first_seq);
         }
+        self.send_update(name, config);
+    }
+
+    /// Gives the source another filter that matches every message, so the copy must stay the same.
+    pub(crate) fn edit_source(&mut self, name: &str) {
+        let mut config = self.stream(name).config.clone();
+        if let Some(source) = config.sources.first_mut().filter(|_| self.stream(name).update.is_none()) {
+            source.filter_subject = self.random.choose(["", "KV.*", "KV.>", "*.*"]).to_owned();
+            self.send_update(name, config);
+        }
+    }
+
+    fn send_update(&mut self, name: &str, mut config: StreamConfig) {
         config.description = format!("after operation {}", self.last_operation);
         self.call(name, &format!("STREAM.UPDATE.{name}"), json!(config), Request::UpdateStream);
         self.stream(name).recent_configs.push(config.clone());
@@ -76,14 +89,28 @@ impl Clients {
         self.stream(name).last_sequence.saturating_sub(self.random.below(15)).max(1)
     }
 
-    pub(super) fn delete_message(&mut self, name: &str) {
+    pub(crate) fn get_directly(&mut self, name: &str) {
+        // As on nats-server, the request would get no answer.
+        if !self.stream(name).config.allow_direct {
+            return;
+        }
+        let (sequence, subject) = (self.recent_sequence(name), configs::subject(name, &mut self.random));
+        let body = match self.random.below(3) {
+            0 => json!({"seq": sequence}),
+            1 => json!({"seq": sequence, "next_by_subj": subject}),
+            _ => json!({"last_by_subj": subject}),
+        };
+        self.call(name, &format!("DIRECT.GET.{name}"), body, Request::DirectGet);
+    }
+
+    pub(crate) fn delete_message(&mut self, name: &str) {
         let sequence = self.recent_sequence(name);
         self.stream(name).deletes.insert(sequence);
         let body = json!({"seq": sequence, "no_erase": self.random.one_in(2)});
         self.call(name, &format!("STREAM.MSG.DELETE.{name}"), body, Request::Remove(vec![sequence]));
     }
 
-    pub(super) fn purge(&mut self, name: &str) {
+    pub(crate) fn purge(&mut self, name: &str) {
         let subject = self.random.one_in(2).then(|| configs::subject(name, &mut self.random));
         let below = self.random.one_in(2).then(|| self.recent_sequence(name));
         let keep = if below.is_none() { self.random.choose([0, 0, 1, 4]) } else { 0 };

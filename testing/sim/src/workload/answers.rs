@@ -30,6 +30,7 @@ impl Clients {
         let last_operation = self.last_operation;
         match request {
             Request::Pull { consumer } => return self.receive_delivery(operation, stream, consumer, message),
+            Request::DirectGet => return self.receive_direct_get(operation, &stream, &message),
             // Headers carry an error status.
             Request::Ack { .. } | Request::Term { .. } if !message.headers.is_empty() => {}
             Request::Ack { consumer, sequence } => {
@@ -77,7 +78,11 @@ impl Clients {
             Request::UpdateStream => {
                 stream.config = stream.update.take().unwrap_or_else(|| stream.config.clone())
             }
-            Request::Pull { .. } | Request::Ack { .. } | Request::Term { .. } | Request::Other => {}
+            Request::DirectGet
+            | Request::Pull { .. }
+            | Request::Ack { .. }
+            | Request::Term { .. }
+            | Request::Other => {}
         }
         Ok(())
     }
@@ -101,6 +106,19 @@ impl Clients {
             }
             _ => Ok(()),
         }
+    }
+
+    fn receive_direct_get(&mut self, operation: u64, stream: &str, message: &Message) -> Checked {
+        self.answers.insert(operation, Value::Null);
+        // A status has neither header.
+        let Some((sequence, subject)) = message.header("Nats-Sequence").zip(message.header("Nats-Subject"))
+        else {
+            return Ok(());
+        };
+        let sequence =
+            sequence.parse().map_err(|error| violation!(Content, "answer {operation}: {error}"))?;
+        self.direct_gets += 1;
+        self.stream(stream).check_message(sequence, subject, &text(&message.body))
     }
 
     fn receive_delivery(&mut self, pull: u64, stream: String, consumer: String, message: Message) -> Checked {

@@ -1,10 +1,10 @@
-//! The state of all clients, and the choice of their next request.
+//! The state of all clients.
 
 use std::collections::{BTreeMap, VecDeque};
 
 use serde_json::Value;
 
-use super::configs::{BUCKET, COPY};
+use super::configs::{STREAMS, is_plain};
 use crate::history::{Existence, StreamHistory};
 use crate::message::{ACCOUNT, INBOX, Message};
 use crate::random::Random;
@@ -24,6 +24,8 @@ pub(super) enum Request {
         key: String,
         floor: u64,
     },
+    /// Any replica may answer, so the message may be outdated.
+    DirectGet,
     Pull {
         consumer: String,
     },
@@ -43,6 +45,15 @@ pub(super) enum Request {
     UpdateStream,
     /// Only the fact that it is answered matters.
     Other,
+}
+
+/// The streams that take a kind of request.
+#[derive(Debug, Clone, Copy)]
+pub(crate) enum Scope {
+    Any,
+    /// All but the bucket and its copy.
+    Plain,
+    Only(&'static str),
 }
 
 #[derive(Debug)]
@@ -74,7 +85,9 @@ pub(crate) struct Clients {
     pub(crate) acknowledged: u64,
     /// Deliveries of an ordering key that has had another message before.
     pub(crate) key_successors: u64,
-    pub(super) random: Random,
+    /// The messages that direct gets have returned.
+    pub(crate) direct_gets: u64,
+    pub(crate) random: Random,
     /// The requests since the last audit, with their streams.
     pub(super) requests: BTreeMap<u64, (String, Request)>,
     pub(super) deliveries: Vec<Delivery>,
@@ -95,6 +108,7 @@ impl Clients {
             last_operation: 0,
             acknowledged: 0,
             key_successors: 0,
+            direct_gets: 0,
             random,
             requests: BTreeMap::new(),
             deliveries: Vec::new(),
@@ -102,28 +116,23 @@ impl Clients {
         }
     }
 
-    /// Queues the next few requests.
-    pub(crate) fn act(&mut self) {
-        let Some(stream) = self.some_stream() else { return self.create_streams() };
-        match self.random.below(100) {
-            0 => self.create_streams(),
-            1 if self.random.one_in(2) => self.delete_stream(&stream),
-            1..=3 => self.update_stream(&stream),
-            _ if stream == BUCKET => self.use_bucket(),
-            _ if stream == COPY => {}
-            4..=36 => (0..=self.random.below(4)).for_each(|_| self.publish(&stream)),
-            37..=42 => self.publish_batch(&stream),
-            43..=46 => self.publish_schedule(&stream),
-            47..=49 => self.delete_message(&stream),
-            50 | 51 => self.purge(&stream),
-            52..=58 => self.change_consumer(&stream),
-            59..=79 if !self.deliveries.is_empty() => {
-                (0..=self.random.below(5)).for_each(|_| self.answer_delivery())
-            }
-            80 | 81 => self.create_unattended_consumer(&stream),
-            82 => self.pause_consumer(&stream),
-            _ => self.pull(&stream),
+    /// Queues a request for the first existing stream from `STREAMS[first]` on that is in its scope.
+    pub(crate) fn act(&mut self, first: usize, scope: Scope, request: fn(&mut Self, &str)) {
+        let is_in_scope = |name: &str| match scope {
+            Scope::Any => true,
+            Scope::Plain => is_plain(name),
+            Scope::Only(only) => name == only,
+        };
+        let mut names = STREAMS.into_iter().cycle().skip(first).take(STREAMS.len());
+        match names.find(|name| self.exists(name) && is_in_scope(name)) {
+            Some(stream) => request(self, stream),
+            None if self.streams.is_empty() => self.create_streams(),
+            None => {}
         }
+    }
+
+    fn exists(&self, name: &str) -> bool {
+        self.streams.get(name).is_some_and(|stream| stream.existence == Existence::Present)
     }
 
     pub(crate) fn some_stream(&mut self) -> Option<String> {
@@ -187,8 +196,10 @@ impl Clients {
                     .is_some_and(|stream| stream.existence == Existence::Present && !stream.is_damaged)
         });
         let mut excuses = 0..dropped;
-        open.find(|(_, (_, request))| !matches!(request, Request::Read { .. }) || excuses.next().is_none())
-            .map(|request| format!("{request:?}"))
+        open.find(|(_, (_, request))| {
+            !matches!(request, Request::Read { .. } | Request::DirectGet) || excuses.next().is_none()
+        })
+        .map(|request| format!("{request:?}"))
     }
 
     /// Forgets finished requests, and frees the names of deleted streams.

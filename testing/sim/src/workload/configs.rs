@@ -12,7 +12,12 @@ use crate::time::{MILLISECOND, SECOND, api_time};
 pub(crate) const BUCKET: &str = "KV";
 /// A stream that mirrors or sources the bucket.
 pub(crate) const COPY: &str = "COPY";
-pub(super) const STREAMS: [&str; 4] = [BUCKET, "S0", "S1", "S2"];
+pub(crate) const STREAMS: [&str; 5] = [BUCKET, "S0", "S1", "S2", COPY];
+
+/// Whether a stream takes publishes and consumers of every kind.
+pub(super) fn is_plain(stream: &str) -> bool {
+    ![BUCKET, COPY].contains(&stream)
+}
 
 pub(super) fn subject(stream: &str, random: &mut Random) -> String {
     format!("{stream}.k{}", random.below(if stream == BUCKET { 2 } else { 5 }))
@@ -26,6 +31,7 @@ pub(super) fn stream(name: &str, replicas: i64, random: &mut Random) -> StreamCo
         "duplicate_window": 2 * SECOND,
         "allow_msg_ttl": true,
         "allow_rollup_hdrs": true,
+        "allow_direct": !random.one_in(4),
         "allow_atomic": !random.one_in(4),
         "compression": random.choose(["none", "none", "s2"]),
         "storage": if random.one_in(8) { "memory" } else { "file" },

@@ -46,7 +46,7 @@ impl Clients {
         self.call(stream, &format!("CONSUMER.CREATE.{stream}.{name}"), body, request);
     }
 
-    pub(super) fn change_consumer(&mut self, stream: &str) {
+    pub(crate) fn change_consumer(&mut self, stream: &str) {
         let Some(name) = self.some_consumer(stream).filter(|_| self.random.one_in(2)) else {
             return self.create_consumer(stream);
         };
@@ -78,7 +78,7 @@ impl Clients {
 
     /// Creates an ephemeral or push consumer whose deliveries no client acknowledges. The history ignores it,
     /// so it must not affect retention; the replicas' digests cover its state.
-    pub(super) fn create_unattended_consumer(&mut self, stream: &str) {
+    pub(crate) fn create_unattended_consumer(&mut self, stream: &str) {
         if self.streams[stream].config.retention != Retention::Limits {
             return;
         }
@@ -100,13 +100,13 @@ impl Clients {
         self.call(stream, &format!("CONSUMER.CREATE.{stream}.{name}"), body, Request::Other);
     }
 
-    pub(super) fn pause_consumer(&mut self, stream: &str) {
+    pub(crate) fn pause_consumer(&mut self, stream: &str) {
         let Some(name) = self.some_consumer(stream) else { return };
         let body = json!({"pause_until": api_time(self.clock.now + self.random.below(SECOND))});
         self.call(stream, &format!("CONSUMER.PAUSE.{stream}.{name}"), body, Request::Other);
     }
 
-    pub(super) fn pull(&mut self, stream: &str) {
+    pub(crate) fn pull(&mut self, stream: &str) {
         let Some(consumer) = self.some_consumer(stream) else { return self.create_consumer(stream) };
         self.pull_from(stream, consumer);
     }
@@ -121,7 +121,15 @@ impl Clients {
         );
     }
 
-    pub(super) fn answer_delivery(&mut self) {
+    /// Answers some deliveries of any stream, or else asks for more.
+    pub(crate) fn answer_some(&mut self, stream: &str) {
+        if self.deliveries.is_empty() {
+            return self.pull(stream);
+        }
+        (0..=self.random.below(5)).for_each(|_| self.answer_delivery());
+    }
+
+    fn answer_delivery(&mut self) {
         let Some(index) = self.random.pick(0..self.deliveries.len()) else { return };
         let Delivery { stream, consumer, sequence, reply } = self.deliveries.swap_remove(index);
         let name = consumer.clone();

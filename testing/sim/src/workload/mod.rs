@@ -7,5 +7,5 @@ mod configs;
 mod consume;
 mod publish;
 
-pub(crate) use clients::{Clients, Outgoing};
-pub(crate) use configs::{BUCKET, COPY};
+pub(crate) use clients::{Clients, Outgoing, Scope};
+pub(crate) use configs::{BUCKET, COPY, STREAMS};

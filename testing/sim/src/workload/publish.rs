@@ -8,10 +8,12 @@ use crate::history::{Batch, FIRED, KEY_HEADER, Published};
 use crate::message::{Message, text};
 use crate::time::{SECOND, api_time};
 
+const LARGE_PADDING: usize = 3000;
+
 impl Clients {
     /// The message of the next operation.
     fn compose(&mut self, subject: String) -> Message {
-        let padding = if self.random.one_in(15) { 3000 } else { self.random.index(200) };
+        let padding = if self.random.one_in(15) { LARGE_PADDING } else { self.random.index(200) };
         Message::new(subject, format!("{}:{}", self.last_operation + 1, "x".repeat(padding)))
     }
 
@@ -43,6 +45,19 @@ impl Clients {
         self.record_and_send(name, message, Published::default(), Some(Request::Publish))
     }
 
+    pub(crate) fn publish_some(&mut self, name: &str) {
+        (0..=self.random.below(4)).for_each(|_| self.publish(name));
+    }
+
+    /// Each message nearly fills a block. The index merges its runs after 32 of those.
+    pub(crate) fn publish_blocks(&mut self, name: &str) {
+        for _ in 0..10 + self.random.below(40) {
+            let payload = format!("{}:{}", self.last_operation + 1, "x".repeat(LARGE_PADDING));
+            let message = Message::new(configs::subject(name, &mut self.random), payload);
+            self.record_and_send(name, message, Published::default(), Some(Request::Publish));
+        }
+    }
+
     pub(super) fn publish(&mut self, name: &str) {
         // Clients can publish to a subject with a wildcard token, and streams store it.
         let has_star = self.random.one_in(30);
@@ -66,7 +81,7 @@ impl Clients {
         self.record_and_send(name, message, details, Some(Request::Publish));
     }
 
-    pub(super) fn publish_schedule(&mut self, name: &str) {
+    pub(crate) fn publish_schedule(&mut self, name: &str) {
         let subject = format!("{name}.schedule{}", self.random.below(3));
         let due = (self.clock.now / SECOND + self.random.below(4)) * SECOND;
         let mut message = self.compose(subject);
@@ -78,7 +93,7 @@ impl Clients {
     }
 
     /// Some batches are abandoned without a commit.
-    pub(super) fn publish_batch(&mut self, name: &str) {
+    pub(crate) fn publish_batch(&mut self, name: &str) {
         let batch = Batch {
             first: self.last_operation + 1,
             count: 1 + self.random.below(5),
@@ -98,7 +113,7 @@ impl Clients {
         self.stream(name).batches.push(batch);
     }
 
-    pub(super) fn use_bucket(&mut self) {
+    pub(crate) fn use_bucket(&mut self) {
         for _ in 0..=self.random.below(2) {
             let key = configs::subject(BUCKET, &mut self.random);
             let floor = self.stream(BUCKET).registers.entry(key.clone()).or_default().latest();

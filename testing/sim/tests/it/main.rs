@@ -7,7 +7,7 @@ mod planted;
 use std::collections::BTreeSet;
 use std::ops::Range;
 
-use sim::{Outcome, Scenario};
+use sim::{Mark, Outcome, Plant, Rule, Scenario, Script};
 
 /// The seeds after which a campaign gives up waiting for an event.
 const SEEDS_MAX: u64 = 1000;
@@ -46,6 +46,9 @@ fn the_engine_keeps_its_promises() {
             "deliveries in key order",
             "rebalancing moves",
             "faults during a move",
+            "direct gets",
+            "audits after a finalization",
+            "missing volumes on most servers",
         ],
     );
 }
@@ -64,6 +67,9 @@ fn long_the_engine_keeps_its_promises() {
             "account limits",
             "leaders kept on slow links",
             "streams served by a majority",
+            "downgrades",
+            "missing volumes",
+            "replaced majorities",
         ],
     );
 }
@@ -112,12 +118,6 @@ fn long_a_super_cluster_keeps_its_promises() {
     assert_super_cluster_passes(2..60);
 }
 
-/// An update has removed the filter of one consumer, which therefore overlaps with another.
-#[test]
-fn a_work_queue_with_overlapping_consumers_is_restored() {
-    assert_eq!(Scenario { servers: 5, ..Scenario::new(7542) }.run().violation, None);
-}
-
 /// The outcome includes a checksum of all traffic. Each run hashes its maps with other keys.
 #[test]
 fn a_seed_determines_the_run() {
@@ -127,99 +127,29 @@ fn a_seed_determines_the_run() {
     assert_eq!(Scenario::new(4).run_with_backups(), Scenario::new(4).run_with_backups());
 }
 
-/// A checkpoint has deleted the block of an unreleased WAL entry, and the replica restarts while it installs a snapshot.
 #[test]
-fn a_replica_keeps_its_vote_without_the_payloads_that_its_checkpoint_covers() {
-    assert_eq!(Scenario::new(169).run_with_backups().violation, None);
+fn a_script_replays_its_seed() {
+    let scenario = Scenario::new(1);
+    let script: Script = scenario.script(false).to_string().parse().unwrap();
+    assert_eq!(script.run(None), scenario.run());
 }
 
 #[test]
-fn a_stream_that_restarts_empty_after_a_rescue_takes_the_catalogues_updates() {
-    assert_eq!(Scenario::new(9_203_157).run().violation, None);
+fn a_failure_shrinks_to_a_few_steps() {
+    let plant = Some(Plant::RequestFaked("$JS.API.STREAM.PURGE."));
+    let is_broken =
+        |script: &Script| script.run(plant).violation.is_some_and(|own| own.rule == Rule::Returned);
+    let mut scripts = (0..SEEDS_MAX).map(|seed| Scenario { seed, servers: 1, plant }.script(false));
+    let script = scripts.find(is_broken).unwrap().shrink(Rule::Returned, plant);
+    let text = script.to_string();
+    assert!(is_broken(&script) && text.contains("purge") && text.lines().count() < 20, "{text}");
+    assert_eq!(script.run(None).violation, None);
 }
 
-/// The snapshot ends before the replica's log, whose payloads were in the replaced blocks.
+/// The list comes from the source files, and the reached marks from the running engine.
 #[test]
-fn a_rebuilt_replica_keeps_its_vote_after_a_restart() {
-    assert_eq!(Scenario::new(9_207_510).run().violation, None);
-}
-
-/// All servers restart, and most of them learn the cluster's time over a slow link.
-#[test]
-fn a_slow_heartbeat_does_not_shorten_a_ttl() {
-    assert_eq!(Scenario::new(9_413_935).run().violation, None);
-}
-
-/// One replica is being evacuated and another installs a snapshot when the third loses a part of its WAL.
-#[test]
-fn a_leaving_replica_with_every_entry_continues_its_stream() {
-    assert_eq!(Scenario::new(9_420_289).run().violation, None);
-}
-
-/// A single server loses the WAL segment with a stream's deletion, and reports that.
-#[test]
-fn a_stream_that_damage_brings_back_has_only_its_own_messages() {
-    assert_eq!(Scenario::new(9_425_800).run().violation, None);
-}
-
-/// The first server's WAL loses the entries that added the others.
-#[test]
-fn a_founder_that_forgets_its_peers_does_not_lead_alone() {
-    assert_eq!(Scenario::new(9_561_930).run().violation, None);
-}
-
-/// A server heals from a missing WAL segment and crashes 20 seconds later, while another one is wiped.
-#[test]
-fn damage_to_the_wal_costs_a_server_its_votes_only_once() {
-    assert_eq!(Scenario::new(9_578_085).run_with_backups().violation, None);
-}
-
-/// A rename fails during a shutdown, and leaves a spare WAL file with the number of the next segment.
-#[test]
-fn an_interrupted_roll_does_not_fail_the_wal_later() {
-    assert_eq!(Scenario::new(9_602_806).run().violation, None);
-}
-
-/// A checkpoint's base is damaged. Its deltas name an open block, and a later block is known only from its file.
-#[test]
-fn a_block_before_an_adopted_one_takes_no_appends() {
-    assert_eq!(Scenario::new(9_622_712).run_with_backups().violation, None);
-}
-
-/// A message expires while the one before it is acknowledged. Its own ack-all is confirmed, and then the leader changes.
-#[test]
-fn the_ack_floor_stays_at_a_confirmed_ack_of_an_expired_message() {
-    assert_eq!(Scenario::new(9_641_045).run().violation, None);
-}
-
-/// A follower with a flipped bit is not on a shard when that one begins its first scrub.
-#[test]
-fn a_replica_that_reaches_its_shard_late_is_scrubbed() {
-    assert_eq!(Scenario::new(9_603_731).run_with_backups().violation, None);
-}
-
-/// A write error keeps a replica from opening. Then its server is killed, or another replica is damaged.
-#[test]
-fn a_replica_whose_disk_refuses_writes_at_a_start_keeps_its_files_and_its_vote() {
-    assert_eq!(Scenario::new(9_642_737).run_with_backups().violation, None);
-    assert_eq!(Scenario::new(9_671_599).run().violation, None);
-}
-
-/// A follower loses power after the checkpoint of a snapshot, while another one is damaged. Its WAL ends with entries that
-/// it did not know to be committed, and whose blocks that checkpoint has deleted.
-#[test]
-fn a_replica_keeps_its_vote_if_it_crashes_at_the_end_of_a_snapshot() {
-    assert_eq!(Scenario::new(9_654_246).run().violation, None);
-}
-
-/// A block with sequence gaps is cut inside a deleted message, which is the last of its chunk.
-#[test]
-fn the_chunks_behind_a_truncation_are_reported_as_lost() {
-    assert_eq!(Scenario::new(9_653_220).run().violation, None);
-}
-
-/// A single server loses a message, and later the checkpoint with the lineage that recorded this.
-#[test]
-fn the_backup_keeps_a_lost_message_after_its_stream_has_forgotten_the_loss() {
-    assert_eq!(Scenario::new(9_662_404).run_with_backups().violation, None);
+fn a_run_reaches_some_of_the_listed_marks() {
+    let (all, reached) = (Mark::all().unwrap(), Scenario::new(1).run().marks);
+    assert!(!reached.is_empty() && reached.len() < all.len(), "{reached:?}");
+    assert_eq!(reached.difference(&all).next(), None);
 }
