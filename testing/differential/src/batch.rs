@@ -2,16 +2,16 @@
 
 use std::time::{Duration, Instant};
 
-use anyhow::{Context, Result, ensure};
+use anyhow::{Result, ensure};
 use futures::future::join_all;
 use serde_json::Value;
 use testkit::jetstream_cluster::{JetStreamCluster, RECOVERY};
 use testkit::{Server, Target, Wire};
-use tokio::process::Command;
 
+use crate::command;
 use crate::comparison::{Comparison, Difference, Outcome};
 use crate::mode::Mode;
-use crate::session::{PASSWORD, Session};
+use crate::session::{PASSWORD, Session, url};
 use crate::step::{ACCOUNTS, Step};
 use crate::view::View;
 
@@ -49,7 +49,7 @@ impl Setup<'_> {
             Mode::Rollback | Mode::Finalize => (self.other, self.other),
             _ => (self.myelin, self.other),
         };
-        let expected = Server::start(expected, &config).await;
+        let mut expected = Server::start(expected, &config).await;
         let mut tested = match self.mode.replicas() {
             1 => Tested::Single(Box::new(Server::start(first, &config).await)),
             size => Tested::Cluster(JetStreamCluster::start_with(first, size, |_| config.clone()).await),
@@ -72,6 +72,10 @@ impl Setup<'_> {
                 break;
             }
             let former = self.disturb_servers(&mut tested, &config, round).await;
+            if self.mode.loses_memory() {
+                expected.stop().await;
+                expected.restart().await;
+            }
             join_all(running.iter_mut().map(async |one| {
                 let moved = self.move_streams(one, former.as_ref(), tested.entry()).await;
                 one.outcome.difference = moved.err().map(|error| Difference::failure("tested", &error));
@@ -91,6 +95,10 @@ impl Setup<'_> {
         match (self.mode, tested) {
             (Mode::Restart, Tested::Single(server)) => {
                 server.stop().await;
+                server.restart().await;
+            }
+            (Mode::Memory, Tested::Single(server)) => {
+                server.kill().await;
                 server.restart().await;
             }
             (Mode::Finalize, Tested::Single(server)) => {
@@ -214,13 +222,9 @@ async fn step_down(session: &mut Session, stream: char) -> Result<()> {
 }
 
 async fn migrate(user: &str, from: &Server, to: &Server) -> Result<()> {
-    let url = |server: &Server| format!("nats://{user}:{PASSWORD}@{}", server.client_addr());
-    let mut command = Command::new(&to.target().binary);
-    command.args(["migrate", "--cutover", "--timeout", "20", "--from", &url(from), "--to", &url(to)]);
-    let output = tokio::time::timeout(RECOVERY, command.kill_on_drop(true).output())
-        .await
-        .context("the migration hangs")??;
-    let text = [output.stdout, output.stderr].concat();
-    ensure!(output.status.success(), "the migration fails: {}", String::from_utf8_lossy(&text));
+    let (source, target) = (url(from, user), url(to, user));
+    let arguments = ["migrate", "--cutover", "--timeout", "20", "--from", &source, "--to", &target];
+    let (succeeded, output) = command::run(&to.target().binary, &arguments).await?;
+    ensure!(succeeded, "the migration fails: {output}");
     Ok(())
 }

@@ -10,9 +10,10 @@ use serde_json::{Value, json};
 use crate::document::{count, difference, normalise};
 use crate::exclusions;
 use crate::mode::Mode;
+use crate::properties;
 use crate::requests::Request;
 use crate::session::Session;
-use crate::step::{Action, CONSUMERS, RECEIVERS, Step, StreamId, all_streams};
+use crate::step::{Action, CONSUMERS, LETTERS, RECEIVERS, Step, StreamId, all_streams};
 use crate::view::{self, View, origins};
 
 const POLL_MIN: Duration = Duration::from_millis(5);
@@ -71,10 +72,17 @@ impl Comparison<'_> {
 
     async fn run_phase(&mut self) -> Result<bool, Difference> {
         if self.mode == Mode::Migrate {
-            self.take_repeats().await.map_err(|error| Difference::failure("tested", &error))?;
+            self.take_repeats().await.map_err(tested_failure)?;
         }
         if !self.view.0.is_empty() {
-            self.agree(&all_streams().collect(), true).await?;
+            let before = self.view.clone();
+            if self.mode.loses_memory() {
+                self.forget_lost_state();
+            }
+            self.agree_on_all().await?;
+            if self.mode == Mode::Memory {
+                properties::check_configurations_kept(&before, &self.view).map_err(tested_failure)?;
+            }
         }
         while let Some(step) = self.remaining.next() {
             if step.action == Action::Disturb {
@@ -83,7 +91,31 @@ impl Comparison<'_> {
             }
             self.apply(step.clone()).await?;
         }
-        self.agree(&all_streams().collect(), true).await.map(|()| false)
+        self.agree_on_all().await.map(|()| false)
+    }
+
+    /// After a restart, a copy in memory reads its origins again, and a consumer answers no ack of a forgotten delivery.
+    fn forget_lost_state(&mut self) {
+        for ((account, name), stream) in &self.view.0 {
+            let is_lost = stream["config"]["storage"] == "memory";
+            let is_reset =
+                |consumer: &&str| is_lost || stream["consumers"][consumer]["config"]["mem_storage"] == true;
+            for session in [&mut self.tested[*account], &mut self.expected[*account]] {
+                session.positions.retain(|(copy, _), _| !is_lost || copy != name);
+                for consumer in CONSUMERS.into_iter().filter(is_reset) {
+                    session.worker(*name, consumer).unacknowledged.clear();
+                }
+            }
+        }
+    }
+
+    async fn agree_on_all(&mut self) -> Result<(), Difference> {
+        self.agree(&all_streams().collect(), true).await?;
+        for id in self.view.0.keys().filter(|id| id.1 == 'S') {
+            let messages = view::messages(&mut self.tested[id.0], id.1).await.map_err(tested_failure)?;
+            properties::check_sourced_once(*id, &messages, &self.outcome.steps).map_err(tested_failure)?;
+        }
+        Ok(())
     }
 
     async fn take_repeats(&mut self) -> Result<()> {
@@ -99,30 +131,36 @@ impl Comparison<'_> {
         exclusions::adapt(self.mode, &mut original);
         let stream = self.view.stream(original.stream);
         let step = &original.resolve(count(&stream["state"]["last_seq"]));
-        let reason = exclusions::reason(self.mode, step, &self.view);
+        let reason = exclusions::reason(self.mode, step, &self.view, &self.outcome.steps);
         *self.outcome.tally.entry(reason.unwrap_or(APPLIED)).or_default() += 1;
         if reason.is_some() {
             return Ok(());
         }
         self.outcome.steps.push(original);
+        let dropped = exclusions::dropped_fields(self.mode, &self.outcome.steps);
         let request = Request { step, number: self.outcome.steps.len(), stream, replicas: 1 };
         let tested = Request { replicas: self.mode.replicas(), ..request }.send(&mut self.tested);
-        compare(self.mode, "answer", join(tested, request.send(&mut self.expected)).await)?;
+        let answer = compare(&dropped, "answer", join(tested, request.send(&mut self.expected)).await)?;
+        properties::check_replayed(step, &answer, &self.view).map_err(tested_failure)?;
 
         let mut affected = BTreeSet::from_iter(self.view.copies(step.stream).chain([step.stream]));
         for config in [&stream["config"], &json!(step.fields)] {
             affected.extend(origins(step.stream.0, config).map(|(origin, _)| origin));
         }
+        // A step on any stream may store a dead letter, and a replay may reach any stream.
+        let is_replay = step.action == Action::DeadLetters && step.target == "replay";
+        affected.extend(self.view.0.keys().filter(|id| is_replay || **id == LETTERS));
         self.agree(&affected, false).await
     }
 
     /// Polls the streams until the sides agree, and makes that the view.
     async fn agree(&mut self, streams: &BTreeSet<StreamId>, with_messages: bool) -> Result<(), Difference> {
         let (started, mut pause) = (Instant::now(), POLL_MIN);
+        let dropped = exclusions::dropped_fields(self.mode, &self.outcome.steps);
         let mut agreed = loop {
             let is_last = started.elapsed() > self.patience;
             let tested = read(&mut self.tested, streams, with_messages);
-            match compare(self.mode, "", join(tested, read(&mut self.expected, streams, with_messages)).await)
+            match compare(&dropped, "", join(tested, read(&mut self.expected, streams, with_messages)).await)
             {
                 Ok(agreed) => break agreed,
                 Err(difference) if is_last => return Err(difference),
@@ -141,14 +179,18 @@ impl Comparison<'_> {
     }
 }
 
+fn tested_failure(error: anyhow::Error) -> Difference {
+    Difference::failure("tested", &error)
+}
+
 fn label((account, name): StreamId) -> String {
     format!("{name}{account}")
 }
 
-/// Reads copies before their origins, which their acks change.
+/// Reads copies before their origins, which their acks change, and the dead letters last.
 async fn read(sessions: &mut [Session], streams: &BTreeSet<StreamId>, with_messages: bool) -> Result<Value> {
     let mut all = json!({});
-    for id in streams.iter().rev() {
+    for id in streams.iter().rev().filter(|id| **id != LETTERS).chain(streams.get(&LETTERS)) {
         let mut stream = view::read(sessions, *id).await?;
         if with_messages && !stream.is_null() {
             stream["messages"] = view::messages(&mut sessions[id.0], id.1).await?;
@@ -159,18 +201,12 @@ async fn read(sessions: &mut [Session], streams: &BTreeSet<StreamId>, with_messa
 }
 
 fn compare(
-    mode: Mode,
+    dropped: &[&str],
     what: &str,
     (tested, expected): (Result<Value>, Result<Value>),
 ) -> Result<Value, Difference> {
-    let mut tested = tested.map_err(|error| Difference::failure("tested", &error))?;
+    let mut tested = tested.map_err(tested_failure)?;
     let mut expected = expected.map_err(|error| Difference::failure("expected", &error))?;
-    let dropped: &[&str] = match mode {
-        _ if mode.uses_last_release() => &[],
-        // A migration repeats pending messages, which changes these counts.
-        Mode::Migrate => &["metadata", "description", "consumer_seq", "number", "attempt", "num_redelivered"],
-        _ => &["metadata", "description"],
-    };
     normalise(&mut tested, dropped);
     normalise(&mut expected, dropped);
     let Some((path, detail)) = difference(&tested, &expected) else { return Ok(expected) };

@@ -27,7 +27,14 @@ const DROPPED_FIELDS: [&str; 19] = [
     "held_back",
 ];
 /// Headers of which only the presence is compared.
-const OPAQUE_HEADERS: [&str; 3] = ["Nats-Time-Stamp", "Nats-Pin-Id", "Nats-Stream-Source"];
+const OPAQUE_HEADERS: [&str; 6] = [
+    "Nats-Time-Stamp",
+    "Nats-Pin-Id",
+    "Nats-Stream-Source",
+    "Nats-Dead-Letter-Time-Stamp",
+    "Nats-Dead-Letter-Signature",
+    "Myelin-Replay-Lane",
+];
 
 pub(crate) fn items(list: &Value) -> &[Value] {
     list.as_array().map_or(&[], Vec::as_slice)
@@ -52,8 +59,8 @@ pub(crate) fn normalise(document: &mut Value, dropped: &[&str]) {
                 match name.as_str() {
                     "pinned_client_id" => *value = true.into(),
                     "hdrs" => {
-                        if let Some(Ok(block)) = value.as_str().map(|text| BASE64_STANDARD.decode(text)) {
-                            *value = headers(&String::from_utf8_lossy(&block));
+                        if let Some(block) = header_block(value) {
+                            *value = headers(&block);
                         }
                     }
                     _ => normalise(value, dropped),
@@ -64,12 +71,18 @@ pub(crate) fn normalise(document: &mut Value, dropped: &[&str]) {
     }
 }
 
+/// Decodes the `hdrs` of a stored message.
+pub(crate) fn header_block(encoded: &Value) -> Option<String> {
+    Some(String::from_utf8_lossy(&BASE64_STANDARD.decode(encoded.as_str()?).ok()?).into_owned())
+}
+
 fn headers(block: &str) -> Value {
     let mut headers = Map::new();
     for line in block.lines().filter(|line| !line.is_empty()) {
         let (name, value) = line.split_once(':').unwrap_or(("status", line));
-        headers
-            .insert(name.to_owned(), if OPAQUE_HEADERS.contains(&name) { "" } else { value.trim() }.into());
+        // The generator's ids are single letters. Those of dead letters and republished jobs have times in them.
+        let is_opaque = OPAQUE_HEADERS.contains(&name) || name.ends_with("Msg-Id") && value.trim().len() > 1;
+        headers.insert(name.to_owned(), if is_opaque { "" } else { value.trim() }.into());
     }
     headers.into()
 }

@@ -10,15 +10,18 @@ use serde_json::{Value, json};
 
 use crate::document::{count, items};
 use crate::mode::Mode;
-use crate::step::{Action, BRIEF, Step};
-use crate::view::{View, is_blocked, origins};
+use crate::step::{Action, BRIEF, LETTERS, Step};
+use crate::view::{View, is_blocked, is_filtered, origins};
 
-const MYELIN_OPTIONS: [&str; 3] = ["ordering_key", "max_ack_pending_per_subject", "deadline"];
+const MYELIN_OPTIONS: [&str; 4] =
+    ["ordering_key", "max_ack_pending_per_subject", "deadline", "dead_letter_subject"];
 
 type Reason = Option<&'static str>;
 
 struct Situation<'a> {
     step: &'a Step,
+    /// The steps that were applied before it.
+    earlier: &'a [Step],
     view: &'a View,
     stream: &'a Value,
     config: &'a Value,
@@ -27,14 +30,17 @@ struct Situation<'a> {
 
 /// Removes the options whose state the mode's disturbance is allowed to change.
 pub(crate) fn adapt(mode: Mode, step: &mut Step) {
-    if matches!(mode, Mode::Restart | Mode::Failover | Mode::Restore | Mode::Finalize) {
+    if matches!(mode, Mode::Restart | Mode::Failover | Mode::Restore) {
         step.fields.remove("storage");
         step.fields.remove("mem_storage");
     }
     if mode.uses_nats_server() {
         step.fields.retain(|name, _| !MYELIN_OPTIONS.contains(&name.as_str()));
+        if sets_option_by_metadata(step) {
+            step.fields.remove("metadata");
+        }
     }
-    if mode == Mode::Failover && step.field("ack_policy") == "none" {
+    if matches!(mode, Mode::Failover | Mode::Memory) && step.field("ack_policy") == "none" {
         step.fields.remove("ack_policy");
     }
     if !mode.is_undisturbed() && mode != Mode::Stepdown && step.field("priority_policy") == "pinned_client" {
@@ -57,22 +63,41 @@ pub(crate) fn adapt(mode: Mode, step: &mut Step) {
     }
 }
 
+/// The fields that are not compared after these steps, besides times and topology.
+pub(crate) fn dropped_fields(mode: Mode, earlier: &[Step]) -> Vec<&'static str> {
+    let mut dropped = if mode.uses_last_release() { Vec::new() } else { vec!["metadata", "description"] };
+    // A migration repeats pending messages, which changes these counts.
+    if mode == Mode::Migrate {
+        dropped.extend(["consumer_seq", "number", "attempt", "num_redelivered"]);
+    }
+    // The headers of a republished job have a time and a random number, of no fixed length.
+    dropped.extend(has_republished(earlier).then_some("bytes"));
+    dropped
+}
+
 /// Why a resolved step is left out.
-pub(crate) fn reason(mode: Mode, step: &Step, view: &View) -> Reason {
+pub(crate) fn reason(mode: Mode, step: &Step, view: &View, earlier: &[Step]) -> Reason {
     let stream = view.stream(step.stream);
     let situation = Situation {
         step,
+        earlier,
         view,
         stream,
         config: &stream["config"],
         consumer: &stream["consumers"][&step.target],
     };
-    situation.pointless().or_else(|| situation.race()).or_else(|| situation.lost_state(mode)).or_else(|| {
-        situation
-            .stream_difference()
-            .or_else(|| situation.consumer_difference())
-            .filter(|_| mode.uses_nats_server())
-    })
+    situation
+        .pointless()
+        .or_else(|| situation.race())
+        .or_else(|| situation.lost_state(mode))
+        .or_else(|| situation.lost_memory(mode))
+        .or_else(|| situation.dead_letters(mode))
+        .or_else(|| {
+            situation
+                .stream_difference()
+                .or_else(|| situation.consumer_difference())
+                .filter(|_| mode.uses_nats_server())
+        })
 }
 
 impl Situation<'_> {
@@ -126,6 +151,23 @@ impl Situation<'_> {
             .any(|(id, link)| holds(self.view.stream(id), link))
     }
 
+    /// Whether a consumer with a dead-letter subject has had a predecessor, or has lost its state.
+    fn has_recreated_consumer(&self, mode: Mode) -> bool {
+        let was = |holds: &dyn Fn(&Step) -> bool| self.earlier.iter().any(holds);
+        let has_restarted = mode.loses_memory() && was(&|step| step.action == Action::Disturb);
+        self.view.0.iter().any(|(id, stream)| {
+            consumers(stream).filter(|info| info["config"]["dead_letter_subject"].is_string()).any(|info| {
+                let deletes = |step: &Step| match step.action {
+                    Action::DeleteConsumer => step.stream == *id && info["name"] == step.target,
+                    action => action == Action::DeleteStream && step.stream == *id,
+                };
+                let is_in_memory =
+                    stream["config"]["storage"] == "memory" || info["config"]["mem_storage"] == true;
+                was(&deletes) || has_restarted && is_in_memory
+            })
+        })
+    }
+
     fn rolls_up(&self) -> bool {
         ["Nats-Rollup", "Nats-Schedule", "Nats-Scheduler"].iter().any(|name| self.step.has(name))
     }
@@ -135,6 +177,14 @@ impl Situation<'_> {
         let step = self.step;
         Some(match step.action {
             CreateStream | UpdateStream if self.any_origin(|origin, _| origin.is_null()) => "no such stream",
+            // The limit becomes the default of a copy's consumer, which may have no acks, as on nats-server.
+            CreateStream | UpdateStream
+                if self.any_origin(|origin, _| {
+                    count(&origin["config"]["consumer_limits"]["max_ack_pending"]) > 0
+                }) || step.has("consumer_limits") && self.is_copied() =>
+            {
+                "a stream that limits max_ack_pending refuses its copies"
+            }
             CreateStream => return None,
             _ if self.stream.is_null() => "no such stream",
             UpdateConsumer | Reset | Pull | Ack | Nak if self.consumer.is_null() => "no such consumer",
@@ -236,6 +286,61 @@ impl Situation<'_> {
                 if mode == Mode::Migrate && self.any_origin(|_, link| link["external"].is_object()) =>
             {
                 "a migration covers one account"
+            }
+            _ => return None,
+        })
+    }
+
+    fn lost_memory(&self, mode: Mode) -> Reason {
+        let is_in_memory = self.step.field("storage") == "memory" || self.config["storage"] == "memory";
+        Some(match self.step.action {
+            _ if !mode.loses_memory() => return None,
+            Action::CreateStream | Action::UpdateStream
+                if self.any_origin(|origin, _| origin["config"]["storage"] == "memory") =>
+            {
+                "race: a copy notices late that its origin has restarted empty"
+            }
+            Action::CreateStream | Action::UpdateStream
+                if is_in_memory && self.step.field("sources")[1].is_object() =>
+            {
+                "race: two sources catch up"
+            }
+            _ => return None,
+        })
+    }
+
+    fn dead_letters(&self, mode: Mode) -> Reason {
+        use Action::*;
+        let step = self.step;
+        let is_replay = step.action == DeadLetters && step.target == "replay" && !step.has("republish");
+        let disturbances = self.earlier.iter().filter(|step| step.action == Disturb).count();
+        Some(match step.action {
+            CreateStream if step.stream == LETTERS && mode.uses_nats_server() => {
+                "nats-server has no dead letters"
+            }
+            DeadLetters
+                if step.has("republish")
+                    && self.view.0.values().any(|stream| count(&stream["config"]["max_bytes"]) > 0) =>
+            {
+                "the size of a republished job varies"
+            }
+            CreateStream | UpdateStream
+                if count(step.field("max_bytes")) > 0 && has_republished(self.earlier) =>
+            {
+                "the size of a republished job varies"
+            }
+            _ if is_replay && mode == Mode::Restore && disturbances < 2 => {
+                "a restore delivers replayed jobs again"
+            }
+            _ if is_replay && mode.uses_last_release() && self.has_recreated_consumer(mode) => {
+                "differs: the last release keeps the letters of a consumer that was recreated or has returned empty"
+            }
+            DeleteConsumer | UpdateConsumer
+                if mode.uses_last_release()
+                    && count(&self.consumer["dead_letters"]["replaying"]) > 0
+                    && (step.action == DeleteConsumer || step.field("dead_letter_subject") == "") =>
+            {
+                "differs: the last release does not wait until replayed jobs are dead letters again"
             }
             _ => return None,
         })
@@ -346,6 +451,14 @@ impl Situation<'_> {
     }
 }
 
+fn sets_option_by_metadata(step: &Step) -> bool {
+    step.field("metadata").as_object().is_some_and(|all| all.keys().any(|key| key.starts_with("myelin.dev/")))
+}
+
+fn has_republished(steps: &[Step]) -> bool {
+    steps.iter().any(|step| step.action == Action::DeadLetters && step.has("republish"))
+}
+
 fn ends_in_gap(state: &Value) -> bool {
     items(&state["deleted"]).contains(&state["last_seq"])
 }
@@ -356,10 +469,6 @@ fn is_limited(config: &Value) -> bool {
 
 fn is_live(consumer: &Value) -> bool {
     consumer["num_waiting"] != 0 || consumer["config"]["deliver_subject"].is_string()
-}
-
-fn is_filtered(consumer: &Value) -> bool {
-    consumer["config"]["filter_subject"].is_string() || consumer["config"]["filter_subjects"].is_array()
 }
 
 /// Whether messages that were skipped or given up may lie between the ack floor and the first pending message.

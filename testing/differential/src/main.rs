@@ -8,12 +8,14 @@
 #![allow(clippy::print_stdout)]
 
 mod batch;
+mod command;
 mod comparison;
 mod document;
 mod exclusions;
 mod generator;
 mod mode;
 mod options;
+mod properties;
 mod requests;
 mod session;
 mod shrink;

@@ -1,4 +1,4 @@
-//! The comparisons. The expected side is always an undisturbed single server.
+//! The comparisons. The expected side is a single server, which is undisturbed unless the mode loses its memory.
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Mode {
@@ -14,18 +14,27 @@ pub(crate) enum Mode {
     Restore,
     /// A migration from nats-server to Myelin and then to another Myelin, against Myelin.
     Migrate,
+    /// One Myelin server that is killed, against one that is stopped cleanly. Both lose what they hold in memory.
+    Memory,
     /// One Myelin server with a new store, against the last release.
     Fresh,
     /// Three servers of the last release are upgraded in turn and then rolled back, against that release.
     Rollback,
-    /// One server of the last release is upgraded, and then finalized and restarted, against that release.
+    /// One server of the last release is upgraded, and then finalized and restarted, against one that only restarts.
     Finalize,
 }
 
 impl Mode {
     /// The modes that need no build of the last release.
-    pub(crate) const DEFAULT: [Self; 6] =
-        [Self::Single, Self::Stepdown, Self::Restart, Self::Failover, Self::Restore, Self::Migrate];
+    pub(crate) const DEFAULT: [Self; 7] = [
+        Self::Single,
+        Self::Stepdown,
+        Self::Restart,
+        Self::Failover,
+        Self::Restore,
+        Self::Migrate,
+        Self::Memory,
+    ];
     pub(crate) const OF_LAST_RELEASE: [Self; 3] = [Self::Fresh, Self::Rollback, Self::Finalize];
 
     pub(crate) fn name(self) -> &'static str {
@@ -36,6 +45,7 @@ impl Mode {
             Self::Failover => "failover",
             Self::Restore => "restore",
             Self::Migrate => "migrate",
+            Self::Memory => "memory",
             Self::Fresh => "fresh",
             Self::Rollback => "rollback",
             Self::Finalize => "finalize",
@@ -53,6 +63,11 @@ impl Mode {
     /// Whether the tested side's streams keep their leader and their memory.
     pub(crate) fn is_undisturbed(self) -> bool {
         matches!(self, Self::Single | Self::Fresh)
+    }
+
+    /// Whether both sides restart, so that streams and consumers in memory return empty on both.
+    pub(crate) fn loses_memory(self) -> bool {
+        matches!(self, Self::Memory | Self::Finalize)
     }
 
     pub(crate) fn replicas(self) -> usize {

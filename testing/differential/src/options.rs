@@ -11,8 +11,8 @@ pub(crate) const USAGE: &str = "\
 usage: differential [OPTION...]
 
   --seeds FROM..TO    Seeds to run (default 0..60)
-  --modes LIST        Of single, stepdown, restart, failover, restore and migrate (the default), and
-                      fresh, rollback and finalize. The seeds take the modes in turn.
+  --modes LIST        Of single, stepdown, restart, failover, restore, migrate and memory (the default),
+                      and fresh, rollback and finalize. The seeds take the modes in turn.
   --replay FILE       Runs these steps, one per line, in each mode instead of seeds
   --parallel COUNT    Sequences that share one set of servers (default 30)
   --patience SECONDS  How long the sides may disagree after a step (default 20)

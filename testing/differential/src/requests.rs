@@ -4,6 +4,7 @@ use anyhow::Result;
 use serde_json::{Value, json};
 use testkit::jetstream::headers;
 
+use crate::command;
 use crate::document::count;
 use crate::session::Session;
 use crate::step::{Action, CONSUMERS, Step};
@@ -45,6 +46,7 @@ impl Request<'_> {
             Action::AtomicBatch | Action::FastBatch => return self.batch(session).await,
             Action::Pull => return self.pull(session).await,
             Action::Ack | Action::Nak => return self.acknowledge(session).await,
+            Action::DeadLetters => return self.dead_letters(session).await,
             Action::Disturb => unreachable!("a batch disturbs all its sequences together"),
         };
         // New deliveries may arrive before the answer.
@@ -72,7 +74,7 @@ impl Request<'_> {
         let name = self.step.stream.1;
         let mut config = self.with_fields(match name {
             _ if self.step.action == Action::UpdateStream => self.stream["config"].clone(),
-            'A' | 'B' => {
+            'A' | 'B' | 'D' => {
                 let subjects = [format!("{}.>", name.to_ascii_lowercase())];
                 json!({"name": name, "subjects": subjects, "allow_direct": true, "duplicate_window": HOUR})
             }
@@ -105,7 +107,6 @@ impl Request<'_> {
 
     /// The header block and payload of the step's message at `index`. Only the first has the step's headers.
     fn message(self, index: usize, further: &[(&str, &str)]) -> (String, String) {
-        let text = |value: &Value| value.as_str().map_or_else(|| value.to_string(), str::to_owned);
         let own = self.step.fields.iter().filter(|(name, _)| index == 0 && name.starts_with("Nats-"));
         let mut own = Vec::from_iter(own.map(|(name, value)| (name.as_str(), text(value))));
         let mut payload = format!("m{:03}.{index}", self.number);
@@ -188,4 +189,26 @@ impl Request<'_> {
         }
         Ok(answer)
     }
+
+    async fn dead_letters(self, session: &Session) -> Result<Value> {
+        let step = self.step;
+        let mut flags = Vec::from_iter(step.fields.iter().map(|(name, value)| match name.as_str() {
+            "republish" => "--republish".to_owned(),
+            _ => format!("--{name}={}", text(value)),
+        }));
+        flags.extend((step.target == "discard").then(|| "--force".to_owned()));
+        // No worker makes room in a full stream meanwhile.
+        flags.extend(step.has("republish").then(|| "--wait=1s".to_owned()));
+        let stream = step.stream.1.to_string();
+        let mut arguments = vec!["dead-letters", &step.target, &stream, "--server", &session.url];
+        arguments.extend(flags.iter().map(String::as_str));
+        let (succeeded, output) = command::run(&session.program, &arguments).await?;
+        // A slow command also reports its progress.
+        let lines = Vec::from_iter(output.lines().filter(|line| !line.contains(" done, at sequence ")));
+        Ok(json!({"succeeded": succeeded, "output": lines}))
+    }
+}
+
+fn text(value: &Value) -> String {
+    value.as_str().map_or_else(|| value.to_string(), str::to_owned)
 }

@@ -1,6 +1,7 @@
 //! One account's connection to one side, and the deliveries that it has received.
 
 use std::collections::BTreeMap;
+use std::path::PathBuf;
 
 use anyhow::{Context, Result, ensure};
 use serde_json::{Value, json};
@@ -50,6 +51,9 @@ impl Worker {
 pub(crate) struct Session {
     client: Client,
     pub(crate) user: String,
+    /// The server's program and URL, for subcommands.
+    pub(crate) program: PathBuf,
+    pub(crate) url: String,
     /// Counts the requests. A late answer to an earlier one is dropped.
     requests: u64,
     pulls: u64,
@@ -63,6 +67,8 @@ impl Session {
     pub(crate) async fn connect(server: &Server, user: String) -> Self {
         Self {
             client: subscribed(server, &user).await,
+            program: server.target().binary.clone(),
+            url: url(server, &user),
             user,
             requests: 0,
             pulls: 0,
@@ -74,6 +80,7 @@ impl Session {
     /// Replaces the connection, which abandons its pull requests.
     pub(crate) async fn reconnect(&mut self, server: &Server) {
         self.client = subscribed(server, &self.user).await;
+        (self.program, self.url) = (server.target().binary.clone(), url(server, &self.user));
         self.workers.values_mut().for_each(|worker| worker.open_pulls.clear());
     }
 
@@ -204,6 +211,10 @@ impl Session {
             }
         }
     }
+}
+
+pub(crate) fn url(server: &Server, user: &str) -> String {
+    format!("nats://{user}:{PASSWORD}@{}", server.client_addr())
 }
 
 async fn subscribed(server: &Server, user: &str) -> Client {

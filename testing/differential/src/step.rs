@@ -7,8 +7,10 @@ use serde_json::{Map, Value};
 
 /// Accounts per sequence. They use the same names, and the second imports from the first.
 pub(crate) const ACCOUNTS: usize = 2;
-/// Two streams with subjects, a mirror, and a stream with sources. Origins come before their copies.
-pub(crate) const STREAMS: [char; 4] = ['A', 'B', 'M', 'S'];
+/// Two streams with subjects, one for dead letters, a mirror, and a stream with sources. Origins come before their copies.
+pub(crate) const STREAMS: [char; 5] = ['A', 'B', LETTERS.1, 'M', 'S'];
+/// The stream that stores the dead letters.
+pub(crate) const LETTERS: StreamId = (0, 'D');
 pub(crate) const CONSUMERS: [&str; 3] = ["c", "d", "e"];
 /// The first token of the subjects to which streams republish. The client receives them as from a consumer of this name.
 pub(crate) const REPUBLISHED: &str = "republished";
@@ -43,6 +45,8 @@ pub(crate) enum Action {
     Ack,
     /// Rejects a delivery and pulls it again.
     Nak,
+    /// Runs `myelin dead-letters`. The target is its action, and the fields are its flags.
+    DeadLetters,
     /// Applies the mode's disturbance to the tested side. Both clients reconnect.
     Disturb,
 }

@@ -7,13 +7,13 @@ use serde_json::{Value, json};
 
 use crate::document::{count, items};
 use crate::session::{Session, Worker};
-use crate::step::{BRIEF, CONSUMERS, RECEIVERS, StreamId};
+use crate::step::{BRIEF, CONSUMERS, LETTERS, RECEIVERS, StreamId};
 
 const STREAM_NOT_FOUND: u64 = 10059;
 const MESSAGE_NOT_FOUND: u64 = 10037;
 
 /// The existing streams, as [`read`] returned them when the sides last agreed.
-#[derive(Default)]
+#[derive(Clone, Default)]
 pub(crate) struct View(pub(crate) BTreeMap<StreamId, Value>);
 
 impl View {
@@ -75,6 +75,10 @@ pub(crate) async fn read(sessions: &mut [Session], (account, name): StreamId) ->
         );
     }
     let mut stream = Value::from_iter(["config", "state"].map(|part| (part, info[part].take())));
+    if (account, name) == LETTERS {
+        // The times in a letter's headers have no fixed length.
+        stream["state"]["bytes"].take();
+    }
     let session = &mut sessions[account];
     let mut list = session.api(&format!("CONSUMER.LIST.{name}"), &Value::Null).await?;
     ensure!(list["error"].is_null() && list["consumers"].is_array(), "no consumer list: {list}");
@@ -103,15 +107,21 @@ pub(crate) fn is_ordered(config: &Value) -> bool {
     config["ordering_key"].is_string() || count(&config["max_ack_pending_per_subject"]) > 0
 }
 
+pub(crate) fn is_filtered(consumer: &Value) -> bool {
+    consumer["config"]["filter_subject"].is_string() || consumer["config"]["filter_subjects"].is_array()
+}
+
 fn check_idle(info: &Value, worker: &Worker) -> Result<()> {
     let (config, open) = (&info["config"], worker.open_pulls.len() as u64);
     ensure!(count(&info["num_waiting"]) == open, "pulls are unanswered: the client has {open} for {info}");
     let delivered = count(&info["delivered"]["consumer_seq"]);
     ensure!(delivered <= worker.consumer_sequence, "a delivery has not arrived: {info}");
+    ensure!(count(&info["dead_letters"]["pending"]) == 0, "a dead letter is not stored: {info}");
     let is_wanted = open > 0 || config["deliver_subject"].is_string();
     let may_hold_back = info["paused"] == true
         || is_blocked(info)
-        || is_ordered(config) && info["num_ack_pending"] != 0
+        // The key of a message that was removed in flight also waits for the worker.
+        || is_ordered(config) && (info["num_ack_pending"] != 0 || !worker.unacknowledged.is_empty())
         || matches!(config["priority_policy"].as_str(), Some("overflow" | "pinned_client"));
     ensure!(!is_wanted || may_hold_back || info["num_pending"] == 0, "a consumer does not deliver: {info}");
     Ok(())

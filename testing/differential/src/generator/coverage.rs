@@ -89,10 +89,6 @@ fn every_field_of_a_consumer_is_generated_or_has_a_reason() {
         ("deliver_group", "the client has one subscription for each consumer"),
         ("direct", "only mirrors and sources set it"),
         ("sourcing", "only mirrors and sources set it"),
-        (
-            "dead_letter_subject",
-            "the headers of a letter have times and a signature, which differ between the sides",
-        ),
     ];
     assert_covered::<ConsumerConfig>(generated([Action::CreateConsumer, Action::UpdateConsumer]), &reasons);
 }

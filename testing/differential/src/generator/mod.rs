@@ -2,6 +2,7 @@
 
 #[cfg(test)]
 mod coverage;
+mod dead_letters;
 mod options;
 
 use serde_json::{Value, json};
@@ -45,6 +46,9 @@ enum Feature {
     MyelinOptions,
     /// An application declares its streams and consumers again after each disturbance.
     Declarations,
+    DeadLetters,
+    /// Makes streams and consumers in memory more frequent.
+    Memory,
 }
 
 struct Generator {
@@ -60,12 +64,15 @@ pub(crate) fn generate(seed: u64) -> Vec<Step> {
     let mut generator = Generator { state: seed, features: 0, streams: Vec::new(), consumers: Vec::new() };
     generator.features = generator.number() & (generator.number() | generator.number());
     let mut steps = vec![generator.create_stream((0, 'A')), generator.create_consumer((0, 'A'))];
+    if generator.has(Feature::DeadLetters) {
+        steps.insert(0, generator.create_letter_stream());
+    }
     for phase in 0..3 {
         steps.extend((phase > 0).then(|| Step::new(Action::Disturb, (0, 'A'), "", Value::Null)));
         if phase > 0 && generator.has(Feature::Declarations) {
             steps.extend(generator.declarations(&steps));
         }
-        steps.extend(std::iter::repeat_with(|| generator.step()).flatten().take(PHASE_STEPS));
+        steps.extend(std::iter::repeat_with(|| generator.steps()).flatten().take(PHASE_STEPS));
     }
     let drain = |(stream, name)| Step::new(Action::Pull, stream, name, json!({"batch": 200}));
     steps.extend(generator.consumers.into_iter().map(drain));
@@ -110,6 +117,14 @@ impl Generator {
 
     fn sequence(&mut self) -> Value {
         json!({"last": self.pick(&[-6, -4, -3, -2, -1, -1, 0, 0, 1, 3])})
+    }
+
+    fn steps(&mut self) -> Vec<Step> {
+        if self.uses(Feature::DeadLetters, 4) {
+            self.dead_letter_steps()
+        } else {
+            Vec::from_iter(self.step())
+        }
     }
 
     fn step(&mut self) -> Option<Step> {
@@ -191,6 +206,9 @@ impl Generator {
             &mut config,
             &[json!({}), json!({}), json!({"compression": "s2"}), json!({"storage": "memory"})],
         );
+        if self.uses(Feature::Memory, 2) {
+            config["storage"] = "memory".into();
+        }
         if self.uses(Feature::StreamOptions, 3) {
             self.add_fixed_stream_option(stream, &mut config);
         }
@@ -331,6 +349,10 @@ impl Generator {
 
     fn create_consumer(&mut self, stream: StreamId) -> Step {
         let name = self.pick(&CONSUMERS);
+        self.create_named_consumer(stream, name)
+    }
+
+    fn create_named_consumer(&mut self, stream: StreamId, name: &'static str) -> Step {
         if !self.consumers.contains(&(stream, name)) {
             self.consumers.push((stream, name));
         }
@@ -363,6 +385,10 @@ impl Generator {
         while self.uses(Feature::ConsumerOptions, 2) {
             self.add_consumer_option(name, &mut config);
         }
+        if self.uses(Feature::Memory, 2) {
+            config["mem_storage"] = true.into();
+        }
+        self.add_dead_letter_subject(stream, name, &mut config);
         Step::new(Action::CreateConsumer, stream, name, config)
     }
 

@@ -88,8 +88,9 @@ impl Generator {
                 json!({"ordering_key": self.pick(&["subject", "tokens:2"])}),
                 json!({"max_ack_pending_per_subject": 1 + self.below(2)}),
                 json!({"deadline": HOUR}),
+                json!({"metadata": {"myelin.dev/deadline": "1h"}}),
             ];
-            choices.extend(own.iter().cycle().take(9).cloned());
+            choices.extend(own.iter().cycle().take(12).cloned());
         }
         self.add(config, &choices);
     }
