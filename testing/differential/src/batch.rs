@@ -1,21 +1,20 @@
 //! Runs sequences side by side on one set of new servers. Each has its own accounts, and all are disturbed together.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use anyhow::{Result, ensure};
 use futures::future::join_all;
-use serde_json::Value;
-use testkit::jetstream_cluster::{JetStreamCluster, RECOVERY};
+use testkit::jetstream_cluster::JetStreamCluster;
 use testkit::{Server, Target, Wire};
 
 use crate::command;
 use crate::comparison::{Comparison, Difference, Outcome};
 use crate::mode::Mode;
 use crate::session::{PASSWORD, Session, url};
-use crate::step::{ACCOUNTS, Step};
+use crate::step::{ACCOUNTS, Origin, Step};
+use crate::traffic::{self, Traffic};
 use crate::view::View;
 
-const POLL: Duration = Duration::from_millis(50);
 const SYSTEM_USER: &str = "sys";
 
 #[derive(Clone, Copy)]
@@ -50,10 +49,7 @@ impl Setup<'_> {
             _ => (self.myelin, self.other),
         };
         let mut expected = Server::start(expected, &config).await;
-        let mut tested = match self.mode.replicas() {
-            1 => Tested::Single(Box::new(Server::start(first, &config).await)),
-            size => Tested::Cluster(JetStreamCluster::start_with(first, size, |_| config.clone()).await),
-        };
+        let mut tested = self.start_tested(first, &config).await;
         let mut comparisons = join_all(sequences.iter().enumerate().map(async |(slot, steps)| Comparison {
             mode: self.mode,
             patience: self.patience,
@@ -71,14 +67,16 @@ impl Setup<'_> {
             if running.is_empty() {
                 break;
             }
-            let former = self.disturb_servers(&mut tested, &config, round).await;
+            let former = self.disturb_under_traffic(&mut tested, &mut running, &config, round).await;
             if self.mode.loses_memory() {
                 expected.stop().await;
                 expected.restart().await;
             }
             join_all(running.iter_mut().map(async |one| {
                 let moved = self.move_streams(one, former.as_ref(), tested.entry()).await;
-                one.outcome.difference = moved.err().map(|error| Difference::failure("tested", &error));
+                if let Err(error) = moved {
+                    one.outcome.difference = Some(Difference::failure("tested", &error));
+                }
                 // A stepdown has to keep the waiting pull requests.
                 for account in (0..ACCOUNTS).filter(|_| self.mode != Mode::Stepdown) {
                     one.tested[account].reconnect(tested.entry()).await;
@@ -88,6 +86,46 @@ impl Setup<'_> {
             .await;
         }
         comparisons.into_iter().map(|comparison| comparison.outcome).collect()
+    }
+
+    async fn start_tested(self, target: &Target, config: &str) -> Tested {
+        let listeners = if self.mode.is_disturbed_in_place() { traffic::LISTENERS } else { "" };
+        match self.mode.replicas() {
+            // MQTT needs a server name.
+            1 => Tested::Single(Box::new(
+                Server::start(target, &format!("server_name: n0\n{config}{listeners}")).await,
+            )),
+            size => Tested::Cluster(
+                JetStreamCluster::start_with(target, size, |_| format!("{config}{listeners}")).await,
+            ),
+        }
+    }
+
+    /// A broken promise is a difference of each sequence whose disturbance names that origin.
+    async fn disturb_under_traffic(
+        self,
+        tested: &mut Tested,
+        running: &mut [&mut Comparison<'_>],
+        config: &str,
+        round: usize,
+    ) -> Option<Server> {
+        let names = |one: &Comparison<'_>, origin: Origin| {
+            self.mode.is_disturbed_in_place()
+                && one.outcome.steps.last().is_some_and(|step| step.has(origin.name()))
+        };
+        let origins = Origin::ALL.into_iter().filter(|origin| running.iter().any(|one| names(one, *origin)));
+        let traffic = Traffic::new(self.mode, origins.collect(), tested.entry(), round).await;
+        let disturbed = Box::pin(async {
+            let begun = traffic.begin(tested.entry()).await;
+            let former = self.disturb_servers(tested, config, round).await;
+            (former, traffic.check(tested.entry(), begun).await)
+        });
+        let (former, broken) = traffic.during(disturbed).await;
+        for one in running {
+            let error = broken.iter().find(|(origin, _)| names(one, **origin));
+            one.outcome.difference = error.map(|(_, error)| Difference::failure("tested", error));
+        }
+        former
     }
 
     /// Returns the former server, if a new one has replaced it.
@@ -145,7 +183,7 @@ impl Setup<'_> {
             match (self.mode, former) {
                 (Mode::Stepdown, _) => {
                     for stream in streams {
-                        step_down(session, stream).await?;
+                        session.step_down(stream).await?;
                     }
                 }
                 (Mode::Restore, _) => {
@@ -192,8 +230,9 @@ fn config(sequences: usize) -> String {
     // A session answers no ping while it waits for the other sequences.
     format!(
         "jetstream {{ store_dir: \"%DIR%/js\" }}\nping_max: 1000\nauthorization {{ timeout: 60 }}\n\
-         accounts {{{}\n  $SYS {{ users: [{{user: {SYSTEM_USER}, password: {PASSWORD}}}] }}\n}}\n",
-        String::from_iter((0..sequences).map(pair))
+         accounts {{{}{}\n  $SYS {{ users: [{{user: {SYSTEM_USER}, password: {PASSWORD}}}] }}\n}}\n",
+        String::from_iter((0..sequences).map(pair)),
+        traffic::accounts()
     )
 }
 
@@ -204,21 +243,6 @@ async fn finalize(server: &Server) {
     };
     let answer = request.await;
     assert!(answer.as_ref().is_ok_and(|answer| answer["error"].is_null()), "no finalization: {answer:?}");
-}
-
-async fn step_down(session: &mut Session, stream: char) -> Result<()> {
-    let (subject, started) = (format!("STREAM.INFO.{stream}"), Instant::now());
-    let former = session.api(&subject, &Value::Null).await?["cluster"]["leader"].take();
-    let answer = session.api(&format!("STREAM.LEADER.STEPDOWN.{stream}"), &Value::Null).await?;
-    ensure!(answer["success"] == true, "a stepdown is refused: {answer}");
-    loop {
-        tokio::time::sleep(POLL).await;
-        let leader = session.api(&subject, &Value::Null).await?["cluster"]["leader"].take();
-        if leader.is_string() && leader != former {
-            return Ok(());
-        }
-        ensure!(started.elapsed() < RECOVERY, "no new leader: {stream} has {leader}");
-    }
 }
 
 async fn migrate(user: &str, from: &Server, to: &Server) -> Result<()> {

@@ -10,7 +10,7 @@ use serde_json::{Value, json};
 
 use crate::document::{count, items};
 use crate::mode::Mode;
-use crate::step::{Action, BRIEF, LETTERS, Step};
+use crate::step::{Action, BRIEF, LETTERS, Origin, Step};
 use crate::view::{View, is_blocked, is_filtered, origins};
 
 const MYELIN_OPTIONS: [&str; 4] =
@@ -60,6 +60,29 @@ pub(crate) fn adapt(mode: Mode, step: &mut Step) {
     // Only the ids of messages that still exist are copied.
     if matches!(mode, Mode::Restore | Mode::Migrate) {
         step.fields.remove("Nats-Msg-Id");
+    }
+}
+
+/// Which messages of an origin must be stored after a disturbance. None may be stored twice.
+#[derive(Clone, Copy)]
+pub(crate) enum Promise {
+    All,
+    Acknowledged,
+    AtMostOnce,
+}
+
+/// The promises of `docs/replication.md`, under "Leader changes".
+pub(crate) fn promise(mode: Mode, origin: Origin) -> Promise {
+    match (origin, mode) {
+        // It has no acks, and does not wait for a leader: an importing account must not slow the exporter's publishers.
+        (Origin::StreamImport, _) => Promise::AtMostOnce,
+        (_, Mode::Stepdown) => Promise::All,
+        // Another stream gives these acks, and a crash can come between the two writes.
+        (Origin::Mqtt | Origin::Republish, Mode::Failover | Mode::Memory) => Promise::AtMostOnce,
+        // In the last release, these do not wait for a planned leader change.
+        (Origin::Mqtt | Origin::Republish, Mode::Rollback) => Promise::AtMostOnce,
+        // A server that stops closes its connections.
+        _ => Promise::Acknowledged,
     }
 }
 

@@ -20,6 +20,7 @@ mod requests;
 mod session;
 mod shrink;
 mod step;
+mod traffic;
 mod view;
 
 use std::cell::RefCell;

@@ -70,6 +70,11 @@ impl Mode {
         matches!(self, Self::Memory | Self::Finalize)
     }
 
+    /// Whether the tested side's servers stay the same through a disturbance, so that publishers can continue.
+    pub(crate) fn is_disturbed_in_place(self) -> bool {
+        !self.is_undisturbed() && !matches!(self, Self::Restore | Self::Migrate)
+    }
+
     pub(crate) fn replicas(self) -> usize {
         if matches!(self, Self::Stepdown | Self::Failover | Self::Rollback) { 3 } else { 1 }
     }

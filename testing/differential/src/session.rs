@@ -2,16 +2,19 @@
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
+use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
 use serde_json::{Value, json};
 use testkit::jetstream::{delivery, header};
+use testkit::jetstream_cluster::RECOVERY;
 use testkit::{Client, Frame, Message, PATIENCE, Server};
 
 use crate::document::{content, count};
 use crate::step::{CONSUMERS, REPUBLISHED, STREAMS, Step};
 
 pub(crate) const PASSWORD: &str = "p";
+const POLL: Duration = Duration::from_millis(50);
 
 /// What the client knows of one consumer.
 #[derive(Default)]
@@ -189,6 +192,22 @@ impl Session {
             worker.open_pulls.extend((wanted > 1).then(|| (pull.to_owned(), wanted - 1)));
         }
         worker.received.push((pull.to_owned(), entry));
+    }
+
+    /// Returns once the stream has another leader.
+    pub(crate) async fn step_down(&mut self, stream: char) -> Result<()> {
+        let (subject, started) = (format!("STREAM.INFO.{stream}"), Instant::now());
+        let former = self.api(&subject, &Value::Null).await?["cluster"]["leader"].take();
+        let answer = self.api(&format!("STREAM.LEADER.STEPDOWN.{stream}"), &Value::Null).await?;
+        ensure!(answer["success"] == true, "a stepdown is refused: {answer}");
+        loop {
+            tokio::time::sleep(POLL).await;
+            let leader = self.api(&subject, &Value::Null).await?["cluster"]["leader"].take();
+            if leader.is_string() && leader != former {
+                return Ok(());
+            }
+            ensure!(started.elapsed() < RECOVERY, "no new leader: {stream} has {leader}");
+        }
     }
 
     /// Takes a snapshot of a stream, and restores it through another session.

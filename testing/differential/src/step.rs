@@ -47,8 +47,35 @@ pub(crate) enum Action {
     Nak,
     /// Runs `myelin dead-letters`. The target is its action, and the fields are its flags.
     DeadLetters,
-    /// Applies the mode's disturbance to the tested side. Both clients reconnect.
+    /// Applies the mode's disturbance to the tested side. Both clients reconnect. Each field names an [`Origin`] that
+    /// publishes meanwhile.
     Disturb,
+}
+
+/// A way into a stream, other than a publish by a NATS client of its account.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Origin {
+    Mqtt,
+    /// Another stream stores the message, acknowledges it and republishes it.
+    Republish,
+    ServiceImport,
+    StreamImport,
+    Leafnode,
+}
+
+impl Origin {
+    pub(crate) const ALL: [Self; 5] =
+        [Self::Mqtt, Self::Republish, Self::ServiceImport, Self::StreamImport, Self::Leafnode];
+
+    pub(crate) fn name(self) -> &'static str {
+        match self {
+            Self::Mqtt => "mqtt",
+            Self::Republish => "republish",
+            Self::ServiceImport => "service_import",
+            Self::StreamImport => "stream_import",
+            Self::Leafnode => "leafnode",
+        }
+    }
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

@@ -7,7 +7,7 @@ mod options;
 
 use serde_json::{Value, json};
 
-use crate::step::{Action, BRIEF, CONSUMERS, Step, StreamId};
+use crate::step::{Action, BRIEF, CONSUMERS, Origin, Step, StreamId};
 
 /// Random steps before, between and after the two disturbances.
 const PHASE_STEPS: usize = 20;
@@ -49,6 +49,8 @@ enum Feature {
     DeadLetters,
     /// Makes streams and consumers in memory more frequent.
     Memory,
+    /// Messages arrive from other origins during the disturbances.
+    Origins,
 }
 
 struct Generator {
@@ -68,7 +70,7 @@ pub(crate) fn generate(seed: u64) -> Vec<Step> {
         steps.insert(0, generator.create_letter_stream());
     }
     for phase in 0..3 {
-        steps.extend((phase > 0).then(|| Step::new(Action::Disturb, (0, 'A'), "", Value::Null)));
+        steps.extend((phase > 0).then(|| generator.disturbance()));
         if phase > 0 && generator.has(Feature::Declarations) {
             steps.extend(generator.declarations(&steps));
         }
@@ -144,6 +146,11 @@ impl Generator {
             63.. => self.consumer_request(),
             _ => None,
         }
+    }
+
+    fn disturbance(&mut self) -> Step {
+        let origins = Origin::ALL.into_iter().filter(|_| self.uses(Feature::Origins, 2));
+        Step::new(Action::Disturb, (0, 'A'), "", origins.map(|origin| (origin.name(), true)).collect())
     }
 
     /// Repeats the last creation of each stream and consumer, and updates it without a change.
