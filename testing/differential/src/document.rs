@@ -81,7 +81,8 @@ fn headers(block: &str) -> Value {
     for line in block.lines().filter(|line| !line.is_empty()) {
         let (name, value) = line.split_once(':').unwrap_or(("status", line));
         // The generator's ids are single letters. Those of dead letters and republished jobs have times in them.
-        let is_opaque = OPAQUE_HEADERS.contains(&name) || name.ends_with("Msg-Id") && value.trim().len() > 1;
+        let is_opaque = OPAQUE_HEADERS.contains(&name.trim_start_matches("Nats-Dead-Letter-Original-"))
+            || name.ends_with("Msg-Id") && value.trim().len() > 1;
         headers.insert(name.to_owned(), if is_opaque { "" } else { value.trim() }.into());
     }
     headers.into()

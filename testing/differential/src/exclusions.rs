@@ -11,7 +11,7 @@ use serde_json::{Value, json};
 use crate::document::{count, items};
 use crate::mode::Mode;
 use crate::step::{Action, BRIEF, LETTERS, Origin, Step};
-use crate::view::{View, is_blocked, is_filtered, origins};
+use crate::view::{View, is_blocked, is_filtered, is_ordered, origins};
 
 const MYELIN_OPTIONS: [&str; 4] =
     ["ordering_key", "max_ack_pending_per_subject", "deadline", "dead_letter_subject"];
@@ -93,6 +93,8 @@ pub(crate) fn dropped_fields(mode: Mode, earlier: &[Step]) -> Vec<&'static str> 
     if mode == Mode::Migrate {
         dropped.extend(["consumer_seq", "number", "attempt", "num_redelivered"]);
     }
+    // A consumer counts its dead letters from its creation, and a restore creates it.
+    dropped.extend((mode == Mode::Restore).then_some("stored"));
     // The headers of a republished job have a time and a random number, of no fixed length.
     dropped.extend(has_republished(earlier).then_some("bytes"));
     dropped
@@ -303,6 +305,12 @@ impl Situation<'_> {
                 if !mode.uses_nats_server() && !self.step.has("seq") && may_raise_floor(self.consumer) =>
             {
                 "a restart may raise the ack floor, at which a reset begins"
+            }
+            _ if !mode.is_undisturbed()
+                && self.may_remove()
+                && self.any_affected(|info| is_ordered(&info["config"]) && info["num_ack_pending"] != 0) =>
+            {
+                "a restart may free the ordering key of a message that was removed in flight"
             }
             Action::Nak if may_wait => "only the leader knows of a queued redelivery",
             Action::CreateStream | Action::UpdateStream

@@ -58,6 +58,11 @@ impl Request<'_> {
                 voided.push((name, std::mem::take(&mut session.worker(*stream, name).unacknowledged)));
             }
         }
+        if self.step.field("dead_letter_subject") == "" {
+            // A replayed job that returns to the dead letters takes a consumer sequence, without a delivery.
+            let replaying = count(&self.stream["consumers"][target]["dead_letters"]["replaying"]);
+            session.worker(*stream, target).consumer_sequence += replaying;
+        }
         let answer = session.api(&subject, &body).await?;
         for (name, deliveries) in voided.into_iter().filter(|_| answer["error"].is_object()) {
             session.worker(*stream, name).unacknowledged.extend(deliveries);
