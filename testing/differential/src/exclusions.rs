@@ -249,6 +249,12 @@ impl Situation<'_> {
             {
                 "race: a burst reaches a waiting pull of an overflow consumer"
             }
+            FastBatch
+                if self.config["allow_msg_counter"] == true
+                    && count(&self.config["max_msgs"]) + count(&self.config["max_bytes"]) > 0 =>
+            {
+                "race: a limit removes a counter's last message during a burst"
+            }
             Publish if self.step.target.ends_with(BRIEF) && self.has_live_reader() => {
                 "race: a brief message with a live reader"
             }
@@ -416,6 +422,13 @@ impl Situation<'_> {
             Purge
                 if step.has("keep")
                     && count(&self.stream["state"]["messages"]) == count(step.field("keep")) + 1
+                    && self.any_consumer(is_filtered) =>
+            {
+                "differs: a purge of one message with a filtered consumer"
+            }
+            Publish
+                if step.field("Nats-Rollup") == "all"
+                    && self.stream["state"]["messages"] == 1
                     && self.any_consumer(is_filtered) =>
             {
                 "differs: a purge of one message with a filtered consumer"
