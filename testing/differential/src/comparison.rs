@@ -101,7 +101,12 @@ impl Comparison<'_> {
             let is_reset =
                 |consumer: &&str| is_lost || stream["consumers"][consumer]["config"]["mem_storage"] == true;
             for session in [&mut self.tested[*account], &mut self.expected[*account]] {
-                session.positions.retain(|(copy, _), _| !is_lost || copy != name);
+                for (origin, _) in origins(*account, &stream["config"]).filter(|_| is_lost) {
+                    // A source of an interest stream or work queue has a durable consumer, which keeps its position.
+                    if *name == 'M' || self.view.stream(origin)["config"]["retention"] == "limits" {
+                        session.positions.remove(&(*name, origin.1));
+                    }
+                }
                 for consumer in CONSUMERS.into_iter().filter(is_reset) {
                     session.worker(*name, consumer).unacknowledged.clear();
                 }

@@ -88,7 +88,9 @@ pub(crate) fn promise(mode: Mode, origin: Origin) -> Promise {
 
 /// The fields that are not compared after these steps, besides times and topology.
 pub(crate) fn dropped_fields(mode: Mode, earlier: &[Step]) -> Vec<&'static str> {
-    let mut dropped = if mode.uses_last_release() { Vec::new() } else { vec!["metadata", "description"] };
+    // `_nats.ver` is the compatible version of nats-server, which each release may raise.
+    let mut dropped =
+        if mode.uses_last_release() { vec!["_nats.ver"] } else { vec!["metadata", "description"] };
     // A migration repeats pending messages, which changes these counts.
     if mode == Mode::Migrate {
         dropped.extend(["consumer_seq", "number", "attempt", "num_redelivered"]);
@@ -176,10 +178,13 @@ impl Situation<'_> {
             .any(|(id, link)| holds(self.view.stream(id), link))
     }
 
+    fn disturbances(&self) -> usize {
+        self.earlier.iter().filter(|step| step.action == Action::Disturb).count()
+    }
+
     /// Whether a consumer with a dead-letter subject has had a predecessor, or has lost its state.
     fn has_recreated_consumer(&self, mode: Mode) -> bool {
-        let was = |holds: &dyn Fn(&Step) -> bool| self.earlier.iter().any(holds);
-        let has_restarted = mode.loses_memory() && was(&|step| step.action == Action::Disturb);
+        let has_restarted = mode.loses_memory() && self.disturbances() > 0;
         self.view.0.iter().any(|(id, stream)| {
             consumers(stream).filter(|info| info["config"]["dead_letter_subject"].is_string()).any(|info| {
                 let deletes = |step: &Step| match step.action {
@@ -188,7 +193,7 @@ impl Situation<'_> {
                 };
                 let is_in_memory =
                     stream["config"]["storage"] == "memory" || info["config"]["mem_storage"] == true;
-                was(&deletes) || has_restarted && is_in_memory
+                self.earlier.iter().any(deletes) || has_restarted && is_in_memory
             })
         })
     }
@@ -342,6 +347,14 @@ impl Situation<'_> {
             {
                 "race: two sources catch up"
             }
+            Action::CreateConsumer
+                if mode.uses_last_release()
+                    && self.disturbances() > 0
+                    && self.consumer.is_object()
+                    && (is_in_memory || self.consumer["config"]["mem_storage"] == true) =>
+            {
+                "differs: the last release lets no request replace a durable that has returned empty"
+            }
             _ => return None,
         })
     }
@@ -350,7 +363,6 @@ impl Situation<'_> {
         use Action::*;
         let step = self.step;
         let is_replay = step.action == DeadLetters && step.target == "replay" && !step.has("republish");
-        let disturbances = self.earlier.iter().filter(|step| step.action == Disturb).count();
         Some(match step.action {
             CreateStream if step.stream == LETTERS && mode.uses_nats_server() => {
                 "nats-server has no dead letters"
@@ -366,7 +378,7 @@ impl Situation<'_> {
             {
                 "the size of a republished job varies"
             }
-            _ if is_replay && mode == Mode::Restore && disturbances < 2 => {
+            _ if is_replay && mode == Mode::Restore && self.disturbances() < 2 => {
                 "a restore delivers replayed jobs again"
             }
             _ if is_replay && mode.uses_last_release() && self.has_recreated_consumer(mode) => {

@@ -2,7 +2,7 @@
 
 use serde_json::{Value, json};
 
-use super::{FILTERS, Feature, Generator, SUBJECTS};
+use super::{FILTERS, Feature, Generator};
 use crate::step::{Action, LETTERS, Step, StreamId};
 
 impl Generator {
@@ -25,14 +25,18 @@ impl Generator {
         let (stream, name) = self.pick(&self.consumers.clone());
         let step = |action, fields| Step::new(action, stream, name, fields);
         match self.below(12) {
-            0..5 => {
+            0..4 => {
                 let origin = (stream.0, if stream.1 == 'B' { 'B' } else { 'A' });
-                let job = Step::new(Action::Publish, origin, &self.subject(origin, &SUBJECTS), Value::Null);
+                // Most filters match one of these subjects.
+                let mut steps = Vec::from_iter(["x", "x.1", self.pick(&["y", "z"])].map(|end| {
+                    Step::new(Action::Publish, origin, &self.subject(origin, &[end]), Value::Null)
+                }));
                 let term = json!({"delivery": self.below(4), "body": self.pick(&["+TERM", "+TERM invalid"])});
-                vec![job, step(Action::Pull, json!({"batch": 3})), step(Action::Ack, term)]
+                steps.extend([step(Action::Pull, json!({"batch": 3})), step(Action::Ack, term)]);
+                steps
             }
-            5 => vec![step(Action::DeleteConsumer, Value::Null), self.create_named_consumer(stream, name)],
-            6 => {
+            4 => vec![step(Action::DeleteConsumer, Value::Null), self.create_named_consumer(stream, name)],
+            5 => {
                 let mut fields = json!({"dead_letter_subject": ""});
                 if self.below(2) == 0 {
                     fields = json!({});

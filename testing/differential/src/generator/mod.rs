@@ -124,6 +124,8 @@ impl Generator {
     fn steps(&mut self) -> Vec<Step> {
         if self.uses(Feature::DeadLetters, 4) {
             self.dead_letter_steps()
+        } else if self.uses(Feature::SourceEdits, 12) {
+            vec![self.edit_sources((0, 'S'))]
         } else {
             Vec::from_iter(self.step())
         }
@@ -230,6 +232,16 @@ impl Generator {
         ['A', 'B'][..count].iter().map(|name| self.origin((account, *name))).collect()
     }
 
+    /// Creates the stream if it is missing.
+    fn edit_sources(&mut self, stream: StreamId) -> Step {
+        if !self.streams.contains(&stream) {
+            return self.create_stream(stream);
+        }
+        let mut sources = self.sources(stream.0);
+        sources.retain(|_| self.below(3) > 0);
+        Step::new(Action::UpdateStream, stream, "", json!({"sources": sources}))
+    }
+
     fn origin(&mut self, stream: StreamId) -> Value {
         let mut origin = json!({"name": stream.1});
         if self.below(2) == 0 {
@@ -258,10 +270,7 @@ impl Generator {
         let mut fields = json!({});
         let action = match self.below(16) {
             _ if stream.1 == 'S' && self.uses(Feature::SourceEdits, 2) => {
-                let mut sources = self.sources(stream.0);
-                sources.retain(|_| self.below(3) > 0);
-                fields["sources"] = sources.into();
-                Action::UpdateStream
+                return Some(self.edit_sources(stream));
             }
             _ if self.uses(Feature::StreamOptions, 3) => {
                 self.add_stream_option(stream, &mut fields);
