@@ -95,8 +95,6 @@ pub(crate) fn dropped_fields(mode: Mode, earlier: &[Step]) -> Vec<&'static str> 
     if mode == Mode::Migrate {
         dropped.extend(["consumer_seq", "number", "attempt", "num_redelivered"]);
     }
-    // A consumer counts its dead letters from its creation, and a restore creates it.
-    dropped.extend((mode == Mode::Restore).then_some("stored"));
     // The headers of a republished job have a time and a random number, of no fixed length.
     dropped.extend(has_republished(earlier).then_some("bytes"));
     dropped
@@ -323,6 +321,9 @@ impl Situation<'_> {
             {
                 "a restart may free the ordering key of a message that was removed in flight"
             }
+            Action::Reset if mode == Mode::Restore && self.is_beyond_end("seq") => {
+                "a restore lowers a position beyond the stream's end"
+            }
             Action::Nak if may_wait => "only the leader knows of a queued redelivery",
             Action::CreateStream | Action::UpdateStream
                 if mode == Mode::Migrate && self.any_origin(|_, link| link["external"].is_object()) =>
@@ -404,6 +405,12 @@ impl Situation<'_> {
                 if config["allow_msg_counter"] == true && count(&config["max_msg_size"]) > 0 =>
             {
                 "differs: the size of a counter's message"
+            }
+            UpdateStream
+                if step.has("sources")
+                    && self.any_origin(|origin, _| origin["config"]["retention"] != "limits") =>
+            {
+                "differs: an edited source of an interest stream or work queue"
             }
             Publish if self.rolls_up() && is_limited(config) => "differs: a rollup in a limited stream",
             AtomicBatch | FastBatch
