@@ -58,6 +58,14 @@ pub(crate) fn normalise(document: &mut Value, dropped: &[&str]) {
             for (name, value) in fields {
                 match name.as_str() {
                     "pinned_client_id" => *value = true.into(),
+                    // An error may quote the id of a republished job, which ends in a time.
+                    "description" => {
+                        if let Some((start, _)) =
+                            value.as_str().and_then(|text| text.split_once("ID: replay:"))
+                        {
+                            *value = format!("{start}ID: replay:").into();
+                        }
+                    }
                     "hdrs" => {
                         if let Some(block) = header_block(value) {
                             *value = headers(&block);
