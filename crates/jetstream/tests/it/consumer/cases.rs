@@ -54,6 +54,21 @@ fn confirmation_waits_for_the_command() {
     assert_eq!(sent_to(&harness.effects(), "sure"), 1);
 }
 
+#[test]
+fn a_backup_counts_the_dead_letters_that_its_leader_has_stored() {
+    let mut harness = filled(&ConsumerConfig { dead_letter_subject: "dead".into(), ..explicit() }, 1);
+    harness.pull("in", "1");
+    harness.settle();
+    let reply = harness.deliveries().remove(0).reply;
+    for body in ["+TERM", r#"{"stream":"D","seq":1}"#] {
+        harness.ack(&reply, body.as_bytes(), None);
+        harness.settle();
+    }
+    let consumer = &harness.replica.consumer;
+    let letters = consumer.document(consumer.ack_floor(), 1).state.unwrap().dead_letters.unwrap();
+    assert_eq!((letters.stored, letters.pending.len()), (1, 0));
+}
+
 /// Retention must not depend on uncommitted deliveries, which followers do not know.
 #[test]
 fn without_acks_a_message_is_needed_until_its_delivery_is_applied() {
