@@ -291,7 +291,6 @@ impl BlockList {
     }
 
     /// Asserts that the tree and the tables agree with the blocks.
-    #[cfg(test)]
     pub(crate) fn check(&self) {
         let mut members = BTreeMap::new();
         for (at, block) in self.iter().enumerate() {

@@ -41,6 +41,8 @@ const EXPIRY_DISK_BYTES: u64 = 20;
 const SLOT_DISK_BYTES: u64 = 12;
 /// A block and its index each leave half a page of the file system unused.
 const BLOCK_DISK_BYTES: u64 = 4096;
+/// The checks of a larger store would slow its tests.
+const CHECKED_BLOCKS_MAX: usize = 256;
 
 /// The messages of one stream, stored in their own directory.
 #[derive(Debug)]
@@ -87,7 +89,19 @@ impl FileStore {
             bookmarks: Bookmarks::default(),
             failed: None,
         };
+        store.assert_invariants();
         Ok((store, recovered))
+    }
+
+    /// In builds with debug assertions, computes the counters and summaries again from the blocks. The crate's unit tests
+    /// count the visits of blocks, and so check by themselves.
+    fn assert_invariants(&self) {
+        let list = &self.blocks.list;
+        if cfg!(all(debug_assertions, not(test))) && list.len() <= CHECKED_BLOCKS_MAX {
+            list.check();
+            let bytes = list.iter().map(|block| block.live_bytes).sum();
+            assert_eq!((self.messages, self.bytes), (list.total().live, bytes));
+        }
     }
 
     #[inline]
@@ -367,7 +381,7 @@ impl StreamStore for FileStore {
 
     fn finish_checkpoint(&mut self, done: Result<CheckpointDone, Error>) -> Result<(), Error> {
         let settled = done.and_then(|done| self.checkpoints.apply_outcome(&mut self.blocks, &done));
-        self.guard(settled)
+        self.guard(settled).inspect(|()| self.assert_invariants())
     }
 
     fn newest_checkpoint(&self) -> u64 {
