@@ -3,6 +3,10 @@
 use bytes::Bytes;
 
 pub(crate) const ACCOUNT: &str = "APP";
+/// A second account, which shares the servers and the names of some streams.
+pub(crate) const NEIGHBOUR: &str = "OTHER";
+/// Its payloads begin like this, and no others do, so either account notices a message of the other.
+pub(crate) const JOB_PREFIX: &str = "job ";
 pub(crate) const SYSTEM_ACCOUNT: &str = "SYS";
 /// Prefix of the clients' reply subjects. The number of the request follows.
 pub(crate) const INBOX: &str = "_INBOX.client.";

@@ -24,6 +24,8 @@ pub enum Rule {
     AckForgotten,
     /// A terminated message is gone, and its dead letter was not stored.
     LetterLost,
+    /// An acknowledged job never reaches its worker, although all dead letters are replayed.
+    JobLost,
     /// An ack floor is below the confirmed acknowledgements.
     FloorBack,
     /// An ordering key has two messages in flight, or its messages are delivered out of order.

@@ -236,7 +236,7 @@ impl Testbed {
         let (sender, receiver) = channel();
         for server in &self.cluster.servers {
             if let Some(engine) = server.engine() {
-                Image::request(engine, server.index, with_contents, sender.clone());
+                Image::request(engine, server.index, ACCOUNT, with_contents, sender.clone());
             }
         }
         drop(sender);

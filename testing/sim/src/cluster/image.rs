@@ -40,15 +40,20 @@ pub(crate) struct Contents {
 }
 
 impl Image {
-    /// Asks every shard of a server for images of its replicas.
-    pub(crate) fn request(engine: &Engine, server: usize, with_contents: bool, results: Sender<Self>) {
+    /// Asks every shard of a server for images of an account's replicas.
+    pub(crate) fn request(
+        engine: &Engine,
+        server: usize,
+        account: &'static str,
+        with_contents: bool,
+        results: Sender<Self>,
+    ) {
         engine.inspect(move |shard| {
             let streams = shard.streams();
-            for status in shard.groups() {
-                let named = streams
-                    .iter()
-                    .map(|(_, stream)| *stream)
-                    .filter(|stream| stream.config().name == status.stream);
+            for status in shard.groups().into_iter().filter(|status| &*status.account == account) {
+                let named = streams.iter().map(|(_, stream)| *stream).filter(|stream| {
+                    &*stream.facts().identity.account == account && stream.config().name == status.stream
+                });
                 if let Some(stream) = named.max_by_key(|stream| stream.facts().identity.group) {
                     // The receiver may have stopped waiting.
                     let _ = results.send(Self::of(server, stream, status, with_contents));
@@ -123,5 +128,29 @@ impl Contents {
         let state = stream.state();
         let counters = [state.messages, state.first_sequence, state.subjects, state.deleted];
         Some(Self { last_sequence: state.last_sequence, counters, messages, consumers: consumers.collect() })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::rule::Rule;
+
+    /// No bug in the host or the disk makes a store miscount, so none is planted for this rule.
+    #[test]
+    fn counters_that_differ_from_the_messages_are_noticed() {
+        let broken_rule = |counters| {
+            let empty = Contents {
+                last_sequence: 4,
+                messages: BTreeMap::new(),
+                counters,
+                consumers: BTreeMap::new(),
+            };
+            empty.check_counters("S").err().map(|violation| violation.rule)
+        };
+        assert_eq!(broken_rule([0, 5, 0, 0]), None);
+        for counters in [[1, 5, 0, 0], [0, 5, 1, 0], [0, 5, 0, 1]] {
+            assert_eq!(broken_rule(counters), Some(Rule::Counters));
+        }
     }
 }

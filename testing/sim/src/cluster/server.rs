@@ -23,7 +23,7 @@ use super::process::{Process, Task};
 use super::timed_disk::Timed;
 use super::world::{Endpoint, World, server_name};
 use crate::marks;
-use crate::message::{ACCOUNT, SYSTEM_ACCOUNT};
+use crate::message::{ACCOUNT, NEIGHBOUR, SYSTEM_ACCOUNT};
 use crate::plant::Plant;
 use crate::time::DAY;
 
@@ -144,6 +144,7 @@ impl Server {
             |name: &str, limits| AccountSettings { name: name.to_owned(), limits, is_silent: false };
         vec![
             account(ACCOUNT, Some(AccountLimits::Flat(self.account_limits.clone()))),
+            account(NEIGHBOUR, Some(AccountLimits::Flat(TierLimits::default()))),
             account(SYSTEM_ACCOUNT, None),
         ]
     }

@@ -6,7 +6,7 @@
 use engine::{Extension, Gateway, GatewayState, RoutedPeer, Routes};
 
 use super::world::{World, server_name};
-use crate::message::ACCOUNT;
+use crate::message::{ACCOUNT, NEIGHBOUR};
 
 const SITE_SERVERS: usize = 3;
 const GATEWAYS: [&str; 2] = ["east", "west"];
@@ -65,7 +65,11 @@ impl World {
                 LEAF => Extension::Undecided,
                 _ => Extension::No,
             },
-            unlinked_accounts: Vec::from_iter((site == LEAF && !has_hub).then(|| ACCOUNT.to_owned())),
+            unlinked_accounts: if site == LEAF && !has_hub {
+                [ACCOUNT, NEIGHBOUR].map(str::to_owned).into()
+            } else {
+                Vec::new()
+            },
         }
     }
 }

@@ -13,7 +13,7 @@ use store::stream::Message;
 
 use super::restore_points::{now, read};
 use crate::cluster::State;
-use crate::message::text;
+use crate::message::{ACCOUNT, text};
 use crate::rule::{Checked, ensure};
 
 pub(super) struct DefaultRestores {
@@ -46,7 +46,7 @@ impl DefaultRestores {
         Self { written, last_sequences: BTreeMap::new(), named: 0, asked: 0 }
     }
 
-    /// `is_intact` tells by its name whether no fault can have taken messages from a stream.
+    /// `is_intact` tells by its name whether no fault can have taken messages from a stream of the first account.
     pub(super) fn check(
         &mut self,
         cluster: &Cluster,
@@ -61,7 +61,8 @@ impl DefaultRestores {
             let (question, start) = (selection.questions.get(&number), format!("stream {account}/{name} "));
             let notes = selection.notes.iter().filter(|note| note.starts_with(&start));
             let text: String = notes.chain(question).map(String::as_str).collect();
-            ensure!(text.is_empty() || !is_intact(name), DefaultRestore, "{name} has had no fault: {text}");
+            let may_be_harmed = account != ACCOUNT || !is_intact(name);
+            ensure!(text.is_empty() || may_be_harmed, DefaultRestore, "{name} has had no fault: {text}");
             self.named += u64::from(!text.is_empty());
             self.asked += u64::from(question.is_some());
             let choice = Choice { point, asks: question.is_some(), text };

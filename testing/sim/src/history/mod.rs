@@ -8,6 +8,7 @@ mod audit;
 mod consumer;
 mod default_restore;
 mod digests;
+mod neighbour;
 mod ordering;
 mod register;
 mod removal;
@@ -16,6 +17,7 @@ mod stream;
 
 pub(crate) use consumer::{ConsumerHistory, ConsumerKind, Existence};
 pub(crate) use digests::Digests;
+pub(crate) use neighbour::Neighbour;
 pub(crate) use ordering::{KEY_HEADER, KeyOrder};
 pub(crate) use restore_points::{Promise, RestorePoints};
 pub(crate) use stream::{Batch, FIRED, Published, Purge, StreamHistory, operation_of};

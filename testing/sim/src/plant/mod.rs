@@ -12,7 +12,7 @@ use jetstream::limits::Limits;
 use store::disk::Disk;
 use store::disk::fault::FaultDisk;
 
-use crate::message::{DEAD_LETTERS, Message, text};
+use crate::message::{DEAD_LETTERS, JOB_PREFIX, Message, text};
 use disk::{BrokenDisk, Defect};
 
 /// A planted bug.
@@ -42,6 +42,8 @@ pub enum Plant {
     HeaderIgnored(&'static str),
     /// The host confirms requests whose subject starts with this text, and drops them.
     RequestFaked(&'static str),
+    /// The host confirms the dead letters of the second account, and drops them.
+    LettersFaked,
     /// The host empties some of the deliveries to mirrors and sources.
     CopiesEmptied,
     /// The host answers key-value reads from a cache that it never invalidates.
@@ -123,6 +125,11 @@ impl Planted {
             (Some(Plant::RequestFaked(prefix)), Some(reply)) if message.to.starts_with(prefix) => {
                 let body = if prefix == DEAD_LETTERS { r#"{"stream":"DEAD","seq":1}"# } else { "{}" };
                 *message = Message::new(reply, body);
+            }
+            (Some(Plant::LettersFaked), Some(reply))
+                if message.to == "S1.k0" && message.body.starts_with(JOB_PREFIX.as_bytes()) =>
+            {
+                *message = Message::new(reply, r#"{"stream":"S1","seq":1}"#);
             }
             (Some(Plant::ReadsCached), Some(reply)) if message.to.contains(".MSG.GET.") => {
                 self.reads.insert(reply.clone(), message.body.clone());

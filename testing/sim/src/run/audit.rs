@@ -79,6 +79,7 @@ impl Run {
         {
             return Err(violation!(Stuck, "no answer to {request}"));
         }
+        self.close_neighbour()?;
         self.await_small_wals()?;
         self.check_losses()?;
         self.check_progress()?;
@@ -228,7 +229,7 @@ impl Run {
 
     pub(super) fn survey(&mut self) -> Checked<Survey> {
         let (sender, receiver) = channel();
-        self.request_images(true, &sender);
+        self.request_images(ACCOUNT, true, &sender);
         self.advance(self.cluster.shards_busy_for() + MILLISECOND)?;
         let account = self.cluster.servers[0].engine().and_then(|engine| engine.directory().account(ACCOUNT));
         let entries = account.iter().flat_map(|account| account.sorted());

@@ -62,6 +62,8 @@ impl Generator {
         let (requests, fault_interval) = (20 + self.random.below(40), self.random.choose([3, 5, 10, 20]));
         if self.add("rebalance", victim) {
             self.add_fault();
+        } else {
+            self.add("open-neighbour", 0);
         }
         self.add("create-streams", 0);
         self.add("copy-disk", victim);
@@ -142,6 +144,7 @@ fn choose_settings(random: &mut Random, servers: usize, has_backups: bool) -> BT
         (Setting::OldVersion, random.one_in(4)),
         (Setting::ManyShards, random.one_in(11)),
         (Setting::ShardMoves, random.one_in(3)),
+        (Setting::Neighbour, random.one_in(3) && is_cluster),
     ];
     choices.into_iter().filter(|(_, is_chosen)| *is_chosen).map(|(setting, _)| setting).collect()
 }

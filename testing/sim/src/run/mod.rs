@@ -9,6 +9,7 @@ mod continuous_backup;
 mod data_loss;
 mod faults;
 mod generator;
+mod neighbour;
 mod play;
 mod rebalancing;
 mod rescue;

@@ -29,7 +29,11 @@ impl Run {
                 Setting::Rebalancing => run.enable_rebalancing(),
                 Setting::OldVersion => run.version.0 -= 1,
                 Setting::ManyShards => run.cluster.world.lock().shards_max = 16,
-                Setting::LazySyncs | Setting::Growth | Setting::Ephemeral | Setting::ShardMoves => {}
+                Setting::LazySyncs
+                | Setting::Growth
+                | Setting::Ephemeral
+                | Setting::ShardMoves
+                | Setting::Neighbour => {}
             }
         }
         run

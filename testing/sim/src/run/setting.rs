@@ -21,10 +21,12 @@ pub(super) enum Setting {
     ManyShards,
     /// Replicas keep moving between shards.
     ShardMoves,
+    /// A second account runs jobs, and replays their dead letters.
+    Neighbour,
 }
 
 impl Setting {
-    const NAMES: [(Self, &str); 9] = [
+    const NAMES: [(Self, &str); 10] = [
         (Self::Backups, "backups"),
         (Self::LazySyncs, "lazy-syncs"),
         (Self::AccountLimits, "account-limits"),
@@ -34,6 +36,7 @@ impl Setting {
         (Self::OldVersion, "old-version"),
         (Self::ManyShards, "many-shards"),
         (Self::ShardMoves, "shard-moves"),
+        (Self::Neighbour, "neighbour"),
     ];
 
     pub(super) fn named(name: &str) -> Option<Self> {

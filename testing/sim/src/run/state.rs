@@ -12,6 +12,7 @@ use store::disk::fault::FaultDisk;
 use super::setting::Setting;
 use crate::cluster::{Cluster, Image, Keys};
 use crate::history::RestorePoints;
+use crate::message::{ACCOUNT, NEIGHBOUR};
 use crate::plant::{Plant, Planted};
 use crate::random::Random;
 use crate::rule::{Checked, ensure};
@@ -145,13 +146,16 @@ impl Run {
 
     /// Asks for the replicas' digests, which are compared when they arrive.
     pub(super) fn sample_digests(&self) {
-        self.request_images(false, &self.samples.0);
+        self.request_images(ACCOUNT, false, &self.samples.0);
+        if self.clients.neighbour.is_some() {
+            self.request_images(NEIGHBOUR, false, &self.samples.0);
+        }
     }
 
-    pub(super) fn request_images(&self, with_contents: bool, results: &Sender<Image>) {
+    pub(super) fn request_images(&self, account: &'static str, with_contents: bool, results: &Sender<Image>) {
         for server in &self.cluster.servers {
             if let Some(engine) = server.engine() {
-                Image::request(engine, server.index, with_contents, results.clone());
+                Image::request(engine, server.index, account, with_contents, results.clone());
             }
         }
     }
@@ -189,6 +193,10 @@ impl Run {
     }
 
     pub(super) fn check_image(&mut self, image: &Image) -> Checked {
+        if &*image.status.account == NEIGHBOUR {
+            let neighbour = self.clients.neighbour.as_mut().filter(|_| !self.round.has_lost_majority);
+            return neighbour.map_or(Ok(()), |own| own.digests.check(image));
+        }
         let stream = self.clients.streams.get_mut(&image.config.name);
         let Some(stream) = stream.filter(|stream| !stream.may_lose_data && !stream.is_damaged) else {
             return Ok(());

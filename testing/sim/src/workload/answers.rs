@@ -30,6 +30,10 @@ impl Clients {
         let last_operation = self.last_operation;
         match request {
             Request::Pull { consumer } => return self.receive_delivery(operation, stream, consumer, message),
+            Request::Job(job) => self.neighbour.iter_mut().for_each(|own| own.receive_ack(job, &message)),
+            Request::PullJobs => {
+                return self.neighbour.as_mut().map_or(Ok(()), |own| own.receive_job(message));
+            }
             Request::DirectGet => return self.receive_direct_get(operation, &stream, &message),
             // Headers carry an error status.
             Request::Ack { .. } | Request::Term { .. } if !message.headers.is_empty() => {}
@@ -79,6 +83,8 @@ impl Clients {
                 stream.config = stream.update.take().unwrap_or_else(|| stream.config.clone())
             }
             Request::DirectGet
+            | Request::Job(_)
+            | Request::PullJobs
             | Request::Pull { .. }
             | Request::Ack { .. }
             | Request::Term { .. }

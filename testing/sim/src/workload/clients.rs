@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, VecDeque};
 use serde_json::Value;
 
 use super::configs::{STREAMS, is_plain};
-use crate::history::{Existence, StreamHistory};
+use crate::history::{Existence, Neighbour, StreamHistory};
 use crate::message::{ACCOUNT, INBOX, Message};
 use crate::random::Random;
 use crate::time::Clock;
@@ -43,6 +43,10 @@ pub(super) enum Request {
     Consumer(String, Existence),
     Stream(Existence),
     UpdateStream,
+    /// The neighbour publishes this job.
+    Job(u64),
+    /// The neighbour's worker asks for jobs.
+    PullJobs,
     /// Only the fact that it is answered matters.
     Other,
 }
@@ -73,6 +77,8 @@ pub(crate) struct Clients {
     pub(crate) streams: BTreeMap<String, StreamHistory>,
     /// The last deleted stream of each name. A damaged catalogue can bring it back.
     pub(crate) deleted: BTreeMap<String, StreamHistory>,
+    /// Set while the second account has its streams.
+    pub(crate) neighbour: Option<Neighbour>,
     pub(crate) outbox: Vec<Outgoing>,
     /// The JSON answers since the last audit, by operation.
     pub(crate) answers: BTreeMap<u64, Value>,
@@ -100,6 +106,7 @@ impl Clients {
         Self {
             streams: BTreeMap::new(),
             deleted: BTreeMap::new(),
+            neighbour: None,
             outbox: Vec::new(),
             answers: BTreeMap::new(),
             clock: Clock::default(),
@@ -145,13 +152,23 @@ impl Clients {
     }
 
     /// Queues a message as the next operation, and returns its number. It asks for an answer if `request` is set.
-    pub(super) fn send(&mut self, stream: &str, mut message: Message, request: Option<Request>) -> u64 {
+    pub(super) fn send(&mut self, stream: &str, message: Message, request: Option<Request>) -> u64 {
+        self.send_in(ACCOUNT, stream, message, request)
+    }
+
+    pub(super) fn send_in(
+        &mut self,
+        account: &'static str,
+        stream: &str,
+        mut message: Message,
+        request: Option<Request>,
+    ) -> u64 {
         self.last_operation += 1;
         if let Some(request) = request {
             message.reply = Some(format!("{INBOX}{}", self.last_operation));
             self.requests.insert(self.last_operation, (stream.to_owned(), request));
         }
-        self.outbox.push(Outgoing { account: ACCOUNT, message });
+        self.outbox.push(Outgoing { account, message });
         self.last_operation
     }
 
@@ -161,11 +178,7 @@ impl Clients {
 
     /// Sends an API request that does not change any stream's contents.
     pub(crate) fn administer(&mut self, account: &'static str, path: &str, body: impl ToString) -> u64 {
-        let operation = self.call("", path, body, Request::Other);
-        if let Some(outgoing) = self.outbox.last_mut() {
-            outgoing.account = account;
-        }
-        operation
+        self.send_in(account, "", Message::new(format!("$JS.API.{path}"), body), Some(Request::Other))
     }
 
     /// An inbox whose messages bypass the history, with its subject. It is open until the next audit.

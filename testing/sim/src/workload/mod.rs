@@ -5,7 +5,9 @@ mod answers;
 mod clients;
 mod configs;
 mod consume;
+mod neighbour;
 mod publish;
 
 pub(crate) use clients::{Clients, Outgoing, Scope};
 pub(crate) use configs::{BUCKET, COPY, STREAMS};
+pub(crate) use neighbour::{JOBS, LETTERS, WORKER};

@@ -47,6 +47,7 @@ fn the_engine_keeps_its_promises() {
             "rebalancing moves",
             "faults during a move",
             "direct gets",
+            "replayed jobs",
             "audits after a finalization",
             "missing volumes on most servers",
         ],

@@ -142,6 +142,11 @@ fn dropped_dead_letters_are_missed() {
 }
 
 #[test]
+fn dropped_dead_letters_lose_jobs() {
+    assert_found(3, Plant::LettersFaked, Rule::JobLost);
+}
+
+#[test]
 fn altered_payloads_are_noticed() {
     assert_found(1, Plant::BodyAltered(":xx", ":xy"), Rule::Content);
 }
