@@ -179,9 +179,6 @@ impl Consumer {
     pub fn info(&mut self, ctx: &mut Context<'_>) -> ConsumerInfo {
         let ((newest, report), definition) = (self.view(), self.committed.definition());
         let mut info = state::info::describe(ctx, definition, newest, report);
-        if let (Some(shown), Some(log)) = (&mut info.dead_letters, &self.committed.state().dead_letters) {
-            shown.stored = log.stored;
-        }
         match &mut self.leader {
             Some(leader) => leader.describe(ctx, &definition.settings, &mut info),
             // Dashboards add up the backlog over all servers, so followers report none, like those of nats-server.

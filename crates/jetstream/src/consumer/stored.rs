@@ -51,10 +51,6 @@ impl Consumer {
     /// The consumer in a backup of the stream up to `last`. `floor` is the reported ack floor.
     pub fn document(&self, floor: Position, last: u64) -> ConsumerDocument {
         let mut document = backup::document(self.config(), self.view().0, floor, last);
-        // Only the committed state counts the stored dead letters.
-        if let (Some(state), Some(log)) = (&mut document.state, &self.committed.state().dead_letters) {
-            state.dead_letters.get_or_insert_default().stored = log.stored;
-        }
         if let (Some(state), DeliverPolicy::LastPerSubject) =
             (&mut document.state, self.config().deliver_policy)
         {

@@ -8,21 +8,6 @@ use crate::cluster::server_name;
 use crate::message::{ACCOUNT, SYSTEM_ACCOUNT};
 use crate::time::SECOND;
 
-/// A cluster of the version before the feature, whose servers all support it.
-fn upgraded_cluster() -> Testbed {
-    let before = ClusterVersion(Feature::DurableRecords.since().0 - 1);
-    let mut bed = Testbed::with(3, 1, move |config, _| config.supported_version = before);
-    for server in 0..3 {
-        bed.stop(server);
-        let name = server_name(server);
-        bed.cluster.servers[server].configure =
-            Some(std::sync::Arc::new(move |_, settings| settings.tags = vec![name.clone()]));
-        bed.start(server);
-        bed.run_for(5 * SECOND);
-    }
-    bed
-}
-
 /// Creates the R1 stream `S` on the last server.
 fn create_stream(bed: &mut Testbed, retention: &str, storage: &str) {
     let tags = [server_name(bed.cluster.servers.len() - 1)];
@@ -150,7 +135,7 @@ fn an_emptied_stream_that_never_had_a_durable_takes_messages() {
 
 #[test]
 fn an_emptied_interest_stream_refuses_messages_before_finalization_and_gets_its_durables_afterwards() {
-    let mut bed = upgraded_cluster();
+    let mut bed = Testbed::upgraded_without(Feature::DurableRecords);
     create_stream(&mut bed, "interest", "file");
     put_consumer(&mut bed, "c", json!({}));
     restart(&mut bed, true);

@@ -11,7 +11,7 @@ use super::report::Report;
 use crate::clock::api_time;
 use crate::consumer::context::Context;
 
-/// Leaves out `num_pending`, the stored dead letters and the clients.
+/// Leaves out `num_pending` and the clients.
 pub(crate) fn describe(
     ctx: &Context<'_>,
     definition: &Definition,
@@ -40,6 +40,7 @@ pub(crate) fn describe(
         ts: api_time(now),
         priority_groups: Vec::from_iter(group),
         dead_letters: (settings.dead_letters || state.has_replayed_jobs()).then(|| DeadLetterState {
+            stored: state.dead_letters.as_ref().map_or(0, |log| log.stored),
             pending: state.dead_letters.as_ref().map_or(0, |log| log.open.len() as u64),
             replayed: state.replays().map_or(0, |own| own.count),
             replaying: state.replays().map_or(0, |own| own.jobs().len() as u64),

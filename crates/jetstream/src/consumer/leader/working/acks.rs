@@ -24,6 +24,9 @@ impl WorkingCopy {
         } else if !self.state.exhausted.remove(sequence) {
             return;
         }
+        if matches!(operation, Operation::DeadLettered { .. }) {
+            self.state.count_dead_letter();
+        }
         self.state.release_replayed(sequence);
         self.queue.remove(sequence);
         self.journal.record_ack(ctx, sequence, operation, now);
