@@ -33,7 +33,7 @@ impl Arguments {
             "--seed" | "--shrink" => {
                 let seed: u64 = value.parse().ok()?;
                 (self.seeds, self.shrinks) = (seed..seed.checked_add(1)?, flag == "--shrink");
-                self.log = self.log.or((!self.shrinks).then_some(Level::INFO));
+                self.log = self.log.or_else(|| (!self.shrinks).then_some(Level::INFO));
             }
             "--script" => {
                 self.script_file = Some(value.to_owned());

@@ -1,5 +1,6 @@
 //! Simulated servers that run the production engine, and the event loop that drives them.
 
+mod all_servers;
 mod backups;
 mod bucket;
 mod hardware;

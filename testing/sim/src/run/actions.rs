@@ -1,12 +1,13 @@
 //! Everything that a step can do.
 
+use super::injector::Injector;
 use super::setting::Setting;
 use super::state::Run;
 use crate::rule::Checked;
 use crate::workload::Scope::{Any, Only, Plain};
 use crate::workload::{BUCKET, COPY, Clients, Scope};
 use Needs::{Cluster, Nothing, OneCluster, SingleServer, Sites, Volumes, With};
-use Play::{Control, Episode, Fault, Loss, Request};
+use Play::{Change, Control, Episode, Loss, Machine, Request};
 
 #[derive(Debug)]
 pub(super) struct Action {
@@ -22,8 +23,10 @@ pub(super) struct Action {
 pub(super) enum Play {
     /// Clients use a stream.
     Request(Scope, fn(&mut Clients, &str)),
-    /// It destroys no synced data, so there may be any number of them. Returns the name to count it under.
-    Fault(fn(&mut Run, usize) -> &'static str),
+    /// A fault of a machine or link. It destroys no synced data, so there may be any number of them. Returns the name to count it under.
+    Machine(fn(&mut Injector<'_>, usize) -> &'static str),
+    /// The same for an administrator's change.
+    Change(fn(&mut Run, usize) -> &'static str),
     /// It destroys synced data, which happens only once between two audits.
     Loss(fn(&mut Run, usize) -> Checked),
     /// It needs a healthy cluster, so an audit comes first.
@@ -86,33 +89,38 @@ pub(super) static ACTIONS: &[Action] = &[
     action("answer", 29, Nothing, Request(Plain, Clients::answer_some)),
     action("run-jobs", 60, With(Setting::Neighbour), Request(Any, |clients, _| clients.run_jobs())),
     action("replay", 15, With(Setting::Neighbour), Request(Any, |clients, _| clients.replay())),
-    action("kill", 3, Nothing, Fault(Run::kill)),
-    action("shut-down", 7, Nothing, Fault(Run::shut_down)),
-    action("cut-power", 7, Nothing, Fault(Run::cut_power)),
-    action("cut-power-in-write", 10, Nothing, Fault(Run::cut_power_in_write)),
-    action("cut-power-at-mark", 5, Nothing, Fault(Run::cut_power_at_mark)),
-    action("cut-all-power", 3, Nothing, Fault(Run::cut_all_power)),
-    action("pause", 7, Nothing, Fault(Run::pause)),
-    action("block-shards", 3, Cluster, Fault(Run::block_shards)),
-    action("break-disk", 10, Nothing, Fault(Run::break_disk)),
-    action("slow-disk", 7, Nothing, Fault(Run::slow_disk)),
-    action("slow-processor", 4, Nothing, Fault(Run::slow_processor)),
-    action("limit-account", 4, Nothing, Fault(Run::limit_account)),
-    action("step-clock", 5, Nothing, Fault(Run::step_clock)),
-    action("change-delays", 10, Nothing, Fault(|run, _| run.change_conditions())),
-    action("slow-links", 10, Cluster, Fault(Run::slow_links)),
-    action("partition", 20, Cluster, Fault(Run::partition)),
-    action("cut-site", 15, Sites, Fault(Run::cut_some_site)),
-    action("repair-links", 15, Cluster, Fault(Run::repair_links)),
-    action("step-down-meta", 3, Cluster, Fault(Run::step_down_meta_leader)),
-    action("step-down", 4, Cluster, Fault(Run::step_down)),
-    action("move", 4, Cluster, Fault(Run::move_replica)),
-    action("evacuate", 2, Cluster, Fault(Run::evacuate)),
-    action("scale", 6, Cluster, Fault(Run::scale)),
-    action("change-bucket", 40, With(Setting::Backups), Fault(|run, _| run.change_bucket_conditions())),
-    action("upgrade", 25, With(Setting::OldVersion), Fault(Run::upgrade)),
-    action("downgrade", 8, With(Setting::OldVersion), Fault(Run::downgrade)),
-    action("finalize", 10, With(Setting::OldVersion), Fault(Run::finalize)),
+    action("kill", 3, Nothing, Machine(|faults, n| faults.kill(n))),
+    action("shut-down", 7, Nothing, Machine(|faults, n| faults.shut_down(n))),
+    action("cut-power", 7, Nothing, Machine(|faults, n| faults.cut_power(n))),
+    action("cut-power-in-write", 10, Nothing, Machine(|faults, n| faults.cut_power_in_write(n))),
+    action("cut-power-at-mark", 5, Nothing, Machine(|faults, n| faults.cut_power_at_mark(n))),
+    action("cut-all-power", 3, Nothing, Machine(|faults, n| faults.cut_all_power(n))),
+    action("pause", 7, Nothing, Machine(|faults, n| faults.pause(n))),
+    action("block-shards", 3, Cluster, Machine(|faults, n| faults.block_shards(n))),
+    action("break-disk", 10, Nothing, Machine(|faults, n| faults.break_disk(n))),
+    action("slow-disk", 7, Nothing, Machine(|faults, n| faults.slow_disk(n))),
+    action("slow-processor", 4, Nothing, Machine(|faults, n| faults.slow_processor(n))),
+    action("limit-account", 4, Nothing, Change(Run::limit_account)),
+    action("step-clock", 5, Nothing, Machine(|faults, n| faults.step_clock(n))),
+    action("change-delays", 10, Nothing, Machine(|faults, n| faults.change_conditions(n))),
+    action("slow-links", 10, Cluster, Machine(|faults, n| faults.slow_links(n))),
+    action("partition", 20, Cluster, Machine(|faults, n| faults.partition(n))),
+    action("cut-site", 15, Sites, Machine(|faults, n| faults.cut_some_site(n))),
+    action("repair-links", 15, Cluster, Machine(|faults, n| faults.repair_links(n))),
+    action("step-down-meta", 3, Cluster, Change(|run, n| run.clients.step_down_meta_leader(n))),
+    action("step-down", 4, Cluster, Change(|run, _| run.clients.step_down())),
+    action("move", 4, Cluster, Change(Run::move_replica)),
+    action("evacuate", 2, Cluster, Change(Run::evacuate)),
+    action("scale", 6, Cluster, Change(|run, _| run.clients.scale())),
+    action(
+        "change-bucket",
+        40,
+        With(Setting::Backups),
+        Machine(|faults, n| faults.change_bucket_conditions(n)),
+    ),
+    action("upgrade", 25, With(Setting::OldVersion), Change(Run::upgrade)),
+    action("downgrade", 8, With(Setting::OldVersion), Change(Run::downgrade)),
+    action("finalize", 10, With(Setting::OldVersion), Change(Run::finalize)),
     action("corrupt-single", 3, SingleServer, Loss(Run::corrupt_single_server)),
     action("corrupt", 3, Cluster, Loss(Run::corrupt_files)),
     action("corrupt-wal-end", 1, Cluster, Loss(Run::corrupt_wal_end)),

@@ -156,35 +156,10 @@ impl Run {
 
     pub(super) fn meta_problem(&self) -> Option<String> {
         // A stream whose only copy was wiped may wait for it, until the administrator gives the stream up.
-        self.meta_problem_besides(|problem| {
+        self.cluster.meta_problem_besides(|problem| {
             let mut harmed = self.clients.streams.values().filter(|stream| stream.is_damaged);
             harmed.any(|stream| problem.contains(&format!("STREAM.RESCUE.{} ", stream.name)))
         })
-    }
-
-    pub(super) fn meta_problem_besides(&self, is_expected: impl Fn(&String) -> bool) -> Option<String> {
-        let mut agreed = None;
-        for server in &self.cluster.servers {
-            let Some(engine) = server.engine() else {
-                return Some(format!("n{} does not serve", server.index));
-            };
-            let view = engine.cluster();
-            let state = (view.id, view.meta_leader, view.meta.raft.map(|raft| (raft.applied, raft.last)));
-            let is_healthy = view.meta_leader.is_some()
-                && view.size == self.size()
-                && view.servers.values().filter(|server| server.is_online).count() == self.size()
-                && view.meta.problem.is_none()
-                && view.problems.iter().all(&is_expected)
-                && state.2.is_some_and(|(applied, last)| applied == last)
-                && state == *agreed.get_or_insert(state);
-            if self.size() > 1 && !is_healthy {
-                return Some(format!(
-                    "meta group on n{}: {state:?}, size {}, {:?} {:?}",
-                    server.index, view.size, view.meta.problem, view.problems
-                ));
-            }
-        }
-        None
     }
 
     fn stream_problem(&mut self, survey: &Survey) -> Option<String> {
@@ -229,7 +204,7 @@ impl Run {
 
     pub(super) fn survey(&mut self) -> Checked<Survey> {
         let (sender, receiver) = channel();
-        self.request_images(ACCOUNT, true, &sender);
+        self.cluster.request_images(ACCOUNT, true, &sender);
         self.advance(self.cluster.shards_busy_for() + MILLISECOND)?;
         let account = self.cluster.servers[0].engine().and_then(|engine| engine.directory().account(ACCOUNT));
         let entries = account.iter().flat_map(|account| account.sorted());

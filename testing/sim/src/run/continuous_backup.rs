@@ -38,21 +38,6 @@ impl Run {
         self.cluster.backups = Some(backups);
     }
 
-    pub(super) fn change_bucket_conditions(&mut self) -> &'static str {
-        let random = &mut self.random;
-        let conditions = BucketConditions {
-            delay: random.choose([2, 20, 100, 500]) * MILLISECOND,
-            failures: random.choose([0, 5, 30, 100]),
-            repetitions: random.choose([0, 30]),
-        };
-        self.set_bucket_conditions(conditions);
-        "bucket faults"
-    }
-
-    pub(super) fn set_bucket_conditions(&self, conditions: BucketConditions) {
-        self.cluster.backups.iter().for_each(|backups| backups.store.lock().conditions = conditions);
-    }
-
     pub(super) fn check_restore_points(&mut self, is_audit: bool) -> Checked {
         let may_lose_any = self.has(Setting::LazySyncs) || self.is_catalogue_damaged;
         let (clock, streams) = (self.cluster.clock(), &self.clients.streams);
@@ -129,7 +114,7 @@ impl Run {
         self.note("restores from the bucket", 0);
         self.call_api(&format!("STREAM.DELETE.{name}"), Value::Null)?;
         self.await_convergence()?;
-        self.set_bucket_conditions(BucketConditions { failures: 10, ..BucketConditions::CALM });
+        self.cluster.set_bucket_conditions(BucketConditions { failures: 10, ..BucketConditions::CALM });
         let body = json!({"id": backup, "backup": backup, "streams": [{"account": ACCOUNT, "name": name}]});
         let restored: Restored = self.await_job("RESTORE", &body)?;
         ensure!(restored.streams_done == 1, Backup, "{restored:?}");

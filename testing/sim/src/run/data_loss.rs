@@ -1,12 +1,13 @@
 //! One server loses synced data. Replicated streams must survive that without any loss.
 
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
 use serde_json::json;
 use store::disk::fault::{FaultDisk, Loss};
 
 use super::setting::Setting;
 use super::state::Run;
+use super::tampering::{corrupt, is_stream_file, newest_segment, pick_file};
 use crate::cluster::server_name;
 use crate::message::{ACCOUNT, SYSTEM_ACCOUNT};
 use crate::rule::Checked;
@@ -28,10 +29,11 @@ impl Run {
     pub(super) fn corrupt_files(&mut self, victim: usize) -> Checked {
         self.stop_for_data_loss(victim, "corruptions");
         for _ in 0..=self.random.below(2) {
+            let disk = &self.cluster.servers[victim].disk;
             let file =
-                self.pick_file(victim).filter(|file| Some(file) != self.newest_segment(victim).as_ref());
+                pick_file(disk, &mut self.random).filter(|file| Some(file) != newest_segment(disk).as_ref());
             file.filter(|file| !file.ends_with("identity-copy"))
-                .inspect(|file| self.corrupt(victim, file, true));
+                .inspect(|file| corrupt(disk, &mut self.random, file, true));
         }
         self.interrupt_recovery(victim);
         self.check_reports()
@@ -39,7 +41,8 @@ impl Run {
 
     pub(super) fn corrupt_wal_end(&mut self, victim: usize) -> Checked {
         self.with_witnesses(victim, "corruptions of the WAL's end", |run| {
-            run.newest_segment(victim).inspect(|file| run.corrupt(victim, file, true));
+            let disk = &run.cluster.servers[victim].disk;
+            newest_segment(disk).inspect(|file| corrupt(disk, &mut run.random, file, true));
         })
     }
 
@@ -129,7 +132,7 @@ impl Run {
         self.recover_and_audit()?;
         // An idle WAL writes a mark that tells later damage from a torn write.
         self.advance(SECOND)?;
-        let Some(file) = self.pick_file(0) else { return Ok(()) };
+        let Some(file) = pick_file(&self.cluster.servers[0].disk, &mut self.random) else { return Ok(()) };
         let server = &mut self.cluster.servers[0];
         let account = server.engine().and_then(|engine| engine.directory().account(ACCOUNT));
         let is_shared = !is_stream_file(&file);
@@ -144,7 +147,8 @@ impl Run {
         server.disk.crash(Loss::Nothing);
         let backup = server.disk.fork(self.random.next_u64());
         self.note("corruptions", 0);
-        self.corrupt(0, &file, self.newest_segment(0).as_ref() != Some(&file));
+        let disk = &self.cluster.servers[0].disk;
+        corrupt(disk, &mut self.random, &file, newest_segment(disk).as_ref() != Some(&file));
         self.damaged_servers.insert(0);
         self.is_catalogue_damaged |= is_shared;
         self.interrupt_recovery(0);
@@ -163,38 +167,4 @@ impl Run {
             self.cluster.servers[server].disk.crash_at(1 + self.random.below(40));
         }
     }
-
-    fn newest_segment(&self, server: usize) -> Option<PathBuf> {
-        self.files(server).filter(|file| file.extension().is_some_and(|extension| extension == "wal")).max()
-    }
-
-    fn files(&self, server: usize) -> impl Iterator<Item = PathBuf> + use<> {
-        self.cluster.servers[server]
-            .disk
-            .files()
-            .into_iter()
-            .filter(|file| !file.to_string_lossy().contains("spare-") && !file.ends_with("reserve"))
-    }
-
-    fn pick_file(&mut self, server: usize) -> Option<PathBuf> {
-        let of_stream = !self.random.one_in(3);
-        self.random.pick(self.files(server).filter(|file| is_stream_file(file) == of_stream))
-    }
-
-    /// Changes a byte or, if `may_shorten` is set, may truncate or delete the file.
-    fn corrupt(&mut self, server: usize, file: &Path, may_shorten: bool) {
-        let disk = &self.cluster.servers[server].disk;
-        let used = disk.read(file).and_then(|bytes| bytes.iter().rposition(|byte| *byte != 0));
-        let offset = self.random.index(used.unwrap_or(0) + 1) as u64;
-        let (how, _) = match self.random.below(4) {
-            0 if may_shorten => ("truncated", disk.truncate(file, offset)),
-            1 if may_shorten => ("deleted", disk.vanish(file)),
-            _ => ("flipped", disk.flip_bit(file, 8 * offset + self.random.below(8))),
-        };
-        tracing::info!("{} is {how} at byte {offset} of {used:?}", file.display());
-    }
-}
-
-fn is_stream_file(file: &Path) -> bool {
-    file.iter().any(|part| part == "streams")
 }

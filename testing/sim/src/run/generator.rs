@@ -107,7 +107,7 @@ impl Generator {
 
     fn add_fault(&mut self) {
         let server = self.random.index(self.servers);
-        self.add_some(|play| matches!(play, Play::Fault(_)), server);
+        self.add_some(|play| matches!(play, Play::Machine(_) | Play::Change(_)), server);
         if self.random.one_in(3) {
             self.add("start", 0);
         }
@@ -155,7 +155,7 @@ mod tests {
     use crate::run::script::SERVER_COUNTS;
 
     fn actions(seed: u64) -> BTreeSet<&'static str> {
-        let script = Generator::script(seed, SERVER_COUNTS[seed as usize % 6], seed % 4 == 0);
+        let script = Generator::script(seed, SERVER_COUNTS[seed as usize % 6], seed.is_multiple_of(4));
         script.steps.iter().map(|step| step.action.name).collect()
     }
 

@@ -9,6 +9,7 @@ mod continuous_backup;
 mod data_loss;
 mod faults;
 mod generator;
+mod injector;
 mod neighbour;
 mod play;
 mod rebalancing;
@@ -21,6 +22,7 @@ mod single_faults;
 mod state;
 #[cfg(test)]
 mod super_cluster_tests;
+mod tampering;
 #[cfg(test)]
 mod tests;
 mod upgrade;

@@ -79,8 +79,12 @@ impl Run {
                 self.await_holds()?;
                 self.clients.act(step.target, scope, request);
             }
-            Play::Fault(inject) => {
-                let what = inject(self, server);
+            Play::Machine(inject) => {
+                let what = inject(&mut self.injector(), server);
+                self.note(what, server);
+            }
+            Play::Change(change) => {
+                let what = change(self, server);
                 self.note(what, server);
             }
             Play::Loss(_) if !std::mem::take(&mut self.round.allows_loss) => {}

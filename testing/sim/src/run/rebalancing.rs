@@ -39,7 +39,7 @@ impl Run {
         self.advance(100 * MILLISECOND)?;
         self.cluster.servers.iter().for_each(|server| server.set_excluded(false));
         self.work(20)?;
-        self.change_conditions();
+        self.injector().change_conditions(first);
         self.set_rebalancing(false);
         for _ in 0..100 {
             self.advance(10 * MILLISECOND)?;

@@ -45,7 +45,7 @@ impl Run {
         let awaits_rescue = |problem: &String| problem.contains("STREAM.RESCUE.");
         for _ in 0..ATTEMPTS {
             self.advance(4 * SECOND)?;
-            if self.meta_problem_besides(awaits_rescue).is_none() {
+            if self.cluster.meta_problem_besides(awaits_rescue).is_none() {
                 return Ok(());
             }
             let mut engines = self.cluster.servers.iter().filter_map(|server| server.engine());
@@ -56,7 +56,8 @@ impl Run {
                 }
             }
         }
-        self.meta_problem_besides(awaits_rescue)
+        self.cluster
+            .meta_problem_besides(awaits_rescue)
             .map_or(Ok(()), |problem| Err(violation!(Stuck, "after a rescue, {problem}")))
     }
 }

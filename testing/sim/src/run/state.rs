@@ -9,6 +9,7 @@ use jetstream::ClusterVersion;
 use jetstream::limits::TierLimits;
 use store::disk::fault::FaultDisk;
 
+use super::injector::Injector;
 use super::setting::Setting;
 use crate::cluster::{Cluster, Image, Keys};
 use crate::history::RestorePoints;
@@ -109,6 +110,11 @@ impl Run {
         self.settings.contains(&setting)
     }
 
+    pub(super) fn injector(&mut self) -> Injector<'_> {
+        let has_lazy_syncs = self.has(Setting::LazySyncs);
+        Injector { cluster: &mut self.cluster, random: &mut self.random, has_lazy_syncs }
+    }
+
     pub(super) fn grow_to(&mut self, servers: usize) -> Checked {
         self.cluster.servers.iter_mut().for_each(|server| server.kill());
         let version = self.cluster.servers.first().map_or(self.version, |first| first.supported_version);
@@ -146,17 +152,9 @@ impl Run {
 
     /// Asks for the replicas' digests, which are compared when they arrive.
     pub(super) fn sample_digests(&self) {
-        self.request_images(ACCOUNT, false, &self.samples.0);
+        self.cluster.request_images(ACCOUNT, false, &self.samples.0);
         if self.clients.neighbour.is_some() {
-            self.request_images(NEIGHBOUR, false, &self.samples.0);
-        }
-    }
-
-    pub(super) fn request_images(&self, account: &'static str, with_contents: bool, results: &Sender<Image>) {
-        for server in &self.cluster.servers {
-            if let Some(engine) = server.engine() {
-                Image::request(engine, server.index, account, with_contents, results.clone());
-            }
+            self.cluster.request_images(NEIGHBOUR, false, &self.samples.0);
         }
     }
 

@@ -8,7 +8,7 @@ use engine::ClusterView;
 use serde_json::{Value, json};
 
 use super::state::Run;
-use crate::cluster::{Outage, server_name};
+use crate::cluster::{Cluster, Outage, server_name};
 use crate::message::{ACCOUNT, SYSTEM_ACCOUNT};
 use crate::time::{MILLISECOND, SECOND};
 use crate::workload::Outgoing;
@@ -29,19 +29,29 @@ fn running(servers: usize) -> Run {
     run
 }
 
-impl Run {
-    fn start_range(&mut self, servers: Range<usize>) {
-        servers.for_each(|server| self.start(server).unwrap());
-        self.advance(6 * SECOND).unwrap();
-    }
-
+impl Cluster {
     fn view(&self, server: usize) -> Arc<ClusterView> {
-        self.cluster.servers[server].engine().unwrap().cluster()
+        self.servers[server].engine().unwrap().cluster()
     }
 
     fn meta_leader(&self, server: usize) -> Option<String> {
         let view = self.view(server);
         view.meta_leader.map(|node| view.servers[&node].name.clone())
+    }
+
+    fn holders(&self, name: &str) -> Vec<usize> {
+        let holds = |engine: &engine::Engine| {
+            let stream = engine.directory().account(ACCOUNT).and_then(|own| own.stream(name.as_bytes()));
+            stream.is_some_and(|stream| stream.is_local())
+        };
+        self.servers.iter().filter(|own| own.engine().is_some_and(holds)).map(|own| own.index).collect()
+    }
+}
+
+impl Run {
+    fn start_range(&mut self, servers: Range<usize>) {
+        servers.for_each(|server| self.start(server).unwrap());
+        self.advance(6 * SECOND).unwrap();
     }
 
     /// Sends a request from a client of `server`, and waits for the answer.
@@ -64,19 +74,6 @@ impl Run {
         self.ask(server, ACCOUNT, &format!("STREAM.CREATE.{name}"), config)
     }
 
-    fn holders(&self, name: &str) -> Vec<usize> {
-        let holds = |engine: &engine::Engine| {
-            let stream = engine.directory().account(ACCOUNT).and_then(|own| own.stream(name.as_bytes()));
-            stream.is_some_and(|stream| stream.is_local())
-        };
-        self.cluster
-            .servers
-            .iter()
-            .filter(|own| own.engine().is_some_and(holds))
-            .map(|own| own.index)
-            .collect()
-    }
-
     fn remove(&mut self, server: usize) {
         let answer = self.ask(EAST, SYSTEM_ACCOUNT, "SERVER.REMOVE", json!({"peer": server_name(server)}));
         assert_eq!(answer["success"], true, "{answer}");
@@ -87,15 +84,16 @@ impl Run {
 #[test]
 fn no_meta_group_is_founded_while_a_gateway_or_the_hub_is_missing() {
     let mut run = stopped(9);
-    run.cut_site(EAST, Outage::Closed);
-    run.cut_site(WEST, Outage::Closed);
+    run.injector().cut_site(EAST, Outage::Closed);
+    run.injector().cut_site(WEST, Outage::Closed);
     run.start_range(0..9);
     for (server, text) in [(EAST, "gateway \"west\""), (WEST, "gateway \"east\""), (EDGE, "no_extend")] {
-        let view = run.view(server);
+        let view = run.cluster.view(server);
         assert!(view.id == 0 && view.problems[0].contains(text), "{view:?}");
     }
     run.recover_and_audit().unwrap();
-    let voters = |site: usize| (site..site + 3).filter(|server| run.view(*server).is_meta_voter).count();
+    let voters =
+        |site: usize| (site..site + 3).filter(|server| run.cluster.view(*server).is_meta_voter).count();
     assert_eq!((BTreeSet::from([voters(EAST), voters(WEST)]), voters(EDGE)), ([2, 3].into(), 0));
 }
 
@@ -103,9 +101,9 @@ fn no_meta_group_is_founded_while_a_gateway_or_the_hub_is_missing() {
 fn a_cluster_that_lacks_its_own_servers_does_not_let_another_one_found() {
     let mut run = stopped(6);
     run.start_range(0..5);
-    assert!((0..5).all(|server| run.view(server).id == 0));
+    assert!((0..5).all(|server| run.cluster.view(server).id == 0));
     run.start_range(5..6);
-    assert!((0..6).all(|server| run.meta_leader(server).is_some()));
+    assert!((0..6).all(|server| run.cluster.meta_leader(server).is_some()));
 }
 
 #[test]
@@ -122,10 +120,10 @@ fn of_two_clusters_with_streams_the_same_one_serves_while_its_servers_restart() 
         }
     }
     run.start_range(0..6);
-    let (serving, fenced) = if run.view(EAST).is_fenced { (WEST, EAST) } else { (EAST, WEST) };
+    let (serving, fenced) = if run.cluster.view(EAST).is_fenced { (WEST, EAST) } else { (EAST, WEST) };
     run.cluster.servers[serving + 1].kill();
     run.advance(6 * SECOND).unwrap();
-    assert_eq!((run.view(serving).is_fenced, run.view(fenced).is_fenced), (false, true));
+    assert_eq!((run.cluster.view(serving).is_fenced, run.cluster.view(fenced).is_fenced), (false, true));
 }
 
 #[test]
@@ -140,7 +138,7 @@ fn a_stream_is_placed_in_the_named_cluster_or_else_in_the_requesters() {
     ] {
         let name = format!("S{via}{expected}");
         assert_eq!(run.create(via, &name, 3, cluster)["cluster"]["name"], expected);
-        assert_eq!(run.holders(&name), [first, first + 1, first + 2]);
+        assert_eq!(run.cluster.holders(&name), [first, first + 1, first + 2]);
     }
     for (replicas, cluster) in [(5, None), (1, Some("north"))] {
         assert_eq!(run.create(EAST, "BAD", replicas, cluster)["error"]["err_code"], 10005);
@@ -152,11 +150,11 @@ fn replicas_are_replaced_within_their_cluster_until_it_has_no_server() {
     let mut run = running(6);
     run.create(WEST, "S", 3, None);
     run.remove(5);
-    assert_eq!(run.holders("S"), [3, 4]);
+    assert_eq!(run.cluster.holders("S"), [3, 4]);
     run.remove(4);
-    assert_eq!(run.holders("S"), [3]);
+    assert_eq!(run.cluster.holders("S"), [3]);
     run.remove(3);
-    assert_eq!(run.holders("S"), [0, 1, 2]);
+    assert_eq!(run.cluster.holders("S"), [0, 1, 2]);
 }
 
 #[test]
@@ -170,7 +168,7 @@ fn a_move_that_is_rescued_halfway_ends_in_one_cluster() {
     assert_eq!(run.ask(EAST, ACCOUNT, "STREAM.RESCUE.S", "")["success"], true);
     run.advance(5 * SECOND).unwrap();
     run.start_range(5..6);
-    assert_eq!(run.holders("S"), [3, 4, 5]);
+    assert_eq!(run.cluster.holders("S"), [3, 4, 5]);
 }
 
 #[test]
@@ -188,7 +186,7 @@ fn a_server_that_is_just_joining_gets_no_replica_of_another_cluster() {
     }
     run.start(EDGE).unwrap();
     run.advance(6 * SECOND).unwrap();
-    assert_eq!((run.holders("E"), run.holders("W")), (vec![], vec![]));
+    assert_eq!((run.cluster.holders("E"), run.cluster.holders("W")), (vec![], vec![]));
 }
 
 #[test]
@@ -201,10 +199,10 @@ fn every_server_but_a_leafnode_can_be_made_the_meta_leader() {
     };
     for name in (0..6).map(server_name) {
         step_down(&mut run, json!({"preferred": name}));
-        assert_eq!(run.meta_leader(EDGE), Some(name));
+        assert_eq!(run.cluster.meta_leader(EDGE), Some(name));
     }
     step_down(&mut run, json!({"cluster": "east"}));
-    assert!((0..3).any(|server| run.meta_leader(EDGE) == Some(server_name(server))));
+    assert!((0..3).any(|server| run.cluster.meta_leader(EDGE) == Some(server_name(server))));
     for placement in [json!({"cluster": "edge"}), json!({"preferred": server_name(EDGE)})] {
         assert_eq!(step_down(&mut run, placement)["error"]["err_code"], 10005);
     }
@@ -215,9 +213,9 @@ fn every_server_but_a_leafnode_can_be_made_the_meta_leader() {
 fn a_leafnode_that_is_cut_off_serves_its_streams_and_elects_no_meta_leader() {
     let mut run = running(9);
     run.create(EDGE, "S", 3, None);
-    run.cut_site(EDGE, Outage::Closed);
+    run.injector().cut_site(EDGE, Outage::Closed);
     run.advance(5 * SECOND).unwrap();
-    assert_eq!(run.meta_leader(EDGE), None);
+    assert_eq!(run.cluster.meta_leader(EDGE), None);
     assert_eq!(run.ask(EDGE, ACCOUNT, "STREAM.INFO.S", "")["cluster"]["name"], "edge");
     assert_eq!(run.create(EDGE, "T", 1, None)["error"]["err_code"], 10008);
     assert_eq!(run.create(EAST, "T", 3, None)["cluster"]["name"], "east");

@@ -21,7 +21,7 @@ impl Run {
         // A cluster that upgraded servers found would begin with the latest version.
         let Some(index) = old.filter(|_| self.has_formed()) else { return NOTHING };
         self.cluster.servers[index].supported_version = ClusterVersion::LATEST;
-        self.shut_down(index);
+        self.injector().shut_down(index);
         "upgrades"
     }
 
@@ -30,7 +30,7 @@ impl Run {
             return NOTHING;
         }
         self.cluster.servers[index].supported_version = self.version;
-        self.shut_down(index);
+        self.injector().shut_down(index);
         "downgrades"
     }
 

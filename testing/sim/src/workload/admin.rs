@@ -1,11 +1,13 @@
-//! Requests that create, change, purge and delete streams.
+//! Requests that create, change, purge and delete streams, and that move leaders.
 
 use api::jetstream::stream::{Placement, StreamConfig};
 use serde_json::json;
 
 use super::clients::{Clients, Request};
 use super::configs::{self, BUCKET, COPY};
+use crate::cluster::server_name;
 use crate::history::{Existence, Purge, StreamHistory};
+use crate::message::{ACCOUNT, SYSTEM_ACCOUNT};
 
 impl Clients {
     fn some_replica_count(&mut self) -> i64 {
@@ -78,6 +80,27 @@ impl Clients {
         self.call(name, &format!("STREAM.UPDATE.{name}"), json!(config), Request::UpdateStream);
         self.stream(name).recent_configs.push(config.clone());
         self.stream(name).update = Some(config);
+    }
+
+    pub(crate) fn step_down_meta_leader(&mut self, successor: usize) -> &'static str {
+        let preferred = json!({"placement": {"preferred": server_name(successor)}}).to_string();
+        let body = if self.sites.is_empty() { "" } else { &preferred };
+        self.administer(SYSTEM_ACCOUNT, "META.LEADER.STEPDOWN", body);
+        "stepdowns"
+    }
+
+    pub(crate) fn step_down(&mut self) -> &'static str {
+        if let Some(stream) = self.some_stream() {
+            self.administer(ACCOUNT, &format!("STREAM.LEADER.STEPDOWN.{stream}"), "");
+        }
+        "stepdowns"
+    }
+
+    pub(crate) fn scale(&mut self) -> &'static str {
+        if let Some(stream) = self.some_stream() {
+            self.update_stream(&stream);
+        }
+        "scale requests"
     }
 
     pub(crate) fn delete_stream(&mut self, name: &str) {
