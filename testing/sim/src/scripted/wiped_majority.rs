@@ -6,8 +6,9 @@ use serde_json::json;
 use store::disk::fault::FaultDisk;
 
 use super::testbed::Testbed;
+use crate::cluster::{LinkSpeed, Outage};
 use crate::message::{ACCOUNT, SYSTEM_ACCOUNT};
-use crate::time::SECOND;
+use crate::time::{MILLISECOND, SECOND};
 
 /// Stopped servers with a stream on all of them, the cluster's id, and the disks that the first `wiped` have lost.
 fn stopped(servers: usize, wiped: usize) -> (Testbed, u64, Vec<FaultDisk>) {
@@ -153,6 +154,79 @@ fn a_returning_store_follows_a_leader_that_its_catalogue_lists_as_replaced() {
     }
     bed.run_for(15 * SECOND);
     assert_whole(&mut bed, 3, id);
+}
+
+#[test]
+fn a_returning_store_that_leads_and_commits_its_own_replacement_takes_its_place_back() {
+    assert_rejoins_as_leader(Outage::Closed);
+}
+
+#[test]
+fn a_returning_store_that_leads_and_commits_its_own_new_id_hands_over() {
+    assert_rejoins_as_leader(Outage::Silent);
+}
+
+/// The old leader begins to take the store back only while it has not noticed the `outage` of its link to the third server.
+fn assert_rejoins_as_leader(outage: Outage) {
+    let mut has_led = false;
+    for delay in (0..25).map(|step| step * 20 * MILLISECOND) {
+        let mut bed = Testbed::new(3);
+        bed.create_stream("S", 3, json!({}));
+        let ticket = bed.publish(0, "S", 1);
+        bed.wait(ticket);
+        bed.run_for(SECOND);
+        let (id, leader) = (bed.engine(0).cluster().id, bed.meta_leader(0).unwrap());
+        let [returning, behind] = [1, 2].map(|offset| (leader + offset) % 3);
+        // The replacement reaches only the returning store, whose answer may come too late for the leader.
+        bed.world().break_link(leader, behind, Outage::Silent);
+        bed.world().set_link(
+            leader,
+            returning,
+            LinkSpeed { latency: 20 * MILLISECOND, ..LinkSpeed::UNLIMITED },
+        );
+        let volume = bed.wipe(returning);
+        bed.start(returning);
+        bed.run_for(200 * MILLISECOND);
+        bed.world().break_link(leader, behind, outage);
+        bed.world().break_link(returning, behind, Outage::Closed);
+        bed.kill(returning);
+        bed.cluster.servers[returning].disk = volume;
+        bed.start(returning);
+        bed.run_for(delay);
+        bed.kill(leader);
+        bed.world().break_link(leader, behind, Outage::Closed);
+        bed.world().repair_links();
+        has_led |=
+            (0..3000).any(|_| bed.run_until(MILLISECOND, |bed| bed.meta_leader(behind) == Some(returning)));
+        bed.run_for(SECOND);
+        bed.start(leader);
+        bed.run_for(15 * SECOND);
+        assert_whole(&mut bed, 3, id);
+    }
+    assert!(has_led);
+}
+
+#[test]
+fn a_survivor_that_loses_power_at_any_step_of_its_rescue_repeats_it() {
+    for writes in 1.. {
+        let mut bed = Testbed::with(3, 1, |_, settings| settings.is_ephemeral = true);
+        bed.create_stream("S", 3, json!({}));
+        let ticket = bed.publish(0, "S", 1);
+        bed.wait(ticket);
+        bed.run_for(2 * SECOND);
+        let id = bed.engine(0).cluster().id;
+        (1..3).for_each(|server| _ = bed.wipe(server));
+        (1..3).for_each(|server| bed.start(server));
+        bed.cluster.servers[0].disk.crash_at(writes);
+        let has_failed = |bed: &mut Testbed| bed.cluster.servers[0].process.is_none();
+        assert!(bed.run_until(15 * SECOND, |bed| has_failed(bed) || bed.engine(1).cluster().id == id));
+        if bed.engine(1).cluster().id == id {
+            return assert!(writes > 5, "the rescue has only {writes} steps");
+        }
+        bed.start(0);
+        bed.run_for(15 * SECOND);
+        assert_whole(&mut bed, 3, id);
+    }
 }
 
 #[test]

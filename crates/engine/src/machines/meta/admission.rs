@@ -79,10 +79,8 @@ impl<'a> Admissions<'a> {
                     .to_owned(),
             );
         }
-        let mut members = servers.iter().filter(|server| server.state != ServerState::Replaced);
         let known = servers.iter().find(|server| server.profile.store == profile.store);
-        let namesake =
-            members.find(|server| server.profile.name == *name && server.profile.store != profile.store);
+        let namesake = namesake(servers, &peer.hello);
         let is_running = |store| {
             store == self.identity.store || self.peers.heard().any(|own| own.hello.profile.store == store)
         };
@@ -160,7 +158,11 @@ pub(super) fn admit_servers(
     peers: &Peers,
     own: &Hello,
 ) {
-    register(leader, cx, meta, own, (identity.node, None));
+    // A returning store can be elected with its own replacement in its log, and then commits that.
+    let servers = &leader.overlay().servers;
+    let replacement = namesake(servers, own).filter(|_| servers.is_replaced(identity.node));
+    let seat = (identity.node, replacement.map(|server| server.node));
+    register(leader, cx, meta, own, seat);
     for peer in peers.all.values().filter(|peer| peer.is_online()) {
         let admissions = Admissions::new(cx, identity, meta, leader, peers);
         if admissions.is_applicant(peer)
@@ -171,6 +173,12 @@ pub(super) fn admit_servers(
             register(leader, cx, meta, &peer.hello, seat);
         }
     }
+}
+
+/// The member that has the name of this heartbeat's server, and another store.
+fn namesake<'a>(servers: &'a Servers, hello: &Hello) -> Option<&'a Server> {
+    let mut members = servers.iter().filter(|server| server.state != ServerState::Replaced);
+    members.find(|own| own.profile.name == hello.profile.name && own.profile.store != hello.profile.store)
 }
 
 /// A replacement that is proposed without a quorum commits when the replaced store returns, and takes the vote that

@@ -58,10 +58,13 @@ pub(super) fn advance_promotion(leader: &mut Leader, cx: &Context, meta: &mut Me
     }
 }
 
-/// Passes the leadership on while the server is shutting down.
+/// Passes the leadership on while the server is shutting down, or the catalogue has a new id for it. A server takes that
+/// id only from another leader.
 pub(super) fn hand_over(leader: &mut Leader, cx: &Context, meta: &mut MetaGroup) {
+    let own = meta.replica();
+    let has_new_id = meta.catalogue.servers.get(own.node()).is_some_and(|server| server.meta_replica > own);
     if meta.status().is_some_and(|status| !status.is_transferring)
-        && cx.shared.cluster.is_leaving()
+        && (cx.shared.cluster.is_leaving() || has_new_id)
         && let Err(error) = step_down(leader, cx, meta, Succession::Balanced)
     {
         tracing::debug!("JetStream cannot transfer the meta leadership: {error}");

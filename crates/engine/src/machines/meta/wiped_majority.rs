@@ -60,10 +60,10 @@ impl<'a> Census<'a> {
         (state, Some(log))
     }
 
-    /// The sets of voters. A replica that has given up its id knows only who may vote.
+    /// The sets of voters. A replica that has given up its id, or has not joined under its new one, knows only who may vote.
     fn voters(&self) -> Vec<Vec<NodeId>> {
         let group = &self.member.group;
-        let sets = match group.view().membership {
+        let sets = match group.view().membership.filter(|members| !members.voters.is_empty()) {
             Some(members) => [&members.voters, &members.outgoing]
                 .map(|set| Vec::from_iter(set.iter().map(|voter| voter.node())))
                 .into(),
