@@ -13,8 +13,8 @@ use crate::cluster::{Contents, Image, LEAF, Server};
 use crate::history::{Existence, StreamHistory};
 use crate::message::ACCOUNT;
 use crate::rule::{Checked, ensure, violation};
-use crate::time::{MILLISECOND, SECOND};
-use crate::workload::{BUCKET, COPY};
+use crate::time::{Clock, MILLISECOND, SECOND};
+use crate::workload::{BUCKET, COPY, Clients};
 
 /// The time that a healed cluster has to converge.
 const RECOVERY_TIME: u64 = 40 * SECOND;
@@ -84,7 +84,7 @@ impl Run {
         self.check_losses()?;
         self.check_progress()?;
         let mut before = self.await_convergence()?;
-        if self.has_overdue_schedule(&before) {
+        if has_overdue_schedule(&self.clients, &before, self.cluster.clock()) {
             // A fault may have refused the firing just before it ended.
             self.advance(SCHEDULE_RETRY_TIME)?;
             before = self.await_convergence()?;
@@ -123,18 +123,10 @@ impl Run {
         Ok(())
     }
 
-    fn has_overdue_schedule(&self, survey: &Survey) -> bool {
-        let clock = self.cluster.clock();
-        survey.iter().any(|(name, replicas)| {
-            self.clients.streams.get(name).zip(replicas.contents()).is_some_and(|(stream, contents)| {
-                contents.messages.keys().any(|sequence| stream.is_overdue_schedule(*sequence, clock))
-            })
-        })
-    }
-
     /// Waits until all servers agree on the catalogue and every stream has all its replicas up to date.
     pub(super) fn await_convergence(&mut self) -> Checked<Survey> {
-        let deadline = self.cluster.clock().now + RECOVERY_TIME;
+        // A sync that began on a slow disk takes its full time.
+        let deadline = self.cluster.clock().now + self.cluster.busy_for() + RECOVERY_TIME;
         loop {
             self.start_all()?;
             self.lift_resource_limits();
@@ -393,4 +385,12 @@ impl Run {
         }
         Ok(())
     }
+}
+
+fn has_overdue_schedule(clients: &Clients, survey: &Survey, clock: Clock) -> bool {
+    survey.iter().any(|(name, replicas)| {
+        clients.streams.get(name).zip(replicas.contents()).is_some_and(|(stream, contents)| {
+            contents.messages.keys().any(|sequence| stream.is_overdue_schedule(*sequence, clock))
+        })
+    })
 }
