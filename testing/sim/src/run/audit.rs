@@ -129,6 +129,7 @@ impl Run {
         let deadline = self.cluster.clock().now + self.cluster.busy_for() + RECOVERY_TIME;
         loop {
             self.start_all()?;
+            self.repeat_interrupted_rescue();
             self.lift_resource_limits();
             self.set_rebalancing(true);
             let problem = match self.meta_problem() {

@@ -1,10 +1,15 @@
 //! Servers start with empty stores in the midst of other faults, because their volumes are missing or they have none.
 
+use std::sync::Arc;
+
 use api::jetstream::stream::Storage;
+use engine::ClusterView;
+use serde_json::json;
 use store::disk::fault::FaultDisk;
 
 use super::state::Run;
 use crate::history::{Existence, StreamHistory};
+use crate::message::SYSTEM_ACCOUNT;
 use crate::rule::Checked;
 
 impl Run {
@@ -34,6 +39,19 @@ impl Run {
         self.note("replaced majorities", survivor);
         self.round.has_lost_majority = true;
         self.choose_majority(survivor).into_iter().try_for_each(|server| self.wipe(server))
+    }
+
+    /// A survivor that fails in the midst of its rescue has given up its log, and asks for an administrator.
+    pub(super) fn repeat_interrupted_rescue(&mut self) {
+        let asks = |view: Arc<ClusterView>| {
+            view.meta.raft.is_some_and(|raft| raft.term == 0)
+                && view.problems.iter().any(|own| own.contains("META.RESCUE"))
+        };
+        let mut views = self.cluster.servers.iter().filter_map(|server| Some(server.engine()?.cluster()));
+        if self.round.has_lost_majority && views.any(asks) {
+            self.note("repeated rescues", 0);
+            self.clients.administer(SYSTEM_ACCOUNT, "META.RESCUE", json!({"quorum_needed": 1}));
+        }
     }
 
     /// All servers but one or two, and so most of the meta group's voters.

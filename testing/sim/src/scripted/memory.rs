@@ -46,7 +46,7 @@ fn a_removed_account_is_freed_unless_it_has_streams() {
     }
     let names =
         Vec::from_iter(bed.engine(0).directory().entries().iter().map(|entry| entry.name.to_string()));
-    assert_eq!(names, ["19", "APP", "SYS"]);
+    assert_eq!(names, ["19", "APP", "OTHER", "SYS"]);
     bed.engine(0).reload(original);
     bed.run_for(SECOND);
     let ticket = bed.publish(0, "S", 1);

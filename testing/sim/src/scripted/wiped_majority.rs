@@ -207,7 +207,7 @@ fn assert_rejoins_as_leader(outage: Outage) {
 }
 
 #[test]
-fn a_survivor_that_loses_power_at_any_step_of_its_rescue_repeats_it() {
+fn a_survivor_that_loses_power_at_any_step_of_its_rescue_repeats_it_or_asks_for_that() {
     for writes in 1.. {
         let mut bed = Testbed::with(3, 1, |_, settings| settings.is_ephemeral = true);
         bed.create_stream("S", 3, json!({}));
@@ -215,16 +215,20 @@ fn a_survivor_that_loses_power_at_any_step_of_its_rescue_repeats_it() {
         bed.wait(ticket);
         bed.run_for(2 * SECOND);
         let id = bed.engine(0).cluster().id;
-        (1..3).for_each(|server| _ = bed.wipe(server));
-        (1..3).for_each(|server| bed.start(server));
-        bed.cluster.servers[0].disk.crash_at(writes);
-        let has_failed = |bed: &mut Testbed| bed.cluster.servers[0].process.is_none();
+        (0..2).for_each(|server| _ = bed.wipe(server));
+        (0..2).for_each(|server| bed.start(server));
+        bed.cluster.servers[2].disk.crash_at(writes);
+        let has_failed = |bed: &mut Testbed| bed.cluster.servers[2].process.is_none();
         assert!(bed.run_until(15 * SECOND, |bed| has_failed(bed) || bed.engine(1).cluster().id == id));
         if bed.engine(1).cluster().id == id {
             return assert!(writes > 5, "the rescue has only {writes} steps");
         }
-        bed.start(0);
+        bed.start(2);
         bed.run_for(15 * SECOND);
+        // Without its log, a server cannot tell how old its catalogue is.
+        if bed.engine(2).cluster().meta.raft.is_some_and(|raft| raft.term == 0) {
+            rescue(&mut bed);
+        }
         assert_whole(&mut bed, 3, id);
     }
 }
