@@ -284,6 +284,14 @@ impl Situation<'_> {
             {
                 "differs: nats-server and the last release copy an edited source's messages again"
             }
+            Action::UpdateStream
+                if is_source_edit
+                    && matches!(mode, Mode::Restore | Mode::Migrate)
+                    && self.disturbances() > 0
+                    && self.stream["state"]["messages"] != self.stream["state"]["last_seq"] =>
+            {
+                "an edit repeats the messages of a restored source whose last copy is gone"
+            }
             Action::Pause | Action::UpdateConsumer
                 if mode == Mode::Migrate && count(&self.consumer["num_ack_pending"]) > 0 =>
             {

@@ -30,7 +30,7 @@ pub(super) struct Last {
     pub(super) identity: Box<str>,
     /// At least its timestamp, in Unix nanoseconds. Absent before cluster version 5.
     pub(super) timestamp: Option<i64>,
-    /// Stands in for a missing timestamp: the time of the copying stream's last message. A restore or migration keeps
+    /// Stands in for a missing timestamp: the time at which its copy was stored. A restore or migration keeps
     /// such times, but gives the origin another identity.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) stored_by: Option<i64>,

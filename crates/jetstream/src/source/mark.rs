@@ -7,8 +7,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use api::jetstream::stream::{SEQUENCE_MAX, StreamSource};
 use bytes::{Buf, BufMut, Bytes, BytesMut};
+use codec::header;
 use serde::{Deserialize, Serialize};
-use store::stream::State;
+use store::stream::{Filter, State, StreamStore};
 
 use super::copied::{Copied, Last};
 use super::delivery::decimal;
@@ -24,6 +25,8 @@ const VERSION: u8 = 1;
 pub(super) const ANCESTORS_MAX: usize = 8;
 /// The most origins for which a stream remembers what removed sources have copied.
 const ORIGINS_MAX: usize = 256;
+/// The messages and bytes that are read in search of a restored source's last copy.
+const SEARCH_MAX: (usize, usize) = (1024, 4 << 20);
 
 /// The parsed header: `<stream> <sequence> <filters> <destinations> <subject> [<identity>]`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -209,11 +212,11 @@ impl Positions {
         &mut self,
         (before, after): (&[StreamSource], &[StreamSource]),
         receipts: &BTreeMap<Box<str>, Receipt>,
-        stream: State,
+        store: &dyn StreamStore,
     ) {
         let (before, after) = (by_index(before), by_index(after));
         for (index, source) in before.iter().filter(|(index, _)| !after.contains_key(*index)) {
-            self.record_copies(index, source, receipts.get(index), stream);
+            self.record_copies(index, source, receipts.get(index), store);
         }
         for (index, source) in after.into_iter().filter(|(index, _)| !before.contains_key(index)) {
             let copied = self.baselines.get(origin_of(&index)).map(|origin| origin.copied.for_source(source));
@@ -238,7 +241,7 @@ impl Positions {
         index: &str,
         source: &StreamSource,
         receipt: Option<&Receipt>,
-        stream: State,
+        store: &dyn StreamStore,
     ) {
         let baseline = self.baselines.remove(index);
         // Either of them shows that the cluster version allows baselines.
@@ -251,7 +254,7 @@ impl Positions {
             self.known.get(index).filter(|own| own.sequence > 0)
         {
             let timestamp = receipt.map(|receipt| receipt.timestamp).filter(|time| *time != 0);
-            let stored_by = stream.last_timestamp.filter(|_| timestamp.is_none()).map(|time| time.0);
+            let stored_by = if timestamp.is_none() { time_of_last_copy(store, index) } else { None };
             copied
                 .add(source, Last { sequence: *sequence, identity: identity.clone(), timestamp, stored_by });
         }
@@ -323,6 +326,22 @@ impl Positions {
         }
         true
     }
+}
+
+/// When the stream stored its newest message from this source, if that is among its last ones. The time of any later
+/// message could cover those of an origin that was recreated in between.
+fn time_of_last_copy(store: &dyn StreamStore, index: &str) -> Option<i64> {
+    let (mut up_to, (messages_max, mut bytes_left)) = (u64::MAX, SEARCH_MAX);
+    for _ in 0..messages_max {
+        let message = store.load(store.last(&Filter::All, up_to).ok()??).ok()??;
+        if header::find(&message.headers, SOURCE).and_then(Mark::parse).is_some_and(|mark| mark.is_of(index))
+        {
+            return Some(message.timestamp.0);
+        }
+        bytes_left = bytes_left.checked_sub(message.headers.len() + message.payload.len())?;
+        up_to = message.sequence - 1;
+    }
+    None
 }
 
 /// The sources by index name, without those that have a configured consumer, which keeps a position of its own.

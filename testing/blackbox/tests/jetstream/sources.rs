@@ -149,7 +149,7 @@ async fn an_edit_after_a_restore_copies_nothing_twice() {
     let myelin = testkit::Target::myelin();
     let servers = [jetstream::server(&myelin).await, jetstream::server(&myelin).await];
     let (mut old, mut new) = (JetStream::connect(&servers[0]).await, JetStream::connect(&servers[1]).await);
-    let copy = |filter| json!({"name": "COPY", "sources": [{"name": "A", "filter_subject": filter}]});
+    let copy = |filter| json!({"name": "COPY", "subjects": ["own"], "sources": [{"name": "A", "filter_subject": filter}]});
     old.stream(json!({"name": "A", "subjects": ["a.>"]})).await;
     old.stream(copy("a.*")).await;
     for subject in ["a.x", "a.x.1", "a.y"] {
@@ -160,8 +160,9 @@ async fn an_edit_after_a_restore_copies_nothing_twice() {
         let snapshot = take(&mut old, stream, json!({})).await;
         assert_eq!(put(&mut new, stream, &snapshot, 1 << 16).await["error"], Value::Null);
     }
+    new.publish("own", "between").await;
     new.ok("STREAM.UPDATE.COPY", copy("a.>")).await;
     new.publish("a.last", "after").await;
     let has_last = |info: &Value| info["sources"][0]["seq"] == 4;
-    assert_eq!(new.until("STREAM.INFO.COPY", "it has caught up", has_last).await["state"]["messages"], 4);
+    assert_eq!(new.until("STREAM.INFO.COPY", "it has caught up", has_last).await["state"]["messages"], 5);
 }

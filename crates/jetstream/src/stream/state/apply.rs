@@ -250,7 +250,7 @@ impl ReplicatedState {
         }
         if *self.config() != config {
             let sources = (&self.facts.config.sources[..], &config.sources[..]);
-            self.positions.pass_on_copies(sources, &self.notes.receipts, self.store.state());
+            self.positions.pass_on_copies(sources, &self.notes.receipts, &*self.store);
             self.facts.config = Arc::new(config);
         }
         let config = &self.facts.config;

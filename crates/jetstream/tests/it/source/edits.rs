@@ -68,6 +68,22 @@ fn an_edit_copies_only_the_messages_that_the_stream_has_not_had() {
 }
 
 #[test]
+fn an_edit_after_a_restore_skips_nothing_of_a_recreated_origin() {
+    let mut net = finished("limits", &filtered("o.eu"));
+    let archive = net.archive("S");
+    net.delete("S");
+    net.delete("O");
+    net.create(r#"{"name": "O", "subjects": ["o.*"]}"#);
+    publish(&mut net, &["us2", "us3"]);
+    net.create(&config(&json!([])));
+    net.restore(&config(&filtered("o.eu")), &archive);
+    net.pass(SECOND);
+    net.publish("S", "s", &[], "own");
+    net.update(&config(&filtered("o.*")));
+    assert_eq!(finish(&mut net), ["own", "us2", "us3"]);
+}
+
+#[test]
 fn the_next_leader_knows_what_a_removed_source_has_copied() {
     let mut net = finished("limits", &filtered("o.eu"));
     net.update(&config(&json!([])));
