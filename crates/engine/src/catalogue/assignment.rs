@@ -15,7 +15,7 @@ use serde::{Deserialize, Serialize};
 /// The number of a standalone server, and of the server that founds a cluster.
 pub(crate) const FIRST_NODE: NodeId = NodeId(1);
 /// A rescue skips this many of every kind of number, because lost entries may have used them.
-pub(super) const RESCUE_GAP: u32 = 1 << 20;
+pub(crate) const RESCUE_GAP: u32 = 1 << 20;
 
 /// A member of one Raft group. A replica that may have forgotten a vote or an entry gets a new id.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]

@@ -26,7 +26,7 @@ use multiraft::{GroupId, NodeId};
 use abandoned::Abandoned;
 pub(crate) use abandoned::AbandonedConsumer;
 use account::Account;
-use assignment::RESCUE_GAP;
+pub(crate) use assignment::RESCUE_GAP;
 pub(crate) use assignment::{Assignment, FIRST_NODE, Origin, ReplicaId, Rescue};
 pub(crate) use durables::{Durables, DurablesChange};
 use format::Snapshot;

@@ -234,6 +234,32 @@ fn a_survivor_that_loses_power_at_any_step_of_its_rescue_repeats_it_or_asks_for_
 }
 
 #[test]
+fn a_server_whose_rescue_was_interrupted_names_the_remedy_once_the_others_return() {
+    let asks = (2..32).step_by(3).filter(|writes| {
+        let (mut bed, id, disks) = stopped(3, 2);
+        (0..3).for_each(|server| bed.start(server));
+        bed.run_for(15 * SECOND);
+        bed.cluster.servers[2].disk.crash_at(*writes);
+        bed.send_api(2, SYSTEM_ACCOUNT, "META.RESCUE", json!({"quorum_needed": 1}));
+        bed.run_for(SECOND);
+        (0..3).for_each(|server| bed.kill(server));
+        bed.cluster.servers[2].disk.crash_at(u64::from(u32::MAX));
+        bed.cluster.servers.iter_mut().zip(disks).for_each(|(server, disk)| server.disk = disk);
+        (0..3).for_each(|server| bed.start(server));
+        bed.run_for(20 * SECOND);
+        let asks = bed.engine(2).cluster().problems.iter().any(|own| own.contains("midst of a rescue"));
+        if asks {
+            bed.wipe(2);
+            bed.start(2);
+            bed.run_for(20 * SECOND);
+        }
+        assert_whole(&mut bed, 3, id);
+        asks
+    });
+    assert!(asks.count() > 0);
+}
+
+#[test]
 fn a_majority_on_old_copies_is_told_to_rescue() {
     let (mut bed, id, _) = stopped(3, 0);
     let copies = [0, 1].map(|server| bed.cluster.servers[server].disk.fork(1));

@@ -19,7 +19,7 @@ use super::peers::Peers;
 use super::raft::{MetaGroup, report_failure, write_catalogue};
 use super::reconcile::{Desired, Streams};
 use super::upgrade::Upgrade;
-use crate::catalogue::{Amnesia, Boot, Command, Rescue};
+use crate::catalogue::{Amnesia, Boot, Command, RESCUE_GAP, Rescue};
 use crate::peer::frame::{Admission, Hello};
 use crate::runtime::input::LEADER_IS_KNOWN;
 use crate::runtime::shared::Shared;
@@ -174,6 +174,20 @@ impl Member {
         self.group.clear();
         self.with_streams(cx, Streams::reconcile_all);
         true
+    }
+
+    /// Why this server cannot take the place that a meta leader offers. An id may never go back, and a rescue saves a
+    /// much later one before anything else.
+    pub(super) fn obstacle(&self, leader: &Hello, offer: &Admission) -> Option<String> {
+        let (own, offered) = (self.identity.meta_replica.peer().serial(), offer.meta_replica.peer().serial());
+        // A new leader may briefly offer a slightly earlier id.
+        let is_ahead =
+            self.identity.cluster == leader.cluster && own.saturating_sub(offered) > RESCUE_GAP / 2;
+        (is_ahead && self.group.is_catalogue_suspect && self.group.view().leader().is_none()).then(|| {
+            "this server has failed in the midst of a rescue, and the cluster has continued without it; move its store \
+             away and start with an empty one"
+                .to_owned()
+        })
     }
 
     /// Takes the place that a meta leader offers, if that is a new one.

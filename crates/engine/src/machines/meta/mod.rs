@@ -238,8 +238,10 @@ impl Meta {
         let echo = peer.hello.echo.as_ref().filter(|_| peer.is_verified());
         if let Some(admission) = echo.and_then(|echo| echo.admission.as_ref()) {
             // A deposed leader may still send a refusal, which no later heartbeat would withdraw.
-            peers.refusal =
-                admission.as_ref().err().filter(|_| member.leader.is_none() && !is_outdated).cloned();
+            let refusal = admission
+                .as_ref()
+                .map_or_else(|text| Some(text.clone()), |own| member.obstacle(&peer.hello, own));
+            peers.refusal = refusal.filter(|_| member.leader.is_none() && !is_outdated);
             admission.iter().for_each(|admission| member.join(cx, &peer.hello, *admission));
         }
         cx.has_news |= before != peer.summary();
