@@ -181,6 +181,20 @@ fn a_restart_keeps_the_acks_and_unacknowledged_messages_of_a_memory_consumer() {
 }
 
 #[test]
+fn a_memory_consumer_keeps_its_state_on_the_last_member_of_a_replicated_stream() {
+    for (replicas, floor) in [(1, 0), (3, 1)] {
+        let mut bench = bench(&format!(r#"{{"name":"S","subjects":["s"],"num_replicas":{replicas}}}"#));
+        let [first, _] = delivered_by(&mut bench, IN_MEMORY);
+        bench.ack(&first, None, b"");
+        bench.settle();
+        bench.restart();
+        bench.settle();
+        let floors = bench.stream.consumers().map(|consumer| consumer.ack_floor().stream);
+        assert_eq!(Vec::from_iter(floors), [floor], "{replicas} replicas");
+    }
+}
+
+#[test]
 fn a_deleted_consumer_stays_deleted_when_a_memory_consumer_reuses_its_name() {
     let mut bench = Bench::with(r#""retention":"limits""#);
     delivered(&mut bench);
