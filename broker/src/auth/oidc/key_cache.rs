@@ -141,3 +141,32 @@ fn log_keys(issuer: &str, count: usize) {
         tracing::info!("Loaded {count} keys of OIDC issuer {issuer:?}");
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use config::options::OidcIssuer;
+    use tokio::sync::mpsc;
+
+    use super::*;
+
+    /// One Ed25519 public key.
+    const JWKS: &str =
+        r#"{"keys":[{"kty":"OKP","crv":"Ed25519","x":"11qYAYKxCrfVS_7TyWQHOg7hcvPapiMlrwIaaPcHURo"}]}"#;
+
+    #[tokio::test]
+    async fn logins_can_use_the_keys_when_their_load_is_logged() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        std::fs::write(&file, JWKS).unwrap();
+        let issuer =
+            OidcIssuer { jwks_file: Some(file.path().display().to_string()), ..OidcIssuer::default() };
+        let cache = KeyCache::start(KeySource::new(&issuer), issuer.refresh_interval, None);
+        // The refresh task runs on this thread, from the first await on.
+        let (sender, mut counts) = mpsc::unbounded_channel();
+        let on_line = move || {
+            sender.send(cache.get().map(|keys| keys.count())).unwrap();
+            std::io::sink()
+        };
+        let _log = tracing::subscriber::set_default(tracing_subscriber::fmt().with_writer(on_line).finish());
+        assert_eq!(counts.recv().await, Some(Some(1)));
+    }
+}
