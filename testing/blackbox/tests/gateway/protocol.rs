@@ -107,7 +107,6 @@ async fn a_message_from_a_gateway_serves_only_its_queues_and_is_not_sent_back() 
     assert_eq!(peer::lines(&mut outbound, "$G").await, [""; 0]);
 }
 
-/// nats-server expects one JetStream in a super-cluster, and lets these subjects cross.
 #[tokio::test]
 async fn a_server_without_jetstream_announces_its_configured_domain() {
     if !target().is_myelin() {
@@ -118,6 +117,7 @@ async fn a_server_without_jetstream_announces_its_configured_domain() {
     assert_eq!(Client::open(server.gateway_addr()).await.info()["domain"], "hub");
 }
 
+/// nats-server expects one JetStream in a super-cluster, and lets these subjects cross.
 #[tokio::test]
 async fn the_api_of_a_separate_jetstream_does_not_cross() {
     if !target().is_myelin() {
