@@ -13,6 +13,7 @@ use budget::Backoff;
 use config::options::RouteUrl;
 use futures::future::{FutureExt as _, OptionFuture, join};
 use protocol::info::Info;
+use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout};
 
@@ -127,13 +128,7 @@ async fn maintain(service: Arc<RouteService>, mut target: Target) {
     let mut changes = service.bus.links.changes();
     let mut unreachable = false;
     loop {
-        // Any later change ends the waits below.
-        changes.mark_unchanged();
-        let Some(slot) = next_slot(&service, &target) else {
-            // Check again after a change or the timeout.
-            let _ = timeout(WATCH_INTERVAL, changes.changed()).await;
-            continue;
-        };
+        let slot = await_slot(&mut changes, || next_slot(&service, &target)).await;
         if unreachable && target.origin == Origin::Configured {
             // A new peer may be the one that this route leads to, so a change ends the wait early.
             let delay = Backoff::new(RETRY_MIN, pause(&service, failures)).delay(failures);
@@ -177,6 +172,18 @@ async fn maintain(service: Arc<RouteService>, mut target: Target) {
                 }
             }
         }
+    }
+}
+
+/// Repeats `check` until it finds a slot. A change during or after the last check stays unseen in `changes`.
+async fn await_slot(changes: &mut watch::Receiver<u64>, check: impl Fn() -> Option<Slot>) -> Slot {
+    loop {
+        changes.mark_unchanged();
+        if let Some(slot) = check() {
+            return slot;
+        }
+        // Check again after a change or the timeout.
+        let _ = timeout(WATCH_INTERVAL, changes.changed()).await;
     }
 }
 
@@ -248,6 +255,14 @@ fn report(
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[tokio::test]
+    async fn a_change_of_peers_during_a_check_causes_another_at_once() {
+        let (sender, mut changes) = watch::channel(0);
+        // The peer leaves just after the first check has found its pool complete.
+        let check = || (sender.send_replace(1) == 1).then_some(Slot::Pool(0));
+        assert_eq!(await_slot(&mut changes, check).now_or_never(), Some(Slot::Pool(0)));
+    }
 
     #[test]
     fn addresses_told_by_peers_are_understood() {
