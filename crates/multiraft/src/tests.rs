@@ -77,7 +77,10 @@ fn ack(index: u64) -> Message {
 }
 
 fn leader() -> Node {
-    let mut node = node(trio());
+    elect(node(trio()))
+}
+
+fn elect(mut node: Node) -> Node {
     node.campaign(GROUP);
     settle(&mut node);
     for response in [message(Kind::PreVoteResponse), message(Kind::VoteResponse), ack(1)] {
@@ -526,6 +529,25 @@ fn an_election_does_not_time_out_while_the_vote_waits_for_the_disk() {
     exchange(&mut node, &message(Kind::VoteResponse));
     exchange(&mut node, &ack(1));
     assert_eq!(node.status(GROUP).unwrap().role, Role::Leader);
+}
+
+#[test]
+fn a_transfer_outlasts_the_sync_of_the_commit_index() {
+    let mut node = elect(node(Start { durable_commit: true, ..trio() }));
+    node.propose(GROUP, "x".into()).unwrap();
+    assert!(node.transfer(GROUP, Some(PEER)));
+    settle(&mut node);
+    deliver(&mut node, &ack(2));
+    let write = poll(&mut node);
+    for _ in 0..50 {
+        for from in [PEER, PeerId(3)] {
+            deliver(&mut node, &Message { from, ..ack(2) });
+        }
+        node.tick();
+        poll(&mut node);
+    }
+    confirm(&mut node, &write);
+    assert!(kinds(&sent_to_peer(&settle(&mut node))).contains(&Kind::TimeoutNow));
 }
 
 #[test]
