@@ -16,6 +16,8 @@ async fn remotes_are_added_disabled_and_removed() {
         remote(&hub, "b:b@", &format!("account: B\n{lines}"))
     });
     let mut spoke = spoke(&target(), ACCOUNTS, a.clone()).await;
+    // The hub lists the link before the spoke has finished its handshake.
+    await_leaves(&spoke, 1).await;
     let id = await_leaves(&hub, 1).await[0]["id"].take();
     for (second, count) in [(Some(b("")), 2), (Some(b("disabled: true")), 1), (Some(b("")), 2), (None, 1)] {
         let remotes: Vec<_> = second.into_iter().chain([a.clone()]).collect();
