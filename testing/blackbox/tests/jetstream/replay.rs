@@ -627,6 +627,8 @@ async fn long_ten_thousand_jobs_of_a_partitioned_stream_return_once_across_a_lea
     let output = replay.wait_with_output().await.unwrap();
     assert!(info["num_pending"] != JOBS && output.status.success(), "{info}: {output:?}");
     recovers("S has a leader", async || cluster.try_api(0, "STREAM.INFO.S", &Value::Null).await).await;
+    // The new leader sends a status to the inbox of an earlier pull.
+    let mut js = JetStream::connect(&cluster[0]).await;
     assert!(contents(&work(&mut js, ("S", "w"), JOBS, "+ACK").await) == contents(&originals));
     assert_eq!(
         [backlog(&mut js, "S.w").await, backlog(&mut js, "S.other").await, count(&mut js, "DEAD").await],
