@@ -4,7 +4,7 @@ use std::ops::Deref;
 use std::sync::{Arc, Weak};
 
 use store::Timestamp;
-use store::stream::{ColdRead, Count, Error, Filter, Message, StreamStore};
+use store::stream::{ColdRead, Count, Error, Filter, Lookahead, Message, StreamStore};
 
 use crate::effect::{Effect, Effects, Priority};
 
@@ -116,10 +116,11 @@ impl Reader {
         effects: &mut Effects,
         filter: &Filter,
         from: &mut u64,
+        lookahead: Option<&mut Lookahead>,
     ) -> Result<Option<Message>, Error> {
         let (before, is_urgent) = (*from, self.is_urgent());
         let found = self.read(store, effects, Priority::Foreground, |store| {
-            if is_urgent { store.next(filter, *from) } else { store.seek(filter, from) }
+            if is_urgent { store.next(filter, *from) } else { store.seek(filter, from, lookahead) }
         });
         if *from > before {
             self.note_progress();

@@ -11,6 +11,7 @@
 //! finished.
 
 mod file;
+mod lookahead;
 mod memory;
 mod plan;
 mod snapshot;
@@ -32,6 +33,7 @@ pub use file::{
     ClosingDisk, ColdRead, Compression, FileOptions, FileStore, Reference, ReferenceReader, References,
     SharedDirSync, WriteBack, WrittenAhead, has_returned_block,
 };
+pub use lookahead::Lookahead;
 pub use memory::MemoryStore;
 pub use snapshot::{Integrity, Pass, ReplicaStore, Snapshot};
 pub use subjects::{SubjectId, SubjectIndex};
@@ -390,8 +392,13 @@ pub trait StreamStore: ReplicaStore + fmt::Debug + Send {
     fn next(&self, filter: &Filter, from: u64) -> Result<Option<Message>, Error>;
 
     /// Like `next`, but it pauses with [`Error::Cold`] after each step of work. It moves `from` past the messages that do
-    /// not match, so the next call continues there.
-    fn seek(&self, filter: &Filter, from: &mut u64) -> Result<Option<Message>, Error> {
+    /// not match, so the next call continues there. A reader of several messages passes its `lookahead`.
+    fn seek(
+        &self,
+        filter: &Filter,
+        from: &mut u64,
+        _lookahead: Option<&mut Lookahead>,
+    ) -> Result<Option<Message>, Error> {
         self.next(filter, *from)
     }
 
@@ -520,7 +527,7 @@ pub trait StreamStore: ReplicaStore + fmt::Debug + Send {
         false
     }
 
-    /// Frees the buffer of a series of reads. It is outside the cache's limit, and every stream would keep one.
+    /// Releases the chunk and the index of a series of reads. They are outside the cache's limit, and every stream would keep them.
     fn end_reads(&mut self) {}
 
     /// Returns the damage that reads have found since the last call.

@@ -48,7 +48,7 @@ impl OldestMessage {
                 self.searched = (from, from);
             }
             let found = self.reader.read(ctx.store, ctx.effects, Priority::Background, |store| {
-                store.seek(filter, &mut self.searched.1)
+                store.seek(filter, &mut self.searched.1, None)
             });
             self.known = found.ok()?.map(|message| (from, removed, message.timestamp));
         }

@@ -1,6 +1,6 @@
 //! The search for the next message that has never been delivered.
 
-use store::stream::{Error, Filter, Message, Removed};
+use store::stream::{Error, Filter, Lookahead, Message, Removed};
 
 use crate::consumer::context::Context;
 use crate::consumer::state::backlog::Backlog;
@@ -12,6 +12,7 @@ use crate::reader::Reader;
 pub(super) struct Cursor {
     /// Where the search begins.
     next: u64,
+    lookahead: Lookahead,
     pub(super) backlog: Backlog,
 }
 
@@ -19,7 +20,7 @@ impl Cursor {
     /// A search that begins after the last delivery.
     pub(super) fn new(state: &State) -> Self {
         let next = state.delivered.stream.saturating_add(1);
-        Self { next, backlog: Backlog::new(next, state) }
+        Self { next, lookahead: Lookahead::default(), backlog: Backlog::new(next, state) }
     }
 
     /// The last sequence that the search has passed.
@@ -54,7 +55,8 @@ impl Cursor {
             }
             self.next = self.next.max(initial.up_to.saturating_add(1));
         }
-        let message = reader.seek(ctx.store, ctx.effects, filter, &mut self.next)?;
+        let message =
+            reader.seek(ctx.store, ctx.effects, filter, &mut self.next, Some(&mut self.lookahead))?;
         self.next = match &message {
             Some(message) => message.sequence,
             None => self.next.max(ctx.store.state().last_sequence.saturating_add(1)),

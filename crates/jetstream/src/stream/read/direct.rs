@@ -13,7 +13,7 @@ use budget::Queue;
 use bytes::Bytes;
 use codec::header::Builder;
 use store::Timestamp;
-use store::stream::{Count, Error as StoreError, Filter, Message, StreamStore};
+use store::stream::{Count, Error as StoreError, Filter, Lookahead, Message, StreamStore};
 
 use super::get;
 use super::parked::{COMPARED_MAX, Found, Get, ParkedGets, READS_MAX, Requester};
@@ -81,7 +81,7 @@ struct Batch {
 /// The messages that a batch has yet to send.
 #[derive(Debug)]
 enum Selection {
-    Range { next: u64 },
+    Range { next: u64, lookahead: Lookahead },
     List(VecDeque<u64>),
 }
 
@@ -288,7 +288,7 @@ impl Batch {
         let mut batch = Self {
             reply: reply.clone(),
             filter,
-            selection: Selection::Range { next },
+            selection: Selection::Range { next, lookahead: Lookahead::default() },
             reader: Reader::default(),
             up_to,
             messages: u64::try_from(request.batch).unwrap_or(0),
@@ -413,10 +413,10 @@ impl Batch {
             return Ok(None);
         }
         match &mut self.selection {
-            Selection::Range { next } => {
+            Selection::Range { next, lookahead } => {
                 let found = self
                     .reader
-                    .seek(store, effects, &self.filter, next)?
+                    .seek(store, effects, &self.filter, next, Some(lookahead))?
                     .filter(|message| message.sequence <= self.up_to);
                 *next = found.as_ref().map_or(u64::MAX, |message| message.sequence + 1);
                 Ok(found)

@@ -45,7 +45,7 @@ pub(super) fn find(
             request.seq = reader.sequence_at(store, effects, timestamp(time))?;
             request.start_time = None;
         }
-        return reader.seek(store, effects, &filter, &mut request.seq);
+        return reader.seek(store, effects, &filter, &mut request.seq, None);
     }
     reader.read(store, effects, Priority::Foreground, |store| {
         if !request.last_by_subj.is_empty() {

@@ -16,9 +16,7 @@ use crate::stream::file::format::meta::BlockMeta;
 
 /// Reading a block's index costs about as much as one lookup in its run for every so many slots.
 const SLOTS_PER_LOOKUP: u32 = 32;
-/// A reader that has advanced by at most this many sequences so many times goes through the whole block.
-const NEAR_SEQUENCES: u64 = 32;
-const NEAR_LOOKUPS: u32 = 4;
+const LOOKUPS_MIN: u32 = 4;
 
 /// Where the index of a block is.
 #[derive(Debug, Clone)]
@@ -54,8 +52,10 @@ pub(crate) struct Block {
     pub meta: BlockMeta,
     pub index_location: IndexLocation,
     pub coverage: Coverage,
-    /// The last sequence that was looked up in the run, and the cost of all such lookups since the index was last read.
+    /// The last sequence that was looked up in the run, and the number of such lookups since the index was last read.
     pub lookups: Cell<(u64, u32)>,
+    /// How often the index was read while the block had no run.
+    pub index_loads: Cell<u8>,
     /// The number of live messages, and their size as reported to users.
     pub live: u32,
     pub live_bytes: u64,
@@ -94,6 +94,7 @@ impl Block {
             index_location,
             coverage: Coverage::None,
             lookups: Cell::default(),
+            index_loads: Cell::default(),
             live: 0,
             live_bytes: 0,
             dead: Bitmap::default(),
@@ -241,15 +242,10 @@ impl Block {
     }
 }
 
-/// Counts a lookup of one sequence. Returns false once the lookups have cost as much as the block's index, or soon will.
+/// Counts a lookup of one sequence. Returns false once the lookups have cost as much as the block's index. An index that the
+/// cache keeps losing therefore only doubles their cost.
 pub(crate) fn is_lookup_cheaper(block: &Block, sequence: u64) -> bool {
-    let ((previous, spent), price) =
-        (block.lookups.get(), (block.meta.slots / SLOTS_PER_LOOKUP).max(NEAR_LOOKUPS));
-    let cost = match sequence.abs_diff(previous) {
-        0 => 0,
-        1..=NEAR_SEQUENCES => price / NEAR_LOOKUPS,
-        _ => 1,
-    };
-    block.lookups.set((sequence, spent.saturating_add(cost)));
-    spent < price
+    let (previous, count) = block.lookups.get();
+    block.lookups.set((sequence, count.saturating_add(u32::from(sequence != previous))));
+    count < (block.meta.slots / SLOTS_PER_LOOKUP).max(LOOKUPS_MIN)
 }

@@ -49,6 +49,10 @@ use crate::stream::{Damage, Error};
 pub(crate) const READ_AHEAD: u32 = 256 << 10;
 /// The longest record that is read only for its subject.
 const SUBJECT_RECORD_BYTES_MAX: u32 = 16 << 10;
+/// A block whose index has been read this many times is worth a run, from which reads take single pages.
+const INDEX_LOADS_MAX: u8 = 4;
+/// The index of a block with fewer slots takes only a few pages itself.
+const RUN_SLOTS_MIN: u32 = if cfg!(test) { 64 } else { 512 };
 /// The most damage reports to queue. Later reads find any further damage again.
 const DAMAGE_MAX: usize = 1024;
 
@@ -56,6 +60,8 @@ const DAMAGE_MAX: usize = 1024;
 #[derive(Debug, Default)]
 struct ReadCursor {
     index: Option<(u64, Arc<Index>)>,
+    /// A block, and a slice of its layout with the sequences that it covers.
+    slice: Option<(u64, RangeInclusive<u64>, Arc<Index>)>,
     /// Block, chunk and content. The position outlasts the content, and identifies a sequential reader.
     chunk: Option<(u64, u32, Option<Bytes>)>,
     /// Block and chunk of the last record that was read by itself.
@@ -76,6 +82,8 @@ pub(crate) struct Blocks {
     pub deleted_bytes: u64,
     pub changed_subjects: ChangedSubjects,
     cursor: RefCell<ReadCursor>,
+    /// The index of a block without a run does not stay in the cache between its uses.
+    pub needs_runs: Cell<bool>,
     pub may_wait: Cell<bool>,
     pub meter: Meter,
     damage: RefCell<Vec<Damage>>,
@@ -145,6 +153,7 @@ impl Blocks {
             active: None,
             ahead: WriteAhead::default(),
             cursor: RefCell::default(),
+            needs_runs: Cell::new(false),
             may_wait: Cell::new(true),
             damage: RefCell::default(),
             dropped: Vec::new(),
@@ -265,6 +274,10 @@ impl Blocks {
         }
         let index = Arc::new(self.load_index(block, detail)?);
         block.lookups.take();
+        if matches!(block.coverage, Coverage::None) && block.meta.slots >= RUN_SLOTS_MIN {
+            block.index_loads.update(|loads| loads.saturating_add(1));
+            self.needs_runs.update(|needs| needs || block.index_loads.get() >= INDEX_LOADS_MAX);
+        }
         self.meter.add_entries(block.meta.slots as usize);
         self.shared.cache().put(self.shared.key(number, Part::Index), Cached::Index(index.clone()));
         self.cursor.borrow_mut().index = Some((number, index.clone()));
@@ -320,14 +333,12 @@ impl Blocks {
         }
     }
 
-    pub(crate) fn release_chunk(&mut self) {
-        if let Some((.., content)) = &mut self.cursor.get_mut().chunk {
+    pub(crate) fn release_cursor(&mut self) {
+        let cursor = self.cursor.get_mut();
+        (cursor.index, cursor.slice) = (None, None);
+        if let Some((.., content)) = &mut cursor.chunk {
             *content = None;
         }
-    }
-
-    pub(crate) fn release_index(&mut self) {
-        self.cursor.get_mut().index = None;
     }
 
     pub(crate) fn take_damage(&mut self) -> Vec<Damage> {
@@ -412,16 +423,37 @@ impl Blocks {
         if block.meta.last < sequence || block.live == 0 {
             return Ok(None);
         }
-        let index = if detail == Detail::Layout
-            && let Some(Member { run, place }) = self.run_for(block, sequence, detail)
-            && let Some(slice) = self.read_run(run, false, |pages| run.slice(pages, *place, sequence))?
-        {
-            IndexRef::Shared(Arc::new(Index::without_subjects(slice)))
-        } else {
-            self.index_with(at, detail)?
+        let index = match detail {
+            Detail::Layout => self.layout_around(at, sequence)?,
+            Detail::Subjects => self.index(at)?,
         };
         let found = index.find(sequence).filter(|slot| !block.dead.contains(index.first_slot + slot));
         Ok(found.map(|slot| (at, index, slot)))
+    }
+
+    /// The layout of the block at a position, or the slice of it with the first slot at or after a sequence of the block.
+    #[inline]
+    fn layout_around(&self, at: usize, sequence: u64) -> Result<IndexRef<'_>, Error> {
+        let block = &self.list[at];
+        let mut is_scan = false;
+        if let Some((_, covered, slice)) =
+            self.cursor.borrow().slice.as_ref().filter(|own| own.0 == block.meta.number)
+        {
+            if covered.contains(&sequence) {
+                return Ok(IndexRef::Shared(Arc::clone(slice)));
+            }
+            is_scan = sequence > *covered.end();
+        }
+        if let Some(Member { run, place }) = self.run_for(block, sequence, Detail::Layout)
+            && let Some(slice) = self.read_run(run, is_scan, |pages| run.slice(pages, *place, sequence))?
+            && let Some(last) = slice.slots().checked_sub(1)
+        {
+            let covered = sequence.min(slice.base)..=slice.sequence(last);
+            let slice = Arc::new(Index::without_subjects(slice));
+            self.cursor.borrow_mut().slice = Some((block.meta.number, covered, Arc::clone(&slice)));
+            return Ok(IndexRef::Shared(slice));
+        }
+        self.index_with(at, Detail::Layout)
     }
 
     /// The block's run, if looking a sequence up there is cheaper than the block's index.
@@ -452,16 +484,24 @@ impl Blocks {
         }
     }
 
-    /// The sequence of the first live message at or after `from`.
-    pub(crate) fn first_from(&self, from: u64) -> Result<Option<u64>, Error> {
+    /// Like [`Self::locate`], for the first live message at or after `from`.
+    #[inline]
+    pub(crate) fn next_live(&self, mut from: u64) -> Result<Option<(usize, LayoutRef<'_>, u32)>, Error> {
         for at in self.position_from(from)..self.list.len() {
             let block = &self.list[at];
-            if block.live == 0 {
-                continue;
+            // Each slot that is passed takes at least one sequence.
+            if from <= block.meta.base {
+                let Some(live) = block.live_from(0) else { continue };
+                from = block.meta.base + u64::from(live);
             }
-            let layout = self.layout(at)?;
-            if let Some(slot) = block.live_from(layout.slot_from(from)) {
-                return Ok(Some(layout.sequence(slot)));
+            while block.live > 0 && from <= block.meta.last {
+                let layout = self.layout_around(at, from)?;
+                let Some(live) = block.live_from(layout.first_slot + layout.slot_from(from)) else { break };
+                let (slot, last) = (live - layout.first_slot, layout.slots() - 1);
+                if slot <= last {
+                    return Ok(Some((at, LayoutRef(layout), slot)));
+                }
+                from = layout.sequence(last) + u64::from(slot - last);
             }
         }
         Ok(None)

@@ -45,6 +45,19 @@ impl Blocks {
         }
     }
 
+    /// The first live and intact message at or after `from`.
+    #[inline]
+    pub(crate) fn next_message(&self, mut from: u64) -> Result<Option<Message>, Error> {
+        while let Some((at, layout, slot)) = self.next_live(from)? {
+            let message = self.message(at, &layout, slot)?;
+            match layout.sequence(slot).checked_add(1).filter(|_| message.is_none()) {
+                Some(after) => from = after,
+                None => return Ok(message),
+            }
+        }
+        Ok(None)
+    }
+
     /// A slot's record and its parsed fields; `None` if it is damaged, which is noted.
     pub(crate) fn record(
         &self,
@@ -153,7 +166,7 @@ impl Blocks {
     fn read_single(&self, block: u64, layout: &Layout, span: RecordSpan) -> Result<Bytes, Unreadable> {
         let chunk = layout.chunks[span.chunk as usize];
         let offset = u64::from(chunk.at) + HEADER as u64 + span.start as u64;
-        let record = self.read_block(block, offset, span.end - span.start)?;
+        let record = self.read_block(block, (offset, span.end - span.start), 0)?;
         self.cursor.borrow_mut().single = Some((block, layout.first_chunk + span.chunk));
         Ok(record)
     }
@@ -179,7 +192,7 @@ impl Blocks {
             length += whole(chunk);
             count += 1;
         }
-        let bytes = self.read_block(block.meta.number, first.at.into(), length as usize)?;
+        let bytes = self.read_block(block.meta.number, (first.at.into(), length as usize), length_max)?;
         let codec = self.shared.chunk_codec(block.meta.number);
         let chunks = (number..number + count).rev();
         let mut result = Err(Unreadable::Damaged("truncated chunk".to_owned()));
@@ -198,10 +211,10 @@ impl Blocks {
         result
     }
 
-    fn read_block(&self, number: u64, at: u64, length: usize) -> Result<Bytes, Unreadable> {
+    fn read_block(&self, number: u64, range: (u64, usize), load_min: u32) -> Result<Bytes, Unreadable> {
         let path = || self.shared.block_path(number);
         let bytes =
-            self.read(&self.cached_file(self.shared.key(number, Part::File), path)?, path, (at, length), 0);
+            self.read(&self.cached_file(self.shared.key(number, Part::File), path)?, path, range, load_min);
         bytes.map(Bytes::from).map_err(Unreadable::Failed)
     }
 }

@@ -69,11 +69,6 @@ impl Names {
         self.ends.len() as u32
     }
 
-    /// Whether ids are in byte order.
-    pub(crate) fn is_sorted(&self) -> bool {
-        matches!(self.lookup, Lookup::Sorted)
-    }
-
     pub(crate) fn get(&self, id: u32) -> &[u8] {
         name_at(&self.bytes, &self.ends, id)
     }

@@ -1,4 +1,4 @@
-//! Finds the next or last message of a filter, and the last message of each subject.
+//! Finds the last message of a filter or of each subject, and the first one at a time.
 
 use std::ops::RangeInclusive;
 
@@ -8,19 +8,18 @@ use super::select::{Selection, Walk};
 use super::selector::Selector;
 use crate::Timestamp;
 use crate::stream::file::blocks::list::End;
-use crate::stream::file::blocks::meter::PauseAt;
 use crate::stream::subjects::stale::{bound, is_stale};
-use crate::stream::{Error, Filter, Message, SubjectId, SubjectState};
+use crate::stream::{Error, Filter, SubjectId, SubjectState};
 
 /// Messages that are examined before a search is planned. That is enough for a filter that matches many.
-const WALK_STEPS: usize = 128;
+pub(super) const WALK_STEPS: usize = 128;
 /// The most subjects that the search for one message looks up in the runs.
-const RUN_SUBJECTS_MAX: usize = 512;
+pub(super) const RUN_SUBJECTS_MAX: usize = 512;
 /// The index of a block is read for the last messages of more subjects than this. Fewer are looked up in the runs.
 const SEPARATE_LOOKUPS_MAX: usize = 1024;
 
 /// The only pattern of a filter, if it is a literal.
-fn literal(filter: &Filter) -> Option<&[u8]> {
+pub(super) fn literal(filter: &Filter) -> Option<&[u8]> {
     match filter {
         Filter::Any(patterns) => match &patterns[..] {
             [one] if !subject::has_wildcard(one) => Some(one),
@@ -31,80 +30,6 @@ fn literal(filter: &Filter) -> Option<&[u8]> {
 }
 
 impl Query<'_> {
-    pub(crate) fn next_message(
-        &self,
-        filter: &Filter,
-        from: &mut u64,
-        pause: PauseAt,
-    ) -> Result<Option<Message>, Error> {
-        if *filter == Filter::All {
-            return self.next_of_all(*from);
-        }
-        while let Some(sequence) = self.next_sequence(filter, from, pause)? {
-            *from = sequence;
-            if let Some(message) = self.blocks.load(sequence)? {
-                return Ok(Some(message));
-            }
-            // The message is damaged, and the load has reported that.
-            let Some(after) = sequence.checked_add(1) else { break };
-            *from = after;
-        }
-        Ok(None)
-    }
-
-    fn next_of_all(&self, from: u64) -> Result<Option<Message>, Error> {
-        let blocks = self.blocks;
-        for at in blocks.position_from(from)..blocks.list.len() {
-            let block = &blocks.list[at];
-            if block.live == 0 {
-                continue;
-            }
-            let layout = blocks.layout(at)?;
-            let mut slot = layout.slot_from(from);
-            while let Some(live) = block.live_from(slot) {
-                if let Some(message) = blocks.message(at, &layout, live)? {
-                    return Ok(Some(message));
-                }
-                slot = live + 1;
-            }
-        }
-        Ok(None)
-    }
-
-    fn next_sequence(&self, filter: &Filter, from: &mut u64, pause: PauseAt) -> Result<Option<u64>, Error> {
-        let (blocks, literal, mut to) = (self.blocks, literal(filter), u64::MAX);
-        if let Some(literal) = literal {
-            let Some(state) = self.subjects.get(literal) else { return Ok(None) };
-            if !is_stale(state.first) && *from <= state.first {
-                return Ok(Some(state.first));
-            }
-            to = bound(state.last);
-            if *from > to {
-                return Ok(None);
-            }
-        }
-        let range = match blocks.walk_up(filter, *from, WALK_STEPS.max(filter.lookup_cost()))? {
-            Walk::Found(sequence) => return Ok(Some(sequence)),
-            Walk::End => return Ok(None),
-            Walk::Exhausted(sequence) => sequence + 1..=to,
-        };
-        let wanted = literal.map_or(Wanted::Matching(filter, RUN_SUBJECTS_MAX), Wanted::Literal);
-        let mut selector = Selector::new(*self, wanted, range, usize::MAX);
-        let mut is_first = true;
-        while let Some(at) = selector.next_block(End::First) {
-            if !std::mem::take(&mut is_first) {
-                *from = blocks.list[at].meta.base;
-                if selector.known_count(at).is_none() {
-                    blocks.meter.check(pause)?;
-                }
-            }
-            if let Some(found) = selector.find(at, End::First)? {
-                return Ok(Some(found));
-            }
-        }
-        Ok(None)
-    }
-
     pub(crate) fn last_sequence_of(&self, filter: &Filter, up_to: u64) -> Result<Option<u64>, Error> {
         if let Some(literal) = literal(filter) {
             let Some(state) = self.subjects.get(literal) else { return Ok(None) };
@@ -132,7 +57,7 @@ impl Query<'_> {
     fn find(&self, wanted: Wanted<'_>, range: RangeInclusive<u64>, end: End) -> Result<Option<u64>, Error> {
         let mut selector = Selector::new(*self, wanted, range, usize::MAX);
         while let Some(at) = selector.next_block(end) {
-            if let Some(found) = selector.find(at, end)? {
+            if let Some(found) = selector.select(at)?.end(self.blocks, at, end) {
                 return Ok(Some(found));
             }
         }

@@ -5,6 +5,7 @@ mod expiry;
 mod find;
 mod gaps;
 mod lookup;
+mod next;
 mod search;
 mod select;
 mod selector;
@@ -12,7 +13,6 @@ mod selector;
 use std::cell::{Cell, RefCell};
 
 use self::lookup::Windows;
-use self::select::Selections;
 use crate::stream::SubjectIndex;
 use crate::stream::file::blocks::Blocks;
 use crate::stream::plan::Planner;
@@ -32,6 +32,5 @@ pub(crate) struct Caches {
     pub planner: RefCell<Planner>,
     /// The sequence to which a subject's stale first bound was last resolved. It stays the first until it is removed.
     pub resolved_first: Cell<Option<u64>>,
-    selections: RefCell<Selections>,
     windows: RefCell<Windows>,
 }

@@ -1,7 +1,6 @@
 //! Selects the slots of one block by subject.
 
 use std::ops::Range;
-use std::sync::Arc;
 
 use crate::stream::file::blocks::Blocks;
 use crate::stream::file::blocks::block::Block;
@@ -15,8 +14,6 @@ use crate::stream::{Error, Filter};
 pub(super) const LOOKUP_COST: usize = 4;
 /// Slots that are checked against a block's selection for the cost of examining one message.
 const SLOTS_PER_EXAMINED: usize = 16;
-/// Selections that a store caches.
-const CACHED_MAX: usize = 8;
 
 /// A set of a block's subjects, by their ids in its index.
 #[derive(Debug, Clone, Default)]
@@ -83,14 +80,6 @@ impl Selection {
         if id != UNKNOWN && self.mark(id) {
             let span = index.names.span(id);
             self.add_slots(span.first..span.last + 1, span.count);
-        }
-    }
-
-    /// Adds the matching ones of the slots that were appended since the selection was made.
-    fn extend(&mut self, index: &Index, filter: &Filter, appended: Range<u32>) {
-        for slot in appended.filter(|slot| matches(filter, index.subject(*slot))) {
-            self.mark(index.subject_id(slot));
-            self.add_slots(slot..slot + 1, 1);
         }
     }
 
@@ -226,89 +215,6 @@ fn literal_prefix(pattern: &[u8]) -> &[u8] {
     }
     // A literal ends without the separator.
     &pattern[..length.min(pattern.len())]
-}
-
-/// Recently made selections, so that a reader selects each block once.
-#[derive(Debug, Default)]
-pub(super) struct Selections {
-    entries: Vec<Entry>,
-    /// The entry that was replaced last.
-    replaced: usize,
-}
-
-#[derive(Debug)]
-struct Entry {
-    block: u64,
-    filter: Filter,
-    /// The slots that the block had. The active block gets more.
-    slots: u32,
-    /// Subjects get other ids when an index is read back from its file.
-    is_sorted: bool,
-    /// An index that is rebuilt from a damaged block can lack subjects, which also changes the ids.
-    names: u32,
-    cost: usize,
-    selection: Arc<Selection>,
-}
-
-impl Entry {
-    /// Whether matching the slots that were appended since is cheaper than selecting again.
-    fn is_recent(&self, slots: u32) -> bool {
-        (self.slots..slots).len() <= self.cost
-    }
-}
-
-impl Selections {
-    fn position(&self, block: &Block, filter: &Filter) -> Option<usize> {
-        self.entries.iter().position(|entry| entry.block == block.meta.number && entry.filter == *filter)
-    }
-
-    pub(super) fn contains(&self, block: &Block, filter: &Filter) -> bool {
-        self.position(block, filter).is_some_and(|at| self.entries[at].is_recent(block.meta.slots))
-    }
-
-    /// The cached selection, unless making it again is cheaper than bringing it up to date.
-    pub(super) fn get(&mut self, block: &Block, index: &Index, filter: &Filter) -> Option<Arc<Selection>> {
-        let at = self.position(block, filter)?;
-        let entry = &mut self.entries[at];
-        let appended = entry.slots..index.slots();
-        let has_same_ids = entry.is_sorted == index.names.is_sorted()
-            && (entry.names == index.names.len() || !appended.is_empty());
-        if !has_same_ids || !entry.is_recent(index.slots()) {
-            self.entries.swap_remove(at);
-            return None;
-        }
-        if !appended.is_empty() {
-            Arc::make_mut(&mut entry.selection).extend(index, filter, appended);
-            (entry.slots, entry.names) = (index.slots(), index.names.len());
-        }
-        Some(entry.selection.clone())
-    }
-
-    pub(super) fn put(
-        &mut self,
-        block: &Block,
-        index: &Index,
-        filter: &Filter,
-        selection: Arc<Selection>,
-        cost: usize,
-    ) {
-        let (slots, is_sorted, names) = (index.slots(), index.names.is_sorted(), index.names.len());
-        let entry = Entry {
-            block: block.meta.number,
-            filter: filter.clone(),
-            slots,
-            is_sorted,
-            names,
-            cost,
-            selection,
-        };
-        if self.entries.len() < CACHED_MAX {
-            self.entries.push(entry);
-        } else {
-            self.replaced = (self.replaced + 1) % CACHED_MAX;
-            self.entries[self.replaced] = entry;
-        }
-    }
 }
 
 /// The result of a short scan.

@@ -15,9 +15,9 @@ use std::sync::Arc;
 use super::Query;
 use super::lookup::{Lookup, Wanted};
 use super::select::{LOOKUP_COST, Selection};
-use crate::stream::file::blocks::IndexRef;
 use crate::stream::file::blocks::block::{Block, IndexLocation};
 use crate::stream::file::blocks::list::End;
+use crate::stream::file::blocks::{Blocks, IndexRef};
 use crate::stream::file::format::index::Index;
 use crate::stream::plan::{Plan, Point, Request};
 use crate::stream::{Error, Filter};
@@ -54,11 +54,29 @@ pub(super) enum Found<'a> {
 #[derive(Debug)]
 pub(super) struct Selected<'a> {
     pub index: IndexRef<'a>,
-    pub selection: Arc<Selection>,
+    pub selection: Selection,
     /// The slots within the query's range.
     pub slots: Range<u32>,
     /// What making the selection has cost.
     pub cost: usize,
+}
+
+impl Found<'_> {
+    /// The first or last match. `at` is the position of the block.
+    pub(super) fn end(&self, blocks: &Blocks, at: usize, end: End) -> Option<u64> {
+        match self {
+            Self::Known(points) => end.take(points.iter()).map(|(sequence, _)| *sequence),
+            Self::Selected(Selected { index, selection, slots, .. }) => {
+                let found = selection.find(&blocks.list[at], index, slots.clone(), end);
+                blocks.meter.add_entries(if found.is_some() {
+                    0
+                } else {
+                    selection.scan_cost(slots.clone())
+                });
+                found
+            }
+        }
+    }
 }
 
 impl<'a> Selector<'a> {
@@ -110,6 +128,12 @@ impl<'a> Selector<'a> {
         self.lookup.known_hits(block)?.count(block, &self.range)
     }
 
+    /// Those matches, if they are listed.
+    pub(super) fn known_points(&self, at: usize) -> Option<impl Iterator<Item = Point>> {
+        let block = &self.query.blocks.list[at];
+        self.lookup.known_hits(block)?.points(block, &self.range)
+    }
+
     /// Counts the matches in the block at a position, which overlaps the range, or in the whole run that begins there. Also
     /// returns the last sequence of that block or run.
     pub(super) fn count(&mut self, at: usize) -> Result<(u64, u64), Error> {
@@ -132,26 +156,12 @@ impl<'a> Selector<'a> {
         Ok((count, block.meta.last))
     }
 
-    /// The first or last match in the block at a position.
-    pub(super) fn find(&mut self, at: usize, end: End) -> Result<Option<u64>, Error> {
-        let blocks = self.query.blocks;
-        Ok(match self.select(at)? {
-            Found::Known(points) => end.take(points.iter()).map(|(sequence, _)| *sequence),
-            Found::Selected(Selected { index, selection, slots, .. }) => {
-                let found = selection.find(&blocks.list[at], &index, slots.clone(), end);
-                blocks.meter.add_entries(if found.is_some() { 0 } else { selection.scan_cost(slots) });
-                found
-            }
-        })
-    }
-
     /// Selects the matches in the block at a position, which overlaps the range.
     pub(super) fn select(&mut self, at: usize) -> Result<Found<'a>, Error> {
-        let Query { blocks, subjects, caches, .. } = self.query;
+        let Query { blocks, subjects, .. } = self.query;
         let block = &blocks.list[at];
         let plan = match self.wanted {
             Wanted::Literal(_) | Wanted::Matching(Filter::All, _) => None,
-            Wanted::Matching(filter, _) if caches.selections.borrow().contains(block, filter) => None,
             Wanted::Matching(filter, _) => self.plan_for(filter, block),
         };
         if let Some(points) = plan.as_ref().and_then(|plan| plan.exact(subjects, &self.part_of(block))) {
@@ -163,34 +173,13 @@ impl<'a> Selector<'a> {
         let index = blocks.index(at)?;
         let slots = index.slots_of(&self.range);
         let (selection, cost) = match self.wanted {
-            Wanted::Literal(literal) => (Arc::new(Selection::of_subject(&index, literal)), 0),
-            Wanted::Matching(filter, _) => {
-                self.selection(filter, block, &index, plan.as_deref(), slots.len())
-            }
+            Wanted::Literal(literal) => (Selection::of_subject(&index, literal), 0),
+            Wanted::Matching(filter, _) => self
+                .make(filter, block, &index, plan.as_deref(), slots.len())
+                .unwrap_or_else(|| (Selection::lazy(filter), 0)),
         };
         blocks.meter.add_entries(cost);
         Ok(Found::Selected(Selected { index, selection, slots, cost }))
-    }
-
-    /// A cached, new or lazy selection for a search of so many slots, and its cost.
-    fn selection(
-        &self,
-        filter: &Filter,
-        block: &Block,
-        index: &Index,
-        plan: Option<&Plan>,
-        slots: usize,
-    ) -> (Arc<Selection>, usize) {
-        let mut cache = self.query.caches.selections.borrow_mut();
-        if let Some(selection) = cache.get(block, index, filter) {
-            return (selection, 0);
-        }
-        let Some((selection, cost)) = self.make(filter, block, index, plan, slots) else {
-            return (Arc::new(Selection::lazy(filter)), 0);
-        };
-        let selection = Arc::new(selection);
-        cache.put(block, index, filter, Arc::clone(&selection), cost);
-        (selection, cost)
     }
 
     /// The sequences that the block and the query have in common.

@@ -29,7 +29,7 @@ impl Scrub<'_> {
             let at = self.blocks.position_from(*cursor);
             let Some(last) = self.blocks.list.get(at).map(|block| block.meta.last) else {
                 self.scrub_checkpoint()?;
-                self.blocks.release_index();
+                self.blocks.release_cursor();
                 *cursor = 0;
                 return Ok(true);
             };

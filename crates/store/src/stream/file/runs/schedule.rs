@@ -13,7 +13,7 @@ use crate::stream::file::files::run::{self, Member, Run};
 use crate::stream::file::files::shared::Shared;
 use crate::stream::file::format::meta::BlockMeta;
 
-/// A stream with fewer blocks, like most work queues, gets no run.
+/// A stream with fewer blocks, like most work queues, gets no run while the cache holds its indexes.
 const BLOCKS_MIN: usize = 8;
 /// The blocks, or the runs of a similar size, that make a new run.
 const FAN_IN: usize = 4;
@@ -41,6 +41,8 @@ pub(crate) struct Runs {
     /// The blocks in which a subject's last message was erased, by first sequence and number. Each has the id of the
     /// first run that cannot have the name.
     erasures: BTreeMap<(u64, u64), u64>,
+    /// Every closed block is to get a run, however few they are.
+    covers_all: bool,
     is_due: bool,
     /// The last job was stuck. The next one only checks the free space, because preparing a merge visits all its blocks.
     is_stuck: bool,
@@ -69,7 +71,7 @@ pub(crate) struct RunWork {
 struct Needs {
     /// The sources of each merge of runs.
     merges: Vec<Vec<Arc<Run>>>,
-    /// The positions of the blocks that get their first run. They fill whole runs.
+    /// The positions of the blocks that get their first run.
     uncovered: Vec<usize>,
     garbage: BTreeSet<u64>,
 }
@@ -80,8 +82,10 @@ impl Runs {
     }
 
     pub(crate) fn allow(&mut self, blocks: &Blocks) {
-        if !blocks.shared.is_indexing_allowed.load(Relaxed) {
+        let needs_runs = blocks.needs_runs.take();
+        if needs_runs || !blocks.shared.is_indexing_allowed.load(Relaxed) {
             blocks.shared.is_indexing_allowed.store(true, Relaxed);
+            self.covers_all |= needs_runs;
             self.review(blocks);
         }
     }
@@ -145,7 +149,7 @@ impl Runs {
             level.sort_unstable_by_key(|run| (run.blocks[0].base, run.id));
             needs.merges.extend(level.chunks_exact(FAN_IN).filter(is_small).map(Vec::from));
         }
-        if is_allowed && list.len() >= BLOCKS_MIN {
+        if is_allowed && (self.covers_all || list.len() >= BLOCKS_MIN) {
             // A backlog of blocks must leave work for the merges, or their sources would pile up.
             let count = if self.merges.is_empty() {
                 BACKLOG_RUNS_MAX
@@ -153,7 +157,9 @@ impl Runs {
                 1 + newly_closed(blocks).count() / FAN_IN
             };
             needs.uncovered.extend(list.find_all(|own| own.has_uncovered).take(count * FAN_IN));
-            needs.uncovered.truncate(needs.uncovered.len() / FAN_IN * FAN_IN);
+            if !self.covers_all {
+                needs.uncovered.truncate(needs.uncovered.len() / FAN_IN * FAN_IN);
+            }
         }
         needs
     }
@@ -220,6 +226,7 @@ impl Runs {
         if self.merges.is_empty() && !self.list.iter().any(|run| self.has_erased_name(run)) {
             self.erasures.clear();
         }
+        self.covers_all &= blocks.list.total().has_uncovered;
         self.review(blocks);
         self.is_due &= !work.is_stuck;
         self.is_stuck = work.is_stuck;

@@ -29,8 +29,8 @@ use crate::stream::file::recovery::{self, Opened};
 use crate::stream::file::runs::prefix::Prefix;
 use crate::stream::subjects::SubjectIndex;
 use crate::stream::{
-    Append, CheckpointDone, CheckpointJob, Count, Damage, Dropped, Error, Expiry, Filter, Matches, Message,
-    Overhead, Recovered, Removed, State, StreamStore, SubjectState,
+    Append, CheckpointDone, CheckpointJob, Count, Damage, Dropped, Error, Expiry, Filter, Lookahead, Matches,
+    Message, Overhead, Recovered, Removed, State, StreamStore, SubjectState,
 };
 
 /// Memory for a message with its own TTL.
@@ -134,7 +134,8 @@ impl FileStore {
             return (sequence, Some(timestamp));
         }
         // A read error leaves the first message unknown.
-        let sequence = self.blocks.waiting(|| self.blocks.first_from(0)).ok().flatten();
+        let first = self.blocks.waiting(|| self.blocks.next_live(0)).ok().flatten();
+        let sequence = first.map(|(_, layout, slot)| layout.sequence(slot));
         let sequence = sequence.unwrap_or_else(|| self.last_sequence.saturating_add(1));
         let timestamp = self.blocks.waiting(|| self.time_of(sequence)).ok().flatten();
         self.first.set(Some((sequence, timestamp)));
@@ -258,11 +259,16 @@ impl StreamStore for FileStore {
     }
 
     fn next(&self, filter: &Filter, from: u64) -> Result<Option<Message>, Error> {
-        self.query().next_message(filter, &mut { from }, PauseAt::NEVER)
+        self.query().next_message(filter, &mut { from }, None, PauseAt::NEVER)
     }
 
-    fn seek(&self, filter: &Filter, from: &mut u64) -> Result<Option<Message>, Error> {
-        self.query().next_message(filter, from, self.blocks.meter.after_step())
+    fn seek(
+        &self,
+        filter: &Filter,
+        from: &mut u64,
+        lookahead: Option<&mut Lookahead>,
+    ) -> Result<Option<Message>, Error> {
+        self.query().next_message(filter, from, lookahead, self.blocks.meter.after_step())
     }
 
     fn count_on(&self, filter: &Filter, count: &mut Count, last: u64) -> Result<(), Error> {
@@ -425,7 +431,7 @@ impl StreamStore for FileStore {
     }
 
     fn end_reads(&mut self) {
-        self.blocks.release_chunk();
+        self.blocks.release_cursor();
     }
 
     fn take_damage(&mut self) -> Vec<Damage> {

@@ -1,6 +1,7 @@
 //! The books of a store against its blocks, after every random change; and what blocks and caches come to.
 
 mod cost;
+mod readers;
 mod runs;
 
 use std::path::Path;

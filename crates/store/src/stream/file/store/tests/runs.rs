@@ -10,7 +10,8 @@ use crate::crypt::{Cipher, Keyring, MasterKey, SeededEntropy};
 use crate::disk::fault::{EIO, Effect, FaultDisk, Loss, Operation, Rule};
 use crate::disk::{Disk, Open};
 use crate::stream::{
-    Append, Cache, Compression, Dropped, Expiry, FileOptions, FileStore, Filter, ReplicaStore, StreamStore,
+    Append, Cache, Compression, Dropped, Error, Expiry, FileOptions, FileStore, Filter, Lookahead,
+    ReplicaStore, StreamStore,
 };
 
 /// The subject of each live sequence.
@@ -23,7 +24,14 @@ struct Bench {
     model: Model,
     /// The model at each checkpoint, by its log index.
     saved: Vec<Model>,
+    /// The filter, position and lookahead of readers that continue across all changes.
+    readers: Vec<(Filter, u64, Lookahead)>,
     random: u64,
+}
+
+fn readers() -> Vec<(Filter, u64, Lookahead)> {
+    let filters = ["rare.3.3", "rare.7.*", "*.*.0", "once.*.1", "often.>", "hot.0.0", ">"].map(Filter::one);
+    filters.into_iter().chain([Filter::All]).map(|filter| (filter, 0, Lookahead::default())).collect()
 }
 
 impl Bench {
@@ -43,7 +51,15 @@ impl Bench {
         let (mut store, _) =
             FileStore::open(Arc::new(disk.clone()), Path::new("/s"), options.clone()).unwrap();
         store.allow_indexing();
-        Self { disk, options, store, model: Model::new(), saved: vec![Model::new()], random: seed }
+        Self {
+            disk,
+            options,
+            store,
+            model: Model::new(),
+            saved: vec![Model::new()],
+            readers: readers(),
+            random: seed,
+        }
     }
 
     /// A store of about 50 blocks, with all its runs.
@@ -141,6 +157,7 @@ impl Bench {
         assert!(!recovered.damage.iter().any(crate::stream::Damage::is_loss), "{:?}", recovered.damage);
         (self.store, self.model) = (store, self.saved[recovered.applied as usize].clone());
         self.store.allow_indexing();
+        self.readers = readers();
     }
 
     fn runs(&self) -> Vec<PathBuf> {
@@ -174,7 +191,27 @@ impl Bench {
         assert_eq!(store.expired(Timestamp(0), Some(time), 100), Vec::from_iter(aged.take(100)));
     }
 
+    /// Lets each reader take a few messages. One that has reached the end begins again.
+    fn compare_readers(&mut self) {
+        let count = self.below(60);
+        for (filter, from, lookahead) in &mut self.readers {
+            for _ in 0..count {
+                let expected = self.model.range(*from..).find(|(_, own)| filter.matches(own.as_bytes()));
+                let found = loop {
+                    match self.store.seek(filter, from, Some(lookahead)) {
+                        Err(Error::Cold(_)) => {}
+                        found => break found.unwrap().map(|message| message.sequence),
+                    }
+                };
+                assert_eq!(found, expected.map(|(at, _)| *at), "{filter:?}");
+                *from = found.map_or(0, |sequence| sequence + 1);
+            }
+            self.store.end_reads();
+        }
+    }
+
     fn compare(&mut self) {
+        self.compare_readers();
         self.compare_all();
         let (a, b, end) = (self.below(20), self.below(10), self.store.state().last_sequence + 2);
         for pattern in [
