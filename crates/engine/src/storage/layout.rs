@@ -21,7 +21,7 @@ use store::disk::{self, Disk};
 use store::state_file::{self, Kind};
 use store::stream::{
     Cache, ClosingDisk, Damage, FileOptions, FileStore, MemoryStore, Recovered, ReferenceReader, References,
-    SharedDirSync, StreamStore, WriteBack,
+    SharedDirSync, Space, StreamStore, WriteBack,
 };
 
 use crate::base::settings::Config;
@@ -56,6 +56,7 @@ pub(crate) struct Storage {
     pub(crate) dir: PathBuf,
     pub(crate) cache: Arc<Cache>,
     pub(crate) write_back: Arc<WriteBack>,
+    pub(crate) space: Arc<Space>,
     keyring: Option<Arc<Keyring>>,
     block_bytes: u32,
     busy_bytes: usize,
@@ -74,6 +75,7 @@ impl Storage {
             dir: config.dir.clone(),
             cache,
             write_back,
+            space: Arc::default(),
             keyring: config.wal.crypt.clone(),
             block_bytes: config.block_bytes,
             busy_bytes: config.busy_bytes,
@@ -144,6 +146,7 @@ impl Storage {
                     is_replicated: hints.is_replicated,
                     parent_sync: Arc::clone(&self.parent_syncs),
                     write_back: Arc::clone(&self.write_back),
+                    space: Arc::clone(&self.space),
                     ..FileOptions::new(asset.group.0, Arc::clone(&self.cache))
                 };
                 let dir = self.stream_dir(asset.group);

@@ -31,7 +31,7 @@ use bytes::Bytes;
 pub use file::{
     BLOCK_BYTES_DEFAULT, BLOCK_BYTES_MAX, BLOCK_BYTES_MIN, BUSY_BYTES_DEFAULT, CHECKPOINT, Cache,
     ClosingDisk, ColdRead, Compression, FileOptions, FileStore, Reference, ReferenceReader, References,
-    SharedDirSync, WriteBack, WrittenAhead, has_returned_block,
+    SharedDirSync, Space, WriteBack, WrittenAhead, has_returned_block,
 };
 pub use lookahead::Lookahead;
 pub use memory::MemoryStore;
@@ -511,12 +511,12 @@ pub trait StreamStore: ReplicaStore + fmt::Debug + Send {
 
     /// Estimated bytes that the next checkpoint could free by rewriting the block with the most deleted
     /// messages. The oldest block usually empties by itself, so it counts only if `is_urgent`. Without such a
-    /// block, it is the size of the subject index on disk.
+    /// block, and if the volume is below the floor of its [`Space`], it is the size of the subject index on disk.
     fn reclaimable_bytes(&self, _is_urgent: bool) -> u64 {
         0
     }
 
-    /// Makes the next checkpoint rewrite that block, even if most of it is live, or delete that index.
+    /// Makes the next checkpoint rewrite that block, even if most of it is live, or delete a part of that index.
     fn request_compaction(&mut self, _is_urgent: bool) {}
 
     /// Lets checkpoints write a subject index and compact block indexes, which earlier releases do not have. Cheap to repeat.
@@ -525,6 +525,11 @@ pub trait StreamStore: ReplicaStore + fmt::Debug + Send {
     /// Whether that index needs more checkpoints. Cheap to call.
     fn is_indexing(&self) -> bool {
         false
+    }
+
+    /// The closed blocks that the subject index lacks, if the volume has no space for more of it.
+    fn blocks_awaiting_space(&self) -> u64 {
+        0
     }
 
     /// Releases the chunk and the index of a series of reads. They are outside the cache's limit, and every stream would keep them.

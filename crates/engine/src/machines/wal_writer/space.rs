@@ -1,7 +1,7 @@
 //! Watches the volume, so that publishes are refused while there is still room to purge and delete.
 //!
 //! Deleted messages count in no limit but take space until their blocks are rewritten. As the volume fills,
-//! streams first compact more eagerly, then publishers wait for that, and only then are they refused.
+//! streams first compact more eagerly, then their subject indexes give way, then publishers wait for both, and only then are they refused.
 
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
@@ -53,7 +53,8 @@ impl SpaceWatch {
         let margin = 2 * cx.config.wal.segment_bytes + 3 * message;
         (self.next_time, self.next_bytes) = (now + CHECK_EVERY, written + margin / CHECKS_PER_MARGIN);
         let is_full = !reserve.refill(margin);
-        let free = cx.config.disk.free_space(&cx.config.dir).ok().flatten().unwrap_or(u64::MAX);
+        cx.storage.space.set_floor(2 * margin);
+        let free = cx.storage.space.measure(&*cx.config.disk, &cx.config.dir);
         let is_low = is_full || free < 2 * margin + cx.usage.used.get(Storage::File) / LOW_PART;
         // Each message is written to the WAL and to a block.
         let room = free.saturating_add(reserve.spendable_bytes()) / 2;

@@ -39,5 +39,6 @@ pub use files::options::{
 };
 pub use files::reference::{Reference, ReferenceReader, WrittenAhead};
 pub use files::shared::CHECKPOINT;
+pub use files::space::Space;
 pub use format::chunk::Compression;
 pub use store::FileStore;

@@ -15,6 +15,7 @@ use crate::stream::file::blocks::list::End;
 use crate::stream::file::blocks::{Blocks, waste};
 use crate::stream::file::files::reader::{encode_index, read_index};
 use crate::stream::file::files::shared::{Shared, block_name, read, write_new};
+use crate::stream::file::files::space::Output;
 use crate::stream::file::format::bitmap::Bitmap;
 use crate::stream::file::format::chunk::{CHUNK_BYTES, ChunkCodec, HEADER, decode_chunk};
 use crate::stream::file::format::index::Index;
@@ -25,8 +26,6 @@ use crate::stream::{Damage, Error};
 
 /// The most blocks that one checkpoint rewrites, which limits what it reads.
 const SOURCES_MAX: usize = 32;
-/// A job makes more than one copy only while the volume has this many blocks of free space.
-const FREE_BLOCKS: u64 = 48;
 /// The copy is synced after each this many bytes.
 const SYNC_BYTES: u32 = 1 << 20;
 
@@ -54,6 +53,8 @@ pub(crate) struct Plan {
     /// Number of the new block.
     number: u64,
     sources: Vec<Source>,
+    /// The size of their live messages.
+    bytes: u64,
 }
 
 /// The result of a compaction.
@@ -117,6 +118,7 @@ pub(crate) fn plan(
         };
         plans.push(Plan {
             number: *next_block,
+            bytes: positions.clone().map(|at| list[at].live_bytes).sum(),
             sources: positions.map(source).collect::<Result<_, Error>>()?,
         });
         *next_block += 1;
@@ -156,11 +158,13 @@ impl<E: Into<Error>> From<E> for Abort {
 /// Writes the new blocks and their indexes. If a message is unreadable or the disk is full, that copy is removed.
 pub(crate) fn run(shared: &Shared, plans: Vec<Plan>) -> Result<Compactions, Error> {
     let mut result = Compactions::default();
-    let has_room = || {
-        let free = shared.disk.free_space(&shared.dir).ok().flatten();
-        free.is_none_or(|free| free >= FREE_BLOCKS * u64::from(shared.options.block_bytes))
-    };
-    for (_, plan) in plans.into_iter().enumerate().take_while(|(done, _)| *done == 0 || has_room()) {
+    for (done, plan) in plans.into_iter().enumerate() {
+        shared.measure_space();
+        let lease = shared.options.space.lease(Output::Copy, plan.bytes);
+        // The first copy is how a full volume gets space again.
+        if lease.is_none() && done > 0 {
+            break;
+        }
         match copy(shared, &plan) {
             Ok((meta, index)) => {
                 result.copies.push(Compacted { meta, index: Arc::new(index), sources: plan.sources });

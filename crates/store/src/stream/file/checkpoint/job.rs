@@ -92,6 +92,7 @@ impl Work {
         self.remove_garbage()?;
         let compactions = compact::run(&self.shared, self.plans)?;
         self.runs.run(&self.shared);
+        self.shared.measure_space();
         Ok(Outcome { journal, indexed, compactions, runs: self.runs })
     }
 

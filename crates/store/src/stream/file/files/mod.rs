@@ -14,3 +14,4 @@ pub(super) mod reference;
 pub(super) mod run;
 pub(super) mod scan;
 pub(super) mod shared;
+pub(super) mod space;

@@ -7,6 +7,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use super::block_file::WriteBack;
 use super::cache::Cache;
+use super::space::Space;
 use crate::crypt::Keyring;
 use crate::disk::{self, Disk};
 use crate::stream::file::format::chunk::Compression;
@@ -54,6 +55,8 @@ pub struct FileOptions {
     pub parent_sync: Arc<SharedDirSync>,
     /// The queue of files to sync in the background; one for all streams.
     pub write_back: Arc<WriteBack>,
+    /// The free space of the volume; one for all streams.
+    pub space: Arc<Space>,
 }
 
 /// The parts of block files that a WAL refers to.
@@ -110,6 +113,7 @@ impl FileOptions {
             is_replicated: false,
             parent_sync: Arc::default(),
             write_back: Arc::default(),
+            space: Arc::default(),
         }
     }
 }

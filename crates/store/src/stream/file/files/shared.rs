@@ -108,6 +108,11 @@ impl Shared {
         *self.compression.lock().unwrap_or_else(PoisonError::into_inner) = compression;
     }
 
+    /// Updates the volume's free space, after a job has written or removed files.
+    pub(crate) fn measure_space(&self) {
+        self.options.space.measure(&*self.disk, &self.dir);
+    }
+
     /// Marks the store as new, with no directory or key file yet.
     pub(crate) fn mark_new(&mut self) {
         (self.dir_state, self.is_key_synced) = Default::default();

@@ -79,6 +79,9 @@ pub(crate) fn open(
     builder.preload(&names)?;
     builder.load_blocks(&adopted)?;
     let (opened, mut recovered) = builder.finish();
+    if !opened.blocks.list.is_empty() {
+        opened.blocks.shared.measure_space();
+    }
     recovered.damage.extend(unused);
     Ok((opened, recovered))
 }

@@ -8,6 +8,7 @@ use crate::stream::file::blocks::block::Block;
 use crate::stream::file::files::reader::read_index;
 use crate::stream::file::files::run::{Covered, Member, NewFile, Run, RunFile, is_transient};
 use crate::stream::file::files::shared::Shared;
+use crate::stream::file::files::space::Lease;
 use crate::stream::file::format::bitmap::Bitmap;
 use crate::stream::file::format::index::{Index, UNKNOWN};
 use crate::stream::file::format::meta::BlockMeta;
@@ -186,10 +187,11 @@ pub(super) struct Merge {
     blocks: Vec<BlockSource>,
     runs: Vec<RunSource>,
     output: Option<Output>,
+    _lease: Lease,
 }
 
 impl Merge {
-    pub(super) fn new(id: u64, inputs: Vec<Input>) -> Self {
+    pub(super) fn new(id: u64, inputs: Vec<Input>, lease: Lease) -> Self {
         let sources = inputs.iter().filter_map(|input| Some(input.member.as_ref()?.run.id)).collect();
         Self {
             id,
@@ -200,6 +202,7 @@ impl Merge {
             blocks: Vec::new(),
             runs: Vec::new(),
             output: None,
+            _lease: lease,
         }
     }
 

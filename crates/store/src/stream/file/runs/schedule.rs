@@ -1,16 +1,19 @@
 //! Chooses the runs to write, merge and delete. Each checkpoint's job does a bounded part of that work, after its record.
 //!
-//! No failure here fails the checkpoint. The work is tried again by a later one.
+//! Each new run leases its estimated size from the volume first. No failure here fails the checkpoint. The work is tried again by a later one.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
 use super::merge::{Input, Merge};
+use crate::stream::SubjectIndex;
 use crate::stream::file::blocks::Blocks;
 use crate::stream::file::blocks::block::{Block, Coverage};
+use crate::stream::file::files::options::FileOptions;
 use crate::stream::file::files::run::{self, Member, Run};
 use crate::stream::file::files::shared::Shared;
+use crate::stream::file::files::space::{Lease, Output, Space};
 use crate::stream::file::format::meta::BlockMeta;
 
 /// A stream with fewer blocks, like most work queues, gets no run while the cache holds its indexes.
@@ -27,9 +30,9 @@ const BACKLOG_RUNS_MAX: usize = 16;
 const BYTES_PER_WORK: u32 = 4;
 /// It may do this much more for each message of the blocks that its checkpoint closes, so merges keep up with any writer.
 const WORK_PER_NEW_SLOT: u64 = 24;
-/// A job needs this many blocks of free space, and one part in [`FREE_PARTS`] of the stream's size.
-const FREE_BLOCKS: u64 = 48;
-const FREE_PARTS: u64 = 8;
+/// The size of a run: so much for each message, and for each subject besides its name.
+const MESSAGE_BYTES: u64 = 8;
+const SUBJECT_BYTES: u64 = 20;
 
 /// The runs of a store.
 #[derive(Debug, Default)]
@@ -43,27 +46,30 @@ pub(crate) struct Runs {
     erasures: BTreeMap<(u64, u64), u64>,
     /// Every closed block is to get a run, however few they are.
     covers_all: bool,
+    /// The number of the stream's subjects, and the length of their names.
+    subjects: (u64, u64),
+    /// The next checkpoint has work that needs no lease.
     is_due: bool,
-    /// The last job was stuck. The next one only checks the free space, because preparing a merge visits all its blocks.
-    is_stuck: bool,
-    /// The next job deletes all runs, to make room for messages.
+    /// The size of the next first run, and of the smallest merge. They are due as soon as they fit.
+    first_run_bytes: Option<u64>,
+    merge_bytes: Option<u64>,
+    /// The last job has failed, and another one would too. The work waits for a checkpoint that has other reasons.
+    has_failed: bool,
+    /// The next job deletes runs, to make room for messages.
     is_giving_way: bool,
-    /// The free space that the volume needs after that, before runs are written again.
-    free_min: u64,
 }
 
 /// The work of one checkpoint's job, and afterwards its result.
 #[derive(Debug, Default)]
 pub(crate) struct RunWork {
     garbage: Vec<Arc<Run>>,
+    /// The ids of unfinished runs to delete.
+    abandoned: Vec<u64>,
     merges: Vec<Merge>,
     budget: u64,
-    free_min: u64,
-    gives_way: bool,
     done: Vec<(Merge, Run)>,
     bad_blocks: Vec<u64>,
-    /// Another job would meet the same failure or lack of space.
-    is_stuck: bool,
+    has_failed: bool,
 }
 
 /// What the present blocks call for.
@@ -81,7 +87,8 @@ impl Runs {
         Self { list, next_id, ..Self::default() }
     }
 
-    pub(crate) fn allow(&mut self, blocks: &Blocks) {
+    pub(crate) fn allow(&mut self, blocks: &Blocks, subjects: &SubjectIndex) {
+        self.subjects = (subjects.len() as u64, subjects.literal_bytes());
         let needs_runs = blocks.needs_runs.take();
         if needs_runs || !blocks.shared.is_indexing_allowed.load(Relaxed) {
             blocks.shared.is_indexing_allowed.store(true, Relaxed);
@@ -91,19 +98,31 @@ impl Runs {
     }
 
     /// Whether the next checkpoint has work to do.
-    pub(crate) fn is_due(&self) -> bool {
-        self.is_due || self.list.iter().any(|run| run.is_discarded())
+    pub(crate) fn is_due(&self, space: &Space) -> bool {
+        let fits = |output, bytes: Option<u64>| bytes.is_some_and(|bytes| space.fits(output, bytes));
+        let has_work = self.is_due
+            || fits(Output::FirstRun, self.first_run_bytes)
+            || fits(Output::Copy, self.merge_bytes);
+        has_work && !self.has_failed || self.is_giving_way || self.list.iter().any(|run| run.is_discarded())
+    }
+
+    /// The closed blocks without a run, if the volume has no space for the next one.
+    pub(crate) fn blocks_awaiting_space(&self, blocks: &Blocks) -> u64 {
+        if self.first_run_bytes.is_none_or(|bytes| blocks.shared.options.space.fits(Output::FirstRun, bytes))
+        {
+            return 0;
+        }
+        let covered: usize = self.list.iter().map(|run| blocks.list.members(run.id)).sum();
+        (blocks.list.len() - usize::from(blocks.active.is_some()) - covered) as u64
     }
 
     pub(crate) fn bytes(&self) -> u64 {
-        self.list.iter().map(|run| run.bytes).sum()
+        total_bytes(&self.list)
     }
 
-    /// Makes the next checkpoint delete all runs.
+    /// Makes the next checkpoint delete runs, if the volume is still short of space then.
     pub(crate) fn give_way(&mut self) {
-        if !self.list.is_empty() {
-            (self.is_giving_way, self.is_due) = (true, true);
-        }
+        self.is_giving_way = !self.list.is_empty();
     }
 
     /// Has the runs of a block rewritten, without the name of a subject whose last message was erased there.
@@ -120,8 +139,17 @@ impl Runs {
 
     fn review(&mut self, blocks: &Blocks) {
         let Needs { merges, uncovered, garbage } = self.needs(blocks);
-        self.is_due =
-            !(self.merges.is_empty() && merges.is_empty() && uncovered.is_empty() && garbage.is_empty());
+        self.is_due = !(self.merges.is_empty() && garbage.is_empty());
+        self.first_run_bytes =
+            uncovered.chunks(FAN_IN).next().map(|positions| self.estimate(blocks, positions));
+        self.merge_bytes = merges.iter().map(|sources| total_bytes(sources)).min();
+    }
+
+    /// The size of the first run of the blocks at some positions.
+    fn estimate(&self, blocks: &Blocks, positions: &[usize]) -> u64 {
+        let messages: u64 = positions.iter().map(|at| u64::from(blocks.list[*at].meta.slots)).sum();
+        let (subjects, name_bytes) = self.subjects;
+        messages * MESSAGE_BYTES + messages.min(subjects) * (SUBJECT_BYTES + name_bytes / subjects.max(1))
     }
 
     /// It visits each run, and only those blocks that have none.
@@ -165,37 +193,54 @@ impl Runs {
     }
 
     /// Prepares a new run for the blocks at some positions.
-    fn begin_merge(&mut self, blocks: &Blocks, mut positions: Vec<usize>) {
+    fn begin_merge(&mut self, blocks: &Blocks, mut positions: Vec<usize>, lease: Lease) {
         positions.sort_unstable();
         let inputs = positions.iter().map(|at| Input::of(&blocks.list[*at])).collect();
-        self.merges.push(Merge::new(self.next_id, inputs));
+        self.merges.push(Merge::new(self.next_id, inputs, lease));
         self.next_id += 1;
     }
 
     /// Takes the work for a checkpoint that records the blocks' present deletions.
     pub(crate) fn capture(&mut self, blocks: &Blocks) -> RunWork {
-        if std::mem::take(&mut self.is_giving_way) {
-            let (garbage, merges) = (std::mem::take(&mut self.list), std::mem::take(&mut self.merges));
-            return RunWork { garbage, merges, gives_way: true, ..RunWork::default() };
+        let FileOptions { space, block_bytes, .. } = &blocks.shared.options;
+        if let Some(bytes) = space.shortage().filter(|_| self.is_giving_way) {
+            return self.take_smallest(bytes);
         }
-        let (needs, block_bytes) = (self.needs(blocks), blocks.shared.options.block_bytes);
-        if !self.is_stuck {
-            for sources in &needs.merges {
-                self.begin_merge(blocks, sources.iter().flat_map(|run| members(blocks, run)).collect());
-            }
-            needs.uncovered.chunks(FAN_IN).for_each(|positions| self.begin_merge(blocks, positions.into()));
+        self.is_giving_way = false;
+        let needs = self.needs(blocks);
+        for positions in needs.uncovered.chunks(FAN_IN) {
+            let Some(lease) = space.lease(Output::FirstRun, self.estimate(blocks, positions)) else { break };
+            self.begin_merge(blocks, positions.into(), lease);
+        }
+        for sources in &needs.merges {
+            let Some(lease) = space.lease(Output::Copy, total_bytes(sources)) else { continue };
+            self.begin_merge(blocks, sources.iter().flat_map(|run| members(blocks, run)).collect(), lease);
         }
         self.merges.sort_by_key(|merge| merge.inputs.len());
         let new_slots: u64 = newly_closed(blocks).map(|block| u64::from(block.meta.slots)).sum();
-        let stored = blocks.list.total().stored;
         RunWork {
             garbage: self.list.extract_if(.., |run| needs.garbage.contains(&run.id)).collect(),
             merges: std::mem::take(&mut self.merges),
             budget: u64::from(block_bytes / BYTES_PER_WORK) + WORK_PER_NEW_SLOT * new_slots,
-            free_min: self.free_min.max(FREE_BLOCKS * u64::from(block_bytes) + stored / FREE_PARTS),
-            is_stuck: self.is_stuck,
             ..RunWork::default()
         }
+    }
+
+    /// The work that frees so many bytes. It gives up the paused merges, and deletes the runs that are cheapest to write again.
+    fn take_smallest(&mut self, bytes: u64) -> RunWork {
+        self.is_giving_way = false;
+        self.list.sort_unstable_by_key(|run| (run.bytes, run.id));
+        let mut freed = 0;
+        let count = self
+            .list
+            .iter()
+            .take_while(|run| {
+                freed += run.bytes;
+                freed - run.bytes < bytes
+            })
+            .count();
+        let abandoned = self.merges.drain(..).map(|merge| merge.id).collect();
+        RunWork { garbage: self.list.drain(..count).collect(), abandoned, ..RunWork::default() }
     }
 
     /// Takes the result of the job, and gives the blocks their new runs.
@@ -219,18 +264,18 @@ impl Runs {
         for run in self.list.iter().chain(&work.garbage).filter(|run| run.is_discarded()) {
             members(blocks, run).into_iter().for_each(|at| blocks.list.set_coverage(at, Coverage::None));
         }
-        if work.gives_way {
-            self.free_min = work.free_min;
-        }
         self.merges = work.merges;
         if self.merges.is_empty() && !self.list.iter().any(|run| self.has_erased_name(run)) {
             self.erasures.clear();
         }
         self.covers_all &= blocks.list.total().has_uncovered;
         self.review(blocks);
-        self.is_due &= !work.is_stuck;
-        self.is_stuck = work.is_stuck;
+        self.has_failed = work.has_failed;
     }
+}
+
+fn total_bytes(runs: &[Arc<Run>]) -> u64 {
+    runs.iter().map(|run| run.bytes).sum()
 }
 
 /// The blocks whose index the next checkpoint writes.
@@ -250,18 +295,10 @@ impl RunWork {
     /// Does the I/O. The checkpoint's record must be durable.
     pub(crate) fn run(&mut self, shared: &Arc<Shared>) {
         self.garbage.iter().for_each(|run| run.discard(shared));
-        if self.merges.is_empty() && !self.gives_way && !self.is_stuck {
-            return;
-        }
-        let free = shared.disk.free_space(&shared.dir).ok().flatten().unwrap_or(u64::MAX);
-        if self.gives_way {
-            // With less, the same runs would soon have to give way again.
-            self.free_min = free.saturating_add(self.garbage.iter().map(|run| run.bytes).sum());
-        }
-        self.is_stuck = self.gives_way || free < self.free_min;
+        self.abandoned.iter().for_each(|id| run::remove(shared, *id));
         for mut merge in std::mem::take(&mut self.merges) {
             let result = match self.budget {
-                _ if self.is_stuck => None,
+                _ if self.has_failed => None,
                 0 => Some(None),
                 _ => merge.advance(shared, &mut self.budget).ok(),
             };
@@ -271,7 +308,7 @@ impl RunWork {
                 Some(None) => self.merges.push(merge),
                 None => {
                     run::remove(shared, merge.id);
-                    self.is_stuck |= !merge.has_lost_input();
+                    self.has_failed |= !merge.has_lost_input();
                     self.bad_blocks.extend(merge.bad_block);
                 }
             }

@@ -401,9 +401,9 @@ impl StreamStore for FileStore {
     }
 
     fn reclaimable_bytes(&self, is_urgent: bool) -> u64 {
-        self.checkpoints
-            .most_wasteful(&self.blocks, is_urgent)
-            .map_or_else(|| self.checkpoints.runs.bytes(), |(bytes, _)| bytes)
+        let of_runs =
+            || self.blocks.shared.options.space.shortage().map_or(0, |_| self.checkpoints.runs.bytes());
+        self.checkpoints.most_wasteful(&self.blocks, is_urgent).map_or_else(of_runs, |(bytes, _)| bytes)
     }
 
     fn request_compaction(&mut self, is_urgent: bool) {
@@ -415,11 +415,15 @@ impl StreamStore for FileStore {
     }
 
     fn allow_indexing(&mut self) {
-        self.checkpoints.runs.allow(&self.blocks);
+        self.checkpoints.runs.allow(&self.blocks, &self.subjects);
     }
 
     fn is_indexing(&self) -> bool {
-        self.checkpoints.runs.is_due()
+        self.checkpoints.runs.is_due(&self.blocks.shared.options.space)
+    }
+
+    fn blocks_awaiting_space(&self) -> u64 {
+        self.checkpoints.runs.blocks_awaiting_space(&self.blocks)
     }
 
     fn has_garbage(&self) -> bool {

@@ -403,25 +403,53 @@ fn a_run_that_cannot_be_written_waits_for_a_later_checkpoint() {
     let mut bench = Bench::new(0);
     bench.disk.inject(Rule::new(Operation::Create, Effect::Fail(EIO)).at(".run"));
     bench.append(4000);
-    assert!(!bench.settle_completely() && bench.runs().is_empty());
+    bench.settle();
+    assert!(bench.runs().is_empty());
     bench.disk.clear_rules();
     assert!(bench.settle_completely() && bench.uncovered() <= 4);
+}
+
+const FLOOR: u64 = 20_000;
+
+impl Bench {
+    fn set_free(&mut self, bytes: u64) {
+        self.disk.set_capacity(Some(self.disk.used() + bytes));
+        self.options.space.set_floor(FLOOR);
+        self.store.blocks.shared.measure_space();
+    }
 }
 
 #[test]
 fn runs_give_way_to_messages_and_return_with_more_room() {
     let mut bench = Bench::indexed(0);
-    bench.disk.set_capacity(Some(bench.disk.used() + (1 << 20)));
-    assert!(bench.store.reclaimable_bytes(false) > 0);
+    bench.set_free(FLOOR);
+    assert_eq!((bench.store.reclaimable_bytes(false), bench.store.blocks_awaiting_space()), (0, 0));
+    bench.set_free(FLOOR - 1);
+    let before = bench.store.reclaimable_bytes(false);
     bench.store.request_compaction(false);
+    assert!(bench.checkpoint_around(|_| {}));
+    assert!((1..=before - FLOOR).contains(&bench.store.checkpoints.runs.bytes()), "it keeps what it can");
+    bench.set_free(FLOOR);
     bench.settle();
-    bench.append(400);
-    bench.settle();
-    assert!(bench.runs().is_empty() && bench.store.reclaimable_bytes(false) == 0);
+    assert!(bench.uncovered() > 4 && bench.store.blocks_awaiting_space() == bench.uncovered() as u64 - 1);
     bench.compare();
-    bench.disk.set_capacity(None);
+    bench.set_free(1 << 30);
+    assert!(bench.store.is_indexing() && bench.store.blocks_awaiting_space() == 0);
     bench.settle();
     assert!(bench.uncovered() <= 4);
+}
+
+#[test]
+fn a_nearly_full_volume_needs_space_for_the_runs_only_and_gives_it_to_first_runs() {
+    let bytes = Bench::indexed(0).store.checkpoints.runs.bytes();
+    let mut bench = Bench::new(0);
+    bench.append(4000);
+    assert!(bench.checkpoint_around(|_| {}));
+    bench.set_free(2 * bytes);
+    bench.store.allow_indexing();
+    bench.settle();
+    assert!(bench.uncovered() <= 4 && bench.store.blocks_awaiting_space() == 0);
+    assert!(bench.options.space.shortage().is_none());
 }
 
 #[test]
